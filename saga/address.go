@@ -1,9 +1,6 @@
 package saga
 
-import (
-	"cmp"
-	"slices"
-)
+import "cmp"
 
 // ranElsewhere is the event in the history for a reply that [step.mayBeSecondEffect]. Its note is the address, if the reply has one.
 const ranElsewhere = "may have run elsewhere"
@@ -41,9 +38,7 @@ func (p *progress) checkAddress(s *step, r reply, v verdict) {
 		}
 		return
 	}
-	reported := r.To != "" && slices.ContainsFunc(p.History, func(e Entry) bool {
-		return e.Step == s.Name && e.Event == ranElsewhere && e.Note == r.To
-	})
+	reported := r.To != "" && p.entry(s.Name, ranElsewhere).Note == r.To
 	if reported {
 		return
 	}

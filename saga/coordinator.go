@@ -20,6 +20,8 @@ type Coordinator[T any] struct {
 	name   string
 	steps  []step
 	onEnd  func(context.Context, pgx.Tx, Instance[T]) error
+
+	backlog backlog
 }
 
 var (
@@ -152,7 +154,9 @@ func (c *Coordinator[T]) handleNotice(ctx context.Context, e event.Event) error 
 		return err
 	}
 	err = c.update(ctx, n.ID, func(row *sagaRow) error {
-		row.receiveNotice(n.At)
+		if s := row.step(n.Step); s != nil {
+			row.receiveNotice(n.At, c.backlog.noteNotice(s, cmp.Or(n.Written, n.At), row.now))
+		}
 		return nil
 	})
 	if errors.Is(err, ErrNotFound) {
@@ -169,7 +173,12 @@ func (c *Coordinator[T]) apply(row *sagaRow, r reply) error {
 	if !r.Started.IsZero() && !r.Started.Equal(row.started) {
 		return errors.New("the member started differs from that of the commands: the reply is for another saga with the same ID")
 	}
+	awaited := row.current()
 	accepted, err := row.receive(r)
+	isAnswered := awaited != nil && awaited.is(Done, Held, Rejected)
+	if isAnswered && awaited.isDelayedBy(row.Outage) {
+		c.backlog.noteAnswer(awaited, row.now)
+	}
 	if !accepted || r.Changes == nil {
 		return err
 	}

@@ -22,8 +22,12 @@
 // between the two, the command is repeated once more. A saga that was open during a failover may have lost the record of later steps. It is
 // not compensated for silence while steps or confirms remain, but becomes stuck until the participant answers.
 //
-// These commands have a deadline: one Timeout for the first, and half of one for the repeat. A participant skips a command that it has not
-// begun by then, so it has no backlog of abandoned steps after an outage. It compares the deadline with the clock of its own database.
+// A timeout does not count if its notice takes more than half of a Timeout. A notice that takes more than a tenth shows an outage, and the
+// sagas whose commands were waiting then are delayed. Their timeouts do not count while the participant answers other delayed sagas.
+//
+// These commands have a deadline: one Timeout for the first, and half of one for a repeat or a delayed saga. A participant skips a command
+// that it has not begun by then, so it has no backlog of abandoned steps after an outage. It compares the deadline with the clock of its own
+// database.
 //
 // # Dead letters
 //
@@ -44,5 +48,5 @@
 //   - A saga that has not ended has a due time, or is stuck. Each update checks that.
 //   - A due time is a column of the row that it belongs to, and all times come from Postgres.
 //
-// progress.go, receive.go and timeout.go have all decisions of the coordinator, and do no I/O.
+// progress.go, receive.go, address.go and timeout.go have all decisions of the coordinator, and do no I/O.
 package saga

@@ -69,7 +69,9 @@ type reply struct {
 // notice is what a coordinator sends to itself after a timeout: see [progress.timeOut].
 type notice struct {
 	subject
-	At time.Time `json:"at"`
+	At time.Time `json:"at"` // the first of the timeouts in a row, which identifies the notice
+
+	Written time.Time `json:"written,omitzero"`
 }
 
 func (s subject) commandType() string { return s.Saga + "." + s.Step + "." + string(s.Action) }

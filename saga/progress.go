@@ -24,6 +24,8 @@ type progress struct {
 	Server     time.Time `json:"server,omitzero"`       // the start time of the Postgres server that wrote the row
 	FailedOver bool      `json:"failed_over,omitempty"` // a standby has taken over since the start, and may lack later steps
 
+	Outage time.Duration `json:"outage_ns,omitempty"` // the longest one of the coordinator's own side that has delayed the saga
+
 	// LastingProblem is a Problem that neither a reply nor the end of the saga removes, only a person. Release 5ef01bc9 drops it too.
 	LastingProblem string `json:"lasting_problem,omitempty"`
 
@@ -69,6 +71,15 @@ func (p *progress) state() State {
 }
 
 func (p *progress) ended() bool { return p.Phase == Completed || p.Phase == Compensated }
+
+// step returns the step with this name, or nil.
+func (p *progress) step(name string) *step {
+	i := slices.IndexFunc(p.Steps, func(s step) bool { return s.Name == name })
+	if i < 0 {
+		return nil
+	}
+	return &p.Steps[i]
+}
 
 // first returns the first step that has one of the statuses, or nil.
 func (p *progress) first(statuses ...Status) *step {
@@ -236,6 +247,15 @@ func (p *progress) resolve(outcome State, note string) error {
 }
 
 func (p *progress) announce(n news) { p.news = append(p.news, n) }
+
+// entry returns the entry of the history for an event of a step. It is empty if the event has not happened.
+func (p *progress) entry(step, event string) Entry {
+	i := slices.IndexFunc(p.History, func(e Entry) bool { return e.Step == step && e.Event == event })
+	if i < 0 {
+		return Entry{}
+	}
+	return p.History[i]
+}
 
 // record adds to the history what the saga has done or seen.
 func (p *progress) record(step, event, reason string) {

@@ -78,7 +78,9 @@ func (w *world) report(step int) { w.sent[modelMessage{step, do, w.barriers[step
 
 func (w *world) successors() []*world {
 	next := []*world{w.after((*world).timeOut), w.after(func(w *world) { _ = w.cancel("note") }), w.after(func(w *world) { _ = w.retry("note") })}
-	next = append(next, w.after(func(w *world) { w.receiveNotice(w.now) }))
+	for _, e := range []evidence{{}, {noticeTook: time.Hour}} {
+		next = append(next, w.after(func(w *world) { w.receiveNotice(w.now, e) }))
+	}
 	for m := range w.sent {
 		next = append(next, w.after(func(w *world) { w.deliver(m, false) }))
 		if m.action == do && m.result == "" {

@@ -52,11 +52,10 @@ func (p *progress) changedAfterEnd(s *step, result Status) bool {
 
 // receive applies a reply, and reports whether its changes to the data count.
 func (p *progress) receive(r reply) (accepted bool, err error) {
-	i := slices.IndexFunc(p.Steps, func(s step) bool { return s.Name == r.Step })
-	if i < 0 {
+	s := p.step(r.Step)
+	if s == nil {
 		return false, fmt.Errorf("this saga has no step %s", r.Step)
 	}
-	s := &p.Steps[i]
 	verdict, awaited := s.judge(r), s == p.current()
 	if verdict == late && p.changedAfterEnd(s, r.Result) {
 		verdict = contradictory

@@ -199,7 +199,7 @@ func (r *sagaRow) queueOutgoing(ctx context.Context, e *Engine, batch *pgx.Batch
 	about := subject{Version: messageVersion, Saga: r.saga, ID: r.id, Started: r.started, Step: s.Name, Action: s.awaits()}
 	ctx = outbox.WithHeaders(ctx, r.Headers)
 	if !r.Notice.IsZero() {
-		return e.queueNotice(ctx, batch, notice{subject: about, At: r.Notice})
+		return e.queueNotice(ctx, batch, notice{subject: about, At: r.Notice, Written: r.now})
 	}
 	about.To = s.To
 	return e.queueCommand(ctx, batch, command{subject: about, Kind: s.Kind, Deadline: r.deadline(), Ran: s.Ran, Data: r.data})

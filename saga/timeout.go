@@ -10,15 +10,26 @@ import (
 const (
 	stuckAfter    = 3  // so many timeouts in a row make a saga stuck
 	maxWaitFactor = 10 // the wait for a reply grows to this multiple of the step's timeout
+	maxDelays     = 10 // so many timeouts of a step that do not count make a saga stuck
 )
+
+// delayed is the event in the history for a timeout that does not count.
+const delayed = "delayed"
 
 const (
 	noticesMissing    = "the timeout notices do not come back: the coordinator's outbox must be published to the topic that its consumer reads for replies"
+	delayedTooOften   = "the timeout notices come back late, or the participant still has the backlog of that: check the coordinator's walferry and consumer"
 	laterStepsInDoubt = "no reply has arrived, and later steps may have run before a failover of the coordinator's database: cancel only if they have not"
 )
 
 // mayTurnBack reports whether timeouts can still compensate the saga.
 func (p *progress) mayTurnBack() bool { return p.Phase == Running && !p.Decided }
+
+// isDelayedBy reports whether an outage matters for a step. One of a minute does not prolong a wait of days.
+func (s *step) isDelayedBy(outage time.Duration) bool { return outage > s.Timeout/10 }
+
+// timeToRepeat is the time that a participant has to begin a repeated command.
+func (s *step) timeToRepeat() time.Duration { return s.Timeout / 2 }
 
 func (p *progress) forgetTimeouts() {
 	p.Timeouts = 0
@@ -34,15 +45,17 @@ func (p *progress) wait() time.Duration {
 //
 // A participant with a backlog begins commands just before their deadline. If that were the end of the last wait, the reply would come too
 // late, and the undo would add to the backlog. So the repeat leaves half of its time for the work and the reply.
+//
+// The commands of a delayed saga get no more than that. New sagas wait behind them, and must still be begun within their own deadline.
 func (p *progress) deadline() time.Time {
 	if !p.mayTurnBack() {
 		return time.Time{}
 	}
-	allowed := p.outgoing.Timeout
-	if p.Repeated {
-		allowed /= 2
+	s := p.outgoing
+	if p.Repeated || s.isDelayedBy(p.Outage) {
+		return p.now.Add(s.timeToRepeat())
 	}
-	return p.now.Add(allowed)
+	return p.now.Add(s.Timeout)
 }
 
 // timeOut repeats a command that must succeed, without a limit.
@@ -72,17 +85,32 @@ func (p *progress) timeOut() {
 	p.send(s, s.Status)
 }
 
-// receiveNotice repeats the command after its first timeout, and compensates after the second.
+// receiveNotice repeats the command after its first timeout, and compensates after the second. A timeout that is due to the coordinator's
+// own side does not count, and the step has both chances again.
 //
 // After a failover, steps that look pending may have run and holds may be confirmed, and a compensation would leave that out. So the
 // repeats go on, until the participant answers or a person decides.
-func (p *progress) receiveNotice(timedOut time.Time) {
+func (p *progress) receiveNotice(timedOut time.Time, e evidence) {
 	s := p.current()
 	outdated := s == nil || !p.mayTurnBack() || !p.Notice.Equal(timedOut)
 	if outdated {
 		return
 	}
 	if p.Problem == noticesMissing {
+		p.clearProblem()
+	}
+	sent := p.entry(s.Name, "sent "+string(do))
+	sentAt := cmp.Or(sent.Last, sent.At)
+	if !sentAt.After(e.outageEnded) {
+		p.Outage = max(p.Outage, e.outage)
+	}
+	noticeIsLate := e.noticeTook > s.timeToRepeat()
+	backlogIsShrinking := s.isDelayedBy(p.Outage) && e.backlogAnswered.After(sentAt)
+	if noticeIsLate || backlogIsShrinking {
+		p.startOver(s)
+		return
+	}
+	if p.Problem == delayedTooOften {
 		p.clearProblem()
 	}
 	inDoubt := p.FailedOver && p.first(Pending, Held) != nil
@@ -95,6 +123,17 @@ func (p *progress) receiveNotice(timedOut time.Time) {
 	}
 	p.Timeouts = 0
 	p.Repeated = true
+	p.send(s, s.Status)
+}
+
+// startOver repeats a command as if it had never timed out. Only the answers for delayed sagas keep this going, so it ends with the backlog.
+func (p *progress) startOver(s *step) {
+	p.record(s.Name, delayed, "")
+	delays := p.entry(s.Name, delayed).Repeats + 1
+	if delays >= maxDelays && p.Problem == "" {
+		p.stick(s.Name, delayedTooOften)
+	}
+	p.forgetTimeouts()
 	p.send(s, s.Status)
 }
 

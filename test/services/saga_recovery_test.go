@@ -55,6 +55,11 @@ func (l *loadedBank) work() {
 	l.inProgress = l.take()
 }
 
+func (l *loadedBank) endTick() {
+	l.Advance(stepTimeout / ticksPerTimeout)
+	l.unpublished = append(append(l.unpublished, l.take()...), l.inProgress...) // a timeout wins against a reply
+}
+
 // In the four timeouts after the outage, sagas keep starting. Each of them has two timeouts to complete.
 func TestSagaRecoversUnderLoad(t *testing.T) {
 	t.Parallel()
@@ -74,8 +79,7 @@ func TestSagaRecoversUnderLoad(t *testing.T) {
 				if back {
 					l.work()
 				}
-				l.Advance(stepTimeout / ticksPerTimeout)
-				l.unpublished = append(append(l.unpublished, l.take()...), l.inProgress...) // a timeout wins against a reply
+				l.endTick()
 				if start := tick - allowedTicks + 1; start >= outageTicks && startsAt(start) {
 					started++
 					if l.calls(fmt.Sprint(start)) == "do a, completed" {
