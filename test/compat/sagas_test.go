@@ -209,3 +209,42 @@ func TestSagasFinishAfterARollback(t *testing.T) {
 		}
 	})
 }
+
+// Both releases coordinate, and the earlier one gets the timeout notice. It skips the notice, and today's next timeout sends another.
+func TestSagaSurvivesANoticeThatAReleaseGets(t *testing.T) {
+	eachReleaseFrom(t, fourth, func(t *testing.T, old *version) {
+		w := newWorld(t)
+		s := newShop(w, w.call(today, "schema"))
+		s.ok(today, "init")
+		s.call(today, "start", "waiting")
+		bridge := s.run(today, "streaming")
+		coordinator := s.coordinate(today)
+		participant := s.participate(old, "stock")
+		s.awaitMessage(coordinator, "waiting", "purchase.charge.do", "charge")
+		bridge.stop().exits(0)
+		const expire = "update coordinator.saga_instances set due_at = now() where id = 'waiting'"
+		s.exec(expire)
+		s.awaitMessage(coordinator, "waiting", "purchase.timeout", "charge")
+		coordinator.stop().exits(0)
+
+		earlier := s.coordinate(old)
+		s.run(today, "streaming")
+		s.call(today, "start", "new") // its reply follows the notice
+		s.awaitMessage(earlier, "new", "purchase.charge.do", "charge")
+		earlier.stop().exits(0)
+		if failed := earlier.Stderr(); strings.Contains(failed, "saga: handle") {
+			t.Errorf("a message is not handled: %s", failed)
+		}
+		const commands = "select count(*)::text from outbox where aggregateid = 'waiting' and type = 'purchase.charge.do'"
+		if got := s.text(commands); got != "1" {
+			t.Fatalf("got %s commands before the next timeout, want 1", got)
+		}
+
+		s.exec(expire)
+		coordinator = s.coordinate(today)
+		coordinator.await("the repeat of the command", func() bool { return s.text(commands) == "2" })
+		participant.stop().exits(0)
+		s.participate(old, "stock", "payment", "shipping")
+		coordinator.await("the end of the saga", func() bool { return s.effects("waiting") == sagaEffects["waiting"] })
+	})
+}
