@@ -176,8 +176,8 @@ func (c *Coordinator[T]) apply(row *sagaRow, r reply) error {
 	awaited := row.current()
 	accepted, err := row.receive(r)
 	isAnswered := awaited != nil && awaited.is(Done, Held, Rejected)
-	if isAnswered && awaited.isDelayedBy(row.Outage) {
-		c.backlog.noteAnswer(awaited, row.now)
+	if isAnswered {
+		c.backlog.noteAnswer(awaited, awaited.isDelayedBy(row.Outage), row.now)
 	}
 	if !accepted || r.Changes == nil {
 		return err

@@ -23,7 +23,8 @@
 // not compensated for silence while steps or confirms remain, but becomes stuck until the participant answers.
 //
 // A timeout does not count if its notice takes more than half of a Timeout. A notice that takes more than a tenth shows an outage, and the
-// sagas whose commands were waiting then are delayed. Their timeouts do not count while the participant answers other delayed sagas.
+// sagas whose commands were waiting then are delayed. Their timeouts do not count while the participant answers other delayed sagas,
+// nor do the first five while it answers any saga.
 //
 // These commands have a deadline: one Timeout for the first, and half of one for a repeat or a delayed saga. A participant skips a command
 // that it has not begun by then, so it has no backlog of abandoned steps after an outage. It compares the deadline with the clock of its own

@@ -10,6 +10,7 @@ import (
 const (
 	stuckAfter    = 3  // so many timeouts in a row make a saga stuck
 	maxWaitFactor = 10 // the wait for a reply grows to this multiple of the step's timeout
+	busyDelays    = 5  // so many timeouts of a delayed saga do not count, even if the participant answers only other sagas
 	maxDelays     = 10 // so many timeouts of a step that do not count make a saga stuck
 )
 
@@ -99,14 +100,10 @@ func (p *progress) receiveNotice(timedOut time.Time, e evidence) {
 	if p.Problem == noticesMissing {
 		p.clearProblem()
 	}
-	sent := p.entry(s.Name, "sent "+string(do))
-	sentAt := cmp.Or(sent.Last, sent.At)
-	if !sentAt.After(e.outageEnded) {
+	if !p.lastSent(s).After(e.outageEnded) {
 		p.Outage = max(p.Outage, e.outage)
 	}
-	noticeIsLate := e.noticeTook > s.timeToRepeat()
-	backlogIsShrinking := s.isDelayedBy(p.Outage) && e.backlogAnswered.After(sentAt)
-	if noticeIsLate || backlogIsShrinking {
+	if p.isOwnFault(s, e) {
 		p.startOver(s)
 		return
 	}
@@ -126,11 +123,36 @@ func (p *progress) receiveNotice(timedOut time.Time, e evidence) {
 	p.send(s, s.Status)
 }
 
-// startOver repeats a command as if it had never timed out. Only the answers for delayed sagas keep this going, so it ends with the backlog.
+// isOwnFault reports whether an outage of the coordinator's own side, or the backlog of one, explains a timeout.
+//
+// Soon after an outage, the commands of new sagas queue up too, and all repeats may expire behind them. Later, only the answers for
+// delayed sagas are evidence. Those end with the backlog, so a step that never answers is still compensated.
+func (p *progress) isOwnFault(s *step, e evidence) bool {
+	sent := p.lastSent(s)
+	noticeIsLate := e.noticeTook > s.timeToRepeat()
+	backlogIsShrinking := e.answered.delayedSaga.After(sent)
+	mayStillBeBusy := e.answered.anySaga.After(sent) && p.delays(s) < busyDelays
+	return noticeIsLate || s.isDelayedBy(p.Outage) && (backlogIsShrinking || mayStillBeBusy)
+}
+
+func (p *progress) lastSent(s *step) time.Time {
+	sent := p.entry(s.Name, "sent "+string(s.awaits()))
+	return cmp.Or(sent.Last, sent.At)
+}
+
+// delays returns how many timeouts of a step have not counted.
+func (p *progress) delays(s *step) int {
+	entry := p.entry(s.Name, delayed)
+	if entry.Event == "" {
+		return 0
+	}
+	return entry.Repeats + 1
+}
+
+// startOver repeats a command as if it had never timed out.
 func (p *progress) startOver(s *step) {
 	p.record(s.Name, delayed, "")
-	delays := p.entry(s.Name, delayed).Repeats + 1
-	if delays >= maxDelays && p.Problem == "" {
+	if p.delays(s) >= maxDelays && p.Problem == "" {
 		p.stick(s.Name, delayedTooOften)
 	}
 	p.forgetTimeouts()

@@ -48,18 +48,29 @@ func count(condition bool) int {
 	return 0
 }
 
-// The participant answers new sagas, but none of those that the outage has delayed.
-func TestSagaHasTwoChancesAfterItsOwnOutage(t *testing.T) {
-	b := parallelBank(t, "a")
-	b.start("1", "")
-	b.Advance(stepTimeout)
-	b.Advance(stepTimeout)
-	b.exchange(isCommand)
-	for i, want := range []saga.State{saga.Running, saga.Compensating} {
-		b.start(fmt.Sprint("new", i), "")
-		b.exchange(nil)
-		b.timeOut()
-		b.want("1", want, "")
+// The participant never answers the delayed saga. If it answers others, their commands may be what keeps it from beginning the repeats.
+func TestSagaStillTimesOutAfterItsOwnOutage(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ otherSagas, timeouts int }{
+		"the participant is away":        {0, 2},
+		"the participant answers others": {1, 6},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := parallelBank(t, "a")
+			b.start("1", "")
+			b.Advance(stepTimeout)
+			b.Advance(stepTimeout)
+			b.exchange(isCommand)
+			for i := range c.timeouts {
+				b.want("1", saga.Running, "")
+				for j := range c.otherSagas {
+					b.start(fmt.Sprint(i, "/", j), "")
+				}
+				b.exchange(nil)
+				b.timeOut()
+			}
+			b.want("1", saga.Compensating, "")
+		})
 	}
 }
 
