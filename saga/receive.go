@@ -52,15 +52,15 @@ func (p *progress) changedAfterEnd(s *step, result Status) bool {
 
 // receive applies a reply, and reports whether its changes to the data count.
 func (p *progress) receive(r reply) (accepted bool, err error) {
-	i := slices.IndexFunc(p.Steps, func(s step) bool { return s.Name == r.Step })
-	if i < 0 {
+	s := p.step(r.Step)
+	if s == nil {
 		return false, fmt.Errorf("this saga has no step %s", r.Step)
 	}
-	s := &p.Steps[i]
 	verdict, awaited := s.judge(r), s == p.current()
 	if verdict == late && p.changedAfterEnd(s, r.Result) {
 		verdict = contradictory
 	}
+	p.checkAddress(s, r, verdict)
 	if verdict == late || verdict == refused && !awaited {
 		p.record(s.Name, latePrefix+string(r.Result), r.Reason)
 		return false, nil
@@ -79,7 +79,7 @@ func (p *progress) receive(r reply) (accepted bool, err error) {
 	}
 
 	if awaited || p.obstacle() != nil {
-		p.Problem = "" // advance finds an obstacle again
+		p.clearProblem() // advance finds an obstacle again
 	}
 	switch {
 	case p.ended(): // even a result that fits the outcome: the person who resolved the saga may have done the same by hand

@@ -199,9 +199,10 @@ func (r *sagaRow) queueOutgoing(ctx context.Context, e *Engine, batch *pgx.Batch
 	about := subject{Version: messageVersion, Saga: r.saga, ID: r.id, Started: r.started, Step: s.Name, Action: s.awaits()}
 	ctx = outbox.WithHeaders(ctx, r.Headers)
 	if !r.Notice.IsZero() {
-		return e.queueNotice(ctx, batch, notice{subject: about, At: r.Notice})
+		return e.queueNotice(ctx, batch, notice{subject: about, At: r.Notice, Written: r.now})
 	}
-	return e.queueCommand(ctx, batch, s.To, command{subject: about, Kind: s.Kind, Deadline: r.deadline(), Ran: s.Ran, Data: r.data})
+	about.To = s.To
+	return e.queueCommand(ctx, batch, command{subject: about, Kind: s.Kind, Deadline: r.deadline(), Ran: s.Ran, Data: r.data})
 }
 
 func instanceOf[T any](r *sagaRow, data T) Instance[T] {
