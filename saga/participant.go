@@ -17,8 +17,9 @@ import (
 // Each function takes effect at most once for a saga, but may be called again after a rollback. So it must change nothing outside of tx: to
 // call another system, see [NotYet]. After an error the consumer tries again, unless the error is subscribe.Permanent.
 //
-// The members of T must have the same JSON names as in the coordinator. Members that T lacks are preserved at any depth. If Do removes or
-// moves a value that has such members, its change is refused.
+// The members of T must have the same JSON names as in the coordinator. Members that T lacks are preserved at any depth. In an array
+// element or a map value that has such members, Do may only fill in what is absent or zero. If it overwrites a value there, or removes, moves
+// or copies a value that has such members, its change is refused.
 //
 // A step before the pivot needs Undo or Hold, or its command is refused before Do runs.
 type Participant[T any] struct {
