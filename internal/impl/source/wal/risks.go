@@ -25,7 +25,7 @@ func Risks(ctx context.Context, o database.DB, conn *pgx.Conn) (found finding.Li
 	if unlimited {
 		found.Add(finding.Note, "WAL limit", "max_slot_wal_keep_size is unlimited",
 			"while walferry cannot publish, Postgres keeps all WAL, which can fill the disk",
-			"set it below the free disk space. A slot that exceeds the limit is lost, and `walferry repair` publishes the rows that the tables still have")
+			"set it below the free disk space. A slot that exceeds the limit is lost, and so are unpublished events whose rows are deleted")
 	}
 	return append(found, orderRisks(o, commitTimes)...), nil
 }
