@@ -103,6 +103,7 @@ func instanceCases() map[string]judgeCase {
 			halt(Halt{Hint: poison, Event: &Event{Position: "p", WithoutPayload: true, NoRow: "it has no row"}}),
 			"halted", "walferry dlq add --discard-payload --database shop p",
 		},
+		"one that is not at fault":      {halt(Halt{Hint: "delete the other topic", Event: &Event{Position: "p"}}), "halted", "delete the"},
 		"one that Postgres cannot send": {halt(Halt{Event: &Event{Position: "p", Unsendable: true}}), "halted", "walferry dlq skip --database shop p"},
 
 		"a halt that has ended": {session(Session{}).after(&Judgement{Verdict: Stalled, Side: Bridge, Cause: hasHalted}), "unknown: the halt has just ended", ""},

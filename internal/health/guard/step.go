@@ -150,7 +150,8 @@ func (d Deployment) afterHalt(h *Halt) advice {
 	return next
 }
 
-// giveUp advises the command that passes an event. If the advice of its error has hint.WayOut, the command takes that place.
+// giveUp advises the command that passes an event. The command takes the place of hint.WayOut in the advice of the error. If that
+// has none, the event is not at fault.
 func (d Deployment) giveUp(e *Event, errorHint string) advice {
 	const blocks = "; until then nothing after it is published"
 	what := "the event"
@@ -177,7 +178,7 @@ func (d Deployment) giveUp(e *Event, errorHint string) advice {
 	case errorHint == "" && !e.Unsendable:
 		text = "if the configuration or a topic is wrong, correct it, and start walferry again. Otherwise " + text
 	case !e.Unsendable:
-		text = errorHint + ". Otherwise " + text
+		return action(errorHint)
 	}
 	return advice{Step{Command: command}, text}
 }
