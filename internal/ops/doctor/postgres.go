@@ -83,14 +83,17 @@ func (p *postgres) agreeWithVerdict(ctx context.Context) {
 	}
 }
 
-// adviseRepair gives the cure to the failures that would advise `walferry init`. It reports whether any failure now advises a repair.
+// adviseRepair gives the cure to the failures that a repair ends. It reports whether any failure now advises a repair.
 func (p *postgres) adviseRepair(cure []string) (advised bool) {
 	for i := range p.List {
 		f := &p.List[i]
-		explained, _ := errors.AsType[*bridge.Error](bridge.Explain("", f.Err))
+		var class bridge.Class
+		if explained, ok := errors.AsType[*bridge.Error](bridge.Explain("", f.Err)); ok {
+			class = explained.Class
+		}
 		switch {
 		case errors.Is(f.Err, replication.ErrUnpublished): // after its statement, the repair needs no administrator
-		case f.Missing || wiring.IsMissing(f.Err):
+		case f.Missing || wiring.IsMissing(f.Err) || class == bridge.Gap:
 			if f.Err != nil {
 				f.Found = finding.Line(f.Err)
 				f.Err = nil
@@ -98,7 +101,7 @@ func (p *postgres) adviseRepair(cure []string) (advised bool) {
 			f.First = p.Grants
 			f.Cure = cure
 			advised = true
-		case explained != nil && (explained.Class == bridge.Gap || explained.Class == bridge.Lost):
+		case class == bridge.Lost: // its own cure also says how to prevent that
 			advised = true
 		}
 	}
