@@ -95,7 +95,7 @@ func (b *Barrier[T]) call(ctx context.Context, tx pgx.Tx, c command) (row barrie
 
 // pass locks the barrier, applies the command, and queues the new state. If it succeeds, its savepoint is still set.
 func (b *Barrier[T]) pass(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, c command) (barrierRow, error) {
-	row, err := b.engine.claim(ctx, tx, c.subject)
+	row, err := b.claim(ctx, tx, c)
 	if err != nil {
 		return row, err
 	}
@@ -109,6 +109,14 @@ func (b *Barrier[T]) pass(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, c co
 		row.queueUpdate(b.engine, batch)
 	}
 	return row, nil
+}
+
+func (b *Barrier[T]) claim(ctx context.Context, tx pgx.Tx, c command) (barrierRow, error) {
+	served := !c.Started.IsZero() // a coordinator has sent it, so the transaction is our own
+	if served && c.Action == do && c.Data != nil && b.p.Hold == 0 {
+		return b.engine.claimAsDone(ctx, tx, c)
+	}
+	return b.engine.claim(ctx, tx, c.subject)
 }
 
 // errPastDeadline rolls back the new barrier of a command that is skipped.

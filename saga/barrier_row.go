@@ -1,12 +1,14 @@
 package saga
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/walferry/walferry/consume/subscribe"
@@ -25,6 +27,7 @@ type barrierRow struct {
 	forgotten      bool               // the saga is so old that Maintain may have deleted an earlier row
 	hasDueTime     bool               // it is a hold, or its Do waits
 	now            time.Time
+	presumed       []byte        // if not nil, the table already has the state Done with this data
 	dueIn          time.Duration // to store: how long the hold lasts, or Do waits
 }
 
@@ -55,13 +58,48 @@ func (e *Engine) claim(ctx context.Context, tx pgx.Tx, s subject) (r barrierRow,
 		ON CONFLICT (saga, id, step) DO UPDATE SET updated_at = now() RETURNING `+barrierColumns,
 		s.Saga, s.ID, s.Step, string(headers), timestamp(s.Started)).
 		QueryRow(func(row pgx.Row) error { return row.Scan(r.fields()...) })
-	// The INSERT may wait for Maintain to delete the row, and only a later statement sees the horizon of that deletion. Above READ COMMITTED
-	// none does. There, queueUpdate meets the deleted row, and the transaction starts again.
-	batch.Queue(`SELECT EXISTS (SELECT FROM `+e.tables.Horizons+` WHERE saga = $1 AND started_at >= $2)`, s.Saga, timestamp(s.Started)).
-		QueryRow(func(row pgx.Row) error { return row.Scan(&r.forgotten) })
-	batch.Queue(savepoint)
-	err = tx.SendBatch(ctx, &batch).Close()
+	err = r.finishClaim(ctx, e, tx, &batch, s)
 	return r, err
+}
+
+// claimAsDone is claim for a command that will probably create the barrier, succeed, and leave its data as it is. It stores that result at once,
+// which saves an UPDATE. So use it only in a transaction that is certain to be rolled back after an error.
+func (e *Engine) claimAsDone(ctx context.Context, tx pgx.Tx, c command) (barrierRow, error) {
+	r := barrierRow{saga: c.Saga, id: c.ID, step: c.Step, version: 1, state: Pending, data: []byte("{}"), started: timestamp(c.Started), presumed: c.Data}
+	headers, err := json.Marshal(e.cfg.Outbox.Headers(ctx))
+	if err != nil {
+		return r, err
+	}
+	var batch pgx.Batch
+	var created bool
+	batch.Queue(`INSERT INTO `+e.tables.Barriers+` (saga, id, step, headers, started_at, state, data) VALUES ($1, $2, $3, $4, $5, 'done', $6)
+		ON CONFLICT (saga, id, step) DO NOTHING`, r.saga, r.id, r.step, string(headers), r.started, string(c.Data)).
+		Exec(func(tag pgconn.CommandTag) error {
+			created = tag.RowsAffected() == 1
+			return nil
+		})
+	err = r.finishClaim(ctx, e, tx, &batch, c.subject)
+	if err != nil || created {
+		return r, err
+	}
+	return e.claim(ctx, tx, c.subject)
+}
+
+// finishClaim sends a batch that begins with the INSERT of the barrier.
+//
+// That may wait for Maintain to delete the row, and only a later statement sees the horizon of that deletion. Above READ COMMITTED none does.
+// There, queueUpdate must run: it meets the deleted row, and the transaction starts again.
+func (r *barrierRow) finishClaim(ctx context.Context, e *Engine, tx pgx.Tx, batch *pgx.Batch, s subject) error {
+	var readCommitted bool
+	batch.Queue(`SELECT EXISTS (SELECT FROM `+e.tables.Horizons+` WHERE saga = $1 AND started_at >= $2),
+		current_setting('transaction_isolation') = 'read committed', clock_timestamp()`, s.Saga, timestamp(s.Started)).
+		QueryRow(func(row pgx.Row) error { return row.Scan(&r.forgotten, &readCommitted, &r.now) })
+	batch.Queue(savepoint)
+	err := tx.SendBatch(ctx, batch).Close()
+	if !readCommitted {
+		r.presumed = nil
+	}
+	return err
 }
 
 // begun reports whether an earlier command has left a result, or a Do that waits.
@@ -80,6 +118,9 @@ func (r *barrierRow) admit(s subject) error {
 
 // queueUpdate stores a new state and its due time. Waiting does not keep a barrier from being deleted: its saga may have been resolved.
 func (r *barrierRow) queueUpdate(e *Engine, batch *pgx.Batch) {
+	if r.state == Done && bytes.Equal(r.data, r.presumed) {
+		return
+	}
 	batch.Queue(`UPDATE `+e.tables.Barriers+`
 		SET state = $4, reason = $5, data = $6, due_at = clock_timestamp() + $7::interval, failures = 0,
 			updated_at = CASE WHEN $4 = 'pending' THEN updated_at ELSE now() END
