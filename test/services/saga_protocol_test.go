@@ -153,13 +153,10 @@ func testWithCoordinator(t *testing.T, db *database, serve participant) {
 		}
 		return router.Handle(ctx, m)
 	})
-	type line struct {
-		pickLine
-		Serial int64
-	}
 	type order struct {
 		Receipt string
-		Lines   []line
+		Lines   []pickLine
+		Serial  int64 // the participant does not know it
 	}
 	trip, err := saga.Define(engine, saga.Definition[order]{Name: "trip", Steps: []saga.Step{
 		{Name: "take", To: "agency", Timeout: time.Minute},
@@ -173,14 +170,15 @@ func testWithCoordinator(t *testing.T, db *database, serve participant) {
 		"lost":     {1: sagatest.Drop},
 	} {
 		must(t, pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
-			_, err := trip.Start(t.Context(), tx, id, order{Lines: []line{{pickLine{SKU: "a", Note: "fragile"}, 1<<53 + 1}}})
+			_, err := trip.Start(t.Context(), tx, id, order{Lines: []pickLine{{SKU: "a", Note: "fragile"}}, Serial: 1<<53 + 1})
 			return err
 		}))
 		network.Settle(plan)
 		s, err := trip.Get(t.Context(), id)
 		must(t, err)
 		equal(t, id+": state", s.State, saga.Completed)
-		equal(t, id+": line", s.Data.Lines[0], line{pickLine{SKU: "a", Bin: "7"}, 1<<53 + 1})
+		equal(t, id+": line", s.Data.Lines[0], pickLine{SKU: "a", Bin: "7"})
+		equal(t, id+": serial", s.Data.Serial, 1<<53+1)
 		equal(t, id+": calls", db.query("SELECT string_agg(call, ', ' ORDER BY n) FROM calls WHERE id = $1", id), "do, do, do, confirm r")
 	}
 }
