@@ -26,7 +26,7 @@ func TestWhatPrecedesAFatalEndIsPublished(t *testing.T) {
 				w := world.Bare(t, world.Newest(t), world.Windows1252, edit)
 				w.Setup()
 				want := w.Emit("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', n::text, 'T', '1' FROM generate_series(1, 3000) n" + world.Returning)
-				end := w.Postgres().InsertLSN()
+				end := endOfLastRecord(w.Postgres().InsertLSN())
 				w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', 'k', 'T', to_jsonb(chr(129)))")
 				w.MustStop(bridge.Poison, "22P05")
 				if confirmed := w.Postgres().Confirmed(); confirmed < end {
@@ -47,6 +47,18 @@ func TestWhatPrecedesAFatalEndIsPublished(t *testing.T) {
 			})
 		})
 	}
+}
+
+// endOfLastRecord returns where the record before an insert position ends. If that fills its page, the position is after the next page's header.
+func endOfLastRecord(insert event.LSN) event.LSN {
+	const page, pageHeader, segment, segmentHeader = 8192, 24, 16 << 20, 40
+	switch {
+	case insert%segment == segmentHeader:
+		return insert - segmentHeader
+	case insert%page == pageHeader:
+		return insert - pageHeader
+	}
+	return insert
 }
 
 // Rows that Postgres cannot send hide no others from what reads the table, and are named.
