@@ -75,5 +75,9 @@ func (all originals) check(c change, inCollection bool) *refusedError {
 func (all originals) isLossyCopy(c change) bool {
 	key, ok := originalOf(c.shape, c.after)
 	fromIncomplete, wasRead := all[key]
-	return ok && wasRead && (fromIncomplete || !c.isComplete())
+	if !ok || !wasRead {
+		return false
+	}
+	overIncomplete := !c.isComplete()
+	return fromIncomplete || overIncomplete
 }

@@ -170,9 +170,11 @@ func mergeValue(c change) (any, *refusedError) {
 	_, afterIsObject := c.after.(object)
 	_, storedIsArray := c.stored.(array)
 	_, afterIsArray := c.after.(array)
+	wasReadAsObject := beforeIsObject && !storedIsArray // such as a struct that is absent or null
+	hadMembers := storedIsObject || wasReadAsObject
 
 	switch {
-	case afterIsObject && (storedIsObject || beforeIsObject && !storedIsArray):
+	case afterIsObject && hadMembers:
 		return mergeObject(c)
 	case afterIsArray && storedIsArray:
 		return mergeArray(c)
@@ -335,8 +337,14 @@ func (c change) isComplete() bool {
 // omits reports whether a stored member is missing from before only because it is zero, as with omitempty.
 func (c change) omits(name string) bool {
 	inner, isField := c.member(name, name)
+	if !isField {
+		return false
+	}
+	if inner.shape.isZero(inner.stored) {
+		return true
+	}
 	_, isObject := inner.stored.(object)
-	return isField && (inner.shape.isZero(inner.stored) || isObject && inner.isComplete())
+	return isObject && inner.isComplete()
 }
 
 // namesOf returns the names that either object has, sorted.

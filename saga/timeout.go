@@ -132,7 +132,9 @@ func (p *progress) isOwnFault(s *step, e evidence) bool {
 	noticeIsLate := e.noticeTook > s.timeToRepeat()
 	backlogIsShrinking := e.answered.delayedSaga.After(sent)
 	mayStillBeBusy := e.answered.anySaga.After(sent) && p.delays(s) < busyDelays
-	return noticeIsLate || s.isDelayedBy(p.Outage) && (backlogIsShrinking || mayStillBeBusy)
+	participantIsBusy := backlogIsShrinking || mayStillBeBusy
+	waitsInBacklog := s.isDelayedBy(p.Outage) && participantIsBusy
+	return noticeIsLate || waitsInBacklog
 }
 
 func (p *progress) lastSent(s *step) time.Time {

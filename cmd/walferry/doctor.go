@@ -33,10 +33,7 @@ func doctorCommand() *cobra.Command {
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
-		o := doctor.Options{Config: cfg, Databases: databases, Version: version, Probe: *probe}
-		if cmd.Flags().Changed("config") {
-			o.File = *path
-		}
+		o := doctor.Options{Config: cfg, Databases: databases, Version: version, Probe: *probe, File: givenFile(cmd)}
 		checks := doctor.Run(ctx, o)
 		if out.on {
 			err = out.print(checks)

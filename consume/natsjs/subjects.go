@@ -68,7 +68,9 @@ func numbersOf(token string) (count int, ok bool) {
 func matchesNumberBelow(token string, limit int) bool {
 	n, err := strconv.Atoi(token)
 	isNumber := err == nil && n >= 0 && strconv.Itoa(n) == token
-	return token == "*" || token == ">" || isNumber && n < limit
+	isWildcard := token == "*" || token == ">"
+	isBelow := isNumber && n < limit
+	return isWildcard || isBelow
 }
 
 // describe returns the filters for the destination of a transform, such as "part.0.> to part.3.>".

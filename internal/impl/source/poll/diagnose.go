@@ -92,7 +92,9 @@ func diagnoseProgress(ctx context.Context, d *diagnosis.Database, db *Database, 
 		}
 	}
 	p := d.Assess(ctx).Progress
-	saidAbove := d.Running() == nil && !r.Held && (p.Side == "" || p.Side == guard.Bridge)
+	nobodyPolls := d.Running() == nil && !r.Held
+	blamesNoServer := p.Side == "" || p.Side == guard.Bridge
+	saidAbove := nobodyPolls && blamesNoServer
 	if !saidAbove {
 		d.ReportProgress(p)
 	}

@@ -33,8 +33,9 @@ func (s Slot) Status(ctx context.Context, running *monitor.Status) (status sourc
 		if look.Invalidated {
 			return nil
 		}
-		untold := running == nil || running.Progress == nil || (slot.Active && running.Progress.Blank())
-		if untold {
+		untold := running == nil || running.Progress == nil
+		holderUnjudged := !untold && slot.Active && running.Progress.Blank()
+		if untold || holderUnjudged {
 			s.Target().Observe(ctx, conn, slot, look)
 		}
 		return addRisks(ctx, conn, slot, running, &status)
