@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -28,8 +29,15 @@ type RejectedError struct {
 }
 
 func (e *RejectedError) Error() string {
-	return fmt.Sprintf("%s.token_url answers with HTTP status %d and error %.40q", e.Key, e.Status, e.Code)
+	text := fmt.Sprintf("%s.token_url answers with HTTP status %d", e.Key, e.Status)
+	if slices.Contains(standardCodes, e.Code) { // any other text may repeat the client secret
+		text += fmt.Sprintf(" and error %q", e.Code)
+	}
+	return text
 }
+
+// standardCodes are the error codes of RFC 6749, section 5.2.
+var standardCodes = []string{"invalid_request", "invalid_client", "invalid_grant", "unauthorized_client", "unsupported_grant_type", "invalid_scope"}
 
 // Source keeps the token of one client. It is safe for concurrent use.
 type Source struct {

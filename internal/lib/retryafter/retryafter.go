@@ -5,12 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strconv"
 	"time"
 )
 
 // longest limits the wait, because a wrong header must not stop events for hours.
 const longest = 5 * time.Minute
+
+// decimal matches a number of seconds. The standard has no fractions, but some servers send them.
+var decimal = regexp.MustCompile(`^\d+(\.\d*)?$`)
 
 type busyError struct {
 	status int
@@ -49,8 +53,9 @@ func (t Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 // Asked reads Retry-After, which is a number of seconds or a time (RFC 9110, section 10.2.3). A time is compared with the server's own clock.
 func Asked(header http.Header) time.Duration {
 	text := header.Get("Retry-After")
-	if seconds, err := strconv.ParseUint(text, 10, 16); err == nil || errors.Is(err, strconv.ErrRange) {
-		return min(time.Duration(seconds)*time.Second, longest)
+	if decimal.MatchString(text) {
+		seconds, _ := strconv.ParseFloat(text, 64) // a number that is out of range is infinite
+		return time.Duration(min(seconds, longest.Seconds()) * float64(time.Second))
 	}
 	then, err := http.ParseTime(text)
 	if err != nil {
