@@ -17,6 +17,7 @@ type Metrics struct {
 	ignoredMessages, skipped    *prometheus.CounterVec
 	deadLetters, lost, updated  *prometheus.CounterVec
 	ignoredRows, changedRows    *prometheus.CounterVec
+	outcomes, statuses          *prometheus.CounterVec
 
 	vectors []*prometheus.MetricVec // all of the above
 	topics  topicLabels
@@ -57,6 +58,8 @@ func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 		updated:         counter("updates_ignored_total", "Updates that changed a published column of an outbox row, if the publication sends updates.", "database"),
 		ignoredRows:     counter("rows_ignored_total", "New polled rows that are neither pending nor marked by walferry; a sample under load.", "database"),
 		changedRows:     counter("rows_changed_by_others_total", "Polled rows that another writer changed before walferry marked them.", "database"),
+		outcomes:        counter("endpoint_attempts_total", "Attempts to send an event to a webhook or a queue, by their outcome.", "database", "endpoint", "outcome"),
+		statuses:        counter("endpoint_errors_total", "Attempts that a webhook or a queue answered with an error, by its status or code.", "database", "endpoint", "status"),
 		ignoredMessages: counter("messages_ignored_total", "Logical messages that look like events, but are not transactional or have a prefix that is not configured.", "database"),
 	}
 	m.vectors = vectors
@@ -74,9 +77,26 @@ func (m *Metrics) add(b *Bridge) {
 		Skipped: m.skipped.WithLabelValues(name), IgnoredMessages: m.ignoredMessages.WithLabelValues(name), DeadLetters: m.deadLetters.WithLabelValues(name),
 		Updated: m.updated.WithLabelValues(name), Lost: m.lost.WithLabelValues(name), CommitToAck: m.commitToAck.WithLabelValues(name),
 		Observer: b.observer,
+		Outcomes: func(endpoint string, outcomes []string) func(outcome, status string) {
+			return m.endpoint(name, endpoint, outcomes)
+		},
 		Rows: func() (ignored, changed prometheus.Counter) {
 			return m.ignoredRows.WithLabelValues(name), m.changedRows.WithLabelValues(name)
 		},
+	}
+}
+
+// endpoint returns the function that counts the attempts at an endpoint.
+func (m *Metrics) endpoint(database, endpoint string, outcomes []string) func(outcome, status string) {
+	counters := map[string]prometheus.Counter{}
+	for _, outcome := range outcomes {
+		counters[outcome] = m.outcomes.WithLabelValues(database, endpoint, outcome)
+	}
+	return func(outcome, status string) {
+		counters[outcome].Inc()
+		if status != "" {
+			m.statuses.WithLabelValues(database, endpoint, status).Inc()
+		}
 	}
 }
 

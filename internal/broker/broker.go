@@ -9,6 +9,7 @@ import (
 	"errors"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -28,6 +29,17 @@ type Traits struct {
 	OneWriter bool
 	// Sequenced is true if topics have no partitions, and an offset is the sequence of a message in its stream.
 	Sequenced bool
+	// SeparatesPrefixes is true if events whose topics have a prefix never reach the consumers of the topics without it. A replay needs that.
+	SeparatesPrefixes bool
+}
+
+// CheckPrefix fails if events whose topics have that prefix could reach the live consumers of b.
+func CheckPrefix(b Broker, prefix string) error {
+	if prefix == "" || b.Traits().SeparatesPrefixes {
+		return nil
+	}
+	return hint.Errorf("--in-place sends the events to the live consumers, and --to stdout prints them",
+		"%s cannot keep topics that begin with %q apart from the live ones", b.Traits().Name, prefix)
 }
 
 // ErrBusy reports that another process publishes to a broker with Traits.OneWriter.
@@ -58,6 +70,11 @@ type Config struct {
 	Failing func(*Failure)
 	// Busy is called serially with the key whose order limits the speed, or with nil if there is none. It must be quick.
 	Busy func(*BusyKey)
+	// Outcomes returns the function that counts what an endpoint answers for each event. It is told all outcomes that may occur. status is
+	// empty unless the answer is an error. Any goroutine may call the result.
+	Outcomes func(endpoint string, outcomes []string) (count func(outcome, status string))
+	// Draining reports whether the sink will be closed soon, even if events are left. Any goroutine may call it.
+	Draining func() bool
 	// Using is called before the first event goes to a topic that has an Identity, and maybe again. If it fails, the event is not sent.
 	// If only the broker's answer tells the topic, it is called before the acknowledgement. Calls are serial.
 	Using func(context.Context, Identity) error

@@ -37,6 +37,8 @@ type Fallback interface {
 	Size() int
 	// Park stores the letter if an earlier event of the key has become one, and the key waits for that. Call it before the event is sent.
 	Park(ctx context.Context) (stored bool, err error)
+	// ByRule reports whether Refuse would store the letter because of the configuration, without a decision of the operator.
+	ByRule(cause sink.EventError) bool
 	// Refuse stores the letter if the configuration or a decision of the operator says so.
 	Refuse(ctx context.Context, cause sink.EventError) (stored bool, err error)
 }

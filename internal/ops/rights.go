@@ -42,6 +42,9 @@ func (w *Writes) To(topic string) {
 
 // Check fails if the store or the broker would refuse the writes. It changes nothing, and says what it cannot check.
 func (w *Writes) Check(ctx context.Context, o database.DB, say func(string)) error {
+	if err := broker.CheckPrefix(o.Broker, w.Prefix); err != nil {
+		return err
+	}
 	if _, inTables := o.Store.(state.Tables); o.Store != nil && w.SystemID != "" || w.Notes && inTables {
 		for _, f := range o.Store.Check(ctx, w.SystemID, finding.Broker{Answered: true}).List {
 			if f.Status == finding.Failure {

@@ -7,6 +7,7 @@ package outlet
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -79,8 +80,9 @@ type Outlet struct {
 	deleted   sync.Map                            // has the broker.Identity of each topic whose deletion was reported
 	search    search
 	unstored  unstored
-	failing   *failing  // of the current session
-	waiting   time.Time // see halt.PoisonNote.Waiting
+	failing   *failing     // of the current session
+	draining  *atomic.Bool // the current session runs out its drain_timeout
+	waiting   time.Time    // see halt.PoisonNote.Waiting
 }
 
 // letterLines is the maximum number of dead letters logged per minute. The metric and the dead-letter topic still get every one.
@@ -106,6 +108,8 @@ func (o *Outlet) SinkConfig() broker.Config {
 	cfg := o.DB.Publishing()
 	cfg.Observe, cfg.Resumes = o.Monitor.Observer(), true
 	cfg.Busy, cfg.Failing = o.Monitor.BusyKey.Store, o.failing.tell
+	cfg.Outcomes = o.Monitor.Outcomes
+	cfg.Draining = o.draining.Load
 	logWaiting := cfg.Waiting
 	cfg.Waiting = func(why string) {
 		logWaiting(why)

@@ -49,6 +49,7 @@ type Session struct {
 	suspects map[event.Position]bool // events of the batch that the brokers rejected in the last session
 	alone    event.Position          // the last event that was sent in a batch of its own
 	attempt  attempt
+	draining *atomic.Bool // as in the Outlet, which may belong to the next session when a stop is noticed
 
 	failedLetter atomic.Pointer[letterFailure] // nil unless a dead letter could not be stored
 }
@@ -60,7 +61,8 @@ func (o *Outlet) Begin(feed Feed, fail context.CancelCauseFunc, renew context.Ca
 		o.showFailing("")
 	}
 	o.failing = &failing{told: make(chan struct{}, 1)}
-	return &Session{Outlet: o, Fail: fail, Renew: renew, feed: feed, attempt: attempt{firsts: make([]event.Position, len(o.sources))}}
+	o.draining = new(atomic.Bool)
+	return &Session{Outlet: o, Fail: fail, Renew: renew, feed: feed, draining: o.draining, attempt: attempt{firsts: make([]event.Position, len(o.sources))}}
 }
 
 // Prepare makes the Publisher, and the writer of dead letters. Call LoadPoison first. The source sets Save, Oversized and Decided in rules. If Save
@@ -110,6 +112,7 @@ var ErrDrainTimeout = errors.New("drain_timeout is over")
 
 // DrainWithin starts a timer that aborts the session after drain_timeout.
 func (s *Session) DrainWithin(ctx context.Context) {
+	s.draining.Store(true)
 	timer := time.AfterFunc(s.DB.Database.DrainTimeout, func() { s.Fail(ErrDrainTimeout) })
 	context.AfterFunc(ctx, func() { timer.Stop() })
 }

@@ -50,7 +50,12 @@ const Timeout = 5 * time.Minute
 
 // To returns an Options.Open for a broker.
 func To(b broker.Broker, cfg broker.Config) func(context.Context) (sink.Sink, error) {
-	return func(ctx context.Context) (sink.Sink, error) { return b.Open(ctx, cfg) }
+	return func(ctx context.Context) (sink.Sink, error) {
+		if err := broker.CheckPrefix(b, cfg.Route.TopicPrefix); err != nil {
+			return nil, err
+		}
+		return b.Open(ctx, cfg)
+	}
 }
 
 // Command is a Publisher with a sink of its own. It is not safe for concurrent use.

@@ -105,13 +105,25 @@ func (f *fallback) Park(ctx context.Context) (stored bool, err error) {
 	return f.store(ctx, state.KindParked, whyParked)
 }
 
+func (f *fallback) ByRule(cause sink.EventError) bool { return f.allowed(cause) && !f.decided(cause) }
+
 func (f *fallback) Refuse(ctx context.Context, cause sink.EventError) (stored bool, err error) {
-	p := f.all.p
-	kind := KindOf(p.db, cause)
-	if f.letter == nil || !Diverts(p.sources[f.ref.Source], kind) && (p.Decided == nil || !p.Decided(cause, f.letter.Committed)) {
+	if !f.allowed(cause) && !f.decided(cause) {
 		return false, nil
 	}
-	return f.store(ctx, kind, cause.Why())
+	return f.store(ctx, KindOf(f.all.p.db, cause), cause.Why())
+}
+
+// allowed reports whether the configuration wants the letter.
+func (f *fallback) allowed(cause sink.EventError) bool {
+	p := f.all.p
+	return f.letter != nil && Diverts(p.sources[f.ref.Source], KindOf(p.db, cause))
+}
+
+// decided reports whether a person wants the letter.
+func (f *fallback) decided(cause sink.EventError) bool {
+	p := f.all.p
+	return f.letter != nil && p.Decided != nil && p.Decided(cause, f.letter.Committed)
 }
 
 func (f *fallback) store(ctx context.Context, kind route.Kind, reason string) (stored bool, err error) {

@@ -45,6 +45,8 @@ type Counters struct {
 	CommitToAck                                          prometheus.Observer
 	// Rows returns the counters that only a source which reads tables has.
 	Rows func() (ignored, changed prometheus.Counter)
+	// Outcomes is a broker.Config.Outcomes.
+	Outcomes func(endpoint string, outcomes []string) func(outcome, status string)
 	// Observer returns a sink.Config.Observe for one sink.
 	Observer func() func(topic string, bytes int, latency time.Duration)
 }

@@ -59,7 +59,9 @@ func (Broker) Classify(err error) (class sink.Class, hint string, ok bool) {
 }
 
 // Traits implements broker.Broker.
-func (Broker) Traits() broker.Traits { return broker.Traits{Name: "sink.file", OneWriter: true} }
+func (Broker) Traits() broker.Traits {
+	return broker.Traits{Name: "sink.file", OneWriter: true, SeparatesPrefixes: true}
+}
 
 // receipts is a sink that reports each acknowledged event.
 type receipts struct {

@@ -27,7 +27,7 @@ type Broker struct {
 
 // Traits implements broker.Broker.
 func (b Broker) Traits() broker.Traits {
-	return broker.Traits{Name: "Kafka (" + strings.Join(b.Kafka.Brokers, ", ") + ")"}
+	return broker.Traits{Name: "Kafka (" + strings.Join(b.Kafka.Brokers, ", ") + ")", SeparatesPrefixes: true}
 }
 
 // Open implements broker.Broker.

@@ -41,5 +41,5 @@ type Broker struct {
 
 // Traits implements broker.Broker.
 func (b Broker) Traits() broker.Traits {
-	return broker.Traits{Name: "NATS at " + strings.Join(b.Servers(), ","), Sequenced: true}
+	return broker.Traits{Name: "NATS at " + strings.Join(b.Servers(), ","), Sequenced: true, SeparatesPrefixes: true}
 }

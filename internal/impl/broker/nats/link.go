@@ -2,10 +2,6 @@ package nats
 
 import (
 	"context"
-	"crypto/rand"
-	"crypto/sha256"
-	"encoding/base64"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"strconv"
@@ -64,8 +60,7 @@ type link struct {
 	goroutines  sync.WaitGroup
 
 	// Publish uses these.
-	scope   []byte // see identify
-	scratch []byte
+	ids     *window.IDs
 	encoder encoder
 
 	noting sync.Mutex                                   // serializes the calls of using
@@ -108,13 +103,10 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 		return nil, err
 	}
 	l := &link{
-		Conn: c, refusals: b.Refusals, losses: newLossWatch(cfg), prefix: cfg.Route.TopicPrefix, cloudEvents: b.CloudEvents, scope: []byte(b.Database),
+		Conn: c, refusals: b.Refusals, losses: newLossWatch(cfg), prefix: cfg.Route.TopicPrefix, cloudEvents: b.CloudEvents, ids: window.NewIDs(b.Database, cfg),
 		msg: nats.Msg{Header: nats.Header{}}, inbox: c.nc.NewInbox() + ".", waiting: map[uint64]*message{}, doubts: make(chan doubt, maxSent), using: cfg.Using,
 	}
 	l.targets = targets{conn: c, losses: l.losses, log: b.Log, directory: b.directory(c, l.prefix), looked: map[string]time.Time{}}
-	if !cfg.Resumes {
-		l.scope = []byte(rand.Text())
-	}
 	if l.prefix != "" {
 		err = b.providePrefixed(ctx, c, l.prefix)
 	}
@@ -145,7 +137,7 @@ func (l *link) Prepare(ctx context.Context, m *message, ev *decode.Event) error 
 		return route.Reject(route.Unroutable, "its topic is no NATS subject: it has a dot at an end, or two in a row")
 	}
 	cloudEvents := l.cloudEvents != nil && route.Allows(l.cloudEvents, m.Topic[len(l.prefix):])
-	m.Data = flight{fields: l.encoder.encode(m.Data.fields[:0], &m.Message, l.identify(m, ev), cloudEvents)}
+	m.Data = flight{fields: l.encoder.encode(m.Data.fields[:0], &m.Message, l.ids.OfWrite(&m.Ref, ev), cloudEvents)}
 	size := sizeOf(m.Data.fields)
 	if size > maxHeaders {
 		return route.Reject(route.TooLarge, "its key and headers have %d bytes, JetStream allows %d", size, maxHeaders)
@@ -194,31 +186,6 @@ func (l *link) note(ctx context.Context, t *target) error {
 	}
 	t.noted.Store(true)
 	return nil
-}
-
-// identify returns the id by which a stream drops a repeated message. It is valid until the next call.
-//
-// The id is the same only for the same write of the same event to the same subject, within one scope. The scope of a bridge is its database,
-// so that it lasts over a crash. Any other sink has a scope of its own, because a command repeats events on purpose. A restored server uses positions
-// again, but at other times. An event without a position is told by its table, its transaction and its content.
-func (l *link) identify(m *message, ev *decode.Event) []byte {
-	b := appendParts(l.scratch[:0], l.scope, []byte(m.Topic), ev.ID, ev.AggregateID)
-	b = binary.BigEndian.AppendUint64(b, uint64(ev.Committed.UnixMicro()))
-	b = ev.Position.AppendText(binary.BigEndian.AppendUint32(b, ev.XID))
-	if !ev.Position.InWAL() || ev.Committed.IsZero() {
-		content := sha256.Sum256(ev.Payload)
-		b = appendParts(b, content[:], ev.Type, []byte(m.Ref.Table))
-	}
-	sum := sha256.Sum256(b)
-	l.scratch = base64.RawURLEncoding.AppendEncode(b[:0], sum[:18])
-	return l.scratch
-}
-
-func appendParts(b []byte, parts ...[]byte) []byte {
-	for _, part := range parts {
-		b = append(binary.BigEndian.AppendUint32(b, uint32(len(part))), part...)
-	}
-	return b
 }
 
 // Send implements window.Link.

@@ -20,7 +20,6 @@ func (l *link) answer(f *flight, acked bool) {
 	switch to := addressOf(m); {
 	case acked && !f.returned:
 		l.brakes.release(brakeOf(m))
-		m.Data.fallback = nil // the window keeps m for another event
 		l.sink.Ack(m, -1)
 	case !acked && f.channel.IsClosed():
 		l.unanswered(f)

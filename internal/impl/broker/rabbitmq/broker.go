@@ -68,11 +68,11 @@ func (Broker) Classify(err error) (class sink.Class, hint string, ok bool) {
 
 // Traits implements broker.Broker.
 func (b Broker) Traits() broker.Traits {
-	login, err := b.Config.Load()
-	if err != nil {
-		return broker.Traits{Name: "RabbitMQ"}
+	traits := broker.Traits{Name: "RabbitMQ", SeparatesPrefixes: true}
+	if login, err := b.Config.Load(); err == nil {
+		traits.Name += " at " + login.Addr
 	}
-	return broker.Traits{Name: "RabbitMQ at " + login.Addr}
+	return traits
 }
 
 // Prepare implements broker.Prepared. It creates the exchanges whose names are known. Queues and bindings belong to their consumers.

@@ -73,7 +73,7 @@ func (l *link) Prepare(_ context.Context, m *message, ev *decode.Event) error {
 	if err := l.layout.prepare(m, ev); err != nil {
 		return err
 	}
-	l.sink.prepare(m, ev)
+	l.sink.prepare(m)
 	return nil
 }
 

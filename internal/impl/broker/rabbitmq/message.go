@@ -12,7 +12,6 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/format/amqpfields"
 	"github.com/walferry/walferry/internal/impl/broker/window"
@@ -46,10 +45,7 @@ type properties struct {
 	suspect     bool // it was unanswered when the server closed a channel
 	sharesBrake bool // see maxNackBrakes
 
-	// See output.
-	trial    bool
-	fallback broker.Fallback
-	refusal  sink.EventError
+	refusal sink.EventError // see output.refuse
 }
 
 // layout turns events into AMQP messages.

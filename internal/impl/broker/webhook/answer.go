@@ -3,42 +3,23 @@ package webhook
 import (
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
+	"net/url"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"syscall"
-	"time"
 
+	"github.com/walferry/walferry/internal/impl/broker/sender"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/retryafter"
 )
 
-// meaning is what follows from an answer.
-type meaning int
-
-const (
-	accepted   meaning = iota
-	refused            // the event can never be delivered
-	failed             // it may pass later
-	overloaded         // the endpoint needs fewer requests
-	blocked            // the endpoint is away, or its address or the login is wrong
-)
-
-// answer is the result of a request.
-type answer struct {
-	meaning meaning
-	general bool          // no single event can have caused it
-	what    string        // follows the name of the endpoint in a sentence; it quotes neither the URL nor the answer
-	cure    string        // may be empty
-	wait    time.Duration // from Retry-After
-	status  int           // 0 without an HTTP answer
-	silent  bool          // the request has timed out
-}
-
 const (
 	checkLogin = "check its secret, headers, oauth and cert_file, and the clocks"
+	checkProxy = "check the proxy, its login, and the variables HTTPS_PROXY, HTTP_PROXY and NO_PROXY"
 	checkURL   = "check its url"
 	checkTLS   = "check the scheme of its url, ca_file and cert_file"
 )
@@ -46,46 +27,83 @@ const (
 // tlsMistake matches what nginx, Apache and Go say in an answer with the status 400 if a request lacks TLS or a valid certificate.
 var tlsMistake = regexp.MustCompile(`HTTP request (was sent to|to an) HTTPS|speaking plain HTTP to an SSL|400 (No required|The) SSL certificate`)
 
-// answerOf judges an HTTP answer by its status, and by the beginning of its body.
-func answerOf(status int, header http.Header, body []byte) answer {
+// outcomeOf judges an HTTP answer by its status, and by the beginning of its body.
+func outcomeOf(status int, header http.Header, body []byte) sender.Outcome {
+	o := sender.Outcome{Meaning: sender.Accepted, What: answers(status)}
 	if status/100 == 2 {
-		return answer{status: status}
+		return o
 	}
-	a := answer{meaning: failed, status: status, what: strings.TrimSpace(fmt.Sprintf("answers %d %s", status, http.StatusText(status)))}
+	o.Status = strconv.Itoa(status)
+	o.Wait = retryafter.Asked(header)
 	switch status {
 	case http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusUnsupportedMediaType, http.StatusUnprocessableEntity,
 		http.StatusRequestHeaderFieldsTooLarge:
-		a.meaning = refused
-		if status == http.StatusBadRequest && tlsMistake.Match(body) {
-			a.meaning, a.cure = blocked, checkTLS
-		}
+		o.Meaning = sender.Refused
 	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
-		a.meaning, a.general = overloaded, true
+		o.Meaning = sender.Overloaded
+		o.General = true
+		o.Throttled = status == http.StatusTooManyRequests
 	case http.StatusBadGateway, http.StatusGatewayTimeout:
-		a.meaning = overloaded
-	case http.StatusUnauthorized, http.StatusProxyAuthRequired:
-		a.meaning, a.general, a.cure = blocked, true, checkLogin
-	case http.StatusForbidden: // also the answer of a firewall to one payload
-		a.meaning, a.cure = blocked, checkLogin
-	case http.StatusNotFound: // also the answer of a receiver that does not know one entity
-		a.meaning, a.cure = blocked, checkURL
-	case http.StatusMethodNotAllowed, http.StatusGone:
-		a.meaning, a.general, a.cure = blocked, true, checkURL
+		o.Meaning = sender.Overloaded
+	default:
+		o.Meaning = sender.Failed
 	}
-	if status/100 == 3 {
-		a.meaning, a.general, a.cure = blocked, true, "redirects are not followed, so put the final address into its url"
+	if o.Cure = cureOf(status, body); o.Cure != "" {
+		o.Meaning = sender.Blocked
+		// A firewall answers 403 to one payload, and a receiver 404 if it does not know one entity.
+		o.General = !slices.Contains([]int{http.StatusBadRequest, http.StatusForbidden, http.StatusNotFound}, status)
 	}
-	a.wait = retryafter.Asked(header)
-	return a
+	return o
 }
 
-// noAnswer judges the error of a request. connected says whether that had got a connection.
-func noAnswer(err error, connected bool) answer {
-	what, cure := describe(err)
-	if !connected || cure != "" { // with TLS 1.3, a server rejects a certificate after the handshake
-		return answer{meaning: blocked, general: true, what: "cannot be reached: " + what, cure: cure}
+// cureOf returns what the operator must check, if an answer means that the address or the login is wrong.
+func cureOf(status int, body []byte) string {
+	switch status {
+	case http.StatusUnauthorized, http.StatusForbidden:
+		return checkLogin
+	case http.StatusProxyAuthRequired:
+		return checkProxy
+	case http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusGone:
+		return checkURL
 	}
-	return answer{meaning: failed, what: "does not answer: " + what, silent: isTimeout(err)}
+	switch {
+	case status/100 == 3:
+		return "redirects are not followed, so put the final address into its url"
+	case status == http.StatusBadRequest && tlsMistake.Match(body):
+		return checkTLS
+	}
+	return ""
+}
+
+func answers(status int) string {
+	return strings.TrimSpace("answers " + strconv.Itoa(status) + " " + http.StatusText(status))
+}
+
+// proxyRefusal is the status with which a proxy has refused a tunnel.
+type proxyRefusal int
+
+func (status proxyRefusal) Error() string { return answers(int(status)) }
+
+// noAnswer judges the error of a request. connected says whether that had got a connection. proxy is nil if the request had none.
+func noAnswer(err error, connected bool, proxy *url.URL) sender.Outcome {
+	what, cure := describe(err)
+	status, refused := errors.AsType[proxyRefusal](err)
+	proxyAway := match.When(func(e *net.OpError) bool { return e.Op == "proxyconnect" })(err)
+	switch {
+	case refused:
+		what = "the proxy " + proxy.Host + " " + status.Error()
+		cure = checkProxy
+	case proxyAway:
+		what = "the proxy " + proxy.Host + " cannot be reached: " + what
+		cure = checkProxy
+	}
+	switch {
+	case !connected || cure != "": // with TLS 1.3, a server rejects a certificate after the handshake
+		return sender.Outcome{Meaning: sender.Blocked, General: true, What: "cannot be reached: " + what, Cure: cure}
+	case isTimeout(err):
+		return sender.Outcome{Meaning: sender.TimedOut, What: "does not answer: " + what}
+	}
+	return sender.Outcome{Meaning: sender.Failed, What: "does not answer: " + what}
 }
 
 var isTimeout = match.When(func(e net.Error) bool { return e.Timeout() })

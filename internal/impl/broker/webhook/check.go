@@ -7,7 +7,6 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +15,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/impl/broker/sender"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/route"
 )
@@ -69,10 +69,10 @@ func (b Broker) each(ctx context.Context, check func(*client, context.Context, *
 func (c *client) check(ctx context.Context, found *finding.List) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	if err := c.authorize(ctx, http.Header{}); err != nil {
-		found.Add(finding.Failure, "login", err.Error(), whyEndpoint, "correct "+c.tokens.Key)
+	if _, err := c.token(ctx); err != nil {
+		found.Add(finding.Failure, "login", err.Error(), whyEndpoint, "correct "+c.Key()+".oauth")
 	}
-	if proxy, _ := c.transport.Proxy(&http.Request{URL: c.url}); proxy != nil {
+	if c.proxy() != nil {
 		found.Add(finding.Note, "connection", "unknown: "+c.name+" is behind a proxy", "only `walferry doctor --send-test-event` can check it")
 		return
 	}
@@ -82,8 +82,8 @@ func (c *client) check(ctx context.Context, found *finding.List) {
 	}
 	conn, err := dial(ctx, "tcp", net.JoinHostPort(c.url.Hostname(), cmp.Or(c.url.Port(), port)))
 	if err != nil {
-		a := noAnswer(err, false)
-		found.Add(finding.Failure, "connection", c.name+" "+a.what, whyEndpoint, cmp.Or(a.cure, "start the receiver, or "+checkURL))
+		a := noAnswer(err, false, nil)
+		found.Add(finding.Failure, "connection", c.name+" "+a.What, whyEndpoint, cmp.Or(a.Cure, "start the receiver, or "+checkURL))
 		return
 	}
 	_ = conn.Close() // nothing was sent
@@ -94,22 +94,21 @@ func (c *client) check(ctx context.Context, found *finding.List) {
 func (c *client) probe(ctx context.Context, found *finding.List) {
 	const name = "walferry.test"
 	id, now := "test_"+rand.Text(), time.Now()
-	m := &message{Data: flight{id: id}}
+	m := &message{}
+	m.Data.Own.id = id
 	m.Topic, m.Time = name, now
 	m.Value = fmt.Appendf(nil, `{"id":%q,"type":%q,"timestamp":%q,"version":null,"data":{}}`, id, name, now.UTC().Format(time.RFC3339))
 	m.Add(event.HeaderID, []byte(id))
-	l := newLayout(Broker{}, broker.Config{Sources: []*config.Routing{{}}})
-	r := l.single(m)
-	if c.Batch > 1 {
-		r = l.batch([]*message{m})
-	}
-	switch a := c.post(ctx, r); a.meaning {
-	case accepted:
-		found.OK("test event", "%s answers %d", c.name, a.status)
-	case refused:
-		found.Add(finding.Warning, "test event", c.name+" "+a.what, "an event with this answer halts its database, or becomes a dead letter",
+	l := newLayout("", broker.Config{Sources: []*config.Routing{{}}})
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	switch a := c.post(ctx, l.request([]*message{m}, c.Batch > 1)); a.Meaning {
+	case sender.Accepted:
+		found.OK("test event", "%s %s", c.name, a.What)
+	case sender.Refused:
+		found.Add(finding.Warning, "test event", c.name+" "+a.What, "an event with this answer halts its database, or becomes a dead letter",
 			"let the receiver answer 2xx to the type "+name+", and 401 to a wrong signature")
 	default:
-		found.Add(finding.Failure, "test event", c.name+" "+a.what, whyEndpoint, cmp.Or(a.cure, "see the log of the receiver"))
+		found.Add(finding.Failure, "test event", c.name+" "+a.What, whyEndpoint, cmp.Or(a.Cure, "see the log of the receiver"))
 	}
 }

@@ -13,13 +13,13 @@ import (
 	"net/http/httptrace"
 	"net/url"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/oauth"
+	"github.com/walferry/walferry/internal/impl/broker/sender"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/retryafter"
 )
@@ -36,8 +36,7 @@ type client struct {
 	url  *url.URL
 	name string // for people; a path or a query may be secret
 
-	tokens   *oauth.Source // nil without OAuth
-	fetching chan struct{} // a lock, so that parallel requests share one new token
+	tokens *oauth.Shared // nil without OAuth
 
 	mu        sync.Mutex
 	login     config.WebhookLogin
@@ -50,9 +49,9 @@ func newClient(w config.Webhook) (*client, error) {
 	if err != nil {
 		return nil, hint.Errorf(checkURL, "%s has no valid URL", w.Key())
 	}
-	c := &client{Webhook: w, url: u, name: fmt.Sprintf("%s (%s://%s)", w.Key(), u.Scheme, u.Host), fetching: make(chan struct{}, 1)}
+	c := &client{Webhook: w, url: u, name: fmt.Sprintf("%s (%s://%s)", w.Key(), u.Scheme, u.Host)}
 	if w.UsesOAuth() {
-		c.tokens = &oauth.Source{OAuth: w.OAuth, Key: w.Key() + ".oauth"}
+		c.tokens = oauth.Share(w.OAuth, w.Key()+".oauth")
 	}
 	if _, _, err := c.current(); err != nil {
 		return nil, &config.SecretsError{Err: err}
@@ -77,7 +76,7 @@ func (c *client) current() (config.WebhookLogin, *http.Transport, error) {
 			TLSClientConfig: login.TLS.Clone(), TLSHandshakeTimeout: c.Timeout,
 			ForceAttemptHTTP2: true, HTTP2: &http.HTTP2Config{SendPingTimeout: 15 * time.Second}, // else a dead connection gets every request
 			MaxConnsPerHost: c.Concurrency, MaxIdleConnsPerHost: c.Concurrency, IdleConnTimeout: 30 * time.Second,
-			MaxResponseHeaderBytes: maxAnswer, DisableCompression: true,
+			MaxResponseHeaderBytes: maxAnswer, DisableCompression: true, OnProxyConnectResponse: checkTunnel,
 		}
 	}
 	c.login, c.loaded = login, time.Now()
@@ -90,41 +89,52 @@ func sameCertificates(a, b *tls.Config) bool {
 	})
 }
 
-// post signs and sends a request. After an answer that may be due to the login, the next request has a fresh one.
-func (c *client) post(ctx context.Context, r request) answer {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
+// checkTunnel keeps the status of a proxy's refusal, of which the transport's own error has only the proxy's text.
+func checkTunnel(_ context.Context, _ *url.URL, _ *http.Request, answer *http.Response) error {
+	if answer.StatusCode != http.StatusOK {
+		return proxyRefusal(answer.StatusCode)
+	}
+	return nil
+}
+
+// proxy returns the proxy before the endpoint, or nil.
+func (c *client) proxy() *url.URL {
+	proxy, _ := http.ProxyFromEnvironment(&http.Request{URL: c.url}) // after an error, each request fails with it
+	return proxy
+}
+
+// post signs and sends a request. After an answer that may be due to the login, a later request has a fresh one.
+func (c *client) post(ctx context.Context, r request) sender.Outcome {
 	login, transport, err := c.current()
+	var token string
 	if err == nil {
-		err = c.authorize(ctx, r.header)
+		token, err = c.token(ctx)
 	}
 	if err != nil {
-		return answer{meaning: blocked, general: true, what: "has no login: " + err.Error()}
+		return sender.Outcome{Meaning: sender.Blocked, General: true, What: "has no login: " + err.Error()}
 	}
 	r.header.Set("User-Agent", "walferry")
 	maps.Copy(r.header, login.Header)
-	r.sign(login.Keys, time.Now())
-	a := c.exchange(ctx, transport, r)
-	if a.status == http.StatusUnauthorized && c.tokens != nil {
-		c.tokens.Forget()
+	if token != "" {
+		r.header.Set("Authorization", "Bearer "+token)
 	}
-	if a.meaning == blocked {
+	r.sign(login.Keys, time.Now())
+	o := c.exchange(ctx, transport, r)
+	if token != "" && o.Cure == checkLogin {
+		c.tokens.Rejected(token)
+	}
+	if o.Meaning == sender.Blocked {
 		c.mu.Lock()
 		c.loaded = time.Time{}
 		c.mu.Unlock()
 	}
-	return a
+	return o
 }
 
-// authorize adds the bearer token, if the endpoint has one. Its errors may be shown.
-func (c *client) authorize(ctx context.Context, header http.Header) error {
+// token returns the bearer token, or "" if the endpoint needs none. Its errors may be shown.
+func (c *client) token(ctx context.Context) (string, error) {
 	if c.tokens == nil {
-		return nil
-	}
-	select {
-	case c.fetching <- struct{}{}:
-		defer func() { <-c.fetching }()
-	case <-ctx.Done(): // Token will not wait either
+		return "", nil
 	}
 	token, err := c.tokens.Token(ctx)
 	if e, ok := errors.AsType[*url.Error](err); ok {
@@ -132,38 +142,35 @@ func (c *client) authorize(ctx context.Context, header http.Header) error {
 		if retryafter.Of(err) > 0 {
 			what = "it asks to wait"
 		}
-		return fmt.Errorf("%s.token_url %w: %s", c.tokens.Key, oauth.ErrNoToken, what)
+		return "", fmt.Errorf("%s.oauth.token_url %w: %s", c.Key(), oauth.ErrNoToken, what)
 	}
-	header.Set("Authorization", "Bearer "+token)
-	return err
+	return token, err
 }
 
-func (c *client) exchange(ctx context.Context, transport *http.Transport, r request) answer {
+func (c *client) exchange(ctx context.Context, transport *http.Transport, r request) sender.Outcome {
 	ctx, abort := context.WithCancel(ctx)
 	defer abort()
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 	out, err := http.NewRequestWithContext(ctx, http.MethodPost, c.URL.Reveal(), bytes.NewReader(r.body))
 	if err != nil {
-		return noAnswer(err, false)
+		return noAnswer(err, false, nil)
 	}
 	out.Header = r.header
 	in, err := transport.RoundTrip(out)
 	if err != nil {
-		return noAnswer(err, connected.Load())
+		return noAnswer(err, connected.Load(), c.proxy())
 	}
 	defer in.Body.Close()
+	if in.StatusCode == http.StatusProxyAuthRequired && c.proxy() != nil { // without TLS, there is no tunnel
+		return noAnswer(proxyRefusal(in.StatusCode), false, c.proxy())
+	}
 	var body []byte
 	if in.ContentLength != 0 {
 		defer time.AfterFunc(time.Second, abort).Stop()
 		body, _ = io.ReadAll(io.LimitReader(in.Body, maxAnswer)) // the status counts even if the body never ends
 	}
-	return answerOf(in.StatusCode, in.Header, body)
-}
-
-// explain returns an answer as a sentence for the operator.
-func (c *client) explain(a answer) string {
-	return strings.TrimSuffix(c.name+" "+a.what+": "+a.cure, ": ")
+	return outcomeOf(in.StatusCode, in.Header, body)
 }
 
 // close must not run beside a request.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/impl/broker/sender"
 	"github.com/walferry/walferry/internal/testkit/receiver"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
@@ -93,7 +94,7 @@ func (d *destination) LoseAnswer() (lost func() bool) {
 
 func (d *destination) Reject(_ *testing.T, topic string) error {
 	d.statuses.Store(topic, http.StatusUnprocessableEntity)
-	return errRefused
+	return sender.ErrRefused
 }
 
 func (d *destination) Unbind(_ *testing.T, topic string) (bind func()) {

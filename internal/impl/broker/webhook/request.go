@@ -5,8 +5,6 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
-	"encoding/binary"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -21,6 +19,8 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/impl/broker/sender"
+	"github.com/walferry/walferry/internal/impl/broker/window"
 	"github.com/walferry/walferry/route"
 )
 
@@ -44,6 +44,18 @@ const (
 	maxHeaders         = 32 << 10 // of an event, with its key
 )
 
+// elementBytes is about what an event needs in a batch besides its own bytes.
+const elementBytes = 400
+
+// message is an event on its way.
+type message = sender.Message[content]
+
+// content is what a request needs of an event besides its route.Message.
+type content struct {
+	id     string
+	column uint32 // the type of the payload; 0 if the value does not come from that column
+}
+
 // request is a request without its signature. It shares no memory with a message.
 type request struct {
 	header http.Header
@@ -65,52 +77,45 @@ func (r request) sign(keys [][]byte, now time.Time) {
 
 // layout turns events into requests.
 type layout struct {
-	database, replay string
-	sources          []*config.Routing
+	ids     *window.IDs
+	sources []*config.Routing
 	// own are the headers of every event that are HTTP headers too, besides those that its source names. A row cannot choose such a name.
 	own []string
 }
 
-func newLayout(b Broker, cfg broker.Config) *layout {
-	l := &layout{database: b.Database, sources: cfg.Sources, own: []string{
+func newLayout(database string, cfg broker.Config) *layout {
+	l := &layout{ids: window.NewIDs(database, cfg), sources: cfg.Sources, own: []string{
 		event.HeaderID, event.HeaderSource, event.HeaderReplay, event.HeaderClaimCheck, event.HeaderDatabase, "traceparent", "tracestate",
 	}}
 	if cfg.Route.PositionHeader != "" {
 		l.own = append(l.own, cfg.Route.PositionHeader)
 	}
-	for _, h := range cfg.Route.Headers {
-		if h.Key == event.HeaderReplay && !cfg.Retrying { // a dead letter may have arrived, although its answer has not
-			l.replay = string(h.Value)
-		}
-	}
 	return l
 }
 
-// prepare notes what a request needs of ev.
-func (l *layout) prepare(m *message, ev *decode.Event) error {
+// prepare notes what a request needs of ev, and returns its size in a batch.
+func (l *layout) prepare(m *message, ev *decode.Event) (int, error) {
 	size := len(m.Key)
 	for _, h := range m.Headers {
 		size += len(h.Key) + len(h.Value)
 	}
 	if size > maxHeaders {
-		return route.Reject(route.TooLarge, "its key and headers have %d bytes, and the limit for webhooks is %d", size, maxHeaders)
+		return 0, route.Reject(route.TooLarge, "its key and headers have %d bytes, and the limit for webhooks is %d", size, maxHeaders)
 	}
-	m.Data.id = identify("msg_", []byte(l.database), []byte(l.replay), []byte(m.Topic), ev.ID, ev.AggregateID, ev.Type, ev.Payload)
+	own := &m.Data.Own
+	own.id = "msg_" + l.ids.OfEvent(&m.Ref, ev)
 	if ev.Layout != nil && ev.Payload != nil && !m.Claimed {
-		m.Data.column = ev.Layout.Types[decode.RolePayload].OID
+		own.column = ev.Layout.Types[decode.RolePayload].OID
 	}
-	return nil
+	return len(m.Buffer) + elementBytes, nil
 }
 
-// identify returns a webhook-id. That of an event has no position, so it is the same if the row is read from its table. It has the content,
-// because receivers drop what they take for a duplicate, and ids of an outbox need not be unique.
-func identify(prefix string, parts ...[]byte) string {
-	h := sha256.New()
-	for _, part := range parts {
-		h.Write(binary.BigEndian.AppendUint32(nil, uint32(len(part))))
-		h.Write(part)
+// request returns the request for messages. Without asArray, there is only one.
+func (l *layout) request(messages []*message, asArray bool) request {
+	if asArray {
+		return l.batch(messages)
 	}
-	return prefix + hex.EncodeToString(h.Sum(nil)[:16])
+	return l.single(messages[0])
 }
 
 // single returns the request for one event.
@@ -126,7 +131,7 @@ func (l *layout) single(m *message) request {
 		return r
 	}
 	r.header.Set(headerType, typeJSON)
-	switch column := m.Data.column; {
+	switch column := m.Data.Own.column; {
 	case m.Value == nil:
 		r.body = []byte("null")
 	case source.Format == config.Payload && source.ContentType != "" && !m.Claimed:
@@ -163,7 +168,7 @@ func (l *layout) headers(m *message, source *config.Routing, cloudEvent bool) ht
 		all = append(all, pair)
 	}
 	header.Set(headerAll, strings.Join(all, "&"))
-	header.Set(headerID, m.Data.id)
+	header.Set(headerID, m.Data.Own.id)
 	header.Set(headerTopic, escape([]byte(m.Topic)))
 	if m.Key != nil {
 		header.Set(headerKey, escape(m.Key))
@@ -198,7 +203,7 @@ func (l *layout) batch(messages []*message) request {
 			headers[strings.ToLower(name)] = values[0]
 		}
 		encoded, _ := json.Marshal(headers) // marshaling strings cannot fail
-		body, ids[i] = append(append(body, `,{"headers":`...), encoded...), []byte(m.Data.id)
+		body, ids[i] = append(append(body, `,{"headers":`...), encoded...), []byte(m.Data.Own.id)
 		embedded := isJSON(r)
 		if embedded {
 			body = append(append(body, `,"body":`...), r.body...)
@@ -209,7 +214,7 @@ func (l *layout) batch(messages []*message) request {
 		body = append(body, '}')
 	}
 	body[0] = '[' // instead of the first comma
-	header := http.Header{headerID: {identify("batch_", ids...)}, headerType: {typeJSON}, headerBatch: {strconv.Itoa(len(messages))}}
+	header := http.Header{headerID: {"batch_" + window.Digest(ids...)}, headerType: {typeJSON}, headerBatch: {strconv.Itoa(len(messages))}}
 	return request{header, append(body, ']')}
 }
 

@@ -126,6 +126,9 @@ func (s *Sink[T]) Drop(m *Message[T], err error) {
 // pass removes m, and releases the next message of its key. The caller holds s.mu.
 func (s *Sink[T]) pass(m *Message[T]) {
 	s.remove(m)
+	s.kept -= m.kept
+	m.kept = 0
+	m.fallback = nil
 	if m.next != nil && m.next.sent.IsZero() { // otherwise it is in the same batch
 		s.release(m.next)
 	} else if s.last[m.key] == m {

@@ -3,6 +3,8 @@
 // Such a broker keeps the order of a key only if the key has one unanswered message at a time. So later messages of that key wait here, while
 // other keys are pipelined. The topic is no part of the key, because one stream or queue may get several topics. Messages without a key have
 // no order. A Link that is a Batcher gets several messages of a busy key at a time.
+//
+// The package also has what such brokers share besides the order: dead letters after a refusal, and the ids by which duplicates are dropped.
 package window
 
 import (
@@ -56,7 +58,14 @@ type Message[T any] struct {
 	Tries int // how often it was given to Send
 	Data  T
 
-	number    uint64 // in the order of Publish
+	// Link.Prepare may set the following.
+	Lane      int  // only messages of one lane wait for each other
+	Refusable bool // it needs the dead letter that it may become; see Refuser
+	Trial     bool // Publish waits for the answer, and returns the error of Drop
+
+	fallback  broker.Fallback // may be nil
+	kept      int             // bytes in fallback; a row can be much larger than its message
+	number    uint64          // in the order of Publish
 	committed time.Time
 	key       uint64
 	place     int // one more than that of the message before it with its key
@@ -78,6 +87,8 @@ type Sink[T any] struct {
 	router  *route.Router
 	seed    maphash.Seed
 
+	fallbacks broker.Fallbacks // may be nil
+
 	work, progress chan struct{} // wake the sender, and Publish or Flush
 	closing        chan struct{}
 	close          sync.Once
@@ -94,6 +105,7 @@ type Sink[T any] struct {
 	free    []*Message[T]
 	open    int // messages whose done callback has not returned
 	bytes   int
+	kept    int // bytes in the fallbacks of the pending messages
 	sent    int
 	failed  error
 	waits   waits
@@ -131,13 +143,27 @@ func (s *Sink[T]) Publish(ctx context.Context, ev *decode.Event, at time.Time, d
 	}
 	m.Ref, m.Tries, m.at, m.done, m.size = route.Ref(ev, m.Topic), 0, at, done, len(m.Buffer)
 	m.committed = ev.Committed
+	m.Refusable = false
+	m.Trial = false
 	if err := s.link.Prepare(ctx, m, ev); err != nil {
 		if poison, ok := errors.AsType[*route.PoisonError](err); ok {
 			return &route.PoisonError{EventRef: m.Ref, Kind: poison.Kind, Reason: poison.Reason}
 		}
 		return err
 	}
-	m.key = maphash.Bytes(s.seed, m.Key) // two keys with one hash only wait for each other
+	m.key = maphash.Bytes(s.seed, m.Key) + uint64(m.Lane) // two keys with one hash only wait for each other
+	if m.Refusable && s.MakesLetters() {
+		m.fallback = s.fallbacks.Keep(ev)
+		m.kept = m.fallback.Size()
+	}
+	if m.Trial {
+		return s.try(ctx, m)
+	}
+	return s.enter(ctx, m)
+}
+
+// enter queues m as soon as there is room.
+func (s *Sink[T]) enter(ctx context.Context, m *Message[T]) error {
 	for {
 		if added, err := s.add(m); added || err != nil {
 			return err
@@ -164,9 +190,12 @@ func (s *Sink[T]) take() (m *Message[T], err error) {
 func (s *Sink[T]) add(m *Message[T]) (added bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failed != nil || s.open > 0 && (s.open >= s.limits.Pending || s.bytes+m.size > s.cfg.MaxBuffered) {
+	tooLarge := s.bytes+m.size > s.cfg.MaxBuffered || s.kept > s.cfg.MaxBuffered
+	full := s.open > 0 && (s.open >= s.limits.Pending || tooLarge)
+	if s.failed != nil || full {
 		return false, s.failed
 	}
+	s.kept += m.kept
 	m.index, s.pending = len(s.pending), append(s.pending, m)
 	s.open, s.bytes = s.open+1, s.bytes+m.size
 	s.added++
@@ -266,5 +295,8 @@ func (s *Sink[T]) Close() {
 		close(s.closing)
 		s.link.Close()
 		s.goroutines.Wait()
+		if s.fallbacks != nil {
+			s.fallbacks.Close()
+		}
 	})
 }

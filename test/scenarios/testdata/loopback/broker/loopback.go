@@ -41,7 +41,9 @@ func (Broker) Classify(err error) (class sink.Class, hint string, ok bool) {
 }
 
 // Traits implements broker.Broker.
-func (b Broker) Traits() broker.Traits { return broker.Traits{Name: "the listener at " + b.Config.URL} }
+func (b Broker) Traits() broker.Traits {
+	return broker.Traits{Name: "the listener at " + b.Config.URL, SeparatesPrefixes: true}
+}
 
 // link implements window.Link. It keeps the body of the request with each message.
 type link struct {

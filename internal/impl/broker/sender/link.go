@@ -1,0 +1,195 @@
+package sender
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/impl/broker/window"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/route"
+)
+
+// endpoint is an Endpoint in use. link.mu guards all but its settings and count.
+type endpoint[T any] struct {
+	Endpoint[T]
+	count func(outcome, status string)
+
+	pace    pace
+	blame   blame
+	queue   queue[T]
+	active  int  // requests
+	waking  bool // a timer will dispatch
+	letters failedLetters
+}
+
+func newEndpoint[T any](settings Endpoint[T], cfg broker.Config) *endpoint[T] {
+	e := &endpoint[T]{Endpoint: settings, pace: newPace(settings.Concurrency, settings.Timeout), count: func(string, string) {}}
+	if cfg.Outcomes != nil {
+		e.count = cfg.Outcomes(e.Name, meanings)
+	}
+	return e
+}
+
+// link implements window.Link. The window gives it one message of each key and endpoint at a time, so it may send them in any order.
+type link[T any] struct {
+	destination Destination[T]
+	out         *window.Sink[Flight[T]]
+	endpoints   []*endpoint[T] // by the lane of a message
+	retrying    bool
+	isDraining  func() bool // may be nil
+
+	alive    context.Context
+	stop     context.CancelFunc
+	requests sync.WaitGroup
+
+	mu      sync.Mutex
+	backlog backlog
+	halt    *halt // nil until an event is refused that cannot become a dead letter
+}
+
+// halt is a refusal that will fail the sink. Earlier events are still delivered, so that the bridge halts right before this one.
+type halt struct {
+	number uint64
+	err    error
+}
+
+// Prepare implements window.Link.
+func (l *link[T]) Prepare(_ context.Context, m *Message[T], ev *decode.Event) (err error) {
+	m.Lane = slices.IndexFunc(l.endpoints, func(e *endpoint[T]) bool { return route.Allows(e.Topics, m.Topic) })
+	if m.Lane < 0 {
+		return route.Reject(route.Unroutable, "no %s of %s takes its topic", l.destination.Noun, l.destination.Key)
+	}
+	e := l.endpoints[m.Lane]
+	m.Refusable = true
+	m.Trial = l.retrying
+	m.Data = Flight[T]{batch: e.Batch}
+	if m.Data.size, err = l.destination.Prepare(m, ev); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if e.letters.tooMany() {
+		return route.Reject(route.Refused, "it was not tried, because %s", e.letters.last.Explain(e.Name))
+	}
+	m.Data.number = l.backlog.add()
+	return nil
+}
+
+// Send implements window.Link.
+func (l *link[T]) Send(m *Message[T]) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.endpoints[m.Lane].queue.add(m, l.backlog.rank(m.Data.number, m.Data.failures))
+	l.dispatch()
+	return nil
+}
+
+// dispatch starts as many requests as the endpoints may have. The caller holds l.mu.
+func (l *link[T]) dispatch() {
+	drainBegins := !l.backlog.draining && l.isDraining != nil && l.isDraining()
+	if drainBegins {
+		l.backlog.draining = true
+		for _, e := range l.endpoints {
+			e.queue.oldestFirst()
+		}
+	}
+	for slices.ContainsFunc(l.endpoints, l.request) { // in a drain, a request to one endpoint may allow one to another
+	}
+}
+
+// request starts a request to e, and reports whether there was one to start. The caller holds l.mu.
+func (l *link[T]) request(e *endpoint[T]) bool {
+	hasRoom := e.pace.allows(e.active) && !e.waking
+	if len(e.queue) == 0 || !hasRoom || l.alive.Err() != nil {
+		return false
+	}
+	if pause := time.Until(e.pace.resume); pause > 0 {
+		l.wakeAfter(e, pause)
+		return false
+	}
+	batch := l.take(e)
+	if len(batch) == 0 {
+		return false
+	}
+	e.active++
+	parallel := e.active
+	l.requests.Go(func() {
+		l.deliver(e, batch, parallel)
+		l.finish(e)
+	})
+	return true
+}
+
+// wakeAfter dispatches after a pause of e. The caller holds l.mu.
+func (l *link[T]) wakeAfter(e *endpoint[T], pause time.Duration) {
+	e.waking = true
+	l.requests.Go(func() {
+		wait.For(l.alive, pause)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		e.waking = false
+		l.dispatch()
+	})
+}
+
+// take removes the next batch from the queue. It does not wait for more messages. The caller holds l.mu.
+func (l *link[T]) take(e *endpoint[T]) (batch []*Message[T]) {
+	most := e.Batch
+	size := 0
+	for ; len(e.queue) > 0; e.queue.removeFirst() {
+		m := e.queue[0].m
+		if l.halt != nil && m.Data.number > l.halt.number { // it would be sent again after the halt
+			continue
+		}
+		most = min(most, m.Data.batch)
+		size += m.Data.size
+		full := len(batch) >= most || len(batch) > 0 && size > e.BatchBytes
+		if full || !l.backlog.mayBegin(m.Data.number) {
+			break
+		}
+		l.backlog.begin(m.Data.number)
+		e.blame.begin(&m.Data.record)
+		batch = append(batch, m)
+	}
+	return batch
+}
+
+// finish follows each request.
+func (l *link[T]) finish(e *endpoint[T]) {
+	l.mu.Lock()
+	e.active--
+	l.dispatch()
+	h := l.halt
+	isBusy := func(e *endpoint[T]) bool { return e.active > 0 }
+	due := h != nil && h.number == l.backlog.oldest && !slices.ContainsFunc(l.endpoints, isBusy)
+	l.mu.Unlock()
+	if due {
+		l.abort(h.err)
+	}
+}
+
+// forget notes that m has ended. The window reuses m after its Ack.
+func (l *link[T]) forget(m *Message[T]) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.backlog.end(m.Data.number)
+}
+
+// abort fails the sink, and ends all requests.
+func (l *link[T]) abort(err error) {
+	l.out.Abort(err)
+	l.stop()
+}
+
+// Close implements window.Link.
+func (l *link[T]) Close() {
+	l.mu.Lock() // so that dispatch starts nothing during the wait
+	l.stop()
+	l.mu.Unlock()
+	l.requests.Wait()
+	l.destination.Close()
+}
