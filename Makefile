@@ -194,17 +194,17 @@ rabbitmq: servers build ## Test the sink, consume/rabbitmq and examples/rabbitmq
 	$(in_memory); $(with_binary); cd test/services && $(TEST) -tags rabbitmq -count=1 -run 'RabbitMQ|TestSubscribe/rabbitmq' .
 
 .PHONY: webhook
-webhook: servers build ## Test webhooks behind nginx and with the reference verifiers, which it installs (needs pip and npm; KILLS=30)
+webhook: servers build ## Test webhooks with nginx, gunicorn and the reference verifiers, which it installs (needs pip and npm; KILLS=30)
 	sh test/servers/debian.sh nginx usr/sbin/nginx nginx
 	sh test/servers/verifiers.sh
-	$(call with_installed,nginx); $(in_memory); $(with_binary); $(TEST) -tags webhook -count=1 -timeout 30m -parallel 4 -v -run 'Nginx|Verifiers|Kills|SlowTransaction' ./test/webhook -kills $(or $(KILLS),30)
+	$(call with_installed,nginx); $(in_memory); $(with_binary); $(TEST) -tags webhook -count=1 -timeout 30m -parallel 4 -v -run 'Nginx|Gunicorn|Verifiers|Kills|SlowTransaction' ./test/webhook -kills $(or $(KILLS),30)
 
 .PHONY: redis
 redis: ## Test inbox/redisinbox and examples/lock on a real Redis, which it installs unless redis-server is on PATH
 	sh test/servers/debian.sh redis-server usr/bin/redis-server redis-server redis-tools
 	$(call with_installed,redis-server); for module in inbox/redisinbox examples/lock; do (cd $$module && $(TEST) -count=1 -tags redis .) || exit 1; done
 
-PYTHON_FILES := examples/participant/participant.py test/services/testdata/protocol_steps.py
+PYTHON_FILES := examples/participant/participant.py test/services/testdata/protocol_steps.py test/webhook/testdata/slow.py
 
 .PHONY: python
 python: servers .cache/python/installed ## Lint the saga participant in Python, and test it with the cases of the one in Go (needs Python 3.11+)

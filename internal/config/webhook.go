@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/url"
 	"reflect"
 	"slices"
 	"strings"
@@ -32,7 +33,7 @@ type Webhook struct {
 	// Exactly one of Secret and SecretFile is set.
 	Secret     Secret `yaml:"secret"`
 	SecretFile string `yaml:"secret_file"`
-	// Concurrency limits the parallel requests of each database: 1 to 1024. Default 32.
+	// Concurrency is the most parallel requests of each database: 1 to 1024. walferry sends fewer to a slow receiver. Default 32.
 	Concurrency int `yaml:"concurrency" default:"32"`
 	// Batch limits the events of a request: 1 to 1000. Above 1, each body is a JSON array. Default 1.
 	Batch int `yaml:"batch" default:"1"`
@@ -161,7 +162,11 @@ func (d webhookRules) endpoint(w *Webhook) {
 	if strings.ContainsAny(w.URL.Reveal(), "{} ") {
 		d.errorf(path+".url", "must have no spaces and no placeholders: to send topics to different URLs, list an endpoint for each")
 	}
-	d.url(path+".url", w.URL.Reveal(), w.UsesOAuth() || w.Headers != nil || w.HeaderFiles != nil, w.CAFile+w.CertFile != "")
+	if u, err := url.Parse(w.URL.Reveal()); err == nil && u.User != nil {
+		d.errorf(path+".url", "must be a URL without user and password: send them with headers: {Authorization: Basic …}, with USER:PASSWORD in base64")
+	} else {
+		d.url(path+".url", w.URL.Reveal(), w.UsesOAuth() || w.Headers != nil || w.HeaderFiles != nil, w.CAFile+w.CertFile != "")
+	}
 	d.must(1 <= w.Concurrency && w.Concurrency <= 1024, path+".concurrency", "be from 1 to 1024")
 	d.must(1 <= w.Batch && w.Batch <= 1000, path+".batch", "be from 1 to 1000")
 	d.must(time.Second <= w.Timeout && w.Timeout <= 2*time.Minute, path+".timeout", "be from 1s to 2m")

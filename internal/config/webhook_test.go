@@ -24,7 +24,7 @@ func TestWebhookMistakes(t *testing.T) {
 		{"{url: 'https://h'}", "", "sink.webhook.secret is required"},
 		{"{url: 'https://h', secret: s3cret}", "", "24 to 64 bytes"},
 		{"{url: 'https://h', secret: " + webhookSecret + " s3cret}", "", "24 to 64 bytes"},
-		{"{url: 'https://u:s3cret@h'}", "", "without user and password"},
+		{"{url: 'https://u:s3cret@h'}", "", "without user and password: send them with headers: {Authorization"},
 		{"{url: 'https://h/s3cret/{topic}'}", "", "no placeholders"},
 		{"[{VALID, concurrency: 0}]", "", "sink.webhook[0].concurrency must be from 1"},
 		{"[{VALID}, {VALID, topics: a.*}]", "", "sink.webhook[0] takes them"},

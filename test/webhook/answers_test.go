@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -141,4 +142,49 @@ func TestBytesAfterAnAnswerReachNoLog(t *testing.T) {
 	if strings.Contains(bridge.Output(), "s3cret") {
 		t.Error("the log has a part of the answer")
 	}
+}
+
+func TestAKeyWaitsOnlyAtItsOwnEndpoint(t *testing.T) {
+	h := newHook(t, site.WAL)
+	down := "http://" + servers.HeldAddr(t)
+	h.endpoints(fmt.Sprintf("[{url: '%s', secret: %s, topics: '*.invoice'}, %s]", down, receiver.Secret, h.YAML()))
+	h.SetUp()
+	h.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('invoice', 'a', 't', '"i1"')`)
+	h.Write("a1", "a2")
+	bridge := h.Run()
+	h.Expect("a1 a2")
+	h.answer(http.StatusInternalServerError, "")
+	h.Write("a3")
+	bridge.AwaitOutput("cannot be reached")
+	site.Await(t, "the metrics", func() error {
+		_, page := bridge.Get("/metrics")
+		for _, want := range []string{
+			fmt.Sprintf(`endpoint="sink.webhook[0] (%s)",outcome="accepted"} 0`, down),
+			fmt.Sprintf(`endpoint="sink.webhook[1] (%s)",outcome="accepted"} 2`, h.Server.URL),
+			fmt.Sprintf(`endpoint="sink.webhook[1] (%s)",status="500"}`, h.Server.URL),
+		} {
+			if !strings.Contains(page, want) {
+				return fmt.Errorf("they lack %s", want)
+			}
+		}
+		return nil
+	})
+}
+
+func TestAProxyIsNamedWhenItFails(t *testing.T) {
+	h := newHook(t, site.WAL)
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, plantedInAnswer, http.StatusProxyAuthRequired)
+	}))
+	defer proxy.Close()
+	addr := proxy.Listener.Addr().String()
+	withLogin := "http://user:" + plantedInAnswer + "@" + addr
+	h.Env = append(h.Env, "HTTPS_PROXY="+withLogin, "HTTP_PROXY="+withLogin, "NO_PROXY=", "no_proxy=")
+	for _, scheme := range []string{"http", "https"} {
+		h.URL = scheme + "://receiver.invalid" // only the proxy gets this name
+		h.SetUp()
+		h.Do(1, "doctor --send-test-event", "the proxy "+addr+" answers 407", "HTTPS_PROXY")
+	}
+	proxy.Close()
+	h.Do(1, "doctor --send-test-event", "the proxy "+addr+" cannot be reached: connection refused")
 }

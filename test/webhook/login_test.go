@@ -3,6 +3,7 @@ package webhook
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -71,6 +72,48 @@ func TestOAuth(t *testing.T) {
 	h.require("Authorization", "Bearer t2")
 	h.Write("a2")
 	h.Expect("a1 b1 c1 a2")
+}
+
+// The token has no known lifetime, the receiver revokes it with 403, and then the token server hangs.
+func TestATokenIsUsedForAsLongAsItWorks(t *testing.T) {
+	h := newHook(t, site.WAL)
+	var tokens atomic.Int32
+	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		n := tokens.Add(1)
+		if n > 2 {
+			<-t.Context().Done()
+		}
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprintf(w, `{"access_token": "t%d"}`, n)
+	}))
+	t.Cleanup(issuer.Close)
+	h.Options = fmt.Sprintf(", oauth: {token_url: '%s', client_id: ferry, client_secret: right}", issuer.URL)
+	h.SetUp()
+	h.backlog(100, "i")
+	bridge := h.Run()
+	h.awaitEvents(100)
+	if got := tokens.Load(); got != 1 {
+		t.Errorf("got %d requests for a token, want 1", got)
+	}
+	h.SetJudge(func(_ http.ResponseWriter, r *http.Request, events []receiver.Event) int {
+		if r.Header.Get("Authorization") != "Bearer t2" || string(events[0].Key) == "b" {
+			return http.StatusForbidden
+		}
+		return http.StatusOK
+	})
+	h.pass("a1")
+	h.Write("b1")
+	site.Await(t, "the third request for a token", func() error {
+		if tokens.Load() < 3 {
+			return errors.New("it has not come")
+		}
+		return nil
+	})
+	h.Write("a2")
+	h.awaitEvents(102)
+	if strings.Contains(bridge.Output(), "has no login") {
+		t.Error("a request has waited for the token server")
+	}
 }
 
 func TestCertificates(t *testing.T) {

@@ -104,6 +104,21 @@ func (h hook) awaitEvents(n int) []receiver.Event {
 	return h.Events()
 }
 
+// backlog inserts n events in one transaction. Their payloads are the numbers i from 0 on, and key is an expression with i.
+func (h hook) backlog(n int, key string) {
+	h.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', `+key+`, 't', to_jsonb(i) FROM generate_series(0, $1::int - 1) i`, n)
+}
+
+// duplicates returns how many events have come with a webhook-id that an earlier one had.
+func (h hook) duplicates() int {
+	events := h.Events()
+	ids := map[string]bool{}
+	for _, e := range events {
+		ids[e.WebhookID] = true
+	}
+	return len(events) - len(ids)
+}
+
 // firsts returns the texts of a key's events, without those whose webhook-id has come before.
 func (h hook) firsts(key string) string {
 	var texts []string

@@ -29,7 +29,7 @@ func TestRefusalsCostNoSessionAndNoDuplicate(t *testing.T) {
 		if status := bridge.AwaitStatus(); status["sessions"] != 1.0 || status["events"] != 326.0 || len(h.Events()) != 326 {
 			h.T.Errorf("got %d events and %v, want 326 in one session", len(h.Events()), status)
 		}
-		h.Do(0, "dlq list", "the endpoint answers 422")
+		h.Do(0, "dlq list", "the endpoint 'sink.webhook ("+h.Server.URL+")' answers 422")
 		h.Do(0, "audit")
 		h.Do(0, "prune --keep 1ms")
 		h.AwaitQuery("175", "SELECT count(*) FROM outbox o JOIN walferry_state.dead_letters l ON encode(l.id, 'escape') = o.id::text")
@@ -54,7 +54,7 @@ func TestTheBridgeHaltsAtTheFirstRefusal(t *testing.T) {
 		h.answer(http.StatusBadRequest, "bad")
 		h.Write("a1", "a2", "a3", "a-bad", "b-bad", "a4", "b2")
 		bridge := h.Run()
-		bridge.AwaitState("failed", "the endpoint answers 400")
+		bridge.AwaitState("failed", "answers 400")
 		h.Expect("a1 a2 a3")
 		at := regexp.MustCompile(`dlq add .* (\S+)\n`).FindStringSubmatch(h.AwaitDo(0, "dlq show", "dlq add", h.IDOf("a-bad")))
 		h.Do(0, "dlq add --same-reason "+at[1])
@@ -126,6 +126,43 @@ func TestAPersonCanGiveUpAnEventWhateverTheAnswer(t *testing.T) {
 	})
 }
 
+// Django answers so if the host is not in ALLOWED_HOSTS.
+func TestAnEndpointThatRefusesEverythingKeepsItsBacklog(t *testing.T) {
+	eachWay(t, func(h hook) {
+		h.SetUp(letters)
+		h.answer(http.StatusBadRequest, "")
+		h.backlog(300, "i % 100")
+		h.Run().AwaitState("blocked", "answers 400", "refused several events in a row")
+		h.AwaitDo(1, "status", "answers 400")
+		h.awaitLetters("5 refused")
+		h.SetJudge(nil)
+		h.awaitEvents(295)
+		h.Do(0, "dlq retry", "5 published")
+		if got := len(h.Events()); got != 300 {
+			h.T.Errorf("got %d events, want 300", got)
+		}
+	})
+}
+
+func TestARunOfBadEventsPassesAfterADecisionOrAGoodEvent(t *testing.T) {
+	eachWay(t, func(h hook) {
+		h.SetUp(letters)
+		h.answer(http.StatusUnprocessableEntity, "bad")
+		h.Write(slices.Repeat([]string{"a-bad"}, 40)...)
+		h.Run()
+		at := regexp.MustCompile(`dlq add .* (\S+)\n`).FindStringSubmatch(h.AwaitDo(0, "dlq show", "failing at event", "dlq add"))
+		h.awaitLetters("5 refused")
+		h.Do(0, "dlq add --same-reason "+at[1])
+		h.awaitLetters("40 refused")
+
+		h.pass("z1")
+		h.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', i, 't', '"bad"' FROM generate_series(1, 20) i`)
+		h.AwaitDo(0, "dlq show", "failing at event")
+		h.pass("z2")
+		h.awaitLetters("60 refused")
+	})
+}
+
 // The sink itself stores the dead letter of an event that is in flight.
 func TestALetterThatTheStoreRefusesHaltsAtItsEvent(t *testing.T) {
 	eachWay(t, func(h hook) {
@@ -168,7 +205,7 @@ func TestLettersThatKeepFailingDoNotHideTheOthers(t *testing.T) {
 	h := newHook(t, site.WAL)
 	h.SetUp(letters)
 	h.answer(http.StatusUnprocessableEntity, "-")
-	h.Write(append(slices.Repeat([]string{"a-bad"}, 12), "a-good")...)
+	h.Write(append(slices.Repeat([]string{"a-bad", "a-bad", "a-bad", "a1"}, 4), "a-good")...)
 	h.Run()
 	h.pass("z1")
 	h.answer(http.StatusServiceUnavailable, "-")

@@ -43,6 +43,52 @@ func TestARowSetsNoHTTPHeaders(t *testing.T) {
 	}
 }
 
+func TestARowCannotFillAConfiguredHeader(t *testing.T) {
+	h := newHook(t, site.WAL)
+	h.createTable("jsonb")
+	h.Exec("ALTER TABLE outbox ADD tenant text")
+	h.SetUp(site.Keys{Table: "columns: {headers: extra}, headers: {X-Tenant: tenant}"})
+	const state = "a=1, b=two words%"
+	h.Exec(`INSERT INTO outbox (id, extra, payload) VALUES ('1', $1, '{}')`, map[string]string{"X-Tenant": "other", "tracestate": state})
+	h.Run()
+	got := h.awaitEvents(1)[0].HTTP
+	if got.Values("X-Tenant") != nil || got.Get("tracestate") != state {
+		t.Errorf("got %v, want no X-Tenant and the tracestate %q", got, state)
+	}
+}
+
+// A receiver that takes the test event must take real ones.
+func TestTheTestEventHasTheFormOfRealEvents(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct{ column, keys, inBody string }{
+		{"jsonb", "format: payload", `"data": {}`},
+		{"jsonb", "format: cloudevents_structured", `"specversion":"1.0"`},
+		{"text", "format: cloudevents_binary", `"data":{}`},
+		{"bytea", "format: payload", `"data":{}`},
+		{"bytea", "content_type: application/x-protobuf", `"data":{}`},
+	} {
+		t.Run(test.column+" "+test.keys, func(t *testing.T) {
+			h := newHook(t, site.WAL)
+			h.createTable(test.column)
+			h.SetUp(site.Keys{Table: test.keys})
+			h.Do(0, "doctor --send-test-event", "answers 204")
+			h.Exec(`INSERT INTO outbox (id, payload) VALUES ('1', '{"data":{}}')`)
+			h.Run()
+			events := h.awaitEvents(2)
+			for _, name := range []string{"Content-Type", "Walferry-Encoding", "Ce-Specversion"} {
+				if got, want := events[0].HTTP.Get(name), events[1].HTTP.Get(name); got != want {
+					t.Errorf("%s: got %q, want %q", name, got, want)
+				}
+			}
+			for _, e := range events {
+				if !strings.Contains(string(e.Value), test.inBody) {
+					t.Errorf("got the body %s for %s, want %s in it", e.Value, e.Topic, test.inBody)
+				}
+			}
+		})
+	}
+}
+
 func TestTheCloudEventsSDKReadsBothModes(t *testing.T) {
 	t.Parallel()
 	for format, encoding := range map[string]binding.Encoding{"binary": binding.EncodingBinary, "structured": binding.EncodingStructured} {

@@ -30,7 +30,7 @@ func (h hook) program(secret, name string, args ...string) (*site.Process, strin
 	h.Check(err)
 	addr, cmd := servers.HeldAddr(h.T), exec.Command(name, args...)
 	_, port, _ := net.SplitHostPort(addr)
-	cmd.Env = append(os.Environ(), "PORT="+port, "WEBHOOK_SECRET="+secret, "PYTHONPATH="+dir+"/python", "PYTHONUNBUFFERED=1", "NODE_PATH="+dir+"/node_modules")
+	cmd.Env = append(os.Environ(), "PORT="+port, "GUNICORN_CMD_ARGS=--reuse-port --bind "+addr, "WEBHOOK_SECRET="+secret, "PYTHONPATH="+dir+"/python", "PYTHONUNBUFFERED=1", "NODE_PATH="+dir+"/node_modules")
 	return site.Launch(h.T, cmd, io.Discard), "http://" + addr
 }
 

@@ -38,3 +38,41 @@ func TestTokensOfAnEndpointAreRenewedInTime(t *testing.T) {
 	after(59*time.Minute, "t3")
 	after(2*time.Minute, ErrNoToken.Error())
 }
+
+func TestOnlyAStandardErrorCodeIsShown(t *testing.T) {
+	for code, shown := range map[string]bool{"invalid_client": true, "s3cret": false} {
+		s, _ := endpoint(t, http.StatusUnauthorized, fmt.Sprintf(`{"error": %q}`, code))
+		if _, err := s.Token(t.Context()); err == nil || strings.Contains(err.Error(), code) != shown {
+			t.Errorf("%s: got %v", code, err)
+		}
+	}
+}
+
+func TestASharedTokenIsRenewedInTheBackground(t *testing.T) {
+	source, requests := endpoint(t, http.StatusOK, `{"access_token": "t", "expires_in": 3600}`)
+	s := &Shared{source: source}
+	after := func(passed time.Duration, waits bool, want int32) {
+		t.Helper()
+		for _, at := range []*time.Time{&s.expiry, &s.renew, &s.answered} {
+			*at = at.Add(-passed)
+		}
+		if token, _, _ := s.look(); (token == "") != waits {
+			t.Errorf("after %s: got the token %q", passed, token)
+		}
+		s.mu.Lock()
+		fetching := s.fetching
+		s.mu.Unlock()
+		if fetching != nil {
+			<-fetching
+		}
+		if got := requests.Load(); got != want {
+			t.Errorf("after %s: got %d requests, want %d", passed, got, want)
+		}
+	}
+	after(0, true, 1)
+	after(29*time.Minute, false, 1)
+	after(2*time.Minute, false, 2)
+	s.Rejected("t")
+	after(askEvery, false, 3)
+	after(61*time.Minute, true, 4)
+}

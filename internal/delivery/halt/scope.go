@@ -49,6 +49,6 @@ func WithoutDetails(reason string) string {
 
 // synonyms makes the reasons for illegal topics of all brokers equal to those of Kafka, which stored decisions may have with any broker.
 var synonyms = strings.NewReplacer("' is not allowed", "' is none of a-z A-Z 0-9 . _ -", " bytes, the limit is", " characters, the limit is",
-	"name: it is empty, . or ..", "name: it is empty")
+	"name: it is empty, . or ..", "name: it is empty", "the endpoint '", "the endpoint'")
 
 var details = regexp.MustCompile(`\d+|'\\?.[^']*'`)

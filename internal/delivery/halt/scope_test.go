@@ -13,3 +13,10 @@ func TestADecisionCoversAnIllegalSubjectByItsFormerReason(t *testing.T) {
 		t.Errorf("got %q, want %q", is, was)
 	}
 }
+
+func TestADecisionCoversARefusalByItsFormerReason(t *testing.T) {
+	was := WithoutDetails("the endpoint answers 400 Bad Request")
+	if is := WithoutDetails("the endpoint 'sink.webhook[1] (https://crm.example.com)' answers 400 Bad Request"); was != is {
+		t.Errorf("got %q, want %q", is, was)
+	}
+}

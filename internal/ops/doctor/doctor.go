@@ -110,7 +110,11 @@ func (o *Options) checkBroker(ctx context.Context) finding.Broker {
 	}
 	k := b.Check(ctx, o.Config, topics)
 	if probed, ok := b.(broker.Probed); ok && o.Probe {
-		k.Take(probed.Probe(ctx))
+		var events []broker.TestEvent
+		for _, db := range o.Databases {
+			events = append(events, testEvents(ctx, wiring.Open(wiring.New(o.Config, db, zerolog.Nop())), &k.List)...)
+		}
+		k.Take(probed.Probe(ctx, events))
 	}
 	return k
 }

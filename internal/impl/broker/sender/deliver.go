@@ -30,8 +30,10 @@ type reason string
 func (r reason) Error() string { return string(r) }
 func (reason) Unwrap() error   { return ErrRefused }
 
-func (e *endpoint[T]) refusal(m *Message[T], what string) refusal {
-	return refusal{&sink.PublishError{EventRef: m.Ref, Err: reason(e.Name + " " + what)}}
+// refusal returns the error of m. The name is in quotes, because halt.WithoutDetails leaves those out when it compares reasons.
+func (l *link[T]) refusal(m *Message[T], what string) refusal {
+	text := fmt.Sprintf("the %s '%s' %s", l.destination.Noun, l.endpoints[m.Lane].Name, what)
+	return refusal{&sink.PublishError{EventRef: m.Ref, Err: reason(text)}}
 }
 
 // failure is a message that must be sent again.
@@ -79,7 +81,7 @@ func (l *link[T]) deliver(e *endpoint[T], batch []*Message[T], parallel int) {
 			o.Cure = cureRefusals
 			failures = append(failures, failure[T]{m, o, alone})
 		default:
-			l.refuse(e, m, o)
+			l.refuse(m, o)
 		}
 	}
 	l.split(e, suspects)
@@ -96,7 +98,7 @@ func (l *link[T]) pass(e *endpoint[T], a attempt) {
 
 // doubtsRefusal reports whether m must not become a dead letter yet, because its endpoint may refuse everything.
 func (l *link[T]) doubtsRefusal(e *endpoint[T], m *Message[T], o Outcome) bool {
-	if !m.DivertsByRule(e.refusal(m, o.What)) {
+	if !m.DivertsByRule(l.refusal(m, o.What)) {
 		return false
 	}
 	l.mu.Lock()
@@ -140,12 +142,12 @@ func (l *link[T]) repeat(e *endpoint[T], failures []failure[T], a attempt) {
 			why = f.Explain(e.Name)
 		}
 		if verdicts[i].lasting && f.alone {
-			letterReason = e.refusal(f.m, f.What).Why()
+			letterReason = l.refusal(f.m, f.What).Why()
 		}
 		switch {
 		case verdicts[i].spent:
-			l.refuse(e, f.m, f.Outcome)
-		case verdicts[i].overdue && l.divert(f.m, e.refusal(f.m, f.What+", for longer than give_up_after")):
+			l.refuse(f.m, f.Outcome)
+		case verdicts[i].overdue && l.divert(f.m, l.refusal(f.m, f.What+", for longer than give_up_after")):
 		default:
 			l.out.AgainBecause(f.m, max(pause, f.Wait), why, letterReason)
 		}
@@ -193,8 +195,8 @@ func (l *link[T]) holdsUp(f failure[T]) bool {
 }
 
 // refuse ends an event that its endpoint does not take.
-func (l *link[T]) refuse(e *endpoint[T], m *Message[T], o Outcome) {
-	switch cause := e.refusal(m, o.What); {
+func (l *link[T]) refuse(m *Message[T], o Outcome) {
+	switch cause := l.refusal(m, o.What); {
 	case l.retrying:
 		l.forget(m)
 		l.out.Drop(m, &route.PoisonError{EventRef: m.Ref, Kind: route.Refused, Reason: cause.Why()})

@@ -3,19 +3,14 @@ package webhook
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/tls"
-	"fmt"
 	"net"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/impl/broker/sender"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/route"
 )
@@ -43,9 +38,6 @@ func (b Broker) Check(ctx context.Context, _ *config.Config, topics []string) fi
 	}
 	return k
 }
-
-// Probe implements broker.Probed.
-func (b Broker) Probe(ctx context.Context) finding.List { return b.each(ctx, (*client).probe) }
 
 // each checks all endpoints at the same time.
 func (b Broker) each(ctx context.Context, check func(*client, context.Context, *finding.List)) finding.List {
@@ -88,27 +80,4 @@ func (c *client) check(ctx context.Context, found *finding.List) {
 	}
 	_ = conn.Close() // nothing was sent
 	found.OK("connection", "%s takes connections; only --send-test-event checks its path and secret", c.name)
-}
-
-// probe posts an event that no outbox has.
-func (c *client) probe(ctx context.Context, found *finding.List) {
-	const name = "walferry.test"
-	id, now := "test_"+rand.Text(), time.Now()
-	m := &message{}
-	m.Data.Own.id = id
-	m.Topic, m.Time = name, now
-	m.Value = fmt.Appendf(nil, `{"id":%q,"type":%q,"timestamp":%q,"version":null,"data":{}}`, id, name, now.UTC().Format(time.RFC3339))
-	m.Add(event.HeaderID, []byte(id))
-	l := newLayout("", broker.Config{Sources: []*config.Routing{{}}})
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
-	switch a := c.post(ctx, l.request([]*message{m}, c.Batch > 1)); a.Meaning {
-	case sender.Accepted:
-		found.OK("test event", "%s %s", c.name, a.What)
-	case sender.Refused:
-		found.Add(finding.Warning, "test event", c.name+" "+a.What, "an event with this answer halts its database, or becomes a dead letter",
-			"let the receiver answer 2xx to the type "+name+", and 401 to a wrong signature")
-	default:
-		found.Add(finding.Failure, "test event", c.name+" "+a.What, whyEndpoint, cmp.Or(a.Cure, "see the log of the receiver"))
-	}
 }

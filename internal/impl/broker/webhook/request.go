@@ -53,7 +53,8 @@ type message = sender.Message[content]
 // content is what a request needs of an event besides its route.Message.
 type content struct {
 	id     string
-	column uint32 // the type of the payload; 0 if the value does not come from that column
+	column uint32   // the type of the payload; 0 if the value does not come from that column
+	unset  []string // the configured headers whose columns are NULL; a row's own header must not take their place
 }
 
 // request is a request without its signature. It shares no memory with a message.
@@ -107,6 +108,11 @@ func (l *layout) prepare(m *message, ev *decode.Event) (int, error) {
 	if ev.Layout != nil && ev.Payload != nil && !m.Claimed {
 		own.column = ev.Layout.Types[decode.RolePayload].OID
 	}
+	for name := range l.sources[m.Ref.Source].Headers {
+		if !slices.ContainsFunc(ev.Headers, func(h decode.Header) bool { return h.Key == name }) {
+			own.unset = append(own.unset, name)
+		}
+	}
 	return len(m.Buffer) + elementBytes, nil
 }
 
@@ -153,13 +159,14 @@ func (l *layout) headers(m *message, source *config.Routing, cloudEvent bool) ht
 	header, all := make(http.Header, 16), make([]string, 0, len(m.Headers))
 	for _, h := range m.Headers {
 		switch attribute, ok := strings.CutPrefix(h.Key, "ce_"); {
+		case slices.Contains(m.Data.Own.unset, h.Key):
 		case cloudEvent && ok:
 			header.Set("ce-"+attribute, escape(h.Value))
 			continue
 		case cloudEvent && h.Key == "content-type": // the format has set it
 			header.Set(headerType, string(h.Value))
 		case h.Value != nil && (source.Headers[h.Key] != "" || slices.Contains(l.own, h.Key)) && header.Values(h.Key) == nil:
-			header.Set(h.Key, escape(h.Value))
+			header.Set(h.Key, fieldValue(h))
 		}
 		pair := url.QueryEscape(h.Key)
 		if h.Value != nil {
@@ -177,6 +184,15 @@ func (l *layout) headers(m *message, source *config.Routing, cloudEvent bool) ht
 		header.Set(headerTime, m.Time.UTC().Format(time.RFC3339Nano))
 	}
 	return header
+}
+
+// fieldValue returns the value of an HTTP header. tracestate has a grammar of its own, with spaces and without escapes.
+func fieldValue(h route.Header) string {
+	isPlain := !bytes.ContainsFunc(h.Value, func(c rune) bool { return c != '\t' && (c < ' ' || c > '~') })
+	if h.Key == "tracestate" && isPlain {
+		return string(h.Value)
+	}
+	return escape(h.Value)
 }
 
 // escape percent-encodes a value, as the HTTP binding of CloudEvents says in section 3.1.3.2.
