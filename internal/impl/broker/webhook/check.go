@@ -6,13 +6,11 @@ import (
 	"crypto/tls"
 	"net"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
-	"github.com/walferry/walferry/route"
 )
 
 const (
@@ -24,18 +22,7 @@ const (
 func (b Broker) Check(ctx context.Context, _ *config.Config, topics []string) finding.Broker {
 	k := finding.Broker{Name: "webhooks", List: b.each(ctx, (*client).check)}
 	k.Answered = !slices.ContainsFunc(k.List, func(f finding.Finding) bool { return f.Status == finding.Failure })
-	uncovered := slices.DeleteFunc(slices.Clone(topics), func(topic string) bool {
-		return slices.ContainsFunc(b.Endpoints, func(w config.Webhook) bool { return route.Allows(w.Topics, topic) })
-	})
-	slices.Sort(uncovered)
-	const why, cure = "an event without an endpoint halts its database, or becomes a dead letter", "add the topic to an endpoint of sink.webhook"
-	for _, topic := range slices.Compact(uncovered) {
-		if strings.Contains(topic, "*") {
-			k.Suspect("topics", "no endpoint takes all of "+topic, why, cure+", or list the topics that occur in allowed_topics")
-		} else {
-			k.Add(finding.Failure, "topics", "no endpoint takes "+topic, why, cure)
-		}
-	}
+	b.destination().CheckTopics(&k, topics)
 	return k
 }
 
