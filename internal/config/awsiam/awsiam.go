@@ -1,4 +1,4 @@
-// Package awsiam makes the tokens that log in to Amazon RDS and Amazon MSK. AWS's libraries find the credentials and sign the tokens.
+// Package awsiam logs in to Amazon RDS, MSK and SQS. AWS's libraries find the credentials and sign the tokens.
 package awsiam
 
 import (
@@ -45,6 +45,7 @@ type Login struct {
 type identity struct {
 	region      string
 	credentials aws.Credentials
+	settings    aws.Config
 }
 
 // RDS returns the password of a Postgres role.
@@ -74,6 +75,20 @@ func (l *Login) MSK(ctx context.Context, broker string) (string, error) {
 	}
 	return token, nil
 }
+
+// Config returns AWS's configuration for a client of the service at host. Its credentials are fixed, so ask again every minute.
+func (l *Login) Config(ctx context.Context, host string) (aws.Config, error) {
+	id, err := l.identify(ctx, host)
+	if err != nil {
+		return aws.Config{}, err
+	}
+	cfg := id.settings.Copy()
+	cfg.Credentials = credentials.StaticCredentialsProvider{Value: id.credentials}
+	return cfg, nil
+}
+
+// Forget drops temporary credentials that AWS has rejected before their end.
+func (l *Login) Forget() { l.temporary.Store(nil) }
 
 // identify returns region and credentials. If temporary ones cannot be renewed, it returns the old ones until they expire.
 func (l *Login) identify(ctx context.Context, host string) (*identity, error) {
@@ -112,7 +127,7 @@ func lookUp(ctx context.Context, region string) (*identity, error) {
 		return nil, hint.Errorf("give the pod, task or instance an IAM role, or set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
 			"no AWS credentials: %v", err)
 	}
-	return &identity{cfg.Region, found}, nil
+	return &identity{cfg.Region, found, cfg}, nil
 }
 
 const regionPattern = `[a-z]{2,4}(?:-[a-z]+)+-[0-9]+`
@@ -120,13 +135,13 @@ const regionPattern = `[a-z]{2,4}(?:-[a-z]+)+-[0-9]+`
 var (
 	regionName = regexp.MustCompile(`^` + regionPattern + `$`)
 	// hostInRegion matches shop.c9akciq32.eu-west-1.rds.amazonaws.com and b-1.shop.a1b2c3.c2.kafka.eu-west-1.amazonaws.com.
-	hostInRegion = regexp.MustCompile(`\.(` + regionPattern + `)(?:\.rds)?\.amazonaws\.com(?:\.cn)?\.?$`)
+	hostInRegion = regexp.MustCompile(`\.(` + regionPattern + `)(?:\.rds|\.vpce)?\.amazonaws\.com(?:\.cn)?\.?$`)
 )
 
 // IsRegion reports whether name has the form of an AWS region.
 func IsRegion(name string) bool { return regionName.MatchString(name) }
 
-// regionOf returns the region in a host name of RDS or MSK, or "". It wins over AWS_REGION, which says where walferry runs.
+// regionOf returns the region in a host name of RDS, MSK or SQS, or "". It wins over AWS_REGION, which says where walferry runs.
 func regionOf(host string) string {
 	if match := hostInRegion.FindStringSubmatch(strings.ToLower(host)); match != nil {
 		return match[1]
