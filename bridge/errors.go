@@ -117,7 +117,7 @@ var rules = []struct {
 		"the column under another name, give that in outbox.former_columns. If only a header needs it, remove it from outbox.headers (docs/guides/migrations.md). Otherwise " + wayOut},
 	{match.Of[*decode.ContractError], Poison, wayOut + "; then correct the table, or what writes such events"},
 	{poisonous(route.Unroutable), Poison, "if topic or allowed_topics is wrong, fix it and run `walferry reload`. Otherwise " + wayOut},
-	{poisonous(route.TooLarge), Poison, wayOut + "; or raise max_record"},
+	{poisonous(route.TooLarge), Poison, wayOut + "; or raise max_record, if that is the limit"},
 	{match.When(func(e *route.PoisonError) bool { return e.Reason == broker.EndsConnection }), Poison, wayOut +
 		"; the log of the broker or the proxy may say why. After a restart, walferry tries the event again"},
 	{poisonous(route.Refused), Poison, wayOut + "; or change the topic"},
