@@ -490,6 +490,16 @@ sink:
   #   cert_file: ""
   #   # The key of that certificate.
   #   key_file: ""
+  # FIFO queues of Amazon SQS; see docs/guides/sqs.md. A single one needs no list. Checkpoints and dead letters are kept in Postgres.
+  sqs:
+  # - # The URL of the queue. Requests go to its host, unless AWS_ENDPOINT_URL names another. Required.
+  #   url: https://sqs.eu-west-1.amazonaws.com/123456789012/events.fifo
+  #   # Patterns of topics. An event goes to the first queue that matches.
+  #   topics: ["*"]
+  #   # The parallel requests of each database, each with up to 10 events: 1 to 1024.
+  #   concurrency: 16
+  #   # The region of the queue. The default is that in the URL, or else that of AWS's configuration.
+  #   aws_region: ""
 
 # Where checkpoints and dead letters are kept. See docs/guides/state.md.
 state:

@@ -37,8 +37,8 @@ func configNewCommand() *cobra.Command {
 	table := cmd.Flags().String("table", "", "outbox `table` that exists, as schema.table")
 	topic := cmd.Flags().String("topic", "", "`topic` of the events, which may have columns such as {type}")
 	brokers := cmd.Flags().String("brokers", "", "brokers of Kafka, as `host:port`, with commas between them")
-	sink := cmd.Flags().String("sink", "kafka", "`broker` that gets the events: kafka, nats, rabbitmq, webhook or file")
-	url := cmd.Flags().String("url", "", "`URL` of the server, with --sink nats, rabbitmq or webhook; with --sink file, a path or - (default events.ndjson)")
+	sink := cmd.Flags().String("sink", "kafka", "`broker` that gets the events: kafka, nats, rabbitmq, webhook, sqs or file")
+	url := cmd.Flags().String("url", "", "`URL` of the server, with --sink nats, rabbitmq or webhook; of the queue, with sqs; with --sink file, a path or - (default events.ndjson)")
 	source, timeout := sourceFlags(cmd), timeoutFlag(cmd, time.Minute)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		given := starter.Flags{DSN: *dsn, Brokers: *brokers, Table: *table, Topic: *topic, URL: *url}

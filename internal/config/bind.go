@@ -34,10 +34,13 @@ func (d binder) bind(n ast.Node, path string, v reflect.Value, tag reflect.Struc
 	case reflect.Map:
 		d.texts(n, path, v.Addr().Interface().(*map[string]string))
 	case reflect.Pointer:
-		if all, ok := v.Addr().Interface().(**Webhooks); ok {
-			d.webhooks(n, path, all)
-		} else {
-			d.secrets(n, path, v.Addr().Interface().(**Secrets))
+		switch into := v.Addr().Interface().(type) {
+		case **Webhooks:
+			bindEndpoints(d, n, path, webhookPath, into)
+		case **Queues:
+			bindEndpoints(d, n, path, sqsPath, into)
+		case **Secrets:
+			d.secrets(n, path, into)
 		}
 	default:
 		d.scalar(n, path, v, tag)

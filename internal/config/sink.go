@@ -18,6 +18,8 @@ type Sink struct {
 	RabbitMQ RabbitMQ `yaml:"rabbitmq"`
 	// Webhook is used if it is not nil. The state is then in Postgres.
 	Webhook *Webhooks `yaml:"webhook"`
+	// SQS is used if it is not nil. The state is then in Postgres.
+	SQS *Queues `yaml:"sqs" fingerprint:"omitzero"`
 
 	// The following keys are other names for those of [Kafka]. After parsing, only Kafka has their values.
 	MaxRecord      Size           `yaml:"max_record"`
@@ -50,6 +52,7 @@ func (s Sink) kinds() []destination {
 		{natsPath, "NATS", s.NATS.IsSet(), func(d *document) sinkRules { return natsRules{d} }, s.NATS.illegalSubject},
 		{rabbitPath, "RabbitMQ", s.RabbitMQ.IsSet(), func(d *document) sinkRules { return rabbitRules{d} }, illegalShortText},
 		{webhookPath, "the endpoint", s.Webhook != nil, func(d *document) sinkRules { return webhookRules{d} }, illegalShortText},
+		{sqsPath, "SQS", s.SQS != nil, func(d *document) sinkRules { return sqsRules{d} }, illegalShortText},
 	}
 }
 
@@ -96,7 +99,7 @@ func (d validator) sink(c *Config) {
 	all := c.Sink.destinations()
 	if len(all) == 0 {
 		if len(c.Kafka.Brokers) == 0 {
-			d.errorf("kafka.brokers", "is required, unless sink.nats, sink.rabbitmq, sink.webhook or sink.file is set")
+			d.errorf("kafka.brokers", "is required, unless sink.nats, sink.rabbitmq, sink.webhook, sink.sqs or sink.file is set")
 		}
 		return
 	}

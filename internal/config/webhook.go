@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"encoding/base64"
 	"errors"
-	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
@@ -13,8 +12,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/goccy/go-yaml/ast"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/route"
@@ -65,6 +62,10 @@ const webhookPath = "sink.webhook"
 
 // Key returns the YAML path of w.
 func (w *Webhook) Key() string { return cmp.Or(w.path, webhookPath) }
+
+func (w *Webhook) setKey(path string) { w.path = path }
+
+func (w *Webhook) patterns() []string { return w.Topics }
 
 // UsesOAuth reports whether requests have a bearer token.
 func (w *Webhook) UsesOAuth() bool { return !reflect.ValueOf(w.OAuth).IsZero() }
@@ -120,23 +121,6 @@ func isWebhookHeader(name string) bool {
 	}, strings.ToLower(name))
 }
 
-// webhooks decodes a list of endpoints. A single one needs no list. Without any, *into stays nil.
-func (d binder) webhooks(n ast.Node, path string, into **Webhooks) {
-	var all Webhooks
-	if n.Type() == ast.SequenceType || n.Type() == ast.NullType {
-		d.list(n, path, reflect.ValueOf(&all).Elem())
-		for i := range all {
-			all[i].path = fmt.Sprintf("%s[%d]", path, i)
-		}
-	} else {
-		all = Webhooks{defaults[Webhook]()}
-		d.mapping(n, path, reflect.ValueOf(all).Index(0))
-	}
-	if len(all) > 0 {
-		*into = &all
-	}
-}
-
 // webhookRules checks the options of webhooks.
 type webhookRules struct{ *document }
 
@@ -149,7 +133,7 @@ func (d webhookRules) check(c *Config) {
 	all := *c.Sink.Webhook
 	for i := range all {
 		d.endpoint(&all[i])
-		d.topics(&all[i], all[:i])
+		checkTopics(d.document, &all[i], all[:i])
 	}
 	if c.Kafka.PositionHeader != "" {
 		d.eventHeader("kafka.position_header", c.Kafka.PositionHeader)
@@ -179,23 +163,6 @@ func (d webhookRules) endpoint(w *Webhook) {
 	if d.oneOf(path, "secret", w.Secret != "", "secret_file", w.SecretFile != "") {
 		_, err := w.Load()
 		d.unusable(err)
-	}
-}
-
-// topics refuses a pattern that can get no event.
-func (d webhookRules) topics(w *Webhook, earlier Webhooks) {
-	patterns := w.Topics
-	if len(patterns) == 0 {
-		patterns = []string{"*"}
-	}
-	for _, pattern := range patterns {
-		switch i := slices.IndexFunc(earlier, func(e Webhook) bool { return route.Allows(e.Topics, pattern) }); {
-		case pattern == "":
-			d.errorf(w.Key()+".topics", "must have no empty pattern")
-		case i >= 0:
-			d.errorf(w.Key(), "would get no event of %s, because %s takes them: an event goes only to the first endpoint that matches",
-				show(pattern), earlier[i].Key())
-		}
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
 	natsbroker "github.com/walferry/walferry/internal/impl/broker/nats"
 	"github.com/walferry/walferry/internal/impl/broker/rabbitmq"
+	"github.com/walferry/walferry/internal/impl/broker/sqs"
 	"github.com/walferry/walferry/internal/impl/broker/webhook"
 	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
 	natsstate "github.com/walferry/walferry/internal/impl/state/nats"
@@ -34,6 +35,7 @@ func brokerKinds() []brokerKind {
 		{"nats", openNATS, stateOfNATS, natsbroker.Broker{}.Classify, natsbroker.IsBadLogin},
 		{"rabbitmq", openRabbitMQ, stateInPostgres, rabbitmq.Broker{}.Classify, match.Is(rabbitmq.ErrLogin)},
 		{"webhook", openWebhook, stateInPostgres, webhook.Broker{}.Classify, func(error) bool { return false }},
+		{"sqs", openSQS, stateInPostgres, sqs.Broker{}.Classify, func(error) bool { return false }},
 		{"kafka", openKafka, stateOfKafka, kafkabroker.Broker{}.Classify, kafkabroker.IsBadLogin},
 	}
 }
@@ -70,6 +72,10 @@ func openRabbitMQ(o Options) broker.Broker {
 
 func openWebhook(o Options) broker.Broker {
 	return webhook.Broker{Endpoints: *o.Sink.Webhook, Database: o.Database.Name, MaxRecords: o.Limits().Records}
+}
+
+func openSQS(o Options) broker.Broker {
+	return sqs.Broker{Queues: *o.Sink.SQS, Database: o.Database.Name, MaxRecords: o.Limits().Records}
 }
 
 func openKafka(o Options) broker.Broker { return o.kafka() }

@@ -41,6 +41,7 @@ func TestEachBrokerHasTheReleasedPlaces(t *testing.T) {
 		{`sink: {nats: {url: "nats://localhost:4222"}}`, "bucket walferry_checkpoints", "stream walferry_dead_letters"},
 		{`sink: {rabbitmq: {url: "amqp://walferry@localhost"}}`, schema, table},
 		{`sink: {webhook: {url: "http://localhost", secret: whsec_AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA}}`, schema, table},
+		{`sink: {sqs: {url: "http://localhost/000000000000/events.fifo"}}`, schema, table},
 		{`sink: {file: events.jsonl}`, "", ""},
 	} {
 		db := open(t, c.destination)

@@ -76,15 +76,24 @@ func ref(env func(string) (string, bool), name string) string {
 // sinkOf returns the broker in WALFERRY_BROKERS, which is "" for Kafka. Its error does not quote the value, which may have a password.
 func sinkOf(env func(string) (string, bool)) (string, error) {
 	value, _ := env(brokersVariable)
+	if isQueue(value) && ref(env, secretVariable) == "" { // with a secret, the URL has always meant a webhook
+		return "sqs", nil
+	}
 	if scheme, _, isURL := strings.Cut(value, "://"); isURL && sinks[strings.ToLower(scheme)] != "" {
 		return sinks[strings.ToLower(scheme)], nil
 	}
 	_, err := config.Parse("the environment", []byte(New("", ref(env, brokersVariable), "", "").YAML()), env)
 	if problems, _ := errors.AsType[config.Errors](err); slices.ContainsFunc(problems, func(p *config.Error) bool { return strings.Contains(p.Message, brokersVariable) }) {
 		return "", errors.New(brokersVariable + " must be host:port of Kafka's brokers, with commas between them; or a URL: " +
-			"nats:// or tls:// for NATS, amqp:// or amqps:// for RabbitMQ, http:// or https:// for a webhook")
+			"nats:// or tls:// for NATS, amqp:// or amqps:// for RabbitMQ, http:// or https:// for a webhook or a queue of SQS")
 	}
 	return "", nil
+}
+
+// isQueue reports whether an address looks like the URL of a queue of SQS.
+func isQueue(address string) bool {
+	isFIFO := strings.HasPrefix(address, "http") && strings.HasSuffix(address, ".fifo")
+	return isFIFO || strings.HasPrefix(address, "https://sqs.")
 }
 
 // Flags are those of `walferry config new` that variables can stand for. One that was not given is empty.

@@ -17,19 +17,19 @@ import (
 // exampleURLs has the brokers that are configured under sink.
 var exampleURLs = map[string]string{
 	"nats": "nats://127.0.0.1:4222", "rabbitmq": "amqp://guest:guest@127.0.0.1:5672/", "webhook": "http://127.0.0.1:8080/events",
-	"file": "events.ndjson",
+	"sqs": "http://127.0.0.1:9324/000000000000/events.fifo", "file": "events.ndjson",
 }
 
 // ChooseSink sets the broker by the flags --sink, --url and --brokers. An empty url selects an example.
 func (f *File) ChooseSink(sink, url string, brokersGiven bool) error {
-	sink, _ = input.Choice(sink, "kafka", "nats", "rabbitmq", "webhook", "file")
+	sink, _ = input.Choice(sink, "kafka", "nats", "rabbitmq", "webhook", "sqs", "file")
 	example, known := exampleURLs[sink]
 	switch {
 	case sink == "kafka" && url != "":
-		return errors.New("--url needs --sink nats, rabbitmq, webhook or file")
+		return errors.New("--url needs --sink nats, rabbitmq, webhook, sqs or file")
 	case sink == "kafka":
 	case !known:
-		return errors.New("--sink must be kafka, nats, rabbitmq, webhook or file")
+		return errors.New("--sink must be kafka, nats, rabbitmq, webhook, sqs or file")
 	case brokersGiven:
 		return errors.New("--sink " + sink + " takes --url, not --brokers")
 	default:
