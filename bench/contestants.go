@@ -53,7 +53,7 @@ func contestants() map[string]contestant {
 		exactlyOnce:  {reads: true, publishes: true, transactional: true, command: walferryCommand(deliverOnce)},
 		debezium:     {reads: true, publishes: true, peer: true, command: debeziumCommand, finished: awaitRecords},
 	}
-	for _, to := range []string{natsName, rabbitMQ} {
+	for _, to := range []string{natsName, rabbitMQ, sqsName} {
 		all[to] = contestant{to: to, reads: true, publishes: true, command: walferryCommand("")}
 		all[to+bareClient] = contestant{to: to, publishes: true, command: produceCommand}
 		all[to+byDebezium] = contestant{to: to, reads: true, publishes: true, peer: true, command: debeziumCommand, finished: awaitRecords}

@@ -113,7 +113,7 @@ func plan(o options) ([]experiment, error) {
 	all = append(all,
 		otherBroker(natsName, cmp.Or(o.events, 200_000)), otherBroker(rabbitMQ, cmp.Or(o.events, 100_000)), polling(cmp.Or(o.events, 200_000)))
 	all = append(all, catchingUp(cmp.Or(o.events, 1_000_000))...)
-	all = append(all, webhooks(cmp.Or(o.events, 20_000)))
+	all = append(all, webhooks(cmp.Or(o.events, 20_000)), queueing(cmp.Or(o.events, 200_000)))
 	if err := o.check(all); err != nil {
 		return nil, err
 	}

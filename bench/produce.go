@@ -29,7 +29,7 @@ const (
 // as it likes. What it reaches is the limit on the way out.
 func produce(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("produce", flag.ExitOnError)
-	broker := flags.String("broker", "", "seed broker of Kafka, or URL of NATS, RabbitMQ or an endpoint")
+	broker := flags.String("broker", "", "seed broker of Kafka, or URL of NATS, RabbitMQ, an endpoint or a queue")
 	topic := flags.String("topic", "", "topic")
 	sample := flags.String("sample", "", "file of payloads, see writeSample")
 	events := flags.Int64("events", 0, "records to produce")
@@ -46,6 +46,9 @@ func produce(ctx context.Context, args []string) error {
 	case "nats":
 		return produceToNATS(ctx, *broker, *topic, payloads, *events)
 	case "http":
+		if strings.HasSuffix(*broker, ".fifo") {
+			return produceToQueue(ctx, *broker, *topic, payloads, *events)
+		}
 		return produceToEndpoint(*broker, payloads, *events)
 	case "amqp":
 		return produceToRabbit(ctx, *broker, *topic, payloads, *events)

@@ -42,6 +42,8 @@ func comparisons(backlogs []Backlog) (pairs [][2]turn) {
 		}
 	}
 	add(turn{webhookName, webhookBatches}, turn{webhookName, webhookBatches + byDebezium})
+	add(turn{sqsName, sqsName}, turn{sqsName, sqsName + bareClient})
+	add(turn{sqsName, sqsName}, turn{sqsSmall, sqsName + byDebezium})
 	add(turn{pollBacklog, bySnapshot}, turn{pollBacklog, byWAL})
 	add(turn{heldBacklog, bySnapshot}, turn{pollBacklog, bySnapshot})
 	add(turn{statusBacklog, byStatus}, turn{statusBacklog, usualLoop})
