@@ -100,8 +100,9 @@ lint: $(GOLANGCI_LINT) ## Run golangci-lint with all build tags, vet and formatt
 	GOWORK='$(LINT_WORKSPACE)' $(GOLANGCI_LINT) run ./... $(MODULES:%=./%/...)
 
 .PHONY: demo
-demo: build ## Run the demo on this machine (SINK=nats|rabbitmq|webhook: not to Kafka; SOURCE=poll: without the WAL; EVENTS=n)
+demo: build ## Run the demo on this machine (SINK=nats|rabbitmq|webhook|sqs: not to Kafka; SOURCE=poll: without the WAL; EVENTS=n)
 	$(if $(filter rabbitmq,$(SINK)),sh test/servers/rabbitmq.sh)
+	$(if $(filter sqs,$(SINK)),sh test/servers/elasticmq.sh)
 	bin/walferry-demo $(EVENTS:%=--events %) $(SINK:%=--sink %) $(SOURCE:%=--source %)
 
 .PHONY: reference
@@ -199,19 +200,34 @@ webhook: servers build ## Test webhooks with nginx, gunicorn and the reference v
 	sh test/servers/verifiers.sh
 	$(call with_installed,nginx); $(in_memory); $(with_binary); $(TEST) -tags webhook -count=1 -timeout 30m -parallel 4 -v -run 'Nginx|Gunicorn|Verifiers|Kills|SlowTransaction' ./test/webhook -kills $(or $(KILLS),30)
 
+.PHONY: sqs
+sqs: servers build .cache/aws-cli/installed ## Kill walferry 30 times before a faulty SQS, and run doctor's advice with AWS's CLI, which it installs (needs Python 3.10+; KILLS=30)
+	$(in_memory); $(with_binary); $(GO) test -tags interop -count=1 -timeout 30m -v -run 'Kills|CLI' ./test/sqs -kills $(or $(KILLS),30)
+
+.cache/aws-cli/installed:
+	python3 -m venv $(@D)
+	$(@D)/bin/pip install -q awscli==1.46.3
+	touch $@
+
 .PHONY: redis
 redis: ## Test inbox/redisinbox and examples/lock on a real Redis, which it installs unless redis-server is on PATH
 	sh test/servers/debian.sh redis-server usr/bin/redis-server redis-server redis-tools
 	$(call with_installed,redis-server); for module in inbox/redisinbox examples/lock; do (cd $$module && $(TEST) -count=1 -tags redis .) || exit 1; done
 
-PYTHON_FILES := examples/participant/participant.py test/services/testdata/protocol_steps.py test/webhook/testdata/slow.py
+SQS_CONSUMER := .cache/sqs/consumer.py
+PYTHON_FILES := examples/participant/participant.py test/services/testdata/protocol_steps.py $(SQS_CONSUMER) test/webhook/testdata/slow.py
 
 .PHONY: python
-python: servers .cache/python/installed ## Lint the saga participant in Python, and test it with the cases of the one in Go (needs Python 3.11+)
+python: servers build .cache/python/installed $(SQS_CONSUMER) ## Lint and test the programs in Python: the saga participant, and the consumer of SQS (needs Python 3.11+)
 	.cache/python/bin/ruff check --no-cache --config examples/participant/ruff.toml $(PYTHON_FILES)
 	.cache/python/bin/ruff format --no-cache --config examples/participant/ruff.toml --diff $(PYTHON_FILES)
 	.cache/python/bin/mypy --strict --cache-dir .cache/python/mypy $(PYTHON_FILES)
 	$(in_memory); cd test/services && $(GO) test -tags python -count=1 -run InPython .
+	$(in_memory); $(with_binary); $(GO) test -tags python -count=1 -run InPython ./test/sqs
+
+$(SQS_CONSUMER): docs/guides/sqs.md
+	mkdir -p $(@D)
+	sed -n '/^```python$$/,/^```$$/p' $< | grep -v '^```' >$@
 
 .cache/python/installed: examples/participant/requirements-test.txt
 	rm -rf $(@D)
@@ -456,8 +472,9 @@ core: ## Count the core's lines of code, without blank lines and comments
 ##@ Servers and test data
 
 .PHONY: servers
-servers: ## Fetch Postgres, Kafka and NATS for the integration tests into .cache, once
+servers: ## Fetch Postgres, Kafka, NATS and ElasticMQ for the integration tests into .cache, once
 	sh test/servers/fetch.sh
+	sh test/servers/elasticmq.sh
 	$(GO) run ./test/servers/prepare
 
 .PHONY: neighbours

@@ -52,6 +52,12 @@ sink:
   %s:
     url: ${URL}
 `
+	sqsConfig = `
+sink:
+  sqs:
+    - {url: "%s", topics: ['%s*']}
+    - {url: "${URL}"}
+`
 )
 
 func (p *place) config() (*config.Config, error) {
@@ -69,6 +75,9 @@ func (p *place) config() (*config.Config, error) {
 	}
 	if p.sink == webhook {
 		broker += fmt.Sprintf("    secret: %s\n    topics: ['*', '%s*']\n", receiver.Secret, replayPrefix)
+	}
+	if p.sink == sqs {
+		broker = fmt.Sprintf(sqsConfig, p.queues[replayPrefix+p.topic()].URL, replayPrefix)
 	}
 	return config.Parse("the demo's configuration", []byte(source+broker), func(name string) (string, bool) {
 		value, ok := values[name]

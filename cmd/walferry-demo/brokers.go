@@ -10,15 +10,22 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 
 	"github.com/walferry/walferry/internal/testkit/demo"
+	"github.com/walferry/walferry/internal/testkit/queues"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // The values of --sink.
-const kafka, nats, rabbitMQ, webhook = "kafka", "nats", "rabbitmq", "webhook"
+const (
+	kafka    = "kafka"
+	nats     = "nats"
+	rabbitMQ = "rabbitmq"
+	webhook  = "webhook"
+	sqs      = "sqs"
+)
 
 // brokerName returns the name of a value of --sink in a sentence, or "" if there is no such broker.
 func brokerName(sink string) string {
-	return map[string]string{kafka: "Kafka", nats: "NATS JetStream", rabbitMQ: "RabbitMQ", webhook: "an HTTP endpoint"}[sink]
+	return map[string]string{kafka: "Kafka", nats: "NATS JetStream", rabbitMQ: "RabbitMQ", webhook: "an HTTP endpoint", sqs: "an SQS queue"}[sink]
 }
 
 // startBroker starts a broker of the demo's own. Its data is never kept.
@@ -46,6 +53,8 @@ func (p *place) startBroker(ctx context.Context, say func(string, ...any)) (err 
 		p.later(func(context.Context) error { server.Close(); return nil })
 		p.url = server.URL
 		say("webhook   a receiver in this process verifies the signatures, on %s", p.url)
+	case sqs:
+		return p.startQueues(ctx, say)
 	default:
 		if p.cluster, err = kfake.NewCluster(kfake.NumBrokers(1)); err != nil {
 			return fmt.Errorf("start an in-process Kafka: %w", err)
@@ -54,6 +63,28 @@ func (p *place) startBroker(ctx context.Context, say func(string, ...any)) (err 
 		p.brokers = p.cluster.ListenAddrs()
 		say("kafka     in this process, on %s", strings.Join(p.brokers, ","))
 	}
+	return nil
+}
+
+// startQueues starts ElasticMQ, with a queue for the events and one for their replay.
+func (p *place) startQueues(ctx context.Context, say func(string, ...any)) error {
+	if err := queues.InventLogin(); err != nil {
+		return err
+	}
+	say("sqs       starting ElasticMQ, which stands in for Amazon SQS")
+	server, err := servers.ElasticMQ(ctx)
+	if err != nil {
+		return err
+	}
+	p.later(func(context.Context) error { return server.Close() })
+	p.queues = map[string]*queues.Queue{}
+	for topic, name := range map[string]string{p.topic(): "events", replayPrefix + p.topic(): "replays"} {
+		if p.queues[topic], err = queues.Create(ctx, server.URL(), name); err != nil {
+			return err
+		}
+	}
+	p.url = p.queues[p.topic()].URL
+	say("sqs       runs, with the queue %s", p.url)
 	return nil
 }
 
@@ -66,6 +97,8 @@ func (p *place) consumer(ctx context.Context, topic string) (c demo.Consumer, er
 		c.Reader, err = demo.ReadRabbitMQ(p.url, topic)
 	case webhook:
 		c.Reader = demo.ReadEndpoint(&p.endpoint, topic)
+	case sqs:
+		c.Reader = demo.ReadQueue(p.queues[topic])
 	default:
 		c.Reader, err = demo.ReadKafka(p.brokers, topic)
 	}
@@ -87,7 +120,7 @@ func (p *place) bindQueue(ctx context.Context, topic string) error {
 func (o *options) checkChoices() error {
 	switch {
 	case brokerName(o.sink) == "":
-		return errors.New("--sink must be kafka, nats, rabbitmq or webhook")
+		return errors.New("--sink must be kafka, nats, rabbitmq, webhook or sqs")
 	case o.sink != kafka && len(o.brokers) > 0:
 		return errors.New("--kafka needs --sink kafka: the demo starts the other brokers itself")
 	case o.source != "wal" && !o.polls():

@@ -69,7 +69,7 @@ func rootCommand() *cobra.Command {
 			"Without --postgres a real Postgres is fetched, once, and started; without --kafka an\n" +
 			"in-process broker that speaks Kafka's protocol stands in for Kafka. With --sink, a real\n" +
 			"NATS server is built, once, and started, or the installed RabbitMQ is started. Webhooks\n" +
-			"go to a receiver in this process.\n\n" +
+			"go to a receiver in this process. ElasticMQ, which `make servers` fetches, stands in for SQS.\n\n" +
 			"On servers given with --postgres and --kafka everything has a name of its own for the\n" +
 			"run, beginning with walferry_demo_, and is removed at the end. The role needs the\n" +
 			"permissions to create a schema, a publication and a slot, and wal_level must be logical.\n" +
@@ -85,7 +85,7 @@ func rootCommand() *cobra.Command {
 	cmd.Flags().Float64Var(&o.rate, "rate", 0, "events per second; 0: as fast as possible")
 	cmd.Flags().StringVar(&o.dsn, "postgres", "", "connection string (`DSN`) of a running Postgres")
 	cmd.Flags().StringSliceVar(&o.brokers, "kafka", nil, "seed brokers of a running Kafka, `host:port,...`")
-	cmd.Flags().StringVar(&o.sink, "sink", kafka, "`broker` that gets the events: kafka, nats, rabbitmq or webhook")
+	cmd.Flags().StringVar(&o.sink, "sink", kafka, "`broker` that gets the events: kafka, nats, rabbitmq, webhook or sqs")
 	cmd.Flags().StringVar(&o.source, "source", "wal", "read the `wal`, or poll the table")
 	cmd.Flags().BoolVar(&o.keep, "keep", false, "keep what the run has made, and say where")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &usageError{err} })

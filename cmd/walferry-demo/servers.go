@@ -17,6 +17,7 @@ import (
 
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/testkit/demo"
+	"github.com/walferry/walferry/internal/testkit/queues"
 	"github.com/walferry/walferry/internal/testkit/receiver"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
@@ -36,7 +37,8 @@ type place struct {
 	prefix      string // of logical messages
 	topics      string // prefix of topic names
 
-	endpoint receiver.Receiver // gets the webhooks
+	endpoint receiver.Receiver        // gets the webhooks
+	queues   map[string]*queues.Queue // of SQS, by topic
 
 	undo []func(context.Context) error // from the last to the first
 }

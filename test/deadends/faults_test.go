@@ -25,7 +25,7 @@ type fault struct {
 
 func streams(c cell) bool   { return !c.source.Polls }
 func polls(c cell) bool     { return c.source.Polls }
-func hasTopics(c cell) bool { return c.broker != "webhook" }
+func hasTopics(c cell) bool { return c.broker == "kafka" || c.broker == "nats" }
 
 // A later fault must be possible after an earlier one.
 var faults = []fault{

@@ -34,7 +34,7 @@ func (c cell) String() string { return c.source.Name + "-" + c.broker }
 
 func chosenCells() (all []cell) {
 	for _, source := range []site.Source{site.WAL, site.Polling} {
-		for _, broker := range []string{"kafka", "nats", "webhook"} {
+		for _, broker := range []string{"kafka", "nats", "webhook", "sqs"} {
 			if c := (cell{source, broker}); regexp.MustCompile(*cells).MatchString(c.String()) {
 				all = append(all, c)
 			}
@@ -56,7 +56,9 @@ type shop struct {
 
 // newShop returns a shop that has published some rows, and is stopped.
 func newShop(t *testing.T, c cell) *shop {
-	open := map[string]func(*site.Site) site.Broker{"kafka": brokers.Kafka, "nats": brokers.JetStream, "webhook": brokers.Webhook}[c.broker]
+	open := map[string]func(*site.Site) site.Broker{
+		"kafka": brokers.Kafka, "nats": brokers.JetStream, "webhook": brokers.Webhook, "sqs": brokers.SQS,
+	}[c.broker]
 	return newShopOn(t, c, open)
 }
 

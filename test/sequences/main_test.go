@@ -24,7 +24,7 @@ var (
 	listed      = flag.String("only", "", "run only those of the seeds that are in this list, such as 11,23")
 	withStep    = flag.String("with", "", "run only those of the seeds that have a step whose name contains this, such as attach")
 	workers     = flag.Uint64("workers", 8, "how many seeds run at once")
-	brokerNames = flag.String("brokers", "kafka,kafka,webhook,nats,nats,file", "what a seed chooses from; also webhook-batches, and rabbitmq if it is installed")
+	brokerNames = flag.String("brokers", "kafka,kafka,webhook,nats,nats,file", "what a seed chooses from; also webhook-batches, sqs, and rabbitmq if it is installed")
 	sourceNames = flag.String("sources", "wal,wal,poll,wal,poll,wal", "the sources that a seed chooses from; poll is any of poll-snapshot, -status, -boolean, -timestamp and -delete")
 	migrates    = flag.Bool("migrations", true, "let the sequences rename, alter and replace the tables")
 	audits      = flag.Bool("audit", false, "give all seeds the options audit and keep, and not only some")
@@ -65,6 +65,7 @@ func TestSequences(t *testing.T) {
 	close(plans)
 	brokers := map[string]func(*world) broker{"kafka": kafkaBrokers(t), "nats": natsBrokers(t), "rabbitmq": rabbitBrokers(t), "file": newFile}
 	brokers["webhook"], brokers["webhook-batches"] = endpoints(1), endpoints(50)
+	brokers["sqs"] = fifoQueues(t)
 	sources := pollSources()
 	sources["wal"] = newWAL
 	all := &results{tally: map[string]int{}}

@@ -1,0 +1,106 @@
+package sqs
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/queues"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+func TestAnyEventArrivesUnchangedOrIsPoison(t *testing.T) {
+	s := newShop(t, site.WAL)
+	s.writeOddRows()
+	s.Run()
+	for _, e := range s.awaitEvents(oddRows) {
+		s.checkOddRow(e.Headers["id"], e.Key, e.Value)
+		for n := 1; n <= 20 && string(e.Value) == "headers"; n++ {
+			if got, want := e.Headers[fmt.Sprint("AWS.h ", n)], fmt.Sprint("ü&=", n); got != want {
+				t.Errorf("header %d: got %q, want %q", n, got, want)
+			}
+		}
+	}
+	s.awaitLetters("1 too_large")
+	s.Do(0, "dlq list", "SQS allows 1048576")
+}
+
+// The proxy fails the test if a batch is too long, or has a key twice.
+func TestABacklogGoesInFullBatchesOfDifferentKeys(t *testing.T) {
+	s := newShop(t, site.WAL)
+	s.Options = ", concurrency: 1"
+	s.SetUp()
+	var full atomic.Int64
+	s.SetScript(func(r queues.Request) queues.Fault {
+		full.Add(int64(len(r.Entries) / 10))
+		return queues.Fault{}
+	})
+	s.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
+		SELECT 'order', n / 2 % 50, 'placed', to_json(repeat('x', CASE WHEN n > 200 THEN 300000 ELSE 1 END)) FROM generate_series(1, 208) n`)
+	s.Run()
+	s.awaitEvents(208)
+	if got := full.Load(); got < 15 {
+		t.Errorf("got %d full batches for 200 small events, want most of 20", got)
+	}
+}
+
+func TestOnlyWhatACrashRepeatsIsDroppedAsADuplicate(t *testing.T) {
+	s := newShop(t, site.WAL)
+	s.SetUp()
+	s.failAll(queues.Fault{LoseAnswer: true})
+	s.Write("a1", "a1", "b1") // equal payloads are different events
+	bridge := s.Run()
+	s.awaitEvents(1)
+	bridge.Kill()
+	s.SetScript(nil)
+	s.Run()
+	s.CaughtUp()
+	s.Expect("a1 a1 b1")
+
+	s.Do(1, "replay --from-table", `no queue of sink.sqs asks for topics that begin with "replay."`, "--in-place")
+	s.Do(0, "replay --from-table --in-place")
+	s.Do(0, "replay --from-table --in-place")
+	s.Expect("a1 a1 b1 a1 a1 b1 a1 a1 b1")
+}
+
+// A lost slot is recovered within the five minutes, into a queue that has had the same rows.
+func TestARepairIsNotDroppedAsADuplicate(t *testing.T) {
+	s := newShop(t, site.WAL)
+	s.SetUp()
+	s.failAll(queues.Fault{LoseAnswer: true})
+	s.Write("a1")
+	bridge := s.Run()
+	s.Expect("a1")
+	bridge.Kill()
+	s.SetScript(nil)
+	s.AwaitQuery("false", "SELECT active FROM pg_replication_slots WHERE slot_name = $1", s.Name)
+	s.Exec("SELECT pg_drop_replication_slot($1)", s.Name)
+	s.Do(0, "repair --yes --backfill")
+	s.Expect("a1 a1")
+}
+
+func TestAnEventGoesToTheFirstQueueThatTakesItsTopic(t *testing.T) {
+	s := newShop(t, site.WAL)
+	replays := brokers.NewQueue(t, s.Name+"-replays")
+	s.Broker = configured{s.Queue, fmt.Sprintf("[{url: '%s', topics: 'replay.*'}, {url: '%s', topics: '*.order'}]", replays.URL, s.URL)}
+	s.SetUp(letters)
+	s.Write("a1")
+	s.Run()
+	s.CaughtUp()
+	s.Do(0, "replay --from-table")
+	if got := replays.Messages(); len(got) != 1 || got[0].Topic != "replay."+s.Topic() || len(s.Events()) != 1 {
+		t.Errorf("got %v as a replay and %v live, want one event in each queue", got, s.Messages())
+	}
+	s.Do(0, "doctor", "no queue takes all of "+s.Name+".*")
+	s.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('invoice', 'b', 'sent', '1')")
+	s.awaitLetters("1 unroutable")
+}
+
+// configured is a broker with another section sink.sqs.
+type configured struct {
+	site.Broker
+	yaml string
+}
+
+func (c configured) Keys() site.Keys { return site.Keys{Sink: "sqs: " + c.yaml} }

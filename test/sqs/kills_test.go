@@ -1,0 +1,65 @@
+package sqs
+
+import (
+	"flag"
+	"math/rand/v2"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/walferry/walferry/internal/testkit/queues"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+var kills = flag.Int("kills", 2, "how often TestKillsBeforeAFaultyQueue kills walferry, with each source")
+
+// faults is a script that throttles, fails single entries and loses answers. Each fault has its turn, so that a short run meets all.
+type faults struct{ requests, throttled, failedEntries, lostAnswers atomic.Int64 }
+
+func (f *faults) script(r queues.Request) queues.Fault {
+	switch f.requests.Add(1) % 20 {
+	case 2, 12:
+		f.failedEntries.Add(1)
+		return queues.Fault{Entries: map[string]string{r.Entries[rand.IntN(len(r.Entries))].ID: "InternalError"}}
+	case 4:
+		f.lostAnswers.Add(1)
+		return queues.Fault{LoseAnswer: true}
+	case 6:
+		f.throttled.Add(1)
+		return queues.Fault{Code: "RequestThrottled"}
+	}
+	return queues.Fault{}
+}
+
+func TestKillsBeforeAFaultyQueue(t *testing.T) {
+	t.Parallel()
+	for _, source := range []site.Source{site.WAL, site.Polling} {
+		t.Run(source.Name, func(t *testing.T) {
+			s := newShop(t, source)
+			var f faults
+			s.SetUp()
+			s.SetScript(f.script)
+			load := s.Load(site.InsertOutbox, 50)
+			bridge := s.Run()
+			for range *kills {
+				site.AwaitMore(bridge)
+				<-time.After(rand.N(time.Second)) // anywhere between two checkpoints
+				bridge.Kill()
+				bridge = s.Run()
+			}
+			site.AwaitMore(bridge)
+			load.Stop()
+			if !source.Polls {
+				s.CaughtUp()
+			}
+			if proof := load.Prove(s.Payloads); len(proof.Duplicated) > 0 {
+				t.Errorf("got %v, want no duplicates", proof)
+			}
+			t.Logf("%d kills; of %d requests, %d were throttled, %d had a failed entry, and %d lost their answer",
+				*kills, f.requests.Load(), f.throttled.Load(), f.failedEntries.Load(), f.lostAnswers.Load())
+			if f.throttled.Load() == 0 {
+				t.Error("there were too few requests for each fault to occur")
+			}
+		})
+	}
+}
