@@ -40,7 +40,7 @@ var needs = []struct{ command, postgres, events, checkpoints, deadLetters, trans
 const introduction = "# Permissions\n\n" +
 	"These are the least permissions of each command, with a slot and Kafka. Each command is tested with exactly these.\n" +
 	"[JetStream](../guides/nats.md#permissions), [RabbitMQ](../guides/rabbitmq.md#permissions), [polling](../guides/polling.md#track-progress) and\n" +
-	"[state in Postgres](../guides/state.md) have their own.\n\n" +
+	"[state in Postgres](../guides/state.md) have their own. Those for [Amazon SQS](#amazon-sqs) are below.\n\n" +
 	"In Postgres, every role needs LOGIN. SELECT and DELETE are on the outbox tables, and OWNER is the owner of the publication.\n" +
 	"In [Kafka](../guides/kafka.md#permissions), CONFIGS stands for DESCRIBE_CONFIGS.\n\n" +
 	"| Command | Postgres | Event topics | Checkpoints | Dead letters | Transactional IDs |\n|---|---|---|---|---|---|\n"
@@ -60,10 +60,31 @@ const additions = "\n## Further cases\n\n" +
 	"- `config validate`, `route` and `healthcheck` need no permissions.\n\n" +
 	"A command with `--dry-run` fails if the real run would lack a permission, and names what it cannot check.\n"
 
+const ofSQS = "\n## Amazon SQS\n\n" +
+	"This IAM policy follows AWS's documentation, and has not been tested on AWS. Commands that publish need `sqs:SendMessage`, which covers batches.\n" +
+	"`doctor` and `status` use `sqs:GetQueueAttributes`. The second statement is only for a queue that is encrypted with your own KMS key.\n\n" +
+	"```json" + `
+{
+  "Version": "2012-10-17",
+  "Statement": [
+    {
+      "Effect": "Allow",
+      "Action": ["sqs:SendMessage", "sqs:GetQueueAttributes"],
+      "Resource": "arn:aws:sqs:REGION:ACCOUNT:QUEUE.fifo"
+    },
+    {
+      "Effect": "Allow",
+      "Action": ["kms:GenerateDataKey", "kms:Decrypt"],
+      "Resource": "arn:aws:kms:REGION:ACCOUNT:key/KEY_ID"
+    }
+  ]
+}
+` + "```\n"
+
 func TestReference(t *testing.T) {
 	table := ""
 	for _, n := range needs {
 		table += fmt.Sprintf("| `%s` | %s | %s | %s | %s | %s |\n", n.command, n.postgres, n.events, n.checkpoints, n.deadLetters, n.transactions)
 	}
-	reference.Check(t, "permissions.md", "Edit test/rights/reference_test.go instead.", introduction+table+additions)
+	reference.Check(t, "permissions.md", "Edit test/rights/reference_test.go instead.", introduction+table+additions+ofSQS)
 }
