@@ -91,6 +91,7 @@ func (l *link[T]) deliver(e *endpoint[T], batch []*Message[T], parallel int) {
 func (l *link[T]) pass(e *endpoint[T], a attempt) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	a.parallel = max(a.parallel, e.active) // a later request may have overtaken it
 	e.pace.adapt(a)
 	e.blame.pass(a)
 	e.letters = failedLetters{}

@@ -11,8 +11,6 @@ const (
 	maxPause, maxFailingPause, maxEventPause = 5 * time.Second, time.Second, 10 * time.Second
 	// firstLimit is the number of parallel requests before the first answer.
 	firstLimit = 4
-	// riskyRounds is after how many rounds an endpoint gets one request more, if that has probably made it time out before.
-	riskyRounds = 100
 )
 
 // pace decides how fast an endpoint gets requests. It has no lock.
@@ -35,7 +33,7 @@ type pace struct {
 // attempt describes a request that has ended.
 type attempt struct {
 	began, ended time.Time
-	parallel     int // requests that ran when it began, including itself
+	parallel     int // requests that ran together, including itself
 }
 
 func newPace(concurrency int, timeout time.Duration) pace {
@@ -59,15 +57,12 @@ func (p *pace) adapt(a attempt) {
 	queued := took - p.unqueued
 	slack := p.timeout - p.unqueued
 	used := float64(2*a.parallel) >= p.limit // otherwise the answer says nothing about the limit
-	oneMoreMayTimeOut := took+took/time.Duration(a.parallel) > p.timeout
 	switch {
 	case queued > slack/2:
 		p.limit = max(p.limit-0.5, 1)
 	case queued > slack/4, !used:
 	case p.limit < p.threshold:
 		p.limit = min(p.limit+1, p.most)
-	case oneMoreMayTimeOut:
-		p.limit = min(p.limit+1/(riskyRounds*p.limit), p.most)
 	default:
 		p.limit = min(p.limit+1/p.limit, p.most)
 	}

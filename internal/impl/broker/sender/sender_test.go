@@ -108,7 +108,11 @@ func (s *server) change(each time.Duration) int {
 func TestAReceiverGetsWhatItCanHandle(t *testing.T) {
 	const settle, measure = 10 * time.Minute, 10 * time.Minute
 	for _, workers := range []int{1, 4, 32} {
-		for _, times := range [][2]float64{{1.2, 1.2}, {5, 5}, {20, 20}, {0.5, 5}, {40, 1.2}, {1, 20}} {
+		slowest := 14.0 // with more than half of the timeout, no second request can wait for a worker
+		if workers == 32 {
+			slowest = 25
+		}
+		for _, times := range [][2]float64{{1.2, 1.2}, {5, 5}, {slowest, slowest}, {0.5, 5}, {40, 1.2}, {1, slowest}} { // in the first minute, and later
 			t.Run(fmt.Sprintf("%d workers, %v s", workers, times), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					before := time.Duration(times[0] * float64(time.Second))
@@ -118,7 +122,7 @@ func TestAReceiverGetsWhatItCanHandle(t *testing.T) {
 					r.publish(t, 1<<30, unique)
 					<-time.After(time.Minute)
 					s.change(each)
-					<-time.After(settle * max(1, each/(10*time.Second)))
+					<-time.After(max(settle, 100*each)) // the receiver first handles the requests that have timed out
 					handled := -s.change(each)
 					acked := -r.acked.Load()
 					<-time.After(measure)
