@@ -56,7 +56,7 @@ func TestASharedTokenIsRenewedInTheBackground(t *testing.T) {
 		for _, at := range []*time.Time{&s.expiry, &s.renew, &s.answered} {
 			*at = at.Add(-passed)
 		}
-		if token, _, _ := s.look(); (token == "") != waits {
+		if token, _, _ := s.look(t.Context()); (token == "") != waits {
 			t.Errorf("after %s: got the token %q", passed, token)
 		}
 		s.mu.Lock()
@@ -72,7 +72,7 @@ func TestASharedTokenIsRenewedInTheBackground(t *testing.T) {
 	after(0, true, 1)
 	after(29*time.Minute, false, 1)
 	after(2*time.Minute, false, 2)
-	s.Rejected("t")
+	s.Rejected(t.Context(), "t")
 	after(askEvery, false, 3)
 	after(61*time.Minute, true, 4)
 }

@@ -35,7 +35,7 @@ func (s *Shared) Token(ctx context.Context) (string, error) {
 		return s.source.Token(ctx)
 	}
 	for {
-		token, fetching, err := s.look()
+		token, fetching, err := s.look(ctx)
 		if fetching == nil {
 			return token, err
 		}
@@ -48,7 +48,7 @@ func (s *Shared) Token(ctx context.Context) (string, error) {
 }
 
 // look starts a request for a token if that is due. It returns a usable token, a request to wait for, or the last error.
-func (s *Shared) look() (token string, fetching chan struct{}, err error) {
+func (s *Shared) look(ctx context.Context) (token string, fetching chan struct{}, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
@@ -57,7 +57,7 @@ func (s *Shared) look() (token string, fetching chan struct{}, err error) {
 	allowed := now.Sub(s.answered) >= askEvery || !usable && s.err == nil
 	if wanted && allowed && s.fetching == nil {
 		s.fetching = make(chan struct{})
-		go s.fetch()
+		go s.fetch(context.WithoutCancel(ctx)) // other requests need it too; its HTTP client has a timeout
 	}
 	if usable {
 		return s.token, nil, nil
@@ -65,8 +65,8 @@ func (s *Shared) look() (token string, fetching chan struct{}, err error) {
 	return "", s.fetching, s.err
 }
 
-func (s *Shared) fetch() {
-	t, err := s.source.requestUnlessBusy(context.Background()) // its HTTP client has a timeout
+func (s *Shared) fetch(ctx context.Context) {
+	t, err := s.source.requestUnlessBusy(ctx)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	close(s.fetching)
@@ -85,13 +85,13 @@ func (s *Shared) fetch() {
 }
 
 // Rejected asks for a new token, because a server has not accepted this one. It stays in use until then, as the answer may have another cause.
-func (s *Shared) Rejected(token string) {
+func (s *Shared) Rejected(ctx context.Context, token string) {
 	s.mu.Lock()
 	if token == s.token {
 		s.renew = time.Now()
 	}
 	s.mu.Unlock()
 	if s.source.TokenFile == "" {
-		_, _, _ = s.look() // it starts the request
+		_, _, _ = s.look(ctx) // it starts the request
 	}
 }

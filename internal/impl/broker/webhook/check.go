@@ -28,7 +28,7 @@ func (b Broker) Check(ctx context.Context, _ *config.Config, topics []string) fi
 		return slices.ContainsFunc(b.Endpoints, func(w config.Webhook) bool { return route.Allows(w.Topics, topic) })
 	})
 	slices.Sort(uncovered)
-	const why, cure = "an event without an endpoint halts its database, or becomes a dead letter", "add the topic to an endpoint of sink.webhook"
+	const why, cure = "an event without an endpoint halts its database, or becomes a dead letter", "add the topic to an endpoint of sink.webhook, or to ignore.topics"
 	for _, topic := range slices.Compact(uncovered) {
 		if strings.Contains(topic, "*") {
 			k.Suspect("topics", "no endpoint takes all of "+topic, why, cure+", or list the topics that occur in allowed_topics")

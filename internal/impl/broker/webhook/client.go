@@ -121,7 +121,7 @@ func (c *client) post(ctx context.Context, r request) sender.Outcome {
 	r.sign(login.Keys, time.Now())
 	o := c.exchange(ctx, transport, r)
 	if token != "" && o.Cure == checkLogin {
-		c.tokens.Rejected(token)
+		c.tokens.Rejected(ctx, token)
 	}
 	if o.Meaning == sender.Blocked {
 		c.mu.Lock()

@@ -37,7 +37,7 @@ type form struct {
 }
 
 func formOf(e broker.TestEvent) form {
-	return form{string(e.Routing.Format), e.Routing.ContentType, e.Event.Layout.Types[decode.RolePayload].OID}
+	return form{e.Routing.Format, e.Routing.ContentType, e.Event.Layout.Types[decode.RolePayload].OID}
 }
 
 // mayTake reports whether an endpoint with the patterns wanted may get events whose topics match the patterns offered.
