@@ -16,7 +16,7 @@ func (d Destination[T]) CheckTopics(k *finding.Broker, topics []string) {
 	})
 	slices.Sort(uncovered)
 	why := fmt.Sprintf("an event that no %s takes halts its database, or becomes a dead letter", d.Noun)
-	cure := fmt.Sprintf("add the topic to one %s of %s", d.Noun, d.Key)
+	cure := fmt.Sprintf("add the topic to one %s of %s, or to ignore.topics", d.Noun, d.Key)
 	for _, topic := range slices.Compact(uncovered) {
 		if strings.Contains(topic, "*") {
 			k.Suspect("topics", "no "+d.Noun+" takes all of "+topic, why, cure+", or list the topics that occur in allowed_topics")
