@@ -28,7 +28,7 @@ func TestReloadsAndPausesUnderLoad(t *testing.T) {
 
 func reloadAndPause(c *cell) {
 	c.open()
-	c.SetUp()
+	c.SetUp(site.Keys{Database: "drain_timeout: 59s"})
 	load, bridge := c.Load(site.InsertOutbox, 100), c.Run()
 	for n := range *reloads {
 		site.AwaitMore(bridge)
