@@ -78,19 +78,25 @@ func (d *Database) follow(places Places) {
 	}
 }
 
-// checkShared fails if another name marks the rows of a table: each would publish some of them, and not know the other's dead letters.
+// checkShared fails if this poller and one with another name would take rows of a table from each other. Of two that mark, each would publish
+// some of the rows, and not know the other's dead letters. One that deletes does not wait for one that polls by snapshot.
 func (d *Database) checkShared(ctx context.Context, conn *pgx.Conn, t *Table) error {
-	if !t.Progress.Marks() {
-		return nil
+	rival := `value @> '{"polled": true, "way": {"by": "delete"}}'`
+	switch {
+	case t.Progress.By == config.ByDelete:
+		rival = `value ?| array['polled', 'marked']`
+	case t.Progress.Marks():
+		rival = `value ? 'marked'`
 	}
-	rows, err := run(ctx, conn, fmt.Sprintf(`select name from walferry_poll.pollers, jsonb_each(progress) where name <> %s and switched is null
-		and value ? 'marked' and (key = %s or value @> jsonb_build_object('system_id', %s, 'oid', %d))`,
-		literal(d.Entry.Name), literal(t.Name()), literal(t.SystemID), t.OID))
+	rows, err := run(ctx, conn, fmt.Sprintf(`select name, case when value ? 'marked' then 'marked' else 'polled' end
+		from walferry_poll.pollers, jsonb_each(progress) where name <> %s and switched is null
+		and %s and (key = %s or value @> jsonb_build_object('system_id', %s, 'oid', %d))`,
+		literal(d.Entry.Name), rival, literal(t.Name()), literal(t.SystemID), t.OID))
 	if err != nil || len(rows) == 0 {
 		return d.Entry.explain(conn, err)
 	}
-	return hint.Errorf("use that name. If it is not in use any more, run `walferry drop` with its configuration",
-		"the rows of table %s are marked by a walferry with the name %s: each would publish only some of them", t.SQLName(), rows[0][0])
+	return hint.Errorf("use that name, or progress.by: snapshot for both. If it is not in use any more, run `walferry drop` with its configuration",
+		"the rows of table %s are %s by a walferry with the name %s: each would publish only some of them", t.SQLName(), rows[0][1], rows[0][0])
 }
 
 // CheckShared is the part of Check that needs no Record, and no Inspect.
