@@ -5,7 +5,8 @@
 # Durations are like 500ms, 10s, 7d; sizes like 1000000, 1MB, 1.5GiB (1MB is 1,000,000 bytes, 1MiB is 1,048,576).
 # Relative paths of files start at the working directory.
 
-# The databases whose events are published. Required.
+# The databases whose events are published. Required. Besides the keys below, an entry may have its own kafka or sink, state, delivery
+# and checkpoint. Each replaces the whole section of the file for that entry. See docs/guides/brokers.md.
 databases:
   - # Identifies the checkpoint, and labels metrics and log lines. Keep it for the life of the slot. 1 to 63 of a-z, 0-9, _ and -.
     # Required, and unique.
@@ -238,6 +239,15 @@ databases:
       max_bytes: 0B
       # The age, from 1m to 720h. 0s sets no limit.
       max_age: 0s
+
+  # A second destination for the same table:
+  #- name: partner
+  #  dsn: postgres://walferry@127.0.0.1:5432/shop
+  #  slot: walferry_partner
+  #  publication: walferry
+  #  outbox: [{table: public.outbox}]
+  #  sink:
+  #    webhook: {url: "https://partner.example/events", secret_file: partner.secret}
 
 # The Kafka cluster. See docs/guides/kafka.md.
 kafka:

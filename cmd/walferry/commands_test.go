@@ -18,7 +18,6 @@ var without = map[string]map[string]string{
 		"config new":           "it writes a file with one database",
 		"config from-debezium": "it writes a file with one database",
 		"config validate":      "a file is valid only as a whole",
-		"dlq replay":           "the dead letters of consumers belong to no database",
 		"healthcheck":          "it checks a process",
 		"run":                  "all instances must serve the same databases",
 		"version":              "it reads no configuration",

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +14,8 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops/dlq"
@@ -24,39 +27,21 @@ func dlqListCommand() *cobra.Command {
 		Short: "List the open dead letters of walferry or of consumers",
 		Long: "Print a line for each open dead letter: time, database or consumer group, origin, event id and reason. Keys and payloads are not shown.\n\n" +
 			"With TOPIC, list the dead letters that consumers have written with the Go package consume. TOPIC is their Config.DeadLetters: a Kafka " +
-			"topic, a JetStream subject or a RabbitMQ queue.",
+			"topic, a JetStream subject or a RabbitMQ queue. If the file has several brokers, --database chooses one.",
 		Example: "  walferry dlq list\n" +
 			"  walferry dlq list billing.dead-letters --json",
 		Args: optionalArg,
 	}
 	path, name, timeout, out := configFlag(cmd), databaseFlag(cmd), timeoutFlag(cmd, 0), jsonLinesFlag[dlq.Letter](cmd, "dead letter")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		needs := needsState
-		if len(args) > 0 {
-			needs = needsConsumers
-		}
-		if len(args) > 0 && *name != "" {
-			return &usageError{errors.New("the dead letters of consumers belong to no database: give either TOPIC or --database")}
-		}
-		cfg, databases, err := chosen(*path, *name, needs)
+		topic := strings.Join(args, "")
+		lists, err := letterLists(*path, *name, topic)
 		if err != nil {
 			return err
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
-		topic, n := strings.Join(args, ""), 0
-		if topic != "" {
-			cfg.State = config.State{} // the broker is read, wherever the bridge keeps its dead letters
-		}
-		first, place := options(cfg, databases[0]), "topic "+cfg.Kafka.DeadLetterTopic
-		switch {
-		case topic != "":
-			place, databases = letterPlace(first, topic), databases[:1]
-		case cfg.State.Store != "" || !cfg.Sink.IsKafka():
-			place = first.Letters.Place()
-		default:
-			databases = databases[:1] // they share the topic
-		}
+		n := 0
 		show := func(l dlq.Letter) error {
 			n++
 			if out.on {
@@ -65,20 +50,82 @@ func dlqListCommand() *cobra.Command {
 			_, err := io.WriteString(cmd.OutOrStdout(), quote.Sprintf("%s  %s  %s  id %q  %q\n", l.Time.Format(time.RFC3339), l.By, l.Origin, l.ID, l.Reason))
 			return err
 		}
-		for _, db := range databases {
-			if *name != "" {
-				err = dlq.ListOpen(ctx, first.Letters, show)
+		var places []string
+		for _, l := range lists {
+			if *name != "" && topic == "" {
+				err = dlq.ListOpen(ctx, l.Letters, show)
 			} else {
-				err = dlq.List(ctx, options(cfg, db), topic, show)
+				err = dlq.List(ctx, l.DB, topic, show)
 			}
 			if err != nil {
-				return withAdvice(first, err)
+				return withAdvice(l.DB, err)
+			}
+			if !slices.Contains(places, l.place) {
+				places = append(places, l.place)
 			}
 		}
-		printf(cmd.ErrOrStderr(), "dead letters in %s: %d\n", place, n)
+		printf(cmd.ErrOrStderr(), "dead letters in %s: %d\n", strings.Join(places, " and "), n)
 		return nil
 	}
 	return cmd
+}
+
+// letterList is a place with dead letters, and a database that leads to it.
+type letterList struct {
+	database.DB
+	place string
+}
+
+// letterLists returns what `walferry dlq list` reads: the topic of consumers, or else the places of the chosen databases.
+func letterLists(path, name, topic string) (lists []letterList, err error) {
+	if topic != "" {
+		o, err := consumersBroker(path, name)
+		if err != nil {
+			return nil, err
+		}
+		o.State = config.State{} // the broker is read, wherever the bridge keeps its dead letters
+		return []letterList{{wiring.Open(wiring.OptionsOf(o.Settings)), letterPlace(o, topic)}}, nil
+	}
+	cfg, databases, err := chosen(path, name, needsState)
+	if err != nil {
+		return nil, err
+	}
+	for _, db := range databases {
+		o := options(cfg, db)
+		if o.State.Store != "" || !o.Sink.IsKafka() {
+			lists = append(lists, letterList{o, o.Letters.Place()})
+			continue
+		}
+		place := "topic " + o.Kafka.DeadLetterTopic // it is listed with the dead letters of all databases
+		if !slices.ContainsFunc(lists, func(l letterList) bool { return l.place == place && sameServers(l.DB, o) }) {
+			lists = append(lists, letterList{o, place})
+		}
+	}
+	return lists, nil
+}
+
+// consumersBroker returns a database whose broker has the dead letters of consumers. If name is "", only one broker must come into question.
+func consumersBroker(path, name string) (none database.DB, _ error) {
+	cfg, databases, err := chosen(path, name, needsNothing)
+	if err != nil {
+		return none, err
+	}
+	if databases, err = need(needsConsumers).some(cfg, databases); err != nil {
+		return none, err
+	}
+	first := options(cfg, databases[0])
+	if slices.ContainsFunc(databases, func(db config.Database) bool { return !sameServers(first, options(cfg, db)) }) {
+		return none, &usageError{fmt.Errorf("the configuration has several brokers: add --database with one of: %s", finding.Some(config.Names(databases)))}
+	}
+	return first, nil
+}
+
+// sameServers reports whether two databases name the same broker.
+func sameServers(a, b database.DB) bool {
+	if a.Sink.IsKafka() {
+		return slices.ContainsFunc(a.Kafka.Brokers, func(seed string) bool { return slices.Contains(b.Kafka.Brokers, seed) })
+	}
+	return config.Changed(a.Sink, b.Sink) == nil
 }
 
 // groupReplay is the result of `walferry dlq replay`.
@@ -101,23 +148,23 @@ func dlqReplayCommand() *cobra.Command {
 			"  RabbitMQ:   the queue of the group\n\n" +
 			"The next run sends only new dead letters. With Kafka, that holds as long as it keeps the offsets of the group GROUP.replay. If the " +
 			"command is interrupted, run it again; this may send duplicates.\n\n" +
-			"For walferry's own dead letters, use `walferry dlq retry`.",
+			"If the file has several brokers, --database chooses one. For walferry's own dead letters, use `walferry dlq retry`.",
 		Example: "  walferry dlq replay billing.dead-letters --group billing",
 		Args:    oneArg,
 	}
 	path, group := configFlag(cmd), cmd.Flags().String("group", "", "`name` of the consumer group; required")
+	name := databaseFlag(cmd)
 	timeout, out := timeoutFlag(cmd, 0), jsonFlag[groupReplay](cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *group == "" {
 			return &usageError{fmt.Errorf("--group is required, because only dead letters of consumers can be replayed: `walferry dlq list %s` shows the groups", quote.Word(args[0]))}
 		}
-		cfg, databases, err := chosen(*path, "", needsConsumers)
+		o, err := consumersBroker(*path, *name)
 		if err != nil {
 			return err
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
-		o := options(cfg, databases[0])
 		r, err := dlq.Replay(ctx, o, args[0], *group, func(origin string) {
 			printf(cmd.ErrOrStderr(), "not sent: the dead letter from %s\n", origin)
 		})

@@ -27,7 +27,10 @@ func doctorCommand() *cobra.Command {
 	out, timeout := jsonFlag[[]doctor.Check](cmd), timeoutFlag(cmd, time.Minute)
 	probe := cmd.Flags().Bool("send-test-event", false, "post an event of the type walferry.test to each endpoint of sink.webhook")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, databases, err := chosen(*path, *name, needsProbeIf(*probe))
+		cfg, databases, err := chosen(*path, *name, needsNothing)
+		if err == nil {
+			_, err = needsProbeIf(*probe).some(cfg, databases)
+		}
 		if err != nil {
 			return err
 		}

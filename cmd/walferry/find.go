@@ -13,7 +13,9 @@ import (
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/find"
 )
 
@@ -52,12 +54,12 @@ func findCommand() *cobra.Command {
 		}
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
-		for _, db := range cfg.Databases {
-			o.Databases = append(o.Databases, options(cfg, db))
-		}
 		reports := make([]*find.Report, len(databases))
+		sequenced := map[string]bool{}
 		for i, db := range databases {
 			o.DB, o.Key = options(cfg, db), key(db)
+			o.Databases = sharingBroker(cfg, db)
+			sequenced[db.Name] = o.Broker.Traits().Sequenced
 			if reports[i], err = find.Run(ctx, o); err != nil {
 				return err
 			}
@@ -65,7 +67,7 @@ func findCommand() *cobra.Command {
 		if out.on {
 			err = out.print(reports)
 		} else {
-			printFound(cmd.OutOrStdout(), reports, o.Broker.Traits().Sequenced)
+			printFound(cmd.OutOrStdout(), reports, sequenced)
 		}
 		if err == nil && !slices.ContainsFunc(reports, (*find.Report).Known) {
 			err = errors.New("it is not known what has become of the event")
@@ -75,7 +77,18 @@ func findCommand() *cobra.Command {
 	return cmd
 }
 
-func printFound(w io.Writer, reports []*find.Report, sequenced bool) {
+// sharingBroker returns the databases that may publish to the broker of db.
+func sharingBroker(cfg *config.Config, db config.Database) (all []database.DB) {
+	for _, other := range cfg.Databases {
+		if config.MayShareBroker(config.For(cfg, db), config.For(cfg, other)) {
+			all = append(all, options(cfg, other))
+		}
+	}
+	return all
+}
+
+// printFound prints the reports. sequenced has the databases whose broker numbers its records without partitions.
+func printFound(w io.Writer, reports []*find.Report, sequenced map[string]bool) {
 	const milli = "2006-01-02T15:04:05.000Z07:00"
 	for _, r := range reports {
 		for _, e := range r.Events {
@@ -94,7 +107,7 @@ func printFound(w io.Writer, reports []*find.Report, sequenced bool) {
 			}
 			for _, k := range e.Records {
 				place := fmt.Sprintf("partition %d, offset %d", k.Partition, k.Offset)
-				if sequenced {
+				if sequenced[r.Database] {
 					place = fmt.Sprintf("sequence %d", k.Offset)
 				}
 				printf(w, "  record       topic %s, %s, time %s\n", k.Topic, place, k.Time.Format(milli))

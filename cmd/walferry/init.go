@@ -276,7 +276,7 @@ func adminFlags(cmd *cobra.Command) func([]config.Database) (*pgx.ConnConfig, er
 		if *dsn == "" && admin.DSNFile == "" {
 			return nil, nil
 		}
-		if len(databases) != 1 {
+		if others := config.Neighbours(databases, databases[0]); len(others) != len(databases)-1 {
 			return nil, &usageError{fmt.Errorf("an administrator's DSN is for one database, and the configuration has %d: choose one with --database", len(databases))}
 		}
 		admin.DSN = config.Secret(*dsn)

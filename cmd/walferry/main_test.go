@@ -146,7 +146,7 @@ func TestAWrongCommandLine(t *testing.T) {
 		{[]string{"dlq", "show", "a", "b"}, "needs one argument, EVENT, but got 2"},
 		{[]string{"dlq", "discard"}, "needs one argument, EVENT, but got 0"},
 		{[]string{"dlq", "discard", "7000/1/0/1"}, "is not a position"},
-		{[]string{"dlq", "list", "billing", "--database", "shop"}, "either TOPIC or --database"},
+		{[]string{"dlq", "list", "billing", "--config", two, "--database", "shop"}, "the configuration has no database"},
 		{[]string{"find"}, "the id of an event or --key"},
 		{[]string{"find", "", "--key", "42"}, "the id of an event or --key"},
 		{[]string{"init", "--print", "--json"}, "--print prints SQL"},

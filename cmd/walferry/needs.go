@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
@@ -11,8 +12,34 @@ import (
 	"github.com/walferry/walferry/internal/ops/dlq"
 )
 
-// need says why a command cannot work with a configuration, or returns nil.
+// need says why a command cannot work with a database of the configuration, or returns nil.
 type need func(database.DB) error
+
+// check returns the databases that the command can work with, and why it cannot work with the first of the others.
+func (needs need) check(cfg *config.Config, databases []config.Database) (able []config.Database, first error) {
+	differ := slices.ContainsFunc(cfg.Databases, config.HasOwnSections)
+	for _, db := range databases {
+		switch err := needs(options(cfg, db)); {
+		case err == nil:
+			able = append(able, db)
+		case first != nil:
+		case differ:
+			first = &configError{fmt.Errorf("database %s: %w", db.Name, err)}
+		default:
+			first = &configError{err}
+		}
+	}
+	return able, first
+}
+
+// some returns the databases that the command can work with. It fails only if there is none.
+func (needs need) some(cfg *config.Config, databases []config.Database) ([]config.Database, error) {
+	able, err := needs.check(cfg, databases)
+	if len(able) == 0 {
+		return nil, err
+	}
+	return able, nil
+}
 
 func needsNothing(database.DB) error { return nil }
 

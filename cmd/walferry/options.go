@@ -19,6 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/finding"
 )
 
 // configError reports a configuration that cannot be used.
@@ -50,14 +51,11 @@ func databaseFlag(cmd *cobra.Command) *string {
 	return name
 }
 
-// chosen loads the configuration and returns the database with the given name, or all databases if name is "". It fails if the configuration
+// chosen loads the configuration and returns the database with the given name, or all databases if name is "". It fails if one of them
 // lacks what the command needs.
 func chosen(path, name string, needs need) (cfg *config.Config, databases []config.Database, err error) {
 	if cfg, err = loadConfig(path); err != nil {
 		return nil, nil, err
-	}
-	if err := needs(options(cfg, cfg.Databases[0])); err != nil {
-		return nil, nil, &configError{err}
 	}
 	for _, db := range cfg.Databases {
 		if name == "" || name == db.Name {
@@ -67,7 +65,23 @@ func chosen(path, name string, needs need) (cfg *config.Config, databases []conf
 	if len(databases) == 0 {
 		return nil, nil, &usageError{fmt.Errorf("--database: the configuration has no database %s", shown(name))}
 	}
+	able, err := needs.check(cfg, databases)
+	if err != nil && len(able) > 0 {
+		err = fmt.Errorf("%w (hint: add --database with one of: %s)", err, finding.Some(config.Names(able)))
+	}
+	if err != nil {
+		return nil, nil, err
+	}
 	return cfg, databases, nil
+}
+
+// loadForAll is chosen for `walferry run`, which has no --database.
+func loadForAll(path string, needs need) (*config.Config, error) {
+	cfg, err := loadConfig(path)
+	if err == nil {
+		_, err = needs.check(cfg, cfg.Databases)
+	}
+	return cfg, err
 }
 
 // eachDatabase calls do for the database that the flags of cmd choose, or for all. The calls share its --timeout.

@@ -51,6 +51,7 @@ func pruneCommand() *cobra.Command {
 		}
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
+		o.Entries = cfg.Databases
 		var results []pruneResult
 		for _, db := range databases { // if one fails, the others must not fill their disks
 			o.DB = withAdmin(options(cfg, db), administrator)

@@ -102,7 +102,6 @@ func reloader(path string, needs need, until bool) func() (*config.Config, error
 		case path == fromEnvironment, path == fromStdin, err == nil && !info.Mode().IsRegular():
 			return nil, fmt.Errorf("%w: it came from %s, and only a file can be read again (hint: restart walferry)", daemon.ErrNoReload, sourceName(path))
 		}
-		cfg, _, err := chosen(path, "", needs)
-		return cfg, err
+		return loadForAll(path, needs)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -45,7 +47,7 @@ func runCommand() *cobra.Command {
 	exits := cmd.Flags().Bool("exit-on-poison", false, "do not wait for a decision about an event that can never be published: exit with 65")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		hangup := hangups()
-		cfg, _, err := chosen(*path, "", needsStateIf(*recovers))
+		cfg, err := loadForAll(*path, needsStateIf(*recovers))
 		if err != nil {
 			return err
 		}
@@ -91,7 +93,7 @@ func collectEarly(databases int) {
 func run(ctx context.Context, cfg *config.Config, o daemon.Options) error {
 	line := newLiveLine()
 	terminal := line.terminal != nil
-	if cfg.Sink.File == "-" {
+	if slices.ContainsFunc(cfg.Databases, func(db config.Database) bool { return options(cfg, db).Sink.File == "-" }) {
 		line = &liveLine{} // disable the status line, which would mix with the events on standard output
 	}
 	log := newLogger(cfg.Log, line.above(os.Stderr))
@@ -104,7 +106,7 @@ func run(ctx context.Context, cfg *config.Config, o daemon.Options) error {
 		return err
 	}
 	defer d.Close()
-	log.Info().Str("version", version).Int("databases", len(cfg.Databases)).Str("delivery", cfg.Delivery).Str("admin", cfg.Admin.Listen).Msg("walferry starts")
+	log.Info().Str("version", version).Int("databases", len(cfg.Databases)).Str("delivery", deliveries(cfg)).Str("admin", cfg.Admin.Listen).Msg("walferry starts")
 
 	following, end := context.WithCancel(context.WithoutCancel(ctx))
 	var follower sync.WaitGroup
@@ -125,7 +127,23 @@ func run(ctx context.Context, cfg *config.Config, o daemon.Options) error {
 
 // destination names where events are published.
 func destination(cfg *config.Config) string {
-	return options(cfg, cfg.Databases[0]).Broker.Traits().Name
+	return distinct(cfg, " or ", func(db config.Database) string { return options(cfg, db).Broker.Traits().Name })
+}
+
+// deliveries lists the values of the option delivery.
+func deliveries(cfg *config.Config) string {
+	return distinct(cfg, ", ", func(db config.Database) string { return config.For(cfg, db).Delivery })
+}
+
+// distinct joins the different texts that describe gives for the databases.
+func distinct(cfg *config.Config, separator string, describe func(config.Database) string) string {
+	var texts []string
+	for _, db := range cfg.Databases {
+		if text := describe(db); !slices.Contains(texts, text) {
+			texts = append(texts, text)
+		}
+	}
+	return strings.Join(texts, separator)
 }
 
 // longestDrain returns the largest drain_timeout of all databases: how long a shutdown may wait for events in flight to be acknowledged.

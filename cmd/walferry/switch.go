@@ -64,7 +64,7 @@ func switchCommand() *cobra.Command {
 		}
 		o.DB = withAdmin(options(cfg, db), administrator)
 		out := textOut(cmd)
-		if cfg.Sink.File == "-" {
+		if config.For(cfg, db).Sink.File == "-" {
 			out = cmd.ErrOrStderr()
 		}
 		o.Say = func(line string) { printf(out, "%s: %s\n", db.Name, line) }

@@ -10,6 +10,7 @@ import (
 // Checked is a Broker that can check itself for `walferry doctor`.
 type Checked interface {
 	// Check changes nothing. topics are patterns for the topics of events, of all databases that are checked.
+	// cfg is a result of config.For.
 	Check(ctx context.Context, cfg *config.Config, topics []string) finding.Broker
 }
 

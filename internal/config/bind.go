@@ -34,10 +34,15 @@ func (d binder) bind(n ast.Node, path string, v reflect.Value, tag reflect.Struc
 	case reflect.Map:
 		d.texts(n, path, v.Addr().Interface().(*map[string]string))
 	case reflect.Pointer:
-		if all, ok := v.Addr().Interface().(**Webhooks); ok {
-			d.webhooks(n, path, all)
-		} else {
-			d.secrets(n, path, v.Addr().Interface().(**Secrets))
+		switch into := v.Addr().Interface().(type) {
+		case **Webhooks:
+			d.webhooks(n, path, into)
+		case **Secrets:
+			d.secrets(n, path, into)
+		default: // a section that is nil unless the file has it
+			v.Set(reflect.New(v.Type().Elem()))
+			setDefaults(v.Elem())
+			d.mapping(n, path, v.Elem())
 		}
 	default:
 		d.scalar(n, path, v, tag)

@@ -11,7 +11,8 @@ import (
 )
 
 // Config is the complete configuration of a process. [Load] and [Parse] have filled in the defaults and checked all rules. The tags below
-// give each key's name, whether it is required, its default, and its possible values.
+// give each key's name, whether it is required, its default, and its possible values. An entry of Databases may replace Kafka, Sink, State,
+// Delivery and Checkpoint: see [For].
 type Config struct {
 	Databases []Database `yaml:"databases,required"` // at least one; one bridge runs for each
 	Kafka     Kafka      `yaml:"kafka"`
@@ -83,6 +84,7 @@ type Database struct {
 	Source string `yaml:"source" default:"wal" enum:"wal|poll"`
 	Poll   Poll   `yaml:"poll"`
 	CatchUp
+	OwnSections `fingerprint:"omitzero"`
 }
 
 // RetentionSlot returns the name of the slot that keeps WAL for replays, or "" if retain is not configured.
@@ -139,7 +141,7 @@ type Messages struct {
 // FormerPrefix was the default of [Messages.Prefix] in earlier versions of walferry.
 const FormerPrefix = "outbox"
 
-// Kafka is the cluster that all databases publish to.
+// Kafka is the cluster that events are published to.
 type Kafka struct {
 	// Brokers are the seed brokers, each host:port. YAML accepts a list or a comma-separated string, which can come from an environment variable.
 	// Required unless [Sink] has another destination.

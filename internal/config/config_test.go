@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -109,7 +110,8 @@ func TestExampleShowsEveryKeyAndItsDefault(t *testing.T) {
 	d := &document{nodes: map[string]node{}, failed: map[string]bool{}, env: noEnv}
 	binder{d}.bind(d.parse(data), "", reflect.ValueOf(new(Config)).Elem(), "")
 	for _, key := range keys("", reflect.ValueOf(new(Config)).Elem()) {
-		if _, ok := d.nodes[key]; !ok && !isShared(key) {
+		isOwnSection := slices.Contains(sectionKeys, strings.TrimPrefix(key, "databases[0].")) // shown at the top of the file
+		if _, ok := d.nodes[key]; !ok && !isShared(key) && !isOwnSection {
 			t.Errorf("%s does not show %s", path, key)
 		}
 	}

@@ -40,11 +40,11 @@ func TestShapeErrors(t *testing.T) {
 			"w.yaml:3:5: databases[0].dsn is required, unless dsn_file is set",
 		}, "\n")},
 		{"list for a text", database("    topic: 1\n    password_file: [x]\n"), strings.Join([]string{
-			`w.yaml:7:5: unknown key "topic" in databases[0]: valid keys: name, dsn, dsn_file, password, password_file, aws_iam, aws_region, slot, slot_without_failover, publication, outbox, messages, ignore, skip_replicated, drain_timeout, shutdown_grace, retain, audit, keep, source, poll, catch_up, catch_up_readers, catch_up_after`,
+			`w.yaml:7:5: unknown key "topic" in databases[0]: valid keys: name, dsn, dsn_file, password, password_file, aws_iam, aws_region, slot, slot_without_failover, publication, outbox, messages, ignore, skip_replicated, drain_timeout, shutdown_grace, retain, audit, keep, source, poll, catch_up, catch_up_readers, catch_up_after, kafka, sink, state, delivery, checkpoint`,
 			"w.yaml:8:20: databases[0].password_file must be a text, not a list",
 		}, "\n")},
 		{"misspelt", database("    slott: x\n"), `w.yaml:7:5: unknown key "slott" in databases[0]: did you mean "slot"? ` +
-			"valid keys: name, dsn, dsn_file, password, password_file, aws_iam, aws_region, slot, slot_without_failover, publication, outbox, messages, ignore, skip_replicated, drain_timeout, shutdown_grace, retain, audit, keep, source, poll, catch_up, catch_up_readers, catch_up_after"},
+			"valid keys: name, dsn, dsn_file, password, password_file, aws_iam, aws_region, slot, slot_without_failover, publication, outbox, messages, ignore, skip_replicated, drain_timeout, shutdown_grace, retain, audit, keep, source, poll, catch_up, catch_up_readers, catch_up_after, kafka, sink, state, delivery, checkpoint"},
 		{"misspelt at the top", database("adnim: {}\n"), `w.yaml:7:1: unknown key "adnim" in the file: did you mean "admin"? valid keys: databases, kafka, sink, state, delivery, checkpoint, admin, log`},
 		{"other case", database("log: {Level: info}\n"), `w.yaml:7:7: unknown key "Level" in log: did you mean "level"? valid keys: level, format`},
 		{"duplicate", database("    slot: x\n"), `w.yaml:7:5: duplicate key "slot" in databases[0]: it is set already on line 5`},
@@ -64,8 +64,8 @@ func TestShapeErrors(t *testing.T) {
 		{"two documents", database("---\na: 1\n"), "w.yaml:8:1: only one YAML document may be in the file"},
 		{"marked document", "---\n" + database("...\n"), ""},
 		{"byte order mark and CRLF", "\ufeff" + strings.ReplaceAll(database("    outbx: 1 # x\n    slott: 1\n"), "\n", "\r\n"), strings.Join([]string{
-			`w.yaml:7:5: unknown key "outbx" in databases[0]: did you mean "outbox"? valid keys: name, dsn, dsn_file, password, password_file, aws_iam, aws_region, slot, slot_without_failover, publication, outbox, messages, ignore, skip_replicated, drain_timeout, shutdown_grace, retain, audit, keep, source, poll, catch_up, catch_up_readers, catch_up_after`,
-			`w.yaml:8:5: unknown key "slott" in databases[0]: did you mean "slot"? valid keys: name, dsn, dsn_file, password, password_file, aws_iam, aws_region, slot, slot_without_failover, publication, outbox, messages, ignore, skip_replicated, drain_timeout, shutdown_grace, retain, audit, keep, source, poll, catch_up, catch_up_readers, catch_up_after`,
+			`w.yaml:7:5: unknown key "outbx" in databases[0]: did you mean "outbox"? valid keys: name, dsn, dsn_file, password, password_file, aws_iam, aws_region, slot, slot_without_failover, publication, outbox, messages, ignore, skip_replicated, drain_timeout, shutdown_grace, retain, audit, keep, source, poll, catch_up, catch_up_readers, catch_up_after, kafka, sink, state, delivery, checkpoint`,
+			`w.yaml:8:5: unknown key "slott" in databases[0]: did you mean "slot"? valid keys: name, dsn, dsn_file, password, password_file, aws_iam, aws_region, slot, slot_without_failover, publication, outbox, messages, ignore, skip_replicated, drain_timeout, shutdown_grace, retain, audit, keep, source, poll, catch_up, catch_up_readers, catch_up_after, kafka, sink, state, delivery, checkpoint`,
 		}, "\n")},
 		{"columns count characters", database("log: {level: größe, format: ö}\n"), strings.Join([]string{
 			`w.yaml:7:14: log.level must be one of debug, info, warn, error, not "größe"`,

@@ -55,6 +55,7 @@ type document struct {
 	nodes    map[string]node // the location of each value, keyed by YAML path such as databases[0].slot
 	failed   map[string]bool // YAML paths that have an error already
 	shared   []string        // those of sharedKeys that errors call sink.KEY
+	scope    scope
 	errs     Errors
 	warnings []string
 }
@@ -149,7 +150,7 @@ func (d *document) errorf(path, format string, args ...any) {
 		}
 	}
 	d.failed[path] = true
-	d.errorAt(d.at(path), cmp.Or(path, theFile)+" "+format, args...)
+	d.errorAt(d.at(path), "%s %s%s", cmp.Or(path, theFile), fmt.Sprintf(format, args...), d.scope.note(path))
 }
 
 func (d *document) errorAt(at node, format string, args ...any) {
@@ -161,7 +162,10 @@ func (d *document) errorAt(at node, format string, args ...any) {
 
 func (d *document) warnf(path, format string, args ...any) {
 	path = d.written(path)
-	d.warnings = append(d.warnings, fmt.Sprintf("%s: %s %s", d.place(path), path, fmt.Sprintf(format, args...)))
+	warning := fmt.Sprintf("%s: %s %s", d.place(path), path, fmt.Sprintf(format, args...))
+	if d.scope.entry == "" || !slices.Contains(d.warnings, warning) { // a section of the file is checked again for each scope that uses it
+		d.warnings = append(d.warnings, warning)
+	}
 }
 
 // at returns the location of the value at a YAML path. If the file lacks that value, it returns the location of the nearest parent.

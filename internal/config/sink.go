@@ -108,8 +108,6 @@ func (d validator) sink(c *Config) {
 		d.errorf(key, "must not be set together with kafka.brokers")
 	case c.Sink.File == "":
 		d.withoutKafka(key)
-	case len(c.Databases) > 1 && c.Sink.File != "-":
-		d.errorf(key, "must be - with more than one database: a file takes the events of one")
 	}
 	if c.ExactlyOnce() {
 		d.errorf("delivery", "must be left out with %s: %s cannot commit events and checkpoints together", key, all[0].name)
@@ -137,9 +135,9 @@ func share[T comparable](d *document, key string, from, to *T) {
 func (d *document) written(path string) string {
 	rest, ok := strings.CutPrefix(path, "kafka.")
 	if key, _, _ := strings.Cut(rest, "."); ok && slices.Contains(d.shared, key) {
-		return "sink." + rest
+		path = "sink." + rest
 	}
-	return path
+	return d.scope.place(path)
 }
 
 // withoutKafka refuses the options of Kafka's client beside the broker at key, because they would have no effect.

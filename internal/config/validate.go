@@ -41,22 +41,42 @@ type validator struct{ *document }
 
 // validate checks the configuration rules that field types cannot express. It also adds the schema public to unqualified table names.
 func (d validator) validate(c *Config) {
+	d.unusedSections(c)
+	written := *c
+	var plain, own []int
+	for i, db := range c.Databases {
+		if HasOwnSections(db) {
+			own = append(own, i)
+		} else {
+			plain = append(plain, i)
+		}
+	}
+	if plain != nil || own == nil {
+		d.destination(c, plain)
+	}
+	for _, i := range own {
+		if len(d.errs) == maxErrors {
+			return
+		}
+		d.ownDestination(&written, i)
+	}
+	d.connections(c)
+	d.sharedFiles(c)
+	d.sharedTopics(c)
+	d.sharedMarks(c)
+	d.must(IsListen(c.Admin.Listen), "admin.listen", `be host:port such as 127.0.0.1:9400, or "" to turn it off`)
+}
+
+// destination checks where c publishes and keeps its state, and that the entries with these indexes fit that.
+func (d validator) destination(c *Config, entries []int) {
 	d.sink(c)
 	for _, kind := range c.Sink.kinds() {
 		kind.rules(d.document).check(c)
 	}
 	d.state(c)
-	names, slots := make(map[string]string), make(map[string]string)
-	for i := range c.Databases {
-		path, db := fmt.Sprintf("databases[%d]", i), &c.Databases[i]
+	for _, i := range entries {
+		path, db := entryPath(i), &c.Databases[i]
 		d.database(path, c, db)
-		d.unique(names, path+".name", db.Name, "the file")
-		if at := d.connection(path, db); at != "" && db.Slot != "" {
-			d.unique(slots, path+".slot", at+" "+db.Slot, "its Postgres server")
-			if retention := db.RetentionSlot(); retention != "" {
-				d.unique(slots, path+".retain", at+" "+retention, "its Postgres server, as the name of a slot")
-			}
-		}
 		d.retain(path+".retain", c, db)
 		d.upkeep(path, c, db)
 	}
@@ -65,8 +85,7 @@ func (d validator) validate(c *Config) {
 	if c.Kafka.DeadLetterTopic == c.Checkpoint.Topic && c.Checkpoint.Topic != "" {
 		d.errorf("kafka.dead_letter_topic", "must differ from checkpoint.topic")
 	}
-	d.checkpoint(c)
-	d.must(IsListen(c.Admin.Listen), "admin.listen", `be host:port such as 127.0.0.1:9400, or "" to turn it off`)
+	d.checkpoint(c, entries)
 }
 
 // must returns ok, and reports an error if ok is false. format completes the message "<path> must ...".
@@ -151,9 +170,9 @@ func (d kafkaRules) kafka(k *Kafka) {
 	}
 }
 
-func (d validator) checkpoint(c *Config) {
+func (d validator) checkpoint(c *Config, entries []int) {
 	unnoticed, repeats := "if events are skipped because the slot was recreated or moved", "; a crash of Postgres repeats more events"
-	if !slices.ContainsFunc(c.Databases, func(db Database) bool { return !db.Polls() }) {
+	if !slices.ContainsFunc(entries, func(i int) bool { return !c.Databases[i].Polls() }) {
 		unnoticed, repeats = "if the database is restored from a physical backup", ""
 	}
 	switch {
@@ -167,9 +186,9 @@ func (d validator) checkpoint(c *Config) {
 			d.errorf("checkpoint.topic", "must not be empty with delivery: exactly_once, which commits events and checkpoints together")
 		}
 		d.warnf("checkpoint.topic", "is empty: without checkpoints, walferry does not notice %s; state.store keeps them in Postgres", unnoticed)
-		for i, db := range c.Databases {
-			if !db.PrefixGiven && !db.Polls() { // without checkpoints, an upgrade from a version with a default prefix cannot be detected
-				d.warnf(fmt.Sprintf("databases[%d]", i), "has no messages.prefix, so no logical message is an event. An earlier version published those with the prefix %s: "+
+		for _, i := range entries {
+			if db := c.Databases[i]; !db.PrefixGiven && !db.Polls() { // without checkpoints, an upgrade from a version with a default prefix cannot be detected
+				d.warnf(entryPath(i), "has no messages.prefix, so no logical message is an event. An earlier version published those with the prefix %s: "+
 					`set messages.prefix to that, or to ""`, FormerPrefix)
 			}
 		}

@@ -62,7 +62,7 @@ type WebhookLogin struct {
 
 const webhookPath = "sink.webhook"
 
-// Key returns the YAML path of w.
+// Key returns the YAML path of w, from the top of the file or from its entry of databases.
 func (w *Webhook) Key() string { return cmp.Or(w.path, webhookPath) }
 
 // UsesOAuth reports whether requests have a bearer token.
@@ -125,7 +125,7 @@ func (d binder) webhooks(n ast.Node, path string, into **Webhooks) {
 	if n.Type() == ast.SequenceType || n.Type() == ast.NullType {
 		d.list(n, path, reflect.ValueOf(&all).Elem())
 		for i := range all {
-			all[i].path = fmt.Sprintf("%s[%d]", path, i)
+			all[i].path = fmt.Sprintf("%s[%d]", webhookPath, i)
 		}
 	} else {
 		all = Webhooks{defaults[Webhook]()}

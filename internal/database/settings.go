@@ -23,7 +23,7 @@ type Settings struct {
 	Log        zerolog.Logger
 	// Databases is the number of databases in the process, which share its memory equally; 0 means 1.
 	Databases int
-	// Others is true if the configuration has more databases.
+	// Others is true if the configuration has more databases that may publish to the same broker.
 	Others bool
 	// ExactlyOnce commits events and the checkpoint that covers them in one Kafka transaction.
 	ExactlyOnce bool

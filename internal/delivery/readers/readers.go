@@ -42,6 +42,8 @@ type Entry struct {
 	// Withdrawals counts how often the reader has taken its Release back. Work that has begun with an earlier count must not go by that Release.
 	Withdrawals int64
 	Release
+
+	unregistered string // the name of the database, if the entry comes from List.Expect
 }
 
 // Release is a reader's report on the rows of one table.
@@ -66,12 +68,13 @@ func slotName(slot string) string   { return "slot " + slot }
 
 // List has the entries of all readers of a Postgres database.
 type List struct {
-	Exists  bool // the table of the entries does
-	entries []Entry
-	self    string
-	former  string            // the database's own poller, if `walferry switch-to-wal` has ended it
-	own     map[string]uint32 // the relation of each table of the configuration; 0 for a pattern, or if it does not exist
-	next    uint64            // the next transaction ID
+	Exists   bool // the table of the entries does
+	entries  []Entry
+	expected []Entry
+	self     string
+	former   string            // the database's own poller, if `walferry switch-to-wal` has ended it
+	own      map[string]uint32 // the relation of each table of the configuration; 0 for a pattern, or if it does not exist
+	next     uint64            // the next transaction ID
 }
 
 // Read returns the list as a database of the configuration sees it. Resolve its patterns first.
@@ -94,6 +97,15 @@ func Read(ctx context.Context, conn *pgx.Conn, db *config.Database) (*List, erro
 	return l, nil
 }
 
+// Expect makes other databases of the configuration count as readers of their tables. Until they are registered, they release no row.
+func (l *List) Expect(databases []config.Database) {
+	for _, db := range databases {
+		for _, t := range slices.Concat(db.Outbox, db.Patterns) {
+			l.expected = append(l.expected, Entry{Reader: NameOf(&db), Outbox: t.Table, Polls: db.Polls(), unregistered: db.Name})
+		}
+	}
+}
+
 // reads reports whether the entry is about a table.
 func (e *Entry) reads(name string, relation uint32) bool {
 	schemas, tables, _ := strings.Cut(e.Outbox, ".")
@@ -106,7 +118,7 @@ func (e *Entry) reads(name string, relation uint32) bool {
 func (l *List) Others(table, systemID string) []Entry {
 	var others []Entry
 	relation := l.own[table]
-	for _, e := range l.entries {
+	for _, e := range slices.Concat(l.entries, l.expected) {
 		if isOwn := e.Reader == l.self || e.Reader == l.former; isOwn || !e.reads(table, relation) {
 			continue
 		}
@@ -172,6 +184,10 @@ func (r *Release) Releases(relation uint32, xid uint64) bool {
 
 // Advice says how the rows that the reader holds are released.
 func (e *Entry) Advice() string {
+	if e.unregistered != "" {
+		return quote.Command("database %[1]s of this configuration is not registered as a reader: run `walferry init --database %[1]s`, "+
+			"with --admin-dsn if its role may not write to schema walferry_readers", e.unregistered)
+	}
 	next := "it releases them within minutes after it has published them"
 	if e.Why != "" {
 		next += "; `walferry doctor` with its configuration explains those that it keeps as " + quote.Text(e.Why)

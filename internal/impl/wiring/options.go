@@ -3,6 +3,7 @@ package wiring
 import (
 	"context"
 	"net"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -40,7 +41,7 @@ type Options struct {
 	resolved     int                  // as database.Settings.Resolved
 	missingOrder map[string]bool      // as database.Settings.MissingOrder
 	ignoresPause bool                 // as database.Settings.IgnoresPause
-	others       bool                 // the configuration has more databases
+	others       bool                 // as database.Settings.Others
 	topics       *kafkasink.Topics    // set by WithTopics
 	clients      *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
 	standIns     *standIns            // set by WithStandIns
@@ -48,9 +49,13 @@ type Options struct {
 
 // New returns the options for one of the configuration's databases.
 func New(cfg *config.Config, db config.Database, log zerolog.Logger) Options {
+	own := config.For(cfg, db)
+	sharesBroker := func(other config.Database) bool {
+		return other.Name != db.Name && config.MayShareBroker(own, config.For(cfg, other))
+	}
 	return Options{
-		Database: db, Kafka: cfg.Kafka, Sink: cfg.Sink, State: cfg.State, Checkpoint: cfg.Checkpoint, ExactlyOnce: cfg.ExactlyOnce(), Log: log,
-		others: len(cfg.Databases) > 1,
+		Database: db, Kafka: own.Kafka, Sink: own.Sink, State: own.State, Checkpoint: own.Checkpoint, ExactlyOnce: own.ExactlyOnce(), Log: log,
+		others: slices.ContainsFunc(cfg.Databases, sharesBroker),
 	}
 }
 

@@ -45,9 +45,19 @@ func (d *Daemon) newMember(cfg *config.Config, db config.Database, first bool) *
 	b.Options = wiring.New(cfg, db, d.o.Bridge.Log)
 	b.AcceptGap, b.AdoptSlot, b.Databases = first && d.o.Bridge.AcceptGap, first && b.AdoptSlot, len(cfg.Databases)
 	m := &member{cfg: cfg, db: db, bridge: bridge.New(b), stop: func() {}, ended: make(chan struct{})}
-	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.pruneGauges)
+	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.entries, d.pruneGauges)
 	m.presence = d.newPresence(m)
 	return m
+}
+
+// entries returns the databases that the process has now. A member that a reload has left alone has an older list.
+func (d *Daemon) entries() (all []config.Database) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, m := range d.members {
+		all = append(all, m.db)
+	}
+	return all
 }
 
 // open returns the member's database for the work of a command.
@@ -108,13 +118,13 @@ func (m *member) onTrial() bool {
 
 // changes returns the keys that cfg and db change for the member's bridge.
 func (m *member) changes(cfg *config.Config, db config.Database) []string {
-	shared := func(c config.Config) config.Config {
-		c.Databases, c.Admin, c.Log = nil, config.Admin{}, config.Log{}
-		return c
-	}
-	keys := config.Changed(m.db, db)
-	for _, key := range config.Changed(shared(*m.cfg), shared(*cfg)) {
-		if rest, ok := strings.CutPrefix(key, "kafka."); ok && !cfg.Sink.IsKafka() && !m.cfg.Sink.IsKafka() { // it can only be a key that sink has too
+	before := config.Alone(m.cfg, m.db)
+	now := config.Alone(cfg, db)
+	keys := config.Changed(before.Databases[0], now.Databases[0])
+	before.Databases = nil
+	now.Databases = nil
+	for _, key := range config.Changed(before, now) {
+		if rest, ok := strings.CutPrefix(key, "kafka."); ok && !now.Sink.IsKafka() && !before.Sink.IsKafka() { // it can only be a key that sink has too
 			key = "sink." + rest
 		}
 		keys = append(keys, key)

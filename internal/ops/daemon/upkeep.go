@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
@@ -25,10 +26,11 @@ import (
 // upkeep audits and prunes the outbox tables, and releases their rows to other readers, while its instance publishes.
 // It works as the commands do, on connections of its own, so the bridge never waits for it.
 type upkeep struct {
-	db     database.DB
-	status func() bridge.Status
-	gauges pruneGauges
-	pruned atomic.Pointer[monitor.Pruned]
+	db      database.DB
+	status  func() bridge.Status
+	entries func() []config.Database // of the process
+	gauges  pruneGauges
+	pruned  atomic.Pointer[monitor.Pruned]
 	// withdrawn says that other readers wait for a new release.
 	withdrawn atomic.Bool
 
@@ -86,9 +88,9 @@ func (s *schedule) run(task func() error) {
 	s.next = time.Now().Add(max(s.pause, rest))
 }
 
-func newUpkeep(db database.DB, status func() bridge.Status, gauges pruneGauges) *upkeep {
+func newUpkeep(db database.DB, status func() bridge.Status, entries func() []config.Database, gauges pruneGauges) *upkeep {
 	u := &upkeep{
-		db: db, status: status, gauges: gauges,
+		db: db, status: status, entries: entries, gauges: gauges,
 		whole:     schedule{every: time.Hour, rest: 200},
 		recent:    schedule{every: recentEvery, pause: recentEvery, rest: 1},
 		pruning:   schedule{every: min(db.Database.Keep, time.Hour), rest: 4},
@@ -195,7 +197,7 @@ func (u *upkeep) prune(ctx context.Context) error {
 	log := u.db.Log
 	var kept monitor.Kept
 	err := prune.Run(ctx, prune.Options{
-		DB: u.db, Keep: u.db.Database.Keep, Background: true, Timeout: upkeepTimeout,
+		DB: u.db, Entries: u.entries(), Keep: u.db.Database.Keep, Background: true, Timeout: upkeepTimeout,
 		Say: func(line string) { log.Info().Str("task", "prune").Msg(line) },
 		Pruned: func(table prune.Result) {
 			for _, rows := range table.Reasons {

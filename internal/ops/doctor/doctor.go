@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -70,16 +71,31 @@ type Options struct {
 	Probe bool
 }
 
-// Run checks the brokers and then each database.
+// Run checks each destination, and after it the databases that publish there.
 func Run(ctx context.Context, o Options) []Check {
 	var own finding.List
 	for _, warning := range o.Config.Warnings() {
 		own.Add(Note, "settings", warning, "")
 	}
-	checks := report("configuration", append(own, checkTemporary()...))
-	k := o.checkBroker(ctx)
-	checks = append(checks, report(k.Name, k.List)...)
-	for _, db := range o.Databases {
+	groups := config.ByDestination(o.Config, o.Databases)
+	results := make([][]Check, len(groups))
+	var all sync.WaitGroup // a destination that does not answer must not use up the time of the others
+	for i, databases := range groups {
+		all.Go(func() { results[i] = o.checkDestination(ctx, databases, len(groups) > 1) })
+	}
+	all.Wait()
+	return append(report("configuration", append(own, checkTemporary()...)), slices.Concat(results...)...)
+}
+
+// checkDestination checks databases that have one destination. several says that there are other destinations.
+func (o *Options) checkDestination(ctx context.Context, databases []config.Database, several bool) []Check {
+	k := o.checkBroker(ctx, databases)
+	title := k.Name
+	if several {
+		title += " of " + finding.Some(config.Names(databases))
+	}
+	checks := report(title, k.List)
+	for _, db := range databases {
 		for _, c := range report("database "+db.Name, o.checkDatabase(ctx, db, k)) {
 			for i := range c.Cure {
 				c.Cure[i].Text = o.complete(c.Cure[i].Text, db)
@@ -98,17 +114,17 @@ func Run(ctx context.Context, o Options) []Check {
 	return checks
 }
 
-// checkBroker lets the broker, which all databases share, check itself.
-func (o *Options) checkBroker(ctx context.Context) finding.Broker {
-	b, ok := wiring.Open(wiring.New(o.Config, o.Databases[0], zerolog.Nop())).Broker.(broker.Checked)
+// checkBroker lets the broker, which the databases share, check itself.
+func (o *Options) checkBroker(ctx context.Context, databases []config.Database) finding.Broker {
+	b, ok := wiring.Open(wiring.New(o.Config, databases[0], zerolog.Nop())).Broker.(broker.Checked)
 	if !ok {
 		return finding.Broker{}
 	}
 	var topics []string
-	for _, db := range o.Databases {
+	for _, db := range databases {
 		topics = append(topics, wiring.Open(wiring.New(o.Config, db, zerolog.Nop())).UsedTopics()...)
 	}
-	k := b.Check(ctx, o.Config, topics)
+	k := b.Check(ctx, config.For(o.Config, databases[0]), topics)
 	if probed, ok := b.(broker.Probed); ok && o.Probe {
 		k.Take(probed.Probe(ctx))
 	}

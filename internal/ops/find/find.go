@@ -28,7 +28,7 @@ import (
 type Options struct {
 	database.DB
 	ID string // if it is empty, the events of Key are found
-	// Databases has all of the configuration, because they may share a topic.
+	// Databases has those of the configuration that may publish to the same broker, and so share a topic.
 	Databases []database.DB
 	// Topics, Key and Since narrow the search where no row tells them. Each may be empty.
 	Topics []string

@@ -17,7 +17,7 @@ func RestoreBroker(ctx context.Context, cfg *config.Config, o Options) error {
 	if !needsObjects || !canTell {
 		return nil
 	}
-	found := checked.Check(ctx, cfg, o.UsedTopics())
+	found := checked.Check(ctx, config.For(cfg, o.Database), o.UsedTopics())
 	i := slices.IndexFunc(found.List, func(f finding.Finding) bool { return f.Missing })
 	if i < 0 {
 		return nil

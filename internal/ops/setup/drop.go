@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source"
@@ -135,8 +136,16 @@ func (d *dropping) findTables(ctx context.Context) error {
 	for _, pattern := range d.Database.Patterns {
 		d.did("the tables of " + pattern.Table + " stay: only tables that are named in outbox are dropped")
 	}
+	list, err := readers.Read(ctx, d.owner, &d.Database)
+	if err != nil {
+		return err
+	}
 	_, tables := d.Tables()
 	for i, t := range tables {
+		if others := list.Others(d.Database.Outbox[i].Table, ""); len(others) > 0 {
+			d.did("table " + t.String() + " stays, because " + others[0].Reader + " still reads it: it is dropped with its last reader")
+			continue
+		}
 		if d.Database.Outbox[i].External {
 			d.did("table " + t.String() + " stays, because outbox.external is set")
 			continue

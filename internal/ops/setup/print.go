@@ -2,6 +2,7 @@ package setup
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"text/template"
 
@@ -131,15 +132,18 @@ func readersSQL(db config.Database, conn *pgx.ConnConfig) string {
 
 // StateSQL returns the script that follows that of SQL if the state is kept in tables, and else "".
 func StateSQL(cfg *config.Config, databases []config.Database) (all string, err error) {
-	if cfg.State.Elsewhere() { // they share the tables
-		databases = databases[:1]
-	}
+	var elsewhere []config.State // databases with the same state.dsn share the tables
 	for _, db := range databases {
-		sql, err := stateSQL(wiring.Open(wiring.New(cfg, db, zerolog.Nop())))
-		if err != nil || sql == "" {
+		o := wiring.Open(wiring.New(cfg, db, zerolog.Nop()))
+		sql, err := stateSQL(o)
+		switch {
+		case err != nil:
 			return "", err
-		}
-		if len(databases) > 1 {
+		case sql == "" || slices.Contains(elsewhere, o.State):
+			continue
+		case o.State.Elsewhere():
+			elsewhere = append(elsewhere, o.State)
+		case len(databases) > 1:
 			conn, err := db.ConnConfig()
 			if err != nil {
 				return "", err

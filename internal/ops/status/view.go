@@ -56,7 +56,7 @@ func AskLocal(listen string) (l Local) {
 
 // Look reads the store of db, and asks who holds its source.
 func Look(ctx context.Context, cfg *config.Config, db database.DB, local Local) *View {
-	v := &View{DB: db, cfg: cfg}
+	v := &View{DB: db, cfg: config.For(cfg, db.Database)}
 	var reading sync.WaitGroup
 	reading.Go(func() { v.readStore(ctx) })
 	v.hold = db.PeekHold(ctx)
