@@ -51,7 +51,6 @@ func pruneCommand() *cobra.Command {
 		}
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
-		o.Entries = cfg.Databases
 		var results []pruneResult
 		for _, db := range databases { // if one fails, the others must not fill their disks
 			o.DB = withAdmin(options(cfg, db), administrator)

@@ -25,6 +25,8 @@ type Settings struct {
 	Databases int
 	// Others is true if the configuration has more databases that may publish to the same broker.
 	Others bool
+	// Entries are all databases of the configuration, if they are known.
+	Entries []config.Database
 	// ExactlyOnce commits events and the checkpoint that covers them in one Kafka transaction.
 	ExactlyOnce bool
 	// AcceptGap lets the bridge, `walferry init` and `walferry recover` continue once although events may be missing.
@@ -46,6 +48,9 @@ type Settings struct {
 	// that the column was dropped.
 	MissingOrder map[string]bool
 }
+
+// Neighbours returns the other entries of the configuration that name the same Postgres database.
+func (o Settings) Neighbours() []config.Database { return config.Neighbours(o.Entries, o.Database) }
 
 // ConnConfig returns the settings for connecting to the database.
 func (o Settings) ConnConfig() (*pgx.ConnConfig, error) {

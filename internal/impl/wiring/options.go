@@ -42,6 +42,7 @@ type Options struct {
 	missingOrder map[string]bool      // as database.Settings.MissingOrder
 	ignoresPause bool                 // as database.Settings.IgnoresPause
 	others       bool                 // as database.Settings.Others
+	entries      []config.Database    // as database.Settings.Entries
 	topics       *kafkasink.Topics    // set by WithTopics
 	clients      *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
 	standIns     *standIns            // set by WithStandIns
@@ -55,7 +56,7 @@ func New(cfg *config.Config, db config.Database, log zerolog.Logger) Options {
 	}
 	return Options{
 		Database: db, Kafka: own.Kafka, Sink: own.Sink, State: own.State, Checkpoint: own.Checkpoint, ExactlyOnce: own.ExactlyOnce(), Log: log,
-		others: slices.ContainsFunc(cfg.Databases, sharesBroker),
+		others: slices.ContainsFunc(cfg.Databases, sharesBroker), entries: cfg.Databases,
 	}
 }
 
@@ -64,7 +65,7 @@ func OptionsOf(s database.Settings) Options {
 	return Options{
 		Database: s.Database, Kafka: s.Kafka, Sink: s.Sink, State: s.State, Checkpoint: s.Checkpoint, Log: s.Log, Databases: s.Databases,
 		ExactlyOnce: s.ExactlyOnce, AcceptGap: s.AcceptGap, Offline: s.Offline, Admin: s.Admin, Dial: s.Dial, DialPostgres: s.DialPostgres,
-		resolved: s.Resolved, missingOrder: s.MissingOrder, others: s.Others, ignoresPause: s.IgnoresPause,
+		resolved: s.Resolved, missingOrder: s.MissingOrder, others: s.Others, entries: s.Entries, ignoresPause: s.IgnoresPause,
 	}
 }
 
@@ -72,6 +73,7 @@ func (o Options) settings() database.Settings {
 	return database.Settings{
 		Database: o.Database, Kafka: o.Kafka, Sink: o.Sink, State: o.State, Checkpoint: o.Checkpoint, Log: o.Log, Databases: o.Databases,
 		ExactlyOnce: o.ExactlyOnce, AcceptGap: o.AcceptGap, Offline: o.Offline, Admin: o.Admin, Dial: o.Dial, DialPostgres: o.DialPostgres,
-		Resolved: o.resolved, MissingOrder: o.missingOrder, Others: o.others, IgnoresPause: o.ignoresPause, Traits: sourceOf(&o.Database).traits,
+		Resolved: o.resolved, MissingOrder: o.missingOrder, Others: o.others, Entries: o.entries, IgnoresPause: o.ignoresPause,
+		Traits: sourceOf(&o.Database).traits,
 	}
 }

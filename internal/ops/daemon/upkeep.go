@@ -195,9 +195,11 @@ func (u *upkeep) release(ctx context.Context) error {
 
 func (u *upkeep) prune(ctx context.Context) error {
 	log := u.db.Log
+	db := u.db
+	db.Entries = u.entries()
 	var kept monitor.Kept
 	err := prune.Run(ctx, prune.Options{
-		DB: u.db, Entries: u.entries(), Keep: u.db.Database.Keep, Background: true, Timeout: upkeepTimeout,
+		DB: db, Keep: u.db.Database.Keep, Background: true, Timeout: upkeepTimeout,
 		Say: func(line string) { log.Info().Str("task", "prune").Msg(line) },
 		Pruned: func(table prune.Result) {
 			for _, rows := range table.Reasons {

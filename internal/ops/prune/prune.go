@@ -16,7 +16,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
@@ -37,8 +36,6 @@ type Options struct {
 	Pruned  func(Result)  // if not nil, gets the result of each table
 	// Background is for a running bridge: it rests between its steps, and gives way to writers and to commands.
 	Background bool
-	// Entries are the databases of the configuration. Those that read the same tables hold rows even if they are not registered.
-	Entries []config.Database
 
 	audited bool // there may be totals of the audit
 }
@@ -153,7 +150,7 @@ func (p *pass) prune(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	list.Expect(config.Neighbours(p.Entries, p.Database))
+	list.Expect(p.Neighbours())
 	for _, t := range p.tables {
 		t.others = newSharing(list, p.own, t.outbox.Table, p.server.SystemID)
 	}

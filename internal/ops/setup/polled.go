@@ -106,16 +106,21 @@ func (s *setup) checkNotPolled(ctx context.Context) error {
 }
 
 // checkNoSlot fails if polling would begin for a table that a slot of walferry reads. The slot may have events that no row shows, and has marked no row.
+// The slot of another entry of the configuration does not count, because polling does not take its place.
 func checkNoSlot(ctx context.Context, o database.DB, conn *pgx.Conn) error {
 	var tables []string
 	for _, t := range o.Database.Outbox {
 		tables = append(tables, t.Table)
 	}
+	kept := []string{}
+	for _, other := range o.Neighbours() {
+		kept = append(kept, other.Slot)
+	}
 	var slot, table string
 	err := conn.QueryRow(ctx, `/* walferry:readers */ select slot_name::text, schemaname || '.' || tablename
 		from pg_catalog.pg_replication_slots, pg_catalog.pg_publication p join pg_catalog.pg_publication_tables using (pubname)
-		where database = current_database() and schemaname || '.' || tablename = any($1::text[])
-			and strpos(obj_description(p.oid, 'pg_publication'), `+readers.TablesLabelSQL()+`) > 0 limit 1`, tables).Scan(&slot, &table)
+		where database = current_database() and schemaname || '.' || tablename = any($1::text[]) and slot_name::text <> all($2::text[])
+			and strpos(obj_description(p.oid, 'pg_publication'), `+readers.TablesLabelSQL()+`) > 0 limit 1`, tables, kept).Scan(&slot, &table)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows), err == nil && o.AcceptGap:
 		return nil
