@@ -331,6 +331,11 @@ control: servers ## Reload 50 times and pause 20 times under load, with each bro
 	$(in_memory); $(GO) test -count=1 -v -timeout 0 -tags rabbitmq -parallel 4 -run UnderLoad ./test/scenarios -reloads 50 -pauses 20
 	$(in_memory); $(GO) test -count=1 -v -timeout 0 -run TestFindReadsLittle ./test/oncall -events 1000000
 
+.PHONY: destinations
+destinations: servers build ## Publish to Kafka and two endpoints while one is down, with kills, and compare the others' latency (OUTAGE=5m KILLS=10 BASELINE=1m)
+	$(in_memory); $(with_binary); $(GO) test -count=1 -v -timeout 30m -run TestOutageAndKills ./test/destinations \
+		-rate 500 -outage $(or $(OUTAGE),5m) -kills $(or $(KILLS),10) -baseline $(or $(BASELINE),1m)
+
 .PHONY: outage
 outage: servers ## Take Postgres away from three consumers under load, for TIME (60s)
 	cd test/services && $(GO) test -count=1 -v -timeout 0 -run TestPostgresAway . -outage $(TIME)

@@ -65,6 +65,7 @@ jobs:
           - command: make control outage
           - command: make drills
           - command: make webhook
+          - command: make destinations
           - command: make docs-test
           - command: make interop snippets
           - command: make migration-tools
