@@ -95,6 +95,9 @@ func (h *harness) measureAll(ctx context.Context, experiments []experiment, cell
 			return err
 		})
 	}
+	if o.wants(severalDestinations) {
+		h.attempt(ctx, severalDestinations, func() error { return h.measureFans(ctx, o) })
+	}
 	if slices.Contains(o.only, latencyPoll) {
 		h.attempt(ctx, latencyPoll, func() error { return h.measurePollLatency(ctx, o) })
 	}

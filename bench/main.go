@@ -71,7 +71,7 @@ func parseFlags(args []string, w io.Writer) (options, error) {
 	flags.BoolVar(&o.growth, "growth", false, "measure what grows: up to 10,000,000 events, 5 GB of unrelated WAL (by default unless --quick)")
 	flags.IntVar(&o.rounds, "rounds", 0, "rounds of every experiment; 0: as many as each needs")
 	flags.Int64Var(&o.events, "events", 0, "events of each form, a multiple of 200; 0: 1,000,000, or 100,000 with --quick; 20,000 for workloads")
-	flags.StringVar(&only, "only", "", "what to measure, separated by commas: names of backlogs, forms, latency, latency1000; and, measured only if named: "+
+	flags.StringVar(&only, "only", "", "what to measure, separated by commas: names of backlogs, forms, latency, latency1000, destinations; and, measured only if named: "+
 		"nats, rabbitmq, webhook, poll, held, status, pollcost, auditcost, latencypoll, dense, sparse, pinned, burst, dense10, workloads")
 	flags.StringVar(&brokers, "brokers", "", "with --only workloads, some of: kafka, nats, rabbitmq")
 	flags.StringVar(&workloads, "workloads", "", "with --only workloads, some of: "+strings.Join(workloadNames(), ", "))

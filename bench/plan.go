@@ -151,7 +151,7 @@ func (o options) check(all []experiment) error {
 	if o.events < 0 || o.events%200 != 0 {
 		return fmt.Errorf("--events %d: must be a positive multiple of 200", o.events)
 	}
-	known := []string{latencyExperiment, latencyPair, allForms, latencyPoll, pollCost, auditCost, allWorkloads}
+	known := []string{latencyExperiment, latencyPair, allForms, latencyPoll, pollCost, auditCost, severalDestinations, allWorkloads}
 	for _, e := range all {
 		for _, s := range e.backlogs {
 			known = append(known, s.name)

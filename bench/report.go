@@ -75,7 +75,7 @@ func tablesOf(r *Results) []table {
 	}
 	tables := []table{
 		drains, ratioTable(r), postgresTable(r.Drains), costs, latencyTable(r.Latencies), latencyRatioTable(r.Latencies), pollCostTable(r.PollCosts),
-		auditTable(r.Audits), workloadTable(r.Bursts),
+		auditTable(r.Audits), fanTable(r.Fans), workloadTable(r.Bursts),
 	}
 	var filled []table
 	for _, t := range tables {

@@ -15,6 +15,7 @@ type Results struct {
 	Latencies []Latency   `json:"latencies"`
 	PollCosts []PollCost  `json:"poll_costs,omitempty"`
 	Audits    []AuditCost `json:"audits,omitempty"`
+	Fans      []Fan       `json:"destinations,omitempty"`
 	Bursts    []Burst     `json:"workloads,omitempty"`
 	Notes     []string    `json:"notes,omitempty"`    // what was not measured, and why; what spoils the rest
 	Failures  []string    `json:"failures,omitempty"` // runs that went wrong: they have no numbers
