@@ -11,8 +11,8 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// Location returns the server and the Postgres database that the DSN of db names, or "" if that cannot be read.
-func Location(db Database) string {
+// location returns the server and the Postgres database that the DSN of db names, or "" if that cannot be read.
+func location(db Database) string {
 	config, _, err := db.connConfig()
 	if err != nil {
 		return ""
@@ -20,11 +20,15 @@ func Location(db Database) string {
 	return fmt.Sprintf("%s:%d/%s", strings.ToLower(config.Host), config.Port, cmp.Or(config.Database, config.User))
 }
 
+func sameLocation(a, b Database) bool {
+	at := location(a)
+	return at != "" && at == location(b)
+}
+
 // Neighbours returns the other entries among all whose DSN names the same Postgres database as that of db.
 func Neighbours(all []Database, db Database) (neighbours []Database) {
-	location := Location(db)
 	for _, other := range all {
-		if other.Name != db.Name && location != "" && Location(other) == location {
+		if other.Name != db.Name && sameLocation(db, other) {
 			neighbours = append(neighbours, other)
 		}
 	}
@@ -113,19 +117,41 @@ func (d validator) topicsOf(c *Config, writer, owner int) {
 // has the event. Polling itself refuses the pollers that would take each other's rows, whatever their files say.
 func (d validator) sharedMarks(c *Config) {
 	for i, db := range c.Databases {
+		differs := func(other Database) bool { return HasOwnSections(db) || HasOwnSections(other) }
 		for n, t := range db.Outbox {
 			if !db.Polls() || !t.Progress.Marks() {
 				continue
 			}
-			for _, other := range Neighbours(c.Databases, db) {
-				if differs := HasOwnSections(db) || HasOwnSections(other); differs && readsTable(other, t.Table) {
-					d.errorf(fmt.Sprintf("%s.outbox[%d].progress.by", entryPath(i), n),
-						"must be snapshot, because database %s reads table %s too: a row that is marked or deleted for one is not delivered for the other",
-						other.Name, t.Table)
-				}
+			if other := otherReader(c, db, t.Table, differs); other != nil {
+				d.errorf(fmt.Sprintf("%s.outbox[%d].progress.by", entryPath(i), n),
+					"must be snapshot, because database %s reads table %s too: a row that is marked or deleted for one is not delivered for the other",
+					other.Name, t.Table)
 			}
 		}
 	}
+}
+
+// sharedKeep warns of a keep that another entry undercuts. An entry releases its rows as soon as they are delivered, whatever their age.
+func (d validator) sharedKeep(c *Config) {
+	for i, db := range c.Databases {
+		deletesSooner := func(other Database) bool { return 0 < other.Keep && other.Keep < db.Keep }
+		for _, t := range slices.Concat(db.Outbox, db.Patterns) {
+			if other := otherReader(c, db, t.Table, deletesSooner); other != nil {
+				d.warnf(entryPath(i)+".keep", "has no effect on table %s, whose rows database %s deletes sooner: set keep in one of them", t.Table, other.Name)
+			}
+		}
+	}
+}
+
+// otherReader returns another entry that reads a table of db and meets a condition, or nil.
+func otherReader(c *Config, db Database, table string, meets func(Database) bool) *Database {
+	for i, other := range c.Databases {
+		isCandidate := other.Name != db.Name && meets(other) && readsTable(other, table)
+		if isCandidate && sameLocation(db, other) { // last, because it parses both DSNs
+			return &c.Databases[i]
+		}
+	}
+	return nil
 }
 
 // readsTable reports whether db lists a table, by its name or by a pattern.

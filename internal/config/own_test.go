@@ -150,9 +150,10 @@ func TestWarningsOfEntries(t *testing.T) {
 	hermetic(t)
 	const insecure = "kafka: {brokers: 'localhost:9092', tls: {enabled: true, insecure_skip_verify: true}}"
 	for file, want := range map[string]string{
-		entriesFile(toKafka, toWebhook):                     "kafka has no effect: each entry of databases replaces it",
-		entriesFile("", insecure):                           "databases[0].kafka.tls.insecure_skip_verify is true",
-		entriesFile(insecure, "", "delivery: exactly_once"): ": kafka.tls.insecure_skip_verify is true",
+		entriesFile(toKafka, toWebhook):                          "kafka has no effect: each entry of databases replaces it",
+		entriesFile(toKafka, "keep: 1h", "keep: 7d, "+toWebhook): "databases[1].keep has no effect on table public.outbox, whose rows database a deletes sooner",
+		entriesFile("", insecure):                                "databases[0].kafka.tls.insecure_skip_verify is true",
+		entriesFile(insecure, "", "delivery: exactly_once"):      ": kafka.tls.insecure_skip_verify is true",
 	} {
 		if got := parse(t, file).Warnings(); len(got) != 1 || !strings.Contains(got[0], want) {
 			t.Errorf("got %q, want only %q", got, want)

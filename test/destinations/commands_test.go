@@ -71,9 +71,9 @@ func TestCommandsUseTheDestinationOfEachEntry(t *testing.T) {
 	s.Do(1, "dlq replay "+s.Name+"-dead --group billing --database shop", `-dead" has no dead letter of consumer group "billing"`)
 
 	s.Do(1, "doctor --send-test-event", " of partner\n", "Kafka of shop\n", "NATS of stream\n") // there are dead letters
-	isProbe := func(e receiver.Event) bool { return strings.Contains(string(e.Value), "walferry.test") }
-	if !slices.ContainsFunc(endpoint.Events(), isProbe) {
-		t.Error("the endpoint has got no test event")
+	others := func(e receiver.Event) bool { return !strings.Contains(string(e.Value), "walferry.test") }
+	if probes := slices.DeleteFunc(slices.Clone(endpoint.Events()), others); len(probes) != 1 {
+		t.Errorf("the endpoint has got %d test events, want that of its own entry", len(probes))
 	}
 	s.Do(78, "doctor --send-test-event --database shop", "does not work with Kafka")
 	if code, body := p.Get("/readyz"); code != http.StatusOK {

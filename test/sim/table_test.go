@@ -235,7 +235,7 @@ func (t *table) execute(p *process, sql string) (result walsender.Result, wrote 
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(sql, prefix) })
 	}
 	switch {
-	case begins("set ", "select set_config(", "select name, case when value"):
+	case begins("set ", "select set_config(", "select name from walferry_poll.pollers"):
 	case begins("/* walferry:locked */"):
 		return walsender.Answer("pid 1"), false
 	case begins("/* walferry:registry */"): // no reader is registered

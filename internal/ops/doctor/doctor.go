@@ -127,7 +127,7 @@ func (o *Options) checkBroker(ctx context.Context, databases []config.Database) 
 	k := b.Check(ctx, config.For(o.Config, databases[0]), topics)
 	if probed, ok := b.(broker.Probed); ok && o.Probe {
 		var events []broker.TestEvent
-		for _, db := range o.Databases {
+		for _, db := range databases {
 			events = append(events, testEvents(ctx, wiring.Open(wiring.New(o.Config, db, zerolog.Nop())), &k.List)...)
 		}
 		k.Take(probed.Probe(ctx, events))

@@ -81,22 +81,26 @@ func (d *Database) follow(places Places) {
 // checkShared fails if this poller and one with another name would take rows of a table from each other. Of two that mark, each would publish
 // some of the rows, and not know the other's dead letters. One that deletes does not wait for one that polls by snapshot.
 func (d *Database) checkShared(ctx context.Context, conn *pgx.Conn, t *Table) error {
-	rival := `value @> '{"polled": true, "way": {"by": "delete"}}'`
+	var rival, does string // the condition on the other's Place, and what it does with the rows
 	switch {
 	case t.Progress.By == config.ByDelete:
 		rival = `value ?| array['polled', 'marked']`
+		does = "polled"
 	case t.Progress.Marks():
 		rival = `value ? 'marked'`
+		does = "marked"
+	default:
+		rival = `value @> '{"polled": true, "way": {"by": "delete"}}'`
+		does = "deleted"
 	}
-	rows, err := run(ctx, conn, fmt.Sprintf(`select name, case when value ? 'marked' then 'marked' else 'polled' end
-		from walferry_poll.pollers, jsonb_each(progress) where name <> %s and switched is null
+	rows, err := run(ctx, conn, fmt.Sprintf(`select name from walferry_poll.pollers, jsonb_each(progress) where name <> %s and switched is null
 		and %s and (key = %s or value @> jsonb_build_object('system_id', %s, 'oid', %d))`,
 		literal(d.Entry.Name), rival, literal(t.Name()), literal(t.SystemID), t.OID))
 	if err != nil || len(rows) == 0 {
 		return d.Entry.explain(conn, err)
 	}
 	return hint.Errorf("use that name, or progress.by: snapshot for both. If it is not in use any more, run `walferry drop` with its configuration",
-		"the rows of table %s are %s by a walferry with the name %s: each would publish only some of them", t.SQLName(), rows[0][1], rows[0][0])
+		"the rows of table %s are %s by a walferry with the name %s: each would publish only some of them", t.SQLName(), does, rows[0][0])
 }
 
 // CheckShared is the part of Check that needs no Record, and no Inspect.
