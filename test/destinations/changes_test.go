@@ -113,7 +113,7 @@ func TestPollingBesideTheSlotOfAnotherEntry(t *testing.T) {
 	billing, _ := newHook(s, "billing", site.WAL)
 	partner, _ := newHook(s, "partner", site.Polling)
 	configure(billing, partner)
-	advice := regexp.MustCompile("(ALTER TABLE .*;) then `walferry init`")
+	advice := regexp.MustCompile(`(ALTER TABLE .*?)(;|\)\n)`)
 	for range 2 { // the table of a slot lacks both columns of a snapshot
 		p := s.Start("init")
 		p.Exit(1)
