@@ -419,6 +419,9 @@ sink:
     domain: ""
     # Replaces _INBOX in the subjects of replies, if the user may subscribe only to its own.
     inbox_prefix: ""
+    # Makes a busy key fast, if its stream has allow_atomic. Other streams must then get the events by sources or mirror: one that
+    # takes the same subjects, for example in an account that imports them, loses the events of batches.
+    atomic_batches: false
     # The stream that `walferry init` creates for subjects that no other stream takes. Later changes of these limits do not affect
     # it.
     stream:

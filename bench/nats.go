@@ -56,7 +56,9 @@ func (n natsOutlet) remove(ctx context.Context, topic string) error {
 
 func (n natsOutlet) addr() string { return n.URL() }
 
-func (n natsOutlet) walferryKeys() string { return fmt.Sprintf("sink: {nats: {url: %q}}\n", n.URL()) }
+func (n natsOutlet) walferryKeys() string {
+	return fmt.Sprintf("sink: {nats: {url: %q, atomic_batches: true}}\n", n.URL())
+}
 
 func (n natsOutlet) debeziumKeys(string) string {
 	return `debezium.sink.type=nats-jetstream

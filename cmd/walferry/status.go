@@ -220,7 +220,11 @@ func printBridge(w io.Writer, r status.Report) {
 	b := r.Running
 	printf(w, "  bridge\t%s\trole %s, ready %t, %s\n", monitor.Name(b.State), b.Role, b.Ready, cmp.Or(r.Speaker, "at admin.listen"))
 	if k := b.BusyKey; k != nil {
-		printf(w, "  busy key\tone key limits the speed: %d of its events wait; the first is %s, for topic %s\n", k.Events, k.EventID, k.Topic)
+		printf(w, "  busy key\tone key limits the speed: %d of its events wait; the first is %s, for topic %s", k.Events, k.EventID, k.Topic)
+		if k.Hint != "" {
+			printf(w, " (hint: %s)", k.Hint)
+		}
+		printf(w, "\n")
 	}
 	switch {
 	case b.Role == "leader" && b.Unanswered != "" && !strings.Contains(r.Progress.Reason, b.Unanswered):

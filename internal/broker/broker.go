@@ -75,6 +75,7 @@ type BusyKey struct {
 	Topic   string `json:"topic"`
 	EventID string `json:"event_id"` // of the oldest event that waits
 	Events  int    `json:"waiting_events"`
+	Hint    string `json:"hint,omitempty"` // names a setting that can make the key faster
 }
 
 // Receipt says where a broker has stored an event. Partition and Offset are -1 if the broker has no such thing.

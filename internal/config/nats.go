@@ -34,6 +34,9 @@ type NATS struct {
 	Domain string `yaml:"domain"`
 	// InboxPrefix takes the place of _INBOX in the subjects of replies.
 	InboxPrefix string `yaml:"inbox_prefix"`
+	// AtomicBatches sends the events of a busy key in atomic batches, if their stream allows that. Any other stream that takes the same subjects
+	// refuses such messages, and walferry does not learn of it.
+	AtomicBatches bool `yaml:"atomic_batches" default:"false" fingerprint:"omitzero"`
 
 	Stream NATSStream `yaml:"stream"`
 	// Replicas applies to the streams and the bucket that walferry creates: 1 to 5. Default 0: three in a cluster, otherwise one.

@@ -25,10 +25,11 @@ func busy(n int) (events []*decode.Event) {
 	return events
 }
 
-// burst sends events with a new sink, and holds the first acknowledgement back until all of them are queued.
+// burst sends events with a new sink that may use batches, and holds the first acknowledgement back until all of them are queued.
 func (w *world) burst(between *wire, events []*decode.Event) *session {
 	b := w.broker()
 	b.Dial = between.dial
+	b.AtomicBatches = true
 	held := between.catch(&between.down, `{"stream":`)
 	s := open(w.t, b, w.config()).send(events[0])
 	answer := receive(w.t, held)
@@ -191,7 +192,7 @@ func TestRepublishedEventsReachTheNextStream(t *testing.T) {
 func TestInitAllowsBatchesAndRowsCannotSteerThem(t *testing.T) {
 	t.Parallel()
 	w := shared(t)
-	s := w.site("", "columns: {headers: extra}", "")
+	s := w.site("atomic_batches: true", "columns: {headers: extra}", "")
 	s.Do(0, "init")
 	s.Exec(`ALTER TABLE outbox ALTER extra SET DEFAULT '{"Nats-Batch-Commit": "1", "Nats-Batch-Id": "mine"}'`)
 	insert(s, 1, 2000)
@@ -213,9 +214,13 @@ func TestStatusAndDoctorExplainABusyKey(t *testing.T) {
 	t.Parallel()
 	w, between := shared(t), new(wire)
 	w.stream(func(c *jetstream.StreamConfig) { c.AllowAtomicPublish = false })
-	s := w.site("url: '"+between.listen(t, w.Nodes[0].Addr())+"'", "", "")
+	url := "url: '" + between.listen(t, w.Nodes[0].Addr()) + "'"
+	s := w.site(url+", atomic_batches: true", "", "")
 	s.Do(0, "init")
 	s.Do(0, "doctor", "does not allow atomic batches")
+	w.stream(nil)
+	s.Do(0, "doctor", "gets the events of busy keys in atomic batches", "only by sources or mirror")
+	w.configure(s, url, "", "")
 	between.set(func() {
 		between.down = func(frame []byte, send func()) bool {
 			slow := bytes.Contains(frame, []byte(`{"stream":"`+w.name+`"`))
@@ -228,7 +233,7 @@ func TestStatusAndDoctorExplainABusyKey(t *testing.T) {
 	bridge := s.Run()
 	insert(s, 1, 500)
 	s.Env = append(s.Env, "SITE_ADMIN="+bridge.Admin)
-	s.AwaitDo(0, "status", "one key limits the speed", w.name+".order")
+	s.AwaitDo(0, "status", "one key limits the speed", w.name+".order", "set sink.nats.atomic_batches: true")
 	s.AwaitDo(0, "status --json", `"busy_key"`, `"waiting_events"`)
 	between.set(func() { between.down = nil })
 	site.Await(t, "the key to be done", func() error {
@@ -237,4 +242,52 @@ func TestStatusAndDoctorExplainABusyKey(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+const twoAccounts = `accounts {
+	A {jetstream: enabled, users: [{user: a, password: a}], exports: [{stream: "shop.>"}]}
+	B {jetstream: enabled, users: [{user: b, password: b}], imports: [{stream: {account: A, subject: "shop.>"}}]}
+}
+no_auth_user: a`
+
+// The stream that init creates allows batches, and the stream of the other account would refuse their messages.
+func TestStreamOfAnotherAccountGetsABusyKey(t *testing.T) {
+	t.Parallel()
+	w := own(t, servers.NATSOptions{Config: twoAccounts})
+	other := on(t, w.NATSCluster, nats.UserInfo("b", "b"))
+	w.name = "shop"
+	other.name = "shop"
+	imported := other.stream(func(c *jetstream.StreamConfig) { c.AllowAtomicPublish = false })
+	s := w.site("", "", "")
+	s.Do(0, "init")
+	insert(s, 1, 1000)
+	s.Run()
+	s.CaughtUp()
+
+	// The last message is in no batch, so the other stream is complete when it has that.
+	_, err := w.js.Publish(t.Context(), "shop.end", nil)
+	must(t, err)
+	site.Await(t, "the last message", func() error {
+		_, err := imported.GetLastMsgForSubject(t.Context(), "shop.end")
+		return err
+	})
+	if own, others := len(w.stored())-1, len(other.stored())-1; own != 1000 || others != 1000 {
+		t.Errorf("walferry's stream has %d events, and that of the other account %d, want 1000 in each", own, others)
+	}
+}
+
+// This is what doctor and the manual advise.
+func TestStreamWithSourcesGetsBatches(t *testing.T) {
+	t.Parallel()
+	w, next := shared(t), shared(t)
+	w.stream(nil)
+	next.stream(func(c *jetstream.StreamConfig) {
+		c.AllowAtomicPublish = false
+		c.Sources = []*jetstream.StreamSource{{Name: w.name}}
+	})
+	w.burst(new(wire), busy(50)).flush()
+	if w.holdsBusy(50) == 0 {
+		t.Error("no event has come in a batch")
+	}
+	next.awaitMessages(50)
 }

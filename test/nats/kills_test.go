@@ -82,7 +82,7 @@ func TestKillsWithBusyKeys(t *testing.T) {
 	t.Parallel()
 	w, s := own(t, servers.NATSOptions{Nodes: 3}), site.New(t)
 	s.Configure(`databases: [{name: shop, dsn: '$DSN', slot: $NAME, publication: $NAME, outbox: [{table: outbox, topic: '` + w.name + `.{aggregatetype}'}]}]
-sink: {nats: {url: '` + w.URL() + `', stream: {name: ` + w.name + `}}}`)
+sink: {nats: {url: '` + w.URL() + `', atomic_batches: true, stream: {name: ` + w.name + `}}}`)
 	s.Do(0, "init")
 	stop, random, bridge := writeBusyKeys(s), rand.New(rand.NewPCG(1, 2)), s.Run()
 	defer stop()

@@ -64,6 +64,7 @@ func (*jetStream) supports(o option) bool {
 func (j *jetStream) configure(config object) {
 	config["sink"].(object)["nats"] = object{
 		"url": j.url, "stream": object{"name": j.w.name}, "checkpoint_bucket": j.w.name, "dead_letter_stream": j.w.name + "_dead_letters",
+		"atomic_batches": true,
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/impl/broker/window"
 	"github.com/walferry/walferry/internal/lib/finding"
 )
@@ -48,17 +49,34 @@ func (b *batching) rests() bool {
 	return at != nil && time.Since(*at) < batchRest
 }
 
-// takesBatches reports whether batches may go to a stream. Republished messages keep the headers of their batch, so that another stream would
-// refuse them.
-func takesBatches(cfg *jetstream.StreamConfig) bool {
-	return cfg.AllowAtomicPublish && cfg.RePublish == nil
+// takesBatches reports whether batches may go to a stream. Whoever else gets a message gets the headers of its batch, and another stream then
+// refuses it. That is certain with republish. Imports of other accounts and leaf nodes cannot be seen from here, so the user has to agree.
+func (l *link) takesBatches(cfg *jetstream.StreamConfig) bool {
+	return l.batches && cfg.AllowAtomicPublish && cfg.RePublish == nil
+}
+
+const (
+	batchesKey = "sink.nats.atomic_batches"
+	// onlyBySources is the condition under which batches are safe.
+	onlyBySources = "other streams get these events only by sources or mirror"
+	turnBatchesOn = "if " + onlyBySources + ", set " + batchesKey + ": true"
+)
+
+// advisingBatches returns a broker.Config.Busy that adds the advice to turn batches on.
+func advisingBatches(tell func(*broker.BusyKey)) func(*broker.BusyKey) {
+	return func(key *broker.BusyKey) {
+		if key != nil {
+			key.Hint = turnBatchesOn
+		}
+		tell(key)
+	}
 }
 
 // Joins implements window.Batcher.
 func (l *link) Joins(batch []*message, m *message) bool {
 	t, subject := l.targets.likely(m.Topic)
 	switch {
-	case t == nil, !takesBatches(&t.Config), !t.noted.Load(), t.refuses(subject) != "", len(batch) >= int(t.batching.limit.Load()):
+	case t == nil, !l.takesBatches(&t.Config), !t.noted.Load(), t.refuses(subject) != "", len(batch) >= int(t.batching.limit.Load()):
 		return false
 	case len(batch) == 0 && (t.batching.rests() || l.recalled.has(m.Data.id())), len(batch) > 0 && t != batch[0].Data.target:
 		return false
@@ -117,13 +135,18 @@ func (l *link) batchAnswered(last *message, a answer) {
 	l.out.Split(batch)
 }
 
-// checkBatches adds a note if a stream gets no batches.
-func checkBatches(found *finding.List, cfg *jetstream.StreamConfig) {
-	const why = "each event then waits for the acknowledgement of the one before it with the same key, so a busy key is slow"
+// checkBatches adds a note about a stream if the configuration asks for batches: why it gets none, or what they mean for other streams.
+func (b Broker) checkBatches(found *finding.List, cfg *jetstream.StreamConfig) {
+	const slow = "each event then waits for the acknowledgement of the one before it with the same key, so a busy key is slow"
 	switch name := "stream " + cfg.Name; {
+	case !b.AtomicBatches:
 	case cfg.RePublish != nil:
-		found.Add(finding.Note, name, "republishes its messages, so it gets no atomic batches", why)
+		found.Add(finding.Note, name, "republishes its messages, so it gets no atomic batches", slow)
 	case !cfg.AllowAtomicPublish:
-		found.Add(finding.Note, name, "does not allow atomic batches", why, "with nats-server 2.12 or newer, turn allow_atomic on for the stream")
+		found.Add(finding.Note, name, "does not allow atomic batches", slow, "with nats-server 2.12 or newer, turn allow_atomic on for the stream")
+	default:
+		found.Add(finding.Note, name, "gets the events of busy keys in atomic batches",
+			"another stream that takes the same subjects, for example in an account that imports them, loses those events without an error",
+			"make sure that "+onlyBySources+", or remove "+batchesKey)
 	}
 }

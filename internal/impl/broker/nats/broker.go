@@ -2,6 +2,7 @@
 //
 // The traps of JetStream, and of its client:
 //   - It may refuse one message and store the next. So each key has one unanswered message or atomic batch: see package window.
+//   - Another stream that gets the messages of a batch refuses them, and its answer is not heard. See link.takesBatches.
 //   - It refuses a whole batch for one id that it remembers. See link.batchAnswered and link.recall.
 //   - An account may map a subject to another, so only the answer tells which stream has a message. See link.answered.
 //   - It answers nothing while a leader moves, and the client's asynchronous publisher then waits without end or reorders. So the sink uses

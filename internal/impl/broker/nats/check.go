@@ -41,6 +41,7 @@ func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) 
 			if err == nil && !slices.Contains(checked, info.Config.Name) {
 				checked = append(checked, info.Config.Name)
 				err = c.checkStream(ctx, &found.List, info, largest)
+				b.checkBatches(&found.List, &info.Config)
 			}
 		}
 		if err != nil {
@@ -169,7 +170,6 @@ func (c *Conn) checkStream(ctx context.Context, found *finding.List, info *jetst
 		found.Add(finding.Note, name, "deletes what was consumed, or changes subjects",
 			"`walferry reconcile` cannot tell whether a row is missing, and `walferry recover` may send rows again")
 	}
-	checkBatches(found, cfg)
 	c.CheckCopies(found, name, info)
 	return nil
 }

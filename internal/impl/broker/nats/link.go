@@ -61,6 +61,7 @@ type link struct {
 	maxPayload  atomic.Int64 // see readMaxPayload
 	prefix      string       // of topics
 	cloudEvents []string     // see Broker
+	batches     bool         // see config.NATS.AtomicBatches
 	goroutines  sync.WaitGroup
 
 	// Publish uses these.
@@ -126,6 +127,10 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 		return nil, err
 	}
 	limits := window.Limits{Pending: min(b.MaxRecords, maxPending), Sent: maxSent, Answer: 2 * (lastTry + patience), MinBatch: minBatch, RoundTrip: c.roundTrip}
+	l.batches = b.AtomicBatches
+	if !l.batches && cfg.Busy != nil {
+		cfg.Busy = advisingBatches(cfg.Busy)
+	}
 	l.out = window.New(cfg, limits, l)
 	if _, err := c.nc.Subscribe(l.inbox+"*", l.answered); err != nil {
 		l.out.Close()
