@@ -197,13 +197,16 @@ databases:
       # The topic, as for a table.
       topic: outbox.event.{aggregatetype}
 
-    # Sources whose events are skipped on purpose. Otherwise walferry stops at a table or prefix that an earlier configuration
-    # published. * stands for any text.
+    # What is skipped on purpose. Otherwise walferry stops at a table or prefix that an earlier configuration published. * stands
+    # for any text.
     ignore:
       # Tables, such as `[public.old_outbox]`.
       tables: []
       # Prefixes of logical messages.
       prefixes: []
+      # Topics, such as `[outbox.event.audit*]`. Their events are not published, and their rows are marked and deleted like
+      # delivered ones. See docs/guides/tables.md.
+      topics: []
 
     # Creates the slots without the property failover. Patroni needs this to copy them on Postgres 17 and later.
     slot_without_failover: false

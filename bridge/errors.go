@@ -116,7 +116,8 @@ var rules = []struct {
 	{match.When(func(e *decode.ContractError) bool { return e.AllRows }), Poison, "correct outbox.columns and restart walferry. If some rows have " +
 		"the column under another name, give that in outbox.former_columns. If only a header needs it, remove it from outbox.headers (docs/guides/migrations.md). Otherwise " + wayOut},
 	{match.Of[*decode.ContractError], Poison, wayOut + "; then correct the table, or what writes such events"},
-	{poisonous(route.Unroutable), Poison, "if topic or allowed_topics is wrong, fix it and run `walferry reload`. Otherwise " + wayOut},
+	{poisonous(route.Unroutable), Poison, "if topic or allowed_topics is wrong, fix it and run `walferry reload`. " +
+		"If this destination does not need the topic, add it to ignore.topics and reload. Otherwise " + wayOut},
 	{poisonous(route.TooLarge), Poison, wayOut + "; or raise max_record"},
 	{match.When(func(e *route.PoisonError) bool { return e.Reason == broker.EndsConnection }), Poison, wayOut +
 		"; the log of the broker or the proxy may say why. After a restart, walferry tries the event again"},

@@ -17,6 +17,7 @@ type Metrics struct {
 	ignoredMessages, skipped    *prometheus.CounterVec
 	deadLetters, lost, updated  *prometheus.CounterVec
 	ignoredRows, changedRows    *prometheus.CounterVec
+	ignoredEvents               *prometheus.CounterVec
 
 	vectors []*prometheus.MetricVec // all of the above
 	topics  topicLabels
@@ -57,6 +58,7 @@ func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 		updated:         counter("updates_ignored_total", "Updates that changed a published column of an outbox row, if the publication sends updates.", "database"),
 		ignoredRows:     counter("rows_ignored_total", "New polled rows that are neither pending nor marked by walferry; a sample under load.", "database"),
 		changedRows:     counter("rows_changed_by_others_total", "Polled rows that another writer changed before walferry marked them.", "database"),
+		ignoredEvents:   counter("events_ignored_total", "Events whose topic matches ignore.topics. After a crash, one may be counted again.", "database"),
 		ignoredMessages: counter("messages_ignored_total", "Logical messages that look like events, but are not transactional or have a prefix that is not configured.", "database"),
 	}
 	m.vectors = vectors
@@ -73,7 +75,7 @@ func (m *Metrics) add(b *Bridge) {
 	b.monitor.Counters = monitor.Counters{
 		Skipped: m.skipped.WithLabelValues(name), IgnoredMessages: m.ignoredMessages.WithLabelValues(name), DeadLetters: m.deadLetters.WithLabelValues(name),
 		Updated: m.updated.WithLabelValues(name), Lost: m.lost.WithLabelValues(name), CommitToAck: m.commitToAck.WithLabelValues(name),
-		Observer: b.observer,
+		Observer: b.observer, IgnoredEvents: m.ignoredEvents.WithLabelValues(name),
 		Rows: func() (ignored, changed prometheus.Counter) {
 			return m.ignoredRows.WithLabelValues(name), m.changedRows.WithLabelValues(name)
 		},

@@ -10,11 +10,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
@@ -304,4 +307,38 @@ func TestExactlyOnceAsksTheBrokersAgain(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Ignored events are no part of a Kafka transaction, but they take room in the window behind one that is not committed yet.
+func TestExactlyOnceWithAWindowFullOfIgnoredEvents(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		r := newCheckpointedRig(t, time.Second)
+		r.options.ExactlyOnce = true
+		r.options.Databases = 100 // for the smallest window
+		r.options.Database.Ignore.Topics = []string{"outbox.event.noise"}
+		r.bridge = New(r.options)
+		r.start()
+		sleep(5 * time.Second)
+		held, release := r.holdEnd()
+		r.commit(outboxRow(0))
+		<-held
+		sleep(time.Millisecond)
+		for range 5000 {
+			r.commit(walsender.Insert(outboxRelation, pgoutput.Text("id"), pgoutput.Text("noise"), pgoutput.Text("key"), pgoutput.Text("T"), pgoutput.Text("1")))
+		}
+		sleep(time.Second)
+		close(release)
+		sleep(time.Minute)
+		r.commit(outboxRow(1))
+		sleep(5 * time.Second)
+		if s := r.bridge.Status(); s.Sessions != 1 {
+			t.Errorf("%d sessions, want 1; the last error was %q", s.Sessions, s.LastError)
+		}
+		var latency dto.Metric
+		if err := r.bridge.monitor.CommitToAck.(prometheus.Metric).Write(&latency); err != nil || latency.GetHistogram().GetSampleCount() != 2 {
+			t.Errorf("commit_to_ack_seconds has %d transactions, want the 2 that were published: %v", latency.GetHistogram().GetSampleCount(), err)
+		}
+		r.finishAfter(20 * time.Second)
+		r.mustHaveOnce(2)
+	})
 }

@@ -174,6 +174,9 @@ func printPoison(w io.Writer, path string, o database.DB, p *bridge.Poisoned) {
 	if n.NotDiverted != "" {
 		printf(w, "  policy  %s\n", n.NotDiverted)
 	}
+	if halt.HasNoDestination(n) {
+		printf(w, "  hint    if this destination does not need the topic, add it to ignore.topics and reload walferry\n")
+	}
 	command := nextAfter(path, o, n).Line()
 	switch noRow := halt.WhyNoRow(o, n); {
 	case !n.WithoutPayload:

@@ -3,19 +3,57 @@ package config
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/route"
 )
 
-// Ignore names tables and prefixes of logical messages that are no sources of events, although walferry has a reason to think so. In both lists,
-// * stands for any text. It takes nothing away from [Database.Outbox] or [Database.Messages].
+// Ignore names what is not published on purpose. In all lists, * stands for any text.
+//
+// Tables and Prefixes are no sources of events, although walferry has a reason to think so. They take nothing away from [Database.Outbox] or
+// [Database.Messages]. Topics leaves out events of those.
 type Ignore struct {
 	Tables   []string `yaml:"tables"` // schema.table; if the schema is omitted, parsing adds "public."
 	Prefixes []string `yaml:"prefixes"`
+	Topics   []string `yaml:"topics" fingerprint:"omitzero"`
+}
+
+// IgnoresTopic reports whether ignore.topics of db has a topic. For a pattern, it reports whether one entry has all of its topics.
+func IgnoresTopic(db *Database, topic string) bool {
+	return slices.ContainsFunc(db.Ignore.Topics, func(ignored string) bool { return decode.Match(ignored, topic) })
+}
+
+// MayPublish reports whether an event of any database of c may go to a topic.
+func MayPublish(c *Config, topic string) bool {
+	for i := range c.Databases {
+		db := &c.Databases[i]
+		gives := func(s route.Source) bool { return route.Allows(s.Patterns(), topic) }
+		if slices.ContainsFunc(topicSources(db), gives) && !IgnoresTopic(db, topic) {
+			return true
+		}
+	}
+	return false
+}
+
+// topicSources returns how the sources of db name their topics. It leaves out logical messages that are turned off.
+func topicSources(db *Database) (sources []route.Source) {
+	used := *db
+	used.Messages = slices.DeleteFunc(slices.Clone(db.Messages), func(m Messages) bool { return m.Prefix == "" })
+	for _, r := range used.Sources() {
+		columns := r.Columns.Decode()
+		source := route.Source{Allowed: r.AllowedTopics}
+		source.Topic, _ = route.ParseTemplate(r.Topic, &columns) // routingRules.topic reports the error
+		if r.DebeziumOptions != nil {
+			source.Rename = r.DebeziumOptions.Rename
+		}
+		sources = append(sources, source)
+	}
+	return sources
 }
 
 // ignore refuses an entry that has no effect, because it is published all the same.
-func (d routingRules) ignore(path string, db *Database) {
+func (d routingRules) ignore(path string, c *Config, db *Database) {
 	for i := range db.Ignore.Tables {
 		at, t := fmt.Sprintf("%s.tables[%d]", path, i), Outbox{Table: db.Ignore.Tables[i]}
 		d.table(at, &t)
@@ -27,4 +65,43 @@ func (d routingRules) ignore(path string, db *Database) {
 		published := slices.ContainsFunc(db.Messages, func(m Messages) bool { return decode.Match(m.Prefix, prefix) })
 		d.must(prefix != "" && !published, fmt.Sprintf("%s.prefixes[%d]", path, i), "be a prefix that matches no entry of messages")
 	}
+	d.ignoredTopics(path+".topics", c, db)
+}
+
+// ignoredTopics refuses an entry that no event can match, and entries that leave nothing to publish.
+func (d routingRules) ignoredTopics(path string, c *Config, db *Database) {
+	sources := topicSources(db)
+	if len(db.Ignore.Topics) == 0 || len(sources) == 0 {
+		return
+	}
+	var possible, allowed []string
+	for _, source := range sources {
+		allowed = append(allowed, source.Patterns()...)
+		source.Allowed = nil // a topic that is not allowed may be ignored
+		possible = append(possible, source.Patterns()...)
+	}
+	for i, ignored := range db.Ignore.Topics {
+		at := fmt.Sprintf("%s[%d]", path, i)
+		d.topicPattern(at, c, ignored, "be "+topicName+", with * for any text")
+		canMatch := slices.ContainsFunc(possible, func(pattern string) bool { return overlap(pattern, ignored) })
+		d.must(canMatch, at, "match the whole name of a topic, such as %s", possible[0])
+	}
+	if !slices.ContainsFunc(allowed, func(pattern string) bool { return !IgnoresTopic(db, pattern) }) {
+		d.errorf(path, "must leave a topic to publish: every event would be dropped. `walferry pause` stops publishing, and loses nothing")
+	}
+}
+
+// overlap reports whether some name matches both patterns.
+func overlap(a, b string) bool {
+	aFirst, _, aIsPattern := strings.Cut(a, "*")
+	bFirst, _, bIsPattern := strings.Cut(b, "*")
+	if !aIsPattern || !bIsPattern {
+		return decode.Match(a, b) || decode.Match(b, a)
+	}
+	// A * takes whatever the other pattern has between its ends.
+	aLast := a[strings.LastIndex(a, "*")+1:]
+	bLast := b[strings.LastIndex(b, "*")+1:]
+	sameStart := strings.HasPrefix(aFirst, bFirst) || strings.HasPrefix(bFirst, aFirst)
+	sameEnd := strings.HasSuffix(aLast, bLast) || strings.HasSuffix(bLast, aLast)
+	return sameStart && sameEnd
 }

@@ -126,7 +126,8 @@ func (d validator) polling(path string, c *Config, db *Database) {
 		{"retain", db.Retain != Retain{}, "only a slot keeps WAL; `walferry replay --from-table` replays rows"},
 		{"skip_replicated", db.SkipReplicated, "only the WAL says where a row came from"},
 		{"catch_up", db.CatchUp != defaults[CatchUp](), "polling reads no WAL"},
-		{"ignore", len(db.Ignore.Tables)+len(db.Ignore.Prefixes) > 0, "polling reads only the tables of outbox"},
+		{"ignore.tables", len(db.Ignore.Tables) > 0, "polling reads only the tables of outbox"},
+		{"ignore.prefixes", len(db.Ignore.Prefixes) > 0, "logical messages exist only in the WAL"},
 	} {
 		if key.given {
 			d.errorf(path+"."+key.name, "must be left out with source: poll: %s", key.reason)

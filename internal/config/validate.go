@@ -82,7 +82,7 @@ func (d validator) database(path string, c *Config, db *Database) {
 	d.source(path, c, db)
 	routingRules(d).outboxes(path+".outbox", c, db)
 	routingRules(d).messages(path, c, db)
-	routingRules(d).ignore(path+".ignore", db)
+	routingRules(d).ignore(path+".ignore", c, db)
 }
 
 // connection checks the connection string of db and the files that it refers to. It returns the server's host:port, so that the caller can check that

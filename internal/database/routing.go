@@ -119,8 +119,8 @@ func (o Settings) TopicPatterns() (patterns []string) {
 	return slices.Compact(patterns)
 }
 
-// UsedTopics is TopicPatterns without those of logical messages that are turned off.
+// UsedTopics is TopicPatterns without those of logical messages that are turned off, and without those that ignore.topics covers.
 func (o Settings) UsedTopics() []string {
 	o.Database.Messages = slices.DeleteFunc(slices.Clone(o.Database.Messages), func(m config.Messages) bool { return m.Prefix == "" })
-	return o.TopicPatterns()
+	return slices.DeleteFunc(o.TopicPatterns(), func(pattern string) bool { return config.IgnoresTopic(&o.Database, pattern) })
 }

@@ -22,6 +22,7 @@ import (
 type Book struct {
 	Census
 	Omission *Omission
+	ignoring *database.Ignoring
 	streak   *Streak
 	doubts   map[string]*doubts // by schema.table; the streak proves nothing for other tables
 	// letters has the state and the transaction of each dead letter, under the digests by which it is looked up. An open letter sorts first.
@@ -49,7 +50,7 @@ func Open(ctx context.Context, o database.DB, streak *Streak) (_ *Book, err erro
 			o = o.Remember(proof.Values)
 		}
 	}
-	b := &Book{streak: streak, letters: spill.NewTable(len(Digest{})+1+4, len(Digest{})), shapes: map[string][][]byte{}}
+	b := &Book{ignoring: o.Ignoring(), streak: streak, letters: spill.NewTable(len(Digest{})+1+4, len(Digest{})), shapes: map[string][][]byte{}}
 	if b.Omission, err = streak.Omission(); err != nil {
 		b.Close()
 		return nil, err
@@ -153,7 +154,11 @@ func (b *Book) Row(row *table.Row) (State, error) {
 	if row.Unsent {
 		return streamed, nil
 	}
-	return b.byLetters(name, &row.Event, streamed, row.Class == table.ClassDelivered && b.streak.marked[name])
+	s, err := b.byLetters(name, &row.Event, streamed, row.Class == table.ClassDelivered && b.streak.marked[name])
+	if err == nil && !s.Withheld() && b.ignoring.Row(row) {
+		return Ignored, nil
+	}
+	return s, err
 }
 
 // Omitted reports whether the Omission has a row.

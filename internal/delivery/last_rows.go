@@ -63,7 +63,7 @@ func (v *LastValues) readRows(ctx context.Context) (err error) {
 	}
 	return snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
 		rank++
-		if broken != nil {
+		if broken != nil || book.ignoring.Row(row) {
 			return nil
 		}
 		if compacted, err := v.message(ctx, router, m, &row.Event); !compacted {

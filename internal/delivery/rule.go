@@ -82,7 +82,7 @@ func (f Facts) MayBeMissing() bool {
 	case IsUnproven:
 		return true
 	case IsInAlarm:
-		givenUp := f.State == Discarded || f.State == Superseded || f.State == LeftOut
+		givenUp := f.State == Discarded || f.State == Superseded || f.State == LeftOut || f.State == Ignored
 		doubted := f.Period == audit.Surplus || f.State == Unknown
 		return doubted && !givenUp && f.State != Waiting
 	}

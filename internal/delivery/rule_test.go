@@ -43,7 +43,7 @@ var rule = []struct {
 }
 
 func allFacts(visit func(Facts)) {
-	for state := Unknown; state <= HeldBack; state++ {
+	for state := Unknown; state <= Ignored; state++ {
 		for period := audit.Unknown; period <= audit.FormerSurplus; period++ {
 			for bits := range 1 << 7 {
 				bit := func(i int) bool { return bits>>i&1 == 1 }
@@ -87,7 +87,7 @@ func TestTheManualHasTheRule(t *testing.T) {
 
 func TestARepairPublishesNoRowThatIsWithheld(t *testing.T) {
 	allFacts(func(f Facts) {
-		withheld := f.State.Open() || f.State == Discarded || f.State == Superseded || f.State == LeftOut || f.LeftOut || f.NotSent
+		withheld := f.State.Open() || f.State == Discarded || f.State == Superseded || f.State == LeftOut || f.State == Ignored || f.LeftOut || f.NotSent
 		if f.MayBeMissing() && (withheld || Decide(f) == Done) {
 			t.Fatalf("%+v: a repair would publish the row", f)
 		}

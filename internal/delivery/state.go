@@ -11,6 +11,7 @@
 //   - The xmin of a catalog row is replaced by the next change, and a savepoint has a higher ID than its transaction. So parts are stored.
 //   - An UPDATE gives a row a new transaction ID, and Postgres counts it late. So commands call Book.AwaitUpdates before they delete or settle.
 //   - The totals count a dead letter, and an event that the broker loses later. So they prove nothing while Facts.MayBeLost is true.
+//   - The streak and the totals count an ignored event too. So FormerlyIgnored remembers the entries that ignore.topics has had.
 //   - A topic that is deleted takes its acknowledged events with it. So Open compares the identities of topics.
 //   - After a promotion or a restore, transaction IDs are used again. So Resume cuts the ranges.
 //   - Compaction removes tombstones too, and a deleted key would come back. So standing compares with the rows of a key, not only with its last
@@ -33,23 +34,25 @@ const (
 	NeverSent               // the bridge does not get it, and its topic does not have it
 	LeftOut                 // the condition of a backfill has left it out
 	HeldBack                // polling has not sent it, and does so when it meets progress.where
+	Ignored                 // its topic matches ignore.topics
 )
 
 func (s State) String() string {
-	return [...]string{"unknown", "open dead letter", "parked", "delivered", "superseded", "discarded", "waiting", "never sent", "left out", "held back"}[s]
+	return [...]string{"unknown", "open dead letter", "parked", "delivered", "superseded", "discarded", "waiting", "never sent", "left out", "held back", "ignored"}[s]
 }
 
 // Settled reports whether nothing is left to do for the event, so that its row may be deleted. Decide has the last word on that.
 func (s State) Settled() bool {
-	return s == Delivered || s == Superseded || s == Discarded || s == LeftOut
+	return s == Delivered || s == Superseded || s == Discarded || s == LeftOut || s == Ignored
 }
 
 // Open reports whether the event is an open dead letter.
 func (s State) Open() bool { return s == DeadLetter || s == Parked }
 
-// Withheld reports whether no command but `walferry dlq retry` may publish the event, or `walferry replay` if it is LeftOut.
+// Withheld reports whether no command but `walferry dlq retry` may publish the event, or `walferry replay` if it is LeftOut. None publishes it
+// while it is Ignored.
 func (s State) Withheld() bool {
-	return s.Open() || s == Discarded || s == Superseded || s == LeftOut || s == HeldBack
+	return s.Open() || s == Discarded || s == Superseded || s == LeftOut || s == HeldBack || s == Ignored
 }
 
 // Owed reports whether the event is neither settled, nor kept as a dead letter, nor held back.

@@ -18,6 +18,7 @@ const (
 	PartsKey   Key = "/parts/1"    // partitions and their files. It is not in the streak, from which an earlier version would remove it
 	SettledKey Key = "/settled/1"  // what a command has found out about all rows
 	LeftOutKey Key = "/left-out/1" // the rows that a backfill has left out
+	IgnoredKey Key = "/ignored/1"  // the entries that ignore.topics has had
 	SourcesKey Key = "/sources/1"  // the tables, columns and prefixes of earlier configurations
 	WitnessKey Key = "/poll/1"     // reveals a restore of a polled database. It stays after a switch to the WAL
 	PauseKey   Key = "/pause/1"    // a Pause

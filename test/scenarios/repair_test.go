@@ -139,11 +139,12 @@ func shadow(c *cell) {
 	c.SetUp()
 	c.Exec("SELECT pg_copy_logical_replication_slot($1::text::name, ($1 || '_debezium')::name)", c.Name)
 	c.Run()
+	c.writeAs("noise", "a0")
 	c.Write("a1", "a2")
 	c.Expect("a1 a2")
 	c.Source.Keys.Database = "slot: $NAME_debezium, publication: p"
-	c.Use()
-	c.Do(0, "shadow --events 2 --json", `"equal": 2`)
+	c.Use(ignoringNoise)
+	c.Do(0, "shadow --events 2 --json", `"equal": 2`, "1 event is ignored")
 	c.ExpectIn("shadow."+c.Topic(), "a1 a2")
 	c.Expect("a1 a2")
 }

@@ -242,13 +242,15 @@ func switchToWAL(c *cell) {
 	c.Expect("a1 b1")
 	poller.Stop()
 	c.Write("a3", "b2")
-	c.Do(0, "switch-to-wal", "published the last 1 row")
+	c.writeAs("noise", "c1!")
+	c.Use(parking, small, ignoringNoise)
+	c.Do(0, "switch-to-wal", "published the last 1 row", "1 event is ignored")
 	c.Write("a4", "b3")
 	c.Source = site.Source{Keys: site.Keys{Database: "slot: walferry_$NAME, publication: walferry"}}
 	c.Use(parking)
 	c.Run()
 	c.Expect("a1 b1 b2 b3")
-	c.Do(0, "prune --keep 1ms", "deleted 4 rows", "kept 3 old rows of open dead letters")
+	c.Do(0, "prune --keep 1ms", "deleted 5 rows", "kept 3 old rows of open dead letters")
 	c.Do(0, "dlq retry", "3 published")
 	c.Expect("a1 a2! a3 a4 b1 b2 b3")
 }

@@ -39,6 +39,8 @@ var table = []scenario{
 
 	{"halt", []string{"dlq show", "dlq add"}, nil, halt},
 	{"parked keys", []string{"dlq list", "dlq retry", "prune"}, nil, parkedKeys},
+	{"ignored topics", []string{"audit", "find", "repair", "replay", "prune"}, nil, ignoredTopics},
+	{"unwanted topic", []string{"dlq retry", "dlq discard"}, nil, haltAtAnUnwantedTopic},
 	{"odd values", []string{"run"}, nil, oddValues},
 	{"large letters", []string{"dlq show"}, nil, largeLetters},
 	{"oversized rows", []string{"dlq add", "dlq retry"}, nil, oversizedRows},

@@ -4,4 +4,6 @@ import (
 	"github.com/walferry/walferry/internal/testkit/brokers"
 )
 
-func init() { allBrokers = append(allBrokers, broker{name: "webhook", start: brokers.Webhook}) }
+var toWebhook = broker{name: "webhook", start: brokers.Webhook}
+
+func init() { allBrokers = append(allBrokers, toWebhook) }

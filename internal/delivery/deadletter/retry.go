@@ -256,7 +256,7 @@ func (r *retry) publishAlone(ctx context.Context, l *state.Letter) (delivery.Sta
 // errInPart ends an attempt, so that it commits none of the events of a dead letter that stays open.
 var errInPart = errors.New("only some events of a dead letter can be published")
 
-// publish publishes the events of l, and returns its state. If that is not a settled one, r.reason says why.
+// publish publishes the events of l, and returns its state. If the letter stays open, r.reason says why.
 func (r *retry) publish(ctx context.Context, l *state.Letter) (all delivery.State, err error) {
 	orphan := r.opener.Orphaned(l)
 	if l.IsPurged() {
@@ -282,6 +282,8 @@ func (r *retry) publish(ctx context.Context, l *state.Letter) (all delivery.Stat
 			return s, err
 		}
 		switch {
+		case s == delivery.Ignored:
+			all = cmp.Or(all, s)
 		case !s.Settled() && all == delivery.Delivered:
 			r.refused[l.Position] = "one of its events: " + r.reason
 			return s, errInPart
@@ -290,6 +292,9 @@ func (r *retry) publish(ctx context.Context, l *state.Letter) (all delivery.Stat
 		case all != delivery.Delivered:
 			all = s
 		}
+	}
+	if all == delivery.Ignored { // it is older than the entry of ignore.topics, so a person decides
+		r.reason = delivery.WhyIgnored + ": `walferry dlq discard` gives it up"
 	}
 	return all, nil
 }

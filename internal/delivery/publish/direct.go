@@ -59,6 +59,8 @@ func (d *direct) SendLetter(ctx context.Context, l *state.Letter, at time.Time) 
 	return d.track(ctx, l.Position, func(done func(error)) error { return d.letters.Add(ctx, d.sink, l, at, done) })
 }
 
+func (*direct) Ignore(context.Context, *decode.Event, time.Time) error { return nil }
+
 // track calls send with the callback for its acknowledgement.
 func (d *direct) track(ctx context.Context, at event.Position, send func(done func(error)) error) (err error) {
 	done := func(err error) {

@@ -21,6 +21,8 @@ type Output interface {
 	// Send and SendLetter are sink.Sink.Publish, without the callback. Send gives its event to the sink that Publisher.Traced returns.
 	Send(ctx context.Context, ev *decode.Event, at time.Time) error
 	SendLetter(ctx context.Context, l *state.Letter, at time.Time) error
+	// Ignore gets an event that ignore.topics leaves out.
+	Ignore(ctx context.Context, ev *decode.Event, at time.Time) error
 	// Settle returns when no event that was sent can fail any more without the later ones.
 	Settle(ctx context.Context) error
 	// Failed is sink.Sink.Failed.
@@ -50,9 +52,9 @@ type Rules struct {
 }
 
 // Counts says how many events a Publisher has left in each state. Delivered counts those that it has sent.
-type Counts [delivery.HeldBack + 1]int64
+type Counts [delivery.Ignored + 1]int64
 
-// Publisher applies on_poison, park_keys and the state of an event. It is not safe for concurrent use.
+// Publisher applies ignore.topics, on_poison, park_keys and the state of an event. It is not safe for concurrent use.
 type Publisher struct {
 	Rules
 	Counts Counts
@@ -67,6 +69,8 @@ type Publisher struct {
 	begun   bool    // an event has come, whose context says whether there is a tracer
 	tracer  *tracer // nil if traces are off
 
+	ignoring *database.Ignoring
+
 	parker  bool // the sink is the broker.Parker of a bridge
 	parking bool // it gets the current event only to park it
 }
@@ -76,7 +80,10 @@ func New(o database.DB, out Output, rules Rules) *Publisher {
 	if rules.Parked == nil {
 		rules.Parked = delivery.ParkedKeys{}
 	}
-	return &Publisher{Rules: rules, out: out, halting: delivery.ParkedKeys{}, sources: o.Database.Sources(), router: route.New(o.RouteConfig()), opener: delivery.NewOpener(o), db: &o}
+	return &Publisher{
+		Rules: rules, out: out, halting: delivery.ParkedKeys{}, sources: o.Database.Sources(), router: route.New(o.RouteConfig()), opener: delivery.NewOpener(o), db: &o,
+		ignoring: o.Ignoring(),
+	}
 }
 
 // Item is an event on its way to a Publisher.
@@ -92,6 +99,10 @@ type Item struct {
 // Publish sends an event, makes a dead letter of it, or leaves it out. It returns the state that the event has once that is acknowledged. After an
 // error, nothing more may be published.
 func (p *Publisher) Publish(ctx context.Context, it *Item) (s delivery.State, err error) {
+	if p.ignoring.Event(it.Event, it.Broken) { // first, so that it is neither poison nor parked, and parks nothing
+		p.Counts[delivery.Ignored]++
+		return delivery.Ignored, p.out.Ignore(ctx, it.Event, it.At)
+	}
 	sampled := p.trace(ctx, it)
 	if s, err = p.send(ctx, it); sampled {
 		p.tracer.unsent(s, err)

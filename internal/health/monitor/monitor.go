@@ -42,6 +42,7 @@ type Monitor struct {
 // Counters are the metrics that sessions count. They are already labeled with the database.
 type Counters struct {
 	Skipped, IgnoredMessages, DeadLetters, Updated, Lost prometheus.Counter
+	IgnoredEvents                                        prometheus.Counter
 	CommitToAck                                          prometheus.Observer
 	// Rows returns the counters that only a source which reads tables has.
 	Rows func() (ignored, changed prometheus.Counter)

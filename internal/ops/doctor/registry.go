@@ -16,7 +16,7 @@ func (p *postgres) checkSchemas(ctx context.Context) {
 	routes, checked := p.DB.RouteConfig().Sources, map[use]bool{}
 	for i, r := range p.DB.Database.Sources() {
 		for _, topic := range routes[i].Patterns() {
-			if r.Schema.Type == "" || checked[use{r.Schema, topic}] {
+			if r.Schema.Type == "" || config.IgnoresTopic(&p.DB.Database, topic) || checked[use{r.Schema, topic}] {
 				continue
 			}
 			checked[use{r.Schema, topic}] = true

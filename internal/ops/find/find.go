@@ -79,9 +79,10 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 		e.ID = cmp.Or(e.ID, r.ID)
 		r.ID = e.ID
 		var found outcome
+		mayBeSent := !e.state.Withheld() || e.state == delivery.Ignored // before ignore.topics had its topic
 		if r.names(r.halt, e) || r.names(r.decided, e) {
 			e.state = delivery.Waiting
-		} else if !e.state.Withheld() && len(e.Records) == 0 {
+		} else if mayBeSent && len(e.Records) == 0 {
 			found = r.look(ctx, e)
 		}
 		r.judge(ctx, e, found)
@@ -192,6 +193,8 @@ func (r *run) judge(ctx context.Context, e *Event, found outcome) {
 		e.Reason = "`walferry dlq retry` publishes it once the cause is corrected"
 	case e.state == delivery.HeldBack:
 		e.Reason = "polling publishes the row when it meets progress.where"
+	case e.state == delivery.Ignored:
+		e.Reason = delivery.WhyIgnored + ", so it is not sent, unless that was before the entry was added"
 	case e.state.Withheld():
 	case e.state == delivery.Waiting:
 		if e.Reason = r.obstacle(ctx); e.Reason != "" {
@@ -201,6 +204,9 @@ func (r *run) judge(ctx context.Context, e *Event, found outcome) {
 		}
 	case e.inAlarm:
 		e.Reason = "the audit has found unsent rows in its period, and " + found.why + ": " + audit.RepairHint
+	case e.state == delivery.Delivered && e.ignoredBy != "":
+		e.state = delivery.Unknown
+		e.Reason = fmt.Sprintf("it may have been ignored while ignore.topics had %s, and %s: %s", e.ignoredBy, found.why, delivery.SendIgnored)
 	case e.state == delivery.Delivered && found.absent:
 		e.state, e.Reason = delivery.Unknown, "the broker has acknowledged it, but "+found.why+": `walferry repair` publishes it if the broker has lost it"
 	case e.state == delivery.Delivered:

@@ -62,8 +62,9 @@ func (r *run) readRows(ctx context.Context) error {
 	}
 	namer, index := delivery.NewNamer(o), checkpoint.Index(r.values, o.CheckpointKey())
 	router := route.New(o.PublishingRows().Route)
-	return ops.ReadMessages(ctx, snapshot, router, queries, func(t *table.Row, m *route.Message, _ *table.RowError) (err error) {
-		e := &Event{ID: cmp.Or(string(t.Event.ID), r.ID), Table: t.Table()}
+	ignoring, former := o.Ignoring(), delivery.FormerlyIgnoredIn(o, r.values)
+	return ops.ReadMessages(ctx, snapshot, router, ignoring, queries, func(t *table.Row, m *route.Message, _ *table.RowError) (err error) {
+		e := &Event{ID: cmp.Or(string(t.Event.ID), r.ID), Table: t.Table(), ignoredBy: former.Pattern(t)}
 		if r.byKey && !r.hasKey(router, &t.Event) || !r.add(e) {
 			return nil
 		}
@@ -78,6 +79,10 @@ func (r *run) readRows(ctx context.Context) error {
 			if !t.HasUUID() && !m.Claimed {
 				e.row.identity = namer.Identity(m)
 			}
+		}
+		if ignoring.Row(t) {
+			e.state = delivery.Ignored
+			e.Topic, _ = router.Topic(&t.Event) // it may have no legal name
 		}
 		if book != nil {
 			err = r.weigh(ctx, book, t, e)

@@ -336,7 +336,7 @@ func (s *search) read(ctx context.Context, p broker.Partition, since time.Time, 
 func (s *search) matches(k *broker.Stored) bool {
 	m, r := &k.Message, s.event.row
 	switch {
-	case !s.namer.Ours(m):
+	case !s.namer.Ours(m), s.event.state == delivery.Ignored && k.Topic != s.event.Topic:
 		return false
 	case r == nil:
 		return table.SameID(strings.Trim(string(m.ID()), `"`), strings.Trim(s.ID, `"`))

@@ -35,6 +35,8 @@ type account struct {
 	contradicted bool  // a row is missing that is recorded as delivered
 	unresolved   int64 // rows of topics that are owed, and that a repair does not publish
 	divertible   int64 // rows that on_poison makes dead letters of
+
+	formerlyIgnored int64 // rows that an earlier entry of ignore.topics may have left out
 }
 
 func (w *run) findLostTopics(ctx context.Context) (err error) {
@@ -160,6 +162,18 @@ func (w *run) stateOfPoison(t *table.Row) (delivery.State, error) {
 		s = delivery.Unknown
 	}
 	return s, err
+}
+
+// ignore counts a row that today's configuration ignores. It may be a dead letter from before that.
+func (w *run) ignore(t *table.Row) error {
+	s, _, err := w.state(t)
+	if !s.Withheld() {
+		s = delivery.Ignored
+	}
+	w.comparison.doubtUnless(s, t.Event.Source, w.see(t, s))
+	w.outside.Rows++
+	w.outside.without(s)
+	return err
 }
 
 // poison counts a row that cannot be published with today's configuration.

@@ -17,7 +17,7 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// readTables reads the outbox tables and adds their rows to the comparison with Kafka. Rows that can never be published are only counted.
+// readTables reads the outbox tables and adds their rows to the comparison with Kafka. Rows that can never be published, or are ignored, are only counted.
 func (w *run) readTables(ctx context.Context) error {
 	total, done := int64(0), int64(0)
 	for _, q := range w.queries {
@@ -29,10 +29,17 @@ func (w *run) readTables(ctx context.Context) error {
 		w.rows = append(w.rows, TableResult{Table: q.Table.Schema + "." + q.Table.Name, Order: w.snapshot.Order(q).String(), Rows: n})
 	}
 	report, oldest := w.progress(StageTables), slices.Repeat([]uint64{never}, len(w.queries))
-	err := ops.ReadMessages(ctx, w.snapshot, w.router, w.queries, func(t *table.Row, m *route.Message, broken *table.RowError) error {
+	former := delivery.FormerlyIgnoredIn(w.o.DB, w.values)
+	err := ops.ReadMessages(ctx, w.snapshot, w.router, w.o.Ignoring(), w.queries, func(t *table.Row, m *route.Message, broken *table.RowError) error {
+		if former.Pattern(t) != "" {
+			w.formerlyIgnored++
+		}
 		done++
 		if report(done, total); broken != nil {
 			return w.poison(t, broken)
+		}
+		if m == nil {
+			return w.ignore(t)
 		}
 		oldest[t.Event.Source] = min(oldest[t.Event.Source], t.XID)
 		r, err := w.row(ctx, uint64(done), t, m)

@@ -84,7 +84,7 @@ type run struct {
 	topicNumbers map[string]uint32 // indexes of topics in comparison.topics
 	refused      error             // why there is no repair
 	history      []snapshot
-	outside      Counts // counts the rows that can never be published, and so belong to no topic
+	outside      Counts // counts the rows that can never be published or are ignored, and so belong to no topic
 	hints        []string
 }
 

@@ -56,10 +56,13 @@ func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *publi
 	for _, t := range w.rows {
 		total += t.Rows
 	}
-	return ops.ReadMessages(ctx, w.snapshot, w.router, w.queries, func(t *table.Row, m *route.Message, broken *table.RowError) error {
+	return ops.ReadMessages(ctx, w.snapshot, w.router, w.o.Ignoring(), w.queries, func(t *table.Row, m *route.Message, broken *table.RowError) error {
 		done++
 		if report(done, total); broken != nil {
 			return w.divert(ctx, to, t, broken)
+		}
+		if m == nil { // it is ignored
+			return nil
 		}
 		for b, err := range defects.Find(location(t.TableOID, t.Tuple)) {
 			if err != nil {

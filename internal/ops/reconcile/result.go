@@ -41,7 +41,7 @@ const (
 	Differ      Verdict = "differ"      // a mismatch remains; with at-least-once delivery, duplicates do not count
 	Undelivered Verdict = "undelivered" // rows are open dead letters, or cannot be published
 	Unknown     Verdict = "unknown"     // nothing proves that some rows were delivered
-	Agree       Verdict = "agree"       // every row is delivered, superseded or discarded
+	Agree       Verdict = "agree"       // every row is delivered, superseded, discarded or ignored
 )
 
 // TopicResult is the reconciliation result for one Kafka topic that outbox rows are routed to.
@@ -78,6 +78,7 @@ type Counts struct {
 	Superseded   int64 `json:"superseded"` // a compacted topic has, or had, a later event of their key
 	LeftOut      int64 `json:"left_out"`   // by the condition of a backfill
 	HeldBack     int64 `json:"held_back"`  // by progress.where
+	Ignored      int64 `json:"ignored"`    // by ignore.topics
 
 	// Unpublishable is the sum of the next four.
 	Unpublishable int64 `json:"unpublishable"`
@@ -104,7 +105,7 @@ func (c *Counts) without(s delivery.State) {
 	*[...]*int64{
 		delivery.Unknown: &c.Unknown, delivery.Waiting: &c.Unknown, delivery.Delivered: &c.Recorded, delivery.Superseded: &c.Superseded,
 		delivery.DeadLetter: &c.DeadLetters, delivery.Parked: &c.Parked, delivery.Discarded: &c.Discarded, delivery.NeverSent: &c.Blocked,
-		delivery.LeftOut: &c.LeftOut, delivery.HeldBack: &c.HeldBack,
+		delivery.LeftOut: &c.LeftOut, delivery.HeldBack: &c.HeldBack, delivery.Ignored: &c.Ignored,
 	}[s]++
 	c.Unpublishable = c.Undelivered() + c.Discarded
 }
@@ -201,6 +202,10 @@ func (w *run) advice(c *Counts) (hints []string) {
 		say(c.LeftOut, "%d {row was|rows were} left out by `walferry init`, and a repair does not publish {it|them}", c.LeftOut)
 	}
 	say(c.HeldBack, "%d {row is|rows are} held back by progress.where, and a repair does not publish {it|them}", c.HeldBack)
+	say(c.Ignored, "%d {row is ignored, because its topic matches|rows are ignored, because their topics match} ignore.topics", c.Ignored)
+	if withoutRecord := c.Missing - c.Repaired + c.Recorded; withoutRecord > 0 {
+		say(w.formerlyIgnored, "%d row{|s} may have no record because ignore.topics had {its topic|their topics} earlier: %s", w.formerlyIgnored, delivery.SendIgnored)
+	}
 	say(c.Superseded, "%d {row is|rows are} superseded: the topic is compacted, and a later event of {its|their} key was delivered", c.Superseded)
 	say(c.Recorded, "%d {row has|rows have} no record to compare, but walferry has recorded {its|their} delivery", c.Recorded)
 	say(c.BeforeHeader, "%d {record is|records are} older than the first use of %s, which is not a defect",

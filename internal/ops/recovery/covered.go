@@ -75,7 +75,7 @@ func (s *search) newestCovered(ctx context.Context) (w coveredRow, err error) {
 	if newest == 0 {
 		return w, nil
 	}
-	err = ops.ReadMessages(ctx, s.snapshot, s.router, []table.Query{of}, func(row *table.Row, m *route.Message, _ *table.RowError) error {
+	err = ops.ReadMessages(ctx, s.snapshot, s.router, s.Ignoring(), []table.Query{of}, func(row *table.Row, m *route.Message, _ *table.RowError) error {
 		known, err := s.book.Row(row)
 		if err != nil || m == nil || known.Withheld() {
 			return err

@@ -43,6 +43,9 @@ func (r *recovery) find(ctx context.Context, missing *spill.Table) (err error) {
 	if err := ops.Steps(ctx, s.readCandidates, s.readTwins, s.readRecords, s.checkCovered); err != nil {
 		return err
 	}
+	if s.ignored > 0 {
+		r.notef("%d {row is ignored, because its topic matches|rows are ignored, because their topics match} ignore.topics", s.ignored)
+	}
 	compacted := false
 	err = s.unpaired(func(place []byte, needs byte) error {
 		r.report.Missing++
@@ -72,6 +75,7 @@ type search struct {
 	router  *route.Router
 
 	read    int64 // rows
+	ignored int64 // rows
 	unnamed int64 // records without an id
 	counted bool  // a candidate has an id that another table may have too
 	byName  bool  // a candidate is looked for by delivery.Named
@@ -118,7 +122,7 @@ func (r *recovery) topic(ctx context.Context, name string) (t *topic, err error)
 // readCandidates adds each possibly unpublished outbox row to the join. If a bridge would halt at a row, it fails before anything is changed.
 func (s *search) readCandidates(ctx context.Context) error {
 	sources := s.Database.Sources()
-	err := ops.ReadMessages(ctx, s.snapshot, s.router, s.queries(), func(row *table.Row, m *route.Message, broken *table.RowError) error {
+	err := ops.ReadMessages(ctx, s.snapshot, s.router, s.Ignoring(), s.queries(), func(row *table.Row, m *route.Message, broken *table.RowError) error {
 		s.read++
 		s.findings.See(row)
 		s.progress(stageCandidates, s.read, s.report.Candidates)
@@ -129,6 +133,8 @@ func (s *search) readCandidates(ctx context.Context) error {
 		case known.Open():
 			s.book.Keys.Postpone(delivery.KeyOf(s.router, &row.Event), row.Event.XID)
 			return s.missing.Add(placeOf(row)) // the publisher parks its key when it meets the row
+		case known == delivery.Ignored:
+			s.ignored++
 		case err != nil, known.Withheld(), broken != nil && known.Settled():
 			return err
 		case broken == nil:
@@ -182,7 +188,7 @@ func (s *search) readTwins(ctx context.Context) error {
 	if !s.counted || len(queries) < 2 || s.bound.since == 0 || s.reader == nil {
 		return nil
 	}
-	return ops.ReadMessages(ctx, s.snapshot, s.router, queries, func(row *table.Row, m *route.Message, _ *table.RowError) error {
+	return ops.ReadMessages(ctx, s.snapshot, s.router, s.Ignoring(), queries, func(row *table.Row, m *route.Message, _ *table.RowError) error {
 		if m == nil || row.XID >= s.bound.since || s.topics[m.Topic] == nil && len(s.topics) <= tally.MaxTopics {
 			return nil
 		}

@@ -166,6 +166,8 @@ func (r *run) checkSelected() error {
 	case s.waiting > 0:
 		return hint.Errorf("`walferry find` shows the state of an event",
 			"%d {row was|rows were} left out, because no checkpoint covers {it|them} yet: the bridge publishes {it|them} in order", s.waiting)
+	case r.report.Events == 0 && r.out.Counts[delivery.Ignored] > 0:
+		return hint.Errorf("remove the entry from ignore.topics first", "nothing was replayed: %d selected {event is|events are} ignored", r.out.Counts[delivery.Ignored])
 	case r.report.Events == 0:
 		return hint.Errorf(advice, "nothing in %s matches the selection and can be replayed", place)
 	}

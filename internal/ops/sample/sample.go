@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/jsondepth"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -44,6 +45,9 @@ func Print(ctx context.Context, o database.DB, s Sample, w io.Writer) error {
 		return err
 	}
 	ev, err := decode.NewDecoder(o.DecodeConfig()).DecodeSaved(saved)
+	if ev != nil && o.Ignoring().Event(ev, err) {
+		return errors.New("the sample gives no record: " + delivery.WhyIgnored)
+	}
 	if err == nil {
 		lines := file.New(w, o.Publishing().Config)
 		defer lines.Close()

@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -116,6 +117,9 @@ func (r *run) publish(ctx context.Context, conn *pgx.Conn) error {
 	if err := slot.Run(ctx, reading, r); err != nil {
 		return err
 	}
+	for _, line := range r.out.Counts.Lines() {
+		r.Say(line)
+	}
 	return r.out.Finish(ctx)
 }
 
@@ -140,8 +144,10 @@ func (r *run) Reached(replication.Transaction) error { return r.enough() }
 
 // Event implements wal.Handler.
 func (r *run) Event(ctx context.Context, m *replication.Message, ev *decode.Event, broken error) error {
-	r.report.Events++
-	_, err := r.out.Event(ctx, ev, m.At, broken)
+	s, err := r.out.Event(ctx, ev, m.At, broken)
+	if s != delivery.Ignored {
+		r.report.Events++
+	}
 	return cmp.Or(err, r.enough())
 }
 

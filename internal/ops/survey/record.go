@@ -33,6 +33,9 @@ type Proved struct {
 
 // Record stores both, even if one of them fails. It returns the new result of the audit, or nil. conn has walferry's role.
 func (p Proved) Record(ctx context.Context, db database.DB, conn *pgx.Conn, w source.Wait) (report *audit.Report, err error) {
+	if err := delivery.NoteIgnoredTopics(ctx, db); err != nil {
+		return nil, err
+	}
 	if p.Settlement != nil {
 		if failed := p.save(ctx, db); failed != nil {
 			err = fmt.Errorf("`walferry prune` does not learn of this result: %w", failed)

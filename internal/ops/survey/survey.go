@@ -203,8 +203,8 @@ func (s *Survey) Plan(ctx context.Context, chosen Selection) (Plan, error) {
 			}
 			return nil
 		}
-		if isLetter := f.State.Withheld() && f.State != delivery.LeftOut; isLetter && f.Period == audit.Surplus {
-			s.findings.See(row) // the totals count a dead letter like an event
+		if counted := f.State.Withheld() && f.State != delivery.LeftOut; counted && f.Period == audit.Surplus {
+			s.findings.See(row) // the totals count a dead letter, and an ignored row, like an event
 		}
 		onlySettleReleases := row.Class != 0 && delivery.Decide(f) == delivery.IsLeftOut // polling has no other list of such rows
 		if missing || onlySettleReleases {

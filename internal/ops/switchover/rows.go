@@ -37,7 +37,7 @@ func (s *switchover) pending() []table.Query {
 
 // screen counts the pending rows, and fails if a bridge would halt at one. So nothing is published whose delivery is not stored afterwards.
 func (s *switchover) screen(ctx context.Context) error {
-	return ops.ReadMessages(ctx, s.snapshot, route.New(s.RouteConfig()), s.pending(), func(row *table.Row, m *route.Message, broken *table.RowError) error {
+	return ops.ReadMessages(ctx, s.snapshot, route.New(s.RouteConfig()), s.Ignoring(), s.pending(), func(row *table.Row, m *route.Message, broken *table.RowError) error {
 		if m != nil {
 			s.writes.To(m.Topic)
 		}
@@ -95,6 +95,9 @@ func (s *switchover) publish(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	o, book := s.DB, s.account.book
+	if err := delivery.NoteIgnoredTopics(ctx, o); err != nil {
+		return err
+	}
 	book.Keys.Passed()
 	out, err := publish.Start(ctx, publish.Options{
 		DB: o, Rules: publish.Rules{Parked: book.Keys}, Server: s.server, Book: book,

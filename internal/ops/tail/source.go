@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/replication"
@@ -50,19 +51,23 @@ func (r *run) followSource(ctx context.Context) error {
 	}
 	defer end()
 	r.Say("following the commits of database " + o.Database.Name + ", because " + unreadable + ": an event that is shown may not be delivered yet")
-	err = slot.Run(ctx, context.WithoutCancel(ctx), &commits{run: r, router: route.New(o.RouteConfig()), fail: fail})
+	err = slot.Run(ctx, context.WithoutCancel(ctx), &commits{run: r, router: route.New(o.RouteConfig()), ignoring: o.Ignoring(), fail: fail})
 	return cmp.Or(context.Cause(ctx), err)
 }
 
 // commits is the wal.Handler that shows events.
 type commits struct {
 	*run
-	router  *route.Router
-	message route.Message
-	fail    func(error)
+	router   *route.Router
+	ignoring *database.Ignoring
+	message  route.Message
+	fail     func(error)
 }
 
 func (c *commits) Event(ctx context.Context, _ *replication.Message, ev *decode.Event, broken error) error {
+	if c.ignoring.Event(ev, broken) {
+		return nil
+	}
 	defer time.AfterFunc(patience, func() { c.fail(errUnread) }).Stop()
 	if broken == nil {
 		broken = c.router.Fill(ctx, &c.message, ev)

@@ -75,6 +75,9 @@ func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, 
 	if err := s.LoadPoison(opening, "", replication.Progress{}); err != nil {                                      // names have no system identifier
 		return err
 	}
+	if err := s.NoteIgnoredTopics(opening); err != nil {
+		return err
+	}
 	s.Parked.Passed()
 	opened, err := s.DB.Broker.Open(opening, s.watchedConfig(opening))
 	if err != nil {

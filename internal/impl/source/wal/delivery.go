@@ -32,6 +32,9 @@ func (s *session) openDelivery(ctx context.Context) error {
 	if err := s.LoadPoison(ctx, s.stream.Server.SystemID, s.resumed); err != nil {
 		return err
 	}
+	if err := s.NoteIgnoredTopics(ctx); err != nil {
+		return err
+	}
 	s.wire.keeps = s.MakesLetters()
 	s.stream.OnLargeMessage(s.wire.keepLarge)
 	if s.txn() != nil {

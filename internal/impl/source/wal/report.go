@@ -41,6 +41,9 @@ func (s *session) checkpointed(c *checkpoint.Checkpoint) {
 // finished is called when all events of a transaction are acknowledged.
 func (s *session) finished(commit time.Time) {
 	s.lastCommit.Store(commit.UnixMicro())
+	if onlyIgnored := commit.UnixMicro() > s.lastSent.Load(); onlyIgnored {
+		return
+	}
 	// Clamp at 0: the clock skew between Postgres and this host may exceed the latency.
 	s.Monitor.CommitToAck.Observe(max(0, s.Sink.LastAck().Sub(commit).Seconds()))
 }

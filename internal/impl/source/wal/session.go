@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/health/monitor"
@@ -44,7 +45,8 @@ type session struct {
 	noPrefix   bool // no logical message is published
 	asksPrefix bool // it is not known whether messages with the former prefix are events
 
-	index timeIndex
+	index    timeIndex
+	lastSent atomic.Int64 // the latest commit time (Unix microseconds) of an event that was not ignored
 
 	draining     atomic.Bool      // the session receives nothing more, and waits for the last acknowledgements
 	disconnected atomic.Bool      // the monitoring SQL connection is down: the server may be shutting down
@@ -75,7 +77,10 @@ func (s *session) Event(ctx context.Context, m *replication.Message, ev *decode.
 		return s.unconfigured(ev.Position)
 	}
 	s.wire.message = m
-	_, err := s.Publisher.Publish(ctx, &publish.Item{Event: ev, At: m.At, Broken: broken})
+	state, err := s.Publisher.Publish(ctx, &publish.Item{Event: ev, At: m.At, Broken: broken})
+	if committed := ev.Committed.UnixMicro(); state != delivery.Ignored && committed > s.lastSent.Load() {
+		s.lastSent.Store(committed)
+	}
 	return err
 }
 

@@ -21,6 +21,7 @@ type exactlyOnce struct {
 	atLeastOnce
 	kafka     *kafkasink.Sink
 	maxEvents int           // maximum number of events per Kafka transaction
+	uncut     int           // events since the last Cut, with the ignored ones, which take room in inflight too
 	lock      chan struct{} // a mutex, full while held; waiting for a sync.Mutex would stop the fake clock in simulations
 	held      bool          // whether the session goroutine holds the lock
 	due       chan struct{} // asks checkpoint.Keeper to commit the open Kafka transaction
@@ -102,6 +103,7 @@ func (d *exactlyOnce) publish(ctx context.Context, to sink.Sink, ev *decode.Even
 	if err := d.atLeastOnce.publish(ctx, to, ev, at); err != nil {
 		return err
 	}
+	d.uncut++
 	return d.waitForRoom(ctx, d.maxEvents, maxTransactionBytes)
 }
 
@@ -109,7 +111,7 @@ func (d *exactlyOnce) settle(ctx context.Context) error { return d.waitForRoom(c
 
 // waitForRoom requests commits until the open Kafka transaction is below the given numbers of events and bytes.
 func (d *exactlyOnce) waitForRoom(ctx context.Context, events, bytes int) error {
-	for d.kafka.Full(events, bytes) {
+	for d.kafka.Full(events, bytes) || d.uncut >= d.maxEvents {
 		d.release()
 		err := d.commit(ctx)
 		d.acquire()
@@ -169,7 +171,10 @@ func (d *exactlyOnce) Pause(ctx context.Context) (resume func(), err error) {
 func (d *exactlyOnce) Submitted() replication.Progress { return d.inflight.Submitted() }
 
 // Cut implements checkpoint.Transaction.
-func (d *exactlyOnce) Cut() { d.kafka.Cut() }
+func (d *exactlyOnce) Cut() {
+	d.kafka.Cut()
+	d.uncut = 0
+}
 
 // Committed implements checkpoint.Transaction.
 func (d *exactlyOnce) Committed() {

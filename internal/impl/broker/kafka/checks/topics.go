@@ -16,6 +16,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/kafka"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
@@ -94,8 +95,8 @@ func (b *brokers) checkTopics(ctx context.Context) error {
 			continue
 		}
 		b.checkRights(u, topic.AuthorizedOperations)
-		config, _ := configs.On(name, nil)
-		values := kafka.ConfigValues(config)
+		described, _ := configs.On(name, nil)
+		values := kafka.ConfigValues(described)
 		b.checkReplicas(u, topic.Partitions, values)
 		if len(values) > 0 {
 			b.checkConfig(u, values)
@@ -125,7 +126,7 @@ func (b *brokers) addPattern(ctx context.Context, uses map[string]use, pattern s
 	found := false
 	if pattern != "*" { // a bare * would also match other applications' topics
 		for name := range all {
-			if _, known := uses[name]; !known && decode.Match(pattern, name) {
+			if _, known := uses[name]; !known && decode.Match(pattern, name) && config.MayPublish(b.Config, name) {
 				uses[name], found = b.events(name), true
 			}
 		}
