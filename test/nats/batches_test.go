@@ -25,11 +25,10 @@ func busy(n int) (events []*decode.Event) {
 	return events
 }
 
-// burst sends events with a new sink that may use batches, and holds the first acknowledgement back until all of them are queued.
+// burst sends events with a new sink, and holds the first acknowledgement back until all of them are queued.
 func (w *world) burst(between *wire, events []*decode.Event) *session {
 	b := w.broker()
 	b.Dial = between.dial
-	b.AtomicBatches = true
 	held := between.catch(&between.down, `{"stream":`)
 	s := open(w.t, b, w.config()).send(events[0])
 	answer := receive(w.t, held)

@@ -78,9 +78,10 @@ func on(t *testing.T, c *servers.NATSCluster, login ...nats.Option) *world {
 	return &world{c, t, js, "t" + strings.ToLower(rand.Text()[:10])}
 }
 
+// broker uses atomic batches. A site has the default, unless its test sets the key.
 func (w *world) broker() natsbroker.Broker {
 	return natsbroker.Broker{Database: "shop/slot", MaxRecords: 16 << 10, Log: zerolog.Nop(), NATS: config.NATS{
-		URL: config.Secret(w.URL()), CheckpointBucket: w.name + "_checkpoints", DeadLetterStream: w.name + "_letters",
+		URL: config.Secret(w.URL()), CheckpointBucket: w.name + "_checkpoints", DeadLetterStream: w.name + "_letters", AtomicBatches: true,
 		Stream: config.NATSStream{Name: w.name, MaxAge: time.Hour, MaxBytes: 1 << 30, DuplicateWindow: 10 * time.Minute},
 	}}
 }
