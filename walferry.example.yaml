@@ -198,13 +198,16 @@ databases:
       # The topic, as for a table.
       topic: outbox.event.{aggregatetype}
 
-    # Sources whose events are skipped on purpose. Otherwise walferry stops at a table or prefix that an earlier configuration
-    # published. * stands for any text.
+    # What is skipped on purpose. Otherwise walferry stops at a table or prefix that an earlier configuration published. * stands
+    # for any text.
     ignore:
       # Tables, such as `[public.old_outbox]`.
       tables: []
       # Prefixes of logical messages.
       prefixes: []
+      # Topics, such as `[outbox.event.audit*]`. Their events are not published, and their rows are marked and deleted like
+      # delivered ones. See docs/guides/tables.md.
+      topics: []
 
     # Creates the slots without the property failover. Patroni needs this to copy them on Postgres 17 and later.
     slot_without_failover: false
@@ -429,6 +432,9 @@ sink:
     domain: ""
     # Replaces _INBOX in the subjects of replies, if the user may subscribe only to its own.
     inbox_prefix: ""
+    # Makes a busy key fast, if its stream has allow_atomic. Other streams must then get the events by sources or mirror: one that
+    # takes the same subjects, for example in an account that imports them, loses the events of batches.
+    atomic_batches: false
     # The stream that `walferry init` creates for subjects that no other stream takes. Later changes of these limits do not affect
     # it.
     stream:
