@@ -5,7 +5,8 @@
 # Durations are like 500ms, 10s, 7d; sizes like 1000000, 1MB, 1.5GiB (1MB is 1,000,000 bytes, 1MiB is 1,048,576).
 # Relative paths of files start at the working directory.
 
-# The databases whose events are published. Required.
+# The databases whose events are published. Required. Besides the keys below, an entry may have its own kafka or sink, state, delivery
+# and checkpoint. Each replaces the whole section of the file for that entry. See docs/guides/brokers.md.
 databases:
   - # Identifies the checkpoint, and labels metrics and log lines. Keep it for the life of the slot. 1 to 63 of a-z, 0-9, _ and -.
     # Required, and unique.
@@ -197,13 +198,16 @@ databases:
       # The topic, as for a table.
       topic: outbox.event.{aggregatetype}
 
-    # Sources whose events are skipped on purpose. Otherwise walferry stops at a table or prefix that an earlier configuration
-    # published. * stands for any text.
+    # What is skipped on purpose. Otherwise walferry stops at a table or prefix that an earlier configuration published. * stands
+    # for any text.
     ignore:
       # Tables, such as `[public.old_outbox]`.
       tables: []
       # Prefixes of logical messages.
       prefixes: []
+      # Topics, such as `[outbox.event.audit*]`. Their events are not published, and their rows are marked and deleted like
+      # delivered ones. See docs/guides/tables.md.
+      topics: []
 
     # Creates the slots without the property failover. Patroni needs this to copy them on Postgres 17 and later.
     slot_without_failover: false
@@ -238,6 +242,15 @@ databases:
       max_bytes: 0B
       # The age, from 1m to 720h. 0s sets no limit.
       max_age: 0s
+
+  # A second destination for the same table:
+  #- name: partner
+  #  dsn: postgres://walferry@127.0.0.1:5432/shop
+  #  slot: walferry_partner
+  #  publication: walferry
+  #  outbox: [{table: public.outbox}]
+  #  sink:
+  #    webhook: {url: "https://partner.example/events", secret_file: partner.secret}
 
 # The Kafka cluster. See docs/guides/kafka.md.
 kafka:
@@ -419,6 +432,9 @@ sink:
     domain: ""
     # Replaces _INBOX in the subjects of replies, if the user may subscribe only to its own.
     inbox_prefix: ""
+    # Makes a busy key fast, if its stream has allow_atomic. Other streams must then get the events by sources or mirror: one that
+    # takes the same subjects, for example in an account that imports them, loses the events of batches.
+    atomic_batches: false
     # The stream that `walferry init` creates for subjects that no other stream takes. Later changes of these limits do not affect
     # it.
     stream:

@@ -18,6 +18,7 @@ type Metrics struct {
 	deadLetters, lost, updated  *prometheus.CounterVec
 	ignoredRows, changedRows    *prometheus.CounterVec
 	outcomes, statuses          *prometheus.CounterVec
+	ignoredEvents               *prometheus.CounterVec
 
 	vectors []*prometheus.MetricVec // all of the above
 	topics  topicLabels
@@ -60,6 +61,7 @@ func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 		changedRows:     counter("rows_changed_by_others_total", "Polled rows that another writer changed before walferry marked them.", "database"),
 		outcomes:        counter("endpoint_attempts_total", "Attempts to send an event to a webhook or a queue, by their outcome.", "database", "endpoint", "outcome"),
 		statuses:        counter("endpoint_errors_total", "Attempts that a webhook or a queue answered with an error, by its status or code.", "database", "endpoint", "status"),
+		ignoredEvents:   counter("events_ignored_total", "Events whose topic matches ignore.topics. After a crash, one may be counted again.", "database"),
 		ignoredMessages: counter("messages_ignored_total", "Logical messages that look like events, but are not transactional or have a prefix that is not configured.", "database"),
 	}
 	m.vectors = vectors
@@ -80,6 +82,7 @@ func (m *Metrics) add(b *Bridge) {
 		Outcomes: func(endpoint string, outcomes []string) func(outcome, status string) {
 			return m.endpoint(name, endpoint, outcomes)
 		},
+		IgnoredEvents: m.ignoredEvents.WithLabelValues(name),
 		Rows: func() (ignored, changed prometheus.Counter) {
 			return m.ignoredRows.WithLabelValues(name), m.changedRows.WithLabelValues(name)
 		},

@@ -66,6 +66,7 @@ jobs:
           - command: make drills
           - command: make webhook
           - command: make sqs sequences SEQUENCES=-brokers=sqs
+          - command: make destinations
           - command: make docs-test
           - command: make interop snippets
           - command: make migration-tools

@@ -41,6 +41,10 @@ func (d binder) bind(n ast.Node, path string, v reflect.Value, tag reflect.Struc
 			bindEndpoints(d, n, path, sqsPath, into)
 		case **Secrets:
 			d.secrets(n, path, into)
+		default: // a section that is nil unless the file has it
+			v.Set(reflect.New(v.Type().Elem()))
+			setDefaults(v.Elem())
+			d.mapping(n, path, v.Elem())
 		}
 	default:
 		d.scalar(n, path, v, tag)

@@ -60,7 +60,7 @@ type WebhookLogin struct {
 
 const webhookPath = "sink.webhook"
 
-// Key returns the YAML path of w.
+// Key returns the YAML path of w, from the top of the file or from its entry of databases.
 func (w *Webhook) Key() string { return cmp.Or(w.path, webhookPath) }
 
 func (w *Webhook) setKey(path string) { w.path = path }

@@ -3,6 +3,7 @@ package wiring
 import (
 	"context"
 	"net"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -40,7 +41,8 @@ type Options struct {
 	resolved     int                  // as database.Settings.Resolved
 	missingOrder map[string]bool      // as database.Settings.MissingOrder
 	ignoresPause bool                 // as database.Settings.IgnoresPause
-	others       bool                 // the configuration has more databases
+	others       bool                 // as database.Settings.Others
+	entries      []config.Database    // as database.Settings.Entries
 	topics       *kafkasink.Topics    // set by WithTopics
 	clients      *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
 	standIns     *standIns            // set by WithStandIns
@@ -48,9 +50,13 @@ type Options struct {
 
 // New returns the options for one of the configuration's databases.
 func New(cfg *config.Config, db config.Database, log zerolog.Logger) Options {
+	own := config.For(cfg, db)
+	sharesBroker := func(other config.Database) bool {
+		return other.Name != db.Name && config.MayShareBroker(own, config.For(cfg, other))
+	}
 	return Options{
-		Database: db, Kafka: cfg.Kafka, Sink: cfg.Sink, State: cfg.State, Checkpoint: cfg.Checkpoint, ExactlyOnce: cfg.ExactlyOnce(), Log: log,
-		others: len(cfg.Databases) > 1,
+		Database: db, Kafka: own.Kafka, Sink: own.Sink, State: own.State, Checkpoint: own.Checkpoint, ExactlyOnce: own.ExactlyOnce(), Log: log,
+		others: slices.ContainsFunc(cfg.Databases, sharesBroker), entries: cfg.Databases,
 	}
 }
 
@@ -59,7 +65,7 @@ func OptionsOf(s database.Settings) Options {
 	return Options{
 		Database: s.Database, Kafka: s.Kafka, Sink: s.Sink, State: s.State, Checkpoint: s.Checkpoint, Log: s.Log, Databases: s.Databases,
 		ExactlyOnce: s.ExactlyOnce, AcceptGap: s.AcceptGap, Offline: s.Offline, Admin: s.Admin, Dial: s.Dial, DialPostgres: s.DialPostgres,
-		resolved: s.Resolved, missingOrder: s.MissingOrder, others: s.Others, ignoresPause: s.IgnoresPause,
+		resolved: s.Resolved, missingOrder: s.MissingOrder, others: s.Others, entries: s.Entries, ignoresPause: s.IgnoresPause,
 	}
 }
 
@@ -67,6 +73,7 @@ func (o Options) settings() database.Settings {
 	return database.Settings{
 		Database: o.Database, Kafka: o.Kafka, Sink: o.Sink, State: o.State, Checkpoint: o.Checkpoint, Log: o.Log, Databases: o.Databases,
 		ExactlyOnce: o.ExactlyOnce, AcceptGap: o.AcceptGap, Offline: o.Offline, Admin: o.Admin, Dial: o.Dial, DialPostgres: o.DialPostgres,
-		Resolved: o.resolved, MissingOrder: o.missingOrder, Others: o.others, IgnoresPause: o.ignoresPause, Traits: sourceOf(&o.Database).traits,
+		Resolved: o.resolved, MissingOrder: o.missingOrder, Others: o.others, Entries: o.entries, IgnoresPause: o.ignoresPause,
+		Traits: sourceOf(&o.Database).traits,
 	}
 }

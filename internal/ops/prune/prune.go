@@ -150,6 +150,7 @@ func (p *pass) prune(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	list.Expect(p.Neighbours())
 	for _, t := range p.tables {
 		t.others = newSharing(list, p.own, t.outbox.Table, p.server.SystemID)
 	}
