@@ -30,7 +30,7 @@ type Queue struct {
 
 const sqsPath = "sink.sqs"
 
-// Key returns the YAML path of q.
+// Key returns the YAML path of q, from the top of the file or from its entry of databases.
 func (q *Queue) Key() string { return cmp.Or(q.path, sqsPath) }
 
 func (q *Queue) setKey(path string) { q.path = path }

@@ -15,7 +15,7 @@ func TestDoctorNamesSettingsThatLoseMessages(t *testing.T) {
 	s.Do(0, "doctor", "within 4 days", "has no dead-letter queue")
 
 	s.Set(map[string]string{"MessageRetentionPeriod": "60", "RedrivePolicy": `{"maxReceiveCount": 3}`})
-	s.Do(1, "doctor", "within 1m0s", "MessageRetentionPeriod=1209600", "overtake")
+	s.Do(1, "doctor", "within 1m0s", "MessageRetentionPeriod=1209600", "--endpoint-url "+s.Front.URL, "overtake")
 
 	s.Set(map[string]string{"MessageRetentionPeriod": "1209600", "MaximumMessageSize": "262144"})
 	said := s.Do(1, "doctor", "takes only messages of 262144 bytes", "MaximumMessageSize=1048576", "or set sink.max_record to ")

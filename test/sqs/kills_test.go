@@ -3,6 +3,7 @@ package sqs
 import (
 	"flag"
 	"math/rand/v2"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -36,6 +37,7 @@ func TestKillsBeforeAFaultyQueue(t *testing.T) {
 	for _, source := range []site.Source{site.WAL, site.Polling} {
 		t.Run(source.Name, func(t *testing.T) {
 			s := newShop(t, source)
+			s.Source.Keys.Database = strings.Replace(source.Keys.Database, "poll: {", "poll: {lease: 2s, ", 1) // each kill costs a lease
 			var f faults
 			s.SetUp()
 			s.SetScript(f.script)

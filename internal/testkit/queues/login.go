@@ -13,8 +13,10 @@ const (
 )
 
 // InventLogin gives this process and its children credentials that AWS does not know. It hides those of the user, and keeps AWS's libraries
-// from asking a metadata server. Later calls change nothing, so tests may call it in parallel.
+// from asking a metadata server. A request for AWS itself ends at a proxy on loopback that does not exist.
+// Later calls change nothing, so tests may call it in parallel.
 func InventLogin() (err error) {
+	const noProxy = "http://127.0.0.1:0"
 	invented := map[string]string{
 		"AWS_EC2_METADATA_DISABLED":   "true",
 		"AWS_CONFIG_FILE":             os.DevNull,
@@ -23,6 +25,10 @@ func InventLogin() (err error) {
 		"AWS_SECRET_ACCESS_KEY":       SecretKey,
 		"AWS_REGION":                  "eu-west-1",
 		"AWS_DEFAULT_REGION":          "eu-west-1", // for boto3
+		"HTTPS_PROXY":                 noProxy,
+		"https_proxy":                 noProxy,
+		"NO_PROXY":                    "127.0.0.1",
+		"no_proxy":                    "127.0.0.1",
 	}
 	for _, variable := range os.Environ() {
 		name, _, _ := strings.Cut(variable, "=")

@@ -131,6 +131,10 @@ func (q *queue) checkRedrive(found *finding.List, policy string) {
 
 // setCommand returns the command of AWS's CLI that changes a setting of the queue.
 func (q *queue) setCommand(name string, value int) string {
-	return fmt.Sprintf("aws sqs set-queue-attributes --region %s --queue-url %s --attributes %s=%d",
-		quote.Word(q.client.Options().Region), quote.Word(q.URL), name, value)
+	options := q.client.Options()
+	place := "--region " + quote.Word(options.Region)
+	if options.BaseEndpoint != nil { // otherwise the CLI asks AWS, whatever the host of the queue's URL is
+		place += " --endpoint-url " + quote.Word(*options.BaseEndpoint)
+	}
+	return fmt.Sprintf("aws sqs set-queue-attributes %s --queue-url %s --attributes %s=%d", place, quote.Word(q.URL), name, value)
 }
