@@ -5,14 +5,16 @@ import (
 	"crypto/md5" //nolint:gosec // it is the checksum of SQS
 	"crypto/rand"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
 	"strconv"
+	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
@@ -56,48 +58,58 @@ func startQueue() (_ outlet, stop func() error, _ error) {
 	return q, func() error { server.Close(); return nil }, nil
 }
 
-type queueMessage struct {
-	ID   string `json:"Id"`
-	Body string `json:"MessageBody"`
-}
-
-type queueReceipt struct {
-	ID        string `json:"Id,omitempty"`
-	MessageID string `json:"MessageId"`
-	Checksum  string `json:"MD5OfMessageBody"`
-}
-
-func (m queueMessage) receipt() queueReceipt {
-	sum := md5.Sum([]byte(m.Body)) //nolint:gosec // see the import
-	return queueReceipt{ID: m.ID, MessageID: "6f1c2a9e-0d4b-4c57-9a38-5e7b1d20c843", Checksum: hex.EncodeToString(sum[:])}
-}
-
-// ServeHTTP answers SendMessage and SendMessageBatch. Its own work is a part of the round trip.
+// ServeHTTP takes answerAfter for each request. Its own work is a part of the round trip.
 func (q *queueOutlet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	q.frozen.RLock()
 	defer q.frozen.RUnlock()
-	roundTrip, cancel := context.WithTimeout(r.Context(), answerAfter)
-	defer cancel()
-	var request struct {
-		queueMessage
-		Entries []queueMessage
-	}
-	if err := json.NewDecoder(r.Body).Decode(&request); err != nil {
+	roundTrip := time.After(answerAfter)
+	request := make([]byte, max(r.ContentLength, 0))
+	if _, err := io.ReadFull(r.Body, request); err != nil {
 		w.WriteHeader(http.StatusBadRequest)
 		return
 	}
-	var answer any = request.receipt()
-	if len(request.Entries) > 0 {
-		receipts := make([]queueReceipt, len(request.Entries))
-		for i, m := range request.Entries {
-			receipts[i] = m.receipt()
-		}
-		answer = map[string]any{"Successful": receipts}
+	answerTo := answerBatch
+	if r.Header.Get("X-Amz-Target") == "" {
+		answerTo = answerForm
 	}
-	<-roundTrip.Done()
-	q.events.Add(int64(max(1, len(request.Entries))))
-	w.Header().Set("Content-Type", "application/x-amz-json-1.0")
-	_ = json.NewEncoder(w).Encode(answer) // the client may be gone
+	answer, events := answerTo(string(request))
+	<-roundTrip
+	q.events.Add(int64(events))
+	_, _ = io.WriteString(w, answer) // the client may be gone
+}
+
+const messageID = "6f1c2a9e-0d4b-4c57-9a38-5e7b1d20c843"
+
+// answerBatch answers SendMessageBatch in JSON.
+func answerBatch(request string) (answer string, events int) {
+	ids := membersNamed("Id", request)
+	receipts := make([]string, len(ids))
+	for i, body := range membersNamed("MessageBody", request) {
+		receipts[i] = `{"Id":"` + ids[i] + `","MessageId":"` + messageID + `","MD5OfMessageBody":"` + checksum(body) + `"}`
+	}
+	return `{"Successful":[` + strings.Join(receipts, ",") + "]}", len(receipts)
+}
+
+// answerForm answers SendMessage in the older protocol of SQS, which Debezium Server speaks.
+func answerForm(request string) (answer string, events int) {
+	form, _ := url.ParseQuery(request) // after an error, the client finds a wrong checksum
+	receipt := "<MessageId>" + messageID + "</MessageId><MD5OfMessageBody>" + checksum(form.Get("MessageBody")) + "</MD5OfMessageBody>"
+	return "<SendMessageResponse><SendMessageResult>" + receipt + "</SendMessageResult></SendMessageResponse>", 1
+}
+
+func checksum(body string) string {
+	sum := md5.Sum([]byte(body)) //nolint:gosec // see the import
+	return hex.EncodeToString(sum[:])
+}
+
+// membersNamed returns the strings with that name in compact JSON. A whole decoder would take the cores from the contestants.
+func membersNamed(name, text string) (values []string) {
+	for _, rest := range strings.Split(text, `"`+name+`":`)[1:] {
+		quoted, _ := strconv.QuotedPrefix(rest) // after an error, the client finds a wrong checksum
+		value, _ := strconv.Unquote(quoted)
+		values = append(values, value)
+	}
+	return values
 }
 
 func (q *queueOutlet) addr() string { return queues.URLOf(q.url, "bench") }
