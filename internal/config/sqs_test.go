@@ -58,3 +58,12 @@ func TestExampleShowsAQueueWithItsDefaults(t *testing.T) {
 		}
 	}
 }
+
+func TestAnEntryOfDatabasesHasItsOwnQueues(t *testing.T) {
+	hermetic(t)
+	const text = `databases: [{name: a, dsn: 'postgres://u@h/d', slot: s, publication: p, outbox: [{table: t}], sink: {sqs: [{url: 'https://h/1/a'}]}}]`
+	const want = "databases[0].sink.sqs[0].url must name a FIFO queue"
+	if _, err := Parse("w.yaml", []byte(text), noEnv); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
+	}
+}

@@ -74,7 +74,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, in *http.Request) {
 		return
 	}
 	fault := p.faultOf(r)
-	status, answer, err := p.handle(context.WithoutCancel(in.Context()), r, body, fault) // a client's death does not undo its request
+	status, answer, err := p.handle(in.Context(), r, body, fault)
 	if err != nil || fault.LoseAnswer {
 		panic(http.ErrAbortHandler)
 	}
@@ -103,7 +103,7 @@ func (p *Proxy) handle(ctx context.Context, r Request, body json.RawMessage, fau
 	case fault.Code != "":
 		return cmp.Or(fault.Status, http.StatusBadRequest), object{"__type": "com.amazonaws.sqs#" + fault.Code, "message": PlantedInAnswer}, nil
 	case r.Action == "SendMessageBatch":
-		return p.send(ctx, r, fault)
+		return p.send(context.WithoutCancel(ctx), r, fault) // a client's death does not undo its request
 	case r.Action == "SetQueueAttributes":
 		p.Set(r.Attributes)
 		return http.StatusOK, object{}, nil
