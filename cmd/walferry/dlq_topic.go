@@ -51,6 +51,7 @@ func dlqListCommand() *cobra.Command {
 			return err
 		}
 		var places []string
+		var failures error // a store that is away must not hide the letters of the others
 		for _, l := range lists {
 			if *name != "" && topic == "" {
 				err = dlq.ListOpen(ctx, l.Letters, show)
@@ -58,14 +59,17 @@ func dlqListCommand() *cobra.Command {
 				err = dlq.List(ctx, l.DB, topic, show)
 			}
 			if err != nil {
-				return withAdvice(l.DB, err)
+				failures = errors.Join(failures, withAdvice(l.DB, err))
+				continue
 			}
 			if !slices.Contains(places, l.place) {
 				places = append(places, l.place)
 			}
 		}
-		printf(cmd.ErrOrStderr(), "dead letters in %s: %d\n", strings.Join(places, " and "), n)
-		return nil
+		if len(places) > 0 {
+			printf(cmd.ErrOrStderr(), "dead letters in %s: %d\n", strings.Join(places, " and "), n)
+		}
+		return failures
 	}
 	return cmd
 }

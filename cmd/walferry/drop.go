@@ -16,6 +16,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/status"
 )
 
+var errUnconfirmed error = &usageError{errors.New("nothing was dropped: add --yes to drop it")}
+
 func dropCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "drop",
@@ -46,6 +48,7 @@ func dropCommand() *cobra.Command {
 		}
 		ctx, stop := within(cmd, limit)
 		defer stop()
+		var unconfirmed error
 		for _, db := range databases {
 			if err := notRunning(cfg, db); err != nil {
 				return err
@@ -61,15 +64,21 @@ func dropCommand() *cobra.Command {
 					printf(textOut(cmd), "  %s\n", line)
 				}
 				if t.out.on || !isatty.IsTerminal(os.Stdin.Fd()) {
-					return false, &usageError{errors.New("nothing was dropped: add --yes to drop it")}
+					return false, errUnconfirmed
 				}
 				return confirm(ctx, cmd, "Drop it?")
 			}
-			if err := t.end(db.Name, setup.Drop(ctx, o, *tables, agree, say)); err != nil {
+			switch err := t.end(db.Name, setup.Drop(ctx, o, *tables, agree, say)); {
+			case errors.Is(err, errUnconfirmed): // --yes would drop the other databases too, so they are listed
+				unconfirmed = err
+			case err != nil:
 				return err
 			}
 		}
-		return nil
+		if unconfirmed != nil && len(databases) > 1 {
+			return &usageError{errors.New("nothing was dropped: add --yes to drop all of this, and --database to drop only one database")}
+		}
+		return unconfirmed
 	})
 	return cmd
 }

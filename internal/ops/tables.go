@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/ops/shape"
@@ -54,7 +55,7 @@ func InspectTables(ctx context.Context, o database.DB, conn *pgx.Conn) (found fi
 	if err == nil {
 		rows, _ = conn.Query(ctx, optionColumnsSQL, schemas, names, times, orders)
 		_, err = pgx.ForEachRow(rows, []any{&i, &isTime, &column, &kind}, func() error {
-			found = append(found, wrongColumn(tables[i], isTime, column, kind))
+			found = append(found, wrongColumn(tables[i], o.Database.Outbox[i].Progress.By, isTime, column, kind))
 			return nil
 		})
 	}
@@ -110,9 +111,13 @@ const (
 )
 
 // wrongColumn describes a column that has the type kind, or is missing if that is "".
-func wrongColumn(t replication.Table, isTime bool, column, kind string) finding.Finding {
+func wrongColumn(t replication.Table, progress string, isTime bool, column, kind string) finding.Finding {
 	f := finding.Finding{Status: finding.Warning, Name: "order_column", Why: "recover, reconcile and replay --from-table fail"}
-	definition := OrderColumnSQL + "; -- rewrites the table"
+	definition := OrderColumnSQL
+	if progress == config.BySnapshot {
+		definition += " UNIQUE"
+	}
+	definition += "; -- rewrites the table"
 	if isTime {
 		f.Name, f.Why, definition = "time_column", "`walferry prune` fails", TimeColumnSQL+";"
 	}

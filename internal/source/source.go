@@ -4,6 +4,7 @@ package source
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -93,6 +94,21 @@ type Moment struct {
 type Wait struct {
 	Command  string // the subcommand that waits, for messages
 	Timeout  time.Duration
-	Say      func(string)            // if not nil, it is told when no bridge runs
+	Say      func(string)            // if not nil, it is told when no bridge runs, or when the bridge is slow
 	Progress func(done, total int64) // if not nil, it gets KiB of confirmed WAL
+}
+
+// remindAfter is how long a command waits for a running bridge in silence.
+const remindAfter = 10 * time.Second
+
+// Reminder returns a function to call regularly while the bridge runs. It says once what the command waits for.
+func (w Wait) Reminder() func() {
+	began := time.Now()
+	said := w.Say == nil
+	return func() {
+		if !said && time.Since(began) >= remindAfter {
+			said = true
+			w.Say(fmt.Sprintf("%s waits up to %s until the bridge has delivered the present rows; `walferry status` says why it is behind", w.Command, w.Timeout))
+		}
+	}
 }

@@ -1,12 +1,14 @@
 package destinations
 
 import (
+	"net/http"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/receiver"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -107,6 +109,24 @@ func TestAddMoveAndRemoveADestination(t *testing.T) {
 	p.Stop()
 }
 
+func TestPruneSaysWhichEntriesHoldRows(t *testing.T) {
+	t.Parallel()
+	s := site.New(t)
+	shop, _ := newHook(s, "shop", site.WAL)
+	late, _ := newHook(s, "late", site.WAL)
+	stalled, endpoint := newHook(s, "stalled", site.WAL)
+	configure(shop, stalled)
+	s.Do(0, "init")
+	endpoint.SetJudge(func(http.ResponseWriter, *http.Request, []receiver.Event) int { return http.StatusGatewayTimeout })
+	shop.Write("a1")
+	configure(shop, late, stalled)
+	s.Do(0, "init --database late --no-backfill")
+	s.Run()
+	s.AwaitDo(0, "prune --database shop --keep 1ms", "_late and slot ", "`walferry status --database stalled`")
+	s.Do(0, "prune --dry-run --keep 1ms --database late", "settle --assume-delivered")
+	s.Do(1, "prune --database stalled --keep 1ms --timeout 11s", "stalled: prune waits up to 11s")
+}
+
 func TestPollingBesideTheSlotOfAnotherEntry(t *testing.T) {
 	t.Parallel()
 	s := site.New(t)
@@ -114,15 +134,14 @@ func TestPollingBesideTheSlotOfAnotherEntry(t *testing.T) {
 	partner, _ := newHook(s, "partner", site.Polling)
 	configure(billing, partner)
 	advice := regexp.MustCompile(`(ALTER TABLE .*?)(;|\)\n)`)
-	for range 2 { // the table of a slot lacks both columns of a snapshot
-		p := s.Start("init")
-		p.Exit(1)
-		statement := advice.FindStringSubmatch(p.Output())
-		if statement == nil {
-			t.Fatal("init names no statement")
-		}
-		s.Exec(statement[1])
+	p := s.Start("init") // the table of a slot lacks both columns of a snapshot
+	p.Exit(1)
+	statement := advice.FindStringSubmatch(p.Output())
+	if statement == nil {
+		t.Fatal("init names no statement")
 	}
+	s.Do(1, "doctor --database partner", "AS IDENTITY UNIQUE; -- rewrites")
+	s.Exec(statement[1])
 	s.Do(0, "init")
 	s.Run()
 	billing.Write("a1")

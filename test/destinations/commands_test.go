@@ -80,7 +80,17 @@ func TestCommandsUseTheDestinationOfEachEntry(t *testing.T) {
 		t.Errorf("/readyz: got %d %s", code, body)
 	}
 
+	endpoint.URL += "/elsewhere" // the fingerprint has no address
+	configure(all...)
+	reloaded := s.Do(0, "reload")
+	for _, want := range []string{"partner: .*: applied", "shop: .*: unchanged"} {
+		if !regexp.MustCompile(want).MatchString(reloaded) {
+			t.Errorf("reload does not say %s:\n%s", want, reloaded)
+		}
+	}
+
 	p.Stop()
+	s.Do(64, "drop", "partner: this will be dropped", "shop: this will be dropped", "stream: this will be dropped", "--database")
 	s.Do(0, "drop --yes --tables")
 	const left = "SELECT (SELECT count(*) FROM pg_replication_slots WHERE database = current_database()) + (SELECT count(*) FROM pg_publication) + " +
 		"(SELECT count(*) FROM pg_tables WHERE schemaname = 'public' OR schemaname LIKE 'walferry%')"

@@ -43,7 +43,8 @@ type Entry struct {
 	Withdrawals int64
 	Release
 
-	unregistered string // the name of the database, if the entry comes from List.Expect
+	database     string // the reader's name in this configuration, or ""; see List.Expect
+	unregistered bool
 }
 
 // Release is a reader's report on the rows of one table.
@@ -100,8 +101,13 @@ func Read(ctx context.Context, conn *pgx.Conn, db *config.Database) (*List, erro
 // Expect makes other databases of the configuration count as readers of their tables. Until they are registered, they release no row.
 func (l *List) Expect(databases []config.Database) {
 	for _, db := range databases {
+		for i := range l.entries {
+			if l.entries[i].Reader == NameOf(&db) {
+				l.entries[i].database = db.Name
+			}
+		}
 		for _, t := range slices.Concat(db.Outbox, db.Patterns) {
-			l.expected = append(l.expected, Entry{Reader: NameOf(&db), Outbox: t.Table, Polls: db.Polls(), unregistered: db.Name})
+			l.expected = append(l.expected, Entry{Reader: NameOf(&db), Outbox: t.Table, Polls: db.Polls(), database: db.Name, unregistered: true})
 		}
 	}
 }
@@ -182,11 +188,21 @@ func (r *Release) Releases(relation uint32, xid uint64) bool {
 	return judged && xid < r.Passed && !r.Held.Has(xid)
 }
 
+func (e *Entry) adviceForNeighbour() string {
+	if e.Why != "" {
+		return quote.Command("`walferry prune --dry-run --keep 1s --database %s` says how to release those that it keeps as ", e.database) + quote.Text(e.Why)
+	}
+	return quote.Command("it releases them within minutes after it has published them; `walferry status --database %s` shows how far it is", e.database)
+}
+
 // Advice says how the rows that the reader holds are released.
 func (e *Entry) Advice() string {
-	if e.unregistered != "" {
+	if e.unregistered {
 		return quote.Command("database %[1]s of this configuration is not registered as a reader: run `walferry init --database %[1]s`, "+
-			"with --admin-dsn if its role may not write to schema walferry_readers", e.unregistered)
+			"with --admin-dsn if its role may not write to schema walferry_readers", e.database)
+	}
+	if e.database != "" { // it is in use, so the advice is not to drop it
+		return e.adviceForNeighbour()
 	}
 	next := "it releases them within minutes after it has published them"
 	if e.Why != "" {

@@ -51,9 +51,10 @@ type Daemon struct {
 	obeyed     map[string]string // by database: the ID of the last request
 	unanswered string            // the ID of a request whose reload has no final result yet
 
-	mu       sync.Mutex // only Run changes members, so it reads them without
-	members  []*member  // in the order of the configuration
-	reloaded instance.Reload
+	mu        sync.Mutex // only Run changes members, so it reads them without
+	members   []*member  // in the order of the configuration
+	reloaded  instance.Reload
+	restarted []string // the databases whose bridges the last reload has started
 }
 
 // Open creates the bridges and starts the admin server, which answers until Close, also after ctx has ended.

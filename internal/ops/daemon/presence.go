@@ -29,7 +29,9 @@ func (d *Daemon) newPresence(m *member) *instance.Presence {
 		Reloaded: func() instance.Reload {
 			d.mu.Lock()
 			defer d.mu.Unlock()
-			return d.reloaded
+			r := d.reloaded
+			r.Restarted = slices.Contains(d.restarted, m.db.Name)
+			return r
 		},
 		Asked: func(id string) {
 			if id == passed {
@@ -120,10 +122,11 @@ func (d *Daemon) answer(ctx context.Context) (again <-chan time.Time) {
 }
 
 // noteReload puts the result of a reload into the records and the metrics.
-func (d *Daemon) noteReload(err error) {
+func (d *Daemon) noteReload(err error, restarted ...string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.reloaded = instance.Reload{Time: time.Now().UTC(), Request: d.reloaded.Request, Impossible: errors.Is(err, ErrNoReload)}
+	d.restarted = restarted
 	if err == nil {
 		d.reloads.lastOK.Set(1)
 		d.reloads.applied.Inc()

@@ -75,8 +75,8 @@ func (d *Daemon) reload(ctx context.Context) {
 		return
 	}
 	started := d.apply(ctx, cfg, steps)
-	log.Info().Int("databases", len(steps)).Int("started", started).Msg("the configuration is reloaded")
-	d.noteReload(nil)
+	log.Info().Int("databases", len(steps)).Int("started", len(started)).Msg("the configuration is reloaded")
+	d.noteReload(nil, started...)
 }
 
 // maxShares is how many times the limits of the process its bridges may have together. A bridge that keeps its session also keeps the
@@ -129,8 +129,8 @@ func (d *Daemon) stopAllBut(steps []step) {
 	}
 }
 
-// apply replaces the members, and returns how many bridges it has started.
-func (d *Daemon) apply(ctx context.Context, cfg *config.Config, steps []step) (started int) {
+// apply replaces the members, and returns the databases whose bridges it has started.
+func (d *Daemon) apply(ctx context.Context, cfg *config.Config, steps []step) (started []string) {
 	log := d.o.Bridge.Log
 	for _, m := range d.members {
 		if !slices.ContainsFunc(steps, func(s step) bool { return s.old == m }) {
@@ -161,7 +161,7 @@ func (d *Daemon) apply(ctx context.Context, cfg *config.Config, steps []step) (s
 		}
 		d.start(ctx, m)
 		next[i] = m
-		started++
+		started = append(started, s.db.Name)
 	}
 	d.setMembers(ctx, next)
 	return started

@@ -67,6 +67,8 @@ type Reload struct {
 	// Impossible says that the process has no file to read again, so Error is no fault of its configuration.
 	Impossible bool   `json:"impossible,omitempty"`
 	Request    string `json:"request,omitempty"` // the ID of the last Request that is answered
+	// Restarted says that the reload has started this database's bridge again. The fingerprint does not show a change of an address or a secret.
+	Restarted bool `json:"restarted,omitempty"`
 }
 
 // Failed reports whether the instance has refused its file.

@@ -85,11 +85,16 @@ func (t *pruned) decide(r *row) (delivery.Fate, error) {
 	if facts.Evidence, err = t.judge.isEvidence(r.key); err != nil {
 		return delivery.IsUnproven, err
 	}
-	blocking := slices.IndexFunc(t.others.entries, func(e readers.Entry) bool { return !e.Releases(r.Relation, r.XID) })
-	facts.OtherReader = blocking >= 0
+	blocks := func(e readers.Entry) bool { return !e.Releases(r.Relation, r.XID) }
+	facts.OtherReader = slices.ContainsFunc(t.others.entries, blocks)
 	fate := delivery.Decide(facts)
 	if fate == delivery.IsUnreleased {
-		t.blocker = &t.others.entries[blocking]
+		for _, e := range t.others.entries {
+			isNamed := slices.ContainsFunc(t.blockers, func(named readers.Entry) bool { return named.Reader == e.Reader })
+			if blocks(e) && !isNamed {
+				t.blockers = append(t.blockers, e)
+			}
+		}
 	}
 	return fate, nil
 }

@@ -2,8 +2,10 @@ package prune
 
 import (
 	"context"
+	"strings"
 
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/lib/quote"
@@ -51,9 +53,24 @@ func (t *pruned) explainFate(ctx context.Context, fate delivery.Fate) (which, hi
 	case delivery.IsEvidence:
 		return "until the other events of their keys are settled, because a topic is compacted", "release the other old rows first"
 	case delivery.IsUnreleased:
-		return "that another walferry still needs, " + quote.Text(t.blocker.Reader), t.blocker.Advice()
+		return describeBlockers(t.blockers)
 	}
 	return "not known to be delivered", delivery.HowToSettle
+}
+
+// describeBlockers names the readers that keep rows, and says how each releases them.
+func describeBlockers(blockers []readers.Entry) (which, advice string) {
+	var names, steps []string
+	for _, e := range blockers {
+		name := quote.Text(e.Reader)
+		step := e.Advice()
+		if len(blockers) > 1 {
+			step = name + ": " + step
+		}
+		names = append(names, name)
+		steps = append(steps, step)
+	}
+	return "that another walferry still needs, " + strings.Join(names, " and "), strings.Join(steps, ". ")
 }
 
 // oldestSQL returns the oldest transaction that has written: the name and the database of a prepared one, or else the process ID.

@@ -53,7 +53,7 @@ type pruned struct {
 	deleted, undated int64 // rows
 	dropped, busy    int   // partitions
 	kept             kept
-	blocker          *readers.Entry // one of others that has not released an old row
+	blockers         []readers.Entry // those of others that have not released an old row
 }
 
 func newTable(conn *pgx.Conn, j *judge, outbox config.Outbox, cutoff time.Time, horizon uint64, dryRun bool) *pruned {

@@ -24,7 +24,7 @@ type Outcome string
 // The outcomes.
 const (
 	Applied    Outcome = "applied"
-	Unchanged  Outcome = "unchanged" // applied, and the fingerprint of the configuration is the same
+	Unchanged  Outcome = "unchanged" // applied, and the bridge runs as before
 	Failed     Outcome = "failed"
 	Unanswered Outcome = "unanswered"
 	Silent     Outcome = "silent" // see instance.Instance
@@ -193,7 +193,7 @@ func (c *call) answerOf(was instance.Instance) Answer {
 	switch answered := i != nil && i.Reload.Request == c.request; {
 	case answered && i.Reload.Error != "":
 		a.Outcome, a.Reason = Failed, i.Reload.Error
-	case answered && i.Config == was.Config:
+	case answered && i.Config == was.Config && !i.Reload.Restarted:
 		a.Outcome = Unchanged
 	case answered:
 		a.Outcome = Applied

@@ -47,6 +47,7 @@ func (s Source) Hold(ctx context.Context, conn *pgx.Conn) (source.Hold, error) {
 // Await implements source.Source.
 func (s Source) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w source.Wait) error {
 	r, _, err := s.db.Look(ctx, conn)
+	remind := w.Reminder()
 	for deadline, said := time.Now().Add(w.Timeout), false; err == nil; {
 		var behind *Table
 		behind, err = s.db.behind(ctx, conn, r.Places, m.Snapshot)
@@ -60,7 +61,9 @@ func (s Source) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w so
 		case late:
 			return hint.Errorf("start `walferry run`, then run `walferry "+w.Command+"` again. If it is running, `walferry status` says why it has halted",
 				"table %s has rows that are not delivered, and nobody polls it", behind.SQLName())
-		case !r.Held && !said && w.Say != nil:
+		case r.Held:
+			remind()
+		case !said && w.Say != nil:
 			said = true
 			w.Say(fmt.Sprintf("nobody polls table %s: start `walferry run`. %s waits for it up to %s", behind.SQLName(), w.Command, w.Timeout))
 		}

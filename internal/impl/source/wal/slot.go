@@ -116,6 +116,7 @@ func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w sour
 	}
 	defer state.Hurry(ctx, s.db.Store)()
 	lsn, first, over := m.LSN, event.LSN(0), time.After(w.Timeout)
+	remind := w.Reminder()
 	for {
 		slot, err := s.read(ctx, conn, server)
 		if err != nil || replication.Reached(slot.ConfirmedFlush, lsn) {
@@ -127,6 +128,9 @@ func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w sour
 				w.Say(fmt.Sprintf("nobody reads slot %q: start `walferry run`. %s waits for it up to %s. If it is running, `walferry status` says why it has halted",
 					slot.Name, w.Command, w.Timeout))
 			}
+		}
+		if slot.Active {
+			remind()
 		}
 		if w.Progress != nil {
 			w.Progress(int64(slot.ConfirmedFlush-first)>>10, int64(lsn-first)>>10)
