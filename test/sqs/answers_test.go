@@ -56,6 +56,12 @@ func TestAMissingQueueIsTheOperatorsProblem(t *testing.T) {
 	s := newShop(t, site.WAL)
 	s.SetUp(letters)
 	s.Check(s.Consumer.Delete(t.Context()))
+	throughProxy := s.URL
+	s.URL = queues.URLOf(s.Server, s.Name) // ElasticMQ words this error in another way than AWS
+	s.Use(letters)
+	s.Do(1, "doctor", "answers QueueDoesNotExist", "create the queue")
+	s.URL = throughProxy
+	s.Use(letters)
 	s.Write("a1")
 	s.Run().AwaitOutput("create the queue")
 	s.Do(1, "doctor", "answers QueueDoesNotExist", "create the queue")

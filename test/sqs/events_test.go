@@ -2,6 +2,7 @@ package sqs
 
 import (
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -104,3 +105,29 @@ type configured struct {
 }
 
 func (c configured) Keys() site.Keys { return site.Keys{Sink: "sqs: " + c.yaml} }
+
+func TestAnEventThatIsTooLargeOnlyInBase64BecomesAClaimCheck(t *testing.T) {
+	s := newShop(t, site.WAL)
+	s.Exec(`CREATE TABLE outbox (id serial PRIMARY KEY, aggregatetype text DEFAULT 'order', aggregateid text DEFAULT 'k', type text, payload bytea)`)
+	s.SetUp(site.Keys{Table: "on_poison_kind: {too_large: claim_check}"})
+	s.Exec(`INSERT INTO outbox (payload) VALUES (decode(repeat('ff', 800 * 1024), 'hex'))`)
+	s.Run()
+	if e := s.awaitEvents(1)[0]; e.Headers["walferry-claim-check"] != "true" || !strings.Contains(string(e.Value), `"outbox"`) {
+		t.Errorf("got %v and %.100q, want a reference", e.Headers, e.Value)
+	}
+}
+
+func TestAReplayNamesTheTopicThatHasNoQueue(t *testing.T) {
+	s := newShop(t, site.WAL)
+	s.Options = ", topics: ['*', 'replay.*.order']"
+	s.SetUp()
+	s.Write("a1", "a2", "a3")
+	s.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('invoice', 'a', 't', '"a4"')`)
+	s.Run()
+	s.CaughtUp()
+	s.AwaitDo(0, "find "+s.IDOf("a4"), ": delivered")
+	for _, command := range []string{"replay --key a --dry-run", "replay --key a"} {
+		s.Do(1, command, "no queue of sink.sqs asks for the topic", `.invoice"`, "--topic")
+	}
+	s.Do(0, "replay --key a --topic "+s.Topic(), "3 rows")
+}

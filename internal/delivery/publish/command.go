@@ -202,6 +202,7 @@ func (c *Command) Finish(ctx context.Context) error {
 
 // Close abandons what is not acknowledged.
 func (c *Command) Close() {
+	c.out.closed.Store(true)
 	c.out.watchdog.stop()
 	if c.out.sink.Close(); c.out.letters != nil {
 		c.out.letters.Close()

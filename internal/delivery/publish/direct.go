@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -26,7 +27,8 @@ type direct struct {
 	letters  state.LetterWriter // nil until the first dead letter
 	limit    *rate.Limiter
 	watchdog watchdog
-	row      *table.Row // the current row; nil for events with a position
+	closed   atomic.Bool // events then fail only because the command has ended, and their errors would hide its own
+	row      *table.Row  // the current row; nil for events with a position
 }
 
 func (d *direct) Send(ctx context.Context, ev *decode.Event, at time.Time) error {
@@ -78,7 +80,9 @@ func (d *direct) track(ctx context.Context, at event.Position, send func(done fu
 	d.watchdog.count(1)
 	err = send(func(err error) {
 		d.watchdog.count(-1)
-		done(err)
+		if err == nil || !d.closed.Load() {
+			done(err)
+		}
 	})
 	if err != nil {
 		if d.watchdog.count(-1); d.Inflight != nil {

@@ -1,6 +1,7 @@
 package sender
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -9,6 +10,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/impl/broker/window"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/route"
 )
@@ -39,6 +41,7 @@ type link[T any] struct {
 	destination Destination[T]
 	out         *window.Sink[Flight[T]]
 	endpoints   []*endpoint[T] // by the lane of a message
+	routes      route.Config
 	retrying    bool
 	isDraining  func() bool // may be nil
 
@@ -58,16 +61,17 @@ type halt struct {
 }
 
 // Prepare implements window.Link.
-func (l *link[T]) Prepare(_ context.Context, m *Message[T], ev *decode.Event) (err error) {
+func (l *link[T]) Prepare(ctx context.Context, m *Message[T], ev *decode.Event) (err error) {
 	m.Lane = slices.IndexFunc(l.endpoints, func(e *endpoint[T]) bool { return route.Allows(e.Topics, m.Topic) })
 	if m.Lane < 0 {
-		return route.Reject(route.Unroutable, "no %s of %s takes its topic", l.destination.Noun, l.destination.Key)
+		ofReplay := l.destination.CheckReplay(l.routes.TopicPrefix, []string{m.Topic})
+		return cmp.Or(ofReplay, route.Reject(route.Unroutable, "no %s of %s takes its topic", l.destination.Noun, l.destination.Key))
 	}
 	e := l.endpoints[m.Lane]
 	m.Refusable = true
 	m.Trial = l.retrying
 	m.Data = Flight[T]{batch: e.Batch}
-	if m.Data.size, err = l.destination.Prepare(m, ev); err != nil {
+	if m.Data.size, err = l.layOut(ctx, m, ev); err != nil {
 		return err
 	}
 	l.mu.Lock()
@@ -77,6 +81,27 @@ func (l *link[T]) Prepare(_ context.Context, m *Message[T], ev *decode.Event) (e
 	}
 	m.Data.number = l.backlog.add()
 	return nil
+}
+
+// layOut is Destination.Prepare. An event that is too large only in the destination's encoding becomes a claim check, if its source has those.
+func (l *link[T]) layOut(ctx context.Context, m *Message[T], ev *decode.Event) (size int, err error) {
+	size, err = l.destination.Prepare(m, ev)
+	tooLarge := match.When(func(e *route.PoisonError) bool { return e.Kind == route.TooLarge })(err)
+	mayClaim := l.routes.Sources[ev.Source].ClaimCheck && !m.Claimed
+	if !tooLarge || !mayClaim {
+		return size, err
+	}
+	smaller := l.routes
+	smaller.MaxRecord = len(m.Value)
+	var claim route.Message
+	switch claimErr := route.New(smaller).Fill(ctx, &claim, ev); {
+	case match.Of[*route.PoisonError](claimErr): // the payload is not what is too large, or the row is gone
+		return 0, err
+	case claimErr != nil:
+		return 0, claimErr
+	}
+	m.Message = claim
+	return l.destination.Prepare(m, ev)
 }
 
 // Send implements window.Link.

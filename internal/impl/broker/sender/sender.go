@@ -19,6 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/impl/broker/window"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -71,11 +72,11 @@ type Flight[T any] struct {
 // Open returns the sink of d, which owns d even after an error. It connects to no endpoint, so that one that is down does not stop the others.
 func Open[T any](ctx context.Context, cfg broker.Config, d Destination[T]) (sink.Sink, error) {
 	prefix := cfg.Route.TopicPrefix
-	if err := d.CheckPrefix(prefix); err != nil {
+	if err := d.CheckReplay(prefix, nil); err != nil {
 		d.Close()
 		return nil, err
 	}
-	l := &link[T]{destination: d, retrying: cfg.Retrying, isDraining: cfg.Draining, backlog: newBacklog()}
+	l := &link[T]{destination: d, routes: cfg.Route, retrying: cfg.Retrying, isDraining: cfg.Draining, backlog: newBacklog()}
 	parallel := 0
 	for _, e := range d.endpointsFor(prefix) {
 		l.endpoints = append(l.endpoints, newEndpoint(e, cfg))
@@ -95,13 +96,20 @@ type parker[T any] struct{ window.Refuser[Flight[T]] }
 
 func (parker[T]) ParksEach() {}
 
-// CheckPrefix fails if a replay with that prefix has no endpoint. It needs only the topics of the endpoints.
-func (d Destination[T]) CheckPrefix(prefix string) error {
-	if len(d.endpointsFor(prefix)) > 0 {
-		return nil
-	}
+// CheckReplay fails if a replay with that prefix has no endpoint at all, or none for one of its topics. It needs only the topics of the endpoints.
+func (d Destination[T]) CheckReplay(prefix string, topics []string) error {
+	endpoints := d.endpointsFor(prefix)
 	cure := fmt.Sprintf("--in-place sends the events to the live %ss; or put another %[1]s with topics: [%q] before them", d.Noun, prefix+"*")
-	return hint.Errorf(cure, "no %s of %s asks for topics that begin with %q", d.Noun, d.Key, prefix)
+	if len(endpoints) == 0 {
+		return hint.Errorf(cure, "no %s of %s asks for topics that begin with %q", d.Noun, d.Key, prefix)
+	}
+	for _, topic := range topics {
+		takesIt := func(e Endpoint[T]) bool { return route.Allows(e.Topics, topic) }
+		if prefix != "" && !slices.ContainsFunc(endpoints, takesIt) {
+			return hint.Errorf("choose the topics with --topic; "+cure, "no %s of %s asks for the topic %q", d.Noun, d.Key, topic)
+		}
+	}
+	return nil
 }
 
 // endpointsFor returns the endpoints for topics with a prefix. Their patterns must spell it out, so that a replay reaches no live endpoint by a *.

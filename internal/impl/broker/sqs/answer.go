@@ -117,7 +117,8 @@ func outcomeOfCode(code string, status int) sender.Outcome {
 
 // nameOf returns one name for the spellings of a code in the two protocols of SQS, such as KMS.DisabledException and KmsDisabled.
 func nameOf(code string) string {
-	name := strings.TrimPrefix(code, "AWS.SimpleQueueService.")
+	name := strings.TrimPrefix(code, "com.amazonaws.sqs#")
+	name = strings.TrimPrefix(name, "AWS.SimpleQueueService.")
 	name = strings.Replace(name, "KMS.", "Kms", 1)
 	return strings.TrimSuffix(name, "Exception")
 }

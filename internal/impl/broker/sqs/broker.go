@@ -76,8 +76,8 @@ func (b Broker) destination() sender.Destination[envelope] {
 }
 
 // MayPublish implements broker.Authorizing.
-func (b Broker) MayPublish(_ context.Context, prefix string, _ []string) (unchecked string, err error) {
-	return "the permission sqs:SendMessage", b.destination().CheckPrefix(prefix)
+func (b Broker) MayPublish(_ context.Context, prefix string, topics []string) (unchecked string, err error) {
+	return "the permission sqs:SendMessage", b.destination().CheckReplay(prefix, topics)
 }
 
 // Classify implements broker.Broker.

@@ -70,8 +70,8 @@ func (b Broker) destination() sender.Destination[content] {
 }
 
 // MayPublish implements broker.Authorizing.
-func (b Broker) MayPublish(_ context.Context, prefix string, _ []string) (unchecked string, err error) {
-	return "whether the endpoints accept walferry's requests; `walferry doctor --send-test-event` tries that", b.destination().CheckPrefix(prefix)
+func (b Broker) MayPublish(_ context.Context, prefix string, topics []string) (unchecked string, err error) {
+	return "whether the endpoints accept walferry's requests; `walferry doctor --send-test-event` tries that", b.destination().CheckReplay(prefix, topics)
 }
 
 // Classify implements broker.Broker.

@@ -141,7 +141,7 @@ func (s *Sink[T]) Publish(ctx context.Context, ev *decode.Event, at time.Time, d
 	if err := s.router.Fill(ctx, &m.Message, ev); err != nil {
 		return err
 	}
-	m.Ref, m.Tries, m.at, m.done, m.size = route.Ref(ev, m.Topic), 0, at, done, len(m.Buffer)
+	m.Ref, m.Tries, m.at, m.done = route.Ref(ev, m.Topic), 0, at, done
 	m.committed = ev.Committed
 	m.Refusable = false
 	m.Trial = false
@@ -151,6 +151,7 @@ func (s *Sink[T]) Publish(ctx context.Context, ev *decode.Event, at time.Time, d
 		}
 		return err
 	}
+	m.size = len(m.Buffer)
 	m.key = maphash.Bytes(s.seed, m.Key) + uint64(m.Lane) // two keys with one hash only wait for each other
 	if m.Refusable && s.MakesLetters() {
 		m.fallback = s.fallbacks.Keep(ev)
