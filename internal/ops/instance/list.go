@@ -39,7 +39,7 @@ func Read(ctx context.Context, db database.DB) (state.Values, List, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return values, parse(values, db.CheckpointKey(), felt, time.Now()), nil
+	return values, parse(values, db.CheckpointKey(), felt, time.Now()).withoutRestarted(), nil
 }
 
 // readPulses returns nil if the store has no pulses.
@@ -80,10 +80,22 @@ const handOver = 2 * time.Second
 
 // replaces reports whether i has taken the address or the source of another instance, which has given no sign of life since.
 func (i Instance) replaces(old Instance, now time.Time) bool {
-	hasAddress := old.Admin != "" && i.Admin == old.Admin && i.Host == old.Host && i.Started.After(old.Seen)
 	hasSource := i.Leads() && old.Leads() && i.Status.Since.After(old.Seen) && now.Sub(i.Status.Since) > handOver
-	return !i.Is(old) && (hasAddress || hasSource)
+	return !i.Is(old) && (i.tookAddressOf(old) || hasSource)
 }
+
+func (i Instance) tookAddressOf(old Instance) bool {
+	sameAddress := old.Admin != "" && i.Admin == old.Admin && i.Host == old.Host
+	return sameAddress && !i.Is(old) && i.Started.After(old.Seen)
+}
+
+// restarted reports whether l has a later process with the address and the pid of old, as after the restart of a container.
+// People could not tell the two apart.
+func (l List) restarted(old Instance) bool {
+	return slices.ContainsFunc(l, func(i Instance) bool { return i.PID == old.PID && i.tookAddressOf(old) })
+}
+
+func (l List) withoutRestarted() List { return slices.DeleteFunc(slices.Clone(l), l.restarted) }
 
 func (l List) sorted() List {
 	slices.SortFunc(l, func(a, b Instance) int { return cmp.Or(a.Started.Compare(b.Started), cmp.Compare(a.ID, b.ID)) })

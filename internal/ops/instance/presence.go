@@ -106,7 +106,7 @@ func (p *Presence) Roster() Roster {
 	default:
 		r.Instances = parse(stored.Instances, p.DB.CheckpointKey(), p.felt, own.Written)
 	}
-	r.Instances = r.Instances.With(Instance{Record: own.bounded(), Seen: own.Written, Self: true})
+	r.Instances = r.Instances.With(Instance{Record: own.bounded(), Seen: own.Written, Self: true}).withoutRestarted()
 	return r
 }
 
@@ -238,19 +238,22 @@ func (p *Presence) store(ctx context.Context, r Record, values state.Values) err
 	if all.Find(func(i Instance) bool { return i.ID == r.ID && i.Silent }) != nil { // the values are out of date
 		return nil
 	}
-	p.logDrift(all.With(Instance{Record: r}).Drift())
+	all = all.With(Instance{Record: r, Seen: r.Written})
+	p.logDrift(all.withoutRestarted().Drift())
 	return p.forget(ctx, all)
 }
 
-// forget removes the records of silent instances. One that comes back stores its record again.
+// forget removes the records of silent and of restarted instances. One that comes back stores its record again.
 func (p *Presence) forget(ctx context.Context, all List) error {
 	before := p.silent
 	p.silent = map[string]time.Time{}
 	for _, i := range slices.Backward(all) {
 		since := cmp.Or(before[i.ID], time.Now())
+		restarted := all.restarted(i)
+		recent := len(p.silent) < maxSilent && time.Since(since) < forgetAfter
 		switch {
-		case !i.Silent:
-		case len(p.silent) < maxSilent && time.Since(since) < forgetAfter:
+		case !i.Silent && !restarted:
+		case recent && !restarted:
 			p.silent[i.ID] = since
 		default:
 			if err := p.notes.Put(ctx, keyOf(i.ID, p.DB.CheckpointKey()), nil); err != nil {

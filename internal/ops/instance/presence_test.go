@@ -75,8 +75,20 @@ func TestARestartAtTheSameAddressSilencesTheEarlierRecord(t *testing.T) {
 	inDeployment(t, func(d deployment) {
 		listens := func(p *Presence) { p.Process.Admin = "a:9400" }
 		d.start(listens)(ErrSucceeded)
-		defer d.start(listens)(nil)
+		defer d.start(func(p *Presence) {
+			listens(p)
+			p.Process.PID++
+		})(nil)
 		d.after(0, 1, 1)
+	})
+}
+
+func TestARestartedContainerReplacesItsRecord(t *testing.T) {
+	inDeployment(t, func(d deployment) {
+		listens := func(p *Presence) { p.Process.Admin = "a:9400" }
+		d.start(listens)(ErrSucceeded)
+		defer d.start(listens)(nil)
+		d.after(0, 1, 0)
 	})
 }
 
