@@ -70,6 +70,13 @@ func (m *Metrics) add(b *Bridge) {
 	defer m.mu.Unlock()
 	name := b.options.Database.Name
 	m.bridges[name], b.metrics = b, m
+	for _, class := range []Class{Retry, Poison, Fatal, Lost, Gap} {
+		m.restarts.WithLabelValues(name, string(class))
+	}
+	if b.options.Database.Polls() {
+		m.ignoredRows.WithLabelValues(name)
+		m.changedRows.WithLabelValues(name)
+	}
 	b.monitor.Counters = monitor.Counters{
 		Skipped: m.skipped.WithLabelValues(name), IgnoredMessages: m.ignoredMessages.WithLabelValues(name), DeadLetters: m.deadLetters.WithLabelValues(name),
 		Updated: m.updated.WithLabelValues(name), Lost: m.lost.WithLabelValues(name), CommitToAck: m.commitToAck.WithLabelValues(name),

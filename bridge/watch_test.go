@@ -124,7 +124,7 @@ func TestAStandbyDoesNotCountRestarts(t *testing.T) {
 		other.start()
 		sleep(time.Minute)
 		for name, value := range scrape(t, registry) {
-			if len(name) > 30 && name[:30] == "walferry_session_restarts_tota" {
+			if strings.HasPrefix(name, "walferry_session_restarts_total") && value != "0" {
 				t.Errorf("%s %s", name, value)
 			}
 		}
