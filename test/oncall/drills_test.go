@@ -235,10 +235,10 @@ func frozenWalsender(t *testing.T, deploy func(options) *drill) {
 	all[0].AwaitState("standby") // its session has given up
 	all[0].AwaitOutput(`"side":"old_walsender"`)
 	d.agree(all, fmt.Sprintf("pid %d, hangs and still holds the slot", pid), pid)
-	for i := range all {
+	for i, want := range []int{503, 200} { // the walsender is not the standby's
 		ready, _ := all[i].Get("/readyz")
-		if alive, _ := all[i].Get("/healthz"); ready != 503 || alive != 200 {
-			t.Errorf("instance %d: /readyz is %d and /healthz %d, want 503 and 200", i, ready, alive)
+		if alive, _ := all[i].Get("/healthz"); ready != want || alive != 200 {
+			t.Errorf("instance %d: /readyz is %d and /healthz %d, want %d and 200", i, ready, alive, want)
 		}
 	}
 	d.follow("WalferryStalled", all[0], fmt.Sprint("PID=", pid))

@@ -26,6 +26,7 @@ func TestAPauseOutlastsRestartsAndIsSaid(t *testing.T) {
 	id := d.write("order", "a", "1")
 
 	p := d.Run()
+	awaitReady(p)
 	if status := p.AwaitState("paused"); status["ready"] != true || status["sessions"] != 0.0 {
 		t.Errorf("got %v, want it ready, and without a session", status)
 	}

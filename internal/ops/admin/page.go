@@ -151,6 +151,9 @@ func stateWords(s bridge.Status) (mood, text string) {
 	case bridge.Waiting:
 		return "bad", "Trying again after an error"
 	case bridge.OnStandby:
+		if !s.Ready {
+			return "bad", "On standby, and not ready"
+		}
 		return "good", "On standby: another process publishes"
 	case bridge.Draining:
 		return "busy", "Stopping: waiting for the last acknowledgements"

@@ -1,5 +1,5 @@
 // Package daemon is the process of `walferry run`: a bridge for each database, and the admin server.
-// It reloads the configuration (reload.go), and schedules audits and the option keep (upkeep.go).
+// It reloads the configuration (reload.go), decides when a standby is ready (ready.go), and schedules audits and the option keep (upkeep.go).
 package daemon
 
 import (

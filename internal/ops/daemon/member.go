@@ -21,6 +21,7 @@ type member struct {
 	db     config.Database
 	bridge *bridge.Bridge
 	upkeep *upkeep
+	ready  readiness
 
 	presence *instance.Presence
 	withdraw func(cause error) // ends the presence; nil until that runs
@@ -77,6 +78,11 @@ func (d *Daemon) start(ctx context.Context, m *member) {
 func (d *Daemon) runBridge(ctx context.Context, m *member) error {
 	if d.o.Bridge.Until == 0 {
 		defer wait.Background(ctx, func(error) {}, m.upkeep.run)()
+		log := d.o.Bridge.Log.With().Str("database", m.db.Name).Logger()
+		defer wait.Background(ctx, func(error) {}, func(ctx context.Context) error {
+			m.ready.prove(ctx, m.presence.DB, m.bridge.Status, log)
+			return nil
+		})()
 	}
 	if !d.o.Recover {
 		return m.bridge.Run(ctx)
@@ -89,6 +95,7 @@ func (d *Daemon) runBridge(ctx context.Context, m *member) error {
 func (m *member) status() bridge.Status {
 	s := m.bridge.Status()
 	s.Pruned = m.upkeep.pruned.Load()
+	m.ready.correct(&s)
 	return s
 }
 

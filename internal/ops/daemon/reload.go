@@ -155,6 +155,8 @@ func (d *Daemon) apply(ctx context.Context, cfg *config.Config, steps []step) (s
 				m.fallback = s.old.fallback
 			}
 		}
+		checked := s.old == nil || s.changes != nil
+		m.ready.proven.Store(checked || s.old.ready.proven.Load())
 		if s.old != nil {
 			m.bridge.Succeed(s.old.bridge)
 			s.old.fallback = nil
