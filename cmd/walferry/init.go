@@ -32,6 +32,7 @@ const initLong = "Create whatever is missing: the outbox tables, the publication
 	"  - Use one role that owns the tables and has REPLICATION, such as a superuser.\n\n" +
 	"A new slot sends only rows that are written after it was created. If a table already has rows, choose --backfill to publish them first, " +
 	"or --no-backfill. In a terminal, walferry asks.\n\n" +
+	"If Postgres does not accept connections yet, init waits for it until --timeout.\n\n" +
 	"With source: poll, init creates the schema walferry_poll instead of a publication and a slot. All rows that are not marked as sent will " +
 	"be published."
 
@@ -53,6 +54,7 @@ func initCommand() *cobra.Command {
 	backfill := cmd.Flags().Bool("backfill", false, "also publish the rows that the tables already have; the slot must not exist yet")
 	where := cmd.Flags().String("where", "", "with --backfill: publish only the rows that meet this SQL `condition`")
 	noBackfill := cmd.Flags().Bool("no-backfill", false, "leave out the rows that are older than the slot: no repair publishes them")
+	ifNew := cmd.Flags().Bool("if-new", false, "ignore --backfill and --no-backfill for a database that is set up, so that a script can repeat the command")
 	report := reportFlag(cmd)
 	timeout := cmd.Flags().Duration("timeout", time.Minute, "give up after this `duration`; a backfill has no limit unless this is given")
 	runWithTranscript(cmd, func(t *transcript, _ []string) (err error) {
@@ -88,8 +90,11 @@ func initCommand() *cobra.Command {
 				}
 				return t.end(db.Name, err)
 			}
+			if err := awaitPostgres(cmd, t, o, *timeout); err != nil {
+				return finish(err)
+			}
 			if db.Polls() {
-				if err := finish(initPolled(cmd, t, o, *noBackfill, *where, *timeout)); err != nil {
+				if err := finish(initPolled(cmd, t, o, *noBackfill, *ifNew, *where, *timeout)); err != nil {
 					return err
 				}
 				continue
@@ -105,7 +110,11 @@ func initCommand() *cobra.Command {
 					return err
 				}
 			}
-			if err := finish(initDatabase(cmd, t, cfg, o, older, *where, *report, *timeout)); err != nil {
+			err = initDatabase(cmd, t, cfg, o, older, *where, *report, *timeout)
+			if *ifNew && errors.Is(err, recovery.ErrSlotExists) {
+				err = initDatabase(cmd, t, cfg, o, olderUndecided, "", "", *timeout)
+			}
+			if err := finish(err); err != nil {
 				return err
 			}
 			slots = append(slots, db)
@@ -117,6 +126,12 @@ func initCommand() *cobra.Command {
 		return nil
 	})
 	return cmd
+}
+
+func awaitPostgres(cmd *cobra.Command, t *transcript, o database.DB, timeout time.Duration) error {
+	ctx, stop := within(cmd, timeout)
+	defer stop()
+	return setup.AwaitPostgres(ctx, o, t.say(o.Database.Name))
 }
 
 func printSQL(cmd *cobra.Command, cfg *config.Config, databases []config.Database) error {
@@ -139,7 +154,7 @@ func printNextSteps(cmd *cobra.Command, hasSlots bool) {
 }
 
 // initPolled sets up a database with source: poll. That publishes all pending rows, so --backfill changes nothing.
-func initPolled(cmd *cobra.Command, t *transcript, o database.DB, noBackfill bool, where string, timeout time.Duration) error {
+func initPolled(cmd *cobra.Command, t *transcript, o database.DB, noBackfill, ifNew bool, where string, timeout time.Duration) error {
 	switch {
 	case where != "":
 		return &usageError{errors.New("--where does not work with source: poll: outbox.progress says which rows are published")}
@@ -148,6 +163,9 @@ func initPolled(cmd *cobra.Command, t *transcript, o database.DB, noBackfill boo
 	}
 	ctx, stop := within(cmd, timeout)
 	defer stop()
+	if ifNew {
+		return setup.PollIfNew(ctx, o, noBackfill, t.say(o.Database.Name))
+	}
 	return setup.Poll(ctx, o, noBackfill, t.say(o.Database.Name))
 }
 

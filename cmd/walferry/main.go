@@ -77,7 +77,7 @@ func rootCommand() *cobra.Command {
 	addGroup(root, "Inspect", statusCommand(), doctorCommand(), healthcheckCommand(), findCommand(), tailCommand(), auditCommand(), reconcileCommand())
 	addGroup(root, "Repair and resend", repairCommand(), replayCommand(), dlqCommand(), recoverCommand(), checkpointCommand())
 	addGroup(root, "Clean up", pruneCommand(), settleCommand(), dropCommand())
-	addGroup(root, "Other", versionCommand(), poisonCommand())
+	addGroup(root, "Other", versionCommand(), poisonCommand(), idleCommand())
 	root.SetHelpCommandGroupID("Other")
 	root.SetCompletionCommandGroupID("Other")
 	root.CompletionOptions.SetDefaultShellCompDirective(cobra.ShellCompDirectiveNoFileComp)

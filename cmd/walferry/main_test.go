@@ -340,7 +340,7 @@ func TestInitPrint(t *testing.T) {
 func TestWithoutPostgres(t *testing.T) {
 	addr := servers.FreeAddr(t)
 	path := configFile(t, "", "shop@"+addr)
-	walferry(t, "init", "--config", path).exits(1, "walferry: database shop: connect to Postgres: ", addr, "connection refused")
+	walferry(t, "init", "--timeout", "1s", "--config", path).exits(1, "walferry: database shop: connect to Postgres: ", addr, "connection refused")
 	s := walferry(t, "status", "--config", path).exits(1, "walferry: database shop: its source is lost or cannot be read")
 	s.says("shop: unknown: ", "connection refused", "admin.listen is empty")
 

@@ -116,10 +116,16 @@ func (r *recovery) boundOf(c *checkpoint.Checkpoint, entries []checkpoint.Entry)
 	return newBound(c, shared, r.server, r.entries), nil
 }
 
+// ErrSlotExists is in each result of SlotExists.
+var ErrSlotExists = errors.New("the slot exists")
+
 // SlotExists returns the error that rejects `walferry init --backfill` because the replication slot already exists.
 func SlotExists(name string) error {
-	return hint.Errorf("`walferry recover` if it is lost; else `walferry repair` publishes rows that are older than it",
-		"slot %q exists already: what it does not send was decided when it was made", name)
+	return &hint.Error{
+		Reason: fmt.Sprintf("slot %q exists already: what it does not send was decided when it was made", name),
+		Hint:   "`walferry recover` if it is lost; else `walferry repair` publishes rows that are older than it",
+		Err:    ErrSlotExists,
+	}
 }
 
 // planBackfill checks that the slot and the checkpoint allow a backfill, and selects all outbox rows for comparison with the topics.

@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -25,15 +26,24 @@ type pollSetup struct {
 	target
 	db        *poll.Database
 	skipOlder bool
+	ifNew     bool // skipOlder does not apply to a database that is set up
 }
 
 // Poll is Run for source: poll. It creates the tables of the outbox and of the progress. If skipOlder is true, the present rows of a table
 // whose progress is kept by snapshot count as delivered, unless it was polled before.
 func Poll(ctx context.Context, o database.DB, skipOlder bool, did func(string)) error {
-	s := &pollSetup{target{DB: o, did: did}, poll.New(o), skipOlder}
+	return (&pollSetup{target: target{DB: o, did: did}, db: poll.New(o), skipOlder: skipOlder}).run(ctx)
+}
+
+// PollIfNew is Poll, but skips no row of a database that has been set up before.
+func PollIfNew(ctx context.Context, o database.DB, skipOlder bool, did func(string)) error {
+	return (&pollSetup{target: target{DB: o, did: did}, db: poll.New(o), skipOlder: skipOlder, ifNew: true}).run(ctx)
+}
+
+func (s *pollSetup) run(ctx context.Context) error {
 	defer s.close(ctx)
 	err := ops.Steps(ctx, s.connect, s.checkMigrated, s.ensureAccess, s.ensureSchema, s.ensurePolledTables, s.warnOfTables, s.prepareUpkeep, s.begin, s.noteSuperuser)
-	return bridge.Explain(o.Database.Name, err)
+	return bridge.Explain(s.Database.Name, err)
 }
 
 // ensureAccess makes sure that walferry can use Postgres and the broker.
@@ -131,6 +141,10 @@ func (s *pollSetup) begin(ctx context.Context) error {
 	r, err := s.db.Entry.Read(ctx, s.conn)
 	if err != nil {
 		return err
+	}
+	isSetUp := len(r.Places) > 0 || !state.Empty(values, s.CheckpointKey())
+	if s.ifNew && isSetUp {
+		s.skipOlder = false
 	}
 	take := s.db.Acquire
 	if err := s.db.Check(ctx, s.conn, &r, values); err != nil {
