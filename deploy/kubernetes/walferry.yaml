@@ -1,5 +1,5 @@
-# walferry for one Postgres cluster. There is no published image yet: docs/guides/install.md shows how to build and load one.
-# Then, before applying this:
+# walferry for one Postgres cluster. In a release, it names that release's image. For a clone, docs/guides/install.md shows how to build one.
+# Before applying this:
 #
 #   walferry init --config walferry.yaml
 #   kubectl create secret generic walferry --from-literal=dsn='postgres://walferry:...@postgres:5432/shop?sslmode=verify-full'

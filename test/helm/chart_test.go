@@ -55,7 +55,13 @@ func TestInstallUpgradeUninstall(t *testing.T) {
 	if said := c.helm("install", "-f", example, "-f", file); !strings.Contains(said, "created role") {
 		t.Errorf("init: got %s, want it to create the role, as the administrator", said)
 	}
-	for _, path := range []string{batch + "cronjobs", batch + "jobs", watch + "servicemonitors", watch + "prometheusrules"} {
+	cronJobs := get[struct {
+		Items []struct{ Spec struct{ Suspend bool } }
+	}](c, batch+"cronjobs").Items
+	if len(cronJobs) != 1 || !cronJobs[0].Spec.Suspend {
+		t.Errorf("got the CronJobs %v, want only a suspended one by default", cronJobs)
+	}
+	for _, path := range []string{batch + "jobs", watch + "servicemonitors", watch + "prometheusrules"} {
 		if got := get[struct{ Items []any }](c, path).Items; len(got) > 0 {
 			t.Errorf("%s: got %v, want none by default", path, got)
 		}
@@ -168,6 +174,27 @@ func TestValues(t *testing.T) {
 		if output, err := cmd.CombinedOutput(); (err == nil) != (want == accepted) || !strings.Contains(string(output), want) {
 			t.Errorf("%s: got %v and %.500s, want %q", values, err, output, want)
 		}
+	}
+}
+
+func TestOnlyAnInstallAcceptsAGap(t *testing.T) {
+	for mode, want := range map[string]string{
+		"--is-upgrade=false": `"--if-new","--backfill","--accept-gap"]`,
+		"--is-upgrade=true":  `"--if-new","--backfill"]`,
+	} {
+		output, err := tool(t, "helm", "template", "shop", chart, "-f", example, mode, "--set", "init.installArgs={--backfill,--accept-gap}").CombinedOutput()
+		if err != nil || !strings.Contains(string(output), want) {
+			t.Errorf("%s: got %v and %s, want %s", mode, err, output, want)
+		}
+	}
+}
+
+// `helm upgrade --reuse-values` takes the defaults of the earlier chart.
+func TestValuesOfAnEarlierChart(t *testing.T) {
+	const missing = "command=null,jobAnnotations=null,initContainers=null,volumes=null,volumeMounts=null,prune.enabled=true"
+	output, err := tool(t, "helm", "template", "shop", chart, "-f", example, "--set", missing).CombinedOutput()
+	if err != nil || strings.Contains(string(output), "null") || strings.Contains(string(output), "activeDeadlineSeconds: 0") {
+		t.Errorf("got %v and %s, want complete objects", err, output)
 	}
 }
 

@@ -8,7 +8,7 @@ secrets: []
 env: []
 envFrom: []
 
-# There is no published image yet: docs/guides/install.md shows how to build one.
+# The chart of a release names that release's image. For a clone, docs/guides/install.md shows how to build one.
 image:
   repository: walferry
   tag: "" # the chart's appVersion
@@ -38,12 +38,19 @@ disruptionBudget:
 # `walferry init` runs before each install and upgrade. If it fails, nothing is changed in the cluster.
 init:
   enabled: true
-  # More flags for the install only: --backfill or --no-backfill, if the table has rows.
+  # More flags, such as --backfill or --no-backfill if the table has rows. Those two apply only to a database that is not set up yet.
   installArgs: []
-  # {name: SECRET, key: KEY} of an administrator's DSN, to create role, table and publication. Only this job gets it.
+  # {name: SECRET, key: KEY} of an administrator's DSN, to create role, table and publication. The job for commands gets it too.
   adminDSN: {}
   # A backfill may need more. Give helm a --timeout to match.
   activeDeadlineSeconds: 240
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
+    limits: {memory: 512Mi}
+
+# The job in which you run commands while no instance runs: docs/guides/install.md.
+command:
+  activeDeadlineSeconds: 21600
   resources:
     requests: {cpu: 100m, memory: 64Mi}
     limits: {memory: 512Mi}
@@ -95,6 +102,15 @@ podSecurityContext:
 
 podLabels: {}
 podAnnotations: {}
+
+# For the jobs and their pods, where they override podAnnotations.
+jobAnnotations: {}
+
+# As in a pod, for all pods. An init container with restartPolicy: Always is a sidecar, such as a database proxy.
+initContainers: []
+volumes: []
+volumeMounts: []
+
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []

@@ -35,7 +35,7 @@ automountServiceAccountToken: false
 enableServiceLinks: false # their variables would begin with WALFERRY_
 terminationGracePeriodSeconds: {{ int $values.terminationGracePeriodSeconds }}
 securityContext: {{- toYaml $values.podSecurityContext | nindent 2 }}
-{{- range $key := list "serviceAccountName" "priorityClassName" "imagePullSecrets" "nodeSelector" "tolerations" }}
+{{- range $key := list "serviceAccountName" "priorityClassName" "imagePullSecrets" "nodeSelector" "tolerations" "initContainers" }}
 {{- with get $values $key }}
 {{ $key }}: {{ toJson . }}
 {{- end }}
@@ -45,6 +45,9 @@ volumes:
   - {name: tmp, emptyDir: {}}
   {{- range $i, $name := $values.secrets }}
   - {name: secret-{{ $i }}, secret: {secretName: {{ quote $name }}, defaultMode: 288}} # 0440
+  {{- end }}
+  {{- range $values.volumes }}
+  - {{ toJson . }}
   {{- end }}
 {{- end }}
 
@@ -56,7 +59,11 @@ volumes:
 name: walferry
 image: {{ printf "%s:%s" $values.image.repository (default .root.Chart.AppVersion $values.image.tag) | quote }}
 imagePullPolicy: {{ $values.image.pullPolicy }}
+{{- if eq .command "idle" }}
+args: [idle]
+{{- else }}
 args: {{ concat (list .command "--config" "/etc/walferry/walferry.yaml") .args | toJson }}
+{{- end }}
 {{- with $env }}
 env: {{- toYaml . | nindent 2 }}
 {{- end }}
@@ -75,16 +82,19 @@ volumeMounts:
   {{- range $i, $name := $values.secrets }}
   - {name: secret-{{ $i }}, mountPath: /run/secrets/{{ $name }}, readOnly: true}
   {{- end }}
+  {{- range $values.volumeMounts }}
+  - {{ toJson . }}
+  {{- end }}
 {{- end }}
 
-{{/* The spec of a Job. Takes root, command, args, configMap, and the job's values. A job that fails needs a person, not another attempt. */}}
+{{/* The spec of a Job. Takes root, command, args, configMap, the job's values, and a component if that is not the command. A job that fails needs a person, not another attempt. */}}
 {{- define "walferry.job" -}}
 backoffLimit: 0
 activeDeadlineSeconds: {{ int .values.activeDeadlineSeconds }}
 template:
   metadata:
-    labels: {{- merge (include "walferry.labels" (list .root .command) | fromYaml) .root.Values.podLabels | toYaml | nindent 6 }}
-    annotations: {{ toJson .root.Values.podAnnotations }}
+    labels: {{- merge (include "walferry.labels" (list .root (default .command .component)) | fromYaml) .root.Values.podLabels | toYaml | nindent 6 }}
+    annotations: {{ mergeOverwrite (dict) .root.Values.podAnnotations (default dict .root.Values.jobAnnotations) | toJson }}
   spec:
     restartPolicy: Never
     {{- include "walferry.pod" (list .root .configMap) | nindent 4 }}

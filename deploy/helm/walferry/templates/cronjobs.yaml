@@ -12,6 +12,8 @@ spec:
   schedule: {{ quote $values.schedule }}
   concurrencyPolicy: Forbid
   jobTemplate:
+    metadata:
+      annotations: {{ toJson (default dict $.Values.jobAnnotations) }}
     spec:
       {{- include "walferry.job" (dict "root" $ "command" $command "args" (concat $args $values.args) "configMap" $name "values" $values) | nindent 6 }}
 {{- end }}

@@ -8,7 +8,11 @@ metadata:
 spec:
   replicas: {{ int .Values.replicas }}
   strategy:
+    {{- if eq (int .Values.replicas) 1 }}
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0} # the only instance stays until its successor is ready
+    {{- else }}
     rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
+    {{- end }}
   selector:
     matchLabels: {{- include "walferry.selector" $bridge | nindent 6 }}
   template:
@@ -33,7 +37,7 @@ spec:
         - {{ include "walferry.container" (dict "root" . "command" "run" "args" .Values.args "resources" .Values.resources) | indent 10 | trim }}
           ports:
             - {name: admin, containerPort: {{ int .Values.adminPort }}}
-          # A broker that is down makes an instance unready, but is no reason to restart it.
+          # A broker that is down makes the leader unready, but is no reason to restart it.
           livenessProbe:
             httpGet: {path: /healthz, port: admin}
             periodSeconds: 10

@@ -21,7 +21,15 @@ metadata:
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded # one that has failed stays, for its log
+    {{- with omit (default dict .Values.jobAnnotations) "helm.sh/hook" "helm.sh/hook-delete-policy" }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
 spec:
-  {{- $args := ternary .Values.init.installArgs list .Release.IsInstall }}
+  {{- /* Helm counts the second try of an install as an upgrade, so init decides what is new. An upgrade must never accept a gap. */}}
+  {{- $args := list }}
+  {{- range .Values.init.installArgs }}
+  {{- if or $.Release.IsInstall (not (hasPrefix "--accept-gap" .)) }}{{ $args = append $args . }}{{ end }}
+  {{- end }}
+  {{- if $args }}{{ $args = prepend $args "--if-new" }}{{ end }}
   {{- include "walferry.job" (dict "root" . "command" "init" "args" $args "configMap" $name "values" .Values.init) | nindent 2 }}
 {{- end }}
