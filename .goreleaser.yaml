@@ -1,6 +1,10 @@
 # A release: binaries for Linux and macOS, images for Linux, checksums, and lists of contents (SBOM).
-# `make release-check` checks this file and builds everything but the images. A tag vX.Y.Z publishes: .github/workflows/release.yml.
+# `make release-check` builds everything but the images, and tries an archive. A tag vX.Y.Z publishes: .github/workflows/release.yml.
 version: 2
+
+before:
+  hooks:
+    - sh deploy/release.sh ghcr.io/walferry/walferry {{ .Version }} bin/release
 
 builds:
   - main: ./cmd/walferry
@@ -20,8 +24,8 @@ archives:
       - docs/**.md
       - docs/images
       - deploy/grafana
-      - deploy/helm
-      - deploy/kubernetes
+      - {src: bin/release/helm, dst: deploy/helm}
+      - {src: bin/release/kubernetes, dst: deploy/kubernetes}
       - deploy/postgres
       - deploy/prometheus
       - deploy/systemd

@@ -1,5 +1,5 @@
 # `make` alone lists the targets, under the headings that begin with ##@.
-# Nothing here needs root, and only `make compose` needs Docker. The
+# Only `make kubernetes` needs root, and only `make compose` needs Docker. The
 # integration tests run real servers, which need Java 17+ and Maven once.
 # test/targets checks that CI reaches every test. It runs the lines with `$(GO) test`, so these do nothing else.
 
@@ -47,7 +47,7 @@ SERVERLESS := test/layout test/mutants test/sequences/model test/targets
 unit_packages = all=$$($(GO) list ./...) && packages="$$(echo "$$all" | grep -vE '/test/|/internal/testkit/servers$$') $(SERVERLESS:%=./%)"
 
 # The folders of `make integration`: each one in test and test/integration that has no other target, and the examples.
-OTHER_TARGETS := $(addprefix test/,compat deadends helm integration/faults rabbitmq scenarios sequences sim traces)
+OTHER_TARGETS := $(addprefix test/,compat deadends helm integration/faults kubernetes rabbitmq scenarios sequences sim traces)
 folders_in = $(patsubst %/,%,$(sort $(dir $(wildcard $(1)/*/*_test.go))))
 other_folders = $(filter-out $(LONGEST) $(SERVERLESS) $(OTHER_TARGETS),$(call folders_in,test/integration) $(call folders_in,test))
 FOLDERS = $(LONGEST) $(other_folders) $(addprefix examples/,shop/test nats orm service)
@@ -366,6 +366,11 @@ helm: servers build ## Install the Helm chart into a real API server; check the 
 	GO='$(GO)' sh test/servers/helm.sh
 	$(in_memory); $(with_binary); $(GO) test -tags helm -count=1 ./test/helm
 
+.PHONY: kubernetes
+kubernetes: servers build ## Run the Helm chart with real pods, in a cluster that it creates and removes (needs Linux, micromamba, apt-get, and root or SUDO=sudo; RUN=Life: only this)
+	GO='$(GO)' sh test/servers/kubernetes.sh
+	$(in_memory); $(GO) test -tags kubernetes -count=1 -v -timeout 60m -exec '$(SUDO) env WALFERRY_TEST_BINARY=$(CURDIR)/bin/walferry' -run '$(or $(RUN),.)' ./test/kubernetes
+
 .PHONY: temporal
 temporal: servers $(GOLANGCI_LINT) ## Test and lint the shop's Temporal style, on a real server (needs the Temporal CLI)
 	cd examples/shop/temporal && $(GO) test -count=1 .
@@ -482,9 +487,13 @@ RELEASE_TOOLS := .cache/bin/goreleaser-$(GORELEASER_VERSION) .cache/bin/cycloned
 goreleaser = PATH="$(CURDIR)/.cache/bin:$$PATH" .cache/bin/goreleaser-$(GORELEASER_VERSION)
 
 .PHONY: release-check
-release-check: $(RELEASE_TOOLS) ## Check the release configuration, and build a release without images into dist/
+release-check: servers $(RELEASE_TOOLS) ## Build a release without images into dist/, check its chart, and run the quick start with its binary (needs micromamba)
+	GO='$(GO)' sh test/servers/helm.sh
 	$(goreleaser) check
 	$(goreleaser) release --snapshot --clean --skip=docker
+	mkdir dist/unpacked && tar -xzf dist/walferry_*_$$($(GO) env GOOS)_$$($(GO) env GOARCH).tar.gz -C dist/unpacked
+	$(GO) test -tags helm,release -count=1 -v -run TestTheArchive ./test/helm
+	WALFERRY_TEST_BINARY='$(CURDIR)/dist/unpacked/walferry' $(GO) test -count=1 -run TestQuickStart ./test/integration/setup
 
 .PHONY: release
 release: $(RELEASE_TOOLS) ## Push the image of the tag that is checked out, and draft its release (.github/workflows/release.yml does it)

@@ -5,6 +5,7 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call: # by release.yml
 
 permissions:
   contents: read
@@ -12,6 +13,9 @@ permissions:
 concurrency:
   group: ci-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+env:
+  CHROMIUM: google-chrome # AppArmor on Ubuntu 24.04 allows the sandbox of Chrome, but not that of the runner's Chromium
 
 jobs:
   list:

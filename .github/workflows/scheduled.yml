@@ -9,6 +9,9 @@ on:
 permissions:
   contents: read
 
+env:
+  CHROMIUM: google-chrome # AppArmor on Ubuntu 24.04 allows the sandbox of Chrome, but not that of the runner's Chromium
+
 jobs:
   test:
     name: ${{ matrix.command }}
@@ -72,6 +75,8 @@ jobs:
           - command: make temporal
             conda: temporalio-cli
           - command: make helm
+          - command: make kubernetes SUDO=sudo
+          - command: make release-check
           - command: make compose PROFILES=nats,rabbitmq,observe
           - command: make captures unit cover
           - command: make speed benchmarks traces COST=1
@@ -91,4 +96,6 @@ jobs:
           "$CONDA/bin/conda" create --quiet --yes --override-channels --channel conda-forge --prefix "$RUNNER_TEMP/tools" micromamba ${{ matrix.conda }}
           echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
           sudo apt-get update
+      - if: startsWith(matrix.command, 'make kubernetes')
+        run: chmod o+x "$HOME" # under root, the servers run as another user, who must reach .cache
       - run: ${{ matrix.command }}

@@ -90,7 +90,7 @@ func (s *APIServer) start(ctx context.Context) error {
 	}
 	return s.api.start(ctx, s.api.command(filepath.Join(s.Tools, "bin", "kube-apiserver"), "--etcd-servers="+clients, "--cert-dir="+s.api.path("certs"),
 		"--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", fmt.Sprint("--secure-port=", s.api.ports[0].number), "--endpoint-reconciler-type=none",
-		"--token-auth-file=tokens.csv", "--authorization-mode=RBAC", "--service-cluster-ip-range=10.0.0.0/24",
+		"--token-auth-file=tokens.csv", "--authorization-mode=RBAC", "--service-cluster-ip-range=10.0.0.0/24", "--kubelet-preferred-address-types=Hostname",
 		"--service-account-key-file=key.pem", "--service-account-signing-key-file=key.pem", "--service-account-issuer="+s.URL),
 		func(ctx context.Context) error { return s.ready(ctx, certificate) })
 }

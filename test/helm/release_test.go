@@ -1,0 +1,58 @@
+//go:build helm && release
+
+package helm_test
+
+import (
+	"encoding/json"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/goccy/go-yaml"
+)
+
+// unpacked is where `make release-check` has unpacked the archive for this machine.
+const unpacked = "../../dist/unpacked/"
+
+// pushedImage returns the version in dist, and the image that `make release` would push for it.
+func pushedImage(t *testing.T) (version, image string) {
+	t.Helper()
+	var built struct{ Version string }
+	if err := json.Unmarshal([]byte(read(t, "../../dist/metadata.json")), &built); err != nil {
+		t.Fatal(err)
+	}
+	var config struct {
+		Dockers []struct{ Images, Tags []string } `yaml:"dockers_v2"`
+	}
+	if err := yaml.Unmarshal([]byte(read(t, "../../.goreleaser.yaml")), &config); err != nil {
+		t.Fatal(err)
+	}
+	pushed := config.Dockers[0]
+	return built.Version, pushed.Images[0] + ":" + strings.ReplaceAll(pushed.Tags[0], "{{ .Version }}", built.Version)
+}
+
+func TestTheArchiveNamesItsImage(t *testing.T) {
+	version, want := pushedImage(t)
+	rendered, err := tool(t, "helm", "template", "shop", unpacked+"deploy/helm/walferry", "-f", unpacked+"deploy/helm/example.yaml",
+		"--set", "prune.enabled=true,reconcile.enabled=true,prometheusRule.enabled=true").CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, rendered)
+	}
+	for name, text := range map[string]string{"the chart": string(rendered), "the manifest": read(t, unpacked+"deploy/kubernetes/walferry.yaml")} {
+		images := regexp.MustCompile(`(?m)^ +image: "?([^"\s]+)`).FindAllStringSubmatch(text, -1)
+		if len(images) == 0 {
+			t.Errorf("%s names no image", name)
+		}
+		for _, image := range images {
+			if got := image[1]; got != want {
+				t.Errorf("%s: got %s, want %s", name, got, want)
+			}
+		}
+		t.Logf("%s names %s %d times", name, want, len(images))
+	}
+	said, err := exec.CommandContext(t.Context(), unpacked+"walferry", "version").CombinedOutput()
+	if err != nil || !strings.Contains(string(said), "v"+version) {
+		t.Errorf("walferry version: got %v and %s, want v%s", err, said, version)
+	}
+}
