@@ -53,7 +53,7 @@ func TestTheLifeOfARelease(t *testing.T) {
 	_, removal, _ := strings.Cut(notes, "To remove walferry:")
 	u.runInTerminal(removal, "dropped slot", "uninstalled")
 	u.expectNoSlot()
-	u.run("kubectl delete job,configmap shop-walferry-init") // of the upgrade that has failed
+	u.run("kubectl delete job shop-walferry-init") // of the upgrade that has failed
 	u.await("kubectl get all,configmaps,poddisruptionbudgets -l app.kubernetes.io/name=walferry", "No resources found")
 }
 
@@ -63,7 +63,7 @@ func (u *user) followNotes(notes string) {
 	look, _, _ = strings.Cut(strings.TrimSpace(look), "\n\n")
 	lines := strings.Split(look, "\n")
 	u.run(strings.Join(lines[:len(lines)-1], "\n"), "successfully rolled out", "leader")
-	forwarding := u.cluster.shell(u.T.Context(), u.kubeconfig, "exec "+lines[len(lines)-1])
+	forwarding := u.command("exec " + lines[len(lines)-1])
 	defer site.Launch(u.T, forwarding, io.Discard).Kill()
 	u.await("exec 3<>/dev/tcp/127.0.0.1/9400; printf 'GET / HTTP/1.0\r\n\r\n' >&3; cat <&3", "walferry</title>")
 }

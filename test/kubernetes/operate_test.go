@@ -4,6 +4,7 @@ package kubernetes_test
 
 import (
 	"fmt"
+	"io"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -51,13 +52,14 @@ func TestAnUpgradeAfterAScale(t *testing.T) {
 	u.createSecrets(u.postgres)
 	u.deploy("")
 	u.run(u.manual("--replicas=0"))
-	output, err := u.helm("")
+	u.run("kubectl scale deployment/shop-walferry --replicas=2")
+	u.deploy("")
+	output, err := u.helm("--set replicas=1")
 	if err == nil {
 		t.Fatalf("got %s, want the conflict that the manual describes", output)
 	}
 	u.expect("helm", output, nil, []string{"conflict", ".spec.replicas"})
-	u.deploy("--force-conflicts")
-	u.awaitRollout()
+	u.deploy("--set replicas=1 --force-conflicts --wait")
 }
 
 func TestAMissingSecretIsNamedInTheEvents(t *testing.T) {
@@ -67,6 +69,19 @@ func TestAMissingSecretIsNamedInTheEvents(t *testing.T) {
 		t.Fatalf("got %s, want a failure", output)
 	}
 	u.run("kubectl get events", `secret "walferry" not found`)
+	u.createSecrets(u.postgres)
+	u.deploy("--wait")
+}
+
+func TestAnInstallAfterHelmWasKilled(t *testing.T) {
+	u := newUser(t)
+	u.configure("")
+	install := site.Launch(t, u.command("exec "+u.manual("helm upgrade --install")), io.Discard) // it waits for the Secrets
+	u.run("kubectl wait --for=create job/shop-walferry-init --timeout=2m")
+	install.Kill()
+	output, _ := u.helm("") // its output has the error
+	u.expect("helm", output, nil, []string{"in progress"})
+	u.run("helm uninstall shop")
 	u.createSecrets(u.postgres)
 	u.deploy("--wait")
 }

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/url"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -117,11 +118,15 @@ func (u *user) manual(text string) string {
 	return ""
 }
 
-// try runs a script, and returns what it has printed.
-func (u *user) try(script string) (string, error) {
+func (u *user) command(script string) *exec.Cmd {
 	cmd := u.cluster.shell(u.T.Context(), u.kubeconfig, script)
 	cmd.Dir = u.Dir
-	output, err := cmd.CombinedOutput()
+	return cmd
+}
+
+// try runs a script, and returns what it has printed.
+func (u *user) try(script string) (string, error) {
+	output, err := u.command(script).CombinedOutput()
 	return string(output), err
 }
 
@@ -136,8 +141,7 @@ func (u *user) run(script string, parts ...string) string {
 // runInTerminal is run in a terminal, where it agrees to each question. It logs the output.
 func (u *user) runInTerminal(script string, parts ...string) {
 	u.T.Helper()
-	cmd := u.cluster.shell(u.T.Context(), u.kubeconfig, script)
-	cmd.Dir = u.Dir
+	cmd := u.command(script)
 	terminal, err := pty.Start(cmd)
 	u.Check(err)
 	defer terminal.Close()
