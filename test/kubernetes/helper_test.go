@@ -16,7 +16,7 @@ const proxyDelay = 8 * time.Second
 
 // help is the program of the image "helper". Without arguments it only waits, as the sandbox of a pod does. With two addresses it is a proxy.
 func help(args []string) error {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM) //nolint:forbidigo // it is a program
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	if len(args) == 2 {
 		<-time.After(proxyDelay)

@@ -46,6 +46,7 @@ func TestANewPasswordNeedsNoRollout(t *testing.T) {
 	orders.Prove(u.payloads("order"))
 }
 
+// With server-side apply, Helm must be able to change the field that the manual lets kubectl set.
 func TestAnUpgradeAfterAScale(t *testing.T) {
 	u := newUser(t)
 	u.configure("")
@@ -53,13 +54,8 @@ func TestAnUpgradeAfterAScale(t *testing.T) {
 	u.deploy("")
 	u.run(u.manual("--replicas=0"))
 	u.run("kubectl scale deployment/shop-walferry --replicas=2")
-	u.deploy("")
-	output, err := u.helm("--set replicas=1")
-	if err == nil {
-		t.Fatalf("got %s, want the conflict that the manual describes", output)
-	}
-	u.expect("helm", output, nil, []string{"conflict", ".spec.replicas"})
-	u.deploy("--set replicas=1 --force-conflicts --wait")
+	u.deploy("--set replicas=1 --wait")
+	u.run("kubectl get deployment/shop-walferry -o jsonpath=[{.spec.replicas}]", "[1]")
 }
 
 func TestAMissingSecretIsNamedInTheEvents(t *testing.T) {

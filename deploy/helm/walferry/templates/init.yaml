@@ -25,7 +25,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- /* Helm counts the second try of an install as an upgrade, so init decides what is new. An upgrade must never accept a gap. */}}
+  {{- /* Helm counts the second try of an install as an upgrade, so init decides what is new. After a gap, an upgrade must fail: that needs `walferry repair`. */}}
   {{- $args := list }}
   {{- range .Values.init.installArgs }}
   {{- if or $.Release.IsInstall (not (hasPrefix "--accept-gap" .)) }}{{ $args = append $args . }}{{ end }}
