@@ -89,7 +89,7 @@ func TestDashboardQueriesReturnData(t *testing.T) {
 			List []struct{ Type, Query string }
 		}
 	}
-	m, s := monitor(t, time.Second), newScene(t, options{database: "keep: 1h"})
+	m, s := monitor(t, time.Second), newScene(t, options{database: "audit: true, keep: 1h"})
 	s.Check(json.Unmarshal([]byte(read(t, "deploy/grafana/walferry.json")), &dashboard))
 	p := s.lead()
 	s.Check(m.Scrape("walferry", p.Admin))
