@@ -77,7 +77,7 @@ var ofWindow = []mutant{
 	{
 		name:    "window-without-room",
 		repeats: "the window holds any number of bytes",
-		edits:   []edit{{"internal/impl/broker/window/window.go", " || s.bytes+m.size > s.cfg.MaxBuffered", ""}},
+		edits:   []edit{{"internal/impl/broker/window/window.go", "s.bytes+m.size > s.cfg.MaxBuffered || ", ""}},
 		checker: checker{"./internal/impl/broker/window", "TestPublishWaitsForRoom"},
 		says:    "the limit of bytes does not hold",
 	},
