@@ -115,38 +115,59 @@ func (l *link[T]) Send(m *Message[T]) error {
 
 // dispatch starts as many requests as the endpoints may have. The caller holds l.mu.
 func (l *link[T]) dispatch() {
-	drainBegins := !l.backlog.draining && l.isDraining != nil && l.isDraining()
-	if drainBegins {
-		l.backlog.draining = true
-		for _, e := range l.endpoints {
-			e.queue.oldestFirst()
-		}
-	}
-	for slices.ContainsFunc(l.endpoints, l.request) { // in a drain, a request to one endpoint may allow one to another
+	for slices.ContainsFunc(l.endpoints, l.startWorker) { // in a drain, a request to one endpoint may allow one to another
 	}
 }
 
-// request starts a request to e, and reports whether there was one to start. The caller holds l.mu.
-func (l *link[T]) request(e *endpoint[T]) bool {
+// startWorker starts a goroutine that sends requests to e for as long as one may follow the other. It reports whether there was a first one.
+// A goroutine for each request would grow its stack each time. The caller holds l.mu.
+func (l *link[T]) startWorker(e *endpoint[T]) bool {
+	first, ok := l.begin(e)
+	if !ok {
+		return false
+	}
+	l.requests.Go(func() {
+		for r, more := first, true; more; r, more = l.finish(e) {
+			l.deliver(e, r.batch, r.parallel)
+		}
+	})
+	return true
+}
+
+// request is a batch that counts as active.
+type request[T any] struct {
+	batch    []*Message[T]
+	parallel int // the active requests when it began, including itself
+}
+
+// begin returns the next request to e, if one may begin now. The caller holds l.mu.
+func (l *link[T]) begin(e *endpoint[T]) (r request[T], ok bool) {
+	l.noticeDrain()
 	hasRoom := e.pace.allows(e.active) && !e.waking
 	if len(e.queue) == 0 || !hasRoom || l.alive.Err() != nil {
-		return false
+		return r, false
 	}
 	if pause := time.Until(e.pace.resume); pause > 0 {
 		l.wakeAfter(e, pause)
-		return false
+		return r, false
 	}
 	batch := l.take(e)
 	if len(batch) == 0 {
-		return false
+		return r, false
 	}
 	e.active++
-	parallel := e.active
-	l.requests.Go(func() {
-		l.deliver(e, batch, parallel)
-		l.finish(e)
-	})
-	return true
+	return request[T]{batch, e.active}, true
+}
+
+// noticeDrain orders the queues for a drain, when that begins. The caller holds l.mu.
+func (l *link[T]) noticeDrain() {
+	if l.backlog.draining || l.isDraining == nil || !l.isDraining() {
+		return
+	}
+	l.backlog.draining = true
+	for _, e := range l.endpoints {
+		e.queue.oldestFirst()
+	}
 }
 
 // wakeAfter dispatches after a pause of e. The caller holds l.mu.
@@ -183,10 +204,11 @@ func (l *link[T]) take(e *endpoint[T]) (batch []*Message[T]) {
 	return batch
 }
 
-// finish follows each request.
-func (l *link[T]) finish(e *endpoint[T]) {
+// finish follows each request. It returns the next one for the same worker.
+func (l *link[T]) finish(e *endpoint[T]) (next request[T], ok bool) {
 	l.mu.Lock()
 	e.active--
+	next, ok = l.begin(e)
 	l.dispatch()
 	h := l.halt
 	isBusy := func(e *endpoint[T]) bool { return e.active > 0 }
@@ -195,6 +217,7 @@ func (l *link[T]) finish(e *endpoint[T]) {
 	if due {
 		l.abort(h.err)
 	}
+	return next, ok
 }
 
 // forget notes that m has ended. The window reuses m after its Ack.

@@ -24,8 +24,10 @@ import (
 )
 
 const (
-	// rounds is for how many rounds of parallel requests the window has events. A larger window finds more keys, but takes longer to drain.
+	// rounds is for how many rounds of parallel requests the window has events. A larger window finds more keys, but takes longer to drain,
+	// and gives the garbage collector more to scan.
 	rounds     = 32
+	maxWaiting = 2048 // for one endpoint, beside the events in its requests
 	maxPending = 8192
 )
 
@@ -77,12 +79,13 @@ func Open[T any](ctx context.Context, cfg broker.Config, d Destination[T]) (sink
 		return nil, err
 	}
 	l := &link[T]{destination: d, routes: cfg.Route, retrying: cfg.Retrying, isDraining: cfg.Draining, backlog: newBacklog()}
-	parallel := 0
+	pending := 0
 	for _, e := range d.endpointsFor(prefix) {
 		l.endpoints = append(l.endpoints, newEndpoint(e, cfg))
-		parallel += e.Concurrency * e.Batch
+		parallel := e.Concurrency * e.Batch
+		pending += min(rounds*parallel, parallel+maxWaiting)
 	}
-	pending := min(rounds*parallel, maxPending, d.MaxRecords)
+	pending = min(pending, maxPending, d.MaxRecords)
 	l.alive, l.stop = context.WithCancel(context.WithoutCancel(ctx))
 	l.out = window.New(cfg, window.Limits{Pending: pending, Sent: pending, Answer: math.MaxInt64 / 2}, l) // each request has its own timeout
 	if cfg.Retrying {
