@@ -64,7 +64,7 @@ func runCommand() *cobra.Command {
 				return &usageError{fmt.Errorf("--until-lsn needs one database, the configuration has %d", len(cfg.Databases))}
 			}
 		}
-		collectEarly(len(cfg.Databases))
+		collectAt(heapGrowth(cfg))
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		o.AwaitDecisions = *until == "" && !*exits
@@ -76,17 +76,29 @@ func runCommand() *cobra.Command {
 	return cmd
 }
 
-// collectEarly makes the garbage collector run at 50% heap growth instead of 100%, unless GOGC is set. The heap holds mostly events in flight or sort
-// buffers, and there is little garbage. With several databases it runs at 20%, because the clients and buffers of each one make the heap larger.
-func collectEarly(databases int) {
-	if os.Getenv("GOGC") != "" {
-		return
+// The growth of the heap, in percent, at which the garbage collector runs. Go's default is 100.
+const (
+	usualGrowth   = 50  // the heap holds mostly events in flight or sort buffers, and there is little garbage
+	growthOfMany  = 20  // the clients and buffers of several databases make the heap larger
+	growthWithAWS = 100 // the client of SQS leaves about 10 kB of garbage for each event
+)
+
+// heapGrowth returns the growth that suits the bridges of cfg.
+func heapGrowth(cfg *config.Config) int {
+	switch {
+	case len(cfg.Databases) > 1:
+		return growthOfMany
+	case config.For(cfg, cfg.Databases[0]).Sink.SQS != nil:
+		return growthWithAWS
 	}
-	percent := 50
-	if databases > 1 {
-		percent = 20
+	return usualGrowth
+}
+
+// collectAt makes the garbage collector run when the heap has grown by so many percent, unless GOGC is set.
+func collectAt(growth int) {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(growth)
 	}
-	debug.SetGCPercent(percent)
 }
 
 // run runs the bridges until all have ended, and shows their progress.
