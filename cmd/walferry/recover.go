@@ -81,7 +81,7 @@ type recoverResult struct {
 // recovering calls run, which publishes rows from the outbox tables, and ends progress. It prints the result, and then the details. If
 // file is not "", it appends a line of JSON to that file for each published row.
 func recovering(progress *progress, o recovery.Options, file string, run func(recovery.Options) (*recovery.Report, error)) (_ *recoverResult, err error) {
-	collectAt(usualGrowth)
+	usualGrowth.apply()
 	defer progress.end()
 	details := &notes{say: o.Say}
 	o.Note, o.Progress = details.add, progress.show

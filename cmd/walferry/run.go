@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -64,7 +63,7 @@ func runCommand() *cobra.Command {
 				return &usageError{fmt.Errorf("--until-lsn needs one database, the configuration has %d", len(cfg.Databases))}
 			}
 		}
-		collectAt(heapGrowth(cfg))
+		growthFor(cfg).apply()
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		o.AwaitDecisions = *until == "" && !*exits
@@ -74,31 +73,6 @@ func runCommand() *cobra.Command {
 		})
 	}
 	return cmd
-}
-
-// The growth of the heap, in percent, at which the garbage collector runs. Go's default is 100.
-const (
-	usualGrowth   = 50  // the heap holds mostly events in flight or sort buffers, and there is little garbage
-	growthOfMany  = 20  // the clients and buffers of several databases make the heap larger
-	growthWithAWS = 100 // the client of SQS leaves about 10 kB of garbage for each event
-)
-
-// heapGrowth returns the growth that suits the bridges of cfg.
-func heapGrowth(cfg *config.Config) int {
-	switch {
-	case len(cfg.Databases) > 1:
-		return growthOfMany
-	case config.For(cfg, cfg.Databases[0]).Sink.SQS != nil:
-		return growthWithAWS
-	}
-	return usualGrowth
-}
-
-// collectAt makes the garbage collector run when the heap has grown by so many percent, unless GOGC is set.
-func collectAt(growth int) {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(growth)
-	}
 }
 
 // run runs the bridges until all have ended, and shows their progress.
