@@ -65,7 +65,7 @@ func (l *link[T]) Prepare(ctx context.Context, m *Message[T], ev *decode.Event) 
 	m.Lane = slices.IndexFunc(l.endpoints, func(e *endpoint[T]) bool { return route.Allows(e.Topics, m.Topic) })
 	if m.Lane < 0 {
 		ofReplay := l.destination.CheckReplay(l.routes.TopicPrefix, []string{m.Topic})
-		return cmp.Or(ofReplay, route.Reject(route.Unroutable, "no %s of %s takes its topic", l.destination.Noun, l.destination.Key))
+		return cmp.Or(ofReplay, route.Reject(route.Unroutable, "%s", l.destination.Unroutable))
 	}
 	e := l.endpoints[m.Lane]
 	m.Refusable = true

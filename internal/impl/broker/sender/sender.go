@@ -35,6 +35,7 @@ const (
 type Destination[T any] struct {
 	Key        string // the YAML path of its endpoints
 	Noun       string // what users call an endpoint
+	Unroutable string // the reason of an event that no endpoint takes; stored decisions depend on its text
 	Endpoints  []Endpoint[T]
 	MaxRecords int // limits the events that are not acknowledged
 	// Prepare fills m.Data.Own, and returns how many bytes m takes in a batch. It runs in Publish. If the event can never be sent, the error

@@ -66,7 +66,9 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 
 // destination returns the settings for the sender. It gives up no event by itself: what SQS can never take is known before it is sent.
 func (b Broker) destination() sender.Destination[envelope] {
-	d := sender.Destination[envelope]{Key: "sink.sqs", Noun: "queue", MaxRecords: b.MaxRecords}
+	d := sender.Destination[envelope]{
+		Key: "sink.sqs", Noun: "queue", Unroutable: "no queue of sink.sqs takes its topic", MaxRecords: b.MaxRecords,
+	}
 	for _, q := range b.Queues {
 		d.Endpoints = append(d.Endpoints, sender.Endpoint[envelope]{
 			Topics: q.Topics, Concurrency: q.Concurrency, Batch: maxBatch, BatchBytes: maxBatchBytes, Timeout: requestTimeout,

@@ -60,7 +60,9 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 
 // destination returns the settings for the sender.
 func (b Broker) destination() sender.Destination[content] {
-	d := sender.Destination[content]{Key: "sink.webhook", Noun: "endpoint", MaxRecords: b.MaxRecords}
+	d := sender.Destination[content]{
+		Key: "sink.webhook", Noun: "endpoint", Unroutable: "no endpoint of sink.webhook takes its topic", MaxRecords: b.MaxRecords,
+	}
 	for _, w := range b.Endpoints {
 		d.Endpoints = append(d.Endpoints, sender.Endpoint[content]{
 			Topics: w.Topics, Concurrency: w.Concurrency, Batch: w.Batch, BatchBytes: maxBatchBytes, Timeout: w.Timeout, GiveUpAfter: w.GiveUpAfter,
