@@ -98,7 +98,7 @@ type Wait struct {
 	Progress func(done, total int64) // if not nil, it gets KiB of confirmed WAL
 }
 
-// remindAfter is how long a command waits for a running bridge in silence.
+// remindAfter is how long a command waits silently for a running bridge.
 const remindAfter = 10 * time.Second
 
 // Reminder returns a function to call regularly while the bridge runs. It says once what the command waits for.

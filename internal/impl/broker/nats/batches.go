@@ -49,7 +49,7 @@ func (b *batching) rests() bool {
 	return at != nil && time.Since(*at) < batchRest
 }
 
-// takesBatches reports whether batches may go to a stream. Whoever else gets a message gets the headers of its batch, and another stream then
+// takesBatches reports whether batches may go to a stream. Any other recipient of a message gets the headers of its batch, and another stream then
 // refuses it. That is certain with republish. Imports of other accounts and leaf nodes cannot be seen from here, so the user has to agree.
 func (l *link) takesBatches(cfg *jetstream.StreamConfig) bool {
 	return l.batches && cfg.AllowAtomicPublish && cfg.RePublish == nil
