@@ -124,6 +124,9 @@ func dial(ctx context.Context, login config.RabbitLogin, limit time.Duration) (*
 		c.Connection, err = amqp.Open(c.socket, amqp.Config{
 			SASL: []amqp.Authentication{auth}, Vhost: login.VHost, Heartbeat: heartbeat, FrameSize: maxFrame, Locale: "en_US", Properties: properties,
 		})
+		if match.Of[net.Error](err) { // the client wraps a failed read, but not a write that has noticed the end first
+			return &amqp.Error{Code: amqp.FrameError, Reason: err.Error()}
+		}
 		return err
 	})
 	if err != nil {

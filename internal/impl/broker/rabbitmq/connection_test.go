@@ -30,9 +30,11 @@ func open(ctx context.Context, t *testing.T, serve func(net.Conn)) error {
 }
 
 func TestAServerThatHangsUpIsTriedAgain(t *testing.T) {
-	err := open(t.Context(), t, func(conn net.Conn) { conn.Close() })
-	if class, _, _ := (Broker{}).Classify(err); class != sink.Retry {
-		t.Errorf("got the class %q for %v, want retry", class, err)
+	for range 200 { // either a read or a write notices it first
+		err := open(t.Context(), t, func(conn net.Conn) { conn.Close() })
+		if class, _, _ := (Broker{}).Classify(err); class != sink.Retry {
+			t.Fatalf("got the class %q for %v, want retry", class, err)
+		}
 	}
 }
 
