@@ -53,9 +53,11 @@ func TestASharedTokenIsRenewedInTheBackground(t *testing.T) {
 	s := &Shared{source: source}
 	after := func(passed time.Duration, waits bool, want int32) {
 		t.Helper()
+		s.mu.Lock() // a request closes its channel before it has stored its answer
 		for _, at := range []*time.Time{&s.expiry, &s.renew, &s.answered} {
 			*at = at.Add(-passed)
 		}
+		s.mu.Unlock()
 		if token, _, _ := s.look(t.Context()); (token == "") != waits {
 			t.Errorf("after %s: got the token %q", passed, token)
 		}
