@@ -96,6 +96,13 @@ func (p *parser) expect(tokens ...string) {
 	}
 }
 
+// skipToClose passes the tokens up to and with the parenthesis that closes the open one.
+func (p *parser) skipToClose() {
+	for depth := 1; depth > 0; {
+		depth += map[string]int{"(": 1, ")": -1}[p.next()]
+	}
+}
+
 // query is a SELECT.
 type query struct {
 	names      []string
@@ -352,9 +359,7 @@ func (p *parser) primary() expression {
 	case p.accept("array", "(", "select"):
 		return p.subquery(func(rows [][]any) any { return append([]any{}, slices.Concat(rows...)...) })
 	case p.accept("(", "select", "json_object_agg"): // a look at the catalog
-		for depth := 1; depth > 0; {
-			depth += map[string]int{"(": 1, ")": -1}[p.next()]
-		}
+		p.skipToClose()
 		return constant(p.catalog.function("json_object_agg", nil))
 	case p.accept("extract", "(", "epoch", "from", "now", "(", ")", ")"):
 		return constant(p.catalog.function("clock_timestamp", nil).(int64) / 1e6)

@@ -31,7 +31,7 @@ type table struct {
 	locked    int   // how many transactions have locked the table
 	record    tuple // walferry_poll.pollers
 	lease     []tuple
-	marked    string // the result of the last mark
+	settings  map[string]string // of the present transaction
 	snapshots map[string]snapshot
 
 	verdicts
@@ -180,6 +180,7 @@ func (t *table) relation(name string) (rows []tuple) {
 	case "walferry_poll.running":
 		return t.lease
 	case "public.outbox":
+		t.lock()
 		for _, r := range slices.Backward(t.rows) { // a query without ORDER BY gets no useful order
 			if r.values != nil {
 				rows = append(rows, r.values)
@@ -188,6 +189,14 @@ func (t *table) relation(name string) (rows []tuple) {
 		return rows
 	}
 	panic(sqlError{notModelled, "no relation " + name})
+}
+
+// lock fails as a statement does that waits too long for the outbox table.
+func (t *table) lock() {
+	if t.locked > 0 {
+		t.world.struck(&tableLocked)
+		panic(sqlError{"55P03", "canceling statement due to lock timeout"})
+	}
 }
 
 const parts = `{"16400":700}`
@@ -211,7 +220,11 @@ func (t *table) function(name string, arguments []any) any {
 	case "json_object_agg", "coalesce": // only queries for the parts of the table have them
 		return parts
 	case "current_setting":
-		return t.marked
+		return t.settings[arguments[0].(string)]
+	case "pg_current_xact_id": // atomically gives a write the next one
+		return t.nextXID
+	case "strpos":
+		return int64(1 + strings.Index(arguments[0].(string), arguments[1].(string)))
 	case "pg_current_wal_insert_lsn", "pg_current_wal_flush_lsn":
 		if t.world.profile.polling.hidesLSNs {
 			panic(sqlError{"42501", "permission denied for function " + name})
@@ -235,7 +248,9 @@ func (t *table) execute(p *process, sql string) (result walsender.Result, wrote 
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(sql, prefix) })
 	}
 	switch {
-	case begins("set ", "select set_config(", "select name from walferry_poll.pollers"):
+	case begins("set ", "select name from walferry_poll.pollers"):
+	case begins("select set_config("):
+		return t.configure(newParser(t, sql[len("select"):])), false
 	case begins("/* walferry:locked */"):
 		return walsender.Answer("pid 1"), false
 	case begins("/* walferry:registry */"): // no reader is registered
@@ -263,6 +278,23 @@ func (t *table) execute(p *process, sql string) (result walsender.Result, wrote 
 		panic(sqlError{notModelled, sql})
 	}
 	return result, false
+}
+
+// configure runs a SELECT that begins with calls of set_config. Of those, it keeps only the values for blocks of PL/pgSQL.
+func (t *table) configure(statement *parser) walsender.Result {
+	for statement.accept("set_config", "(") {
+		if name := statement.next(); strings.HasPrefix(name, "'walferry.") {
+			statement.expect(",")
+			t.settings[unquote(name)] = unquote(statement.next())
+		}
+		statement.skipToClose()
+		statement.accept(",")
+	}
+	if len(statement.tokens) == 0 {
+		return walsender.Result{}
+	}
+	q := statement.query()
+	return answer(q.names, q.run())
 }
 
 func answer(names []string, rows [][]any) walsender.Result {
@@ -306,14 +338,11 @@ func (t *table) do(body string) bool {
 		return true
 	}
 	if strings.Contains(body, "perform from") { // table.Lock
-		if t.locked > 0 {
-			t.world.struck(&tableLocked)
-			panic(sqlError{"55P03", "canceling statement due to lock timeout"})
-		}
+		t.lock()
 		return false
 	}
-	statement := newParser(t, body)
-	statement.expect("begin", "update")
+	statement := newParser(t, t.settings["walferry.update"])
+	statement.expect("update")
 	if len(statement.update()) == 0 {
 		t.world.struck(&writeFenced)
 		panic(sqlError{"WF001", "the lease of walferry has ended"})
@@ -345,7 +374,7 @@ func (t *table) mark(given [][]any) {
 		}
 	}
 	text, _ := json.Marshal(result)
-	t.marked = string(text)
+	t.settings["walferry.marked"] = string(text)
 }
 
 // transact answers one message of a process. Time passes before and after its transaction.
@@ -366,6 +395,7 @@ func (t *table) atomically(p *process, statements []string) (results []walsender
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.flush(time.Now().Add(-walWriterDelay))
+	t.settings = map[string]string{}
 	before := maps.Clone(t.record)
 	defer func() {
 		cause := recover()

@@ -27,13 +27,19 @@ func Lock(t replication.Table) string {
 		replication.QuoteLiteral(t.Schema), replication.QuoteLiteral(t.Name))
 	return "do " + replication.QuoteLiteral(fmt.Sprintf(`begin
 		perform from %s limit 0;
+		if exists (select from pg_catalog.pg_class where oid = %[2]s and relkind = 'r' and relfilenode = pg_relation_filenode(oid) and relname = %[5]s
+			and (select nspname from pg_catalog.pg_namespace s where s.oid = relnamespace) = %[6]s)
+		then
+			return; -- the test below is dear to plan, and says the same of a table without partitions
+		end if;
 		if (select bool_and(relfilenode = coalesce(pg_relation_filenode(oid), 0)
 				and (oid = %[2]s or %[2]s in (select relid from pg_partition_ancestors(oid))))
 			from pg_catalog.pg_class where oid = any(%[3]s)) is not true
 		then
 			raise 'the table was rewritten after the snapshot of walferry' using errcode = '%[4]s';
 		end if;
-	end`, t, replication.QuoteLiteral(t.String())+"::regclass", Tree(seen), rewrittenState)) + ";"
+	end`, t, replication.QuoteLiteral(t.String())+"::regclass", Tree(seen), rewrittenState,
+		replication.QuoteLiteral(t.Name), replication.QuoteLiteral(t.Schema))) + ";"
 }
 
 // Tree returns an SQL expression for the sorted array of the OIDs of a table and of all its partitions, as the transaction's snapshot sees them.

@@ -23,7 +23,8 @@ func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits
 			}
 		}
 		d.follow(r.Places)
-		rows, err := t.query(ctx, conn, localZone, "select "+t.At(r.Places[t.Name()]).anyPending())
+		// It advances nothing, so it needs no table.Lock: after a rewrite, the next look finds the rows.
+		rows, err := run(ctx, conn, also(reading, toLocalZone)+"select "+t.At(r.Places[t.Name()]).anyPending())
 		if err != nil {
 			return r, false, t.explainRead(ctx, conn, err)
 		}

@@ -40,18 +40,17 @@ func (d *Database) TakeOver(ctx context.Context, conn *pgx.Conn, holder string, 
 	}
 }
 
-// heed stops the poller in order if TakeOver has asked for that. It looks as often as an idle poller renews its lease.
-func (k *keeper) heed(ctx context.Context) error {
-	if time.Since(k.heeded) < k.db.Lease/renewals {
-		return nil
-	}
-	r, err := k.db.Entry.Read(ctx, k.conn)
-	k.heeded = time.Now()
-	if strings.HasSuffix(r.Holder, asked) {
+// askedSQL returns an SQL condition: TakeOver has asked for the lease. Each write of the keeper evaluates it.
+func (e Entry) askedSQL() string {
+	return fmt.Sprintf("exists (select from walferry_poll.pollers where name = %s and strpos(holder, %s) > 0)", literal(e.Name), literal(asked))
+}
+
+// heed stops the poller in order if another process wants the lease.
+func (k *keeper) heed(wanted bool) {
+	if wanted {
 		k.handsOver = true
 		k.endReads()
 	}
-	return err
 }
 
 // Pass stores that all pending rows of a snapshot are delivered, in the tables whose progress is kept by snapshot. It writes to no outbox table.

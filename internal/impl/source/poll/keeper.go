@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/wait"
 )
@@ -29,7 +30,6 @@ type keeper struct {
 	sawRemovals time.Time // when it last looked for rows that have vanished
 
 	endReads  func() // stops the poller in order
-	heeded    time.Time
 	handsOver bool
 }
 
@@ -92,7 +92,7 @@ func (k *keeper) step(ctx context.Context, now bool) (next time.Duration, err er
 	if k.final && !k.dirty && !left {
 		k.caughtUp.Store(true)
 	}
-	return min(next, k.period()-time.Since(k.written)), k.heed(ctx)
+	return min(next, k.period()-time.Since(k.written)), nil
 }
 
 // period returns the time between two writes that mark no row.
@@ -118,16 +118,33 @@ func (k *keeper) writeMark(ctx context.Context, marking *counter, sql string) ([
 		writes++
 	}
 	k.saving.begin("Postgres does not commit the progress: is a synchronous standby missing?")
-	rows, err := run(ctx, k.conn, writing+k.lease.saving(k.lease.Places, writes)+sql)
+	begin := also(writing, k.lease.passUpdate(k.lease.progress(k.lease.Places, writes)), k.db.Entry.askedSQL(), "pg_current_xact_id()")
+	results, err := runAll(ctx, k.conn, begin+runUpdate+sql)
 	k.saving.end()
 	if err != nil {
 		return nil, err
+	}
+	if xid, wanted, ok := parseBeginning(results); ok {
+		if sql == "" {
+			k.commits.renewal.Store(xid)
+		}
+		k.heed(wanted)
 	}
 	k.lease.Writes, k.written, k.dirty, k.noticed = writes, began, false, false
 	k.writes.Store(writes)
 	k.renewedAt.Store(int64(began.Sub(k.started)))
 	wait.Wake(k.renewed)
-	return rows, nil
+	return results[len(results)-1].Rows, nil
+}
+
+// parseBeginning returns the last two values of the SELECT that begins a write: its transaction ID, and whether another process wants the lease.
+func parseBeginning(results []*pgconn.Result) (xid uint64, wanted, ok bool) {
+	const afterSetTransaction = 1
+	if len(results) <= afterSetTransaction || len(results[afterSetTransaction].Rows) == 0 {
+		return 0, false, false
+	}
+	row := results[afterSetTransaction].Rows[0]
+	return uint64(digits(row[len(row)-1])), isTrue(row[len(row)-2]), true
 }
 
 // finish stores all that is acknowledged, and releases the lease.

@@ -91,18 +91,30 @@ func (l *Lease) held() string {
 		literal(l.db.Entry.Name), l.Epoch)
 }
 
-// update returns a statement that changes the record, and aborts its transaction unless the lease is ours. Until that ends, nobody can take the lease.
+// update returns statements that change the record, and abort their transaction unless the lease is ours. Until that ends, nobody can take the lease.
 func (l *Lease) update(set string) string {
-	return "do " + literal(fmt.Sprintf(`begin
-		update walferry_poll.pollers set %s where name = %s and epoch = %d and %s;
-		if not found then raise 'the lease of walferry has ended' using errcode = '%s'; end if;
-	end`, set, literal(l.db.Entry.Name), l.Epoch, l.held(), lostState)) + ";"
+	return "select " + l.passUpdate(set) + ";" + runUpdate
 }
 
-// saving returns the statement of Save.
-func (l *Lease) saving(p Places, writes int64) string {
+// passUpdate returns the SQL expression that tells runUpdate what to change.
+func (l *Lease) passUpdate(set string) string {
+	return setLocal("walferry.update", fmt.Sprintf("update walferry_poll.pollers set %s where name = %s and epoch = %d and %s",
+		set, literal(l.db.Entry.Name), l.Epoch, l.held()))
+}
+
+var runUpdate = "do " + literal(`declare changed bigint; begin
+		execute current_setting('walferry.update');
+		get diagnostics changed = row_count;
+		if changed = 0 then raise 'the lease of walferry has ended' using errcode = '`+lostState+`'; end if;
+	end`) + ";"
+
+// saving returns the statements of Save.
+func (l *Lease) saving(p Places, writes int64) string { return l.update(l.progress(p, writes)) }
+
+// progress returns the assignments that store the progress and extend the lease.
+func (l *Lease) progress(p Places, writes int64) string {
 	text, _ := json.Marshal(p) // marshaling strings and numbers cannot fail
-	return l.update(fmt.Sprintf("expires = %s, progress = %s, writes = %d", l.db.expires(), literal(string(text)), writes))
+	return fmt.Sprintf("expires = %s, progress = %s, writes = %d", l.db.expires(), literal(string(text)), writes)
 }
 
 func (l *Lease) write(ctx context.Context, conn *pgx.Conn, sql string) error {

@@ -70,11 +70,12 @@ func (m marker) markSQL(rows []rowID, then string) string {
 	if c := t.Columns[t.id()]; !c.Indexed || !c.NotNull {
 		id, unmarked = "format('%s', "+id+")", t.unmarked("t.")
 	}
-	body := strings.NewReplacer("$table", t.from(), "$tree", t.tree(), "$same", same, "$given", unnest(rows, "xid"), "$lock", lock, "$change", change,
+	body := strings.NewReplacer("$table", t.from(), "$tree", t.tree(), "$same", same, "$lock", lock, "$change", change,
 		"$pending", pending, "$unmarked", unmarked, "$id", id, "$hash", t.idHash(), "$state", noEffectState).Replace(`#variable_conflict use_column
 	declare walferry_mark record;
 	begin
-		with given as materialized (select * from $given with ordinality as g(writer, place, file, n)),
+		with given as materialized (select * from unnest(current_setting('walferry.xmins')::xid[], current_setting('walferry.places')::tid[],
+			current_setting('walferry.files')::oid[]) with ordinality as g(writer, place, file, n)),
 		locked as materialized (select g.*, t.tableoid as relation, $id as id, $hash as hash from given g join $table on $same for $lock of t skip locked),
 		marked as ($change locked g where $same returning $pending as pending),
 		rest as materialized (select n, file, exists (select from $table where $same offset 0) as present from given g where n not in (select n from locked))
@@ -93,11 +94,14 @@ func (m marker) markSQL(rows []rowID, then string) string {
 			raise 'rows are still pending after walferry has marked them' using errcode = '$state';
 		end if;
 	end`)
-	// lock_timeout is below the default of deadlock_timeout, so that a trigger's lock gives way to a service.
-	return localZone + `set local lock_timeout = '500ms';
-		set local enable_seqscan = off; set local enable_hashjoin = off; set local enable_mergejoin = off; set local work_mem = '16MB';
-		do ` + literal(body) + ";" + then + " select current_setting('walferry.marked')"
+	xmins, places, files := arrays(rows)
+	return also(markSettings, setLocal("walferry.xmins", xmins), setLocal("walferry.places", places), setLocal("walferry.files", files)) +
+		"do " + literal(body) + ";" + then + " select current_setting('walferry.marked')"
 }
+
+// markSettings precede a mark. lock_timeout is below the default of deadlock_timeout, so that a trigger's lock gives way to a service.
+var markSettings = also("select "+toLocalZone, setLocal("lock_timeout", "500ms"), setLocal("work_mem", "16MB"),
+	setLocal("enable_seqscan", "off"), setLocal("enable_hashjoin", "off"), setLocal("enable_mergejoin", "off"))
 
 // mark marks or deletes the acknowledged rows of a table. Those that it cannot mark stay in the queue, so the reader leaves them out.
 func (k *keeper) mark(ctx context.Context, table int, now bool) error {

@@ -7,6 +7,7 @@
 //   - A cursor over pending rows would pass a late row, and then send a later one of its key. So each query starts at the first pending row, and
 //     leaves out those in flight.
 //   - A snapshot from before a rewrite finds the table empty, which would end a window. So each read begins with table.Lock.
+//   - An idle poller asks only whether a transaction has ended, without that lock. So that answer must advance nothing: see commits.
 //   - An attached partition has rows with old transaction IDs: see Parts.
 //   - With synchronous_commit = off, a crash may take back a row that was read. So a row is published only when its WAL is flushed.
 //   - A pooler gives each transaction another session. So there is no session state, and a lease instead of a lock.
@@ -25,9 +26,11 @@ import (
 	"bufio"
 	"context"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/walferry/walferry/internal/config"
@@ -83,21 +86,38 @@ var (
 		"row_security": "off", "jit": "off", "enable_seqscan": "off", "max_parallel_workers_per_gather": "0", "lock_timeout": "1s", "work_mem": "16MB",
 	})
 	// Providers turn default_transaction_read_only on when the disk is nearly full. Pending rows are still delivered then.
-	writing = "set transaction isolation level read committed, read write;" +
-		replication.LocalSettings(map[string]string{"row_security": "off", "jit": "off"}) +
-		"select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true);"
+	writing = "set transaction isolation level read committed, read write;" + also(
+		replication.LocalSettings(map[string]string{"row_security": "off", "jit": "off"}),
+		"set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)")
 )
+
+// also adds expressions to the SELECT that ends sql, which has no FROM. That costs Postgres less than another statement.
+func also(sql string, expressions ...string) string {
+	return strings.TrimSuffix(sql, ";") + ", " + strings.Join(expressions, ", ") + ";"
+}
+
+// setLocal returns an SQL expression that sets a parameter until the end of the transaction. DO blocks get their values that way:
+// pg_stat_statements would keep an entry for each text of a block.
+func setLocal(name, value string) string {
+	return "set_config('" + name + "', " + literal(value) + ", true)"
+}
 
 // run sends statements as one message, which makes them one transaction, and returns the rows of the last.
 func run(ctx context.Context, conn *pgx.Conn, sql string) ([][][]byte, error) {
-	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
-	if match.ReadWriteRefused(err) {
-		return nil, replication.ErrInRecovery
-	}
+	results, err := runAll(ctx, conn, sql)
 	if err != nil {
 		return nil, err
 	}
 	return results[len(results)-1].Rows, nil
+}
+
+// runAll is run, but returns the result of each statement.
+func runAll(ctx context.Context, conn *pgx.Conn, sql string) ([]*pgconn.Result, error) {
+	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
+	if match.ReadWriteRefused(err) {
+		return nil, replication.ErrInRecovery
+	}
+	return results, err
 }
 
 // reading returns the beginning of a transaction that reads the table's rows. settings is SQL that precedes its lock.

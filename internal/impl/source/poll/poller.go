@@ -47,6 +47,7 @@ type Poller struct {
 	held      string // Lease.held
 	witnessed int64  // the writes that the witness has
 	queue     queue
+	commits   commits
 	batches   chan *batch
 	used      chan *values
 	watches   []watch                 // by table; they belong to the keeper

@@ -24,11 +24,12 @@ import (
 
 const (
 	inspectEvery = 10 * time.Second
+	explainEvery = time.Minute
 	readTimeout  = 10 * time.Minute // the first query of a large backlog may read all of it
 )
 
 // alongIndex makes a query read an index in its order. Statistics know of no backlog, so Postgres would sort all of it for each batch.
-const alongIndex = "set local enable_sort = off; set local enable_bitmapscan = off;"
+const alongIndex = "select set_config('enable_sort', 'off', true), set_config('enable_bitmapscan', 'off', true);"
 
 // reader queries the tables in turn, while earlier rows are published and marked.
 type reader struct {
@@ -48,10 +49,12 @@ type cursor struct {
 	limit     int // the number of rows that fit a batch
 	due       time.Time
 	inspected time.Time
+	explained time.Time // when walks was found out
 	since     time.Time // zero unless more rows are known to wait
 	emptied   time.Time // the rows that are not read yet were committed after it; zero if that is not known
 	walks     bool      // an index has the pending rows in their order
 	ended     bool      // a query has found the end of the table
+	quiet     quiet     // of the last read
 
 	// With progress by snapshot:
 	place   Place
@@ -73,13 +76,11 @@ func (c *cursor) notify() {
 func (r *reader) run(ctx context.Context) error {
 	for final := false; ; {
 		next, ended := time.Now().Add(r.db.Interval), true
+		if err := r.pollDue(ctx); err != nil {
+			return err
+		}
 		for i := range r.cursors {
 			c := &r.cursors[i]
-			if !time.Now().Before(c.due) {
-				if err := r.poll(ctx, c); err != nil {
-					return err
-				}
-			}
 			ended = ended && c.ended
 			if c.due.Before(next) {
 				next = c.due
@@ -101,8 +102,36 @@ func (r *reader) run(ctx context.Context) error {
 	}
 }
 
+// pollDue polls the tables that are due. It leaves out those whose last read has found nothing, unless a transaction has ended since.
+func (r *reader) pollDue(ctx context.Context) error {
+	began, looked := time.Now(), false
+	for i := range r.cursors {
+		c := &r.cursors[i]
+		if began.Before(c.due) {
+			continue
+		}
+		if !looked && c.quiet.lasts(&r.commits) {
+			r.querying.begin("Postgres does not answer a poll")
+			err := r.commits.look(ctx, r.conn)
+			r.querying.end()
+			if err != nil {
+				return c.explain(r.conn, err)
+			}
+			looked = true
+		}
+		if c.quiet.lasts(&r.commits) {
+			c.due = began.Add(r.db.Interval)
+			c.emptied = began
+		} else if err := r.poll(ctx, c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // poll reads one batch, and hands it on.
 func (r *reader) poll(ctx context.Context, c *cursor) error {
+	c.quiet = quiet{}
 	if err := r.queue.awaitRoom(ctx, c.index, r.db.Batch, c.Progress.Marks()); err != nil {
 		return err
 	}
@@ -135,6 +164,9 @@ func (r *reader) poll(ctx context.Context, c *cursor) error {
 			c.emptied = began
 		}
 	}
+	if dependsOnRowsAlone := c.Progress.Where == ""; dependsOnRowsAlone && !more && len(b.rows) == 0 {
+		c.quiet = quiet{changes: r.commits.changes.Load(), at: began}
+	}
 	b.acked = make([]atomic.Bool, len(b.rows))
 	if r.queue.counters[c.index] != nil {
 		b.sent = make([]audit.Row, len(b.rows))
@@ -162,11 +194,12 @@ func (r *reader) read(ctx context.Context, c *cursor, b *batch) (more bool, err 
 			return false, cmp.Or(err, ErrChanged)
 		}
 		c.inspected = time.Now()
-		if c.Progress.Marks() {
-			if c.walks, err = c.indexed(ctx, r.conn); err != nil {
-				return false, err
-			}
+	}
+	if c.Progress.Marks() && time.Since(c.explained) > explainEvery {
+		if c.walks, err = c.indexed(ctx, r.conn); err != nil {
+			return false, err
 		}
+		c.explained = time.Now()
 	}
 	if c.Progress.Marks() {
 		return r.readUnmarked(ctx, c, b)
@@ -179,7 +212,9 @@ func (r *reader) readUnmarked(ctx context.Context, c *cursor, b *batch) (more bo
 	const head = "t.xmin, t.ctid, pg_relation_filenode(t.tableoid)"
 	rest := " from " + c.from() + " where " + c.At(c.place).Pending()
 	if flying := r.queue.inFlight(c.index); len(flying) > 0 {
-		rest += " and (t.xmin::text, t.ctid, pg_relation_filenode(t.tableoid)) not in (select * from " + unnest(flying, "text") + ")" // xid has no order
+		xmins, places, files := arrays(flying)
+		rest += " and (t.xmin::text, t.ctid, pg_relation_filenode(t.tableoid)) not in " + // xid has no order
+			fmt.Sprintf("(select * from unnest('%s'::text[], '%s'::tid[], '%s'::oid[]))", xmins, places, files)
 	}
 	plan := ""
 	if c.walks {
@@ -201,15 +236,15 @@ func (c *cursor) orderBy() string {
 	return order + ", t.cmin::text::bigint, t.ctid"
 }
 
-// unnest returns an SQL function call whose rows are the first columns of rows that are marked. xmin gets the given type.
-func unnest(rows []rowID, xmin string) string {
+// arrays returns the first columns of rows that are marked, each as the text of an array.
+func arrays(rows []rowID) (_, _, _ string) {
 	var xmins, places, files []byte
 	for _, r := range rows {
 		xmins, files = strconv.AppendUint(append(xmins, ','), uint64(r.xmin), 10), strconv.AppendUint(append(files, ','), uint64(r.file), 10)
 		places = strconv.AppendInt(append(places, `,"(`...), r.place>>16, 10)
 		places = append(strconv.AppendInt(append(places, ','), r.place&0xffff, 10), `)"`...)
 	}
-	return fmt.Sprintf("unnest('{%s}'::%s[], '{%s}'::tid[], '{%s}'::oid[])", xmins[1:], xmin, places[1:], files[1:])
+	return fmt.Sprintf("{%s}", xmins[1:]), fmt.Sprintf("{%s}", places[1:]), fmt.Sprintf("{%s}", files[1:])
 }
 
 // fetch runs a query for up to c.limit rows, and copies as many as fit into b. It reports whether there may be more.

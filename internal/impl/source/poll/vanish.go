@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -72,16 +73,18 @@ func (now *Removals) advance(was *Removals) (vanished readers.Removed) {
 }
 
 // readRemovals returns the present counts, or nil if the poller is not registered as a reader, so that its own deletions are not announced.
-func (t *Table) readRemovals(ctx context.Context, conn *pgx.Conn, poller string) (*Removals, error) {
+func (t *Table) readRemovals(ctx context.Context, conn *pgx.Conn, poller string, wasRegistered bool) (*Removals, error) {
 	movesMarked := "false"
 	if t.partitioned() && t.Progress.Marks() {
 		movesMarked = fmt.Sprintf(`exists (select from pg_catalog.pg_partitioned_table join pg_catalog.pg_attribute on attrelid = partrelid
 			where partrelid = part and attname in (%s, %s) and (attnum = any(partattrs::int2[]) or partexprs is not null))`,
 			literal(t.Progress.Column), literal(t.Progress.SentAt))
 	}
-	registry, err := run(ctx, conn, "/* walferry:registry */ select "+readers.ExistsSQL)
-	if err != nil || !isTrue(registry[0][0]) {
-		return nil, err
+	if !wasRegistered { // a missing table would be an error in the server's log
+		registry, err := run(ctx, conn, "/* walferry:registry */ select "+readers.ExistsSQL)
+		if err != nil || !isTrue(registry[0][0]) {
+			return nil, err
+		}
 	}
 	settings := replication.LocalSettings(map[string]string{"jit": "off", "lock_timeout": "50ms", "statement_timeout": "500ms"})
 	deleted := fmt.Sprintf(`/* walferry:removals */ select json_build_object('deleted', json_object_agg(part, pg_stat_get_tuples_deleted(part)),
@@ -109,12 +112,12 @@ func (t *Table) readRemovals(ctx context.Context, conn *pgx.Conn, poller string)
 // watchRemovals notices rows that have left a table. After an error, the next look covers the same time.
 func (k *keeper) watchRemovals(ctx context.Context, i int) {
 	t := &k.db.Tables[i]
-	now, err := t.readRemovals(ctx, k.conn, k.db.Entry.Name)
-	if err != nil {
-		return
-	}
 	p := k.lease.Places[t.Name()]
 	was := p.Removals
+	now, err := t.readRemovals(ctx, k.conn, k.db.Entry.Name, was != nil)
+	if err != nil && !match.SQLState("42P01", "3F000")(err) { // without the table of readers, nobody is registered
+		return
+	}
 	p.Removals = now
 	k.lease.Places[t.Name()] = p
 	k.noticed = k.noticed || (was == nil) != (now == nil)

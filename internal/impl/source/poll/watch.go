@@ -16,6 +16,11 @@ const (
 	watchMarks = 50_000 // the next look is due early after this many marks, which bounds the memory for their ids
 )
 
+var watchSettings = "set transaction isolation level read committed, read only;" + also(replication.LocalSettings(map[string]string{
+	"row_security": "off", "jit": "off", "max_parallel_workers_per_gather": "0", "lock_timeout": "50ms", "statement_timeout": "500ms",
+	"enable_sort": "off", "enable_bitmapscan": "off",
+}), toLocalZone)
+
 // watch finds new rows that polling ignores: they are not pending, and this poller has not marked them. To bound the cost, it looks only at the
 // newest rows, so under load it finds a sample. A row counts one look after it was found, because a service may make it pending in a second step.
 // All sets hold values of idHash.
@@ -25,6 +30,7 @@ type watch struct {
 	known    map[int64]bool // rows of the last look that were not pending
 	suspects map[int64]bool // those among them that were new
 	ours     map[int64]bool // rows that were marked since
+	quiet    quiet          // zero while there are suspects
 }
 
 func (w *watch) marked(ids []int64) {
@@ -51,9 +57,7 @@ func (w *watch) look(ctx context.Context, conn *pgx.Conn, t *Table) (ignored int
 		written = fmt.Sprintf("not pg_visible_in_snapshot((%s)::text::xid8, %s)", xmin(), literal(last.snapshot))
 	}
 	// The keeper waits for the result, and must renew the lease in time.
-	rows, err := run(ctx, conn, "set transaction isolation level read committed, read only;"+replication.LocalSettings(map[string]string{
-		"row_security": "off", "jit": "off", "max_parallel_workers_per_gather": "0", "lock_timeout": "50ms", "statement_timeout": "500ms",
-	})+localZone+alongIndex+fmt.Sprintf("select pg_current_snapshot(), newest.* from (select) one left join (select %s, %s, %s from %s%s) newest on true",
+	rows, err := run(ctx, conn, watchSettings+fmt.Sprintf("select pg_current_snapshot(), newest.* from (select) one left join (select %s, %s, %s from %s%s) newest on true",
 		t.idHash(), t.unmarked("t."), written, t.from(), t.newest()))
 	if err != nil {
 		return 0, err
@@ -100,8 +104,16 @@ func (p *Poller) Watch(ctx context.Context, conn *pgx.Conn) {
 
 // look returns the result of watch.look, or 0 after an error: events are published all the same.
 func (p *Poller) look(ctx context.Context, conn *pgx.Conn, table int) int64 {
-	t := &p.db.Tables[table]
-	ignored, err := p.watches[table].look(ctx, conn, t)
+	t, w := &p.db.Tables[table], &p.watches[table]
+	if p.commits.current() && w.quiet.lasts(&p.commits) && len(w.ours) == 0 {
+		w.due = time.Now().Add(watchEvery)
+		return 0
+	}
+	before := quiet{changes: p.commits.changes.Load(), at: time.Now()}
+	ignored, err := w.look(ctx, conn, t)
+	if err == nil && len(w.suspects) == 0 {
+		w.quiet = before
+	}
 	if err != nil && ctx.Err() == nil && !isLocked(err) && p.mayLog(t.Name(), "unwatched") {
 		p.Log.Warn().Err(err).Str("table", t.Name()).Msg("the newest rows cannot be read: rows that polling ignores may go unnoticed")
 	}

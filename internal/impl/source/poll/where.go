@@ -20,6 +20,9 @@ import (
 // columns of type timestamp in that zone, so marks, triggers and progress.where need it too.
 const localZone = "set local timezone to default;"
 
+// toLocalZone is localZone as an SQL expression.
+const toLocalZone = "set_config('timezone', null, true)"
+
 // where returns progress.where as one SQL expression, or "true". It needs localZone. The line break ends a comment.
 func (t *Table) where() string {
 	if t.Progress.Where == "" {

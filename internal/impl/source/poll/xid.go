@@ -13,9 +13,14 @@ func (t *Table) xid() xidColumn { return xidColumn(column(t.Progress.Column)) }
 
 // limits splits a snapshot into its xmax and the array of the transactions that were running.
 func limits(snapshot string) (xmax, running string) {
+	xmax, running = splitSnapshot(snapshot)
+	return literal(xmax) + "::xid8", literal("{"+running+"}") + "::xid8[]"
+}
+
+func splitSnapshot(snapshot string) (xmax, running string) {
 	_, rest, _ := strings.Cut(snapshot, ":")
 	xmax, running, _ = strings.Cut(rest, ":")
-	return literal(xmax) + "::xid8", literal("{"+running+"}") + "::xid8[]"
+	return xmax, running
 }
 
 // unseen selects the rows that a snapshot does not see, by the index of their transaction IDs.
