@@ -43,6 +43,7 @@ type rig struct {
 	seen          lsns
 	senderTimeout time.Duration
 	republished   atomic.Int64
+	migrations    atomic.Int64 // commits that have changed the catalog in other ways
 
 	waitsForStandby atomic.Bool // the walsender does
 	busy            atomic.Bool // the walsender is
@@ -217,7 +218,8 @@ func (r *rig) membership() string { return fmt.Sprintf("16410/%d", 700+r.republi
 func (r *rig) slot(walStatus, invalidation string) {
 	r.pg.Handle("slot", func(string) walsender.Result {
 		at := r.pg.Confirmed()
-		return r.slotRow("pgoutput", "logical", "shop", r.pg.ActivePID() != "", r.pg.ActivePID(), at, at, walStatus, -1, invalidation, false, r.pg.WALEnd(), "100:100:", r.pg.WALEnd())
+		snapshot := fmt.Sprintf("%d:%[1]d:", 100+r.republished.Load()+r.migrations.Load())
+		return r.slotRow("pgoutput", "logical", "shop", r.pg.ActivePID() != "", r.pg.ActivePID(), at, at, walStatus, -1, invalidation, false, r.pg.WALEnd(), snapshot, r.pg.WALEnd())
 	})
 }
 

@@ -32,6 +32,7 @@ func TestAChangedPublicationStopsTheBridge(t *testing.T) {
 					t.Fatal(err)
 				}
 				r.table(c.published, c.filtered, c.unsent)
+				r.migrations.Add(1)
 				sleep(2 * wal.WatchInterval)
 				select {
 				case err := <-r.ended:
@@ -64,6 +65,7 @@ func TestChecksThatAreOverdueAreReported(t *testing.T) {
 		r.pg.Handle("tables", func(string) walsender.Result {
 			return walsender.Result{Err: walsender.Error("57014", "canceling statement")}
 		})
+		r.migrations.Add(1)
 		sleep(wal.ChecksOverdue)
 		overdue("0", 0)
 		sleep(10 * wal.WatchInterval)

@@ -37,10 +37,13 @@ type Watch struct {
 	Connected func(bool)
 	// Matched is called when other tables match the patterns of Config.Tables than before. If it fails, the next poll calls it again.
 	Matched func(ctx context.Context, before, now *Publication) error
-	// Verified, if not nil, is called after each successful poll, with the connection, for further queries of the catalog.
+	// Verified, if not nil, is called after each successful check of the catalog, with the connection, for further queries of the catalog.
 	Verified func(context.Context, *pgx.Conn)
 
 	known *Publication // as of the last poll
+
+	snapshot string    // of the slot, before the last successful check of the catalog
+	checked  time.Time // when that was
 }
 
 // ErrServerShutdown means that Postgres is shutting down and the grace period, Watch.Grace, has expired.
@@ -48,6 +51,7 @@ var ErrServerShutdown = errors.New("the server is shutting down")
 
 const (
 	pollTimeout    = 5 * time.Second  // limits one poll of the slot and the publication
+	recheckAfter   = time.Minute      // the catalog is checked this often even without commits, because statistics arrive late
 	connectTimeout = 20 * time.Second // limits one connection attempt, across all hosts of the DSN
 )
 
@@ -78,7 +82,8 @@ func (w *Watch) check(ctx context.Context) error {
 		w.Stream.slot.Store(slot)
 		w.Report(slot)
 	}
-	if err == nil && w.Stream.cfg.Copy == "" { // a slot copy decodes old WAL with the catalog of that time, so today's publication is irrelevant
+	checksCatalog := err == nil && w.mayHaveChanged(slot)
+	if checksCatalog && w.Stream.cfg.Copy == "" { // a slot copy decodes old WAL with the catalog of that time, so today's publication is irrelevant
 		err = w.checkPublication(polling, slot)
 	}
 	cancel()
@@ -88,14 +93,23 @@ func (w *Watch) check(ctx context.Context) error {
 		return err
 	}
 	w.Checked(err)
-	if err == nil && w.Verified != nil {
-		w.Verified(ctx, w.Conn)
+	if checksCatalog && err == nil {
+		w.snapshot = slot.Snapshot
+		w.checked = time.Now()
+		if w.Verified != nil {
+			w.Verified(ctx, w.Conn)
+		}
 	}
 	busy := cmp.Or(w.Stream.Server.SenderTimeout, silenceDefault) / 3 // poll often enough for Feedback to know whether the walsender is busy
 	due, cancel := context.WithTimeout(ctx, min(w.Interval, busy))
 	defer cancel()
 	_, _ = w.Conn.WaitForNotification(due) // no notification is ever sent: this waits for the timeout or a lost connection
 	return nil
+}
+
+// mayHaveChanged reports whether the catalog must be checked again. It changes only by a commit, which also changes the snapshot.
+func (w *Watch) mayHaveChanged(slot *Slot) bool {
+	return slot.Snapshot == "" || slot.Snapshot != w.snapshot || time.Since(w.checked) >= recheckAfter
 }
 
 // checkPublication verifies that the publication is still valid and unchanged. It detects even a change that was reverted since the last poll.
@@ -163,5 +177,6 @@ func (w *Watch) connect(ctx context.Context) error {
 		return err
 	}
 	w.Conn = conn
+	w.snapshot = ""
 	return nil
 }

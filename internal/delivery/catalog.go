@@ -15,7 +15,7 @@ import (
 )
 
 // catalogSettings keep a query of the catalog from waiting for a table's lock, and from being compiled.
-const catalogSettings = `/* walferry:set */ set lock_timeout = '1s'; /* walferry:set */ set jit = off`
+const catalogSettings = `/* walferry:set */ select set_config('lock_timeout', '1s', false), set_config('jit', 'off', false)`
 
 // partsSQL returns a sighting for each part of the tables in $1. $2 is the publication.
 //
