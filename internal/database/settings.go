@@ -40,6 +40,8 @@ type Settings struct {
 	// Dial and DialPostgres, if not nil, open the connections to brokers and to Postgres.
 	Dial         func(ctx context.Context, network, addr string) (net.Conn, error)
 	DialPostgres pgconn.DialFunc
+	// Spares get the connections that WithSQL, Disconnect and a store in Postgres no longer need.
+	Spares Spares
 
 	source.Traits
 	// Resolved is how many entries Resolve has appended to Database.Outbox.
@@ -70,8 +72,11 @@ func (o Settings) ConnectSQL(ctx context.Context) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return o.ConnectAs(ctx, cfg)
+	return o.Spares.Database.Take(ctx, func() (*pgx.Conn, error) { return o.ConnectAs(ctx, cfg) })
 }
+
+// Disconnect gives up a connection. Only one from ConnectSQL can become a spare.
+func (o Settings) Disconnect(ctx context.Context, conn *pgx.Conn) { o.Spares.Database.Put(ctx, conn) }
 
 // ConnectAs is ConnectSQL with another connection config, such as Admin.
 func (o Settings) ConnectAs(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
@@ -87,6 +92,6 @@ func (o Settings) WithSQL(ctx context.Context, do func(*pgx.Conn) error) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = conn.Close(ctx) }() // statements are autocommitted, so a failed Close loses nothing
+	defer o.Disconnect(ctx, conn)
 	return do(conn)
 }

@@ -33,6 +33,20 @@ func Hurry(ctx context.Context, s Store) (end func()) {
 	return func() {}
 }
 
+// Followed is implemented by a Store that can use the connection of a running Await.
+type Followed interface {
+	// ReadAgain is Read on that connection, if there is one. It may have broken since Await has last used it.
+	ReadAgain(context.Context) (Values, error)
+}
+
+// ReadAgain is Store.Read for a check that a running bridge repeats.
+func ReadAgain(ctx context.Context, s Store) (Values, error) {
+	if f, ok := s.(Followed); ok {
+		return f.ReadAgain(ctx)
+	}
+	return s.Read(ctx)
+}
+
 // Pulser is implemented by Notes that can show without a write that their user lives.
 type Pulser interface {
 	// Pulse shows that the writer of a key lives now. Each Pulser is for one key.

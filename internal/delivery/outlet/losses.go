@@ -75,7 +75,7 @@ func (s *Session) reportNotedTopics(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, lossCheckInterval)
 	defer cancel()
-	values, err := s.DB.Store.Read(ctx)
+	values, err := state.ReadAgain(ctx, s.DB.Store)
 	if err != nil {
 		return err
 	}

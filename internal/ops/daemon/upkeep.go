@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/auditing"
 	"github.com/walferry/walferry/internal/ops/prune"
@@ -37,6 +38,7 @@ type upkeep struct {
 	whole, recent, pruning, releasing schedule
 	audited                           time.Time // how far the last successful audit has come, by Postgres' clock
 	registered                        bool      // as a reader of its tables
+	sessions                          int       // of the bridge, when its status was last read
 	lost                              string    // the last loss at the broker
 }
 
@@ -90,13 +92,16 @@ func (s *schedule) run(task func() error) {
 
 func newUpkeep(db database.DB, status func() bridge.Status, entries func() []config.Database, gauges pruneGauges) *upkeep {
 	u := &upkeep{
-		db: db, status: status, entries: entries, gauges: gauges,
+		status: status, entries: entries, gauges: gauges,
 		whole:     schedule{every: time.Hour, rest: 200},
 		recent:    schedule{every: recentEvery, pause: recentEvery, rest: 1},
 		pruning:   schedule{every: min(db.Database.Keep, time.Hour), rest: 4},
 		releasing: schedule{every: recentEvery, rest: 10},
 	}
-	u.db.DialPostgres = u.dial
+	settings := db.Settings
+	settings.DialPostgres = u.dial
+	settings.Spares = database.NewSpares(db.Pooled)
+	u.db = wiring.Open(wiring.OptionsOf(settings))
 	return u
 }
 
@@ -104,6 +109,7 @@ func newUpkeep(db database.DB, status func() bridge.Status, entries func() []con
 func (u *upkeep) run(ctx context.Context) error {
 	audits, prunes := u.db.Database.Audit, u.db.Database.Keep > 0
 	defer u.forgetPruned()
+	defer u.db.Spares.Clear(ctx)
 	defer wait.Background(ctx, func(error) {}, u.watchDoubts)()
 	hasTables := len(u.db.Database.Outbox)+len(u.db.Database.Patterns) > 0
 	hasWork := audits || prunes || hasTables
@@ -111,6 +117,10 @@ func (u *upkeep) run(ctx context.Context) error {
 		s := u.status()
 		if s.Lost != u.lost { // the totals are withdrawn
 			u.lost, u.whole.pause, u.whole.next = s.Lost, 0, time.Now().Add(firstPause)
+		}
+		if s.State != bridge.Streaming || s.Sessions != u.sessions { // the next session may be on another server
+			u.sessions = s.Sessions
+			u.db.Spares.Clear(ctx)
 		}
 		switch {
 		case s.State == bridge.OnStandby:

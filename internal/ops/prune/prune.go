@@ -112,12 +112,14 @@ func (o Options) begin(ctx context.Context, own *pgx.Conn) (_ *pass, err error) 
 
 // connect opens p.conn, and sets the cutoff by the server's clock.
 func (p *pass) connect(ctx context.Context) (err error) {
-	cfg := p.own.Config()
-	if p.Admin != nil {
-		cfg = p.Admin.Copy()
+	if p.Admin == nil {
+		p.conn, err = p.ConnectSQL(ctx)
+	} else {
+		cfg := p.Admin.Copy()
 		cfg.Database = p.server.Database
+		p.conn, err = p.ConnectAs(ctx, cfg)
 	}
-	if p.conn, err = p.ConnectAs(ctx, cfg); err != nil {
+	if err != nil {
 		return err
 	}
 	reached, err := p.Source().ReadServer(ctx, p.conn)
@@ -137,7 +139,7 @@ func (p *pass) connect(ctx context.Context) (err error) {
 
 func (p *pass) close(ctx context.Context) {
 	if p.conn != nil {
-		_ = p.conn.Close(ctx) // everything is committed
+		p.Disconnect(ctx, p.conn)
 	}
 	if p.judge != nil {
 		p.judge.close()

@@ -78,9 +78,9 @@ func (w letterWriter) Store(ctx context.Context, l *state.Letter) error {
 
 // Version implements state.Letters.
 func (q Letters) Version(ctx context.Context) (version string, err error) {
-	l := q.Store.link()
-	defer l.Close()
-	err = l.query(ctx, "select concat_ws(' ', count(*), count(nullif(outcome, '')), max(number)) from walferry_state.dead_letters where owner = $1",
+	l, leave := q.Store.Watch.join(q.Store)
+	defer leave()
+	err = l.peek(ctx, "select concat_ws(' ', count(*), count(nullif(outcome, '')), max(number)) from walferry_state.dead_letters where owner = $1",
 		[]any{q.Store.Key}, []any{&version}, nil)
 	return version, unlessMissing(err)
 }

@@ -21,7 +21,7 @@ const durably = `set_config('synchronous_commit', coalesce(nullif(current_settin
 // timeout limits one statement, with the time to connect. Without its synchronous standby, a commit would wait for ever.
 const timeout = 20 * time.Second
 
-// link is a connection that is opened when it is needed, and again after it broke. Only Close may be called concurrently.
+// link is a connection that is opened when it is needed, and again after it broke. Its statements take turns.
 type link struct {
 	store Store
 	role  string // walferry's own role; known after the first statement
@@ -29,13 +29,15 @@ type link struct {
 	closed    chan struct{}
 	closeOnce sync.Once
 
-	mu        sync.Mutex // held during a statement; guards the following
+	turn      chan struct{} // is full during a statement; guards the following
 	conn      *pgx.Conn
 	described map[string]*pgconn.StatementDescription // by the text of the statement
 	checked   bool                                    // the tables exist, and have our version
 }
 
-func (s Store) link() *link { return &link{store: s, closed: make(chan struct{})} }
+func (s Store) link() *link {
+	return &link{store: s, closed: make(chan struct{}), turn: make(chan struct{}, 1)}
+}
 
 // query runs one statement on the tables, as a transaction of its own: a process that freezes thus holds no lock. It scans each row into
 // the targets, and then calls each, which may be nil. Arguments travel apart from the statement, so that no payload gets into the server's log.
@@ -48,6 +50,16 @@ func (l *link) query(ctx context.Context, sql string, args, targets []any, each 
 	})
 }
 
+// peek is query for a frequent statement that writes nothing. It saves BEGIN and COMMIT, so a pooler's standby does not refuse it.
+func (l *link) peek(ctx context.Context, sql string, args, targets []any, each func()) error {
+	return l.use(ctx, func(ctx context.Context) error {
+		if err := l.checkVersion(ctx); err != nil {
+			return err
+		}
+		return l.execute(ctx, sql, args, targets, each)
+	})
+}
+
 // script runs statements, each of which ends with a semicolon, in one transaction.
 func (l *link) script(ctx context.Context, sql string) error {
 	return l.use(ctx, func(ctx context.Context) error {
@@ -57,8 +69,12 @@ func (l *link) script(ctx context.Context, sql string) error {
 
 // use calls do while l.conn is open.
 func (l *link) use(ctx context.Context, do func(context.Context) error) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	select {
+	case l.turn <- struct{}{}:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	defer func() { <-l.turn }()
 	select {
 	case <-l.closed:
 		return l.explain(pgconn.ErrConnClosed)
@@ -104,7 +120,8 @@ func (l *link) connect(ctx context.Context) error {
 	if l.store.Pooled {
 		connect = replication.ConnectPooled
 	}
-	if l.conn, err = connect(ctx, cfg); err != nil {
+	l.conn, err = l.store.Spares.Take(ctx, func() (*pgx.Conn, error) { return connect(ctx, cfg) })
+	if err != nil {
 		return err
 	}
 	if l.conn.PgConn().ParameterStatus("in_hot_standby") == "on" { // what it has may be out of date
@@ -138,14 +155,15 @@ func (l *link) checkVersion(ctx context.Context) error {
 	return err
 }
 
-// Close interrupts a statement in progress, and closes the connection for good.
+// Close interrupts a statement in progress, and gives up the connection. No statement can follow.
 func (l *link) Close() {
 	l.closeOnce.Do(func() { close(l.closed) })
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	l.turn <- struct{}{}
+	defer func() { <-l.turn }()
 	if l.conn != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second) //nolint:forbidigo // the interfaces give Close no context
 		defer cancel()
-		_ = l.conn.Close(ctx) // every write was committed, or has failed
+		l.store.Spares.Put(ctx, l.conn)
+		l.conn = nil
 	}
 }

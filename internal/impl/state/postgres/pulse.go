@@ -9,7 +9,9 @@ import (
 // ends with its connection, and every role sees it in pg_locks.
 type pulser struct {
 	notes
-	last *int32 // the time of the lock that is held, or nil
+	last *int32    // the time of the lock that is held, or nil
+	key  string    // of the last pulse
+	at   time.Time // likewise
 }
 
 // pulseClock counts seconds, and fits into an integer until 2088.
@@ -17,16 +19,24 @@ const pulseClock = "extract(epoch from now() - timestamptz '2020-01-01 00:00+00'
 
 // Pulse implements state.Pulser. It takes the new lock before it releases the last, so that a reader always finds one.
 func (p *pulser) Pulse(ctx context.Context, key string) error {
-	return p.query(ctx, "select t, case when pg_try_advisory_lock_shared(hashtext($1), t) then pg_advisory_unlock_shared(hashtext($1), $2::int) end "+
+	err := p.peek(ctx, "select t, case when pg_try_advisory_lock_shared(hashtext($1), t) then pg_advisory_unlock_shared(hashtext($1), $2::int) end "+
 		"from (select "+pulseClock+") as clock(t)", []any{key, p.last}, []any{&p.last, nil}, nil)
+	if err == nil {
+		p.key = key
+		p.at = time.Now().UTC()
+	}
+	return err
 }
 
 // Pulses implements state.Pulser.
 func (p *pulser) Pulses(ctx context.Context, keys []string) (map[string]time.Time, error) {
+	if onlyOwn := len(keys) == 1 && keys[0] == p.key; onlyOwn {
+		return map[string]time.Time{p.key: p.at}, nil
+	}
 	var key string
 	var age *int64
 	found := map[string]time.Time{}
-	err := p.query(ctx, "select key, "+pulseClock+` - max(objid::bigint) from unnest($1::text[]) as key
+	err := p.peek(ctx, "select key, "+pulseClock+` - max(objid::bigint) from unnest($1::text[]) as key
 		left join pg_catalog.pg_locks on locktype = 'advisory' and objsubid = 2 and classid = hashtext(key)::oid group by key`,
 		[]any{keys}, []any{&key, &age}, func() {
 			found[key] = time.Time{}

@@ -10,15 +10,15 @@ package postgres
 
 import (
 	"context"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/rs/zerolog"
 
+	"github.com/walferry/walferry/internal/lib/spare"
 	"github.com/walferry/walferry/internal/state"
 )
 
-// Store implements state.Store, state.Tables, state.Copied and state.Hurried.
+// Store implements state.Store, state.Tables, state.Copied, state.Hurried and state.Followed.
 type Store struct {
 	Config    func() (*pgx.ConnConfig, error) // returns the settings of walferry's own role, with freshly read secrets
 	Admin     *pgx.ConnConfig                 // if not nil, the store logs in with it instead, to the same database
@@ -26,6 +26,8 @@ type Store struct {
 	Key       string                          // of the database's checkpoint
 	CopyPath  string                          // the file that gets a copy of each checkpoint; "" if there is none
 	Pooled    bool                            // connections may pass a pooler, so sessions keep no settings
+	Spares    *spare.Pool                     // for the connections of Config; may be nil
+	Watch     *Watch
 	Log       zerolog.Logger
 }
 
@@ -46,39 +48,16 @@ func (s Store) Read(ctx context.Context) (state.Values, error) {
 	return l.read(ctx)
 }
 
-func (l *link) read(ctx context.Context) (state.Values, error) {
+func (l *link) read(ctx context.Context) (state.Values, error) { return l.readBy(ctx, l.query) }
+
+// readBy is read with query or peek.
+func (l *link) readBy(ctx context.Context, run func(context.Context, string, []any, []any, func()) error) (state.Values, error) {
 	var key string
 	var value []byte
 	values := state.Values{}
-	err := l.query(ctx, "select key, value from walferry_state.checkpoints where owner = $1", []any{l.store.Key}, []any{&key, &value},
+	err := run(ctx, "select key, value from walferry_state.checkpoints where owner = $1", []any{l.store.Key}, []any{&key, &value},
 		func() { values[key] = value })
 	return values, unlessMissing(err)
-}
-
-// awaitEvery is how often Await looks for changes.
-const awaitEvery = 500 * time.Millisecond
-
-// Await implements state.Store. It fetches the values only if the transactions that wrote them have changed.
-func (s Store) Await(ctx context.Context, done func(state.Values) bool) error {
-	l := s.link()
-	defer l.Close()
-	for values, known := (state.Values{}), ""; ; {
-		var now string
-		err := l.query(ctx, "select concat(count(*), ' ', sum(hashtextextended(xmin::text, 0))) from walferry_state.checkpoints where owner = $1",
-			[]any{s.Key}, []any{&now}, nil)
-		if err == nil && now != known {
-			known = now
-			values, err = l.read(ctx)
-		}
-		if err = unlessMissing(err); err != nil || done(values) {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-time.After(awaitEvery):
-		}
-	}
 }
 
 // Notes implements state.Store.

@@ -18,15 +18,11 @@ const transactionModes = "isolation level read committed, read write"
 const onPrimary = "/*NO LOAD BALANCE*/ "
 
 // transact runs one statement in a transaction. BEGIN, the statement and COMMIT are sent together, so Postgres never waits for the client
-// while it holds a lock. The caller holds l.mu.
+// while it holds a lock. The caller has its turn.
 func (l *link) transact(ctx context.Context, sql string, args, targets []any, each func()) error {
 	sql = onPrimary + sql
-	statement, err := l.describe(ctx, sql)
+	statement, params, err := l.bind(ctx, sql, args)
 	if err != nil {
-		return err
-	}
-	var params pgx.ExtendedQueryBuilder
-	if err := params.Build(l.conn.TypeMap(), statement, args); err != nil {
 		return err
 	}
 	var batch pgconn.Batch
@@ -45,6 +41,27 @@ func (l *link) transact(ctx context.Context, sql string, args, targets []any, ea
 		_ = conn.Close(ctx) // the next statement connects again
 	}
 	return err
+}
+
+// execute is transact without BEGIN and COMMIT.
+func (l *link) execute(ctx context.Context, sql string, args, targets []any, each func()) error {
+	sql = onPrimary + sql
+	statement, params, err := l.bind(ctx, sql, args)
+	if err != nil {
+		return err
+	}
+	result := l.conn.PgConn().ExecParams(ctx, sql, params.ParamValues, statement.ParamOIDs, params.ParamFormats, params.ResultFormats)
+	return l.scanRows(result, targets, each)
+}
+
+// bind encodes the arguments of a statement.
+func (l *link) bind(ctx context.Context, sql string, args []any) (*pgconn.StatementDescription, *pgx.ExtendedQueryBuilder, error) {
+	statement, err := l.describe(ctx, sql)
+	if err != nil {
+		return nil, nil, err
+	}
+	params := &pgx.ExtendedQueryBuilder{}
+	return statement, params, params.Build(l.conn.TypeMap(), statement, args)
 }
 
 // idle is the status of a connection outside of a transaction.
@@ -70,7 +87,11 @@ func (l *link) scan(results *pgconn.MultiResultReader, targets []any, each func(
 	if _, err := results.ResultReader().Close(); err != nil || !results.NextResult() {
 		return err
 	}
-	rows := pgx.RowsFromResultReader(l.conn.TypeMap(), results.ResultReader())
+	return l.scanRows(results.ResultReader(), targets, each)
+}
+
+func (l *link) scanRows(result *pgconn.ResultReader, targets []any, each func()) error {
+	rows := pgx.RowsFromResultReader(l.conn.TypeMap(), result)
 	_, err := pgx.ForEachRow(rows, targets, func() error {
 		if each != nil {
 			each()

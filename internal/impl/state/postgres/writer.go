@@ -89,7 +89,6 @@ func (w *writer) Write(ctx context.Context, values map[string][]byte) error {
 // Awaited reports whether a command waits for a checkpoint: see Store.Hurry. Because the writer has this method, a checkpoint.Keeper rarely
 // writes progress without events. After an error it returns true, so that Write finds out more.
 func (w *writer) Awaited(ctx context.Context) bool {
-	var free bool
-	err := w.query(ctx, "select pg_try_advisory_xact_lock("+hurryLock+")", []any{w.store.Key}, []any{&free}, nil)
-	return err != nil || !free
+	hurried, err := w.look(ctx)
+	return err != nil || hurried
 }
