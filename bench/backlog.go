@@ -121,7 +121,7 @@ END $$;
 // writeBacklog starts a server, creates the slot, and writes the WAL. The caller must close the backlog.
 func (bed *testbed) writeBacklog(ctx context.Context, s spec) (_ *wal, err error) {
 	w := &wal{Backlog: Backlog{Name: s.name}, base: "base_" + s.name, sample: filepath.Join(bed.dir, s.name+".sample")}
-	if w.pg, err = startPostgres(ctx, false); err != nil {
+	if w.pg, err = startPostgres(ctx, s.fsync); err != nil {
 		return nil, err
 	}
 	if w.conn, err = pgx.Connect(ctx, w.dsn()); err != nil {

@@ -9,6 +9,18 @@ import (
 	"strings"
 )
 
+// findBase takes the file that --base names as the base build. If there is no such file, it names a commit.
+func (h *harness) findBase(ctx context.Context, base string) error {
+	if info, err := os.Stat(base); err != nil || !info.Mode().IsRegular() {
+		h.say("building %s", base)
+		return h.buildBase(ctx, base)
+	}
+	path, err := filepath.Abs(base)
+	h.bed.base = path
+	h.results.BaseBinary = filepath.Base(path)
+	return err
+}
+
 // buildBase builds walferry as of a commit, with that commit's own `make build`. All files are in the testbed's directory.
 func (h *harness) buildBase(ctx context.Context, commit string) error {
 	source := filepath.Join(h.bed.dir, "base")

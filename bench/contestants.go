@@ -172,7 +172,11 @@ func (h *harness) profile(cmd *exec.Cmd, name string, round int) {
 
 // initialize runs `walferry init`.
 func (bed *testbed) initialize(ctx context.Context, config string, args ...string) error {
-	if output, err := exec.CommandContext(ctx, bed.walferry, append([]string{"init", "--config", config}, args...)...).CombinedOutput(); err != nil {
+	return initializeWith(ctx, bed.walferry, config, args...)
+}
+
+func initializeWith(ctx context.Context, binary, config string, args ...string) error {
+	if output, err := exec.CommandContext(ctx, binary, append([]string{"init", "--config", config}, args...)...).CombinedOutput(); err != nil {
 		return fmt.Errorf("walferry init: %w\n%s", err, output)
 	}
 	return nil

@@ -34,6 +34,10 @@ func benchmark(ctx context.Context, o options, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
+	steady, err := planSteady(o)
+	if err != nil {
+		return err
+	}
 	h := &harness{contestants: contestants(), outlets: map[string]outlet{}, out: out, began: time.Now()}
 	h.results = &Results{Commit: commitOf(ctx), Time: h.began.UTC(), Quick: o.quick}
 	h.findTools(ctx, o)
@@ -51,8 +55,7 @@ func benchmark(ctx context.Context, o options, out io.Writer) (err error) {
 	}
 	h.say("%s", describeMachine(h.results.Machine))
 	if o.base != "" {
-		h.say("building %s", o.base)
-		if err := h.buildBase(ctx, o.base); err != nil {
+		if err := h.findBase(ctx, o.base); err != nil {
 			return err
 		}
 	}
@@ -61,7 +64,7 @@ func benchmark(ctx context.Context, o options, out io.Writer) (err error) {
 			return err
 		}
 	}
-	if err := h.measureAll(ctx, experiments, cells, o); err != nil {
+	if err := h.measureAll(ctx, experiments, cells, steady, o); err != nil {
 		return err
 	}
 	if cores := othersCores(h.results.Drains); cores > quiet {
@@ -77,7 +80,7 @@ func benchmark(ctx context.Context, o options, out io.Writer) (err error) {
 }
 
 // measureAll runs the experiments, and then measures the latency.
-func (h *harness) measureAll(ctx context.Context, experiments []experiment, cells []cell, o options) error {
+func (h *harness) measureAll(ctx context.Context, experiments []experiment, cells []cell, steady []steadyBlock, o options) error {
 	warmups := 10 // the broker's JVM compiles for about as many drains
 	if o.quick {
 		warmups = 5
@@ -107,6 +110,7 @@ func (h *harness) measureAll(ctx context.Context, experiments []experiment, cell
 	if slices.Contains(o.only, pollCost) {
 		h.attempt(ctx, pollCost, func() error { return h.measurePollCosts(ctx, o) })
 	}
+	h.measureSteady(ctx, steady)
 	if len(cells) > 0 {
 		h.attempt(ctx, allWorkloads, func() error { return h.measureWorkloads(ctx, cells, o) })
 	}

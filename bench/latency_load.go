@@ -17,12 +17,16 @@ import (
 // latencyWriters is how many connections share the load.
 const latencyWriters = 16
 
+// ordersTable has the business row of each transaction.
+const ordersTable = "CREATE TABLE orders (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, customer text NOT NULL, total bigint NOT NULL)"
+
 // latencyLoad is an open loop: event n is due at a fixed time, however long those before it
 // take. The writers share one queue, as those of a connection pool do.
 type latencyLoad struct {
-	block latencyBlock
-	table string // of the outbox rows
-	conns []*pgx.Conn
+	block    latencyBlock
+	table    string // of the outbox rows
+	serialID bool   // the table numbers its rows itself
+	conns    []*pgx.Conn
 	// publish, if not nil, is called by any writer after its commit.
 	publish func(latencyEvent)
 
@@ -129,8 +133,13 @@ func (l *latencyLoad) commit(ctx context.Context, conn *pgx.Conn, n int) error {
 	batch := &pgx.Batch{}
 	batch.Queue("BEGIN")
 	batch.Queue("INSERT INTO orders (customer, total) VALUES ($1, $2)", "ada", n)
-	batch.Queue("INSERT INTO "+l.table+" (id, aggregatetype, aggregateid, type, payload) VALUES ($1, $2, $3, 'OrderPlaced', $4)",
-		event.id, l.block.name(), event.key, event.payload)
+	if l.serialID {
+		batch.Queue("INSERT INTO "+l.table+" (aggregatetype, aggregateid, type, payload) VALUES ($1, $2, 'OrderPlaced', $3)",
+			l.block.name(), event.key, event.payload)
+	} else {
+		batch.Queue("INSERT INTO "+l.table+" (id, aggregatetype, aggregateid, type, payload) VALUES ($1, $2, $3, 'OrderPlaced', $4)",
+			event.id, l.block.name(), event.key, event.payload)
+	}
 	if err := conn.SendBatch(ctx, batch).Close(); err != nil {
 		return err
 	}

@@ -65,9 +65,7 @@ func newLatencySite(ctx context.Context, bed *testbed, pg *servers.PG, database 
 	if err := bed.initialize(ctx, s.config); err != nil {
 		return nil, err
 	}
-	return s, execute(ctx, s.dsn,
-		"CREATE TABLE orders (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, customer text NOT NULL, total bigint NOT NULL)",
-		"CREATE TABLE outbox_unpublished (LIKE outbox INCLUDING ALL)")
+	return s, execute(ctx, s.dsn, ordersTable, "CREATE TABLE outbox_unpublished (LIKE outbox INCLUDING ALL)")
 }
 
 func (s *latencySite) close() { s.client.Close() }
@@ -124,7 +122,7 @@ func (s *latencySite) measure(ctx context.Context, b latencyBlock) (_ Latency, l
 		return Latency{}, 0, err
 	}
 	var cores float64
-	err = busyCores(&cores, func() error { return s.runLoad(running, load, reader) })
+	err = busyCores(&cores, func() error { return runLoad(running, load, reader, s.drain) })
 	if err = errors.Join(err, stop()); err != nil {
 		return Latency{}, 0, err
 	}
@@ -140,8 +138,8 @@ func (s *latencySite) measure(ctx context.Context, b latencyBlock) (_ Latency, l
 	return l, time.Duration(load.late.Load()), nil
 }
 
-// runLoad commits all events and returns when the consumer has them.
-func (s *latencySite) runLoad(ctx context.Context, load *latencyLoad, reader *latencyReader) error {
+// runLoad commits all events and returns when the consumer has them. Only a block that is draining needs drain.
+func runLoad(ctx context.Context, load *latencyLoad, reader *latencyReader, drain *latencyDrain) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return reader.follow(ctx) })
 	group.Go(func() (err error) {
@@ -152,7 +150,7 @@ func (s *latencySite) runLoad(ctx context.Context, load *latencyLoad, reader *la
 			return err
 		}
 		if load.block.draining {
-			stop, startErr := s.drain.start(ctx)
+			stop, startErr := drain.start(ctx)
 			if startErr != nil {
 				return startErr
 			}

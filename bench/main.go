@@ -24,7 +24,8 @@ type options struct {
 	events                              int64
 	only, contestants                   []string
 	brokers, workloads                  []string
-	limit                               time.Duration
+	rates                               []string
+	limit, block                        time.Duration
 	out, walferry, base, cache, profile string
 }
 
@@ -62,7 +63,7 @@ func command(ctx context.Context, args []string) error {
 
 func parseFlags(args []string, w io.Writer) (options, error) {
 	var o options
-	var only, contestants, brokers, workloads string
+	var only, contestants, brokers, workloads, rates string
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.SetOutput(w)
 	flags.BoolVar(&o.quick, "quick", false, "a small backlog and few rounds: under five minutes, for a first look")
@@ -72,15 +73,18 @@ func parseFlags(args []string, w io.Writer) (options, error) {
 	flags.IntVar(&o.rounds, "rounds", 0, "rounds of every experiment; 0: as many as each needs")
 	flags.Int64Var(&o.events, "events", 0, "events of each form, a multiple of 200; 0: 1,000,000, or 100,000 with --quick; 20,000 for workloads")
 	flags.StringVar(&only, "only", "", "what to measure, separated by commas: names of backlogs, forms, latency, latency1000, destinations; and, measured only if named: "+
-		"nats, rabbitmq, webhook, sqs, sqs_small, poll, held, status, pollcost, auditcost, latencypoll, dense, sparse, pinned, burst, dense10, workloads")
+		"nats, rabbitmq, webhook, sqs, sqs_small, poll, held, status, pollcost, auditcost, latencypoll, dense, sparse, pinned, burst, dense10, workloads, steady")
 	flags.StringVar(&brokers, "brokers", "", "with --only workloads, some of: kafka, nats, rabbitmq")
 	flags.StringVar(&workloads, "workloads", "", "with --only workloads, some of: "+strings.Join(workloadNames(), ", "))
 	flags.DurationVar(&o.limit, "limit", 10*time.Second, "with --only workloads, when to end a slow run and report its rate")
-	flags.StringVar(&contestants, "contestants", "", "who drains each chosen backlog instead of its default contestants, separated by commas")
+	flags.StringVar(&rates, "rates", "0,100,1000", "with --only steady, the transactions a second, separated by commas")
+	flags.DurationVar(&o.block, "block", 0, "with --only steady, how long each block is measured; 0: 8s, or 3s with --quick")
+	flags.StringVar(&contestants, "contestants", "", "who drains each chosen backlog instead of its default contestants, separated by commas; "+
+		"with --only steady, some of: "+strings.Join(steadyContestants(), ", "))
 	flags.StringVar(&o.out, "out", "bench/results", "directory for the results")
 	flags.StringVar(&o.walferry, "walferry", "bin/walferry", "binary to measure")
-	flags.StringVar(&o.base, "base", "", "commit whose walferry to build and measure as well, as contestant \"base\"")
-	flags.StringVar(&o.profile, "profile", "", "`directory` for a CPU profile of each drain by walferry, which is built again for that")
+	flags.StringVar(&o.base, "base", "", "commit whose walferry to build and measure as well, as contestant \"base\"; or the path of a binary")
+	flags.StringVar(&o.profile, "profile", "", "`directory` for a CPU profile of each drain or steady block of walferry, which is built again for that")
 	flags.StringVar(&o.cache, "cache", ".cache/bench", "directory for what is fetched")
 	if err := flags.Parse(args); err != nil {
 		return o, err
@@ -95,6 +99,7 @@ func parseFlags(args []string, w io.Writer) (options, error) {
 	}
 	o.only, o.contestants = list(only), list(contestants)
 	o.brokers, o.workloads = list(brokers), list(workloads)
+	o.rates = list(rates)
 	return o, nil
 }
 

@@ -21,6 +21,7 @@ type spec struct {
 	payload     string // type of the payload column; "": json
 	filler      int    // bytes to add to a payload
 	polled      bool   // the table has the columns for polling by snapshot
+	fsync       bool   // Postgres flushes its WAL to disk
 	held        bool   // a transaction that has written stays open from before the first event
 	restarts    int    // if not 0, a restart point follows each so many fills
 	onRequest   bool   // measured only if --only names it
@@ -151,7 +152,7 @@ func (o options) check(all []experiment) error {
 	if o.events < 0 || o.events%200 != 0 {
 		return fmt.Errorf("--events %d: must be a positive multiple of 200", o.events)
 	}
-	known := []string{latencyExperiment, latencyPair, allForms, latencyPoll, pollCost, auditCost, severalDestinations, allWorkloads}
+	known := []string{latencyExperiment, latencyPair, allForms, latencyPoll, pollCost, auditCost, severalDestinations, allWorkloads, steadyLoad}
 	for _, e := range all {
 		for _, s := range e.backlogs {
 			known = append(known, s.name)
@@ -161,6 +162,9 @@ func (o options) check(all []experiment) error {
 		if !slices.Contains(known, name) {
 			return fmt.Errorf("--only %s: no such backlog in this run; there are %s", name, strings.Join(known, ", "))
 		}
+	}
+	if slices.Equal(o.only, []string{steadyLoad}) {
+		return nil // planSteady checks its own contestants
 	}
 	for _, name := range o.contestants {
 		if name == baseBuild && o.base == "" {

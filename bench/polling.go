@@ -26,6 +26,7 @@ const (
 	bySnapshot         = "snapshot"
 	byStatus           = "status"
 	usualLoop          = "loop"
+	batchLoop          = "batch_loop" // only under a steady load
 	watermillForwarder = "watermill"
 )
 
@@ -103,11 +104,15 @@ admin: {listen: ""}
 
 // pollCommand gives walferry a new name, which has no progress yet.
 func pollCommand(ctx context.Context, h *harness, r run) (*exec.Cmd, error) {
+	return h.runCommand(ctx, r, r.pollConfig())
+}
+
+func (r run) pollConfig() string {
 	d := polled{r.id, r.wal.dsn(), "outbox", r.id, r.name}
 	if r.name == byStatus {
 		d.table = r.table()
 	}
-	return h.runCommand(ctx, r, pollConfig(r.out.walferryKeys(), d))
+	return pollConfig(r.out.walferryKeys(), d)
 }
 
 func relayCommand(ctx context.Context, _ *harness, r run) (*exec.Cmd, error) {

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // cpuTime is CPU time in seconds.
@@ -35,6 +37,44 @@ func childrenCPU(pid int) (float64, error) {
 	return cpu.total(), err
 }
 
+// runTime returns the seconds that all threads of a process have run, the ended ones too. Unlike processCPU, it is exact to the nanosecond.
+func runTime(pid int) (float64, error) {
+	const scheduler = 2 // CPUCLOCK_SCHED: this is the clock that clock_getcpuclockid(3) returns
+	var t unix.Timespec
+	if err := unix.ClockGettime(int32(^pid<<3|scheduler), &t); err != nil {
+		return 0, fmt.Errorf("read the CPU clock of process %d: %w", pid, err)
+	}
+	return time.Duration(t.Nano()).Seconds(), nil
+}
+
+// children returns the processes whose parent is pid, including those that have ended and are not yet waited for.
+func children(pid int) ([]int, error) {
+	entries, err := os.ReadDir("/proc")
+	if err != nil {
+		return nil, err
+	}
+	var found []int
+	for _, entry := range entries {
+		child, err := strconv.Atoi(entry.Name())
+		if err != nil {
+			continue // no process
+		}
+		stat, err := os.ReadFile(filepath.Join("/proc", entry.Name(), "stat"))
+		if err != nil {
+			continue // it is gone
+		}
+		if fields := statFields(stat); len(fields) > 1 && fields[1] == strconv.Itoa(pid) {
+			found = append(found, child)
+		}
+	}
+	return found, nil
+}
+
+// statFields returns what follows the name in "pid (name) state parent …". The name can contain spaces and parentheses.
+func statFields(stat []byte) []string {
+	return strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+}
+
 // ticks are how many of /proc's units of time make a second: USER_HZ, the same on every Linux that Go runs on.
 const ticks = 100
 
@@ -43,8 +83,7 @@ func parseStat(stat []byte) (cpuTime, error) { return parseTimes(stat, 11) }
 
 // parseTimes reads the user time at an index after the name, and the system time that follows it.
 func parseTimes(stat []byte, at int) (cpuTime, error) {
-	// "pid (name) state …", where the name can contain spaces and parentheses.
-	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+	fields := statFields(stat)
 	if len(fields) < at+2 {
 		return cpuTime{}, fmt.Errorf("/proc/PID/stat has %d fields behind the name, want %d or more", len(fields), at+2)
 	}

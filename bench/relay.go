@@ -23,7 +23,7 @@ const relayInterval = 100 * time.Millisecond
 // relay is the subcommand "relay": what people poll an outbox with instead of walferry. It runs until it is stopped.
 func relay(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("relay", flag.ExitOnError)
-	way := flags.String("way", usualLoop, "loop or watermill")
+	way := flags.String("way", usualLoop, "loop, batch_loop or watermill")
 	dsn := flags.String("dsn", "", "connection string")
 	table := flags.String("table", "", "table with the events")
 	broker := flags.String("broker", "", "seed broker")
@@ -39,8 +39,11 @@ func relay(ctx context.Context, args []string) error {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // the process ends
-	if *way == watermillForwarder {
+	switch *way {
+	case watermillForwarder:
 		return forward(ctx, conn, *table, client)
+	case batchLoop:
+		return relayInBatches(ctx, conn, *table, client)
 	}
 	return poll(ctx, relayInterval, func() (bool, error) {
 		for {
@@ -51,20 +54,65 @@ func relay(ctx context.Context, args []string) error {
 	})
 }
 
+// pendingRow is an event in a statusTable.
+type pendingRow struct {
+	ID           int64
+	Key, Payload []byte
+}
+
+func (r pendingRow) record() *kgo.Record {
+	return &kgo.Record{Key: r.Key, Value: r.Payload, Headers: []kgo.RecordHeader{{Key: "id", Value: strconv.AppendInt(nil, r.ID, 10)}}}
+}
+
+func pendingRows(ctx context.Context, conn *pgx.Conn, table string, limit int) ([]pendingRow, error) {
+	result, _ := conn.Query(ctx, "SELECT id, aggregateid, payload FROM "+table+" WHERE status = 'pending' ORDER BY id LIMIT "+strconv.Itoa(limit))
+	return pgx.CollectRows(result, pgx.RowToStructByPos[pendingRow])
+}
+
+// loopBatch is walferry's default.
+const loopBatch = 1000
+
+// relayInBatches is the batch loop. Like walferry, it counts the interval from the start of a turn, and does not wait after a full batch.
+func relayInBatches(ctx context.Context, conn *pgx.Conn, table string, client *kgo.Client) error {
+	for {
+		next := time.Now().Add(relayInterval)
+		rows, err := relayTogether(ctx, conn, table, client)
+		if err == nil && rows < loopBatch {
+			err = wait(ctx, time.Until(next))
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// relayTogether is one turn of the batch loop: it reads a batch of rows, publishes them together, and marks them with one statement.
+func relayTogether(ctx context.Context, conn *pgx.Conn, table string, client *kgo.Client) (int, error) {
+	rows, err := pendingRows(ctx, conn, table, loopBatch)
+	if len(rows) == 0 || err != nil {
+		return 0, err
+	}
+	ids := make([]int64, len(rows))
+	records := make([]*kgo.Record, len(rows))
+	for i, r := range rows {
+		ids[i] = r.ID
+		records[i] = r.record()
+	}
+	if err := client.ProduceSync(ctx, records...).FirstErr(); err != nil {
+		return 0, err
+	}
+	_, err = conn.Exec(ctx, "UPDATE "+table+" SET status = 'sent' WHERE id = ANY($1)", ids)
+	return len(rows), err
+}
+
 // relayBatch is one turn of the usual loop: it reads 100 rows, and publishes and marks them one by one.
 func relayBatch(ctx context.Context, conn *pgx.Conn, table string, client *kgo.Client) (int, error) {
-	type row struct {
-		ID           int64
-		Key, Payload []byte
-	}
-	result, _ := conn.Query(ctx, "SELECT id, aggregateid, payload FROM "+table+" WHERE status = 'pending' ORDER BY id LIMIT 100")
-	rows, err := pgx.CollectRows(result, pgx.RowToStructByPos[row])
+	rows, err := pendingRows(ctx, conn, table, 100)
 	if err != nil {
 		return 0, err
 	}
 	for _, r := range rows {
-		record := &kgo.Record{Key: r.Key, Value: r.Payload, Headers: []kgo.RecordHeader{{Key: "id", Value: strconv.AppendInt(nil, r.ID, 10)}}}
-		if err := client.ProduceSync(ctx, record).FirstErr(); err != nil {
+		if err := client.ProduceSync(ctx, r.record()).FirstErr(); err != nil {
 			return 0, err
 		}
 		if _, err := conn.Exec(ctx, "UPDATE "+table+" SET status = 'sent' WHERE id = $1", r.ID); err != nil {

@@ -75,7 +75,7 @@ func tablesOf(r *Results) []table {
 	}
 	tables := []table{
 		drains, ratioTable(r), postgresTable(r.Drains), costs, latencyTable(r.Latencies), latencyRatioTable(r.Latencies), pollCostTable(r.PollCosts),
-		auditTable(r.Audits), fanTable(r.Fans), workloadTable(r.Bursts),
+		auditTable(r.Audits), fanTable(r.Fans), workloadTable(r.Bursts), steadyTable(r.Steady), steadyRatioTable(r.Steady),
 	}
 	var filled []table
 	for _, t := range tables {
@@ -158,7 +158,13 @@ func markdown(r *Results, tables []table, plot string) string {
 	if r.Base != "" {
 		fmt.Fprintf(&b, "The contestant `base` is walferry as of commit %s.\n\n", r.Base)
 	}
+	if r.BaseBinary != "" {
+		fmt.Fprintf(&b, "The contestant `base` is the binary %s.\n\n", r.BaseBinary)
+	}
 	b.WriteString(describeMachine(r.Machine) + ".\n\n" + method + "\n")
+	if len(r.Steady) > 0 {
+		b.WriteString("\n" + steadyMethod + "\n")
+	}
 	for _, t := range tables {
 		fmt.Fprintf(&b, "\n## %s\n\n", t.title)
 		for i, row := range t.rows {

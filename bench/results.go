@@ -5,20 +5,22 @@ import "time"
 // Results is what one run of the harness measured. It is written to bench/results as JSON,
 // beside the table and the plot that are made of it.
 type Results struct {
-	Commit    string      `json:"commit"`         // of the working tree, "-dirty" behind it if there were changes
-	Base      string      `json:"base,omitempty"` // commit of the contestant "base"
-	Time      time.Time   `json:"time"`
-	Machine   Machine     `json:"machine"`
-	Quick     bool        `json:"quick"`
-	Backlogs  []Backlog   `json:"backlogs"`
-	Drains    []Drain     `json:"drains"` // in the order in which they ran
-	Latencies []Latency   `json:"latencies"`
-	PollCosts []PollCost  `json:"poll_costs,omitempty"`
-	Audits    []AuditCost `json:"audits,omitempty"`
-	Fans      []Fan       `json:"destinations,omitempty"`
-	Bursts    []Burst     `json:"workloads,omitempty"`
-	Notes     []string    `json:"notes,omitempty"`    // what was not measured, and why; what spoils the rest
-	Failures  []string    `json:"failures,omitempty"` // runs that went wrong: they have no numbers
+	Commit     string      `json:"commit"`                // of the working tree, "-dirty" behind it if there were changes
+	Base       string      `json:"base,omitempty"`        // commit of the contestant "base"
+	BaseBinary string      `json:"base_binary,omitempty"` // its file, if --base names one instead
+	Time       time.Time   `json:"time"`
+	Machine    Machine     `json:"machine"`
+	Quick      bool        `json:"quick"`
+	Backlogs   []Backlog   `json:"backlogs"`
+	Drains     []Drain     `json:"drains"` // in the order in which they ran
+	Latencies  []Latency   `json:"latencies"`
+	PollCosts  []PollCost  `json:"poll_costs,omitempty"`
+	Audits     []AuditCost `json:"audits,omitempty"`
+	Fans       []Fan       `json:"destinations,omitempty"`
+	Bursts     []Burst     `json:"workloads,omitempty"`
+	Steady     []Steady    `json:"steady,omitempty"`
+	Notes      []string    `json:"notes,omitempty"`    // what was not measured, and why; what spoils the rest
+	Failures   []string    `json:"failures,omitempty"` // runs that went wrong: they have no numbers
 }
 
 // Machine is what the numbers were measured on. Everything shares it: Postgres, Kafka, and
