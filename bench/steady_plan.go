@@ -38,11 +38,14 @@ func (b steadyBlock) way() string { return strings.TrimSuffix(b.contestant, ofBa
 // marks reports whether the contestant polls a statusTable.
 func (b steadyBlock) marks() bool { return b.way() == byStatus || b.way() == batchLoop }
 
+// steadyTail is how long the load goes on after the measured time, because a busy machine reads the meter late.
+const steadyTail = 500 * time.Millisecond
+
 // load returns the events of the block. At a rate of 0, that is only the probe. Their aggregate type is the same for all contestants.
 func (b steadyBlock) load() latencyBlock {
 	return latencyBlock{
 		latencyCase: latencyCase{rate: b.rate}, contestant: steadyLoad, round: b.round,
-		warmup: 1 + eventsIn(b.warmup, b.rate), events: eventsIn(b.measured, b.rate),
+		warmup: 1 + eventsIn(b.warmup, b.rate), events: eventsIn(b.measured+steadyTail, b.rate),
 	}
 }
 
