@@ -163,6 +163,9 @@ func (t *steadyTrial) runRelay(ctx context.Context, log string) error {
 	over := make(chan struct{})
 	_, err = measure(ctx, t.relay, func(ctx context.Context) error {
 		defer close(over)
+		if err := t.awaitPeer(ctx); err != nil {
+			return err
+		}
 		group, ctx := errgroup.WithContext(ctx)
 		group.Go(func() error { return t.deliver(ctx) })
 		group.Go(func() error { return t.watch(ctx, meter) })
@@ -172,6 +175,16 @@ func (t *steadyTrial) runRelay(ctx context.Context, log string) error {
 		<-over // measure does not wait for the load if the relay ends by itself
 	}
 	return explain(err)
+}
+
+// awaitPeer returns when Debezium reads its slot. On a busy machine, its JVM starts more slowly than the probe would allow.
+func (t *steadyTrial) awaitPeer(ctx context.Context) error {
+	if t.block.contestant != debezium {
+		return nil
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Minute, errors.New("it does not read its slot after five minutes"))
+	defer cancel()
+	return poll(ctx, 200*time.Millisecond, func() (bool, error) { return activePID(ctx, t.run.wal.conn, t.run.id) != 0, nil })
 }
 
 // deliver returns when the consumer has all events, and their rows are marked.
