@@ -57,9 +57,6 @@ func TestLinks(t *testing.T) {
 				t.Errorf("%s: %s does not exist", path, target)
 				continue
 			}
-			if page, _ := os.ReadFile(to); hasMoved(string(page)) {
-				t.Errorf("%s: %s has moved", path, target)
-			}
 			if section == "" || strings.HasSuffix(to, ".go") { // see TestLinksToCode
 				continue
 			}
@@ -121,7 +118,7 @@ func TestPlainEnglish(t *testing.T) {
 		texts[path] = string(text)
 	}
 	for path, text := range texts {
-		if strings.HasPrefix(path, "adr/") || path == "../CHANGELOG.md" {
+		if strings.HasPrefix(path, "adr/") {
 			continue
 		}
 		n := 0

@@ -9,25 +9,10 @@ import (
 	"testing"
 )
 
-// released are the pages that releases name in their messages, alerts and files. Each must stay, at least as a link to its new place.
-const released = `brokers catch-up dead-letters debezium events exactly-once high-availability install limits migrations moving nats operate polling
-	providers quick-start rabbitmq recover runbooks security state tables traces`
-
-func hasMoved(page string) bool { return strings.HasPrefix(page, "This page has moved to [") }
-
-func TestPagesThatReleasesNameExist(t *testing.T) {
-	all := pages(t)
-	for name := range strings.FieldsSeq(released) {
-		if all[name+".md"] == "" {
-			t.Errorf("docs/%s.md is missing", name)
-		}
-	}
-}
-
 func TestTheIndexHasEveryPage(t *testing.T) {
 	all := pages(t)
-	for path, text := range all {
-		inManual := !strings.HasPrefix(path, "../") && !strings.HasPrefix(path, "adr/") && path != "README.md" && !hasMoved(text)
+	for path := range all {
+		inManual := !strings.HasPrefix(path, "../") && !strings.HasPrefix(path, "adr/") && path != "README.md"
 		if inManual && !strings.Contains(all["README.md"], "]("+path+")\n") {
 			t.Errorf("add %s to docs/README.md", path)
 		}
@@ -61,8 +46,8 @@ func TestMessagesNameCurrentPages(t *testing.T) {
 	for path, text := range shipped(t) {
 		for _, match := range mention.FindAllStringSubmatch(text, -1) {
 			mentions++
-			if page := all[match[1]]; page == "" || hasMoved(page) {
-				t.Errorf("%s: %s does not exist, or has moved", path, match[0])
+			if all[match[1]] == "" {
+				t.Errorf("%s: %s does not exist", path, match[0])
 			}
 		}
 	}

@@ -30,6 +30,42 @@
 // that it has not begun by then, so it has no backlog of abandoned steps after an outage. It compares the deadline with the clock of its own
 // database.
 //
+// # Changes to the data
+//
+// Do may change the saga's data, and later steps see the change. Members that the participant's type lacks keep their values, and numbers
+// keep their digits. [Participant] says which changes are refused, because they would lose such members. A change or a copy of a number
+// that the type has rounded is refused too. The saga is then stuck: add the members to the type, or use json.Number, and retry.
+//
+// A new struct in the place of an old one counts as an edit, so the unknown members of the old one remain. Give the type all members of a
+// value that Do replaces or copies.
+//
+// # Stuck sagas
+//
+// In these cases timeouts still apply, and the saga continues when a reply arrives:
+//
+//   - A command timed out three times, or a step after the pivot was rejected. Fix the participant, or a failing OnEnd. Retry to skip the wait.
+//   - A command or a reply is unreadable, or failed permanently. Fix the cause, and retry.
+//   - The timeout notices do not come back, or ten timeouts of a step did not count. Check the coordinator's walferry and consumer, and that
+//     both use the topic of the replies.
+//   - No reply has arrived since a failover. Fix the participant. Cancel only if no later step has run.
+//
+// In these cases the saga stays stuck until you act:
+//
+//   - A confirm came too late, or a reply contradicts the saga, as after a restore. Cancel. After the pivot, correct the data and resolve.
+//   - A step was sent to several addresses, and may have run twice. Let the saga end. Check the old and the new participant, correct the
+//     data, and resolve.
+//   - A step changed after the saga was resolved. Check whether the effect happened twice, and resolve again.
+//
+// # Changes and restores
+//
+// A saga takes To and Timeout from the present definition. Before you change a To, let the consumer of the old topic handle all its
+// commands, or stop it permanently. Otherwise both services may run the step, and only the new one is told to undo it. If a participant
+// moves to another database, move its barriers too.
+//
+// A saga whose last commits were lost repeats its command at its next timeout, gets the stored reply, and catches up. Do not cancel it
+// before that. A restored backup looks like an ordinary restart, so start the participants before a restored coordinator. Finished sagas
+// do not detect steps that a restored database has lost.
+//
 // # Dead letters
 //
 // Set Attempts and DeadLetters in each consumer. Otherwise a function that always fails blocks the later commands of its saga, which have the

@@ -49,6 +49,9 @@ func prepare(dir string) error {
 	if err := os.CopyFS(filepath.Join(dir, "docs/images"), os.DirFS("docs/images")); err != nil {
 		return err
 	}
+	if err := writeRedirects(filepath.Join(dir, "docs"), pages); err != nil {
+		return err
+	}
 	return write(filepath.Join(dir, "mkdocs.yml"), string(settings)+nav)
 }
 

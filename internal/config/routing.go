@@ -13,7 +13,7 @@ import (
 )
 
 // Routing says what becomes of the events of one source: an outbox table, or the logical messages with one prefix. For logical messages,
-// "column" means a member of the message. docs/guides/records.md has an example of each option.
+// "column" means a member of the message. docs/guides/records.md describes the options.
 type Routing struct {
 	Columns Columns `yaml:"columns"`
 	// Topic is the name of the topic, with the placeholders of [route.ParseTemplate]. Default outbox.event.{aggregatetype}.

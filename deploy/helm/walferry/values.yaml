@@ -4,7 +4,7 @@ config: {}
 # Secrets that exist in the namespace. Each key is a file in all pods: /run/secrets/NAME/KEY.
 secrets: []
 
-# As in a container, for all pods: for ${NAME} in config, and for OTEL_* (docs/guides/traces.md).
+# As in a container, for all pods: for ${NAME} in config, and for OTEL_* (docs/guides/operate.md).
 env: []
 envFrom: []
 

@@ -7,7 +7,7 @@ import (
 	"github.com/walferry/walferry/internal/ops/shape"
 )
 
-// framework is what the names of columns alone do not say about the outbox of a library. docs/guides/tables.md lists the same.
+// framework is what the names of columns alone do not say about the outbox of a library. docs/guides/tables.md names the same ones.
 type framework struct {
 	columns        string // simplified names that identify it
 	topic, headers string // its names for these columns

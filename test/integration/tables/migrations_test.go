@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"cmp"
 	"os"
 	"regexp"
 	"strings"
@@ -69,7 +70,8 @@ func TestTheStepsOfMigrations(t *testing.T) {
 				d := newSite(t, admin)
 				d.Do(0, "checkpoint save start")
 				withBacklog(d).Exec(block("sql"))
-				list(d, "", strings.ReplaceAll(block("yaml"), "\n", ", "))
+				edited := cmp.Or(block("yaml"), "table: public.outbox") // without a block, the entry stays as it is
+				list(d, "", strings.ReplaceAll(edited, "\n", ", "))
 				entry := d.Cfg.Databases[0].Outbox[0]
 				d.Exec("ALTER TABLE " + entry.Table + " ADD IF NOT EXISTS type text")
 				eventIn(d, entry.Table, entry.Columns[decode.RolePayload], "3")
