@@ -25,7 +25,7 @@ func nameOf(cmd *cobra.Command) string {
 }
 
 func TestHelp(t *testing.T) {
-	root := walferry(t).exits(0).says("\n  walferry init\n", "\nSet up:\n  config ", "\nExit codes:\n", "\n  66  ")
+	root := walferry(t).exits(0).says("\n  walferry init\n", "[flags]\n\nEveryday commands:\n  config ", "\nExit codes:\n", "\n  66  ")
 	if again := walferry(t, "--help").exits(0); again.stdout != root.stdout {
 		t.Error("walferry and walferry --help differ")
 	}

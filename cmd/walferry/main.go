@@ -72,11 +72,13 @@ func rootCommand() *cobra.Command {
 	root.SetVersionTemplate(versionText())
 	root.SetFlagErrorFunc(flagError)
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) { printRaw(cmd.OutOrStdout(), helpText(cmd)) })
-	addGroup(root, "Set up", configCommand(), initCommand(), routeCommand(), shadowCommand(), switchCommand())
-	addGroup(root, "Run", runCommand(), reloadCommand(), pauseCommand(), resumeCommand())
-	addGroup(root, "Inspect", statusCommand(), doctorCommand(), healthcheckCommand(), findCommand(), tailCommand(), auditCommand(), reconcileCommand())
-	addGroup(root, "Repair and resend", repairCommand(), replayCommand(), dlqCommand(), recoverCommand(), checkpointCommand())
-	addGroup(root, "Clean up", pruneCommand(), settleCommand(), dropCommand())
+	addGroup(root, "Everyday commands",
+		configCommand(), initCommand(), runCommand(), reloadCommand(),
+		statusCommand(), doctorCommand(), tailCommand(), findCommand(),
+		dlqCommand(), repairCommand(), replayCommand(), pruneCommand())
+	addGroup(root, "Set up and remove", routeCommand(), shadowCommand(), switchCommand(), dropCommand())
+	addGroup(root, "Control and check", pauseCommand(), resumeCommand(), healthcheckCommand(), auditCommand(), reconcileCommand())
+	addGroup(root, "Special repairs", recoverCommand(), checkpointCommand(), settleCommand())
 	addGroup(root, "Other", versionCommand(), poisonCommand(), idleCommand())
 	root.SetHelpCommandGroupID("Other")
 	root.SetCompletionCommandGroupID("Other")
