@@ -80,7 +80,41 @@ func TestAFillingSlotInABrowser(t *testing.T) {
 		"<code>SELECT pg_terminate_backend("+pid+")</code>", "<td>"+s.Name+".order</td><td>1</td>", "0 open")
 }
 
-// With -images, this test takes the pictures of the documentation.
+// With -images, this test takes the pictures of the README.
+func TestAHealthyDeploymentInABrowser(t *testing.T) {
+	t.Parallel()
+	pg := limited(t)
+	s := &scene{Site: site.On(t, pg)}
+	s.Exec("CREATE DATABASE shop")
+	s.DSN = pg.DSN("shop")
+	s.Configure(fmt.Sprintf(`sink: {%s}
+databases:
+  - {name: shop, dsn: '$DSN', slot: shop, publication: p, audit: true, retain: {max_bytes: 16MiB},
+     outbox: [{table: outbox, time_column: created_at}]}`, brokers.JetStream(s.Site).Keys().Sink))
+	s.Do(0, "init")
+	leader := s.Run()
+	awaitText(t, leader, "/readyz", "shop ready role=leader")
+	s.Run()
+	s.Load(site.InsertOutbox, 40)
+	awaitText(t, leader, "/", "Flowing", "<td>standby</td>")
+	site.Await(t, "a green page", func() error {
+		document := render(t, leader)
+		isGreen := strings.Contains(document, `class="good"`) && !strings.Contains(document, `class="bad"`)
+		if !isGreen {
+			return errors.New("the page is not green")
+		}
+		return nil
+	})
+	if *images != "" {
+		<-time.After(time.Minute) // for the charts
+		awaitText(t, leader, "/", "verified up to")
+		for scheme, name := range []string{"healthy-dark.png", "healthy.png"} {
+			render(t, leader, "--window-size=1200,640", "--screenshot="+filepath.Join(*images, name), fmt.Sprint("--blink-settings=preferredColorScheme=", scheme))
+		}
+	}
+}
+
+// With -images, this test takes the picture of the manual.
 func TestADeploymentInABrowser(t *testing.T) {
 	t.Parallel()
 	pg := limited(t)
@@ -117,9 +151,7 @@ databases:
 	if *images != "" {
 		<-time.After(15 * time.Second)
 		awaitText(t, leader, "/", "verified up to")
-		for scheme, name := range []string{"status-dark.png", "status.png"} {
-			render(t, leader, "--window-size=1200,1540", "--screenshot="+filepath.Join(*images, name), fmt.Sprint("--blink-settings=preferredColorScheme=", scheme))
-		}
+		render(t, leader, "--window-size=1200,1540", "--screenshot="+filepath.Join(*images, "status.png"), "--blink-settings=preferredColorScheme=1")
 	}
 
 	// An audit cannot judge a minute that gets rows meanwhile. Its result is steady once it has verified the last row.

@@ -53,8 +53,18 @@ func newReader(t *testing.T) *reader {
 	r.db, err = pgx.Connect(t.Context(), pg.DSN("shop"))
 	r.check(err)
 	t.Cleanup(func() { _ = r.db.Close(t.Context()) })
-	r.env = []string{"PATH=" + toolsOfTheQuickStart(t), "DSN=" + pg.DSN("shop"), "KAFKA=" + kafka.Addr(), "WALFERRY_ADMIN_LISTEN=" + servers.HeldAddr(t)}
+	r.env = []string{"PATH=" + pathWithWalferry(t), "DSN=" + pg.DSN("shop"), "KAFKA=" + kafka.Addr(), "WALFERRY_ADMIN_LISTEN=" + servers.HeldAddr(t)}
 	return r
+}
+
+// pathWithWalferry returns a PATH that begins with the binary under test.
+func pathWithWalferry(t *testing.T) string {
+	t.Helper()
+	bin := t.TempDir()
+	if err := os.Symlink(site.Binary(t), filepath.Join(bin, "walferry")); err != nil {
+		t.Fatal(err)
+	}
+	return bin + string(os.PathListSeparator) + os.Getenv("PATH")
 }
 
 func (r *reader) check(err error) {
@@ -74,6 +84,35 @@ func (r *reader) shell(command string) *exec.Cmd {
 	cmd := exec.Command("bash", "-c", command)
 	cmd.Dir, cmd.Env = r.dir, r.env
 	return cmd
+}
+
+// run runs commands, each of which must succeed.
+func (r *reader) run(script string) {
+	r.Helper()
+	site.Launch(r.T, r.shell("set -e\n"+script), io.Discard).Exit(0)
+}
+
+// section returns the text of a page under a heading.
+func (r *reader) section(page, heading string) string {
+	r.Helper()
+	_, text, found := strings.Cut(page, "\n## "+heading+"\n")
+	if !found {
+		r.Fatalf("found no section %q", heading)
+	}
+	text, _, _ = strings.Cut(text, "\n## ")
+	return text
+}
+
+// blocks returns the blocks of code in a language. Their number is checked, so that a new one is not left untested.
+func (r *reader) blocks(text, language string, want int) (code []string) {
+	r.Helper()
+	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(text, -1) {
+		code = append(code, match[1])
+	}
+	if len(code) != want {
+		r.Fatalf("got %d blocks of %s, want %d, in:\n%s", len(code), language, want, text)
+	}
+	return code
 }
 
 func (r *reader) follow(steps *regexp.Regexp, text string) {
