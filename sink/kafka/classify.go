@@ -48,7 +48,7 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 	case isAny(err, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID, // the next session checks whether the topic was deleted
 		kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, kerr.InvalidProducerEpoch, kerr.ProducerFenced, kerr.InvalidProducerIDMapping,
 		kerr.SaslAuthenticationFailed, // worth a retry, because the next session reloads the credentials
-		kgo.ErrRecordTimeout, kgo.ErrRecordRetries, context.Canceled):
+		kgo.ErrRecordTimeout, kgo.ErrRecordRetries, errNotCreated, context.Canceled):
 		return sink.Retry, "", true
 	}
 	return "", "", false

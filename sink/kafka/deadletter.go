@@ -28,7 +28,7 @@ func (k *Sink) PublishDeadLetter(ctx context.Context, letter *kgo.Record, ev *de
 	topic := k.topics[letter.Topic]
 	if topic == nil {
 		var err error
-		if topic, err = k.ensureTopic(ctx, ev, letter.Topic); err != nil {
+		if topic, err = k.ensureTopic(ctx, ev, letter.Topic, true); err != nil {
 			return err
 		}
 	}

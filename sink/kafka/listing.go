@@ -34,6 +34,7 @@ type topicFacts struct {
 	id         kadm.TopicID
 	partitions int
 	configs    map[string]string // nil if they are not known
+	created    *kafka.NewTopic   // nil unless the sink has just created it
 }
 
 // listed returns a topic of the listing, or nil if the caller has to ask the brokers itself.

@@ -155,14 +155,20 @@ func (k *Sink) FindLosses(ctx context.Context) error {
 	return err
 }
 
+// topicEnds is a copy of a topic's ID and acknowledged end offsets.
+type topicEnds struct {
+	id   string
+	next []int64
+}
+
 // ends returns a copy of the acknowledged end offsets of all topics that have any.
-func (t *Topics) ends() map[string]topic {
+func (t *Topics) ends() map[string]topicEnds {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	all := map[string]topic{}
+	all := map[string]topicEnds{}
 	for name, ends := range t.byName {
 		if ends.saved().HasEvents() {
-			all[name] = topic{id: ends.id, next: slices.Clone(ends.next)}
+			all[name] = topicEnds{id: ends.id, next: slices.Clone(ends.next)}
 		}
 	}
 	return all
@@ -170,7 +176,7 @@ func (t *Topics) ends() map[string]topic {
 
 // compare returns the present ID of each topic in known that was deleted, or "" if it has none. For the other topics, it returns a Loss for each
 // partition whose end offset on the broker is lower than the acknowledged one. replaced is valid even with an error.
-func (k *Sink) compare(ctx context.Context, known map[string]topic) (replaced map[string]string, lower []Loss, err error) {
+func (k *Sink) compare(ctx context.Context, known map[string]topicEnds) (replaced map[string]string, lower []Loss, err error) {
 	ids, err := kafka.TopicIDs(ctx, k.client, slices.Collect(maps.Keys(known)))
 	replaced = map[string]string{}
 	var same []string

@@ -83,7 +83,7 @@ func (k *Sink) screen(ctx context.Context, ev *decode.Event, r *record) error {
 	}
 	if time.Since(t.limitsRead) > limitsKnownFor || t.limits.partitions == 0 {
 		before := t.limits
-		now, err := k.ensureTopic(ctx, ev, r.Topic)
+		now, err := k.ensureTopic(ctx, ev, r.Topic, true)
 		if err != nil {
 			return err
 		}

@@ -54,9 +54,13 @@ type Sink struct {
 	expired context.Context // an already canceled context, which lets sendDue flush the client without waiting
 	router  *route.Router
 	next    route.Message     // scratch message from which Publish builds each Kafka record
-	topics  map[string]*topic // the topics that this sink has verified to exist
+	topics  map[string]*topic // the topics that this sink has verified to exist, or has gathered
 	listing listing
 	batches sync.Map // max.message.bytes by topic, as int32, if it is known
+
+	model     model
+	gathering atomic.Pointer[gathering] // nil unless topics wait for their creation
+	turn      chan struct{}             // a mutex, see takeTurn; waiting for a sync.Mutex would stop the fake clock in simulations
 
 	failed   atomic.Pointer[sink.PublishError] // the first failure; nothing is published after it
 	lastAck  atomic.Pointer[time.Time]         // time of the latest produce response or transaction commit
@@ -113,6 +117,7 @@ func newSink(ctx context.Context, cfg Config) *Sink {
 	cfg.Create.Recent = new(kafka.RecentReplicas)
 	k := &Sink{
 		cfg: cfg, close: func() {}, expired: expired, router: route.New(cfg.Route), records: pool{keep: cfg.MaxBuffered}, topics: map[string]*topic{},
+		turn: make(chan struct{}, 1),
 	}
 	k.records.finish = k.finish
 	k.endWatch = func() {}
@@ -140,15 +145,18 @@ func (k *Sink) Publish(ctx context.Context, ev *decode.Event, at time.Time, done
 	return nil
 }
 
-// produce hands r to the client.
+// produce hands r to the client, or holds it back until its topic exists.
 func (k *Sink) produce(ctx context.Context, r *record) {
 	if k.cfg.Waiting != nil {
 		k.watch(ctx, r)
 	}
+	if r.topic.awaits.Load() != nil && k.hold(ctx, r) {
+		return
+	}
 	k.client.Produce(ctx, &r.Record, r.promise)
 }
 
-// fill makes r the record of ev, and checks that its topic exists and accepts it.
+// fill makes r the record of ev, and checks that its topic exists, or is gathered, and accepts it.
 func (k *Sink) fill(ctx context.Context, r *record, ev *decode.Event) (err error) {
 	k.next.Buffer = r.bytes
 	if err := k.router.Fill(ctx, &k.next, ev); err != nil {
@@ -157,7 +165,7 @@ func (k *Sink) fill(ctx context.Context, r *record, ev *decode.Event) (err error
 	SetRecord(&r.Record, &k.next, r.headers[:])
 	r.bytes, r.position, r.source = k.next.Buffer, ev.Position, ev.Source
 	if r.topic = k.topics[r.Topic]; r.topic == nil {
-		if r.topic, err = k.ensureTopic(ctx, ev, r.Topic); err != nil {
+		if r.topic, err = k.firstUse(ctx, ev, &r.Record); err != nil {
 			return err
 		}
 	}
@@ -230,6 +238,9 @@ func (k *Sink) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, e2e kgo.BrokerE2E) {
 // FlushLinger implements sink.Sink. If a produce request is in flight, buffered records wait for its response, but no longer than Config.Linger. This
 // lets batches form while the brokers are busy.
 func (k *Sink) FlushLinger() {
+	if g := k.gathering.Load(); g != nil {
+		g.hurry()
+	}
 	if k.cfg.Linger == 0 {
 		return
 	}
@@ -247,6 +258,11 @@ func (k *Sink) sendDue() {
 
 // Flush implements sink.Sink. A transactional sink waits only for the brokers' acknowledgements, because its done callbacks run at commit.
 func (k *Sink) Flush(ctx context.Context) error {
+	if g := k.gathering.Load(); g != nil {
+		if err := g.await(ctx); err != nil {
+			return err
+		}
+	}
 	if err := k.client.Flush(ctx); err != nil {
 		return fmt.Errorf("wait for Kafka's acknowledgements: %w", err)
 	}
@@ -264,5 +280,9 @@ func (k *Sink) Failed() error {
 // Close implements sink.Sink. It does not close a Kafka client that the caller supplied through Sink.Use.
 func (k *Sink) Close() {
 	k.endWatch()
+	if g := k.gathering.Load(); g != nil {
+		g.cancel()
+		defer func() { <-g.done }() // after the client is closed, which ends a handshake too
+	}
 	k.close()
 }

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -38,6 +39,8 @@ type topic struct {
 	id   string // Kafka's topic ID, which changes if the topic is recreated; "" with brokers before 2.8
 	used bool   // this process has sent events to the topic
 
+	awaits atomic.Pointer[gathering] // not nil while the topic's records are held back
+
 	// maxAge is how old a Kafka record's timestamp may be when it is produced to this topic. Only the publishing goroutine uses it.
 	maxAge      time.Duration
 	maxAgeUntil time.Time // when the cached maxAge expires
@@ -54,11 +57,13 @@ type topic struct {
 // NewTopics returns an empty Topics.
 func NewTopics() *Topics { return &Topics{Found: make(chan struct{}, 1), byName: map[string]*topic{}} }
 
-// Names returns the sorted names of all tracked topics.
+// Names returns the sorted names of all tracked topics, except those that only wait for their creation.
 func (t *Topics) Names() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.Sorted(maps.Keys(t.byName))
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(t.byName)), func(name string) bool {
+		return !t.byName[name].used && len(t.byName[name].next) == 0
+	})
 }
 
 // used reports whether this process has sent events to a topic.
@@ -69,16 +74,23 @@ func (t *Topics) used(name string) bool {
 	return found != nil && found.used
 }
 
-// use marks a topic as used by this process and returns its state. If the topic's ID has changed, its events are lost.
-func (t *Topics) use(name string, id kadm.TopicID) *topic {
+// track returns the state of a topic that may not exist yet.
+func (t *Topics) track(name string) *topic {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	found, text := cmp.Or(t.byName[name], &topic{}), kafka.IDText(id)
-	if found.id != text && found.id != "" && text != "" {
-		t.replace(name, found, text)
+	t.byName[name] = cmp.Or(t.byName[name], &topic{})
+	return t.byName[name]
+}
+
+// use marks a topic as used by this process and returns its state. If the topic's ID has changed, its events are lost.
+func (t *Topics) use(name, id string) *topic {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	found := cmp.Or(t.byName[name], &topic{})
+	if found.id != id && found.id != "" && id != "" {
+		t.replace(name, found, id)
 	}
-	t.byName[name], found.id, found.used = found, cmp.Or(text, found.id), true
-	found.maxAgeUntil = time.Time{}
+	t.byName[name], found.id, found.used = found, cmp.Or(id, found.id), true
 	return found
 }
 
@@ -90,11 +102,15 @@ func DeadLetterTopic(name string) kafka.NewTopic {
 }
 
 // ensureTopic makes sure that an event's topic exists before the first record is produced to it. kgo's auto-creation is not used, because it would
-// silently recreate a deleted topic.
-func (k *Sink) ensureTopic(ctx context.Context, ev *decode.Event, name string) (*topic, error) {
+// silently recreate a deleted topic. Without create, a missing topic is an error whatever Config.Create allows.
+func (k *Sink) ensureTopic(ctx context.Context, ev *decode.Event, name string, create bool) (*topic, error) {
+	if err := k.awaitClaim(ctx, name); err != nil {
+		return nil, err
+	}
+	defer k.takeTurn()()
 	ctx, cancel := context.WithTimeout(ctx, topicTimeout)
 	defer cancel()
-	found, read, err := k.findOrCreate(ctx, name)
+	found, read, err := k.findOrCreate(ctx, name, create)
 	if errors.Is(err, kerr.InvalidTopicException) && !slices.Contains(k.cfg.Route.Reserved, name) { // for example, the name collides with a topic that differs only in "." versus "_"
 		return nil, &route.PoisonError{EventRef: route.Ref(ev, name), Kind: route.Unroutable, Reason: err.Error()}
 	}
@@ -105,21 +121,41 @@ func (k *Sink) ensureTopic(ctx context.Context, ev *decode.Event, name string) (
 	if err != nil {
 		return nil, &sink.TopicError{PublishError: sink.PublishError{EventRef: route.Ref(ev, name), Err: err}}
 	}
-	if id := kafka.IDText(found.id); id != "" && k.cfg.Using != nil {
+	t, err := k.use(ctx, name, kafka.IDText(found.id))
+	if err != nil {
+		return nil, err
+	}
+	if found.created != nil && k.cfg.PartitionsFrom == nil && !slices.Contains(k.cfg.Route.Reserved, name) {
+		k.model = model{NewTopic: *found.created, at: read, limits: l}
+	}
+	t.awaits.Store(nil) // an earlier sink may have gathered it in vain
+	t.maxAgeUntil = time.Time{}
+	k.remember(name, t, l, read)
+	return t, nil
+}
+
+// use notes the ID of a topic, which must happen before its first record is produced.
+func (k *Sink) use(ctx context.Context, name, id string) (*topic, error) {
+	if id != "" && k.cfg.Using != nil {
 		if err := k.cfg.Using(ctx, name, id); err != nil {
 			return nil, err
 		}
 	}
+	return k.cfg.Topics.use(name, id), nil
+}
+
+// remember makes t the topic of the next records with this name. read is when its limits were read.
+func (k *Sink) remember(name string, t *topic, l limits, read time.Time) {
 	if l.maxBatch > 0 {
 		k.batches.Store(name, l.maxBatch)
 	}
-	t := k.cfg.Topics.use(name, found.id)
-	k.topics[name], t.limits, t.limitsRead = t, l, read
-	return t, nil
+	k.topics[name] = t
+	t.limits = l
+	t.limitsRead = read
 }
 
 // findOrCreate returns what the brokers say of a topic, and when they said it. A topic that the sink knows already is looked up anew.
-func (k *Sink) findOrCreate(ctx context.Context, name string) (topicFacts, time.Time, error) {
+func (k *Sink) findOrCreate(ctx context.Context, name string, mayCreate bool) (topicFacts, time.Time, error) {
 	if k.topics[name] == nil {
 		if found := k.listed(ctx, name, k.cfg.Screen); found != nil {
 			return *found, k.listing.at, nil
@@ -133,12 +169,19 @@ func (k *Sink) findOrCreate(ctx context.Context, name string) (topicFacts, time.
 		wanted.PartitionsFrom = k.cfg.PartitionsFrom(name)
 	}
 	create, vanished := k.cfg.Create, k.cfg.Topics.used(name)
-	create.Allowed = create.Allowed && !vanished
+	create.Allowed = create.Allowed && mayCreate && !vanished
+	var created *kafka.NewTopic
+	create.Created = func(t kafka.NewTopic) {
+		created = &t
+		if k.cfg.Create.Created != nil {
+			k.cfg.Create.Created(t)
+		}
+	}
 	found, err := kafka.EnsureTopic(ctx, k.client, wanted, create)
 	if missing, ok := errors.AsType[*kafka.MissingTopicError](err); ok {
 		missing.Vanished = vanished
 	}
-	return topicFacts{id: found.TopicID, partitions: len(found.Partitions)}, time.Now(), err
+	return topicFacts{id: found.TopicID, partitions: len(found.Partitions), created: created}, time.Now(), err
 }
 
 const (

@@ -56,6 +56,13 @@ func defaultReplicas(ctx context.Context, client *kgo.Client, brokers int, recen
 
 // request asks the brokers to create the topic with one configuration, or with dryRun whether they would.
 func (t *NewTopic) request(ctx context.Context, client *kgo.Client, config TopicConfig, dryRun bool) (kadm.CreateTopicResponse, error) {
+	responses, err := t.requestAll(ctx, client, config, dryRun, []string{t.Name})
+	response, missing := responses.On(t.Name, nil)
+	return response, cmp.Or(err, missing, response.Err)
+}
+
+// requestAll is request for topics that differ from t only in their names.
+func (t *NewTopic) requestAll(ctx context.Context, client *kgo.Client, config TopicConfig, dryRun bool, names []string) (kadm.CreateTopicResponses, error) {
 	const brokerDefault = -1
 	admin := kadm.NewClient(client)
 	send := admin.CreateTopics
@@ -67,9 +74,7 @@ func (t *NewTopic) request(ctx context.Context, client *kgo.Client, config Topic
 		key, value, _ := strings.Cut(option, "=")
 		values[key] = &value
 	}
-	responses, err := send(ctx, cmp.Or(t.Partitions, brokerDefault), t.Replicas, values, t.Name)
-	response, missing := responses.On(t.Name, nil)
-	return response, cmp.Or(err, missing, response.Err)
+	return send(ctx, cmp.Or(t.Partitions, brokerDefault), t.Replicas, values, names...)
 }
 
 func isRefusal(err error) bool {

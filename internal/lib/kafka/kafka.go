@@ -81,6 +81,9 @@ type Creation struct {
 	DryRun     bool            // only ask the brokers whether they would create the topic
 	Created    func(NewTopic)  // if not nil, it is called with each topic that was created
 	Recent     *RecentReplicas // may be nil
+	// Together lets a sink create several topics with one request. Another goroutine then calls Created and the sink's Using, serially. If that
+	// request fails, only the next sink tells why, so the caller must be one that retries.
+	Together bool
 }
 
 // NewTopic is a topic to create.

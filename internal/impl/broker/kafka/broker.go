@@ -54,6 +54,7 @@ func (b Broker) SinkConfig(cfg broker.Config) kafkasink.Config {
 		Compression: compression(b.Kafka.Compression), Linger: b.Kafka.Linger, Partitioner: b.Kafka.Partitioner, MaxBufferedRecords: b.MaxRecords,
 		MaxRequest: int(b.Kafka.MaxRequest),
 	}
+	k.Create.Together = cfg.Resumes
 	if cfg.Using != nil {
 		k.Using = func(ctx context.Context, topic, id string) error {
 			return cfg.Using(ctx, broker.Identity{Name: topic, ID: id})
