@@ -39,6 +39,8 @@ type Watch struct {
 	Matched func(ctx context.Context, before, now *Publication) error
 	// Verified, if not nil, is called after each successful check of the catalog, with the connection, for further queries of the catalog.
 	Verified func(context.Context, *pgx.Conn)
+	// Polled, if not nil, is like Verified, but is also called after a poll that has found the catalog unchanged.
+	Polled func(context.Context, *pgx.Conn)
 
 	known *Publication // as of the last poll
 
@@ -99,6 +101,9 @@ func (w *Watch) check(ctx context.Context) error {
 		if w.Verified != nil {
 			w.Verified(ctx, w.Conn)
 		}
+	}
+	if err == nil && w.Polled != nil {
+		w.Polled(ctx, w.Conn)
 	}
 	busy := cmp.Or(w.Stream.Server.SenderTimeout, silenceDefault) / 3 // poll often enough for Feedback to know whether the walsender is busy
 	due, cancel := context.WithTimeout(ctx, min(w.Interval, busy))

@@ -68,7 +68,7 @@ func (s *session) open(ctx context.Context) error {
 	s.watch = &replication.Watch{
 		Conn: sql, Stream: s.stream, Connect: s.DB.ConnectSQL, Interval: WatchInterval, Grace: s.DB.Database.ShutdownGrace,
 		Report: s.reportSlot, Checked: s.updateChecks, Connected: func(yes bool) { s.disconnected.Store(!yes) }, Matched: s.coverage.matched,
-		Verified: s.coverage.watchParts,
+		Verified: s.coverage.watchParts, Polled: retention{s.Runner, s}.orphanWatch(),
 	}
 	return nil
 }

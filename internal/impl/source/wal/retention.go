@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/wait"
@@ -28,32 +29,53 @@ type retention struct {
 	of *session
 }
 
-// run periodically advances the slot that keeps WAL for replays, until ctx ends. If that slot exists but this process runs without the `retain`
-// option, it is reported as orphaned. That happens if the option was turned off, or was turned on after the process started. Errors never end the
-// session.
+// run periodically advances the slot that keeps WAL for replays, if there is one, until ctx ends. Errors never end the session.
 func (s retention) run(ctx context.Context) error {
-	check, orphan := s.advanceRetention, s.DB.Database.RetentionSlot() == ""
-	if orphan {
-		check = s.checkOrphan
+	if s.DB.Database.RetentionSlot() == "" {
+		return nil
 	}
+	db := s.DB.Settings
+	db.Spares = database.NewSpares(db.Pooled)
+	defer db.Spares.Clear(ctx)
 	for ; ctx.Err() == nil; s.awaitAdvance(ctx) {
 		status := &monitor.RetentionStatus{Slot: s.DB.Database.RetentionName()}
 		checking, cancel := context.WithTimeout(ctx, advanceTimeout)
-		err := s.DB.WithSQL(checking, func(conn *pgx.Conn) error { return check(checking, conn, status) })
+		err := db.WithSQL(checking, func(conn *pgx.Conn) error { return s.advanceRetention(checking, conn, status) })
 		cancel()
-		switch {
-		case ctx.Err() != nil:
+		if ctx.Err() != nil {
 			return nil
-		case orphan && errors.Is(err, replication.ErrNoSlot):
-			status = nil // no retention slot exists; keep checking, because `walferry init` may create one
-		case orphan && status.From == "":
-			continue // the query failed, so it is unknown whether an orphaned retention slot exists
-		case err != nil:
+		}
+		if err != nil {
 			status.Problem = err.Error()
 		}
 		s.reportRetention(status)
 	}
 	return nil
+}
+
+// orphanWatch returns a function for replication.Watch.Polled. It reports a slot for replays that exists although this process runs without the
+// `retain` option. That happens if the option was turned off, or was turned on after the process started.
+func (s retention) orphanWatch() func(context.Context, *pgx.Conn) {
+	if s.DB.Database.RetentionSlot() != "" {
+		return nil
+	}
+	var checked time.Time
+	return func(ctx context.Context, conn *pgx.Conn) {
+		if time.Since(checked) < s.RetainEvery {
+			return
+		}
+		checked = time.Now()
+		ctx, cancel := context.WithTimeout(ctx, WatchInterval)
+		defer cancel()
+		status := &monitor.RetentionStatus{Slot: s.DB.Database.RetentionName()}
+		switch err := s.checkOrphan(ctx, conn, status); {
+		case errors.Is(err, replication.ErrNoSlot):
+			s.reportRetention(nil)
+		case status.From != "": // otherwise the query has failed
+			status.Problem = err.Error()
+			s.reportRetention(status)
+		}
+	}
 }
 
 // awaitAdvance waits until the retention slot is due again: after Options.RetainEvery, or sooner if much WAL is written.
