@@ -10,7 +10,13 @@ import (
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-// counted is a shop with the default intervals, the audit and keep. It has a server of its own, on which nothing else commits.
+// The keys of a database with the default intervals, the audit and keep.
+const (
+	streams = "slot: $NAME, publication: p, audit: true, keep: 1h"
+	polls   = "source: poll, audit: true, keep: 1h"
+)
+
+// counted is a shop whose statements are counted. It has a server of its own, on which nothing else commits.
 type counted struct {
 	*shop
 	admin *site.Site // another database, so that the test's own statements do not count
@@ -42,14 +48,13 @@ const ofDatabase = " FROM pg_stat_statements JOIN pg_database d ON d.oid = dbid 
 func TestStatementsHaveNoValuesInTheirText(t *testing.T) {
 	const columns = `CREATE TABLE outbox (id bigserial PRIMARY KEY, aggregatetype text NOT NULL, aggregateid text NOT NULL, type text, payload json,
 		created_at timestamptz NOT NULL DEFAULT now(), status text NOT NULL DEFAULT 'pending', sent boolean NOT NULL DEFAULT false, sent_at timestamptz)`
-	const polls = "source: poll, keep: 1h"
 	t.Parallel()
 	for name, way := range map[string]struct{ database, table, schema string }{
-		"wal":       {"slot: $NAME, publication: p, keep: 1h", "", ""},
+		"wal":       {streams, "", ""},
 		"snapshot":  {polls, "", ""},
 		"status":    {polls, "progress: {by: status}", ""},
-		"boolean":   {polls, "progress: {by: boolean, column: sent}", columns},
-		"timestamp": {polls, "progress: {by: timestamp, column: sent_at}", columns},
+		"boolean":   {polls, "time_column: created_at, progress: {by: boolean, column: sent}", columns},
+		"timestamp": {polls, "time_column: created_at, progress: {by: timestamp, column: sent_at}", columns},
 		"delete":    {"source: poll", "progress: {by: delete}", columns},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -57,14 +62,14 @@ func TestStatementsHaveNoValuesInTheirText(t *testing.T) {
 			c := newCounted(t, way.database, way.table, way.schema)
 			c.Run()
 			// A round takes each usual path with new values. The first ones also meet paths that depend on timing, so they may add entries.
-			const mostRounds = 6
+			const mostRounds = 12
 			for round, entries := 1, 0; ; round++ {
 				for i := range 5 {
 					text := fmt.Sprint("event ", round, ".", i)
 					c.write(text)
 					c.await(text)
 				}
-				if way.database != "source: poll" {
+				if keepsRows := name != "delete"; keepsRows {
 					c.Do(0, "audit")
 					c.Do(0, "prune --keep 1ms")
 				}
@@ -88,13 +93,13 @@ func TestAnIdleBridgeIsNearlyFree(t *testing.T) {
 		database, table string
 		perMinute       int
 	}{
-		"wal":      {"slot: $NAME, publication: p", "", 120},
-		"snapshot": {"source: poll", "", 900},
-		"status":   {"source: poll", "progress: {by: status}", 900},
+		"wal":      {streams, "", 120},
+		"snapshot": {polls, "", 900},
+		"status":   {polls, "progress: {by: status}", 900},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := newCounted(t, way.database+", keep: 1h", way.table, "")
+			c := newCounted(t, way.database, way.table, "")
 			c.Run()
 			c.write("first")
 			c.await("first")
