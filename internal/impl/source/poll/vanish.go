@@ -19,7 +19,7 @@ import (
 // it makes them, and Postgres counts a deletion afterwards. So whatever Postgres counts beyond the announcements was deleted by something else.
 
 // removalsEvery is how often a poller looks for rows that have vanished.
-const removalsEvery = 10 * time.Second
+const removalsEvery = 15 * time.Second
 
 // Vanished is the part of a Place that is about rows which have left the table. It outlasts a session.
 type Vanished struct {

@@ -9,9 +9,9 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// awaitEvery is how often Await looks for changes. It is a little longer than the default of checkpoint.interval, so that the looks of an idle
+// awaitEvery is how often Await looks for changes. It is longer than the default of checkpoint.interval, so that the looks of an idle
 // writer serve Await too.
-const awaitEvery = 1200 * time.Millisecond
+const awaitEvery = 1500 * time.Millisecond
 
 // Watch lets all that follow one Store share a connection, and each look for changes. The zero value is ready for use.
 type Watch struct {
