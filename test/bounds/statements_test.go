@@ -3,6 +3,7 @@ package bounds
 import (
 	"fmt"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,19 +13,20 @@ import (
 
 // The keys of a database with the default intervals, the audit and keep.
 const (
-	streams = "slot: $NAME, publication: p, audit: true, keep: 1h"
+	streams = "slot: $NAME, publication: p, audit: true, keep: 1h, retain: {max_bytes: 1GiB, max_age: 24h}"
 	polls   = "source: poll, audit: true, keep: 1h"
 )
 
 // counted is a shop whose statements are counted. It has a server of its own, on which nothing else commits.
 type counted struct {
 	*shop
+	pg    *servers.PG
 	admin *site.Site // another database, so that the test's own statements do not count
 }
 
 func newCounted(t *testing.T, database, table, schema string) counted {
 	pg := site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"shared_preload_libraries": "pg_stat_statements", "autovacuum": "off"}})
-	c := counted{newShop(site.On(t, pg)), site.On(t, pg)}
+	c := counted{newShop(site.On(t, pg)), pg, site.On(t, pg)}
 	c.admin.Exec("CREATE EXTENSION pg_stat_statements")
 	if schema != "" {
 		c.Exec(schema)
@@ -103,19 +105,15 @@ func TestAnIdleBridgeIsNearlyFree(t *testing.T) {
 			c.Run()
 			c.write("first")
 			c.await("first")
-			const (
-				sessions   = "SELECT sessions FROM pg_stat_database WHERE datname = $1"
-				statements = "SELECT sum(calls)" + ofDatabase
-			)
-			// After a start, the pauses between audits double, so a later window has none. Each window counts from the end of the last.
+			const statements = "SELECT sum(calls)" + ofDatabase
+			// After a start, the pauses between audits double, so a later window has none.
 			const window, mostWindows = 30 * time.Second, 8
-			opened := 0
 			for n := 1; ; n++ {
 				began, before := time.Now(), c.number(statements)
 				<-time.After(window)
 				rate := float64(c.number(statements)-before) / time.Since(began).Minutes()
-				if n == 2 { // Postgres has counted the sessions of the first audits by now
-					opened = c.number(sessions)
+				if n == 2 { // each task has run by now. Postgres logs whom it refuses, and its counter of sessions would miss walsenders
+					c.admin.Exec("ALTER DATABASE " + c.Name + " ALLOW_CONNECTIONS false")
 				}
 				if n > 2 && rate <= float64(way.perMinute) {
 					t.Logf("%.0f statements a minute, on %d connections", rate, c.number("SELECT count(*) FROM pg_stat_activity WHERE datname = $1"))
@@ -125,9 +123,10 @@ func TestAnIdleBridgeIsNearlyFree(t *testing.T) {
 					t.Fatalf("got %.0f statements a minute, want at most %d", rate, way.perMinute)
 				}
 			}
-			if now := c.number(sessions); now != opened {
-				t.Errorf("it has opened %d connections while it was idle", now-opened)
+			if n := strings.Count(c.pg.Log(), "is not currently accepting connections"); n > 0 {
+				t.Errorf("it has tried to open %d connections while it was idle", n)
 			}
+			c.admin.Exec("ALTER DATABASE " + c.Name + " ALLOW_CONNECTIONS true")
 			c.write("second")
 			c.await("second")
 		})

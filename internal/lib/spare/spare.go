@@ -80,8 +80,9 @@ func (p *Pool) pop() *pgx.Conn {
 	if len(p.idle) == 0 {
 		return nil
 	}
-	conn := p.idle[0]
-	p.idle = p.idle[1:]
+	last := len(p.idle) - 1
+	conn := p.idle[last]
+	p.idle = p.idle[:last]
 	return conn
 }
 

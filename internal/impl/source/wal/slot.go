@@ -69,7 +69,7 @@ func (s Slot) Verify(ctx context.Context, conn *pgx.Conn) (m source.Moment, _ st
 	if err != nil {
 		return m, nil, err
 	}
-	timelines, err := replication.ReadTimelines(ctx, conn.Config(), server)
+	timelines, err := readTimelines(ctx, conn, server)
 	if err != nil {
 		return m, nil, err
 	}
@@ -79,6 +79,19 @@ func (s Slot) Verify(ctx context.Context, conn *pgx.Conn) (m source.Moment, _ st
 		Start: slot.ConfirmedFlush, WALEnd: now.SnapshotLSN, Membership: publication.Membership,
 	})
 	return source.Moment{Snapshot: slot.Snapshot, LSN: slot.SnapshotLSN}, values, err
+}
+
+// readTimelines remembers its result with conn, because it needs a replication connection. The history of one server's timeline never changes.
+func readTimelines(ctx context.Context, conn *pgx.Conn, server replication.Server) (replication.Timelines, error) {
+	known, key := conn.PgConn().CustomData(), fmt.Sprint("wal.timelines ", server.Timeline)
+	if timelines, ok := known[key].(replication.Timelines); ok {
+		return timelines, nil
+	}
+	timelines, err := replication.ReadTimelines(ctx, conn.Config(), server)
+	if err == nil {
+		known[key] = timelines
+	}
+	return timelines, err
 }
 
 // read returns the slot, if it can be streamed.
