@@ -196,7 +196,11 @@ func (t *Table) fitsSnapshot() error {
 		return hint.Errorf(fmt.Sprintf("name such a column in order_column, or: ALTER TABLE %s %s", name, addOrder),
 			"table %s has no column %s, which counts its rows", name, order)
 	case !isInteger(seq) || !seq.NotNull || !seq.Unique:
-		return hint.Errorf("it must be an integer from a sequence, NOT NULL, with a unique index of its own", "the order column %s of table %s does not fit progress by snapshot", order, name)
+		cure := "it must be an integer from a sequence, NOT NULL, with a unique index of its own"
+		if t.partitioned() {
+			cure += ". Postgres allows that only if the table is partitioned by this column; otherwise use progress.by: status, or source: wal"
+		}
+		return hint.Errorf(cure, "the order column %s of table %s does not fit progress by snapshot", order, name)
 	case t.Subscribed:
 		return hint.Errorf("poll the table where it is written, or use progress.by: status", "a subscription writes to table %s, with the transaction IDs of another server", name)
 	}

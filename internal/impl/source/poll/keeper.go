@@ -164,16 +164,18 @@ func (p *Poller) testify(ctx, finishing context.Context) {
 		return
 	}
 	defer notes.Close()
-	for told, failed := p.witnessed, false; ; {
+	const warnAt = 2 // the first failure may only have found that an idle connection was closed
+	for told, failures := p.witnessed, 0; ; {
 		last := sleep(ctx, p.SaveEvery, nil) != nil
 		if writes := p.writes.Load(); writes != told {
 			err := p.db.testify(finishing, notes, p.lease.ID, writes)
+			failures++
 			if err == nil {
 				told = writes
-			} else if !failed {
+				failures = 0
+			} else if failures == warnAt || last && failures < warnAt {
 				p.Log.Warn().Err(err).Msg(noWitness)
 			}
-			failed = err != nil
 		}
 		if last {
 			return

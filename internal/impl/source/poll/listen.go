@@ -11,8 +11,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// listenAgain is the pause after LISTEN has failed.
-const listenAgain = 30 * time.Second
+// The pause after LISTEN has failed doubles from the first to the second.
+const listenSoon, listenLatest = time.Second, 30 * time.Second
 
 // Listen opens a connection that gets the notifications of Poll.Notify. It refuses a pooler, which would leave the LISTEN to other clients.
 func (d *Database) Listen(ctx context.Context) (*pgx.Conn, error) {
@@ -35,8 +35,17 @@ func (d *Database) Listen(ctx context.Context) (*pgx.Conn, error) {
 
 // listen wakes the reader after each notification, until ctx ends. If that fails, rows only wait for the next poll.
 func (p *Poller) listen(ctx context.Context) {
-	for said := false; p.db.Notify != "" && ctx.Err() == nil; _ = sleep(ctx, listenAgain, nil) {
+	var pause time.Duration
+	for said := false; p.db.Notify != "" && ctx.Err() == nil; _ = sleep(ctx, pause, nil) {
 		conn, err := p.db.Listen(ctx)
+		pause = min(max(2*pause, listenSoon), listenLatest)
+		if err == nil {
+			pause = listenSoon
+			if said {
+				p.Log.Info().Msg("poll.notify works again")
+			}
+			said = false
+		}
 		for err == nil {
 			wait.Wake(p.notified) // at first, for the rows from before LISTEN
 			if _, err = conn.WaitForNotification(ctx); err != nil {
