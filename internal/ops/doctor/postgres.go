@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/status"
 	"github.com/walferry/walferry/replication"
@@ -53,6 +54,9 @@ func (p *postgres) checkSource(ctx context.Context) {
 	}
 	if err != nil {
 		p.Fail("connection", "walferry cannot read events without a connection", err, "start the server, or correct the address in dsn")
+		if tooManyConnections := match.SQLState("53300"); tooManyConnections(err) {
+			p.ReplaceCure("close other connections, or raise the limit that the message names (docs/guides/providers.md)")
+		}
 		if line := missingHBA(err, p.Config); line != "" {
 			p.ReplaceCure("add a line to pg_hba.conf, above those that reject: "+line, "SELECT pg_reload_conf();")
 		}
