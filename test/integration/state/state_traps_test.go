@@ -91,7 +91,7 @@ func TestPostgresStateDoesNotFeedItself(t *testing.T) {
 			})
 			first, asked := coveringCheckpoint(w), map[string]bool{}
 			world.Await(t, "five checkpoints to be postponed", func() error {
-				asked[w.Query("SELECT concat(sum(calls)) FROM pg_stat_statements WHERE query LIKE '%select pg_try_advisory%'")] = true
+				asked[w.Query("SELECT concat(sum(calls)) FROM pg_stat_statements WHERE query LIKE '%not pg_try_advisory_xact_lock%'")] = true
 				if c := coveringCheckpoint(w); c.Pos != first.Pos && c.Time.Sub(first.Time) < 30*time.Second {
 					t.Fatalf("a checkpoint without events after %s", c.Time.Sub(first.Time))
 				}
