@@ -88,7 +88,9 @@ func planSteady(o options) ([]steadyBlock, error) {
 // steadyNames returns the contestants that the flags select.
 func (o options) steadyNames() ([]string, error) {
 	present := slices.DeleteFunc(steadyContestants(), func(name string) bool {
-		return strings.HasSuffix(name, ofBase) && o.base == "" || name == debezium && !o.peers
+		lacksBase := strings.HasSuffix(name, ofBase) && o.base == ""
+		lacksPeers := name == debezium && !o.peers
+		return lacksBase || lacksPeers
 	})
 	for _, name := range o.contestants {
 		if !slices.Contains(present, name) {
