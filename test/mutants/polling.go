@@ -14,7 +14,7 @@ var ofPolling = []mutant{
 	{
 		name:    "poll-sorts-by-xid",
 		repeats: "a window is published in the order of transaction IDs, which is not that of a key's events",
-		edits:   []edit{{poll + "window.go", `order by %[1]s + 0::bigint"`, `order by t.xid"`}},
+		edits:   []edit{{poll + "window.go", `order by %s + 0::bigint", c.from(), where, order)`, `order by t.xid", c.from(), where)`}},
 		checker: checker{"./test/sim", "TestPolling"},
 		says:    "order:",
 	},

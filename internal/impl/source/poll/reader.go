@@ -3,23 +3,16 @@ package poll
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"hash/crc32"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/replication"
 )
 
 const (
@@ -60,7 +53,8 @@ type cursor struct {
 	place   Place
 	parts   Parts // those that adopt has seen last
 	resumed bool  // the open window is that of an earlier session
-	rows    int64 // how many rows the open window has; 0 if none is open
+	rows    int64 // how many rows the open window has; 0 if none is open, or it is not measured yet
+	small   bool  // no window is open, and the last one has ended with less than a batch
 	// first and last are the values of the order column between which the rest of the open window lies.
 	first, last int64
 }
@@ -221,7 +215,8 @@ func (r *reader) readUnmarked(ctx context.Context, c *cursor, b *batch) (more bo
 		plan = alongIndex
 	}
 	plan, rest = c.inLocalZone(plan, rest+c.orderBy())
-	return r.fetch(ctx, c, b, plan, head, rest)
+	got, err := r.fetch(ctx, c, b, selection{plan: plan, head: head, rest: rest})
+	return got.more, err
 }
 
 // orderBy sorts rows that are marked. A time is the same for the rows of one transaction, so ties are broken.
@@ -245,121 +240,6 @@ func arrays(rows []rowID) (_, _, _ string) {
 		places = append(strconv.AppendInt(append(places, ','), r.place&0xffff, 10), `)"`...)
 	}
 	return fmt.Sprintf("{%s}", xmins[1:]), fmt.Sprintf("{%s}", places[1:]), fmt.Sprintf("{%s}", files[1:])
-}
-
-// fetch runs a query for up to c.limit rows, and copies as many as fit into b. It reports whether there may be more.
-func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, plan, head, rest string) (more bool, err error) {
-	columns, selected, heads := c.Query.Table.Columns, head, strings.Count(head, ",")+1
-	v := r.spare()
-	for i, col := range columns {
-		if _, exists := c.Columns[col.Name]; exists && columns.Index(col.Name) == i {
-			v.columns, selected = append(v.columns, i), selected+", "+column(col.Name)
-		}
-	}
-	b.values, v.types = v, make([]decode.Type, len(columns))
-	parts := "null"
-	if c.place.NextParts != nil && c.partitioned() {
-		parts = c.partsSQL()
-	}
-	r.rows.Large, r.rows.heads = r.Large, heads
-	defer func() { r.rows.Large = Large{} }()
-	results := r.conn.PgConn().Exec(ctx, c.reading(plan)+fmt.Sprintf("select 1 / (%s and %s::regclass::oid = %d)::int as guard, pg_current_snapshot(), %s; select %s%s limit %d",
-		r.held, literal(c.SQLName()), c.OID, parts, selected, rest, c.limit))
-	var guard [][]byte
-	sent := 0
-	for results.NextResult() {
-		switch result := results.ResultReader(); {
-		case guard != nil:
-			sent = r.copyRows(result, c, b, heads)
-		case len(result.FieldDescriptions()) > 0 && result.FieldDescriptions()[0].Name == "guard":
-			if rows := result.Read().Rows; len(rows) > 0 {
-				guard = rows[0]
-			}
-		default:
-			_, _ = result.Close() // results.Close returns the error
-		}
-	}
-	switch err := results.Close(); {
-	case err == nil:
-		more = sent == c.limit || sent > len(b.rows)
-	case guard == nil && match.SQLState("22012")(err):
-		return false, ErrLost
-	case guard == nil || !replication.CannotSend(err):
-		return false, err
-	case len(b.rows) == 0:
-		return false, r.unsendable(ctx, c, plan, "select t.tableoid, t.ctid"+rest+" limit 1", err)
-	default: // the next query begins with the row that has failed
-		more = true
-	}
-	if guard[2] != nil { // a partition that is detached now has kept its rows from this query
-		parts, err := parseParts(guard[2])
-		if err != nil {
-			return false, err
-		}
-		c.place.NextParts = c.place.NextParts.within(parts)
-	}
-	if err := r.awaitFlush(ctx, b.rows, string(guard[1])); err != nil {
-		return false, err
-	}
-	if sent > len(b.rows) {
-		c.limit = max(len(b.rows), 1)
-	} else if sent == c.limit && len(v.data) < batchBytes/2 {
-		c.limit = min(2*c.limit, r.db.Batch)
-	}
-	if len(b.rows) == 0 {
-		r.recycle(b)
-	}
-	return more, nil
-}
-
-// copyRows copies as many rows of a result as fit into b, and returns how many the server has sent. The others are read again.
-func (r *reader) copyRows(result *pgconn.ResultReader, c *cursor, b *batch, heads int) (sent int) {
-	fields, v := result.FieldDescriptions(), b.values
-	for i := heads; i < len(fields); i++ {
-		v.types[v.columns[i-heads]] = decode.Type{OID: fields[i].DataTypeOID, Modifier: fields[i].TypeModifier}
-	}
-	seed := uint64(crc32.ChecksumIEEE([]byte(c.Name())))
-	for ; result.NextRow(); sent++ {
-		if len(v.data) >= batchBytes {
-			continue
-		}
-		row, cut := cutOf(result.Values(), len(fields))
-		id := parseRowID(row[:heads])
-		name := id.name(row[heads:], cut, seed)
-		b.add(id, name, row[heads:], cut)
-	}
-	return sent
-}
-
-// unsendable names the row that Postgres has failed to send. sql selects its place, and cause is an error of replication.CannotSend.
-func (r *reader) unsendable(ctx context.Context, c *cursor, plan, sql string, cause error) error {
-	rows, err := c.query(ctx, r.conn, plan, sql)
-	if err != nil || len(rows) == 0 {
-		return cmp.Or(err, ErrChanged)
-	}
-	refused, _ := errors.AsType[*pgconn.PgError](cause)
-	return hint.Errorf("correct the row or delete it, and start walferry again: no dead letter can be made of it",
-		"Postgres cannot send the row of table %s with tableoid %s and ctid '%s' (SQLSTATE %s)", c.SQLName(), rows[0][0], rows[0][1], refused.Code)
-}
-
-// spare returns empty values, with the memory of earlier ones if there are any.
-func (p *Poller) spare() *values {
-	select {
-	case v := <-p.used:
-		return &values{data: v.data[:0], ends: v.ends[:0]}
-	default:
-		return &values{data: []byte{}} // so that no empty value is nil
-	}
-}
-
-func (p *Poller) recycle(b *batch) {
-	if cap(b.values.data) <= 4*batchBytes {
-		select {
-		case p.used <- b.values:
-		default:
-		}
-	}
-	b.values = nil
 }
 
 // newCursors starts with small batches, because the size of the rows is not known.

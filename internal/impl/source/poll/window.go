@@ -8,40 +8,101 @@ import (
 
 // readWindow reads the next rows of the open window, or of a new one.
 func (r *reader) readWindow(ctx context.Context, c *cursor, b *batch) (more bool, err error) {
-	p, order := &c.place, column(c.order())
+	expectsFew := c.small && c.place.covers(c.parts)
+	c.small = false
+	if expectsFew {
+		more, err = r.readUnmeasured(ctx, c, b)
+	} else {
+		more, err = r.readMeasured(ctx, c, b)
+	}
+	if err != nil {
+		return false, err
+	}
+	p := &c.place
+	b.window = *p
+	if n := len(b.rows); n > 0 {
+		p.After = b.rows[n-1].place
+		c.first = p.After + 1
+	}
+	if more {
+		return true, nil
+	}
+	b.closes = true
+	p.closeWindow()
+	c.small = c.rows < int64(r.db.Batch)
+	c.rows = 0
+	return c.resumed || !c.small, nil
+}
+
+// readUnmeasured opens a window and reads its first rows in one transaction. Under a steady load, these are all of its rows.
+func (r *reader) readUnmeasured(ctx context.Context, c *cursor, b *batch) (more bool, err error) {
+	p := c.place
+	p.NextParts = c.parts
+	query := c.sorted(c.At(p).inWindow("pg_current_snapshot()"))
+	query.withParts = true
+	got, err := r.fetch(ctx, c, b, query)
+	if err != nil {
+		return false, err
+	}
+	if !maps.Equal(got.parts, c.parts) { // the query was made for other partitions, or the trigger has changed
+		*b = batch{table: b.table, since: b.since}
+		return r.readMeasured(ctx, c, b)
+	}
+	p.Next = got.snapshot
+	c.place = p
+	return got.more, nil
+}
+
+// readMeasured reads the next rows of a window whose size is known, so that it can choose the plan. A small window is sorted. A large one would
+// be sorted again for each batch, so it is read along the order column.
+func (r *reader) readMeasured(ctx context.Context, c *cursor, b *batch) (more bool, err error) {
 	for open := c.rows > 0; !open; {
 		if open, err = r.openWindow(ctx, c); err != nil {
 			return false, err
 		}
 	}
-	if c.rows > 0 {
-		// A small window is found by its transaction IDs, and sorted. A large one would be sorted again for each batch, so it is read along the
-		// order column.
-		plan, where := "", c.At(*p).inWindow(literal(p.Next)+"::pg_snapshot")+fmt.Sprintf(" and %s + 0::bigint >= %d order by %[1]s + 0::bigint", order, c.first)
-		if c.rows > int64(r.db.Batch) || !p.covers(p.NextParts) {
-			plan = alongIndex
-			where = fmt.Sprintf("%s and (%s and %s) is true and %s between %d and %d order by %[4]s",
-				c.xid().visible(literal(p.Next)), c.At(*p).undone(), c.At(*p).inWindowParts(), order, c.first, c.last)
-		}
-		if more, err = r.fetch(ctx, c, b, plan, "t.xmin, "+order, " from "+c.from()+" where "+where); err != nil {
-			return false, err
-		}
+	if c.rows == 0 {
+		return false, nil
 	}
-	b.window = *p
-	if n := len(b.rows); n > 0 {
-		p.After = b.rows[n-1].place
-		more, c.first = more && p.After < c.last, p.After+1
+	p := &c.place
+	query := c.sorted(c.At(*p).inWindow(literal(p.Next)+"::pg_snapshot") + fmt.Sprintf(" and %s + 0::bigint >= %d", column(c.order()), c.first))
+	if c.rows > int64(r.db.Batch) || !p.covers(p.NextParts) {
+		query = c.alongOrder()
 	}
-	if more {
-		return true, nil
+	query.withParts = p.NextParts != nil && c.partitioned()
+	got, err := r.fetch(ctx, c, b, query)
+	if err != nil {
+		return false, err
 	}
-	b.closes, more = true, c.resumed || c.rows >= int64(r.db.Batch)
-	p.closeWindow()
-	c.rows = 0
-	return more, nil
+	if query.withParts { // a partition that is detached now has kept its rows from this query
+		p.NextParts = p.NextParts.within(got.parts)
+	}
+	reachedLast := len(b.rows) > 0 && b.rows[len(b.rows)-1].place >= c.last
+	return got.more && !reachedLast, nil
 }
 
-// openWindow takes a snapshot, unless an earlier session has left one, and measures the rest of the window that ends there. If the table has other
+// sorted selects rows by a condition on their transaction IDs, and sorts them. The addition keeps Postgres from using the order column's index.
+func (c *cursor) sorted(where string) selection {
+	order := column(c.order())
+	return selection{
+		head: "t.xmin, " + order,
+		rest: fmt.Sprintf(" from %s where %s order by %s + 0::bigint", c.from(), where, order),
+	}
+}
+
+// alongOrder selects the rest of the open window by the index of the order column.
+func (c *cursor) alongOrder() selection {
+	order := column(c.order())
+	rows := c.At(c.place)
+	return selection{
+		plan: alongIndex,
+		head: "t.xmin, " + order,
+		rest: fmt.Sprintf(" from %s where %s and (%s and %s) is true and %s between %d and %d order by %[5]s",
+			c.from(), c.xid().visible(literal(c.place.Next)), rows.undone(), rows.inWindowParts(), order, c.first, c.last),
+	}
+}
+
+// openWindow takes a snapshot, unless the window has one, and measures the rest of the window that ends there. If the table has other
 // parts than before, it only adopts those, and opens no window.
 func (r *reader) openWindow(ctx context.Context, c *cursor) (opened bool, err error) {
 	p, order := c.place, column(c.order())
