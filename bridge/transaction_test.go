@@ -78,6 +78,27 @@ func testVisibleSoon(t *testing.T, linger time.Duration) {
 	})
 }
 
+// The last events of a backlog are late, but nothing follows them that is worth waiting for.
+func TestExactlyOnceCommitsAtTheEndOfABacklog(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		r := newExactlyOnceRig(t)
+		r.start()
+		sleep(time.Second)
+		for n := range 3 { // at most one round can coincide with a regular commit
+			r.pg.Hold(0)
+			c := r.commit(outboxRow(2*n), outboxRow(2*n+1))
+			sleep(300 * time.Millisecond)
+			r.pg.Release()
+			sleep(50 * time.Millisecond)
+			if got := r.checkpoint().Pos; got != c.EndLSN {
+				t.Fatalf("the committed checkpoint is at %s soon after the end of the backlog, want %s", got, c.EndLSN)
+			}
+		}
+		r.mustHaveOnce(6)
+		r.finishAfter(time.Second)
+	})
+}
+
 // Wherever a process dies, a consumer that reads what is committed gets each event once.
 func TestExactlyOnceOverCrashes(t *testing.T) {
 	for seed := range uint64(8) {

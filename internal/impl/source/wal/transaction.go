@@ -22,6 +22,7 @@ type exactlyOnce struct {
 	kafka     *kafkasink.Sink
 	maxEvents int           // maximum number of events per Kafka transaction
 	uncut     int           // events since the last Cut, with the ignored ones, which take room in inflight too
+	sentAll   bool          // the last message was a keepalive, which Postgres sends when it has reached the end of the WAL
 	lock      chan struct{} // a mutex, full while held; waiting for a sync.Mutex would stop the fake clock in simulations
 	held      bool          // whether the session goroutine holds the lock
 	due       chan struct{} // asks checkpoint.Keeper to commit the open Kafka transaction
@@ -80,12 +81,19 @@ func (d *exactlyOnce) attach(k *checkpoint.Keeper) {
 	k.Transaction, k.Due, k.Interval = d, d.due, min(k.Interval, maxTransactionTime)
 }
 
-// receive returns the next message from Postgres. While waiting it releases d.lock, so that checkpoint.Keeper can commit the Kafka transaction.
-func (d *exactlyOnce) receive(ctx context.Context) (*replication.Message, error) {
+func (d *exactlyOnce) receive(context.Context) (*replication.Message, error) {
+	m, err := d.next()
+	d.sentAll = err == nil && m.Keepalive()
+	return m, err
+}
+
+// next returns the next message from Postgres. While waiting it releases d.lock, so that checkpoint.Keeper can commit the Kafka transaction.
+func (d *exactlyOnce) next() (*replication.Message, error) {
 	if d.held && d.stream.More() {
 		return d.stream.Receive()
 	}
-	if d.idle() {
+	backlogEnded := d.unsent && d.sentAll && !d.stream.More()
+	if d.idle() || backlogEnded {
 		d.sink.FlushLinger()
 		// Do not request a Kafka commit in the middle of a Postgres transaction, whose COMMIT is about to arrive. Otherwise its end LSN would not be
 		// checkpointed until the next Kafka transaction.
