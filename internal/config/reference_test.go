@@ -31,6 +31,8 @@ func TestReference(t *testing.T) {
 
 // readExample returns the tree of keys, each with the comment above it.
 func readExample(text string) *exampleKey {
+	// A second entry of databases has no keys of its own.
+	text = regexp.MustCompile(`(?s)  # A second destination .*?\n\n`).ReplaceAllString(text, "")
 	// An endpoint has required keys, so the example shows it in comments.
 	text = regexp.MustCompile(`(?m)^  # [- ] `).ReplaceAllString(text, "      ")
 	open, comment := []*exampleKey{{indent: -1}}, ""
@@ -57,6 +59,9 @@ func readExample(text string) *exampleKey {
 func (k *exampleKey) describe(t *testing.T, page *strings.Builder, prefix string) {
 	page.WriteString("\n| Key | Default | Description |\n|---|---|---|\n")
 	for _, key := range k.keys {
+		if key.keys != nil && key.value != "" && key.value != "[]" {
+			t.Errorf("walferry.example.yaml: %s%s has a value, but comments below it were read as its keys", prefix, key.name)
+		}
 		if key.comment == "" {
 			t.Errorf("walferry.example.yaml: add a comment to %s%s", prefix, key.name)
 		}
