@@ -62,6 +62,9 @@ func TestRoleWithoutReplicationOnAServerWithoutLogicalWAL(t *testing.T) {
 	if got := w.Query("SELECT string_agg(nspname, ',') FROM pg_namespace WHERE nspname LIKE 'walferry%'"); got != "" {
 		t.Errorf("drop has left %s", got)
 	}
+	if got := w.Query("SELECT string_agg(proname, ',') FROM pg_proc WHERE proname LIKE 'walferry%'"); got != "" {
+		t.Errorf("drop has left the functions %s", got)
+	}
 	if strings.Contains(w.Said(), password) {
 		t.Error("the password is shown")
 	}
@@ -173,4 +176,16 @@ func TestDoctorNamesTheMissingIndex(t *testing.T) {
 			t.Error(said)
 		}
 	})
+}
+
+func TestDropKeepsTheFunctionsThatAnotherTableUses(t *testing.T) {
+	t.Parallel()
+	w := toFile(site.New(t))
+	w.poll = "notify: events"
+	w.configure(bySnapshot.keys).Do(0, "init")
+	w.Exec("CREATE TABLE other (id int); CREATE TRIGGER wake AFTER INSERT ON other EXECUTE FUNCTION walferry_notify('events')")
+	w.Do(0, "drop --yes --tables")
+	if got := w.Query("SELECT string_agg(proname, ',') FROM pg_proc WHERE proname LIKE 'walferry%'"); got != "walferry_notify" {
+		t.Errorf("drop has left the functions %q, want only walferry_notify", got)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source"
@@ -157,7 +158,8 @@ func (d *dropping) findTables(ctx context.Context) error {
 		case !owned:
 			return hint.Errorf("add the --admin-dsn of its owner or of a superuser", "nothing was dropped: table %s belongs to another role than %s", t, d.ownerRole())
 		default:
-			d.removals = append(d.removals, source.DropObject(d.owner, "table "+t.String(), "all of its rows, and what writes to it will fail"))
+			drop := func(ctx context.Context) error { return poll.DropTable(ctx, d.owner, t) }
+			d.add("table "+t.String(), "all of its rows, and what writes to it will fail", drop)
 		}
 	}
 	return nil

@@ -3,6 +3,7 @@ package poll
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -11,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/replication"
 )
 
 // Removals implements source.Source.
@@ -90,4 +92,20 @@ func (s Source) doubtedMarks(ctx context.Context, conn *pgx.Conn) (*Table, error
 		}
 	}
 	return nil, nil
+}
+
+// DropTable drops an outbox table. It also drops the functions of polling's triggers on it, unless another table uses them or another role owns them.
+func DropTable(ctx context.Context, conn *pgx.Conn, t replication.Table) error {
+	_, err := conn.Exec(ctx, "do "+literal(fmt.Sprintf(`declare functions oid[]; unused regprocedure;
+	begin
+		select array_agg(tgfoid) into functions from pg_catalog.pg_trigger join pg_catalog.pg_proc p on p.oid = tgfoid
+			where tgrelid = %s::regclass and tgname in (%s, %s) and starts_with(proname, tgname);
+		drop table %s;
+		for unused in select oid from pg_catalog.pg_proc p where oid = any(functions) and pg_has_role(proowner, 'usage')
+			and not exists (select from pg_catalog.pg_trigger where tgfoid = p.oid)
+		loop
+			execute 'drop function ' || unused;
+		end loop;
+	end`, literal(t.String()), literal(stampTrigger), literal(notifyTrigger), t)))
+	return err
 }
