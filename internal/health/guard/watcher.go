@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/lib/spare"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -276,8 +277,6 @@ func (w *Watcher) disconnect(ctx context.Context) {
 	if w.conn == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-	defer cancel()
-	_ = w.conn.Close(ctx) // it has only read
+	spare.Disconnect(ctx, w.conn)
 	w.conn = nil
 }

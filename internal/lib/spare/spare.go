@@ -41,7 +41,7 @@ func (p *Pool) Take(ctx context.Context, connect func() (*pgx.Conn, error)) (*pg
 		if answers(ctx, conn) {
 			return conn, nil
 		}
-		disconnect(ctx, conn)
+		Disconnect(ctx, conn)
 		p.Clear(ctx) // the others took the same way
 	}
 	conn, err := connect()
@@ -63,14 +63,14 @@ func (p *Pool) Take(ctx context.Context, connect func() (*pgx.Conn, error)) (*pg
 // Put takes back a connection from Take. It closes that unless it can be used again and the server has room for it.
 func (p *Pool) Put(ctx context.Context, conn *pgx.Conn) {
 	if p == nil || !reset(ctx, conn) || !p.push(conn) {
-		disconnect(ctx, conn)
+		Disconnect(ctx, conn)
 	}
 }
 
 // Clear closes the idle connections.
 func (p *Pool) Clear(ctx context.Context) {
 	for conn := p.pop(); conn != nil; conn = p.pop() {
-		disconnect(ctx, conn)
+		Disconnect(ctx, conn)
 	}
 }
 
@@ -115,7 +115,8 @@ func reset(ctx context.Context, conn *pgx.Conn) (keep bool) {
 	return err == nil && string(results[len(results)-1].Rows[0][0]) == "t"
 }
 
-func disconnect(ctx context.Context, conn *pgx.Conn) {
+// Disconnect closes a connection, also after ctx has ended. It waits at most a second for the server.
+func Disconnect(ctx context.Context, conn *pgx.Conn) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	_ = conn.Close(ctx) // Postgres rolls back what is not committed

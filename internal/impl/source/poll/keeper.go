@@ -170,10 +170,12 @@ func (p *Poller) testify(ctx, finishing context.Context) {
 		if writes := p.writes.Load(); writes != told {
 			err := p.db.testify(finishing, notes, p.lease.ID, writes)
 			failures++
+			repeated := failures == warnAt
+			endsUnreported := last && failures < warnAt
 			if err == nil {
 				told = writes
 				failures = 0
-			} else if failures == warnAt || last && failures < warnAt {
+			} else if repeated || endsUnreported {
 				p.Log.Warn().Err(err).Msg(noWitness)
 			}
 		}

@@ -74,12 +74,6 @@ func (d *Database) connect(ctx context.Context, rows *abridger) (*pgx.Conn, erro
 	return replication.ConnectPooled(ctx, cfg)
 }
 
-func closeConn(ctx context.Context, conn *pgx.Conn) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-	defer cancel()
-	_ = conn.Close(ctx) // it has no open transaction
-}
-
 // The beginnings of transactions. Statistics do not know which rows are new or pending, so the plans are not left to them.
 var (
 	reading = "set transaction isolation level repeatable read, read only;" + replication.LocalSettings(map[string]string{

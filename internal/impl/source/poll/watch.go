@@ -105,7 +105,9 @@ func (p *Poller) Watch(ctx context.Context, conn *pgx.Conn) {
 // look returns the result of watch.look, or 0 after an error: events are published all the same.
 func (p *Poller) look(ctx context.Context, conn *pgx.Conn, table int) int64 {
 	t, w := &p.db.Tables[table], &p.watches[table]
-	if p.commits.current() && w.quiet.lasts(&p.commits) && len(w.ours) == 0 {
+	nothingCommitted := p.commits.current() && w.quiet.lasts(&p.commits)
+	nothingMarked := len(w.ours) == 0
+	if nothingCommitted && nothingMarked {
 		w.due = time.Now().Add(watchEvery)
 		return 0
 	}
@@ -114,7 +116,8 @@ func (p *Poller) look(ctx context.Context, conn *pgx.Conn, table int) int64 {
 	if err == nil && len(w.suspects) == 0 {
 		w.quiet = before
 	}
-	if err != nil && ctx.Err() == nil && !isLocked(err) && p.mayLog(t.Name(), "unwatched") {
+	failed := err != nil && ctx.Err() == nil && !isLocked(err)
+	if failed && p.mayLog(t.Name(), "unwatched") {
 		p.Log.Warn().Err(err).Str("table", t.Name()).Msg("the newest rows cannot be read: rows that polling ignores may go unnoticed")
 	}
 	return ignored
