@@ -31,7 +31,7 @@ func recipe(w *world.World, page, begins string) string {
 	if block == nil {
 		w.T.Fatalf("docs/guides/%s has no block that begins with %q", page, begins)
 	}
-	return strings.NewReplacer("walferry", w.Prefix, "shop", w.Prefix).Replace(string(block[1]))
+	return strings.NewReplacer("walferry_shop", w.Prefix, "shop", w.Prefix).Replace(string(block[1]))
 }
 
 // underPatroni is a world with retain on a cluster of Patroni.
