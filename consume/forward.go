@@ -87,6 +87,9 @@ func (c *Consumer) produce(ctx context.Context, r *kgo.Record) error {
 	case err := <-answer:
 		return err
 	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
+	if len(answer) > 0 { // both were ready, and a record that is written must not be written again
+		return <-answer
+	}
+	return context.Cause(ctx)
 }
