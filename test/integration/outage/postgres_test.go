@@ -114,7 +114,8 @@ func TestSentinelIsTerminated(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	l := w.StartLoad(world.NewSeed(t))
 	r := w.Run("")
-	pid := w.Postgres().AwaitWalsender("")
+	r.AwaitState(bridge.Streaming) // until then, the connections of the start have the sentinel's name
+	pid := w.Postgres().Walsender()
 	sentinel := ""
 	for range 3 {
 		before := sentinel
