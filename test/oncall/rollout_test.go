@@ -3,6 +3,7 @@ package oncall
 import (
 	"fmt"
 	"net/http"
+	"syscall"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
@@ -87,6 +88,27 @@ func TestAStandbyStaysReadyWhileTheBrokerIsAway(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// This standby has never seen an event move, so it has no verdict yet when it fails to take over.
+func TestAStandbyStaysReadyBeforeItsFirstVerdict(t *testing.T) {
+	t.Parallel()
+	s := site.New(t)
+	broker := brokers.JetStream(s)
+	d := &site.Deployment{Site: s, Source: site.WAL, Broker: broker}
+	d.SetUp()
+	leader := d.Run()
+	leader.AwaitState("streaming")
+	leader.Signal(syscall.SIGSTOP)
+	d.Write("a1")
+	standby := d.Run()
+	awaitReady(standby)
+
+	brokers.Freeze(s, broker)
+	leader.Signal(syscall.SIGKILL)
+	if status := standby.AwaitState("waiting"); status["ready"] != true {
+		t.Errorf("got %v, want the standby ready", status)
+	}
 }
 
 // Prometheus' increase does not see the first value of a series.

@@ -34,7 +34,7 @@ type Report struct {
 	Lag          Lag
 	Retained     int64 // bytes that the retention slot keeps; 0 while a session watches that
 
-	blind bool // there is no sample
+	Blind bool // Postgres could not be read, so there is no sample
 }
 
 // Own is what an instance knows of itself.

@@ -31,7 +31,7 @@ func (s *subject) update(cause string, now time.Time) (warn, over bool) {
 }
 
 func (j *journal) note(r *Report, now time.Time) {
-	if r.blind { // the session logs why Postgres cannot be reached
+	if r.Blind { // the session logs why Postgres cannot be reached
 		return
 	}
 	p, side := r.Progress, r.Progress.Side

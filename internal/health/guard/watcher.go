@@ -132,7 +132,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 
 // blindReport returns the report of a look that has no sample.
 func blindReport(why string) *Report {
-	return &Report{Progress: *Judge(Facts{Watch: &Watch{Problem: why}}), blind: true}
+	return &Report{Progress: *Judge(Facts{Watch: &Watch{Problem: why}}), Blind: true}
 }
 
 // look takes a sample, and judges. If slot is nil, it reads it.

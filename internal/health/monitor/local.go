@@ -18,6 +18,8 @@ type Local struct {
 	Retained   int64           // bytes of WAL that the retention slot keeps, while there is no session to tell
 	Halt       *guard.Halt     // nil unless the state is a halt
 	Deployment guard.Deployment
+	// SeesPostgres is true if the last look at the slot or the polled tables has succeeded, whatever its verdict.
+	SeesPostgres bool
 }
 
 // Stored is what a bridge has last read in its store.

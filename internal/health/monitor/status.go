@@ -171,6 +171,7 @@ func (s *Status) addGuard(r *guard.Report) {
 	s.Progress, s.Room, s.HeldBackBy = &r.Progress, r.Room, r.HeldBackBy
 	s.WALStatus, s.RestartLag, s.ConfirmedLag = r.WALStatus, r.RestartLag, r.ConfirmedLag
 	s.Local.Retained = r.Retained
+	s.Local.SeesPostgres = !r.Blind
 	s.Progress = guard.Judge(s.facts())
 	toldOfLoss := s.State == SlotLost || s.State == InGap
 	if s.Progress.Lost() && !toldOfLoss { // nothing else helps before that is fixed

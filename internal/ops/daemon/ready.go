@@ -82,6 +82,5 @@ func (r *readiness) correct(s *bridge.Status) {
 func standsBy(s *bridge.Status) bool {
 	sawLeader := s.Holder != "" // its own session clears that
 	waits := s.State == bridge.OnStandby || s.State == bridge.Waiting && sawLeader
-	seesPostgres := !s.Progress.Blank()
-	return waits && seesPostgres && slices.Contains([]guard.Side{"", guard.Other, guard.Bridge, guard.Broker, guard.Store}, s.Progress.Side)
+	return waits && s.Local.SeesPostgres && slices.Contains([]guard.Side{"", guard.Other, guard.Bridge, guard.Broker, guard.Store}, s.Progress.Side)
 }
