@@ -19,15 +19,22 @@ import (
 
 // Read returns the slot's committed values from the checkpoint topic. Unlike Open, it does not fence the writer. A missing topic counts as empty.
 func Read(ctx context.Context, cfg Config) (values map[string][]byte, err error) {
-	err = cfg.with(ctx, func(ctx context.Context, client *kgo.Client) error {
-		values = map[string][]byte{}
-		last, err := cfg.lastOffset(ctx, client)
-		if err == nil && last >= 0 {
-			values, err = cfg.read(ctx, client, last, (*contents).complete)
-		}
+	alive, stop := context.WithCancel(ctx)
+	defer stop()
+	client, err := cfg.newClient(alive)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	var last int64
+	err = limited(ctx, stop, func(ctx context.Context) (err error) {
+		last, err = cfg.lastOffset(ctx, client)
 		return err
 	})
-	return values, err
+	if err != nil || last < 0 {
+		return map[string][]byte{}, err
+	}
+	return cfg.read(ctx, client, stop, last, (*contents).complete)
 }
 
 // lastOffset returns the offset of the last record in the checkpoint topic, or -1 if there is none.
@@ -85,19 +92,29 @@ type contents struct {
 	open     map[int64]map[string]*kgo.Record // records of open transactions, by producer and key
 }
 
-// read reads the topic until done reports true, and returns the values up to the record at offset last, which must exist.
-func (cfg Config) read(ctx context.Context, client *kgo.Client, last int64, done func(*contents) bool) (map[string][]byte, error) {
+// read reads the topic until done reports true, and returns the values up to the record at offset last, which must exist. stop ends client.
+func (cfg Config) read(ctx context.Context, client *kgo.Client, stop func(), last int64, done func(*contents) bool) (map[string][]byte, error) {
 	c := cfg.newContents(client, last)
-	for !done(c) {
-		if err := c.poll(ctx, client); err != nil {
+	for !c.complete() {
+		if err := limited(ctx, stop, func(ctx context.Context) error { return c.poll(ctx, client) }); err != nil {
 			return nil, err
 		}
-		switch {
-		case c.at >= last && c.record == nil:
-			return nil, fmt.Errorf("read checkpoints of topic %q: the record at offset %d is not there", cfg.Topic, last)
-		case c.marker != nil && !commits(c.marker):
-			return nil, fmt.Errorf("read checkpoints of topic %q: the record at offset %d was aborted", cfg.Topic, last)
+	}
+	if c.record == nil {
+		return nil, fmt.Errorf("read checkpoints of topic %q: the record at offset %d is not there", cfg.Topic, last)
+	}
+	// The rest is one step, or else the records of other slots would prolong the wait for a marker that never comes.
+	err := limited(ctx, stop, func(ctx context.Context) (err error) {
+		for err == nil && !done(c) {
+			err = c.poll(ctx, client)
 		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if c.marker != nil && !commits(c.marker) {
+		return nil, fmt.Errorf("read checkpoints of topic %q: the record at offset %d was aborted", cfg.Topic, last)
 	}
 	return c.values(), nil
 }

@@ -1,9 +1,15 @@
 package kafkastore
 
 import (
+	"context"
+	"errors"
+	"net"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // A marker ends everything that its producer has open in the partition, including an earlier transaction that hung. Brokers and consumers
@@ -55,5 +61,63 @@ func TestTheLaterRecordCounts(t *testing.T) {
 	}
 	if got := string(c.latest[checkpointKey].Value); got != "later" {
 		t.Errorf("got %q", got)
+	}
+}
+
+// slowConn needs a second for each 50 kB that it reads.
+type slowConn struct{ net.Conn }
+
+func (c slowConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	time.Sleep(time.Duration(n) * time.Second / 50_000)
+	return n, err
+}
+
+// Each attempt begins at the start of the topic, so a limit on the whole time would keep a bridge from ever starting.
+func TestALongTopicIsReadOverASlowNetwork(t *testing.T) {
+	onCheckpoints(t, func(t *testing.T, r *checkpointRig) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // a closed slowConn may still sleep
+		writer := r.open()
+		for range 60 {
+			r.write(writer, one(strings.Repeat("x", 50_000)))
+		}
+		r.write(writer, one("last"))
+		writer.Close()
+
+		cfg, _ := r.config(kgo.FetchMaxPartitionBytes(100_000), kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := r.network.DialContext(ctx, network, addr)
+			return slowConn{conn}, err
+		}))
+		began := time.Now()
+		values, err := Read(t.Context(), cfg)
+		if took := time.Since(began); err != nil || string(values[checkpointKey]) != "last" || took < openTimeout {
+			t.Errorf("Read: got %.10q and %v after %s, want the last value after more than %s", values[checkpointKey], err, took, openTimeout)
+		}
+		if got := r.openWith(cfg).Values()[checkpointKey]; string(got) != "last" {
+			t.Errorf("Open: got %.10q, want the last value", got)
+		}
+	})
+}
+
+func TestSilenceEndsTheReadingOfTheTopic(t *testing.T) {
+	for name, read := range map[string]func(context.Context, Config) error{
+		"Read": func(ctx context.Context, cfg Config) error { _, err := Read(ctx, cfg); return err },
+		"Open": func(ctx context.Context, cfg Config) error { _, err := Open(ctx, cfg); return err },
+	} {
+		t.Run(name, func(t *testing.T) {
+			onCheckpoints(t, func(t *testing.T, r *checkpointRig) {
+				r.write(r.open(), one("stored"))
+				cfg, muted := r.config()
+				r.kafka.ControlKey(int16(kmsg.Fetch), func(kmsg.Request) (kmsg.Response, error, bool) {
+					muted.Store(true)
+					return nil, nil, false
+				})
+				began := time.Now()
+				err := read(t.Context(), cfg)
+				if took := time.Since(began); !errors.Is(err, context.DeadlineExceeded) || took > openTimeout+2*time.Second {
+					t.Errorf("got %v after %s, want a timeout after %s", err, took, openTimeout)
+				}
+			})
+		})
 	}
 }

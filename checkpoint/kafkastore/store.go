@@ -57,7 +57,7 @@ type Store struct {
 }
 
 const (
-	// openTimeout is the timeout for opening a Store or reading the checkpoint topic.
+	// openTimeout limits each step of opening a Store or reading the checkpoint topic. Each fetch is a step, because the topic may be long.
 	openTimeout = 30 * time.Second
 	// transactionTimeout is how long a transaction may be open before the brokers abort it.
 	transactionTimeout = 60 * time.Second
@@ -84,9 +84,6 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 
 func open(ctx context.Context, cfg Config) (*Store, error) {
 	alive, stop := context.WithCancel(context.WithoutCancel(ctx))
-	ctx, cancel := context.WithTimeout(ctx, openTimeout)
-	defer cancel()
-	defer context.AfterFunc(ctx, stop)()
 	client, err := cfg.newClient(alive, slices.Concat([]kgo.Opt{kgo.RecordPartitioner(kgo.ManualPartitioner())}, cfg.Producer, []kgo.Opt{
 		kgo.TransactionalID(cfg.TransactionalID),
 		kgo.TransactionTimeout(cfg.timeout()),
@@ -99,29 +96,43 @@ func open(ctx context.Context, cfg Config) (*Store, error) {
 	s := &Store{cfg: cfg, Client: client, stop: stop}
 	if err := s.open(ctx); err != nil {
 		s.Close()
-		return nil, kafka.WithCause(ctx, err)
+		return nil, err
 	}
 	return s, nil
 }
 
 func (s *Store) open(ctx context.Context) (err error) {
+	if err := limited(ctx, s.stop, s.fence); err != nil {
+		return err
+	}
+	s.values, err = s.cfg.read(ctx, s.Client, s.stop, s.last, (*contents).settled)
+	s.Client.RemoveConsumePartitions(map[string][]int32{s.cfg.Topic: {0}})
+	if err != nil || s.cfg.Producer == nil {
+		return err
+	}
+	return limited(ctx, s.stop, func(ctx context.Context) error { return s.writeError(ctx, s.begin(ctx)) })
+}
+
+// fence writes the first record of the Store, after which no earlier writer can commit.
+func (s *Store) fence(ctx context.Context) error {
 	// s.Client would retry wrong TLS or SASL settings until the timeout, so another client makes the first contact.
-	err = s.cfg.with(ctx, s.cfg.prepare)
+	err := s.cfg.with(ctx, s.cfg.prepare)
 	if err == nil && s.cfg.IsEvents != nil {
 		err = s.endHanging(ctx)
 	}
 	if err == nil {
 		err = s.cfg.unsupported(s.write(ctx, map[string][]byte{s.cfg.Key + sessionKey: opened()}))
 	}
-	if err != nil {
-		return err
-	}
-	s.values, err = s.cfg.read(ctx, s.Client, s.last, (*contents).settled)
-	s.Client.RemoveConsumePartitions(map[string][]int32{s.cfg.Topic: {0}})
-	if err != nil || s.cfg.Producer == nil {
-		return err
-	}
-	return s.writeError(ctx, s.begin(ctx))
+	return err
+}
+
+// limited calls step with a context that expires after openTimeout. If that context ends during the step, it calls stop, which must end the
+// step's client: see kafka.NewClient.
+func limited(ctx context.Context, stop func(), step func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, openTimeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, stop)()
+	return kafka.WithCause(ctx, step(ctx))
 }
 
 // opened returns the value of the record that a Store writes when it opens: the current time, as JSON.
