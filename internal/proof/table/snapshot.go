@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/lib/spare"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -119,7 +118,11 @@ func (s *Snapshot) CheckStorage(ctx context.Context, tables []replication.Table)
 func (s *Snapshot) With(do func(*pgx.Conn) error) error { return do(s.conn) }
 
 // Close ends the transaction and its connection.
-func (s *Snapshot) Close(ctx context.Context) { spare.Disconnect(ctx, s.conn) }
+func (s *Snapshot) Close(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	_ = s.conn.Close(ctx) // the transaction was read-only, so a close error loses nothing
+}
 
 // SnapshotLimits parses xmin and xmax from a pg_snapshot string. Transactions below xmin had ended; those at or above xmax had not.
 func SnapshotLimits(text string) (xmin, xmax uint64, ok bool) {
