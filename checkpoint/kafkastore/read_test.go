@@ -69,14 +69,14 @@ type slowConn struct{ net.Conn }
 
 func (c slowConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	time.Sleep(time.Duration(n) * time.Second / 50_000)
+	<-time.After(time.Duration(n) * time.Second / 50_000)
 	return n, err
 }
 
 // Each attempt begins at the start of the topic, so a limit on the whole time would keep a bridge from ever starting.
 func TestALongTopicIsReadOverASlowNetwork(t *testing.T) {
 	onCheckpoints(t, func(t *testing.T, r *checkpointRig) {
-		t.Cleanup(func() { time.Sleep(time.Minute) }) // a closed slowConn may still sleep
+		t.Cleanup(func() { <-time.After(time.Minute) }) // a closed slowConn may still wait
 		writer := r.open()
 		for range 60 {
 			r.write(writer, one(strings.Repeat("x", 50_000)))
