@@ -51,12 +51,12 @@ var ofTransactions = []mutant{
 		edits: []edit{
 			{
 				"checkpoint/kafkastore/store.go",
-				"err = s.cfg.with(ctx, s.cfg.prepare)\n",
-				"values, err := Read(ctx, s.cfg)\n\tif err != nil {\n\t\treturn err\n\t}\n\terr = s.cfg.with(ctx, s.cfg.prepare)\n",
+				"if err := limited(ctx, s.stop, s.fence);",
+				"values, err := Read(ctx, s.cfg)\n\tif err != nil {\n\t\treturn err\n\t}\n\tif err := limited(ctx, s.stop, s.fence);",
 			},
 			{
 				"checkpoint/kafkastore/store.go",
-				"s.values, err = s.cfg.read(ctx, s.Client, s.last, (*contents).settled)",
+				"s.values, err = s.cfg.read(ctx, s.Client, s.stop, s.last, (*contents).settled)",
 				"s.values = values",
 			},
 		},
