@@ -26,6 +26,10 @@ const (
 	processFetch   = 1 << 20
 )
 
+// recordsPerDatabase is how many of processRecords each further database displaces. Its clients and buffers take at least as much memory as these
+// records, which have 1 KiB each.
+const recordsPerDatabase = 512
+
 // Minimum limits per database, because smaller batches are slow. Together they take less than a megabyte.
 const (
 	leastRead    = 64 << 10
@@ -38,10 +42,11 @@ const (
 // Limits returns the limits of the database.
 func (o Settings) Limits() Limits {
 	n := max(1, o.Databases)
+	records := processRecords - (n-1)*recordsPerDatabase
 	return Limits{
 		Read:     max(replication.ReadBuffer/n, leastRead),
 		Buffered: max(int(o.Kafka.MaxBuffered)/n, int(o.Kafka.MaxRecord)+kafkasink.BatchOverhead), // the largest allowed record must fit
-		Records:  max(processRecords/n, leastRecords),
+		Records:  max(records/n, leastRecords),
 		Chunks:   max(processChunks/n, leastChunks),
 		Batch:    max(processBatch/n, leastBatch),
 	}

@@ -15,9 +15,9 @@ func TestDatabasesShareEqually(t *testing.T) {
 		{0, 8 << 20, 1020 << 10, Limits{512 << 10, 8 << 20, 16 << 10, 1 << 18, 100_000}}, // of a command, which has one
 		{1, 8 << 20, 1020 << 10, Limits{512 << 10, 8 << 20, 16 << 10, 1 << 18, 100_000}},
 		{1, 4 << 10, 1 << 10, Limits{512 << 10, 4 << 10, 16 << 10, 1 << 18, 100_000}},
-		{2, 8 << 20, 1020 << 10, Limits{256 << 10, 4 << 20, 8 << 10, 1 << 17, 50_000}},
-		{20, 8 << 20, 64 << 10, Limits{64 << 10, 8 << 20 / 20, 819, 13107, 5000}},
-		{20, 8 << 20, 1020 << 10, Limits{64 << 10, 1021 << 10, 819, 13107, 5000}}, // room for the largest record
+		{2, 8 << 20, 1020 << 10, Limits{256 << 10, 4 << 20, 7936, 1 << 17, 50_000}},
+		{20, 8 << 20, 64 << 10, Limits{64 << 10, 8 << 20 / 20, 332, 13107, 5000}},
+		{20, 8 << 20, 1020 << 10, Limits{64 << 10, 1021 << 10, 332, 13107, 5000}}, // room for the largest record
 		{1000, 8 << 20, 1 << 10, Limits{64 << 10, 8388, 256, 4096, 1000}},
 	} {
 		o := Settings{Databases: test.databases, Kafka: config.Kafka{MaxBuffered: test.buffered, MaxRecord: test.maxRecord}}
