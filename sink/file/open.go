@@ -18,7 +18,8 @@ import (
 // Stdout is the path that stands for standard output.
 const Stdout = "-"
 
-// Open returns a Sink that appends to the file at path, and creates it if it does not exist.
+// Open returns a Sink that appends to the file at path, and creates it if it does not exist. If the file is deleted, renamed or replaced later, the
+// Sink opens the path again.
 func Open(path string, cfg sink.Config) (*Sink, error) {
 	if path == Stdout {
 		return New(os.Stdout, cfg), nil
@@ -27,7 +28,8 @@ func Open(path string, cfg sink.Config) (*Sink, error) {
 	if err != nil {
 		return nil, &Error{err}
 	}
-	return start(output{f, syncOf(f), f.Close}, cfg), nil
+	w := &pathWriter{f}
+	return start(output{w, w.sync, w.close}, cfg), nil
 }
 
 // New returns a Sink that writes to w and does not close it. If w is a non-empty file, the Sink writes a newline first. Otherwise the first event
