@@ -97,16 +97,34 @@ func TestDevelopWithAFile(t *testing.T) {
 	d.run(afterReset)
 	d.checkEvents("seed-of-a-new-database")
 
+	d.write("event-of-the-old-schema")
 	d.shop.Exec("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
 	d.migrate("seed-of-a-new-schema")
 	d.run(afterReset)
-	d.checkEvents("seed-of-a-new-schema")
+	d.checkEvents("event-of-the-old-schema", "seed-of-a-new-schema")
 
 	// The servers' binaries have no pg_restore. With --clean, it drops the table, creates it, and fills it.
 	d.shop.Exec("DROP TABLE outbox")
 	d.migrate("event-of-production")
 	d.run(d.blocks(d.section(d.guide, "Copy production to staging"), "sh", 1)[0])
 	d.checkEvents()
+}
+
+func TestTheFileIsDeletedWhileWalferryRuns(t *testing.T) {
+	t.Parallel()
+	d := newDeveloper(t)
+	d.migrate("seed")
+	d.run(d.blocks(d.section(d.guide, "Set up"), "sh", 2)[1])
+	bridge := site.Launch(t, d.shell("exec walferry run"), io.Discard)
+	awaitEvent := func(text string) {
+		site.Await(t, "the event of "+text, func() error { return d.shell("grep " + text + " events.ndjson").Run() })
+	}
+	d.write("first-test") // init has published the seed, so only this shows that the bridge has opened the file
+	awaitEvent("first-test")
+	d.run("rm events.ndjson")
+	d.write("second-test")
+	awaitEvent("second-test")
+	bridge.Stop()
 }
 
 // The commands of the guide's containers run as processes, with the addresses of the test's servers.
