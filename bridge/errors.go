@@ -178,7 +178,7 @@ var rules = []struct {
 		"If this server lacks the role, `walferry repair --admin-dsn postgres://ADMIN@HOST/` creates it"},
 	{match.SQLState("3D000"), Fatal, "the database of the DSN does not exist"},
 	{match.When(func(e *pgconn.PgError) bool { return e.Code == "42501" && e.Routine == "aclcheck_error" }), Fatal, "GRANT the role its right on the object that the message names"},
-	{match.SQLState("42501"), Fatal, "the role needs LOGIN and REPLICATION: see `walferry init --print`"},
+	{match.SQLState("42501"), Fatal, "the role needs LOGIN and REPLICATION: `walferry doctor` prints the statement for an administrator"},
 	{match.SQLState("42704"), Fatal, "slot or publication is missing, now or when this WAL was written. " + hint.ReplaceOlderSlot},
 	{match.SQLState("55000"), Fatal, "the server cannot stream from this slot: see its log"},
 	{match.SQLState("25006"), Fatal, "the database is read-only. To change it all the same, add options=-cdefault_transaction_read_only%3Doff to the URL of this connection"},
