@@ -53,3 +53,29 @@ func TestQuickStartOfTheREADME(t *testing.T) {
 		t.Errorf("got %s after the clean-up, want no relation", left)
 	}
 }
+
+// The quick start has no store, so `walferry repair` is refused. Each command must name one that works.
+func TestAdviceAfterAResetWithoutAStore(t *testing.T) {
+	t.Parallel()
+	d := newDeveloper(t)
+	d.run(`walferry config new --dsn "$DSN" --source poll --sink file --url -; walferry init`)
+	publish := func(text string) {
+		bridge := site.Launch(t, d.shell("exec walferry run"), io.Discard)
+		bridge.AwaitOutput(text)
+		bridge.Stop()
+	}
+	d.write("before-the-reset")
+	publish("before-the-reset")
+
+	d.shop.Exec("DROP TABLE outbox")
+	const advice = "walferry init --accept-gap"
+	for _, command := range []string{"walferry init", "walferry run", "walferry doctor", "walferry status"} {
+		output, _ := d.shell(command).CombinedOutput() // the exit codes differ
+		if got := string(output); !strings.Contains(got, advice) || strings.Contains(got, "walferry repair") {
+			t.Errorf("%s: got %s, want only the advice %s", command, got, advice)
+		}
+	}
+	d.write("after-the-reset")
+	d.run(advice)
+	publish("after-the-reset")
+}

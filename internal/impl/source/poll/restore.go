@@ -147,8 +147,7 @@ func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
 		if t := &d.Tables[i]; t.At(r.Places[t.Name()]).moved() {
 			return &GapError{
 				Reason: "table " + t.SQLName() + " was restored, replaced or moved to another cluster since its progress was stored: its transaction IDs may mean something else",
-				Hint: ifCopy + "`walferry repair` keeps what is delivered, and has the rest published or leaves it out. " +
-					"It needs UPDATE on the table, or --admin-dsn. Rows that were not copied are lost",
+				Hint:   ifCopy + d.adviceForMoved() + " It needs UPDATE on the table, or --admin-dsn. Rows that were not copied are lost",
 			}
 		}
 	}
@@ -162,6 +161,14 @@ func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
 		return &GapError{Hint: accept, Reason: "the progress in Postgres is older than its witness in " + d.Store.Place() + ": the server was restored, is a clone, or has lost commits in a failover"}
 	}
 	return nil
+}
+
+// adviceForMoved names the command that continues with a table that has moved. A repair needs a Store.
+func (d *Database) adviceForMoved() string {
+	if d.Store == nil {
+		return acceptGap + ", which keeps what is delivered, and has the rest published."
+	}
+	return "`walferry repair` keeps what is delivered, and has the rest published or leaves it out."
 }
 
 // moved reports whether the transaction IDs of the rows may not be those that the Place is about.
