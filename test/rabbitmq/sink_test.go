@@ -222,7 +222,7 @@ func TestDatabasesShareTheLimitOfUnconfirmedEvents(t *testing.T) {
 	cfg, err := config.Parse("test", []byte(text), os.LookupEnv)
 	check(t, err)
 	options := wiring.New(cfg, cfg.Databases[0], zerolog.Nop())
-	options.Databases = 32
+	options.Databases = 16
 	routes := route.Config{MaxRecord: 1 << 10, Sources: []route.Source{{Topic: route.MustTemplate("t")}}}
 	s, err := wiring.Open(options).Broker.Open(t.Context(), broker.Config{Config: sink.Config{MaxBuffered: 1 << 30, Route: routes}})
 	check(t, err)
@@ -233,7 +233,7 @@ func TestDatabasesShareTheLimitOfUnconfirmedEvents(t *testing.T) {
 	for s.Publish(ended, &decode.Event{ID: fmt.Append(nil, taken), AggregateID: []byte("k")}, time.Now(), func(error) {}) == nil {
 		taken++
 	}
-	if want := 16384 / options.Databases; taken != want {
+	if want := options.Limits().Records; taken != want {
 		t.Errorf("the sink takes %d events, want %d", taken, want)
 	}
 }

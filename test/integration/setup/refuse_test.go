@@ -137,7 +137,7 @@ func TestRoleWithoutReplication(t *testing.T) {
 		t.Cleanup(func() { w.Postgres().DropRole(w.Prefix + "_role") })
 		w.As(w.Prefix + "_role")
 		w.Order("k", "1")
-		w.MustStop(bridge.Fatal, "42501", "REPLICATION", "walferry init --print")
+		w.MustStop(bridge.Fatal, "42501", "REPLICATION", "walferry doctor")
 		w.Exec(fmt.Sprintf("ALTER ROLE %s_role REPLICATION", w.Prefix))
 		w.DrainAll()
 	})
