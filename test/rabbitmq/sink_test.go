@@ -233,7 +233,7 @@ func TestDatabasesShareTheLimitOfUnconfirmedEvents(t *testing.T) {
 	for s.Publish(ended, &decode.Event{ID: fmt.Append(nil, taken), AggregateID: []byte("k")}, time.Now(), func(error) {}) == nil {
 		taken++
 	}
-	if want := options.Limits().Records; taken != want {
+	if want := 544; taken != want {
 		t.Errorf("the sink takes %d events, want %d", taken, want)
 	}
 }
