@@ -18,9 +18,9 @@ var planted = newVersion("planted", func() (string, error) {
 	}
 	for _, edit := range []struct{ files, from, to string }{
 		{"bridge/*.go", "NewMetrics(reg prometheus.Registerer, version, commit string", "NewMetrics(reg prometheus.Registerer, version, commit string, _ ...int"},
-		{"internal/wiring/options.go", "\tDialPostgres pgconn", "\tdialPostgres pgconn"},
-		{"internal/wiring/options.go", "DialPostgres: s.DialPostgres", "dialPostgres: s.DialPostgres"},
-		{"internal/wiring/options.go", "DialPostgres: o.DialPostgres", "DialPostgres: o.dialPostgres"},
+		{"internal/impl/wiring/options.go", "\tDialPostgres pgconn", "\tdialPostgres pgconn"},
+		{"internal/impl/wiring/options.go", "DialPostgres: s.DialPostgres", "dialPostgres: s.DialPostgres"},
+		{"internal/impl/wiring/options.go", "DialPostgres: o.DialPostgres", "DialPostgres: o.dialPostgres"},
 		{"internal/testkit/world/world.go", ", o.DialPostgres = ", ", _ = "},
 		{"inbox/*.go", "Beginner", "Starter"},
 		{"saga/*.go", "inbox.Beginner", "inbox.Starter"},
@@ -28,7 +28,7 @@ var planted = newVersion("planted", func() (string, error) {
 		{"saga/timer.go", "Every", "Period"},
 		{"saga/progress.go", `json:"timeout_ns"`, `json:"timeout"`},
 		{"consume/subscribe/subscribe.go", `"consume-omitted"`, `"consume-left-out"`},
-		{"consume/natsjs/natsjs.go", `Bucket = "walferry_consumers"`, `Bucket = "consumers"`},
+		{"consume/natsjs/bucket.go", `Bucket = "walferry_consumers"`, `Bucket = "consumers"`},
 		{"consume/rabbitmq/*.go", "QueueArguments", "Arguments"},
 		{"consume/webhook/*.go", "MaxBody", "BodyLimit"},
 		{"cmd/walferry/main.go", "shadowCommand(), ", ""},
@@ -36,8 +36,8 @@ var planted = newVersion("planted", func() (string, error) {
 		{"cmd/walferry/main.go", "exitConfig = 78", "exitConfig = 77"},
 		{"internal/config/config.go", `yaml:"skip_replicated"`, `yaml:"skip"`},
 		{"internal/config/config.go", "gzip|snappy|", "gzip|"},
-		{"internal/admin/admin.go", "GET /page.js", "GET /script.js"},
-		{"internal/monitor/status.go", `json:"waits_for,omitempty"`, `json:"-"`},
+		{"internal/ops/admin/admin.go", "GET /page.js", "GET /script.js"},
+		{"internal/health/monitor/status.go", `json:"waits_for,omitempty"`, `json:"-"`},
 		{"internal/source/status.go", `json:"restart_lag_bytes"`, `json:"restart_lag_bytes,string"`},
 		{"bridge/metrics.go", "lost_offsets_total", "lost_total"},
 	} {

@@ -1,9 +1,6 @@
 package compat
 
-import (
-	"slices"
-	"testing"
-)
+import "testing"
 
 // The second release records no exceptions, so today's record of what was delivered must not reach across the time in which it ran.
 func TestPruneKeepsWhatARollbackHasNotSent(t *testing.T) {
@@ -44,7 +41,7 @@ func TestANightlyPruneEmptiesTheTableAfterAnUpgradeAndARollback(t *testing.T) {
 				prunesAll := func(v *version, id string) {
 					bridge := w.run(v, "streaming")
 					w.insert(id)
-					if !slices.Contains(since(third), old) { // it has recorded no delivery, so its rows are looked for once
+					if !old.isAtLeast(third) { // it has recorded no delivery, so its rows are looked for once
 						contains(t, w.ok(v, "repair"), "no row is missing")
 					}
 					bridge.await("an empty table", func() bool {
@@ -53,7 +50,7 @@ func TestANightlyPruneEmptiesTheTableAfterAnUpgradeAndARollback(t *testing.T) {
 					})
 					bridge.stop().exits(0)
 				}
-				if old == fourth {
+				if old.isAtLeast(fourth) {
 					use()
 				}
 				w.ok(old, "init")
@@ -63,7 +60,7 @@ func TestANightlyPruneEmptiesTheTableAfterAnUpgradeAndARollback(t *testing.T) {
 				use()
 				w.ok(today, "init")
 				prunesAll(today, "a2")
-				if old == fourth {
+				if old.isAtLeast(fourth) {
 					prunesAll(old, "a3")
 					prunesAll(today, "a4")
 				}

@@ -15,6 +15,11 @@ type sagaRecording struct {
 
 var tablesWithDueTimes = []string{"coordinator.saga_instances", "coordinator.saga_timers", "participant.saga_barriers"}
 
+// moveDeadlines gives each command the time that it had left at $1.
+const moveDeadlines = `update outbox
+	set payload = jsonb_set(payload::jsonb, '{deadline}', to_jsonb((payload->>'deadline')::timestamptz + (now() - $1::text::timestamptz)))
+	where payload->>'deadline' is not null`
+
 func recordSagas(t *testing.T, old *version) sagaRecording {
 	w := newWorld(t)
 	schema := w.call(old, "schema")
@@ -48,6 +53,7 @@ func TestRecordedSagasFinish(t *testing.T) {
 		for _, table := range tablesWithDueTimes {
 			s.exec("update "+table+" set due_at = due_at + (now() - $1::text::timestamptz)", r.Time)
 		}
+		s.exec(moveDeadlines, r.Time)
 		s.finish(today, today)
 	})
 }

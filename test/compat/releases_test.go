@@ -18,7 +18,8 @@ var (
 	second   = release("53e50a4")
 	third    = release("9855163")
 	fourth   = release("5ef01bc9")
-	releases = []*version{first, second, third, fourth}
+	fifth    = release("360d06b3")
+	releases = []*version{first, second, third, fourth, fifth}
 	latest   = releases[len(releases)-1]
 	today    = newVersion("today", func() (string, error) { return filepath.Abs("../..") })
 )
@@ -100,6 +101,11 @@ func thatRun(versions ...*version) []*version {
 
 // since returns a release and all later ones.
 func since(oldest *version) []*version { return releases[slices.Index(releases, oldest):] }
+
+// isAtLeast reports whether v is a release or a later version.
+func (v *version) isAtLeast(oldest *version) bool {
+	return v == today || slices.Contains(since(oldest), v)
+}
 
 // eachOf runs a parallel subtest for each of the releases.
 func eachOf(t *testing.T, olds []*version, test func(t *testing.T, old *version)) {

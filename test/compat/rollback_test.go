@@ -10,6 +10,7 @@ const (
 	keysOfSecond = `|/(poison|retry|retried|session|dlq/session)|/(saved|t|end|dead|replay)/.*`
 	keysOfThird  = keysOfSecond + `|/(streak|settled|left-out|letters|sources|poll|pause)/1`
 	keysOfFourth = keysOfThird + `|/(totals|corrections|audit|parts|reload)/1|/(totals|topic|instance)/1/.*`
+	keysOfFifth  = keysOfFourth + `|/ignored/1`
 )
 
 // knownKeys matches the keys of the checkpoint topic that a release knows.
@@ -17,6 +18,7 @@ var knownKeys = map[*version]*regexp.Regexp{
 	second: regexp.MustCompile(`^(` + keysOfSecond + `)$`),
 	third:  regexp.MustCompile(`^(` + keysOfThird + `)$`),
 	fourth: regexp.MustCompile(`^(` + keysOfFourth + `)$`),
+	fifth:  regexp.MustCompile(`^(` + keysOfFifth + `)$`),
 }
 
 // eachRollback runs a parallel subtest for each release that users may go back to, with each delivery.

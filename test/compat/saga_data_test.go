@@ -5,12 +5,18 @@ import "testing"
 // The participant edits an order line, and its type has no prices. If either side is today's, the prices stay.
 func TestSagaDataSurvivesARelease(t *testing.T) {
 	eachReleaseFrom(t, fourth, func(t *testing.T, old *version) {
+		const merged = `completed {"Lines":[{"Bin":"7","Cents":3000,"SKU":"a"},{"Cents":1200,"SKU":"b"}]}`
+		const refused = `stuck {"Lines":[{"SKU":"a","Cents":3000},{"SKU":"b","Cents":1200}]}`
+		withOldParticipant := merged
+		if old == fourth { // its reply lacks the prices
+			withOldParticipant = refused
+		}
 		for name, c := range map[string]struct {
 			coordinator, participant *version
 			want                     string
 		}{
-			"new coordinator": {today, old, `stuck {"Lines":[{"SKU":"a","Cents":3000},{"SKU":"b","Cents":1200}]}`},
-			"new participant": {old, today, `completed {"Lines":[{"Bin":"7","Cents":3000,"SKU":"a"},{"Cents":1200,"SKU":"b"}]}`},
+			"new coordinator": {today, old, withOldParticipant},
+			"new participant": {old, today, merged},
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()

@@ -19,6 +19,9 @@ var sagaEffects = map[string]string{
 
 var sagaIDs = slices.Sorted(maps.Keys(sagaEffects))
 
+// overdueButCompleted has the effects of the saga overdue if its coordinator sends timeout notices.
+const overdueButCompleted = "reserve, charge #overdue, ship #overdue, confirm, completed #overdue"
+
 // shop is a deployment for the sagas of testdata/service.
 type shop struct{ deployment }
 
@@ -102,9 +105,9 @@ func (s shop) finish(coordinating, participating *version) {
 	s.exec("update coordinator.saga_instances set due_at = now() where id = 'overdue'")
 	coordinator := s.coordinate(coordinating)
 	effects := maps.Clone(sagaEffects)
-	if coordinating == today { // its timeout notice follows the reply
+	if coordinating.isAtLeast(fifth) { // its timeout notice follows the reply
 		s.awaitMessage(coordinator, "overdue", "purchase.timeout", "reserve")
-		effects["overdue"] = "reserve, charge #overdue, ship #overdue, confirm, completed #overdue"
+		effects["overdue"] = overdueButCompleted
 	} else {
 		s.awaitMessage(coordinator, "overdue", "purchase.reserve.undo", "reserve")
 	}
@@ -196,13 +199,18 @@ func TestSagasFinishAfterARollback(t *testing.T) {
 		s.awaitMessage(coordinator, "overdue", "purchase.timeout", "reserve")
 		coordinator.stop().exits(0)
 
-		s.exec(expire)
 		coordinator = s.coordinate(old)
-		s.awaitMessage(coordinator, "overdue", "purchase.reserve.undo", "reserve")
+		effects := maps.Clone(sagaEffects)
+		if old == fourth { // it compensates at its first timeout
+			s.exec(expire)
+			s.awaitMessage(coordinator, "overdue", "purchase.reserve.undo", "reserve")
+		} else {
+			effects["overdue"] = overdueButCompleted
+		}
 		s.run(today, "streaming")
 		s.participate(old, "stock", "payment", "shipping")
 		for _, id := range []string{"new", "overdue"} {
-			coordinator.await("the end of "+id, func() bool { return s.effects(id) == sagaEffects[id] })
+			coordinator.await("the end of "+id, func() bool { return s.effects(id) == effects[id] })
 		}
 		if failed := coordinator.Stderr(); strings.Contains(failed, "saga: handle") {
 			t.Errorf("a message is not handled: %s", failed)
@@ -210,9 +218,9 @@ func TestSagasFinishAfterARollback(t *testing.T) {
 	})
 }
 
-// Both releases coordinate, and the earlier one gets the timeout notice. It skips the notice, and today's next timeout sends another.
+// Both versions coordinate, and the fourth release gets the timeout notice. It skips the notice, and today's next timeout sends another.
 func TestSagaSurvivesANoticeThatAReleaseGets(t *testing.T) {
-	eachReleaseFrom(t, fourth, func(t *testing.T, old *version) {
+	onlyRelease(t, fourth, func(t *testing.T, old *version) {
 		w := newWorld(t)
 		s := newShop(w, w.call(today, "schema"))
 		s.ok(today, "init")

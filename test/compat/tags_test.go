@@ -102,5 +102,5 @@ func TestDeclaredJSONFields(t *testing.T) {
 			}
 		}
 		return breaks
-	}, "[.waits_for] of internal/monitor/status.go", "[.steps.timeout_ns] of saga/progress.go")
+	}, "[.waits_for] of internal/health/monitor/status.go", "[.steps.timeout_ns] of saga/progress.go")
 }

@@ -43,6 +43,16 @@ func (w *world) publishInYear(v *version, bridge *process, id string, year, veri
 	bridge.await(fmt.Sprint(verified, " verified rows"), func() bool { return w.audit(v).Verified == verified })
 }
 
+// makeUnsent changes a row so that the audit of v takes it for one that was not sent.
+func (w *world) makeUnsent(v *version, id string) {
+	w.Helper()
+	change := "id = upper(id)"
+	if v == fourth { // it does not tell a changed row from an unsent one
+		change = "payload = '{}'"
+	}
+	w.exec("update outbox set "+change+" where id = $1", id)
+}
+
 // fillTotals lets a release verify a1 and a2 by its totals, verify b1 only by a correction, and report c1 as
 // unsent. Its bridge still runs.
 func (w *world) fillTotals(old *version) *process {
@@ -52,10 +62,10 @@ func (w *world) fillTotals(old *version) *process {
 	w.publishInYear(old, bridge, "a1", 2020, 1)
 	w.publishInYear(old, bridge, "a2", 2020, 2)
 	w.publishInYear(old, bridge, "b1", 2021, 3)
-	w.exec("update outbox set payload = '{}' where id = 'b1'")
+	w.makeUnsent(old, "b1")
 	w.ok(old, "settle", "--assume-delivered")
 	w.publishInYear(old, bridge, "c1", 2022, 4)
-	w.exec("update outbox set payload = '{}' where id = 'c1'")
+	w.makeUnsent(old, "c1")
 	bridge.await("the unsent row", func() bool { return len(w.audit(old).Unsent) == 1 })
 	return bridge
 }
@@ -71,7 +81,7 @@ func TestAuditContinuesAfterAnUpgradeAndARollback(t *testing.T) {
 		want.Verified++
 		d.publishInYear(today, bridge, "a3", 2020, want.Verified)
 		contains(d.T, d.start(today, "prune", "--keep", "7d").exits(0).Stdout(), "deleted 4 rows")
-		if got := d.text("select string_agg(id, ' ') from outbox"); got != "c1" {
+		if got := d.text("select string_agg(lower(id), ' ') from outbox"); got != "c1" {
 			d.Errorf("got the rows %s after prune, want the unsent c1", got)
 		}
 		d.publishInYear(today, bridge, "a4", 2020, 1)
@@ -84,7 +94,7 @@ func TestAuditContinuesAfterAnUpgradeAndARollback(t *testing.T) {
 }
 
 func TestARepairEndsTheAlarmOfAReleaseAboutAChangedRow(t *testing.T) {
-	eachReleaseFrom(t, fourth, func(t *testing.T, old *version) {
+	onlyRelease(t, fourth, func(t *testing.T, old *version) {
 		w := newWorld(t)
 		w.outbox = "time_column: written"
 		w.fillTotals(old).stop().exits(0)
