@@ -21,9 +21,15 @@ func (v *version) start(t *testing.T, dir string, args ...string) *process {
 
 func launch(t *testing.T, binary, dir string, args ...string) *process {
 	t.Helper()
+	return launchWith(t, nil, binary, dir, args...)
+}
+
+// launchWith is launch with more environment variables than HOME.
+func launchWith(t *testing.T, env []string, binary, dir string, args ...string) *process {
+	t.Helper()
 	cmd := exec.Command(binary, args...)
 	cmd.Dir = dir
-	cmd.Env = []string{"HOME=" + dir}
+	cmd.Env = append([]string{"HOME=" + dir}, env...)
 	return &process{site.Launch(t, cmd, io.Discard)}
 }
 

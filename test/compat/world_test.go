@@ -30,6 +30,8 @@ type world struct {
 	sink                  string // the YAML in sink that chooses a broker; Kafka if empty
 	routing               string // the YAML that gives the rows their topic; PREFIXevents if empty
 	source                string // the YAML that chooses the source; a slot if empty
+
+	env []string // more environment variables for walferry
 }
 
 // newWorld returns a world on a Postgres server that earlier tests may have used.
@@ -95,7 +97,7 @@ checkpoint: {topic: %[3]sstate, interval: 100ms}`, must(kafkaAddr())(w.T), maxRe
 // start runs a command of v with the current settings.
 func (w *world) start(v *version, args ...string) *process {
 	w.Helper()
-	return v.start(w.T, w.dir, append(args, "-c", w.config())...)
+	return launchWith(w.T, w.env, must(v.binary())(w.T), w.dir, append(args, "-c", w.config())...)
 }
 
 // ok runs a command that must succeed, and returns its standard output.

@@ -1,0 +1,59 @@
+package compat
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/queues"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+// inventedLogin keeps AWS's client from looking for credentials. The rest of the environment of a command is empty.
+var inventedLogin = []string{
+	"AWS_ACCESS_KEY_ID=" + queues.AccessKey,
+	"AWS_SECRET_ACCESS_KEY=" + queues.SecretKey,
+	"AWS_REGION=eu-west-1",
+	"AWS_EC2_METADATA_DISABLED=true",
+	"HTTPS_PROXY=http://127.0.0.1:0", // so that no request can reach AWS
+}
+
+// toQueue lets the world publish to a new FIFO queue.
+func (w *world) toQueue() *queues.Queue {
+	server := must(site.SharedElasticMQ())(w.T)
+	queue := must(queues.Create(w.Context(), server.URL(), strings.TrimSuffix(w.prefix, ".")))(w.T)
+	w.prefix = "shop."
+	w.sink = fmt.Sprintf("sqs: {url: %q}", queue.URL)
+	w.env = inventedLogin
+	return queue
+}
+
+// The slot goes back as after a crash, so today's bridge repeats the event of the release.
+func TestSQSDropsWhatAnUpgradeRepeats(t *testing.T) {
+	eachReleaseFrom(t, fifth, func(t *testing.T, old *version) {
+		w := newWorld(t)
+		queue := w.toQueue()
+		w.ok(old, "init")
+		w.exec("select pg_copy_logical_replication_slot('walferry', 'copy')")
+		before := w.dumpTables("walferry_state.checkpoints")
+		w.insert("a1")
+		w.catchUp(old).exits(0)
+
+		w.dropSlot()
+		w.exec("select pg_copy_logical_replication_slot('copy', 'walferry')")
+		w.restoreTables(before)
+		w.insert("a2")
+		bridge := w.run(today, "streaming")
+		w.awaitConfirmed(bridge)
+		_, metrics := w.get("/metrics")
+		contains(t, metrics, `walferry_events_published_total{database="shop",topic="shop.events"} 2`)
+		var got []string
+		for _, e := range must(queue.Events(t.Context()))(t) {
+			got = append(got, e.Headers["id"])
+		}
+		if want := []string{"a1", "a2"}; !slices.Equal(got, want) {
+			t.Errorf("got the events %q, want %q", got, want)
+		}
+	})
+}
