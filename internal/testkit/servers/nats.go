@@ -4,13 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"os/exec"
 	"strings"
 	"syscall"
-	"time"
 )
 
 // NATSOptions are the choices for a NATS cluster. The zero value is one node with JetStream that asks for no login.
@@ -30,6 +27,7 @@ type NATSCluster struct {
 type NATSNode struct {
 	name                     string
 	binary                   string
+	all                      *NATSCluster
 	scratch                  *scratch
 	client, monitor, cluster port
 	process                  *process // the last one started
@@ -49,7 +47,7 @@ func NATS(ctx context.Context, opts NATSOptions) (_ *NATSCluster, err error) {
 		}
 	}()
 	for i := range max(opts.Nodes, 1) {
-		n := &NATSNode{name: fmt.Sprintf("n%d", i+1), binary: binary}
+		n := &NATSNode{name: fmt.Sprintf("n%d", i+1), binary: binary, all: c}
 		if n.scratch, err = newScratch(nil); err != nil {
 			return nil, err
 		}
@@ -65,10 +63,7 @@ func NATS(ctx context.Context, opts NATSOptions) (_ *NATSCluster, err error) {
 			return nil, fmt.Errorf("configure nats node %s: %w", n.name, err)
 		}
 	}
-	if err = c.Start(ctx); err == nil && len(c.Nodes) > 1 {
-		err = c.awaitPeers(ctx)
-	}
-	return c, err
+	return c, c.Start(ctx)
 }
 
 func (c *NATSCluster) configuration(n *NATSNode, opts NATSOptions) []byte {
@@ -82,7 +77,7 @@ func (c *NATSCluster) configuration(n *NATSNode, opts NATSOptions) []byte {
 	for _, other := range c.Nodes {
 		routes = append(routes, `"nats://`+other.cluster.addr()+`"`)
 	}
-	return fmt.Appendf(text, "cluster {\nname: test\nlisten: %q\nroutes: [%s]\n}\n", n.cluster.addr(), strings.Join(routes, ", "))
+	return fmt.Appendf(text, "cluster {\nname: test\nlisten: %q\npool_size: %d\nroutes: [%s]\n}\n", n.cluster.addr(), routePool, strings.Join(routes, ", "))
 }
 
 // URL returns the URLs of all nodes, separated by commas.
@@ -103,7 +98,10 @@ func (c *NATSCluster) Start(ctx context.Context) error {
 			}
 		}
 	}
-	return c.each(func(n *NATSNode) error { return n.await(ctx) })
+	if err := c.each(func(n *NATSNode) error { return n.await(ctx) }); err != nil || len(c.Nodes) == 1 {
+		return err
+	}
+	return c.awaitPeers(ctx)
 }
 
 // Kill ends all nodes with SIGKILL.
@@ -162,35 +160,6 @@ func (n *NATSNode) launch() error {
 	server.Stdout, server.Stderr, server.Dir = log, log, n.scratch.dir
 	n.process, err = startProcess(server, nil, syscall.SIGKILL)
 	return err
-}
-
-// await returns when the node knows JetStream's leader, and its streams are up to date.
-func (n *NATSNode) await(ctx context.Context) error {
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	err := n.process.awaitReady(ctx, func(ctx context.Context) error {
-		request, err := http.NewRequestWithContext(ctx, http.MethodGet, n.MonitorURL()+"/healthz", nil)
-		if err != nil {
-			return err
-		}
-		answer, err := client.Do(request)
-		if err != nil {
-			return err
-		}
-		defer answer.Body.Close()
-		if answer.StatusCode == http.StatusOK {
-			return nil
-		}
-		select { // each failed check is a line in the log
-		case <-ctx.Done():
-		case <-time.After(50 * time.Millisecond):
-		}
-		reason, _ := io.ReadAll(answer.Body)
-		return fmt.Errorf("/healthz: %s", reason)
-	})
-	if err != nil {
-		return errors.Join(fmt.Errorf("start nats node %s: %w; its log ends with:\n%s", n.name, err, n.Log()), n.Kill())
-	}
-	return nil
 }
 
 // Stop shuts the node down with SIGTERM, and returns when it has ended. It does nothing if the node does not run.

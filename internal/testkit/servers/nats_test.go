@@ -2,7 +2,10 @@ package servers
 
 import (
 	"bufio"
+	"errors"
+	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -39,4 +42,29 @@ func TestNATSComesBackAfterKillAndStop(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A client may choose any node, and JetStream drops a request that it cannot serve yet.
+func TestEachNodeOfANATSClusterServesItsFirstRequest(t *testing.T) {
+	c, err := NATS(t.Context(), NATSOptions{Nodes: 3})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	createStreams := func(prefix string) {
+		for _, n := range slices.Backward(c.Nodes) {
+			for _, replicas := range []int{1, 3} {
+				name := fmt.Sprintf("%s-%s-%d", prefix, n.name, replicas)
+				config := fmt.Sprintf(`{"name": %q, "num_replicas": %d}`, name, replicas)
+				if err := n.ask(t.Context(), "STREAM.CREATE."+name, config); err != nil {
+					t.Fatalf("%v\n%s", err, n.Log())
+				}
+			}
+		}
+	}
+	createStreams("new")
+	if err := errors.Join(c.Kill(), c.Start(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	createStreams("restarted")
 }
