@@ -60,7 +60,6 @@ sink: {rabbitmq: {url: %q}}`, rabbit.URL()))
 			bridge.Kill()
 			bridge = s.Run()
 		case 5:
-			s.Check(rabbit.Settle(t.Context()))
 			s.Check(rabbit.Restart(t.Context()))
 			progress()
 		}

@@ -208,11 +208,12 @@ func (r *Rabbit) Alarm(ctx context.Context, raised bool) error {
 	return r.Eval(ctx, "ok = vm_memory_monitor:set_vm_memory_high_watermark(0.6)")
 }
 
-// Settle makes the quorum queues that exist survive a kill. The server writes their names to disk with a delay, and a queue that is
-// killed before then loses its messages and never answers again.
+// Settle makes the queues and bindings that exist survive a kill. The server writes the names of quorum queues to disk with a delay, and a
+// queue that is killed before then loses its messages and never answers again. RabbitMQ 3 also delays the log of Mnesia, which has the bindings.
 func (r *Rabbit) Settle(ctx context.Context) error {
 	// A table that is named by a binary belongs to a virtual host, which another test may delete meanwhile.
-	return r.Eval(ctx, "[_|_] = [ok = dets:sync(Table) || Table <- dets:all(), not is_binary(Table)]")
+	return r.Eval(ctx, `[_|_] = [ok = dets:sync(Table) || Table <- dets:all(), not is_binary(Table)],
+		ok = case whereis(mnesia_monitor) of undefined -> ok; _ -> mnesia:sync_log() end`)
 }
 
 // PID returns the process id of the server that was started last.
@@ -273,9 +274,9 @@ func (r *Rabbit) Stop() error {
 // Kill ends the server with SIGKILL, and returns when it is gone. It does nothing if the server does not run.
 func (r *Rabbit) Kill() error { return r.process.kill() }
 
-// Restart kills the server, and starts it again.
+// Restart kills the server, and starts it again. It keeps its queues and bindings, but only those messages that it has written by itself.
 func (r *Rabbit) Restart(ctx context.Context) error {
-	if err := r.Kill(); err != nil {
+	if err := errors.Join(r.Settle(ctx), r.Kill()); err != nil {
 		return err
 	}
 	return r.Start(ctx)
