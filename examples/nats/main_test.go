@@ -7,9 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
-
+	"github.com/walferry/walferry/internal/testkit/natsclient"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -70,11 +68,7 @@ sink: {nats: {url: '` + cluster.URL() + `'}}`)
 		t.Errorf("%v, want no duplicate", proof)
 	}
 
-	conn, err := nats.Connect(cluster.URL())
-	s.Check(err)
-	defer conn.Close()
-	js, err := jetstream.New(conn)
-	s.Check(err)
+	js := natsclient.Connect(t, cluster.URL())
 	dead, err := js.Stream(t.Context(), deadLetters)
 	s.Check(err)
 	site.Await(t, "the dead letter", func() error {

@@ -4,9 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
-
+	"github.com/walferry/walferry/internal/testkit/natsclient"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -219,11 +217,7 @@ func TestALossAtTheBrokerWithdrawsTheTotals(t *testing.T) {
 }
 
 func (s *shop) deleteEvents() {
-	conn, err := nats.Connect(s.Broker.Address())
-	s.Check(err)
-	defer conn.Close()
-	js, err := jetstream.New(conn)
-	s.Check(err)
+	js := natsclient.Connect(s.T, s.Broker.Address())
 	stream, err := js.StreamNameBySubject(s.T.Context(), s.Topic())
 	s.Check(err)
 	s.Check(js.DeleteStream(s.T.Context(), stream))

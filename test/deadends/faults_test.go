@@ -6,13 +6,13 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/natsclient"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -113,12 +113,7 @@ func (s *shop) deleteInKafka(topic string) {
 }
 
 func (s *shop) withJetStream(do func(jetstream.JetStream)) {
-	conn, err := nats.Connect(s.Broker.Address())
-	s.Check(err)
-	defer conn.Close()
-	js, err := jetstream.New(conn)
-	s.Check(err)
-	do(js)
+	do(natsclient.Connect(s.T, s.Broker.Address()))
 }
 
 // messages returns what the broker has now. The Broker of JetStream would remember the messages of a stream that is deleted.

@@ -21,6 +21,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	natsbroker "github.com/walferry/walferry/internal/impl/broker/nats"
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/natsclient"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/route"
@@ -70,11 +71,7 @@ func own(t *testing.T, opts servers.NATSOptions, login ...nats.Option) *world {
 
 func on(t *testing.T, c *servers.NATSCluster, login ...nats.Option) *world {
 	t.Helper()
-	nc, err := nats.Connect(c.URL(), append(login, nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond))...)
-	must(t, err)
-	t.Cleanup(nc.Close)
-	js, err := jetstream.New(nc)
-	must(t, err)
+	js := natsclient.Connect(t, c.URL(), append(login, nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond))...)
 	return &world{c, t, js, "t" + strings.ToLower(rand.Text()[:10])}
 }
 
@@ -93,6 +90,16 @@ func (w *world) config() broker.Config {
 	}}}
 }
 
+// await is site.Await for requests that may meet an election. JetStream drops those, so each attempt has a deadline of its own.
+func (w *world) await(what string, check func(context.Context) error) {
+	w.t.Helper()
+	site.Await(w.t, what, func() error {
+		ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
+		defer cancel()
+		return check(ctx)
+	})
+}
+
 // stream creates or changes the test's stream, with the settings that edit leaves.
 func (w *world) stream(edit func(*jetstream.StreamConfig)) (s jetstream.Stream) {
 	w.t.Helper()
@@ -101,8 +108,8 @@ func (w *world) stream(edit func(*jetstream.StreamConfig)) (s jetstream.Stream) 
 	if edit != nil {
 		edit(&cfg)
 	}
-	site.Await(w.t, "the stream", func() (err error) {
-		s, err = w.js.CreateOrUpdateStream(w.t.Context(), cfg)
+	w.await("the stream", func(ctx context.Context) (err error) {
+		s, err = w.js.CreateOrUpdateStream(ctx, cfg)
 		return err
 	})
 	return s
@@ -112,8 +119,8 @@ func (w *world) stream(edit func(*jetstream.StreamConfig)) (s jetstream.Stream) 
 func (w *world) stored() (all []jetstream.Msg) {
 	w.t.Helper()
 	var last uint64
-	site.Await(w.t, "the messages", func() error {
-		err := brokers.ReadStream(w.t.Context(), w.js, w.name, last, func(m jetstream.Msg, sequence uint64) { all, last = append(all, m), sequence })
+	w.await("the messages", func(ctx context.Context) error {
+		err := brokers.ReadStream(ctx, w.js, w.name, last, func(m jetstream.Msg, sequence uint64) { all, last = append(all, m), sequence })
 		if err != nil {
 			return fmt.Errorf("after %d messages: %w", len(all), err)
 		}

@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"math/rand/v2"
@@ -50,8 +51,8 @@ func writeBusyKeys(s *site.Site) (stop func() (committed int)) {
 
 // leader returns the server that leads the test's stream.
 func (w *world) leader() (leader *servers.NATSNode) {
-	site.Await(w.t, "a leader", func() error {
-		stream, err := w.js.Stream(w.t.Context(), w.name)
+	w.await("a leader", func(ctx context.Context) error {
+		stream, err := w.js.Stream(ctx, w.name)
 		if err != nil {
 			return err
 		}

@@ -52,19 +52,8 @@ func TestOrderWhileTheLeaderMoves(t *testing.T) {
 	t.Parallel()
 	const keys, round, moves = 300, 1500, 4
 	w := own(t, servers.NATSOptions{Nodes: 3})
-	stream := w.stream(nil)
-	leader := func() (name string) {
-		site.Await(t, "a leader", func() error {
-			info, err := stream.Info(t.Context())
-			if err == nil && info.Cluster.Leader == "" {
-				return fmt.Errorf("got %+v", info.Cluster)
-			} else if err == nil {
-				name = info.Cluster.Leader
-			}
-			return err
-		})
-		return name
-	}
+	w.stream(nil)
+	leader := func() string { return w.leader().Name() }
 	b, near := w.broker(), w.Nodes[0]
 	b.URL = config.Secret(near.URL())
 	s, n, leaders := open(t, b, w.config()), 0, map[string]bool{}

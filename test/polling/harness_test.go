@@ -9,10 +9,10 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/natsclient"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -76,12 +76,7 @@ func toJetStream(s *site.Site) *world {
 }
 
 func (w *world) jetStream() jetstream.JetStream {
-	conn, err := nats.Connect(w.Broker.Address())
-	w.Check(err)
-	w.T.Cleanup(conn.Close)
-	js, err := jetstream.New(conn)
-	w.Check(err)
-	return js
+	return natsclient.Connect(w.T, w.Broker.Address())
 }
 
 // createStream creates the stream of toJetStream with these settings.

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/internal/testkit/natsclient"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -141,12 +141,8 @@ func refusedLetter(c *cell) {
 // JetStream calls the stream full for one event, and takes the smaller ones.
 func fullStream(c *cell) {
 	c.open()
-	conn, err := nats.Connect(c.Broker.Address())
-	c.Check(err)
-	defer conn.Close()
-	js, err := jetstream.New(conn)
-	c.Check(err)
-	_, err = js.CreateStream(c.T.Context(), jetstream.StreamConfig{Name: "small", Subjects: []string{c.Name + ".>"}, MaxBytes: 3000, Discard: jetstream.DiscardNew})
+	js := natsclient.Connect(c.T, c.Broker.Address())
+	_, err := js.CreateStream(c.T.Context(), jetstream.StreamConfig{Name: "small", Subjects: []string{c.Name + ".>"}, MaxBytes: 3000, Discard: jetstream.DiscardNew})
 	c.Check(err)
 	c.SetUp()
 	c.Write("a1", "a2!!", "a3")

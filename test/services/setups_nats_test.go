@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/consume/natsjs"
 	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/internal/testkit/natsclient"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -103,14 +104,12 @@ func (r *trial) startNATS(opts servers.NATSOptions) *jetStream {
 // login returns another client. An empty domain is that of the server.
 func (r *trial) login(cluster *servers.NATSCluster, domain string, opts ...nats.Option) *jetStream {
 	r.t.Helper()
-	conn, err := nats.Connect(cluster.URL(), append(opts, nats.MaxReconnects(-1))...)
-	must(r.t, err)
-	r.t.Cleanup(conn.Close)
-	js, err := jetstream.New(conn, jetstream.WithDefaultTimeout(patience))
+	js := natsclient.Connect(r.t, cluster.URL(), append(opts, nats.MaxReconnects(-1))...)
 	if domain != "" {
-		js, err = jetstream.NewWithDomain(conn, domain)
+		inDomain, err := jetstream.NewWithDomain(js.Conn(), domain, jetstream.WithDefaultTimeout(patience))
+		must(r.t, err)
+		js = inDomain
 	}
-	must(r.t, err)
 	return &jetStream{t: r.t, cluster: cluster, js: js}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/consume/natsjs"
 	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/internal/testkit/natsclient"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
@@ -30,9 +31,7 @@ func newJetStream(t testing.TB, nodes int) *jetStream {
 	cluster, err := servers.NATS(t.Context(), servers.NATSOptions{Nodes: nodes})
 	must(t, err)
 	t.Cleanup(func() { cluster.Close() })
-	conn, err := nats.Connect(cluster.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond))
-	must(t, err)
-	t.Cleanup(conn.Close)
+	conn := natsclient.Connect(t, cluster.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond)).Conn()
 	j := &jetStream{t: t, cluster: cluster}
 	j.js, err = jetstream.New(conn, jetstream.WithDefaultTimeout(patience), jetstream.WithPublishAsyncTimeout(patience),
 		jetstream.WithPublishAsyncErrHandler(func(_ jetstream.JetStream, _ *nats.Msg, err error) { t.Error(err) }))
