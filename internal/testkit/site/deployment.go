@@ -24,7 +24,7 @@ type Source struct {
 // The sources. Marking polls too, but keeps its progress in a column of each row.
 var (
 	WAL     = Source{Name: "wal", Keys: Keys{Database: "slot: $NAME, publication: p"}}
-	Polling = Source{Name: "poll", Polls: true, Keys: Keys{Database: "source: poll, poll: {interval: 20ms}"}}
+	Polling = Source{Name: "poll", Polls: true, Keys: Keys{Database: "source: poll, poll: {interval: 100ms}"}}
 	Marking = Source{Name: "mark", Polls: true, Keys: Keys{Database: Polling.Keys.Database, Table: "progress: {by: status}"}}
 )
 
