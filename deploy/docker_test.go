@@ -70,8 +70,9 @@ func TestGoVersions(t *testing.T) {
 	want := version.Lang("go" + find(t, filepath.Join(root, "go.mod"), `(?m)^go (\S+)$`)[0])
 	for path, pattern := range map[string]string{
 		"Dockerfile": `(?m)^FROM .*\bgolang:([0-9.]+)`,
-		filepath.Join(root, ".github", "workflows", "ci.yml"):      `go-version: '([0-9.]+)'`,
-		filepath.Join(root, ".github", "workflows", "release.yml"): `go-version: '([0-9.]+)'`,
+		filepath.Join(root, ".github", "workflows", "ci.yml"):              `go-version: '([0-9.]+)'`,
+		filepath.Join(root, ".github", "workflows", "scheduled.yml"):       `go-version: '([0-9.]+)'`,
+		filepath.Join(root, ".github", "actions", "prepare", "action.yml"): `go-version: '([0-9.]+)'`,
 	} {
 		for _, got := range find(t, path, pattern) {
 			if version.Lang("go"+got) != want {

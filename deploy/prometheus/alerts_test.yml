@@ -1,4 +1,4 @@
-# Tests of alerts.yml: promtool test rules alerts_test.yml, or `make alerts`. Each shows when its alert does not fire yet, and when it does.
+# Tests of alerts.yml: promtool test rules alerts_test.yml, or `make test-all PART=monitoring`. Each shows when its alert does not fire yet, and when it does.
 # The job staging has a database of the same name, and is healthy.
 rule_files: [alerts.yml]
 evaluation_interval: 15s

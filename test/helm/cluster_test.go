@@ -1,6 +1,6 @@
 //go:build helm
 
-// Package helm_test checks the files in deploy with the programs that read them: Helm and an API server, Compose, and systemd. `make helm` runs it.
+// Package helm_test checks the files in deploy with the programs that read them: Helm and an API server, Compose, and systemd. `make test-all PART=helm` runs it.
 package helm_test
 
 import (

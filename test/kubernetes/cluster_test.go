@@ -86,7 +86,7 @@ func startCluster(t *testing.T) *cluster {
 	client := filepath.Join(root, ".cache/kubernetes/bin")
 	for _, path := range []string{filepath.Join(containers, "start"), filepath.Join(client, "kubectl")} {
 		if _, err := os.Stat(path); err != nil {
-			t.Fatalf("containerd and kubectl are not installed: run `make kubernetes` (%v)", err)
+			t.Fatalf("containerd and kubectl are not installed: run `make test-all PART=kubernetes` (%v)", err)
 		}
 	}
 	api, err := servers.Kubernetes(context.WithoutCancel(t.Context()))

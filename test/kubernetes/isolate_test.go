@@ -26,10 +26,10 @@ const cgroupRoot = "/sys/fs/cgroup"
 // runIsolated runs this program again in namespaces and cgroups of its own. The kernel ends all their processes with the first one.
 func runIsolated() (err error) {
 	if os.Geteuid() != 0 {
-		return errors.New("a kubelet needs root: run `make kubernetes SUDO=sudo`")
+		return errors.New("a kubelet needs root: run `make test-all PART=kubernetes SUDO=sudo`")
 	}
 	if os.Getenv("WALFERRY_TEST_BINARY") == "" {
-		return errors.New("WALFERRY_TEST_BINARY is not set, and the namespaces have no network to build walferry: run `make kubernetes`")
+		return errors.New("WALFERRY_TEST_BINARY is not set, and the namespaces have no network to build walferry: run `make test-all PART=kubernetes`")
 	}
 	runtime.LockOSThread() // Pdeathsig belongs to a thread
 	// The cgroup namespace must begin in the new cgroups, so the child waits for a line.

@@ -1,6 +1,6 @@
 //go:build kubernetes && linux
 
-// Package kubernetes_test runs the Helm chart with real pods, and with the commands of the manual. `make kubernetes` runs it.
+// Package kubernetes_test runs the Helm chart with real pods, and with the commands of the manual. `make test-all PART=kubernetes` runs it.
 //
 // The tests start their own cluster of one node, in Linux namespaces that end with them, and pull no image. The image of walferry is a stand-in:
 // the real binary with the settings of deploy/Dockerfile, but without its base image.

@@ -4,7 +4,7 @@
 set -eu
 
 if [ $$ != 1 ]; then
-	echo 'node.sh: this would change the mounts of the machine: run "make kubernetes"' >&2
+	echo 'node.sh: this would change the mounts of the machine: run "make test-all PART=kubernetes"' >&2
 	exit 1
 fi
 PATH=$PATH:/usr/sbin:/sbin

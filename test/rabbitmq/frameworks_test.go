@@ -18,7 +18,7 @@ const frameworks = "../../.cache/frameworks/"
 func forFramework(t *testing.T) world {
 	t.Helper()
 	if _, err := os.Stat(frameworks + "installed"); err != nil {
-		t.Fatalf("%v: run `make rabbitmq-frameworks`", err)
+		t.Fatalf("%v: run `make test-all PART=interop`", err)
 	}
 	w := ready(t, "", "", "")
 	w.bind("q", "#")

@@ -1,6 +1,6 @@
 //go:build rabbitmq
 
-// Package rabbitmq tests walferry on a real RabbitMQ: `make rabbitmq`. All tests share one server, each in a virtual host of its own.
+// Package rabbitmq tests walferry on a real RabbitMQ: `make test-all PART=brokers`. All tests share one server, each in a virtual host of its own.
 // Those that break the server are not parallel, so they run before the others.
 package rabbitmq
 

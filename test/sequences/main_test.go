@@ -86,7 +86,7 @@ func TestSequences(t *testing.T) {
 	summary = fmt.Sprintf("%s\nsequences: %d seeds, %d violations\n", strings.Join(counts, ", "), all.seeds, all.violations)
 }
 
-// TestDefaultSeeds: those of `make test` are few, and must meet each broker and source, and a catch-up.
+// TestDefaultSeeds: those of CI are few, and must meet each broker and source, and a catch-up.
 func TestDefaultSeeds(t *testing.T) {
 	defaults := func(name string) []string { return strings.Split(flag.Lookup(name).DefValue, ",") }
 	var got []string

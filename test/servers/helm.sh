@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs what `make helm` needs into <repo root>/.cache/helm:
+# Installs what `make test-all PART=helm` needs into <repo root>/.cache/helm:
 #   bin    helm, the servers of Kubernetes with the kubelet, etcd and docker-compose (conda-forge)
 #   crds   the Prometheus Operator's definitions of ServiceMonitor and PrometheusRule (from its Go module)
 # Needs micromamba, but not root. Installs only what is missing.

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs what `make kubernetes` needs beside the programs of helm.sh:
+# Installs what `make test-all PART=kubernetes` needs beside the programs of helm.sh:
 #   .cache/kubernetes              kubectl (conda-forge)
 #   .cache/neighbours/walferry-cri containerd, runc and the network plugins (Debian)
 # Needs micromamba and apt-get, but not root. Installs only what is missing.

@@ -71,7 +71,7 @@ func openSQL(t *testing.T, dsn string) *sql.DB {
 	return pool
 }
 
-// Postgres crashes while three consumers are in transactions, and events keep coming. `make outage` runs it with 60 seconds.
+// Postgres crashes while three consumers are in transactions, and events keep coming. `make test-all PART=load` runs it with 60 seconds.
 func TestPostgresAway(t *testing.T) {
 	t.Parallel()
 	pg, err := servers.Postgres(t.Context(), "18", servers.PostgresOptions{Settings: map[string]string{"synchronous_commit": "on"}})

@@ -18,7 +18,7 @@ import (
 	"github.com/walferry/walferry/consume"
 )
 
-// The speed of consume beside franz-go alone. `make speed` runs it.
+// The speed of consume beside franz-go alone. `make test-all PART=speed` runs it.
 
 const rounds = 7
 

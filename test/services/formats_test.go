@@ -66,7 +66,7 @@ func trips() map[string]trip {
 	return all
 }
 
-// registry answers the bridge's question for a schema. `make interop` tests the bridge with a real one.
+// registry answers the bridge's question for a schema. `make test-all PART=interop` tests the bridge with a real one.
 func registry(t *testing.T) string {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, "/versions") {

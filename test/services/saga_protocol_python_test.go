@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// participantInPython runs examples/participant with the environment that `make python` has installed.
+// participantInPython runs examples/participant with the environment that `make test-all PART=services` has installed.
 func participantInPython(t *testing.T, db *database) participant {
 	cmd := exec.Command("../../.cache/python/bin/python", "-B", "testdata/protocol_steps.py", db.dsn)
 	cmd.Env = append(os.Environ(), "PYTHONPATH=../../examples/participant")
@@ -21,7 +21,7 @@ func participantInPython(t *testing.T, db *database) participant {
 	output, err := cmd.StdoutPipe()
 	must(t, err)
 	if err := cmd.Start(); err != nil {
-		t.Fatalf("%v: run `make python`", err)
+		t.Fatalf("%v: run `make test-all PART=services`", err)
 	}
 	t.Cleanup(func() {
 		must(t, input.Close())

@@ -1,5 +1,5 @@
 // Package sqs tests what is special to sink.sqs, on ElasticMQ behind a proxy that adds the errors and limits of AWS. The login is invented, and
-// all addresses are on loopback. The consumer in Python needs the build tag python, and AWS's CLI the tag interop: see `make python` and `make sqs`.
+// all addresses are on loopback. The consumer in Python needs the build tag python, and AWS's CLI the tag interop: see the parts services and interop.
 package sqs
 
 import (

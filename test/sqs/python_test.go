@@ -14,7 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-// `make python` has copied the consumer out of the guide.
+// `make test-all PART=services` has copied the consumer out of the guide.
 func TestTheConsumerInPython(t *testing.T) {
 	s := newShop(t, site.WAL)
 	var deleted atomic.Int64

@@ -1,5 +1,5 @@
 // Package webhook tests what is special to sink.webhook, with the binary and endpoints on loopback. The tests with nginx and with the reference
-// verifiers need the build tag webhook: see `make webhook`.
+// verifiers need the build tag webhook: see `make test-all PART=receivers`.
 package webhook
 
 import (

@@ -39,7 +39,7 @@ http {
 // nginx starts a proxy before the endpoint. It returns its address, and the file with the certificate of its CA.
 func (h hook) nginx(protocol string) (addr, ca string) {
 	if _, err := exec.LookPath("nginx"); err != nil {
-		h.T.Fatalf("%v (hint: make webhook)", err)
+		h.T.Fatalf("%v (hint: make test-all PART=receivers)", err)
 	}
 	addr, authority := servers.HeldAddr(h.T), world.NewAuthority(h.T, "nginx")
 	pair := authority.Server()

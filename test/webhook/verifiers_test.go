@@ -21,7 +21,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-// installed is where `make webhook` puts the reference libraries.
+// installed is where `make test-all PART=receivers` puts the reference libraries.
 const installed = "../../.cache/neighbours/verifiers"
 
 // program starts a receiver that listens on the port in PORT, and returns it with its URL.

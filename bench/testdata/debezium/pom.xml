@@ -1,4 +1,4 @@
-<!-- Kafka Connect with Debezium's connector for Postgres. `make debezium` fetches these jars. -->
+<!-- Kafka Connect with Debezium's connector for Postgres. `make test-all PART=debezium` fetches these jars. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>walferry</groupId>

@@ -2,6 +2,7 @@
 package chromium
 
 import (
+	"cmp"
 	"flag"
 	"io"
 	"os"
@@ -12,9 +13,9 @@ import (
 	"time"
 )
 
-var program = flag.String("chromium", "chromium", "the browser")
+var program = flag.String("chromium", cmp.Or(os.Getenv("CHROMIUM"), "chromium"), "the browser")
 
-const hint = "install Chromium (Debian: apt-get install chromium), or name it with -chromium"
+const hint = "install Chromium (Debian: apt-get install chromium), or name it in the variable CHROMIUM"
 
 // Render returns the document at url after its scripts have run. The flags are those of Chromium.
 func Render(t *testing.T, url string, flags ...string) string {

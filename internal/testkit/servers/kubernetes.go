@@ -52,7 +52,7 @@ func HelmTools() (string, error) {
 	}
 	dir := filepath.Join(filepath.Dir(home), "helm")
 	if _, err := os.Stat(filepath.Join(dir, "crds")); err != nil {
-		return "", fmt.Errorf("helm and kube-apiserver are not installed: run `make helm` (%w)", err)
+		return "", fmt.Errorf("helm and kube-apiserver are not installed: run `make test-all PART=helm` (%w)", err)
 	}
 	return dir, nil
 }

@@ -36,7 +36,7 @@ backend_weight1 = 1
 func Pgpool(ctx context.Context, primary, standby *PG) (*Pooler, error) {
 	program, err := exec.LookPath("pgpool")
 	if err != nil {
-		return nil, fmt.Errorf("%w (hint: make poll-pooler)", err)
+		return nil, fmt.Errorf("%w (hint: make test-all PART=poolers)", err)
 	}
 	d, err := newDaemon(2)
 	if err != nil {

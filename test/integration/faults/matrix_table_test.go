@@ -5,7 +5,7 @@ package faults
 import "testing"
 
 // matrix returns the rows that this suite runs, in their groups and their order. A group should take at most about 10
-// minutes with one delivery on idle cores. A new group needs its jobs in scheduled.yml, which test/targets checks.
+// minutes with one delivery on idle cores. A new group needs its part in test/parts/parts.yaml, which a test checks.
 func matrix() []matrixGroup {
 	return []matrixGroup{
 		{name: "bridge", rows: []matrixRow{

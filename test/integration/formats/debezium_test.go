@@ -87,7 +87,7 @@ func TestDebeziumRowsOfChangedTables(t *testing.T) {
 	}
 }
 
-// The topic holds what Debezium has recorded, with one fault of each kind. `make debezium` runs the command beside a real Debezium.
+// The topic holds what Debezium has recorded, with one fault of each kind. `make test-all PART=debezium` runs the command beside a real Debezium.
 func TestShadowFindsEachDifference(t *testing.T) {
 	w := goldenWorld(t, world.Newest(t))
 	lines, yaml := writesGolden(w, goldenLines(t), "json", "outbox")

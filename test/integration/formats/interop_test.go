@@ -16,7 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
-// interopTools is where `make interop` puts Apicurio Registry and the packages for Python.
+// interopTools is where `make test-all PART=interop` puts Apicurio Registry and the packages for Python.
 const interopTools = "../../../.cache/interop/"
 
 // apicurio starts a real schema registry, and returns its URL.
@@ -37,7 +37,7 @@ func apicurio(t *testing.T) string {
 	t.Cleanup(func() { _ = cmd.Wait() })
 	url := fmt.Sprintf("http://127.0.0.1:%d/apis/ccompat/v6", port)
 	client, _ := sr.NewClient(sr.URLs(url))
-	world.Await(t, "the registry that `make interop` fetches", func() error {
+	world.Await(t, "the registry that `make test-all PART=interop` fetches", func() error {
 		if _, err := client.Subjects(t.Context()); err != nil {
 			return fmt.Errorf("%w\n%s", err, log)
 		}

@@ -29,7 +29,7 @@ func (p peaks) summary(name string) (median float64, text string) {
 	return median, fmt.Sprintf("%.0f (%.0f-%.0f)", median, all[0], all[len(all)-1])
 }
 
-// TestMemoryWithDeadLetters is the benchmark of `make memory`.
+// TestMemoryWithDeadLetters is the benchmark of `make test-all PART=sizes RUN=Memory`.
 func TestMemoryWithDeadLetters(t *testing.T) {
 	const target = 1.5
 	sizes, measured := []int{*fewLetters, 10 * *fewLetters}, []peaks{{}, {}}

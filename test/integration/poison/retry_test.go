@@ -26,7 +26,7 @@ const poisonedLoad = `WITH e AS (SELECT n, CASE kind WHEN 0 THEN 'no name' WHEN 
 	SELECT pg_logical_emit_message(true, 'outbox', array_send(array_agg(ARRAY[n::text, topic, key, 'T', payload, 'meta', meta] ORDER BY n)))
 	FROM e WHERE $4 GROUP BY (n + 3) / 10 ORDER BY (n + 3) / 10`
 
-// `make poison` runs all four combinations, with 200,000 events each.
+// `make test-all PART=kills` runs all four combinations, with 200,000 events each.
 func TestPoisonUnderCrashes(t *testing.T) {
 	events, _ := strconv.Atoi(os.Getenv("POISON_EVENTS"))
 	for _, delivery := range []string{world.AtLeastOnce, world.ExactlyOnce} {

@@ -14,13 +14,13 @@ import (
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-// installed returns the path of something that `make migration-tools` installs.
+// installed returns the path of something that `make test-all PART=interop` installs.
 func (a application) installed(name string) string {
 	a.T.Helper()
 	dir, err := filepath.Abs("../../../.cache/migration-tools")
 	a.Check(err)
 	if _, err := os.Stat(filepath.Join(dir, "installed")); err != nil {
-		a.T.Fatalf("%v: run `make migration-tools`", err)
+		a.T.Fatalf("%v: run `make test-all PART=interop`", err)
 	}
 	return filepath.Join(dir, name)
 }

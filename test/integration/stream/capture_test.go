@@ -24,7 +24,7 @@ import (
 // TestCapture writes decode/testdata/wal and replication/testdata anew, what the unit tests and the
 // fuzz targets know of real servers (decode/wal_test.go has the format):
 //
-//	make captures
+//	make test-all PART=versions RUN=TestCapture
 //
 // The bytes come from the walsender through pglogrepl, the events from SQL: the product has no
 // part in either. OIDs, LSNs, times and some ids differ from run to run.

@@ -26,7 +26,7 @@ func snippets(t *testing.T, page string) [][]string {
 	return regexp.MustCompile("(?s)```([a-z]+)\n(.*?)```").FindAllStringSubmatch(string(text), -1)
 }
 
-// runProgram runs a program against the world's database. `make snippets` fetches the drivers.
+// runProgram runs a program against the world's database. `make test-all PART=interop` fetches the drivers.
 func runProgram(w *world.World, language, program string) {
 	w.T.Helper()
 	drivers, err := filepath.Abs(filepath.Join("..", "..", "..", ".cache", "drivers"))

@@ -1,0 +1,80 @@
+// Command parts runs the parts of the tests that parts.yaml defines. `make test` and `make test-all` call it, with the Makefile's flags for Go.
+//
+//	go run ./test/parts [-run regexp] [-flags words] [-jobs n] [-v] PART...
+//	go run ./test/parts -list [PART...]
+//	go run ./test/parts -names PART...
+//
+// A level stands for all of its parts. The command prints a line for each package and the output of each test that fails, and ends with
+// "N passed, N failed". The whole output of a part is kept in .cache/logs.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"log"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"github.com/walferry/walferry/internal/testkit/repo"
+)
+
+func main() {
+	log.SetFlags(0)
+	log.SetPrefix("parts: ")
+	list := flag.Bool("list", false, "list the parts, and run nothing")
+	names := flag.Bool("names", false, "print the name of each part on a line, and run nothing")
+	r := runner{out: os.Stdout}
+	flag.StringVar(&r.only, "run", "", "run only those of a part's tests or benchmarks that match this `regexp`")
+	flag.StringVar(&r.flags, "flags", "", "more flags of go test or of the tests")
+	flag.IntVar(&r.jobs, "jobs", 0, "how many folders are tested at once, in place of the part's own number")
+	flag.BoolVar(&r.verbose, "v", false, "print the output of all tests")
+	flag.Parse()
+
+	root, err := repo.Root()
+	if err != nil {
+		log.Fatal(err)
+	}
+	r.root = root
+	parts, err := readParts(root)
+	if err != nil {
+		log.Fatal(err)
+	}
+	if flag.NArg() > 0 || !*list {
+		parts, err = choose(parts, flag.Args())
+		if err != nil {
+			log.Fatal(err)
+		}
+	}
+
+	switch {
+	case *list:
+		printList(os.Stdout, parts)
+	case *names:
+		printNames(os.Stdout, parts)
+	default:
+		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM) //nolint:forbidigo // a command owns the first context
+		passed, err := r.runParts(ctx, parts)
+		stop()
+		if err != nil {
+			log.Fatal(err)
+		}
+		if !passed {
+			os.Exit(1)
+		}
+	}
+}
+
+func printList(out io.Writer, parts []part) {
+	for _, p := range parts {
+		_, _ = fmt.Fprintf(out, "%-21s %-11s %s\n", p.Name, p.Level, p.About)
+	}
+}
+
+func printNames(out io.Writer, parts []part) {
+	for _, p := range parts {
+		_, _ = fmt.Fprintln(out, p.Name)
+	}
+}

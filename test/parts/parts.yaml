@@ -1,0 +1,427 @@
+# Every test of this repository is in one of these parts. `make test-all PART=name` runs a part, and `PART=list` lists them.
+#
+# The level of a part says when it runs:
+#
+#   test        `make test`
+#   ci          .ci/run, which must end within 25 minutes. A new test with servers enters only in place of another
+#   regression  on GitHub, for each push. A part must end within 15 minutes
+#   long        on GitHub, once a week
+#
+# `needs` are targets of the Makefile that install something. `jobs` says how many folders are tested at once; the default is 1.
+# They start in their order, so the longest should be first. The `flags` of a part apply to each of its runs. A `verbose` part prints the
+# output of its tests, because they measure something.
+#
+# A run is either `make` with its arguments, or `go test` with these keys. Each value but that of `race` is a list of words.
+#
+#   in      folders. `name/...` also has the folders below it, unless they are in `except` or in another module
+#   tags    build tags
+#   run     patterns for -run; a test must match one of them. Likewise `skip` and `bench`
+#   flags   more flags of `go test` or of the tests
+#   env     variables; $ROOT is the root of the repository, also in flags
+#   race    true for the race detector
+
+- name: test
+  level: test
+  about: Unit tests, a short simulation, and the way from Postgres to Kafka, with kills
+  needs: [postgres-and-kafka]
+  jobs: 3
+  flags: -parallel 4
+  runs:
+    - &units {in: ./..., except: test internal/testkit/servers}
+    - {in: test/scenarios, flags: -parallel 6 -cells wal-kafka}
+    - {in: test/integration/stream, run: &stream Commit Bytes Contract Conforms}
+    - &libraries {in: consume/... saga/... outbox/... inbox/...}
+    - {in: test/sim, env: GODEBUG=tracebacklabels=1}
+    - {in: test/layout test/mutants test/parts test/sequences/model}
+
+- name: modules
+  level: ci
+  about: The unit tests of the other modules, and more seeds of the simulation
+  jobs: 2
+  flags: -parallel 4
+  runs:
+    - {in: test/sim, run: TestSimulation, flags: -seeds 1000, env: GODEBUG=tracebacklabels=1}
+    - &modules {in: consume/natsjs consume/rabbitmq consume/telemetry/... inbox/redisinbox saga/sagametrics bench}
+
+- name: race
+  level: ci
+  about: The unit tests of the concurrent packages, under the race detector (needs a C compiler)
+  jobs: 2
+  flags: -parallel 4
+  runs:
+    - {in: bridge internal/impl/... internal/delivery/... cmd/walferry replication checkpoint/... sink/... consume/..., race: true}
+
+- name: compat
+  level: ci
+  about: The stored data of all releases, and the API and the programs of the latest one (needs the whole Git history)
+  needs: [servers, rabbitmq-server]
+  runs:
+    - {in: test/compat, tags: rabbitmq, flags: -parallel 6 -releases latest}
+
+- name: conformance
+  level: ci
+  about: Kills, conformance and the main scenarios with each destination
+  needs: [servers, rabbitmq-server]
+  jobs: 2
+  flags: -parallel 4
+  runs:
+    - in: test/scenarios
+      tags: rabbitmq
+      run: ^TestKills$ ^TestScenarios$/^(first_steps|halt|parked_keys|lost_slot|audit)$
+      flags: -parallel 6 -cells ^wal-(nats|rabbitmq|webhook|sqs|file)$|^poll-(kafka|nats)$
+    - {in: test/rabbitmq, tags: rabbitmq, run: &conformance Conform}
+    - {in: test/nats test/sqs test/integration/state, run: *conformance}
+
+- name: losses
+  level: ci
+  about: The tests that guard against lost events and wrongly deleted rows
+  needs: [servers]
+  jobs: 3
+  flags: -parallel 4
+  runs:
+    - {in: test/integration/outage, run: &outage Kill Restarts}
+    - {in: test/audit}
+    - {in: test/sequences}
+    - {in: test/polling, run: &polling Kills Crash LateCommit Lost Rewrite}
+    - {in: test/integration/recovery, run: &recovery Slot Gap}
+    - {in: test/integration/reconcile, run: &reconcile Prune}
+    - {in: test/services, run: &services ^TestKilled ^TestWrite$ ^TestHandle$ ^TestSagaFaults$}
+
+- name: failover
+  level: ci
+  about: A failover of Postgres and an upgrade from the latest release, under load
+  needs: [servers]
+  runs:
+    - in: test/integration/faults
+      tags: faults
+      run: ^TestFaults$
+      env: FAULT=postgres/failover,bridge/upgrade DELIVERY=at_least_once RELEASES=latest
+
+- name: postgres
+  level: regression
+  about: The stream, tables, set-up, connections, rights, the stores and the formats
+  needs: [servers]
+  jobs: 3
+  flags: -parallel 4
+  runs:
+    - {in: test/integration/setup test/integration/connection test/catchup}
+    - {in: test/integration/stream, skip: *stream}
+    - {in: test/integration/state, skip: *conformance}
+    - {in: test/integration/tables test/integration/formats test/bounds test/rights}
+
+- name: commands
+  level: regression
+  about: Dead letters, repairs, replays, outages, polling, and the printed advice
+  needs: [servers]
+  jobs: 3
+  flags: -parallel 4
+  runs:
+    - {in: test/integration/poison}
+    - {in: test/integration/outage, skip: *outage}
+    - {in: test/polling, skip: *polling}
+    - {in: test/oncall}
+    - {in: test/deadends, flags: -parallel 6}
+    - {in: test/integration/reconcile, skip: *reconcile}
+    - {in: test/integration/recovery, skip: *recovery}
+    - {in: test/integration/replay}
+
+- name: brokers
+  level: regression
+  about: What is special to JetStream, RabbitMQ, SQS and webhooks, and several destinations
+  needs: [servers, rabbitmq-server]
+  jobs: 3
+  flags: -parallel 4
+  runs:
+    - {in: test/rabbitmq, tags: rabbitmq, skip: *conformance}
+    - {in: test/nats test/sqs, skip: *conformance}
+    - {in: test/webhook test/destinations}
+    - {in: test/compose, tags: rabbitmq}
+    - {in: internal/testkit/servers, tags: rabbitmq}
+
+- name: cells
+  level: regression
+  about: Each scenario with each source and each destination
+  needs: [servers, rabbitmq-server]
+  runs:
+    - {in: test/scenarios, tags: rabbitmq, flags: -parallel 6}
+
+- name: services
+  level: regression
+  about: The modules outbox, inbox, consume and saga on real servers, and the examples (needs apt-get and Python 3.11+)
+  needs: [servers, rabbitmq-server, redis-server, python-tools]
+  jobs: 3
+  flags: -parallel 4
+  runs:
+    - {in: test/services, tags: rabbitmq python, skip: *services}
+    - {in: examples/shop/test examples/rabbitmq, tags: rabbitmq}
+    - {in: examples/nats examples/orm examples/service}
+    - {in: inbox/redisinbox examples/lock, tags: redis}
+    - {in: test/sqs, tags: python, run: InPython}
+    - {make: lint-python}
+
+- name: monitoring
+  level: regression
+  about: Alerts and runbooks with Prometheus, the status page in Chromium, and traces (needs apt-get)
+  needs: [servers, prometheus, chromium]
+  jobs: 3
+  flags: -parallel 4
+  runs:
+    - {in: test/oncall, tags: prometheus browser, run: AlertRules Runbooks Dashboard Browser}
+    - {in: internal/ops/admin, tags: browser, run: Browser}
+    - {in: test/traces}
+
+# A part for each group of `make faults FAULT=list`. It runs each fault with each delivery.
+- &faults
+  name: faults-bridge
+  level: long
+  about: One group of faults on real servers
+  needs: [servers]
+  verbose: true
+  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=bridge}]
+- <<: *faults
+  name: faults-postgres
+  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=postgres}]
+- <<: *faults
+  name: faults-crashes
+  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=crashes}]
+- <<: *faults
+  name: faults-failover
+  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=failover}]
+- <<: *faults
+  name: faults-slots
+  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=slots}]
+- <<: *faults
+  name: faults-network
+  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=network}]
+- <<: *faults
+  name: faults-kafka-leaders
+  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=kafka-leaders}]
+- <<: *faults
+  name: faults-kafka-outages
+  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=kafka-outages}]
+- <<: *faults
+  name: faults-kafka-errors
+  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=kafka-errors}]
+- <<: *faults
+  name: faults-content
+  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=content}]
+- <<: *faults
+  name: faults-memory
+  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=memory}]
+- <<: *faults
+  name: faults-lag
+  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=lag}]
+- <<: *faults
+  name: faults-commands
+  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=commands}]
+- <<: *faults
+  name: faults-neighbours
+  needs: [servers, neighbours]
+  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=neighbours}]
+
+- name: soak
+  level: long
+  about: Twenty minutes of random faults on real servers, with each delivery
+  needs: [servers]
+  verbose: true
+  runs:
+    - {in: test/integration/faults, tags: faults, run: ^TestSoak$, env: MINUTES=20}
+    - {in: test/integration/faults, tags: faults, run: ^TestSoak$, env: MINUTES=20 DELIVERY=exactly_once}
+
+- name: random
+  level: long
+  about: Simulations with new seeds, random sequences of commands, and pairs of faults with their advice
+  needs: [servers]
+  verbose: true
+  runs:
+    - {in: test/sim, flags: -first 0 -seeds 50000, env: GODEBUG=tracebacklabels=1}
+    - {in: consume, run: TestModel, flags: -first 0 -seeds 50000}
+    - {make: sequences}
+    - {make: sequences SEQUENCES=-brokers=sqs}
+    - {make: dead-ends}
+
+- name: fuzz
+  level: long
+  about: A minute of fuzzing for each target
+  verbose: true
+  runs:
+    - {make: fuzz}
+
+- name: mutants
+  level: long
+  about: Known bugs are planted, and the tests and the audit must find each
+  needs: [servers]
+  verbose: true
+  runs:
+    - {make: mutants}
+    - {in: test/audit, tags: faults, run: Mutant}
+
+- name: kills
+  level: long
+  about: The tests with kills, with many more kills of walferry, the brokers, Postgres and the consumers
+  needs: [servers, rabbitmq-server]
+  verbose: true
+  runs:
+    - {in: test/scenarios, tags: rabbitmq, run: ^TestKills$, flags: -bridge-kills 30 -broker-kills 10}
+    - {in: test/nats, run: TestKillsWithBusyKeys, flags: -bridge-kills 30 -server-kills 10}
+    - {in: test/rabbitmq, tags: rabbitmq faults, run: TestAClusterLosesItsLeader}
+    - {in: test/sqs, run: TestKillsBeforeAFaultyQueue, flags: -kills 30}
+    - {in: test/catchup, run: ^TestKills$, flags: -kills 50}
+    - {in: test/polling, run: TestKillsLoseNothing, flags: -every-way -kills 30 -postgres-kills 5}
+    - {in: test/integration/poison, run: TestPoisonUnderCrashes, env: POISON_EVENTS=200000}
+    - {in: test/services, tags: rabbitmq faults, run: TestConsumerKills}
+
+- name: load
+  level: long
+  about: Reloads, pauses, switches to the WAL, rewrites and outages under load, more often and for longer
+  needs: [servers, rabbitmq-server]
+  verbose: true
+  runs:
+    - {in: test/scenarios, tags: rabbitmq, run: TestReloadsAndPausesUnderLoad, flags: -reloads 50 -pauses 20}
+    - {in: test/polling, run: TestSwitchUnderLoad TestSwitchWithKills, flags: -switches 20}
+    - {in: test/polling, run: TestRewritesDuringABacklog, flags: -rewrite-rows 60000}
+    - {in: test/destinations, run: TestOutageAndKills, flags: -rate 500 -outage 5m -kills 10 -baseline 1m}
+    - {in: test/services, run: TestPostgresAway, flags: -outage 60s}
+
+- name: sizes
+  level: long
+  about: A million rows or topics, thousands of tables, rows of 500 MB, and 200,000 dead letters
+  needs: [servers, rabbitmq-server]
+  verbose: true
+  runs:
+    - {in: test/integration/reconcile, tags: faults, run: Million WhileRecordsExpire}
+    - {in: test/audit, tags: faults, run: TestThousandsOfTables}
+    - {in: test/oncall, run: TestFindReadsLittle, flags: -events 1000000}
+    - {in: test/scenarios, tags: rabbitmq, run: ATopicForEachKey, flags: -parallel 1 -topics 1000000 -cells wal-nats|wal-rabbitmq|poll-file}
+    - {in: test/scenarios, run: TestScenarios/oversized_rows, flags: -parallel 1 -row-bytes 500000000 -cells wal-nats|poll-nats}
+    - {in: test/integration/poison, tags: memory, run: TestMemoryWithDeadLetters}
+
+- name: drills
+  level: long
+  about: Stalls and losses on real servers, and the time until their alerts fire (needs apt-get)
+  needs: [servers, rabbitmq-server, prometheus]
+  verbose: true
+  runs:
+    - {in: test/oncall, tags: prometheus rabbitmq, run: TestDrills}
+    - {in: test/scenarios, tags: rabbitmq, run: TestAnOutageHasOneCause, flags: -outages kafka|nats|rabbitmq}
+
+- name: race-everywhere
+  level: long
+  about: The unit tests and the tests on real servers under the race detector (needs a C compiler and apt-get)
+  needs: [servers, rabbitmq-server, redis-server]
+  jobs: 2
+  flags: -parallel 4
+  runs:
+    - {<<: *units, race: true}
+    - {<<: *libraries, race: true}
+    - {<<: *modules, race: true}
+    - {in: test/scenarios test/services test/rabbitmq test/compose examples/..., tags: rabbitmq, race: true}
+    - {in: inbox/redisinbox examples/lock, tags: redis, race: true}
+    - &integration
+      in: >-
+        test/integration/outage test/integration/setup test/integration/poison test/integration/connection test/integration/stream
+        test/integration/tables test/integration/state test/integration/formats test/integration/reconcile test/integration/recovery
+        test/integration/replay test/polling test/catchup test/audit test/bounds test/rights test/oncall test/nats test/sqs test/webhook
+        test/destinations
+      race: true
+
+- name: versions
+  level: long
+  about: Each version of Postgres, the programs of each release, and streams that are captured anew
+  needs: [servers, rabbitmq-server]
+  runs:
+    - {<<: *integration, race: false, env: WALFERRY_TEST_EVERY=1}
+    - {in: test/services, env: WALFERRY_TEST_EVERY=1}
+    - {make: compat RELEASES=all}
+    - {in: test/integration/stream, tags: capture, run: TestCapture}
+    - {make: unit cover}
+
+- name: poolers
+  level: long
+  about: Polling through PgBouncer and Pgpool-II (needs micromamba and apt-get)
+  needs: [servers, neighbours, pgpool]
+  runs:
+    - {in: test/polling, tags: pooler, run: ThroughPgBouncer ThroughPgpool HangsWhileItOpens}
+
+- name: receivers
+  level: long
+  about: Webhooks with nginx, gunicorn and the reference verifiers (needs apt-get, pip and npm)
+  needs: [servers, webhook-receivers]
+  verbose: true
+  runs:
+    - {in: test/webhook, tags: webhook, run: Nginx Gunicorn Verifiers Kills SlowTransaction, flags: -kills 30}
+
+- name: interop
+  level: long
+  about: A schema registry, Celery, Spring, Django, Flyway, Alembic, AWS's CLI and the manual's programs (needs Python 3.10+, Node and a JDK)
+  needs: [servers, rabbitmq-server, interop-tools]
+  runs:
+    - {in: test/integration/formats, tags: interop, run: ^TestInterop$}
+    - {in: test/rabbitmq, tags: interop rabbitmq, run: TestFramework}
+    - {in: test/integration/setup, tags: interop, run: ^TestTool}
+    - {in: test/sqs, tags: interop, run: CLI}
+    - {in: test/integration/stream, tags: snippets, run: TestSnippets}
+
+- name: debezium
+  level: long
+  about: The records of a real Debezium, and the switch from it and back (780 MB once; needs Java 21+ in JAVA_HOME)
+  needs: [servers]
+  verbose: true
+  runs:
+    - {in: bench, tags: debezium, run: TestRecordsEqual TestSwitchFromDebeziumAndBack}
+
+- name: temporal
+  level: long
+  about: The shop's Temporal style on a real server (needs the Temporal CLI)
+  needs: [servers]
+  runs:
+    - {in: examples/shop/temporal}
+    - {make: lint-temporal}
+
+- name: manual
+  level: long
+  about: The navigation, the pictures and the search of the manual's site, in Chromium (needs Python 3.10+)
+  needs: [docs, chromium]
+  runs:
+    - {in: docs/site, tags: browser}
+
+- name: compose
+  level: long
+  about: docker-compose.yml with all its profiles (needs Docker)
+  verbose: true
+  runs:
+    - {in: test/compose, tags: engine, run: TestInAnEngine, flags: '-profiles nats,rabbitmq,observe'}
+
+- name: helm
+  level: long
+  about: The chart in a real API server, the Compose file and the systemd unit (needs micromamba and systemd-analyze)
+  needs: [servers, helm-tools]
+  runs:
+    - {in: test/helm, tags: helm}
+
+- name: kubernetes
+  level: long
+  about: The chart with real pods, in a cluster of its own (needs Linux, micromamba, apt-get, and root or SUDO=sudo)
+  needs: [servers, kubernetes-tools]
+  verbose: true
+  runs:
+    - {in: test/kubernetes, tags: kubernetes, flags: -exec $ROOT/test/kubernetes/as-root.sh}
+
+- name: archives
+  level: long
+  about: A release without images in dist/, its chart, and the quick start with its binary (needs micromamba)
+  needs: [servers, helm-tools, snapshot]
+  runs:
+    - {in: test/helm, tags: helm release, run: TestTheArchive}
+    - {in: test/integration/setup, run: TestQuickStart, env: WALFERRY_TEST_BINARY=$ROOT/dist/unpacked/walferry}
+
+- name: speed
+  level: long
+  about: The packages for services beside hand-written code, single functions, and the CPU time of traces
+  needs: [servers, rabbitmq-server]
+  verbose: true
+  runs:
+    - {in: test/services, tags: speed rabbitmq, bench: ., flags: -benchtime 1x}
+    - {in: examples/shop/test, bench: ., flags: -benchtime 1x}
+    - {<<: *units, bench: ., flags: -benchmem}
+    - {in: test/traces, tags: speed, run: TestCost}
