@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -15,10 +16,19 @@ type sagaRecording struct {
 
 var tablesWithDueTimes = []string{"coordinator.saga_instances", "coordinator.saga_timers", "participant.saga_barriers"}
 
-// moveDeadlines gives each command the time that it had left at $1.
-const moveDeadlines = `update outbox
-	set payload = jsonb_set(payload::jsonb, '{deadline}', to_jsonb((payload->>'deadline')::timestamptz + (now() - $1::text::timestamptz)))
-	where payload->>'deadline' is not null`
+var deadlineInJSON = regexp.MustCompile(`"deadline":"[^"]+"`)
+
+// moveDeadlines gives each command the time that it had left when it was recorded. An UPDATE would not reach the slot.
+func (w *world) moveDeadlines(r sagaRecording) {
+	move := func(deadline string) string {
+		return w.text("select to_json($1::text::timestamptz + (now() - $2::text::timestamptz)) #>> '{}'", deadline, r.Time)
+	}
+	for i, row := range r.Tables["outbox"] {
+		r.Tables["outbox"][i] = deadlineInJSON.ReplaceAllStringFunc(row, func(member string) string {
+			return timeInJSON.ReplaceAllStringFunc(member, move)
+		})
+	}
+}
 
 func recordSagas(t *testing.T, old *version) sagaRecording {
 	w := newWorld(t)
@@ -47,13 +57,13 @@ func TestRecordedSagasFinish(t *testing.T) {
 
 		s := newShop(newWorld(t), r.Schema)
 		s.ok(today, "init")
+		s.moveDeadlines(r)
 		s.restoreTables(r.Tables)
 		s.exec("select setval('outbox_n_seq', max(n)) from outbox; select setval('effects_n_seq', max(n)) from effects")
 		hasValues(t, s.call(today, "show", sagaIDs...), "", r.Shown)
 		for _, table := range tablesWithDueTimes {
 			s.exec("update "+table+" set due_at = due_at + (now() - $1::text::timestamptz)", r.Time)
 		}
-		s.exec(moveDeadlines, r.Time)
 		s.finish(today, today)
 	})
 }
