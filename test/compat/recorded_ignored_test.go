@@ -43,7 +43,8 @@ func TestRecordedIgnoredTopicsKeepTheirEventsInDoubt(t *testing.T) {
 		w.insertOfType("auditlog", "d1")
 		w.exec("insert into walferry_state.checkpoints values ($1, $2, convert_to($3, 'UTF8'))", row["owner"], row["key"], row["value"])
 
-		w.awaitConfirmed(w.run(today, "streaming"))
+		w.catchUp(today).exits(0)
+		w.run(today, "streaming")
 		w.finds(map[string]string{"a1": "unknown", "b1": "delivered", "c1": "delivered", "d1": "unknown"})
 	})
 }

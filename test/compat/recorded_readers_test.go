@@ -42,7 +42,8 @@ func TestRecordedReaderHoldsItsRows(t *testing.T) {
 		w.skipTo(lateTransaction)
 		w.insert("d1")
 		w.restoreTables(replaced(t, r, r.SystemID, w.systemID()).Tables)
-		w.awaitConfirmed(w.run(today, "streaming"))
+		w.catchUp(today).exits(0)
+		w.run(today, "streaming")
 		w.delivered("a1", "b1!", "c1", "d1")
 
 		pruned := w.ok(today, "prune", "--keep", "7d", "--json")

@@ -44,10 +44,7 @@ func TestSQSDropsWhatAnUpgradeRepeats(t *testing.T) {
 		w.exec("select pg_copy_logical_replication_slot('copy', 'walferry')")
 		w.restoreTables(before)
 		w.insert("a2")
-		bridge := w.run(today, "streaming")
-		w.awaitConfirmed(bridge)
-		_, metrics := w.get("/metrics")
-		contains(t, metrics, `walferry_events_published_total{database="shop",topic="shop.events"} 2`)
+		contains(t, w.catchUp(today).exits(0).Stderr(), `"events":2,`)
 		var got []string
 		for _, e := range must(queue.Events(t.Context()))(t) {
 			got = append(got, e.Headers["id"])
