@@ -25,9 +25,9 @@ func AwaitPostgres(ctx context.Context, o database.DB, say func(string)) error {
 		switch {
 		case !failed:
 			return nil
-		case ctx.Err() != nil && last != nil:
+		case isOver(ctx) && last != nil:
 			return last
-		case ctx.Err() != nil, failure.Class != bridge.Retry:
+		case isOver(ctx), failure.Class != bridge.Retry:
 			return failure
 		case last == nil:
 			say("waits for Postgres until --timeout: " + finding.Line(err))
@@ -35,4 +35,11 @@ func AwaitPostgres(ctx context.Context, o database.DB, say func(string)) error {
 		last = failure
 		wait.For(ctx, reconnectAfter)
 	}
+}
+
+// isOver reports whether ctx has ended or its deadline has passed. A dialer compares the deadline with the clock itself, so it can give up
+// before the context's timer has fired.
+func isOver(ctx context.Context) bool {
+	deadline, limited := ctx.Deadline()
+	return ctx.Err() != nil || (limited && !time.Now().Before(deadline))
 }
