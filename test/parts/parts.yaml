@@ -28,8 +28,9 @@
   flags: -parallel 4
   runs:
     - &units {in: ./..., except: test internal/testkit/servers}
-    - {in: test/scenarios, flags: -parallel 6 -cells wal-kafka}
-    - {in: test/integration/stream, run: &stream Commit Bytes Contract Conforms}
+    - in: test/scenarios
+      run: &main ^TestKills$ ^TestScenarios$/^(first_steps|halt|parked_keys|lost_slot|audit)$
+      flags: -parallel 6 -cells wal-kafka
     - &libraries {in: consume/... saga/... outbox/... inbox/...}
     - {in: test/sim, env: GODEBUG=tracebacklabels=1}
     - {in: test/layout test/mutants test/parts test/sequences/model}
@@ -67,10 +68,10 @@
   runs:
     - in: test/scenarios
       tags: rabbitmq
-      run: ^TestKills$ ^TestScenarios$/^(first_steps|halt|parked_keys|lost_slot|audit)$
+      run: *main
       flags: -parallel 6 -cells ^wal-(nats|rabbitmq|webhook|sqs|file)$|^poll-(kafka|nats)$
     - {in: test/rabbitmq, tags: rabbitmq, run: &conformance Conform}
-    - {in: test/nats test/sqs test/integration/state, run: *conformance}
+    - {in: test/nats test/sqs test/integration/stream test/integration/state, run: *conformance}
 
 - name: losses
   level: ci
@@ -82,6 +83,7 @@
     - {in: test/integration/outage, run: &outage Kill Restarts}
     - {in: test/audit}
     - {in: test/sequences}
+    - {in: test/integration/stream, run: Commit Bytes Contract}
     - {in: test/polling, run: &polling Kills Crash LateCommit Lost Rewrite}
     - {in: test/integration/recovery, run: &recovery Slot Gap}
     - {in: test/integration/reconcile, run: &reconcile Prune}
@@ -105,7 +107,7 @@
   flags: -parallel 4
   runs:
     - {in: test/integration/setup test/integration/connection test/catchup}
-    - {in: test/integration/stream, skip: *stream}
+    - {in: test/integration/stream, skip: Conform Commit Bytes Contract}
     - {in: test/integration/state, skip: *conformance}
     - {in: test/integration/tables test/integration/formats test/bounds test/rights}
 
