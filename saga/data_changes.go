@@ -49,12 +49,16 @@ func applyChanges[T any](data, changes []byte, lossless bool) ([]byte, error) {
 	if _, err := decode[T](patched); err != nil {
 		return nil, err
 	}
-	if err := checkSize(patched); err != nil || lossless {
+	old, oldErr := parseObject(data)
+	named, namedErr := parseObject(changes)
+	changed, changedErr := parseObject(patched)
+	if err := cmp.Or(checkSize(patched), oldErr, namedErr, changedErr); err != nil {
+		return nil, err
+	}
+	if err := checkNames[T](old, named, changed); err != nil || lossless {
 		return patched, err
 	}
-	old, oldErr := parseObject(data)
-	changed, changedErr := parseObject(patched)
-	return patched, cmp.Or(oldErr, changedErr, findLoss(old, changed))
+	return patched, findLoss(old, changed)
 }
 
 // findLoss returns an error if a value looks as if it had passed through a type that cannot hold it.

@@ -151,3 +151,20 @@ func TestSagaDataRefusesTheLossOfAnEarlierRelease(t *testing.T) {
 	w.deliverAll()
 	equal(t, "data", w.want(saga.Stuck, "pick", "drop a member from the elements of an array"), twoLines)
 }
+
+// A participant in another language spells a name differently. A step in Go would read only one of the two members.
+func TestSagaDataRefusesANameThatDiffersOnlyInCase(t *testing.T) {
+	const data = `{"lines":[{"cents":100}]}`
+	w := newWarehouse(t, data, func(*pickList) {})
+	must(t, w.Deliver(w.Take()...))
+	reply := w.Take()[0]
+	reply.Value = append([]byte(`{"changes":{"Lines":[{"cents":80}]},"lossless":true,`), reply.Value[1:]...)
+	err := w.Deliver(reply)
+	w.deliverAll()
+	equal(t, "data", w.want(saga.Stuck, "pick", "only in case"), data)
+	equal(t, "the reply is a dead letter", subscribe.IsPermanent(err), true)
+
+	must(t, w.engine.Cancel(t.Context(), "sale", "1", "as the problem advises"))
+	w.deliverAll()
+	w.want(saga.Compensated, "pick", "")
+}
