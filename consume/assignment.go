@@ -13,6 +13,7 @@ import (
 
 	"github.com/walferry/walferry/consume/internal/engine"
 	"github.com/walferry/walferry/consume/internal/progress"
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
 // place is a partition's name.
@@ -64,7 +65,7 @@ func (*assignment) Finish(*kgo.Record) {}
 func (a *assignment) Origin(r *kgo.Record) engine.Origin {
 	at := originOf(a.view(r))
 	if a.tier > 0 {
-		at.Attempts = int(number(r, HeaderAttempts))
+		at.Attempts = int(number(r, subscribe.HeaderAttempts))
 	}
 	return at
 }
@@ -96,7 +97,7 @@ var errNotDue = errors.New("consume: the record waits for the delay of its retry
 // admit returns why the handler must not get a record of the group's own topics now.
 func (a *assignment) admit(ctx context.Context, r *kgo.Record) error {
 	c := a.consumer
-	if topic := header(r, HeaderTopic); topic != "" && !c.reads(topic) {
+	if topic := header(r, subscribe.HeaderTopic); topic != "" && !c.reads(topic) {
 		err := fmt.Errorf("consume: the record comes from topic %q, which is not in Config.Topics: use a group for each consumer, "+
 			"and keep this group for the one that reads that topic", topic)
 		c.log.State(ctx, slog.LevelError, "consume: a record of another consumer keeps its place", engine.About(originOf(r), 0, err)...)
@@ -105,7 +106,7 @@ func (a *assignment) admit(ctx context.Context, r *kgo.Record) error {
 	if a.tier > 0 {
 		// Kafka rounds timestamps down to milliseconds.
 		if early := time.Until(r.Timestamp.Add(c.delays[a.tier-1] + time.Millisecond)); early > 0 {
-			return RetryAfter(early, errNotDue)
+			return subscribe.RetryAfter(early, errNotDue)
 		}
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 
 	"github.com/walferry/walferry/consume/internal/engine"
 	"github.com/walferry/walferry/consume/internal/progress"
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
 const (
@@ -211,7 +212,7 @@ func (s *assignments) ends(ends listed) {
 	}
 }
 
-func (s *assignments) status() (all []Status) {
+func (s *assignments) status() (all []subscribe.Status) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, a := range s.all {
@@ -224,7 +225,7 @@ func (s *assignments) status() (all []Status) {
 		}
 		all = append(all, status)
 	}
-	slices.SortFunc(all, func(a, b Status) int {
+	slices.SortFunc(all, func(a, b subscribe.Status) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
 	return all

@@ -17,19 +17,19 @@ import (
 )
 
 // Handler handles one record. nil says that it is finished. After any other result the record is handled again, and later records of its key
-// wait: see [Permanent], [RetryAfter] and [Unavailable] for exceptions.
+// wait: see [subscribe.Permanent], [subscribe.RetryAfter] and [subscribe.Unavailable] for exceptions.
 //
 // A record from a retry topic, or a replayed dead letter, has its original topic, partition, offset and timestamp.
 //
-// The context ends only if the handler takes too long: see [ErrRevoked], [ErrDraining] and [ErrTimeout]. Do not keep the record, and do not
-// finish its work in another goroutine after the return. A panic counts as an error. A handler may change its record: each attempt, and a dead
-// letter, has the record as it was fetched.
+// The context ends only if the handler takes too long: see [subscribe.ErrRevoked], [subscribe.ErrDraining] and [subscribe.ErrTimeout].
+// Do not keep the record, and do not finish its work in another goroutine after the return. A panic counts as an error.
+// A handler may change its record: each attempt, and a dead letter, has the record as it was fetched.
 //
 // The value may be an envelope, or the reference of a claim check. [Read] and [Router] tell them from data.
 type Handler func(ctx context.Context, r *kgo.Record) error
 
 // BatchHandler is a [Handler] for several records of one partition, those of a key in order. nil says that all are finished, and an error
-// that none is. Then they come again in smaller batches. Only a record that fails alone uses up an attempt, or waits for [RetryAfter].
+// that none is. Then they come again in smaller batches. Only a record that fails alone uses up an attempt, or waits for [subscribe.RetryAfter].
 type BatchHandler func(ctx context.Context, records []*kgo.Record) error
 
 // Config says what a [Consumer] reads, and how. Group and Topics are required. Durations and numbers have the default named here if they are 0.
@@ -57,7 +57,7 @@ type Config struct {
 	MinBackoff, MaxBackoff time.Duration
 
 	// Attempts is how often a record is tried in place, while its key waits. Then it moves to the first retry topic, or else to DeadLetters.
-	// An error that is [Unavailable] does not count. The count begins again when the partition moves or the service
+	// An error that is [subscribe.Unavailable] does not count. The count begins again when the partition moves or the service
 	// restarts, unless the record has ended the process. Default: no limit, or 1 with RetryDelays.
 	Attempts int
 
@@ -68,7 +68,7 @@ type Config struct {
 	// Shorten the list only when the group has no lag in the last topic.
 	RetryDelays []time.Duration
 
-	// DeadLetters is the topic for records that the consumer gives up, after all attempts or a [Permanent] error. It must exist. If the
+	// DeadLetters is the topic for records that the consumer gives up, after all attempts or a [subscribe.Permanent] error. It must exist. If the
 	// record cannot be written there, it keeps its place, and the consumer tries again. Empty: no record is ever given up.
 	//
 	// With DeadLetters the consumer also reads the topic GROUP.replay, to which `walferry dlq replay` sends them.
@@ -186,4 +186,4 @@ func tiersOf(cfg engine.Config) map[string]int {
 }
 
 // Status returns all partitions that the consumer has, ordered by topic and number.
-func (c *Consumer) Status() []Status { return c.assigned.status() }
+func (c *Consumer) Status() []subscribe.Status { return c.assigned.status() }

@@ -4,13 +4,14 @@
 // [Consumer.Status] what blocks a partition. A [Router] gives handlers decoded events instead of records.
 //
 // Handlers of this package get the records of franz-go. For handlers that know no broker, see the packages subscribe and kafka in this module.
+// The errors, outcomes and headers that all brokers share are in subscribe.
 //
 // # What it promises
 //
 //   - Each record is handled at least once: a [Handler] returns nil, or the dead letter is written. [WithInbox] skips duplicates.
 //   - Records of a partition with the same key are handled one after another, in order. Records without a key have no order.
 //   - A record that fails is handled again after a pause, by default forever. Only its key waits.
-//   - An outage uses up no attempts: see [Unavailable]. A record that ends the process does.
+//   - An outage uses up no attempts: see [subscribe.Unavailable]. A record that ends the process does.
 //   - The group commits where it begins in each partition, even if no record arrives. kgo.ConsumeStartOffset applies only when the group
 //     first meets a topic. Partitions that are added later, a topic that the consumer has waited for, and the group's retry and replay topics
 //     begin at their oldest record.

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/consume"
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
 // The examples need a broker. ../test/services runs them with one.
@@ -49,13 +50,13 @@ func ExampleConsumer_Run() {
 }
 
 // What cannot be parsed becomes a dead letter immediately. Other errors get ten attempts.
-func ExamplePermanent() {
+func ExampleHandler_permanent() {
 	ctx, stop := context.WithCancel(context.Background())
 	handle := func(_ context.Context, r *kgo.Record) error {
 		defer stop()
 		var order struct{ Total int }
 		if err := json.Unmarshal(r.Value, &order); err != nil {
-			return consume.Permanent(err)
+			return subscribe.Permanent(err)
 		}
 		return nil
 	}
@@ -69,9 +70,9 @@ func ExamplePermanent() {
 }
 
 // A service that says when it has time again.
-func ExampleRetryAfter() {
+func ExampleHandler_retryAfter() {
 	handle := func(context.Context, *kgo.Record) error {
-		return consume.RetryAfter(time.Minute, errors.New("the payment provider allows no more requests"))
+		return subscribe.RetryAfter(time.Minute, errors.New("the payment provider allows no more requests"))
 	}
 	fmt.Println(handle(context.Background(), nil))
 	// Output: the payment provider allows no more requests
@@ -94,8 +95,8 @@ func ExampleConsumer_Status() {
 }
 
 // Is it the order 42 that blocks a partition?
-func ExampleKeyHash() {
-	fmt.Println(consume.KeyHash([]byte("42")))
+func ExampleConsumer_Status_keyHash() {
+	fmt.Println(subscribe.KeyHash([]byte("42")))
 	// Output: 73475cb40a568e8d
 }
 

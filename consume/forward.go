@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/consume/internal/engine"
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
 // header returns the value of a record's header, "" if there is none.
@@ -32,9 +33,9 @@ func number(r *kgo.Record, key string) int64 {
 // original returns a copy of a forwarded record with its original topic, partition, offset and timestamp.
 func original(r *kgo.Record) *kgo.Record {
 	o := *r
-	if topic := header(r, HeaderTopic); topic != "" { // a record that somebody wrote by hand has none
-		o.Topic, o.Partition, o.Offset = topic, int32(number(r, HeaderPartition)), number(r, HeaderOffset)
-		o.Timestamp = time.UnixMilli(number(r, HeaderTimestamp))
+	if topic := header(r, subscribe.HeaderTopic); topic != "" { // a record that somebody wrote by hand has none
+		o.Topic, o.Partition, o.Offset = topic, int32(number(r, subscribe.HeaderPartition)), number(r, subscribe.HeaderOffset)
+		o.Timestamp = time.UnixMilli(number(r, subscribe.HeaderTimestamp))
 	}
 	return &o
 }
@@ -54,7 +55,7 @@ func (c *Consumer) forward(ctx context.Context, r *kgo.Record, v *engine.Verdict
 	if errors.Is(err, kerr.MessageTooLarge) && v.Topic == c.cfg.DeadLetters { // a retry needs the value
 		letter := c.letter(r, v)
 		letter.Value = nil
-		letter.Headers = append(letter.Headers, kgo.RecordHeader{Key: HeaderOmitted, Value: []byte("true")})
+		letter.Headers = append(letter.Headers, kgo.RecordHeader{Key: subscribe.HeaderOmitted, Value: []byte("true")})
 		err = c.produce(ctx, letter)
 	}
 	return err

@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
 // Hooks show what a consumer does, for metrics and traces. The module consume/telemetry has them for Prometheus and OpenTelemetry.
@@ -14,13 +16,13 @@ type Hooks struct {
 	Call func(ctx context.Context, group string, records []*kgo.Record) (_ context.Context, end func(error))
 
 	// Result runs after each attempt at a record. If a batch fails, its records have no result until they are tried again.
-	Result func(Result)
+	Result func(subscribe.Result)
 
 	// Rebalance runs for each partition that the consumer gets or gives up.
-	Rebalance func(Rebalance)
+	Rebalance func(subscribe.Rebalance)
 }
 
-func (c *Consumer) announce(change Change, all ...place) {
+func (c *Consumer) announce(change subscribe.Change, all ...place) {
 	for _, at := range all {
 		c.engine.Announce(change, at.topic, at.partition)
 	}

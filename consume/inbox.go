@@ -12,12 +12,12 @@ import (
 )
 
 // WithInbox returns a [Handler] that handles each event once in effect. handle gets the database transaction that also stores the event's
-// ID, the header id. It is not called for duplicates. A record without that header fails with a [Permanent] error.
+// ID, the header id. It is not called for duplicates. A record without that header fails with a [subscribe.Permanent] error.
 //
 // IDs must be unique across all topics of the consumer, as UUIDs are. With serial IDs from two outbox tables, different events would count as
 // duplicates: give each table its own consumer name.
 //
-// A failure before handle is called, and an outage that the inbox has confirmed, are [Unavailable]. [Config.Timeout] begins again when handle
+// A failure before handle is called, and an outage that the inbox has confirmed, are [subscribe.Unavailable]. [Config.Timeout] begins again when handle
 // is called, so the wait for a connection does not shorten it.
 //
 // once comes from the package inbox: Inbox.For for pgx, or Inbox.ForSQL for database/sql. So this package needs no database driver.

@@ -10,10 +10,10 @@ import (
 	"github.com/walferry/walferry/consume/subscribe"
 )
 
-// Read returns the event of a record, in any format that [event.Detect] recognizes. Its errors are [Permanent].
+// Read returns the event of a record, in any format that [event.Detect] recognizes. Its errors are [subscribe.Permanent].
 func Read(r *kgo.Record) (event.Event, error) {
 	e, err := event.Read(Message(r))
-	return e, Permanent(err)
+	return e, subscribe.Permanent(err)
 }
 
 // Message returns a record in the form that an [event.Reader] takes. Of headers with the same name it has the first.
@@ -29,12 +29,12 @@ func Message(r *kgo.Record) event.Message {
 type Router subscribe.Router
 
 // On is [subscribe.Router.On].
-func (r *Router) On(eventType string, handle EventHandler, versions ...string) {
+func (r *Router) On(eventType string, handle subscribe.EventHandler, versions ...string) {
 	(*subscribe.Router)(r).On(eventType, handle, versions...)
 }
 
 // OnTopic is [subscribe.Router.OnTopic].
-func (r *Router) OnTopic(topic, eventType string, handle EventHandler, versions ...string) {
+func (r *Router) OnTopic(topic, eventType string, handle subscribe.EventHandler, versions ...string) {
 	(*subscribe.Router)(r).OnTopic(topic, eventType, handle, versions...)
 }
 

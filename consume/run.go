@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/consume/internal/engine"
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
 // Run handles records until ctx ends or an error needs a person. Then it waits for running handlers, commits, and leaves the group. It returns
@@ -45,7 +46,7 @@ func (c *Consumer) Run(ctx context.Context) error {
 	}
 	cancel()
 	background.Wait()
-	err = errors.Join(err, c.release(work, client, c.assigned.places(), ErrDraining, c.cfg.DrainTimeout))
+	err = errors.Join(err, c.release(work, client, c.assigned.places(), subscribe.ErrDraining, c.cfg.DrainTimeout))
 	client.AllowRebalance()
 	// Close waits until the group is left. If brokers do not answer, only the end of the client's own context stops that.
 	leave, stop := context.WithTimeout(work, 3*time.Second)
@@ -102,17 +103,17 @@ func (c *Consumer) defaults(work context.Context) []kgo.Opt {
 		kgo.BlockRebalanceOnPoll(),
 		kgo.WithHooks(&c.health),
 		kgo.OnPartitionsRevoked(func(_ context.Context, client *kgo.Client, revoked map[string][]int32) {
-			if err := c.release(work, client, places(revoked), ErrRevoked, c.cfg.DrainTimeout); err != nil {
+			if err := c.release(work, client, places(revoked), subscribe.ErrRevoked, c.cfg.DrainTimeout); err != nil {
 				c.cfg.Log.Warn("consume: partitions were revoked, and some of their records will be handled again", "error", err)
 			}
 		}),
 		kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, lost map[string][]int32) {
 			// Another member may have them already, so nothing can be committed.
 			all := places(lost)
-			c.assigned.stop(all, ErrRevoked, 0)
+			c.assigned.stop(all, subscribe.ErrRevoked, 0)
 			c.committed.Lock()
 			defer c.committed.Unlock()
-			c.announce(Lost, c.assigned.forget(all)...)
+			c.announce(subscribe.Lost, c.assigned.forget(all)...)
 		}),
 	}
 }
@@ -239,7 +240,7 @@ func (c *Consumer) release(work context.Context, client *kgo.Client, all []place
 	c.committed.Lock()
 	defer c.committed.Unlock()
 	err := c.commit(work, client, all)
-	c.announce(Revoked, c.assigned.forget(all)...)
+	c.announce(subscribe.Revoked, c.assigned.forget(all)...)
 	if err != nil {
 		err = fmt.Errorf("consume: the last commit failed, so finished records will be handled again: %w", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/consume/internal/engine"
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
 type (
@@ -64,7 +65,7 @@ func (s *starter) adjust(ctx context.Context, all offsets) (_ offsets, err error
 			all[at.topic][at.partition] = kgo.NewOffset().At(offset)
 			s.assigned.begin(at, offset)
 		}
-		s.announce(Assigned, at)
+		s.announce(subscribe.Assigned, at)
 	}
 	engine.Signal(s.health.look)
 	return all, nil

@@ -20,7 +20,7 @@ func WriteGORM(tx *gorm.DB, w *outbox.Writer, events ...outbox.Event) error {
 	return w.WriteTx(tx.Statement.Context, plain, events...)
 }
 
-// InboxGORM returns the first argument of consume.Once and consume.WithInbox, for handlers that take a *gorm.DB.
+// InboxGORM returns the first argument of subscribe.Once and consume.WithInbox, for handlers that take a *gorm.DB.
 func InboxGORM(db *gorm.DB, consumer string) func(context.Context, string, func(*gorm.DB) error) (bool, error) {
 	return inbox.ForTx(inbox.Inbox{}, consumer, func(ctx context.Context) (*gorm.DB, inbox.SQLTx, error) {
 		tx := db.WithContext(ctx).Begin()

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/consume"
 	"github.com/walferry/walferry/consume/consumetest"
 	"github.com/walferry/walferry/consume/event"
+	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/inbox"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/outbox"
@@ -44,7 +45,7 @@ func TestRecipes(t *testing.T) {
 	issued := outbox.Event{AggregateType: "invoice", AggregateID: "42", Type: "InvoiceIssued", Payload: []byte("{}")}
 	var router consume.Router
 	var failure error
-	router.On("sqlx", consume.JSON(consume.Once(InboxSQLX(db, "billing"), func(ctx context.Context, tx *sqlx.Tx, _ event.Event, row invoice) error {
+	router.On("sqlx", subscribe.JSON(subscribe.Once(InboxSQLX(db, "billing"), func(ctx context.Context, tx *sqlx.Tx, _ event.Event, row invoice) error {
 		return errors.Join(tx.GetContext(ctx, &row, "INSERT INTO invoices VALUES ($1) RETURNING *", row.Cents), w.WriteTx(ctx, tx, issued), failure)
 	})))
 	for _, prepare := range []bool{false, true} {
@@ -54,7 +55,7 @@ func TestRecipes(t *testing.T) {
 			t.Error("an event was written outside of a transaction")
 		}
 		must(g.Transaction(func(tx *gorm.DB) error { return WriteGORM(tx, w, issued, issued) }))
-		router.On(fmt.Sprint("GORM ", prepare), consume.JSON(consume.Once(InboxGORM(g, "billing"), func(_ context.Context, tx *gorm.DB, _ event.Event, row invoice) error {
+		router.On(fmt.Sprint("GORM ", prepare), subscribe.JSON(subscribe.Once(InboxGORM(g, "billing"), func(_ context.Context, tx *gorm.DB, _ event.Event, row invoice) error {
 			return errors.Join(tx.Create(&row).Error, WriteGORM(tx, w, issued), failure)
 		})))
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/walferry/walferry/consume"
+	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
@@ -126,7 +127,7 @@ func TestAMissingDeadLetterTopicIsSaidAtTheStart(t *testing.T) {
 	t.Parallel()
 	s, log := newStream(t, 1), new(logbook)
 	cfg := consume.Config{DeadLetters: s.name + ".dead", RetryDelays: []time.Duration{time.Hour}, Log: log.logger()}
-	fail := func(context.Context, *kgo.Record) error { return consume.Permanent(errors.New("a bug")) }
+	fail := func(context.Context, *kgo.Record) error { return subscribe.Permanent(errors.New("a bug")) }
 	defer s.start(cfg, fail, kgo.UnknownTopicRetries(0), kgo.MetadataMinAge(100*time.Millisecond)).stop(t)
 	log.await(t, ".dead does not exist")
 	log.await(t, ".retry.1 does not exist")

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/consume"
+	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
@@ -237,6 +238,6 @@ func TestAHandlerChangesItsRecord(t *testing.T) {
 	defer s.start(cfg, func(ctx context.Context, r *kgo.Record) error { defer ruin(r); return inner(ctx, r) }).stop(t)
 	s.awaitCommit(s.name+".retry.1", 1)
 	letter := db.records(cfg.DeadLetters)[0]
-	equal(t, "origin and attempts", header(letter, consume.HeaderTopic)+" "+header(letter, consume.HeaderAttempts), s.name+" 4")
+	equal(t, "origin and attempts", header(letter, subscribe.HeaderTopic)+" "+header(letter, subscribe.HeaderAttempts), s.name+" 4")
 	ruin(letter)
 }

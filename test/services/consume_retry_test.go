@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/consume"
+	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/internal/config"
 	bridged "github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
@@ -105,7 +106,7 @@ func TestRetryTopics(t *testing.T) {
 	if len(letters) != 1 {
 		t.Fatalf("%d dead letters, want 1", len(letters))
 	}
-	if r := letters[0]; len(r.Headers) != 8 || header(r, consume.HeaderTopic) != s.name || header(r, consume.HeaderAttempts) != "3" {
+	if r := letters[0]; len(r.Headers) != 8 || header(r, subscribe.HeaderTopic) != s.name || header(r, subscribe.HeaderAttempts) != "3" {
 		t.Errorf("headers %s, want each once, with the first topic and 3 attempts", r.Headers)
 	}
 }
@@ -146,7 +147,7 @@ func TestReplayDeadLetters(t *testing.T) {
 		if header(r, "id") == "overtaken" {
 			return errors.New("a bug") // it takes the long way
 		}
-		return consume.Permanent(errors.New("a bug"))
+		return subscribe.Permanent(errors.New("a bug"))
 	}))
 	s.awaitCommit(s.name, 6)
 	s.awaitCommit(s.name+".retry.1", 1)

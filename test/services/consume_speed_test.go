@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/consume"
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
 // The speed of consume beside franz-go alone. `make test-all PART=speed` runs it.
@@ -183,8 +184,8 @@ func BenchmarkBatchHandlers(b *testing.B) {
 		return func() float64 {
 			db.exec("TRUNCATE inbox, effects")
 			m := newMeter(events)
-			count := consume.Hooks{Result: func(r consume.Result) {
-				if r.Outcome == consume.Handled {
+			count := consume.Hooks{Result: func(r subscribe.Result) {
+				if r.Outcome == subscribe.Handled {
 					m.count(1)
 				}
 			}}

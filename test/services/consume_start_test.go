@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/consume"
+	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/internal/ops/dlq"
 )
 
@@ -142,7 +143,7 @@ func TestStartOfReplayedLetters(t *testing.T) {
 	cfg := consume.Config{Topics: []string{s.name, s.name + ".large"}, DeadLetters: s.name + ".dead", CommitInterval: 10 * time.Millisecond}
 	s.create(cfg.DeadLetters, 1, nil)
 	s.create(cfg.Topics[1], 1, map[string]*string{"max.message.bytes": new("3000100")})
-	m := s.start(cfg, func(context.Context, *kgo.Record) error { return consume.Permanent(errors.New("a bug")) }, atEnd)
+	m := s.start(cfg, func(context.Context, *kgo.Record) error { return subscribe.Permanent(errors.New("a bug")) }, atEnd)
 	s.drain(cfg.Topics...)
 	s.produce(0, 4, 4)
 	large := &kgo.Record{Topic: cfg.Topics[1], Value: make([]byte, 3_000_000)}

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/consume"
+	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
@@ -121,7 +122,7 @@ func TestOnlyFinishedWorkIsCommitted(t *testing.T) {
 	s.produce(0, 100, 100)
 	m := s.start(consume.Config{CommitInterval: 10 * time.Millisecond}, func(_ context.Context, r *kgo.Record) error {
 		if r.Offset == 50 {
-			return consume.RetryAfter(10*time.Minute, errors.New("stuck"))
+			return subscribe.RetryAfter(10*time.Minute, errors.New("stuck"))
 		}
 		s.note(r, 100)
 		return nil
@@ -132,7 +133,7 @@ func TestOnlyFinishedWorkIsCommitted(t *testing.T) {
 		status = m.Status()[0]
 		return status.Frontier >= 50 && status.Highest == 99 && status.Waiting == 1 && status.Blocking != nil && status.Blocking.Error != ""
 	})
-	if b := status.Blocking; status.Frontier != 50 || b.Key != consume.KeyHash([]byte("50")) || b.Error != "stuck" {
+	if b := status.Blocking; status.Frontier != 50 || b.Key != subscribe.KeyHash([]byte("50")) || b.Error != "stuck" {
 		t.Errorf("status %+v, blocked by %+v", status, b)
 	}
 	if took := m.stop(t); took > 5*time.Second { // not the ten minutes
@@ -188,7 +189,7 @@ func TestSmallMetadata(t *testing.T) {
 	s.produce(0, 1000, 1000)
 	m := s.start(consume.Config{CommitInterval: 10 * time.Millisecond}, func(_ context.Context, r *kgo.Record) error {
 		if r.Offset%2 == 1 {
-			return consume.RetryAfter(time.Hour, errors.New("stuck"))
+			return subscribe.RetryAfter(time.Hour, errors.New("stuck"))
 		}
 		return nil
 	})
@@ -201,7 +202,7 @@ func TestSmallMetadata(t *testing.T) {
 	var calls atomic.Int64
 	m = s.start(consume.Config{CommitInterval: time.Hour}, func(_ context.Context, r *kgo.Record) error {
 		if calls.Add(1); r.Offset%2 == 1 {
-			return consume.RetryAfter(time.Hour, errors.New("stuck"))
+			return subscribe.RetryAfter(time.Hour, errors.New("stuck"))
 		}
 		return nil
 	})
@@ -223,7 +224,7 @@ func TestDeadLetterBeforeTheOffset(t *testing.T) {
 		case r.Offset == 5:
 			return errors.New("always")
 		case string(r.Key) == "large":
-			return consume.Permanent(errors.New("never"))
+			return subscribe.Permanent(errors.New("never"))
 		}
 		return nil
 	}, kgo.UnknownTopicRetries(0), kgo.MetadataMinAge(100*time.Millisecond))
@@ -240,7 +241,7 @@ func TestDeadLetterBeforeTheOffset(t *testing.T) {
 	for _, r := range db.records(cfg.DeadLetters) {
 		text := fmt.Sprintf("%s %d", r.Key, len(r.Value))
 		for _, h := range r.Headers {
-			if h.Key != consume.HeaderTimestamp { // TestRetryTopics checks it
+			if h.Key != subscribe.HeaderTimestamp { // TestRetryTopics checks it
 				text += fmt.Sprintf(" %s=%s", h.Key, h.Value)
 			}
 		}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/walferry/walferry/consume"
 	"github.com/walferry/walferry/consume/event"
+	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/outbox"
 )
 
@@ -84,12 +85,12 @@ func registry(t *testing.T) string {
 }
 
 // typed returns a handler that decodes the total of an order.
-func (c trip) typed(got func(event.Event, int64) error) consume.EventHandler {
+func (c trip) typed(got func(event.Event, int64) error) subscribe.EventHandler {
 	switch c.payload {
 	case "protobuf":
-		return consume.Protobuf(proto.Unmarshal, func(_ context.Context, e event.Event, total *wrapperspb.Int64Value) error { return got(e, total.Value) })
+		return subscribe.Protobuf(proto.Unmarshal, func(_ context.Context, e event.Event, total *wrapperspb.Int64Value) error { return got(e, total.Value) })
 	case "avro":
-		return consume.Decode(func(e event.Event) (int64, error) {
+		return subscribe.Decode(func(e event.Event) (int64, error) {
 			_, data, err := e.Avro()
 			if e.Headers["walferry-claim-check"] != "" {
 				data, err = e.Binary()
@@ -98,7 +99,7 @@ func (c trip) typed(got func(event.Event, int64) error) consume.EventHandler {
 			return total, err
 		}, func(_ context.Context, e event.Event, total int64) error { return got(e, total) })
 	}
-	return consume.JSON(func(_ context.Context, e event.Event, order struct{ Total int64 }) error { return got(e, order.Total) })
+	return subscribe.JSON(func(_ context.Context, e event.Event, order struct{ Total int64 }) error { return got(e, order.Total) })
 }
 
 // events returns an event with the total 7, a tombstone, and one with the total 7 that becomes a claim check.

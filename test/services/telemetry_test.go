@@ -72,9 +72,9 @@ func TestMetricsOfEachOutcome(t *testing.T) {
 	t.Parallel()
 	s, m, registry := newStream(t, 1), metrics.New(), prometheus.NewPedanticRegistry()
 	registry.MustRegister(m)
-	results := []error{consume.Unavailable(errors.New("away")), errors.New("once"), nil, errors.New("a"), errors.New("b"), errors.New("c")}
+	results := []error{subscribe.Unavailable(errors.New("away")), errors.New("once"), nil, errors.New("a"), errors.New("b"), errors.New("c")}
 	var router consume.Router
-	router.On("T", consume.JSON(consume.Once(consumetest.Inbox(0), func(context.Context, int, event.Event, int) (err error) {
+	router.On("T", subscribe.JSON(subscribe.Once(consumetest.Inbox(0), func(context.Context, int, event.Event, int) (err error) {
 		err, results = results[0], results[1:]
 		return err
 	})))
@@ -141,7 +141,7 @@ func TestAServiceWithoutServers(t *testing.T) {
 	other, err := w.Record(t.Context(), placed("10"))
 	must(t, err)
 	var router consume.Router
-	router.On("OrderPlaced", consume.JSON(consume.Once(consumetest.Inbox(&sum), func(_ context.Context, sum *int, _ event.Event, total int) error {
+	router.On("OrderPlaced", subscribe.JSON(subscribe.Once(consumetest.Inbox(&sum), func(_ context.Context, sum *int, _ event.Event, total int) error {
 		*sum += total
 		return nil
 	})))

@@ -1,5 +1,7 @@
 package consume
 
+// These names only repeat those of the package subscribe.
+
 import (
 	"context"
 	"time"
@@ -9,23 +11,39 @@ import (
 )
 
 type (
-	// EventHandler is [subscribe.EventHandler].
+	// EventHandler is a former name.
+	//
+	// Deprecated: Use [subscribe.EventHandler].
 	EventHandler = subscribe.EventHandler
-	// Status is [subscribe.Status].
+	// Status is a former name.
+	//
+	// Deprecated: Use [subscribe.Status].
 	Status = subscribe.Status
-	// Blocking is [subscribe.Blocking].
+	// Blocking is a former name.
+	//
+	// Deprecated: Use [subscribe.Blocking].
 	Blocking = subscribe.Blocking
-	// Result is [subscribe.Result].
+	// Result is a former name.
+	//
+	// Deprecated: Use [subscribe.Result].
 	Result = subscribe.Result
-	// Outcome is [subscribe.Outcome].
+	// Outcome is a former name.
+	//
+	// Deprecated: Use [subscribe.Outcome].
 	Outcome = subscribe.Outcome
-	// Rebalance is [subscribe.Rebalance].
+	// Rebalance is a former name.
+	//
+	// Deprecated: Use [subscribe.Rebalance].
 	Rebalance = subscribe.Rebalance
-	// Change is [subscribe.Change].
+	// Change is a former name.
+	//
+	// Deprecated: Use [subscribe.Change].
 	Change = subscribe.Change
 )
 
-// The outcomes of an attempt: see [subscribe.Outcome].
+// The outcomes of an attempt.
+//
+// Deprecated: Use the same names in the package subscribe: see [subscribe.Outcome].
 const (
 	Handled    = subscribe.Handled
 	Duplicate  = subscribe.Duplicate
@@ -36,14 +54,18 @@ const (
 	DeadLetter = subscribe.DeadLetter
 )
 
-// The changes of an assignment: see [subscribe.Change].
+// The changes of an assignment.
+//
+// Deprecated: Use the same names in the package subscribe: see [subscribe.Change].
 const (
 	Assigned = subscribe.Assigned
 	Revoked  = subscribe.Revoked
 	Lost     = subscribe.Lost
 )
 
-// A record in a retry topic or in the dead-letter topic has these headers: see [subscribe.HeaderTopic].
+// A record in a retry topic or in the dead-letter topic has these headers.
+//
+// Deprecated: Use the same names in the package subscribe: see [subscribe.HeaderTopic].
 const (
 	HeaderTopic     = subscribe.HeaderTopic
 	HeaderPartition = subscribe.HeaderPartition
@@ -55,44 +77,64 @@ const (
 	HeaderOmitted   = subscribe.HeaderOmitted
 )
 
-// AnyVersion is [subscribe.AnyVersion].
+// AnyVersion is a former name.
+//
+// Deprecated: Use [subscribe.AnyVersion].
 const AnyVersion = subscribe.AnyVersion
 
-// These are the causes for which a handler's context ends: see [subscribe.ErrRevoked].
+// These are the causes for which a handler's context ends.
+//
+// Deprecated: Use the same names in the package subscribe: see [subscribe.ErrRevoked].
 var (
 	ErrRevoked  = subscribe.ErrRevoked
 	ErrDraining = subscribe.ErrDraining
 	ErrTimeout  = subscribe.ErrTimeout
 )
 
-// Permanent marks an error that another attempt would only repeat: see [subscribe.Permanent].
+// Permanent is a former name.
+//
+// Deprecated: Use [subscribe.Permanent].
 func Permanent(err error) error { return subscribe.Permanent(err) }
 
-// RetryAfter sets how long the key waits before the next attempt in place: see [subscribe.RetryAfter].
+// RetryAfter is a former name.
+//
+// Deprecated: Use [subscribe.RetryAfter].
 func RetryAfter(after time.Duration, err error) error { return subscribe.RetryAfter(after, err) }
 
-// Unavailable marks an error that is not the record's fault, and costs no attempt: see [subscribe.Unavailable].
+// Unavailable is a former name.
+//
+// Deprecated: Use [subscribe.Unavailable].
 func Unavailable(err error) error { return subscribe.Unavailable(err) }
 
-// KeyHash is [subscribe.KeyHash].
+// KeyHash is a former name.
+//
+// Deprecated: Use [subscribe.KeyHash].
 func KeyHash(key []byte) string { return subscribe.KeyHash(key) }
 
-// JSON is [subscribe.JSON].
+// JSON is a former name.
+//
+// Deprecated: Use [subscribe.JSON].
 func JSON[T any](handle func(ctx context.Context, e event.Event, data T) error) EventHandler {
 	return subscribe.JSON(handle)
 }
 
-// Protobuf is [subscribe.Protobuf].
+// Protobuf is a former name.
+//
+// Deprecated: Use [subscribe.Protobuf].
 func Protobuf[T, Message any](unmarshal func([]byte, Message) error, handle func(ctx context.Context, e event.Event, data *T) error) EventHandler {
 	return subscribe.Protobuf(unmarshal, handle)
 }
 
-// Decode is [subscribe.Decode].
+// Decode is a former name.
+//
+// Deprecated: Use [subscribe.Decode].
 func Decode[T any](decode func(event.Event) (T, error), handle func(ctx context.Context, e event.Event, data T) error) EventHandler {
 	return subscribe.Decode(decode, handle)
 }
 
-// Once is [subscribe.Once].
+// Once is a former name.
+//
+// Deprecated: Use [subscribe.Once].
 func Once[Tx, T any](
 	once func(ctx context.Context, id string, fn func(Tx) error) (fresh bool, err error),
 	handle func(ctx context.Context, tx Tx, e event.Event, data T) error,
