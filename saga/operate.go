@@ -41,7 +41,8 @@ func (e *Engine) Retry(ctx context.Context, name, id, note string) error {
 // Cancel begins the compensation. That is possible until the pivot or the first confirm is sent. Without a pivot it is possible again when a
 // hold has expired: then confirmed steps are undone too.
 //
-// A saga can also be cancelled if its pivot is itself a hold that has expired.
+// A saga can also be cancelled if its pivot is itself a hold that has expired. If the compensation has begun or ended already, for whatever
+// reason, Cancel succeeds and changes nothing.
 func (e *Engine) Cancel(ctx context.Context, name, id, note string) error {
 	return explain("cancel", e.intervene(ctx, name, id, note, nil, (*progress).cancel))
 }

@@ -217,10 +217,10 @@ func (p *progress) retry(note string) error {
 func (p *progress) cancel(note string) error {
 	pastPivot := slices.ContainsFunc(p.Steps, func(s step) bool { return s.Kind != compensable && !s.is(Pending, Expired) })
 	switch {
+	case p.Phase == Compensating, p.state() == Compensated: // not if it is stuck after its end: then a step may still have an effect
+		return nil
 	case p.ended():
 		return fmt.Errorf("%w: the saga has ended as %s", ErrState, p.Phase)
-	case p.Phase == Compensating:
-		return fmt.Errorf("%w: the compensation has begun already", ErrState)
 	case pastPivot:
 		return fmt.Errorf("%w: the pivot was sent, so the saga only goes forward", ErrState)
 	case p.Decided && p.obstacle() == nil:

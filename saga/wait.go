@@ -30,6 +30,15 @@ func NotYet(after time.Duration) error {
 // Wake lets [Engine.Run] call a waiting Do as soon as tx commits. Call it in the transaction that stores what Do waits for, before that
 // locks other rows. It does nothing if the step has not begun or has finished, so an answer may come early, late or twice.
 func (b *Barrier[T]) Wake(ctx context.Context, tx pgx.Tx, id string) error {
+	return b.wake(ctx, pgxSession{tx}, id)
+}
+
+// WakeSQL is [Barrier.Wake] for database/sql, GORM and sqlx.
+func (b *Barrier[T]) WakeSQL(ctx context.Context, tx SQLTx, id string) error {
+	return b.wake(ctx, sqlSession{tx}, id)
+}
+
+func (b *Barrier[T]) wake(ctx context.Context, db session, id string) error {
 	action := "wake " + b.p.Saga + "." + b.p.Step
 	if err := checkID(id); err != nil {
 		return explain(action, err)
@@ -41,7 +50,7 @@ func (b *Barrier[T]) Wake(ctx context.Context, tx pgx.Tx, id string) error {
 		ON CONFLICT (saga, id, step) DO UPDATE SET due_at = now() WHERE b.state = 'pending' AND b.due_at IS NOT NULL`, b.p.Saga, id, b.p.Step)
 	batch.Queue(`DELETE FROM `+b.engine.tables.Barriers+`
 		WHERE saga = $1 AND id = $2 AND step = $3 AND state = 'pending' AND started_at IS NULL`, b.p.Saga, id, b.p.Step)
-	return explain(action, tx.SendBatch(ctx, &batch).Close())
+	return explain(action, db.send(ctx, &batch))
 }
 
 // await keeps the data of a coordinator's command, so that Do can be called again without it.

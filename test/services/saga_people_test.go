@@ -126,6 +126,37 @@ func TestSagaEffectAfterItWasResolved(t *testing.T) {
 	equal(t, "notes", strings.Join(notes, "; "), "refunded by hand; took back the second refund")
 }
 
+func TestSagaCancelSucceedsIfTheSagaHasTurnedBack(t *testing.T) {
+	b := parallelBank(t, "a b")
+	cancel := func(id, note string) error { return b.engine.Cancel(t.Context(), "move", id, note) }
+	b.start("cancelled", "")
+	b.hop(2)
+	must(t, cancel("cancelled", "first"))
+	undo := b.Take()
+	must(t, cancel("cancelled", "second"))
+	equal(t, "commands of the second call", len(b.Take()), 0)
+	must(t, b.Deliver(undo...))
+	b.exchange(nil)
+	must(t, cancel("cancelled", "after the end"))
+	equal(t, "reason", b.want("cancelled", saga.Compensated, "do a, undo a, compensated").Reason, "cancelled: first")
+
+	b.start("rejected", "b")
+	b.start("completed", "")
+	b.exchange(nil)
+	must(t, cancel("rejected", "not needed"))
+	wantError(t, cancel("completed", "too late"), saga.ErrState)
+
+	// A step takes effect after a person has ended the saga, and no Cancel would undo it.
+	b.start("resolved", "")
+	late := b.Take()
+	b.exec("UPDATE saga_instances SET progress = progress::jsonb || '{\"problem\": \"any\"}' WHERE id = 'resolved'")
+	must(t, b.engine.Resolve(t.Context(), "move", "resolved", saga.Compensated, "by hand"))
+	must(t, b.Deliver(late...))
+	b.exchange(nil)
+	b.want("resolved", saga.Stuck, "compensated, do a")
+	wantError(t, cancel("resolved", "in vain"), saga.ErrState)
+}
+
 func TestSagaList(t *testing.T) {
 	b := parallelBank(t, "a b")
 	b.start("completed", "")

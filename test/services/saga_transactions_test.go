@@ -4,9 +4,11 @@ import (
 	"context"
 	"database/sql"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/outbox"
 	"github.com/walferry/walferry/saga"
 )
 
@@ -58,7 +60,7 @@ func TestSagaInATransactionOfDatabaseSQL(t *testing.T) {
 			}
 			cancel := func(tx *sql.Tx) {
 				must(t, b.move.CancelSQL(ctx, tx, id, "not wanted"))
-				wantError(t, b.move.CancelSQL(ctx, tx, id, "twice"), saga.ErrState)
+				must(t, b.move.CancelSQL(ctx, tx, id, "twice"))
 				s, err := b.move.GetSQL(ctx, tx, id)
 				must(t, err)
 				equal(t, "state", s.State, saga.Compensating)
@@ -73,6 +75,43 @@ func TestSagaInATransactionOfDatabaseSQL(t *testing.T) {
 			transact((*sql.Tx).Commit, cancel)
 			b.exchange(nil)
 			b.want(id, saga.Compensated, "do a, undo a, compensated")
+
+			b.startWaiting("waiting")
+			wake := func(tx *sql.Tx) { must(t, b.barriers["b"].WakeSQL(ctx, tx, "waiting")) }
+			transact((*sql.Tx).Rollback, wake)
+			b.Advance(0)
+			b.want("waiting", saga.Running, "do a")
+			transact((*sql.Tx).Commit, wake)
+			b.Advance(0)
+			b.exchange(nil)
+			b.want("waiting", saga.Completed, "do a, do b, completed")
+
+			schedule := func(tx *sql.Tx) {
+				for _, timer := range []saga.Timer{
+					{Name: "after", After: time.Hour},
+					{Name: "at", At: time.Now().Add(2 * time.Hour)},
+					{Name: "every", Every: 3 * time.Hour},
+					{Name: "cancelled", After: time.Hour},
+				} {
+					timer.Event = outbox.Event{AggregateType: "bank", AggregateID: timer.Name, Type: "Due"}
+					must(t, b.engine.ScheduleSQL(ctx, tx, timer))
+				}
+				for _, want := range []bool{true, false} {
+					cancelled, err := b.engine.UnscheduleSQL(ctx, tx, "cancelled")
+					must(t, err)
+					equal(t, "cancelled", cancelled, want)
+				}
+			}
+			transact((*sql.Tx).Rollback, schedule)
+			equal(t, "timers after a rollback", b.query("SELECT count(*)::text FROM saga_timers"), "0")
+			transact((*sql.Tx).Commit, schedule)
+			for _, want := range []string{"after", "at", "every"} {
+				b.Advance(time.Hour)
+				events := b.Take()
+				if len(events) != 1 || string(events[0].Key) != want {
+					t.Fatalf("got the events %q, want that of the timer %s", events, want)
+				}
+			}
 		})
 	}
 }
