@@ -63,7 +63,8 @@ func Reject(reason string) error { return rejectedError{clip(reason)} }
 type idKey struct{}
 
 // ID returns the ID of the saga in the context of a [Participant]'s function, and "" in any other. It is the same in all steps and all
-// attempts, so another system can use it to recognize a repeated request.
+// attempts, so it can name a payment or a booking in another system. It is no idempotency key by itself: a key names one request, and a
+// request and its withdrawal are two.
 func ID(ctx context.Context) string {
 	id, _ := ctx.Value(idKey{}).(string)
 	return id

@@ -99,7 +99,6 @@ func runPayment(ctx context.Context, pool *pgxpool.Pool, brokers ...string) erro
 }
 
 func servePayment(engine *saga.Engine, writer *outbox.Writer) (*saga.Barrier[Order], error) {
-	// The handler of these events calls the provider, with the event's key as the idempotency key.
 	ask := func(ctx context.Context, tx pgx.Tx, request string, o Order) error {
 		payload := fmt.Appendf(nil, `{"cents": %d}`, o.Cents)
 		return writer.Write(ctx, tx, outbox.Event{AggregateType: "provider", AggregateID: saga.ID(ctx), Type: request, Payload: payload})
@@ -301,6 +300,9 @@ func sagaManual(t *testing.T, name, language string) (blocks []string) {
 func TestSagaManualHasThisCode(t *testing.T) {
 	source, err := os.ReadFile("saga_manual_test.go")
 	must(t, err)
+	provider, err := os.ReadFile("../../examples/shop/topup/provider.go") // the tests of the shop run it
+	must(t, err)
+	source = append(source, provider...)
 	words := func(code string) string { return strings.Join(strings.Fields(code), " ") }
 	for _, block := range sagaManual(t, "guides/sagas.md", "go") {
 		block = strings.ReplaceAll(block, " kafka.", " onkafka.") // this package has a variable of that name

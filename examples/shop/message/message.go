@@ -30,20 +30,23 @@ const (
 // Commands for the payment service, and its events.
 const (
 	RepairPayment Type = "RepairPayment"
-	ChargeCard    Type = "ChargeCard"
-	VoidCharge    Type = "VoidCharge"
 
 	PaymentTaken    Type = "PaymentTaken"
 	PaymentDeclined Type = "PaymentDeclined"
 	PaymentRefunded Type = "PaymentRefunded"
 )
 
-// Message is the payload of an event. It is about one order, one user or one top-up.
+// Requests to the payment provider, which the payment service sends to itself. Their payload is a TopUp.
+const (
+	ChargeCard Type = "ChargeCard"
+	VoidCharge Type = "VoidCharge"
+)
+
+// Message is the payload of an event. It is about one order or one user.
 type Message struct {
 	Type  Type  `json:"type"`
 	Order Order `json:"order,omitzero"`
 	User  User  `json:"user,omitzero"`
-	TopUp TopUp `json:"top_up,omitzero"`
 	// Confirmed is for RepairStock and RepairPayment. It is false if the order is cancelled.
 	Confirmed bool `json:"confirmed,omitzero"`
 }

@@ -1,4 +1,7 @@
 // Package provider stands for a payment provider. It accepts a charge at once, and posts its answer later. The card says how it behaves.
+//
+// It is as strict as real providers: an idempotency key belongs to one request, a repeat gets the first answer, and the refund of an
+// unknown charge is an error.
 package provider
 
 import (
@@ -26,15 +29,17 @@ const (
 // Cards returns all test cards.
 func Cards() []string { return []string{Prompt, Declined, Slow, Twice, Late, Silent} }
 
-// Schema creates the tables.
+// Schema creates the tables. A payment can have several charges, if they were requested with different keys.
 const Schema = `
-CREATE TABLE charges (id text PRIMARY KEY, state text NOT NULL, customer text, cents bigint);
+CREATE TABLE requests (key text PRIMARY KEY, request text NOT NULL, code text);
+CREATE TABLE charges (n bigserial PRIMARY KEY, id text NOT NULL, state text NOT NULL, customer text NOT NULL, cents bigint NOT NULL);
+CREATE INDEX ON charges (id);
 CREATE TABLE answers (n bigserial PRIMARY KEY, id text NOT NULL, approved bool NOT NULL, due_at timestamptz NOT NULL);`
 
-// Setup adds two idempotent routes, and the job that posts the answers.
+// Setup adds the routes, and the job that posts the answers.
 func Setup(s *service.Service) {
-	service.Route(s, "/charge", charge)
-	service.Route(s, "/void", void)
+	s.Mux.Handle("POST /charge", idempotent(s, charge))
+	s.Mux.Handle("POST /refund", idempotent(s, refund))
 	s.Jobs["answer"] = service.Job{Interval: 200 * time.Millisecond, Run: func(ctx context.Context) error { return postAnswers(ctx, s) }}
 }
 
@@ -55,24 +60,39 @@ func behaviour(card string, timeout time.Duration) (approved bool, delays []time
 	return false, []time.Duration{0}
 }
 
-// charge takes the money once for each ID.
-func charge(ctx context.Context, tx service.Tx, request message.TopUp) (string, error) {
+// charge takes the money.
+func charge(ctx context.Context, tx service.Tx, payment string, request message.TopUp) (code, error) {
+	if request.Cents <= 0 {
+		return refused, nil
+	}
 	approved, delays := behaviour(request.Card, tx.Service.CardTimeout())
 	state := "declined"
 	if approved {
 		state = "approved"
 	}
-	inserted, err := tx.Changed(ctx, `INSERT INTO charges VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING`, request.ID, state, request.User, request.Cents)
-	if inserted {
-		_, err = tx.Exec(ctx, `INSERT INTO answers (id, approved, due_at) SELECT $1, $2, now() + unnest($3::interval[])`, request.ID, approved, delays)
+	_, err := tx.Exec(ctx, `INSERT INTO charges (id, state, customer, cents) VALUES ($1, $2, $3, $4)`, payment, state, request.User, request.Cents)
+	if err == nil {
+		_, err = tx.Exec(ctx, `INSERT INTO answers (id, approved, due_at) SELECT $1, $2, now() + unnest($3::interval[])`, payment, approved, delays)
 	}
-	return "accepted", err
+	return accepted, err
 }
 
-// void gives the money back. It is remembered, so a charge that arrives after it has no effect. An answer that is on its way still arrives.
-func void(ctx context.Context, tx service.Tx, request message.TopUp) (string, error) {
-	_, err := tx.Exec(ctx, `INSERT INTO charges VALUES ($1, 'void') ON CONFLICT (id) DO UPDATE SET state = 'void'`, request.ID)
-	return "accepted", err
+// refund voids the first charge of a payment, unless the customer's bank disputes it. An answer that is on its way still arrives.
+// The refund of an unknown charge is an error, and does not stop a charge that arrives later.
+func refund(ctx context.Context, tx service.Tx, payment string, _ message.TopUp) (code, error) {
+	var first int64
+	var state string
+	err := tx.QueryRow(ctx, `SELECT n, state FROM charges WHERE id = $1 ORDER BY n LIMIT 1`, payment).Scan(&first, &state)
+	switch {
+	case errors.Is(err, pgx.ErrNoRows):
+		return unknownCharge, nil
+	case err != nil:
+		return "", err
+	case state == "disputed":
+		return refused, nil
+	}
+	_, err = tx.Exec(ctx, `UPDATE charges SET state = 'void' WHERE n = $1`, first)
+	return accepted, err
 }
 
 // postAnswers posts each answer that is due, until the shop has accepted it.

@@ -93,7 +93,7 @@ func read(ctx context.Context, dsns map[string]string) (*snapshot, error) {
 	queue(batches[service.Carrier], &s.couriers, `SELECT id FROM couriers WHERE booked`)
 	queue(batches[service.Order], &s.topUps, `SELECT id, state, cents, coalesce(finished_at, created_at) FROM top_ups`)
 	queue(batches[service.Payment], &s.credits, `SELECT id, account, cents FROM credits`)
-	queue(batches[service.Provider], &s.charges, `SELECT id, customer, cents FROM charges WHERE state = 'approved'`)
+	queue(batches[service.Provider], &s.charges, `SELECT id, min(customer), sum(cents)::bigint FROM charges WHERE state = 'approved' GROUP BY id`)
 	for _, name := range names {
 		if err := send(ctx, dsns[name], batches[name]); err != nil {
 			return nil, fmt.Errorf("read the database of %s: %w", name, err)

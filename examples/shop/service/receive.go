@@ -27,13 +27,8 @@ func (s *Service) On(t message.Type, handle Handler) {
 // OnExternal sets a handler that calls another system. It runs outside of a transaction, so a slow call holds no locks.
 // It also runs for duplicates, so the call must be idempotent. The inbox only records that the message was handled.
 func (s *Service) OnExternal(t message.Type, call func(context.Context, message.Order) error) {
-	s.OnExternalMessage(t, func(ctx context.Context, m message.Message) error { return call(ctx, m.Order) })
-}
-
-// OnExternalMessage is OnExternal for a message that is not about an order.
-func (s *Service) OnExternalMessage(t message.Type, call func(context.Context, message.Message) error) {
 	s.on(t, func(ctx context.Context, e event.Event, m message.Message) error {
-		if err := call(ctx, m); err != nil {
+		if err := call(ctx, m.Order); err != nil {
 			return err
 		}
 		_, err := s.inbox.Handle(ctx, s.DB, s.Name, e.ID, func(pgx.Tx) error { return nil })
@@ -56,10 +51,11 @@ func (s *Service) on(t message.Type, handle func(context.Context, event.Event, m
 }
 
 // consumer returns the consumer of the service, and adds it to /metrics and /readyz. A message that cannot be read becomes a dead letter.
-// Others are retried without a limit, as a saga needs.
+// Others are retried without a limit, as a choreography needs, unless Config.Attempts is set.
 func (s *Service) consumer() (subscribe.Consumer, error) {
 	consumer, err := s.newConsumer(subscribe.Config{
-		Group: s.Name, Topics: Topics(), DeadLetters: DeadLetters, Concurrency: 16, MaxBackoff: 2 * time.Second, Timeout: 30 * time.Second,
+		Group: s.Name, Topics: Topics(), DeadLetters: DeadLetters, Attempts: s.Attempts,
+		Concurrency: 16, MaxBackoff: 2 * time.Second, Timeout: 30 * time.Second,
 		Hooks: []subscribe.Hooks{oteltraces.Hooks(nil), s.consumed.Hooks()},
 	})
 	if err != nil {

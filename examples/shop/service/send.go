@@ -86,5 +86,5 @@ func (tx Tx) event(m message.Message) (outbox.Event, error) {
 	if err != nil {
 		return outbox.Event{}, fmt.Errorf("encode %s: %w", m.Type, err)
 	}
-	return outbox.Event{AggregateType: tx.Service.Name, AggregateID: cmp.Or(m.Order.ID, m.User.ID, m.TopUp.ID), Type: string(m.Type), Payload: payload}, nil
+	return outbox.Event{AggregateType: tx.Service.Name, AggregateID: cmp.Or(m.Order.ID, m.User.ID), Type: string(m.Type), Payload: payload}, nil
 }

@@ -39,9 +39,10 @@ const (
 	TopUp    = "topup"
 )
 
-// Topics has one topic for each service that sends messages, which also gets its commands, and one for the replies of each saga.
+// Topics has one topic for each service that sends messages, which also gets its commands, one for the replies of each saga, and
+// one for the requests to the payment provider.
 func Topics() []string {
-	return []string{"shop." + Order, "shop." + Payment, "shop." + Inventory, "shop." + Purchase, "shop." + TopUp}
+	return []string{"shop." + Order, "shop." + Payment, "shop." + Inventory, "shop." + Purchase, "shop." + TopUp, "shop." + Provider}
 }
 
 // DeadLetters is the topic for records that a service cannot read. It has no dot, because on JetStream the stream of events takes shop.>.
@@ -57,6 +58,7 @@ type Config struct {
 	DSNs     map[string]string // by service; only reconciliation reads the databases of others
 	Addrs    map[string]string // host:port of HTTP, by service
 	Deadline time.Duration     // a step that takes longer times out; without a coordinator, the whole order
+	Attempts int               // at a message, before it becomes a dead letter; 0: no limit
 }
 
 // HoldTime is how long a TCC reservation lasts. It covers both tries and a confirm. A real shop would choose much more.

@@ -99,19 +99,6 @@ func TestTheProviderAnswersTooLateOrNever(t *testing.T) {
 	}
 }
 
-func TestTheVoidOvertakesTheCharge(t *testing.T) {
-	s := startTopUp(t, provider.Prompt)
-	s.Advance("topup.request.do")
-	late := s.Sent(message.ChargeCard)
-	s.Settle()
-	s.TimeOut()
-	s.Settle()
-	s.Deliver(late...)
-	postAllAnswers(s)
-	wantTopUp(s, "compensated", "void", 0)
-	s.WantEnd(0)
-}
-
 func TestWithoutVoid(t *testing.T) {
 	withAndWithout(t, "orchestration", "t is compensated, but 50 cents are charged and 0 credited", func(s *shoptest.Shop, removed bool) {
 		if removed {

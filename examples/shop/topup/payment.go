@@ -2,18 +2,22 @@ package topup
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/examples/shop/service"
+	"github.com/walferry/walferry/outbox"
 	"github.com/walferry/walferry/saga"
 )
 
 // PaymentSchema creates the tables of the payment service.
 const PaymentSchema = `
+CREATE TABLE sent_charges (id text PRIMARY KEY);
 CREATE TABLE card_answers (id text PRIMARY KEY, approved bool NOT NULL);
 CREATE TABLE credits (id text PRIMARY KEY, account text NOT NULL, cents bigint NOT NULL);`
 
@@ -25,10 +29,13 @@ func Payment(s *service.Service) error {
 	if err := errors.Join(requestErr, awaitErr, creditErr); err != nil {
 		return err
 	}
-	for command, path := range map[message.Type]string{message.ChargeCard: "/charge", message.VoidCharge: "/void"} {
-		s.OnExternalMessage(command, func(ctx context.Context, m message.Message) error {
-			_, err := s.Call(ctx, service.Provider, path, m.TopUp)
-			return err
+	client := service.NewClient()
+	for command, handle := range map[message.Type]func(Provider, context.Context, event.Event) error{
+		message.ChargeCard: Provider.Charge,
+		message.VoidCharge: Provider.CancelOrRefund,
+	} {
+		s.Handlers.On(string(command), func(ctx context.Context, e event.Event) error {
+			return handle(Provider{DB: s.DB, Client: client, URL: "http://" + s.Addrs[service.Provider]}, ctx, e)
 		})
 	}
 	// A real service checks the provider's signature first.
@@ -48,8 +55,12 @@ func Payment(s *service.Service) error {
 // Request commits the intent to charge the card. Its Undo voids the charge, whether or not the provider has answered.
 func Request(s *service.Service) saga.Participant[message.TopUp] {
 	send := func(ctx context.Context, tx pgx.Tx, command message.Type, t message.TopUp) error {
-		t.ID = saga.ID(ctx) // the provider's idempotency key
-		return s.In(tx).SendMessage(ctx, message.Message{Type: command, TopUp: t})
+		payload, err := json.Marshal(t)
+		if err != nil {
+			return err
+		}
+		// The requests have a topic of their own, so that the saga's commands do not wait behind them while the provider is away.
+		return s.Outbox.Write(ctx, tx, outbox.Event{AggregateType: service.Provider, AggregateID: saga.ID(ctx), Type: string(command), Payload: payload})
 	}
 	return saga.Participant[message.TopUp]{
 		Saga: service.TopUp, Step: "request",

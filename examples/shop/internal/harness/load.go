@@ -37,21 +37,15 @@ func (r *run) placeOrders(ctx context.Context) error {
 	return group.Wait()
 }
 
-// customer registers, tops up the account, places orders, and tries to cancel a few. Some customers run out of money. Each request is repeated until it succeeds.
+// customer registers, tops up the account, places orders, and tries to cancel a few. Some customers run out of money.
 func (r *run) customer(ctx context.Context, client *http.Client, first int) error {
-	post := func(ctx context.Context, path string, body any) error {
-		return Retry(ctx, func() error {
-			_, err := service.Post(ctx, client, "http://"+r.cfg.Addrs[service.Order]+path, body)
-			return err
-		})
-	}
 	random := rand.New(rand.NewPCG(r.seed, uint64(first)+1))
 	user := message.User{ID: fmt.Sprint("user-", first/ordersPerUser), Address: "1 Main Street", CreditCents: (28 + random.IntN(30)) * centsPerItem}
-	if err := post(ctx, "/users", user); err != nil {
+	if err := r.post(ctx, client, "/users", user); err != nil {
 		return err
 	}
 	for _, topUp := range topUpsOf(user.ID, first/ordersPerUser) {
-		if err := post(ctx, "/topups", topUp); err != nil {
+		if err := r.post(ctx, client, "/topups", topUp); err != nil {
 			return err
 		}
 	}
@@ -69,15 +63,23 @@ func (r *run) customer(ctx context.Context, client *http.Client, first int) erro
 			sampled = 1
 		}
 		ctx := service.WithTraceparent(ctx, fmt.Sprintf("00-%032x-%016x-%02x", n+1, 1, sampled))
-		if err := post(ctx, "/orders", o); err != nil {
+		if err := r.post(ctx, client, "/orders", o); err != nil {
 			return err
 		}
 		r.placed.Add(1)
 		if random.IntN(100) == 0 {
-			if err := post(ctx, "/orders/cancel", o); err != nil {
+			if err := r.post(ctx, client, "/orders/cancel", o); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// post repeats a request to the order service until it succeeds.
+func (r *run) post(ctx context.Context, client *http.Client, path string, body any) error {
+	return Retry(ctx, func() error {
+		_, err := service.Post(ctx, client, "http://"+r.cfg.Addrs[service.Order]+path, body)
+		return err
+	})
 }

@@ -44,7 +44,7 @@ type options struct {
 	orders, kills           int
 	faults, realKafka, keep bool
 	seed                    uint64
-	deadline                time.Duration
+	deadline, outage        time.Duration
 }
 
 // Main is the command line, and returns the exit code. The harness starts each service as this program with the flag --serve.
@@ -60,6 +60,7 @@ func Main(styles []Style) int {
 	flags.BoolVar(&o.keep, "keep", false, "keep logs and traces after a successful run too")
 	flags.Uint64Var(&o.seed, "seed", rand.Uint64N(1e6), "chooses the orders and the kills")
 	flags.DurationVar(&o.deadline, "deadline", 10*time.Second, "a step that takes longer times out; without a coordinator, the whole order")
+	flags.DurationVar(&o.outage, "provider-outage", 0, "stop the payment provider for this long, and replay the dead letters at the end")
 	flags.StringVar(&o.walferry, "walferry", "bin/walferry", "the binary that 'make build' creates")
 	name := flags.String("serve", "", "run only this service, with service.Config as JSON in SHOP_CONFIG")
 	_ = flags.Parse(os.Args[1:]) // exits after an error
@@ -74,6 +75,8 @@ func Main(styles []Style) int {
 		err = fmt.Errorf("this program has no style %q: run `make shop` with STYLE=choreography, orchestration, tcc or temporal", o.style)
 	case o.orders <= 0 || o.deadline <= 0 || o.kills < 0:
 		err = errors.New("--orders and --deadline must be positive, and --kills must not be negative")
+	case o.outage < 0 || o.outage > 0 && o.faults:
+		err = errors.New("--provider-outage must not be negative, and cannot be combined with --faults")
 	case !slices.Contains([]string{service.Kafka, service.NATS, service.RabbitMQ}, o.sink):
 		err = errors.New("--sink must be kafka, nats or rabbitmq")
 	case o.realKafka && o.sink != service.Kafka:

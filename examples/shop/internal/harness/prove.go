@@ -19,14 +19,17 @@ import (
 	"github.com/walferry/walferry/inbox"
 )
 
-// withReceipts also notes the messages of the package saga in the inbox, after they are handled. Only drained needs that.
-// It relies on shop.New, which sets up the style last.
+// withReceipts also notes the messages of the package saga and the requests to the provider in the inbox, after they are handled.
+// Only drained needs that. It relies on shop.New, which sets up the style last.
 func withReceipts(style shop.Style) shop.Style {
 	extend := func(setup func(*service.Service) error) func(*service.Service) error {
 		return func(s *service.Service) error {
 			err := setup(s)
 			for name, handle := range s.Handlers {
-				if sagaName, _, _ := strings.Cut(string(name), "."); sagaName == service.Purchase || sagaName == service.TopUp {
+				sagaName, _, _ := strings.Cut(string(name), ".")
+				ofSaga := sagaName == service.Purchase || sagaName == service.TopUp
+				toProvider := name == message.ChargeCard || name == message.VoidCharge
+				if ofSaga || toProvider {
 					s.Handlers[name] = withReceipt(s, handle)
 				}
 			}

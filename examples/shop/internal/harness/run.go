@@ -47,6 +47,9 @@ func runStyle(ctx context.Context, o options, style Style) (report reconcile.Rep
 		cfg:   service.Config{Sink: o.sink, DSNs: map[string]string{}, Addrs: map[string]string{}, Deadline: o.deadline},
 		pools: map[string]*pgxpool.Pool{}, handled: map[string][]message.Type{}, victims: map[string]victim{},
 	}
+	if o.outage > 0 {
+		r.cfg.Attempts = outageAttempts
+	}
 	if r.dir, err = os.MkdirTemp(os.Getenv("WALFERRY_TEST_DATA"), "shop-"); err != nil {
 		return report, err
 	}
@@ -86,6 +89,7 @@ func (r *run) drive(ctx context.Context) error {
 	group, working := errgroup.WithContext(ctx)
 	group.Go(func() error { return r.placeOrders(working) })
 	group.Go(func() error { return r.kill(working) })
+	group.Go(func() error { return r.interruptProvider(working) })
 	group.Go(func() error { return r.watch(working) })
 	if err := group.Wait(); err != nil {
 		return err
@@ -93,6 +97,11 @@ func (r *run) drive(ctx context.Context) error {
 	r.say("all orders are finished; waiting for the top-ups and the last messages")
 	if err := Retry(ctx, func() error { return r.topUpsEnded(ctx) }); err != nil {
 		return err
+	}
+	if r.outage > 0 {
+		if err := r.replayDeadLetters(ctx); err != nil {
+			return err
+		}
 	}
 	return Retry(ctx, func() error { return r.drained(ctx) })
 }

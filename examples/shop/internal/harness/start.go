@@ -88,6 +88,8 @@ const bridgeDatabase = `
         headers: {type: type, traceparent: traceparent}
 `
 
+func (r *run) bridgeConfig() string { return filepath.Join(r.dir, "walferry.yaml") }
+
 func (r *run) startBridge(ctx context.Context) error {
 	addr, prefix := FreeAddr(), ""
 	if r.relays() {
@@ -97,7 +99,7 @@ func (r *run) startBridge(ctx context.Context) error {
 	for _, name := range senders() {
 		config += fmt.Sprintf(bridgeDatabase, name, r.cfg.DSNs[name], prefix)
 	}
-	path := filepath.Join(r.dir, "walferry.yaml")
+	path := r.bridgeConfig()
 	if err := os.WriteFile(path, []byte(config), 0o600); err != nil {
 		return err
 	}
