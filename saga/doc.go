@@ -19,8 +19,7 @@
 // Before the pivot, a timeout writes a notice to the coordinator's own outbox, with the topic and the key of the replies. The timeout counts
 // when the coordinator's consumer gets that notice. So an outage of the coordinator or its walferry, or a backlog of replies, compensates
 // nothing. The first timeout that counts repeats the command, and the second compensates the saga. If Postgres was restarted or replaced
-// between the two, the command is repeated once more. A saga that was open during a failover may have lost the record of later steps. It is
-// not compensated for silence while steps or confirms remain, but becomes stuck until the participant answers.
+// between the two, the command is repeated once more.
 //
 // A timeout does not count if its notice takes more than half of a Timeout. A notice that takes more than a tenth shows an outage, and the
 // sagas whose commands were waiting then are delayed. Their timeouts do not count while the participant answers other delayed sagas,
@@ -29,6 +28,17 @@
 // These commands have a deadline: one Timeout for the first, and half of one for a repeat or a delayed saga. A participant skips a command
 // that it has not begun by then, so it has no backlog of abandoned steps after an outage. It compares the deadline with the clock of its own
 // database.
+//
+// # Failovers
+//
+// A saga that was open during a failover or a switchover may have lost the record of later steps. So it repeats its command at once, which
+// is no timeout and leaves the time limit as it is. Stored replies let it catch up. A step that has returned [NotYet] answers that it waits,
+// and the saga then continues as if nothing had happened.
+//
+// Until that answer, [Engine.Cancel] returns [ErrTryAgain]. While steps or confirms remain, silence does not compensate the saga either, but
+// makes it stuck. A participant of release 360d06b3 does not answer while it waits.
+//
+// A promoted server that is restarted before an [Engine.Run] has seen it may look like a restarted primary: see "Changes and restores".
 //
 // # Changes to the data
 //
@@ -62,8 +72,8 @@
 // commands, or stop it permanently. Otherwise both services may run the step, and only the new one is told to undo it. If a participant
 // moves to another database, move its barriers too.
 //
-// A saga whose last commits were lost repeats its command at its next timeout, gets the stored reply, and catches up. Do not cancel it
-// before that. A restored backup looks like an ordinary restart, so start the participants before a restored coordinator. Finished sagas
+// A restored backup looks like an ordinary restart. Its sagas repeat their commands at their next timeout, or with [Engine.Retry], get the
+// stored replies, and catch up. Do not cancel them before that, and start the participants before a restored coordinator. Finished sagas
 // do not detect steps that a restored database has lost.
 //
 // # Dead letters
@@ -85,5 +95,5 @@
 //   - A saga that has not ended has a due time, or is stuck. Each update checks that.
 //   - A due time is a column of the row that it belongs to, and all times come from Postgres.
 //
-// progress.go, receive.go, address.go and timeout.go have all decisions of the coordinator, and do no I/O.
+// progress.go, receive.go, address.go, timeout.go and failover.go have all decisions of the coordinator, and do no I/O.
 package saga

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -59,6 +60,8 @@ type Engine struct {
 	sagas    registry[defined] // by name
 	barriers registry[dueFunc] // by saga.step
 	counts   counter
+
+	visitedServer atomic.Int64 // the start time in microseconds of the server on which visitSagas has last read the sagas
 }
 
 // NewEngine returns an Engine. It does not connect to anything.

@@ -27,8 +27,8 @@ const maxRequestBytes = 16 << 10
 // They call [Engine.List], [Engine.Get], [Engine.Retry], [Engine.Cancel] and [Engine.Resolve], or with "skip_on_end": true
 // [Engine.ResolveWithoutOnEnd]. older_than is a duration, such as 1h. To get the next page of a list, pass its member next as the parameter after.
 //
-// The status is 400 for a wrong argument, 403 for a POST from another origin, 404 for an unknown saga, and 409 if the state of the saga
-// does not allow the change. Other errors, such as one from OnEnd, have the status 500, and their cause is logged.
+// The status is 400 for a wrong argument, 403 for a POST from another origin, 404 for an unknown saga, 409 if the state of the saga
+// does not allow the change, and 503 for [ErrTryAgain]. Other errors, such as one from OnEnd, have the status 500, and their cause is logged.
 func (e *Engine) Handler() http.Handler {
 	a := api{e}
 	mux := http.NewServeMux()
@@ -126,6 +126,8 @@ func (a api) respond(route func(*http.Request) (any, error)) http.Handler {
 			status = http.StatusNotFound
 		case errors.Is(err, ErrState):
 			status = http.StatusConflict
+		case errors.Is(err, ErrTryAgain):
+			status = http.StatusServiceUnavailable
 		case err != nil: // it may name the database and its user
 			a.engine.cfg.Log.ErrorContext(r.Context(), "a request about sagas failed", "route", r.Pattern, "error", err)
 			status, err = http.StatusInternalServerError, errors.New("the outcome is unknown: see the log of the service")

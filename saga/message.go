@@ -35,8 +35,14 @@ const (
 	retriable   kind = "retriable"   // it must succeed, so a rejection is not final
 )
 
-// failed is the result of a command that has become a dead letter. It is never the state of a step.
-const failed Status = "failed"
+// These results are never the state of a step.
+const (
+	// failed is the result of a command that has become a dead letter.
+	failed Status = "failed"
+
+	// waiting says that Do has returned NotYet. It would make a saga of release 360d06b3 stuck, so its command must accept it.
+	waiting Status = "waiting"
+)
 
 // subject is what commands and replies have in common. docs/reference/saga-protocol.md describes these formats for other languages.
 type subject struct {
@@ -47,6 +53,7 @@ type subject struct {
 	Step    string    `json:"step"`
 	Action  action    `json:"action,omitempty"` // empty in the reply that a hold sends when it expires
 	To      string    `json:"to,omitempty"`     // the address of the command. Not every reply repeats it
+	Asked   time.Time `json:"asked,omitzero"`   // identifies the question after a failover: see failover.go
 }
 
 type command struct {
@@ -54,8 +61,11 @@ type command struct {
 	Kind     kind            `json:"kind"`
 	Deadline time.Time       `json:"deadline,omitzero"` // after it, a participant does not begin the action
 	Ran      bool            `json:"ran,omitempty"`     // the coordinator knows that the action has run
+	Accepts  []Status        `json:"accepts,omitempty"` // the results that its sender understands, of those that not every release does
 	Data     json.RawMessage `json:"data"`
 }
+
+func (c command) accepts(result Status) bool { return slices.Contains(c.Accepts, result) }
 
 type reply struct {
 	subject
@@ -117,8 +127,8 @@ func readReply(e event.Event) (r reply, err error) {
 	case err != nil:
 	case replyType(r.Saga) != e.Type:
 		err = errors.New("the saga of the reply differs from the type of its event")
-	case !slices.Contains([]Status{Done, Held, Rejected, Confirmed, Expired, Undone, failed}, r.Result):
-		err = errors.New("the result of the reply is none of done, held, rejected, confirmed, expired, undone and failed")
+	case !slices.Contains([]Status{Done, Held, Rejected, Confirmed, Expired, Undone, failed, waiting}, r.Result):
+		err = errors.New("the result of the reply is none of done, held, rejected, confirmed, expired, undone, failed and waiting")
 	case r.Started.IsZero() && r.Result != failed:
 		err = errNoStart
 	}

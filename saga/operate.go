@@ -43,6 +43,9 @@ func (e *Engine) Retry(ctx context.Context, name, id, note string) error {
 //
 // A saga can also be cancelled if its pivot is itself a hold that has expired. If the compensation has begun or ended already, for whatever
 // reason, Cancel succeeds and changes nothing.
+//
+// After a failover, later steps may have run in commits that are lost. Cancel then returns [ErrTryAgain], until a participant has answered
+// that its step still waits, or the saga has become stuck. A saga without a waiting step runs on, so it may soon be too late.
 func (e *Engine) Cancel(ctx context.Context, name, id, note string) error {
 	return explain("cancel", e.intervene(ctx, name, id, note, nil, (*progress).cancel))
 }

@@ -119,12 +119,15 @@ func (b *Barrier[T]) answer(ctx context.Context, tx pgx.Tx, c command) error {
 	})
 }
 
-// queueState replies to a command with the state of its barrier. A Do that waits has nothing to say yet.
+// queueState replies to a command with the state of its barrier. A Do that waits says so only if it is asked.
 func (b *Barrier[T]) queueState(ctx context.Context, batch *pgx.Batch, c command, row *barrierRow) (err error) {
-	if row.state == Pending {
-		return nil
-	}
 	r := reply{subject: c.subject, Result: row.state, Reason: row.reason}
+	if row.state == Pending {
+		if !c.accepts(waiting) {
+			return nil
+		}
+		r.Result = waiting
+	}
 	if c.Action == do && (row.state == Done || row.state == Held) {
 		r.Changes, r.Lossless, err = changesOf[T](c.Data, row.data)
 		if err != nil {

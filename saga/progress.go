@@ -18,11 +18,15 @@ type progress struct {
 	Headers  map[string]string `json:"headers,omitempty"` // those of the start, such as the trace
 	History  []Entry           `json:"history"`
 
-	// See timeout.go for these. Release 5ef01bc9 drops them when it writes the row.
+	// See timeout.go and failover.go for these. Release 5ef01bc9 drops them when it writes the row.
 	Notice     time.Time `json:"notice,omitzero"`       // when the present command timed out, until the notice of that has come back
 	Repeated   bool      `json:"repeated,omitempty"`    // the present command was sent again after a notice
 	Server     time.Time `json:"server,omitzero"`       // the start time of the Postgres server that wrote the row
-	FailedOver bool      `json:"failed_over,omitempty"` // a standby has taken over since the start, and may lack later steps
+	FailedOver bool      `json:"failed_over,omitempty"` // a standby has taken over, and may lack later steps
+
+	// Asked is when the saga has first sent a command after a failover. It identifies the question until that is answered.
+	// Release 360d06b3 drops it, and the saga then asks again.
+	Asked time.Time `json:"asked,omitzero"`
 
 	Outage time.Duration `json:"outage_ns,omitempty"` // the longest one of the coordinator's own side that has delayed the saga
 
@@ -31,6 +35,7 @@ type progress struct {
 
 	now      time.Time
 	outgoing *step  // its command, or its timeout notice, must be committed with this state
+	isRepeat bool   // the outgoing message does not restart the time limit
 	news     []news // to log and count after the commit
 }
 
@@ -40,7 +45,7 @@ type step struct {
 	Kind    kind          `json:"kind"`
 	Timeout time.Duration `json:"timeout_ns"`
 	Status  Status        `json:"status"`
-	Ran     bool          `json:"ran,omitempty"` // its participant has reported it as done or held
+	Ran     bool          `json:"ran,omitempty"` // its participant has reported it as done or held, or another reply implies that
 
 	// See address.go for these. To is the address of the last command.
 	Moved     bool   `json:"moved,omitempty"` // a command was unanswered when the next one went to another address
@@ -49,6 +54,9 @@ type step struct {
 }
 
 func (s *step) is(statuses ...Status) bool { return slices.Contains(statuses, s.Status) }
+
+// wasSent is also true for a step whose command was sent in a commit that is lost.
+func (s *step) wasSent() bool { return !s.is(Pending) || s.Ran }
 
 // awaits returns the action whose reply is missing, or "".
 func (s *step) awaits() action {
@@ -159,7 +167,7 @@ func (p *progress) forward() {
 // backward also undoes a step without a reply, because it may have run, or may still arrive.
 func (p *progress) backward() {
 	for i, s := range slices.Backward(p.Steps) {
-		if !s.is(Pending, Rejected, Undone) {
+		if s.wasSent() && !s.is(Rejected, Undone) {
 			p.send(&p.Steps[i], Undoing)
 			return
 		}
@@ -174,6 +182,15 @@ func (p *progress) send(s *step, status Status) {
 	p.outgoing = s
 	p.Notice = time.Time{}
 	p.record(s.Name, "sent "+string(s.awaits()), "")
+}
+
+// repeat sends the present command again, or its timeout notice if that has not come back. It is no timeout, and the time limit runs on.
+func (p *progress) repeat(s *step) {
+	if p.Notice.IsZero() {
+		p.send(s, s.Status)
+	}
+	p.outgoing = s
+	p.isRepeat = true
 }
 
 // compensate turns the saga back. The cause is one word for the log, and the reason may have text of a participant or a person.
@@ -214,17 +231,22 @@ func (p *progress) retry(note string) error {
 	return nil
 }
 
+func (p *progress) isPastPivot() bool {
+	return slices.ContainsFunc(p.Steps, func(s step) bool { return s.Kind != compensable && s.wasSent() && !s.is(Expired) })
+}
+
 func (p *progress) cancel(note string) error {
-	pastPivot := slices.ContainsFunc(p.Steps, func(s step) bool { return s.Kind != compensable && !s.is(Pending, Expired) })
 	switch {
 	case p.Phase == Compensating, p.state() == Compensated: // not if it is stuck after its end: then a step may still have an effect
 		return nil
 	case p.ended():
 		return fmt.Errorf("%w: the saga has ended as %s", ErrState, p.Phase)
-	case pastPivot:
+	case p.isPastPivot():
 		return fmt.Errorf("%w: the pivot was sent, so the saga only goes forward", ErrState)
 	case p.Decided && p.obstacle() == nil:
 		return fmt.Errorf("%w: the holds are being confirmed", ErrState)
+	case p.awaitsAnswer():
+		return ErrTryAgain
 	}
 	p.recordNote("cancelled", note)
 	p.clearProblem()

@@ -3,6 +3,7 @@ package saga
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"runtime/debug"
 	"time"
@@ -33,18 +34,28 @@ type queue struct {
 
 	condition string          // limits the rows to those that this engine can fire, with $1
 	names     func() []string // the value of $1
+
+	prepare func(context.Context) error // may be nil; runs before the due rows are fired
 }
 
 func (e *Engine) queues() []queue {
 	return []queue{
 		{engine: e, table: e.tables.Timers, columns: timerColumns, newRow: func() dueRow { return new(timerRow) }, size: fireBatch},
-		{engine: e, table: e.tables.Instances, columns: sagaColumns, newRow: func() dueRow { return new(sagaRow) }, size: fireBatch},
+		{engine: e, table: e.tables.Instances, columns: sagaColumns, newRow: func() dueRow { return new(sagaRow) }, size: fireBatch, prepare: e.visitSagas},
 		{
 			engine: e, table: e.tables.Barriers, columns: barrierColumns, newRow: func() dueRow { return new(barrierRow) },
 			size:      1, // Release and Do lock rows of the service, and several in one transaction could deadlock with handlers
 			condition: "AND state IN ('held', 'pending') AND saga || '.' || step = ANY ($1)", names: e.barriers.names,
 		},
 	}
+}
+
+// work fires the due rows even if their preparation has failed.
+func (q queue) work(ctx context.Context) (err error) {
+	if q.prepare != nil {
+		err = q.prepare(ctx)
+	}
+	return errors.Join(err, q.drain(ctx))
 }
 
 // drain fires all rows that are due. If a batch fails, it tries its rows singly. A row that fails alone is postponed, so it keeps no

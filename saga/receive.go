@@ -56,7 +56,18 @@ func (p *progress) receive(r reply) (accepted bool, err error) {
 	if s == nil {
 		return false, fmt.Errorf("this saga has no step %s", r.Step)
 	}
+	if r.Result == waiting {
+		p.receiveWaiting(s, r.Asked)
+		return false, nil
+	}
 	verdict, awaited := s.judge(r), s == p.current()
+	if verdict == contradictory {
+		p.noteLostSteps(s, r.Result)
+	}
+	answersLostCommand := p.FailedOver && p.Phase == Running && s.is(Pending)
+	if answersLostCommand { // the saga catches up, and then gets this reply again
+		verdict = late
+	}
 	if verdict == late && p.changedAfterEnd(s, r.Result) {
 		verdict = contradictory
 	}
@@ -81,10 +92,11 @@ func (p *progress) receive(r reply) (accepted bool, err error) {
 	if awaited || p.obstacle() != nil {
 		p.clearProblem() // advance finds an obstacle again
 	}
+	expiredInTime := s.is(Expired) && !p.Decided && !p.isPastPivot()
 	switch {
 	case p.ended(): // even a result that fits the outcome: the person who resolved the saga may have done the same by hand
 		p.stick(s.Name, fmt.Sprintf("reported %s after the saga had ended as %s", r.Result, p.Phase))
-	case p.Phase == Running && (s.is(Rejected) || s.is(Expired) && !p.Decided):
+	case p.Phase == Running && (s.is(Rejected) || expiredInTime):
 		p.compensate(s.Name, string(r.Result), s.Name+" "+outcome)
 	default:
 		p.advance()
@@ -95,7 +107,8 @@ func (p *progress) receive(r reply) (accepted bool, err error) {
 // receiveDeadLetter notes a reply that could not be applied. It matters if a step may still have something to report.
 func (p *progress) receiveDeadLetter(reason string) {
 	p.record("", "dead letter", reason)
-	if p.Problem == "" && p.first(Doing, Held, Confirming, Undoing) != nil {
+	isNews := p.Problem == "" || p.awaitsAnswer()
+	if isNews && p.first(Doing, Held, Confirming, Undoing) != nil {
 		p.stick("", "a reply has become a dead letter: "+reason)
 	}
 }

@@ -54,7 +54,6 @@ func (r *sagaRow) parse() error {
 	if len(r.History) > 0 { // insert stores the first entry before it learns the time
 		r.History[0].At = r.started
 	}
-	r.moveTo(r.serverStart.UTC())
 	return err
 }
 
@@ -80,15 +79,27 @@ func (e *Engine) update(ctx context.Context, db session, name, id string, change
 	if err != nil {
 		return nil, err
 	}
-	r.follow(e.sagas.get(name).steps)
-	if err := change(r); err != nil {
-		return nil, err
-	}
 	var batch pgx.Batch
-	if err := r.queueUpdate(ctx, e, &batch); err != nil {
+	if err := r.queueChange(ctx, e, db, &batch, change); err != nil {
 		return nil, err
 	}
 	return r, db.send(ctx, &batch)
+}
+
+// queueChange applies a change to a locked row, with the present definition and on the present server.
+func (r *sagaRow) queueChange(ctx context.Context, e *Engine, db session, batch *pgx.Batch, change func(*sagaRow) error) error {
+	if err := r.checkServer(ctx, db); err != nil {
+		return err
+	}
+	r.follow(e.sagas.get(r.saga).steps)
+	if err := change(r); err != nil {
+		if r.mustAsk() { // nothing is stored now, and a Cancel that is tried again needs the answer
+			e.visitAgain()
+		}
+		return err
+	}
+	r.askAfterFailover()
+	return r.queueUpdate(ctx, e, batch)
 }
 
 // commit is update in a transaction of its own. If the change gives the saga a new outcome, it calls onEnd, or notes that there is none.
@@ -120,13 +131,14 @@ func (e *Engine) commit(ctx context.Context, name, id string, onEnd endFunc, cha
 func (r *sagaRow) report(ctx context.Context, e *Engine) { e.report(ctx, r.saga, r.started, r.news...) }
 
 // fire handles a time limit. That never ends a saga, so it needs no definition.
-func (r *sagaRow) fire(ctx context.Context, e *Engine, _ pgx.Tx, batch *pgx.Batch) error {
+func (r *sagaRow) fire(ctx context.Context, e *Engine, tx pgx.Tx, batch *pgx.Batch) error {
 	if err := r.parse(); err != nil {
 		return err
 	}
-	r.follow(e.sagas.get(r.saga).steps)
-	r.timeOut()
-	return r.queueUpdate(ctx, e, batch)
+	return r.queueChange(ctx, e, pgxSession{tx}, batch, func(r *sagaRow) error {
+		r.timeOut()
+		return nil
+	})
 }
 
 // insert stores a new saga with its first command, unless its ID exists.
@@ -162,7 +174,7 @@ func (r *sagaRow) insert(ctx context.Context, e *Engine, db session) (bool, erro
 // setTimes sets the times that follow from the progress.
 func (r *sagaRow) setTimes() {
 	switch {
-	case r.outgoing != nil:
+	case r.outgoing != nil && !r.isRepeat:
 		r.due = timestamp(r.now.Add(r.wait()))
 	case r.current() == nil:
 		r.due = pgtype.Timestamptz{}
@@ -202,7 +214,12 @@ func (r *sagaRow) queueOutgoing(ctx context.Context, e *Engine, batch *pgx.Batch
 		return e.queueNotice(ctx, batch, notice{subject: about, At: r.Notice, Written: r.now})
 	}
 	about.To = s.To
-	return e.queueCommand(ctx, batch, command{subject: about, Kind: s.Kind, Deadline: r.deadline(), Ran: s.Ran, Data: r.data})
+	about.Asked = r.Asked
+	c := command{subject: about, Kind: s.Kind, Deadline: r.deadline(), Ran: s.Ran, Data: r.data}
+	if !r.Asked.IsZero() {
+		c.Accepts = append(c.Accepts, waiting)
+	}
+	return e.queueCommand(ctx, batch, c)
 }
 
 func instanceOf[T any](r *sagaRow, data T) Instance[T] {

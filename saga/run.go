@@ -16,11 +16,11 @@ const (
 // Run fires timers, applies the time limits of sagas, releases expired holds, resumes waiting steps, and calls [Engine.Maintain]. It logs
 // errors and tries again, and returns when ctx ends. Run it in each instance of the service.
 //
-// Each instance looks for due work five times a second.
+// Each instance looks for due work five times a second. After a failover, it lets each open saga ask its participant.
 func (e *Engine) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	for _, q := range e.queues() { // side by side, so that a slow Release delays no timer
-		running.Go(func() { e.repeat(ctx, pollInterval, q.drain) })
+		running.Go(func() { e.repeat(ctx, pollInterval, q.work) })
 	}
 	e.repeat(ctx, maintainInterval, func(ctx context.Context) error {
 		_, err := e.Maintain(ctx)
@@ -33,7 +33,7 @@ func (e *Engine) Run(ctx context.Context) {
 // instead of [Engine.Run].
 func (e *Engine) Tick(ctx context.Context) (err error) {
 	for _, q := range e.queues() {
-		err = errors.Join(err, q.drain(ctx))
+		err = errors.Join(err, q.work(ctx))
 	}
 	return err
 }

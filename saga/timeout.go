@@ -3,7 +3,6 @@ package saga
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"time"
 )
 
@@ -18,9 +17,8 @@ const (
 const delayed = "delayed"
 
 const (
-	noticesMissing    = "the timeout notices do not come back: the coordinator's outbox must be published to the topic that its consumer reads for replies"
-	delayedTooOften   = "the timeout notices come back late, or the participant still has the backlog of that: check the coordinator's walferry and consumer"
-	laterStepsInDoubt = "no reply has arrived, and later steps may have run before a failover of the coordinator's database: cancel only if they have not"
+	noticesMissing  = "the timeout notices do not come back: the coordinator's outbox must be published to the topic that its consumer reads for replies"
+	delayedTooOften = "the timeout notices come back late, or the participant still has the backlog of that: check the coordinator's walferry and consumer"
 )
 
 // mayTurnBack reports whether timeouts can still compensate the saga.
@@ -115,7 +113,7 @@ func (p *progress) receiveNotice(timedOut time.Time, e evidence) {
 		p.compensate(s.Name, "timeout", cmp.Or(p.Problem, s.Name+" timed out"))
 		return
 	}
-	if p.Repeated && p.Problem == "" {
+	if p.Repeated && p.awaitsAnswer() {
 		p.stick(s.Name, laterStepsInDoubt)
 	}
 	p.Timeouts = 0
@@ -138,8 +136,7 @@ func (p *progress) isOwnFault(s *step, e evidence) bool {
 }
 
 func (p *progress) lastSent(s *step) time.Time {
-	sent := p.entry(s.Name, "sent "+string(s.awaits()))
-	return cmp.Or(sent.Last, sent.At)
+	return p.entry(s.Name, "sent "+string(s.awaits())).latest()
 }
 
 // delays returns how many timeouts of a step have not counted.
@@ -159,18 +156,4 @@ func (p *progress) startOver(s *step) {
 	}
 	p.forgetTimeouts()
 	p.send(s, s.Status)
-}
-
-// moveTo notes the server that has the row now. If that is another one, the reply to a repeat may have been handled in a commit that is
-// lost, so the repeat does not count. If it was running already when the row was written, it was a standby then.
-func (p *progress) moveTo(server time.Time) {
-	if p.Server.Equal(server) {
-		return
-	}
-	writtenSinceItsStart := slices.ContainsFunc(p.History, func(e Entry) bool { return e.At.After(server) || e.Last.After(server) })
-	if !p.Server.IsZero() && writtenSinceItsStart {
-		p.FailedOver = true
-	}
-	p.Repeated = false
-	p.Server = server
 }

@@ -9,6 +9,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
 const (
@@ -26,6 +28,9 @@ var (
 	ErrNotFound = errors.New("no such saga")
 	// ErrState says that the saga's state does not allow the change. The transaction can still be used.
 	ErrState = errors.New("not possible in this state")
+	// ErrTryAgain says that a saga cannot be cancelled yet, because it waits for its participant's answer after a failover. The transaction
+	// can still be used. A consumer counts no attempt for this error.
+	ErrTryAgain = subscribe.Unavailable(errors.New("try again: after a failover, the saga must first learn from its participant how far it has come"))
 )
 
 // A name has no dot, because dots separate the parts of a message's type.

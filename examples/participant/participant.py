@@ -70,7 +70,9 @@ class Command:
     data: Data
     ran: bool
     deadline: datetime | None
-    to: str | None
+    accepts: list[str]
+    copied: Data
+    """The optional members that a reply repeats."""
 
 
 @dataclass(frozen=True)
@@ -183,7 +185,8 @@ class Participant:
                 data=message["data"] if action == "do" else {},
                 ran=message.get("ran") is True,
                 deadline=None if deadline is None else parse_time(deadline),
-                to=message.get("to"),
+                accepts=list(message.get("accepts") or []),
+                copied={name: message[name] for name in ("to", "asked") if message.get(name)},
             )
         except (AttributeError, KeyError, TypeError, ValueError):
             raise PermanentError("the command is no JSON object, lacks a member, or has an invalid time") from None
@@ -206,7 +209,10 @@ class Participant:
         if barrier.is_new and is_late:
             raise psycopg.Rollback()
         barrier = self._apply(conn, command, barrier)
-        self._reply(conn, barrier, command.started, command.action, command.data, command.to)
+        if barrier.state == "pending" and "waiting" in command.accepts:
+            self._send(conn, command.id, command.started, {"action": command.action, "result": "waiting", **command.copied})
+        else:
+            self._reply(conn, barrier, command.started, command.action, command.data, command.copied)
 
     def _lock(self, conn: Connection, command: Command) -> Barrier:
         with conn.cursor(row_factory=class_row(Barrier)) as cursor:
@@ -322,15 +328,13 @@ class Participant:
             ).fetchall()[0]
 
     def _reply(
-        self, conn: Connection, barrier: Barrier, started: datetime | None, action: str | None, sent: Data, to: str | None = None
+        self, conn: Connection, barrier: Barrier, started: datetime | None, action: str | None, sent: Data, copied: Data | None = None
     ) -> None:
         if barrier.state == "pending":
             return
-        reply: Data = {"result": barrier.state}
+        reply: Data = {"result": barrier.state, **(copied or {})}
         if action:
             reply["action"] = action
-        if to:
-            reply["to"] = to
         if barrier.reason:
             reply["reason"] = barrier.reason
         in_effect = action == "do" and barrier.state in ("done", "held")

@@ -50,6 +50,7 @@ func protocolCases() map[string][]protocolTurn {
 	late := jsonMembers{"deadline": "2020-03-01T09:31:00Z"}
 	retriable := jsonMembers{"kind": "retriable"}
 	other := jsonMembers{"started": otherStart}
+	question := jsonMembers{"accepts": []string{"other", "waiting"}, "asked": otherStart}
 	return map[string][]protocolTurn{
 		"a repeat gets the stored reply": {take, {send: "take.do", want: done}},
 		"copies at the same time":        {{send: "take.do", copies: 4, want: "called do" + strings.Repeat("; "+done, 4)}},
@@ -168,9 +169,16 @@ func protocolCases() map[string][]protocolTurn {
 			{send: "wake"},
 			{send: "tick"},
 		},
-		"a hold is not woken":         {hold, {send: "wake"}, {send: "tick"}},
-		"a waiting step has no limit": {wait, {send: "take.do", with: late, want: "called do; " + done}},
-		"a waiting step is undone":    {wait, {send: "take.undo", want: "undo: undone"}, {sql: makeDue, send: "tick"}},
+		"a waiting step is asked": {
+			wait,
+			{send: "take.do", behaviour: "wait", with: question, want: "do: waiting asked " + otherStart},
+			{send: "take.do", behaviour: "wait", with: jsonMembers{"accepts": []string{"other"}}},
+			{send: "take.do", with: question, want: "called do; " + done + " asked " + otherStart},
+		},
+		"a step is asked before it waits": {{send: "take.do", behaviour: "wait", with: question, want: "do: waiting asked " + otherStart}},
+		"a hold is not woken":             {hold, {send: "wake"}, {send: "tick"}},
+		"a waiting step has no limit":     {wait, {send: "take.do", with: late, want: "called do; " + done}},
+		"a waiting step is undone":        {wait, {send: "take.undo", want: "undo: undone"}, {sql: makeDue, send: "tick"}},
 		"unknown data stays": {{
 			send: "take.do",
 			with: jsonMembers{"later": 1, "data": json.RawMessage(`{"Lines":[{"SKU":"a","Kg":0.10000000000000000001,"No":9007199254740993}],"x":null}`)},
@@ -247,7 +255,7 @@ func (turn protocolTurn) describe(t *testing.T, record outbox.Record) string {
 		Version                                int
 		Started                                time.Time
 		Saga, ID, Step, Action, Result, Reason string
-		To                                     string
+		To, Asked                              string
 		Changes                                json.RawMessage
 	}
 	must(t, json.Unmarshal(record.Value, &reply))
@@ -270,6 +278,9 @@ func (turn protocolTurn) describe(t *testing.T, record outbox.Record) string {
 	description := strings.TrimSpace(reply.Result + " " + reply.Reason + string(reply.Changes))
 	if reply.To != "" {
 		description += " to " + reply.To
+	}
+	if reply.Asked != "" {
+		description += " asked " + reply.Asked
 	}
 	return strings.TrimPrefix(reply.Action+": "+description, ": ")
 }

@@ -36,6 +36,7 @@ type bank struct {
 	log      logbook
 	engine   *saga.Engine
 	move     *saga.Coordinator[transfer]
+	steps    []saga.Step
 	barriers map[string]*saga.Barrier[transfer]
 	fail     func(call string) error // runs after a function has written its row
 	receipts map[string]string       // that a saga starts with. Their steps do not change the data
@@ -66,6 +67,7 @@ func newBank(db *database, steps string) *bank {
 			b.receipts[step[:1]] = step[:1]
 		}
 	}
+	b.steps = d.Steps
 	var err error
 	b.move, err = saga.Define(b.engine, d)
 	must(t, err)
@@ -171,7 +173,7 @@ func (b *bank) wantDeadLetter(messages ...outbox.Record) {
 	}
 }
 
-func wantError(t *testing.T, got, want error) {
+func wantError(t testing.TB, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
 		t.Errorf("got %v, want %v", got, want)
