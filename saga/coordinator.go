@@ -136,7 +136,7 @@ func (c *Coordinator[T]) end(ctx context.Context, tx pgx.Tx, r *sagaRow) error {
 func (c *Coordinator[T]) handleReply(ctx context.Context, e event.Event) error {
 	r, err := readReply(e)
 	if err == nil {
-		err = c.update(ctx, r.ID, func(row *sagaRow) error { return subscribe.Permanent(c.apply(row, r)) })
+		err = c.handle(ctx, r.subject, "reply "+string(r.Result), func(row *sagaRow) error { return subscribe.Permanent(c.apply(row, r)) })
 	}
 	// With a synchronous standby, a command is published before its saga is visible. So the reply for a young saga is tried again.
 	if errors.Is(err, ErrNotFound) && time.Since(r.Started) > minKeep {
@@ -153,7 +153,7 @@ func (c *Coordinator[T]) handleNotice(ctx context.Context, e event.Event) error 
 	if err != nil {
 		return err
 	}
-	err = c.update(ctx, n.ID, func(row *sagaRow) error {
+	err = c.handle(ctx, n.subject, "timeout notice", func(row *sagaRow) error {
 		if s := row.step(n.Step); s != nil {
 			row.receiveNotice(n.At, c.backlog.noteNotice(s, cmp.Or(n.Written, n.At), row.now))
 		}
@@ -163,6 +163,13 @@ func (c *Coordinator[T]) handleNotice(ctx context.Context, e event.Event) error 
 		return nil
 	}
 	return err
+}
+
+// handle applies a reply or a notice to its saga. If the consumer gives it up, the saga's history has it under the name message.
+func (c *Coordinator[T]) handle(ctx context.Context, about subject, message string, change func(*sagaRow) error) error {
+	return c.engine.watch(ctx,
+		func() error { return c.update(ctx, about.ID, change) },
+		func(ctx context.Context, reason string) error { return c.reportGivenUp(ctx, about, message, reason) })
 }
 
 func (c *Coordinator[T]) update(ctx context.Context, id string, change func(*sagaRow) error) error {
@@ -190,7 +197,7 @@ func (c *Coordinator[T]) apply(row *sagaRow, r reply) error {
 	return nil
 }
 
-// reportDeadLetter tells a saga that one of its replies is given up.
+// reportDeadLetter tells a saga that one of its replies has failed permanently.
 func (c *Coordinator[T]) reportDeadLetter(ctx context.Context, id string, cause error) error {
 	err := c.update(ctx, id, func(row *sagaRow) error {
 		row.receiveDeadLetter(clip(cause.Error()))
@@ -198,6 +205,20 @@ func (c *Coordinator[T]) reportDeadLetter(ctx context.Context, id string, cause 
 	})
 	if errors.Is(err, ErrNotFound) || errors.Is(err, ErrInvalid) {
 		return nil // the message names no saga. If one waits for it, its time limit applies
+	}
+	return err
+}
+
+// reportGivenUp tells a saga that a message has used up its attempts.
+func (c *Coordinator[T]) reportGivenUp(ctx context.Context, about subject, message, reason string) error {
+	err := c.update(ctx, about.ID, func(row *sagaRow) error {
+		if s := row.step(about.Step); s != nil {
+			row.receiveGivenUp(s, about.Action, message, reason)
+		}
+		return nil
+	})
+	if errors.Is(err, ErrNotFound) {
+		return nil
 	}
 	return err
 }

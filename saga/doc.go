@@ -79,8 +79,17 @@
 // # Dead letters
 //
 // Set Attempts and DeadLetters in each consumer. Otherwise a function that always fails blocks the later commands of its saga, which have the
-// same key. After a dead letter, the coordinator repeats the command or compensates the step. So no replay is needed, and messages that come
-// from one are skipped.
+// same key.
+//
+// If a consumer gives up a command, a reply or a timeout notice after its last attempt, the saga's history shows that, and the message is
+// repeated after five seconds. The pause doubles with each failure, up to ten minutes. These repeats are no timeouts, and leave the time
+// limit as it is. A permanent error makes the saga stuck instead.
+//
+// The saga is not told if the message has ended the process, if the router could not read it, or if the consumer is not one of the module
+// consume. Then the command is repeated at the next timeout.
+//
+// So the messages of this package need no replay, and are skipped if they come from one. That does not hold for the events that your steps
+// write: the manual shows a handler that never gives up a request to another system.
 //
 // # Traces
 //
@@ -95,5 +104,5 @@
 //   - A saga that has not ended has a due time, or is stuck. Each update checks that.
 //   - A due time is a column of the row that it belongs to, and all times come from Postgres.
 //
-// progress.go, receive.go, address.go, timeout.go and failover.go have all decisions of the coordinator, and do no I/O.
+// progress.go, receive.go, address.go, timeout.go, failover.go and given_up.go have all decisions of the coordinator, and do no I/O.
 package saga

@@ -72,7 +72,7 @@ func TestBadInput(t *testing.T) {
 
 func FuzzMessages(f *testing.F) {
 	const about = `{"version":1,"saga":"model","id":"1","started":"2026-01-02T03:04:05.678Z","step":"0","action":"do",`
-	for _, seed := range []string{about + `"result":"done","changes":{"a":1}}`, about + `"result":"undone"}`, about + `"kind":"pivot","data":{}}`, `null`} {
+	for _, seed := range []string{about + `"result":"done","changes":{"a":1}}`, about + `"result":"undone"}`, about + `"result":"given_up"}`, about + `"kind":"pivot","data":{}}`, `null`} {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {

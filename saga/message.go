@@ -37,11 +37,11 @@ const (
 
 // These results are never the state of a step.
 const (
-	// failed is the result of a command that has become a dead letter.
-	failed Status = "failed"
+	failed Status = "failed" // the command has become a dead letter, and a repeat would fail too
 
-	// waiting says that Do has returned NotYet. It would make a saga of release 360d06b3 stuck, so its command must accept it.
-	waiting Status = "waiting"
+	// These would make a saga of release 360d06b3 stuck, so their command must accept them.
+	givenUp Status = "given_up" // the command has become a dead letter after its last attempt
+	waiting Status = "waiting"  // Do has returned NotYet
 )
 
 // subject is what commands and replies have in common. docs/reference/saga-protocol.md describes these formats for other languages.
@@ -127,8 +127,10 @@ func readReply(e event.Event) (r reply, err error) {
 	case err != nil:
 	case replyType(r.Saga) != e.Type:
 		err = errors.New("the saga of the reply differs from the type of its event")
-	case !slices.Contains([]Status{Done, Held, Rejected, Confirmed, Expired, Undone, failed, waiting}, r.Result):
-		err = errors.New("the result of the reply is none of done, held, rejected, confirmed, expired, undone, failed and waiting")
+	case !slices.Contains([]Status{Done, Held, Rejected, Confirmed, Expired, Undone, failed, givenUp, waiting}, r.Result):
+		err = errors.New("the result of the reply is none of done, held, rejected, confirmed, expired, undone, failed, given_up and waiting")
+	case r.Result == givenUp && !slices.Contains([]action{do, confirm, undo}, r.Action):
+		err = errors.New("the action of the reply is none of do, confirm and undo")
 	case r.Started.IsZero() && r.Result != failed:
 		err = errNoStart
 	}
@@ -166,7 +168,7 @@ func (e *Engine) route(saga, eventType string, handle subscribe.EventHandler) {
 	}, subscribe.AnyVersion)
 }
 
-// isDeadLetter reports whether a consumer gives up a message after this error.
+// isDeadLetter reports whether a consumer gives up a message after this error, without another attempt.
 func isDeadLetter(err error) bool { return subscribe.IsPermanent(err) && !subscribe.IsUnavailable(err) }
 
 func (e *Engine) queueCommand(ctx context.Context, batch *pgx.Batch, c command) error {

@@ -94,7 +94,9 @@ func Serve[T any](e *Engine, p Participant[T]) (*Barrier[T], error) {
 func (b *Barrier[T]) handle(ctx context.Context, a action, e event.Event) error {
 	c, err := readCommand(e)
 	if err == nil {
-		err = b.engine.transact(ctx, func(tx pgx.Tx) error { return b.answer(ctx, tx, c) })
+		err = b.engine.watch(ctx,
+			func() error { return b.engine.transact(ctx, func(tx pgx.Tx) error { return b.answer(ctx, tx, c) }) },
+			func(ctx context.Context, reason string) error { return b.reportGivenUp(ctx, c, reason) })
 	} else {
 		c.subject = b.subject(cmp.Or(string(e.Key), c.ID), a)
 	}
@@ -137,12 +139,23 @@ func (b *Barrier[T]) queueState(ctx context.Context, batch *pgx.Batch, c command
 	return b.engine.queueReply(ctx, batch, r)
 }
 
-// reportDeadLetter tells the coordinator that a command is given up.
+// reportDeadLetter tells the coordinator that a command has failed permanently.
 func (b *Barrier[T]) reportDeadLetter(ctx context.Context, about subject, cause error) error {
 	if checkID(about.ID) != nil {
 		return nil // the message names no saga. If one waits for it, its time limit applies
 	}
-	r := reply{subject: about, Result: failed, Reason: clip(cause.Error())}
+	return b.commitReply(ctx, reply{subject: about, Result: failed, Reason: clip(cause.Error())})
+}
+
+// reportGivenUp tells the coordinator that a command has used up its attempts.
+func (b *Barrier[T]) reportGivenUp(ctx context.Context, c command, reason string) error {
+	if !c.accepts(givenUp) {
+		return nil
+	}
+	return b.commitReply(ctx, reply{subject: c.subject, Result: givenUp, Reason: reason})
+}
+
+func (b *Barrier[T]) commitReply(ctx context.Context, r reply) error {
 	return b.engine.transact(ctx, func(tx pgx.Tx) error {
 		return batched(ctx, tx, func(batch *pgx.Batch) error { return b.engine.queueReply(ctx, batch, r) })
 	})

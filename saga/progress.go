@@ -28,15 +28,20 @@ type progress struct {
 	// Release 360d06b3 drops it, and the saga then asks again.
 	Asked time.Time `json:"asked,omitzero"`
 
+	// Remaining is how much of the time limit is left after the due time, if that is the time of a repeat: see given_up.go.
+	// Release 360d06b3 takes the due time for a timeout.
+	Remaining time.Duration `json:"remaining_ns,omitempty"`
+
 	Outage time.Duration `json:"outage_ns,omitempty"` // the longest one of the coordinator's own side that has delayed the saga
 
 	// LastingProblem is a Problem that neither a reply nor the end of the saga removes, only a person. Release 5ef01bc9 drops it too.
 	LastingProblem string `json:"lasting_problem,omitempty"`
 
 	now      time.Time
-	outgoing *step  // its command, or its timeout notice, must be committed with this state
-	isRepeat bool   // the outgoing message does not restart the time limit
-	news     []news // to log and count after the commit
+	limit    time.Time // when the wait for the present reply ends. The row has it as its due time plus Remaining
+	outgoing *step     // its command, or its timeout notice, must be committed with this state
+	isRepeat bool      // the outgoing message does not restart the time limit
+	news     []news    // to log and count after the commit
 }
 
 type step struct {

@@ -56,8 +56,12 @@ func (p *progress) receive(r reply) (accepted bool, err error) {
 	if s == nil {
 		return false, fmt.Errorf("this saga has no step %s", r.Step)
 	}
-	if r.Result == waiting {
+	switch r.Result {
+	case waiting:
 		p.receiveWaiting(s, r.Asked)
+		return false, nil
+	case givenUp:
+		p.receiveGivenUp(s, r.Action, string(r.Action), r.Reason)
 		return false, nil
 	}
 	verdict, awaited := s.judge(r), s == p.current()

@@ -78,6 +78,7 @@ type logEvent string
 
 const (
 	stepTimedOut      logEvent = "saga: a step has timed out"
+	messageGivenUp    logEvent = "saga: a consumer has given up a message"
 	compensationBegan logEvent = "saga: the compensation begins"
 	sagaCompleted     logEvent = "saga: completed"
 	sagaCompensated   logEvent = "saga: compensated"

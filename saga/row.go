@@ -51,6 +51,9 @@ func (r *sagaRow) parse() error {
 	r.now = r.now.UTC()
 	r.started = r.started.UTC()
 	err := json.Unmarshal(r.stored, &r.progress)
+	if r.due.Valid {
+		r.limit = r.due.Time.Add(r.Remaining).UTC()
+	}
 	if len(r.History) > 0 { // insert stores the first entry before it learns the time
 		r.History[0].At = r.started
 	}
@@ -136,7 +139,7 @@ func (r *sagaRow) fire(ctx context.Context, e *Engine, tx pgx.Tx, batch *pgx.Bat
 		return err
 	}
 	return r.queueChange(ctx, e, pgxSession{tx}, batch, func(r *sagaRow) error {
-		r.timeOut()
+		r.reachDueTime()
 		return nil
 	})
 }
@@ -174,11 +177,16 @@ func (r *sagaRow) insert(ctx context.Context, e *Engine, db session) (bool, erro
 // setTimes sets the times that follow from the progress.
 func (r *sagaRow) setTimes() {
 	switch {
-	case r.outgoing != nil && !r.isRepeat:
-		r.due = timestamp(r.now.Add(r.wait()))
+	case r.isRepeat:
+		r.Remaining = 0
+	case r.outgoing != nil:
+		r.limit = r.now.Add(r.wait())
+		r.Remaining = 0
 	case r.current() == nil:
-		r.due = pgtype.Timestamptz{}
+		r.limit = time.Time{}
+		r.Remaining = 0
 	}
+	r.due = timestamp(r.limit.Add(-r.Remaining))
 	switch {
 	case !r.ended() || r.state() == Stuck:
 		r.finished = pgtype.Timestamptz{}
@@ -188,11 +196,11 @@ func (r *sagaRow) setTimes() {
 }
 
 func (r *sagaRow) queueUpdate(ctx context.Context, e *Engine, batch *pgx.Batch) error {
+	r.setTimes()
 	stored, err := json.Marshal(&r.progress)
 	if err != nil {
 		return err
 	}
-	r.setTimes()
 	if !r.due.Valid && !r.finished.Valid && r.state() != Stuck { // Postgres would compile a CHECK again for each statement
 		return errors.New("the saga would wait without a time limit")
 	}
@@ -215,7 +223,7 @@ func (r *sagaRow) queueOutgoing(ctx context.Context, e *Engine, batch *pgx.Batch
 	}
 	about.To = s.To
 	about.Asked = r.Asked
-	c := command{subject: about, Kind: s.Kind, Deadline: r.deadline(), Ran: s.Ran, Data: r.data}
+	c := command{subject: about, Kind: s.Kind, Deadline: r.deadline(), Ran: s.Ran, Accepts: []Status{givenUp}, Data: r.data}
 	if !r.Asked.IsZero() {
 		c.Accepts = append(c.Accepts, waiting)
 	}
@@ -229,6 +237,6 @@ func instanceOf[T any](r *sagaRow, data T) Instance[T] {
 	}
 	return Instance[T]{
 		Saga: r.saga, ID: r.id, State: r.state(), Reason: r.Reason, Problem: r.Problem, Data: data, Steps: steps, History: r.History,
-		Started: r.started, Due: r.due.Time.UTC(), Finished: r.finished.Time.UTC(),
+		Started: r.started, Due: r.limit, Finished: r.finished.Time.UTC(),
 	}
 }

@@ -11,7 +11,8 @@ It needs Python 3.11, psycopg 3, an outbox, and the tables of that page. It work
     conn = psycopg.connect(dsn, autocommit=True)
 
 For each message of the step's topic, call step.handle(conn, key, headers, value), and then acknowledge the message. After a
-PermanentError, make the message a dead letter. After any other exception, try it again.
+PermanentError, make the message a dead letter. After any other exception, try it again. If you make it a dead letter
+after its last attempt, first call step.give_up(conn, headers, value, reason).
 
 Call step.tick(conn) every second, and delete_old_barriers(conn) every hour. Each thread needs a connection of its own.
 """
@@ -126,10 +127,8 @@ class Participant:
 
     def handle(self, conn: Connection, key: str, headers: Mapping[str, str], value: bytes) -> None:
         """Runs a command and writes its reply. It skips the messages of other steps."""
-        step, _, action = headers.get("eventType", "").rpartition(".")
-        is_command = step == f"{self.saga}.{self.step}" and action in ("do", "confirm", "undo")
-        is_replay = any(name in headers for name in REPLAY_HEADERS)
-        if not is_command or is_replay:
+        action = self._action(headers)
+        if action is None:
             return
         command = None
         try:
@@ -143,6 +142,17 @@ class Participant:
                 with conn.transaction():
                     self._send(conn, saga_id, started, {"action": action, "result": "failed", "reason": clip(error)})
             raise
+
+    def give_up(self, conn: Connection, headers: Mapping[str, str], value: bytes, reason: Exception) -> None:
+        """Tells the coordinator that a command has used up its attempts, so that it is repeated soon. The reason must not quote data."""
+        action = self._action(headers)
+        if action is None:
+            return
+        command = self._read(action, value)
+        if "given_up" in command.accepts:
+            self._send(
+                conn, command.id, command.started, {"action": action, "result": "given_up", "reason": clip(reason), **command.copied}
+            )
 
     def wake(self, conn: Connection, saga_id: str) -> None:
         """Lets the next tick run a waiting action. Call it first in the transaction that stores the other system's answer."""
@@ -172,6 +182,13 @@ class Participant:
                         self._fire(conn, barrier)
                 except Exception as error:  # whatever one barrier raises, the others must get their turn
                     self._postpone(conn, barrier, error)
+
+    def _action(self, headers: Mapping[str, str]) -> str | None:
+        """Returns the action of a command for this step, or None if the message is to be skipped."""
+        step, _, action = headers.get("eventType", "").rpartition(".")
+        is_command = step == f"{self.saga}.{self.step}" and action in ("do", "confirm", "undo")
+        is_replay = any(name in headers for name in REPLAY_HEADERS)
+        return action if is_command and not is_replay else None
 
     def _read(self, action: str, value: bytes) -> Command:
         try:

@@ -22,6 +22,7 @@ type protocolTurn struct {
 	with      jsonMembers
 	value     string // replaces the whole command
 	header    string // an additional one
+	last      bool   // the consumer gives the command up if this attempt fails
 	copies    int    // that arrive at the same time
 	want      string // the calls that are committed, the replies, and the outcome
 }
@@ -50,6 +51,7 @@ func protocolCases() map[string][]protocolTurn {
 	late := jsonMembers{"deadline": "2020-03-01T09:31:00Z"}
 	retriable := jsonMembers{"kind": "retriable"}
 	other := jsonMembers{"started": otherStart}
+	repeatable := jsonMembers{"accepts": []string{"given_up"}}
 	question := jsonMembers{"accepts": []string{"other", "waiting"}, "asked": otherStart}
 	return map[string][]protocolTurn{
 		"a repeat gets the stored reply": {take, {send: "take.do", want: done}},
@@ -81,6 +83,14 @@ func protocolCases() map[string][]protocolTurn {
 			{send: "take.undo", behaviour: "error", want: "retry"},
 			{send: "take.undo", behaviour: "reject", want: "undo: failed; dead letter"},
 			{send: "take.undo", want: "called undo r; undo: undone"},
+		},
+		"a command is given up": {
+			{send: "take.do", behaviour: "error", with: repeatable, want: "retry"},
+			{send: "take.do", behaviour: "error", last: true, want: "dead letter"},
+			{send: "take.do", behaviour: "error", with: repeatable, last: true, want: "do: given_up; dead letter"},
+			{send: "take.do", behaviour: "fail", with: repeatable, last: true, want: failedDo},
+			take,
+			{send: "take.undo", behaviour: "error", with: repeatable, last: true, want: "undo: given_up; dead letter"},
 		},
 		"a step without an undo": {
 			{send: "ship.do", want: failedDo},
@@ -224,7 +234,11 @@ func (turn protocolTurn) request(t *testing.T) participantRequest {
 	if turn.header != "" {
 		headers[turn.header] = "outbox.event.agency"
 	}
-	return participantRequest{Call: "handle", Key: "42", Value: cmp.Or(turn.value, string(value)), Headers: headers}
+	call := "handle"
+	if turn.last {
+		call = "last attempt"
+	}
+	return participantRequest{Call: call, Key: "42", Value: cmp.Or(turn.value, string(value)), Headers: headers}
 }
 
 // play returns what the turn has caused, in the notation of want.
@@ -271,7 +285,7 @@ func (turn protocolTurn) describe(t *testing.T, record outbox.Record) string {
 		want := map[bool]string{false: tripStart, true: otherStart}[turn.with["started"] == otherStart]
 		equal(t, "started", reply.Started.UTC().Format(time.RFC3339Nano), want)
 	}
-	if reply.Result == "failed" { // each language has its own words
+	if reply.Result == "failed" || reply.Result == "given_up" { // each language has its own words
 		equal(t, "a reason without data", reply.Reason != "" && !strings.Contains(reply.Reason, "secret"), true)
 		reply.Reason = ""
 	}

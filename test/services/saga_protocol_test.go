@@ -1,6 +1,7 @@
 package services
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -25,7 +26,7 @@ import (
 type participant func(requests ...participantRequest) string
 
 type participantRequest struct {
-	Call       string // handle, tick, wake or maintain
+	Call       string // handle, last attempt, tick, wake or maintain
 	Key, Value string
 	Headers    map[string]string
 }
@@ -90,9 +91,16 @@ func participantInGo(t *testing.T, db *database) participant {
 		barriers = append(barriers, barrier)
 	}
 	serve := func(ctx context.Context, r participantRequest) (err error) {
+		command := outbox.Record{Key: []byte(r.Key), Value: []byte(r.Value), Headers: r.Headers}
 		switch r.Call {
 		case "handle":
-			return subscribetest.Deliver(ctx, router.Handle, outbox.Record{Key: []byte(r.Key), Value: []byte(r.Value), Headers: r.Headers})
+			return subscribetest.Deliver(ctx, router.Handle, command)
+		case "last attempt": // as a consumer does it
+			err = subscribetest.Deliver(ctx, router.Handle, command)
+			var watched interface{ GivenUp(context.Context) error }
+			if errors.As(err, &watched) {
+				return cmp.Or(watched.GivenUp(ctx), subscribe.Permanent(err))
+			}
 		case "tick":
 			_ = engine.Tick(ctx) // the cases look at the barrier for a failure
 		case "wake":

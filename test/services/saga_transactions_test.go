@@ -78,7 +78,9 @@ func TestSagaInATransactionOfDatabaseSQL(t *testing.T) {
 
 			b.startWaiting("waiting")
 			b.exec(`UPDATE saga_instances SET progress = progress::jsonb || '{"server": "2000-01-01T00:00:00Z"}'`)
-			transact((*sql.Tx).Commit, func(tx *sql.Tx) { wantError(t, b.move.CancelSQL(ctx, tx, "waiting", "after a failover"), saga.ErrTryAgain) })
+			transact((*sql.Tx).Commit, func(tx *sql.Tx) {
+				wantError(t, b.move.CancelSQL(ctx, tx, "waiting", "after a failover"), saga.ErrTryAgain)
+			})
 			wake := func(tx *sql.Tx) { must(t, b.barriers["b"].WakeSQL(ctx, tx, "waiting")) }
 			transact((*sql.Tx).Rollback, wake)
 			b.Advance(0)

@@ -1,6 +1,8 @@
 package engine
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strconv"
@@ -16,6 +18,14 @@ type Verdict struct {
 	group    string
 	reason   error
 	attempts int
+	notified bool // see notify
+}
+
+// watchedError is an error whose handler must learn that its record is given up. The module saga returns such errors, and cannot import
+// this package.
+type watchedError interface {
+	error
+	GivenUp(ctx context.Context) error
 }
 
 // Headers returns the names and values that a forwarded record gets. They replace all of its headers for which [IsOwnHeader] is true.
@@ -118,7 +128,7 @@ func (e *Engine[R]) failed(w *worker[R], items []*Item[R], before setback, way *
 		e.Log.Event(p.ctx, slog.LevelWarn, "consume: a handler failed, the key waits for another attempt", About(at, attempts, err)...)
 		e.report(at, subscribe.Failed, err)
 	default:
-		e.move(w, items[0], before.failures, &Verdict{topic, e.cfg.Group, err, attempts})
+		e.move(w, items[0], before.failures, &Verdict{Topic: topic, group: e.cfg.Group, reason: err, attempts: attempts})
 	}
 }
 
@@ -126,7 +136,10 @@ func (e *Engine[R]) failed(w *worker[R], items []*Item[R], before setback, way *
 func (e *Engine[R]) move(w *worker[R], it *Item[R], failures int, v *Verdict) {
 	ctx, source, dead := w.partition.ctx, w.partition.source, v.Topic == e.cfg.DeadLetters
 	at := source.Origin(it.Record)
-	err := source.Forward(ctx, it.Record, v)
+	err := e.notify(ctx, at, v)
+	if err == nil {
+		err = source.Forward(ctx, it.Record, v)
+	}
 	if err == nil {
 		source.Finish(it.Record)
 		it.done.Store(true)
@@ -150,6 +163,24 @@ func (e *Engine[R]) move(w *worker[R], it *Item[R], failures int, v *Verdict) {
 		e.Log.Event(ctx, slog.LevelWarn, "consume: a record moved to a retry topic", append(About(at, v.attempts, v.reason), "retry_topic", v.Topic)...)
 		e.report(at, subscribe.Forwarded, v.reason)
 	}
+}
+
+// notify tells a handler that its record is about to become a dead letter, if its error asks for that. In an outage the record keeps its
+// place. Other failures are only logged, because the record would block its key forever.
+func (e *Engine[R]) notify(ctx context.Context, at Origin, v *Verdict) error {
+	watched, isWatched := errors.AsType[watchedError](v.reason)
+	if !isWatched || v.notified || v.Topic != e.cfg.DeadLetters {
+		return nil
+	}
+	err := watched.GivenUp(ctx)
+	if err != nil && (subscribe.IsUnavailable(err) || ctx.Err() != nil) {
+		return err
+	}
+	v.notified = true
+	if err != nil {
+		e.Log.Event(ctx, slog.LevelError, "consume: a handler could not note that its record is given up", About(at, v.attempts, err)...)
+	}
+	return nil
 }
 
 // About returns the attributes of a log line about a record.

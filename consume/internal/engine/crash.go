@@ -149,7 +149,7 @@ func (e *Engine[R]) examine(p *Partition[R], it *Item[R], before *setback) {
 		attempts := at.Attempts + before.failures
 		e.Log.log.ErrorContext(p.ctx, "consume: a record has ended the process", append(About(at, attempts, errCrash), "record", name)...)
 		if topic := e.cfg.destination(p.tier, attempts, errCrash); topic != "" && n.Attempts >= leastCrashes {
-			before.verdict = &Verdict{topic, e.cfg.Group, errCrash, attempts}
+			before.verdict = &Verdict{Topic: topic, group: e.cfg.Group, reason: errCrash, attempts: attempts}
 			return
 		}
 	}

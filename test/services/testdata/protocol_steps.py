@@ -52,6 +52,12 @@ def serve(request: Data) -> str:
                 match request["Call"]:
                     case "handle":
                         step.handle(conn, request["Key"], request["Headers"], request["Value"].encode())
+                    case "last attempt":
+                        try:
+                            step.handle(conn, request["Key"], request["Headers"], request["Value"].encode())
+                        except RuntimeError as error:
+                            step.give_up(conn, request["Headers"], request["Value"].encode(), error)
+                            return "dead letter"
                     case "tick":
                         step.tick(conn)
                     case "wake":
