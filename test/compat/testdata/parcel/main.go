@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"log"
@@ -24,6 +25,7 @@ var (
 	address = flag.String("to", "north", "the address of the step pack")
 	timeout = flag.Duration("timeout", time.Hour, "the timeout of the step pack")
 	notYet  = flag.Bool("not-yet", false, "let the step pack wait")
+	giveUp  = flag.Bool("give-up", false, "let the step pack fail, and give up a message that fails as a consumer does")
 )
 
 type parcel struct{ Lines []line }
@@ -35,6 +37,9 @@ type line struct {
 
 // pack removes a member from an array, which looks like a loss to the coordinator.
 func pack(_ context.Context, _ pgx.Tx, p *parcel) error {
+	if *giveUp {
+		return errors.New("a bad deployment")
+	}
 	if *notYet {
 		return saga.NotYet(time.Millisecond)
 	}
@@ -75,7 +80,18 @@ func main() {
 	case "tick":
 		check(engine.Tick(ctx))
 	case "handle":
-		check(router.Handle(ctx, readMessage(ctx, pool, argument)))
+		err := router.Handle(ctx, readMessage(ctx, pool, argument))
+		var watched interface{ GivenUp(context.Context) error }
+		switch {
+		case !*giveUp:
+			check(err)
+		case errors.As(err, &watched):
+			check(watched.GivenUp(ctx))
+		}
+	case "cancel":
+		fmt.Println("cancelled:", engine.Cancel(ctx, "parcel", argument, "by the customer") == nil)
+	case "retry":
+		check(engine.Retry(ctx, "parcel", argument, "after a rollback"))
 	case "show":
 		check(json.NewEncoder(os.Stdout).Encode(must(coordinator.Get(ctx, argument))))
 	default:
