@@ -168,3 +168,18 @@ func TestSagaDataRefusesANameThatDiffersOnlyInCase(t *testing.T) {
 	w.deliverAll()
 	w.want(saga.Compensated, "pick", "")
 }
+
+// The coordinator has added an empty member to each line. The step overwrites a value there, so the guide says to deploy it first.
+func TestSagaDataNeedsItsReaderDeployedFirst(t *testing.T) {
+	t.Parallel()
+	t.Run("the participant knows the member", func(t *testing.T) {
+		w := newWarehouse(t, `{"Lines":[{"SKU":"a","Bin":"1","Note":""}]}`, chooseBin)
+		w.deliverAll()
+		w.want(saga.Completed, "pick, charge 0", "")
+	})
+	t.Run("it does not", func(t *testing.T) {
+		w := newWarehouse(t, `{"Lines":[{"SKU":"a","Bin":"1","Gift":""}]}`, chooseBin)
+		w.deliverAll()
+		w.want(saga.Stuck, "", "add the missing members to the type")
+	})
+}
