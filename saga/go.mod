@@ -12,7 +12,7 @@ replace (
 
 require (
 	github.com/jackc/pgx/v5 v5.12.0
-	github.com/walferry/walferry/consume v0.0.0-20261229211820-f78c78bda7f2
+	github.com/walferry/walferry/consume v0.0.0-20261231020322-b9ea9629beb6
 	github.com/walferry/walferry/inbox v0.0.0-20261227111849-8807c60dc240
 	github.com/walferry/walferry/outbox v0.0.0-20261227111849-8807c60dc240
 )

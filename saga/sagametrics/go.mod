@@ -26,7 +26,7 @@ require (
 	github.com/prometheus/client_model v0.6.3 // indirect
 	github.com/prometheus/common v0.72.0 // indirect
 	github.com/prometheus/procfs v0.22.0 // indirect
-	github.com/walferry/walferry/consume v0.0.0-20261229211820-f78c78bda7f2 // indirect
+	github.com/walferry/walferry/consume v0.0.0-20261231020322-b9ea9629beb6 // indirect
 	github.com/walferry/walferry/inbox v0.0.0-20261227111849-8807c60dc240 // indirect
 	github.com/walferry/walferry/outbox v0.0.0-20261227111849-8807c60dc240 // indirect
 	golang.org/x/sys v0.48.0 // indirect
