@@ -36,7 +36,8 @@
 // and the saga then continues as if nothing had happened.
 //
 // Until that answer, [Engine.Cancel] returns [ErrTryAgain]. While steps or confirms remain, silence does not compensate the saga either, but
-// makes it stuck. That also happens to a waiting step whose participant is of an earlier version, and does not answer.
+// makes it stuck. That also happens to a waiting step whose participant is of an earlier version, and does not answer. A hold that expires
+// while later steps are in doubt makes the saga stuck too.
 //
 // A promoted server that is restarted before an [Engine.Run] has seen it may look like a restarted primary: see "Changes and restores".
 //

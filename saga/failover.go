@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-const laterStepsInDoubt = "no reply has arrived, and later steps may have run before a failover of the coordinator's database: cancel only if they have not"
+const laterStepsInDoubt = "later steps may have run before a failover of the coordinator's database: cancel only if they have not"
 
 // moveTo notes that the row is on another server now, or that its server was restarted. The reply to a repeat may have been handled in a
 // commit that is lost, so the repeat does not count.
@@ -25,6 +25,9 @@ func (p *progress) moveTo(server time.Time, promoted bool) {
 	p.Repeated = false
 	p.Server = server
 }
+
+// mayLackSteps reports whether a step that looks pending may have run in commits that are lost. A compensation would leave its effect.
+func (p *progress) mayLackSteps() bool { return p.FailedOver && p.first(Pending) != nil }
 
 // mustAsk reports whether the saga has not asked its participant since the last failover.
 func (p *progress) mustAsk() bool { return p.FailedOver && p.Asked.IsZero() && p.current() != nil }

@@ -142,6 +142,8 @@ func (p *progress) advance() {
 	}
 	p.forgetTimeouts()
 	switch s := p.obstacle(); {
+	case s != nil && s.is(Expired) && p.mayLackSteps():
+		p.stick(s.Name, "the hold has expired before it was confirmed, and "+laterStepsInDoubt)
 	case s != nil && s.is(Expired):
 		p.stick(s.Name, "the hold has expired before it was confirmed")
 	case s != nil:

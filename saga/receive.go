@@ -96,7 +96,7 @@ func (p *progress) receive(r reply) (accepted bool, err error) {
 	if awaited || p.obstacle() != nil {
 		p.clearProblem() // advance finds an obstacle again
 	}
-	expiredInTime := s.is(Expired) && !p.Decided && !p.isPastPivot()
+	expiredInTime := s.is(Expired) && !p.Decided && !p.isPastPivot() && !p.mayLackSteps()
 	switch {
 	case p.ended(): // even a result that fits the outcome: the person who resolved the saga may have done the same by hand
 		p.stick(s.Name, fmt.Sprintf("reported %s after the saga had ended as %s", r.Result, p.Phase))

@@ -114,7 +114,7 @@ func (p *progress) receiveNotice(timedOut time.Time, e evidence) {
 		return
 	}
 	if p.Repeated && p.awaitsAnswer() {
-		p.stick(s.Name, laterStepsInDoubt)
+		p.stick(s.Name, "no reply has arrived, and "+laterStepsInDoubt)
 	}
 	p.Timeouts = 0
 	p.Repeated = true

@@ -217,6 +217,24 @@ func TestSagaKeepsAShippedOrderWhoseHoldExpiresAfterAFailover(t *testing.T) {
 	b.wantStuck("1", "a: the hold has expired", "do a, do b, release a")
 }
 
+// The reply of the later step is lost with the commit that handled it, so nothing shows yet that the step has run.
+func TestSagaIsNotCompensatedForAnExpiredHoldWhileLaterStepsAreInDoubt(t *testing.T) {
+	t.Parallel()
+	for _, steps := range []string{"a+ b!", "a+ b"} {
+		t.Run(steps, func(t *testing.T) {
+			b := parallelBank(t, steps)
+			b.start("1", "")
+			b.exec("CREATE TABLE backup AS TABLE saga_instances")
+			b.hop(3)
+			b.failOver()
+			b.exec("UPDATE saga_barriers SET due_at = now() WHERE state = 'held'")
+			b.Advance(0)
+			b.exchange(nil)
+			b.wantStuck("1", "later steps may have run", "do a, do b, release a")
+		})
+	}
+}
+
 // A person may have repaired the saga in the commits that are lost, so its problem is no reason to trust the row.
 func TestSagaThatWasStuckBeforeAFailoverAsksToo(t *testing.T) {
 	t.Parallel()
