@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -97,10 +98,47 @@ func TestAReplayChargesNobody(t *testing.T) {
 			s, charge, void := withdrawnTopUp(t)
 			charge.Headers[header] = service.Payment
 			void.Headers[header] = service.Payment
-			s.Deliver(void, charge)
-			s.Want(service.Provider, `SELECT count(*) FROM charges`, 0)
+			wantDeadLetter(t, s, void)
+			s.Deliver(charge)
+			s.Want(service.Provider, `SELECT count(*) FROM requests`, 0)
 		})
 	}
+}
+
+func wantDeadLetter(t *testing.T, s *shoptest.Shop, request event.Message) {
+	t.Helper()
+	err := s.Services[service.Payment].Handle(t.Context(), request)
+	if !subscribe.IsPermanent(err) || subscribe.IsUnavailable(err) {
+		t.Errorf("%s: got %v, want an error that makes a dead letter", request.Headers["type"], err)
+	}
+}
+
+// The provider would keep its answer that the charge is unknown, and repeat it to the refund itself.
+func TestAReplayBeforeTheOriginalsPreventsNoRefund(t *testing.T) {
+	s, charge, void := withdrawnTopUp(t)
+	replayed := void
+	replayed.Headers = maps.Clone(void.Headers)
+	replayed.Headers["walferry-replay-id"] = "1"
+	wantDeadLetter(t, s, replayed)
+	s.Deliver(charge, void)
+	wantCharged(s, 0)
+}
+
+// The provider takes the money, its answer is lost, and it stays away until it has forgotten the key.
+func TestAChargeIsNotRepeatedAfterItsKeyHasExpired(t *testing.T) {
+	s, charge, void := withdrawnTopUp(t)
+	s.Deliver(charge)
+	s.Exec(service.Payment, `UPDATE sent_charges SET code = '', first_sent = now() - interval '1 day'`)
+	s.Exec(service.Provider, `DELETE FROM requests`)
+	wantDeadLetter(t, s, charge)
+	wantDeadLetter(t, s, void)
+	wantCharged(s, topUpCents)
+
+	s.Exec(service.Payment, `UPDATE sent_charges SET code = 'accepted'`) // as the error says
+	charge.Headers[subscribe.HeaderGroup] = service.Payment
+	void.Headers[subscribe.HeaderGroup] = service.Payment
+	s.Deliver(charge, void)
+	s.Want(service.Provider, `SELECT string_agg(state, ' ') FROM charges`, "void")
 }
 
 func TestAReplayRefunds(t *testing.T) {
@@ -112,14 +150,26 @@ func TestAReplayRefunds(t *testing.T) {
 	wantCharged(s, 0)
 }
 
-func TestARefusedRefundIsLeftToAPerson(t *testing.T) {
-	s, charge, void := withdrawnTopUp(t)
-	s.Deliver(charge)
-	s.Exec(service.Provider, `UPDATE charges SET state = 'disputed'`)
-	err := s.Services[service.Payment].Handle(t.Context(), void)
-	if !subscribe.IsPermanent(err) || subscribe.IsUnavailable(err) {
-		t.Errorf("got %v, want an error that makes a dead letter", err)
+func TestARefundThatIsNotAcceptedIsLeftToAPerson(t *testing.T) {
+	for name, change := range map[string]string{
+		"disputed":      `UPDATE charges SET state = 'disputed'`,
+		"not yet known": `DELETE FROM charges`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, charge, void := withdrawnTopUp(t)
+			s.Deliver(charge)
+			s.Exec(service.Provider, change)
+			wantDeadLetter(t, s, void)
+		})
 	}
+}
+
+func TestARefusedChargeNeedsNoRefund(t *testing.T) {
+	s, charge, void := withdrawnTopUp(t)
+	charge.Value = []byte(`{"cents": 0}`)
+	void.Value = charge.Value
+	s.Deliver(charge, void)
+	s.Want(service.Provider, `SELECT string_agg(code, ' ') FROM requests`, "refused")
 }
 
 // A gateway passes each request on to the provider, but replaces its answer.

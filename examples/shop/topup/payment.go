@@ -17,7 +17,7 @@ import (
 
 // PaymentSchema creates the tables of the payment service.
 const PaymentSchema = `
-CREATE TABLE sent_charges (id text PRIMARY KEY);
+CREATE TABLE sent_charges (id text PRIMARY KEY, code text NOT NULL DEFAULT '', first_sent timestamptz NOT NULL DEFAULT now());
 CREATE TABLE card_answers (id text PRIMARY KEY, approved bool NOT NULL);
 CREATE TABLE credits (id text PRIMARY KEY, account text NOT NULL, cents bigint NOT NULL);`
 
