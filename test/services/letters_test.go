@@ -59,16 +59,20 @@ func (s *subscription) replay(code int, want string) {
 	s.dlq(code, want, "replay", s.address().DeadLetters, "--group", s.address().Group)
 }
 
+// countDeadLetters is for letters that a test wants to replay: on RabbitMQ, reading them would remove them.
+func countDeadLetters(letters *atomic.Int64) []subscribe.Hooks {
+	return []subscribe.Hooks{{Result: func(r subscribe.Result) {
+		if r.Outcome == subscribe.DeadLetter {
+			letters.Add(1)
+		}
+	}}}
+}
+
 // giveUp starts a consumer, and lets it make dead letters of new records. It handles them if they come again.
 func (s *subscription) giveUp(records, keys int) *instance {
 	s.t.Helper()
 	var letters atomic.Int64
-	count := subscribe.Hooks{Result: func(r subscribe.Result) {
-		if r.Outcome == subscribe.DeadLetter {
-			letters.Add(1)
-		}
-	}}
-	i := s.start(subscribe.Config{Attempts: 1, Hooks: []subscribe.Hooks{count}}, func(ctx context.Context, m event.Message) error {
+	i := s.start(subscribe.Config{Attempts: 1, Hooks: countDeadLetters(&letters)}, func(ctx context.Context, m event.Message) error {
 		equal(s.t, "topic", m.Topic, s.address().Topic)
 		if m.Headers[subscribe.HeaderGroup] == "" {
 			return errors.New("a bug")

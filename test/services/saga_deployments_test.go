@@ -88,15 +88,15 @@ func TestSagaIsNotRevivedByAReplay(t *testing.T) {
 		b.failIn("do b", subscribe.Permanent(errors.New("a bug")))
 		b.start("1", "")
 		pivot := b.hop(2)[0]
-		var deliveries atomic.Int64
-		s.start(subscribe.Config{Attempts: 1}, func(ctx context.Context, m event.Message) error {
+		var deliveries, letters atomic.Int64
+		s.start(subscribe.Config{Attempts: 1, Hooks: countDeadLetters(&letters)}, func(ctx context.Context, m event.Message) error {
 			defer deliveries.Add(1)
 			m.Headers["eventType"] = pivot.Headers["eventType"] // the carrier has no way to set it
 			return b.router.Handle(ctx, m)
 		}).awaitReady(true)
 		s.send("1", string(pivot.Value))
 		s.flush()
-		eventually(s.t, "the command is a dead letter", func() bool { return deliveries.Load() == 1 && len(s.deadLetters()) == 1 })
+		eventually(s.t, "the command is a dead letter", func() bool { return deliveries.Load() == 1 && letters.Load() == 1 })
 		b.exchange(nil)
 		must(s.t, b.engine.Resolve(s.t.Context(), "move", "1", saga.Compensated, "refunded by hand"))
 
