@@ -51,6 +51,7 @@ func TestEachFailureIsCountedAndExplained(t *testing.T) {
 	}{
 		{run: run{In: "good/...", Except: "good/except"}, last: "2 passed, 0 failed"},
 		{run: run{In: "good bad"}, only: "Two", last: "1 passed, 0 failed"},
+		{run: run{In: "./..."}, only: "Two", last: "1 passed, 0 failed"}, // it builds no other package
 		{run: run{In: "bad"}, last: "1 passed, 1 failed", reason: "reason-of-test"},
 		{run: run{In: "crash"}, last: "0 passed, 1 failed", reason: "reason-of-panic"},
 		{run: run{In: "broken"}, last: "0 passed, 1 failed", reason: "reasonOfCompiler"},

@@ -91,7 +91,7 @@ func matchesAny(patterns, test string) bool {
 	})
 }
 
-// narrow returns the jobs with only those of their tests that match a pattern of `go test -run`. It leaves out jobs without such a test.
+// narrow returns the jobs with only those of their tests that match a pattern of `go test -run`. It leaves out packages without one.
 func narrow(jobs []job, sources []source, pattern string) []job {
 	subtests := ""
 	if i := strings.Index(pattern, "/"); i >= 0 {
@@ -99,17 +99,20 @@ func narrow(jobs []job, sources []source, pattern string) []job {
 	}
 	var left []job
 	for _, j := range jobs {
-		var patterns []string
+		var patterns, packages []string
 		for _, s := range sources {
 			for _, test := range j.testsIn(s) {
 				if matchesAny(pattern, test) {
 					patterns = append(patterns, "^"+test+"$"+subtests)
+					packages = append(packages, path.Dir(s.path))
 				}
 			}
 		}
 		if len(patterns) == 0 {
 			continue
 		}
+		slices.Sort(packages)
+		j.packages = slices.Compact(packages)
 		if j.Bench != "" {
 			j.Bench = strings.Join(patterns, " ")
 		} else {
