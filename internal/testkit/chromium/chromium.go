@@ -1,9 +1,8 @@
-// Package chromium opens pages in a headless Chromium. Tests that import it get the flag -chromium.
+// Package chromium opens pages in a headless Chromium. The variable CHROMIUM names another program than chromium.
 package chromium
 
 import (
 	"cmp"
-	"flag"
 	"io"
 	"os"
 	"os/exec"
@@ -12,8 +11,6 @@ import (
 	"testing"
 	"time"
 )
-
-var program = flag.String("chromium", cmp.Or(os.Getenv("CHROMIUM"), "chromium"), "the browser")
 
 const hint = "install Chromium (Debian: apt-get install chromium), or name it in the variable CHROMIUM"
 
@@ -51,5 +48,6 @@ func command(t *testing.T, args []string) *exec.Cmd {
 	if os.Geteuid() == 0 {
 		common = append(common, "--no-sandbox") // it does not start as root otherwise
 	}
-	return exec.CommandContext(t.Context(), *program, append(common, args...)...)
+	program := cmp.Or(os.Getenv("CHROMIUM"), "chromium")
+	return exec.CommandContext(t.Context(), program, append(common, args...)...)
 }
