@@ -193,7 +193,7 @@ func TestSagaIsToldOnlyWhatItsCommandAccepts(t *testing.T) {
 	equal(t, "replies", b.query("SELECT count(*)::text FROM outbox WHERE type = 'move.reply'"), "0")
 }
 
-// The outbox is refused as in an outage at first, and then for good. Only the outage keeps the command from becoming a dead letter.
+// The outbox is refused as in an outage at first, and then permanently. Only the outage keeps the command from becoming a dead letter.
 func TestSagaCommandIsGivenUpIfItsCoordinatorCannotBeTold(t *testing.T) {
 	b := onOneCarrier(t, "a")
 	b.failIn("do a", errDeployment)
