@@ -11,7 +11,7 @@ replace (
 )
 
 require (
-	github.com/jackc/pgx/v5 v5.12.0
+	github.com/jackc/pgx/v5 v5.14.1
 	github.com/walferry/walferry/consume v0.0.0-20261231020322-b9ea9629beb6
 	github.com/walferry/walferry/inbox v0.0.0-20261227111849-8807c60dc240
 	github.com/walferry/walferry/outbox v0.0.0-20261227111849-8807c60dc240
@@ -20,7 +20,7 @@ require (
 require (
 	github.com/jackc/pgpassfile v1.0.0 // indirect
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
-	github.com/jackc/puddle/v2 v2.2.3 // indirect
+	github.com/jackc/puddle/v2 v2.2.4 // indirect
 	golang.org/x/sync v0.22.0 // indirect
 	golang.org/x/text v0.41.0 // indirect
 )
