@@ -3,6 +3,7 @@ package database
 import (
 	"context"
 	"net"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -40,8 +41,6 @@ type Settings struct {
 	// Dial and DialPostgres, if not nil, open the connections to brokers and to Postgres.
 	Dial         func(ctx context.Context, network, addr string) (net.Conn, error)
 	DialPostgres pgconn.DialFunc
-	// Spares get the connections that WithSQL, Disconnect and a store in Postgres no longer need.
-	Spares Spares
 
 	source.Traits
 	// Resolved is how many entries Resolve has appended to Database.Outbox.
@@ -72,11 +71,15 @@ func (o Settings) ConnectSQL(ctx context.Context) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return o.Spares.Database.Take(ctx, func() (*pgx.Conn, error) { return o.ConnectAs(ctx, cfg) })
+	return o.ConnectAs(ctx, cfg)
 }
 
-// Disconnect gives up a connection. Only one from ConnectSQL can become a spare.
-func (o Settings) Disconnect(ctx context.Context, conn *pgx.Conn) { o.Spares.Database.Put(ctx, conn) }
+// Disconnect closes a connection, also after ctx has ended. It waits at most a second for the server.
+func Disconnect(ctx context.Context, conn *pgx.Conn) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	_ = conn.Close(ctx) // Postgres rolls back what is not committed
+}
 
 // ConnectAs is ConnectSQL with another connection config, such as Admin.
 func (o Settings) ConnectAs(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
@@ -92,6 +95,6 @@ func (o Settings) WithSQL(ctx context.Context, do func(*pgx.Conn) error) error {
 	if err != nil {
 		return err
 	}
-	defer o.Disconnect(ctx, conn)
+	defer Disconnect(ctx, conn)
 	return do(conn)
 }

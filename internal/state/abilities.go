@@ -37,6 +37,16 @@ func Hurry(ctx context.Context, s Store) (end func()) {
 type Followed interface {
 	// ReadAgain is Read on that connection, if there is one. It may have broken since Await has last used it.
 	ReadAgain(context.Context) (Values, error)
+	// SharedNotes is Notes on that connection, which then stays open until they are closed too.
+	SharedNotes() Notes
+}
+
+// SharedNotes is Store.Notes for a task of a running bridge that keeps them open, and repeats a write that has failed.
+func SharedNotes(s Store) (Notes, error) {
+	if f, ok := s.(Followed); ok {
+		return f.SharedNotes(), nil
+	}
+	return s.Notes()
 }
 
 // ReadAgain is Store.Read for a check that a running bridge repeats.

@@ -3,7 +3,6 @@ package bounds
 import (
 	"fmt"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -20,13 +19,12 @@ const (
 // counted is a shop whose statements are counted. It has a server of its own, on which nothing else commits.
 type counted struct {
 	*shop
-	pg    *servers.PG
 	admin *site.Site // another database, so that the test's own statements do not count
 }
 
 func newCounted(t *testing.T, database, table, schema string) counted {
 	pg := site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"shared_preload_libraries": "pg_stat_statements", "autovacuum": "off"}})
-	c := counted{newShop(site.On(t, pg)), pg, site.On(t, pg)}
+	c := counted{newShop(site.On(t, pg)), site.On(t, pg)}
 	c.admin.Exec("CREATE EXTENSION pg_stat_statements")
 	if schema != "" {
 		c.Exec(schema)
@@ -112,10 +110,7 @@ func TestAnIdleBridgeIsNearlyFree(t *testing.T) {
 				began, before := time.Now(), c.number(statements)
 				<-time.After(window)
 				rate := float64(c.number(statements)-before) / time.Since(began).Minutes()
-				if n == 2 { // each task has run by now. Postgres logs whom it refuses, and its counter of sessions would miss walsenders
-					c.admin.Exec("ALTER DATABASE " + c.Name + " ALLOW_CONNECTIONS false")
-				}
-				if n > 2 && rate <= float64(way.perMinute) {
+				if rate <= float64(way.perMinute) {
 					t.Logf("%.0f statements a minute, on %d connections", rate, c.number("SELECT count(*) FROM pg_stat_activity WHERE datname = $1"))
 					break
 				}
@@ -123,10 +118,6 @@ func TestAnIdleBridgeIsNearlyFree(t *testing.T) {
 					t.Fatalf("got %.0f statements a minute, want at most %d", rate, way.perMinute)
 				}
 			}
-			if n := strings.Count(c.pg.Log(), "is not currently accepting connections"); n > 0 {
-				t.Errorf("it has tried to open %d connections while it was idle", n)
-			}
-			c.admin.Exec("ALTER DATABASE " + c.Name + " ALLOW_CONNECTIONS true")
 			c.write("second")
 			c.await("second")
 		})

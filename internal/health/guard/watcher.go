@@ -12,7 +12,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/internal/lib/spare"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -277,6 +276,8 @@ func (w *Watcher) disconnect(ctx context.Context) {
 	if w.conn == nil {
 		return
 	}
-	spare.Disconnect(ctx, w.conn)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	_ = w.conn.Close(ctx) // it has no open transaction
 	w.conn = nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
+	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
@@ -43,7 +44,7 @@ type Options struct {
 	ignoresPause bool                 // as database.Settings.IgnoresPause
 	others       bool                 // as database.Settings.Others
 	entries      []config.Database    // as database.Settings.Entries
-	spares       database.Spares      // as database.Settings.Spares
+	watch        *pgstate.Watch       // set by WithWatch; if nil, each store gets its own
 	topics       *kafkasink.Topics    // set by WithTopics
 	clients      *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
 	standIns     *standIns            // set by WithStandIns
@@ -66,7 +67,7 @@ func OptionsOf(s database.Settings) Options {
 	return Options{
 		Database: s.Database, Kafka: s.Kafka, Sink: s.Sink, State: s.State, Checkpoint: s.Checkpoint, Log: s.Log, Databases: s.Databases,
 		ExactlyOnce: s.ExactlyOnce, AcceptGap: s.AcceptGap, Offline: s.Offline, Admin: s.Admin, Dial: s.Dial, DialPostgres: s.DialPostgres,
-		resolved: s.Resolved, missingOrder: s.MissingOrder, others: s.Others, entries: s.Entries, ignoresPause: s.IgnoresPause, spares: s.Spares,
+		resolved: s.Resolved, missingOrder: s.MissingOrder, others: s.Others, entries: s.Entries, ignoresPause: s.IgnoresPause,
 	}
 }
 
@@ -75,6 +76,6 @@ func (o Options) settings() database.Settings {
 		Database: o.Database, Kafka: o.Kafka, Sink: o.Sink, State: o.State, Checkpoint: o.Checkpoint, Log: o.Log, Databases: o.Databases,
 		ExactlyOnce: o.ExactlyOnce, AcceptGap: o.AcceptGap, Offline: o.Offline, Admin: o.Admin, Dial: o.Dial, DialPostgres: o.DialPostgres,
 		Resolved: o.resolved, MissingOrder: o.missingOrder, Others: o.others, Entries: o.entries, IgnoresPause: o.ignoresPause,
-		Traits: sourceOf(&o.Database).traits, Spares: o.spares,
+		Traits: sourceOf(&o.Database).traits,
 	}
 }

@@ -1,17 +1,26 @@
 package wiring
 
-import pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
+import (
+	"cmp"
+
+	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
+)
+
+// WithWatch returns a copy of o whose stores in Postgres share one connection for what they repeat: see state.Followed.
+func WithWatch(o Options) Options {
+	o.watch = &pgstate.Watch{}
+	return o
+}
 
 func (o Options) postgresState() pgstate.Store {
 	s := pgstate.Store{
-		Config: o.ConnConfig, Admin: o.Admin, Key: o.CheckpointKey(), Log: o.Log, Pooled: o.settings().Pooled, Spares: o.spares.Database, Watch: &pgstate.Watch{},
+		Config: o.ConnConfig, Admin: o.Admin, Key: o.CheckpointKey(), Log: o.Log, Pooled: o.settings().Pooled, Watch: cmp.Or(o.watch, &pgstate.Watch{}),
 	}
 	if o.Sink.File != "" {
 		s.CopyPath = o.Sink.File + ".checkpoint"
 	}
 	if o.State.Elsewhere() {
 		s.Config, s.Admin, s.Elsewhere = o.State.ConnConfig, nil, true
-		s.Spares = o.spares.State
 	}
 	return s
 }

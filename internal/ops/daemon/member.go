@@ -43,11 +43,12 @@ const trial = time.Minute
 func (d *Daemon) newMember(cfg *config.Config, db config.Database, first bool) *member {
 	b := d.o.Bridge
 	b.CountDeadLetters = b.Until == 0
-	b.Options = wiring.New(cfg, db, d.o.Bridge.Log)
+	options := wiring.WithWatch(wiring.New(cfg, db, d.o.Bridge.Log))
+	b.Options = options
 	b.AcceptGap, b.AdoptSlot, b.Databases = first && d.o.Bridge.AcceptGap, first && b.AdoptSlot, len(cfg.Databases)
 	m := &member{cfg: cfg, db: db, bridge: bridge.New(b), stop: func() {}, ended: make(chan struct{})}
 	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.entries, d.pruneGauges)
-	m.presence = d.newPresence(m)
+	m.presence = d.newPresence(m, options)
 	return m
 }
 

@@ -20,10 +20,11 @@ import (
 // request is a `walferry reload` that the store of a database has.
 type request struct{ database, id string }
 
-func (d *Daemon) newPresence(m *member) *instance.Presence {
+func (d *Daemon) newPresence(m *member, options wiring.Options) *instance.Presence {
+	options.Log = zerolog.Nop() // the bridge logs the errors of the servers
 	passed := ""
 	return &instance.Presence{
-		DB:        wiring.Open(wiring.New(m.cfg, m.db, zerolog.Nop())), // the bridge logs the errors of the servers
+		DB:        wiring.Open(options),
 		Log:       d.o.Bridge.Log.With().Str("database", m.db.Name).Logger(),
 		Databases: len(m.cfg.Databases), Process: d.process, Config: config.Fingerprint(m.cfg, m.db), Status: m.status,
 		Reloaded: func() instance.Reload {

@@ -25,7 +25,7 @@ import (
 )
 
 // upkeep audits and prunes the outbox tables, and releases their rows to other readers, while its instance publishes.
-// It works as the commands do, on connections of its own, so the bridge never waits for it.
+// It works as the commands do, on connections of its own, so the bridge never waits for it. It has none between its runs.
 type upkeep struct {
 	db      database.DB
 	status  func() bridge.Status
@@ -38,7 +38,6 @@ type upkeep struct {
 	whole, recent, pruning, releasing schedule
 	audited                           time.Time // how far the last successful audit has come, by Postgres' clock
 	registered                        bool      // as a reader of its tables
-	sessions                          int       // of the bridge, when its status was last read
 	lost                              string    // the last loss at the broker
 }
 
@@ -100,7 +99,6 @@ func newUpkeep(db database.DB, status func() bridge.Status, entries func() []con
 	}
 	settings := db.Settings
 	settings.DialPostgres = u.dial
-	settings.Spares = database.NewSpares(db.Pooled)
 	u.db = wiring.Open(wiring.OptionsOf(settings))
 	return u
 }
@@ -109,7 +107,6 @@ func newUpkeep(db database.DB, status func() bridge.Status, entries func() []con
 func (u *upkeep) run(ctx context.Context) error {
 	audits, prunes := u.db.Database.Audit, u.db.Database.Keep > 0
 	defer u.forgetPruned()
-	defer u.db.Spares.Clear(ctx)
 	defer wait.Background(ctx, func(error) {}, u.watchDoubts)()
 	hasTables := len(u.db.Database.Outbox)+len(u.db.Database.Patterns) > 0
 	hasWork := audits || prunes || hasTables
@@ -117,10 +114,6 @@ func (u *upkeep) run(ctx context.Context) error {
 		s := u.status()
 		if s.Lost != u.lost { // the totals are withdrawn
 			u.lost, u.whole.pause, u.whole.next = s.Lost, 0, time.Now().Add(firstPause)
-		}
-		if s.State != bridge.Streaming || s.Sessions != u.sessions { // the next session may be on another server
-			u.sessions = s.Sessions
-			u.db.Spares.Clear(ctx)
 		}
 		switch {
 		case s.State == bridge.OnStandby:

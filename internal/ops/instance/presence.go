@@ -207,7 +207,7 @@ func (p *Presence) store(ctx context.Context, r Record, values state.Values) err
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	if p.notes == nil {
-		notes, err := p.DB.Store.Notes()
+		notes, err := state.SharedNotes(p.DB.Store)
 		if err != nil {
 			return err
 		}

@@ -139,7 +139,7 @@ func (p *pass) connect(ctx context.Context) (err error) {
 
 func (p *pass) close(ctx context.Context) {
 	if p.conn != nil {
-		p.Disconnect(ctx, p.conn)
+		database.Disconnect(ctx, p.conn)
 	}
 	if p.judge != nil {
 		p.judge.close()

@@ -25,11 +25,10 @@ type Options struct {
 	// Counts returns the totals of the source. If passed is true, it first waits until they have each row that a read of the tables has found so far.
 	Counts func(ctx context.Context, passed bool) (Counts, error)
 
-	Conn       *pgx.Conn                                // reads the tables
-	Connect    func(context.Context) (*pgx.Conn, error) // for the lock
-	Disconnect func(context.Context, *pgx.Conn)         // gives that connection up
-	Pooled     bool                                     // connections may pass a pooler in transaction mode
-	Timeout    time.Duration                            // limits the wait for the lock
+	Conn    *pgx.Conn                                // reads the tables
+	Connect func(context.Context) (*pgx.Conn, error) // for the lock
+	Pooled  bool                                     // connections may pass a pooler in transaction mode
+	Timeout time.Duration                            // limits the wait for the lock
 
 	// Background is for a running bridge: it reads slowly, and gives way to commands.
 	Background bool

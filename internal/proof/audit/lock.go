@@ -23,8 +23,6 @@ type lock struct {
 	mu   sync.Mutex // guards conn
 	conn *pgx.Conn
 	stop func()
-
-	disconnect func(context.Context, *pgx.Conn)
 }
 
 const (
@@ -52,7 +50,7 @@ func takeLock(ctx context.Context, o Options) (*lock, context.Context, error) {
 		_ = conn.Close(ctx) // it has written nothing
 		return nil, nil, explainLock(o, err)
 	}
-	l := &lock{conn: conn, disconnect: o.Disconnect}
+	l := &lock{conn: conn}
 	held, end := context.WithCancelCause(ctx)
 	stop := wait.Background(context.WithoutCancel(ctx), end, func(ctx context.Context) error { return l.keep(ctx, o.Background) })
 	l.stop = func() {
@@ -118,5 +116,5 @@ func (l *lock) release(ctx context.Context) {
 		unlock = "rollback"
 	}
 	_, _ = l.conn.Exec(ctx, unlock) // else the end of the connection releases it
-	l.disconnect(ctx, l.conn)
+	_ = l.conn.Close(ctx)           // it has written nothing
 }

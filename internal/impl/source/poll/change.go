@@ -11,10 +11,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/plural"
-	"github.com/walferry/walferry/internal/lib/spare"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 )
@@ -238,7 +238,7 @@ func (d *Database) Doubt(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer spare.Disconnect(ctx, conn)
+	defer database.Disconnect(ctx, conn)
 	_, err = run(ctx, conn, writing+"update walferry_poll.pollers set "+newDoubt+" where name = "+literal(d.Entry.Name))
 	return d.Entry.explain(conn, err)
 }

@@ -35,7 +35,7 @@ func (s *session) keepEnds(ctx context.Context) error {
 	if s.DB.Store == nil {
 		return nil
 	}
-	notes, err := s.DB.Store.Notes()
+	notes, err := state.SharedNotes(s.DB.Store)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/state"
 )
 
 const (
@@ -158,7 +159,7 @@ func (p *Poller) testify(ctx, finishing context.Context) {
 	if p.db.Store == nil {
 		return
 	}
-	notes, err := p.db.Store.Notes()
+	notes, err := state.SharedNotes(p.db.Store)
 	if err != nil {
 		p.Log.Warn().Err(err).Msg(noWitness)
 		return

@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/lib/spare"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/source"
 )
 
@@ -132,7 +132,7 @@ func (l *Lease) Renew(ctx context.Context, conn *pgx.Conn) error {
 func (l *Lease) Keep(ctx context.Context) error {
 	conn, err := l.db.Connect(ctx)
 	if err == nil {
-		defer spare.Disconnect(ctx, conn)
+		defer database.Disconnect(ctx, conn)
 	}
 	for err == nil && sleep(ctx, l.db.Lease/renewals, nil) == nil {
 		renewing, cancel := context.WithTimeout(ctx, writeTimeout)
@@ -164,7 +164,7 @@ func (l *Lease) abandon(ctx context.Context, conn *pgx.Conn) {
 		if conn, err = l.db.Connect(ctx); err != nil {
 			return
 		}
-		defer spare.Disconnect(ctx, conn)
+		defer database.Disconnect(ctx, conn)
 	}
 	_ = l.Release(ctx, conn) // else it expires
 }

@@ -6,8 +6,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/outlet"
-	"github.com/walferry/walferry/internal/lib/spare"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
@@ -28,7 +28,7 @@ func (d *Database) Listen(ctx context.Context) (*pgx.Conn, error) {
 		return nil, err
 	}
 	if _, err := conn.Exec(ctx, "listen "+replication.QuoteIdentifier(d.Notify)); err != nil {
-		spare.Disconnect(ctx, conn)
+		database.Disconnect(ctx, conn)
 		return nil, err
 	}
 	return conn, nil
@@ -50,7 +50,7 @@ func (p *Poller) listen(ctx context.Context) {
 		for err == nil {
 			wait.Wake(p.notified) // at first, for the rows from before LISTEN
 			if _, err = conn.WaitForNotification(ctx); err != nil {
-				spare.Disconnect(ctx, conn)
+				database.Disconnect(ctx, conn)
 			}
 		}
 		if !said && ctx.Err() == nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/spare"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -196,7 +196,7 @@ func (k *keeper) giveUp(ctx context.Context, t *Table, cause error) error {
 	defer cancel()
 	reason := marker{t}.describeFailure(cause)
 	if conn, err := k.db.Connect(ctx); err == nil {
-		defer spare.Disconnect(ctx, conn)
+		defer database.Disconnect(ctx, conn)
 		present := *t
 		if unfit, ok := errors.AsType[*hint.Error](present.Inspect(ctx, conn)); ok { // such as a missing right, for which it has a better hint
 			return unfit

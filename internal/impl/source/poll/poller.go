@@ -14,7 +14,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/lib/spare"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -114,7 +114,7 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 		defer close(p.batches)
 		r.conn, readErr = p.db.connect(reads, &r.rows)
 		if readErr == nil {
-			defer spare.Disconnect(ctx, r.conn)
+			defer database.Disconnect(ctx, r.conn)
 			readErr = r.run(reads)
 		}
 	})
@@ -253,7 +253,7 @@ func (p *Poller) AwaitChange(ctx context.Context, name event.Position) bool {
 				err = errGone
 			}
 			if err = cmp.Or(err, sleep(ctx, awaitEvery, nil)); err != nil {
-				spare.Disconnect(ctx, conn)
+				database.Disconnect(ctx, conn)
 			}
 		}
 		if errors.Is(err, errGone) {

@@ -15,11 +15,11 @@ import (
 
 // Proof implements source.Source.
 func (s Source) Proof(ctx context.Context) (source.Proof, error) {
-	conn, err := s.of.Spares.Database.Take(ctx, func() (*pgx.Conn, error) { return s.db.Connect(ctx) })
+	conn, err := s.db.Connect(ctx)
 	if err != nil {
 		return source.Proof{}, err
 	}
-	defer s.of.Disconnect(ctx, conn)
+	defer database.Disconnect(ctx, conn)
 	r, values, err := s.db.Look(ctx, conn)
 	if err != nil {
 		return source.Proof{Rows: &source.RowProof{Problem: err}, Polled: true}, nil

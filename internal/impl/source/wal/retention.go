@@ -13,7 +13,6 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/wait"
@@ -34,13 +33,10 @@ func (s retention) run(ctx context.Context) error {
 	if s.DB.Database.RetentionSlot() == "" {
 		return nil
 	}
-	db := s.DB.Settings
-	db.Spares = database.NewSpares(db.Pooled)
-	defer db.Spares.Clear(ctx)
 	for ; ctx.Err() == nil; s.awaitAdvance(ctx) {
 		status := &monitor.RetentionStatus{Slot: s.DB.Database.RetentionName()}
 		checking, cancel := context.WithTimeout(ctx, advanceTimeout)
-		err := db.WithSQL(checking, func(conn *pgx.Conn) error { return s.advanceRetention(checking, conn, status) })
+		err := s.DB.WithSQL(checking, func(conn *pgx.Conn) error { return s.advanceRetention(checking, conn, status) })
 		cancel()
 		if ctx.Err() != nil {
 			return nil

@@ -49,9 +49,18 @@ func (q Letters) PlaceID() string {
 }
 
 // Writer implements state.Letters.
-func (q Letters) Writer() state.LetterWriter { return letterWriter{q.Store.link()} }
+func (q Letters) Writer() state.LetterWriter {
+	l := q.Store.link()
+	return letterWriter{link: l, idle: time.AfterFunc(writerIdle, l.disconnect)}
+}
 
-type letterWriter struct{ *link }
+// writerIdle is how long a letterWriter keeps its connection for the next letter.
+const writerIdle = 5 * time.Second
+
+type letterWriter struct {
+	*link
+	idle *time.Timer // closes the connection
+}
 
 // Add commits the letter before it returns. It waits for the sink first, so that done does not run at the same time as that of an event.
 func (w letterWriter) Add(ctx context.Context, beside sink.Sink, l *state.Letter, _ time.Time, done func(error)) error {
@@ -71,6 +80,7 @@ func (w letterWriter) Store(ctx context.Context, l *state.Letter) error {
 	if err != nil {
 		return fmt.Errorf("encode dead letter %s: %w", l.Position, err)
 	}
+	defer w.idle.Reset(writerIdle)
 	return w.query(ctx, `with added as (insert into walferry_state.dead_letters (owner, name, position, kind, source, id, reason, details, wal)
 		values ($1, $2, $3, $4, $5, $6, $7, $8, $9) on conflict (name) do nothing returning 1), `+countSQL+" select "+durably,
 		[]any{w.store.Key, w.store.nameOf(l), l.Position.String(), string(l.Kind), []byte(l.Where), []byte(l.ID), []byte(l.Reason), rest, l.WAL}, []any{nil}, nil)

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -21,10 +22,14 @@ const durably = `set_config('synchronous_commit', coalesce(nullif(current_settin
 // timeout limits one statement, with the time to connect. Without its synchronous standby, a commit would wait for ever.
 const timeout = 20 * time.Second
 
+// grace is how long a statement on a shared link may continue after its caller has given up.
+const grace = 500 * time.Millisecond
+
 // link is a connection that is opened when it is needed, and again after it broke. Its statements take turns.
 type link struct {
-	store Store
-	role  string // walferry's own role; known after the first statement
+	store  Store
+	role   string // walferry's own role; known after the first statement
+	shared bool   // it is that of a Watch
 
 	closed    chan struct{}
 	closeOnce sync.Once
@@ -33,6 +38,7 @@ type link struct {
 	conn      *pgx.Conn
 	described map[string]*pgconn.StatementDescription // by the text of the statement
 	checked   bool                                    // the tables exist, and have our version
+	pulse     *int32                                  // the time of the pulse whose lock conn holds, or nil
 }
 
 func (s Store) link() *link {
@@ -91,7 +97,7 @@ func (l *link) use(ctx context.Context, do func(context.Context) error) error {
 	}()
 	err := l.connect(ctx)
 	if err == nil {
-		err = do(ctx)
+		err = l.run(ctx, do)
 	}
 	if err != nil && errors.Is(context.Cause(ctx), errSilent) {
 		err = errSilent
@@ -100,6 +106,24 @@ func (l *link) use(ctx context.Context, do func(context.Context) error) error {
 		err = replication.ErrInRecovery
 	}
 	return l.explain(err)
+}
+
+// run calls do. An interrupted statement ends its connection, and with it the pulse. So on a shared link, do may outlast ctx by grace.
+func (l *link) run(ctx context.Context, do func(context.Context) error) error {
+	if !l.shared || ctx.Err() != nil {
+		return do(ctx)
+	}
+	statement, interrupt := context.WithCancel(context.WithoutCancel(ctx))
+	defer interrupt()
+	defer context.AfterFunc(ctx, func() {
+		wait.For(statement, grace)
+		interrupt()
+	})()
+	err := do(statement)
+	if err != nil && statement.Err() != nil {
+		return ctx.Err()
+	}
+	return err
 }
 
 func (l *link) connect(ctx context.Context) error {
@@ -111,6 +135,7 @@ func (l *link) connect(ctx context.Context) error {
 		return err
 	}
 	l.role, l.checked = cfg.User, false
+	l.pulse = nil
 	l.described = map[string]*pgconn.StatementDescription{}
 	if admin := l.store.Admin; admin != nil {
 		admin = admin.Copy()
@@ -120,7 +145,7 @@ func (l *link) connect(ctx context.Context) error {
 	if l.store.Pooled {
 		connect = replication.ConnectPooled
 	}
-	l.conn, err = l.store.Spares.Take(ctx, func() (*pgx.Conn, error) { return connect(ctx, cfg) })
+	l.conn, err = connect(ctx, cfg)
 	if err != nil {
 		return err
 	}
@@ -155,15 +180,20 @@ func (l *link) checkVersion(ctx context.Context) error {
 	return err
 }
 
-// Close interrupts a statement in progress, and gives up the connection. No statement can follow.
+// Close interrupts a statement in progress, and closes the connection. No statement can follow.
 func (l *link) Close() {
 	l.closeOnce.Do(func() { close(l.closed) })
+	l.disconnect()
+}
+
+// disconnect waits for a statement in progress, and closes the connection.
+func (l *link) disconnect() {
 	l.turn <- struct{}{}
 	defer func() { <-l.turn }()
 	if l.conn != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second) //nolint:forbidigo // the interfaces give Close no context
 		defer cancel()
-		l.store.Spares.Put(ctx, l.conn)
+		_ = l.conn.Close(ctx) // it has no open transaction
 		l.conn = nil
 	}
 }

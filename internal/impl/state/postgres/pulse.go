@@ -9,9 +9,8 @@ import (
 // ends with its connection, and every role sees it in pg_locks.
 type pulser struct {
 	notes
-	last *int32    // the time of the lock that is held, or nil
-	key  string    // of the last pulse
-	at   time.Time // likewise
+	key string    // of the last pulse
+	at  time.Time // likewise
 }
 
 // pulseClock counts seconds, and fits into an integer until 2088.
@@ -19,8 +18,13 @@ const pulseClock = "extract(epoch from now() - timestamptz '2020-01-01 00:00+00'
 
 // Pulse implements state.Pulser. It takes the new lock before it releases the last, so that a reader always finds one.
 func (p *pulser) Pulse(ctx context.Context, key string) error {
-	err := p.peek(ctx, "select t, case when pg_try_advisory_lock_shared(hashtext($1), t) then pg_advisory_unlock_shared(hashtext($1), $2::int) end "+
-		"from (select "+pulseClock+") as clock(t)", []any{key, p.last}, []any{&p.last, nil}, nil)
+	err := p.use(ctx, func(ctx context.Context) error {
+		if err := p.checkVersion(ctx); err != nil {
+			return err
+		}
+		return p.execute(ctx, "select t, case when pg_try_advisory_lock_shared(hashtext($1), t) then pg_advisory_unlock_shared(hashtext($1), $2::int) end "+
+			"from (select "+pulseClock+") as clock(t)", []any{key, p.pulse}, []any{&p.pulse, nil}, nil)
+	})
 	if err == nil {
 		p.key = key
 		p.at = time.Now().UTC()

@@ -10,11 +10,11 @@ package postgres
 
 import (
 	"context"
+	"sync"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/rs/zerolog"
 
-	"github.com/walferry/walferry/internal/lib/spare"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -26,7 +26,6 @@ type Store struct {
 	Key       string                          // of the database's checkpoint
 	CopyPath  string                          // the file that gets a copy of each checkpoint; "" if there is none
 	Pooled    bool                            // connections may pass a pooler, so sessions keep no settings
-	Spares    *spare.Pool                     // for the connections of Config; may be nil
 	Watch     *Watch
 	Log       zerolog.Logger
 }
@@ -62,13 +61,27 @@ func (l *link) readBy(ctx context.Context, run func(context.Context, string, []a
 
 // Notes implements state.Store.
 func (s Store) Notes() (state.Notes, error) {
-	if s.Pooled { // a lock would stay with the pooler's session
-		return notes{s.link()}, nil
-	}
-	return &pulser{notes: notes{s.link()}}, nil
+	l := s.link()
+	return s.notesOn(l, l.Close), nil
 }
 
-type notes struct{ *link }
+// SharedNotes implements state.Followed.
+func (s Store) SharedNotes() state.Notes { return s.notesOn(s.Watch.join(s)) }
+
+func (s Store) notesOn(l *link, leave func()) state.Notes {
+	n := notes{link: l, leave: sync.OnceFunc(leave)}
+	if s.Pooled { // a lock would stay with the pooler's session
+		return n
+	}
+	return &pulser{notes: n}
+}
+
+type notes struct {
+	*link
+	leave func()
+}
+
+func (n notes) Close() { n.leave() }
 
 func (n notes) Put(ctx context.Context, key string, value []byte) error {
 	return n.query(ctx, "with held as (select), "+putSQL+" select "+durably, []any{n.store.Key, []string{key}, [][]byte{value}}, []any{nil}, nil)

@@ -29,6 +29,7 @@ func (w *Watch) join(s Store) (l *link, leave func()) {
 	defer w.mu.Unlock()
 	if w.followers == 0 {
 		w.link = s.link()
+		w.link.shared = true
 	}
 	w.followers++
 	l = w.link
