@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/auditing"
 	"github.com/walferry/walferry/internal/proof/audit"
 )
@@ -35,32 +37,31 @@ func auditCommand() *cobra.Command {
 			"  walferry audit --database shop --json",
 		Args: noArgs,
 	}
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	choiceFlags(cmd)
 	o := auditing.Options{Ages: audit.Always()}
 	out := jsonFlag[[]auditResult](cmd)
 	cmd.Flags().BoolVar(&o.Repair, "repair", false, "publish all rows of the periods that have unsent rows, without asking; prefer walferry repair")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", 5*time.Minute, "maximum `duration` of the wait for the running walferry")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, databases, err := chosen(*path, *name, needsState)
+		cfg, databases, err := chosen(cmd, needsState)
 		if err != nil {
 			return err
 		}
-		ctx, stop := untilSignalled(cmd.Context())
-		defer stop()
 		results, audited := []auditResult{}, false
-		for _, db := range databases {
+		err = forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
 			o.DB, o.Say = options(cfg, db), func(line string) { printf(cmd.ErrOrStderr(), "%s: %s\n", db.Name, line) }
 			if !db.Audit {
 				o.Say("not audited: the audit is off")
-				continue
+				return nil
 			}
 			report, failed := auditing.Run(ctx, o)
-			err, audited = errors.Join(err, failed), true
+			audited = true
 			if report != nil {
 				results = append(results, auditResult{db.Name, report})
 			}
-		}
-		if !audited {
+			return failed
+		})
+		if !audited && err == nil {
 			return &configError{errors.New("this needs `audit: true` for the database (hint: add it, run `walferry init`, and reload `walferry run`)")}
 		}
 		if out.on {

@@ -1,11 +1,10 @@
 package main
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -16,7 +15,6 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops/replay"
 )
 
@@ -45,7 +43,7 @@ func checkpointListCommand() *cobra.Command {
 		Args: noArgs,
 	}
 	out := jsonLinesFlag[*replay.Positions](cmd, "database")
-	forDatabases(cmd, func(ctx context.Context, o database.DB, w io.Writer, _ string) error {
+	onCheckpoints(cmd, func(ctx context.Context, o database.DB, w io.Writer, _ string) error {
 		p, err := replay.ReadPositions(ctx, o)
 		if err != nil {
 			return err
@@ -88,7 +86,7 @@ func checkpointShowCommand() *cobra.Command {
 	}
 	jsonFlag[namedCheckpoint](cmd)
 	cmd.Flag("json").Usage = "the default: print a JSON object for each database"
-	forDatabases(cmd, func(ctx context.Context, o database.DB, _ io.Writer, _ string) error {
+	onCheckpoints(cmd, func(ctx context.Context, o database.DB, _ io.Writer, _ string) error {
 		p, err := replay.ReadPositions(ctx, o)
 		if err != nil {
 			return err
@@ -111,7 +109,7 @@ func checkpointSaveCommand() *cobra.Command {
 	}
 	replace := cmd.Flags().Bool("replace", false, "replace the checkpoint if the name exists")
 	out := jsonLinesFlag[namedCheckpoint](cmd, "database")
-	forDatabases(cmd, func(ctx context.Context, o database.DB, w io.Writer, name string) error {
+	onCheckpoints(cmd, func(ctx context.Context, o database.DB, w io.Writer, name string) error {
 		if err := database.RefuseForeign(ctx, o); err != nil {
 			return bridge.Explain(o.Database.Name, err)
 		}
@@ -142,7 +140,7 @@ func checkpointForgetCommand() *cobra.Command {
 		Name     string `json:"name"`
 	}
 	out := jsonLinesFlag[forgotten](cmd, "database")
-	forDatabases(cmd, func(ctx context.Context, o database.DB, w io.Writer, name string) error {
+	onCheckpoints(cmd, func(ctx context.Context, o database.DB, w io.Writer, name string) error {
 		if err := database.RefuseForeign(ctx, o); err != nil {
 			return bridge.Explain(o.Database.Name, err)
 		}
@@ -167,27 +165,27 @@ func oneName(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// forDatabases adds storeFlags to cmd, and makes cmd call do for each selected database that is not polled. arg is the command's
-// positional argument, if it has one.
-func forDatabases(cmd *cobra.Command, do func(ctx context.Context, o database.DB, w io.Writer, arg string) error) {
-	storeFlags(cmd)
+// onCheckpoints completes a command about checkpoints. It calls do for each chosen database, but leaves out those that are polled. arg is the
+// command's positional argument, if it has one.
+func onCheckpoints(cmd *cobra.Command, do func(ctx context.Context, o database.DB, w io.Writer, arg string) error) {
+	choiceFlags(cmd)
+	timeout := timeoutFlag(cmd, time.Minute)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		var refused error
-		done := false
-		err := eachDatabase(cmd, func(ctx context.Context, o database.DB) error {
-			if err := needsWAL(o.Database, noCheckpoints); err != nil {
-				refused = errors.Join(refused, err)
+		cfg, databases, err := chosen(cmd, needsState)
+		if err != nil {
+			return err
+		}
+		someStream := slices.ContainsFunc(databases, func(db config.Database) bool { return !db.Polls() })
+		return forEach(cmd, databases, *timeout, func(ctx context.Context, db config.Database) error {
+			switch refused := needsWAL(db, noCheckpoints); {
+			case refused == nil:
+				return do(ctx, options(cfg, db), textOut(cmd), strings.Join(args, ""))
+			case someStream:
+				printf(cmd.ErrOrStderr(), "left out: %v\n", refused)
 				return nil
+			default:
+				return refused
 			}
-			done = true
-			return do(ctx, o, textOut(cmd), strings.Join(args, ""))
 		})
-		if !done {
-			return cmp.Or(err, refused)
-		}
-		if refused != nil {
-			printRaw(cmd.ErrOrStderr(), "left out: "+quote.Error(refused)+"\n")
-		}
-		return err
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/replay"
 )
 
@@ -29,10 +29,13 @@ func savedNames(cmd *cobra.Command, args []string, _ string) (names []string, _ 
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	err := eachDatabase(cmd, func(ctx context.Context, o database.DB) error {
-		ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // short, because the user is waiting at a shell prompt
-		defer cancel()
-		p, err := replay.ReadPositions(ctx, o)
+	cfg, databases, err := chosen(cmd, needsState)
+	if err != nil {
+		return nil, cobra.ShellCompDirectiveError
+	}
+	const patience = 3 * time.Second // short, because the user is waiting at a shell prompt
+	err = forEach(cmd, databases, patience, func(ctx context.Context, db config.Database) error {
+		p, err := replay.ReadPositions(ctx, options(cfg, db))
 		if err != nil {
 			return err
 		}
@@ -41,7 +44,7 @@ func savedNames(cmd *cobra.Command, args []string, _ string) (names []string, _ 
 		}
 		return nil
 	})
-	if err != nil {
+	if err != nil && names == nil {
 		return nil, cobra.ShellCompDirectiveError
 	}
 	return names, cobra.ShellCompDirectiveNoFileComp

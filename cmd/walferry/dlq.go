@@ -134,14 +134,14 @@ func dlqSkipCommand() *cobra.Command {
 
 // atPosition sets up cmd to call do with the position of the event that its argument names. The context of do expires after --timeout.
 func atPosition(cmd *cobra.Command, do func(ctx context.Context, cfg *config.Config, db config.Database, at event.Position) error) {
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	choiceFlags(cmd)
 	timeout := timeoutFlag(cmd, 5*time.Minute)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		named, err := eventName(args[0])
 		if err != nil {
 			return &usageError{err}
 		}
-		cfg, db, err := chosenOne(*path, *name, needsState)
+		cfg, db, err := chosenOne(cmd, needsState)
 		if err != nil {
 			return err
 		}

@@ -1,11 +1,14 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery/deadletter"
 	"github.com/walferry/walferry/internal/lib/plural"
 )
@@ -27,17 +30,15 @@ func dlqPurgeCommand() *cobra.Command {
 			"  walferry dlq purge --database shop",
 		Args: noArgs,
 	}
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	choiceFlags(cmd)
 	timeout, out := timeoutFlag(cmd, 10*time.Minute), jsonFlag[[]purgeResult](cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, databases, err := chosen(*path, *name, needsState)
+		cfg, databases, err := chosen(cmd, needsState)
 		if err != nil {
 			return err
 		}
-		ctx, stop := within(cmd, *timeout)
-		defer stop()
-		var results []purgeResult
-		for _, db := range databases {
+		results := []purgeResult{}
+		err = forEach(cmd, databases, *timeout, func(ctx context.Context, db config.Database) error {
 			n, err := deadletter.Purge(ctx, options(cfg, db))
 			if err != nil {
 				return bridge.Explain(db.Name, err)
@@ -49,8 +50,9 @@ func dlqPurgeCommand() *cobra.Command {
 				say(plural.Sprintf("%d more follow{s|} a record that is still needed: an open dead letter, one of a consumer, "+
 					"or one of a database that is not purged yet", n.Held))
 			}
-		}
-		return out.print(results)
+			return nil
+		})
+		return errors.Join(err, out.print(results))
 	}
 	return cmd
 }

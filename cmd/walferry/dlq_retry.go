@@ -77,13 +77,13 @@ type retryResult struct {
 
 // retryFlags are those that `walferry dlq retry` and `discard` share.
 type retryFlags struct {
-	path, name *string
-	timeout    *time.Duration
-	json       *jsonOutput[retryResult]
+	timeout *time.Duration
+	json    *jsonOutput[retryResult]
 }
 
 func newRetryFlags(cmd *cobra.Command) retryFlags {
-	return retryFlags{configFlag(cmd), databaseFlag(cmd), timeoutFlag(cmd, 10*time.Minute), jsonFlag[retryResult](cmd)}
+	choiceFlags(cmd)
+	return retryFlags{timeoutFlag(cmd, 10*time.Minute), jsonFlag[retryResult](cmd)}
 }
 
 type retryFunc func(ctx context.Context, o database.DB, discard []string) (deadletter.Result, error)
@@ -96,7 +96,7 @@ func (f retryFlags) run(cmd *cobra.Command, discard []string, do retryFunc) (r d
 			return r, &usageError{err}
 		}
 	}
-	cfg, db, err := chosenOne(*f.path, *f.name, needsState)
+	cfg, db, err := chosenOne(cmd, needsState)
 	if err != nil {
 		return r, err
 	}

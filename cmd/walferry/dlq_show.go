@@ -13,6 +13,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/health/guard"
@@ -31,7 +32,8 @@ func dlqShowCommand() *cobra.Command {
 			"  walferry dlq show 0199c2b0-7c2e-7000-8000-000000000001",
 		Args: optionalArg,
 	}
-	storeFlags(cmd)
+	choiceFlags(cmd)
+	timeout := timeoutFlag(cmd, time.Minute)
 	out := jsonFlag[[]*shownEvents](cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var name *dlq.Name
@@ -42,20 +44,24 @@ func dlqShowCommand() *cobra.Command {
 			}
 			name = &named
 		}
-		var all []*shownEvents
-		err := eachDatabase(cmd, func(ctx context.Context, o database.DB) error {
+		cfg, databases, err := chosen(cmd, needsState)
+		if err != nil {
+			return err
+		}
+		all := []*shownEvents{}
+		err = forEach(cmd, databases, *timeout, func(ctx context.Context, db config.Database) error {
 			w := cmd.OutOrStdout()
 			if out.on {
 				w = io.Discard
 			}
-			s, err := showEvents(ctx, w, cmd.Flag("config").Value.String(), o, name)
-			all = append(all, s)
-			return bridge.Explain(o.Database.Name, err)
+			s, err := showEvents(ctx, w, cmd.Flag("config").Value.String(), options(cfg, db), name)
+			if s != nil {
+				all = append(all, s)
+			}
+			return bridge.Explain(db.Name, err)
 		})
-		if err != nil {
-			return err
-		}
-		if name != nil && !slices.ContainsFunc(all, func(s *shownEvents) bool { return s.Halted != nil || len(s.Decided)+len(s.Letters) > 0 }) {
+		found := slices.ContainsFunc(all, func(s *shownEvents) bool { return s.Halted != nil || len(s.Decided)+len(s.Letters) > 0 })
+		if err == nil && name != nil && !found {
 			err = fmt.Errorf("no halt and no dead letter is about an event with the %s (hint: `walferry find` looks for any event)", name)
 		}
 		return cmp.Or(err, out.print(all))

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -32,15 +33,14 @@ func dlqListCommand() *cobra.Command {
 			"  walferry dlq list billing.dead-letters --json",
 		Args: optionalArg,
 	}
-	path, name, timeout, out := configFlag(cmd), databaseFlag(cmd), timeoutFlag(cmd, 0), jsonLinesFlag[dlq.Letter](cmd, "dead letter")
+	choiceFlags(cmd)
+	timeout, out := timeoutFlag(cmd, 0), jsonLinesFlag[dlq.Letter](cmd, "dead letter")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		topic := strings.Join(args, "")
-		lists, err := letterLists(*path, *name, topic)
+		databases, lists, err := letterLists(cmd, topic)
 		if err != nil {
 			return err
 		}
-		ctx, stop := within(cmd, *timeout)
-		defer stop()
 		n := 0
 		show := func(l dlq.Letter) error {
 			n++
@@ -51,21 +51,22 @@ func dlqListCommand() *cobra.Command {
 			return err
 		}
 		var places []string
-		var failures error // a store that is away must not hide the letters of the others
-		for _, l := range lists {
-			if *name != "" && topic == "" {
+		failures := forEach(cmd, databases, *timeout, func(ctx context.Context, db config.Database) error {
+			l := lists[db.Name]
+			var err error
+			if chosenName(cmd) != "" && topic == "" {
 				err = dlq.ListOpen(ctx, l.Letters, show)
 			} else {
 				err = dlq.List(ctx, l.DB, topic, show)
 			}
 			if err != nil {
-				failures = errors.Join(failures, withAdvice(l.DB, err))
-				continue
+				return withAdvice(l.DB, err)
 			}
 			if !slices.Contains(places, l.place) {
 				places = append(places, l.place)
 			}
-		}
+			return nil
+		})
 		if len(places) > 0 {
 			printf(cmd.ErrOrStderr(), "dead letters in %s: %d\n", strings.Join(places, " and "), n)
 		}
@@ -81,36 +82,47 @@ type letterList struct {
 }
 
 // letterLists returns what `walferry dlq list` reads: the topic of consumers, or else the places of the chosen databases.
-func letterLists(path, name, topic string) (lists []letterList, err error) {
+// For each place it returns one database, whose name is the key in lists.
+func letterLists(cmd *cobra.Command, topic string) (leading []config.Database, lists map[string]letterList, err error) {
+	lists = map[string]letterList{}
+	add := func(o database.DB, place string) {
+		leading = append(leading, o.Database)
+		lists[o.Database.Name] = letterList{o, place}
+	}
 	if topic != "" {
-		o, err := consumersBroker(path, name)
+		o, err := consumersBroker(cmd)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		o.State = config.State{} // the broker is read, wherever the bridge keeps its dead letters
-		return []letterList{{wiring.Open(wiring.OptionsOf(o.Settings)), letterPlace(o, topic)}}, nil
+		add(wiring.Open(wiring.OptionsOf(o.Settings)), letterPlace(o, topic))
+		return leading, lists, nil
 	}
-	cfg, databases, err := chosen(path, name, needsState)
+	cfg, databases, err := chosen(cmd, needsState)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	for _, db := range databases {
 		o := options(cfg, db)
 		if o.State.Store != "" || !o.Sink.IsKafka() {
-			lists = append(lists, letterList{o, o.Letters.Place()})
+			add(o, o.Letters.Place())
 			continue
 		}
 		place := "topic " + o.Kafka.DeadLetterTopic // it is listed with the dead letters of all databases
-		if !slices.ContainsFunc(lists, func(l letterList) bool { return l.place == place && sameServers(l.DB, o) }) {
-			lists = append(lists, letterList{o, place})
+		listed := slices.ContainsFunc(leading, func(other config.Database) bool {
+			l := lists[other.Name]
+			return l.place == place && sameServers(l.DB, o)
+		})
+		if !listed {
+			add(o, place)
 		}
 	}
-	return lists, nil
+	return leading, lists, nil
 }
 
-// consumersBroker returns a database whose broker has the dead letters of consumers. If name is "", only one broker must come into question.
-func consumersBroker(path, name string) (none database.DB, _ error) {
-	cfg, databases, err := chosen(path, name, needsNothing)
+// consumersBroker returns a database whose broker has the dead letters of consumers. Without --database, only one broker must come into question.
+func consumersBroker(cmd *cobra.Command) (none database.DB, _ error) {
+	cfg, databases, err := chosen(cmd, needsNothing)
 	if err != nil {
 		return none, err
 	}
@@ -156,14 +168,14 @@ func dlqReplayCommand() *cobra.Command {
 		Example: "  walferry dlq replay billing.dead-letters --group billing",
 		Args:    oneArg,
 	}
-	path, group := configFlag(cmd), cmd.Flags().String("group", "", "`name` of the consumer group; required")
-	name := databaseFlag(cmd)
+	choiceFlags(cmd)
+	group := cmd.Flags().String("group", "", "`name` of the consumer group; required")
 	timeout, out := timeoutFlag(cmd, 0), jsonFlag[groupReplay](cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *group == "" {
 			return &usageError{fmt.Errorf("--group is required, because only dead letters of consumers can be replayed: `walferry dlq list %s` shows the groups", quote.Word(args[0]))}
 		}
-		o, err := consumersBroker(*path, *name)
+		o, err := consumersBroker(cmd)
 		if err != nil {
 			return err
 		}

@@ -22,12 +22,12 @@ func doctorCommand() *cobra.Command {
 		Example: "  walferry doctor --config walferry.yaml\n  walferry doctor --json",
 		Args:    noArgs,
 	}
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	choiceFlags(cmd)
 	adminListenFlag(cmd)
 	out, timeout := jsonFlag[[]doctor.Check](cmd), timeoutFlag(cmd, time.Minute)
 	probe := cmd.Flags().Bool("send-test-event", false, "post an event of the type walferry.test to each endpoint of sink.webhook")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, databases, err := chosen(*path, *name, needsNothing)
+		cfg, databases, err := chosen(cmd, needsNothing)
 		if err == nil {
 			_, err = needsProbeIf(*probe).some(cfg, databases)
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -29,12 +30,13 @@ func dropCommand() *cobra.Command {
 			"  walferry drop --database shop --yes",
 		Args: noArgs,
 	}
-	path, name, admin := configFlag(cmd), databaseFlag(cmd), adminFlags(cmd)
+	choiceFlags(cmd)
+	admin := adminFlags(cmd)
 	tables := cmd.Flags().Bool("tables", false, "also drop the outbox tables that are not external, with their rows, and dead letters that are kept in Postgres")
 	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 	timeout := timeoutFlag(cmd, time.Minute)
 	runWithTranscript(cmd, func(t *transcript, _ []string) error {
-		cfg, databases, err := chosen(*path, *name, needsNothing)
+		cfg, databases, err := chosen(cmd, needsNothing)
 		if err != nil {
 			return err
 		}
@@ -46,15 +48,18 @@ func dropCommand() *cobra.Command {
 		if !*yes && !cmd.Flags().Changed("timeout") {
 			limit = 0 // no timeout, because the user may take a while to answer the confirmation prompt
 		}
-		ctx, stop := within(cmd, limit)
-		defer stop()
 		var unconfirmed error
-		for _, db := range databases {
+		failed := false
+		err = forEach(cmd, databases, limit, func(ctx context.Context, db config.Database) error {
 			if err := notRunning(cfg, db); err != nil {
-				return err
+				failed = true
+				return t.end(db.Name, err)
 			}
 			o := withAdmin(options(cfg, db), administrator)
 			say := t.say(db.Name)
+			if *tables && failed {
+				say("the tables stay, because a database that could not be dropped may read them")
+			}
 			agree := func(lines []string) (bool, error) {
 				if *yes {
 					return true, nil
@@ -68,17 +73,18 @@ func dropCommand() *cobra.Command {
 				}
 				return confirm(ctx, cmd, "Drop it?")
 			}
-			switch err := t.end(db.Name, setup.Drop(ctx, o, *tables, agree, say)); {
-			case errors.Is(err, errUnconfirmed): // --yes would drop the other databases too, so they are listed
+			err := t.end(db.Name, setup.Drop(ctx, o, *tables && !failed, agree, say))
+			if errors.Is(err, errUnconfirmed) { // it is reported once for all databases
 				unconfirmed = err
-			case err != nil:
-				return err
+				return nil
 			}
-		}
+			failed = failed || err != nil
+			return err
+		})
 		if unconfirmed != nil && len(databases) > 1 {
-			return &usageError{errors.New("nothing was dropped: add --yes to drop all of this, and --database to drop only one database")}
+			unconfirmed = &usageError{errors.New("nothing was dropped: add --yes to drop all of this, and --database to drop only one database")}
 		}
-		return unconfirmed
+		return errors.Join(err, unconfirmed)
 	})
 	return cmd
 }

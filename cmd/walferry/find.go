@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -32,7 +33,7 @@ func findCommand() *cobra.Command {
 			"  walferry find 4711 --key 42 --since 2h",
 		Args: optionalArg,
 	}
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	choiceFlags(cmd)
 	var o find.Options
 	cmd.Flags().StringSliceVar(&o.Topics, "topic", nil, "read only these `topics`; * stands for any text")
 	key := keyFlag(cmd, "the `key` of the events")
@@ -48,27 +49,25 @@ func findCommand() *cobra.Command {
 		if o.Since, err = timeFlag("--since", *since, time.Now()); err != nil {
 			return &usageError{err}
 		}
-		cfg, databases, err := chosen(*path, *name, needsNothing)
+		cfg, databases, err := chosen(cmd, needsNothing)
 		if err != nil {
 			return err
 		}
-		ctx, stop := untilSignalled(cmd.Context())
-		defer stop()
-		reports := make([]*find.Report, len(databases))
-		sequenced := map[string]bool{}
-		for i, db := range databases {
+		reports := []*find.Report{}
+		err = forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
 			o.DB, o.Key = options(cfg, db), key(db)
 			o.Databases = sharingBroker(cfg, db)
-			sequenced[db.Name] = o.Broker.Traits().Sequenced
-			if reports[i], err = find.Run(ctx, o); err != nil {
+			report, err := find.Run(ctx, o)
+			if err != nil {
 				return err
 			}
-		}
-		if out.on {
-			err = out.print(reports)
-		} else {
-			printFound(cmd.OutOrStdout(), reports, sequenced)
-		}
+			reports = append(reports, report)
+			if !out.on {
+				printFound(cmd.OutOrStdout(), report, o.Broker.Traits().Sequenced)
+			}
+			return nil
+		})
+		err = errors.Join(err, out.print(reports))
 		if err == nil && !slices.ContainsFunc(reports, (*find.Report).Known) {
 			err = errors.New("it is not known what has become of the event")
 		}
@@ -87,38 +86,36 @@ func sharingBroker(cfg *config.Config, db config.Database) (all []database.DB) {
 	return all
 }
 
-// printFound prints the reports. sequenced has the databases whose broker numbers its records without partitions.
-func printFound(w io.Writer, reports []*find.Report, sequenced map[string]bool) {
+// printFound prints a report. sequenced says that the broker numbers its records without partitions.
+func printFound(w io.Writer, r *find.Report, sequenced bool) {
 	const milli = "2006-01-02T15:04:05.000Z07:00"
-	for _, r := range reports {
-		for _, e := range r.Events {
-			printf(w, "%s: %s: %s\n", r.Database, cmp.Or(r.ID, e.ID, "(no id)"), e.State)
-			if e.Reason != "" {
-				printf(w, "  why          %s\n", e.Reason)
-			}
-			if e.Table != "" {
-				printf(w, "  row          in table %s\n", e.Table)
-			}
-			if e.Key != nil {
-				printf(w, "  key          %s\n", *e.Key)
-			}
-			if l := e.Letter; l != nil {
-				printf(w, "  dead letter  %s, of %s, since %s: %s: %s\n", l.Position, l.Where, l.Time.Format(milli), l.Kind, l.Reason)
-			}
-			for _, k := range e.Records {
-				place := fmt.Sprintf("partition %d, offset %d", k.Partition, k.Offset)
-				if sequenced[r.Database] {
-					place = fmt.Sprintf("sequence %d", k.Offset)
-				}
-				printf(w, "  record       topic %s, %s, time %s\n", k.Topic, place, k.Time.Format(milli))
-			}
-			if len(e.Records) == 0 && e.Topic != "" {
-				printf(w, "  topic        %s\n", e.Topic)
-			}
+	for _, e := range r.Events {
+		printf(w, "%s: %s: %s\n", r.Database, cmp.Or(r.ID, e.ID, "(no id)"), e.State)
+		if e.Reason != "" {
+			printf(w, "  why          %s\n", e.Reason)
 		}
-		for _, note := range r.Notes {
-			printf(w, "  note         %s\n", note)
+		if e.Table != "" {
+			printf(w, "  row          in table %s\n", e.Table)
 		}
-		printf(w, "  read         %s %s\n", humanize.Comma(r.Read), english.PluralWord(int(r.Read), "record", ""))
+		if e.Key != nil {
+			printf(w, "  key          %s\n", *e.Key)
+		}
+		if l := e.Letter; l != nil {
+			printf(w, "  dead letter  %s, of %s, since %s: %s: %s\n", l.Position, l.Where, l.Time.Format(milli), l.Kind, l.Reason)
+		}
+		for _, k := range e.Records {
+			place := fmt.Sprintf("partition %d, offset %d", k.Partition, k.Offset)
+			if sequenced {
+				place = fmt.Sprintf("sequence %d", k.Offset)
+			}
+			printf(w, "  record       topic %s, %s, time %s\n", k.Topic, place, k.Time.Format(milli))
+		}
+		if len(e.Records) == 0 && e.Topic != "" {
+			printf(w, "  topic        %s\n", e.Topic)
+		}
 	}
+	for _, note := range r.Notes {
+		printf(w, "  note         %s\n", note)
+	}
+	printf(w, "  read         %s %s\n", humanize.Comma(r.Read), english.PluralWord(int(r.Read), "record", ""))
 }

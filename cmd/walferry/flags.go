@@ -65,7 +65,7 @@ func sayTo(w io.Writer, database string) func(string) {
 	return func(line string) { printf(w, "%s: %s\n", database, line) }
 }
 
-// timeoutFlag adds a --timeout that limits the whole command. Pass its value to within.
+// timeoutFlag adds a --timeout. Pass its value to within, or to forEach.
 func timeoutFlag(cmd *cobra.Command, standard time.Duration) *time.Duration {
 	return cmd.Flags().Duration("timeout", standard, "give up after this `duration`; 0 means no limit")
 }

@@ -48,7 +48,8 @@ func initCommand() *cobra.Command {
 		Example: initExample,
 		Args:    noArgs,
 	}
-	path, name, admin := configFlag(cmd), databaseFlag(cmd), adminFlags(cmd)
+	choiceFlags(cmd)
+	admin := adminFlags(cmd)
 	onlyPrint := cmd.Flags().Bool("print", false, "change nothing: print the SQL for role, tables and publication")
 	acceptGap := cmd.Flags().Bool("accept-gap", false, "replace a lost slot without publishing the events that it missed; recover --from can do that later")
 	backfill := cmd.Flags().Bool("backfill", false, "also publish the rows that the tables already have; the slot must not exist yet")
@@ -57,48 +58,41 @@ func initCommand() *cobra.Command {
 	ifNew := cmd.Flags().Bool("if-new", false, "ignore --backfill and --no-backfill for a database that is set up, so that a script can repeat the command")
 	report := reportFlag(cmd)
 	timeout := cmd.Flags().Duration("timeout", time.Minute, "give up after this `duration`; a backfill has no limit unless this is given")
-	runWithTranscript(cmd, func(t *transcript, _ []string) (err error) {
+	runWithTranscript(cmd, func(t *transcript, _ []string) error {
 		if err := checkInitFlags(cmd, *backfill, *noBackfill, *where); err != nil {
 			return err
 		}
-		cfg, databases, err := chosen(*path, *name, needsStateIf(*backfill))
+		cfg, databases, err := chosen(cmd, needsStateIf(*backfill))
 		if err != nil {
 			return err
 		}
 		if *onlyPrint {
 			return printSQL(cmd, cfg, databases)
 		}
+		administrator, err := admin(databases)
+		if err != nil {
+			return err
+		}
 		var slots []config.Database // those that are ready, and have a slot
-		defer func() {
-			if err != nil {
-				noteSlots(cmd, slots)
-			}
-		}()
-		for _, db := range databases {
+		err = forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
 			o := options(cfg, db)
 			o.AcceptGap = *acceptGap
-			administrator, err := admin(databases)
-			if err != nil {
-				return err
-			}
 			o = withAdmin(o, administrator)
 			finish := func(err error) error {
 				if err == nil {
-					ctx, stop := within(cmd, *timeout)
+					ctx, stop := withLimit(ctx, *timeout)
 					defer stop()
 					setup.Register(ctx, o, t.say(db.Name))
 				}
 				return t.end(db.Name, err)
 			}
-			if err := awaitPostgres(cmd, t, o, *timeout); err != nil {
+			if err := awaitPostgres(ctx, t, o, *timeout); err != nil {
 				return finish(err)
 			}
 			if db.Polls() {
-				if err := finish(initPolled(cmd, t, o, *noBackfill, *ifNew, *where, *timeout)); err != nil {
-					return err
-				}
-				continue
+				return finish(initPolled(ctx, t, o, *noBackfill, *ifNew, *where, *timeout))
 			}
+			var err error
 			older := olderUndecided
 			switch {
 			case *backfill:
@@ -106,13 +100,13 @@ func initCommand() *cobra.Command {
 			case *noBackfill:
 				older = olderLeftOut
 			case !*acceptGap && needsState(o) == nil:
-				if older, err = askForBackfill(cmd, o, *timeout); err != nil {
-					return err
+				if older, err = askForBackfill(ctx, cmd, o, *timeout); err != nil {
+					return finish(err)
 				}
 			}
-			err = initDatabase(cmd, t, cfg, o, older, *where, *report, *timeout)
+			err = initDatabase(ctx, cmd, t, cfg, o, older, *where, *report, *timeout)
 			if *ifNew && errors.Is(err, recovery.ErrSlotExists) {
-				err = initDatabase(cmd, t, cfg, o, olderUndecided, "", "", *timeout)
+				err = initDatabase(ctx, cmd, t, cfg, o, olderUndecided, "", "", *timeout)
 			}
 			if err := finish(err); err != nil {
 				return err
@@ -121,6 +115,11 @@ func initCommand() *cobra.Command {
 			if db.RetentionSlot() == "" {
 				t.say(db.Name)(noRetention)
 			}
+			return nil
+		})
+		if err != nil {
+			noteSlots(cmd, slots)
+			return err
 		}
 		printNextSteps(cmd, len(slots) > 0)
 		return nil
@@ -128,8 +127,8 @@ func initCommand() *cobra.Command {
 	return cmd
 }
 
-func awaitPostgres(cmd *cobra.Command, t *transcript, o database.DB, timeout time.Duration) error {
-	ctx, stop := within(cmd, timeout)
+func awaitPostgres(ctx context.Context, t *transcript, o database.DB, timeout time.Duration) error {
+	ctx, stop := withLimit(ctx, timeout)
 	defer stop()
 	return setup.AwaitPostgres(ctx, o, t.say(o.Database.Name))
 }
@@ -154,14 +153,14 @@ func printNextSteps(cmd *cobra.Command, hasSlots bool) {
 }
 
 // initPolled sets up a database with source: poll. That publishes all pending rows, so --backfill changes nothing.
-func initPolled(cmd *cobra.Command, t *transcript, o database.DB, noBackfill, ifNew bool, where string, timeout time.Duration) error {
+func initPolled(ctx context.Context, t *transcript, o database.DB, noBackfill, ifNew bool, where string, timeout time.Duration) error {
 	switch {
 	case where != "":
 		return &usageError{errors.New("--where does not work with source: poll: outbox.progress says which rows are published")}
 	case noBackfill && slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return t.Progress.Marks() }):
 		return &usageError{errors.New("--no-backfill does not work with rows that are marked or deleted: mark or delete those that are not to be published")}
 	}
-	ctx, stop := within(cmd, timeout)
+	ctx, stop := withLimit(ctx, timeout)
 	defer stop()
 	if ifNew {
 		return setup.PollIfNew(ctx, o, noBackfill, t.say(o.Database.Name))
@@ -183,7 +182,7 @@ func checkInitFlags(cmd *cobra.Command, backfill, noBackfill bool, where string)
 
 const noRetention = "no WAL is kept for replays, because retain is not set: `walferry replay --from-table` replays the rows that the tables still hold"
 
-// noteSlots names the slots of the databases that were ready when a later one failed.
+// noteSlots names the slots of the databases that are ready, although another has failed.
 func noteSlots(cmd *cobra.Command, ready []config.Database) {
 	for _, db := range ready {
 		printf(cmd.ErrOrStderr(), "%s: slot %s exists, and makes Postgres keep WAL until walferry runs. `walferry drop --database %[1]s%[3]s` removes it\n", db.Name, db.Slot, sameConfig(cmd))
@@ -207,11 +206,11 @@ const (
 	olderLeftOut
 )
 
-func initDatabase(cmd *cobra.Command, t *transcript, cfg *config.Config, o database.DB, older olderRows, where, report string, timeout time.Duration) error {
+func initDatabase(ctx context.Context, cmd *cobra.Command, t *transcript, cfg *config.Config, o database.DB, older olderRows, where, report string, timeout time.Duration) error {
 	if older == olderPublished && !cmd.Flags().Changed("timeout") {
 		timeout = 0 // no timeout, because a backfill may have to read a large table
 	}
-	ctx, stop := within(cmd, timeout)
+	ctx, stop := withLimit(ctx, timeout)
 	defer stop()
 	switch older {
 	case olderUndecided:
@@ -230,22 +229,22 @@ func initDatabase(cmd *cobra.Command, t *transcript, cfg *config.Config, o datab
 }
 
 // askForBackfill asks the user whether to publish outbox rows written before the slot is created, if there are any.
-func askForBackfill(cmd *cobra.Command, o database.DB, timeout time.Duration) (olderRows, error) {
-	ctx, stop := within(cmd, timeout)
-	found, advice, err := setup.OlderRows(ctx, o)
+func askForBackfill(ctx context.Context, cmd *cobra.Command, o database.DB, timeout time.Duration) (olderRows, error) {
+	looking, stop := withLimit(ctx, timeout)
+	found, advice, err := setup.OlderRows(looking, o)
 	stop()
 	if err != nil || len(found) == 0 {
 		return olderUndecided, err
 	}
-	what := o.Database.Name + ": " + strings.Join(found, "; ") + ". A new slot sends only rows that are written after it was created"
+	what := strings.Join(found, "; ") + ". A new slot sends only rows that are written after it was created"
 	if advice != "" {
 		advice = " (hint: " + advice + ")"
 	}
 	if !isatty.IsTerminal(os.Stdin.Fd()) {
 		return olderUndecided, &usageError{errors.New(what + ". Choose --backfill, which publishes the older rows first, or --no-backfill" + advice)}
 	}
-	printf(textOut(cmd), "%s%s.\n", what, advice)
-	yes, err := confirm(cmd.Context(), cmd, "Publish the older rows first?")
+	printf(textOut(cmd), "%s: %s%s.\n", o.Database.Name, what, advice)
+	yes, err := confirm(ctx, cmd, "Publish the older rows first?")
 	if yes {
 		return olderPublished, err
 	}

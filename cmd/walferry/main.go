@@ -93,8 +93,8 @@ func execute(args []string) int {
 	defer traceCommands(root)()
 	root.SetArgs(args)
 	cmd, err := root.ExecuteC()
-	if e, ok := errors.AsType[*usageError](err); ok {
-		printf(os.Stderr, "walferry: %v (see %s --help)\n", e, cmd.CommandPath())
+	if _, ok := errors.AsType[*usageError](err); ok {
+		printRaw(os.Stderr, "walferry: "+quote.Error(err)+" (see "+cmd.CommandPath()+" --help)\n")
 	} else if _, logged := errors.AsType[*loggedError](err); err != nil && !logged {
 		printRaw(os.Stderr, "walferry: "+quote.Error(err)+"\n")
 	}

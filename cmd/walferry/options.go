@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -44,17 +43,21 @@ func loadConfig(path string) (*config.Config, error) {
 	return cfg, nil
 }
 
-// databaseFlag adds the --database flag to cmd, with shell completion.
-func databaseFlag(cmd *cobra.Command) *string {
-	name := cmd.Flags().String("database", "", "only the database with this `name`")
+// choiceFlags adds the flags that chosen reads: --config, and --database with shell completion.
+func choiceFlags(cmd *cobra.Command) {
+	configFlag(cmd)
+	cmd.Flags().String("database", "", "only the database with this `name`")
 	_ = cmd.RegisterFlagCompletionFunc("database", databaseNames) // it fails only for an unknown flag
-	return name
 }
 
-// chosen loads the configuration and returns the database with the given name, or all databases if name is "". It fails if one of them
-// lacks what the command needs.
-func chosen(path, name string, needs need) (cfg *config.Config, databases []config.Database, err error) {
-	if cfg, err = loadConfig(path); err != nil {
+// chosenName returns the value of --database.
+func chosenName(cmd *cobra.Command) string { return cmd.Flag("database").Value.String() }
+
+// chosen loads the configuration and returns the database that --database names, or else all. It fails if one of them lacks what the
+// command needs.
+func chosen(cmd *cobra.Command, needs need) (cfg *config.Config, databases []config.Database, err error) {
+	name := chosenName(cmd)
+	if cfg, err = loadConfig(cmd.Flag("config").Value.String()); err != nil {
 		return nil, nil, err
 	}
 	for _, db := range cfg.Databases {
@@ -84,36 +87,9 @@ func loadForAll(path string, needs need) (*config.Config, error) {
 	return cfg, err
 }
 
-// eachDatabase calls do for the database that the flags of cmd choose, or for all. The calls share its --timeout.
-func eachDatabase(cmd *cobra.Command, do func(context.Context, database.DB) error) error {
-	cfg, databases, err := chosen(cmd.Flag("config").Value.String(), cmd.Flag("database").Value.String(), needsState)
-	if err != nil {
-		return err
-	}
-	timeout, err := cmd.Flags().GetDuration("timeout")
-	if err != nil {
-		return err
-	}
-	ctx, stop := within(cmd, timeout)
-	defer stop()
-	for _, db := range databases {
-		if err := do(ctx, options(cfg, db)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// storeFlags adds the flags that eachDatabase reads.
-func storeFlags(cmd *cobra.Command) {
-	configFlag(cmd)
-	databaseFlag(cmd)
-	timeoutFlag(cmd, time.Minute)
-}
-
-// chosenOne loads the configuration and returns the database with the given name. If only one database is configured, name may be "".
-func chosenOne(path, name string, needs need) (cfg *config.Config, db config.Database, err error) {
-	cfg, databases, err := chosen(path, name, needs)
+// chosenOne is chosen for a command that works on one database. It needs --database if the configuration has several.
+func chosenOne(cmd *cobra.Command, needs need) (cfg *config.Config, db config.Database, err error) {
+	cfg, databases, err := chosen(cmd, needs)
 	if err == nil && len(databases) != 1 {
 		err = &usageError{fmt.Errorf("the configuration has %d databases: choose one with --database", len(databases))}
 	}

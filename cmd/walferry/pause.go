@@ -31,36 +31,47 @@ func pauseCommand() *cobra.Command {
 			"  walferry pause --database shop",
 		Args: noArgs,
 	}
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	choiceFlags(cmd)
 	reason := cmd.Flags().String("reason", "", "`text` to show in the status, on the page and in the log")
 	timeout := cmd.Flags().Duration("timeout", time.Minute, "maximum `duration` of the wait; the pause stays in effect afterwards")
 	runWithTranscript(cmd, func(t *transcript, _ []string) error {
 		if len(*reason) > maxReason || input.HasPassword(*reason) {
 			return &usageError{fmt.Errorf("--reason must have at most %d bytes, and no password", maxReason)}
 		}
-		cfg, databases, err := chosen(*path, *name, needsStore)
+		cfg, databases, err := chosen(cmd, needsStore)
 		if err != nil {
 			return err
 		}
-		ctx, stop := within(cmd, *timeout)
-		defer stop()
-		stored, err := t.forEach(cfg, databases, func(o database.DB) (bool, error) { return true, pause.Begin(ctx, o, *reason) })
-		_, waitErr := t.forEach(cfg, stored, func(o database.DB) (bool, error) {
-			err := pause.AwaitEffect(ctx, o)
-			if err != nil {
-				return true, err
+		var stored []config.Database
+		err = forEach(cmd, databases, *timeout, func(ctx context.Context, db config.Database) error {
+			err := pause.Begin(ctx, options(cfg, db), *reason)
+			if err == nil {
+				stored = append(stored, db)
+			}
+			return t.end(db.Name, bridge.Explain(db.Name, err))
+		})
+		if errors.Is(err, errInterrupted) {
+			return err
+		}
+		waitErr := forEach(cmd, stored, *timeout, func(ctx context.Context, db config.Database) error {
+			o := options(cfg, db)
+			if err := pause.AwaitEffect(ctx, o); err != nil {
+				return t.end(db.Name, bridge.Explain(db.Name, err))
 			}
 			t.say(o.Database.Name)("paused: no walferry publishes its events until `walferry resume`")
 			if limit := pause.IdleLimit(ctx, o); limit > 0 {
 				t.say(o.Database.Name)(fmt.Sprintf("keep `walferry run` running: without it, Postgres invalidates the slot within %s (idle_replication_slot_timeout)",
 					limit))
 			}
-			return true, nil
+			return nil
 		})
 		return errors.Join(err, waitErr)
 	})
 	return cmd
 }
+
+// oneLook is the time for a look at a resumed database, if the wait for an earlier one has used up --timeout.
+const oneLook = time.Second
 
 func resumeCommand() *cobra.Command {
 	cmd := &cobra.Command{
@@ -71,28 +82,36 @@ func resumeCommand() *cobra.Command {
 			"  walferry resume --database shop",
 		Args: noArgs,
 	}
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	choiceFlags(cmd)
 	wait := cmd.Flags().Duration("timeout", 10*time.Second, "maximum `duration` of the wait for an instance to continue")
 	aliasFlag(cmd, "wait", "timeout")
 	runWithTranscript(cmd, func(t *transcript, _ []string) error {
-		cfg, databases, err := chosen(*path, *name, needsStore)
+		cfg, databases, err := chosen(cmd, needsStore)
 		if err != nil {
 			return err
 		}
-		ctx, stop := within(cmd, time.Minute+*wait)
-		defer stop()
 		before := map[string]source.Hold{}
-		resumed, err := t.forEach(cfg, databases, func(o database.DB) (bool, error) {
-			before[o.Database.Name] = pause.Hold(ctx, o)
+		var resumed []config.Database
+		err = forEach(cmd, databases, time.Minute, func(ctx context.Context, db config.Database) error {
+			o := options(cfg, db)
+			before[db.Name] = pause.Hold(ctx, o)
 			ended, err := pause.End(ctx, o)
-			if err == nil && !ended {
-				t.say(o.Database.Name)("is not paused")
+			switch {
+			case err != nil:
+			case ended:
+				resumed = append(resumed, db)
+			default:
+				t.say(db.Name)("is not paused")
 			}
-			return ended, err
+			return t.end(db.Name, bridge.Explain(db.Name, err))
 		})
-		ctx, cancel := context.WithTimeout(ctx, *wait)
-		defer cancel()
-		for _, db := range resumed {
+		if errors.Is(err, errInterrupted) {
+			return err
+		}
+		deadline := time.Now().Add(*wait) // all bridges start at once, so their waits overlap
+		waitErr := forEach(cmd, resumed, noLimit, func(ctx context.Context, db config.Database) error {
+			ctx, cancel := context.WithTimeout(ctx, max(time.Until(deadline), min(*wait, oneLook)))
+			defer cancel()
 			switch holder, taken := pause.AwaitBridge(ctx, options(cfg, db), before[db.Name]); {
 			case taken:
 				t.say(db.Name)(fmt.Sprintf("resumed: %s is publishing", holder))
@@ -101,8 +120,9 @@ func resumeCommand() *cobra.Command {
 			default:
 				t.say(db.Name)("resumed, but no walferry was seen to continue: `walferry status` says whether one runs")
 			}
-		}
-		return err
+			return nil
+		})
+		return errors.Join(err, waitErr)
 	})
 	return cmd
 }
@@ -113,15 +133,4 @@ func needsStore(o database.DB) error {
 		return errors.New("a pause is stored beside the checkpoint, and this configuration has none (hint: set `state: {store: postgres}`, or stop walferry instead)")
 	}
 	return nil
-}
-
-// forEach calls do for each database, also after an error. It returns those for which do has returned true and no error.
-func (t *transcript) forEach(cfg *config.Config, databases []config.Database, do func(database.DB) (bool, error)) (done []config.Database, all error) {
-	for _, db := range databases {
-		ok, err := do(options(cfg, db))
-		if all = errors.Join(all, t.end(db.Name, bridge.Explain(db.Name, err))); ok && err == nil {
-			done = append(done, db)
-		}
-	}
-	return done, all
 }

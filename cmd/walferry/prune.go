@@ -1,12 +1,14 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/ops/prune"
 )
@@ -31,7 +33,8 @@ func pruneCommand() *cobra.Command {
 			"  walferry prune --keep 7d",
 		Args: noArgs,
 	}
-	path, name, admin := configFlag(cmd), databaseFlag(cmd), adminFlags(cmd)
+	choiceFlags(cmd)
+	admin := adminFlags(cmd)
 	var o prune.Options
 	keep := cmd.Flags().String("keep", "", "keep rows that are younger than this `duration`, such as 7d or 12h; required")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "change nothing: check the permissions, and count what would be deleted")
@@ -41,7 +44,7 @@ func pruneCommand() *cobra.Command {
 		if o.Keep, _ = input.Duration(*keep); o.Keep <= 0 {
 			return &usageError{fmt.Errorf("--keep must be a positive duration such as 7d or 12h, not %s", shown(*keep))}
 		}
-		cfg, databases, err := chosen(*path, *name, needsState)
+		cfg, databases, err := chosen(cmd, needsState)
 		if err != nil {
 			return err
 		}
@@ -49,18 +52,17 @@ func pruneCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		ctx, stop := untilSignalled(cmd.Context())
-		defer stop()
 		var results []pruneResult
-		for _, db := range databases { // if one fails, the others must not fill their disks
+		err = forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
 			o.DB = withAdmin(options(cfg, db), administrator)
 			o.Say = sayTo(textOut(cmd), db.Name)
 			r := pruneResult{Database: db.Name, DryRun: o.DryRun, Tables: []prune.Result{}}
 			o.Pruned = func(table prune.Result) { r.Tables = append(r.Tables, table) }
 			failed := prune.Run(ctx, o)
 			r.OK = failed == nil
-			results, err = append(results, r), errors.Join(err, failed)
-		}
+			results = append(results, r)
+			return failed
+		})
 		return errors.Join(err, out.print(results))
 	}
 	return cmd

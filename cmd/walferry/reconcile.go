@@ -15,6 +15,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 )
@@ -49,7 +50,7 @@ func reconcileCommand() *cobra.Command {
 			"  walferry reconcile --database shop",
 		Args: noArgs,
 	}
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	choiceFlags(cmd)
 	f := reconcileFlags{memory: 256 << 20}
 	flags := cmd.Flags()
 	flags.BoolVar(&f.repair, "repair", false, "publish missing events, without asking; prefer walferry repair")
@@ -60,11 +61,7 @@ func reconcileCommand() *cobra.Command {
 	flags.DurationVar(&f.timeout, "timeout", 5*time.Minute, "fail after this `duration` without an answer from the broker, or if the slot needs longer to confirm the rows")
 	flags.Var(&f.memory, "memory", "keep about this number of `bytes` in memory, and the rest in temporary files")
 	flags.StringVar(&f.dir, "dir", "", "`directory` of the temporary files (default: that of the system)")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		ctx, stop := untilSignalled(cmd.Context())
-		defer stop()
-		return f.run(ctx, cmd.OutOrStdout(), *path, *name)
-	}
+	cmd.RunE = f.run
 	return cmd
 }
 
@@ -102,8 +99,8 @@ const (
 )
 
 // run compares the outbox tables with the Kafka topics, one database at a time.
-func (f *reconcileFlags) run(ctx context.Context, out io.Writer, path, name string) (err error) {
-	cfg, databases, err := chosen(path, name, needsTopics)
+func (f *reconcileFlags) run(cmd *cobra.Command, _ []string) (err error) {
+	cfg, databases, err := chosen(cmd, needsTopics)
 	if err != nil {
 		return err
 	}
@@ -125,18 +122,19 @@ func (f *reconcileFlags) run(ctx context.Context, out io.Writer, path, name stri
 			}
 		}()
 	}
-	results, success, bad, failed := []*reconcile.Result{}, map[string]float64{}, &defectsError{}, error(nil)
-	for _, db := range databases {
+	results := []*reconcile.Result{}
+	success := map[string]float64{}
+	bad := &defectsError{}
+	failed := forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
 		progress := newProgress(db.Name)
 		r, err := reconcile.Run(ctx, reconcile.Options{
 			DB: progress.options(cfg, db), Repair: f.repair, MaxRepair: int64(f.maxRepair), Report: report, Memory: int(f.memory), Dir: f.dir,
-			Timeout: f.timeout, Progress: progress.show, Say: progress.say(os.Stderr),
+			Timeout: f.timeout, Progress: progress.show, Say: progress.say(cmd.ErrOrStderr()),
 		})
 		progress.end()
 		if ctx.Err() != nil {
-			return errors.New("interrupted before everything was compared")
+			return ctx.Err()
 		}
-		failed = errors.Join(failed, err) // the other databases can still be compared
 		success[db.Name] = 0
 		if r != nil {
 			success[db.Name] = 1
@@ -145,31 +143,26 @@ func (f *reconcileFlags) run(ctx context.Context, out io.Writer, path, name stri
 		if r != nil && !r.Agree {
 			bad.databases = append(bad.databases, fmt.Sprintf("%s (%s)", db.Name, r.Verdict))
 		}
+		if r != nil && !f.json.on {
+			err = errors.Join(err, printResult(cmd.OutOrStdout(), r))
+		}
+		return err
+	})
+	if errors.Is(failed, errInterrupted) {
+		return errors.New("interrupted before everything was compared")
 	}
 	if f.metrics != "" {
 		if err := reconcile.WriteMetrics(f.metrics, results, success); err != nil {
 			return fmt.Errorf("--metrics: %w", err)
 		}
 	}
-	if err := f.print(out, results); err != nil {
+	if err := f.json.print(results); err != nil {
 		return err
 	}
 	if failed == nil && len(bad.databases) > 0 {
 		return bad
 	}
 	return failed
-}
-
-func (f *reconcileFlags) print(out io.Writer, results []*reconcile.Result) error {
-	if f.json.on {
-		return f.json.print(results)
-	}
-	for _, r := range results {
-		if err := printResult(out, r); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func printResult(out io.Writer, r *reconcile.Result) error {

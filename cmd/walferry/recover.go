@@ -30,14 +30,14 @@ func recoverCommand() *cobra.Command {
 			"  walferry recover --from gap-20261130-174500",
 		Args: noArgs,
 	}
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	choiceFlags(cmd)
 	from := cmd.Flags().String("from", "", "publish the rows after the saved checkpoint with this `name`, not after the current one")
 	dryRun := cmd.Flags().Bool("dry-run", false, "change nothing: check the permissions, and count the rows that would be published")
 	_ = cmd.RegisterFlagCompletionFunc("from", savedNames) // it fails only for an unknown flag
 	report := reportFlag(cmd)
 	timeout, out := timeoutFlag(cmd, 0), jsonFlag[*recoverResult](cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, db, err := chosenOne(*path, *name, needsState)
+		cfg, db, err := chosenOne(cmd, needsState)
 		if err != nil {
 			return err
 		}

@@ -32,10 +32,10 @@ func reloadCommand() *cobra.Command {
 		Example: "  walferry reload\n  walferry reload --json",
 		Args:    noArgs,
 	}
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	choiceFlags(cmd)
 	out, timeout := jsonFlag[[]reload.Result](cmd), timeoutFlag(cmd, time.Minute)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, databases, err := chosen(*path, *name, needsInstances)
+		cfg, databases, err := chosen(cmd, needsInstances)
 		if err != nil {
 			return err
 		}

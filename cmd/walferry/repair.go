@@ -41,8 +41,7 @@ func repairCommand() *cobra.Command {
 			"  walferry repair --no-backfill --yes   # after a restore into staging",
 		Args: noArgs,
 	}
-	path := configFlag(cmd)
-	name := databaseFlag(cmd)
+	choiceFlags(cmd)
 	r := &repairing{cmd: cmd, admin: adminFlags(cmd)}
 	cmd.Flags().BoolVar(&r.dryRun, "dry-run", false, "change nothing: only count the rows")
 	cmd.Flags().BoolVar(&r.yes, "yes", false, "do not ask for confirmation; required without a terminal")
@@ -54,36 +53,31 @@ func repairCommand() *cobra.Command {
 		if r.backfill && r.noBackfill {
 			return &usageError{errors.New("choose one of --backfill and --no-backfill")}
 		}
-		cfg, databases, err := chosen(*path, *name, needsState)
+		cfg, databases, err := chosen(cmd, needsState)
 		if err != nil {
 			return err
 		}
-		ctx, stop := untilSignalled(cmd.Context())
-		defer stop()
 		r.cfg = cfg
 		r.canAsk = !out.on && isatty.IsTerminal(os.Stdin.Fd())
+		r.results = []*repair.Result{}
 
-		results, err := r.each(ctx, databases, r.restore)
-		if len(results) == 0 && !errors.Is(err, errInterrupted) { // after a restoration, the bridges of the other databases may not run either
-			intact, failed := r.each(ctx, r.intact, r.publish)
-			results = intact
-			err = errors.Join(err, failed)
+		err = forEach(cmd, databases, noLimit, r.showing(r.restore))
+		if len(r.results) == 0 && !errors.Is(err, errInterrupted) { // after a restoration, the bridges of the other databases may not run either
+			err = errors.Join(err, forEach(cmd, r.intact, noLimit, r.showing(r.publish)))
 		}
 		if errors.Is(err, errInterrupted) {
 			return err
 		}
 		var incomplete error
-		for _, result := range results {
+		for _, result := range r.results {
 			if result.Remaining > 0 {
 				incomplete = fmt.Errorf("database %s: %w, or may have", result.Database, errUnsent)
 			}
 		}
-		return cmp.Or(errors.Join(err, out.print(results)), incomplete)
+		return cmp.Or(errors.Join(err, out.print(r.results)), incomplete)
 	}
 	return cmd
 }
-
-var errInterrupted = errors.New("interrupted")
 
 // repairing is one run of `walferry repair`.
 type repairing struct {
@@ -96,32 +90,30 @@ type repairing struct {
 	timeout              time.Duration
 	canAsk               bool
 
+	results     []*repair.Result
 	intact      []config.Database // those that need no restoration
 	progress    *progress         // of the present database
 	mayHaveSent bool              // for the present database
 }
 
-// each runs a step for each database, also if it fails for one. A step returns no result if it has nothing to do.
-func (r *repairing) each(ctx context.Context, databases []config.Database, step func(context.Context, database.DB) (*repair.Result, error)) ([]*repair.Result, error) {
-	results := []*repair.Result{}
-	var failures error
-	for _, db := range databases {
+// showing adapts a step to forEach: it shows its progress, and keeps its result. A step returns no result if it has nothing to do.
+func (r *repairing) showing(step func(context.Context, database.DB) (*repair.Result, error)) func(context.Context, config.Database) error {
+	return func(ctx context.Context, db config.Database) error {
 		r.progress = newProgress(db.Name)
 		r.mayHaveSent = false
 		result, err := step(ctx, r.progress.options(r.cfg, db))
 		r.progress.end()
 		switch interrupted := err != nil && ctx.Err() != nil; {
 		case interrupted && r.mayHaveSent:
-			return nil, fmt.Errorf("%w: run `walferry repair` again, which may repeat the rows that were published so far", errInterrupted)
+			return fmt.Errorf("%w: run `walferry repair` again, which may repeat the rows that were published so far", errInterrupted)
 		case interrupted:
-			return nil, fmt.Errorf("%w: nothing was published for database %s", errInterrupted, db.Name)
+			return fmt.Errorf("%w: nothing was published", errInterrupted)
 		}
-		failures = errors.Join(failures, err)
 		if result != nil {
-			results = append(results, result)
+			r.results = append(r.results, result)
 		}
+		return err
 	}
-	return results, failures
 }
 
 // restore lets the bridge of a database start again.

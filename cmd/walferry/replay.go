@@ -52,7 +52,7 @@ func replayCommand() *cobra.Command {
 			"  walferry replay --from-lsn 16/B374D848 --to stdout > events.ndjson",
 		Args: noArgs,
 	}
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	choiceFlags(cmd)
 	var f replayFlags
 	f.register(cmd)
 	timeout := timeoutFlag(cmd, 0)
@@ -60,7 +60,7 @@ func replayCommand() *cobra.Command {
 		if err := f.check(cmd); err != nil {
 			return &usageError{err}
 		}
-		cfg, db, err := chosenOne(*path, *name, needsStateIf(!f.table || f.to != "stdout" || f.Request.FromName != "" || f.Request.FromLSN != 0))
+		cfg, db, err := chosenOne(cmd, needsStateIf(!f.table || f.to != "stdout" || f.Request.FromName != "" || f.Request.FromLSN != 0))
 		if err != nil {
 			return err
 		}
@@ -261,7 +261,7 @@ func windowCommand() *cobra.Command {
 		*replay.Window
 	}
 	result := jsonLinesFlag[window](cmd, "database")
-	forDatabases(cmd, func(ctx context.Context, o database.DB, out io.Writer, _ string) error {
+	onCheckpoints(cmd, func(ctx context.Context, o database.DB, out io.Writer, _ string) error {
 		w, err := replay.ReadWindow(ctx, o)
 		if err != nil {
 			return err

@@ -27,12 +27,12 @@ func routeCommand() *cobra.Command {
 		Args: noArgs,
 	}
 	var s sample.Sample
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	choiceFlags(cmd)
 	from := cmd.Flags().String("sample", "", "`file` with the row, - for standard input; required")
 	cmd.Flags().StringVar(&s.Table, "table", "", "the row's `schema.table`; default: the only outbox table")
 	cmd.Flags().StringVar(&s.Prefix, "prefix", "", "the sample is a logical message with this `prefix`")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, db, err := chosenOne(*path, *name, needsNothing)
+		cfg, db, err := chosenOne(cmd, needsNothing)
 		switch {
 		case err != nil:
 			return err
@@ -48,7 +48,7 @@ func routeCommand() *cobra.Command {
 		case "":
 			err = errors.New("name a file, or - for standard input")
 		case "-":
-			if *path == fromStdin {
+			if cmd.Flag("config").Value.String() == fromStdin {
 				return &usageError{errors.New("standard input cannot have both the configuration and the sample")}
 			}
 			s.JSON, err = io.ReadAll(cmd.InOrStdin())

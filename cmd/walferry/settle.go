@@ -20,14 +20,14 @@ func settleCommand() *cobra.Command {
 		Example: "  walferry settle --assume-delivered --database shop",
 		Args:    noArgs,
 	}
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	choiceFlags(cmd)
 	assume := cmd.Flags().Bool("assume-delivered", false, "accept that a row which was never sent may be deleted; required")
 	timeout := cmd.Flags().Duration("timeout", 5*time.Minute, "maximum `duration` of the wait for the running walferry")
 	runWithTranscript(cmd, func(t *transcript, _ []string) error {
 		if !*assume {
 			return &usageError{errors.New("--assume-delivered is required: a row that was never sent may be deleted afterwards")}
 		}
-		cfg, db, err := chosenOne(*path, *name, needsState)
+		cfg, db, err := chosenOne(cmd, needsState)
 		if err != nil {
 			return err
 		}

@@ -29,7 +29,8 @@ func shadowCommand() *cobra.Command {
 			"  walferry shadow --events 1000 --json",
 		Args: noArgs,
 	}
-	path, name, flags := configFlag(cmd), databaseFlag(cmd), cmd.Flags()
+	choiceFlags(cmd)
+	flags := cmd.Flags()
 	o := shadow.Options{Say: func(line string) { printf(cmd.ErrOrStderr(), "%s\n", line) }}
 	flags.StringVar(&o.Prefix, "topic-prefix", "shadow.", "put this `text` before the names of walferry's topics")
 	flags.DurationVar(&o.Duration, "duration", time.Minute, "publish for this `duration`")
@@ -41,7 +42,7 @@ func shadowCommand() *cobra.Command {
 		if o.Duration <= 0 || o.Events <= 0 {
 			return &usageError{errors.New("--duration and --events must be positive")}
 		}
-		cfg, db, err := chosenOne(*path, *name, needsKafkaFor("it compares partitions and records with those of Debezium's outbox router"))
+		cfg, db, err := chosenOne(cmd, needsKafkaFor("it compares partitions and records with those of Debezium's outbox router"))
 		if err != nil {
 			return err
 		}

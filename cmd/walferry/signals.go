@@ -46,9 +46,14 @@ func untilSignalled(parent context.Context) (context.Context, context.CancelFunc
 // within returns a context that ends with the first SIGTERM or SIGINT, or after timeout. A timeout of 0 means no limit.
 func within(cmd *cobra.Command, timeout time.Duration) (context.Context, context.CancelFunc) {
 	ctx, stop := untilSignalled(cmd.Context())
-	if timeout <= 0 {
-		return ctx, stop
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := withLimit(ctx, timeout)
 	return ctx, func() { cancel(); stop() }
+}
+
+// withLimit is context.WithTimeout, except that a timeout of 0 means no limit.
+func withLimit(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if timeout <= 0 {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(ctx, timeout)
 }

@@ -36,12 +36,12 @@ func statusCommand() *cobra.Command {
 		Example: "  walferry status --config walferry.yaml\n  walferry status --json",
 		Args:    noArgs,
 	}
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	choiceFlags(cmd)
 	adminListenFlag(cmd)
 	out, timeout := jsonFlag[[]status.Report](cmd), timeoutFlag(cmd, 30*time.Second)
 	ignoreHalt := cmd.Flags().Bool("ignore-halt", false, "show a halted bridge, but fail only if a slot is lost or cannot be read")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, databases, err := chosen(*path, *name, needsNothing)
+		cfg, databases, err := chosen(cmd, needsNothing)
 		if err != nil {
 			return err
 		}

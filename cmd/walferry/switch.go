@@ -37,7 +37,8 @@ func switchCommand() *cobra.Command {
 			"  walferry switch-to-wal --admin-dsn postgres://postgres@127.0.0.1/",
 		Args: noArgs,
 	}
-	path, name, admin := configFlag(cmd), databaseFlag(cmd), adminFlags(cmd)
+	choiceFlags(cmd)
+	admin := adminFlags(cmd)
 	var o switchover.Options
 	cmd.Flags().StringVar(&o.Publication, "publication", "walferry", "`name` of the publication; it is created if it does not exist")
 	cmd.Flags().BoolVar(&o.WithoutFailover, "slot-without-failover", false, "create the slot as the option slot_without_failover does, for Patroni")
@@ -51,7 +52,7 @@ func switchCommand() *cobra.Command {
 		case o.Timeout <= 0:
 			return &usageError{errors.New("--timeout must be positive")}
 		}
-		cfg, db, err := chosenOne(*path, *name, needsNothing)
+		cfg, db, err := chosenOne(cmd, needsNothing)
 		if err != nil {
 			return err
 		}

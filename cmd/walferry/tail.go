@@ -24,7 +24,7 @@ func tailCommand() *cobra.Command {
 			"  walferry tail --since 10m --count 100 --json",
 		Args: noArgs,
 	}
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	choiceFlags(cmd)
 	var o tail.Options
 	cmd.Flags().StringSliceVar(&o.Topics, "topic", nil, "only events of these `topics`; * stands for any text")
 	key := keyFlag(cmd, "only events with this `key`")
@@ -35,7 +35,7 @@ func tailCommand() *cobra.Command {
 		if o.Since, err = timeFlag("--since", *since, time.Now()); err != nil {
 			return &usageError{err}
 		}
-		cfg, db, err := chosenOne(*path, *name, needsNothing)
+		cfg, db, err := chosenOne(cmd, needsNothing)
 		if err != nil {
 			return err
 		}
