@@ -4,7 +4,7 @@
 //   - All databases share one partition, and a read_committed consumer waits for any open transaction in it. So contents reads uncommitted, and
 //     applies the markers itself. A marker ends all that its producer has open there, not only its last transaction.
 //   - Brokers may leave a transaction open in a partition, and the producer's next marker ends it, whatever that says. See kafka20734.go.
-//   - If a partition has lost all its records, kgo becomes another producer, which aborts the earlier events. See Store.sameProducer.
+//   - If a commit gets no answer, kgo repeats it without end, and refuses an abort. So a Store writes nothing after an error: the next one reads the result.
 //   - kgo may abort the first transaction to a new topic, and report success. So Store.write calls AbortBufferedRecords before EndTransaction.
 //   - While brokers refuse connections, kgo retries AddPartitionsToTxn without a pause and without end. So each Store.Write has a time limit.
 package kafkastore

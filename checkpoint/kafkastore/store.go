@@ -179,7 +179,7 @@ func (s *Store) write(ctx context.Context, values map[string][]byte) error {
 			return kafka.WithCause(ctx, err)
 		}
 	}
-	// The client may send records to a new topic before it has stored the topic's partitions (storePartitionsUpdate of franz-go 1.22.2).
+	// The client may send records to a new topic before it has stored the topic's partitions (storePartitionsUpdate of franz-go 1.22.5).
 	// EndTransaction would not see these records: it would abort the transaction and return nil. AbortBufferedRecords waits for the lock of
 	// that update. It aborts nothing, because no record is buffered any more.
 	err := s.Client.AbortBufferedRecords(ctx)
@@ -212,7 +212,8 @@ func (s *Store) produce(ctx context.Context, values map[string][]byte) error {
 			failed, s.last = cmp.Or(failed, err), r.Offset
 		})
 	}
-	if err := s.Client.Flush(ctx); err != nil {
+	// Flush does not wait for a record that the client has refused because ctx had ended.
+	if err := cmp.Or(s.Client.Flush(ctx), ctx.Err()); err != nil {
 		return err
 	}
 	if failed == nil && s.unfinished != nil {
@@ -244,8 +245,8 @@ func (s *Store) begin(ctx context.Context) (err error) {
 	return err
 }
 
-// sameProducer fails if the producer ID or epoch has changed during the transaction, which means that the brokers aborted its earlier records. kgo
-// silently changes them when a partition has lost all of its records (sink.go, handleReqRespBatch).
+// sameProducer fails if the producer ID or epoch has changed during the transaction, which means that the brokers aborted its earlier records.
+// EndTransaction would commit the later ones all the same.
 func (s *Store) sameProducer(ctx context.Context) error {
 	id, epoch, err := s.Client.ProducerID(ctx)
 	if err == nil && (id != s.producerID || epoch != s.epoch) {

@@ -35,8 +35,8 @@ func TestWhatCannotBeSettledCommitsNothing(t *testing.T) {
 	})
 }
 
-// If the client becomes another producer in the middle of a transaction, the events that it published before are lost. kgo does that without
-// an error if a broker has forgotten the producer, because all of its records in a partition were deleted.
+// If the client becomes another producer in the middle of a transaction, the events that it published before are lost. So it must not continue
+// if a broker has forgotten the producer, because all of its records in a partition were deleted.
 func TestEventsOfAFormerProducerAreNotCovered(t *testing.T) {
 	onCheckpoints(t, func(t *testing.T, r *checkpointRig) {
 		cfg, _ := r.config()
@@ -55,11 +55,11 @@ func TestEventsOfAFormerProducerAreNotCovered(t *testing.T) {
 		r.kafka.ControlKey(int16(kmsg.Produce), func(request kmsg.Request) (kmsg.Response, error, bool) {
 			return refusal.Of(request.(*kmsg.ProduceRequest), kerr.UnknownProducerID.Code, 1000), nil, true // all before 1000 is deleted
 		})
-		if err := publish(); err != nil {
-			t.Fatalf("kgo did not continue as another producer: %v", err)
+		if err := publish(); !errors.Is(err, kerr.UnknownProducerID) {
+			t.Fatalf("the event: got %v, want %v", err, kerr.UnknownProducerID)
 		}
-		if err := c.Write(t.Context(), one("2")); !errors.Is(err, kerr.TransactionAbortable) {
-			t.Errorf("got %v, want %v", err, kerr.TransactionAbortable)
+		if err := c.Write(t.Context(), one("2")); !errors.Is(err, kerr.UnknownProducerID) {
+			t.Errorf("the checkpoint: got %v, want %v", err, kerr.UnknownProducerID)
 		}
 		c.Close()
 		r.holds(one("1"))

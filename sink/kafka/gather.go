@@ -180,7 +180,7 @@ func (k *Sink) createWhenDue(ctx context.Context, g *gathering) {
 	g.records = nil
 	g.err = k.createGathered(ctx, g)
 	for g.err == nil && len(records) > 0 {
-		k.client.Produce(ctx, &records[0].Record, records[0].promise)
+		k.send(ctx, records[0])
 		records = records[1:]
 		g.err = k.Failed()
 	}
@@ -215,16 +215,12 @@ func (k *Sink) createGathered(ctx context.Context, g *gathering) error {
 	return k.Failed()
 }
 
-// abandon fails records that the client never got. Their callbacks must not run beside those of other records, so they run in the callback of a
-// record without a topic, which the client fails at once.
+// abandon fails records that the client never got.
 func (k *Sink) abandon(ctx context.Context, records []*record, cause error) {
 	err := fmt.Errorf("%w: %s", errNotCreated, cause.Error()) // not wrapped, because the cause may belong to another event
-	finished := make(chan struct{})
-	k.client.Produce(ctx, &kgo.Record{}, func(*kgo.Record, error) {
+	k.afterCallbacks(ctx, func() {
 		for _, r := range records {
 			k.finish(r, err)
 		}
-		close(finished)
 	})
-	<-finished
 }

@@ -153,7 +153,27 @@ func (k *Sink) produce(ctx context.Context, r *record) {
 	if r.topic.awaits.Load() != nil && k.hold(ctx, r) {
 		return
 	}
+	k.send(ctx, r)
+}
+
+// send hands r to the client. If ctx has ended, the client fails r without buffering it, and its Flush does not wait for such a record. So send
+// waits for the failure, or else Flush could report success, and a later record could overtake r.
+func (k *Sink) send(ctx context.Context, r *record) {
 	k.client.Produce(ctx, &r.Record, r.promise)
+	if ctx.Err() != nil {
+		k.afterCallbacks(ctx, func() {})
+	}
+}
+
+// afterCallbacks runs f after the callbacks that are due, and not beside any other. It uses the callback of a record without a topic, which the
+// client fails at once.
+func (k *Sink) afterCallbacks(ctx context.Context, f func()) {
+	finished := make(chan struct{})
+	k.client.Produce(ctx, &kgo.Record{}, func(*kgo.Record, error) {
+		f()
+		close(finished)
+	})
+	<-finished
 }
 
 // fill makes r the record of ev, and checks that its topic exists, or is gathered, and accepts it.

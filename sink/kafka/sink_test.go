@@ -262,3 +262,23 @@ func TestOpenFailsWithoutBrokers(t *testing.T) {
 		t.Error("opened without a broker")
 	}
 }
+
+// The client does not buffer a record whose context has ended, so its Flush does not wait for that record's callback.
+func TestNothingFollowsAnEventWhoseContextHasEnded(t *testing.T) {
+	k := open(t, testConfig(cluster(t)))
+	publish := func(ctx context.Context) error { return k.Publish(ctx, orderEvent(), time.Now(), func(error) {}) }
+	if err := errors.Join(publish(t.Context()), k.Flush(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := publish(ended); err != nil {
+		t.Fatal(err)
+	}
+	if err := publish(t.Context()); !errors.Is(err, context.Canceled) {
+		t.Errorf("the next event: got %v, want the failure of the one before it", err)
+	}
+	if err := k.Flush(t.Context()); !errors.Is(err, context.Canceled) {
+		t.Errorf("Flush: got %v, want that failure too", err)
+	}
+}
