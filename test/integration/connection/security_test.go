@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/walferry/walferry/bridge"
@@ -131,6 +132,20 @@ func TestPostgresOverTLS(t *testing.T) {
 			test.want(w)
 		})
 	}
+	t.Run("each host of the DSN gets the client certificate", func(t *testing.T) {
+		tlsOn(t, pg, ca.Server(), ca)
+		db := worldOf.Cfg.Databases[0]
+		db.DSN = dsn("certified", full+certified(ca.Client("certified")))
+		all, err := db.ConnConfig()
+		if err != nil {
+			t.Fatal(err)
+		}
+		conn, err := pgx.ConnectConfig(t.Context(), config.EachHost(all)[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		conn.Close(t.Context())
+	})
 	t.Run("both connections are encrypted", func(t *testing.T) {
 		tlsOn(t, pg, ca.Server(), ca)
 		w := worldOf.In(t)
