@@ -53,7 +53,9 @@ func TestAlertsSayWhatToDo(t *testing.T) {
 // TestAlertsUseExistingMetrics: an alert on a metric that nobody reports never fires.
 func TestAlertsUseExistingMetrics(t *testing.T) {
 	// These are of the process. Tests of the binary read them.
-	known := metricNames{"walferry_config_last_reload_successful": true, "walferry_prune_failed": true, "walferry_prune_kept_rows": true}
+	known := metricNames{
+		"walferry_config_last_reload_successful": true, "walferry_prune_failed": true, "walferry_prune_kept_rows": true, "walferry_leftover_slot_bytes": true,
+	}
 	bridge.NewMetrics(known, "", "")
 	used := regexp.MustCompile(`walferry_\w+`)
 	for _, a := range alerts(t) {

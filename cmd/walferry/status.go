@@ -179,6 +179,9 @@ func printReports(out io.Writer, reports []status.Report) error {
 			printf(w, "  dead letters\t%s open\t%s\n", humanize.Comma(u.DeadLetters), plural.Sprintf("%d parked key{|s}", u.ParkedKeys))
 		}
 		printUpkeep(w, r)
+		for _, l := range r.Leftovers {
+			printf(w, "  leftover\t%s\n", l)
+		}
 		for _, e := range r.Errors {
 			printf(w, "  problem\t%s\n", e)
 		}

@@ -381,3 +381,13 @@ tests:
     promql_expr_test:
       - {eval_time: 5m, expr: 'count by (job) (ALERTS{alertname="WalferryReloadFailed",alertstate="firing"})', exp_samples: []}
       - {eval_time: 7m, expr: 'count by (job) (ALERTS{alertname="WalferryReloadFailed",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: a slot is left behind across a takeover, and another one moves now and then
+    interval: 1m
+    input_series:
+      - {series: 'walferry_leftover_slot_bytes{job="prod",instance="a",database="shop",slot="partner"}', values: 100+100x30 stale}
+      - {series: 'walferry_leftover_slot_bytes{job="prod",instance="b",database="shop",slot="partner"}', values: _x32 4000+100x40}
+      - {series: 'walferry_leftover_slot_bytes{job="prod",instance="b",database="shop",slot="batch"}', values: 100x40 stale _x4 100x30}
+    promql_expr_test:
+      - {eval_time: 59m, expr: 'count by (slot) (ALERTS{alertname="WalferryLeftoverSlot",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 61m, expr: 'count by (slot) (ALERTS{alertname="WalferryLeftoverSlot",alertstate="firing"})', exp_samples: [{labels: '{slot="partner"}', value: 1}]}

@@ -1,6 +1,13 @@
 package config
 
-import "github.com/dustin/go-humanize"
+import (
+	"strings"
+
+	"github.com/dustin/go-humanize"
+)
+
+// MainSlot is the inverse of Database.RetentionName. It returns other names as they are.
+func MainSlot(name string) string { return strings.TrimSuffix(name, retentionSuffix) }
 
 // RetainSlack returns after how many bytes of new WAL the retention slot is advanced, at the latest.
 func RetainSlack(r Retain) int64 { return int64(r.MaxBytes) / 8 }

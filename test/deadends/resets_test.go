@@ -109,7 +109,7 @@ func TestNoAdviceTouchesTheSlotOfAnotherDatabase(t *testing.T) {
 	for _, line := range []string{"repair --yes", "status"} {
 		second.Do(1, line, "belongs to database", "correct the database in the DSN")
 	}
-	if strings.Contains(second.Said(), "pg_drop_replication_slot") {
+	if strings.Contains(second.Said(), "pg_drop_replication_slot('"+first.Name) {
 		t.Errorf("a command advises to drop the slot:\n%s", second.Said())
 	}
 }

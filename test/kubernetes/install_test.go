@@ -54,7 +54,7 @@ func TestASlotThatAnUninstallHasLeftCanBeDropped(t *testing.T) {
 
 	u.deploy("--set replicas=0,init.enabled=false")
 	u.run(u.manual("kubectl create job"))
-	u.runInTerminal(u.manual("walferry drop"), "dropped slot", "uninstalled")
+	u.runInTerminal(u.manual("helm uninstall"), "dropped slot", "uninstalled")
 	u.expectNoSlot()
 }
 

@@ -182,6 +182,17 @@ func (l *List) Has(reader string) bool {
 	return slices.ContainsFunc(l.entries, func(e Entry) bool { return e.Reader == reader })
 }
 
+// Except returns the names of the readers that are none of these databases.
+func (l *List) Except(databases []config.Database) (names []string) {
+	for _, e := range l.entries {
+		isGiven := slices.ContainsFunc(databases, func(db config.Database) bool { return NameOf(&db) == e.Reader })
+		if !isGiven && e.Reader != l.self && e.Reader != l.former {
+			names = append(names, e.Reader)
+		}
+	}
+	return slices.Compact(names)
+}
+
 // Releases reports whether the reader no longer needs the rows of a transaction in a table or partition.
 func (r *Release) Releases(relation uint32, xid uint64) bool {
 	_, judged := slices.BinarySearch(r.Parts, relation)

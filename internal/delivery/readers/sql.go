@@ -57,6 +57,11 @@ func RegisterSQL(db *config.Database) (sql string) {
 	return sql
 }
 
+// deleteSQL removes the entries of a reader.
+func deleteSQL(reader string) string {
+	return "DELETE FROM " + tableName + " WHERE reader = " + replication.QuoteLiteral(reader)
+}
+
 // ExistsSQL is true if the table exists. It needs no right.
 const ExistsSQL = `exists (select from pg_catalog.pg_tables where schemaname = 'walferry_readers' and tablename = 'tables')`
 

@@ -41,6 +41,7 @@ type Daemon struct {
 	o           Options
 	reloads     reloadMetrics
 	pruneGauges pruneGauges
+	leftovers   *prometheus.GaugeVec
 	ended       chan struct{} // signals that a bridge has ended
 	closeAdmin  func()
 	running     sync.WaitGroup // the bridges, and the guards of those that have failed
@@ -65,6 +66,7 @@ func Open(ctx context.Context, cfg *config.Config, o Options) (d *Daemon, err er
 	d = &Daemon{first: cfg, o: o, reloads: newReloadMetrics(registry), ended: make(chan struct{}, 1)}
 	d.process, d.asked, d.obeyed = instance.ThisProcess(o.Version, cfg.Admin.Listen), make(chan request), map[string]string{}
 	d.pruneGauges = newPruneGauges(registry)
+	d.leftovers = newLeftoverGauge(registry)
 	for _, db := range cfg.Databases {
 		d.members = append(d.members, d.newMember(cfg, db, true))
 	}

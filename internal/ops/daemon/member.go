@@ -47,7 +47,7 @@ func (d *Daemon) newMember(cfg *config.Config, db config.Database, first bool) *
 	b.Options = options
 	b.AcceptGap, b.AdoptSlot, b.Databases = first && d.o.Bridge.AcceptGap, first && b.AdoptSlot, len(cfg.Databases)
 	m := &member{cfg: cfg, db: db, bridge: bridge.New(b), stop: func() {}, ended: make(chan struct{})}
-	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.entries, d.pruneGauges)
+	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.entries, d.pruneGauges, d.leftovers)
 	m.presence = d.newPresence(m, options)
 	return m
 }

@@ -57,6 +57,7 @@ func TestReference(t *testing.T) {
 	bridge.NewMetrics(&m, "", "")
 	newReloadMetrics(&m)
 	newPruneGauges(&m)
+	newLeftoverGauge(&m)
 	slices.Sort(m.rows)
 
 	var states []string

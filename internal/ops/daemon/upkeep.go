@@ -32,6 +32,9 @@ type upkeep struct {
 	entries func() []config.Database // of the process
 	gauges  pruneGauges
 	pruned  atomic.Pointer[monitor.Pruned]
+	// leftovers runs among the other tasks, so that it adds no connection to theirs.
+	leftovers leftoverWatch
+	searching schedule
 	// withdrawn says that other readers wait for a new release.
 	withdrawn atomic.Bool
 
@@ -89,13 +92,15 @@ func (s *schedule) run(task func() error) {
 	s.next = time.Now().Add(max(s.pause, rest))
 }
 
-func newUpkeep(db database.DB, status func() bridge.Status, entries func() []config.Database, gauges pruneGauges) *upkeep {
+func newUpkeep(db database.DB, status func() bridge.Status, entries func() []config.Database, gauges pruneGauges, leftovers *prometheus.GaugeVec) *upkeep {
 	u := &upkeep{
 		status: status, entries: entries, gauges: gauges,
 		whole:     schedule{every: time.Hour, rest: 200},
 		recent:    schedule{every: recentEvery, pause: recentEvery, rest: 1},
 		pruning:   schedule{every: min(db.Database.Keep, time.Hour), rest: 4},
 		releasing: schedule{every: recentEvery, rest: 10},
+		searching: schedule{every: recentEvery},
+		leftovers: leftoverWatch{gauge: leftovers, database: db.Database.Name},
 	}
 	settings := db.Settings
 	settings.DialPostgres = u.dial
@@ -106,11 +111,11 @@ func newUpkeep(db database.DB, status func() bridge.Status, entries func() []con
 // run works until ctx ends.
 func (u *upkeep) run(ctx context.Context) error {
 	audits, prunes := u.db.Database.Audit, u.db.Database.Keep > 0
+	defer u.leftovers.forget()
 	defer u.forgetPruned()
 	defer wait.Background(ctx, func(error) {}, u.watchDoubts)()
 	hasTables := len(u.db.Database.Outbox)+len(u.db.Database.Patterns) > 0
-	hasWork := audits || prunes || hasTables
-	for ; hasWork && ctx.Err() == nil; wait.For(ctx, time.Second) {
+	for ; ctx.Err() == nil; wait.For(ctx, time.Second) {
 		s := u.status()
 		if s.Lost != u.lost { // the totals are withdrawn
 			u.lost, u.whole.pause, u.whole.next = s.Lost, 0, time.Now().Add(firstPause)
@@ -118,10 +123,14 @@ func (u *upkeep) run(ctx context.Context) error {
 		switch {
 		case s.State == bridge.OnStandby:
 			u.forgetPruned()
+			u.leftovers.forget()
+			u.searching.next = time.Time{}
 		case s.State != bridge.Streaming:
 		case u.withdrawn.Swap(false):
 			u.releasing.pause = 0
 			u.releasing.next = time.Time{}
+		case u.searching.due():
+			u.searching.run(func() error { return u.leftovers.check(ctx, u.db, u.entries()) })
 		case hasTables && u.releasing.due():
 			u.releasing.run(func() error { return u.release(ctx) })
 		case prunes && u.pruning.due() && (!audits || u.pruning.next.Before(u.whole.next)):

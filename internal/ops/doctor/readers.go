@@ -8,9 +8,25 @@ import (
 	"github.com/walferry/walferry/internal/lib/finding"
 )
 
-// checkReaders reports the other deployments that read the outbox tables, and those that are not registered.
+// checkLeftovers reports the slots that the configuration has left behind, and returns them.
+func (p *postgres) checkLeftovers(ctx context.Context) []readers.Leftover {
+	db := &p.DB.Database
+	leftovers, err := readers.Leftovers(ctx, p.Conn, db, p.DB.Entries)
+	if err != nil {
+		p.Add(finding.Note, "leftover slot", "unknown: "+finding.Line(err), "a slot that nobody reads fills the disk")
+	}
+	for _, l := range leftovers {
+		if checkedBySource := l.Slots[0] == db.RetentionName(); !checkedBySource {
+			p.List = append(p.List, l.Finding())
+		}
+	}
+	return leftovers
+}
+
+// checkReaders reports leftover slots, the other deployments that read the outbox tables, and those that are not registered.
 func (p *postgres) checkReaders(ctx context.Context) {
 	const name = "readers"
+	leftovers := p.checkLeftovers(ctx)
 	if len(p.DB.Database.Outbox) == 0 {
 		return
 	}
@@ -32,6 +48,9 @@ func (p *postgres) checkReaders(ctx context.Context) {
 	others = slices.Compact(others)
 	if len(others) > 0 {
 		p.OK(name, "rows are deleted only after these other readers have passed them: %s", finding.Some(others))
+		if slices.ContainsFunc(leftovers, func(l readers.Leftover) bool { return slices.ContainsFunc(others, l.IsReader) }) {
+			p.Regrade(finding.Note)
+		}
 	}
 	if len(unlisted) > 0 {
 		p.Add(finding.Warning, name, "these other readers of the outbox tables are not registered: "+finding.Some(unlisted),

@@ -38,7 +38,7 @@ func Drop(ctx context.Context, o database.DB, tables bool, agree func([]string) 
 		})
 		return err
 	}
-	steps := []func(context.Context) error{d.connect, findSource, d.findCheckpoints, d.findBorder, d.findReader}
+	steps := []func(context.Context) error{d.connect, findSource, d.findCheckpoints, d.findBorder, d.findReader, d.noteOthers}
 	if tables {
 		steps = append(steps, d.findTables, d.findStateTables)
 	}

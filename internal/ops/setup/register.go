@@ -3,6 +3,7 @@ package setup
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
@@ -70,4 +71,27 @@ func (d *dropping) findReader(ctx context.Context) error {
 		d.did("its entry in schema walferry_readers stays, and keeps another walferry from deleting rows: run this again with --admin-dsn")
 	}
 	return err
+}
+
+// noteOthers names the slots and the readers that stay although the configuration does not have them. After an uninstall, nothing else would.
+func (d *dropping) noteOthers(ctx context.Context) error {
+	leftovers, err := readers.Leftovers(ctx, d.owner, &d.Database, d.Entries)
+	if err != nil {
+		return err
+	}
+	list, err := readers.Read(ctx, d.owner, &d.Database)
+	if err != nil {
+		return err
+	}
+	others := list.Except(d.Neighbours())
+	for _, l := range leftovers {
+		others = slices.DeleteFunc(others, l.IsReader)
+		if isDroppedNow := l.Slots[0] == d.Database.RetentionName(); !isDroppedNow {
+			d.did("warning: " + l.String())
+		}
+	}
+	for _, reader := range others {
+		d.did(reader + " stays: it is a reader of this database that the configuration does not have")
+	}
+	return nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/admin"
@@ -43,6 +44,9 @@ type Report struct {
 	Instances instance.List `json:"instances,omitempty"`
 	Unlisted  string        `json:"instances_unknown,omitempty"` // why some may be missing
 	Warnings  []string      `json:"warnings,omitempty"`          // about the instances
+
+	// Leftovers are the inactive slots of walferry's that the configuration does not have.
+	Leftovers []readers.Leftover `json:"leftover_slots,omitempty"`
 
 	// AtMost says that Behind includes the time since the leader's last sign of life.
 	AtMost bool `json:"-"`
@@ -87,6 +91,7 @@ func (v *View) report(ctx context.Context, local Local, version string) Report {
 		r.Warnings = append(r.Warnings, instance.Sentence(f))
 	}
 	r.judge(ctx, v)
+	r.findLeftovers(ctx, v)
 	r.Audit = database.PeekAudit(ctx, v.DB)
 	if r.Audit == nil && r.Bridge != nil {
 		r.Audit = r.Bridge.Audit

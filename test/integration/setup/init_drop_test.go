@@ -73,7 +73,7 @@ func TestDropUndoesInit(t *testing.T) {
 		left("0 0")
 		w.Exec("CREATE ROLE " + role + " LOGIN REPLICATION")
 		stdout, _ = world.Walferry(t, "drop", "--yes", "--tables", "--config", path).Exit(0)
-		if stdout != "shop: there is nothing to drop\n" {
+		if !strings.HasSuffix(stdout, "shop: there is nothing to drop\n") { // it may name the slots of other tests first
 			t.Errorf("the second drop says %s", stdout)
 		}
 	})

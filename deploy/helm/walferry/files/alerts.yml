@@ -242,6 +242,19 @@ groups:
             If walferry_slot_confirmed_lag_bytes is large too, see WalferryNotDelivering. If it is small, a long transaction
             holds restart_lsn back: `walferry status` names it. Drop the slot only to save the server: events whose rows are deleted are then lost.
 
+      - alert: WalferryLeftoverSlot
+        # By slot, because each database of a server reports it. The range bridges a restart or a takeover.
+        expr: max by (cluster, namespace, job, slot) (last_over_time(walferry_leftover_slot_bytes[2m]))
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "slot {{ $labels.slot }} has not moved for an hour, and keeps {{ $value | humanize1024 }}B of WAL"
+          description: The slot is not in the configuration, and nobody reads it. Its WAL fills the disk of Postgres.
+          runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryleftoverslot
+          runbook: >-
+            Its owner may only be paused or stopped, and dropping the slot loses that owner's events.
+            If it was given up, `walferry status` has the SQL that removes it.
+
       - alert: WalferrySlotAtRisk
         expr: max by (cluster, namespace, job, database, status) (walferry_slot_wal_status{status=~"extended|unreserved"}) == 1
         for: 5m
