@@ -49,7 +49,7 @@ func auditCommand() *cobra.Command {
 		}
 		results, audited := []auditResult{}, false
 		err = forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
-			o.DB, o.Say = options(cfg, db), func(line string) { printf(cmd.ErrOrStderr(), "%s: %s\n", db.Name, line) }
+			o.DB, o.Say = options(cfg, db), func(line string) { printf(textErr(cmd), "%s: %s\n", db.Name, line) }
 			if !db.Audit {
 				o.Say("not audited: the audit is off")
 				return nil
@@ -59,27 +59,24 @@ func auditCommand() *cobra.Command {
 			if report != nil {
 				results = append(results, auditResult{db.Name, report})
 			}
+			if report != nil && !out.on {
+				printAudit(textOut(cmd), db.Name, report)
+			}
 			return failed
 		})
 		if !audited && err == nil {
 			return &configError{errors.New("this needs `audit: true` for the database (hint: add it, run `walferry init`, and reload `walferry run`)")}
 		}
-		if out.on {
-			err = errors.Join(err, out.print(results))
-		} else {
-			printAudits(cmd.OutOrStdout(), results)
-		}
-		return auditError(results, err)
+		return auditError(results, errors.Join(err, out.print(results)))
 	}
 	return cmd
 }
 
-func printAudits(w io.Writer, results []auditResult) {
-	for _, r := range results {
-		printf(w, "%s: %s\n", r.Database, r.Report)
-		for _, line := range r.Details() {
-			printf(w, "%s: %s\n", r.Database, line)
-		}
+func printAudit(w io.Writer, database string, r *audit.Report) {
+	say := sayTo(w, database)
+	say(r.String())
+	for _, line := range r.Details() {
+		say(line)
 	}
 }
 

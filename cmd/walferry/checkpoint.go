@@ -181,7 +181,7 @@ func onCheckpoints(cmd *cobra.Command, do func(ctx context.Context, o database.D
 			case refused == nil:
 				return do(ctx, options(cfg, db), textOut(cmd), strings.Join(args, ""))
 			case someStream:
-				printf(cmd.ErrOrStderr(), "left out: %v\n", refused)
+				printf(textErr(cmd), "left out: %v\n", refused)
 				return nil
 			default:
 				return refused

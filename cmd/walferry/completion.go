@@ -14,7 +14,7 @@ import (
 
 // databaseNames returns the names of the configured databases, for shell completion.
 func databaseNames(cmd *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
-	cfg, err := loadConfig(cmd.Flag("config").Value.String())
+	cfg, err := loadConfig(cmd)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
 	}

@@ -28,12 +28,12 @@ func configCommand() *cobra.Command {
 	}
 	path, out := configFlag(validate), jsonFlag[validation](validate)
 	validate.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, err := loadConfig(*path)
+		cfg, err := loadConfig(cmd)
 		if err != nil {
 			return cmp.Or(err, out.print(validation{Error: err.Error()}))
 		}
 		for _, w := range cfg.Warnings() {
-			printf(cmd.ErrOrStderr(), "warning: %s\n", w)
+			printf(textErr(cmd), "warning: %s\n", w)
 		}
 		printf(textOut(cmd), "%s is valid: %s\n", sourceName(*path), plural.Sprintf("%d database{|s}", len(cfg.Databases)))
 		return out.print(validation{Valid: true, Warnings: cfg.Warnings()})

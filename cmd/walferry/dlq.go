@@ -90,8 +90,8 @@ func dlqAddCommand() *cobra.Command {
 		case n.ID != "":
 			printf(textOut(cmd), "%s: to publish it after all, INSERT a correct copy of the row with id %q\n", db.Name, n.ID)
 		}
-		printf(textOut(cmd), "%s: the dead letter stays open until it is retried. If a copy replaces it, or it is not needed: %s%s\n",
-			db.Name, quote.Command("walferry dlq discard --database %s %s", db.Name, at), sameConfig(cmd))
+		printf(textOut(cmd), "%s: the dead letter stays open until it is retried. If a copy replaces it, or it is not needed: %s\n",
+			db.Name, advisorOf(cmd).target(db.Name).Command(quote.Command("walferry dlq discard --database %s %s", db.Name, at)))
 		return out.print(decision{db.Name, n})
 	})
 	return cmd

@@ -111,7 +111,7 @@ func (f retryFlags) run(cmd *cobra.Command, discard []string, do retryFunc) (r d
 		return r, bridge.Explain(db.Name, err)
 	}
 	if db.ParksKeys() {
-		printf(cmd.ErrOrStderr(), "%s: waiting for the running bridge, because of park_keys\n", db.Name)
+		printf(textErr(cmd), "%s: waiting for the running bridge, because of park_keys\n", db.Name)
 	}
 	if r, err = do(ctx, o, positions); err != nil {
 		return r, bridge.Explain(db.Name, err)

@@ -50,7 +50,7 @@ func dlqShowCommand() *cobra.Command {
 		}
 		all := []*shownEvents{}
 		err = forEach(cmd, databases, *timeout, func(ctx context.Context, db config.Database) error {
-			w := cmd.OutOrStdout()
+			w := textOut(cmd)
 			if out.on {
 				w = io.Discard
 			}

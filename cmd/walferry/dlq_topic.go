@@ -68,7 +68,7 @@ func dlqListCommand() *cobra.Command {
 			return nil
 		})
 		if len(places) > 0 {
-			printf(cmd.ErrOrStderr(), "dead letters in %s: %d\n", strings.Join(places, " and "), n)
+			printf(textErr(cmd), "dead letters in %s: %d\n", strings.Join(places, " and "), n)
 		}
 		return failures
 	}
@@ -182,7 +182,7 @@ func dlqReplayCommand() *cobra.Command {
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
 		r, err := dlq.Replay(ctx, o, args[0], *group, func(origin string) {
-			printf(cmd.ErrOrStderr(), "not sent: the dead letter from %s\n", origin)
+			printf(textErr(cmd), "not sent: the dead letter from %s\n", origin)
 		})
 		if err == nil || r.Sent > 0 {
 			printf(textOut(cmd), "dead letters of group %s: %d sent to %s, %d replayed earlier\n", *group, r.Sent, letterPlace(o, r.Topic), r.Earlier)

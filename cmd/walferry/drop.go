@@ -94,7 +94,7 @@ func dropCommand() *cobra.Command {
 func notRunning(cfg *config.Config, db config.Database) error {
 	running, _ := status.Running(cfg.Admin.Listen) // an error is taken to mean that no walferry runs at that address
 	if slices.ContainsFunc(running, func(s bridge.Status) bool { return s.Database == db.Name && s.Slot == db.Slot }) {
-		return fmt.Errorf("database %s: `walferry run` is running, and answers at %s: stop it first", db.Name, cfg.Admin.Listen)
+		return fmt.Errorf("database %s: walferry is running, and answers at %s: stop it first", db.Name, cfg.Admin.Listen)
 	}
 	return nil
 }

@@ -75,7 +75,11 @@ func TestAConfigurationFromStandardInput(t *testing.T) {
 	defer func(before *os.File) { os.Stdin = before; file.Close() }(os.Stdin)
 	os.Stdin = file
 	walferry(t, "config", "validate", "-c", "-").exits(0).says("standard input is valid")
-	if _, err := reloader("-", needsNothing, false)(); err == nil || !strings.Contains(err.Error(), "only a file can be read again") {
+	cmd := runCommand()
+	if err := cmd.ParseFlags([]string{"--config", "-"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := reloader(cmd, needsNothing, false)(); err == nil || !strings.Contains(err.Error(), "only a file can be read again") {
 		t.Errorf("a reload: got %v, want a refusal", err)
 	}
 }

@@ -63,7 +63,7 @@ func findCommand() *cobra.Command {
 			}
 			reports = append(reports, report)
 			if !out.on {
-				printFound(cmd.OutOrStdout(), report, o.Broker.Traits().Sequenced)
+				printFound(textOut(cmd), report, o.Broker.Traits().Sequenced)
 			}
 			return nil
 		})

@@ -55,10 +55,13 @@ func (j *jsonOutput[T]) line(v T) error {
 // textOut returns where cmd prints for people. With --json, that is standard error.
 func textOut(cmd *cobra.Command) io.Writer {
 	if on, _ := cmd.Flags().GetBool("json"); on { // false without that flag
-		return cmd.ErrOrStderr()
+		return textErr(cmd)
 	}
-	return cmd.OutOrStdout()
+	return advisorOf(cmd).text(cmd.OutOrStdout(), "")
 }
+
+// textErr returns standard error, for text that people read.
+func textErr(cmd *cobra.Command) io.Writer { return advisorOf(cmd).text(cmd.ErrOrStderr(), "") }
 
 // sayTo returns a function that prints a line about a database.
 func sayTo(w io.Writer, database string) func(string) {

@@ -14,12 +14,12 @@ func healthcheckCommand() *cobra.Command {
 			"  walferry healthcheck --url http://127.0.0.1:9400/readyz",
 		Args: noArgs,
 	}
-	path := configFlag(cmd)
+	configFlag(cmd)
 	url := cmd.Flags().String("url", "", "`URL` to ask; default /healthz on the configured admin.listen")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		target := *url
 		if target == "" {
-			cfg, err := loadConfig(*path)
+			cfg, err := loadConfig(cmd)
 			if err != nil {
 				return err
 			}

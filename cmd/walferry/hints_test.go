@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/lib/hint"
 )
 
 // unknownText stands for a part of a message that is computed.
@@ -145,6 +146,19 @@ func TestTheCommandLineAcceptsEachNextStep(t *testing.T) {
 		}
 		if err != nil || !cmd.Runnable() || cmd.Flag("config").Value.String() != "my file.yaml" {
 			t.Errorf("%s: %v", step.Line(), err)
+		}
+	}
+}
+
+func TestAdviceGetsTheFlagsThatItsCommandHas(t *testing.T) {
+	for _, cmd := range allCommands(rootCommand()) {
+		line := hint.Target{File: "my.yaml", Database: "shop"}.Command(cmd.CommandPath())
+		writesTheFile := nameOf(cmd) == "config new" || nameOf(cmd) == "config from-debezium"
+		for _, flag := range []string{"config", "database"} {
+			want := cmd.Flag(flag) != nil && !writesTheFile
+			if got := strings.Contains(line, "--"+flag); got != want {
+				t.Errorf("got `%s`, want --%s: %t", line, flag, want)
+			}
 		}
 	}
 }

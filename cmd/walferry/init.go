@@ -17,7 +17,6 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
 )
@@ -146,10 +145,11 @@ func printSQL(cmd *cobra.Command, cfg *config.Config, databases []config.Databas
 func printNextSteps(cmd *cobra.Command, hasSlots bool) {
 	printf(textOut(cmd), "\n")
 	if hasSlots {
-		printf(textOut(cmd), "From now on Postgres keeps its WAL until walferry has published it. `walferry drop%s` ends that. ", sameConfig(cmd))
+		printf(textOut(cmd), "From now on Postgres keeps its WAL until walferry has published it. `walferry drop` ends that. ")
 	}
-	printf(textOut(cmd), "Next:\n\n  walferry run%s\n\n"+
-		"If walferry is already running, reload or restart it. A service with its own role needs INSERT on the outbox table.\n", sameConfig(cmd))
+	printf(textOut(cmd), "Next:\n\n  %s\n\n"+
+		"If walferry is already running, reload or restart it. A service with its own role needs INSERT on the outbox table.\n",
+		advisorOf(cmd).target("").Command("walferry run"))
 }
 
 // initPolled sets up a database with source: poll. That publishes all pending rows, so --backfill changes nothing.
@@ -185,16 +185,8 @@ const noRetention = "no WAL is kept for replays, because retain is not set: `wal
 // noteSlots names the slots of the databases that are ready, although another has failed.
 func noteSlots(cmd *cobra.Command, ready []config.Database) {
 	for _, db := range ready {
-		printf(cmd.ErrOrStderr(), "%s: slot %s exists, and makes Postgres keep WAL until walferry runs. `walferry drop --database %[1]s%[3]s` removes it\n", db.Name, db.Slot, sameConfig(cmd))
+		printf(textErr(cmd), "%s: slot %s exists, and makes Postgres keep WAL until walferry runs. `walferry drop --database %[1]s` removes it\n", db.Name, db.Slot)
 	}
-}
-
-// sameConfig returns " --config FILE" for use in a suggested command line, or "" if cmd was run without --config.
-func sameConfig(cmd *cobra.Command) string {
-	if flag := cmd.Flags().Lookup("config"); flag.Changed {
-		return quote.Command(" --config %s", flag.Value)
-	}
-	return ""
 }
 
 // olderRows is what the user wants for the rows that are older than the slot.

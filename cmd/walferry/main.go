@@ -2,6 +2,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log"
@@ -92,11 +93,12 @@ func execute(args []string) int {
 	root := rootCommand()
 	defer traceCommands(root)()
 	root.SetArgs(args)
-	cmd, err := root.ExecuteC()
+	a := &advisor{}
+	cmd, err := root.ExecuteContextC(withAdvisor(context.Background(), a))
 	if _, ok := errors.AsType[*usageError](err); ok {
-		printRaw(os.Stderr, "walferry: "+quote.Error(err)+" (see "+cmd.CommandPath()+" --help)\n")
+		printRaw(os.Stderr, "walferry: "+a.errorText(err)+" (see "+cmd.CommandPath()+" --help)\n")
 	} else if _, logged := errors.AsType[*loggedError](err); err != nil && !logged {
-		printRaw(os.Stderr, "walferry: "+quote.Error(err)+"\n")
+		printRaw(os.Stderr, "walferry: "+a.errorText(err)+"\n")
 	}
 	return exitCode(err)
 }

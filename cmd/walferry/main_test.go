@@ -501,7 +501,7 @@ func TestExitCode(t *testing.T) {
 
 func TestReportsForPeople(t *testing.T) {
 	var b strings.Builder
-	err := printReports(&b, []status.Report{
+	err := printReports(&b, &advisor{}, []status.Report{
 		{
 			Database: "shop",
 			Slot: &source.SlotStatus{

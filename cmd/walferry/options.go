@@ -19,6 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/quote"
 )
 
 // configError reports a configuration that cannot be used.
@@ -26,7 +27,9 @@ type configError struct{ error }
 
 func (e *configError) Unwrap() error { return e.error }
 
-func loadConfig(path string) (*config.Config, error) {
+// loadConfig loads the configuration that --config names.
+func loadConfig(cmd *cobra.Command) (*config.Config, error) {
+	path := cmd.Flag("config").Value.String()
 	cfg, err := readConfig(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if input.HasPassword(path) || strings.Contains(path, "://") {
@@ -40,6 +43,7 @@ func loadConfig(path string) (*config.Config, error) {
 	if err != nil {
 		return nil, &configError{err}
 	}
+	advisorOf(cmd).use(cfg, givenFile(cmd))
 	return cfg, nil
 }
 
@@ -57,7 +61,7 @@ func chosenName(cmd *cobra.Command) string { return cmd.Flag("database").Value.S
 // command needs.
 func chosen(cmd *cobra.Command, needs need) (cfg *config.Config, databases []config.Database, err error) {
 	name := chosenName(cmd)
-	if cfg, err = loadConfig(cmd.Flag("config").Value.String()); err != nil {
+	if cfg, err = loadConfig(cmd); err != nil {
 		return nil, nil, err
 	}
 	for _, db := range cfg.Databases {
@@ -68,6 +72,7 @@ func chosen(cmd *cobra.Command, needs need) (cfg *config.Config, databases []con
 	if len(databases) == 0 {
 		return nil, nil, &usageError{fmt.Errorf("--database: the configuration has no database %s", shown(name))}
 	}
+	advisorOf(cmd).turnTo(name)
 	able, err := needs.check(cfg, databases)
 	if err != nil && len(able) > 0 {
 		err = fmt.Errorf("%w (hint: add --database with one of: %s)", err, finding.Some(config.Names(able)))
@@ -79,8 +84,8 @@ func chosen(cmd *cobra.Command, needs need) (cfg *config.Config, databases []con
 }
 
 // loadForAll is chosen for `walferry run`, which has no --database.
-func loadForAll(path string, needs need) (*config.Config, error) {
-	cfg, err := loadConfig(path)
+func loadForAll(cmd *cobra.Command, needs need) (*config.Config, error) {
+	cfg, err := loadConfig(cmd)
 	if err == nil {
 		_, err = needs.check(cfg, cfg.Databases)
 	}
@@ -119,11 +124,16 @@ func warnings(cfg *config.Config, w io.Writer) zerolog.Logger {
 // newLogger returns a logger that writes to out, which must be standard error or a wrapper around it.
 func newLogger(cfg config.Log, out io.Writer) zerolog.Logger {
 	level, _ := zerolog.ParseLevel(cfg.Level) // the level was validated when the configuration was loaded
-	out = jsonWriter{out}
+	return zerolog.New(logWriter(cfg, out)).Level(level).With().Timestamp().Logger()
+}
+
+// logWriter takes a log line of JSON in each Write, and writes it to out in the configured format.
+func logWriter(cfg config.Log, out io.Writer) io.Writer {
+	out = rewriter{out, quote.JSON}
 	if cfg.Format == "pretty" || cfg.Format == "auto" && isatty.IsTerminal(os.Stderr.Fd()) {
 		out = zerolog.ConsoleWriter{Out: out, TimeFormat: time.TimeOnly, FormatPrepare: quoteMessage}
 	}
-	return zerolog.New(out).Level(level).With().Timestamp().Logger()
+	return out
 }
 
 // withAdmin returns db with an administrator's connection config, which may be nil. It opens db again, because its store uses that role too.

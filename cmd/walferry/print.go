@@ -25,14 +25,17 @@ func printJSON(w io.Writer, v any) error {
 	return encoder.Encode(v)
 }
 
-func jsonEncoder(w io.Writer) *json.Encoder { return json.NewEncoder(jsonWriter{w}) }
+func jsonEncoder(w io.Writer) *json.Encoder { return json.NewEncoder(rewriter{w, quote.JSON}) }
 
-// jsonWriter applies quote.JSON to each Write, which must be a whole value or log line.
-type jsonWriter struct{ w io.Writer }
+// rewriter changes the text of each Write.
+type rewriter struct {
+	w       io.Writer
+	rewrite func(string) string
+}
 
 // Write implements io.Writer.
-func (j jsonWriter) Write(p []byte) (int, error) {
-	if _, err := io.WriteString(j.w, quote.JSON(string(p))); err != nil {
+func (r rewriter) Write(p []byte) (int, error) {
+	if _, err := io.WriteString(r.w, r.rewrite(string(p))); err != nil {
 		return 0, err
 	}
 	return len(p), nil

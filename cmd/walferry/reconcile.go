@@ -129,7 +129,7 @@ func (f *reconcileFlags) run(cmd *cobra.Command, _ []string) (err error) {
 		progress := newProgress(db.Name)
 		r, err := reconcile.Run(ctx, reconcile.Options{
 			DB: progress.options(cfg, db), Repair: f.repair, MaxRepair: int64(f.maxRepair), Report: report, Memory: int(f.memory), Dir: f.dir,
-			Timeout: f.timeout, Progress: progress.show, Say: progress.say(cmd.ErrOrStderr()),
+			Timeout: f.timeout, Progress: progress.show, Say: progress.say(textErr(cmd)),
 		})
 		progress.end()
 		if ctx.Err() != nil {
@@ -144,7 +144,7 @@ func (f *reconcileFlags) run(cmd *cobra.Command, _ []string) (err error) {
 			bad.databases = append(bad.databases, fmt.Sprintf("%s (%s)", db.Name, r.Verdict))
 		}
 		if r != nil && !f.json.on {
-			err = errors.Join(err, printResult(cmd.OutOrStdout(), r))
+			err = errors.Join(err, printResult(textOut(cmd), r))
 		}
 		return err
 	})

@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
 	"slices"
@@ -49,7 +48,7 @@ func reloadCommand() *cobra.Command {
 		if out.on {
 			err = out.print(results)
 		} else {
-			printReloads(cmd.OutOrStdout(), results, opened, cfg)
+			printReloads(cmd, results, opened, cfg)
 		}
 		if err == nil && slices.ContainsFunc(results, func(r reload.Result) bool { return !r.OK() }) {
 			err = errors.New("not all instances are known to have reloaded the same configuration")
@@ -66,8 +65,9 @@ func needsInstances(o database.DB) error {
 	return nil
 }
 
-func printReloads(w io.Writer, results []reload.Result, databases []database.DB, cfg *config.Config) {
+func printReloads(cmd *cobra.Command, results []reload.Result, databases []database.DB, cfg *config.Config) {
 	for n, r := range results {
+		w := advisorOf(cmd).text(cmd.OutOrStdout(), r.Database)
 		own := config.Fingerprint(cfg, databases[n].Database)
 		for _, a := range r.Instances {
 			printf(w, "%s: %s: %s, configuration %s", r.Database, a.Name(), a.Outcome, a.Config)
@@ -93,7 +93,8 @@ func hangups() <-chan os.Signal {
 }
 
 // reloader returns the function that reads the configuration again, or says why it cannot.
-func reloader(path string, needs need, until bool) func() (*config.Config, error) {
+func reloader(cmd *cobra.Command, needs need, until bool) func() (*config.Config, error) {
+	path := cmd.Flag("config").Value.String()
 	return func() (*config.Config, error) {
 		info, err := os.Stat(path)
 		switch {
@@ -102,6 +103,6 @@ func reloader(path string, needs need, until bool) func() (*config.Config, error
 		case path == fromEnvironment, path == fromStdin, err == nil && !info.Mode().IsRegular():
 			return nil, fmt.Errorf("%w: it came from %s, and only a file can be read again (hint: restart walferry)", daemon.ErrNoReload, sourceName(path))
 		}
-		return loadForAll(path, needs)
+		return loadForAll(cmd, needs)
 	}
 }

@@ -75,7 +75,7 @@ func replayCommand() *cobra.Command {
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
-		return f.run(ctx, textOut(cmd), progress)
+		return f.run(ctx, cmd, progress)
 	}
 	cmd.AddCommand(windowCommand())
 	return cmd
@@ -184,10 +184,11 @@ func (f *replayFlags) parseRange(since, until string) error {
 	return nil
 }
 
-func (f *replayFlags) run(ctx context.Context, stdout io.Writer, progress *progress) error {
-	messages := stdout
+func (f *replayFlags) run(ctx context.Context, cmd *cobra.Command, progress *progress) error {
+	messages := textOut(cmd)
 	if f.to == "stdout" {
-		messages, f.Lines = os.Stderr, stdout
+		messages = textErr(cmd)
+		f.Lines = cmd.OutOrStdout()
 	}
 	details := &notes{say: progress.say(messages)}
 	f.Say, f.Note = details.say, details.add

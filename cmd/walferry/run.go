@@ -36,7 +36,7 @@ func runCommand() *cobra.Command {
 			"  walferry run --until-lsn \"$(psql -Atc 'select pg_current_wal_lsn()')\"",
 		Args: noArgs,
 	}
-	path := configFlag(cmd)
+	configFlag(cmd)
 	adminListenFlag(cmd)
 	until := cmd.Flags().String("until-lsn", "", "exit 0 as soon as everything up to this `LSN` is confirmed, also by another walferry (one database only)")
 	var o bridge.Options
@@ -46,7 +46,7 @@ func runCommand() *cobra.Command {
 	exits := cmd.Flags().Bool("exit-on-poison", false, "do not wait for a decision about an event that can never be published: exit with 65")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		hangup := hangups()
-		cfg, err := loadForAll(*path, needsStateIf(*recovers))
+		cfg, err := loadForAll(cmd, needsStateIf(*recovers))
 		if err != nil {
 			return err
 		}
@@ -67,22 +67,23 @@ func runCommand() *cobra.Command {
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		o.AwaitDecisions = *until == "" && !*exits
-		return run(ctx, cfg, daemon.Options{
+		return run(ctx, cfg, advisorOf(cmd), daemon.Options{
 			Bridge: o, Recover: *recovers, Version: version, Commit: commit,
-			Reload: hangup, Load: reloader(*path, needsStateIf(*recovers), *until != ""),
+			Reload: hangup, Load: reloader(cmd, needsStateIf(*recovers), *until != ""),
 		})
 	}
 	return cmd
 }
 
 // run runs the bridges until all have ended, and shows their progress.
-func run(ctx context.Context, cfg *config.Config, o daemon.Options) error {
+func run(ctx context.Context, cfg *config.Config, a *advisor, o daemon.Options) error {
 	line := newLiveLine()
 	terminal := line.terminal != nil
 	if slices.ContainsFunc(cfg.Databases, func(db config.Database) bool { return options(cfg, db).Sink.File == "-" }) {
 		line = &liveLine{} // disable the status line, which would mix with the events on standard output
 	}
-	log := newLogger(cfg.Log, line.above(os.Stderr))
+	stderr := line.above(os.Stderr)
+	log := newLogger(cfg.Log, stderr).Output(rewriter{logWriter(cfg.Log, stderr), a.logLine})
 	o.Bridge.Log = log
 	for _, w := range cfg.Warnings() {
 		log.Warn().Msg(w)

@@ -31,7 +31,9 @@ func forEach(cmd *cobra.Command, databases []config.Database, timeout time.Durat
 			break
 		}
 		ctx, cancel := withLimit(signalled, timeout)
+		previous := advisorOf(cmd).turnTo(db.Name)
 		err := do(ctx, db)
+		advisorOf(cmd).turnTo(previous)
 		cancel()
 		if err != nil {
 			failures = append(failures, &databaseError{database: db.Name, err: err, interrupted: signalled.Err() != nil})

@@ -31,7 +31,7 @@ func shadowCommand() *cobra.Command {
 	}
 	choiceFlags(cmd)
 	flags := cmd.Flags()
-	o := shadow.Options{Say: func(line string) { printf(cmd.ErrOrStderr(), "%s\n", line) }}
+	o := shadow.Options{Say: func(line string) { printf(textErr(cmd), "%s\n", line) }}
 	flags.StringVar(&o.Prefix, "topic-prefix", "shadow.", "put this `text` before the names of walferry's topics")
 	flags.DurationVar(&o.Duration, "duration", time.Minute, "publish for this `duration`")
 	flags.IntVar(&o.Events, "events", 100_000, "stop publishing earlier, after this `number` of events")
@@ -59,7 +59,7 @@ func shadowCommand() *cobra.Command {
 		if out.on {
 			err = out.print(report)
 		} else {
-			printShadow(cmd.OutOrStdout(), report)
+			printShadow(textOut(cmd), report)
 		}
 		if err == nil && len(report.Differences) > 0 {
 			return errShadowDiffers

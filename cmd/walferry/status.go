@@ -50,11 +50,12 @@ func statusCommand() *cobra.Command {
 		reports := status.Collect(ctx, cfg, databases, version)
 		for _, r := range reports {
 			r.Progress.Next = r.Progress.Next.WithFile(givenFile(cmd))
+			r.Progress.Cure = advisorOf(cmd).target(r.Database).Text(r.Progress.Cure)
 		}
 		if out.on {
 			err = out.print(reports)
 		} else {
-			err = printReports(cmd.OutOrStdout(), reports)
+			err = printReports(cmd.OutOrStdout(), advisorOf(cmd), reports)
 		}
 		return cmp.Or(err, statusError(reports, *ignoreHalt))
 	}
@@ -142,12 +143,13 @@ func printVerdict(w io.Writer, r status.Report) {
 	}
 }
 
-func printReports(out io.Writer, reports []status.Report) error {
-	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
+func printReports(out io.Writer, a *advisor, reports []status.Report) error {
+	table := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
 	if len(reports) > 1 {
-		printf(w, "%s\n", overall(reports))
+		printf(table, "%s\n", overall(reports))
 	}
 	for _, r := range reports {
+		w := a.text(table, r.Database)
 		printVerdict(w, r)
 		if s := r.Slot; s != nil {
 			printf(w, "  slot\t%s\tactive %t, wal_status %s %s\n", s.Name, s.Active, s.WALStatus, s.InvalidationReason)
@@ -186,7 +188,7 @@ func printReports(out io.Writer, reports []status.Report) error {
 			printf(w, "  problem\t%s\n", e)
 		}
 	}
-	return w.Flush()
+	return table.Flush()
 }
 
 // printUpkeep prints the results of the options audit and keep.

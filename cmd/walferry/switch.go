@@ -66,14 +66,14 @@ func switchCommand() *cobra.Command {
 		o.DB = withAdmin(options(cfg, db), administrator)
 		out := textOut(cmd)
 		if config.For(cfg, db).Sink.File == "-" {
-			out = cmd.ErrOrStderr()
+			out = textErr(cmd)
 		}
 		o.Say = func(line string) { printf(out, "%s: %s\n", db.Name, line) }
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		border, err := switchover.Run(ctx, o)
 		if err == nil {
-			printChanges(out, &o, border, sameConfig(cmd))
+			printChanges(out, &o, border)
 			err = result.print(switchResult{db.Name, o.DryRun, border.Slot, border.Publication})
 		}
 		return err
@@ -81,8 +81,8 @@ func switchCommand() *cobra.Command {
 	return cmd
 }
 
-// printChanges says what the configuration needs after the switch. flag is the result of sameConfig.
-func printChanges(w io.Writer, o *switchover.Options, b *switchover.Border, flag string) {
+// printChanges says what the configuration needs after the switch.
+func printChanges(w io.Writer, o *switchover.Options, b *switchover.Border) {
 	when := "Now"
 	if o.DryRun {
 		when = "After the switch,"
@@ -97,7 +97,7 @@ func printChanges(w io.Writer, o *switchover.Options, b *switchover.Border, flag
 			printf(w, "Give table %s `order_column: %s`, unless it has that.\n", t.Table, t.OrderColumn)
 		}
 	}
-	printf(w, "Then start `walferry run%s`. Until then events wait, and Postgres keeps its WAL.\n\n", flag)
+	printf(w, "Then start `walferry run`. Until then events wait, and Postgres keeps its WAL.\n\n")
 	printf(w, "With the WAL, rows are no longer marked or deleted: `walferry prune` deletes old ones.\n")
 	if slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return t.Progress.Marks() }) {
 		printf(w, "Each INSERT is published, whatever its status, and no UPDATE is. New rows always look pending, so start no other relay.\n")

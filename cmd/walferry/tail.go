@@ -43,7 +43,7 @@ func tailCommand() *cobra.Command {
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		o.DB, o.Count = options(cfg, db), int(*count)
-		o.Say = func(line string) { printf(cmd.ErrOrStderr(), "%s\n", line) }
+		o.Say = func(line string) { printf(textErr(cmd), "%s\n", line) }
 		sequenced := o.Broker.Traits().Sequenced
 		o.Show = func(e *tail.Event) error { return printEvent(cmd.OutOrStdout(), e, sequenced) }
 		if out.on {

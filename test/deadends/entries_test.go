@@ -2,6 +2,7 @@ package deadends
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -53,4 +54,45 @@ func TestABrokenEntryDoesNotHideTheNext(t *testing.T) {
 	if got := s.Query("SELECT to_regclass('outbox')"); got == "" {
 		t.Error("the table is dropped, although the first entry may read it")
 	}
+}
+
+func TestPrintedCommandsNameTheirFileAndEntry(t *testing.T) {
+	t.Parallel()
+	s := site.New(t)
+	s.Path = filepath.Join(s.Dir, "other.yaml")
+	d := &site.Deployment{Site: s, Broker: brokers.JetStream(s)}
+	configureTwo(d, s.DSN)
+	s.Exec(migration)
+	const payload = "a `walferry repair`"
+	d.Write(payload)
+	s.Exec("UPDATE outbox SET id = '0199c2b0-7c2e-7000-8000-000000000001'") // prune takes the age from a UUIDv7
+	// advised checks all commands that a command prints, and returns the first one for the second entry that has this name.
+	advised := func(name, line string) (args []string) {
+		t.Helper()
+		p := s.Bare(append(strings.Fields(line), "--config", s.Path)...)
+		p.Wait()
+		for _, found := range command.FindAllStringSubmatch(p.Output(), -1) {
+			if !strings.Contains(found[1], " --config "+s.Path) {
+				t.Errorf("%s prints %s, want --config", line, found[0])
+			}
+			if args == nil && strings.HasPrefix(found[1], name) && strings.HasSuffix(found[1], " --database second") {
+				args = strings.Fields(found[1])
+			}
+		}
+		if args == nil {
+			t.Fatalf("%s does not advise %s for the second entry:\n%s", line, name, p.Output())
+		}
+		return args
+	}
+
+	advised("init", "run")
+	advised("init", "status")
+	s.Do(1, "doctor --config "+s.Path, "walferry init --config "+s.Path+" --database second\n")
+	settle := advised("settle", "init --no-backfill")
+	bridge := s.Run()
+	advised("replay", "prune --keep 1ms")
+	s.Bare(settle...).Exit(0)
+	bridge.Stop()
+
+	s.Do(0, "replay --from-table --to stdout --database second --config "+s.Path, payload)
 }

@@ -78,7 +78,7 @@ func lastLine(output string) string {
 }
 
 func (s *shop) askStatus() step {
-	p := s.Start("status", "--json")
+	p := s.Start("status", "--json", "--config", s.Path)
 	p.Wait()
 	var reports []struct{ Progress struct{ Next step } }
 	s.Check(json.Unmarshal([]byte(p.Stdout()), &reports))

@@ -59,6 +59,7 @@ func TestAllNameTheSameCommandForAHalt(t *testing.T) {
 		}
 
 		s.Do(1, "repair --yes", short)
+		s.Do(1, "status --config "+s.Path, strings.Join(want, " "))
 
 		s.Check(bridge.Cmd.Process.Signal(syscall.SIGTERM))
 		bridge.Wait()

@@ -148,7 +148,7 @@ func joinTable(w *world, rows []row, reloads bool) {
 		return
 	}
 	w.bridge.await("the leader has met the rows", func() bool {
-		waits := strings.Contains(p.output()[heard:], "which `walferry init` has added")
+		waits := strings.Contains(p.output()[heard:], "has added for this slot")
 		return w.db.polls() || waits || p.hasEnded() || w.db.source.confirmed()
 	})
 	if reloads {

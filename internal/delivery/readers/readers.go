@@ -217,8 +217,8 @@ func (e *Entry) Advice() string {
 	}
 	next := "it releases them within minutes after it has published them"
 	if e.Why != "" {
-		next += "; `walferry doctor` with its configuration explains those that it keeps as " + quote.Text(e.Why)
+		next += "; `walferry doctor --config ITS_FILE` explains those that it keeps as " + quote.Text(e.Why)
 	}
-	return fmt.Sprintf("%s. If it is not used any more, run `walferry drop` with its configuration, or `DELETE FROM %s WHERE reader = %s`",
+	return fmt.Sprintf("%s. If it is not used any more, run `walferry drop --config ITS_FILE`, or `DELETE FROM %s WHERE reader = %s`",
 		next, tableName, quote.SQL(replication.QuoteLiteral(e.Reader)))
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops/instance"
 )
 
@@ -78,8 +79,14 @@ func servePage(views func() []view, past *histories, metrics prometheus.Gatherer
 		var bad []string                // names of the databases whose bridge is unhealthy
 		families, _ := metrics.Gather() // after an error, it returns what it has
 		topics := topicsOf(families)
-		for _, s := range views() {
+		all := views()
+		for _, s := range all {
 			c := newCard(s, past.of(s.Database), time.Now())
+			if len(all) > 1 {
+				for i, text := range c.ToDo {
+					c.ToDo[i] = hint.Target{Database: s.Database}.Text(text)
+				}
+			}
 			self = s.Instances.Find(func(i instance.Instance) bool { return i.Self })
 			c.Topics = topics[s.Database]
 			if cards = append(cards, c); c.Mood == "bad" {

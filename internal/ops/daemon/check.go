@@ -60,7 +60,7 @@ func (d *Daemon) checkPause(ctx context.Context, o database.DB, s step, steps []
 		if cancel(); err != nil || p != nil {
 			return err
 		}
-		return hint.Errorf("run `walferry resume` with the earlier configuration, and reload again",
+		return hint.Errorf("run `walferry resume --config FORMER_FILE`, and reload again",
 			"database %s is paused, and the new configuration would end that, because it looks for the pause in another place", m.db.Name)
 	}
 	return nil

@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/quote"
 )
 
@@ -94,14 +95,13 @@ func (o *Options) checkDestination(ctx context.Context, databases []config.Datab
 	if several {
 		title += " of " + finding.Some(config.Names(databases))
 	}
-	checks := report(title, k.List)
+	checks := complete(report(title, k.List), hint.Target{File: o.File})
 	for _, db := range databases {
-		for _, c := range report("database "+db.Name, o.checkDatabase(ctx, db, k)) {
-			for i := range c.Cure {
-				c.Cure[i].Text = o.complete(c.Cure[i].Text, db)
-			}
-			checks = append(checks, c)
+		target := hint.Target{File: o.File}
+		if len(o.Config.Databases) > 1 {
+			target.Database = db.Name
 		}
+		checks = append(checks, complete(report("database "+db.Name, o.checkDatabase(ctx, db, k)), target)...)
 	}
 	if k.Complete == nil {
 		return checks
@@ -135,19 +135,22 @@ func (o *Options) checkBroker(ctx context.Context, databases []config.Database) 
 	return k
 }
 
-// complete appends --config and --database to a suggested walferry command, where they are needed.
-func (o *Options) complete(command string, db config.Database) string {
-	if !strings.HasPrefix(command, "walferry ") {
-		return command
+// complete gives the commands in checks the flags that they need, and returns checks.
+func complete(checks []Check, target hint.Target) []Check {
+	for i := range checks {
+		c := &checks[i]
+		c.Found = target.Text(c.Found)
+		c.Why = target.Text(c.Why)
+		for n, step := range c.Cure {
+			switch step.In {
+			case Shell:
+				c.Cure[n].Text = target.Command(step.Text)
+			case Nowhere:
+				c.Cure[n].Text = target.Text(step.Text)
+			}
+		}
 	}
-	if o.File != "" {
-		command += " --config " + quote.Word(o.File)
-	}
-	forOne := strings.HasPrefix(command, "walferry recover") || strings.HasPrefix(command, "walferry dlq retry")
-	if forOne && len(o.Config.Databases) > 1 {
-		command += " --database " + quote.Word(db.Name)
-	}
-	return command
+	return checks
 }
 
 // report turns the findings about the configuration, the broker or one database into results.

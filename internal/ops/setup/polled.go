@@ -128,7 +128,7 @@ func checkNoSlot(ctx context.Context, o database.DB, conn *pgx.Conn) error {
 		return fmt.Errorf("look for slots that read the outbox tables: %w", err)
 	}
 	schema, name, _ := strings.Cut(table, ".")
-	return hint.Errorf("stop the writers, let walferry catch up with its former configuration, and run `walferry drop` with that: see docs/guides/polling.md. "+
+	return hint.Errorf("stop the writers, let walferry catch up with its former configuration, and run `walferry drop --config FORMER_FILE`: see docs/guides/polling.md. "+
 		"If another walferry keeps reading that slot, nothing is missing: add --accept-gap",
 		"slot %q reads table %s: polling would not know what it has sent, nor what it still has", slot, replication.Table{Schema: schema, Name: name})
 }

@@ -36,7 +36,7 @@ func (s *target) connect(ctx context.Context) error {
 	}
 	_, err = s.owner.Exec(ctx, `/* walferry:lock */ select pg_advisory_lock(hashtextextended('walferry init', 0))`)
 	if err != nil && ctx.Err() != nil {
-		return hint.Errorf("wait for it, or end it: SELECT pid FROM pg_locks WHERE locktype = 'advisory'", "another `walferry init` or `walferry drop` runs in this database")
+		return hint.Errorf("wait for it, or end it: SELECT pid FROM pg_locks WHERE locktype = 'advisory'", "another init or drop runs in this database")
 	}
 	return err
 }

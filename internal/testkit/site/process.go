@@ -36,23 +36,27 @@ type Process struct {
 	Admin string // host:port of its admin server, if it has one
 }
 
-// Start starts a command with the Site's configuration, unless the arguments have -c.
+// Start starts a command with the Site's configuration, unless the arguments name another. It passes the file by WALFERRY_CONFIG, so the
+// commands in the output have no --config.
 func (s *Site) Start(args ...string) *Process {
 	s.T.Helper()
-	if !strings.Contains(" "+strings.Join(args, " ")+" ", " -c ") {
-		args = append(args, "-c", s.Path)
-	}
-	return s.Bare(args...)
+	return s.start(args, "WALFERRY_CONFIG="+s.Path)
 }
 
 // Bare starts a command with exactly these arguments.
 func (s *Site) Bare(args ...string) *Process {
 	s.T.Helper()
+	return s.start(args)
+}
+
+func (s *Site) start(args []string, env ...string) *Process {
+	s.T.Helper()
 	if s.Binary == "" {
 		s.Binary = Binary(s.T)
 	}
 	admin, cmd := servers.HeldAddr(s.T), exec.Command(s.Binary, args...)
-	cmd.Dir, cmd.Env = s.Dir, append(append(os.Environ(), adminVariable+"="+admin), s.Env...)
+	cmd.Dir = s.Dir
+	cmd.Env = slices.Concat(os.Environ(), []string{adminVariable + "=" + admin}, s.Env, env)
 	_, _ = fmt.Fprintf(&s.ran, "\n%s ", strings.Join(args, " "))
 	p := Launch(s.T, cmd, &s.said)
 	p.Admin = admin

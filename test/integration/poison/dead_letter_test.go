@@ -92,7 +92,7 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 			if position == nil {
 				t.Fatalf("show says %q", shown)
 			}
-			if status, _ := world.Walferry(t, "status", "--config", path).Exit(1); !strings.Contains(status, "halted before event "+position[1]+": `walferry dlq show`") {
+			if status, _ := world.Walferry(t, "status", "--config", path).Exit(1); !strings.Contains(status, "halted before event "+position[1]+": `walferry dlq show") {
 				t.Errorf("the status does not say that it has halted:\n%s", status)
 			}
 			if i == 0 {
@@ -327,7 +327,7 @@ func TestDeadLettersWithoutADecision(t *testing.T) {
 			r.Drain()
 			w.MustPublish("order", want)
 			world.MustExit(t, 1, []string{"dlq", "list", "--config", w.ConfigFile(""), w.Prefix + ".missing"}, "does not exist")
-			world.MustExit(t, 1, []string{"dlq", "replay", "--config", w.ConfigFile(""), "--group", "shop", w.Cfg.Kafka.DeadLetterTopic}, "For those of the bridge, use `walferry dlq retry`")
+			world.MustExit(t, 1, []string{"dlq", "replay", "--config", w.ConfigFile(""), "--group", "shop", w.Cfg.Kafka.DeadLetterTopic}, "For those of the bridge, use `walferry dlq retry")
 			listed, _ := world.Walferry(t, "dlq", "list", "--config", w.ConfigFile("")).Exit(0)
 			for _, letter := range w.Kafka().DeadLetters() { // one of them has several parts
 				line := fmt.Sprintf("shop  public.outbox %s  id %q", letter.Key, world.Header(letter, "walferry-id"))

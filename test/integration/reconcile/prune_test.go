@@ -35,7 +35,7 @@ func TestPrune(t *testing.T) {
 	w.Exec(insertWithID(uuidOf(6, 7), "young"))
 	path := w.ConfigFile("")
 	world.Walferry(t, "prune", "--config", path).Exit(64)
-	if _, said := world.Walferry(t, "prune", "--config", path, "--keep", "7d", "--timeout", "10ms").Exit(1); !strings.Contains(said, "start `walferry run`") {
+	if _, said := world.Walferry(t, "prune", "--config", path, "--keep", "7d", "--timeout", "10ms").Exit(1); !strings.Contains(said, "start `walferry run") {
 		t.Errorf("without a bridge it says %q", said)
 	}
 	waiting := world.Walferry(t, "prune", "--config", path, "--keep", "7d")

@@ -219,7 +219,7 @@ func TestReconcileCommand(t *testing.T) {
 	}
 	stop()
 	w.Postgres().WALEnd()
-	if stdout, stderr = world.Walferry(t, "reconcile", "--config", file, "--timeout", "1s").Exit(1); stdout != "" || !strings.Contains(stderr, "nobody reads it (hint: start `walferry run`") {
+	if stdout, stderr = world.Walferry(t, "reconcile", "--config", file, "--timeout", "1s").Exit(1); stdout != "" || !strings.Contains(stderr, "nobody reads it (hint: start `walferry run") {
 		t.Errorf("%s%s", stdout, stderr)
 	}
 	world.Walferry(t, "reconcile", "--config", file, "--memory", "1").Exit(64)

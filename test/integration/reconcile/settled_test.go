@@ -12,7 +12,7 @@ func TestPruneKeepsRowsFromBeforeTheirPublication(t *testing.T) {
 	d := world.NewDesk(t, "on_poison: halt", "")
 	d.LateTenant("1, 'k', 1")
 	d.Write("c", "2, 'k', 2")
-	if said := d.PruneUntil("c", "1"); !strings.Contains(said, "kept 1 old row not known to be delivered: `walferry repair`") {
+	if said := d.PruneUntil("c", "1"); !strings.Contains(said, "kept 1 old row not known to be delivered: `walferry repair") {
 		t.Errorf("prune says %q", said)
 	}
 	// Both give the row the ID of a transaction that was streamed.
@@ -58,7 +58,7 @@ func TestNoClaimCheckRefersToARowThatIsGone(t *testing.T) {
 	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: dead_letter", world.SmallRecords)
 	d.Write("a", "1, 'k', "+world.TooBig, "2, 'k', "+world.TooBig, "3, 'k', 3")
-	if said := d.PruneUntil("a", "1 2"); !strings.Contains(said, "kept 2 old rows of open dead letters: `walferry dlq retry`") {
+	if said := d.PruneUntil("a", "1 2"); !strings.Contains(said, "kept 2 old rows of open dead letters: `walferry dlq retry") {
 		t.Errorf("prune says %q", said)
 	}
 	d.Configure("on_poison: dead_letter, on_poison_kind: {too_large: claim_check}", world.SmallRecords)

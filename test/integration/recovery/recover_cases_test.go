@@ -417,7 +417,7 @@ func TestRecoverCommand(t *testing.T) {
 		t.Error("a dry run has changed something")
 	}
 	stdout, _ = world.Walferry(t, "recover", "--config", path, "--report", report).Exit(0)
-	for _, part := range []string{"created slot " + w.Prefix, "published 2 rows to topic " + w.Prefix + ".order", "start `walferry run` now: it continues at "} {
+	for _, part := range []string{"created slot " + w.Prefix, "published 2 rows to topic " + w.Prefix + ".order", "start `walferry run --config " + path + "` now: it continues at "} {
 		if !strings.Contains(stdout, part) {
 			t.Errorf("it does not say %q:\n%s", part, stdout)
 		}

@@ -517,7 +517,7 @@ func TestCheckpointSaveWithoutRetain(t *testing.T) {
 			}
 		})
 		out, _ := world.Walferry(t, "checkpoint", "save", "before-deploy", "--config", w.ConfigFile("")).Exit(0)
-		if warned := strings.Contains(out, "Set retain.max_bytes, run `walferry init`"); !strings.Contains(out, " as before-deploy\n") || warned == retain {
+		if warned := strings.Contains(out, "Set retain.max_bytes, run `walferry init"); !strings.Contains(out, " as before-deploy\n") || warned == retain {
 			t.Errorf("with retain %t it says %q", retain, out)
 		}
 		if retain {

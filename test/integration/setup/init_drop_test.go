@@ -43,7 +43,7 @@ func TestDropUndoesInit(t *testing.T) {
 			}
 			return nil
 		})
-		for path, want := range map[string]string{path: "`walferry run` is running", w.ConfigFile(""): `slot "` + w.Prefix + `" is in use by pid `} {
+		for path, want := range map[string]string{path: "walferry is running", w.ConfigFile(""): `slot "` + w.Prefix + `" is in use by pid `} {
 			if _, stderr := world.Walferry(t, "drop", "--yes", "--config", path, "--admin-dsn-file", dsn).Exit(1); !strings.Contains(stderr, want) {
 				t.Errorf("drop beside a bridge does not say %s: %s", want, stderr)
 			}

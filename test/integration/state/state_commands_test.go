@@ -141,7 +141,7 @@ func TestFileReplays(t *testing.T) {
 	if out := f.ends("replay --from before --to stdout", 0, `"value":"2"`); strings.Count(out, "\n") != 1 {
 		t.Errorf("the replay prints %s", out)
 	}
-	f.ends("replay --from before", 1, "stop `walferry run`")
+	f.ends("replay --from before", 1, "stop `walferry run")
 	run.Terminate()
 	f.ends("replay --from before", 0)
 	f.ends("replay --from-table", 0)

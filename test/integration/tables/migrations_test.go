@@ -269,7 +269,7 @@ func TestADeadLetterWithoutARow(t *testing.T) {
 	d.Stream()
 	d.Do(0, "reconcile", "1 open dead letter has no row")
 	d.LoseTheSlot()
-	d.Do(1, "reconcile", "`walferry repair`")
+	d.Do(1, "reconcile", "`walferry repair")
 }
 
 func TestABackfillLeavesOutTheNewerValueOfAKey(t *testing.T) {

@@ -100,7 +100,7 @@ func (d *Database) checkShared(ctx context.Context, conn *pgx.Conn, t *Table) er
 	if err != nil || len(rows) == 0 {
 		return d.Entry.explain(conn, err)
 	}
-	return hint.Errorf("use that name, or progress.by: snapshot for both. If it is not in use any more, run `walferry drop` with its configuration",
+	return hint.Errorf("use that name, or progress.by: snapshot for both. If it is not in use any more, run `walferry drop --config ITS_FILE`",
 		"the rows of table %s are %s by a walferry with the name %s: each would publish only some of them", t.SQLName(), does, rows[0][0])
 }
 

@@ -1,0 +1,115 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"regexp"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/quote"
+)
+
+// advisor completes the commands in what a command prints for people, so that they can be pasted. See hint.Target. Events, SQL and
+// other data must not pass through it. It changes nothing until the configuration is loaded, and is safe for concurrent use.
+type advisor struct {
+	mu      sync.Mutex
+	file    string
+	several bool   // the configuration has several databases
+	current string // the database that the output is about now, or "" for all
+}
+
+type advisorKey struct{}
+
+func withAdvisor(ctx context.Context, a *advisor) context.Context {
+	return context.WithValue(ctx, advisorKey{}, a)
+}
+
+// advisorOf returns the advisor that execute has made for cmd.
+func advisorOf(cmd *cobra.Command) *advisor {
+	if a, ok := cmd.Context().Value(advisorKey{}).(*advisor); ok {
+		return a
+	}
+	return &advisor{}
+}
+
+// use notes the configuration, and the value of --config if that was given.
+func (a *advisor) use(cfg *config.Config, file string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.file = file
+	a.several = len(cfg.Databases) > 1
+}
+
+// turnTo says which database the following output is about, and returns the previous one.
+func (a *advisor) turnTo(database string) (previous string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	previous = a.current
+	a.current = database
+	return previous
+}
+
+// target returns the target of advice about a database. "" stands for the current one.
+func (a *advisor) target(database string) hint.Target {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	t := hint.Target{File: a.file}
+	if a.several {
+		t.Database = cmp.Or(database, a.current)
+	}
+	return t
+}
+
+// text returns a writer for messages about a database. "" stands for the current one. A Write must not end inside a command.
+func (a *advisor) text(w io.Writer, database string) io.Writer {
+	return rewriter{w, func(text string) string { return a.target(database).Text(text) }}
+}
+
+var jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+
+// logLine completes the commands in a line of JSON, for the database that the line names.
+func (a *advisor) logLine(line string) string {
+	var fields struct{ Database string }
+	if !strings.Contains(line, "`") || json.Unmarshal([]byte(line), &fields) != nil {
+		return line
+	}
+	target := a.target(fields.Database)
+	return jsonString.ReplaceAllStringFunc(line, func(encoded string) string {
+		var text string
+		if json.Unmarshal([]byte(encoded), &text) != nil || target.Text(text) == text {
+			return encoded
+		}
+		var completed strings.Builder
+		encoder := json.NewEncoder(&completed)
+		encoder.SetEscapeHTML(false)
+		_ = encoder.Encode(target.Text(text)) // encoding a string cannot fail
+		return strings.TrimSuffix(completed.String(), "\n")
+	})
+}
+
+// errorText returns err as it is printed. The advice in each of several joined errors is for the database of that error.
+func (a *advisor) errorText(err error) string {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok && errors.Join(joined.Unwrap()...).Error() == err.Error() {
+		var lines []string
+		for _, e := range joined.Unwrap() {
+			lines = append(lines, a.errorText(e))
+		}
+		return strings.Join(lines, "\n")
+	}
+	var database string
+	if e, ok := errors.AsType[*databaseError](err); ok {
+		database = e.database
+	} else if e, ok := errors.AsType[*bridge.Error](err); ok {
+		database = e.Database
+	}
+	return a.target(database).Text(quote.Error(err))
+}
