@@ -24,7 +24,7 @@ type Database struct {
 	Config *pgx.ConnConfig // that Conn was opened with
 
 	Broker         finding.Broker
-	Databases      int           // how many the configuration has
+	Connections    int           // the limit that the role needs for the whole configuration
 	TransactionAge time.Duration // older transactions are reported; zero means one hour
 	// Running returns the status of the instance that knows best whether events move, or nil.
 	Running func() *monitor.Status

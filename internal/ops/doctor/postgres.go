@@ -24,15 +24,18 @@ import (
 )
 
 // postgres checks one database.
-type postgres struct{ diagnosis.Database }
+type postgres struct {
+	diagnosis.Database
+	file *config.Config
+}
 
 // checkDatabase returns all findings about one database. b is what the broker has found out about itself.
 func (o *Options) checkDatabase(ctx context.Context, db config.Database, b finding.Broker) finding.List {
 	opened := wiring.Open(wiring.New(o.Config, db, zerolog.Nop()))
 	view := status.Look(ctx, o.Config, opened, status.AskLocal(o.Config.Admin.Listen))
 	view.Broker = &b
-	p := &postgres{diagnosis.Database{
-		DB: opened, Broker: b, Databases: len(o.Config.Databases), TransactionAge: o.TransactionAge,
+	p := &postgres{file: o.Config, Database: diagnosis.Database{
+		DB: opened, Broker: b, TransactionAge: o.TransactionAge,
 		InspectTables: ops.InspectTables,
 		Running:       func() *bridge.Status { return view.Running }, Assess: view.Assess,
 	}}
@@ -55,7 +58,7 @@ func (p *postgres) checkSource(ctx context.Context) {
 	if err != nil {
 		p.Fail("connection", "walferry cannot read events without a connection", err, "start the server, or correct the address in dsn")
 		if tooManyConnections := match.SQLState("53300"); tooManyConnections(err) {
-			p.ReplaceCure("close other connections, or raise the limit that the message names (docs/guides/providers.md)")
+			p.ReplaceCure("close other connections, or raise the limit that the message names (docs/guides/providers.md#connections)")
 		}
 		if line := missingHBA(err, p.Config); line != "" {
 			p.ReplaceCure("add a line to pg_hba.conf, above those that reject: "+line, "SELECT pg_reload_conf();")
@@ -63,7 +66,9 @@ func (p *postgres) checkSource(ctx context.Context) {
 		return
 	}
 	defer func() { _ = p.Conn.Close(context.WithoutCancel(ctx)) }() // the connection was only used for reading
+	p.checkConnections(ctx)
 	wiring.Diagnose(ctx, &p.Database)
+	p.checkStateConnections(ctx)
 	p.agreeWithVerdict(ctx)
 	if ctx.Err() == nil && !p.Conn.IsClosed() {
 		p.checkReaders(ctx)

@@ -20,7 +20,7 @@ func (c *checker) checkCatchUp(ctx context.Context) error {
 	const name = "catch-up"
 	settings := wal.CatchUpConfig(c.DB.Settings)
 	found, err := settings.Check(ctx, &c.server)
-	need := 4*c.Databases + settings.Connections() // on top of what checkServer counts
+	need := c.Connections + settings.Connections()
 	if (err == nil || errors.Is(err, catchup.ErrConnections)) && c.settings.connections >= 0 && c.settings.connections < need {
 		err = hint.Errorf(fmt.Sprintf("ALTER ROLE %s CONNECTION LIMIT %d;", replication.QuoteIdentifier(c.settings.role), need),
 			"role %s may have %d connections, which may leave none for readers", c.settings.role, c.settings.connections)

@@ -87,7 +87,7 @@ func (c *checker) readSettings(ctx context.Context) error {
 	return nil
 }
 
-// checkServer checks the Postgres version, the encoding and the role's connection limit. good is true if no server problem was found earlier.
+// checkServer checks the Postgres version and the encoding. good is true if no server problem was found earlier.
 func (c *checker) checkServer(good bool) {
 	s := &c.settings
 	version := fmt.Sprintf("Postgres %d.%d", c.server.Version/10000, c.server.Version%10000)
@@ -107,12 +107,6 @@ func (c *checker) checkServer(good bool) {
 	if s.encoding != "UTF8" && s.encoding != "SQL_ASCII" {
 		c.Add(finding.Note, "encoding", "the database is in "+s.encoding,
 			"if an event has a character without a form in UTF-8, walferry stops before its transaction")
-	}
-	// Each walferry instance opens two connections per database, and commands such as `walferry status` need more.
-	if need := 4 * c.Databases; s.connections >= 0 && s.connections < need {
-		c.Add(finding.Warning, "connection limit", fmt.Sprintf("role %s may have %d connections", s.role, s.connections),
-			"a second instance and commands such as `walferry status` may get no connection",
-			fmt.Sprintf("ALTER ROLE %s CONNECTION LIMIT -1;", replication.QuoteIdentifier(s.role)))
 	}
 }
 

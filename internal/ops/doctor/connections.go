@@ -1,0 +1,146 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/rs/zerolog"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/replication"
+)
+
+const connectionLimit = "connection limit"
+
+// demand has the connections of a whole configuration that count against the limits of one login.
+type demand struct{ role, database, server database.Connections }
+
+// demandOn adds up the DSNs of cfg that name the server of login. It leaves out one that cannot be read, which another check reports.
+func demandOn(cfg *config.Config, login *pgx.ConnConfig) (d demand) {
+	add := func(connConfig func() (*pgx.ConnConfig, error), c database.Connections) {
+		other, err := connConfig()
+		if err != nil || !strings.EqualFold(other.Host, login.Host) || other.Port != login.Port {
+			return
+		}
+		d.server = d.server.Plus(c)
+		if other.User == login.User {
+			d.role = d.role.Plus(c)
+		}
+		if cmp.Or(other.Database, other.User) == cmp.Or(login.Database, login.User) {
+			d.database = d.database.Plus(c)
+		}
+	}
+	for _, entry := range cfg.Databases {
+		db := wiring.Open(wiring.New(cfg, entry, zerolog.Nop()))
+		own, elsewhere := db.Connections()
+		add(db.ConnConfig, own)
+		if db.State.Elsewhere() {
+			add(db.State.ConnConfig, elsewhere)
+		}
+	}
+	return d
+}
+
+// limit is one of Postgres' limits on connections.
+type limit struct {
+	of      string // such as "role walferry"
+	allowed int    // negative if there is no limit
+	needed  database.Connections
+	cure    string
+	usual   bool // every server has it, so it is reported only if it is too low
+}
+
+// severity grades a limit that is too low. Many databases exceed the server's default only if their tasks run at once, and those try again.
+func (l limit) severity() finding.Status {
+	if l.usual && l.allowed > l.needed.Rest+l.needed.Standby {
+		return finding.Note
+	}
+	return finding.Warning
+}
+
+// limitsSQL selects the limits of the session's role, database and server. The first two do not apply to a superuser.
+const limitsSQL = `/* walferry:limits */ select rolname::text, case when rolsuper then -1 else rolconnlimit end,
+		datname::text, case when rolsuper then -1 else datconnlimit end, current_setting('max_connections')::int,
+		current_setting('superuser_reserved_connections')::int + coalesce(current_setting('reserved_connections', true)::int, 0)
+	from pg_catalog.pg_roles, pg_catalog.pg_database where rolname = session_user and datname = current_database()`
+
+func readLimits(ctx context.Context, conn *pgx.Conn, d demand) ([]limit, error) {
+	var role, name string
+	var ofRole, ofDatabase, ofServer, reserved int
+	if err := conn.QueryRow(ctx, limitsSQL).Scan(&role, &ofRole, &name, &ofDatabase, &ofServer, &reserved); err != nil {
+		return nil, fmt.Errorf("read the limits on connections: %w", err)
+	}
+	return []limit{
+		{
+			of: "role " + role, allowed: ofRole, needed: d.role,
+			cure: fmt.Sprintf("ALTER ROLE %s CONNECTION LIMIT %d;", replication.QuoteIdentifier(role), d.role.Limit()),
+		},
+		{
+			of: "database " + name, allowed: ofDatabase, needed: d.database, // other clients keep what they have
+			cure: fmt.Sprintf("ALTER DATABASE %s CONNECTION LIMIT %d;", replication.QuoteIdentifier(name), ofDatabase+d.database.Limit()),
+		},
+		{
+			of: "the server", allowed: ofServer - reserved, needed: d.server, usual: true,
+			cure: fmt.Sprintf("raise max_connections to %d plus what other clients need, on standbys first; then restart Postgres", reserved+d.server.Limit()),
+		},
+	}, nil
+}
+
+// checkConnections compares the limits that apply to dsn with what the configuration needs. It sets p.Connections.
+func (p *postgres) checkConnections(ctx context.Context) {
+	d := demandOn(p.file, p.Config)
+	p.Connections = d.role.Limit()
+	limits, err := readLimits(ctx, p.Conn, d)
+	p.reportLimits(limits, err)
+}
+
+// checkStateConnections does the same for state.dsn. The check of the store reports a login that fails.
+func (p *postgres) checkStateConnections(ctx context.Context) {
+	if !p.DB.State.Elsewhere() || !p.Readable {
+		return
+	}
+	limits, err := p.readStateLimits(ctx)
+	for i := range limits {
+		limits[i].of += " of state.dsn"
+		limits[i].cure = "on the server of state.dsn: " + limits[i].cure
+	}
+	p.reportLimits(limits, err)
+}
+
+func (p *postgres) readStateLimits(ctx context.Context) ([]limit, error) {
+	login, err := p.DB.State.ConnConfig()
+	if err != nil {
+		return nil, err
+	}
+	conn, err := p.DB.ConnectAs(ctx, login)
+	if err != nil {
+		return nil, err
+	}
+	defer database.Disconnect(ctx, conn)
+	return readLimits(ctx, conn, demandOn(p.file, login))
+}
+
+func (p *postgres) reportLimits(limits []limit, err error) {
+	if err != nil {
+		p.Fail(connectionLimit, "it cannot be checked", err)
+		p.Regrade(finding.Warning)
+	}
+	for _, l := range limits {
+		found := fmt.Sprintf("%s may have %d connections, and walferry needs up to %d", l.of, l.allowed, l.needed.Limit())
+		switch {
+		case l.allowed < 0:
+		case l.allowed < l.needed.Limit():
+			why := fmt.Sprintf("a leader holds %d, and up to %d while its tasks run. The rest is for a standby and a command. With fewer, any of them may be refused",
+				l.needed.Rest, l.needed.Peak)
+			p.Add(l.severity(), connectionLimit, found, why, l.cure)
+		case !l.usual:
+			p.OK(connectionLimit, "%s", found)
+		}
+	}
+}
