@@ -12,8 +12,8 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 )
 
-// ConnectPooled is ConnectSQL for a connection that may pass a pooler in transaction mode. It changes nothing in the session, and neither may the
-// caller: each transaction begins with LocalSettings.
+// ConnectPooled is ConnectSQL for a connection that may pass a pooler in transaction mode. It changes nothing in a session that others may get,
+// and the caller may change nothing in any: each transaction begins with LocalSettings.
 func ConnectPooled(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 	cfg = forSQL(cfg)
 	tracked := map[string]string{"client_encoding": "UTF8", "standard_conforming_strings": "on"} // poolers keep these for each client
@@ -28,8 +28,17 @@ func ConnectPooled(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) 
 			return nil, hint.Errorf(fmt.Sprintf("ALTER ROLE %s SET %s = '%s'", QuoteIdentifier(cfg.User), name, want), "a proxy has dropped the setting %s", name)
 		}
 	}
+	if _, err := conn.Exec(ctx, untimeSQL, conn.PgConn().PID()); err != nil {
+		closeConn(ctx, conn.PgConn())
+		return nil, fmt.Errorf("turn the session's timeouts off: %w", err)
+	}
 	return conn, nil
 }
+
+// untimeSQL turns off the timeouts that LocalSettings does not cover, if the session has the process ID $1. A pooler that shares sessions
+// makes up the ID that it tells a client.
+const untimeSQL = `/* walferry:untime */ select set_config(name, '0', false) from unnest(array['idle_session_timeout', 'transaction_timeout']) as name
+	where pg_backend_pid() = $1::bigint and current_setting(name, true) <> '0'`
 
 // LocalSettings returns one statement, with its semicolon. Until the end of its transaction, values are printed as in the replication stream, the
 // timeouts of the role are off, and the given settings apply. It takes the transaction's snapshot.

@@ -1,6 +1,7 @@
 package bounds
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -133,4 +134,20 @@ func TestDoctorChecksTheLimitsOfTheDatabaseOfTheState(t *testing.T) {
 	s.configure(polled, "").Do(0, "init")
 	s.Exec("ALTER DATABASE " + s.store.Name + " CONNECTION LIMIT 5")
 	raiseLimit(s.Site)
+}
+
+func TestIdleSessionTimeoutEndsNoConnectionOfAPoller(t *testing.T) {
+	t.Parallel()
+	g := newGuest(t, site.Polling, brokers.Webhook)
+	g.Exec("ALTER ROLE guest SET idle_session_timeout = '3s'")
+	g.deliver(g.Run(), "a1")
+	site.Await(t, "a connection that is idle for longer", func() error {
+		if strings.Contains(g.pg.Log(), "idle-session timeout") {
+			t.Fatal("Postgres has ended a connection")
+		}
+		if g.Query("SELECT count(*) FROM pg_stat_activity WHERE usename = 'guest' AND state_change < now() - interval '6s'") == "0" {
+			return errors.New("got none")
+		}
+		return nil
+	})
 }

@@ -248,7 +248,7 @@ func (t *table) execute(p *process, sql string) (result walsender.Result, wrote 
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(sql, prefix) })
 	}
 	switch {
-	case begins("set ", "select name from walferry_poll.pollers"):
+	case begins("set ", "/* walferry:untime */", "select name from walferry_poll.pollers"):
 	case begins("select set_config("):
 		return t.configure(newParser(t, sql[len("select"):])), false
 	case begins("/* walferry:locked */"):
