@@ -29,7 +29,7 @@ func (b *Bridge) countLetters(ctx context.Context) error {
 		looked  time.Time
 		changed = time.Now() // a new letter may take a while to be stored
 	)
-	for made := int64(0); ctx.Err() == nil; wait.For(ctx, censusBusy) {
+	for made := int64(0); ctx.Err() == nil; wait.Tick(ctx, censusBusy) {
 		if n := monitor.Count(b.monitor.DeadLetters); n != made {
 			made, changed = n, time.Now()
 		}

@@ -29,7 +29,7 @@ func (k *Keeper) postpones(ctx context.Context, now time.Time) bool {
 	if p.Last != k.last.Last || p.Commit != k.last.Commit || p.Index != k.last.Index || p.Flushed >= k.last.Flushed+idleBytes {
 		return false
 	}
-	if now.Sub(k.asked) < k.Interval {
+	if now.Sub(k.asked) < k.Interval-tick/2 { // the tick after one Interval may be a little early
 		return true
 	}
 	k.asked = now

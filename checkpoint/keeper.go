@@ -49,6 +49,8 @@ type Keeper struct {
 	Transaction Transaction
 	// Due signals Run to write a checkpoint now, because events are waiting for their Kafka transaction to commit. It may be nil.
 	Due <-chan struct{}
+	// NextTick, if not nil, returns the channel that tells Run when to look for progress next. By default it looks every 100 ms.
+	NextTick func() <-chan time.Time
 	// Kept is how long entries of the time-to-LSN index are kept. Values below a week count as a week.
 	Kept time.Duration
 	// Ends, if not nil, returns the encoded end offsets of acknowledged events, by topic. Changed values are written with the next checkpoint, under
@@ -150,10 +152,14 @@ func (k *Keeper) Run(ctx, writing context.Context) error {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	for {
+		next := ticker.C
+		if k.NextTick != nil {
+			next = k.NextTick()
+		}
 		due := true
 		select {
 		case <-ctx.Done():
-		case now := <-ticker.C:
+		case now := <-next:
 			due = k.Hurry() || now.Sub(k.next.Time) >= k.Interval && !k.postpones(writing, now)
 		case <-k.Due:
 		}

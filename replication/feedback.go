@@ -20,8 +20,10 @@ type Feedback struct {
 	Stream *Stream
 	// Confirmable returns the LSN that may be confirmed. It never decreases.
 	Confirmable func() event.LSN
-	// Tick is called every 100 ms with the last LSN that was confirmed to Postgres.
+	// Tick is called at each tick with the last LSN that was confirmed to Postgres.
 	Tick func(confirmed event.LSN)
+	// NextTick, if not nil, returns the channel of the next tick. By default there is one every 100 ms.
+	NextTick func() <-chan time.Time
 
 	silent atomic.Bool
 }
@@ -55,9 +57,13 @@ func (f *Feedback) Run(ctx context.Context) error {
 	sent, now := f.Stream.Confirmed, time.Now()
 	lastSent, lastHeard, heard := now, now, f.Stream.frames.reads.Load()
 	for {
+		next := tick.C
+		if f.NextTick != nil {
+			next = f.NextTick()
+		}
 		select {
 		case <-ctx.Done():
-		case now = <-tick.C:
+		case now = <-next:
 		}
 		if ctx.Err() != nil {
 			return nil

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/walferry/walferry/internal/lib/wait"
 )
 
 const (
@@ -46,8 +48,6 @@ type change struct {
 
 // watch periodically samples each bridge's status into past, until ctx is done.
 func watch(ctx context.Context, views func() []view, past *histories) {
-	tick := time.NewTicker(sampleEvery)
-	defer tick.Stop()
 	for {
 		all := views()
 		for _, s := range all {
@@ -57,7 +57,7 @@ func watch(ctx context.Context, views func() []view, past *histories) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-wait.Next(sampleEvery):
 		}
 	}
 }

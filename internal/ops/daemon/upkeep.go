@@ -115,7 +115,7 @@ func (u *upkeep) run(ctx context.Context) error {
 	defer u.forgetPruned()
 	defer wait.Background(ctx, func(error) {}, u.watchDoubts)()
 	hasTables := len(u.db.Database.Outbox)+len(u.db.Database.Patterns) > 0
-	for ; ctx.Err() == nil; wait.For(ctx, time.Second) {
+	for ; ctx.Err() == nil; wait.Tick(ctx, time.Second) {
 		s := u.status()
 		if s.Lost != u.lost { // the totals are withdrawn
 			u.lost, u.whole.pause, u.whole.next = s.Lost, 0, time.Now().Add(firstPause)
@@ -172,7 +172,7 @@ type doubt struct {
 // the other tasks, which may take minutes.
 func (u *upkeep) watchDoubts(ctx context.Context) error {
 	var handled doubt
-	for ; ctx.Err() == nil; wait.For(ctx, time.Second) {
+	for ; ctx.Err() == nil; wait.Tick(ctx, time.Second) {
 		s := u.status()
 		now := doubt{lost: s.Lost}
 		if s.Audit != nil {

@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	lookEvery = 250 * time.Millisecond // for changes of the own status, and for requests
+	lookEvery = wait.IdlePeriod // for changes of the own status, and for requests
 	beatEvery = 10 * time.Second
 	// databasesPerBeat is the number of databases for which beatEvery holds. With Kafka, the bridge of each reads the records of all.
 	databasesPerBeat = 10
@@ -154,7 +154,7 @@ func (p *Presence) update(change func()) {
 
 func (p *Presence) keep(ctx, writing context.Context) {
 	changes := rate.NewLimiter(rate.Every(beatEvery/2), 20) // sessions may fail several times a second
-	for ; ctx.Err() == nil; wait.For(ctx, lookEvery) {
+	for ; ctx.Err() == nil; wait.Tick(ctx, lookEvery) {
 		r := p.record()
 		stored := r.Status.Local.Stored
 		if stored == nil || !stored.SetUp || r.Status.State == monitor.Starting && p.stored.ID == "" {

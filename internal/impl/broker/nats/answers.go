@@ -11,6 +11,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/walferry/walferry/internal/lib/wait"
 )
 
 const (
@@ -146,14 +148,12 @@ func (l *link) refused(m *message, stream string, refusal *jetstream.APIError) {
 // It cannot overtake a message of its key: those before it are stored, and those after it wait. A late batch is refused as soon as its first
 // message is stored.
 func (l *link) expire() {
-	ticker := time.NewTicker(firstTry / 8)
-	defer ticker.Stop()
 	for {
 		select {
 		case <-l.alive.Done():
 			l.out.Abort(context.Cause(l.alive))
 			return
-		case <-ticker.C:
+		case <-wait.Next(firstTry / 8):
 		}
 		for _, m := range l.overdue(time.Now()) {
 			if m.Data.batch != nil {

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/lib/wait"
 )
 
 const (
@@ -15,12 +16,10 @@ const (
 // watchKeys tells broker.Config.Busy of a key that has most of the pending messages at two looks in a row.
 func (s *Sink[T]) watchKeys() {
 	defer s.cfg.Busy(nil)
-	ticker := time.NewTicker(busyEvery)
-	defer ticker.Stop()
 	var before uint64
 	for {
 		select {
-		case <-ticker.C:
+		case <-wait.Next(busyEvery):
 		case <-s.closing:
 			return
 		}

@@ -29,6 +29,7 @@ type session struct {
 	poller *Poller
 	row    *table.Row  // is being published
 	done   func(error) // of row
+	ticker wait.Ticker // of follow
 }
 
 // open checks the tables and the progress, and opens the store and the sink. Meanwhile it keeps the lease.
@@ -123,6 +124,7 @@ func (s *session) rememberTables(ctx context.Context, db *Database, values state
 // Row implements Output.
 func (s *session) Row(ctx context.Context, row *table.Row, broken error, done func(error)) error {
 	s.row, s.done = row, done
+	s.ticker.Wake()
 	_, err := s.Publisher.Publish(ctx, &publish.Item{Event: &row.Event, At: time.Now(), Broken: broken})
 	return err
 }
@@ -171,7 +173,7 @@ func (s *session) follow(ctx context.Context) error {
 	for at := range s.Poison.Decided {
 		passed[state.Decisions.Key(at.String()).Of(s.DB.CheckpointKey())] = nil
 	}
-	for last := false; !last; wait.For(ctx, 100*time.Millisecond) {
+	for last := false; !last; {
 		last = ctx.Err() != nil
 		now, oldest := s.poller.Status(), int64(0)
 		if !now.Oldest.IsZero() {
@@ -184,6 +186,13 @@ func (s *session) follow(ctx context.Context) error {
 			_ = s.Store.Write(writing, passed) // else the next session deletes them
 			cancel()
 			passed = nil
+		}
+		if idle := (Status{CaughtUp: true}); now != idle {
+			s.ticker.Wake()
+		}
+		select {
+		case <-ctx.Done():
+		case <-s.ticker.Next():
 		}
 	}
 	return nil

@@ -3,6 +3,8 @@ package poll
 import (
 	"sync"
 	"time"
+
+	"github.com/walferry/walferry/internal/lib/wait"
 )
 
 // Status says how a Poller is doing.
@@ -28,8 +30,8 @@ func (p *Poller) Status() Status {
 	return s
 }
 
-// patience is how long Postgres may hold the poller up before the status says so.
-const patience = 5 * time.Second
+// patience is how long Postgres may hold the poller up before the status says so. It leaves time for the next look, within five seconds.
+const patience = 5*time.Second - wait.IdlePeriod
 
 // timedWait is something that may take too long.
 type timedWait struct {

@@ -28,6 +28,7 @@ func (s *session) keepCheckpoints(ctx context.Context) (end func()) {
 	if k == nil {
 		return func() {}
 	}
+	k.NextTick = s.ticks.keeper.Next
 	writing, giveUp := context.WithCancel(context.WithoutCancel(ctx)) // let a write in progress finish, or its outcome would be unknown
 	stop := s.Background(ctx, func(ctx context.Context) error {
 		for {

@@ -63,11 +63,11 @@ func (s *session) open(ctx context.Context) error {
 	s.decoder = NewDecoder(s.stream, s.decode)
 	s.wire.decoder = s.decoder
 	s.inflight = replication.NewInflight(s.stream.Start, s.DB.Limits().Chunks, replication.Hooks{Failed: s.Fail, Finished: s.finished})
-	s.feedback = &replication.Feedback{Stream: s.stream, Confirmable: s.confirmable, Tick: s.tick}
+	s.feedback = &replication.Feedback{Stream: s.stream, Confirmable: s.confirmable, Tick: s.tick, NextTick: s.ticks.feedback.Next}
 	s.lastCheck = time.Now()
 	s.watch = &replication.Watch{
 		Conn: sql, Stream: s.stream, Connect: s.DB.ConnectSQL, Interval: WatchInterval, Grace: s.DB.Database.ShutdownGrace,
-		Report: s.reportSlot, Checked: s.updateChecks, Connected: func(yes bool) { s.disconnected.Store(!yes) }, Matched: s.coverage.matched,
+		Report: s.reportSlot, Checked: s.updateChecks, Connected: s.noteConnected, Matched: s.coverage.matched,
 		Verified: s.coverage.watchParts, Polled: retention{s.Runner, s}.orphanWatch(),
 	}
 	return nil

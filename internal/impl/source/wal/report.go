@@ -24,6 +24,9 @@ func (s *session) tick(confirmed event.LSN) {
 	s.Monitor.Confirmed.Store(uint64(confirmed))
 	// Even in a backlog, there may briefly be no event in flight. Then the lag is measured from the last acknowledged transaction.
 	checked := s.Monitor.InFlight(s.inflight.Pending(), cmp.Or(s.inflight.Oldest(), s.lastCommit.Swap(0))) == monitor.Streaming // before that, a gap may still be found
+	if !checked || s.isBusy() {
+		s.ticks.wake()
+	}
 	if until := s.Until; until != 0 && replication.Reached(confirmed, until) && checked {
 		s.Finish()
 	}
@@ -31,6 +34,7 @@ func (s *session) tick(confirmed event.LSN) {
 
 // checkpointed is called after checkpoint c has been written, and updates the status.
 func (s *session) checkpointed(c *checkpoint.Checkpoint) {
+	s.ticks.feedback.Wake()
 	s.coverage.replaceStaleWalsender(c)
 	s.index.add(c)
 	s.Monitor.Update(func(r *monitor.Record) {

@@ -85,7 +85,7 @@ func (r *Runner) awaitAdvance(ctx context.Context) {
 	defer cancel()
 	end := func() event.LSN { return cmp.Or(r.Monitor.Watcher.Report(), &guard.Report{}).ServerLSN }
 	for due := end() + slack; ctx.Err() == nil && end() < due; {
-		wait.For(ctx, time.Second)
+		wait.Tick(ctx, time.Second)
 	}
 }
 

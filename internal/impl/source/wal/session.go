@@ -38,6 +38,7 @@ type session struct {
 	keeper   atomic.Pointer[checkpoint.Keeper] // nil if checkpoints are disabled
 	checked  atomic.Pointer[replication.Slot]  // the slot's state before the last successful check of the publication
 	coverage coverage
+	ticks    ticks
 
 	doubt   checkpoint.Resume    // doubt.Doubt is non-zero until the checkpoint is proven to belong to this server
 	resumed replication.Progress // what earlier sessions have published: if Postgres sends it again, it is skipped
@@ -59,7 +60,7 @@ type session struct {
 // Other goroutines do the rest: the sink acknowledges the event, the Keeper writes a checkpoint, and Feedback confirms it to Postgres.
 func (s *session) pump(ctx, stop context.Context) error {
 	defer s.out.end()
-	return s.unsendable(Loop{Stream: s.stream, Decoder: s.decoder, Inflight: s.inflight, Receive: s.out.receive}.Run(ctx, stop, s))
+	return s.unsendable(Loop{Stream: s.stream, Decoder: s.decoder, Inflight: s.inflight, Receive: s.receive}.Run(ctx, stop, s))
 }
 
 // Reached implements Handler.
@@ -150,6 +151,7 @@ func (s *session) publish(ctx, stop context.Context) error {
 		s.Monitor.Enter(monitor.Draining)
 	}
 	s.draining.Store(true)
+	s.ticks.wake()
 	if err != nil {
 		s.DrainWithin(ctx) // start the drain_timeout timer; if err is nil, a stop request starts it
 	}

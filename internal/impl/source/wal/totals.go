@@ -43,7 +43,10 @@ func (f feed) publishCounted(ctx context.Context, to sink.Sink, ev *decode.Event
 	return s.out.publish(ctx, c, ev, at)
 }
 
-func (f feed) WithdrawTotals() { f.s.counter.totals.Withdraw() }
+func (f feed) WithdrawTotals() {
+	f.s.counter.totals.Withdraw()
+	f.s.ticks.wake()
+}
 
 // Counts implements source.Source. A row is visible before the bridge gets it, so the bridge has to pass the present moment.
 func (s Slot) Counts(ctx context.Context, conn *pgx.Conn, w source.Wait, passed bool) (audit.Counts, error) {

@@ -18,6 +18,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	natsbroker "github.com/walferry/walferry/internal/impl/broker/nats"
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -201,7 +202,7 @@ func (s Store) Await(ctx context.Context, done func(state.Values) bool) error {
 			select {
 			case <-ctx.Done():
 				return context.Cause(ctx)
-			case <-time.After(awaitEvery):
+			case <-wait.Next(awaitEvery):
 			}
 		}
 	})
