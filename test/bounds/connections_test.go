@@ -13,14 +13,15 @@ import (
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-// guest is a deployment with the audit and keep, whose role is no superuser. It has a server of its own, so that the log is only about it.
+// guest is a deployment with the audit and keep, whose role is no superuser. It has a server of its own, whose log has only refused
+// and ended connections.
 type guest struct {
 	*site.Deployment
 	pg *servers.PG
 }
 
 func newGuest(t *testing.T, source site.Source, broker func(*site.Site) site.Broker) guest {
-	pg := site.Postgres(t, servers.PostgresOptions{})
+	pg := site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"log_min_messages": "fatal"}})
 	s := site.On(t, pg)
 	s.Exec("CREATE ROLE guest LOGIN REPLICATION; ALTER DATABASE " + s.Name + " OWNER TO guest")
 	g := guest{&site.Deployment{Site: s, Source: source, Broker: broker(s)}, pg}
@@ -104,7 +105,6 @@ func TestEverythingWorksAtTheLimitThatDoctorNames(t *testing.T) {
 	onEachSetUp(t, func(t *testing.T, g guest, _ int) {
 		g.Exec("ALTER ROLE guest CONNECTION LIMIT 5")
 		raiseLimit(g.Site)
-		logged := len(g.pg.Log())
 
 		leader := g.Run()
 		leader.AwaitState("streaming")
@@ -119,7 +119,7 @@ func TestEverythingWorksAtTheLimitThatDoctorNames(t *testing.T) {
 		g.deliver(standby, "a1", "a2")
 		g.Do(0, "audit")
 
-		if n := strings.Count(g.pg.Log()[logged:], "too many connections"); n > 0 {
+		if n := strings.Count(g.pg.Log(), "too many connections"); n > 0 {
 			t.Errorf("Postgres has refused %d connections", n)
 		}
 	})
