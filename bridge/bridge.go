@@ -49,6 +49,8 @@ type Bridge struct {
 	monitor *monitor.Monitor
 	metrics *Metrics
 	pause   pauseView
+	// established says that the bridge has been a standby, or that it succeeds one that has worked.
+	established bool
 }
 
 // Error is the error that stopped a bridge.
@@ -133,6 +135,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 			drained = b.source.Sent()
 			continue
 		}
+		b.established = b.established || b.Status().State == OnStandby
 		v := b.classify(err)
 		if v.class != Standby { // waiting for another instance to release the slot is not a restart
 			b.metrics.restarts.WithLabelValues(b.options.Database.Name, string(v.class)).Inc()
@@ -170,16 +173,30 @@ func (b *Bridge) Run(ctx context.Context) error {
 // rotated. That error is retryable, because the next attempt may read the new secret.
 func (b *Bridge) classify(err error) classification {
 	v := classify(err)
-	if b.out.Streamed && v.class == Fatal && badSecret(err) {
+	rotated := b.out.Streamed && v.class == Fatal && badSecret(err)
+	if rotated || b.waitsOut(err) {
 		v.class = Retry
 	}
 	return v
 }
 
+// waitsOut reports whether the bridge retries an error of Postgres that would be fatal at its start. Nothing else would restart it while the
+// process serves other databases. A run with Options.Until must end, because somebody waits for it.
+func (b *Bridge) waitsOut(err error) bool {
+	return b.hasWorked() && b.options.Until == 0 && lookUp(err).class == mayPass
+}
+
+// hasWorked reports whether Postgres has ever accepted the configuration.
+func (b *Bridge) hasWorked() bool { return b.out.Streamed || b.established }
+
 // sessionFailed notes the error of a session that another one follows. An error that repeats is logged once a minute.
 func (b *Bridge) sessionFailed(v classification, err error) {
 	if v.class == Standby {
 		return // another instance holds the slot, so no session ran; the source reports that
+	}
+	var refusal *guard.Refusal
+	if b.waitsOut(err) {
+		refusal = &guard.Refusal{Reason: err.Error(), Hint: v.hint}
 	}
 	n := b.out.NoteOf(err)
 	err = halt.Naming(n, err)
@@ -190,6 +207,7 @@ func (b *Bridge) sessionFailed(v classification, err error) {
 		}
 		recordEnd(r, Waiting, n, err)
 		r.Hint = v.hint
+		r.Local.Refusal = refusal
 	})
 }
 

@@ -45,6 +45,9 @@ const (
 	Gap     = Class(source.Gap)     // events may exist that were not published: stop
 )
 
+// mayPass is the class of an error of Postgres that may end by itself. It is Fatal, unless Bridge.waitsOut makes it Retry.
+const mayPass = Class("may_pass")
+
 // ExitCode returns the exit code of the process after an error of this class; README lists them. Go itself uses 2 for a panic.
 func (c Class) ExitCode() int {
 	return cmp.Or(map[Class]int{Poison: 65, Lost: 66, Gap: 67}[c], 1)
@@ -56,9 +59,18 @@ type classification struct {
 	hint  string // what to do next, may be empty
 }
 
-// classify returns the class of err and a hint for the operator. Errors that bring their own hint are handled first. For other
-// errors, the first matching entry in rules decides. An unknown error is fatal: anything else would be a guess.
+// classify returns the class of err and a hint for the operator.
 func classify(err error) classification {
+	v := lookUp(err)
+	if v.class == mayPass {
+		v.class = Fatal
+	}
+	return v
+}
+
+// lookUp is classify, but keeps the class mayPass. Errors that bring their own hint are handled first. For other errors, the first matching
+// entry in rules decides. An unknown error that is not from Postgres is fatal: anything else would be a guess.
+func lookUp(err error) classification {
 	if e, ok := err.(source.Classified); ok { //nolint:errorlint // a source has the last word only on what it returns itself
 		return classificationOf(e)
 	}
@@ -176,7 +188,9 @@ var rules = []struct {
 		"The server needs IAM authentication, and for replication the parameter rds.iam_auth_for_replication = 1"},
 	{match.SQLState("28"), Fatal, "check user, password, client certificate and pg_hba.conf; a replication connection matches lines of its database, not `replication`. " +
 		"If this server lacks the role, `walferry repair --admin-dsn postgres://ADMIN@HOST/` creates it"},
-	{match.SQLState("3D000"), Fatal, "the database of the DSN does not exist"},
+	{match.SQLState("3D000"), mayPass, "the database of the DSN does not exist"},
+	{databaseRefuses("55000"), mayPass, "the database allows no connections: if that lasts, set its ALLOW_CONNECTIONS to true"},
+	{databaseRefuses("42501"), mayPass, "GRANT the role CONNECT on the database"},
 	{match.When(func(e *pgconn.PgError) bool { return e.Code == "42501" && e.Routine == "aclcheck_error" }), Fatal, "GRANT the role its right on the object that the message names"},
 	{match.SQLState("42501"), Fatal, "the role needs LOGIN and REPLICATION: `walferry doctor` prints the statement for an administrator"},
 	{match.SQLState("42704"), Fatal, "slot or publication is missing, now or when this WAL was written. " + hint.ReplaceOlderSlot},
@@ -185,7 +199,7 @@ var rules = []struct {
 	{match.SQLState("22021"), Fatal, "the WAL holds bytes that are not valid in the database's encoding"},
 	// Neon's proxy gives this code to its own errors, also if it cannot reach the server for a moment.
 	{match.When(func(e *pgconn.ConnectError) bool { return match.SQLState("XX000")(e) }), Retry, ""},
-	{match.Of[*pgconn.PgError], Fatal, "unexpected SQLSTATE: see the server's log"},
+	{match.Of[*pgconn.PgError], mayPass, "unexpected SQLSTATE: see the server's log"},
 
 	// What any client of a broker may get.
 	{matches: brokerKnows},
@@ -201,7 +215,7 @@ var rules = []struct {
 	{wiring.IsTransient, Retry, ""},
 	{match.Is(io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, net.ErrClosed, syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE), Retry, ""},
 	// pgconn's own errors, about TLS, authentication methods and versions, have no type. Only the ConnectError around them has one.
-	{match.Of[*pgconn.ConnectError], Fatal, "the server does not offer what the DSN asks for: " +
+	{match.Of[*pgconn.ConnectError], mayPass, "the server does not offer what the DSN asks for: " +
 		"compare sslmode with the server's ssl, channel_binding and require_auth with pg_hba.conf"},
 	{match.Of[*sink.PublishError], Fatal, "the brokers refuse the record: see their logs and the topic's configuration"},
 
@@ -228,7 +242,13 @@ var (
 
 // badCertificate matches a certificate that cannot be trusted. With sslmode=verify-ca, pgconn verifies it itself, and the error is not wrapped.
 func badCertificate(err error) bool {
-	return match.Of[*tls.CertificateVerificationError](err) || match.Of[x509.UnknownAuthorityError](err) || match.Of[x509.CertificateInvalidError](err)
+	byPgconn := match.Of[x509.UnknownAuthorityError](err) || match.Of[x509.CertificateInvalidError](err) || match.Of[x509.HostnameError](err)
+	return byPgconn || match.Of[*tls.CertificateVerificationError](err)
+}
+
+// databaseRefuses matches an SQLSTATE with which a database refuses a connection after the login has succeeded.
+func databaseRefuses(code string) match.Matcher {
+	return match.When(func(e *pgconn.PgError) bool { return e.Code == code && e.Routine == "CheckMyDatabase" })
 }
 
 // badSecret matches a password or certificate that was rejected, or cannot be read.

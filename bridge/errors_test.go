@@ -416,3 +416,22 @@ func TestACertificateThatWasRightIsTriedAgain(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyABridgeThatHasWorkedWaitsOutAnError(t *testing.T) {
+	streamed := &outlet.Outlet{Streamed: true}
+	for name, test := range map[string]struct {
+		bridge *Bridge
+		code   string
+		want   Class
+	}{
+		"a missing file":         {&Bridge{out: streamed}, "58P01", Retry},
+		"an internal error":      {&Bridge{out: streamed}, "XX000", Retry},
+		"an error with a repair": {&Bridge{out: streamed}, "42704", Fatal},
+		"at the start":           {&Bridge{out: &outlet.Outlet{}}, "58P01", Fatal},
+		"with --until-lsn":       {&Bridge{out: streamed, options: Options{Until: 1}}, "58P01", Fatal},
+	} {
+		if got := test.bridge.classify(&pgconn.PgError{Code: test.code}).class; got != test.want {
+			t.Errorf("%s: got %s, want %s", name, got, test.want)
+		}
+	}
+}

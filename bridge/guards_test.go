@@ -110,8 +110,8 @@ func TestAfterAnErrorTheSlotIsAdvancedOnceItIsFree(t *testing.T) {
 		c := r.commit(outboxRow(0))
 		sleep(time.Second)
 		free = time.Now().Add(400 * time.Millisecond)
-		r.pg.Holder().SendError("XX000", "invalid memory alloc request size")
-		if err := <-r.ended; err == nil || !strings.Contains(err.Error(), "XX000") {
+		r.pg.Holder().SendError("22021", "invalid byte sequence")
+		if err := <-r.ended; err == nil || !strings.Contains(err.Error(), "22021") {
 			t.Errorf("the bridge ended with %v", err)
 		}
 		if !strings.Contains(advanced, c.EndLSN.String()) {

@@ -10,6 +10,7 @@ import (
 // Call it before Run.
 func (b *Bridge) Succeed(earlier *Bridge) {
 	was := earlier.Status()
+	b.established = earlier.hasWorked()
 	b.monitor.Acknowledged.Store(uint64(was.Events))
 	b.monitor.Watcher.Succeed(earlier.monitor.Watcher)
 	b.source.Succeed(earlier.source)

@@ -43,11 +43,16 @@ type Instance struct {
 	Halt   *Halt // nil unless it waits for a person
 	Leads  bool
 	Paused bool // it has no session, because of a pause
+	// Refusal is nil unless it retries an unexpected error of Postgres.
+	Refusal *Refusal
 	// EventFails says that the oldest event keeps failing, and can be given up.
 	EventFails bool
 	// Session is nil for alerts and probes, which must be patient. A person who asks also gets what the session knows already.
 	Session *Session
 }
+
+// Refusal is an error of Postgres that may pass, or may need a person.
+type Refusal struct{ Reason, Hint string }
 
 // Session is what the present session knows, or the last one.
 type Session struct {

@@ -17,6 +17,7 @@ type Local struct {
 	Letters    *[]state.Letter // the oldest open dead letters, without their events
 	Retained   int64           // bytes of WAL that the retention slot keeps, while there is no session to tell
 	Halt       *guard.Halt     // nil unless the state is a halt
+	Refusal    *guard.Refusal  // nil unless the state is Waiting
 	Deployment guard.Deployment
 	// SeesPostgres is true if the last look at the slot or the polled tables has succeeded, whatever its verdict.
 	SeesPostgres bool

@@ -106,6 +106,7 @@ func (r *Record) Enter(state State) {
 	}
 	r.State, r.Since, r.Hint = state, time.Now(), ""
 	r.Local.Halt = nil
+	r.Local.Refusal = nil
 	if state != Streaming && state != Draining { // these are unknown without a session
 		r.Inflight, r.Oldest = 0, 0
 		r.WaitsFor = ""

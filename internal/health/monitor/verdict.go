@@ -27,7 +27,7 @@ func Verdict(s *Status) *guard.Judgement {
 
 // facts returns what s says about whether events move, apart from its session.
 func (s *Status) facts() guard.Facts {
-	i := &guard.Instance{Leads: s.Role == "leader", Paused: s.State == Paused, EventFails: s.Failing != ""}
+	i := &guard.Instance{Leads: s.Role == "leader", Paused: s.State == Paused, EventFails: s.Failing != "", Refusal: s.Local.Refusal}
 	alreadyJudged := s.Progress != nil && s.Progress.Halted
 	switch {
 	case !s.State.Halted(), alreadyJudged:
