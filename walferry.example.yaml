@@ -206,7 +206,7 @@ databases:
       # Prefixes of logical messages.
       prefixes: []
       # Topics, such as `[outbox.event.audit*]`. Their events are not published, and their rows are marked and deleted like
-      # delivered ones. See docs/guides/tables.md.
+      # delivered ones. `"*"` stands for all except allowed_topics. See docs/guides/tables.md.
       topics: []
 
     # Creates the slots without the property failover. Patroni needs this to copy them on Postgres 17 and later.

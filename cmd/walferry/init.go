@@ -73,7 +73,11 @@ func initCommand() *cobra.Command {
 			return err
 		}
 		var slots []config.Database // those that are ready, and have a slot
+		twice := config.PublishedTwice(cfg)
 		err = forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
+			if warning := twice[db.Name]; warning != "" {
+				t.say(db.Name)("warning: it " + warning)
+			}
 			o := options(cfg, db)
 			o.AcceptGap = *acceptGap
 			o = withAdmin(o, administrator)

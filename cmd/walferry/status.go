@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
@@ -120,6 +121,9 @@ func printVerdict(w io.Writer, r status.Report) {
 	if r.Running != nil && r.Running.Pruned.Remaining().Rows > 0 {
 		verdict += "; old rows remain"
 	}
+	if r.FormerlyIgnored != nil {
+		verdict += "; earlier events may be left out"
+	}
 	printf(w, "%s: %s\n", r.Database, verdict)
 	if r.Progress.Cure != "" {
 		printf(w, "  next\t%s\n", r.Progress.Cure)
@@ -179,6 +183,9 @@ func printReports(out io.Writer, a *advisor, reports []status.Report) error {
 			printf(w, "  dead letters\tunknown\n")
 		} else {
 			printf(w, "  dead letters\t%s open\t%s\n", humanize.Comma(u.DeadLetters), plural.Sprintf("%d parked key{|s}", u.ParkedKeys))
+		}
+		if left := r.FormerlyIgnored; left != nil {
+			printf(w, "  left out\t%s\n  next\t%s\n", left.Reason, left.Hint)
 		}
 		printUpkeep(w, r)
 		for _, l := range r.Leftovers {
@@ -241,6 +248,9 @@ func printBridge(w io.Writer, r status.Report) {
 		printf(w, "  next\t%s\n", hint)
 	}
 	printf(w, "  published\t%s\n", eventCount(b.Events))
+	if len(r.IgnoredTopics) > 0 {
+		printf(w, "  ignored\t%s\tby ignore.topics: %s\n", eventCount(b.IgnoredEvents), config.DescribeIgnored(r.IgnoredTopics))
+	}
 	printf(w, "  in flight\t%s\t%s so far\n", eventCount(b.Inflight), plural.Sprintf("%d session{|s}", b.Sessions))
 	if backlog := b.CatchUp.String(); backlog != "" {
 		printf(w, "  backlog\t%s\n", backlog)

@@ -42,6 +42,7 @@ func checkTopics[T any, P endpoint[T]](d *document, e P, earlier []T) {
 		patterns = []string{"*"}
 	}
 	for _, pattern := range patterns {
+		d.patternSyntax(e.Key()+".topics", pattern)
 		switch i := slices.IndexFunc(earlier, func(other T) bool { return route.Allows(P(&other).patterns(), pattern) }); {
 		case pattern == "":
 			d.errorf(e.Key()+".topics", "must have no empty pattern")

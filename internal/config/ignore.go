@@ -19,9 +19,40 @@ type Ignore struct {
 	Topics   []string `yaml:"topics" fingerprint:"omitzero"`
 }
 
-// IgnoresTopic reports whether ignore.topics of db has a topic. For a pattern, it reports whether one entry has all of its topics.
+// allOthers is the entry of ignore.topics that stands for all topics except allowed_topics.
+const allOthers = "*"
+
+// Ignores reports whether entries of ignore.topics leave out a topic of a source with these allowed_topics.
+func Ignores(patterns, allowed []string, topic string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		if pattern == allOthers {
+			return !matchesAny(allowed, topic)
+		}
+		return decode.Match(pattern, topic)
+	})
+}
+
+// DescribeIgnored lists entries of ignore.topics for a person.
+func DescribeIgnored(patterns []string) string {
+	words := slices.Clone(patterns)
+	if i := slices.Index(words, allOthers); i >= 0 {
+		words[i] = "* (all except allowed_topics)"
+	}
+	return strings.Join(words, ", ")
+}
+
+func matchesAny(patterns []string, topic string) bool {
+	return len(patterns) > 0 && route.Allows(patterns, topic)
+}
+
+// IgnoresTopic reports whether db ignores a topic in all of its sources. For one of route.Source.Patterns, it reports whether one entry has all
+// of its topics.
 func IgnoresTopic(db *Database, topic string) bool {
-	return slices.ContainsFunc(db.Ignore.Topics, func(ignored string) bool { return decode.Match(ignored, topic) })
+	var allowed []string
+	for _, r := range db.Sources() {
+		allowed = append(allowed, r.AllowedTopics...)
+	}
+	return Ignores(db.Ignore.Topics, allowed, topic)
 }
 
 // MayPublish reports whether an event of any database of c may go to a topic.
@@ -83,12 +114,35 @@ func (d routingRules) ignoredTopics(path string, c *Config, db *Database) {
 	for i, ignored := range db.Ignore.Topics {
 		at := fmt.Sprintf("%s[%d]", path, i)
 		d.topicPattern(at, c, ignored, "be "+topicName+", with * for any text")
+		d.patternSyntax(at, ignored)
 		canMatch := slices.ContainsFunc(possible, func(pattern string) bool { return overlap(pattern, ignored) })
 		d.must(canMatch, at, "match the whole name of a topic, such as %s", possible[0])
 	}
 	if !slices.ContainsFunc(allowed, func(pattern string) bool { return !IgnoresTopic(db, pattern) }) {
 		d.errorf(path, "must leave a topic to publish: every event would be dropped. `walferry pause` stops publishing, and loses nothing")
 	}
+	if i := slices.Index(db.Ignore.Topics, allOthers); i >= 0 {
+		d.onlyAllowed(fmt.Sprintf("%s[%d]", path, i), db)
+	}
+}
+
+// onlyAllowed refuses allowed_topics that are missing or cannot match. With allOthers, such a mistake would drop events, and not halt at them.
+func (d routingRules) onlyAllowed(path string, db *Database) {
+	const means = "is *, which ignores all topics except allowed_topics"
+	for _, source := range TopicNamings(db) {
+		if len(source.Allowed) == 0 {
+			d.errorf(path, "%s: set allowed_topics for %s", means, show(source.Name))
+		}
+		for _, allowed := range source.Allowed {
+			if foreignSyntax(allowed) != "" || !anyMayGive(db, allowed) {
+				d.errorf(path, "%s: %s there must match the whole name of a topic, with * for any text", means, show(allowed))
+			}
+		}
+	}
+}
+
+func anyMayGive(db *Database, pattern string) bool {
+	return slices.ContainsFunc(TopicNamings(db), func(n TopicNaming) bool { return n.mayGive(pattern) })
 }
 
 // overlap reports whether some name matches both patterns.

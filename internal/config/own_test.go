@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -155,7 +156,8 @@ func TestWarningsOfEntries(t *testing.T) {
 		entriesFile("", insecure):                                "databases[0].kafka.tls.insecure_skip_verify is true",
 		entriesFile(insecure, "", "delivery: exactly_once"):      ": kafka.tls.insecure_skip_verify is true",
 	} {
-		if got := parse(t, file).Warnings(); len(got) != 1 || !strings.Contains(got[0], want) {
+		isOfTwins := func(warning string) bool { return strings.Contains(warning, "arrive twice") } // the last file has such entries
+		if got := slices.DeleteFunc(parse(t, file).Warnings(), isOfTwins); len(got) != 1 || !strings.Contains(got[0], want) {
 			t.Errorf("got %q, want only %q", got, want)
 		}
 	}

@@ -198,7 +198,9 @@ func (d routingRules) topic(path string, c *Config, r *Routing, table bool) {
 	d.must(table || !strings.Contains(r.Topic, "{table."), path+".topic", "have no {table.…} for logical messages")
 	d.topicPattern(path+".topic", c, template.Pattern(), "give "+topicName)
 	for i, pattern := range r.AllowedTopics {
-		d.topicPattern(fmt.Sprintf("%s.allowed_topics[%d]", path, i), c, pattern, "be "+topicName+", with * for any text")
+		at := fmt.Sprintf("%s.allowed_topics[%d]", path, i)
+		d.topicPattern(at, c, pattern, "be "+topicName+", with * for any text")
+		d.patternSyntax(at, pattern)
 	}
 	d.must(strings.Contains(r.Topic, "{") || route.Allows(r.AllowedTopics, r.Topic), path+".topic", "be among allowed_topics")
 	for key, own := range map[string]string{"checkpoint.topic": c.Checkpoint.Topic, "kafka.dead_letter_topic": c.Kafka.DeadLetterTopic} {

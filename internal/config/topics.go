@@ -73,3 +73,19 @@ func (d routingRules) topicPattern(path string, c *Config, pattern, kafka string
 		d.errorf(path, "must be a legal topic name for %s: %s", c.Sink.Name(), why)
 	}
 }
+
+// foreignSyntax returns the first character of a pattern that is a wildcard of a broker, a shell or SQL, belongs to a regular expression or a
+// template, or separates the names of a list. It returns "" if there is none.
+func foreignSyntax(pattern string) string {
+	if i := strings.IndexAny(pattern, `>#+?%^$|\[({,; `); i >= 0 {
+		return pattern[i : i+1]
+	}
+	return ""
+}
+
+// patternSyntax warns of a pattern for topics that seems to be in another syntax. Some destinations allow such characters in a topic.
+func (d *document) patternSyntax(path, pattern string) {
+	if char := foreignSyntax(pattern); char != "" {
+		d.warnf(path, "has %s, in which %q matches only itself: write * for any text, and list each pattern on its own", show(pattern), char)
+	}
+}

@@ -65,6 +65,7 @@ func (d validator) validate(c *Config) {
 	d.sharedTopics(c)
 	d.sharedMarks(c)
 	d.sharedKeep(c)
+	d.sharedEvents(c)
 	d.must(IsListen(c.Admin.Listen), "admin.listen", `be host:port such as 127.0.0.1:9400, or "" to turn it off`)
 }
 

@@ -36,6 +36,12 @@ func (o Settings) Ignoring() *Ignoring {
 	return i
 }
 
+// TopicNamings returns those of the configuration, without the tables that Resolve has added.
+func (o Settings) TopicNamings() []config.TopicNaming {
+	o.Database.Outbox = o.Database.Outbox[:len(o.Database.Outbox)-o.Resolved]
+	return config.TopicNamings(&o.Database)
+}
+
 // Event reports whether ev is ignored. broken is nil, or the error with which it was read.
 func (i *Ignoring) Event(ev *decode.Event, broken error) bool {
 	return i != nil && hasValues(ev, broken) && i.ignores(ev.Source, ev)
@@ -79,7 +85,7 @@ func (i *Ignoring) ignores(source int, ev *decode.Event) bool {
 	if rename := i.sources[source].Rename; rename != nil {
 		topic = rename(topic)
 	}
-	ignored := config.IgnoresTopic(i.db, topic)
+	ignored := config.Ignores(i.db.Ignore.Topics, i.sources[source].Allowed, topic)
 	if len(decided) < maxDecided && len(i.name) < maxDecided {
 		decided[string(i.name)] = ignored
 	}

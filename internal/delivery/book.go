@@ -22,6 +22,7 @@ import (
 type Book struct {
 	Census
 	Omission *Omission
+	Former   *FormerlyIgnored
 	ignoring *database.Ignoring
 	streak   *Streak
 	doubts   map[string]*doubts // by schema.table; the streak proves nothing for other tables
@@ -51,6 +52,7 @@ func Open(ctx context.Context, o database.DB, streak *Streak) (_ *Book, err erro
 		}
 	}
 	b := &Book{ignoring: o.Ignoring(), streak: streak, letters: spill.NewTable(len(Digest{})+1+4, len(Digest{})), shapes: map[string][][]byte{}}
+	b.Former = FormerlyIgnoredIn(o, streak.values)
 	if b.Omission, err = streak.Omission(); err != nil {
 		b.Close()
 		return nil, err

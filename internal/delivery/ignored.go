@@ -1,21 +1,26 @@
 package delivery
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
 )
 
-// The streak, the marks and the totals count an ignored event like a delivered one. So each entry of ignore.topics is stored before it takes
-// effect. Otherwise its events would be called delivered once it is removed.
+// The streak, the marks and the totals count an ignored event like a delivered one. So each entry of ignore.topics is stored as a rule before it
+// takes effect. The first session without the rule ends it, and its rows then stay until a command removes it: see FormerlyIgnored.
+//
+// A rule has no beginning, because it also applies to the backlog. So it takes the place of each earlier rule for the rows that both match.
 
 // WhyIgnored is how every command says that an event is ignored.
 const WhyIgnored = "its topic matches ignore.topics"
@@ -23,53 +28,124 @@ const WhyIgnored = "its topic matches ignore.topics"
 // SendIgnored is the advice for events that were ignored, and are wanted now.
 const SendIgnored = "`walferry replay --from-table --in-place --topic PATTERN` publishes such rows"
 
-// ignoredTopics is the value of state.IgnoredKey.
-type ignoredTopics struct {
-	Version int `json:"version"`
-	// Until has, for each entry that ignore.topics has ever had, a transaction ID above those of all rows that it has left out, or stillIgnored.
-	Until map[string]uint64 `json:"until"`
+// storedRule is a value of state.IgnoreRules.
+type storedRule struct {
+	config.IgnoreRule
+	// Until is a transaction ID above those of all rows that the rule has left out. It is 0 until the rule ends.
+	Until uint64 `json:"until,omitempty"`
+	// Ended is that moment by Postgres' clock, if it is known.
+	Ended time.Time `json:"ended,omitzero"`
+	// Replayed are the topics whose rows were published since then.
+	Replayed []string `json:"replayed,omitempty"`
 }
 
-const stillIgnored = 0
-
-// storedIgnoredTopics returns the entries in values. A value that cannot be read has none.
-func storedIgnoredTopics(o database.DB, values state.Values) map[string]uint64 {
-	var stored ignoredTopics
-	if json.Unmarshal(state.IgnoredKey.In(values, o.CheckpointKey()), &stored) != nil || stored.Until == nil {
-		return map[string]uint64{}
-	}
-	return stored.Until
-}
-
-func encodeIgnoredTopics(until map[string]uint64) []byte {
-	value, _ := json.Marshal(ignoredTopics{Version: 1, Until: until}) // it has only strings and numbers
+func (r storedRule) encode() []byte {
+	value, _ := json.Marshal(r) // it has only strings, numbers and a time from Postgres
 	return value
 }
 
-// FollowIgnoredTopics returns what a session must write before its first event: the entries of ignore.topics that are new, and the end of those
-// that were removed. The result is empty if nothing has changed.
-func FollowIgnoredTopics(ctx context.Context, o database.DB, values state.Values) (state.Values, error) {
-	stored := storedIgnoredTopics(o, values)
-	until := maps.Clone(stored)
-	for pattern, end := range stored {
-		if end != stillIgnored || slices.Contains(o.Database.Ignore.Topics, pattern) {
+func (r storedRule) key(o database.Settings) string {
+	name := state.Hash(storedRule{IgnoreRule: r.IgnoreRule}.encode())[:16]
+	return state.IgnoreRules.Key(name).Of(o.CheckpointKey())
+}
+
+func (r storedRule) lifted(o database.Settings) []config.TopicNaming {
+	return r.Lifted(o.Database.Ignore.Topics, o.TopicNamings())
+}
+
+func ruleOf(o database.Settings, pattern string) storedRule {
+	return storedRule{IgnoreRule: config.IgnoreRule{Pattern: pattern, Sources: o.TopicNamings()}}
+}
+
+// configuredRules returns the rules of the configuration in their stored form.
+func configuredRules(o database.Settings) state.Values {
+	rules := state.Values{}
+	for _, pattern := range o.Database.Ignore.Topics {
+		rule := ruleOf(o, pattern)
+		rules[rule.key(o)] = rule.encode()
+	}
+	return rules
+}
+
+// unstoredRules returns those of configuredRules that values lacks, or has as ended.
+func unstoredRules(o database.Settings, values state.Values) state.Values {
+	rules := configuredRules(o)
+	maps.DeleteFunc(rules, func(key string, value []byte) bool { return bytes.Equal(value, values[key]) })
+	return rules
+}
+
+// storedRules returns the rules in values, by their keys. One that cannot be read may have left out any row.
+func storedRules(o database.Settings, values state.Values) map[string]storedRule {
+	base := o.CheckpointKey()
+	rules := map[string]storedRule{}
+	for name, value := range state.IgnoreRules.In(values, base) {
+		var rule storedRule
+		if json.Unmarshal(value, &rule) != nil || rule.Pattern == "" {
+			rule = storedRule{IgnoreRule: config.IgnoreRule{Pattern: "*", Sources: []config.TopicNaming{{Name: "*"}}}}
+		}
+		rules[state.IgnoreRules.Key(name).Of(base)] = rule
+	}
+	var earlier struct {
+		Until map[string]uint64 `json:"until"` // by pattern
+	}
+	_ = json.Unmarshal(state.IgnoredKey.In(values, base), &earlier) // only release 360d06b3 writes it
+	for pattern, until := range earlier.Until {
+		rule := ruleOf(o, pattern)
+		rule.Until = until
+		rules[rule.key(o)] = rule
+	}
+	return rules
+}
+
+// IgnoreChanges compares ignore.topics with the rules that are in effect. added has the patterns that may leave out events which were published so
+// far, and lifted those that have left out events which may be published now. With another topic or allowed_topics, a pattern can be in both.
+func IgnoreChanges(o database.Settings, values state.Values) (added, lifted []string) {
+	var inEffect []storedRule
+	for _, rule := range storedRules(o, values) {
+		if rule.Until != 0 {
 			continue
 		}
-		err := o.WithSQL(ctx, func(conn *pgx.Conn) error {
-			return conn.QueryRow(ctx, "/* walferry:ignored */ select pg_snapshot_xmax(pg_current_snapshot())::text::bigint").Scan(&end)
-		})
-		if err != nil {
-			return nil, fmt.Errorf("note the end of an entry of ignore.topics: %w", err)
+		inEffect = append(inEffect, rule)
+		if len(rule.lifted(o)) > 0 {
+			lifted = append(lifted, rule.Pattern)
 		}
-		until[pattern] = end
 	}
 	for _, pattern := range o.Database.Ignore.Topics {
-		until[pattern] = stillIgnored
+		rule := ruleOf(o, pattern)
+		covers := func(stored storedRule) bool { return len(rule.Lifted([]string{stored.Pattern}, stored.Sources)) == 0 }
+		if !slices.ContainsFunc(inEffect, covers) {
+			added = append(added, pattern)
+		}
 	}
-	if maps.Equal(until, stored) {
-		return nil, nil
+	slices.Sort(lifted)
+	return added, slices.Compact(lifted)
+}
+
+// FollowIgnoredTopics returns what a session must write before its first event: the rules that are new, and the end of those that are lifted.
+// The result is empty if nothing has changed.
+func FollowIgnoredTopics(ctx context.Context, o database.DB, values state.Values) (state.Values, error) {
+	wanted := configuredRules(o.Settings)
+	wanted[state.IgnoredKey.Of(o.CheckpointKey())] = nil
+	for key, rule := range storedRules(o.Settings, values) {
+		if wanted[key] != nil {
+			continue
+		}
+		if len(rule.lifted(o.Settings)) == 0 {
+			wanted[key] = nil
+			continue
+		}
+		if rule.Until == 0 {
+			err := o.WithSQL(ctx, func(conn *pgx.Conn) error {
+				return conn.QueryRow(ctx, "/* walferry:ignored */ select "+table.SnapshotXmax+", to_json(now())").Scan(&rule.Until, &rule.Ended)
+			})
+			if err != nil {
+				return nil, fmt.Errorf("note the end of an entry of ignore.topics: %w", err)
+			}
+		}
+		wanted[key] = rule.encode()
 	}
-	return state.Values{state.IgnoredKey.Of(o.CheckpointKey()): encodeIgnoredTopics(until)}, nil
+	maps.DeleteFunc(wanted, func(key string, value []byte) bool { return bytes.Equal(value, values[key]) })
+	return wanted, nil
 }
 
 // NoteIgnoredTopics stores the entries of ignore.topics. A command calls it before it records rows as accounted for.
@@ -81,46 +157,10 @@ func NoteIgnoredTopics(ctx context.Context, o database.DB) error {
 	if err != nil {
 		return err
 	}
-	stored := storedIgnoredTopics(o, values)
-	until := maps.Clone(stored)
-	for _, pattern := range o.Database.Ignore.Topics {
-		until[pattern] = stillIgnored
-	}
-	if maps.Equal(until, stored) {
-		return nil
-	}
-	return state.Put(ctx, o.Store, state.IgnoredKey.Of(o.CheckpointKey()), encodeIgnoredTopics(until))
-}
-
-// FormerlyIgnored has the stored entries that ignore.topics no longer has.
-type FormerlyIgnored []formerEntry
-
-type formerEntry struct {
-	pattern  string
-	ignoring *database.Ignoring
-	until    uint64
-}
-
-// FormerlyIgnoredIn returns the entries in values.
-func FormerlyIgnoredIn(o database.DB, values state.Values) (former FormerlyIgnored) {
-	stored := storedIgnoredTopics(o, values)
-	for _, pattern := range slices.Sorted(maps.Keys(stored)) {
-		if !slices.Contains(o.Database.Ignore.Topics, pattern) {
-			earlier := o.Settings
-			earlier.Database.Ignore.Topics = []string{pattern}
-			former = append(former, formerEntry{pattern, earlier.Ignoring(), stored[pattern]})
+	for key, value := range unstoredRules(o.Settings, values) {
+		if err := state.Put(ctx, o.Store, key, value); err != nil {
+			return err
 		}
 	}
-	return former
-}
-
-// Pattern returns an entry that may have left out a row, or "". The row may as well have been sent before the entry was added, or afterwards.
-func (f FormerlyIgnored) Pattern(row *table.Row) string {
-	for _, entry := range f {
-		oldEnough := entry.until == stillIgnored || row.XID < entry.until
-		if oldEnough && entry.ignoring.Row(row) {
-			return entry.pattern
-		}
-	}
-	return ""
+	return nil
 }

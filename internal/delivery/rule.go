@@ -16,6 +16,7 @@ type Facts struct {
 	Attached     bool // its partition may have got rows that the slot did not send
 
 	// Only a command that deletes needs these.
+	WasIgnored  bool // see FormerlyIgnored
 	Evidence    bool // a topic is compacted, and another row of its key is not settled
 	OtherReader bool // another walferry reads its table, and has not released it
 }
@@ -28,7 +29,7 @@ const (
 	Done         Fate = iota // nothing is left to do for it, so it may be deleted
 	IsLetter                 // it is an open dead letter
 	IsNotSent                // see Facts.NotSent
-	IsLeftOut                // see Facts.LeftOut
+	IsLeftOut                // see Facts.LeftOut and Facts.WasIgnored
 	IsInAlarm                // its period has unsent rows, or may have
 	IsNotPassed              // the bridge has not passed it
 	IsUnproven               // nothing proves that it was delivered
@@ -59,7 +60,7 @@ func Decide(f Facts) Fate {
 		return IsNotPassed
 	case !f.State.Settled() && !f.provenByTotals():
 		return IsUnproven
-	case f.MayBeLeftOut && !f.provenByTotals():
+	case f.MayBeLeftOut && !f.provenByTotals(), f.WasIgnored:
 		return IsLeftOut
 	case f.Evidence:
 		return IsEvidence

@@ -13,7 +13,7 @@ func byTotals(f Facts) bool {
 	return !f.MayBeLost && (f.Period == audit.Verified || f.Period == audit.Changed && !f.Attached)
 }
 
-func needed(f Facts) bool { return f.Evidence || f.OtherReader }
+func needed(f Facts) bool { return f.WasIgnored || f.Evidence || f.OtherReader }
 
 // rule is the table of the manual. The first line that applies decides.
 var rule = []struct {
@@ -37,6 +37,7 @@ var rule = []struct {
 		}, IsUnproven,
 	},
 	{"The totals cannot tell, and it may be a row that was left out.", func(f Facts) bool { return !byTotals(f) && f.MayBeLeftOut }, IsLeftOut},
+	{"It may have been ignored, its topic no longer is, and it was neither replayed nor settled.", func(f Facts) bool { return f.WasIgnored }, IsLeftOut},
 	{"A topic is compacted, and another row of its key stays.", func(f Facts) bool { return f.Evidence }, IsEvidence},
 	{"Another walferry reads the table, and has not released it.", func(f Facts) bool { return f.OtherReader }, IsUnreleased},
 	{"Otherwise, the streak or a mark proves its delivery.", func(Facts) bool { return true }, Done},
@@ -45,9 +46,9 @@ var rule = []struct {
 func allFacts(visit func(Facts)) {
 	for state := Unknown; state <= Ignored; state++ {
 		for period := audit.Unknown; period <= audit.FormerSurplus; period++ {
-			for bits := range 1 << 7 {
+			for bits := range 1 << 8 {
 				bit := func(i int) bool { return bits>>i&1 == 1 }
-				visit(Facts{state, period, bit(0), bit(1), bit(2), bit(3), bit(4), bit(5), bit(6)})
+				visit(Facts{state, period, bit(0), bit(1), bit(2), bit(3), bit(4), bit(5), bit(6), bit(7)})
 			}
 		}
 	}

@@ -11,7 +11,7 @@
 //   - The xmin of a catalog row is replaced by the next change, and a savepoint has a higher ID than its transaction. So parts are stored.
 //   - An UPDATE gives a row a new transaction ID, and Postgres counts it late. So commands call Book.AwaitUpdates before they delete or settle.
 //   - The totals count a dead letter, and an event that the broker loses later. So they prove nothing while Facts.MayBeLost is true.
-//   - The streak and the totals count an ignored event too. So FormerlyIgnored remembers the entries that ignore.topics has had.
+//   - The streak and the totals count an ignored event too. So FormerlyIgnored keeps its row once its topic is no longer ignored.
 //   - A topic that is deleted takes its acknowledged events with it. So Open compares the identities of topics.
 //   - After a promotion or a restore, transaction IDs are used again. So Resume cuts the ranges.
 //   - Compaction removes tombstones too, and a deleted key would come back. So standing compares with the rows of a key, not only with its last

@@ -18,7 +18,7 @@ const (
 	PartsKey   Key = "/parts/1"    // partitions and their files. It is not in the streak, from which an earlier version would remove it
 	SettledKey Key = "/settled/1"  // what a command has found out about all rows
 	LeftOutKey Key = "/left-out/1" // the rows that a backfill has left out
-	IgnoredKey Key = "/ignored/1"  // the entries that ignore.topics has had
+	IgnoredKey Key = "/ignored/1"  // what release 360d06b3 stores in place of IgnoreRules
 	SourcesKey Key = "/sources/1"  // the tables, columns and prefixes of earlier configurations
 	WitnessKey Key = "/poll/1"     // reveals a restore of a polled database. It stays after a switch to the WAL
 	PauseKey   Key = "/pause/1"    // a Pause
@@ -48,6 +48,7 @@ const (
 	Decisions        Family = "/dead/"               // by the position of the event that is to become a dead letter
 	Ends             Family = checkpoint.EndKey      // by topic: how far it has acknowledged events
 	Topics           Family = "/topic/1/"            // by the hash of a topic's identity, so that no writer replaces the note of another
+	IgnoreRules      Family = "/ignored/2/"          // by hash: the entries that ignore.topics has, or has had
 	Replays          Family = "/replay/"             // by the ID of a replay
 	SelectiveReplays Family = "/selective-replay/1/" // apart from Replays, because an earlier version would resume them with all events
 	Asides           Family = "/unreadable/"         // by hash: values that could not be read, and whose own key was needed

@@ -88,6 +88,9 @@ func ignoredTopics(c *cell) {
 	c.Do(1, "find "+c.IDOf("a2"), ": unknown", "may have been ignored", advice+"PATTERN")
 	c.publishBeside(bridge, advice+c.Name+".noise")
 	c.ExpectIn(c.Name+".noise", "c1 a2 a3! b1 c1")
+	c.AwaitDo(0, "status", "2 rows of topics that are no longer ignored") // neither can be published
+	c.pruneUntil("a4 a5")
+	c.Do(0, "settle --assume-delivered")
 	c.pruneUntil("")
 }
 

@@ -59,7 +59,7 @@ func (d *Database) checkBook(ctx context.Context, report *audit.Report) (ended m
 	ended = map[string]bool{
 		delivery.IsLetter.String():  book.Open == 0,
 		delivery.IsInAlarm.String(): report != nil && !report.Alarming() && len(report.Suspected) == 0,
-		delivery.IsLeftOut.String(): !book.Omission.Holds() && !d.DB.ReadsTables,
+		delivery.IsLeftOut.String(): !book.Omission.Holds() && book.Former == nil && !d.DB.ReadsTables,
 	}
 	if book.Open == 0 {
 		d.OK(name, "none is open")
@@ -70,6 +70,7 @@ func (d *Database) checkBook(ctx context.Context, report *audit.Report) (ended m
 	if err := book.Omission.CheckSettled(); err != nil {
 		d.Take(finding.List{{Status: finding.Note, Name: "left-out rows", Why: "`walferry prune` keeps them", Err: err}})
 	}
+	d.checkIgnored(ctx, book.Former)
 	if why := book.WhyLost(); why != "" {
 		d.Add(finding.Warning, "delivery", why, "consumers may not have these events, and `walferry prune` keeps all rows", delivery.HowToSettle)
 		return ended
@@ -108,6 +109,17 @@ func (d *Database) checkBook(ctx context.Context, report *audit.Report) (ended m
 	d.Add(finding.Note, "delivery", "unknown for rows from before "+causes+" of "+finding.Some(unproven),
 		"such rows may never have been sent, or the broker has lost them, and `walferry prune` keeps them", delivery.HowToSettle)
 	return ended
+}
+
+// checkIgnored names the entries of ignore.topics, and reports the events that earlier ones may have left out.
+func (d *Database) checkIgnored(ctx context.Context, former *delivery.FormerlyIgnored) {
+	const name = "ignored topics"
+	if found := former.Report(ctx); found != nil {
+		d.Add(finding.Warning, name, found.Reason, "consumers may not have these events, and `walferry prune` keeps their rows", found.Hint)
+	}
+	if patterns := d.DB.Database.Ignore.Topics; len(patterns) > 0 {
+		d.OK(name, config.DescribeIgnored(patterns))
+	}
 }
 
 // checkIDs reports ids that may repeat within a topic, and claim checks whose rows the bridge may not look up.

@@ -128,7 +128,7 @@ func (c *Command) Row(ctx context.Context, row *table.Row, broken *table.RowErro
 			return it.Known, err
 		}
 	}
-	if it.Known == delivery.Delivered && c.out.Doubted {
+	if it.Known == delivery.Delivered && (c.out.Doubted || c.out.Book.Former.Pattern(row) != "") {
 		it.Known = delivery.Unknown
 	}
 	if it.Known == delivery.LeftOut { // only a replay gets here with such a row, and it repeats what consumers have

@@ -84,6 +84,8 @@ type Status struct {
 	Pruned *Pruned `json:"pruned,omitempty"`
 	// Ignored is nil unless this process has ignored logical messages that look like events in the last hour.
 	Ignored *IgnoredMessages `json:"ignored_messages,omitempty"`
+	// IgnoredEvents counts the events that ignore.topics has left out since the start of the process.
+	IgnoredEvents int64 `json:"ignored_events,omitempty"`
 	// Synchronous is true if synchronous_standby_names matches walferry, so that Postgres treats it as a synchronous standby.
 	Synchronous bool `json:"synchronous_standby,omitempty"`
 	// BusyKey is nil unless the order of one key limits the speed.
@@ -117,6 +119,7 @@ func (m *Monitor) Status(catchUp func(leads bool) *CatchUp) Status {
 		s.ConfirmedLSN = lsn.String()
 	}
 	s.Events, s.DeadLetters = int64(m.Acknowledged.Load()), Count(m.DeadLetters)
+	s.IgnoredEvents = Count(m.IgnoredEvents)
 	if m.status.Oldest != 0 {
 		s.Behind = max(0, time.Since(time.UnixMicro(m.status.Oldest)).Seconds()) // clock skew against Postgres could make this negative
 	}

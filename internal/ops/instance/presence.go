@@ -198,7 +198,7 @@ func (r Record) gist() string {
 // figures changes when the bridge works. It has nothing that time changes, or the WAL of a record.
 func (r Record) figures() string {
 	s, p := r.Status, cmp.Or(r.Status.Progress, &guard.Judgement{})
-	return fmt.Sprintln(s.Events, s.DeadLetters, s.Inflight, r.Rate, p.Cause, s.Ignored.All(), s.Pruned.Failed(), s.Pruned.Remaining(),
+	return fmt.Sprintln(s.Events, s.IgnoredEvents, s.DeadLetters, s.Inflight, r.Rate, p.Cause, s.Ignored.All(), s.Pruned.Failed(), s.Pruned.Remaining(),
 		s.Synchronous, s.CatchUp.String(), cmp.Or(s.Retention, &monitor.RetentionStatus{}).Problem)
 }
 

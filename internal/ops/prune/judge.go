@@ -36,6 +36,9 @@ type row struct {
 	ctid   string
 	key    []byte
 	period audit.Verdict
+
+	wasIgnored bool
+	topic      string // only if wasIgnored
 }
 
 // maxPayload is the size up to which a payload is read to find out whether its row is left out.
@@ -47,7 +50,7 @@ func (t *pruned) eachRow(ctx context.Context, from string, visit func(*row) erro
 		if !needed || t.outbox.Columns[role] == "" {
 			return "null::text"
 		}
-		return fmt.Sprintf("case when num_nulls(%s) = 0 then format('%%s', %[1]s) end", replication.QuoteIdentifier(t.outbox.Columns[role]))
+		return table.TextSQL(replication.QuoteIdentifier(t.outbox.Columns[role]))
 	}
 	payload := text(decode.RolePayload, t.judge.NeedsPayload())
 	columns := []string{
@@ -61,16 +64,25 @@ func (t *pruned) eachRow(ctx context.Context, from string, visit func(*row) erro
 		fmt.Sprintf("left(%s, %d)", payload, maxPayload),
 	}
 	var (
-		r     = row{Sketch: delivery.Sketch{Table: t.outbox.Table}}
-		class []byte
+		r      = row{Sketch: delivery.Sketch{Table: t.outbox.Table}}
+		class  []byte
+		values [][]byte
+		older  []bool
 	)
+	into := []any{&r.ctid, &r.Relation, &r.XID, &r.ID, &r.key, &class, &r.period, &r.Payload}
+	former := t.judge.Former.Table(t.outbox.Table)
+	if former != nil {
+		columns = append(columns, former.SQL())
+		into = append(into, &values, &older)
+	}
 	rows, _ := t.conn.Query(ctx, "/* walferry:rows */ select "+strings.Join(columns, ", ")+" "+from) // ForEachRow returns the error
-	_, err := pgx.ForEachRow(rows, []any{&r.ctid, &r.Relation, &r.XID, &r.ID, &r.key, &class, &r.period, &r.Payload}, func() error {
+	_, err := pgx.ForEachRow(rows, into, func() error {
 		r.Class = 0
 		if len(class) > 0 {
 			r.Class = class[0]
 		}
 		r.TooLarge = len(r.Payload) >= maxPayload
+		r.topic, r.wasIgnored = former.Has(values, older)
 		return visit(&r)
 	})
 	return err
@@ -84,6 +96,10 @@ func (t *pruned) decide(r *row) (delivery.Fate, error) {
 	}
 	if facts.Evidence, err = t.judge.isEvidence(r.key); err != nil {
 		return delivery.IsUnproven, err
+	}
+	facts.WasIgnored = r.wasIgnored
+	if r.wasIgnored {
+		t.judge.Former.Add(&t.wasIgnored, r.topic, 1)
 	}
 	blocks := func(e readers.Entry) bool { return !e.Releases(r.Relation, r.XID) }
 	facts.OtherReader = slices.ContainsFunc(t.others.entries, blocks)
@@ -120,7 +136,9 @@ func hashOf(key []byte) []byte {
 
 // holdKeys fills j.held, if that is needed.
 func (j *judge) holdKeys(ctx context.Context, o database.DB, tables []*pruned) error {
-	allSettled := func(t *pruned) bool { return j.Whole(t.outbox.Table) && !t.audit.Holds() && !j.Omission.Holds() }
+	allSettled := func(t *pruned) bool {
+		return j.Whole(t.outbox.Table) && !t.audit.Holds() && !j.Omission.Holds() && j.Former == nil
+	}
 	tables = slices.DeleteFunc(slices.Clone(tables), allSettled)
 	if j.Open == 0 && len(tables) == 0 {
 		return nil
@@ -137,7 +155,7 @@ func (j *judge) holdKeys(ctx context.Context, o database.DB, tables []*pruned) e
 			}
 			return t.eachRow(ctx, "from "+t.name+" as t", func(r *row) error {
 				facts, err := j.FactsOfSketch(r.Sketch, r.period)
-				mayBePublished := facts.MayBeMissing() || facts.Period.Holds() || delivery.Decide(facts) == delivery.IsLeftOut
+				mayBePublished := r.wasIgnored || facts.MayBeMissing() || facts.Period.Holds() || delivery.Decide(facts) == delivery.IsLeftOut
 				if err != nil || !mayBePublished {
 					return err
 				}

@@ -30,6 +30,9 @@ var ErrUnreleased = errors.New("release the rows of a shared table")
 func Release(ctx context.Context, o Options, first bool) error {
 	o.Background = true
 	o.DryRun = true // it stores no result of the audit
+	if first {
+		o.forgetEmptyRules(ctx)
+	}
 	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(own *pgx.Conn) error {
 		if err := o.Resolve(ctx, own); err != nil {
 			return err
@@ -72,6 +75,17 @@ func (o Options) releaseShared(ctx context.Context, own *pgx.Conn, list *readers
 	return p.withAudit(ctx, own, p.tables, audit.Always(), func(ctx context.Context) error { return p.release(ctx, list, parts) })
 }
 
+// forgetEmptyRules removes the former entries of ignore.topics that have left out no row. If it fails, they only stay.
+func (o Options) forgetEmptyRules(ctx context.Context) {
+	former, err := delivery.ReadFormerlyIgnored(ctx, o.DB)
+	if err == nil {
+		err = former.ForgetIfEmpty(ctx)
+	}
+	if err != nil {
+		o.Say("look for rows that were once ignored: " + err.Error())
+	}
+}
+
 // releasePassed releases all rows that the slot has confirmed. Without a store, nothing else is known of them.
 func (o Options) releasePassed(ctx context.Context, own *pgx.Conn, list *readers.List, parts map[string][]uint32) error {
 	server, err := o.Source().ReadServer(ctx, own)
@@ -104,7 +118,7 @@ func (p *pass) release(ctx context.Context, list *readers.List, parts map[string
 		}
 		r := readers.Release{SystemID: p.server.SystemID, Parts: oids, Passed: p.horizon}
 		failed := t.findNeeded(ctx, &r)
-		allDelivered := t.judge.Open == 0 && t.judge.Whole(t.outbox.Table) && t.judge.WhyLost() == "" && !t.audit.Holds()
+		allDelivered := t.judge.Open == 0 && t.judge.Whole(t.outbox.Table) && t.judge.WhyLost() == "" && !t.audit.Holds() && t.judge.Former == nil
 		if failed == nil || readers.LacksRight(failed) && allDelivered { // a slot can publish a table that its role may not read
 			failed = list.Report(ctx, p.own, t.outbox.Table, r)
 		}

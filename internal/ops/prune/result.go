@@ -45,6 +45,9 @@ func (t *pruned) explainFate(ctx context.Context, fate delivery.Fate) (which, hi
 	case delivery.IsNotSent:
 		return "that polling has not sent", "they are pending, held back by progress.where, or have a status that outbox.progress lacks. Make them pending, or delete them"
 	case delivery.IsLeftOut:
+		if t.wasIgnored.Rows > 0 {
+			return "that walferry has left out, or may have, while ignore.topics had their topics", t.judge.Former.Advice(&t.wasIgnored)
+		}
 		return "that walferry has left out, or may have", delivery.HowToRelease
 	case delivery.IsInAlarm:
 		return "of periods that have unsent rows, or may have", "`walferry audit` names the periods. " + audit.RepairHint

@@ -1,7 +1,6 @@
 package prune
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
 	"github.com/walferry/walferry/internal/delivery/readers"
@@ -41,36 +40,21 @@ type pruned struct {
 	background bool
 	audit      *audit.Result // nil without an audit
 	name       string        // quoted
-	column     string        // the column that tells a row's age, not quoted
-
-	// These three are SQL conditions on a row.
-	dated, old, confirmed string
-	// expired is an SQL condition on the string `bound`, a partition's upper bound: the partition can only hold old rows.
-	expired string
+	age        database.Age
+	confirmed  string // an SQL condition on a row
 
 	others sharing
 
 	deleted, undated int64 // rows
 	dropped, busy    int   // partitions
 	kept             kept
-	blockers         []readers.Entry // those of others that have not released an old row
+	wasIgnored       delivery.IgnoredEvents // names the topics of such rows
+	blockers         []readers.Entry        // those of others that have not released an old row
 }
 
 func newTable(conn *pgx.Conn, j *judge, outbox config.Outbox, cutoff time.Time, horizon uint64, dryRun bool) *pruned {
 	t := &pruned{conn: conn, judge: j, outbox: outbox, dryRun: dryRun, name: pgx.Identifier(strings.SplitN(outbox.Table, ".", 2)).Sanitize()}
-	t.column = cmp.Or(outbox.TimeColumn, outbox.Columns[decode.RoleID])
-	column := replication.QuoteIdentifier(t.column)
-	if outbox.TimeColumn != "" {
-		limit := "timestamptz " + replication.QuoteLiteral(cutoff.UTC().Format(time.RFC3339Nano))
-		t.dated, t.old, t.expired = column+" is not null", column+" < "+limit, "bound::timestamptz <= "+limit
-	} else {
-		// A UUIDv7 begins with 48 bits of milliseconds, and then its version (RFC 9562, 5.7). Other UUIDs may begin with anything.
-		ms := max(cutoff.UnixMilli(), 0)
-		before := fmt.Sprintf(` collate "C" < '%08x-%04x'`, ms>>16, ms&0xffff)
-		t.dated = column + `::text like '________-____-7___-____-____________'`
-		t.old = t.dated + " and lower(" + column + "::text)" + before
-		t.expired = `bound like '________-%' and lower(bound)` + before
-	}
+	t.age = database.AgeOf(outbox, cutoff)
 	// xmin has no epoch, so its distance from the next ID is known only modulo 2^32. A row may look younger than it is, but never older.
 	t.confirmed = fmt.Sprintf(`((%s - xmin::text::bigint) & 4294967295) > %[1]s - %d`, next, horizon)
 	return t
@@ -92,13 +76,13 @@ func (l leaf) fromStep(page int64) string {
 func (t *pruned) leaves(ctx context.Context) (leaves []leaf, err error) {
 	sql := `/* walferry:leaves */ select c.oid::regclass::text, coalesce(tree.parentrelid::text, ''),
 			pg_relation_size(c.oid) / current_setting('block_size')::int,
-			case when tree.level > 0 and pg_get_partkeydef(tree.parentrelid) = format('RANGE (%I)', $2::text) then (` + t.expired + `) is true else false end,
+			case when tree.level > 0 and pg_get_partkeydef(tree.parentrelid) = format('RANGE (%I)', $2::text) then (` + t.age.Expired + `) is true else false end,
 			c.relfilenode
 		from pg_catalog.pg_class c left join pg_partition_tree($1::regclass) tree on tree.relid = c.oid,
 			substring(pg_get_expr(c.relpartbound, c.oid), ' TO \(''(.*)''\)$') as bound
 		where c.relkind = 'r' and (tree.isleaf or c.oid = $1::regclass) order by 1`
 	err = t.transact(ctx, func(tx pgx.Tx) (err error) {
-		rows, _ := tx.Query(ctx, sql, t.name, t.column) // CollectRows returns the error
+		rows, _ := tx.Query(ctx, sql, t.name, t.age.Column) // CollectRows returns the error
 		leaves, err = pgx.CollectRows(rows, pgx.RowToStructByPos[leaf])
 		return err
 	})
@@ -120,7 +104,7 @@ func (t *pruned) prune(ctx context.Context) error {
 	}
 	if t.undated > 0 {
 		return hint.Errorf("set outbox.time_column to a column that has the time of each row",
-			"%d row{|s} of table %s {was|were} kept, because column %q does not tell {its|their} age: it is NULL, or no UUIDv7", t.undated, t.name, t.column)
+			"%d row{|s} of table %s {was|were} kept, because column %q does not tell {its|their} age: it is NULL, or no UUIDv7", t.undated, t.name, t.age.Column)
 	}
 	return nil
 }
@@ -161,7 +145,7 @@ func (t *pruned) pruneLeaf(ctx context.Context, l leaf) error {
 // ifRemovable takes a lock, and runs a command on the partition if all of its rows are old and settled. A dry run only checks.
 func (t *pruned) ifRemovable(ctx context.Context, l leaf, lock, command string) (removable bool, err error) {
 	check := func() error {
-		sql := fmt.Sprintf(`/* walferry:removable */ select not exists (select from %s where (%s and %s) is not true)`, l.Name, t.old, t.passed(l))
+		sql := fmt.Sprintf(`/* walferry:removable */ select not exists (select from %s where (%s and %s) is not true)`, l.Name, t.age.Old, t.passed(l))
 		if err := t.conn.QueryRow(ctx, sql).Scan(&removable); err != nil || !removable {
 			return err
 		}
@@ -248,10 +232,10 @@ func (t *pruned) step(ctx context.Context, l leaf, page int64) (deleted audit.Re
 		}
 	}
 	pages := l.fromStep(page)
-	passed := " and " + t.old + " and " + t.passed(l)
+	passed := " and " + t.age.Old + " and " + t.passed(l)
 	var undated, unconfirmed int64
 	err = t.conn.QueryRow(ctx, fmt.Sprintf(`/* walferry:left */ select count(*) filter (where (%s) is not true), count(*) filter (where %s and not %s) %s`,
-		t.dated, t.old, t.passed(l), pages)).Scan(&undated, &unconfirmed)
+		t.age.Dated, t.age.Old, t.passed(l), pages)).Scan(&undated, &unconfirmed)
 	if err != nil {
 		return deleted, err
 	}

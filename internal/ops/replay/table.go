@@ -3,6 +3,7 @@ package replay
 import (
 	"context"
 
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/proof/table"
 )
@@ -22,6 +23,10 @@ func (r *run) fromTable(ctx context.Context) error {
 	if err := r.prepare(); err != nil {
 		return err
 	}
+	former, err := r.followFormerRows(ctx)
+	if err != nil {
+		return err
+	}
 	snapshot, err := r.OpenTables(ctx)
 	if err != nil {
 		return err
@@ -39,14 +44,17 @@ func (r *run) fromTable(ctx context.Context) error {
 	if err := snapshot.CheckStorage(ctx, published); err != nil {
 		return err
 	}
-	if err = r.readTables(ctx, snapshot, rows); err == nil {
+	if err = r.readTables(ctx, snapshot, rows, former); err == nil {
 		err = r.flush(ctx)
 	}
 	r.report.Complete = err == nil
-	return err
+	if err != nil {
+		return err
+	}
+	return former.release(ctx)
 }
 
-func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, rows rowRange) error {
+func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, rows rowRange, former *formerRows) error {
 	queries, err := r.Selection.narrow(ctx, snapshot, r.book.Classify(r.Queries()))
 	if err != nil {
 		return err
@@ -71,11 +79,13 @@ func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, rows row
 			return nil
 		}
 		if selected, err := r.selectsRow(row); !selected {
+			former.see(row, delivery.Unknown)
 			return err
 		}
 		s, err := r.out.Row(ctx, row, broken)
 		if err == nil {
 			r.count(&row.Event, s)
+			former.see(row, s)
 		}
 		return err
 	})

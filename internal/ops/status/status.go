@@ -47,6 +47,10 @@ type Report struct {
 
 	// Leftovers are the inactive slots of walferry's that the configuration does not have.
 	Leftovers []readers.Leftover `json:"leftover_slots,omitempty"`
+	// IgnoredTopics is ignore.topics of the command's configuration.
+	IgnoredTopics []string `json:"ignored_topics,omitempty"`
+	// FormerlyIgnored is nil unless events of topics that are no longer ignored wait for a person.
+	FormerlyIgnored *delivery.IgnoredEvents `json:"formerly_ignored,omitempty"`
 
 	// AtMost says that Behind includes the time since the leader's last sign of life.
 	AtMost bool `json:"-"`
@@ -92,6 +96,8 @@ func (v *View) report(ctx context.Context, local Local, version string) Report {
 	}
 	r.judge(ctx, v)
 	r.findLeftovers(ctx, v)
+	r.IgnoredTopics = v.DB.Database.Ignore.Topics
+	r.FormerlyIgnored = delivery.FormerlyIgnoredIn(v.DB, v.values).Report(ctx)
 	r.Audit = database.PeekAudit(ctx, v.DB)
 	if r.Audit == nil && r.Bridge != nil {
 		r.Audit = r.Bridge.Audit

@@ -98,6 +98,9 @@ func Settle(ctx context.Context, o Options) error {
 		if err := p.Streak.SettleOmission(ctx, o.DB); err != nil {
 			return err
 		}
+		if err := delivery.FormerlyIgnoredIn(o.DB, proof.Values).Settle(ctx); err != nil {
+			return err
+		}
 		o.Say(plural.Sprintf("the rows of %d table{|s} count as delivered up to transaction %d, except for dead letters", len(p.Settlement.Owed), p.Settlement.Checked))
 		return nil
 	}))

@@ -96,6 +96,9 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 	if s.book, err = delivery.Open(ctx, s.o.DB, s.streak); err != nil {
 		return nil, err
 	}
+	if found := s.book.Former.Report(ctx); found != nil {
+		o.Say("warning: " + found.Reason + ". A repair does not publish them: " + found.Hint)
+	}
 	s.queries = s.book.Classify(s.o.Queries())
 	if _, err := s.book.AwaitUpdates(ctx, s.o.DB, o.Say); err != nil {
 		return nil, err

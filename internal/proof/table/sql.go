@@ -34,6 +34,11 @@ func RunningXID(xid, next string) string {
 // fullXID returns an SQL expression that extends a 32-bit xid to 64 bits. The query must have the nextXID subquery in its FROM list.
 func fullXID(xid string) string { return FullXID(xid, "x.n") }
 
+// TextSQL returns an SQL expression for a value as Postgres prints it, or NULL. A cast to text may give another text.
+func TextSQL(value string) string {
+	return fmt.Sprintf("case when num_nulls(%s) = 0 then format('%%s', %[1]s) end", value)
+}
+
 // Order is the sort order in which outbox rows are read.
 type Order int
 

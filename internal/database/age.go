@@ -1,0 +1,40 @@
+package database
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/replication"
+)
+
+// Age has the SQL conditions that compare the rows of an outbox table with a time.
+type Age struct {
+	Column string // tells a row's age; it is not quoted
+	Dated  string // the row has an age
+	Old    string // the row is from before the time
+	// Expired is a condition on the string `bound`, a partition's upper bound: the partition can only hold old rows.
+	Expired string
+}
+
+// AgeOf returns the conditions for a table.
+func AgeOf(outbox config.Outbox, cutoff time.Time) Age {
+	age := Age{Column: cmp.Or(outbox.TimeColumn, outbox.Columns[decode.RoleID])}
+	column := replication.QuoteIdentifier(age.Column)
+	if outbox.TimeColumn != "" {
+		limit := "timestamptz " + replication.QuoteLiteral(cutoff.UTC().Format(time.RFC3339Nano))
+		age.Dated = column + " is not null"
+		age.Old = column + " < " + limit
+		age.Expired = "bound::timestamptz <= " + limit
+		return age
+	}
+	// A UUIDv7 begins with 48 bits of milliseconds, and then its version (RFC 9562, 5.7). Other UUIDs may begin with anything.
+	ms := max(cutoff.UnixMilli(), 0)
+	before := fmt.Sprintf(` collate "C" < '%08x-%04x'`, ms>>16, ms&0xffff)
+	age.Dated = column + `::text like '________-____-7___-____-____________'`
+	age.Old = age.Dated + " and lower(" + column + "::text)" + before
+	age.Expired = `bound like '________-%' and lower(bound)` + before
+	return age
+}

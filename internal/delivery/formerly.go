@@ -1,0 +1,126 @@
+package delivery
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// FormerlyIgnored finds the rows that a stored rule may have left out, and that the configuration no longer ignores. Such a row may as well have
+// been sent before the rule was added. A nil *FormerlyIgnored has no rows. It is not safe for concurrent use.
+type FormerlyIgnored struct {
+	db       database.DB
+	rules    []formerRule
+	inEffect bool                    // a session has run with the rules of the configuration
+	tables   map[string]*FormerTable // by schema.table
+}
+
+type formerRule struct {
+	storedRule
+	storedAt string
+	value    []byte // as it was read
+	messages bool   // it may have left out logical messages, which have no rows
+}
+
+// FormerlyIgnoredIn returns nil unless values has a rule that the configuration lifts.
+func FormerlyIgnoredIn(o database.DB, values state.Values) *FormerlyIgnored {
+	f := &FormerlyIgnored{db: o, inEffect: len(unstoredRules(o.Settings, values)) == 0, tables: map[string]*FormerTable{}}
+	stored := storedRules(o.Settings, values)
+	for _, key := range slices.Sorted(maps.Keys(stored)) {
+		rule := stored[key]
+		lifted := rule.lifted(o.Settings)
+		if len(lifted) == 0 {
+			continue
+		}
+		messages := slices.ContainsFunc(lifted, func(n config.TopicNaming) bool { return n.Messages })
+		f.rules = append(f.rules, formerRule{rule, key, values[key], messages})
+		f.inEffect = f.inEffect && rule.Until != 0 && values[key] != nil
+	}
+	if f.rules == nil {
+		return nil
+	}
+	return f
+}
+
+// ReadFormerlyIgnored is FormerlyIgnoredIn for a caller that has not read the store.
+func ReadFormerlyIgnored(ctx context.Context, o database.DB) (*FormerlyIgnored, error) {
+	if o.Store == nil {
+		return nil, nil
+	}
+	values, err := o.Store.Read(ctx)
+	return FormerlyIgnoredIn(o, values), err
+}
+
+// Pattern returns an entry of ignore.topics that may have left out a row, going by its transaction ID, or "".
+func (f *FormerlyIgnored) Pattern(row *table.Row) string {
+	if f == nil || row.Unsent {
+		return ""
+	}
+	isOlder := func(rule int) bool { return f.rules[rule].Until == 0 || row.XID < f.rules[rule].Until }
+	_, pattern := f.Table(row.Table()).match(&row.Event, isOlder)
+	return pattern
+}
+
+// Topic returns the present topic of a row, and whether a rule matches the row, whatever its age.
+func (f *FormerlyIgnored) Topic(row *table.Row) (topic string, matches bool) {
+	topic, pattern := f.Table(row.Table()).match(&row.Event, func(int) bool { return true })
+	return topic, pattern != ""
+}
+
+// Settle records a person's word that the events are not needed.
+func (f *FormerlyIgnored) Settle(ctx context.Context) error {
+	return f.update(ctx, func(formerRule) []byte { return nil })
+}
+
+// maxReplayed is how many topics a rule remembers, so that it fits into one record.
+const maxReplayed = 500
+
+// Replayed records that all rows of some topics were published. all says that no other row is left. The rows must have been read after f.
+func (f *FormerlyIgnored) Replayed(ctx context.Context, topics []string, all bool) error {
+	return f.update(ctx, func(rule formerRule) []byte {
+		if all && !rule.messages {
+			return nil
+		}
+		replayed := slices.Concat(rule.Replayed, topics)
+		rule.Replayed = replayed[:min(len(replayed), maxReplayed)]
+		return rule.encode()
+	})
+}
+
+// ForgetIfEmpty removes the rules if they have no rows, so that nobody looks for these again.
+func (f *FormerlyIgnored) ForgetIfEmpty(ctx context.Context) error {
+	if f == nil {
+		return nil
+	}
+	var found IgnoredEvents
+	if err := f.count(ctx, &found); err != nil || found.Rows > 0 {
+		return err
+	}
+	return f.Replayed(ctx, nil, true)
+}
+
+// update replaces each rule that nobody has changed meanwhile. It does nothing while the bridge may ignore other events than the configuration does.
+func (f *FormerlyIgnored) update(ctx context.Context, replace func(formerRule) []byte) error {
+	if f == nil || !f.inEffect {
+		return nil
+	}
+	values, err := f.db.Store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	for _, rule := range f.rules {
+		if !bytes.Equal(values[rule.storedAt], rule.value) {
+			continue
+		}
+		if err := state.Put(ctx, f.db.Store, rule.storedAt, replace(rule)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,152 @@
+package delivery
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/route"
+)
+
+// FormerTable applies a FormerlyIgnored to the rows of one table. A nil *FormerTable has no rows.
+type FormerTable struct {
+	of      *FormerlyIgnored
+	outbox  config.Outbox
+	present route.Source
+	former  []formerSource
+	used    []int        // the columns that the topics are made of
+	ev      decode.Event // scratch space for Has
+}
+
+// formerSource is how the table named its topics under a rule.
+type formerSource struct {
+	route.Source
+	rule    int
+	unknown bool // the topic was made of a column that is no longer configured
+}
+
+// Table returns the FormerTable of schema.table.
+func (f *FormerlyIgnored) Table(name string) *FormerTable {
+	if f == nil {
+		return nil
+	}
+	if f.tables[name] == nil {
+		f.tables[name] = f.newTable(name)
+	}
+	return f.tables[name]
+}
+
+func (f *FormerlyIgnored) newTable(name string) *FormerTable {
+	tables := slices.Concat(f.db.Database.Outbox, f.db.Database.Patterns)
+	i := slices.IndexFunc(tables, func(t config.Outbox) bool { return decode.Match(t.Table, name) })
+	if i < 0 {
+		return nil
+	}
+	t := &FormerTable{of: f, outbox: tables[i]}
+	t.outbox.Table = name
+	t.ev.Layout = decode.NewLayout(f.db.Table(t.outbox), &t.ev)
+	naming := config.TopicNamings(&f.db.Database)[i]
+	naming.Name = name
+	t.present, _ = t.use(naming) // the layout has its columns
+	for n, rule := range f.rules {
+		for _, former := range rule.SourcesOf(naming, f.db.TopicNamings()) {
+			source, ok := t.use(former)
+			t.former = append(t.former, formerSource{Source: source, rule: n, unknown: !ok})
+		}
+	}
+	return t
+}
+
+// use notes the columns that a topic is made of. ok is false if one of them is not configured.
+func (t *FormerTable) use(naming config.TopicNaming) (source route.Source, ok bool) {
+	columns := slices.Clone(t.ev.Layout.Columns)
+	for i := range columns {
+		columns[i].Optional = true // until the template needs it
+	}
+	source, err := naming.Source(&columns)
+	if err != nil || len(columns) > len(t.ev.Layout.Columns) {
+		return source, false
+	}
+	for i := range columns {
+		if columns.Needed(i) && !slices.Contains(t.used, i) {
+			t.used = append(t.used, i)
+		}
+	}
+	return source, true
+}
+
+// match returns the present topic of an event, and the pattern of a rule that may have left it out, or "".
+func (t *FormerTable) match(ev *decode.Event, isOlder func(rule int) bool) (topic, pattern string) {
+	if t == nil {
+		return "", ""
+	}
+	topic, named := topicOf(t.present, ev)
+	if named && config.Ignores(t.of.db.Database.Ignore.Topics, t.present.Allowed, topic) {
+		return topic, ""
+	}
+	for _, source := range t.former {
+		rule := &t.of.rules[source.rule]
+		if isOlder(source.rule) && source.ignored(rule.Pattern, ev) && !slices.Contains(rule.Replayed, topic) {
+			return topic, rule.Pattern
+		}
+	}
+	return topic, ""
+}
+
+func (s formerSource) ignored(pattern string, ev *decode.Event) bool {
+	if s.unknown {
+		return true
+	}
+	topic, named := topicOf(s.Source, ev)
+	return named && config.Ignores([]string{pattern}, s.Allowed, topic)
+}
+
+// topicOf returns the topic of an event, even if that is not legal or not allowed. named is false if one of its values is NULL.
+func topicOf(source route.Source, ev *decode.Event) (topic string, named bool) {
+	name, err := source.Topic.Append(nil, ev)
+	switch {
+	case err != nil:
+		return "", false
+	case source.Rename != nil:
+		return source.Rename(string(name)), true
+	}
+	return string(name), true
+}
+
+// SQL returns two result columns, which are the arguments of Has for a row. t must not be nil.
+//
+// An UPDATE, a rewrite or a move gives a row another transaction ID. So its age can also show that it is older than the end of a rule.
+func (t *FormerTable) SQL() string {
+	var values, older []string
+	for _, i := range t.used {
+		values = append(values, table.TextSQL(replication.QuoteIdentifier(t.ev.Layout.Columns[i].Name)))
+	}
+	for _, rule := range t.of.rules {
+		condition := "true"
+		if rule.Until != 0 {
+			condition = fmt.Sprintf("%s < %d", table.FullXID("xmin", "(select "+table.SnapshotXmax+")"), rule.Until)
+		}
+		if !rule.Ended.IsZero() {
+			condition += " or (" + database.AgeOf(t.outbox, rule.Ended).Old + ") is true"
+		}
+		older = append(older, condition)
+	}
+	return fmt.Sprintf("array[%s]::text[], array[%s]", strings.Join(values, ", "), strings.Join(older, ", "))
+}
+
+// Has reports whether a row may have been left out, and returns its present topic.
+func (t *FormerTable) Has(values [][]byte, older []bool) (topic string, has bool) {
+	if t == nil {
+		return "", false
+	}
+	for n, i := range t.used {
+		t.ev.Layout.Set(i, values[n])
+	}
+	topic, pattern := t.match(&t.ev, func(rule int) bool { return older[rule] })
+	return topic, pattern != ""
+}
