@@ -29,7 +29,7 @@ import (
 type Options struct {
 	wiring.Options
 	Metrics *Metrics // if nil, the bridge uses a private registry that is never scraped
-	// AdoptSlot allows the bridge to start from a slot that has no checkpoint.
+	// AdoptSlot allows the bridge to start from a slot that has no checkpoint, and to take the place of another kind of destination.
 	AdoptSlot bool
 	// AwaitDecisions makes Run wait for the operator's decision about an unpublishable event, instead of returning an error.
 	AwaitDecisions bool
@@ -51,6 +51,8 @@ type Bridge struct {
 	pause   pauseView
 	// established says that the bridge has been a standby, or that it succeeds one that has worked.
 	established bool
+
+	mustCompare bool // the configuration has yet to be compared with the deployment
 }
 
 // Error is the error that stopped a bridge.
@@ -98,12 +100,13 @@ func New(o Options) *Bridge {
 	topics := kafkasink.NewTopics()
 	o.Options = wiring.WithTopics(o.Shared(), topics)
 	db := wiring.Open(o.Options).Remember(nil)
+	db.AdoptSlot = o.AdoptSlot
 
 	m := &monitor.Monitor{Log: o.Log, Broker: o.Sink.Name(), WhyUnacknowledged: o.WhyUnacknowledged}
 	status.Local.Deployment = database.DeploymentOf(db)
 	m.Update(func(r *monitor.Record) { r.Status = status })
-	b := &Bridge{options: o, monitor: m, out: outlet.New(db, m, topics)}
-	b.out.Options = outlet.Options{AdoptSlot: o.AdoptSlot, Until: o.Until, RetainEvery: cmp.Or(o.RetainEvery, RetainEvery)}
+	b := &Bridge{options: o, monitor: m, out: outlet.New(db, m, topics), mustCompare: wiring.Compares(o.Options)}
+	b.out.Options = outlet.Options{Until: o.Until, RetainEvery: cmp.Or(o.RetainEvery, RetainEvery)}
 	b.out.Classify = func(err error) sink.Class { return sink.Class(classify(err).class) }
 	b.out.Retries = func(err error) bool { return b.classify(err).class == Retry }
 	b.source = wiring.Runner(b.out)
@@ -127,7 +130,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 	var drained event.Position // what was sent by the last session that ended in order
 	for backoff := backoffFirst; ; backoff = min(2*backoff, backoffLast) {
 		began := time.Now()
-		confirmed, err := b.unlessPaused(stop, b.source.Run)
+		confirmed, err := b.unlessRefused(stop)
 		if stop.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) {
 			break
 		}

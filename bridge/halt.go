@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/route"
 )
 
@@ -56,6 +57,7 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 		recordEnd(r, state, n, named)
 		r.Hint = verdict.Cure
 		r.Local.Halt = facts
+		r.Local.Refused = errors.Is(err, edit.ErrRefused)
 	})
 	return &Error{b.options.Database.Name, v.class, v.hint, err}
 }

@@ -18,6 +18,7 @@ import (
 )
 
 // Read returns the slot's committed values from the checkpoint topic. Unlike Open, it does not fence the writer. A missing topic counts as empty.
+// With an empty Config.Key, it returns the current checkpoint of each slot.
 func Read(ctx context.Context, cfg Config) (values map[string][]byte, err error) {
 	alive, stop := context.WithCancel(ctx)
 	defer stop()

@@ -283,5 +283,8 @@ func (cfg Config) timeout() time.Duration {
 
 // ours reports whether a key belongs to the slot's checkpoints.
 func (cfg Config) ours(key string) bool {
+	if cfg.Key == "" {
+		return strings.Count(key, "/") == 1
+	}
 	return key == cfg.Key || strings.HasPrefix(key, cfg.Key+"/") && key != cfg.Key+sessionKey
 }

@@ -24,7 +24,7 @@ func TestNoAdviceAcceptsAGapBeforeRecover(t *testing.T) {
 			return nil
 		case entry.Name() == "commands.md": // generated from the help, which is judged in the code
 			return nil
-		case entry.Name() == "polling.md", entry.Name() == "step.go": // without a slot or a store, there is nothing to recover
+		case entry.Name() == "polling.md", strings.HasSuffix(path, filepath.Join("edit", "polling.go")), entry.Name() == "step.go": // without a slot or a store, there is nothing to recover
 			return nil
 		}
 		text, err := os.ReadFile(path)

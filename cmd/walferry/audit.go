@@ -54,6 +54,9 @@ func auditCommand() *cobra.Command {
 				o.Say("not audited: the audit is off")
 				return nil
 			}
+			if err := checkOwnFile(ctx, cfg, db); err != nil {
+				return err
+			}
 			report, failed := auditing.Run(ctx, o)
 			audited = true
 			if report != nil {

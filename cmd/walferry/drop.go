@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,7 +52,7 @@ func dropCommand() *cobra.Command {
 		var unconfirmed error
 		failed := false
 		err = forEach(cmd, databases, limit, func(ctx context.Context, db config.Database) error {
-			if err := notRunning(cfg, db); err != nil {
+			if err := cmp.Or(checkOwnFile(ctx, cfg, db), notRunning(cfg, db)); err != nil {
 				failed = true
 				return t.end(db.Name, err)
 			}

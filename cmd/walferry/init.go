@@ -51,6 +51,7 @@ func initCommand() *cobra.Command {
 	admin := adminFlags(cmd)
 	onlyPrint := cmd.Flags().Bool("print", false, "change nothing: print the SQL for role, tables and publication")
 	acceptGap := cmd.Flags().Bool("accept-gap", false, "replace a lost slot without publishing the events that it missed; recover --from can do that later")
+	adoptSlot := cmd.Flags().Bool("adopt-slot", false, "prepare another kind of destination for the slot that exists; the next run needs this flag too")
 	backfill := cmd.Flags().Bool("backfill", false, "also publish the rows that the tables already have; the slot must not exist yet")
 	where := cmd.Flags().String("where", "", "with --backfill: publish only the rows that meet this SQL `condition`")
 	noBackfill := cmd.Flags().Bool("no-backfill", false, "leave out the rows that are older than the slot: no repair publishes them")
@@ -80,6 +81,7 @@ func initCommand() *cobra.Command {
 			}
 			o := options(cfg, db)
 			o.AcceptGap = *acceptGap
+			o.AdoptSlot = *adoptSlot
 			o = withAdmin(o, administrator)
 			finish := func(err error) error {
 				if err == nil {
@@ -218,6 +220,7 @@ func initDatabase(ctx context.Context, cmd *cobra.Command, t *transcript, cfg *c
 	say := t.keep(o.Database.Name, progress.say(textOut(cmd)))
 	_, err := recovering(progress, recovery.Options{DB: progress.options(cfg, o.Database), Say: say}, report, func(r recovery.Options) (*recovery.Report, error) {
 		r.DB = withAdmin(r.DB, o.Admin)
+		r.AdoptSlot = o.AdoptSlot
 		r.AcceptGap, r.Where = o.AcceptGap, where
 		return setup.Backfill(ctx, r)
 	})

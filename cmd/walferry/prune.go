@@ -58,7 +58,10 @@ func pruneCommand() *cobra.Command {
 			o.Say = sayTo(textOut(cmd), db.Name)
 			r := pruneResult{Database: db.Name, DryRun: o.DryRun, Tables: []prune.Result{}}
 			o.Pruned = func(table prune.Result) { r.Tables = append(r.Tables, table) }
-			failed := prune.Run(ctx, o)
+			failed := checkOwnFile(ctx, cfg, db)
+			if failed == nil {
+				failed = prune.Run(ctx, o)
+			}
 			r.OK = failed == nil
 			results = append(results, r)
 			return failed

@@ -126,6 +126,9 @@ func (f *reconcileFlags) run(cmd *cobra.Command, _ []string) (err error) {
 	success := map[string]float64{}
 	bad := &defectsError{}
 	failed := forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
+		if err := checkOwnFile(ctx, cfg, db); err != nil {
+			return err
+		}
 		progress := newProgress(db.Name)
 		r, err := reconcile.Run(ctx, reconcile.Options{
 			DB: progress.options(cfg, db), Repair: f.repair, MaxRepair: int64(f.maxRepair), Report: report, Memory: int(f.memory), Dir: f.dir,

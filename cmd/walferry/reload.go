@@ -79,6 +79,9 @@ func printReloads(cmd *cobra.Command, results []reload.Result, databases []datab
 			}
 			printf(w, "\n")
 		}
+		for _, step := range r.Steps {
+			sayTo(w, r.Database)(step)
+		}
 		for _, e := range r.Errors {
 			printf(w, "%s: %s\n", r.Database, strings.TrimPrefix(e, "database "+r.Database+": "))
 		}

@@ -118,6 +118,9 @@ func (r *repairing) showing(step func(context.Context, database.DB) (*repair.Res
 
 // restore lets the bridge of a database start again.
 func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result, error) {
+	if err := checkOwnFile(ctx, r.cfg, db.Database); err != nil {
+		return nil, err
+	}
 	administrator, err := r.admin([]config.Database{db.Database})
 	if err != nil {
 		return nil, err

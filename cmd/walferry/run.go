@@ -32,7 +32,7 @@ func runCommand() *cobra.Command {
 			"if the outbox is empty. Otherwise it exits, and `walferry repair` asks what is to become of the rows.",
 		Example: "  walferry run --config walferry.yaml\n" +
 			"  walferry run --recover      # if idle slots are dropped, as by Patroni\n" +
-			"  walferry run --adopt-slot   # once, for a slot that init did not create\n" +
+			"  walferry run --adopt-slot   # once, for a new broker or another program's slot\n" +
 			"  walferry run --until-lsn \"$(psql -Atc 'select pg_current_wal_lsn()')\"",
 		Args: noArgs,
 	}
@@ -41,7 +41,7 @@ func runCommand() *cobra.Command {
 	until := cmd.Flags().String("until-lsn", "", "exit 0 as soon as everything up to this `LSN` is confirmed, also by another walferry (one database only)")
 	var o bridge.Options
 	recovers := cmd.Flags().Bool("recover", false, "if the slot is lost, publish the rows that it has not sent, create a new one, and continue")
-	cmd.Flags().BoolVar(&o.AdoptSlot, "adopt-slot", false, "start at the slot's position if there is no checkpoint; earlier events are not checked")
+	cmd.Flags().BoolVar(&o.AdoptSlot, "adopt-slot", false, "accept another kind of destination; without a checkpoint, start at the slot's position, and check no earlier event")
 	cmd.Flags().BoolVar(&o.AcceptGap, "accept-gap", false, "continue once after a gap, without its events; recover publishes them instead, or later with --from")
 	exits := cmd.Flags().Bool("exit-on-poison", false, "do not wait for a decision about an event that can never be published: exit with 65")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

@@ -5,8 +5,11 @@ package database
 import (
 	"context"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/source/known"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/sink"
@@ -24,6 +27,8 @@ type DB struct {
 	NewSource func(DB) source.Source
 	// Owners has one source of each kind. Any of them may have written the stored values, because a database can change its source.
 	Owners []source.Owner
+	// ReadDeployment returns the facts about the deployment that has the name or the slot of a DB. Call Compare.
+	ReadDeployment func(context.Context, DB, *pgx.Conn) (edit.Deployment, error)
 	// Classify returns the class of an error of a sink or a store, and a hint for the operator. ok is false for other errors.
 	Classify func(err error) (class sink.Class, hint string, ok bool)
 

@@ -20,9 +20,13 @@ func DeploymentOf(o DB) guard.Deployment {
 	return d
 }
 
-// Inspect is source.Source.Inspect on a connection of its own.
+// Inspect is source.Source.Inspect on a connection of its own. It fails for a configuration that is refused, which only looks like damage.
 func Inspect(ctx context.Context, o DB) (d *source.Damage, err error) {
 	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
+		differences, _ := CompareOn(ctx, o, conn) // the source reports the cause of an error
+		if err := differences.Err(o.AcceptGap); err != nil {
+			return err
+		}
 		d, err = o.Source().Inspect(ctx, conn)
 		return err
 	})

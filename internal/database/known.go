@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/source/known"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -100,7 +101,7 @@ func (db DB) RecallNow(ctx context.Context) (DB, error) {
 	return db, db.WithSQL(ctx, func(conn *pgx.Conn) error {
 		server, err := db.Source().ReadServer(ctx, conn)
 		if err == nil {
-			_, err = db.Memory().Survey(ctx, conn, server.SystemID)
+			_, err = formerTables(ctx, db, conn, server.SystemID)
 		}
 		return err
 	})
@@ -126,10 +127,20 @@ func UseSources(ctx context.Context, db DB, values state.Values, server checkpoi
 // CheckSources fails if a table of outbox was renamed, or is spelled otherwise in the catalog. It returns the patterns that match no table, and
 // the former sources that still exist.
 func CheckSources(ctx context.Context, db DB, conn *pgx.Conn, systemID string) (unmatched []string, former []known.Former, err error) {
-	if former, err = db.Memory().Survey(ctx, conn, systemID); err == nil {
+	if former, err = formerTables(ctx, db, conn, systemID); err == nil {
 		unmatched, err = db.Sources().CheckNames(ctx, conn)
 	}
 	return unmatched, former, err
+}
+
+// formerTables returns the former sources that still exist. It fails if a table that outbox names exists only under another name.
+func formerTables(ctx context.Context, db DB, conn *pgx.Conn, systemID string) ([]known.Former, error) {
+	tables, err := db.Memory().Survey(ctx, conn, systemID)
+	if err != nil {
+		return nil, err
+	}
+	renames := edit.Deployment{Tables: known.Tables{Renamed: tables.Renamed}}
+	return tables.Former, edit.Compare(FileOf(db), renames).Err(false)
 }
 
 // Decoding is DecodeConfig for rows that may be older than the configuration: see Remember. If former is true and no message

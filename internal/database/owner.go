@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -44,16 +45,21 @@ func RefuseForeign(ctx context.Context, db DB) error {
 	if err != nil {
 		return err
 	}
+	ctx, cancel := withOwnerTimeout(ctx)
+	defer cancel()
+	if err := checkOwner(ctx, db, values); errors.As(err, new(*source.ForeignError)) || errors.Is(err, edit.ErrRefused) {
+		return err
+	}
+	return nil
+}
+
+// withOwnerTimeout leaves at least half of the time of ctx to the command's own work.
+func withOwnerTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	limit := ownerTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(deadline)/2)
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	if err := checkOwner(ctx, db, values); errors.As(err, new(*source.ForeignError)) {
-		return err
-	}
-	return nil
+	return context.WithTimeout(ctx, limit)
 }
 
 func readValues(ctx context.Context, db DB) (state.Values, error) {
@@ -68,6 +74,10 @@ func checkOwner(ctx context.Context, db DB, values state.Values) error {
 		return nil
 	}
 	err := db.WithSQL(ctx, func(conn *pgx.Conn) error {
+		differences, _ := CompareOn(ctx, db, conn) // Owns reports the cause of an error
+		if err := differences.Foreign(); err != nil {
+			return err
+		}
 		if own, err := db.Source().Owns(ctx, conn, values); own || err != nil {
 			return err
 		}
@@ -75,6 +85,8 @@ func checkOwner(ctx context.Context, db DB, values state.Values) error {
 	})
 	what := "the values of " + db.CheckpointKey() + " in " + db.Store.Place()
 	switch {
+	case errors.Is(err, edit.ErrRefused):
+		return err
 	case errors.As(err, new(*source.ForeignError)):
 		return &hint.Error{
 			Err: err, Reason: "nothing was changed, because " + what + " are not this database's: " + err.Error(),

@@ -32,6 +32,8 @@ type Settings struct {
 	ExactlyOnce bool
 	// AcceptGap lets the bridge, `walferry init` and `walferry recover` continue once although events may be missing.
 	AcceptGap bool
+	// AdoptSlot lets the bridge and `walferry init` take over a position that had another destination, or has no checkpoint.
+	AdoptSlot bool
 	// IgnoresPause lets the bridge that a repair runs publish during a pause, as the rest of the repair does.
 	IgnoresPause bool
 	// Offline is set by `walferry route`, which has no servers. A format that would ask one uses placeholders, and says so with a warning in Log.

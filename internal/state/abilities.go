@@ -19,6 +19,12 @@ type Tables interface {
 	Drop(ctx context.Context) error
 }
 
+// Shared is a Store that may also have the values of other databases.
+type Shared interface {
+	// List returns at least the checkpoints of all databases. It may read the whole store.
+	List(ctx context.Context) (Values, error)
+}
+
 // Hurried is a Store to which a bridge rarely writes progress without events, unless it is asked to.
 type Hurried interface {
 	Hurry(ctx context.Context) (end func())

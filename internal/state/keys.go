@@ -28,11 +28,16 @@ const (
 	RetriedKey Key = "/retried"    // the answer to that
 	ReloadKey  Key = "/reload/1"   // asks instances to reload their configuration
 
+	DestinationKey Key = "/destination/1" // where the last leader has published, and with which settings
+
 	TotalsKey       Key = "/totals/1"        // the audit's totals of a slot; written with checkpoints
 	RecentTotalsKey Key = "/totals/1/recent" // what is to be added to them
 	CorrectionsKey  Key = "/corrections/1"   // what audits and commands have added to the totals of any source
 	AuditKey        Key = "/audit/1"         // the result of the latest audit
 )
+
+// IsCheckpoint reports whether a key in a Store is that of a checkpoint, which is NAME/SLOT.
+func IsCheckpoint(key string) bool { return strings.Count(key, "/") == 1 }
 
 // Of returns the key in a Store.
 func (k Key) Of(base string) string { return base + string(k) }

@@ -84,6 +84,7 @@
     - {in: test/integration/outage, run: &outage Kill Restarts}
     - {in: test/audit}
     - {in: test/sequences}
+    - {in: test/edits}
     - {in: test/integration/stream, run: Commit Bytes Contract}
     - {in: test/polling, run: &polling Kills Crash LateCommit Lost Rewrite}
     - {in: test/integration/recovery, run: &recovery Slot Gap}
@@ -123,10 +124,17 @@
     - {in: test/integration/outage, skip: *outage}
     - {in: test/polling, skip: *polling}
     - {in: test/oncall}
-    - {in: test/deadends, flags: -parallel 6}
+    - {in: test/deadends, flags: -parallel 6, skip: &edits ^TestEachEdit}
     - {in: test/integration/reconcile, skip: *reconcile}
     - {in: test/integration/recovery, skip: *recovery}
     - {in: test/integration/replay}
+
+- name: edits
+  level: regression
+  about: Each edit of the configuration that is not harmless, by a reload and by a restart, and the advice that it prints
+  needs: [servers]
+  runs:
+    - {in: test/deadends, flags: -parallel 6, run: *edits}
 
 - name: brokers
   level: regression

@@ -45,7 +45,6 @@ type Runner interface {
 
 // Options are the wishes of the bridge's caller that concern its source. bridge.Options describes them.
 type Options struct {
-	AdoptSlot   bool
 	Until       event.LSN
 	RetainEvery time.Duration
 }
@@ -66,7 +65,8 @@ type Outlet struct {
 	Streamed   bool // a session has connected to Postgres and the sink, so the credentials were once valid
 	Unnoted    bool // the note of the last halt could not be stored
 
-	slowOpenings int // sessions that have reached the limit of LimitOpening since one was open
+	recorded     bool // a session has recorded the destination
+	slowOpenings int  // sessions that have reached the limit of LimitOpening since one was open
 
 	sources   []*config.Routing // indexed by decode.Event.Source
 	where     func(source int) string

@@ -42,6 +42,8 @@ type Options struct {
 	resolved     int                  // as database.Settings.Resolved
 	missingOrder map[string]bool      // as database.Settings.MissingOrder
 	ignoresPause bool                 // as database.Settings.IgnoresPause
+	adoptsSlot   bool                 // as database.Settings.AdoptSlot
+	compares     bool                 // set by WithComparison
 	others       bool                 // as database.Settings.Others
 	entries      []config.Database    // as database.Settings.Entries
 	watch        *pgstate.Watch       // set by WithWatch; if nil, each store gets its own
@@ -62,12 +64,22 @@ func New(cfg *config.Config, db config.Database, log zerolog.Logger) Options {
 	}
 }
 
+// WithComparison returns options with which a bridge compares its configuration with the deployment before it takes the source, or waits for it.
+// Any other bridge checks only its destination, once it leads.
+func WithComparison(o Options) Options {
+	o.compares = true
+	return o
+}
+
+// Compares reports whether o comes from WithComparison.
+func Compares(o Options) bool { return o.compares }
+
 // OptionsOf returns the options with which Open returns a database with the settings s.
 func OptionsOf(s database.Settings) Options {
 	return Options{
 		Database: s.Database, Kafka: s.Kafka, Sink: s.Sink, State: s.State, Checkpoint: s.Checkpoint, Log: s.Log, Databases: s.Databases,
 		ExactlyOnce: s.ExactlyOnce, AcceptGap: s.AcceptGap, Offline: s.Offline, Admin: s.Admin, Dial: s.Dial, DialPostgres: s.DialPostgres,
-		resolved: s.Resolved, missingOrder: s.MissingOrder, others: s.Others, entries: s.Entries, ignoresPause: s.IgnoresPause,
+		resolved: s.Resolved, missingOrder: s.MissingOrder, others: s.Others, entries: s.Entries, ignoresPause: s.IgnoresPause, adoptsSlot: s.AdoptSlot,
 	}
 }
 
@@ -76,6 +88,6 @@ func (o Options) settings() database.Settings {
 		Database: o.Database, Kafka: o.Kafka, Sink: o.Sink, State: o.State, Checkpoint: o.Checkpoint, Log: o.Log, Databases: o.Databases,
 		ExactlyOnce: o.ExactlyOnce, AcceptGap: o.AcceptGap, Offline: o.Offline, Admin: o.Admin, Dial: o.Dial, DialPostgres: o.DialPostgres,
 		Resolved: o.resolved, MissingOrder: o.missingOrder, Others: o.others, Entries: o.entries, IgnoresPause: o.ignoresPause,
-		Traits: sourceOf(&o.Database).traits,
+		Traits: sourceOf(&o.Database).traits, AdoptSlot: o.adoptsSlot,
 	}
 }

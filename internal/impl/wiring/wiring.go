@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
 	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/impl/source/existing"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/impl/source/wal/checks"
@@ -31,6 +32,7 @@ func Open(o Options) database.DB {
 	if s := o.standIns; s != nil {
 		db.Broker, db.Store, db.Letters = s.broker, s.store, s.letters
 	}
+	db.ReadDeployment = existing.Read
 	db.Owners = []source.Owner{wal.New(db, o.Database.StateName()), poll.NewSource(db)}
 	return db
 }

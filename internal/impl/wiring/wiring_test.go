@@ -69,7 +69,7 @@ func TestOptionsAndSettingsHaveTheSameFields(t *testing.T) {
 	want := database.Settings{
 		Database: config.Database{Name: "shop", Source: config.SourcePoll}, Kafka: config.Kafka{Compression: "gzip"}, Sink: config.Sink{File: "f"},
 		State: config.State{Store: config.StorePostgres}, Checkpoint: config.Checkpoint{Topic: "t"}, Log: zerolog.Nop(), Databases: 2, Others: true,
-		ExactlyOnce: true, AcceptGap: true, IgnoresPause: true, Offline: true, Admin: &pgx.ConnConfig{}, Dial: new(net.Dialer).DialContext,
+		ExactlyOnce: true, AcceptGap: true, AdoptSlot: true, IgnoresPause: true, Offline: true, Admin: &pgx.ConnConfig{}, Dial: new(net.Dialer).DialContext,
 		DialPostgres: new(net.Dialer).DialContext, Traits: source.Traits{Pooled: true, ReadsTables: true}, Resolved: 1,
 		Entries: []config.Database{{Name: "partner"}}, MissingOrder: map[string]bool{"public.outbox": true},
 	}

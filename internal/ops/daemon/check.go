@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -36,6 +37,9 @@ func (d *Daemon) checkAll(ctx context.Context, cfg *config.Config, steps []step)
 			o := wiring.Open(wiring.New(cfg, s.db, d.o.Bridge.Log))
 			err := d.checkPause(ctx, o, s, steps)
 			if err == nil {
+				err = checkEdit(ctx, o)
+			}
+			if err == nil {
 				err = check(ctx, o)
 			}
 			errs[i] = bridge.Explain(s.db.Name, err)
@@ -64,6 +68,14 @@ func (d *Daemon) checkPause(ctx context.Context, o database.DB, s step, steps []
 			"database %s is paused, and the new configuration would end that, because it looks for the pause in another place", m.db.Name)
 	}
 	return nil
+}
+
+// checkEdit fails if the configuration of o is refused. Its bridge logs the other differences.
+func checkEdit(ctx context.Context, o database.DB) error {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	differences, err := database.Compare(ctx, o)
+	return cmp.Or(err, differences.Err(false))
 }
 
 // check fails if a bridge could not start with o, as far as that shows without taking the place of the one that runs.

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/repair"
+	"github.com/walferry/walferry/internal/source/edit"
 )
 
 // member is the bridge of one database, with the configuration that it was made from.
@@ -44,7 +46,7 @@ func (d *Daemon) newMember(cfg *config.Config, db config.Database, first bool) *
 	b := d.o.Bridge
 	b.CountDeadLetters = b.Until == 0
 	options := wiring.WithWatch(wiring.New(cfg, db, d.o.Bridge.Log))
-	b.Options = options
+	b.Options = wiring.WithComparison(options)
 	b.AcceptGap, b.AdoptSlot, b.Databases = first && d.o.Bridge.AcceptGap, first && b.AdoptSlot, len(cfg.Databases)
 	m := &member{cfg: cfg, db: db, bridge: bridge.New(b), stop: func() {}, ended: make(chan struct{})}
 	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.entries, d.pruneGauges, d.leftovers)
@@ -74,7 +76,7 @@ func (d *Daemon) start(ctx context.Context, m *member) {
 	d.running.Go(func() {
 		defer m.stop()
 		m.err = d.runBridge(ctx, m)
-		failed := m.err != nil
+		failed := m.err != nil && !errors.Is(m.err, edit.ErrRefused) // the slots of a refused file may be another deployment's
 		close(m.ended)
 		select {
 		case d.ended <- struct{}{}:

@@ -156,6 +156,9 @@ func (p *Presence) keep(ctx, writing context.Context) {
 	changes := rate.NewLimiter(rate.Every(beatEvery/2), 20) // sessions may fail several times a second
 	for ; ctx.Err() == nil; wait.Tick(ctx, lookEvery) {
 		r := p.record()
+		if r.Status.Local.Refused && p.stored.ID == "" {
+			return
+		}
 		stored := r.Status.Local.Stored
 		if stored == nil || !stored.SetUp || r.Status.State == monitor.Starting && p.stored.ID == "" {
 			continue

@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/instance"
+	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -43,6 +44,7 @@ type Result struct {
 	Database  string   `json:"database"`
 	Instances []Answer `json:"instances"`
 	Errors    []string `json:"errors,omitempty"`
+	Steps     []string `json:"steps,omitempty"` // that the edit of this command's file needs
 }
 
 // OK reports whether an instance has reloaded, all live ones have, and they agree.
@@ -85,6 +87,7 @@ type call struct {
 	request     string
 	before, now instance.List
 	unlisted    string // the holder of the source, unless it is a live instance
+	steps       []string
 	err         error
 }
 
@@ -92,6 +95,13 @@ type call struct {
 func (c *call) list(ctx context.Context) error {
 	if _, err := c.read(ctx); err != nil {
 		return err
+	}
+	differences := database.PeekDifferences(ctx, c.db)
+	if err := differences.Foreign(); err != nil { // the instances may be listed under another key
+		return err
+	}
+	for _, d := range differences.With(edit.NeedsStep) {
+		c.steps = append(c.steps, d.Sentence())
 	}
 	if err := database.RefuseForeign(ctx, c.db); err != nil {
 		return err
@@ -164,7 +174,7 @@ func (c *call) waits(waited time.Duration, anybody bool) bool {
 }
 
 func (c *call) result() Result {
-	r := Result{Database: c.db.Database.Name, Instances: []Answer{}}
+	r := Result{Database: c.db.Database.Name, Instances: []Answer{}, Steps: c.steps}
 	for _, was := range c.before {
 		r.Instances = append(r.Instances, c.answerOf(was))
 	}

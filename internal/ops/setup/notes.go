@@ -10,6 +10,8 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/impl/source/existing"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -38,8 +40,13 @@ func (s *setup) noteSQL(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("read the comment of publication %s: %w", name, err)
 	}
-	label := readers.NoteLabel(s.Database.Slot)
-	lines := slices.DeleteFunc(strings.Split(comment, "\n"), func(line string) bool { return comment == "" || strings.HasPrefix(line, label) })
+	stateLabel := existing.StateLabel(s.Database.Slot)
+	lines := slices.DeleteFunc(strings.Split(comment, "\n"), func(line string) bool {
+		return comment == "" || strings.HasPrefix(line, readers.NoteLabel(s.Database.Slot)) || strings.HasPrefix(line, stateLabel)
+	})
+	if _, inPostgres := s.Store.(state.Tables); s.Store != nil && !inPostgres {
+		lines = append(lines, stateLabel+config.SinkKey(s.Sink))
+	}
 	noted := strings.Join(append(lines, notesOf(s.Database)...), "\n")
 	if !owned || noted == comment {
 		return "", nil

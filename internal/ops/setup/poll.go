@@ -42,7 +42,8 @@ func PollIfNew(ctx context.Context, o database.DB, skipOlder bool, did func(stri
 
 func (s *pollSetup) run(ctx context.Context) error {
 	defer s.close(ctx)
-	err := ops.Steps(ctx, s.connect, s.checkMigrated, s.ensureAccess, s.ensureSchema, s.ensurePolledTables, s.warnOfTables, s.prepareUpkeep, s.begin, s.noteSuperuser)
+	err := ops.Steps(ctx, s.connect, s.checkEdit, s.checkMigrated, s.checkNamesakes,
+		s.ensureAccess, s.ensureSchema, s.ensurePolledTables, s.warnOfTables, s.prepareUpkeep, s.begin, s.noteSuperuser)
 	return bridge.Explain(s.Database.Name, err)
 }
 
@@ -58,9 +59,6 @@ func (s *pollSetup) ensureSchema(ctx context.Context) error {
 	if r, err := s.db.Entry.Read(ctx, s.owner); err == nil && r.Switched != "" {
 		return r.Ended()
 	} else if errors.Is(err, poll.ErrNotSetUp) {
-		if err := checkNoSlot(ctx, s.DB, s.owner); err != nil {
-			return err
-		}
 		if err := s.db.CheckShared(ctx, s.owner); err != nil && !errors.Is(err, poll.ErrNotSetUp) {
 			return err
 		}
@@ -104,7 +102,7 @@ func (s *pollSetup) ensurePolledTable(ctx context.Context, t *poll.Table, outbox
 	exists, err := t.Describe(ctx, s.owner)
 	if exists {
 		s.did("table " + name + " exists")
-	} else if err = cmp.Or(err, s.db.CheckNotRenamed(ctx, s.conn, t, s.server.SystemID), s.checkNewTable(ctx, database.Published(t.Query.Table))); err == nil {
+	} else if err = cmp.Or(err, s.checkNewTable(ctx, database.Published(t.Query.Table))); err == nil {
 		schema := replication.QuoteIdentifier(t.Query.Table.Schema)
 		err = run("created table "+name, polledTableSQL(t, outbox, s.server.Version), "GRANT USAGE, CREATE ON SCHEMA "+schema+" TO "+s.ownerRole())
 	}

@@ -2,15 +2,10 @@ package setup
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"strings"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
@@ -103,32 +98,4 @@ func (s *setup) checkNotPolled(ctx context.Context) error {
 			"`walferry switch-to-wal` has ended polling, and its slot does not exist")
 	}
 	return nil
-}
-
-// checkNoSlot fails if polling would begin for a table that a slot of walferry reads. The slot may have events that no row shows, and has marked no row.
-// The slot of another entry of the configuration does not count, because polling does not take its place.
-func checkNoSlot(ctx context.Context, o database.DB, conn *pgx.Conn) error {
-	var tables []string
-	for _, t := range o.Database.Outbox {
-		tables = append(tables, t.Table)
-	}
-	kept := []string{}
-	for _, other := range o.Neighbours() {
-		kept = append(kept, other.Slot)
-	}
-	var slot, table string
-	err := conn.QueryRow(ctx, `/* walferry:readers */ select slot_name::text, schemaname || '.' || tablename
-		from pg_catalog.pg_replication_slots, pg_catalog.pg_publication p join pg_catalog.pg_publication_tables using (pubname)
-		where database = current_database() and schemaname || '.' || tablename = any($1::text[]) and slot_name::text <> all($2::text[])
-			and strpos(obj_description(p.oid, 'pg_publication'), `+readers.TablesLabelSQL()+`) > 0 limit 1`, tables, kept).Scan(&slot, &table)
-	switch {
-	case errors.Is(err, pgx.ErrNoRows), err == nil && o.AcceptGap:
-		return nil
-	case err != nil:
-		return fmt.Errorf("look for slots that read the outbox tables: %w", err)
-	}
-	schema, name, _ := strings.Cut(table, ".")
-	return hint.Errorf("stop the writers, let walferry catch up with its former configuration, and run `walferry drop --config FORMER_FILE`: see docs/guides/polling.md. "+
-		"If another walferry keeps reading that slot, nothing is missing: add --accept-gap",
-		"slot %q reads table %s: polling would not know what it has sent, nor what it still has", slot, replication.Table{Schema: schema, Name: name})
 }

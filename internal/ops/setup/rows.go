@@ -17,9 +17,9 @@ import (
 // OlderRows describes the outbox tables that already have rows, which a new slot would never send. If the slot exists, it returns
 // nothing. It makes no changes, and fails on the same preliminary checks as Run. advice is that of recovery.RelayAdvice.
 func OlderRows(ctx context.Context, o database.DB) (found []string, advice string, err error) {
-	s := &setup{target: target{DB: o}}
+	s := &setup{target: target{DB: o, did: func(string) {}}}
 	defer s.close(ctx)
-	if err = ops.Steps(ctx, s.connect, s.look, s.checkNotPolled); err == nil && s.slot == nil {
+	if err = ops.Steps(ctx, s.connect, s.checkEdit, s.look, s.checkNotPolled); err == nil && s.slot == nil {
 		_, tables := s.Tables()
 		found, err = s.withRows(ctx, tables)
 	}

@@ -63,7 +63,8 @@ func (s *setup) run(ctx context.Context) (err error) {
 	defer func() { err = s.failure(ctx, err) }()
 	defer s.close(ctx)
 	// Prepare the store before creating the slot: a slot retains WAL as soon as it exists, even if no bridge can start.
-	err = ops.Steps(ctx, s.connect, s.look, s.checkNotPolled, s.checkSources, s.ensureReplicationRole, s.checkStream, s.prepareState,
+	err = ops.Steps(ctx, s.connect, s.checkEdit, s.look, s.checkNotPolled, s.checkSources, s.checkNamesakes,
+		s.ensureReplicationRole, s.checkStream, s.prepareState,
 		s.ensureTables, s.checkSlotAge, s.warnOfTables, s.grantSelect, s.prepareUpkeep)
 	if err != nil {
 		return err
@@ -122,6 +123,9 @@ func (s *setup) look(ctx context.Context) (err error) {
 			Slot: s.Database.Slot, From: c.Pos,
 			Reason: "there is a checkpoint, but the slot does not exist any more, and a new one begins now",
 		}
+	case s.slot != nil && c == nil && s.AdoptSlot:
+		s.needsCheckpoint = false // the slot may still move, so its next leader writes the checkpoint
+		s.firstSlot = false
 	case s.slot != nil && c == nil:
 		return s.checkUnread(ctx)
 	}

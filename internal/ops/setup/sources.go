@@ -13,15 +13,12 @@ import (
 // checkSources fails before a table is created in the place of one that was renamed, or beside one that is spelled otherwise.
 // It also fails if an external table is missing.
 func (s *setup) checkSources(ctx context.Context) error {
-	unmatched, former, err := database.CheckSources(ctx, s.DB, s.owner, s.server.SystemID)
+	unmatched, _, err := database.CheckSources(ctx, s.DB, s.owner, s.server.SystemID)
 	if err != nil {
 		return err
 	}
 	for _, pattern := range unmatched {
 		s.did("warning: no table matches the pattern " + pattern)
-	}
-	for _, t := range former {
-		s.did("warning: " + t.String() + ". If the slot has a row of it, `walferry run` stops there: see docs/guides/migrations.md")
 	}
 	return s.checkMigrated(ctx)
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -111,70 +110,4 @@ func (m *Memory) Adopt(ctx context.Context, systemID string, now replication.Mem
 		}
 		return err
 	})
-}
-
-// Former is a table that was a source, and that the configuration neither publishes nor ignores.
-type Former struct {
-	Name string
-	Was  string // its name as a source
-}
-
-func (f Former) String() string {
-	if f.Was != f.Name {
-		return fmt.Sprintf("table %s was an outbox under the name %s, and is not in outbox", f.Name, f.Was)
-	}
-	return fmt.Sprintf("table %s was an outbox, and is not in outbox any more", f.Name)
-}
-
-// Survey returns the former sources that still exist. It fails if a table that outbox names exists only under another name. Before
-// Use, it also learns the present names of the sources.
-func (m *Memory) Survey(ctx context.Context, conn *pgx.Conn, systemID string) (former []Former, _ error) {
-	if err := m.Adopt(ctx, systemID, nil, func(_ context.Context, do func(*pgx.Conn) error) error { return do(conn) }); err != nil {
-		return nil, err
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if len(m.byOID) == 0 {
-		return nil, nil
-	}
-	named := map[string]bool{}
-	for _, e := range m.cfg.Tables {
-		named[e.Table] = true
-	}
-	tables, err := query(ctx, conn, formerSQL, slices.Collect(maps.Keys(m.byOID)), slices.Collect(maps.Keys(named)))
-	exists := map[string]bool{}
-	for _, t := range tables {
-		exists[t.Name] = true
-	}
-	for _, t := range tables {
-		known := m.byOID[t.OID]
-		if known == nil || matchesAny(m.cfg.IgnoredTables, t.Name) {
-			continue
-		}
-		if was := known.name(); named[was] && !exists[was] {
-			schema, name, _ := strings.Cut(was, ".")
-			return nil, hint.Errorf("in outbox.table, replace "+was+" by "+t.Name+": its backlog is then published in order. If it is no outbox any more, add it to ignore.tables",
-				"table %s does not exist: it is now called %s", replication.Table{Schema: schema, Name: name}, t.Name)
-		}
-		if !named[t.Name] && m.cfg.entry(t.Name) == nil {
-			former = append(former, Former{t.Name, known.name()})
-		} else if !m.used {
-			known.rename(t.Name)
-			known.Present = true
-		}
-	}
-	return former, err
-}
-
-// Undrained returns the entries that have left the configuration while the slot may still have rows of them.
-func (m *Memory) Undrained() (tables []string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, p := range m.Periods {
-		if m.stored != nil && (p.Until == 0 || !replication.Reached(m.stored.Pos, p.Until)) {
-			tables = append(tables, slices.DeleteFunc(slices.Clone(p.Tables), func(name string) bool { return !m.cfg.Unlisted(name) })...)
-		}
-	}
-	slices.Sort(tables)
-	return slices.Compact(tables)
 }

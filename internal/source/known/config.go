@@ -58,6 +58,21 @@ func (c *Config) Unlisted(table string) bool {
 	return c.entry(table) == nil && !matchesAny(c.IgnoredTables, table)
 }
 
+// Shared returns a table that both the configuration and a list of names and patterns have, or "".
+func (c *Config) Shared(tables []string) string {
+	for _, name := range tables {
+		if c.entry(name) != nil {
+			return name
+		}
+	}
+	for _, e := range c.Tables {
+		if matchesAny(tables, e.Table) {
+			return e.Table
+		}
+	}
+	return ""
+}
+
 // fold returns what all spellings of a name have in common.
 func fold(name string) string { return strings.ToLower(strings.ReplaceAll(name, `"`, "")) }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/repo"
 )
 
-//go:generate env WALFERRY_TEST_WRITE_REFERENCE=1 go test -C ../../.. -count=1 -run TestReference ./cmd/walferry ./internal/config ./internal/ops/daemon ./test/rights
+//go:generate env WALFERRY_TEST_WRITE_REFERENCE=1 go test -C ../../.. -count=1 -run TestReference ./cmd/walferry ./internal/config ./internal/ops/daemon ./internal/source/edit ./test/rights
 
 // Path returns the path of the page with this name.
 func Path(t *testing.T, name string) string {

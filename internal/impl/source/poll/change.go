@@ -1,25 +1,18 @@
 package poll
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"reflect"
-	"slices"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/plural"
-	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/source/edit"
 )
-
-const acceptGap = "no `walferry recover` is needed: run `walferry init --accept-gap`"
 
 // Way is how a configuration has kept the progress of a table.
 type Way struct {
@@ -79,10 +72,10 @@ func (d *Database) follow(places Places) {
 	}
 }
 
-// checkShared fails if this poller and one with another name would take rows of a table from each other. Of two that mark, each would publish
+// findRival looks for a poller with another name that would take rows of a table from this one, or the reverse. Of two that mark, each would publish
 // some of the rows, and not know the other's dead letters. One that deletes does not wait for one that polls by snapshot.
-func (d *Database) checkShared(ctx context.Context, conn *pgx.Conn, t *Table) error {
-	var rival, does string // the condition on the other's Place, and what it does with the rows
+func (d *Database) findRival(ctx context.Context, conn *pgx.Conn, t *Table) (name, does string, _ error) {
+	var rival string // the condition on the other's Place
 	switch {
 	case t.Progress.By == config.ByDelete:
 		rival = `value ?| array['polled', 'marked']`
@@ -98,24 +91,9 @@ func (d *Database) checkShared(ctx context.Context, conn *pgx.Conn, t *Table) er
 		and %s and (key = %s or value @> jsonb_build_object('system_id', %s, 'oid', %d))`,
 		literal(d.Entry.Name), rival, literal(t.Name()), literal(t.SystemID), t.OID))
 	if err != nil || len(rows) == 0 {
-		return d.Entry.explain(conn, err)
+		return "", "", d.Entry.explain(conn, err)
 	}
-	return hint.Errorf("use that name, or progress.by: snapshot for both. If it is not in use any more, run `walferry drop --config ITS_FILE`",
-		"the rows of table %s are %s by a walferry with the name %s: each would publish only some of them", t.SQLName(), does, rows[0][0])
-}
-
-// CheckShared is the part of Check that needs no Record, and no Inspect.
-func (d *Database) CheckShared(ctx context.Context, conn *pgx.Conn) error {
-	for i := range d.Tables {
-		t := &d.Tables[i]
-		if _, err := t.Describe(ctx, conn); err != nil {
-			return err
-		}
-		if err := d.checkShared(ctx, conn, t); err != nil {
-			return err
-		}
-	}
-	return nil
+	return string(rows[0][0]), does, nil
 }
 
 // hasRow reports whether a row meets a condition of an earlier configuration. known is false if that does not fit the table or the role any more.
@@ -127,109 +105,53 @@ func (t *Table) hasRow(ctx context.Context, conn *pgx.Conn, condition string) (h
 	return err == nil && isTrue(rows[0][0]), true, t.explain(conn, err)
 }
 
-// checkWay compares what the last and the present configuration say about the rows of a table.
-func (r Rows) checkWay(ctx context.Context, conn *pgx.Conn) (*GapError, error) {
+// changedRows compares what the last and the present configuration say about the rows of a table. It stops at the worst difference.
+func (r Rows) changedRows(ctx context.Context, conn *pgx.Conn) (edit.PolledTable, error) {
 	t, p := r.table, r.place
+	found := edit.PolledTable{Name: t.SQLName()}
 	if p.Way == nil || reflect.DeepEqual(p.Way, t.way()) {
-		return nil, nil
+		return found, nil
 	}
-	const accept = "put the former outbox.progress back, or make the rows fit the new one. If that is what you want, " + acceptGap
-	was, changed := r.formerly(), "the progress of table "+t.SQLName()+" was kept in another way (by "+p.Way.By+")"
-	lost, known, err := t.hasRow(ctx, conn, was.Pending()+" and "+r.Delivered())
-	switch {
-	case err != nil:
-		return nil, err
-	case !known, p.bySnapshot() && !t.is(p):
-		return &GapError{Reason: changed + ", which cannot be read any more: it is not known which rows are sent", Hint: accept, doubts: true}, nil
-	case lost:
-		return nil, hint.Errorf("run walferry with the former outbox.progress until no row waits, or make those rows pending for the new one",
-			"%s: rows that are not delivered would count as sent", changed)
+	found.FormerBy = p.Way.By
+	found.FormerWhere = p.Way.Where
+	was := r.formerly()
+	countsAsSent, readable, err := t.hasRow(ctx, conn, was.Pending()+" and "+r.Delivered())
+	snapshotOfAnotherTable := p.bySnapshot() && !t.is(p)
+	found.Unreadable = !readable || snapshotOfAnotherTable
+	found.CountsAsSent = countsAsSent
+	if err != nil || found.Unreadable || found.CountsAsSent {
+		return found, err
 	}
-	for _, c := range []struct{ condition, effect string }{
-		{was.Pending() + " and (" + r.unsent() + ") is not true", "rows that are not delivered would be left alone"},
-		{was.Delivered() + " and " + r.unsent(), "rows that are sent would be published again"},
-	} {
-		if has, _, err := t.hasRow(ctx, conn, c.condition); err != nil {
+	found.LeftAlone, _, err = t.hasRow(ctx, conn, was.Pending()+" and ("+r.unsent()+") is not true")
+	if err != nil || found.LeftAlone {
+		return found, err
+	}
+	found.Repeated, _, err = t.hasRow(ctx, conn, was.Delivered()+" and "+r.unsent())
+	if err != nil || found.Repeated || p.Way.Where == t.Progress.Where {
+		return found, err
+	}
+	found.HeldBack, err = t.HeldBack(ctx, conn)
+	if err == nil && p.Way.Where != "" { // the former condition may have held back any row that is not sent
+		found.Due, err = r.Waiting(ctx, conn)
+	}
+	return found, err
+}
+
+// leftWithRows returns the tables that may have pending rows, among those that have left the configuration.
+func leftWithRows(ctx context.Context, conn *pgx.Conn, left []leftTable) (withRows []edit.LeftTable, _ error) {
+	for _, l := range left {
+		if _, err := l.table.Describe(ctx, conn); err != nil {
 			return nil, err
-		} else if has {
-			return &GapError{Reason: changed + ": " + c.effect, Hint: accept}, nil
 		}
-	}
-	return r.checkWhereChanged(ctx, conn)
-}
-
-// checkWhereChanged looks for rows that another progress.where may treat differently. If there was one before, that is any row that is not sent.
-func (r Rows) checkWhereChanged(ctx context.Context, conn *pgx.Conn) (*GapError, error) {
-	t, p := r.table, r.place
-	if p.Way.Where == t.Progress.Where {
-		return nil, nil
-	}
-	held, err := t.HeldBack(ctx, conn)
-	var due source.RowCount
-	if err == nil && p.Way.Where != "" {
-		due, err = r.Waiting(ctx, conn)
-	}
-	if err != nil || held+due == 0 {
-		return nil, err
-	}
-	reason := plural.Sprintf("progress.where of table %s is new: %s {row that was|rows that were} pending would be held back", t.SQLName(), held)
-	if p.Way.Where != "" {
-		reason = fmt.Sprintf("progress.where of table %s was %q: of the rows that are not sent, %s would be published now, and %s would be held back",
-			t.SQLName(), p.Way.Where, due, held)
-	}
-	const cure = "put the former progress.where back, or mark or delete the rows that must not be published. If the change is right, "
-	return &GapError{Reason: reason, Hint: cure + acceptGap}, nil
-}
-
-// checkLeft looks for pending rows in the tables that the last configuration had, and this one has not.
-func (d *Database) checkLeft(ctx context.Context, conn *pgx.Conn, places Places) (*GapError, error) {
-	for _, name := range slices.Sorted(maps.Keys(places)) {
-		p := places[name]
-		if !p.Polled || p.Way == nil || slices.ContainsFunc(d.Tables, func(t Table) bool { return t.is(p) }) {
-			continue
-		}
-		rows, err := run(ctx, conn, fmt.Sprintf(`select nspname, relname from pg_class c join pg_namespace s on s.oid = relnamespace
-			where c.oid = %d and (select system_identifier::text from pg_control_system()) = %s and not relispartition`, p.OID, literal(p.SystemID)))
+		has, readable, err := l.table.hasRow(ctx, conn, l.table.At(l.place).formerly().Pending())
 		if err != nil {
-			return nil, fmt.Errorf("look up table %s: %w", name, err)
-		}
-		if len(rows) == 0 {
-			continue
-		}
-		t := &Table{}
-		t.Query.Table.Schema, t.Query.Table.Name, t.Query.OrderColumn = string(rows[0][0]), string(rows[0][1]), p.Way.Order
-		if _, err := t.Describe(ctx, conn); err != nil {
 			return nil, err
 		}
-		if has, known, err := t.hasRow(ctx, conn, t.At(p).formerly().Pending()); err != nil {
-			return nil, err
-		} else if has || !known {
-			return &GapError{
-				Reason: "table " + t.SQLName() + " has left the configuration, and " + map[bool]string{true: "has", false: "may have"}[known] + " rows that are not delivered",
-				Hint:   "list it in outbox until no row waits. To leave its rows alone, " + acceptGap,
-			}, nil
+		if has || !readable {
+			withRows = append(withRows, edit.LeftTable{Name: l.table.SQLName(), Certain: has})
 		}
 	}
-	return nil, nil
-}
-
-// LettersGap is not nil if the dead letters may be in a place that this configuration does not read. Their rows would look delivered.
-// Another broker may have places with the same names, but it has no witness.
-func (d *Database) LettersGap(r *Record, values state.Values) *GapError {
-	reason := "the dead letters were kept in " + r.Letters
-	switch {
-	case r.Writes == 0, r.Letters == "":
-		return nil
-	case r.Letters != d.Letters:
-		reason += ", and this configuration has " + cmp.Or(d.Letters, "no place for them")
-	case r.Witnessed && d.Store != nil && values != nil && d.witness(values).Record == "":
-		reason += ", but " + d.Store.Place() + " knows nothing of this database: it is on another server, or was deleted"
-		return &GapError{Reason: reason, doubts: true, Hint: "if the address is wrong, correct it. Otherwise " + hint.Restore}
-	default:
-		return nil
-	}
-	return &GapError{Reason: reason, Configured: true, doubts: true, Hint: "with the former configuration, retry or discard the open dead letters. With this one, " + acceptGap +
-		". `walferry prune` keeps all rows after that, until `walferry repair` or `walferry settle --assume-delivered`"}
+	return withRows, nil
 }
 
 // Doubt notes that rows which count as delivered may not be. It needs no lease.

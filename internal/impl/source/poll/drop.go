@@ -61,8 +61,8 @@ func (s Source) openLetters(ctx context.Context, d source.Drop, r *Record) (int6
 	if err != nil {
 		return 0, err
 	}
-	if gap := s.db.LettersGap(r, values); gap != nil {
-		return 0, gap
+	if err := s.db.checkLetters(r, values); err != nil {
+		return 0, err
 	}
 	census, err := delivery.Count(ctx, s.of, nil)
 	return census.Open, err

@@ -37,6 +37,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
@@ -47,10 +48,11 @@ type Database struct {
 	Entry      Entry
 	Tables     []Table
 	ConnConfig func() (*pgx.ConnConfig, error)
-	Store      state.Store   // keeps the witness; may be nil
-	Key        string        // the keys of the values in Store begin with it
-	SaveEvery  time.Duration // checkpoint.interval
-	Letters    string        // where dead letters are kept; "" if nowhere
+	Store      state.Store      // keeps the witness; may be nil
+	Key        string           // the keys of the values in Store begin with it
+	SaveEvery  time.Duration    // checkpoint.interval
+	Letters    string           // where dead letters are kept; "" if nowhere
+	File       func() edit.File // returns the configuration's side of edit.Compare
 }
 
 // Connect opens a connection that may pass a pooler. It has a time limit, because a proxy may accept the connection and never answer.

@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
@@ -27,10 +28,14 @@ type GapError struct {
 	// Configured says that a change of the configuration has caused the gap, and not damage to the database or the store.
 	Configured bool
 
-	doubts bool // once it is accepted, no row is known to be delivered
+	doubts  bool // once it is accepted, no row is known to be delivered
+	foreign bool // as edit.Difference.Foreign
 }
 
 func (e *GapError) Error() string { return e.Reason }
+
+// Is reports whether the gap is an edit.ErrRefused.
+func (e *GapError) Is(target error) bool { return e.foreign && target == edit.ErrRefused }
 
 // Doubts reports whether no row is known to be delivered once the gap is accepted.
 func (e *GapError) Doubts() bool { return e.doubts }
@@ -107,28 +112,26 @@ func (d *Database) Check(ctx context.Context, conn *pgx.Conn, r *Record, values 
 func (d *Database) gaps(ctx context.Context, conn *pgx.Conn, r *Record, values state.Values) ([]*GapError, error) {
 	d.follow(r.Places)
 	d.doubtParts(r)
-	left, err := d.checkLeft(ctx, conn, r.Places)
+	edits, err := d.editGaps(ctx, conn, r, values)
 	if err != nil {
 		return nil, err
 	}
-	gaps := []*GapError{d.restoreGap(r, values), configured(left), d.LettersGap(r, values)}
-	for i := range d.Tables {
-		t := &d.Tables[i]
-		gap, err := t.At(r.Places[t.Name()]).checkWay(ctx, conn)
-		if err = cmp.Or(err, d.checkShared(ctx, conn, t)); err != nil {
-			return nil, err
-		}
-		gaps = append(gaps, configured(gap))
-	}
+	gaps := slices.Concat([]*GapError{d.restoreGap(r, values)}, edits, []*GapError{d.storeGap(r, values)})
 	return slices.DeleteFunc(gaps, func(gap *GapError) bool { return gap == nil }), nil
 }
 
-// configured sets Configured in a gap, which may be nil.
-func configured(gap *GapError) *GapError {
-	if gap != nil {
-		gap.Configured = true
+// storeGap is not nil if the store has the name of the one with the dead letters, but no witness. The rows of those letters would look delivered.
+func (d *Database) storeGap(r *Record, values state.Values) *GapError {
+	samePlace := r.usedLetters() != "" && r.Letters == d.Letters
+	expectsWitness := r.Witnessed && d.Store != nil && values != nil
+	if !samePlace || !expectsWitness || d.witness(values).Record != "" {
+		return nil
 	}
-	return gap
+	return &GapError{
+		Reason: "the dead letters were kept in " + r.Letters + ", but " + d.Store.Place() + " knows nothing of this database: it is on another server, or was deleted",
+		Hint:   "if the address is wrong, correct it. Otherwise " + hint.Restore,
+		doubts: true,
+	}
 }
 
 // together returns one error for all gaps, because one flag accepts them all.
@@ -137,6 +140,7 @@ func together(gaps []*GapError) *GapError {
 	for _, gap := range gaps[1:] {
 		all.Reason, all.doubts = all.Reason+". Also, "+gap.Reason, all.doubts || gap.doubts
 		all.Configured = all.Configured || gap.Configured
+		all.foreign = all.foreign || gap.foreign
 	}
 	return &all
 }
@@ -166,7 +170,7 @@ func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
 // adviceForMoved names the command that continues with a table that has moved. A repair needs a Store.
 func (d *Database) adviceForMoved() string {
 	if d.Store == nil {
-		return acceptGap + ", which keeps what is delivered, and has the rest published."
+		return edit.AcceptGap + ", which keeps what is delivered, and has the rest published."
 	}
 	return "`walferry repair` keeps what is delivered, and has the rest published or leaves it out."
 }
@@ -217,6 +221,9 @@ func (l *Lease) accept(ctx context.Context, conn *pgx.Conn, values state.Values,
 				return err
 			}
 		}
+	}
+	if err := l.moveDestination(ctx, values); err != nil {
+		return err
 	}
 	l.Writes = max(l.Writes, d.witness(values).Writes) + acceptedWrites
 	return l.Save(ctx, conn)

@@ -32,9 +32,6 @@ type Runner struct {
 
 // NewRunner returns the runner of out's database, which has source: poll. It connects to nothing.
 func NewRunner(out *outlet.Outlet) *Runner {
-	if out.AdoptSlot {
-		out.DB.Log.Warn().Msg("--adopt-slot has no effect on this database: with source: poll there is no slot")
-	}
 	host, _ := os.Hostname() // the rest makes it unique
 	return &Runner{Outlet: out, holder: fmt.Sprintf("walferry on %s, pid %d (%s)", host, os.Getpid(), rand.Text()[:8]), failures: MarkFailures{}}
 }
@@ -55,6 +52,7 @@ func (r *Runner) session(stop context.Context) (published bool, err error) {
 	stop, renew := context.WithCancel(stop)
 	defer renew()
 	db, before := New(r.DB), r.Monitor.Acknowledged.Load()
+	db.File = r.File
 	conn, lease, err := r.takeLease(stop, db)
 	if err != nil {
 		return false, err

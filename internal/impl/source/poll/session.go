@@ -60,6 +60,9 @@ func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, 
 	if err != nil {
 		return err
 	}
+	if err := s.RecordDestination(opening, db.systemID()); err != nil {
+		return err
+	}
 	if err := s.rememberTables(opening, db, values); err != nil {
 		return err
 	}

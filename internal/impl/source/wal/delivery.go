@@ -29,6 +29,9 @@ func (s *session) openDelivery(ctx context.Context) error {
 	if err := s.resume(ctx); err != nil {
 		return err
 	}
+	if err := s.RecordDestination(ctx, s.stream.Server.SystemID); err != nil {
+		return err
+	}
 	if err := s.LoadPoison(ctx, s.stream.Server.SystemID, s.resumed); err != nil {
 		return err
 	}

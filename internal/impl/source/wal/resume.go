@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
@@ -34,6 +35,10 @@ func (s *session) resume(ctx context.Context) error {
 	}
 	key := s.DB.CheckpointKey()
 	if err := s.acquire(ctx); err != nil {
+		return err
+	}
+	recorded := edit.Deployment{InStore: true, Recorded: edit.RecordIn(s.Store.Values(), key, found.SystemID), Readers: []edit.Reader{{Slot: found.Slot}}}
+	if err := edit.Compare(s.File(), recorded).Err(false); err != nil { // another leader may have recorded it since this instance has started
 		return err
 	}
 	if err := s.SeePause(s.Store.Values()).Err(); err != nil {
@@ -105,7 +110,7 @@ func (s *session) acquire(ctx context.Context) (err error) {
 // resumePoint returns where the session starts according to the stored checkpoint, and whether a new checkpoint must be written first.
 func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoint.ServerState) (r checkpoint.Resume, rewrite bool, err error) {
 	if value == nil {
-		if !s.AdoptSlot {
+		if !s.DB.AdoptSlot {
 			return r, false, s.DB.NoCheckpoint()
 		}
 		if err := s.checkNotPolled(ctx); err != nil {

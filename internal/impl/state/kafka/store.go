@@ -75,6 +75,12 @@ func (s Store) Read(ctx context.Context) (values state.Values, err error) {
 	return values, err
 }
 
+// List implements state.Shared.
+func (s Store) List(ctx context.Context) (state.Values, error) {
+	s.Key = ""
+	return s.Read(ctx)
+}
+
 // Acquire implements state.Store.
 func (s Store) Acquire(ctx context.Context, systemID string) (checkpoint.Store, error) {
 	cfg, err := s.Config(systemID)

@@ -1,0 +1,107 @@
+package existing
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/source/edit"
+)
+
+// Catalog is what a Postgres database shows of its deployments, without any store.
+type Catalog struct {
+	SystemID     string
+	Readers      []edit.Reader // the slots have no Names
+	Publications []string
+	Slots        []string // of all databases of the server
+}
+
+// StateLabel begins the line of a publication's comment that names the kind of broker with a slot's checkpoint. It does not begin with
+// readers.NoteLabel, because the SQL of `walferry init --print` replaces those lines.
+func StateLabel(slot string) string { return "slot " + slot + " has its checkpoint in " }
+
+const catalogSQL = `/* walferry:deployments */ select (select system_identifier::text from pg_catalog.pg_control_system()),
+	(select coalesce(json_agg(slot_name), '[]') from pg_catalog.pg_replication_slots),
+	(select coalesce(json_agg(json_build_object('Slot', slot_name, 'Lost', wal_status = 'lost') order by slot_name), '[]')
+		from pg_catalog.pg_replication_slots where database = current_database() and not temporary),
+	(select coalesce(json_object_agg(pubname, json_build_object('Comment', obj_description(p.oid, 'pg_publication'), 'Tables', array(
+			select nspname || '.' || relname from pg_catalog.pg_publication_rel join pg_catalog.pg_class c on c.oid = prrelid
+			join pg_catalog.pg_namespace s on s.oid = relnamespace where prpubid = p.oid and not puballtables))), '{}')
+		from pg_catalog.pg_publication p),
+	exists (select from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace
+		where nspname = 'walferry_poll' and relname = 'pollers' and has_schema_privilege(s.oid, 'USAGE') and has_table_privilege(c.oid, 'SELECT'))`
+
+const pollersSQL = `/* walferry:pollers */ select coalesce(json_agg(json_build_object('Names', array[name],
+		'Tables', array(select key from jsonb_each(progress) where value @> '{"polled": true}')) order by name), '[]')
+	from walferry_poll.pollers where switched is null`
+
+// ReadCatalog needs no right. It misses the pollers if the role may not read their progress.
+func ReadCatalog(ctx context.Context, db database.DB, conn *pgx.Conn) (*Catalog, error) {
+	var (
+		c              Catalog
+		slots, pollers []edit.Reader
+		publications   map[string]publication
+		seesPollers    bool
+	)
+	err := conn.QueryRow(ctx, catalogSQL).Scan(&c.SystemID, &c.Slots, &slots, &publications, &seesPollers)
+	if err == nil && seesPollers {
+		err = conn.QueryRow(ctx, pollersSQL).Scan(&pollers)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("look for the deployments of walferry in the database: %w", err)
+	}
+	c.Publications = slices.Sorted(maps.Keys(publications))
+	neighbours := db.Neighbours()
+	for _, r := range slots {
+		for _, name := range c.Publications {
+			if r.Publication == "" || name == db.Database.Publication { // the comment of a former publication is out of date
+				publications[name].describe(&r, name)
+			}
+		}
+		r.InFile = slices.ContainsFunc(neighbours, func(other config.Database) bool { return other.Slot == r.Slot })
+		c.Readers = append(c.Readers, r)
+	}
+	for _, r := range pollers {
+		r.InFile = slices.Contains(config.Names(neighbours), r.Names[0])
+		c.Readers = append(c.Readers, r)
+	}
+	return &c, nil
+}
+
+type publication struct {
+	Comment string
+	Tables  []string // that it lists by name
+}
+
+// describe adds to r what `walferry init` has noted about its slot in the comment of the publication with that name.
+func (p publication) describe(r *edit.Reader, name string) {
+	for line := range strings.SplitSeq(p.Comment, "\n") {
+		if list, ok := strings.CutPrefix(line, readers.TablesLabel(r.Slot)); ok {
+			r.Publication = name
+			r.Tables = p.presentNames(list)
+		}
+		if kind, ok := strings.CutPrefix(line, StateLabel(r.Slot)); ok {
+			r.StateIn = kind
+		}
+	}
+}
+
+// presentNames returns the tables in a noted list. If one may have been renamed since, any table of the publication may be that one.
+func (p publication) presentNames(list string) []string {
+	var noted []string
+	_ = json.Unmarshal([]byte(list), &noted) // a line that somebody has edited names no table
+	isGone := func(table string) bool { return !strings.Contains(table, "*") && !slices.Contains(p.Tables, table) }
+	if slices.ContainsFunc(noted, isGone) {
+		noted = append(noted, p.Tables...)
+	}
+	slices.Sort(noted)
+	return slices.Compact(noted)
+}

@@ -1,0 +1,92 @@
+package edit
+
+import (
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/source/known"
+)
+
+// File is what a configuration says about one entry of databases, with the flags of the command.
+type File struct {
+	Name        string
+	Slot        string // "" with polling
+	Publication string
+	Polls       bool
+	Sources     *known.Config
+	HasStore    bool
+	Letters     string // the place of the dead letters, or ""
+	Record      Record // what a leader with this file records
+
+	AdoptSlot bool
+	AcceptGap bool
+}
+
+// Deployment is what is known of the deployment that has the file's name or slot.
+type Deployment struct {
+	// InStore says that the file's store has a checkpoint for its name and slot, or a copy of the progress of its poller.
+	InStore bool
+	// Recorded is nil if no leader has recorded its destination in this cluster.
+	Recorded *Record
+	// Readers are the slots and the pollers of the Postgres database, including the file's own.
+	Readers []Reader
+	// PublicationMissing says that the file's publication does not exist.
+	PublicationMissing bool
+	// Tables says what has become of the tables that the deployment has published.
+	Tables  known.Tables
+	Polling Polling
+}
+
+// Reader is a slot that exists, or a poller that has not been switched to the WAL.
+type Reader struct {
+	Slot string // "" for a poller
+	Lost bool   // Postgres has invalidated the slot
+	// Names has the name of a poller. For a slot it has those under which a store has its checkpoint; they are read only without InStore.
+	Names       []string
+	Publication string   // whose comment is about the slot; "" if none is
+	Tables      []string // names and patterns
+	StateIn     string   // the kind of broker that kept the slot's checkpoint at the last `walferry init`, or ""
+	InFile      bool     // another entry of the file has the slot or the poller
+}
+
+// slot returns the reader of a slot, or nil if that does not exist.
+func (d Deployment) slot(name string) *Reader {
+	for i, r := range d.Readers {
+		if r.Slot != "" && r.Slot == name {
+			return &d.Readers[i]
+		}
+	}
+	return nil
+}
+
+// Polling has the facts about the progress of a poller.
+type Polling struct {
+	// Exists says that Postgres has progress under the file's name.
+	Exists bool
+	// Letters is the place of the last configuration's dead letters. It is "" if that had none, or has not published anything.
+	Letters string
+	Left    []LeftTable
+	Tables  []PolledTable
+}
+
+// LeftTable is a table that the last configuration polled, that the file does not have, and that may have pending rows.
+type LeftTable struct {
+	Name    string // quoted
+	Certain bool   // a pending row was found; otherwise the former progress cannot be read
+}
+
+// PolledTable says how the last configuration and the file differ about the rows of a table.
+type PolledTable struct {
+	Name string // quoted
+
+	FormerBy     string // the last progress.by
+	Unreadable   bool   // the former progress cannot be read any more
+	CountsAsSent bool   // a pending row would count as sent
+	LeftAlone    bool   // a pending row would be neither pending nor sent
+	Repeated     bool   // a sent row would be pending
+
+	// The counts are 0 unless progress.where has changed. Due is 0 too if there was none.
+	FormerWhere   string
+	Due, HeldBack source.RowCount
+
+	Rival     string // the name of a poller that would take rows from this one, or the reverse
+	RivalDoes string // what it does with the rows, such as "marked"
+}

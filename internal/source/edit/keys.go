@@ -1,0 +1,85 @@
+package edit
+
+import (
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Row says what an edit of some keys does to a deployment with a backlog. Adding or removing a key that has a default is a change.
+type Row struct {
+	Keys                []string
+	Add, Change, Remove Outcome
+	// ByFacts says that the outcomes are the worst cases, and that a rule or a check of the servers decides. So a changed hash is not reported.
+	ByFacts bool
+}
+
+// Outcome is what one edit does. The zero Outcome is harmless.
+type Outcome struct {
+	Effect Effect
+	Text   string // what happens, and what to do
+}
+
+// RowOf returns the row of a key, or nil. The keys that messages shares with outbox have the same rows.
+func RowOf(rows []Row, key string) *Row {
+	if shared, ok := strings.CutPrefix(key, "messages."); ok && shared != "prefix" {
+		key = "outbox." + shared
+	}
+	for i := range rows {
+		if slices.Contains(rows[i].Keys, key) {
+			return &rows[i]
+		}
+	}
+	return nil
+}
+
+// compareKeys returns the outcome for each key whose hash differs from the recorded one. All harmless keys make one difference.
+func compareKeys(f File, was *Record) (all Differences) {
+	if was == nil || was.Kind != f.Record.Kind {
+		return nil
+	}
+	before := was.Keys
+	now := f.Record.Keys
+	keys := slices.AppendSeq(slices.Collect(maps.Keys(before)), maps.Keys(now))
+	slices.Sort(keys)
+	rows := Rows()
+	var harmless []string
+	for _, key := range slices.Compact(keys) {
+		row := RowOf(rows, key) // a later version may have recorded a key that has none
+		if row == nil || row.ByFacts || !changed(before, now, key) {
+			continue
+		}
+		outcome, verb := row.outcome(before[key] != "", now[key] != "")
+		if outcome.Effect == Harmless {
+			harmless = append(harmless, key)
+			continue
+		}
+		all = append(all, Difference{Effect: outcome.Effect, Reason: "this file " + verb + " " + key, Next: outcome.Text})
+	}
+	if harmless != nil {
+		all = append(all, Difference{Effect: Harmless, Reason: "these changes are harmless: " + strings.Join(harmless, ", ")})
+	}
+	return all
+}
+
+// changed reports whether the hashes show an edit of a key. One hash covers all tables or prefixes, so it tells nothing if those have changed.
+func changed(before, now map[string]string, key string) bool {
+	for _, name := range []string{"outbox.table", "messages.prefix"} {
+		list, _, _ := strings.Cut(name, ".")
+		isOfEntry := key != name && strings.HasPrefix(key, list+".")
+		if isOfEntry && before[name] != now[name] {
+			return false
+		}
+	}
+	return before[key] != now[key]
+}
+
+func (r *Row) outcome(wasSet, isSet bool) (_ Outcome, verb string) {
+	switch {
+	case !wasSet:
+		return r.Add, "adds"
+	case !isSet:
+		return r.Remove, "removes"
+	}
+	return r.Change, "changes"
+}

@@ -1,0 +1,157 @@
+package edit
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/walferry/walferry/replication"
+)
+
+// The rules of this file keep two deployments from sharing a position, and one deployment from abandoning its own.
+
+// position names the file's position in a sentence.
+func (f File) position() string {
+	if f.Polls {
+		return "the poller " + f.Name
+	}
+	return fmt.Sprintf("slot %q", f.Slot)
+}
+
+// ifSecond is the advice for a file that is meant to run beside the deployment.
+func (f File) ifSecond() string {
+	if f.Polls {
+		return "For a second destination, give this entry a name of its own"
+	}
+	return "For a second destination, give this entry a name and a slot of its own"
+}
+
+func compareDestination(f File, d Deployment) Differences {
+	was := d.Recorded
+	slot := d.slot(f.Slot)
+	keptInBroker := slot != nil && slot.StateIn != ""
+	if keptInBroker && !d.InStore { // the file cannot read the record in that broker
+		was = &Record{Kind: slot.StateIn}
+	}
+	if was == nil {
+		return nil
+	}
+	reason := fmt.Sprintf("%s publishes to %s, and this file has %s", f.position(), was, f.Record)
+	addressesKnown := was.Address != "" && f.Record.Address != ""
+	switch {
+	case was.Kind != f.Record.Kind && f.AdoptSlot:
+		return Differences{{
+			Effect: NeedsStep, Reason: reason,
+			Next: "--adopt-slot accepts that, and the change takes effect when `walferry run --adopt-slot` leads. Stop the instances with the former file",
+		}}
+	case was.Kind != f.Record.Kind:
+		return Differences{{
+			Effect: Refused, Foreign: true, Gap: f.Polls,
+			Reason: reason + ": each event would reach only one of them",
+			Next:   howToMove(f, d) + ". " + f.ifSecond(),
+		}}
+	case addressesKnown && was.Address != f.Record.Address:
+		if was.Hosts == f.Record.Hosts {
+			reason = fmt.Sprintf("%s publishes to %s, and this file has another path there", f.position(), was)
+		}
+		return Differences{{
+			Effect: NeedsStep, Warns: true, Reason: reason,
+			Next: "waiting and later events go only to the new address. If the destination has moved, that is right. " + f.ifSecond(),
+		}}
+	}
+	return nil
+}
+
+// howToMove names the command that gives a position to another kind of destination.
+func howToMove(f File, d Deployment) string {
+	const first = "to change the destination, retry or discard the open dead letters with the former file, stop all instances, and "
+	slot := d.slot(f.Slot)
+	switch {
+	case f.Polls:
+		return first + AcceptGap
+	case !f.HasStore:
+		return first + "always start with `walferry run --adopt-slot`, because this file has no store"
+	case slot == nil || slot.Lost:
+		return first + "start once with `walferry run --adopt-slot --recover`, because the slot is lost"
+	}
+	return first + "start once with `walferry run --adopt-slot`"
+}
+
+// compareNames finds a file in which only one of name and slot is that of a deployment. The checkpoint and the dead letters are stored under both.
+func compareNames(f File, d Deployment) (all Differences) {
+	if f.Polls || !f.HasStore || d.InStore {
+		return nil
+	}
+	for _, r := range d.Readers {
+		if r.Slot == "" || r.InFile || len(r.Names) == 0 {
+			continue
+		}
+		sameSlot := r.Slot == f.Slot
+		sameName := slices.Contains(r.Names, f.Name)
+		switch {
+		case sameName && !sameSlot:
+			all = append(all, Difference{
+				Effect: Refused, Foreign: true,
+				Reason: fmt.Sprintf("the name %s has slot %q, and this file has slot %q: the events that wait in the first would never be published", f.Name, r.Slot, f.Slot),
+				Next:   fmt.Sprintf("set `slot: %s`. For a second destination, give this entry a name of its own", r.Slot),
+			})
+		case sameSlot && !sameName && !f.AdoptSlot:
+			all = append(all, Difference{
+				Effect: Refused, Foreign: true,
+				Reason: fmt.Sprintf("slot %q has its checkpoint and its dead letters under the name %s, and this file has the name %s",
+					r.Slot, strings.Join(r.Names, " or "), f.Name),
+				Next: fmt.Sprintf("set `name: %s`. A second destination needs a slot of its own. For a copy of the server, see docs/guides/moving.md", r.Names[0]),
+			})
+		}
+	}
+	return all
+}
+
+// comparePublication refuses a publication that would be newer than the slot. Postgres could not decode the backlog with it.
+func comparePublication(f File, d Deployment) Differences {
+	slot := d.slot(f.Slot)
+	hasPublication := slot != nil && !slot.Lost && slot.Publication != ""
+	if !hasPublication || !d.PublicationMissing {
+		return nil
+	}
+	return Differences{{
+		Effect: Refused, Foreign: true,
+		Reason: fmt.Sprintf("slot %q reads publication %q, and publication %q does not exist: the events that wait in the slot cannot be read with a new one",
+			f.Slot, slot.Publication, f.Publication),
+		Next: fmt.Sprintf("set `publication: %q`. If the publication was renamed instead, give it its former name again", slot.Publication),
+	}}
+}
+
+// compareReaders is for a file that would begin at a new position. It finds the readers of the same tables that the file does not have.
+func compareReaders(f File, d Deployment) (all Differences) {
+	if d.InStore || d.Polling.Exists || d.slot(f.Slot) != nil {
+		return nil
+	}
+	for _, r := range d.Readers {
+		table := f.Sources.Shared(r.Tables)
+		switch {
+		case r.InFile || table == "":
+		case r.Slot != "" && f.Polls && !f.AcceptGap:
+			schema, name, _ := strings.Cut(table, ".")
+			all = append(all, Difference{
+				Effect: Refused,
+				Reason: fmt.Sprintf("slot %q reads table %s: polling would not know what it has sent, nor what it still has", r.Slot, replication.Table{Schema: schema, Name: name}),
+				Next: "put source: wal back, and see docs/guides/polling.md for the way to polling. " +
+					"If another walferry keeps reading that slot, nothing is missing: run `walferry init --accept-gap`",
+			})
+		case r.Slot != "":
+			all = append(all, Difference{
+				Effect: NeedsStep,
+				Reason: fmt.Sprintf("slot %q reads table %s too, and is not in this file", r.Slot, table),
+				Next:   "if this entry is meant to continue it, put its name and its slot back: a new position does not have the events that wait there",
+			})
+		case r.Names[0] != f.Name:
+			all = append(all, Difference{
+				Effect: NeedsStep,
+				Reason: fmt.Sprintf("the poller %s reads table %s too, and is not in this file", r.Names[0], table),
+				Next:   fmt.Sprintf("if this entry is meant to continue it, set `name: %s`: another name has neither its progress nor its dead letters", r.Names[0]),
+			})
+		}
+	}
+	return all
+}

@@ -1,0 +1,64 @@
+package edit
+
+import (
+	"encoding/json"
+	"maps"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/state"
+)
+
+const recordVersion = 1
+
+// Record is the value of state.DestinationKey: where the last leader has published, and with which settings.
+type Record struct {
+	Version  int    `json:"version"`
+	SystemID string `json:"system_id"` // of the cluster whose events these are
+	Kind     string `json:"kind"`      // as config.SinkKey
+	// Hosts may be shown to people. Address is a hash, because the path of a URL may be a secret.
+	Hosts   string `json:"hosts"`
+	Address string `json:"address"`
+	// Keys is the result of config.KeyHashes.
+	Keys map[string]string `json:"keys"`
+}
+
+// NewRecord returns the record for a result of config.Alone.
+func NewRecord(c config.Config) Record {
+	hosts, address := config.Address(c)
+	return Record{Version: recordVersion, Kind: config.SinkKey(c.Sink), Hosts: hosts, Address: address, Keys: config.KeyHashes(c)}
+}
+
+// RecordIn returns the record beside the checkpoint with the key base. It returns nil if there is none, if it cannot be read, or if it has
+// come from another cluster, as in a dump.
+func RecordIn(values state.Values, base, systemID string) *Record {
+	var r Record
+	err := json.Unmarshal(state.DestinationKey.In(values, base), &r)
+	if err != nil || r.Version != recordVersion || r.SystemID != systemID {
+		return nil
+	}
+	return &r
+}
+
+// Equal reports whether a stored record, which may be nil, says the same as r.
+func (r Record) Equal(stored *Record) bool {
+	if stored == nil {
+		return false
+	}
+	sameDestination := r.Kind == stored.Kind && r.Address == stored.Address
+	return sameDestination && maps.Equal(r.Keys, stored.Keys)
+}
+
+// Encode returns the stored form of r for a cluster.
+func (r Record) Encode(systemID string) []byte {
+	r.SystemID = systemID
+	value, _ := json.Marshal(r) // it has only strings and numbers
+	return value
+}
+
+// String names the destination, such as "kafka (db1:9092)".
+func (r Record) String() string {
+	if r.Hosts == "" {
+		return r.Kind
+	}
+	return r.Kind + " (" + r.Hosts + ")"
+}
