@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"time"
@@ -10,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/starter"
 )
 
@@ -23,6 +23,8 @@ func configNewCommand() *cobra.Command {
 			"If you already have an outbox table, pass --table: walferry inspects it and chooses the columns. " +
 			"The table is then external: your migrations create and index it, and walferry never does. If walferry's role does not exist yet, " +
 			"add --admin-dsn.\n\n" +
+			"If the database can be reached and has a deployment, a file for the same table and destination gets its name, slot and publication. " +
+			"Any other file gets its own.\n\n" +
 			"WALFERRY_DSN, WALFERRY_BROKERS, WALFERRY_TABLE and WALFERRY_TOPIC are the defaults of the flags with those names.",
 		Example: "  walferry config new --dsn postgres://walferry@db/shop --brokers kafka:9092\n" +
 			"  walferry config new --dsn \"$DSN\" --table public.events\n" +
@@ -63,15 +65,21 @@ func configNewCommand() *cobra.Command {
 		}
 		file.NameAfter(cfg.Databases[0])
 		file.Succeed(os.LookupEnv)
+		cfg.Databases[0].Name = file.Name
+		administrator, err := admin(cfg.Databases)
+		if err != nil {
+			return err
+		}
+		o := withAdmin(optionsLogging(io.Discard, cfg, cfg.Databases[0]), administrator)
+		ctx, stop := within(cmd, *timeout)
+		defer stop()
+		if given.DSN != "" {
+			printChoices(cmd, file.ChooseNames(ctx, o))
+		}
 		if cmd.Flags().Changed("table") {
-			cfg.Databases[0].Name = file.Name
-			o := options(cfg, cfg.Databases[0])
-			administrator, err := admin(cfg.Databases)
+			choices, err := file.Fit(ctx, o)
+			printChoices(cmd, choices)
 			if err != nil {
-				return err
-			}
-			o = withAdmin(o, administrator)
-			if err := fitToTable(cmd, o, file, *timeout); err != nil {
 				return err
 			}
 		}
@@ -95,15 +103,10 @@ func parseNew(path string, file *starter.File) (*config.Config, error) {
 	return cfg, nil
 }
 
-// fitToTable chooses the columns of file, and prints the choices.
-func fitToTable(cmd *cobra.Command, o database.DB, file *starter.File, timeout time.Duration) error {
-	ctx, stop := within(cmd, timeout)
-	defer stop()
-	lines, err := file.Fit(ctx, o)
+func printChoices(cmd *cobra.Command, lines []starter.Line) {
 	for _, line := range lines {
 		printf(cmd.ErrOrStderr(), "%-14s %s\n", line.Label, line.Text)
 	}
-	return err
 }
 
 // writeNew writes text to a new file, or to standard output if path is "-". Only the owner can read the file, because it may hold a password.

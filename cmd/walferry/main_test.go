@@ -294,7 +294,7 @@ kafka: {brokers: "kafka.example:9092", sasl: {mechanism: PLAIN, username: walfer
 func TestConfigNew(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "walferry.yaml")
 	walferry(t, "config", "new", "--config", path, "--brokers", "nowhere").exits(exitConfig, "kafka.brokers[0] must be host:port")
-	walferry(t, "config", "new", "--config", path, "--dsn", "postgres://walferry:"+secret+"@127.0.0.1/Order%20DB").exits(0, "wrote "+path)
+	walferry(t, "config", "new", "--config", path, "--dsn", "postgres://walferry:"+secret+"@127.0.0.1:1/Order%20DB").exits(0, "wrote "+path)
 	cfg, err := config.Load(path)
 	if err != nil {
 		t.Fatal(err)

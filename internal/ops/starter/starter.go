@@ -19,7 +19,7 @@ type File struct {
 	Polls                            bool                   // source: poll
 	Progress                         config.ProgressOptions // what the user has said of it; Fit adds the rest
 
-	slot                    string
+	slot, publication       string
 	sink, url               string // "" for Kafka; the url of a file is its path
 	secret                  string // signs requests
 	columns                 config.Columns
@@ -39,6 +39,7 @@ func New(dsn, brokers, table, topic string) *File {
 		Table: cmp.Or(table, "public.outbox"), Topic: topic,
 	}
 	f.slot = slotOf(f.Name)
+	f.publication = "walferry"
 	for role, c := range decode.DefaultColumns() {
 		f.columns[role] = c.Name
 	}
@@ -115,7 +116,7 @@ func (f *File) sourceYAML() string {
 	if f.Polls {
 		return "    source: poll\n"
 	}
-	source := "    slot: " + f.slot + "\n    publication: walferry\n"
+	source := "    slot: " + f.slot + "\n    publication: " + scalar(literal(f.publication)) + "\n"
 	if f.fromEnvironment {
 		source += "    catch_up: auto\n"
 	}
