@@ -63,7 +63,7 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 		tag = match[1]
 	}
 	switch tag {
-	case "begin", "commit", "rollback", "select", "set", "lock", "do", "adopt", "explain":
+	case "begin", "commit", "rollback", "select", "set", "lock", "do", "adopt", "explain", "untime":
 	case "owner":
 		add(true)
 	case "settings":
