@@ -13,7 +13,7 @@ import (
 // The sizes are the defaults divided by 64, so the backlog stands for a million events.
 func TestABurstIsNotScoutedInVain(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, "18", map[string]string{"temp_file_limit": "8MB"}, "catch_up: auto, catch_up_after: 2MiB", toFile)
+	l := newLab(t, newest, map[string]string{"temp_file_limit": "8MB"}, "catch_up: auto, catch_up_after: 2MiB", toFile)
 	number := func(sql string, args ...any) int {
 		n, err := strconv.Atoi(l.Query(sql, args...))
 		l.Check(err)

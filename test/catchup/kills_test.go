@@ -22,7 +22,7 @@ func TestKills(t *testing.T) {
 		t.Run(delivery, func(t *testing.T) {
 			t.Parallel()
 			seeds := site.Kafka(t)
-			l := newLab(t, "18", nil, small, fmt.Sprintf("kafka: {brokers: '%s', topics: {partitions: 1}}\ndelivery: %s\ncheckpoint: {interval: 100ms}", strings.Join(seeds, ","), delivery))
+			l := newLab(t, newest, nil, small, fmt.Sprintf("kafka: {brokers: '%s', topics: {partitions: 1}}\ndelivery: %s\ncheckpoint: {interval: 100ms}", strings.Join(seeds, ","), delivery))
 			dice, during := rand.New(rand.NewPCG(1, 2)), 0
 			for during < *kills {
 				l.write(25)

@@ -17,6 +17,8 @@ import (
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
+const newest = servers.NewestPostgres
+
 func TestMain(m *testing.M) { os.Exit(site.Main(m)) }
 
 // lab is a database whose bridge writes to a file, and catches up from a small backlog on.

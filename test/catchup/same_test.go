@@ -64,7 +64,7 @@ func TestTheRecordsAreThoseOfTheStream(t *testing.T) {
 
 func TestDoctorDoesNotCountTheCopiesOfACatchUp(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, "18", map[string]string{"max_replication_slots": "6"}, small, toFile)
+	l := newLab(t, newest, map[string]string{"max_replication_slots": "6"}, small, toFile)
 	l.Exec("SELECT pg_copy_logical_replication_slot($1, 'walferry_catch_up_1')", l.Name)
 	l.Do(0, "doctor", "for each of its readers (1)")
 	l.Exec("SELECT pg_copy_logical_replication_slot($1, 'other')", l.Name)
@@ -109,7 +109,7 @@ func TestTheStreamTakesOver(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := newLab(t, "18", test.settings, small, toFile)
+			l := newLab(t, newest, test.settings, small, toFile)
 			if l.write(10); test.during != nil {
 				test.during(l)
 			}
@@ -126,7 +126,7 @@ func TestTheStreamTakesOver(t *testing.T) {
 
 func TestInitGivesItsRoleTheRight(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, "18", nil, small, toFile)
+	l := newLab(t, newest, nil, small, toFile)
 	l.configure(l.DSNOf("bridge"), "$NAME", small, toFile)
 	l.Do(0, "init --admin-dsn "+l.DSN, "set temp_file_limit")
 	l.Do(0, "doctor", "at most 512 MiB of temporary files")
@@ -137,7 +137,7 @@ func TestInitGivesItsRoleTheRight(t *testing.T) {
 // The bridge halts in the middle of a backlog of several legs.
 func TestTheSlotFreesWALAndStaysBeforePoison(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, "18", nil, small, toFile)
+	l := newLab(t, newest, nil, small, toFile)
 	l.write(30)
 	firstLeg := l.end()
 	l.write(40)
@@ -164,7 +164,7 @@ func TestTheSlotFreesWALAndStaysBeforePoison(t *testing.T) {
 // A reader gets such a row in one piece, and shortens it as the stream does.
 func TestTheDeadLetterOfALargeRowIsWhole(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, "18", nil, small, "sink: {file: $FILE, max_record: 64KiB}\nstate: {store: postgres}")
+	l := newLab(t, newest, nil, small, "sink: {file: $FILE, max_record: 64KiB}\nstate: {store: postgres}")
 	l.write(30)
 	l.Exec("INSERT INTO outbox SELECT gen_random_uuid(), 'order', 'k', 't', to_json(repeat('x', 1000000))")
 	l.write(30)
@@ -181,7 +181,7 @@ func TestTheDeadLetterOfALargeRowIsWhole(t *testing.T) {
 func TestReplay(t *testing.T) {
 	t.Parallel()
 	const retain = ", retain: {max_bytes: 1GiB}"
-	l := newLab(t, "18", nil, small+retain, toFile)
+	l := newLab(t, newest, nil, small+retain, toFile)
 	from := l.end()
 	l.write(20)
 	middle, events := l.end(), l.seq

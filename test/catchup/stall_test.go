@@ -37,7 +37,7 @@ func toSmallPipe(t *testing.T) string {
 }
 
 func newStalled(t *testing.T, after string) *stalled {
-	return &stalled{lab: newLab(t, "18", nil, "catch_up: auto, shutdown_grace: 1s, catch_up_after: "+after, toSmallPipe(t))}
+	return &stalled{lab: newLab(t, newest, nil, "catch_up: auto, shutdown_grace: 1s, catch_up_after: "+after, toSmallPipe(t))}
 }
 
 func (s *stalled) start(args ...string) {
@@ -191,7 +191,7 @@ const (
 
 func TestAReplayOutlivesAFrozenScout(t *testing.T) {
 	t.Parallel()
-	s := &stalled{lab: newLab(t, "18", nil, "catch_up: auto, catch_up_after: 1MiB, retain: {max_bytes: 1GiB}", toFile+ownAdmin(t))}
+	s := &stalled{lab: newLab(t, newest, nil, "catch_up: auto, catch_up_after: 1MiB, retain: {max_bytes: 1GiB}", toFile+ownAdmin(t))}
 	from := s.end()
 	s.writeBacklog()
 	s.Do(0, "run --until-lsn "+s.end())

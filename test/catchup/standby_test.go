@@ -12,7 +12,7 @@ import (
 
 // Copies of a slot do not wait for synchronized_standby_slots.
 func TestNothingIsPublishedThatTheStandbyLacks(t *testing.T) {
-	for _, version := range []string{"17", "18"} {
+	for _, version := range []string{"17", newest} {
 		t.Run(version, func(t *testing.T) {
 			t.Parallel()
 			l := newLab(t, version, nil, small, toFile)

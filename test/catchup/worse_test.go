@@ -11,7 +11,7 @@ import (
 // scenario is a server, and what happens to it while a backlog is read.
 type scenario struct {
 	quick    bool
-	version  string // of Postgres; "" is 18
+	version  string // of Postgres; "" is the newest
 	settings map[string]string
 	role     []string    // if not nil, walferry is the role bridge, which has the least rights and what these statements add
 	before   string      // a statement before the backlog
@@ -59,7 +59,7 @@ func (l *lab) writeBacklog() {
 
 func newRace(t *testing.T, s scenario) *race {
 	keys := "catch_up: auto, catch_up_after: " + cmp.Or(s.after, "1MiB")
-	l := newLab(t, cmp.Or(s.version, "18"), s.settings, keys, toPipe)
+	l := newLab(t, cmp.Or(s.version, newest), s.settings, keys, toPipe)
 	r, dsn := &race{lab: l, off: &stalled{lab: l}, auto: &stalled{lab: l}}, l.DSN
 	if s.role != nil {
 		l.Exec("CREATE ROLE bridge LOGIN REPLICATION IN ROLE pg_read_all_data;" + strings.ReplaceAll(strings.Join(s.role, ";"), "$NAME", l.Name))

@@ -13,7 +13,7 @@ import (
 func TestRoleWithoutReplicationOnAServerWithoutLogicalWAL(t *testing.T) {
 	t.Parallel()
 	const password = "planted-secret"
-	w := toFile(site.On(t, site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"wal_level": "replica"}})))
+	w := toFile(site.On(t, site.PostgresOf(t, "18", servers.PostgresOptions{Settings: map[string]string{"wal_level": "replica"}})))
 	w.Configure(w.sink + "\ndatabases: [{name: shop, dsn: '$DSN', slot: s, publication: p, outbox: [{table: outbox}]}]")
 	w.Do(1, "init", "wal_level is replica", "source: poll")
 	w.Do(1, "doctor", "wal_level is replica", "source: poll")

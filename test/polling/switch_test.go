@@ -237,7 +237,7 @@ func TestEditingTheSourceLosesNothing(t *testing.T) {
 func TestSwitchSaysWhatTheServerLacks(t *testing.T) {
 	t.Parallel()
 	const password = "planted-4711"
-	pg := site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"wal_level": "replica"}})
+	pg := site.PostgresOf(t, "18", servers.PostgresOptions{Settings: map[string]string{"wal_level": "replica"}})
 	w := toFile(site.On(t, pg))
 	dsn, err := url.Parse(w.DSN)
 	w.Check(err)

@@ -51,7 +51,7 @@ if complete; then
 	exit 0 # another call has done it meanwhile
 fi
 
-echo "fetching Postgres 14-18 and Kafka with Maven into $dest (about 125 MB, once)"
+echo "fetching Postgres 14-19 and Kafka with Maven into $dest (about 140 MB, once)"
 new=$dest/new
 rm -rf "$new"
 # The local repository is given explicitly: Java takes the home directory from the password database, not from HOME.

@@ -99,6 +99,12 @@
                   <version>18.6.0</version>
                   <outputDirectory>${servers.dir}/postgres/18</outputDirectory>
                 </artifactItem>
+                <artifactItem>
+                  <groupId>io.zonky.test.postgres</groupId>
+                  <artifactId>${postgres.artifact}</artifactId>
+                  <version>19.0.0</version>
+                  <outputDirectory>${servers.dir}/postgres/19</outputDirectory>
+                </artifactItem>
               </artifactItems>
             </configuration>
           </execution>

@@ -51,7 +51,7 @@ func kafka() (string, error) {
 	return strings.Join(seeds, ","), err
 }
 
-var oldest, newest = postgres("14"), postgres("18")
+var oldest, newest = postgres("14"), postgres(servers.NewestPostgres)
 
 func postgres(version string) func() (string, error) {
 	return func() (string, error) {

@@ -17,7 +17,10 @@ import (
 )
 
 // PostgresVersions returns the major versions that Postgres can run, oldest first.
-func PostgresVersions() []string { return []string{"14", "15", "16", "17", "18"} }
+func PostgresVersions() []string { return []string{"14", "15", "16", "17", "18", NewestPostgres} }
+
+// NewestPostgres is the version for tests that need only one.
+const NewestPostgres = "19"
 
 // PostgresOptions are the choices for a cluster. The zero value is a good one for most tests.
 type PostgresOptions struct {

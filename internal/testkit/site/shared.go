@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -104,8 +103,6 @@ func AtExit(closer func() error) {
 	defer shared.mu.Unlock()
 	shared.closers = append(shared.closers, closer)
 }
-
-func newest() string { return slices.Max(servers.PostgresVersions()) }
 
 // usualBinary returns the path in WALFERRY_TEST_BINARY, or builds the binary.
 func usualBinary(ctx context.Context) (string, error) {

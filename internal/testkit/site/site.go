@@ -42,7 +42,7 @@ type Site struct {
 // New returns a Site on the Postgres that the tests of this process share.
 func New(t *testing.T) *Site {
 	t.Helper()
-	pg, err := SharedPostgres(newest())
+	pg, err := SharedPostgres(servers.NewestPostgres)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,13 @@ func New(t *testing.T) *Site {
 // Postgres starts a server of the newest version for one test.
 func Postgres(t *testing.T, opts servers.PostgresOptions) *servers.PG {
 	t.Helper()
-	pg, err := servers.Postgres(t.Context(), newest(), opts)
+	return PostgresOf(t, servers.NewestPostgres, opts)
+}
+
+// PostgresOf is Postgres for another version.
+func PostgresOf(t *testing.T, version string, opts servers.PostgresOptions) *servers.PG {
+	t.Helper()
+	pg, err := servers.Postgres(t.Context(), version, opts)
 	if err != nil {
 		t.Fatal(err)
 	}

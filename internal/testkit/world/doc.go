@@ -3,7 +3,7 @@
 //
 // A World has the configuration, writes events and runs bridges. The rest is grouped by subject: [World.Postgres], [World.Kafka] and [World.Commands].
 //
-// The servers are Postgres 14 to 18 and Apache Kafka, fetched by `make servers`, or those that WALFERRY_TEST_POSTGRES (DSNs, separated by
+// The servers are Postgres 14 to 19 and Apache Kafka, fetched by `make servers`, or those that WALFERRY_TEST_POSTGRES (DSNs, separated by
 // commas) and WALFERRY_TEST_KAFKA (brokers) name. Each starts when the first test needs it. A missing server is a failure.
 //
 // A package of such tests calls Main from its TestMain. Its tests share one Kafka, and each reserves a Postgres while it runs.

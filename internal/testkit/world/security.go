@@ -126,7 +126,7 @@ func (w *World) Refused(parts ...string) {
 // in it.
 func SecurePostgres(t *testing.T) (*servers.PG, *World) {
 	t.Helper()
-	pg := OwnPostgres(t, "18", servers.PostgresOptions{})
+	pg := OwnPostgres(t, servers.NewestPostgres, servers.PostgresOptions{})
 	// The file exists and stays the server's.
 	err := os.WriteFile(filepath.Join(pg.DataDir(), "pg_hba.conf"), []byte(`
 host    all postgres        127.0.0.1/32 trust

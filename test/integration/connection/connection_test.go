@@ -17,7 +17,7 @@ import (
 func TestBacklogThroughEveryConnection(t *testing.T) {
 	world.Parallel(t)
 	sockets := socketDir(t)
-	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{Settings: map[string]string{"unix_socket_directories": sockets}})
+	pg := world.OwnPostgres(t, servers.NewestPostgres, servers.PostgresOptions{Settings: map[string]string{"unix_socket_directories": sockets}})
 	ca := world.NewAuthority(t, "ca")
 	tlsOn(t, pg, ca.Server(), ca)
 	for _, test := range []struct {

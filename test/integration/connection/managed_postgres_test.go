@@ -171,12 +171,11 @@ func TestLogicalReplicationIsOffAtAProvider(t *testing.T) {
 	}
 }
 
-// Postgres 19 turns logical decoding on with the first slot. This server decodes too, and only reports what that one does.
+// Postgres 19 turns logical decoding on with the first slot.
 func TestReplicaIsEnoughFromPostgres19(t *testing.T) {
 	world.Parallel(t)
-	w := world.Bare(t, world.Newest(t), "", nil)
-	shadow(w, `current_setting(text) RETURNS text LANGUAGE sql AS
-		$$ SELECT CASE $1 WHEN 'wal_level' THEN 'replica' WHEN 'server_version_num' THEN '190000' ELSE pg_catalog.current_setting($1) END $$`)
+	pg := world.OwnPostgres(t, "19", servers.PostgresOptions{Settings: map[string]string{"wal_level": "replica"}})
+	w := world.Bare(t, pg.DSN("postgres"), "", nil)
 	w.Setup()
 	want := w.Order("k", "1")
 	w.DrainAll()
@@ -201,7 +200,7 @@ func TestRevokedRightsAreNamed(t *testing.T) {
 // The server was promoted, and does not tell where its timeline began.
 func TestWithoutTimelineHistory(t *testing.T) {
 	world.Parallel(t)
-	primary := world.OwnPostgres(t, "18", servers.PostgresOptions{})
+	primary := world.OwnPostgres(t, servers.NewestPostgres, servers.PostgresOptions{})
 	standby, err := primary.Standby(t.Context(), servers.StandbyOptions{Slot: world.PhysicalSlot})
 	if err != nil {
 		t.Fatal(err)
@@ -252,7 +251,7 @@ func TestWithoutTimelineHistory(t *testing.T) {
 
 func TestSlotLostByIdlingSaysSo(t *testing.T) {
 	world.Parallel(t)
-	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{})
+	pg := world.OwnPostgres(t, servers.NewestPostgres, servers.PostgresOptions{})
 	w := world.New(t, pg.DSN("postgres"), nil)
 	if err := pg.SetConf(t.Context(), map[string]string{"idle_replication_slot_timeout": "1s"}); err != nil {
 		t.Fatal(err)

@@ -82,7 +82,7 @@ func TestTimeoutsOfApplications(t *testing.T) {
 // With synchronous_standby_names = '*' Postgres takes every walsender for a standby. A real one must count, and not walferry,
 // which confirms only after Kafka has acknowledged. The role may not read the statistics of others.
 func TestSynchronousStandby(t *testing.T) {
-	for _, version := range []string{"14", "18"} {
+	for _, version := range []string{"14", servers.NewestPostgres} {
 		t.Run(version, func(t *testing.T) {
 			t.Parallel()
 			pg := world.OwnPostgres(t, version, servers.PostgresOptions{})
@@ -138,7 +138,7 @@ func TestSynchronousStandby(t *testing.T) {
 // While a COMMIT waits for its synchronous standby, consumers have the event, and cannot see the row yet. docs/guides/consume.md warns of that.
 func TestAnEventArrivesBeforeItsRowIsVisible(t *testing.T) {
 	world.Parallel(t)
-	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{Settings: map[string]string{"synchronous_standby_names": "absent", "synchronous_commit": "local"}})
+	pg := world.OwnPostgres(t, servers.NewestPostgres, servers.PostgresOptions{Settings: map[string]string{"synchronous_standby_names": "absent", "synchronous_commit": "local"}})
 	w := world.New(t, pg.DSN("postgres"), nil)
 	r := w.Run("")
 	writer, err := pgconn.Connect(t.Context(), w.DSN())

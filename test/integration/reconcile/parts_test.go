@@ -109,7 +109,7 @@ func TestARepackedTableKeepsItsUnknownRows(t *testing.T) {
 
 func TestATableThatWasUnloggedUnderForAllTables(t *testing.T) {
 	world.Parallel(t)
-	w := world.Bare(t, world.Newest(t), "", nil)
+	w := world.Bare(t, world.AdminDSN(t, "18"), "", nil) // on later versions, only the audit would release the row
 	w.Exec("CREATE PUBLICATION walferry FOR ALL TABLES WITH (publish = 'insert')")
 	d := world.DeskOf(w, "on_poison: halt", "")
 	d.Exec("BEGIN; ALTER TABLE a.outbox SET UNLOGGED; INSERT INTO a.outbox VALUES (1, 'k', 1); ALTER TABLE a.outbox SET LOGGED; COMMIT")

@@ -301,7 +301,7 @@ func TestDoctorFindsAndCuresPostgres(t *testing.T) {
 // A connection that pg_hba.conf rejects is cured by the line that is printed.
 func TestDoctorPrintsTheLineOfPgHBA(t *testing.T) {
 	world.Parallel(t)
-	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{})
+	pg := world.OwnPostgres(t, servers.NewestPostgres, servers.PostgresOptions{})
 	w := world.Bare(t, pg.DSN("postgres"), "", nil)
 	w.Exec("CREATE ROLE stranger LOGIN REPLICATION")
 	w.Exec("COPY (SELECT 'host all postgres all trust') TO PROGRAM 'cat > pg_hba.conf'")

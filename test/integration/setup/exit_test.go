@@ -105,7 +105,7 @@ func TestExitCodesOfRun(t *testing.T) {
 
 func TestExitCodeOfAWrongPassword(t *testing.T) {
 	world.Parallel(t)
-	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{})
+	pg := world.OwnPostgres(t, servers.NewestPostgres, servers.PostgresOptions{})
 	w := world.New(t, pg.DSN("postgres"), nil)
 	w.Exec("CREATE ROLE ferryman LOGIN REPLICATION PASSWORD 'right one'")
 	hba := "host all ferryman 127.0.0.1/32 scram-sha-256\nhost all all 127.0.0.1/32 trust\n"

@@ -72,7 +72,7 @@ func TestSlotWithoutFailover(t *testing.T) {
 
 func TestDoctorLooksAtTheStandbysOfTheDSN(t *testing.T) {
 	world.Parallel(t)
-	primary := world.OwnPostgres(t, "18", servers.PostgresOptions{})
+	primary := world.OwnPostgres(t, servers.NewestPostgres, servers.PostgresOptions{})
 	w := world.New(t, primary.DSN("postgres"), nil)
 	standby, err := primary.Standby(t.Context(), servers.StandbyOptions{Slot: world.PhysicalSlot, SyncSlots: true})
 	if err != nil {

@@ -187,7 +187,7 @@ func TestADroppedOrderColumnIsAWarning(t *testing.T) {
 
 func TestConfigNewFitsTheServer(t *testing.T) {
 	t.Parallel()
-	pg := site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{
+	pg := site.PostgresOf(t, "18", servers.PostgresOptions{Settings: map[string]string{
 		"wal_level": "replica", "max_replication_slots": "1", "max_slot_wal_keep_size": "50GB",
 	}})
 	a := newApplication(site.On(t, pg))

@@ -44,7 +44,7 @@ func awaitHint(r *world.Running, text string) {
 }
 
 func TestPostgresStateIsRestoredWithTheData(t *testing.T) {
-	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{})
+	pg := world.OwnPostgres(t, servers.NewestPostgres, servers.PostgresOptions{})
 	f := newFileWorld(t, pg.DSN("postgres"))
 	d := &world.Disks{Pg: pg, Worlds: []*world.World{f.World}}
 	f.Setup()
@@ -113,7 +113,7 @@ func TestPostgresStateDoesNotFeedItself(t *testing.T) {
 }
 
 func TestPostgresStateInAFastShutdown(t *testing.T) {
-	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{})
+	pg := world.OwnPostgres(t, servers.NewestPostgres, servers.PostgresOptions{})
 	w := world.New(t, pg.DSN("postgres"), world.StateInPostgres(t))
 	w.Cfg.Databases[0].ShutdownGrace, w.Cfg.Checkpoint.Interval = time.Hour, time.Hour // only the failed write can end the stream
 	before := coveringCheckpoint(w)
@@ -156,7 +156,7 @@ func TestPostgresStateThatCannotBeWritten(t *testing.T) {
 
 func TestPostgresStateWithoutItsSynchronousStandby(t *testing.T) {
 	t.Parallel() // it waits for the store's timeout
-	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{})
+	pg := world.OwnPostgres(t, servers.NewestPostgres, servers.PostgresOptions{})
 	w := world.New(t, pg.DSN("postgres"), world.StateInPostgres(t))
 	standby := func(name string) {
 		if err := pg.SetConf(t.Context(), map[string]string{"synchronous_standby_names": name}); err != nil {
@@ -182,7 +182,7 @@ func TestPostgresStateWithoutItsSynchronousStandby(t *testing.T) {
 }
 
 func TestPostgresStateIsDurable(t *testing.T) {
-	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{Settings: map[string]string{"synchronous_commit": "off", "wal_writer_delay": "10s"}})
+	pg := world.OwnPostgres(t, servers.NewestPostgres, servers.PostgresOptions{Settings: map[string]string{"synchronous_commit": "off", "wal_writer_delay": "10s"}})
 	w := world.Bare(t, pg.DSN("postgres"), "", world.StateInPostgres(t))
 	p, ctx := statePlace(w), t.Context()
 	flushes := func(what string, write func() error) {

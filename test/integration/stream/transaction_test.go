@@ -42,7 +42,7 @@ func TestOnlyWhatIsCommittedArrives(t *testing.T) {
 }
 
 func TestPreparedTransactions(t *testing.T) {
-	for _, version := range []string{"14", "18"} {
+	for _, version := range []string{"14", servers.NewestPostgres} {
 		t.Run(version, func(t *testing.T) {
 			t.Parallel()
 			pg := world.OwnPostgres(t, version, servers.PostgresOptions{Settings: map[string]string{"max_prepared_transactions": "10"}})
