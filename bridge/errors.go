@@ -192,6 +192,7 @@ var rules = []struct {
 	{databaseRefuses("55000"), mayPass, "the database allows no connections: if that lasts, set its ALLOW_CONNECTIONS to true"},
 	{databaseRefuses("42501"), mayPass, "GRANT the role CONNECT on the database"},
 	{match.When(func(e *pgconn.PgError) bool { return e.Code == "42501" && e.Routine == "aclcheck_error" }), Fatal, "GRANT the role its right on the object that the message names"},
+	{match.PluginRefused, Fatal, hint.AllowPlugin},
 	{match.SQLState("42501"), Fatal, "the role needs LOGIN and REPLICATION: `walferry doctor` prints the statement for an administrator"},
 	{match.SQLState("42704"), Fatal, "slot or publication is missing, now or when this WAL was written. " + hint.ReplaceOlderSlot},
 	{match.SQLState("55000"), Fatal, "the server cannot stream from this slot: see its log"},

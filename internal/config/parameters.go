@@ -37,7 +37,7 @@ var ignoredParameters = map[string][]string{
 
 // rejectedParameters lists the unsupported libpq connection parameters that are unsafe to ignore, keyed by the reason shown to the user.
 var rejectedParameters = map[string][]string{
-	"walferry does not support OAuth: use a password or a client certificate": {"oauth_client_id", "oauth_client_secret", "oauth_issuer", "oauth_scope"},
+	"walferry does not support OAuth: use a password or a client certificate": {"oauth_ca_file", "oauth_client_id", "oauth_client_secret", "oauth_issuer", "oauth_scope"},
 	"walferry does not check who owns a socket":                               {"requirepeer"},
 	"walferry does not support SCRAM keys: use password or password_file":     {"scram_client_key", "scram_server_key"},
 	"walferry does not check revocation lists":                                {"sslcrl", "sslcrldir"},

@@ -43,6 +43,7 @@ func TestEveryParameterOfLibpq(t *testing.T) {
 		"oauth_issuer=i":                 "rejected",
 		"oauth_client_id=i":              "rejected",
 		"oauth_client_secret=hunter2":    "rejected",
+		"oauth_ca_file=f":                "rejected",
 		"oauth_scope=s":                  "rejected",
 	} {
 		t.Run(parameters, func(t *testing.T) {

@@ -106,5 +106,6 @@ func IsMissing(err error) bool {
 func LacksAccess(err error) bool {
 	const invalidAuthorization, insufficientPrivilege = "28", "42501"
 	explained := errors.Is(err, table.ErrForbidden) || match.Of[*replication.RightsError](err)
-	return explained || match.SQLState(invalidAuthorization, insufficientPrivilege)(err)
+	refused := match.SQLState(invalidAuthorization, insufficientPrivilege)(err) && !match.PluginRefused(err)
+	return explained || refused
 }

@@ -45,3 +45,6 @@ var ErrOlderSlot = errors.New("the slot is older than its publication")
 func OlderSlot(format string, args ...any) error {
 	return &Error{Reason: plural.Sprintf(format, args...), Hint: ReplaceOlderSlot, Err: ErrOlderSlot}
 }
+
+// AllowPlugin is the advice for a server that forbids walferry's output plugin.
+const AllowPlugin = "add pgoutput to the plugins in the setting output_plugin_libraries, and reload Postgres' configuration"

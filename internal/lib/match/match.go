@@ -45,3 +45,9 @@ func ReadWriteRefused(err error) bool {
 	e, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && e.Code == "0A000" && e.Routine == "call_bool_check_hook"
 }
+
+// PluginRefused matches the error for an output plugin that the setting output_plugin_libraries lacks. Its SQLSTATE is that of a missing right.
+func PluginRefused(err error) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && e.Code == "42501" && e.Routine == "StartupDecodingContext"
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -106,7 +107,7 @@ func (s *target) owns(ctx context.Context, t replication.Table) (bool, error) {
 
 // explain attaches do, a hint for the user, to an insufficient_privilege error from Postgres. It returns other errors unchanged.
 func (s *target) explain(err error, do string) error {
-	if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != insufficientPrivilege {
+	if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != insufficientPrivilege || match.PluginRefused(err) {
 		return err
 	}
 	if s.Admin == nil {

@@ -20,6 +20,7 @@ func Diagnose(ctx context.Context, d *diagnosis.Database) {
 		return
 	}
 	d.OK("server", "Postgres %d, a primary; polling needs no logical WAL", server.Version/10000)
+	d.CheckVersion(server.Version)
 	db, fit := New(d.DB), true
 	for i := range db.Tables {
 		t := &db.Tables[i]

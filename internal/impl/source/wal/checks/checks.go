@@ -49,8 +49,9 @@ func Diagnose(ctx context.Context, d *diagnosis.Database) {
 		return
 	}
 	c.checkServer(len(problems) == 0)
+	c.CheckVersion(server.Version)
 	for _, check := range []func(context.Context) error{
-		c.checkReplication, c.checkStandbys, c.checkPublication, c.checkTables, c.checkRows, c.checkPayloads,
+		c.checkReplication, c.checkPlugin, c.checkStandbys, c.checkPublication, c.checkTables, c.checkRows, c.checkPayloads,
 		c.checkStore, c.checkSources, c.checkSlot, c.checkRetention, c.checkTransactions, c.checkSlotAge, c.checkFailover, c.checkCatchUp,
 	} {
 		if err := check(ctx); err != nil {
