@@ -17,6 +17,7 @@ type Match struct {
 }
 
 // matchSQL leaves out partitions, whose rows count as those of their root. It opens only tables that are not published, to read their size.
+// Under FOR ALL TABLES, a row in pg_publication_rel is an exclusion.
 const matchSQL = `/* walferry:match */ select nspname::text, relname::text, n::int - 1,
 		case when published then false else (select sum(pg_relation_size(relid) + pg_stat_get_tuples_inserted(relid)) = 0
 			from (select c.oid union select relid from pg_partition_tree(c.oid)) as tree(relid)) is not false end
@@ -25,7 +26,7 @@ const matchSQL = `/* walferry:match */ select nspname::text, relname::text, n::i
 		where nspname like schema and relname like name) w on n is not null
 	left join pg_catalog.pg_publication p on pubname = $1
 	left join pg_catalog.pg_publication_rel r on prrelid = c.oid and prpubid = p.oid
-	cross join lateral (select coalesce(puballtables or r.oid is not null, false)) as is_(published)
+	cross join lateral (select case when puballtables then r.oid is null else r.oid is not null end) as is_(published)
 	where relkind in ('r', 'p') and not relispartition and relpersistence <> 't' and relname like any($3)
 		and nspname not in ('pg_catalog', 'information_schema')
 	order by 1, 2`

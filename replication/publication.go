@@ -104,13 +104,17 @@ func InspectPublication(ctx context.Context, conn *pgx.Conn, name string, tables
 	return p, problems, nil
 }
 
-// Unpublished returns the given tables that the publication does not include, or includes only through their schema.
+// Unpublished returns the given tables that the publication does not include, or includes only through their schema. It fails if the
+// publication excludes one, because that cannot be added.
 func Unpublished(ctx context.Context, conn *pgx.Conn, name string, tables []Table) (missing []Table, err error) {
 	pub, err := readPublication(ctx, conn, name, tables)
 	if err != nil {
 		return nil, err
 	}
 	for i, t := range tables {
+		if pub.excludes(&pub.tables[i]) {
+			return nil, pub.excludedError(t)
+		}
 		if pub.tables[i].rows == nil {
 			missing = append(missing, t)
 		}
@@ -126,6 +130,7 @@ type publication struct {
 	viaRoot          bool
 	version          int         // server_version_num
 	tables           []cataloged // catalog data of the requested tables
+	includeSQL       string      // ends the exclusion of those tables; "" if none is excluded
 }
 
 // cataloged is what the catalog says about a Table and how it is published.
@@ -140,7 +145,8 @@ type cataloged struct {
 	underRoot         bool              // the table's rows are published under the name of a partition ancestor
 }
 
-// tablesSQL returns one row per given table, in order, that says how it is published. A partition also counts as published if an ancestor is.
+// tablesSQL returns one row per given table, in order, that says how it is published. A partition also counts as published, or as excluded, if an
+// ancestor is.
 const tablesSQL = `/* walferry:tables */ with p as (select *, to_jsonb(p)->>'pubgencols' as generated from pg_catalog.pg_publication p where pubname = $1),
 	w as (select n, c.oid, relkind, relpersistence, to_jsonb(r) as r
 		from unnest($2::name[], $3::name[]) with ordinality as w(schema, name, n) cross join p
@@ -152,14 +158,15 @@ const tablesSQL = `/* walferry:tables */ with p as (select *, to_jsonb(p)->>'pub
 			else attgenerated not in ('', coalesce(generated, '')) end) as unsent
 		from w join pg_catalog.pg_attribute on attrelid = w.oid and attnum > 0 and not attisdropped cross join p group by n),
 	above as (select n, string_agg(concat_ws('/', r.oid, r.xmin), ' ' order by r.oid) filter (where r.oid is not null) as rows,
-			bool_or(pnpubid is not null) as by_schema,
+			bool_or(pnpubid is not null) as by_schema, bool_or(to_jsonb(r)->>'prexcept' = 'true') as excluded,
 			bool_or(pubviaroot and c.oid <> self and (puballtables or r.oid is not null or pnpubid is not null)) as under
 		from (select n, oid as self, oid from w union select n, oid, pg_catalog.pg_partition_ancestors(oid) from w) a cross join p
 		join pg_catalog.pg_class c on c.oid = a.oid
 		left join pg_catalog.pg_publication_rel r on prrelid = c.oid and prpubid = p.oid
 		left join pg_publication_namespace on pnnspid = relnamespace and pnpubid = p.oid group by n)
 	select coalesce(w.oid, 0), coalesce(relkind::text, ''), coalesce(relpersistence::text, ''), names, unsent,
-		coalesce(rows, case when puballtables then w.oid::text end), r->>'prqual' is not null, coalesce(by_schema, false), coalesce(under, false)
+		case when excluded then null when puballtables then w.oid::text else rows end,
+		r->>'prqual' is not null, coalesce(by_schema, false), coalesce(under, false)
 	from w cross join p left join columns using (n) left join above using (n) order by n`
 
 // readPublication reads a publication and the given tables from the catalog. It keeps the order of the tables.
@@ -185,7 +192,7 @@ func readPublication(ctx context.Context, conn *pgx.Conn, name string, tables []
 	case err != nil:
 		return nil, fmt.Errorf("read publication %q and its tables: %w", name, err)
 	}
-	return p, nil
+	return p, p.readExclusions(ctx, conn)
 }
 
 // split returns the schemas and names of the tables as parallel slices, for SQL's unnest.
@@ -213,6 +220,8 @@ func (c *cataloged) check(p *publication, t Table) error {
 		return &hint.Error{Hint: "`walferry init` creates it, or correct outbox.table", Reason: fmt.Sprintf("table %s does not exist", t), Err: ErrNoTable}
 	case c.kind != "r" && c.kind != "p":
 		return hint.Errorf("name the table that stores the rows in outbox.table", "%s is not a table: Postgres publishes only tables", t)
+	case p.excludes(c):
+		return p.excludedError(t)
 	case c.kind == "p" && !p.viaRoot:
 		return hint.Errorf("ALTER PUBLICATION "+name+" SET (publish_via_partition_root = true);",
 			"publication %q would publish the partitions of %s under their own names", p.name, t)

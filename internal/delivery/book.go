@@ -206,7 +206,10 @@ func (b *Book) HasOpen(aggregateID []byte) (bool, error) {
 func (b *Book) Rewritten(row *table.Row) bool { return b.doubts[row.Table()].rewrote(uint32(row.XID)) }
 
 // Whole reports whether every row of a table was, or will be, delivered or made a dead letter.
-func (b *Book) Whole(table string) bool {
+func (b *Book) Whole(table string) bool { return b.unbroken(table) && !b.Excludable(table) }
+
+// unbroken is Whole, as far as the streak and the catalog can tell.
+func (b *Book) unbroken(table string) bool {
 	return b.doubts[table] != nil && b.streak.Tables[table].whole() && len(b.Added(table)) == 0
 }
 

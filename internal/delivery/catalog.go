@@ -34,13 +34,14 @@ func partsSQL() string {
 		listed, pg_stat_get_tuples_updated(relid) > 0 or ` + uncountedSQL + `, ` + countingSQL + `, born.xmin::text::bigint,
 		array(select xmin::text::bigint from pg_catalog.pg_attribute where attrelid = relid and depth = 0
 			union select toast.xmin::text::bigint where not toast.xmin = born.xmin),
-		x.n, current_setting('server_version_num')::int
+		x.n, current_setting('server_version_num')::int,
+		current_setting('server_version_num')::int >= 190000 and exists (select from pg_catalog.pg_publication where pubname = $2 and puballtables)
 	from tree join pg_catalog.pg_class c on c.oid = relid join pg_catalog.pg_namespace s on s.oid = c.relnamespace
 		join pg_catalog.pg_attribute born on born.attrelid = relid and born.attnum = -1
 		left join pg_catalog.pg_attribute toast on toast.attrelid = c.reltoastrelid and toast.attnum = -1
 		left join pg_catalog.pg_inherits i on inhrelid = relid and c.relispartition,
 		lateral (select exists (select from pg_catalog.pg_publication_rel r join pg_catalog.pg_publication p on p.oid = prpubid
-			where prrelid = relid and pubname = $2)) as l(listed), ` + nextSQL + ` as x(n)
+			where prrelid = relid and pubname = $2 and not puballtables)) as l(listed), ` + nextSQL + ` as x(n)
 	order by depth`
 }
 
@@ -158,6 +159,8 @@ type doubts struct {
 	added     []string        // the names of those that may have rows which the slot did not send
 	rewriters []uint32        // see sighting
 	created   uint32          // the one of them that has created the table
+	// excludable is part.Excludable of the table.
+	excludable uint64
 }
 
 // inspect forgets what does not hold for the server and its tables as they are now, and returns the doubts about each table.
@@ -178,7 +181,7 @@ func (s *Streak) inspect(ctx context.Context, conn *pgx.Conn) (map[string]*doubt
 			continue
 		}
 		if v.Parent == 0 {
-			all[v.Table] = &doubts{parts: map[uint32]part{}, created: v.Created}
+			all[v.Table] = &doubts{parts: map[uint32]part{}, created: v.Created, excludable: p.Excludable}
 		}
 		d := all[v.Table]
 		d.parts[v.OID], d.rewriters = p, slices.Compact(append(d.rewriters, v.Rewriters...))

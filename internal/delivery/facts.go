@@ -49,11 +49,11 @@ func (b *Book) FactsOfSketch(s Sketch, period audit.Verdict) (Facts, error) {
 
 // WorstFacts returns the facts about the least certain row that a table may have, if all of its periods have one verdict. It reads no row.
 func (b *Book) WorstFacts(table string, period audit.Verdict) Facts {
-	proven := b.Whole(table)
+	proven := b.unbroken(table)
 	if b.streak.ByRows() {
 		proven = b.Class(table) != "" && !b.Doubts(table)
 	}
-	f := Facts{State: Unknown, Period: period, MayBeLost: b.mayHaveLost(table, 0)}
+	f := Facts{State: Unknown, Period: period, MayBeLost: b.mayHaveLost(table, 0), MayBeExcluded: b.Excludable(table)}
 	if proven {
 		f.State = Delivered
 	}
@@ -63,6 +63,7 @@ func (b *Book) WorstFacts(table string, period audit.Verdict) Facts {
 // complete adds to the state of a row what its class, the omission and the catalog say.
 func (b *Book) complete(s Sketch, state State, period audit.Verdict) Facts {
 	f := Facts{State: state, Period: period, MayBeLost: b.mayHaveLost(s.Table, s.XID), Attached: b.attached(s)}
+	f.MayBeExcluded = b.mayBeExcluded(s.Table, s.XID)
 	switch s.Class {
 	case table.ClassPending, table.ClassHeld, table.ClassOther:
 		f.NotSent = true

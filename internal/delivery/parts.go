@@ -33,6 +33,8 @@ type part struct {
 	Updated   bool   `json:"updated,omitempty"`  // Postgres' statistics have counted an UPDATE, or cannot show that there was none
 	// Counting is when these statistics were last reset, in microseconds since 1970. A crash resets them, and a promoted standby has its own.
 	Counting int64 `json:"counting,omitempty"`
+	// Excludable is above the IDs of the transactions during which the publication may have excluded the outbox table. See excluded.go.
+	Excludable uint64 `json:"excludable,omitempty"`
 }
 
 // change says which rows of a part a change concerns.
@@ -74,6 +76,7 @@ type sighting struct {
 	Rewriters         []uint32 // transactions that have changed a column or made a TOAST table, and so may have rewritten all rows
 	Next              uint64   // the next transaction ID
 	Version           int      // of the server
+	Excludable        bool     // the publication can exclude it without a trace
 }
 
 // differences are the changes of a part that are not noted yet.
@@ -107,6 +110,10 @@ func compare(known map[uint32]part, now []sighting) map[uint32]differences {
 
 // note returns p with its differences. The caller holds s.mu.
 func (s *Streak) note(p part, v *sighting, d differences) part {
+	p.Excludable = min(p.Excludable, v.Next) // the doubt about earlier rows outlasts the publication
+	if v.Excludable && v.Parent == 0 {
+		p.Excludable = forever
+	}
 	if d.rewritten != 0 {
 		p.Rewritten = s.after(p.Rewritten, d.rewritten, v.Next)
 		if !v.Listed || v.Parent != 0 { // the rewrite may have been SET LOGGED

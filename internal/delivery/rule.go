@@ -14,6 +14,8 @@ type Facts struct {
 	MayBeLeftOut bool // it cannot be told from such a row, or from one that another relay has marked
 	MayBeLost    bool // the broker or the dead letters may have lost events of its table, which the totals cannot see
 	Attached     bool // its partition may have got rows that the slot did not send
+	// MayBeExcluded says that the publication may have excluded its table for a while, which the streak cannot see.
+	MayBeExcluded bool
 
 	// Only a command that deletes needs these.
 	WasIgnored  bool // see FormerlyIgnored
@@ -62,6 +64,8 @@ func Decide(f Facts) Fate {
 		return IsUnproven
 	case f.MayBeLeftOut && !f.provenByTotals(), f.WasIgnored:
 		return IsLeftOut
+	case f.onlyPresumed() && !f.provenByTotals():
+		return IsUnproven
 	case f.Evidence:
 		return IsEvidence
 	case f.OtherReader:
@@ -77,14 +81,17 @@ func (f Facts) provenByTotals() bool {
 	return !f.MayBeLost && (verified || onlyUpdated)
 }
 
+// onlyPresumed reports whether the row counts as delivered by a streak that would not show an exclusion.
+func (f Facts) onlyPresumed() bool { return f.State == Delivered && f.MayBeExcluded }
+
 // MayBeMissing reports whether a repair must publish the row, unless it finds its record.
 func (f Facts) MayBeMissing() bool {
 	switch Decide(f) {
 	case IsUnproven:
-		return true
+		return !f.onlyPresumed()
 	case IsInAlarm:
 		givenUp := f.State == Discarded || f.State == Superseded || f.State == LeftOut || f.State == Ignored
-		doubted := f.Period == audit.Surplus || f.State == Unknown
+		doubted := f.Period == audit.Surplus || f.State == Unknown || f.onlyPresumed()
 		return doubted && !givenUp && f.State != Waiting
 	}
 	return false

@@ -38,6 +38,10 @@ var rule = []struct {
 	},
 	{"The totals cannot tell, and it may be a row that was left out.", func(f Facts) bool { return !byTotals(f) && f.MayBeLeftOut }, IsLeftOut},
 	{"It may have been ignored, its topic no longer is, and it was neither replayed nor settled.", func(f Facts) bool { return f.WasIgnored }, IsLeftOut},
+	{
+		"The totals cannot tell, and the publication is `FOR ALL TABLES` on Postgres 19 or later.",
+		func(f Facts) bool { return !byTotals(f) && f.State == Delivered && f.MayBeExcluded }, IsUnproven,
+	},
 	{"A topic is compacted, and another row of its key stays.", func(f Facts) bool { return f.Evidence }, IsEvidence},
 	{"Another walferry reads the table, and has not released it.", func(f Facts) bool { return f.OtherReader }, IsUnreleased},
 	{"Otherwise, the streak or a mark proves its delivery.", func(Facts) bool { return true }, Done},
@@ -46,9 +50,9 @@ var rule = []struct {
 func allFacts(visit func(Facts)) {
 	for state := Unknown; state <= Ignored; state++ {
 		for period := audit.Unknown; period <= audit.FormerSurplus; period++ {
-			for bits := range 1 << 8 {
+			for bits := range 1 << 9 {
 				bit := func(i int) bool { return bits>>i&1 == 1 }
-				visit(Facts{state, period, bit(0), bit(1), bit(2), bit(3), bit(4), bit(5), bit(6), bit(7)})
+				visit(Facts{state, period, bit(0), bit(1), bit(2), bit(3), bit(4), bit(5), bit(6), bit(7), bit(8)})
 			}
 		}
 	}

@@ -17,6 +17,8 @@ type Settlement struct {
 	Version int    `json:"version"`
 	Streak  string `json:"streak"`  // it counts only with this one
 	Checked uint64 `json:"checked"` // the xmin of the command's snapshot
+	// Assumed is Checked of the last Settlement that was a person's word.
+	Assumed uint64 `json:"assumed,omitempty"`
 	// Expired is state.Expired from before the command has read the dead letters.
 	Expired int64 `json:"expired,omitempty"`
 	// Lost are the topics that had acknowledged events, and were gone before the command began. See LostTopics.
@@ -63,6 +65,7 @@ func (s *Settlement) Save(ctx context.Context, o database.DB, streak *Streak) er
 			"the bridge keeps no record of what it has delivered")
 	}
 	s.Streak = streak.ID
+	s.Assumed = max(s.Assumed, streak.Assumed) // s replaces the stored Settlement
 	if streak.ByRows() {
 		s.OIDs = map[string]uint32{}
 		for name, t := range streak.Tables {
@@ -137,6 +140,7 @@ func (s *Streak) Except(by *Settlement) {
 
 func (r *record) settle(s *Settlement) {
 	r.Expired, r.Lost = s.Expired, s.Lost
+	r.Assumed = max(r.Assumed, s.Assumed)
 	for name, owed := range s.Owed {
 		if t := r.Tables[name]; t != nil {
 			t.XIDs.set(0, s.Checked, true)

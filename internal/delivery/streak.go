@@ -34,6 +34,8 @@ type record struct {
 	Lost []broker.Identity `json:"lost,omitempty"`
 	// Reached is a transaction ID below which the bridge has passed all transactions. Later checkpoints of the streak raise it.
 	Reached uint64 `json:"reached"`
+	// Assumed is the highest Settlement.Assumed that still holds.
+	Assumed uint64 `json:"assumed,omitempty"`
 	// Stale, while it is above Reached, says that the walsender may ignore an added table. See replication.Server.SkipsAddedTables.
 	Stale uint64 `json:"stale,omitempty"`
 	// RestartsTotals says that its writer begins new totals when the dead letters move. Releases up to 5ef01bc9 do not, and drop the field.
@@ -146,6 +148,7 @@ func Resume(o database.DB, values state.Values, server checkpoint.ServerState) *
 		s.Forget(0)
 	case c.Timeline != s.Timeline:
 		s.Reached = min(s.Reached, EndedBefore(s.index, shared))
+		s.Assumed = min(s.Assumed, s.Reached)
 		s.edit(func(t *streamed) { t.Checked = min(t.Checked, s.Reached) })
 	}
 	return s
@@ -200,6 +203,7 @@ func (s *Streak) Forget(from uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.Reached = min(s.Reached, from)
+	s.Assumed = min(s.Assumed, from)
 }
 
 // Skipped withdraws the proof for a transaction that the bridge has not passed, and for all later ones: its savepoints may have any later ID.

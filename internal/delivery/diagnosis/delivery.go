@@ -75,24 +75,32 @@ func (d *Database) checkBook(ctx context.Context, report *audit.Report) (ended m
 		d.Add(finding.Warning, "delivery", why, "consumers may not have these events, and `walferry prune` keeps all rows", delivery.HowToSettle)
 		return ended
 	}
-	var unproven, added []string
+	var unproven, added, excludable []string
 	period := audit.Unknown
 	if report.VerifiesAll() {
 		period = audit.Verified
 	}
 	for _, t := range d.DB.Database.Outbox {
+		if book.Excludable(t.Table) {
+			excludable = append(excludable, t.Table)
+		}
 		if parts := book.Added(t.Table); len(parts) > 0 { // that may be newer than the audit
 			added = append(added, parts...)
-		} else if delivery.Decide(book.WorstFacts(t.Table, period)) == delivery.IsUnproven {
+		} else if book.WorstFacts(t.Table, period).MayBeMissing() {
 			unproven = append(unproven, t.Table)
 		}
+	}
+	if len(excludable) > 0 && !d.DB.Database.Audit {
+		d.Add(finding.Note, "delivery", "only the audit can prove it for "+finding.Some(excludable),
+			delivery.WhyExcludable+". Nothing else would report the missing events, and `walferry prune` keeps the rows", "set audit: true")
 	}
 	if len(added) > 0 {
 		d.Add(finding.Warning, "delivery", finding.Some(added)+" "+delivery.WhyAdded,
 			"consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle)
 	}
 	if len(unproven) == 0 {
-		ended[delivery.IsUnproven.String()] = len(added) == 0
+		awaitsAudit := len(excludable) > 0 && period != audit.Verified
+		ended[delivery.IsUnproven.String()] = len(added) == 0 && !awaitsAudit
 		return ended
 	}
 	if running := d.Running(); running != nil && running.Lost != "" {

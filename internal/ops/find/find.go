@@ -202,6 +202,8 @@ func (r *run) judge(ctx context.Context, e *Event, found outcome) {
 		} else {
 			e.Reason = r.whyWaiting(e)
 		}
+	case e.excludable:
+		e.Reason = "the bridge has passed its row, but the audit has not verified it, and " + found.why + "; " + delivery.WhyExcludable
 	case e.inAlarm:
 		e.Reason = "the audit has found unsent rows in its period, and " + found.why + ": " + audit.RepairHint
 	case e.state == delivery.Delivered && e.ignoredBy != "":

@@ -41,10 +41,11 @@ type Event struct {
 	Letter  *Letter  `json:"dead_letter,omitempty"`
 	Records []Record `json:"records,omitempty"`
 
-	state     delivery.State
-	inAlarm   bool   // its row is in a period that has unsent rows
-	ignoredBy string // an earlier entry of ignore.topics that may have left it out
-	row       *row   // nil if there is none, or it is ignored or can never be published
+	state      delivery.State
+	inAlarm    bool   // its row is in a period that has unsent rows
+	excludable bool   // the only doubt is delivery.Facts.MayBeExcluded
+	ignoredBy  string // an earlier entry of ignore.topics that may have left it out
+	row        *row   // nil if there is none, or it is ignored or can never be published
 }
 
 // MarshalJSON writes a key that is not UTF-8 as Postgres prints a bytea, because a JSON string cannot have its bytes.

@@ -107,6 +107,9 @@ func (r *run) weigh(ctx context.Context, book *delivery.Book, t *table.Row, e *E
 	case fate == delivery.IsInAlarm && facts.MayBeMissing():
 		e.state = delivery.Unknown
 		e.inAlarm = true
+	case fate == delivery.IsUnproven && e.state == delivery.Delivered:
+		e.state = delivery.Unknown
+		e.excludable = true
 	case e.state != delivery.Unknown:
 	case fate == delivery.IsLeftOut:
 		e.state = delivery.LeftOut

@@ -155,7 +155,8 @@ func (j *judge) holdKeys(ctx context.Context, o database.DB, tables []*pruned) e
 			}
 			return t.eachRow(ctx, "from "+t.name+" as t", func(r *row) error {
 				facts, err := j.FactsOfSketch(r.Sketch, r.period)
-				mayBePublished := r.wasIgnored || facts.MayBeMissing() || facts.Period.Holds() || delivery.Decide(facts) == delivery.IsLeftOut
+				fate := delivery.Decide(facts)
+				mayBePublished := r.wasIgnored || fate == delivery.IsUnproven || fate == delivery.IsLeftOut || facts.Period.Holds()
 				if err != nil || !mayBePublished {
 					return err
 				}

@@ -133,5 +133,5 @@ const countedAfter = 10 * time.Second
 // sighting describes a part that was neither attached nor rewritten.
 func (s *scene) sighting(oid, parent uint32) []any {
 	counted := !s.updated.IsZero() && time.Since(s.updated) >= countedAfter
-	return []any{outbox, outbox, root, oid, parent, oid, 0, 0, 900, true, true, false, true, counted, 1 + s.resets, 900, "{}", int(s.nextXID), 180001}
+	return []any{outbox, outbox, root, oid, parent, oid, 0, 0, 900, true, true, false, true, counted, 1 + s.resets, 900, "{}", int(s.nextXID), 180001, false}
 }

@@ -58,6 +58,9 @@ func (t *pruned) explainFate(ctx context.Context, fate delivery.Fate) (which, hi
 	case delivery.IsUnreleased:
 		return describeBlockers(t.blockers)
 	}
+	if worst := t.judge.WorstFacts(t.outbox.Table, audit.Unknown); worst.MayBeExcluded && !worst.MayBeMissing() {
+		return "not known to be delivered", delivery.WhyExcludable + "; " + delivery.HowToProveExcludable
+	}
 	return "not known to be delivered", delivery.HowToSettle
 }
 

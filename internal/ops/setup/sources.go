@@ -41,7 +41,8 @@ func (s *target) checkNewTable(ctx context.Context, t replication.Table) error {
 	var alike []string
 	err := s.owner.QueryRow(ctx, `/* walferry:alike */ select array_agg(nspname || '.' || relname order by c.oid) from pg_catalog.pg_publication p
 		join pg_catalog.pg_publication_rel on prpubid = p.oid join pg_catalog.pg_class c on c.oid = prrelid join pg_catalog.pg_namespace s on s.oid = relnamespace
-		where pubname = $1 and $2::text[] <@ array(select attname::text from pg_catalog.pg_attribute where attrelid = c.oid)`, s.Database.Publication, t.Columns).Scan(&alike)
+		where pubname = $1 and not puballtables
+			and $2::text[] <@ array(select attname::text from pg_catalog.pg_attribute where attrelid = c.oid)`, s.Database.Publication, t.Columns).Scan(&alike)
 	if err != nil {
 		return fmt.Errorf("read the tables of publication %q: %w", s.Database.Publication, err)
 	}

@@ -89,6 +89,7 @@ func Settle(ctx context.Context, o Options) error {
 		}
 		p := Proved{Settlement: delivery.NewSettlement(o.DB, now.Snapshot, expired), Streak: delivery.StreakOf(o.DB, proof)}
 		p.Settlement.Lost = lost
+		p.Settlement.Assumed = p.Settlement.Checked
 		if Audited(o.DB, proof.Values) {
 			p.Correct = func(ctx context.Context, a *audit.Audit) error { return a.Settle(ctx) }
 		}
