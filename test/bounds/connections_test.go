@@ -25,16 +25,22 @@ func newGuest(t *testing.T, source site.Source, broker func(*site.Site) site.Bro
 	s := site.On(t, pg)
 	s.Exec("CREATE ROLE guest LOGIN REPLICATION; ALTER DATABASE " + s.Name + " OWNER TO guest")
 	g := guest{&site.Deployment{Site: s, Source: source, Broker: broker(s)}, pg}
-	keys := "audit: true, keep: 1h"
-	if !source.Polls {
-		keys += ", retain: {max_bytes: 1GiB}"
-	}
-	superuser := s.DSN
-	s.DSN = s.DSNOf("guest")
-	g.SetUp(site.Keys{Database: keys, Table: "on_poison: dead_letter"})
-	s.DSN = superuser
+	g.configure("1h")
+	g.Do(0, "init")
+	g.Broker.Listen()
 	s.Exec("ALTER TABLE outbox ALTER id SET DEFAULT uuidv7(interval '-1 day')") // so that keep deletes each row
 	return g
+}
+
+func (g guest) configure(keep string) {
+	keys := "audit: true, keep: " + keep
+	if !g.Source.Polls {
+		keys += ", retain: {max_bytes: 1GiB}"
+	}
+	superuser := g.DSN
+	g.DSN = g.DSNOf("guest")
+	g.Use(site.Keys{Database: keys, Table: "on_poison: dead_letter"})
+	g.DSN = superuser
 }
 
 func onEachSetUp(t *testing.T, test func(t *testing.T, g guest, atRest int)) {
@@ -112,11 +118,14 @@ func TestEverythingWorksAtTheLimitThatDoctorNames(t *testing.T) {
 		standby.AwaitState("standby")
 		newShop(g.Site).writePoison("dead")
 		g.deliver(leader, "a1")
-		for _, command := range []string{"audit", "prune --keep 1h", "reload"} {
-			g.Do(0, command)
-		}
+		g.Do(0, "audit")
+		g.Do(0, "prune --keep 1h")
 		leader.Stop()
 		g.deliver(standby, "a1", "a2")
+
+		g.Run().AwaitState("standby")
+		g.configure("2h")
+		g.Do(0, "reload") // both instances check the file, and start again
 		g.Do(0, "audit")
 
 		if n := strings.Count(g.pg.Log(), "too many connections"); n > 0 {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
+	"github.com/walferry/walferry/replication"
 )
 
 func TestThroughPgBouncer(t *testing.T) {
@@ -51,4 +52,25 @@ func TestThroughPgBouncer(t *testing.T) {
 		}
 		w.Do(0, "drop --yes --tables")
 	})
+}
+
+func TestTimeoutsOfASharedSessionStayThroughPgBouncer(t *testing.T) {
+	t.Parallel()
+	pg := site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"idle_session_timeout": "1h"}})
+	s := site.On(t, pg)
+	pooler, err := servers.PgBouncer(t.Context(), pg, "pool_mode = transaction", "default_pool_size = 1")
+	s.Check(err)
+	defer pooler.Close()
+	for dsn, want := range map[string]string{s.DSN: "0", "postgres://postgres@" + pooler.Addr() + "/" + s.Name: "1h"} {
+		cfg, err := pgx.ParseConfig(dsn)
+		s.Check(err)
+		conn, err := replication.ConnectPooled(t.Context(), cfg)
+		s.Check(err)
+		var got string
+		s.Check(conn.QueryRow(t.Context(), "SHOW idle_session_timeout").Scan(&got))
+		s.Check(conn.Close(t.Context()))
+		if got != want {
+			t.Errorf("%s: got %s, want %s", dsn, got, want)
+		}
+	}
 }
