@@ -24,6 +24,7 @@ func Compare(f File, d Deployment) Differences {
 		comparePublication(f, d),
 		compareReaders(f, d),
 		compareTables(f, d.Tables),
+		comparePayloads(d.EmptyPayloads),
 		comparePolling(f, d.Polling),
 		compareKeys(f, d.Recorded),
 	)

@@ -31,8 +31,10 @@ type Deployment struct {
 	// PublicationMissing says that the file's publication does not exist.
 	PublicationMissing bool
 	// Tables says what has become of the tables that the deployment has published.
-	Tables  known.Tables
-	Polling Polling
+	Tables known.Tables
+	// EmptyPayloads are the changes of a payload column for which a waiting row has a value only in the former column.
+	EmptyPayloads []known.PayloadChange
+	Polling       Polling
 }
 
 // Reader is a slot that exists, or a poller that has not been switched to the WAL.

@@ -107,8 +107,8 @@ func selectionRows() []Row {
 func recordRows() []Row {
 	return []Row{
 		anyEdit("outbox.columns.id outbox.columns.aggregatetype outbox.columns.payload",
-			step("a renamed column is harmless. Another column is also used for the backlog, where a NULL payload is a tombstone: "+
-				"first publish the rows that have no value in it")),
+			step("a renamed column is harmless. Another column is also used for the backlog, so first publish the rows that have no value in it. "+
+				"walferry refuses the file if it finds a row that would lose its payload")),
 		anyEdit("outbox.format outbox.tombstones outbox.cloudevents_source outbox.debezium "+
 			"outbox.schema.type outbox.schema.subject outbox.schema.version outbox.schema.message outbox.schema.framed",
 			step("the backlog gets the new form too. Publish it first, unless its payloads and the consumers fit both forms")),

@@ -56,3 +56,15 @@ func compareTables(f File, tables known.Tables) (all Differences) {
 	}
 	return all
 }
+
+// comparePayloads refuses a file with which events would be published without their payloads.
+func comparePayloads(empty []known.PayloadChange) (all Differences) {
+	for _, c := range empty {
+		all = append(all, Difference{
+			Effect: Refused, OfTables: true,
+			Reason: fmt.Sprintf("rows of table %s that may still wait have a payload in column %q, and NULL in column %q: they would be published without it", c.Table, c.Was, c.Column),
+			Next:   "put the former outbox.columns.payload back, and let the services fill both columns. Change it a minute after the last such row is published",
+		})
+	}
+	return all
+}

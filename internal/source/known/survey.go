@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -127,4 +128,28 @@ func (c *Config) OthersAmong(ctx context.Context, conn *pgx.Conn, last []string)
 		others = append(others, "table "+t.Name)
 	}
 	return others, err
+}
+
+// PayloadChange says that the configuration takes the payloads of a table from another column than the last one did.
+type PayloadChange struct{ Table, Was, Column string }
+
+// PayloadChanges returns such changes. Call it before Use.
+func (m *Memory) PayloadChanges() (changes []PayloadChange) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	use := decode.Roles[decode.RolePayload].Name
+	for _, t := range m.Tables {
+		entry := m.cfg.entry(t.name())
+		if !t.Present || entry == nil {
+			continue
+		}
+		last := slices.IndexFunc(m.Periods, func(p period) bool { return p.Until == 0 && matchesAny(p.Tables, t.name()) })
+		unchanged := slices.ContainsFunc(m.Periods, func(p period) bool {
+			return p.Until == 0 && slices.Contains(p.Tables, entry.Table) && p.Uses[use] == entry.Uses[use]
+		})
+		if last >= 0 && !unchanged && m.Periods[last].Uses[use] != entry.Uses[use] {
+			changes = append(changes, PayloadChange{t.name(), m.Periods[last].Uses[use], entry.Uses[use]})
+		}
+	}
+	return changes
 }

@@ -34,9 +34,13 @@ func Read(ctx context.Context, db database.DB, conn *pgx.Conn) (d edit.Deploymen
 	if db.Database.Polls() {
 		d, err = poll.New(db).Deployment(ctx, conn, values, catalog.SystemID)
 		d.Readers = catalog.Readers
-		return d, err
+	} else {
+		d, err = readSlot(ctx, db, conn, catalog, values)
 	}
-	return readSlot(ctx, db, conn, catalog, values)
+	if err == nil {
+		d.EmptyPayloads, err = emptyPayloads(ctx, db, conn, values)
+	}
+	return d, err
 }
 
 // readSlot is Read for a file that reads the WAL. values are those of its store.

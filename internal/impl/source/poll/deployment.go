@@ -54,6 +54,21 @@ func (d *Database) deployment(r *Record, left []leftTable, values state.Values, 
 	return found
 }
 
+// UnsentSQL returns a condition for the rows t of a table that are not delivered. It is false for a table without progress.
+func (d *Database) UnsentSQL(ctx context.Context, conn *pgx.Conn, name string) (string, error) {
+	const none = "false"
+	i := slices.IndexFunc(d.Tables, func(t Table) bool { return t.Name() == name })
+	r, err := d.Entry.Find(ctx, conn)
+	if i < 0 || r == nil || err != nil {
+		return none, err
+	}
+	t := &d.Tables[i]
+	if _, err := t.Describe(ctx, conn); err != nil || !t.is(r.Places[name]) {
+		return none, err
+	}
+	return t.At(r.Places[name]).unsent(), nil
+}
+
 // usedLetters returns the place of the dead letters, or "" if there can be none.
 func (r *Record) usedLetters() string {
 	if r.Writes == 0 {

@@ -1,0 +1,57 @@
+package existing
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/source/poll"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/source/known"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+)
+
+// emptyPayloads returns the changes of a payload column for which a waiting row has a value only in the former column. It reads no table
+// unless that column has changed, and none that the role may not read.
+func emptyPayloads(ctx context.Context, db database.DB, conn *pgx.Conn, values state.Values) (empty []known.PayloadChange, _ error) {
+	for _, change := range db.Remember(values).Memory().PayloadChanges() {
+		waits, err := waitingSQL(ctx, db, conn, values, change)
+		if err != nil {
+			return nil, err
+		}
+		var found bool
+		err = conn.QueryRow(ctx, fmt.Sprintf("/* walferry:payloads */ select exists (select from %s t where t.%s is null and t.%s is not null and (%s))",
+			quoted(change.Table), replication.QuoteIdentifier(change.Column), replication.QuoteIdentifier(change.Was), waits)).Scan(&found)
+		if renamedOrForbidden := match.SQLState("42"); err != nil && !renamedOrForbidden(err) {
+			return nil, fmt.Errorf("look for rows of table %s without a value in the new payload column: %w", change.Table, err)
+		}
+		if found {
+			empty = append(empty, change)
+		}
+	}
+	return empty, nil
+}
+
+func quoted(name string) string { return pgx.Identifier(strings.SplitN(name, ".", 2)).Sanitize() }
+
+// waitingSQL returns a condition for the rows t that may still be published from the new column.
+func waitingSQL(ctx context.Context, db database.DB, conn *pgx.Conn, values state.Values, change known.PayloadChange) (string, error) {
+	if db.Database.Polls() {
+		return poll.New(db).UnsentSQL(ctx, conn, change.Table)
+	}
+	c, _ := checkpoint.Parse(values[db.CheckpointKey()]) // the source reports a checkpoint that cannot be read
+	if c == nil || c.Snapshot == "" {
+		return "false", nil
+	}
+	oldest, _, _ := table.SnapshotLimits(c.Snapshot)
+	// In the WAL, a row that is older than the new column lacks it, and is published from the former one.
+	return fmt.Sprintf(`age(t.xmin) between 0 and least(age('%d'::xid8::xid),
+		(select age(a.xmin) from pg_catalog.pg_attribute a where attrelid = %s::regclass and attname = %s))`,
+		oldest, replication.QuoteLiteral(quoted(change.Table)), replication.QuoteLiteral(change.Column)), nil
+}
