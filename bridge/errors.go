@@ -161,7 +161,8 @@ var rules = []struct {
 	{match.Of[*replication.GapError], Gap, "`walferry repair` publishes what the outbox tables still hold, and creates a new slot if that is needed. " +
 		"To continue without those events, and recover them later: `walferry run --accept-gap`, or, if the slot is gone, `walferry init --accept-gap`"},
 	{match.Is(replication.ErrNoSlot), Fatal, "`walferry init` creates it"},
-	{match.Of[*database.NoCheckpointError], Fatal, "`walferry repair` writes one, and publishes the older rows or leaves them out. " +
+	{match.Of[*database.NoCheckpointError], Fatal, "if the slot had another store, or another walferry uses it, correct the file: that store also has the dead letters. " +
+		"Otherwise `walferry repair` writes one, and publishes the older rows or leaves them out. " +
 		"If the slot was that of another program, `walferry run --adopt-slot`, once, publishes all that the slot still has"},
 	{match.Of[*checkpoint.CorruptError], Fatal, "find out who wrote it; then set checkpoint.topic to another name, " +
 		"and `walferry run --adopt-slot`, once, publishes all that the slot still has; `walferry repair` publishes older rows that may be missing"},

@@ -18,6 +18,7 @@ import (
 // Compare returns the differences between a file and a deployment. Those that suggest another owner come first.
 func Compare(f File, d Deployment) Differences {
 	return slices.Concat(
+		compareSource(f, d),
 		compareDestination(f, d),
 		compareNames(f, d),
 		compareService(f, d),

@@ -76,6 +76,7 @@ func TestWhoseDeployment(t *testing.T) {
 		"another slot":            {found: Deployment{Readers: []Reader{{Slot: "old", Names: shop}}}, refused: true, adopt: true},
 		"both slots are set up":   {found: Deployment{InStore: true, Readers: []Reader{{Slot: "old", Names: shop}, {Slot: "s"}}}},
 		"another entry has it":    {found: Deployment{Readers: []Reader{{Slot: "old", Names: shop, InFile: true}}}},
+		"it is still polled":      {found: Deployment{Readers: []Reader{{Names: shop}}}, refused: true, adopt: true},
 		"another name":            {found: Deployment{Readers: []Reader{{Slot: "s", Names: []string{"old"}}}}, refused: true},
 		"a second deployment":     {found: Deployment{Readers: []Reader{{Slot: "old", Names: []string{"old"}, Tables: outbox}}}},
 		"another service":         {found: Deployment{InStore: true, Tables: known.Tables{Others: []string{"table a.outbox"}}}, refused: true},

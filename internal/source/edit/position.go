@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -24,6 +25,15 @@ func (f File) ifSecond() string {
 		return "For a second destination, give this entry a name of its own"
 	}
 	return "For a second destination, give this entry a name and a slot of its own"
+}
+
+// compareSource refuses a new slot in the place of the name's poller. compareReaders refuses the reverse.
+func compareSource(f File, d Deployment) Differences {
+	isOwnPoller := func(r Reader) bool { return r.Slot == "" && r.Names[0] == f.Name }
+	if f.Polls || d.InStore || !slices.ContainsFunc(d.Readers, isOwnPoller) {
+		return nil
+	}
+	return Differences{{Effect: Refused, Foreign: true, Reason: source.ErrStillPolled.Reason, Next: source.ErrStillPolled.Hint}}
 }
 
 func compareDestination(f File, d Deployment) Differences {
