@@ -2,6 +2,7 @@ package sequences
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 
@@ -25,9 +26,12 @@ type configFile struct {
 	broker            broker
 	path, name, admin string
 
-	drains    int  // seconds that reloads have added to drain_timeout
-	marked    bool // polling has updated rows, so order_column stays after the switch
-	unordered bool // a table was rewritten, so only order_column orders the rows of several tables
+	drains      int  // seconds that reloads have added to drain_timeout
+	marked      bool // polling has updated rows, so order_column stays after the switch
+	unordered   bool // a table was rewritten, so only order_column orders the rows of several tables
+	otherLimits bool // an edit has changed some limits
+
+	override object // replaces keys of the entry
 }
 
 func (c *configFile) write() { c.writeWithout(nil) }
@@ -55,7 +59,11 @@ func (c *configFile) writeWithout(left *table) {
 	if c.options[keep] {
 		entry["keep"] = keepFor.String()
 	}
+	if c.options[ignoresTopic] {
+		entry["ignore"] = object{"topics": []string{"*.events." + ignorable}}
+	}
 	c.db.source.configure(entry)
+	maps.Copy(entry, c.override)
 	config := object{
 		"databases": []object{entry},
 		"delivery":  either(c.options[exactlyOnce], "exactly_once", "at_least_once"),
@@ -64,6 +72,10 @@ func (c *configFile) writeWithout(left *table) {
 		},
 		"checkpoint": object{"interval": "100ms"},
 		"admin":      object{"listen": c.admin},
+	}
+	if c.otherLimits {
+		config["sink"].(object)["max_buffered"] = "8MiB"
+		config["checkpoint"].(object)["interval"] = "200ms"
 	}
 	c.broker.configure(config)
 	text, err := yaml.Marshal(config)
@@ -95,7 +107,7 @@ func (c *configFile) outbox(table string) object {
 		"time_column":    "at",
 		"headers":        either(o[tenantHeader], object{"n": "n", "tenant": "tenant"}, object{"n": "n"}),
 		"columns":        object{"payload": c.db.payload, "timestamp": either(o[oldTimestamps], "at", "")},
-		"allowed_topics": either(o[onlyTopicA], []string{c.name + ".events.a"}, []string{}),
+		"allowed_topics": either(o[onlyTopicA], []string{c.name + ".events.a", c.name + ".events." + ignorable}, []string{}),
 		"tombstones":     either(o[noTombstones], "never", "on_null"),
 		"order_column":   either(ordered, "n", ""),
 		"on_poison":      either(o[deadLetter], "dead_letter", "halt"),

@@ -50,11 +50,12 @@ func kafkaBrokers(t *testing.T) func(*world) broker {
 		w.story.check(err)
 		w.cleanups = append(w.cleanups, client.Close)
 		k := &kafka{w: w, server: server, client: client}
+		topics := []string{w.name + ".events.a", w.name + ".events.b", w.name + ".events." + ignorable}
 		w.cleanups = append(w.cleanups, func() {
-			_, err := kadm.NewClient(client).DeleteTopics(w.ctx, w.name+".events.a", w.name+".events.b", w.name+".checkpoints", w.name+".dead-letters")
+			_, err := kadm.NewClient(client).DeleteTopics(w.ctx, append(topics, w.name+".checkpoints", w.name+".dead-letters")...)
 			w.story.check(err)
 		})
-		k.createTopics(w.name+".events.a", w.name+".events.b")
+		k.createTopics(topics...)
 		return k
 	}
 }

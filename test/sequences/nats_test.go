@@ -50,7 +50,7 @@ func (j *jetStream) createStream() {
 func (j *jetStream) recreate() []string {
 	j.w.story.check(j.client.DeleteStream(j.w.ctx, j.w.name))
 	j.createStream()
-	return []string{"a", "b"}
+	return []string{"a", "b", ignorable}
 }
 
 func (*jetStream) busyRows() int  { return 30 }

@@ -18,6 +18,7 @@ const (
 	claimCheck    option = "claim_check"
 	largeRecords  option = "large_records" // else max_record makes poison of big rows
 	onlyTopicA    option = "allowed_topics"
+	ignoresTopic  option = "ignore_topics"
 	tenantHeader  option = "tenant_header" // from a column that is added for it
 	pattern       option = "pattern"
 	twoTenants    option = "two_tenants"
@@ -125,6 +126,7 @@ func newPlan(seed uint64, brokers, sources []string, migrates, audits bool) plan
 	p.addAudits(audits)
 	p.addOwnSteps()
 	p.addReaders()
+	p.addEdits()
 	return p
 }
 
@@ -185,6 +187,10 @@ func (d dice) step(index int, verb string) step {
 	switch verb, _, _ = strings.Cut(verb, "/"); verb {
 	case "write", "roll-back", "kill", "commit-late", "pause", "rewrite-table", "attach", "hold-back", "join-table":
 		add(1+d.IntN(3), "", "", "", "", "null")
+	case "edit-limits", "edit-retain", "edit-refused", "edit-ignore", "edit-take-back":
+		for range 1 + d.IntN(3) { // none of these rows halts the bridge
+			s.rows = append(s.rows, row{"a", oneOf(d, "k", "k", "l"), oneOf(d, "", "", "", "null")})
+		}
 	case "backlog":
 		add(3+d.IntN(4), "", "", "", "", "", "", "", "", "null", "big")
 	case "add-reader":

@@ -42,6 +42,11 @@ func do(w *world, s step) {
 		"add-tenant":     func() { addTenant(w, s.rows) },
 		"configure":      func() { toggle(w, s.option, w.reconfigure) },
 		"reload":         func() { reload(w, s, write) },
+		"edit-limits":    func() { editLimits(w, s, write) },
+		"edit-retain":    func() { editRetain(w, s, write) },
+		"edit-refused":   func() { editRefused(w, s, variant, write) },
+		"edit-ignore":    func() { ignoreTopic(w, t, s) },
+		"edit-take-back": func() { takeTopicBack(w, t, s, variant) },
 		"pause":          func() { pause(w, write) },
 		"resume":         func() { resume(w) },
 		"rename-table":   func() { renameTable(w, t, s.rows) },
@@ -162,5 +167,6 @@ func cleanUp(w *world) {
 		}
 		reconcile(w, false)
 	}
+	takeTopicBack(w, w.db.tables[0], step{verb: "edit-take-back/replay"}, "replay")
 	prune(w)
 }

@@ -77,7 +77,8 @@ func (db *database) insert(t *table, rows []row, hidden bool) (events []int) {
 }
 
 func (db *database) insertAs(e model.Event, r row) {
-	e.N, e.Topic, e.Key, e.Flawed = db.model.Next(), r.topic, r.key, r.topic != "a" || r.kind != "" && r.kind != "null"
+	alwaysAllowed := r.topic == "a" || r.topic == ignorable
+	e.N, e.Topic, e.Key, e.Flawed = db.model.Next(), r.topic, r.key, !alwaysAllowed || r.kind != "" && r.kind != "null"
 	payload := new(fmt.Sprintf("value %d", e.N))
 	switch r.kind {
 	case "null":
@@ -89,7 +90,7 @@ func (db *database) insertAs(e model.Event, r row) {
 	case "illegal-topic":
 		e.Topic = ""
 	}
-	e.Unroutable = e.Topic != "a"
+	e.Unroutable = !alwaysAllowed || e.Topic == ""
 	e.Value = payload
 	if payload == nil && db.options[noTombstones] {
 		e.Value = new("")

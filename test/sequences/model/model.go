@@ -31,6 +31,7 @@ type Event struct {
 	replaced            bool     // a compacted topic had a newer value when it lost both
 	gone                bool     // its row is deleted
 	abandoned           bool     // the user has deleted its row while it was hidden
+	givenUp             bool     // it was ignored, and the user has not asked for it
 	awaited             bool     // a second reader has yet to send it
 	changes             []string // the payloads that the user has given its row since
 }
@@ -118,6 +119,7 @@ type Model struct {
 	fresh      map[key]int // the newest event of a key that this step's command has delivered first
 	irregular  bool        // an event came late, twice, or first by a replay
 	shared     string      // the table that a second reader reads
+	ignored    string      // the topic that the configuration ignores
 	alarms     []Alarm     // those of the last audit
 	violations []Violation
 }
@@ -214,9 +216,10 @@ func (m *Model) newestDelivered(k key) int {
 	return 0
 }
 
-// settled reports whether nobody waits for e: it is delivered, discarded or superseded.
+// settled reports whether nobody waits for e: it is delivered, ignored, discarded or superseded.
 func (m *Model) settled(e *Event) bool {
-	return e.delivered || e.discarded || e.replaced || m.Compacted && m.newestDelivered(e.key()) > e.N
+	unwanted := e.discarded || e.givenUp || m.ignores(e)
+	return e.delivered || unwanted || e.replaced || m.Compacted && m.newestDelivered(e.key()) > e.N
 }
 
 // before returns the first earlier event that could park e and is as wanted, or nil. One without a valid topic parks its key in all topics.

@@ -13,7 +13,7 @@ const (
 	Order       = "order"       // an event first arrived after a later one of its key, and the command did not say so
 	Stale       = "stale"       // the last record of a key in a compacted topic is not the newest that was delivered
 	Parked      = "parked"      // an event overtook an open dead letter of its key, in spite of park_keys
-	Withheld    = "withheld"    // an event was published that is discarded, is not due, or stays a dead letter
+	Withheld    = "withheld"    // an event was published that is discarded or ignored, is not due, or stays a dead letter
 	Unpaused    = "unpaused"    // the bridge published during a pause
 	Needless    = "needless"    // a good event became a dead letter, and nothing parks it
 	Repeated    = "repeated"    // a duplicate in spite of exactly_once, or from a command that could see the first record
@@ -91,6 +91,8 @@ func (m *Model) judgeRecord(r Record, o Observation) {
 	switch {
 	case e.discarded:
 		m.violate(Withheld, "%s was published (%s), but is discarded", e, r.Path)
+	case m.ignores(e):
+		m.violate(Withheld, "%s was published (%s), but its topic is ignored", e, r.Path)
 	case e.held:
 		m.violate(Withheld, "%s was published (%s), but is not due", e, r.Path)
 	case e.open && slices.Contains(o.Letters, e.N):
