@@ -79,18 +79,18 @@ func sourceName(path string) string {
 	return path
 }
 
-// readConfig reads the configuration that a value of --config stands for.
-func readConfig(path string) (cfg *config.Config, err error) {
+// readConfig reads the configuration that a value of --config stands for. entry is that of config.ParseFor.
+func readConfig(path, entry string) (cfg *config.Config, err error) {
 	switch path {
 	case fromEnvironment:
 		cfg, err = starter.FromEnvironment(os.LookupEnv)
 	case fromStdin:
 		var data []byte
 		if data, err = config.Read(sourceName(path), os.Stdin); err == nil {
-			cfg, err = config.Parse(sourceName(path), data, os.LookupEnv)
+			cfg, err = config.ParseFor(entry, sourceName(path), data, os.LookupEnv)
 		}
 	default:
-		cfg, err = config.Load(path)
+		cfg, err = config.LoadFor(entry, path)
 	}
 	if address, set := os.LookupEnv(adminListenVariable); set && err == nil {
 		if cfg.Admin.Listen = address; !config.IsListen(address) {

@@ -30,7 +30,7 @@ func (e *configError) Unwrap() error { return e.error }
 // loadConfig loads the configuration that --config names.
 func loadConfig(cmd *cobra.Command) (*config.Config, error) {
 	path := cmd.Flag("config").Value.String()
-	cfg, err := readConfig(path)
+	cfg, err := readConfig(path, chosenName(cmd))
 	if errors.Is(err, fs.ErrNotExist) {
 		if input.HasPassword(path) || strings.Contains(path, "://") {
 			err = errors.New("--config needs a file, not a connection string")
@@ -54,8 +54,11 @@ func choiceFlags(cmd *cobra.Command) {
 	_ = cmd.RegisterFlagCompletionFunc("database", databaseNames) // it fails only for an unknown flag
 }
 
-// chosenName returns the value of --database.
-func chosenName(cmd *cobra.Command) string { return cmd.Flag("database").Value.String() }
+// chosenName returns the value of --database, or "".
+func chosenName(cmd *cobra.Command) string {
+	name, _ := cmd.Flags().GetString("database") // it fails if the command has no such flag
+	return name
+}
 
 // chosen loads the configuration and returns the database that --database names, or else all. It fails if one of them lacks what the
 // command needs.

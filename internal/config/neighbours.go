@@ -13,6 +13,7 @@ import (
 
 // location returns the server and the Postgres database that the DSN of db names, or "" if that cannot be read.
 func location(db Database) string {
+	db.PasswordFile = "" // it may be out of reach: see ParseFor
 	config, _, err := db.connConfig()
 	if err != nil {
 		return ""
@@ -39,9 +40,11 @@ func Neighbours(all []Database, db Database) (neighbours []Database) {
 func (d validator) connections(c *Config) {
 	names := map[string]string{}
 	slots := map[string]string{}
+	defer func() { d.unused = false }()
 	for i := range c.Databases {
 		path, db := entryPath(i), &c.Databases[i]
 		d.unique(names, path+".name", db.Name, "the file")
+		d.unused = d.only != "" && db.Name != d.only
 		if at := d.connection(path, db); at != "" && db.Slot != "" {
 			d.unique(slots, path+".slot", at+" "+db.Slot, "its Postgres server")
 			if retention := db.RetentionSlot(); retention != "" {

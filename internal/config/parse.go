@@ -20,18 +20,27 @@ import (
 )
 
 // Load reads the file at path and parses it with the environment of the process. See [Parse].
-func Load(path string) (*Config, error) {
+func Load(path string) (*Config, error) { return LoadFor("", path) }
+
+// LoadFor is Load for a command that works only on the entry with that name. See [ParseFor].
+func LoadFor(entry, path string) (*Config, error) {
 	data, err := ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration: %w", err)
 	}
-	return Parse(path, data, os.LookupEnv)
+	return ParseFor(entry, path, data, os.LookupEnv)
 }
 
 // Parse validates the YAML in data and returns the configuration with its defaults filled in. name is the file name for errors and warnings; env
 // looks up environment variables. Files that the configuration refers to are opened to check them. The error is an [Errors] with the first 100 problems.
 func Parse(name string, data []byte, env func(string) (string, bool)) (*Config, error) {
-	d := &document{file: name, env: env, nodes: map[string]node{"": {line: 1, column: 1}}, failed: make(map[string]bool)}
+	return ParseFor("", name, data, env)
+}
+
+// ParseFor is Parse for a command that works only on the entry with that name, or on all if that is "". The files with the secrets and
+// certificates of other entries may be missing or protected. A dsn_file may not, because it tells which entries share their tables.
+func ParseFor(entry, name string, data []byte, env func(string) (string, bool)) (*Config, error) {
+	d := &document{only: entry, file: name, env: env, nodes: map[string]node{"": {line: 1, column: 1}}, failed: make(map[string]bool)}
 	config := new(Config)
 	if root := d.parse(data); root != nil {
 		setDefaults(reflect.ValueOf(config).Elem())
@@ -56,6 +65,8 @@ type document struct {
 	failed   map[string]bool // YAML paths that have an error already
 	shared   []string        // those of sharedKeys that errors call sink.KEY
 	scope    scope
+	only     string // the name of the only entry that will be used, or ""
+	unused   bool   // what is being checked belongs only to other entries
 	errs     Errors
 	warnings []string
 }

@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"reflect"
 	"slices"
@@ -71,6 +72,8 @@ func (d validator) validate(c *Config) {
 
 // destination checks where c publishes and keeps its state, and that the entries with these indexes fit that.
 func (d validator) destination(c *Config, entries []int) {
+	d.unused = d.only != "" && !slices.ContainsFunc(entries, func(i int) bool { return c.Databases[i].Name == d.only })
+	defer func() { d.unused = false }()
 	d.sink(c)
 	for _, kind := range c.Sink.kinds() {
 		kind.rules(d.document).check(c)
@@ -117,7 +120,9 @@ func (d validator) connection(path string, db *Database) string {
 	}
 	config, ignored, err := db.connConfig()
 	if e, ok := errors.AsType[*keyError](err); ok {
-		d.errorf(path+"."+e.key, "%v", e.err)
+		if e.key != "password_file" || !d.excuses(e) {
+			d.errorf(path+"."+e.key, "%v", e.err)
+		}
 		return ""
 	}
 	key := ".dsn"
@@ -232,9 +237,15 @@ func (d kafkaRules) tls(t *TLS) {
 
 // unusable reports err as a configuration error if it is a *keyError. Its key must be a full YAML path.
 func (d *document) unusable(err error) {
-	if e, ok := errors.AsType[*keyError](err); ok {
+	if e, ok := errors.AsType[*keyError](err); ok && !d.excuses(e) {
 		d.errorf(e.key, "%v", e.err)
 	}
+}
+
+// excuses reports whether e is about a file that is out of reach, and that only other entries need.
+func (d *document) excuses(e *keyError) bool {
+	outOfReach := errors.Is(e, fs.ErrNotExist) || errors.Is(e, fs.ErrPermission)
+	return d.unused && outOfReach
 }
 
 func (d kafkaRules) sasl(s *SASL) {
