@@ -83,7 +83,7 @@ func TestCommandsUseTheDestinationOfEachEntry(t *testing.T) {
 	endpoint.URL += "/elsewhere" // the fingerprint has no address
 	configure(all...)
 	reloaded := s.Do(0, "reload")
-	for _, want := range []string{"partner: .*: applied", "shop: .*: unchanged"} {
+	for _, want := range []string{"partner: .*: applied.*leaves out addresses", "shop: .*: unchanged"} {
 		if !regexp.MustCompile(want).MatchString(reloaded) {
 			t.Errorf("reload does not say %s:\n%s", want, reloaded)
 		}

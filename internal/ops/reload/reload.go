@@ -205,6 +205,9 @@ func (c *call) answerOf(was instance.Instance) Answer {
 		a.Outcome, a.Reason = Failed, i.Reload.Error
 	case answered && i.Config == was.Config && !i.Reload.Restarted:
 		a.Outcome = Unchanged
+	case answered && i.Config == was.Config:
+		a.Outcome = Applied
+		a.Reason = "the fingerprint is the same as before, because it leaves out addresses, paths and secrets"
 	case answered:
 		a.Outcome = Applied
 	case was.Silent && (i == nil || i.Silent):
