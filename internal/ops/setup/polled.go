@@ -86,16 +86,27 @@ func (s *setup) checkNotPolled(ctx context.Context) error {
 	if s.slot != nil && !s.needsCheckpoint {
 		return nil
 	}
-	switch r, err := s.readPolling(ctx); {
-	case err != nil, r == nil:
-		return err
-	case r.Switched == "":
-		return source.ErrStillPolled
-	case s.Database.Slot != s.switchedSlot():
-		return hint.Errorf("set slot: "+s.switchedSlot(), "`walferry switch-to-wal` has made another slot, which has the events since then")
-	case !s.AcceptGap:
-		return hint.Errorf("put source: poll back, and run `walferry switch-to-wal` again: it publishes the rows since then",
+	switched, err := s.hasSwitched(ctx)
+	// The slot is the last step of a switch. If it is missing, the rows since the end of polling may not be published.
+	leavesRowsOut := switched && s.slot == nil && s.backfill == nil
+	if leavesRowsOut && !s.AcceptGap {
+		return hint.Errorf("if it was interrupted, put source: poll back, and run `walferry switch-to-wal` again: it publishes the rows since then. "+
+			"Otherwise `walferry init --backfill` publishes all rows",
 			"`walferry switch-to-wal` has ended polling, and its slot does not exist")
 	}
-	return nil
+	return err
+}
+
+// hasSwitched reports whether `walferry switch-to-wal` has ended the polling under this name. It fails if polling has not ended, or if the
+// configuration names another slot than that of the switch.
+func (s *target) hasSwitched(ctx context.Context) (bool, error) {
+	switch r, err := s.readPolling(ctx); {
+	case err != nil, r == nil:
+		return false, err
+	case r.Switched == "":
+		return false, source.ErrStillPolled
+	case s.Database.Slot != s.switchedSlot():
+		return false, hint.Errorf("set slot: "+s.switchedSlot(), "`walferry switch-to-wal` has made another slot, which has the events since then")
+	}
+	return true, nil
 }

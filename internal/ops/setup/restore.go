@@ -29,7 +29,11 @@ func Objects(ctx context.Context, o database.DB, did func(string)) error {
 		}
 		return s.PrepareCheckpoints(ctx, s.server.SystemID, did)
 	}
-	return ops.Steps(ctx, s.connect, s.checkNotPolled, s.checkSources, s.ensureReplicationRole, store, s.ensureTables, s.grantSelect)
+	notPolled := func(ctx context.Context) error {
+		_, err := s.hasSwitched(ctx) // a repair accounts for the rows since a switch as for any others
+		return err
+	}
+	return ops.Steps(ctx, s.connect, notPolled, s.checkSources, s.ensureReplicationRole, store, s.ensureTables, s.grantSelect)
 }
 
 // Access lets the administrator create walferry's role if it is missing, and grant it its rights on the objects that exist.

@@ -61,7 +61,7 @@ func (s *switchover) finished(ctx context.Context) (*Border, error) {
 	}
 	if slot == nil {
 		if c, err := checkpoint.Parse(s.values[s.wal.CheckpointKey()]); err == nil && c.SystemID == b.SystemID && c.Pos > b.LSN {
-			return nil, hint.Errorf("use the configuration with slot and publication, and run `walferry recover`", "the database was switched at %s, and slot %q was dropped later", b.LSN, name)
+			return nil, hint.Errorf("use the configuration with slot and publication, and run `walferry repair`", "the database was switched at %s, and slot %q was dropped later", b.LSN, name)
 		}
 		return nil, nil
 	}
