@@ -123,13 +123,13 @@ var rules = []struct {
 	hint    string
 }{
 	// Events that cannot be published.
-	{match.Of[*table.RowError], Poison, "correct the row or delete it: SELECT … WHERE tableoid = … AND ctid = … shows it" + updateReorders +
-		". on_poison: dead_letter with park_keys keeps the order"},
+	{match.Of[*table.RowError], Poison, setAside + "Or correct the row or delete it, which affects all destinations: " +
+		"SELECT … WHERE tableoid = … AND ctid = … shows it" + updateReorders},
 	{match.When(func(e *decode.ContractError) bool { return e.AllRows }), Poison, "correct outbox.columns and restart walferry. If some rows have " +
 		"the column under another name, give that in outbox.former_columns. If only a header needs it, remove it from outbox.headers (docs/guides/migrations.md). Otherwise " + wayOut},
 	{match.Of[*decode.ContractError], Poison, wayOut + "; then correct the table, or what writes such events"},
-	{poisonous(route.Unroutable), Poison, "if topic or allowed_topics is wrong, fix it and run `walferry reload`. " +
-		"If this destination does not need the topic, add it to ignore.topics and reload. Otherwise " + wayOut},
+	{poisonous(route.Unroutable), Poison, "if topic or allowed_topics is wrong, fix it, and reload or restart walferry. " +
+		"If this destination does not need the topic, add it to ignore.topics instead. Otherwise " + wayOut},
 	{poisonous(route.TooLarge), Poison, wayOut + "; or raise max_record, if that is the limit"},
 	{match.When(func(e *route.PoisonError) bool { return e.Reason == broker.EndsConnection }), Poison, wayOut +
 		"; the log of the broker or the proxy may say why. After a restart, walferry tries the event again"},
@@ -263,7 +263,7 @@ func badSecret(err error) bool {
 // table, so the row can be corrected.
 func wayOutOf(err error) string {
 	if e, ok := errors.AsType[sink.EventError](err); ok && e.Event().Position == (event.Position{}) {
-		return "or correct the row or delete it" + updateReorders
+		return "if the row is at fault, " + setAside + "Or correct the row or delete it, which affects all destinations" + updateReorders
 	}
 	return wayOut
 }
@@ -280,6 +280,9 @@ func lostBy(reason string) match.Matcher {
 func poisonous(kind route.Kind) match.Matcher {
 	return match.When(func(e *route.PoisonError) bool { return e.Kind == kind })
 }
+
+// setAside is the first advice about a row that a command has read from its table, and cannot publish.
+const setAside = "on_poison: dead_letter sets it aside, and with park_keys keeps the order. "
 
 // updateReorders follows the advice to correct a row.
 const updateReorders = ". Without outbox.order_column, an UPDATE makes the row the newest of its key"

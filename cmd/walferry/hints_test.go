@@ -113,6 +113,7 @@ func stepsOfVerdicts() (steps []*guard.Step) {
 	all := []guard.Facts{
 		{Watch: &guard.Watch{Dropped: true}},
 		{Inquiry: &guard.Inquiry{}},
+		{Inquiry: &guard.Inquiry{Stop: &guard.Halt{}}},
 		{Inquiry: &guard.Inquiry{Paused: true}},
 		{Inquiry: &guard.Inquiry{Look: guard.Look{Problem: "refused"}}},
 		{Instance: &guard.Instance{EventFails: true, Session: &guard.Session{WaitsFor: guard.Broker}}},
@@ -129,7 +130,9 @@ func stepsOfVerdicts() (steps []*guard.Step) {
 	for _, f := range all {
 		for _, noStore := range []bool{false, true} {
 			f.Deployment = guard.Deployment{Database: "-my shop", NoStore: noStore}
-			steps = append(steps, guard.Judge(f).Next.WithFile("my file.yaml"))
+			if next := guard.Judge(f).Next; next.Command != nil || !noStore { // without a store, no command passes an event
+				steps = append(steps, next.WithFile("my file.yaml"))
+			}
 		}
 	}
 	return steps

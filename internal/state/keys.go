@@ -24,6 +24,7 @@ const (
 	PauseKey   Key = "/pause/1"    // a Pause
 	LettersKey Key = "/letters/1"  // changes when a command has made dead letters, so that the bridge reads the parked keys again
 	HaltKey    Key = "/poison"     // the note about the event before which the bridge has halted
+	StopKey    Key = "/stop/1"     // the note about another error that has ended the bridge
 	RetryKey   Key = "/retry"      // asks the running bridge to retry dead letters
 	RetriedKey Key = "/retried"    // the answer to that
 	ReloadKey  Key = "/reload/1"   // asks instances to reload their configuration

@@ -96,3 +96,16 @@ func TestPrintedCommandsNameTheirFileAndEntry(t *testing.T) {
 
 	s.Do(0, "replay --from-table --to stdout --database second --config "+s.Path, payload)
 }
+
+func TestAnEntryNeedsOnlyItsOwnSecrets(t *testing.T) {
+	t.Parallel()
+	s := site.New(t)
+	d := &site.Deployment{Site: s, Broker: brokers.JetStream(s)}
+	configureTwo(d, s.DSN)
+	replaceInFile(s, "name: first,", "name: first, password_file: absent, sink: {webhook: {url: '"+brokers.Webhook(s).Address()+"', secret_file: absent}},")
+	s.Do(0, "init --database second")
+	s.Do(0, "status --database second")
+	for _, line := range []string{"status --database first", "status", "config validate", "run"} {
+		s.Do(78, line, "secret_file", "password_file")
+	}
+}

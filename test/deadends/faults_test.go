@@ -33,7 +33,7 @@ var faults = []fault{
 	{"slot-replaced", streams, func(s *shop) {
 		s.dropSlot()
 		s.write(1)
-		s.Query("SELECT slot_name FROM pg_create_logical_replication_slot($1, 'pgoutput')", s.Name)
+		s.Query("SELECT slot_name FROM pg_create_logical_replication_slot($1, 'pgoutput')", s.slotName())
 	}},
 	{"publication-dropped", streams, func(s *shop) { s.Exec("DROP PUBLICATION p") }},
 	{"publication-replaced", streams, func(s *shop) {
@@ -53,8 +53,8 @@ var faults = []fault{
 func (s *shop) hasTable() bool { return s.Query("SELECT to_regclass('outbox')") != "" }
 
 func (s *shop) dropSlot() {
-	s.AwaitQuery("0", "SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1 AND active", s.Name)
-	s.Exec("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1", s.Name)
+	s.AwaitQuery("0", "SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1 AND active", s.slotName())
+	s.Exec("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1", s.slotName())
 }
 
 func (s *shop) resetSchema() {

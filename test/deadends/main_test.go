@@ -17,7 +17,7 @@ import (
 )
 
 var (
-	cells = flag.String("cells", "wal-nats|poll-webhook", "a `regexp` for the sources and brokers, such as wal-kafka")
+	cells = flag.String("cells", "wal-nats|poll-webhook|switched-webhook", "a `regexp` for the sources and brokers, such as wal-kafka")
 	pairs = flag.Int("pairs", 0, "how many pairs of faults each cell tries")
 	seed  = flag.Uint64("seed", 1, "chooses the pairs")
 )
@@ -32,8 +32,9 @@ type cell struct {
 
 func (c cell) String() string { return c.source.Name + "-" + c.broker }
 
-func chosenCells() (all []cell) {
-	for _, source := range []site.Source{site.WAL, site.Polling} {
+// chosenCells returns the cells that -cells matches, with both ordinary sources and more.
+func chosenCells(more ...site.Source) (all []cell) {
+	for _, source := range append([]site.Source{site.WAL, site.Polling}, more...) {
 		for _, broker := range []string{"kafka", "nats", "webhook", "sqs"} {
 			if c := (cell{source, broker}); regexp.MustCompile(*cells).MatchString(c.String()) {
 				all = append(all, c)
@@ -66,7 +67,11 @@ func newShopOn(t *testing.T, c cell, open func(*site.Site) site.Broker) *shop {
 	s := site.New(t)
 	d := &shop{Deployment: &site.Deployment{Site: s, Source: c.source, Broker: open(s)}, cell: c}
 	d.Exec(migration)
-	d.SetUp(site.Keys{Table: "order_column: seq"})
+	if keys := (site.Keys{Table: "order_column: seq"}); c.source == switched {
+		d.setUpSwitched(keys)
+	} else {
+		d.SetUp(keys)
+	}
 	bridge := d.Run()
 	d.write(2)
 	d.awaitRows()
@@ -123,7 +128,7 @@ func combinations(c cell) (all [][]fault) {
 
 func TestThePrintedStepsLeadOut(t *testing.T) {
 	t.Parallel()
-	for _, c := range chosenCells() {
+	for _, c := range chosenCells(switched) {
 		for i, combination := range combinations(c) {
 			var names []string
 			for _, f := range combination {

@@ -23,8 +23,8 @@ type operator struct {
 
 var command = regexp.MustCompile("`walferry ([^`]+)`")
 
-// follow ends when a bridge runs, and the broker has each row of the table.
-func (o *operator) follow() {
+// follow ends when a bridge runs, and the broker has each row of the table. It returns that bridge.
+func (o *operator) follow() *site.Process {
 	next := o.askStatus()
 	o.checkDoctor(next)
 	if o.asksStatus {
@@ -35,7 +35,7 @@ func (o *operator) follow() {
 		if o.watch(bridge) {
 			o.write(1)
 			o.awaitRows()
-			return
+			return bridge
 		}
 		_, advice, _ := strings.Cut(lastLine(bridge.Output()), "(hint: ")
 		step := stepIn(advice)
@@ -176,5 +176,5 @@ func (o *operator) take(next step) {
 
 // isNew reports whether `walferry init` asks about older rows.
 func (o *operator) isNew() bool {
-	return o.Query("SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1", o.Name) == "0"
+	return o.Query("SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1", o.slotName()) == "0"
 }

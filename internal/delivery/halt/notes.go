@@ -1,4 +1,5 @@
-// Package halt has the stored notes about events that cannot be published, and the decisions of people about them.
+// Package halt has the stored notes about events that cannot be published, and the decisions of people about them. It also has the note
+// about any other stop.
 package halt
 
 import (
@@ -92,6 +93,9 @@ func Read(ctx context.Context, o database.DB) (*Poisoned, error) {
 func Parse(values map[string][]byte, key, systemID string, progress replication.Progress) (p Poisoned, passed map[string][]byte) {
 	p.Decided, passed = map[event.Position]*PoisonNote{}, map[string][]byte{}
 	p.Unreadable = state.Unreadable(values, key)
+	if state.StopKey.In(values, key) != nil { // a session that has come so far outdates it
+		passed[state.StopKey.Of(key)] = nil
+	}
 	for k, value := range values {
 		position, decision := state.Decisions.Name(k, key)
 		if k != state.HaltKey.Of(key) && !decision {

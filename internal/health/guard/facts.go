@@ -71,7 +71,7 @@ type Halt struct {
 	Damage Damage
 	// NeedsMigration says that an outbox table is missing, and that the application may have to create it.
 	NeedsMigration bool
-	Event          *Event // nil unless one event is at fault, and the store has a note about it
+	Event          *Event // nil unless one event is at fault
 }
 
 // Damage says how a deployment differs from one that `walferry init` has completed.
@@ -103,6 +103,8 @@ type Inquiry struct {
 	ToldOfLoss bool
 	// Start is the first check of a start that fails. It is nil if they pass, or were not made because an instance runs.
 	Start *Halt
+	// Stop is why the last bridge with this configuration has ended, or nil. Only another start can tell whether the cause is gone.
+	Stop *Halt
 	// Refused is the error of such a check if Postgres has refused the role of the command, which may not be that of the bridge.
 	Refused string
 	// Silent is not nil if the instance that holds the source gives no sign of life.

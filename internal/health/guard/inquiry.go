@@ -103,6 +103,8 @@ func (f *Facts) bySource(told *Judgement) *Judgement {
 		j := f.byFreeSource(&q.Look)
 		j.Reason += ". With the role of this command, a start would fail: " + oneLine(q.Refused)
 		return j.advising(f.run("", "doctor"))
+	case unread && q.Stop != nil:
+		return f.halted(q.Stop).advising(f.startAgain(q.Stop.Hint))
 	case unread:
 		return f.byFreeSource(&q.Look)
 	case held && told.Blank():

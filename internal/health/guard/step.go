@@ -127,6 +127,8 @@ func (d Deployment) acceptGap() advice {
 func (d Deployment) afterHalt(h *Halt) advice {
 	var next advice
 	switch {
+	case h.Event != nil && d.NoStore:
+		return d.passWithoutStore(h.Event, h.Hint)
 	case h.Event != nil:
 		return d.giveUp(h.Event, h.Hint)
 	case h.Damage == Undamaged:
@@ -150,14 +152,41 @@ func (d Deployment) afterHalt(h *Halt) advice {
 	return next
 }
 
+// startAgain is the advice after a stop whose cause may be corrected already.
+func (d Deployment) startAgain(errorHint string) advice {
+	correct := cmp.Or(errorHint, "correct the cause")
+	return advice{Step{Action: correct, Command: d.command("run")}, correct + ". Once that is done, start `walferry run`"}
+}
+
+// passWithoutStore is giveUp for a deployment that has no place for dead letters.
+func (d Deployment) passWithoutStore(e *Event, errorHint string) advice {
+	way := "the event can be set aside only with a store: set `state: {store: postgres}`, make sink.file a regular file if you use it, " +
+		"and start once with `walferry run --adopt-slot`"
+	if d.Slot == "" {
+		way = "correct the row or delete it"
+		if e.ID != "" {
+			way += " (" + e.name() + ")"
+		}
+	}
+	if e.Unsendable {
+		return action(way)
+	}
+	return action(strings.Replace(errorHint, hint.WayOut, way+blocks, 1))
+}
+
+const blocks = "; until then nothing after it is published"
+
+func (e *Event) name() string {
+	if e.ID == "" {
+		return "the event"
+	}
+	return quote.Sprintf("the event with id %q", strings.ReplaceAll(e.ID, "`", "'"))
+}
+
 // giveUp advises the command that passes an event. The command takes the place of hint.WayOut in the advice of the error. If that
 // has none, the event is not at fault.
 func (d Deployment) giveUp(e *Event, errorHint string) advice {
-	const blocks = "; until then nothing after it is published"
-	what := "the event"
-	if e.ID != "" {
-		what = quote.Sprintf("the event with id %q", strings.ReplaceAll(e.ID, "`", "'"))
-	}
+	what := e.name()
 	command := d.command("dlq", "add")
 	effect := " makes " + what + " a dead letter"
 	switch {

@@ -76,6 +76,7 @@ func (d *Daemon) start(ctx context.Context, m *member) {
 	d.running.Go(func() {
 		defer m.stop()
 		m.err = d.runBridge(ctx, m)
+		m.noteStop(ctx)
 		failed := m.err != nil && !errors.Is(m.err, edit.ErrRefused) // the slots of a refused file may be another deployment's
 		close(m.ended)
 		select {

@@ -85,6 +85,10 @@ func (p *postgres) agreeWithVerdict(ctx context.Context) {
 	if !verdict.Halted && !verdict.SlotLost {
 		return
 	}
+	if verdict.Next.Runs("run") { // the checks of a start pass, and a script may start walferry only if doctor does too
+		p.Add(finding.Note, "progress", verdict.Reason, "only another start shows whether the cause is gone", diagnosis.CureOf(verdict)...)
+		return
+	}
 	failed := slices.ContainsFunc(p.List, func(f finding.Finding) bool { return f.Status == finding.Failure })
 	said := failed
 	if verdict.Next.Runs("repair") {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/health/guard"
@@ -25,6 +26,8 @@ type inquiry struct {
 	source source.Status
 	err    error            // of the source
 	note   *halt.PoisonNote // about the event at which the last instance has ended, or nil
+	// otherStop is why a bridge with another configuration has ended, or nil. The file may have been corrected since.
+	otherStop *halt.Stop
 }
 
 // Assess returns the verdict, which is never nil, and what endangers the slot. Only the first call asks the servers, which may take seconds.
@@ -58,6 +61,7 @@ func (v *View) inquire(ctx context.Context) *inquiry {
 	case v.storeErr == nil:
 		found.note = v.openNote(ctx)
 		v.checkStart(ctx, found.note, q)
+		q.Stop, found.otherStop = v.lastStop()
 	}
 	if guard.NeedsBroker(facts) {
 		q.Broker = v.brokerOutage(ctx)
@@ -102,6 +106,15 @@ func (v *View) checkStart(ctx context.Context, note *halt.PoisonNote, q *guard.I
 	case note != nil && !note.Unproven:
 		q.Start = halt.Facts(v.DB, note)
 	}
+}
+
+// lastStop returns why the last bridge has ended: as own if it had the configuration of this command, and otherwise as other.
+func (v *View) lastStop() (own *guard.Halt, other *halt.Stop) {
+	stop := halt.StopIn(v.values, v.DB.CheckpointKey())
+	if stop == nil || stop.Config != config.Fingerprint(v.cfg, v.DB.Database) {
+		return nil, stop
+	}
+	return &guard.Halt{Reason: stop.String(), Hint: stop.Hint}, nil
 }
 
 // openNote returns the stored note about the event at which an earlier `walferry run` has ended, unless a person has decided on it.

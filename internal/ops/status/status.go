@@ -117,6 +117,9 @@ func (r *Report) judge(ctx context.Context, v *View) {
 	if found.err != nil {
 		r.Errors = append(r.Errors, found.err.Error())
 	}
+	if stop := found.otherStop; stop != nil {
+		r.Warnings = append(r.Warnings, "with another configuration or version, "+stop.String())
+	}
 	if n := found.note; n != nil && !n.Unproven {
 		r.Errors = append(r.Errors, fmt.Sprintf("halted before event %s: `walferry dlq show`", n.Position))
 	}
