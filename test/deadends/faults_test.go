@@ -52,8 +52,12 @@ var faults = []fault{
 
 func (s *shop) hasTable() bool { return s.Query("SELECT to_regclass('outbox')") != "" }
 
-func (s *shop) dropSlot() {
+func (s *shop) awaitFreeSlot() {
 	s.AwaitQuery("0", "SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1 AND active", s.slotName())
+}
+
+func (s *shop) dropSlot() {
+	s.awaitFreeSlot()
 	s.Exec("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1", s.slotName())
 }
 

@@ -39,7 +39,8 @@ func TestStatusSaysThatARowOfAFormerTableHasStoppedTheBridge(t *testing.T) {
 	replaceInFile(s.Site, "table: outbox", "table: events")
 	s.Do(0, "init")
 	s.Do(1, "run", "ignore.tables")
-	s.AwaitDo(1, "status", "halted: ", "outbox", "ignore.tables")
+	s.awaitFreeSlot()
+	s.Do(1, "status", "halted: ", "outbox", "ignore.tables")
 
 	replaceInFile(s.Site, "table: events", "table: outbox")
 	if next := s.askStatus(); next.name() != "run" || next.Action != "" {
@@ -62,7 +63,8 @@ func TestAStopIsShownUntilABridgeHasRun(t *testing.T) {
 			s.Check(os.Rename(events, events+".away"))
 			s.Check(os.Symlink(filepath.Join(s.Dir, "absent", "events"), events))
 			s.Do(1, "run", "no such file")
-			s.AwaitDo(1, "status", "halted: ", "stopped at", "no such file")
+			s.awaitFreeSlot()
+			s.Do(1, "status", "halted: ", "stopped at", "no such file")
 
 			s.Check(os.Rename(events+".away", events))
 			s.Exec("CREATE INDEX ON outbox (xid)") // doctor would warn of its absence
