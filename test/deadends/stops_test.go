@@ -35,18 +35,23 @@ func (s *shop) expectNoStop() {
 func TestStatusSaysThatARowOfAFormerTableHasStoppedTheBridge(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, cell{site.WAL, "nats"})
-	s.write(1)
-	replaceInFile(s.Site, "table: outbox", "table: events")
+	both := "table: outbox, topic: " + s.Topic() + "}, {table: events"
+	replaceInFile(s.Site, "table: outbox", both)
 	s.Do(0, "init")
+	bridge := s.Run()
+	bridge.AwaitState("streaming")
+	bridge.Stop()
+	s.write(1)
+	replaceInFile(s.Site, both, "table: events")
 	s.Do(1, "run", "ignore.tables")
 	s.awaitFreeSlot()
 	s.Do(1, "status", "halted: ", "outbox", "ignore.tables")
 
-	replaceInFile(s.Site, "table: events", "table: outbox")
+	replaceInFile(s.Site, "table: events", both)
 	if next := s.askStatus(); next.name() != "run" || next.Action != "" {
 		t.Errorf("with the corrected file, got the step %+v, want only walferry run", next)
 	}
-	bridge := s.Run()
+	bridge = s.Run()
 	s.awaitRows()
 	bridge.Stop()
 	s.expectNoStop()
@@ -79,6 +84,18 @@ func TestAStopIsShownUntilABridgeHasRun(t *testing.T) {
 			s.expectNoStop()
 		})
 	}
+}
+
+func TestStatusNamesACheckpointThatCannotBeRead(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, cell{site.WAL, "webhook"})
+	s.Exec("UPDATE walferry_state.checkpoints SET value = '[]' WHERE key = $1", s.Name+"/"+s.Name)
+	s.Do(1, "run")
+	s.awaitFreeSlot()
+	if next := s.askStatus(); next.name() != "doctor" {
+		t.Errorf("got the step %+v, want walferry doctor", next)
+	}
+	s.Do(1, "doctor", "find out who wrote it")
 }
 
 // quickStart sets up what the README does.

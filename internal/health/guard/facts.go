@@ -107,6 +107,8 @@ type Inquiry struct {
 	Stop *Halt
 	// Refused is the error of such a check if Postgres has refused the role of the command, which may not be that of the bridge.
 	Refused string
+	// Unchecked is any other error that has ended these checks, and that may be that of the command alone.
+	Unchecked string
 	// Silent is not nil if the instance that holds the source gives no sign of life.
 	Silent *Silent
 	// Store and Broker are nil unless they do not answer the command. The broker need only be asked if NeedsBroker says so.

@@ -105,6 +105,10 @@ func (f *Facts) bySource(told *Judgement) *Judgement {
 		return j.advising(f.run("", "doctor"))
 	case unread && q.Stop != nil:
 		return f.halted(q.Stop).advising(f.startAgain(q.Stop.Hint))
+	case unread && q.Unchecked != "":
+		j := f.byFreeSource(&q.Look)
+		j.Reason += ". The checks of a start have failed: " + oneLine(q.Unchecked)
+		return j.advising(f.run("", "doctor"))
 	case unread:
 		return f.byFreeSource(&q.Look)
 	case held && told.Blank():

@@ -105,6 +105,8 @@ func (v *View) checkStart(ctx context.Context, note *halt.PoisonNote, q *guard.I
 		q.Start = damage.Halt(err.Error(), v.explain(err).Hint)
 	case note != nil && !note.Unproven:
 		q.Start = halt.Facts(v.DB, note)
+	case err != nil:
+		q.Unchecked = err.Error()
 	}
 }
 
