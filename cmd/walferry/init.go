@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,6 +55,7 @@ func initCommand() *cobra.Command {
 	where := cmd.Flags().String("where", "", "with --backfill: publish only the rows that meet this SQL `condition`")
 	noBackfill := cmd.Flags().Bool("no-backfill", false, "leave out the rows that are older than the slot: no repair publishes them")
 	ifNew := cmd.Flags().Bool("if-new", false, "ignore --backfill and --no-backfill for a database that is set up, so that a script can repeat the command")
+	subscribersReady := subscribersFlag(cmd)
 	report := reportFlag(cmd)
 	timeout := cmd.Flags().Duration("timeout", time.Minute, "give up after this `duration`; a backfill has no limit unless this is given")
 	runWithTranscript(cmd, func(t *transcript, _ []string) error {
@@ -67,7 +67,7 @@ func initCommand() *cobra.Command {
 			return err
 		}
 		if *onlyPrint {
-			return printSQL(cmd, cfg, databases)
+			return printSQL(cmd, cfg, databases, *subscribersReady)
 		}
 		administrator, err := admin(databases)
 		if err != nil {
@@ -87,11 +87,11 @@ func initCommand() *cobra.Command {
 				if err == nil {
 					ctx, stop := withLimit(ctx, *timeout)
 					defer stop()
-					setup.Register(ctx, o, t.say(db.Name))
+					setup.Register(ctx, o, *subscribersReady, t.say(db.Name))
 				}
 				return t.end(db.Name, err)
 			}
-			if err := awaitPostgres(ctx, t, o, *timeout); err != nil {
+			if err := checkPostgres(ctx, t, o, *subscribersReady, *timeout); err != nil {
 				return finish(err)
 			}
 			if db.Polls() {
@@ -132,19 +132,27 @@ func initCommand() *cobra.Command {
 	return cmd
 }
 
-func awaitPostgres(ctx context.Context, t *transcript, o database.DB, timeout time.Duration) error {
-	ctx, stop := withLimit(ctx, timeout)
-	defer stop()
-	return setup.AwaitPostgres(ctx, o, t.say(o.Database.Name))
+func subscribersFlag(cmd *cobra.Command) *bool {
+	return cmd.Flags().Bool("subscribers-ready", false, "create tables even if somebody else's publication will contain them; its subscribers must have them")
 }
 
-func printSQL(cmd *cobra.Command, cfg *config.Config, databases []config.Database) error {
-	sql, err := setup.SQL(databases)
-	tables, stateErr := setup.StateSQL(cfg, databases)
-	if err := cmp.Or(err, stateErr); err != nil {
+// checkPostgres waits for the server, and makes sure that no new table stops a subscriber.
+func checkPostgres(ctx context.Context, t *transcript, o database.DB, subscribersReady bool, timeout time.Duration) error {
+	ctx, stop := withLimit(ctx, timeout)
+	defer stop()
+	say := t.say(o.Database.Name)
+	if err := setup.AwaitPostgres(ctx, o, say); err != nil || subscribersReady {
+		return err
+	}
+	return setup.CheckSubscribers(ctx, o, say)
+}
+
+func printSQL(cmd *cobra.Command, cfg *config.Config, databases []config.Database, subscribersReady bool) error {
+	sql, err := setup.Script(cfg, databases, subscribersReady)
+	if err != nil {
 		return &configError{err}
 	}
-	printRaw(cmd.OutOrStdout(), sql+tables)
+	printRaw(cmd.OutOrStdout(), sql)
 	return nil
 }
 

@@ -42,7 +42,7 @@ func repairCommand() *cobra.Command {
 		Args: noArgs,
 	}
 	choiceFlags(cmd)
-	r := &repairing{cmd: cmd, admin: adminFlags(cmd)}
+	r := &repairing{cmd: cmd, admin: adminFlags(cmd), subscribersReady: subscribersFlag(cmd)}
 	cmd.Flags().BoolVar(&r.dryRun, "dry-run", false, "change nothing: only count the rows")
 	cmd.Flags().BoolVar(&r.yes, "yes", false, "do not ask for confirmation; required without a terminal")
 	cmd.Flags().BoolVar(&r.backfill, "backfill", false, "if walferry cannot start, and nothing tells which rows were delivered: publish them")
@@ -88,6 +88,7 @@ type repairing struct {
 	dryRun, yes          bool
 	backfill, noBackfill bool
 	timeout              time.Duration
+	subscribersReady     *bool
 	canAsk               bool
 
 	results     []*repair.Result
@@ -131,6 +132,8 @@ func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result
 		Timeout: r.timeout,
 		Choose:  func(why string) (repair.Choice, error) { return r.choose(ctx, why) },
 		Agree:   func() error { return r.agree(ctx) },
+
+		SubscribersReady: *r.subscribersReady,
 	}
 	result := &repair.Result{Database: db.Database.Name, DryRun: r.dryRun}
 	damage, err := r.inspect(ctx, db)

@@ -69,13 +69,14 @@ func slotName(slot string) string   { return "slot " + slot }
 
 // List has the entries of all readers of a Postgres database.
 type List struct {
-	Exists   bool // the table of the entries does
-	entries  []Entry
-	expected []Entry
-	self     string
-	former   string            // the database's own poller, if `walferry switch-to-wal` has ended it
-	own      map[string]uint32 // the relation of each table of the configuration; 0 for a pattern, or if it does not exist
-	next     uint64            // the next transaction ID
+	Exists    bool // the table of the entries does
+	entries   []Entry
+	expected  []Entry
+	suspected []Entry // see ReadWithSigns
+	self      string
+	former    string            // the database's own poller, if `walferry switch-to-wal` has ended it
+	own       map[string]uint32 // the relation of each table of the configuration; 0 for a pattern, or if it does not exist
+	next      uint64            // the next transaction ID
 }
 
 // Read returns the list as a database of the configuration sees it. Resolve its patterns first.
@@ -124,7 +125,7 @@ func (e *Entry) reads(name string, relation uint32) bool {
 func (l *List) Others(table, systemID string) []Entry {
 	var others []Entry
 	relation := l.own[table]
-	for _, e := range slices.Concat(l.entries, l.expected) {
+	for _, e := range slices.Concat(l.entries, l.expected, l.suspected) {
 		if isOwn := e.Reader == l.self || e.Reader == l.former; isOwn || !e.reads(table, relation) {
 			continue
 		}
@@ -208,6 +209,10 @@ func (e *Entry) adviceForNeighbour() string {
 
 // Advice says how the rows that the reader holds are released.
 func (e *Entry) Advice() string {
+	if e.unregistered && e.database == "" {
+		return "it is not registered, so nothing tells which rows it has sent. If it reads this database, run `walferry init --config ITS_FILE`, " +
+			"and `walferry init` for this walferry too, with --admin-dsn if a role may not write to schema walferry_readers"
+	}
 	if e.unregistered {
 		return quote.Command("database %[1]s of this configuration is not registered as a reader: run `walferry init --database %[1]s`, "+
 			"with --admin-dsn if its role may not write to schema walferry_readers", e.database)

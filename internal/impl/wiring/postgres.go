@@ -2,7 +2,11 @@ package wiring
 
 import (
 	"cmp"
+	"context"
 
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/database"
 	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
 )
 
@@ -15,6 +19,9 @@ func WithWatch(o Options) Options {
 func (o Options) postgresState() pgstate.Store {
 	s := pgstate.Store{
 		Config: o.ConnConfig, Admin: o.Admin, Key: o.CheckpointKey(), Log: o.Log, Pooled: o.settings().Pooled, Watch: cmp.Or(o.watch, &pgstate.Watch{}),
+		ForeignPublications: func(ctx context.Context, conn *pgx.Conn, schema string) ([]string, error) {
+			return database.ForeignPublications(ctx, o.settings(), conn, schema)
+		},
 	}
 	if o.Sink.File != "" {
 		s.CopyPath = o.Sink.File + ".checkpoint"

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/finding"
 )
@@ -54,7 +55,7 @@ func (p *postgres) checkReaders(ctx context.Context) {
 	}
 	if len(unlisted) > 0 {
 		p.Add(finding.Warning, name, "these other readers of the outbox tables are not registered: "+finding.Some(unlisted),
-			"`keep` and `walferry prune` do not wait for them, and may delete rows that they have not sent",
+			"`keep` and `walferry prune` cannot tell which rows they have sent, and so either delete rows too early or keep them all",
 			"upgrade them, and with the configuration of each, "+readers.HowToRegister)
 	}
 	if list.Has(readers.NameOf(&p.DB.Database)) {
@@ -67,6 +68,13 @@ func (p *postgres) checkReaders(ctx context.Context) {
 	why := ""
 	if p.DB.ReadsTables {
 		why = "polling does not report rows that vanish either"
+	}
+	if !list.Exists && status == finding.Note {
+		publications, _ := database.ForeignPublications(ctx, p.DB.Settings, p.Conn, readers.Schema) // after an error, `walferry init` says the same
+		if len(publications) > 0 {
+			p.Add(status, name, readers.WhyOmitted(publications), why)
+			return
+		}
 	}
 	p.Add(status, name, readers.WhyRegister, why, readers.HowToRegister)
 }

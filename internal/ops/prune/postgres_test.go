@@ -90,7 +90,10 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 		add(leafNames[presentLeaf], "outbox", 1, false, presentLeaf)
 	case "readers":
 		add(false, walsender.JSON("{}"), int(s.nextXID))
-	case "listed":
+	case "slots", "pollers": // there is no other reader
+	case "unnoted":
+		add(walsender.JSON("[]"))
+	case "listed", "polled":
 		add(false)
 	case "left":
 		add(0, 0)

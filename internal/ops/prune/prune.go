@@ -148,7 +148,7 @@ func (p *pass) close(ctx context.Context) {
 
 // prune removes the old rows that neither this database nor another reader needs.
 func (p *pass) prune(ctx context.Context) error {
-	list, err := readers.Read(ctx, p.own, &p.Database)
+	list, err := readers.ReadWithSigns(ctx, p.own, p.Settings)
 	if err != nil {
 		return err
 	}

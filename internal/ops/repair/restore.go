@@ -40,6 +40,8 @@ type Restoration struct {
 	Timeout time.Duration // limits each step but the one that publishes rows
 	// Unattended says that no person has agreed. A slot that cannot be read is then kept, because only it may have some events.
 	Unattended bool
+	// SubscribersReady lets it create tables that somebody else's publication contains.
+	SubscribersReady bool
 	// Choose is called if each row is a candidate, and there are rows. why says that. It may return Undecided in a dry run.
 	Choose func(why string) (Choice, error)
 	// Agree is called before the first change. If it returns an error, nothing is changed.
@@ -51,6 +53,9 @@ type Restoration struct {
 func Restore(ctx context.Context, o Restoration, d *source.Damage) (rows int64, err error) {
 	o.Say("walferry cannot start: " + d.Cause.Error())
 	r := &restorer{Restoration: o, damage: d}
+	if err := r.limited(ctx, r.checkSubscribers); err != nil {
+		return 0, err
+	}
 	if o.Database.Polls() {
 		return 0, r.restorePolling(ctx)
 	}
@@ -78,6 +83,9 @@ func RestoreAccess(ctx context.Context, o Restoration, cause error) error {
 		return err
 	}
 	r := &restorer{Restoration: o}
+	if err := r.limited(ctx, r.checkSubscribers); err != nil {
+		return err
+	}
 	return r.limited(ctx, func(ctx context.Context) error { return setup.Access(ctx, o.DB, o.Say) })
 }
 
@@ -103,6 +111,13 @@ func (r *restorer) limited(ctx context.Context, step func(context.Context) error
 	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
 	return r.explain(step(ctx))
+}
+
+func (r *restorer) checkSubscribers(ctx context.Context) error {
+	if r.SubscribersReady {
+		return nil
+	}
+	return setup.CheckSubscribersOfRepair(ctx, r.DB, r.Say)
 }
 
 // ask gets the choice, if one is needed for these tables, and the agreement. It precedes all changes, so that a refusal leaves the same damage.
@@ -197,7 +212,7 @@ func (r *restorer) restorePolling(ctx context.Context) error {
 		if err := setup.Poll(ctx, db, skips, r.Say); err != nil {
 			return err
 		}
-		setup.Register(ctx, db, r.Say)
+		setup.Register(ctx, db, false, r.Say)
 		return nil
 	})
 }

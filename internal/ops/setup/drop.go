@@ -137,7 +137,7 @@ func (d *dropping) findTables(ctx context.Context) error {
 	for _, pattern := range d.Database.Patterns {
 		d.did("the tables of " + pattern.Table + " stay: only tables that are named in outbox are dropped")
 	}
-	list, err := readers.Read(ctx, d.owner, &d.Database)
+	list, err := readers.ReadWithSigns(ctx, d.owner, d.Settings)
 	if err != nil {
 		return err
 	}

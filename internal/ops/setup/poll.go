@@ -227,7 +227,7 @@ func do(body string) string {
 }
 
 // polledSQL is the part of SQL for a database with source: poll.
-func polledSQL(db config.Database, conn *pgx.ConnConfig, several bool) string {
+func polledSQL(db config.Database, conn *pgx.ConnConfig, several bool, guard scriptGuard) string {
 	role, name := replication.QuoteIdentifier(conn.User), replication.QuoteIdentifier(conn.Database)
 	sql := fmt.Sprintf("-- Database %s: run this in database %s on %s, or in a migration, as the owner of the outbox tables, who may create schemas.\n"+
 		"-- It may run again, and in a transaction. Then run `walferry init`.\n", db.Name, name, conn.Host)
@@ -236,13 +236,13 @@ func polledSQL(db config.Database, conn *pgx.ConnConfig, several bool) string {
 	}
 	sql += "\n-- The role of walferry. Its password belongs in no migration. Set it in psql, which sends only a hash:  \\password " + role + "\n"
 	sql += roleSQL(db, conn.User)
-	sql += "\n-- The lease and the progress of polling.\n" + poll.SchemaSQL + optional(poll.GrantSQL(conn.User))
+	sql += "\n-- The lease and the progress of polling.\n" + guard.wrap(db, pollTables, "EXCEPTION", poll.SchemaSQL) + optional(poll.GrantSQL(conn.User))
 	for i, q := range (database.Settings{Database: db}).Queries() {
 		t := &poll.Table{Query: q, Progress: db.Outbox[i].Progress}
 		if db.Outbox[i].External {
 			sql += "\n" + externalSQL(database.Published(q.Table)) + comment("Polling needs this index, unless the table has it:  "+t.DDL().IndexSQL(""))
 		} else {
-			sql += "\n" + polledTableSQL(t, db.Outbox[i], 140000)
+			sql += "\n-- If a publication covers all tables or this schema, create the table at its subscribers first.\n" + polledTableSQL(t, db.Outbox[i], oldestVersion)
 		}
 		if !t.Progress.Marks() {
 			sql += t.DDL().StampSQL() + "\n"

@@ -15,6 +15,9 @@ import (
 
 // BeforeSlot is Run up to the slot, for a database that is polled so far.
 func BeforeSlot(ctx context.Context, o database.DB, did func(string)) error {
+	if err := CheckSubscribersOfRepair(ctx, o, did); err != nil { // polling has had all tables, unless one was dropped
+		return err
+	}
 	s := &setup{target: target{DB: o, did: did}}
 	defer s.close(ctx)
 	return ops.Steps(ctx, s.connect, s.ensureReplicationRole, s.prepareState, s.ensureTables)

@@ -38,6 +38,7 @@ var script = template.Must(template.New("").Funcs(template.FuncMap{
 {{end}}{{range $i, $t := .Tables}}{{$outbox := index $.Outbox $i}}
 {{if $outbox.External}}{{externalSQL (index $.Published $i)}}{{else -}}
 -- The default of {{(index $t.Columns 0).Name}} is a UUIDv7. On Postgres 18 and later, uuidv7() is the same and shorter.
+-- If a publication covers all tables or this schema, create the table at its subscribers first.
 {{tableSQL $t $outbox 140000}};
 {{end}}{{end}}
 DO $walferry$
@@ -80,6 +81,21 @@ END $walferry$;
 // The script is safe to rerun, even if some of the objects already exist. That of one database also runs in a database of another name, and as a
 // role that may not create roles.
 func SQL(databases []config.Database) (string, error) {
+	return sourcesSQL(databases, scriptGuard{entries: databases})
+}
+
+// Script is SQL, followed by the tables of the state. Unless subscribersReady is true, it adds none of walferry's schemas to somebody else's publication.
+func Script(cfg *config.Config, databases []config.Database, subscribersReady bool) (string, error) {
+	guard := scriptGuard{subscribersReady: subscribersReady, entries: cfg.Databases}
+	sources, err := sourcesSQL(databases, guard)
+	if err != nil {
+		return "", err
+	}
+	states, err := statesSQL(cfg, databases, guard)
+	return sources + states, err
+}
+
+func sourcesSQL(databases []config.Database, guard scriptGuard) (string, error) {
 	var b strings.Builder
 	for _, db := range databases {
 		conn, err := db.ConnConfig()
@@ -93,7 +109,7 @@ func SQL(databases []config.Database) (string, error) {
 			return "", errors.New("database " + db.Name + ": the DSN has a control character in its user, database or host")
 		}
 		if db.Polls() {
-			b.WriteString(polledSQL(db, conn, len(databases) > 1) + upkeepSQL(db, conn.User) + readersSQL(db, conn))
+			b.WriteString(polledSQL(db, conn, len(databases) > 1, guard) + upkeepSQL(db, conn.User) + readersSQL(db, conn, guard))
 			continue
 		}
 		tables, published := database.Settings{Database: db}.Tables()
@@ -106,7 +122,7 @@ func SQL(databases []config.Database) (string, error) {
 		}{db, conn, len(databases) > 1, tables, published}); err != nil {
 			return "", err
 		}
-		b.WriteString(upkeepSQL(db, conn.User) + readersSQL(db, conn))
+		b.WriteString(upkeepSQL(db, conn.User) + readersSQL(db, conn, guard))
 	}
 	return b.String(), nil
 }
@@ -121,21 +137,21 @@ func readSQL(t replication.Table, role string) string {
 
 // readersSQL is the part of SQL that registers a database as a reader of its tables. A database of another name may have another slot, and an
 // entry that nobody uses would keep all rows there.
-func readersSQL(db config.Database, conn *pgx.ConnConfig) string {
-	if len(db.Outbox)+len(db.Patterns) == 0 {
+func readersSQL(db config.Database, conn *pgx.ConnConfig, guard scriptGuard) string {
+	if !hasTables(db) {
 		return ""
 	}
 	register := "IF current_database() = " + replication.QuoteLiteral(conn.Database) + " THEN\n" + readers.RegisterSQL(&db) + "END IF;"
 	return "-- The readers of each outbox table. A row is deleted only when all of them have passed it.\n" +
-		readers.SchemaSQL + optional(readers.GrantSQL(conn.User)) + optional(register) + "\n"
+		guard.wrap(db, listTables, "WARNING", readers.SchemaSQL+optional(readers.GrantSQL(conn.User))+optional(register)) + "\n"
 }
 
-// StateSQL returns the script that follows that of SQL if the state is kept in tables, and else "".
-func StateSQL(cfg *config.Config, databases []config.Database) (all string, err error) {
+// statesSQL returns the script that follows that of SQL if the state is kept in tables, and else "".
+func statesSQL(cfg *config.Config, databases []config.Database, guard scriptGuard) (all string, err error) {
 	var elsewhere []config.State // databases with the same state.dsn share the tables
 	for _, db := range databases {
 		o := wiring.Open(wiring.New(cfg, db, zerolog.Nop()))
-		sql, err := stateSQL(o)
+		sql, err := stateSQL(o, guard)
 		switch {
 		case err != nil:
 			return "", err
@@ -155,12 +171,13 @@ func StateSQL(cfg *config.Config, databases []config.Database) (all string, err 
 	return all, nil
 }
 
-func stateSQL(o database.DB) (string, error) {
+func stateSQL(o database.DB, guard scriptGuard) (string, error) {
 	tables, ok := o.Store.(state.Tables)
 	if !ok {
 		return "", nil
 	}
 	create, grant, elsewhere, err := tables.SQL()
+	create = guard.wrap(o.Database, stateTables, "EXCEPTION", create)
 	if elsewhere {
 		return comment("If the role of state.dsn may not create a schema, run this in the database of state.dsn:\n" + create + grant), err
 	}

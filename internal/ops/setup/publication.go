@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -55,7 +55,7 @@ func (s *setup) ensurePublication(ctx context.Context) error {
 		return err
 	}
 	if !exists {
-		sql := publicationSQL(name, s.tables) + "; COMMENT ON PUBLICATION " + quoted + " IS " + replication.QuoteLiteral(wal.CreatedByInit)
+		sql := publicationSQL(name, s.tables) + "; COMMENT ON PUBLICATION " + quoted + " IS " + replication.QuoteLiteral(database.CreatedByInit)
 		if err := s.publish(ctx, sql, s.tables); err != nil {
 			return s.explainPublish(ctx, fmt.Errorf("create publication %q: %w", name, err))
 		}

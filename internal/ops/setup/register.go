@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/match"
@@ -12,13 +13,14 @@ import (
 
 // Register lists a database that is set up as a reader of its tables, so that no other walferry deletes rows before it has passed them.
 // Events flow without that, so a failure is only a warning. Only `walferry run` releases rows, so Run does not call it.
-func Register(ctx context.Context, o database.DB, did func(string)) {
-	if len(o.Database.Outbox)+len(o.Database.Patterns) == 0 {
+// It creates a list that somebody else's publication would contain only if subscribersReady is true, and there is another reader.
+func Register(ctx context.Context, o database.DB, subscribersReady bool, did func(string)) {
+	if !hasTables(o.Database) {
 		return
 	}
 	s := &target{DB: o, did: did}
 	defer s.close(ctx)
-	switch err := s.register(ctx); {
+	switch err := s.register(ctx, subscribersReady); {
 	case match.SQLState(insufficientPrivilege)(err):
 		did(fmt.Sprintf("note: %s: role %s may not write to schema walferry_readers (hint: %s)", readers.WhyRegister, s.ownerRole(), readers.HowToRegister))
 	case err != nil:
@@ -26,9 +28,25 @@ func Register(ctx context.Context, o database.DB, did func(string)) {
 	}
 }
 
-func (s *target) register(ctx context.Context) (err error) {
+func hasTables(db config.Database) bool { return len(db.Outbox)+len(db.Patterns) > 0 }
+
+func (s *target) register(ctx context.Context, subscribersReady bool) error {
 	if err := s.connectOwner(ctx); err != nil {
 		return err
+	}
+	publications, err := wouldPublish(ctx, s.DB, s.owner, listTables)
+	if err != nil {
+		return err
+	}
+	if len(publications) > 0 {
+		shares, err := s.sharesTable(ctx)
+		if err != nil {
+			return err
+		}
+		if !shares || !subscribersReady {
+			s.did("note: " + readers.WhyOmitted(publications))
+			return nil
+		}
 	}
 	if err := s.Resolve(ctx, s.owner); err != nil {
 		return err

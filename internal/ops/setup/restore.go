@@ -92,7 +92,7 @@ func Finish(ctx context.Context, o database.DB, did func(string)) error {
 	err := ops.Steps(ctx, s.connect, s.connectOwn, s.look, s.prepareUpkeep, s.endFailover, s.ensureRetention, s.prepareCatchUp)
 	s.close(ctx)
 	if err == nil {
-		Register(ctx, o, did)
+		Register(ctx, o, false, did)
 	}
 	return err
 }

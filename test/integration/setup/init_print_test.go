@@ -112,7 +112,7 @@ func psql(w *world.World, sql string) {
 }
 
 func tryPsql(w *world.World, sql string) error {
-	conn, statement, body := w.Postgres().Another(), "", false
+	conn, statement := w.Postgres().Another(), ""
 	for line := range strings.Lines(sql) {
 		if database, ok := strings.CutPrefix(line, `\connect `); ok {
 			other := *w
@@ -123,7 +123,7 @@ func tryPsql(w *world.World, sql string) error {
 		if !strings.HasPrefix(line, "--") {
 			statement += line
 		}
-		body = body != (strings.Count(line, "$walferry$")%2 == 1)
+		body := strings.Count(statement, "$walferry$")%2 == 1 || strings.Count(statement, "$_walferry$")%2 == 1
 		if body || !strings.HasSuffix(statement, ";\n") {
 			continue
 		}

@@ -8,13 +8,11 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
-
-// CreatedByInit is the COMMENT that marks a publication as created by `walferry init`. Only publications with this comment are dropped.
-const CreatedByInit = "created by walferry init"
 
 // Removals implements source.Source.
 func (s Slot) Removals(ctx context.Context, d source.Drop) ([]source.Removal, error) {
@@ -66,7 +64,7 @@ func (s Slot) publicationRemovals(ctx context.Context, d source.Drop) ([]source.
 	err := d.Conn.QueryRow(ctx, `/* walferry:drop */ select coalesce(split_part(obj_description(oid, 'pg_publication'), chr(10), 1) = $2, false), pg_has_role(pubowner, 'USAGE'),
 		exists(select from pg_catalog.pg_replication_slots where database = current_database() and slot_name not in ($3, $4))
 		from pg_catalog.pg_publication where pubname = $1`,
-		s.Config.Publication, CreatedByInit, s.Config.Slot, s.db.Database.RetentionName()).Scan(&created, &owned, &shared)
+		s.Config.Publication, database.CreatedByInit, s.Config.Slot, s.db.Database.RetentionName()).Scan(&created, &owned, &shared)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 	case err != nil:

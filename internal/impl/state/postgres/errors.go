@@ -20,6 +20,7 @@ const (
 
 var (
 	errNoTables = errors.New("its tables do not exist")
+	errForeign  = errors.New("somebody else's publication would contain them")
 	errVersion  = errors.New("its tables have another version")
 	errRights   = errors.New("walferry's role may not write to its tables")
 	errNotOwner = errors.New("its tables are empty now, but belong to another role")
@@ -51,6 +52,8 @@ func Classify(err error) (class sink.Class, advice string, ok bool) {
 		return "", "", false
 	}
 	switch code := sqlState(err); {
+	case errors.Is(err, errForeign):
+		return sink.Fatal, "`walferry init` prints the SQL that its subscribers need", true
 	case errors.Is(err, errNoTables) && e.store.Elsewhere:
 		return sink.Fatal, "give the role of state.dsn CREATE on its database, or let an administrator run there what `walferry init --print` prints for it", true
 	case errors.Is(err, errNoTables), code == undefinedTable:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/walferry/walferry/replication"
 )
@@ -14,15 +15,21 @@ const version = 1
 // tablesSQL creates what is missing. It needs CREATE on the database only if the schema is missing. In each table, owner is the key of a database's
 // checkpoint. Each has a primary key, because a publication FOR ALL TABLES would otherwise forbid updates. What comes from an event is bytea,
 // because it need not be valid in the database's encoding.
-const tablesSQL = `DO $walferry$ BEGIN
+const tablesSQL = untilVersionSQL + "    INSERT INTO walferry_state.version VALUES (1);\n" + afterVersionSQL
+
+// EmptyTablesSQL creates the tables at a subscriber, which may copy the row of the version from its publisher.
+const EmptyTablesSQL = untilVersionSQL + afterVersionSQL
+
+const untilVersionSQL = `DO $walferry$ BEGIN
   PERFORM pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('walferry_state', 0));
   IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = 'walferry_state') THEN
     CREATE SCHEMA walferry_state;
   END IF;
   IF NOT EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname = 'walferry_state' AND tablename = 'version') THEN
     CREATE TABLE walferry_state.version (version integer PRIMARY KEY);
-    INSERT INTO walferry_state.version VALUES (1);
-    CREATE TABLE walferry_state.writers (owner text, job text, epoch bigint NOT NULL, PRIMARY KEY (owner, job));
+`
+
+const afterVersionSQL = `    CREATE TABLE walferry_state.writers (owner text, job text, epoch bigint NOT NULL, PRIMARY KEY (owner, job));
     CREATE TABLE walferry_state.checkpoints (owner text, key text, value bytea NOT NULL, PRIMARY KEY (owner, key));
     CREATE TABLE walferry_state.dead_letters (
       owner text, number bigint GENERATED ALWAYS AS IDENTITY, name bytea NOT NULL,
@@ -52,7 +59,7 @@ func (s Store) SQL() (create, grant string, elsewhere bool, err error) {
 func (s Store) Prepare(ctx context.Context, _ string, did func(string)) error {
 	l := s.link()
 	defer l.Close()
-	if err := l.create(ctx, did); err != nil {
+	if err := l.create(ctx, nil, did); err != nil {
 		return err
 	}
 	err := l.checkRights(ctx)
@@ -66,10 +73,15 @@ func (s Store) Prepare(ctx context.Context, _ string, did func(string)) error {
 	return l.checkRights(ctx) // without the right to grant, GRANT only warns
 }
 
-// create creates the tables if they are missing.
-func (l *link) create(ctx context.Context, did func(string)) error {
+// create creates the tables if they are missing. check, if not nil, may refuse that.
+func (l *link) create(ctx context.Context, check func(context.Context) error, did func(string)) error {
 	if err := l.query(ctx, "select", nil, nil, nil); !errors.Is(err, errNoTables) {
 		return err
+	}
+	if check != nil {
+		if err := l.use(ctx, check); err != nil {
+			return err
+		}
 	}
 	err := l.script(ctx, tablesSQL)
 	if sqlState(err) == insufficientPrivilege {
@@ -77,6 +89,15 @@ func (l *link) create(ctx context.Context, did func(string)) error {
 	}
 	if err == nil {
 		did("created the tables of " + l.store.Place())
+	}
+	return err
+}
+
+// refusePublished fails if the tables would stop somebody's subscribers. Only Prepare creates them then, because its callers ask a person.
+func (l *link) refusePublished(ctx context.Context) error {
+	publications, err := l.store.ForeignPublications(ctx, l.conn, "walferry_state")
+	if len(publications) > 0 {
+		return fmt.Errorf("%w, and %w: %s", errNoTables, errForeign, strings.Join(publications, ", "))
 	}
 	return err
 }

@@ -28,6 +28,9 @@ type Store struct {
 	Pooled    bool                            // connections may pass a pooler, so sessions keep no settings
 	Watch     *Watch
 	Log       zerolog.Logger
+
+	// ForeignPublications returns other people's publications that would contain a new table of a schema.
+	ForeignPublications func(ctx context.Context, conn *pgx.Conn, schema string) ([]string, error)
 }
 
 // Place implements state.Store.

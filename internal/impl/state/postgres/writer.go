@@ -17,7 +17,7 @@ type fence struct {
 // claim fences the earlier holder of the job, and waits for its write in progress. An epoch is at least the time, so that none is used again
 // after a restore.
 func (f *fence) claim(ctx context.Context) error {
-	if err := f.create(ctx, func(what string) { f.store.Log.Info().Msg(what) }); err != nil {
+	if err := f.create(ctx, f.refusePublished, func(what string) { f.store.Log.Info().Msg(what) }); err != nil {
 		return err
 	}
 	return f.query(ctx, `insert into walferry_state.writers as w values ($1, $2, extract(epoch from now()) * 1000000)
