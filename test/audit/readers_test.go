@@ -24,7 +24,7 @@ func TestARowIsDeletedOnlyWhenEachReaderHasPassedIt(t *testing.T) {
 		b := a.second()
 		b.SetUp(timed)
 		a.Exec(insert("outbox", 4, 5))
-		a.AwaitDo(0, "prune --keep 1d", "deleted 0 rows", "kept 4 old rows that another walferry still needs", b.Name, "walferry drop")
+		a.AwaitDo(0, "prune --keep 1d", "deleted 0 rows", "kept 4 old rows that another walferry still needs", b.Name, "DELETE FROM walferry_readers.tables")
 		a.Start("doctor").AwaitOutput("only after these other readers have passed them")
 
 		b.stream()

@@ -20,7 +20,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/quote"
-	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/internal/source"
 )
 
 // version is that of an Entry.
@@ -211,7 +211,7 @@ func (e *Entry) adviceForNeighbour() string {
 func (e *Entry) Advice() string {
 	if e.unregistered && e.database == "" {
 		return "it is not registered, so nothing tells which rows it has sent. If it reads this database, run `walferry init --config ITS_FILE`, " +
-			"and `walferry init` for this walferry too, with --admin-dsn if a role may not write to schema walferry_readers"
+			"and `walferry init` for this walferry too, with --admin-dsn if a role may not write to schema walferry_readers. " + e.HowToForget()
 	}
 	if e.unregistered {
 		return quote.Command("database %[1]s of this configuration is not registered as a reader: run `walferry init --database %[1]s`, "+
@@ -224,6 +224,24 @@ func (e *Entry) Advice() string {
 	if e.Why != "" {
 		next += "; `walferry doctor --config ITS_FILE` explains those that it keeps as " + quote.Text(e.Why)
 	}
-	return fmt.Sprintf("%s. If it is not used any more, run `walferry drop --config ITS_FILE`, or `DELETE FROM %s WHERE reader = %s`",
-		next, tableName, quote.SQL(replication.QuoteLiteral(e.Reader)))
+	return next + ". " + e.HowToForget()
+}
+
+// HowToForget says how a reader is removed from this database. It names no command, because in a copy, the reader's configuration is that of the original.
+func (e *Entry) HowToForget() string {
+	var statements []string
+	if !e.unregistered {
+		statements = append(statements, quote.SQL(deleteSQL(e.Reader)))
+	}
+	if name, polls := strings.CutPrefix(e.Reader, pollerName("")); polls {
+		statements = append(statements, source.ForgetPollerSQL(name))
+	}
+	const when = "If this database is a copy, or that reader is not used any more, "
+	switch {
+	case e.Reader == unnamedPoller:
+		return when + "delete its row from walferry_poll.pollers in this database"
+	case len(statements) == 0:
+		return when + "`walferry status` shows the slot that it has left"
+	}
+	return when + "run `" + strings.Join(statements, "; ") + "` in this database"
 }

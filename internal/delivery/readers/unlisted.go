@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -54,6 +55,33 @@ func (l *List) Unlisted(ctx context.Context, conn *pgx.Conn) ([]string, error) {
 	}
 	slices.Sort(unlisted)
 	return slices.Compact(unlisted), nil
+}
+
+// Absent returns the other listed readers of the database's tables that show no sign of life in this Postgres database. A copy has such readers.
+// conn must not be in a transaction.
+func (l *List) Absent(ctx context.Context, conn *pgx.Conn) (absent []Entry, _ error) {
+	var present []string
+	for _, sql := range []string{
+		`select array_agg('` + slotName("") + `' || slot_name) from pg_catalog.pg_replication_slots where database = current_database()`,
+		`select array_agg('` + pollerName("") + `' || name) from walferry_poll.pollers where expires > now()`,
+	} {
+		var names []string
+		err := conn.QueryRow(ctx, "/* walferry:present */ "+sql).Scan(&names)
+		if notThere := match.SQLState("42P01", "42501"); err != nil && !notThere(err) {
+			return nil, fmt.Errorf("look for the other readers of the outbox tables: %w", err)
+		}
+		present = append(present, names...)
+	}
+	for _, table := range slices.Sorted(maps.Keys(l.own)) {
+		for _, e := range l.Others(table, "") {
+			isConfigured := e.database != ""
+			isNamed := slices.ContainsFunc(absent, func(named Entry) bool { return named.Reader == e.Reader })
+			if !isConfigured && !isNamed && !slices.Contains(present, e.Reader) {
+				absent = append(absent, e)
+			}
+		}
+	}
+	return absent, nil
 }
 
 // sharesAny reports whether a JSON array of names and patterns has a table of the database.

@@ -69,7 +69,20 @@ func (s *target) register(ctx context.Context, subscribersReady bool) error {
 	if err := list.Register(ctx, s.owner, &s.Database); err != nil {
 		return err
 	}
+	if !list.Has(readers.NameOf(&s.Database)) { // it has the entries from before the registration
+		s.noteAbsent(ctx, list)
+	}
 	return list.ForgetFormer(ctx, s.owner)
+}
+
+// noteAbsent tells a new reader of those that may have come with a copy of the database. It removes none, because they look the same after a
+// failover or a move.
+func (s *target) noteAbsent(ctx context.Context, list *readers.List) {
+	list.Expect(s.Neighbours())
+	absent, _ := list.Absent(ctx, s.owner) // `walferry prune` names them too
+	for _, e := range absent {
+		s.did("note: " + e.Reader + " is listed as a reader, but does not seem to run here. No row is deleted before it has passed it. " + e.HowToForget())
+	}
 }
 
 // findReader schedules the database's entries among the readers for removal.

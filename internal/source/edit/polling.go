@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/source"
 )
 
 // AcceptGap is the advice for a gap of polling.
@@ -38,7 +39,7 @@ func comparePolling(f File, p Polling) (all Differences) {
 			all = append(all, Difference{
 				Effect: Refused,
 				Reason: fmt.Sprintf("the rows of table %s are %s by a walferry with the name %s: each would publish only some of them", t.Name, t.RivalDoes, t.Rival),
-				Next:   "use that name, or progress.by: snapshot for both. If it is not in use any more, run `walferry drop --config ITS_FILE`",
+				Next:   source.AdviceOnRival(t.Rival),
 			})
 		}
 	}
