@@ -68,6 +68,7 @@ func (p *postgres) checkSource(ctx context.Context) {
 	defer func() { _ = p.Conn.Close(context.WithoutCancel(ctx)) }() // the connection was only used for reading
 	p.checkConnections(ctx)
 	if !p.checkEdit(ctx) {
+		p.checkLeftovers(ctx)
 		return
 	}
 	wiring.Diagnose(ctx, &p.Database)
