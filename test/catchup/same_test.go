@@ -202,7 +202,7 @@ func TestReplay(t *testing.T) {
 	want := replay("catch_up: off", " --to-lsn "+middle)
 	l.Exec("ALTER SYSTEM SET log_replication_commands = on")
 	l.Exec("SELECT pg_reload_conf()")
-	if l.same(replay(small, " --to-lsn "+middle), want); strings.Contains(l.pg.Log(), "START_REPLICATION") {
+	if l.same(replay(small, " --to-lsn "+middle), want); strings.Contains(l.pg.Log(), "received replication command: START_REPLICATION") {
 		t.Errorf("the replay has used the stream:\n%s", l.pg.Log())
 	}
 	l.AwaitQuery("0", copies)

@@ -65,7 +65,7 @@ func TestHiddenRowsBehindAProxyThatDropsSettings(t *testing.T) {
 // The database's own formats reach no event, neither from the slot nor from the table.
 func TestFormatsBehindAProxyThatDropsSettings(t *testing.T) {
 	world.Parallel(t)
-	w := world.Bare(t, world.Newest(t), "ENCODING LATIN1 TEMPLATE template0", nil)
+	w := world.Bare(t, world.Oldest(t), "ENCODING LATIN1 TEMPLATE template0", nil) // Postgres 19 has only standard strings
 	w.Exec("CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), aggregatetype text, aggregateid text, type text, payload timestamptz)")
 	for _, setting := range []string{"timezone = 'Asia/Tokyo'", "datestyle = 'SQL, DMY'", "standard_conforming_strings = off"} {
 		w.Exec("ALTER DATABASE " + w.Prefix + " SET " + setting)

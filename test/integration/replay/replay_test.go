@@ -291,7 +291,7 @@ func TestRetentionSlot(t *testing.T) {
 		want := w.Order("k", `"kept"`)
 		first := w.Query("SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1", w.Prefix+"_retain")
 		status(func(s *bridge.RetentionStatus) error {
-			if s.Problem != "" || s.From != first {
+			if s.Problem != "" || s.From != world.LSNOf(t, first).String() {
 				return fmt.Errorf("it begins at %s, want %s; problem %q", s.From, first, s.Problem)
 			}
 			return nil

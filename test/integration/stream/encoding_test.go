@@ -81,6 +81,9 @@ func TestSettingsOfTheRoleDoNotChangeBytes(t *testing.T) {
 				t.Cleanup(func() { w.Postgres().DropRole(role) })
 				name := map[string]string{"ROLE": role, "DATABASE": w.Prefix}[target]
 				for setting, value := range settings {
+					if setting == "standard_conforming_strings" && w.Postgres().ServerVersion() >= 19 {
+						continue // it cannot be turned off any more
+					}
 					w.Exec(fmt.Sprintf("ALTER %s %s SET %s = '%s'", target, name, setting, value))
 				}
 				w.As(role)
