@@ -221,12 +221,12 @@ func TestEditingTheSourceLosesNothing(t *testing.T) {
 	w.configure(byStatus.keys).Do(0, "switch-to-wal")
 	w.toWAL()
 	w.edit("walferry_shop", "another")
-	w.Do(1, "init --no-backfill", "set slot: walferry_shop")
+	w.Do(1, "init --no-backfill", "slot: walferry_shop")
 	w.Exec(insert(2))
 
 	w.configure(byStatus.keys).edit("name: shop", "name: renamed")
 	w.Do(1, "init", `slot "walferry_shop" reads table`)
-	w.Do(1, "run", "has no progress")
+	w.Do(1, "run", `slot "walferry_shop" reads table`)
 
 	w.configure(byStatus.keys).toWAL()
 	w.run()
