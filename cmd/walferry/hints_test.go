@@ -7,9 +7,12 @@ import (
 	"io/fs"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -55,6 +58,12 @@ func commandsIn(t *testing.T, path string) (lines []string) {
 
 // misuse returns what the command line does not know of a command, or "". Messages often leave out arguments, so these are not counted.
 func misuse(line string) string {
+	if flags, isComputed := strings.CutPrefix(line, unknownText+" "); isComputed {
+		if slices.ContainsFunc(actions(), func(cmd *cobra.Command) bool { return misuse(nameOf(cmd)+" "+flags) == "" }) {
+			return ""
+		}
+		return "no command takes " + flags
+	}
 	words := strings.Fields(regexp.MustCompile(`%(\[\d\])?[a-z]`).ReplaceAllString(line, " "))
 	if len(words) == 0 || words[0] == "COMMAND" { // it stands for any command
 		return ""
@@ -78,7 +87,7 @@ func misuse(line string) string {
 }
 
 func TestEachCommandInAMessageExists(t *testing.T) {
-	for _, wrong := range []string{"fix", "dlq empty", "repair --all"} {
+	for _, wrong := range []string{"fix", "dlq empty", "repair --all", "%s --nothing"} {
 		if misuse(wrong) == "" {
 			t.Errorf("`walferry %s` passes", wrong)
 		}
