@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"net/url"
 	"reflect"
 	"slices"
@@ -59,9 +60,20 @@ func Address(c Config) (hosts, hash string) {
 	return strings.Join(slices.Compact(shown), ", "), shortHash(fmt.Append(nil, whole))
 }
 
-// KeyHashes returns a short hash for each key that has a value in a result of [Alone], such as "outbox.topic". One hash covers the values of all
-// entries of a list. Like [Fingerprint], it leaves out secrets, logins and paths.
+// KeyHashes returns a short hash for each key of a result of [Alone], such as "outbox.topic". One hash covers the values of all
+// entries of a list. It leaves out empty values and most defaults, and like [Fingerprint] also secrets, logins and paths.
 func KeyHashes(c Config) map[string]string {
+	standard := defaults[Config]()
+	standard.Databases = []Database{defaults[Database]()}
+	standard.Databases[0].Outbox = []Outbox{defaults[Outbox]()}
+	ofDefaults := hashKeys(standard)
+
+	hashes := hashKeys(c)
+	maps.DeleteFunc(hashes, func(key, hash string) bool { return ofDefaults[key] == hash })
+	return hashes
+}
+
+func hashKeys(c Config) map[string]string {
 	db := c.Databases[0]
 	db.Outbox = slices.Concat(db.Outbox, db.Patterns)
 	db.Messages = slices.DeleteFunc(slices.Clone(db.Messages), func(m Messages) bool { return m.Prefix == "" })

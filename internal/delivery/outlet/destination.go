@@ -24,10 +24,18 @@ func (s *Session) RecordDestination(ctx context.Context, systemID string) error 
 	key := s.DB.CheckpointKey()
 	record := s.File().Record
 	if !record.Equal(edit.RecordIn(s.Store.Values(), key, systemID)) {
-		if err := s.Store.Write(ctx, state.Values{state.DestinationKey.Of(key): record.Encode(systemID)}); err != nil {
+		if err := s.writeRecord(ctx, state.DestinationKey.Of(key), record.Encode(systemID)); err != nil {
 			return err
 		}
 	}
 	s.recorded = true
 	return nil
+}
+
+func (s *Session) writeRecord(ctx context.Context, key string, value []byte) error {
+	// With exactly-once, the store shares the producer of the events, which refuses what is larger than max_record.
+	if s.DB.ExactlyOnce && len(key)+len(value) > int(s.DB.Kafka.MaxRecord) {
+		return state.Put(ctx, s.DB.Store, key, value)
+	}
+	return s.Store.Write(ctx, state.Values{key: value})
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Row says what an edit of some keys does to a deployment with a backlog. Adding or removing a key that has a default is a change.
+// Row says what an edit of some keys does to a deployment with a backlog.
 type Row struct {
 	Keys                []string
 	Add, Change, Remove Outcome
