@@ -98,3 +98,12 @@ func TestANewFileIfNoDestinationIsRecorded(t *testing.T) {
 		expectOwnNames(d, entry)
 	})
 }
+
+func TestANewFileForARoleThatDoesNotExistYet(t *testing.T) {
+	each(t, "wal-webhook", func(d *site.Deployment) {
+		flags := "--sink webhook --url " + brokers.Webhook(d.Site).Address() + " --dsn " + d.DSNOf("absent")
+		configNew(d, flags, "--admin-dsn")
+		entry, _ := configNew(d, flags+" --admin-dsn "+d.DSN)
+		expectOwnNames(d, entry)
+	})
+}

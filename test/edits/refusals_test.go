@@ -82,6 +82,8 @@ func TestAnotherAddressIsAWarning(t *testing.T) {
 		moved.Use()
 		d.Do(1, "doctor", "the new address")
 		d.Do(0, "init", "the new address")
+		d.AwaitDo(0, "status", "the new address")
+		d.Do(1, "drop", "another file")
 		d.Run().AwaitState("standby")
 		leader.Stop()
 		d.Write("a2")

@@ -64,7 +64,7 @@ func (d deployed) keys() string {
 const lookTimeout = 5 * time.Second
 
 // ChooseNames looks at the deployments in the database of db, which is f as it stands. It gives f the name, the slot and the publication of the
-// same deployment, or ones that no other has. If Postgres cannot be reached, it changes nothing: `walferry init` refuses a file that conflicts.
+// same deployment, or ones that no other has. If Postgres cannot be reached, it changes nothing, and says so.
 func (f *File) ChooseNames(ctx context.Context, db database.DB) []Line {
 	var catalog *existing.Catalog
 	err := look(ctx, db, func(ctx context.Context, conn *pgx.Conn) (err error) {
@@ -72,7 +72,8 @@ func (f *File) ChooseNames(ctx context.Context, db database.DB) []Line {
 		return err
 	})
 	if err != nil {
-		return nil
+		return []Line{{"note", "the database could not be inspected. If another walferry uses it, this file may take that one's events: " +
+			"write it again with --admin-dsn, or choose a name and a slot of its own"}}
 	}
 	all := f.findDeployed(ctx, db, catalog)
 	if len(all) == 0 {

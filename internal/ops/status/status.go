@@ -43,7 +43,7 @@ type Report struct {
 	Behind    *float64      `json:"seconds_behind,omitempty"`
 	Instances instance.List `json:"instances,omitempty"`
 	Unlisted  string        `json:"instances_unknown,omitempty"` // why some may be missing
-	Warnings  []string      `json:"warnings,omitempty"`          // about the instances
+	Warnings  []string      `json:"warnings,omitempty"`          // about the instances and their files
 
 	// Leftovers are the inactive slots of walferry's that the configuration does not have.
 	Leftovers []readers.Leftover `json:"leftover_slots,omitempty"`
@@ -96,6 +96,7 @@ func (v *View) report(ctx context.Context, local Local, version string) Report {
 	}
 	r.judge(ctx, v)
 	r.findLeftovers(ctx, v)
+	r.compareFile(ctx, v)
 	r.IgnoredTopics = v.DB.Database.Ignore.Topics
 	r.FormerlyIgnored = delivery.FormerlyIgnoredIn(v.DB, v.values).Report(ctx)
 	r.Audit = database.PeekAudit(ctx, v.DB)
@@ -106,6 +107,18 @@ func (v *View) report(ctx context.Context, local Local, version string) Report {
 		r.Errors = append(r.Errors, "no running walferry answers: "+local.err.Error())
 	}
 	return r
+}
+
+// compareFile warns if events move, but not as the command's file says. If nothing moves, the verdict has the reason.
+func (r *Report) compareFile(ctx context.Context, v *View) {
+	if v.storeErr != nil || r.SlotUnusable() || !r.Progress.Is(guard.Flowing) {
+		return
+	}
+	for _, d := range database.PeekDifferences(ctx, v.DB) {
+		if d.Warns || d.Foreign {
+			r.Warnings = append(r.Warnings, fmt.Sprintf("%s (hint: %s)", d.Reason, d.Next))
+		}
+	}
 }
 
 // judge adds what the source says of itself, and the verdict.
