@@ -86,7 +86,7 @@ func CheckUpkeep(ctx context.Context, db database.DB, conn *pgx.Conn) (found fin
 		if u.Partitioned {
 			owning, err := OwnershipSQL(ctx, conn, t.String())
 			if err == nil && owning != "" {
-				cure = []string{"only the owner may drop partitions. Run `walferry prune --admin-dsn` instead of keep, or:", owning}
+				cure = []string{"only the owner may drop partitions. Run `walferry prune --admin-dsn ADMIN_DSN` instead of keep, or:", owning}
 			}
 		}
 		found.Add(finding.Warning, "keep", fmt.Sprintf("role %s may not prune table %s", u.Role, t), "the table grows", cure...)

@@ -29,7 +29,7 @@ const version = 1
 // What a reader that is not registered is told.
 const (
 	WhyRegister   = "this walferry is not registered as a reader of its tables, so another one may delete rows before it has sent them"
-	HowToRegister = "run `walferry init --admin-dsn`, or the SQL of `walferry init --print`"
+	HowToRegister = "run `walferry init --admin-dsn ADMIN_DSN`, or the SQL of `walferry init --print`"
 )
 
 // Entry says that a reader reads a table, or the tables of a pattern.

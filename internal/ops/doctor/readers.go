@@ -56,7 +56,7 @@ func (p *postgres) checkReaders(ctx context.Context) {
 	if len(unlisted) > 0 {
 		p.Add(finding.Warning, name, "these other readers of the outbox tables are not registered: "+finding.Some(unlisted),
 			"`keep` and `walferry prune` cannot tell which rows they have sent, and so either delete rows too early or keep them all",
-			"upgrade them, and with the configuration of each, "+readers.HowToRegister)
+			"upgrade them, and for each run `walferry init --admin-dsn ADMIN_DSN --config ITS_FILE`")
 	}
 	if list.Has(readers.NameOf(&p.DB.Database)) {
 		return

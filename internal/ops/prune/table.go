@@ -296,7 +296,7 @@ func (t *pruned) missingRight(ctx context.Context) string {
 	bypass := "ALTER ROLE " + replication.QuoteIdentifier(role) + " BYPASSRLS"
 	switch {
 	case err != nil && t.background:
-		return "GRANT SELECT, DELETE ON " + t.name + " to walferry's role, or let `walferry init --admin-dsn` do that"
+		return "GRANT SELECT, DELETE ON " + t.name + " to walferry's role, or let `walferry init --admin-dsn ADMIN_DSN` do that"
 	case err != nil:
 		return "pass the table's owner with --admin-dsn. If it has no partitions, it is enough to GRANT SELECT, DELETE ON " + t.name + " to walferry's role"
 	case forced:
