@@ -84,7 +84,7 @@ var ofPolling = []mutant{
 	{
 		name:    "poll-change-loses-rows",
 		repeats: "another outbox.progress makes pending rows count as sent",
-		edits:   []edit{{poll + "change.go", "case lost:", "case lost && false:"}},
+		edits:   []edit{{poll + "change.go", "found.CountsAsSent = countsAsSent", "found.CountsAsSent = countsAsSent && false"}},
 		checker: checker{"./internal/impl/source/poll", "TestAnotherWayOfProgressMustFitTheRows"},
 		says:    "pending rows look sent",
 	},

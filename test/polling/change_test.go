@@ -30,7 +30,7 @@ func TestProgressAndLettersFollowARenamedTable(t *testing.T) {
 	each(t, []way{bySnapshot, byStatus}, func(t *testing.T, way way) {
 		w := withLetters(toFile(site.New(t)), way)
 		w.Exec(strings.Replace(insert(5), "'k'", "'free'", 1) + "CREATE SCHEMA s; ALTER TABLE outbox RENAME TO ob2; ALTER TABLE ob2 SET SCHEMA s")
-		w.Do(1, "init", "was renamed to s.ob2")
+		w.Do(1, "init", "is now called s.ob2")
 		w.configure("table: s.ob2, "+parking+way.keys).pruneTable("s.ob2", "2 3 5")
 		if way == bySnapshot {
 			w.Do(0, "init --no-backfill", "has no effect")

@@ -104,7 +104,7 @@ func TestChangedConditionIsChecked(t *testing.T) {
 			w.Do(code, command, "progress.where", "would be published", "init --accept-gap")
 		}
 	}
-	w.configure(plain+"table: other, progress: {by: delete}").Do(exitGap, "init", "has left the configuration")
+	w.configure(plain+"table: other, progress: {by: delete}").Do(exitGap, "init", "has nothing in common")
 	w.expect("")
 	w.configure(scheduled("timestamp", "")).Do(0, "init --accept-gap")
 	w.run()

@@ -77,13 +77,13 @@ func destinationRows() []Row {
 }
 
 func selectionRows() []Row {
-	leftTable := refused("walferry stops at a waiting row of a table that has left the file, so list the table until its backlog is published. " +
-		"A file that keeps none of the tables does not start while they exist, unless ignore.tables has them")
+	leftTable := step("walferry stops at a waiting row of that table, so list the table until its backlog is published")
+	otherTables := refused("a file that keeps none of the tables is taken for another service's while they exist, so list both at first. A renamed table is harmless")
 	leftPrefix := step("walferry stops at a message with a former prefix. List that until its backlog is published, or add it to ignore.prefixes")
 	skipsSource := step("the backlog of what it names is skipped")
 	return []Row{
 		{
-			Keys: []string{"outbox.table"}, ByFacts: true, Change: leftTable, Remove: leftTable,
+			Keys: []string{"outbox.table"}, ByFacts: true, Change: otherTables, Remove: leftTable,
 			Add: step("run `walferry init` before the reload. With the WAL, `walferry repair` then publishes the table's older rows"),
 		},
 		{

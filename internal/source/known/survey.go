@@ -20,7 +20,7 @@ type Tables struct {
 	Former []Former
 	// Undrained are the other entries that have left the configuration while the slot may still have rows of them.
 	Undrained []string
-	// Others describes the sources of the last configuration that still exist. It is empty if this configuration has or ignores any of them.
+	// Others describes the sources of the last configuration that still exist. It is empty if this configuration has or ignores any earlier source.
 	Others []string
 }
 
@@ -85,7 +85,7 @@ func (m *Memory) Survey(ctx context.Context, conn *pgx.Conn, systemID string) (T
 func (m *Memory) others(inCatalog []found) (others []string) {
 	mentioned := slices.Concat(m.cfg.Prefixes, m.cfg.IgnoredPrefixes)
 	sharesPrefix := slices.ContainsFunc(m.Prefixes, func(prefix string) bool { return hasPrefix(mentioned, prefix) })
-	sharesName := slices.ContainsFunc(m.Tables, func(t *table) bool { return t.Present && !m.cfg.Unlisted(t.name()) })
+	sharesName := slices.ContainsFunc(m.Tables, func(t *table) bool { return !m.cfg.Unlisted(t.name()) })
 	if sharesPrefix || sharesName {
 		return nil
 	}

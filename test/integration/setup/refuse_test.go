@@ -78,6 +78,7 @@ func TestRefusedAtTheStart(t *testing.T) {
 func TestSlotOfAnotherDatabase(t *testing.T) {
 	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
+	w.Cfg.Databases[0].Name = "other" // the first name has a slot, which it may not abandon
 	w.Cfg.Databases[0].Slot = w.Prefix + "_other"
 	root, err := pgx.Connect(t.Context(), w.Admin)
 	if err != nil {

@@ -39,7 +39,8 @@ func TestTheOutboxMovesWithABacklog(t *testing.T) {
 	world.Parallel(t)
 	withAndWithoutMemory(t, func(d *world.Desk) {
 		list(d, "", "table: public.outbox_v2")
-		d.Do(0, "init", "table public.outbox was an outbox")
+		d.Do(0, "init --adopt-slot", "table public.outbox was an outbox")
+		d.Do(1, "run --adopt-slot", "in table public.outbox")
 		eventIn(d, "outbox_v2", "payload", "3")
 		for range 2 {
 			d.Drain(1, "in table public.outbox, which an earlier configuration published", "public.outbox_v2", "ignore.tables")
@@ -89,7 +90,8 @@ func TestRecoverAfterTheOutboxHasMoved(t *testing.T) {
 	world.Parallel(t)
 	d := withBacklog(newSite(t, world.Newest(t)))
 	list(d, "", "table: public.outbox_v2")
-	d.Do(0, "init")
+	d.Do(0, "init --adopt-slot")
+	d.Do(1, "run --adopt-slot", "in table public.outbox")
 	d.LoseTheSlot()
 	eventIn(d, "outbox_v2", "payload", "3")
 	d.Do(1, "recover", "table public.outbox was an outbox", "may not have been published")

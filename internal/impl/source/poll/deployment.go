@@ -80,10 +80,10 @@ func (r *Record) usedLetters() string {
 // systemID identifies the cluster. Describe the tables first.
 func (d *Database) systemID() string { return d.Tables[0].SystemID }
 
-// keepsAny reports whether the configuration has a table that the last one has polled, or another table with its name.
+// keepsAny reports whether the configuration has a table that any earlier one has polled, or another table with its name.
 func (d *Database) keepsAny(places Places) bool {
 	for name, p := range places {
-		if p.Polled && slices.ContainsFunc(d.Tables, func(t Table) bool { return t.is(p) || t.Name() == name }) {
+		if slices.ContainsFunc(d.Tables, func(t Table) bool { return t.is(p) || t.Name() == name }) {
 			return true
 		}
 	}
