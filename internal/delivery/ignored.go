@@ -86,7 +86,8 @@ func storedRules(o database.Settings, values state.Values) map[string]storedRule
 		rules[state.IgnoreRules.Key(name).Of(base)] = rule
 	}
 	var earlier struct {
-		Until map[string]uint64 `json:"until"` // by pattern
+		Version int               `json:"version"`
+		Until   map[string]uint64 `json:"until"` // by pattern
 	}
 	_ = json.Unmarshal(state.IgnoredKey.In(values, base), &earlier) // only release 360d06b3 writes it
 	for pattern, until := range earlier.Until {
