@@ -126,7 +126,7 @@ func (d *Database) checkIgnored(ctx context.Context, former *delivery.FormerlyIg
 		d.Add(finding.Warning, name, found.Reason, "consumers may not have these events, and `walferry prune` keeps their rows", found.Hint)
 	}
 	if patterns := d.DB.Database.Ignore.Topics; len(patterns) > 0 {
-		d.OK(name, config.DescribeIgnored(patterns))
+		d.OK(name, "%s", config.DescribeIgnored(patterns))
 	}
 }
 
