@@ -70,7 +70,7 @@ func TestRepairNamesItsOwnFlagForAMissingRight(t *testing.T) {
 			s, _, asAdmin := newShopWithRole(t, site.WAL)
 			s.Exec(fault)
 			s.write(1)
-			s.Do(1, "run", "(hint: `walferry repair`")
+			s.Do(1, "run", "`walferry repair`")
 			s.Do(1, "repair --yes --backfill", "this command with `--admin-dsn")
 			if said := s.Do(0, "repair --yes --backfill"+asAdmin); strings.Contains(s.Said(), "a gap is accepted") {
 				t.Errorf("repair logs the bridge that it runs:\n%s", said)

@@ -86,7 +86,7 @@ func TestAPauseOutlastsARepair(t *testing.T) {
 			s.write(1)
 			fault(s)
 			s.write(1)
-			if said := s.takeStep("repair", "--yes", "--backfill"); !strings.Contains(said, "`walferry resume`") {
+			if said := s.takeStep("repair", "--yes", "--backfill"); !strings.Contains(said, "`walferry resume --config ") {
 				t.Errorf("repair does not name the pause:\n%s", said)
 			}
 			s.takeStep("resume")
