@@ -78,7 +78,7 @@ func TestRefusedAtTheStart(t *testing.T) {
 func TestSlotOfAnotherDatabase(t *testing.T) {
 	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
-	w.Cfg.Databases[0].Name = "other" // the first name has a slot, which it may not abandon
+	w.Exec("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = current_database()") // a name may not abandon its slot
 	w.Cfg.Databases[0].Slot = w.Prefix + "_other"
 	root, err := pgx.Connect(t.Context(), w.Admin)
 	if err != nil {
