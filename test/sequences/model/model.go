@@ -219,7 +219,9 @@ func (m *Model) newestDelivered(k key) int {
 // settled reports whether nobody waits for e: it is delivered, ignored, discarded or superseded.
 func (m *Model) settled(e *Event) bool {
 	unwanted := e.discarded || e.givenUp || m.ignores(e)
-	return e.delivered || unwanted || e.replaced || m.Compacted && m.newestDelivered(e.key()) > e.N
+	compactedAway := m.Compacted && m.newestDelivered(e.key()) > e.N
+	superseded := e.replaced || compactedAway
+	return e.delivered || unwanted || superseded
 }
 
 // before returns the first earlier event that could park e and is as wanted, or nil. One without a valid topic parks its key in all topics.
