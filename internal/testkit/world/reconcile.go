@@ -37,8 +37,8 @@ func (k Kafka) IndexNow(minute int) {
 
 func (pg Postgres) lsnOf(sql string) event.LSN {
 	pg.w.T.Helper()
-	var l event.LSN
-	if err := l.UnmarshalText([]byte(pg.w.Query(sql))); err != nil {
+	l, err := event.ParseLSN(pg.w.Query(sql))
+	if err != nil {
 		pg.w.T.Fatal(err)
 	}
 	return l
