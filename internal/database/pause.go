@@ -1,7 +1,6 @@
 package database
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -37,19 +36,4 @@ func (db DB) PeekHold(ctx context.Context) *source.Hold {
 		return nil
 	}
 	return &hold
-}
-
-// AwaitBridge is source.Source.Await for a command. If the bridge is paused before, or by the time that fails, the error says so.
-func AwaitBridge(ctx context.Context, db DB, conn *pgx.Conn, m source.Moment, w source.Wait) error {
-	paused := func() error {
-		p, _ := db.ReadPause(ctx) // the caller reports a store that it needs and cannot read
-		return p.Err()
-	}
-	if err := paused(); err != nil {
-		return err
-	}
-	if err := db.Source().Await(ctx, conn, m, w); err != nil {
-		return cmp.Or(paused(), err)
-	}
-	return nil
 }

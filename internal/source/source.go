@@ -96,6 +96,8 @@ type Wait struct {
 	Timeout  time.Duration
 	Say      func(string)            // if not nil, it is told when no bridge runs, or when the bridge is slow
 	Progress func(done, total int64) // if not nil, it gets KiB of confirmed WAL
+	// WhileFree, if not nil, is called repeatedly while no bridge holds the source. Its error ends the wait.
+	WhileFree func() error
 }
 
 // remindAfter is how long a command waits silently for a running bridge.

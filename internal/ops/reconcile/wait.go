@@ -5,7 +5,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
@@ -26,7 +26,7 @@ func (w *run) waitForSlot(ctx context.Context) error {
 	if w.o.Progress != nil {
 		wait.Progress = func(done, total int64) { w.o.Progress(StageWait, done, total) }
 	}
-	return database.AwaitBridge(ctx, w.o.DB, w.conn, source.Moment{Snapshot: w.snapshot.XIDs, LSN: w.lsn}, wait)
+	return halt.AwaitBridge(ctx, w.o.DB, w.conn, source.Moment{Snapshot: w.snapshot.XIDs, LSN: w.lsn}, wait)
 }
 
 // snapshots extracts the Postgres snapshots from past checkpoints. It keeps only those of this cluster and timeline, because a promotion

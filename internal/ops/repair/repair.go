@@ -12,9 +12,6 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/halt"
-	"github.com/walferry/walferry/internal/health/guard"
-	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/ops/survey"
@@ -52,10 +49,7 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 		o.Say("no outbox table is configured, so there is nothing to repair")
 		return &r.result, nil
 	}
-	err := checkNotHalted(ctx, o.DB)
-	if err != nil {
-		return nil, err
-	}
+	var err error
 	if _, readable := o.Broker.(broker.Readable); readable {
 		err = r.readBack(ctx)
 	} else {
@@ -77,23 +71,6 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 		r.result.Remaining = max(r.result.Remaining, report.UnsentRows)
 	}
 	return &r.result, nil
-}
-
-// checkNotHalted fails if the repair would wait in vain for a bridge that has halted before an event.
-func checkNotHalted(ctx context.Context, db database.DB) error {
-	notes, err := halt.Read(ctx, db)
-	if err != nil || db.Broker.Traits().OneWriter { // the repair reports the error. With one writer, it waits for no bridge
-		return nil
-	}
-	n := halt.Open(notes)
-	if n == nil || n.Unproven {
-		return nil
-	}
-	if hold := db.PeekHold(ctx); hold == nil || hold.Holder != "" { // a bridge that halts releases its source
-		return nil
-	}
-	verdict := guard.JudgeHalt(database.DeploymentOf(db), halt.Facts(db, n))
-	return bridge.Explain(db.Database.Name, hint.Errorf(verdict.Cure, "the repair needs the bridge, which has halted: %s", verdict.Reason))
 }
 
 type repair struct {

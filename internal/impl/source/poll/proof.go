@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -38,7 +39,7 @@ func (s Source) AwaitProof(ctx context.Context, conn *pgx.Conn, w source.Wait, a
 	from := s.of.Source()
 	now, _, err = from.Verify(ctx, conn)
 	if err == nil && all && from.Await(ctx, conn, now, source.Wait{}) != nil {
-		err = database.AwaitBridge(ctx, s.of, conn, now, w)
+		err = halt.AwaitBridge(ctx, s.of, conn, now, w)
 	}
 	if err == nil {
 		p, err = from.Proof(ctx)

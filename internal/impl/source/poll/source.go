@@ -54,6 +54,11 @@ func (s Source) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w so
 		if behind == nil {
 			return err
 		}
+		if !r.Held && w.WhileFree != nil {
+			if err := w.WhileFree(); err != nil {
+				return err
+			}
+		}
 		switch late := time.Now().After(deadline); {
 		case late && r.Held:
 			return hint.Errorf("if `walferry status` says that it lags, wait until it has caught up, or raise --timeout",

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
@@ -41,7 +42,7 @@ func (s Slot) AwaitProof(ctx context.Context, conn *pgx.Conn, w source.Wait, _ b
 	if now.Snapshot == "" {
 		return now, p, hint.Errorf("connect to the primary", "the server returned no transaction snapshot")
 	}
-	if err := database.AwaitBridge(ctx, s.db, conn, now, w); err != nil {
+	if err := halt.AwaitBridge(ctx, s.db, conn, now, w); err != nil {
 		return now, p, err
 	}
 	_, values, err := verifyComplete(ctx, s.db, conn) // somebody other than the bridge may have advanced the slot

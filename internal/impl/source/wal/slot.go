@@ -135,6 +135,11 @@ func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w sour
 		if err != nil || replication.Reached(slot.ConfirmedFlush, lsn) {
 			return err
 		}
+		if !slot.Active && w.WhileFree != nil {
+			if err := w.WhileFree(); err != nil {
+				return err
+			}
+		}
 		if first == 0 {
 			first = slot.ConfirmedFlush
 			if !slot.Active && w.Say != nil && s.staysFree(ctx, conn) {

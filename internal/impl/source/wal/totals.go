@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
@@ -53,7 +53,7 @@ func (s Slot) Counts(ctx context.Context, conn *pgx.Conn, w source.Wait, passed 
 	if passed {
 		now, _, err := s.Verify(ctx, conn)
 		if err == nil {
-			err = database.AwaitBridge(ctx, s.db, conn, now, w)
+			err = halt.AwaitBridge(ctx, s.db, conn, now, w)
 		}
 		if err != nil {
 			return audit.Counts{}, err
