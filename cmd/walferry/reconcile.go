@@ -44,7 +44,8 @@ func reconcileCommand() *cobra.Command {
 			"walferry must be running. This needs SELECT on the tables, and permission to read the topics. While the tables are read, VACUUM cannot " +
 			"remove rows that were deleted since.\n\n" +
 			"The exit code is 68 if tables and topics differ, or if rows are unknown or open dead letters. Repaired rows and records without a row " +
-			"do not count, and duplicates count only with exactly_once. The exit code is 1 if the comparison failed.",
+			"do not count, and duplicates count only with exactly_once. With the audit, a row that was updated after it was sent is only a warning. " +
+			"The exit code is 1 if the comparison failed.",
 		Example: "  walferry reconcile --report defects.ndjson\n" +
 			"  walferry reconcile --json --metrics /var/lib/node_exporter/walferry.prom\n" +
 			"  walferry reconcile --database shop",

@@ -17,11 +17,12 @@ const (
 	Duplicated                 // a second or later Kafka record for the same outbox row
 	Different                  // a Kafka record whose content differs from its outbox row
 	OutOfOrder                 // an event's first Kafka record comes after a later event with the same key
+	Updated                    // like Different, but the row was updated after it was sent. This is only a warning
 )
 
 // String returns the kind's name in reports.
 func (k Kind) String() string {
-	return [...]string{Missing: "missing", Duplicated: "duplicated", Different: "different", OutOfOrder: "out_of_order"}[k]
+	return [...]string{Missing: "missing", Duplicated: "duplicated", Different: "different", OutOfOrder: "out_of_order", Updated: "updated"}[k]
 }
 
 // comparison compares outbox rows with Kafka records. The caller adds all rows and records, in any order, and then calls finish to find
@@ -158,6 +159,9 @@ func (c *comparison) defect(f *defect, r *row) error {
 		for _, name := range c.partNames(f.parts) {
 			c.differing[name]++
 		}
+	}
+	if f.kind == Updated { // otherwise a repair would make the audit forget the change
+		c.doubtUnless(r.state, int(r.source), r.minute)
 	}
 	*c.topics[f.topic].counts.of(f.kind)++
 	f.relation, f.tuple = r.relation, r.tuple

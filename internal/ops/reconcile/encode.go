@@ -27,7 +27,10 @@ type row struct {
 	counted   bool           // another table may have its id
 	inDoubt   bool           // it is published unless its record is found
 	minute    audit.Minute   // its age, during a repair with the audit on
-	parts     parts          // follows the fields in an entry
+	// changed says that the row was delivered, and that the audit has found updated rows in its period.
+	changed bool
+	payload [partBytes]byte // if changed: the part that a record has whose value is the bare payload
+	parts   parts           // follows the fields in an entry
 }
 
 // record is the fixed-size summary of a Kafka record that is compared with outbox rows.
@@ -82,7 +85,7 @@ type defect struct {
 
 // The sizes, in bytes, of the fixed-width encodings that are sorted on disk.
 const (
-	entryWidth   = 16 + 1 + 4 + 8 + 4 + 8 + 8 + positionWidth + 5
+	entryWidth   = 16 + 1 + 4 + 8 + 4 + 8 + 8 + positionWidth + 6
 	suspectWidth = 4 + 4 + 8 + 1 + 8 + locationWidth + 8 + 8 + 2 + positionWidth + 5 + 4 + 1
 	defectWidth  = locationWidth + 1 + 4 + 4 + 8 + 4 + 8 + 8
 
@@ -101,7 +104,7 @@ const (
 func (r *row) fields() []any {
 	return []any{
 		r.id[:], rowSide, &r.relation, &r.tuple, &r.topic, &r.content, &r.key, &r.xid, &r.partition, &r.rank, &r.source, (*uint8)(&r.state), &r.counted,
-		(*int32)(&r.minute), &r.inDoubt,
+		(*int32)(&r.minute), &r.inDoubt, &r.changed, r.payload[:],
 	}
 }
 

@@ -28,6 +28,7 @@ func WriteMetrics(path string, results []*Result, success map[string]float64) er
 	gauge("missing", "Rows without a record that were not repaired", func(r *Result) int64 { return r.Total.Missing - r.Total.Repaired })
 	gauge("duplicated", "Duplicate records", func(r *Result) int64 { return r.Total.Duplicated })
 	gauge("different", "Records that differ from their row", func(r *Result) int64 { return r.Total.Different })
+	gauge("updated", "Rows that were updated after they were sent", func(r *Result) int64 { return r.Total.Updated })
 	gauge("out_of_order", "Events in the wrong order within their key", func(r *Result) int64 { return r.Total.OutOfOrder })
 	gauge("unknown", "Rows without a record, which may have expired", func(r *Result) int64 { return r.Total.Unknown })
 	gauge("undelivered", "Rows that are open dead letters, are parked, or cannot be published", func(r *Result) int64 { return r.Total.Undelivered() })

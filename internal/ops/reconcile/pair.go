@@ -40,6 +40,8 @@ type group struct {
 	copy      suspect
 	early     suspect  // the first record, if a command has sent it
 	strangers []record // records with the id of a row and other content, which may be those of another table
+	originals []record // records that may have the content of the row before an update; see mayBeOriginal
+	unchanged bool     // the bridge has sent the present content of the row
 }
 
 // twin is an outbox row being matched with Kafka records. There is normally one per topic and event id, but ids may be reused.
@@ -72,6 +74,9 @@ func (e *group) record(k *record) error {
 	}
 	t, same := e.match(k)
 	if same {
+		if !k.replayed && !k.repaired {
+			e.unchanged = true
+		}
 		if err := e.noteHeaders(&t.row, k); err != nil {
 			return err
 		}
@@ -82,6 +87,9 @@ func (e *group) record(k *record) error {
 			e.strangers = append(e.strangers, *k)
 		}
 		return nil
+	case !same && e.mayBeOriginal(k):
+		e.differing++
+		e.originals = append(e.originals, *k)
 	case !same:
 		e.differing++
 		if err := e.report(Different, t, k); err != nil {
@@ -166,10 +174,10 @@ func (e *group) noteFirstCopy(t *twin, k *record) {
 
 func (e *group) report(kind Kind, t *twin, k *record) error {
 	f := defect{kind: kind, topic: k.topic, partition: k.partition, offset: k.offset, otherOffset: -1}
-	if kind == Different {
+	if kind == Different || kind == Updated {
 		f.parts, _ = differences(&t.row, k)
 	}
-	if e.hasFirst {
+	if e.hasFirst && e.first != *k {
 		f.otherPartition, f.otherOffset = e.first.partition, e.first.offset
 	}
 	return e.defect(&f, &t.row)
@@ -179,6 +187,9 @@ func (e *group) report(kind Kind, t *twin, k *record) error {
 // check. Each record that matches no row accounts for one unmatched row, which then counts as different instead of missing. The order
 // cannot be checked if rows share an id, or if the event was redelivered to another partition after partitions were added.
 func (e *group) end() error {
+	if err := e.reportOriginals(); err != nil {
+		return err
+	}
 	if e.early.command && len(e.rows) == 1 {
 		if err := e.add(e.suspects, suspectWidth, e.early.fields()); err != nil {
 			return err
@@ -204,7 +215,11 @@ func (e *group) end() error {
 			if e.topics[t.topic].counts.Pruned--; t.state.Owed() {
 				e.owed(&t.row, false)
 			}
-			if err := e.report(Different, t, &e.strangers[0]); err != nil {
+			kind := Different
+			if updateExplains(&t.row, &e.strangers[0]) {
+				kind = Updated
+			}
+			if err := e.report(kind, t, &e.strangers[0]); err != nil {
 				return err
 			}
 			e.strangers = e.strangers[1:]

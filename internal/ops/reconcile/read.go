@@ -118,6 +118,9 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Me
 	if r.state, r.inDoubt, err = w.state(t); err != nil {
 		return nil, err
 	}
+	if err := w.noteChange(r, t); err != nil {
+		return nil, err
+	}
 	r.minute = w.see(t, r.state)
 	if !r.state.Withheld() && w.comparison.topics[number].compacted {
 		if r.inDoubt { // only the last record of its key tells whether it may be published

@@ -22,6 +22,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/survey"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
@@ -84,7 +85,8 @@ type run struct {
 	topicNumbers map[string]uint32 // indexes of topics in comparison.topics
 	refused      error             // why there is no repair
 	history      []snapshot
-	outside      Counts // counts the rows that can never be published or are ignored, and so belong to no topic
+	changes      *audit.Verdicts // tells which periods have updated rows; nil without an audit
+	outside      Counts          // counts the rows that can never be published or are ignored, and so belong to no topic
 	hints        []string
 }
 
@@ -137,7 +139,7 @@ func (w *run) run(ctx context.Context) (err error) {
 	w.router, w.namer, w.sharesIDs = route.New(cfg), delivery.NewNamer(w.o.DB), w.o.SharesIDs()
 	w.comparison = newComparison(w.o.Dir, w.o.Memory, namedHeaders(columns, w.o.Database.Sources())...)
 	defer func() { err = errors.Join(err, w.close(ctx)) }()
-	return ops.Steps(ctx, w.findLostTopics, w.open, w.waitForSlot, w.openBook, w.awaitUpdatesFirst, w.compareTotals,
+	return ops.Steps(ctx, w.findLostTopics, w.open, w.waitForSlot, w.openBook, w.awaitUpdatesFirst, w.compareTotals, w.findChanges,
 		w.readTables, w.readTopics, w.compare, w.awaitUpdatesLate, w.reportDefects, w.recordResult)
 }
 

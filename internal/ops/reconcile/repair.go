@@ -20,7 +20,7 @@ func (w *run) approve() error {
 	found := w.comparison.total()
 	switch {
 	case w.o.Approve != nil:
-		return w.o.Approve(survey.Plan{Rows: found.Missing + w.divertible, Repeats: w.comparison.mayRepeat, Differing: found.Different, Gone: w.totals.Gone()})
+		return w.o.Approve(survey.Plan{Rows: found.Missing + w.divertible, Repeats: w.comparison.mayRepeat, Differing: found.Different + found.Updated, Gone: w.totals.Gone()})
 	case !w.o.Repair || found.Missing <= w.o.MaxRepair:
 		return nil
 	}

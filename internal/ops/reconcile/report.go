@@ -34,7 +34,7 @@ type line struct {
 func (w *run) reportDefects(ctx context.Context) (err error) {
 	found := w.comparison.total()
 	w.refused = w.approve()
-	if !w.readsAgain() || found.defects(true)+w.divertible == 0 {
+	if !w.readsAgain() || found.defects(true)+found.Updated+w.divertible == 0 {
 		return nil
 	}
 	defects, err := w.comparison.defectIndex()

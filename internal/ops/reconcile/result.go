@@ -93,11 +93,12 @@ type Counts struct {
 	Repaired int64 `json:"repaired"` // missing rows that --repair published
 
 	BeforeHeader int64 `json:"before_header"` // records that only lack a header which was added later
+	Updated      int64 `json:"updated"`       // rows that were updated after they were sent; their records do not count as different
 }
 
 // of returns a pointer to the counter for the given kind of mismatch.
 func (c *Counts) of(kind Kind) *int64 {
-	return [...]*int64{Missing: &c.Missing, Duplicated: &c.Duplicated, Different: &c.Different, OutOfOrder: &c.OutOfOrder}[kind]
+	return [...]*int64{Missing: &c.Missing, Duplicated: &c.Duplicated, Different: &c.Different, OutOfOrder: &c.OutOfOrder, Updated: &c.Updated}[kind]
 }
 
 // without counts a row that has no record, and is not missing.
@@ -178,6 +179,7 @@ func (w *run) advice(c *Counts) (hints []string) {
 		say(1, "%d {record differs from its row|records differ from their rows} in: %s", w.comparison.differing[part], part)
 	}
 	say(c.Different, "a record differs if its row was updated, if another event has the same id, or if the configuration was changed since: --report lists them")
+	say(c.Updated, "warning: %d {row was|rows were} updated after {it was|they were} sent, so consumers have the former content: --report lists {it|them}", c.Updated)
 	say(c.OutOfOrder, "events of one key are out of order, as after a record that the brokers rejected. Consumers have read them in that order, and a repair does not change it")
 	if !w.o.ExactlyOnce {
 		say(c.Duplicated, "delivery at_least_once allows duplicates: consumers must skip an id that they have handled")

@@ -1,0 +1,84 @@
+package reconcile
+
+import (
+	"context"
+
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/ops/survey"
+	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/route"
+)
+
+// This file tells a row that was updated after it was sent from other differences between a row and its record. Postgres does not say which rows
+// were updated. The audit knows their periods, and the records rule out other causes.
+
+// findChanges asks the audit which periods have updated rows. If the totals cannot be compared, the stored result counts.
+func (w *run) findChanges(ctx context.Context) error {
+	db := w.o.DB
+	if w.o.Repair || !db.Database.Audit { // a repair has compared them already
+		w.changes = w.totals.Verdicts
+		return nil
+	}
+	totals, err := survey.Compare(ctx, db, w.conn, w.wait(), audit.Always())
+	if err != nil {
+		totals = survey.Stored(db, w.values)
+	}
+	w.changes = totals.Verdicts
+	return context.Cause(ctx)
+}
+
+// noteChange sets the fields changed and payload of r, which summarizes t.
+func (w *run) noteChange(r *row, t *table.Row) error {
+	period := w.changes.Of(t)
+	if !w.changes.MayBeChanged(t) || period.Holds() {
+		return nil
+	}
+	facts, err := w.book.Facts(t, period)
+	r.changed = r.state == delivery.Delivered || delivery.Decide(facts) == delivery.Done
+	copy(r.payload[:], w.parts(&route.Message{Value: t.Event.Payload}).at(valuePart))
+	return err
+}
+
+// updateExplains reports whether an update of a row explains how a record differs from it. If the record has the present payload, another
+// value or other headers come from a change of the format.
+func updateExplains(r *row, k *record) bool {
+	if !r.changed {
+		return false
+	}
+	differing, _ := differences(r, k)
+	value := k.parts.at(valuePart)
+	otherPayload := value != r.parts.at(valuePart) && value != parts(r.payload[:])
+	onlyColumns := differing&(1<<valuePart|1<<otherHeadersPart) == 0
+	return otherPayload || onlyColumns
+}
+
+// mayBeOriginal reports whether a record that differs from its row may have been sent before an update. The bridge sends a row with only one
+// content, but a command may have sent it again between two updates.
+func (e *group) mayBeOriginal(k *record) bool {
+	if len(e.rows) != 1 || len(e.originals) == maxTwins || !updateExplains(&e.rows[0].row, k) {
+		return false
+	}
+	byCommand := k.replayed || k.repaired
+	return len(e.originals) == 0 || byCommand || k.content == e.originals[0].content
+}
+
+// reportOriginals reports the records that mayBeOriginal has accepted, once all records of the event are known.
+func (e *group) reportOriginals() error {
+	for i := range e.originals {
+		k := &e.originals[i]
+		kind := Duplicated
+		switch {
+		case e.unchanged:
+			kind = Different
+		case i == 0:
+			kind = Updated
+		case k.replayed:
+			continue
+		}
+		if err := e.report(kind, &e.rows[0], k); err != nil {
+			return err
+		}
+	}
+	return nil
+}
