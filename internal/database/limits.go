@@ -1,6 +1,7 @@
 package database
 
 import (
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
@@ -55,6 +56,11 @@ func (o Settings) Limits() Limits {
 // MaxLetter returns the size of the largest event that becomes a dead letter without a person's decision. It is not divided among the databases,
 // because adding a database must not change what on_poison does.
 func MaxLetter(o Settings) int { return max(int(o.Kafka.MaxBuffered), o.Limits().Buffered) }
+
+// LargeRows returns what is read of a row that no dead letter can hold. A value keeps as much as a record can have, and a bytea is sent in hex.
+func LargeRows(o Settings) table.Large {
+	return table.Large{Row: MaxLetter(o), Value: 2*int(o.Kafka.MaxRecord) + len(`\x`)}
+}
 
 // CheckpointFetch returns how many bytes of the checkpoint topic the database fetches at a time. All databases read it when the process starts, and
 // its small records take several times their size in memory.

@@ -18,7 +18,7 @@ import (
 // Queries returns a query for all rows of each outbox table. Call Resolve first.
 func (o Settings) Queries() (queries []table.Query) {
 	for i, t := range o.Database.Outbox {
-		queries = append(queries, table.Query{Table: o.Table(t), Source: i, OrderColumn: t.OrderColumn})
+		queries = append(queries, table.Query{Table: o.Table(t), Source: i, OrderColumn: t.OrderColumn, Large: LargeRows(o)})
 	}
 	return queries
 }

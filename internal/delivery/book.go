@@ -119,6 +119,9 @@ func (b *Book) add(opener *Opener, l *state.Letter) error {
 			b.shapes[where] = append(b.shapes[where], shape)
 		}
 		names = append(names, byContent(where, id, shape, content))
+		if opener.mayBeLarge(l) {
+			names = append(names, byLargeRow(where, id))
+		}
 		if l.Outcome == state.Open {
 			names = append(names, byID(where, id))
 		}
@@ -138,6 +141,9 @@ func (b *Book) add(opener *Opener, l *state.Letter) error {
 func byPosition(at event.Position) Digest { return digest(at.AppendText(nil)) }
 
 func byID(table, id string) Digest { return digest([]byte(table), []byte(id)) }
+
+// byLargeRow takes the place of byContent for a row that was not read whole.
+func byLargeRow(table, id string) Digest { return digest([]byte(table), []byte(id), nil) }
 
 func byContent(table, id string, shape []byte, content Digest) Digest {
 	return digest([]byte(table), []byte(id), shape, content[:])
@@ -252,6 +258,9 @@ func (b *Book) byLetters(table string, ev *decode.Event, streamed State, marked 
 	}
 	for _, shape := range b.shapes[table] {
 		name := byContent(table, state.Hash(ev.ID), shape, contentOf(shape, ev))
+		if ev.Omitted > 0 {
+			name = byLargeRow(table, state.Hash(ev.ID))
+		}
 		for entry, err := range b.letters.Find(name[:]) {
 			if err != nil {
 				return Unknown, err

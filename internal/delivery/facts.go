@@ -13,11 +13,11 @@ type Sketch struct {
 	Class    byte   // see table.Row.Class
 	ID       []byte // needed if there are open dead letters, or if Book.NeedsPayload
 	Payload  []byte // needed if Book.NeedsPayload
-	TooLarge bool   // Payload was not read
+	TooLarge bool   // Payload was not read whole
 }
 
 func sketchOf(row *table.Row) Sketch {
-	return Sketch{Table: row.Table(), Relation: row.TableOID, XID: row.XID, Class: row.Class, ID: row.Event.ID, Payload: row.Event.Payload}
+	return Sketch{Table: row.Table(), Relation: row.TableOID, XID: row.XID, Class: row.Class, ID: row.Event.ID, Payload: row.Event.Payload, TooLarge: row.Abridged}
 }
 
 // NeedsPayload reports whether only the content of a table's rows tells which of them are left out.

@@ -8,15 +8,17 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/route"
 )
 
 // KeptRow is the row of a dead letter that does not hold its event. The row is the only copy of the event.
 type KeptRow struct {
 	snapshot *table.Snapshot
 	query    table.Query
-	maxBytes int
+	maxBytes int // 0 if a row of any size can be published, as a claim check
 }
 
 // NoRowError says why no row can be read for such a dead letter.
@@ -35,6 +37,9 @@ func OpenKeptRow(ctx context.Context, o database.DB, where, id string) (*KeptRow
 	if err := k.find(ctx, o.Queries(), where, id); err != nil {
 		k.Close(ctx)
 		return nil, unlessForbidden(err)
+	}
+	if o.Database.Outbox[k.query.Source].OnPoisonKind[string(route.TooLarge)] == config.ClaimCheck {
+		k.maxBytes = 0
 	}
 	return k, nil
 }
@@ -61,7 +66,7 @@ func (k *KeptRow) find(ctx context.Context, queries []table.Query, where, id str
 	return nil
 }
 
-// Read calls visit with the row. The error is a *NoRowError if the row is larger than a dead letter may be, or cannot be read.
+// Read calls visit with the row, which may be abridged. The error is a *NoRowError if the row is too large, or cannot be read.
 func (k *KeptRow) Read(ctx context.Context, visit func(*table.Row)) error {
 	query := k.query
 	query.MaxBytes = k.maxBytes

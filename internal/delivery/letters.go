@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source/known"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -24,12 +25,13 @@ type Opener struct {
 	sources []*config.Routing
 	parks   bool
 	memory  *known.Memory
+	large   table.Large
 }
 
 // NewOpener returns the Opener for the dead letters of a database.
 func NewOpener(o database.DB) *Opener {
 	// A message with the former prefix was an event when it became a dead letter.
-	return &Opener{decode.NewDecoder(o.Decoding(true)), route.New(o.RouteConfig()), o.Database.Sources(), o.Database.ParksKeys(), o.Memory()}
+	return &Opener{decode.NewDecoder(o.Decoding(true)), route.New(o.RouteConfig()), o.Database.Sources(), o.Database.ParksKeys(), o.Memory(), database.LargeRows(o.Settings)}
 }
 
 // Where returns l.Where, or the present name of a table that was renamed since.
@@ -49,6 +51,15 @@ func (o *Opener) table(l *state.Letter) (name string, replaced bool) {
 		return l.Where, false
 	}
 	return o.memory.Now(binary.BigEndian.Uint32(l.WAL[1:]), l.Where)
+}
+
+// mayBeLarge reports whether l may be the letter of a row that is too large to be read whole. The summary of a purged letter does not tell the
+// size, so such a letter counts only if it does not make the row look delivered.
+func (o *Opener) mayBeLarge(l *state.Letter) bool {
+	if l.IsPurged() {
+		return len(l.Summary()) == 0 || l.Outcome == state.Discarded
+	}
+	return len(l.WAL) > o.large.Value
 }
 
 var errNoEvent = errors.New("the dead letter does not have its event")

@@ -141,6 +141,9 @@ func (m *Omission) has(row Sketch, systemID string) bool {
 	if m == nil {
 		return false
 	}
+	if row.TooLarge && m.hasID(row, systemID) {
+		return true
+	}
 	of, name := row.Table, nameOf(row)
 	return slices.ContainsFunc(m.Tables, func(t *omitted) bool {
 		same := t.OID == row.Relation && m.SystemID == systemID

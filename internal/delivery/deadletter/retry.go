@@ -259,9 +259,10 @@ var errInPart = errors.New("only some events of a dead letter can be published")
 // publish publishes the events of l, and returns its state. If the letter stays open, r.reason says why.
 func (r *retry) publish(ctx context.Context, l *state.Letter) (all delivery.State, err error) {
 	orphan := r.opener.Orphaned(l)
+	var cut omitted
 	if l.IsPurged() {
 		orphan = true // its key was not known, so the rows of later events may have been deleted
-		if l, r.reason, err = r.withRow(ctx, l); err != nil || r.reason != "" {
+		if l, cut, r.reason, err = r.withRow(ctx, l); err != nil || r.reason != "" {
 			return delivery.NeverSent, err
 		}
 	}
@@ -275,6 +276,10 @@ func (r *retry) publish(ctx context.Context, l *state.Letter) (all delivery.Stat
 	}
 	r.sent = l.Position
 	for ev, broken := range r.opener.Events(l) {
+		if ev != nil {
+			ev.Omitted += cut.all
+			ev.PayloadOmitted += cut.payload
+		}
 		s := delivery.NeverSent
 		if broken != nil {
 			r.reason = publish.Why(broken)

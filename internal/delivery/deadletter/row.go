@@ -10,18 +10,24 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
+// omitted is how many bytes of a large row were not read, as in decode.Event.
+type omitted struct{ all, payload int }
+
 // withRow returns a copy of a dead letter that does not hold its event, with the values that its row has now. reason says why that is not possible.
-func (r *retry) withRow(ctx context.Context, l *state.Letter) (_ *state.Letter, reason string, _ error) {
+func (r *retry) withRow(ctx context.Context, l *state.Letter) (_ *state.Letter, cut omitted, reason string, _ error) {
 	whole := *l
 	whole.Columns = nil
 	whole.Types = nil
 	kept, err := delivery.OpenKeptRow(ctx, r.o, r.opener.Where(l), l.ID)
 	if err == nil {
 		defer kept.Close(ctx)
-		err = kept.Read(ctx, func(row *table.Row) { publish.SaveRow(&whole, row) })
+		err = kept.Read(ctx, func(row *table.Row) {
+			publish.SaveRow(&whole, row)
+			cut = omitted{all: row.Event.Omitted, payload: row.Event.PayloadOmitted}
+		})
 	}
 	if e, ok := errors.AsType[*delivery.NoRowError](err); ok {
-		return nil, "the dead letter has no payload, and " + e.Reason, nil
+		return nil, cut, "the dead letter has no payload, and " + e.Reason, nil
 	}
-	return &whole, "", err
+	return &whole, cut, "", err
 }

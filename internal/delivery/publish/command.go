@@ -14,8 +14,11 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -142,6 +145,10 @@ func (c *Command) Row(ctx context.Context, row *table.Row, broken *table.RowErro
 	}
 	s, err := c.unlessWithheld(ctx, &it)
 	c.Unordered = c.Unordered || s == delivery.Delivered && it.Known == delivery.Unknown
+	if match.Of[*UnsavedError](err) {
+		return s, hint.Errorf("make the row smaller, delete it, or raise sink.max_buffered. Then run the command again",
+			"%v. It is too large for a dead letter, and cannot be kept for one without a payload", row.Refuse("", Why(err)))
+	}
 	if e, ok := errors.AsType[*route.PoisonError](err); ok && c.LeftOut == nil {
 		err = row.Poisoned(e) // the row has no position to name it by
 	}
@@ -156,8 +163,18 @@ func (c *Command) unlessWithheld(ctx context.Context, it *Item) (delivery.State,
 	return c.Publish(ctx, it)
 }
 
+// save implements Rules.Save. If the row is too large, the letter has no payload, and keeps the row from being pruned instead.
 func (c *Command) save(l *state.Letter) bool {
-	SaveRow(l, c.out.row)
+	row := c.out.row
+	SaveRow(l, row)
+	if row.Abridged || len(l.WAL) > database.MaxLetter(c.db.Settings) {
+		l.DropEvent()
+		hasWholeID := l.ID != "" && l.IDHash == ""
+		pollingDeletes := c.db.Database.Outbox[row.Event.Source].Progress.By == config.ByDelete
+		if !hasWholeID || pollingDeletes {
+			return false
+		}
+	}
 	l.Position = c.next
 	c.next.Index++
 	return true

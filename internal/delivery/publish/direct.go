@@ -58,6 +58,10 @@ func (d *direct) SendLetter(ctx context.Context, l *state.Letter, at time.Time) 
 	if d.letters == nil {
 		d.letters = d.Letters.Writer()
 	}
+	if l.IsPurged() {
+		d.Log.Warn().Stringer("position", l.Position).Str("from", l.Where).
+			Msg("a row is larger than sink.max_buffered, so its dead letter has no payload: do not delete the row")
+	}
 	return d.track(ctx, l.Position, func(done func(error)) error { return d.letters.Add(ctx, d.sink, l, at, done) })
 }
 

@@ -69,7 +69,7 @@ func (s *search) newestCovered(ctx context.Context) (w coveredRow, err error) {
 			return w, err
 		}
 		if xid > newest {
-			newest, of = xid, table.Query{Table: q.Table, Source: q.Source, Of: &table.Transaction{XID: uint32(xid)}}
+			newest, of = xid, table.Query{Table: q.Table, Source: q.Source, Large: q.Large, Of: &table.Transaction{XID: uint32(xid)}}
 		}
 	}
 	if newest == 0 {

@@ -84,6 +84,8 @@ func (s *Snapshot) prepare(ctx context.Context, q *Query, number int) (err error
 
 // run runs sql, visits each resulting row, and returns the number of rows.
 func (r *reading) run(ctx context.Context, sql string) (n int, err error) {
+	r.abridger.Large = r.queries[0].Large
+	defer func() { r.abridger.Large = Large{} }()
 	results := r.conn.PgConn().Exec(ctx, sql)
 	for results.NextResult() {
 		for rows := results.ResultReader(); rows.NextRow(); {
@@ -91,7 +93,7 @@ func (r *reading) run(ctx context.Context, sql string) (n int, err error) {
 				continue // after an error, discard the remaining rows, which the server has already sent
 			}
 			var broken *RowError
-			if broken, err = r.load(rows.Values()); err == nil {
+			if broken, err = r.load(CutOf(rows.Values(), len(rows.FieldDescriptions()))); err == nil {
 				err = r.show(broken)
 			}
 		}
@@ -99,14 +101,18 @@ func (r *reading) run(ctx context.Context, sql string) (n int, err error) {
 	return n, cmp.Or(err, results.Close())
 }
 
-// load makes a result row the latest row.
-func (r *reading) load(values [][]byte) (*RowError, error) {
+// load makes a result row the latest row. cut is nil if its values are whole.
+func (r *reading) load(values [][]byte, cut *Cut) (*RowError, error) {
 	i, err := strconv.Atoi(string(values[number]))
 	if err != nil {
 		return nil, fmt.Errorf("a row without the number of its table: %w", err)
 	}
 	r.last = &r.queries[i]
-	return r.last.read(values)
+	broken, err := r.last.read(values)
+	if err == nil && cut != nil {
+		r.last.row.noteOmitted(cut.Omitted[firstColumn:])
+	}
+	return broken, err
 }
 
 func (r *reading) show(broken *RowError) error {
@@ -142,7 +148,7 @@ func (r *reading) readEach(ctx context.Context, after int) error {
 
 // readOne reads the row that values give the place of.
 func (r *reading) readOne(ctx context.Context, values [][]byte) error {
-	if _, err := r.load(values); err != nil {
+	if _, err := r.load(values, nil); err != nil {
 		return err
 	}
 	q := *r.last

@@ -26,6 +26,7 @@ type Query struct {
 	Where       string // an SQL condition on the rows that Snapshot.CheckWhere has accepted; "" selects all
 	MaxBytes    int    // if not 0, selects only rows whose configured columns have at most so many bytes as text
 	Class       string // an SQL expression for Row.Class; "" if there is none
+	Large       Large  // limits what is read of a row. Of several queries that are read together, the first decides
 	// Of, if not nil, restricts the query to the rows written by this transaction.
 	Of *Transaction
 	// Broken is called for each row that cannot become an event, instead of Read's visit callback. If Broken is nil, Read returns the *RowError.
@@ -57,6 +58,7 @@ type Row struct {
 	Tuple    uint64       // CTID as one number
 	Class    byte         // the first character of the value of Query.Class
 	Unsent   bool         // Postgres cannot send the row, so Event has no values
+	Abridged bool         // Event has only the beginning of its long values: see Query.Large
 }
 
 // RowError reports an outbox row that cannot become an event. Its message contains names, the row's location and its id, but no other value.

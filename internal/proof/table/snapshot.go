@@ -18,7 +18,8 @@ type Snapshot struct {
 	LSN         event.LSN // pg_current_wal_insert_lsn(), read after taking the snapshot; all visible transactions committed before this LSN
 	CommitTimes bool      // track_commit_timestamp is on
 
-	conn *pgx.Conn
+	conn     *pgx.Conn
+	abridger *Abridger // of conn
 }
 
 // settings are the Postgres session settings for reading outbox tables. replication.ConnectToRead adds those that pin the text format of values.
@@ -30,25 +31,27 @@ var settings = map[string]string{
 
 // Open connects to Postgres and begins a read-only transaction. exported names a snapshot exported by another session; "" takes a new snapshot.
 func Open(ctx context.Context, cfg *pgx.ConnConfig, exported string) (*Snapshot, error) {
-	conn, err := replication.ConnectToRead(ctx, cfg, settings)
+	abridger := &Abridger{}
+	conn, err := replication.ConnectToRead(ctx, abridger.Configure(cfg), settings)
 	if err != nil {
 		return nil, err
 	}
-	return begin(ctx, conn, exported, "")
+	return begin(ctx, conn, abridger, exported, "")
 }
 
 // OpenPooled is Open for a connection that may pass a pooler in transaction mode.
 func OpenPooled(ctx context.Context, cfg *pgx.ConnConfig, exported string) (*Snapshot, error) {
-	conn, err := replication.ConnectPooled(ctx, cfg)
+	abridger := &Abridger{}
+	conn, err := replication.ConnectPooled(ctx, abridger.Configure(cfg))
 	if err != nil {
 		return nil, err
 	}
-	return begin(ctx, conn, exported, "; "+replication.LocalSettings(settings)+" set local lock_timeout = '10s'")
+	return begin(ctx, conn, abridger, exported, "; "+replication.LocalSettings(settings)+" set local lock_timeout = '10s'")
 }
 
 // begin makes a Snapshot of conn. set is SQL that follows the beginning of its transaction.
-func begin(ctx context.Context, conn *pgx.Conn, exported, set string) (*Snapshot, error) {
-	s := &Snapshot{conn: conn}
+func begin(ctx context.Context, conn *pgx.Conn, abridger *Abridger, exported, set string) (*Snapshot, error) {
+	s := &Snapshot{conn: conn, abridger: abridger}
 	if err := s.begin(ctx, exported, set); err != nil {
 		s.Close(ctx)
 		return nil, err

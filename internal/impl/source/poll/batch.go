@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // The first columns of each result. Together they identify one version of a row: no rewrite of a table keeps its file, and without one, no later
@@ -73,19 +74,19 @@ func parseRowID(head [][]byte) rowID {
 }
 
 // name returns the name of the row's event. seed stands for the table, and c is nil unless the values are abridged.
-func (r rowID) name(values [][]byte, c *cut, seed uint64) uint64 {
+func (r rowID) name(values [][]byte, c *table.Cut, seed uint64) uint64 {
 	var sum uint32
 	for _, value := range values {
 		sum = crc32.Update(sum, castagnoli, value)
 	}
 	if c != nil {
-		sum = c.sum
+		sum = c.Sum
 	}
 	return mix(mix(mix(seed, uint64(r.xmin)<<32|uint64(r.file)), uint64(r.place)), uint64(sum))
 }
 
 // add copies the values of a row.
-func (b *batch) add(id rowID, name uint64, values [][]byte, c *cut) {
+func (b *batch) add(id rowID, name uint64, values [][]byte, c *table.Cut) {
 	v := b.values
 	for _, value := range values {
 		v.data = append(v.data, value...)
@@ -99,7 +100,7 @@ func (b *batch) add(id rowID, name uint64, values [][]byte, c *cut) {
 		if v.omitted == nil {
 			v.omitted = map[int][]int{}
 		}
-		v.omitted[len(b.rows)] = c.omitted[len(c.omitted)-len(values):]
+		v.omitted[len(b.rows)] = c.Omitted[len(c.Omitted)-len(values):]
 	}
 	b.rows, b.names = append(b.rows, id), append(b.names, name)
 }

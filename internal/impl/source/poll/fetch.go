@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -47,8 +48,8 @@ func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, s selection) (g
 	if s.withParts {
 		parts = c.partsSQL()
 	}
-	r.rows.Large, r.rows.heads = r.Large, heads
-	defer func() { r.rows.Large = Large{} }()
+	r.rows = table.Abridger{Large: r.Large, Heads: heads}
+	defer func() { r.rows.Large = table.Large{} }()
 	results := r.conn.PgConn().Exec(ctx, c.reading(s.plan)+fmt.Sprintf("select 1 / (%s and %s::regclass::oid = %d)::int as guard, pg_current_snapshot(), %s; select %s%s limit %d",
 		r.held, literal(c.SQLName()), c.OID, parts, selected, s.rest, c.limit))
 	var guard [][]byte
@@ -108,7 +109,7 @@ func (r *reader) copyRows(result *pgconn.ResultReader, c *cursor, b *batch, head
 		if len(v.data) >= batchBytes {
 			continue
 		}
-		row, cut := cutOf(result.Values(), len(fields))
+		row, cut := table.CutOf(result.Values(), len(fields))
 		id := parseRowID(row[:heads])
 		name := id.name(row[heads:], cut, seed)
 		b.add(id, name, row[heads:], cut)

@@ -1,13 +1,16 @@
 package poll
 
 import (
-	"bufio"
 	"bytes"
 	"io"
 	"testing"
 	"testing/iotest"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // FuzzAbridger checks that a row keeps its name and its size, whether it is shortened or not, and that the next message is untouched.
@@ -20,17 +23,18 @@ func FuzzAbridger(f *testing.F) {
 		whole := [][]byte{[]byte("7"), []byte("9"), append([]byte{}, id...), nil, append([]byte{}, payload...)}
 		stream, _ := (&pgproto3.DataRow{Values: whole}).Encode(nil)
 		stream, _ = (&pgproto3.ReadyForQuery{TxStatus: 'I'}).Encode(stream)
-		a := &abridger{Large: Large{Row: int(maxRow), Value: int(maxValue) + 1}, heads: heads, from: bufio.NewReader(iotest.HalfReader(bytes.NewReader(stream)))}
-		client := pgproto3.NewFrontend(a, io.Discard)
+		a := &table.Abridger{Large: table.Large{Row: int(maxRow), Value: int(maxValue) + 1}, Heads: heads}
+		cfg := a.Configure(&pgx.ConnConfig{Config: pgconn.Config{BuildFrontend: pgproto3.NewFrontend}})
+		client := cfg.BuildFrontend(iotest.HalfReader(bytes.NewReader(stream)), io.Discard)
 		message, err := client.Receive()
 		if err != nil {
 			t.Fatal(err)
 		}
-		values, cut := cutOf(message.(*pgproto3.DataRow).Values, len(whole))
+		values, cut := table.CutOf(message.(*pgproto3.DataRow).Values, len(whole))
 		for i, value := range values {
 			size := len(value)
 			if cut != nil {
-				size += cut.omitted[i]
+				size += cut.Omitted[i]
 			}
 			if size != len(whole[i]) || !bytes.HasPrefix(whole[i], value) || (value == nil) != (whole[i] == nil) || cut != nil && len(value) > a.Value {
 				t.Errorf("value %d: got %q of %d bytes, want the beginning of %q", i, value, size, whole[i])

@@ -23,15 +23,12 @@
 package poll
 
 import (
-	"bufio"
 	"context"
-	"io"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery/outlet"
@@ -59,7 +56,7 @@ type Database struct {
 func (d *Database) Connect(ctx context.Context) (*pgx.Conn, error) { return d.connect(ctx, nil) }
 
 // connect is Connect. If rows is not nil, all that the server sends passes it.
-func (d *Database) connect(ctx context.Context, rows *abridger) (*pgx.Conn, error) {
+func (d *Database) connect(ctx context.Context, rows *table.Abridger) (*pgx.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
 	defer cancel()
 	cfg, err := d.ConnConfig()
@@ -67,11 +64,7 @@ func (d *Database) connect(ctx context.Context, rows *abridger) (*pgx.Conn, erro
 		return nil, err
 	}
 	if rows != nil {
-		cfg = cfg.Copy()
-		cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
-			*rows = abridger{from: bufio.NewReaderSize(r, 32<<10)}
-			return pgproto3.NewFrontend(rows, w)
-		}
+		cfg = rows.Configure(cfg)
 	}
 	return replication.ConnectPooled(ctx, cfg)
 }

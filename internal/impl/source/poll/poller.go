@@ -41,7 +41,7 @@ type Poller struct {
 	Log              zerolog.Logger
 	Failures         MarkFailures // give each Poller of a bridge the same one
 	Ignored, Changed Counter      // count the rows of Place.Ignored and Place.Changed
-	Large            Large
+	Large            table.Large
 
 	db        *Database
 	lease     *Lease // belongs to the keeper

@@ -28,7 +28,7 @@ const alongIndex = "select set_config('enable_sort', 'off', true), set_config('e
 type reader struct {
 	*Poller
 	conn    *pgx.Conn
-	rows    abridger // of conn
+	rows    table.Abridger // of conn
 	cursors []cursor
 
 	flushedBelow uint64 // the commits of the transactions below it are on disk

@@ -75,8 +75,8 @@ func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, 
 	}
 	s.poller.Count(opening, conn, audited)
 	s.poller.Watch(opening, conn)
-	s.poller.Large = Large{Row: database.MaxLetter(s.DB.Settings), Value: 2*int(s.DB.Kafka.MaxRecord) + len(`\x`)} // a bytea is sent in hex
-	if err := s.LoadPoison(opening, "", replication.Progress{}); err != nil {                                      // names have no system identifier
+	s.poller.Large = database.LargeRows(s.DB.Settings)
+	if err := s.LoadPoison(opening, "", replication.Progress{}); err != nil { // names have no system identifier
 		return err
 	}
 	if err := s.NoteIgnoredTopics(opening); err != nil {

@@ -1,4 +1,4 @@
-package poll
+package table
 
 import (
 	"bufio"
@@ -7,22 +7,41 @@ import (
 	"io"
 	"math"
 	"slices"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/walferry/walferry/decode"
 )
 
-// Large says what a Poller does with a row that is too large for its memory.
+// Large says what is read of a row that is too large for memory.
 type Large struct {
 	Row   int // a row of more bytes is abridged; 0: none is
 	Value int // the bytes that each value of such a row keeps
 }
 
-// abridger stands between a connection and its client, and shortens large rows while they arrive. The client would first read a row whole,
-// and a query for the size of a jsonb value would print it a second time.
+// Abridger stands between a connection and its client, and shortens large rows while they arrive. The client would first read a row whole,
+// and a query for the size of a jsonb value would print it a second time. Set its fields for the duration of a query.
 //
-// A shortened row has one more value than the query has columns: see cutOf.
-type abridger struct {
+// A shortened row has one more value than the query has columns: see CutOf.
+type Abridger struct {
 	Large
-	heads int // how many values identify a row; they are not part of its checksum
+	Heads int // how many values identify a row; they are not part of its checksum
+}
 
+// Configure returns a copy of cfg whose connections pass the Abridger.
+func (a *Abridger) Configure(cfg *pgx.ConnConfig) *pgx.ConnConfig {
+	build := cfg.BuildFrontend
+	cfg = cfg.Copy()
+	cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
+		return build(&abridged{Abridger: a, from: bufio.NewReaderSize(r, 32<<10)}, w)
+	}
+	return cfg
+}
+
+// abridged reads the messages of one connection.
+type abridged struct {
+	*Abridger
 	from  *bufio.Reader
 	pass  int    // the bytes of the present message that are still to be passed on
 	short []byte // the part of a shortened row that is still to be passed on
@@ -36,7 +55,7 @@ const (
 	nullLength    = math.MaxUint32
 )
 
-func (a *abridger) Read(p []byte) (n int, err error) {
+func (a *abridged) Read(p []byte) (n int, err error) {
 	if a.pass == 0 && len(a.short) == 0 {
 		if err := a.next(); err != nil {
 			return 0, err
@@ -56,7 +75,7 @@ func (a *abridger) Read(p []byte) (n int, err error) {
 }
 
 // next looks at the next message, and sets either pass or short.
-func (a *abridger) next() error {
+func (a *abridged) next() error {
 	header, err := a.from.Peek(messageHeader)
 	if err != nil {
 		return err
@@ -71,15 +90,15 @@ func (a *abridger) next() error {
 }
 
 // shorten reads a DataRow, and returns the message that replaces it.
-func (a *abridger) shorten() ([]byte, error) {
+func (a *abridged) shorten() ([]byte, error) {
 	row, err := a.take(nil, messageHeader+2)
 	if err != nil {
 		return nil, err
 	}
 	values := binary.BigEndian.Uint16(row[messageHeader:])
-	sum, omitted := crc32.New(castagnoli), []byte{}
+	sum, omitted := crc32.New(crc32.MakeTable(crc32.Castagnoli)), []byte{}
 	for i := range int(values) {
-		if i == a.heads {
+		if i == a.Heads {
 			sum.Reset()
 		}
 		if row, err = a.take(row, lengthBytes); err != nil {
@@ -108,30 +127,50 @@ func (a *abridger) shorten() ([]byte, error) {
 }
 
 // take appends the next n bytes to row.
-func (a *abridger) take(row []byte, n int) ([]byte, error) {
+func (a *abridged) take(row []byte, n int) ([]byte, error) {
 	row = slices.Grow(row, n)[:len(row)+n]
 	_, err := io.ReadFull(a.from, row[len(row)-n:])
 	return row, err
 }
 
-// cut is what an abridger has taken from a row.
-type cut struct {
-	omitted []int  // the bytes that each value has lost
-	sum     uint32 // the checksum of the whole values, so that the row has the name that it would have uncut
+// Cut is what an Abridger has taken from a row.
+type Cut struct {
+	Omitted []int  // the bytes that each value has lost
+	Sum     uint32 // the CRC-32C of the whole values, so that the row has the name that it would have uncut
 }
 
-// cutOf separates the values of a row from the abridger's note. It returns no cut if all values are whole.
-func cutOf(row [][]byte, columns int) ([][]byte, *cut) {
+// CutOf separates the values of a row from the Abridger's note. It returns no cut if all values are whole.
+func CutOf(row [][]byte, columns int) ([][]byte, *Cut) {
 	if len(row) == columns {
 		return row, nil
 	}
 	note := row[columns]
-	c := &cut{sum: binary.BigEndian.Uint32(note[lengthBytes*columns:])}
+	c := &Cut{Sum: binary.BigEndian.Uint32(note[lengthBytes*columns:])}
 	for i := range columns {
-		c.omitted = append(c.omitted, int(binary.BigEndian.Uint32(note[lengthBytes*i:])))
+		c.Omitted = append(c.Omitted, int(binary.BigEndian.Uint32(note[lengthBytes*i:])))
 	}
-	if slices.Max(c.omitted) == 0 {
+	if slices.Max(c.Omitted) == 0 {
 		c = nil
 	}
 	return row[:columns], c
+}
+
+// noteOmitted tells a row how many bytes each of its configured columns has lost. They count towards the size of its record as in package decode.
+func (r *Row) noteOmitted(omitted []int) {
+	r.Abridged = true
+	ev := &r.Event
+	columns := ev.Layout.Columns
+	for i, c := range columns {
+		n := omitted[i]
+		if i == decode.RolePayload {
+			if ev.PayloadHex {
+				n /= 2
+			}
+			ev.PayloadOmitted = n
+		}
+		onlyRoutes := (i == decode.RoleAggregateType || i == decode.RoleType) && c.Header == ""
+		if !onlyRoutes {
+			ev.Omitted += n
+		}
+	}
 }
