@@ -2,6 +2,7 @@ package database
 
 import (
 	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
@@ -56,6 +57,10 @@ func (o Settings) Limits() Limits {
 // MaxLetter returns the size of the largest event that becomes a dead letter without a person's decision. It is not divided among the databases,
 // because adding a database must not change what on_poison does.
 func MaxLetter(o Settings) int { return max(int(o.Kafka.MaxBuffered), o.Limits().Buffered) }
+
+// LetterReadLimit returns the size of the largest dead letter whose event is read. Releases up to 360d06b3 have stored rows of any size. The limit
+// is well above MaxLetter, which may have been higher when a letter was stored.
+func LetterReadLimit(o Settings) state.ReadLimit { return state.ReadLimit(max(2*MaxLetter(o), 16<<20)) }
 
 // LargeRows returns what is read of a row that no dead letter can hold. A value keeps as much as a record can have, and a bytea is sent in hex.
 func LargeRows(o Settings) table.Large {

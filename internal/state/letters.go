@@ -33,7 +33,24 @@ type Letter struct {
 	Database string
 	Time     time.Time // when it became a dead letter
 	Outcome  Outcome
+	// Oversized says that the store has the event, but that it is too large to be read. WAL is then a Stub.
+	Oversized bool
 }
+
+// ReadLimit is the size in bytes up to which Letters.Scan reads an event. A store that splits events may read one part more. 0 means any size.
+type ReadLimit int
+
+// Exceeded reports whether an event of that size is not read.
+func (limit ReadLimit) Exceeded(size int) bool { return limit > 0 && size > int(limit) }
+
+// SkipEvent makes l Oversized. l.WAL needs only its first HeadBytes.
+func (l *Letter) SkipEvent() {
+	l.WAL = l.Stub(nil)
+	l.Oversized = true
+}
+
+// HeadBytes is the length of the beginning of an event that a Stub is made from.
+const HeadBytes = relationBytes + 1
 
 // KindParked is the kind of a dead letter that has no fault of its own.
 const KindParked route.Kind = "parked"
@@ -63,7 +80,8 @@ type Letters interface {
 	PlaceID() string
 	// Writer returns a writer of new letters.
 	Writer() LetterWriter
-	// Scan visits each letter once, open or closed, in the order in which they were first added. Its memory does not grow with their number.
+	// Scan visits each letter once, open or closed, in the order in which they were first added. Its memory does not grow with their number,
+	// nor with their size: see Letter.Oversized.
 	// visit may take long, and may use a Retry. If nothing was ever stored, there are no letters.
 	Scan(ctx context.Context, visit func(*Letter) error) error
 	// Version returns a text that changes when a letter is added or closed. It costs much less than Scan.

@@ -50,3 +50,6 @@ func (l *Letter) DropEvent() {
 		l.ID = l.ID[:maxStubID]
 	}
 }
+
+// NeedsPurge reports whether l is closed, and its store still has the event.
+func (l *Letter) NeedsPurge() bool { return l.Outcome != Open && (l.Oversized || !l.IsPurged()) }

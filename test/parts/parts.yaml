@@ -305,6 +305,7 @@
     - {in: test/oncall, run: TestFindReadsLittle, flags: -events 1000000}
     - {in: test/scenarios, tags: rabbitmq, run: ATopicForEachKey, flags: -parallel 1 -topics 1000000 -cells wal-nats|wal-rabbitmq|poll-file}
     - {in: test/scenarios, run: TestScenarios/oversized_rows, flags: -parallel 1 -row-bytes 500000000 -cells wal-nats|poll-nats}
+    - {in: test/scenarios, run: TestHugeRows, flags: -parallel 1 -huge-bytes 500000000}
     - {in: test/integration/poison, tags: memory, run: TestMemoryWithDeadLetters}
 
 - name: drills

@@ -55,13 +55,7 @@ func oversizedRows(c *cell) {
 	bridge := c.Run()
 	c.follow(bridge.AwaitState("failed")["hint"], "do not delete the row")
 	c.Expect("b1")
-	site.Await(c.T, "prune", func() error {
-		c.Do(0, "prune --keep 1ms")
-		if got := c.Query("SELECT string_agg(aggregateid, '') FROM outbox"); got != "aa" {
-			return fmt.Errorf("got rows with the keys %s, want aa", got)
-		}
-		return nil
-	})
+	c.pruneToKeys("aa")
 	c.Do(1, "dlq retry", "its row is larger than")
 	c.Exec(`UPDATE outbox SET payload = '"a1"' WHERE id = $1`, kept)
 	c.Do(0, "dlq retry", "2 published")
@@ -70,11 +64,7 @@ func oversizedRows(c *cell) {
 	gone := c.insertOversized("c")
 	c.Write("d1")
 	c.AwaitDo(0, "dlq show", "halted before", gone, "--discard-payload")
-	if peak := world.HighWater(bridge.PID()); peak == 0 || peak > podMemory {
-		c.T.Errorf("got a peak memory of %d bytes, want at most %d", peak, podMemory)
-	} else {
-		c.T.Logf("peak memory: %d MiB", peak>>20)
-	}
+	c.checkPeak("run", world.HighWater(bridge.PID()))
 	c.Exec("DELETE FROM outbox WHERE id = $1", gone)
 	if !c.Source.Polls { // polling continues by itself
 		refusal := c.Start("dlq", "add", gone)

@@ -27,6 +27,9 @@ func (r *retry) withRow(ctx context.Context, l *state.Letter) (_ *state.Letter, 
 		})
 	}
 	if e, ok := errors.AsType[*delivery.NoRowError](err); ok {
+		if l.Oversized {
+			return nil, cut, "the dead letter is not read unless sink.max_buffered is raised to its size, and " + e.Reason, nil
+		}
 		return nil, cut, "the dead letter has no payload, and " + e.Reason, nil
 	}
 	return &whole, cut, "", err

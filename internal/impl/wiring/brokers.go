@@ -3,6 +3,7 @@ package wiring
 import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	filebroker "github.com/walferry/walferry/internal/impl/broker/file"
 	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
 	natsbroker "github.com/walferry/walferry/internal/impl/broker/nats"
@@ -82,7 +83,7 @@ func openKafka(o Options) broker.Broker { return o.kafka() }
 
 func stateInPostgres(o Options) (state.Store, state.Letters) {
 	store := o.postgresState()
-	return store, pgstate.Letters{Store: store, Broker: brokerOf(o), Database: o.Database.Name}
+	return store, pgstate.Letters{Store: store, Broker: brokerOf(o), Database: o.Database.Name, Limit: database.LetterReadLimit(o.settings())}
 }
 
 // stateOfFile has no dead letters. It has checkpoints only if a program has set a topic for them, which a configuration file cannot do.
@@ -93,12 +94,13 @@ func stateOfFile(o Options) (state.Store, state.Letters) {
 
 func stateOfNATS(o Options) (state.Store, state.Letters) {
 	store := natsstate.Store{Broker: o.nats()}
-	return store, natsstate.Letters{Store: store, Database: o.Database.Name}
+	return store, natsstate.Letters{Store: store, Database: o.Database.Name, Limit: database.LetterReadLimit(o.settings())}
 }
 
 // stateOfKafka keeps dead letters also when checkpoints are turned off.
 func stateOfKafka(o Options) (state.Store, state.Letters) {
 	letters := kafkastate.Letters{Store: o.kafkaState(), Topic: o.Kafka.DeadLetterTopic, Database: o.Database.Name, Slot: o.Database.StateName()}
+	letters.Limit = database.LetterReadLimit(o.settings())
 	if o.Checkpoint.Topic == "" {
 		return nil, letters
 	}

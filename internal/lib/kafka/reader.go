@@ -95,7 +95,7 @@ type ReaderOptions struct {
 	// Waits is an optional callback, called once for each partition that an open Kafka transaction blocks, with the transaction's first offset. If
 	// Waits is set, the Reader waits for such transactions without a timeout.
 	Waits func(topic string, partition int32, offset int64)
-	// Samples makes fetches small, and fetches nothing ahead, for reads that end early. A fetch still has at least one batch.
+	// Samples makes fetches small, and fetches nothing ahead, for reads that end early or must save memory. A fetch still has at least one batch.
 	Samples bool
 }
 

@@ -20,6 +20,7 @@ type Letters struct {
 	Store          Store
 	Topic          string
 	Database, Slot string // if Database is empty, Scan visits the letters of all databases
+	Limit          state.ReadLimit
 }
 
 // Place implements state.Letters.

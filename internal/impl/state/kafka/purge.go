@@ -133,7 +133,8 @@ func (q Letters) addStubs(ctx context.Context, client *kgo.Client, stub func(*st
 
 // replacedUntil returns the offset before which stubs replace all records, or 0 if nothing is to be deleted. It counts the database's letters.
 func (q Letters) replacedUntil(ctx context.Context, stubs *spill.Table) (end int64, n state.Purged, err error) {
-	needed, joined := false, parts{}
+	needed := false
+	split := parts{}
 	err = q.readFirst(ctx, func(r *kgo.Record) error {
 		at, err := lastStub(stubs, r)
 		needed = needed || at < 0
@@ -147,7 +148,7 @@ func (q Letters) replacedUntil(ctx context.Context, stubs *spill.Table) (end int
 		if header(r, "database") != q.Database || header(r, "slot") != q.Slot || header(r, "closed") != "" {
 			return nil
 		}
-		if _, complete := joined.add(nameOf(r), r); complete {
+		if _, complete := split.add(nameOf(r), r, state.HeadBytes); complete {
 			*count++
 		}
 		return nil

@@ -99,27 +99,32 @@ func parse(r *kgo.Record) *state.Letter {
 }
 
 // parts joins the records of dead letters that were split.
-type parts map[name]*begun
+type parts map[name]*joined
 
-type begun struct {
-	wal []byte
-	n   int
+type joined struct {
+	wal       []byte
+	n         int
+	oversized bool // wal has only the first part
 }
 
-// add takes the next record of a dead letter. If that completes the letter, it returns its WAL.
-func (p parts) add(of name, r *kgo.Record) (wal []byte, complete bool) {
+// add takes the next record of a dead letter, and reports whether that completes the letter. It does not join parts that exceed the limit.
+func (p parts) add(of name, r *kgo.Record, limit state.ReadLimit) (_ joined, complete bool) {
 	number, all, split := strings.Cut(header(r, "part"), "/")
 	if !split {
-		return r.Value, true
+		return joined{wal: r.Value}, true
 	}
 	if number == "1" || p[of] == nil { // a crash may have left the first parts of an earlier attempt
-		p[of] = &begun{}
+		count, _ := strconv.Atoi(all)                                          // without a number, the letter is never complete
+		p[of] = &joined{oversized: limit.Exceeded((count - 1) * len(r.Value))} // only the last part is shorter
 	}
 	b := p[of]
-	b.wal, b.n = append(b.wal, r.Value...), b.n+1
+	b.n++
+	if b.n == 1 || !b.oversized {
+		b.wal = append(b.wal, r.Value...)
+	}
 	if number != all {
-		return nil, false
+		return joined{}, false
 	}
 	delete(p, of)
-	return b.wal, strconv.Itoa(b.n) == all
+	return *b, strconv.Itoa(b.n) == all
 }

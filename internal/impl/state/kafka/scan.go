@@ -33,7 +33,8 @@ func (q Letters) withReader(ctx context.Context, do func(*kafka.Reader) error) (
 	if err != nil {
 		return err
 	}
-	reader, err := kafka.NewReader(ctx, opts, kafka.ReaderOptions{Timeout: timeout})
+	// The fetches are small, because the parts of a large letter may be hundreds of times larger once they are decompressed.
+	reader, err := kafka.NewReader(ctx, opts, kafka.ReaderOptions{Timeout: timeout, Samples: true})
 	if err != nil {
 		return err
 	}
@@ -70,7 +71,7 @@ func (q Letters) Expired(ctx context.Context) (offsets int64, err error) {
 }
 
 // read visits each tombstone of the database, and the last part of each of its letters.
-func (q Letters) read(ctx context.Context, visit func(of name, r *kgo.Record, wal []byte) error) error {
+func (q Letters) read(ctx context.Context, limit state.ReadLimit, visit func(of name, r *kgo.Record, event joined) error) error {
 	open := parts{}
 	return q.withReader(ctx, func(reader *kafka.Reader) error {
 		return reader.Read(ctx, []string{q.Topic}, time.Time{}, func(r *kgo.Record) error {
@@ -79,8 +80,8 @@ func (q Letters) read(ctx context.Context, visit func(of name, r *kgo.Record, wa
 				return nil
 			}
 			of := nameOf(r)
-			if wal, complete := open.add(of, r); complete {
-				return visit(of, r, wal)
+			if event, complete := open.add(of, r, limit); complete {
+				return visit(of, r, event)
 			}
 			return nil
 		}, func(int64, int64) {})
@@ -96,7 +97,7 @@ func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) erro
 	}
 	index := spill.NewTable(nameBytes+2+placeBytes, nameBytes) // so a letter sorts first, then its stub, then its tombstone
 	defer index.Close()
-	err := q.read(ctx, func(of name, r *kgo.Record, _ []byte) error {
+	err := q.read(ctx, state.HeadBytes, func(of name, r *kgo.Record, _ joined) error {
 		outcome := max(0, slices.Index(outcomes, state.Outcome(header(r, "closed")))) // an unknown outcome closes nothing
 		order := []byte{byte(outcome), 1}
 		if isStub(r) {
@@ -107,7 +108,7 @@ func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) erro
 	if err != nil || index.Empty() {
 		return err
 	}
-	return q.read(ctx, func(of name, r *kgo.Record, wal []byte) error {
+	return q.read(ctx, q.Limit, func(of name, r *kgo.Record, event joined) error {
 		var l *state.Letter
 		for entry, err := range index.Find(of[:]) {
 			if err != nil || l == nil && !bytes.HasSuffix(entry, place(r)) {
@@ -116,10 +117,14 @@ func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) erro
 			if l == nil {
 				l = parse(r)
 			}
-			l.WAL, l.Outcome = wal, outcomes[entry[nameBytes]]
+			l.WAL = event.wal
+			l.Outcome = outcomes[entry[nameBytes]]
 		}
 		if l == nil { // it was added after the first read
 			return nil
+		}
+		if event.oversized {
+			l.SkipEvent()
 		}
 		return visit(l)
 	})

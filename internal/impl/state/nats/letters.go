@@ -26,6 +26,7 @@ import (
 type Letters struct {
 	Store    Store
 	Database string
+	Limit    state.ReadLimit
 }
 
 // Place implements state.Letters.

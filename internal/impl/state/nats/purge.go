@@ -24,7 +24,7 @@ func (q Letters) purgedSubject() string { return q.root() + "v1.purged" }
 func (q Letters) Purge(ctx context.Context, stub func(*state.Letter) []byte) (n state.Purged, err error) {
 	err = q.Store.with(ctx, func(c *natsbroker.Conn) error {
 		return q.scan(ctx, c, func(m *natsbroker.Message, l *state.Letter) error {
-			if l.Outcome == state.Open || l.IsPurged() {
+			if !l.NeedsPurge() {
 				return nil
 			}
 			l.WAL = stub(l)

@@ -83,11 +83,10 @@ func (q Letters) scan(ctx context.Context, c *natsbroker.Conn, visit func(*natsb
 		return err
 	}
 	return c.Scan(ctx, info, natsbroker.Span{Filter: q.subject("log.letter.*"), To: info.State.LastSeq}, func(m *natsbroker.Message) error {
-		data, err := q.complete(ctx, c, m)
+		l, err := q.complete(ctx, c, m)
 		if err != nil {
 			return err
 		}
-		l := decodeLetter(data)
 		l.Database, l.Time = q.Database, m.Time.UTC()
 		if added, err := time.Parse(time.RFC3339Nano, m.Header.Get(headerAdded)); err == nil {
 			l.Time = added
@@ -122,21 +121,30 @@ func (q Letters) readClosed(ctx context.Context, c *natsbroker.Conn, stream *jet
 	})
 }
 
-// complete returns a letter with all its parts. If one was deleted, the letter has no WAL.
-func (q Letters) complete(ctx context.Context, c *natsbroker.Conn, m *natsbroker.Message) ([]byte, error) {
+// complete returns a letter with all its parts, unless these exceed the limit. If one was deleted, the letter has no WAL.
+func (q Letters) complete(ctx context.Context, c *natsbroker.Conn, m *natsbroker.Message) (*state.Letter, error) {
 	data := m.Data
-	for subject := range q.partSubjects(m) {
+	subjects := slices.Collect(q.partSubjects(m))
+	leastSize := len(subjects) * len(m.Data) // only the last part is shorter than the first
+	for _, subject := range subjects {
+		details := bytes.IndexByte(data, '\n') + 1
+		hasHead := details > 0 && len(data) >= details+state.HeadBytes
+		if hasHead && q.Limit.Exceeded(leastSize-details) {
+			l := decodeLetter(data)
+			l.SkipEvent()
+			return l, nil
+		}
 		part, err := c.Last(ctx, q.stream(), subject)
 		if err != nil {
 			return nil, fmt.Errorf("read a dead letter: %w", err)
 		}
 		if part == nil {
 			line, _, _ := bytes.Cut(data, []byte("\n"))
-			return line, nil
+			return decodeLetter(line), nil
 		}
 		data = append(data, part.Data...)
 	}
-	return data, nil
+	return decodeLetter(data), nil
 }
 
 // partSubjects yields the subjects of the further parts of a letter.

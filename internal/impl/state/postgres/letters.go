@@ -19,6 +19,7 @@ type Letters struct {
 	Store    Store
 	Broker   broker.Broker // gets the events of a Retry
 	Database string
+	Limit    state.ReadLimit
 }
 
 // details are the fields of a letter that have no column of their own.
@@ -121,9 +122,11 @@ func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) erro
 	}
 }
 
-// pageSQL selects up to 500 letters, and ends with the one that fills 1 MiB.
-const pageSQL = `select number, added, outcome, position, kind, source, id, reason, details, wal from (
-		select *, sum(length(id)::bigint + coalesce(length(wal), 0)) over (order by number rows between unbounded preceding and 1 preceding) as before
+// pageSQL selects up to 500 letters, and ends with the one that fills 1 MiB. Of an event above the limit $4, it selects the first $5 bytes.
+const pageSQL = `select number, added, outcome, position, kind, source, id, reason, details,
+		case when oversized then substr(wal, 1, $5) else wal end, oversized from (
+		select *, (length(wal) > nullif($4::bigint, 0)) is true as oversized,
+			sum(length(id)::bigint + coalesce(length(wal), 0)) over (order by number rows between unbounded preceding and 1 preceding) as before
 		from walferry_state.dead_letters where owner = $1 and number > $2 and number <= $3 order by number limit 500
 	) page where coalesce(before, 0) < 1048576 order by number`
 
@@ -133,13 +136,16 @@ func (q Letters) page(ctx context.Context, from *link, at *int64, last int64) (p
 	var row state.Letter
 	var position string
 	var where, id, reason, rest []byte
-	targets := []any{at, &row.Time, &row.Outcome, &position, &row.Kind, &where, &id, &reason, &rest, &row.WAL}
-	err = from.query(ctx, pageSQL, []any{q.Store.Key, *at, last}, targets, func() {
+	targets := []any{at, &row.Time, &row.Outcome, &position, &row.Kind, &where, &id, &reason, &rest, &row.WAL, &row.Oversized}
+	err = from.query(ctx, pageSQL, []any{q.Store.Key, *at, last, int64(q.Limit), state.HeadBytes}, targets, func() {
 		l, d := row, details{}
 		_ = json.Unmarshal(rest, &d)
 		l.Position, _ = event.ParsePosition(position)
 		l.Database, l.Time, l.Where, l.ID, l.Reason = q.Database, l.Time.UTC(), string(where), string(id), string(reason)
 		l.XID, l.Committed, l.IDHash, l.KeyHash, l.Columns, l.Types = d.XID, d.Committed, d.IDHash, d.KeyHash, d.Columns, d.Types
+		if l.Oversized {
+			l.SkipEvent()
+		}
 		page = append(page, &l)
 	})
 	return page, err

@@ -25,7 +25,7 @@ func (q Letters) Purge(ctx context.Context, stub func(*state.Letter) []byte) (n 
 		return err
 	}
 	err = q.Scan(ctx, func(l *state.Letter) error {
-		if l.Outcome == state.Open || l.IsPurged() {
+		if !l.NeedsPurge() {
 			return nil
 		}
 		names, stubs = append(names, q.Store.nameOf(l)), append(stubs, stub(l))
