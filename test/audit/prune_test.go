@@ -147,3 +147,22 @@ func TestKeepNamesTheStatementsThatLetItDropPartitions(t *testing.T) {
 		s.AwaitQuery("true", "SELECT to_regclass('early') IS NULL")
 	})
 }
+
+func TestRowsThatATriggerKeepsAreReported(t *testing.T) {
+	with(t, onWAL, func(s *shop) {
+		s.create("")
+		s.Exec(`CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+			CREATE TRIGGER refuse BEFORE DELETE ON outbox FOR EACH ROW WHEN (old.seq <= 3) EXECUTE FUNCTION refuse()`)
+		s.start(site.Keys{Database: "keep: 1d"})
+		s.send(5, 5)
+		s.pruneUntil("3")
+		s.Do(0, "prune --keep 1d --json", `"kept_rows": 3`, `"not_deleted"`)
+		s.AwaitDo(0, "status", "3 old rows that DELETE has not removed")
+		if got := s.bridge.Metric(`walferry_prune_kept_rows{database="` + s.Name + `",reason="not_deleted"}`); got != "3" {
+			s.T.Errorf("walferry_prune_kept_rows is %q, want 3", got)
+		}
+		s.expect(verdict{Verified: 3})
+		s.Exec("DROP TRIGGER refuse ON outbox")
+		s.pruneUntil("0")
+	})
+}

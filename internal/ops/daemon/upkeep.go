@@ -252,6 +252,7 @@ func (g pruneGauges) show(database string, result *monitor.Pruned) {
 	for fate := delivery.Done + 1; fate < delivery.Fates; fate++ {
 		g.kept.WithLabelValues(database, fate.String()).Set(float64(kept[fate.String()]))
 	}
+	g.kept.WithLabelValues(database, prune.NotDeleted).Set(float64(kept[prune.NotDeleted]))
 }
 
 func (u *upkeep) forgetPruned() {

@@ -166,7 +166,8 @@ func (p *pass) remove(ctx context.Context) (err error) {
 	}
 	for _, t := range p.tables {
 		failed := t.prune(ctx)
-		eventful := t.deleted > 0 || t.dropped > 0 || t.kept != kept{}
+		rowsStay := t.kept != kept{} || t.notDeleted > 0
+		eventful := t.deleted > 0 || t.dropped > 0 || rowsStay
 		if eventful || failed == nil && !p.Background {
 			result := t.result(ctx)
 			p.Say(t.summary(result))

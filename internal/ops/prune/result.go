@@ -22,6 +22,9 @@ type Result struct {
 	Reasons []monitor.KeptRows `json:"kept_because,omitempty"` // the kept rows, by the reason
 }
 
+// NotDeleted is the reason for rows that may be deleted, and that Postgres has kept. Each other reason is a delivery.Fate.
+const NotDeleted = "not_deleted"
+
 // kept counts the old rows that stay, by their fate.
 type kept [delivery.Fates]int64
 
@@ -33,6 +36,15 @@ func (t *pruned) result(ctx context.Context) Result {
 			r.Kept += n
 			r.Reasons = append(r.Reasons, monitor.KeptRows{Reason: fate.String(), Rows: n, Which: which, Hint: hint})
 		}
+	}
+	if t.notDeleted > 0 {
+		r.Kept += t.notDeleted
+		r.Reasons = append(r.Reasons, monitor.KeptRows{
+			Reason: NotDeleted,
+			Rows:   t.notDeleted,
+			Which:  "that DELETE has not removed",
+			Hint:   "look for a trigger or a rule on the table that prevents it. If another session has just changed or deleted them, the next run succeeds",
+		})
 	}
 	return r
 }

@@ -46,6 +46,7 @@ type pruned struct {
 	others sharing
 
 	deleted, undated int64 // rows
+	notDeleted       int64 // rows that a DELETE has chosen and not deleted
 	dropped, busy    int   // partitions
 	kept             kept
 	wasIgnored       delivery.IgnoredEvents // names the topics of such rows
@@ -209,6 +210,7 @@ func (t *pruned) deleteRows(ctx context.Context, l leaf) error {
 func (t *pruned) commitStep(ctx context.Context, l leaf, page int64) (deleted audit.Removal, err error) {
 	kept := t.kept
 	undated := t.undated
+	notDeleted := t.notDeleted
 	for {
 		err = t.transact(ctx, func(tx pgx.Tx) (err error) {
 			deleted, err = t.step(ctx, l, page)
@@ -222,6 +224,7 @@ func (t *pruned) commitStep(ctx context.Context, l leaf, page int64) (deleted au
 		}
 		t.kept = kept
 		t.undated = undated
+		t.notDeleted = notDeleted
 	}
 }
 
@@ -259,7 +262,11 @@ func (t *pruned) step(ctx context.Context, l leaf, page int64) (deleted audit.Re
 	}
 	// A hidden array makes the planner choose a scan by place. A row that has taken the place of another is not confirmed.
 	chosen := `(select '{"` + strings.Join(places, `","`) + `"}'::tid[])::tid[]`
-	return t.delete(ctx, `/* walferry:prune */ delete from only `+l.Name+` as t where ctid = any(`+chosen+`)`+passed)
+	deleted, err = t.delete(ctx, `/* walferry:prune */ delete from only `+l.Name+` as t where ctid = any(`+chosen+`)`+passed)
+	if err == nil {
+		t.notDeleted += int64(len(places)) - deleted.Rows
+	}
+	return deleted, err
 }
 
 // explain adds to an error of Postgres what the user can do about it.
