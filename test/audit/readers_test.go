@@ -239,3 +239,23 @@ func TestAServiceThatDeletesItsEventsAtOnceIsTold(t *testing.T) {
 		s.bridge.AwaitOutput("has deleted 7 of the rows")
 	})
 }
+
+func TestNoRowsAreReadForAReaderWithoutItsSlot(t *testing.T) {
+	with(t, onWAL, func(a *shop) {
+		a.create("")
+		a.Exec("CREATE INDEX ON outbox (at)")
+		a.SetUp(audited, timed)
+		b := a.second()
+		b.SetUp(timed)
+		a.Exec("SELECT pg_drop_replication_slot($1)", b.Name)
+		a.Exec(insert("outbox", 3, 5))
+		a.Run().AwaitState("streaming", "verified_rows:3") // the first audit follows the first release
+		if got := a.Query("SELECT max(passed) FROM walferry_readers.tables"); got != "0" {
+			a.T.Errorf("the bridge has judged the rows of the transactions below %s", got)
+		}
+
+		b.Do(0, "recover")
+		b.stream()
+		b.pruneUntil("0")
+	})
+}

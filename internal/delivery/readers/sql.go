@@ -134,11 +134,17 @@ func (l *List) ForgetFormer(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// Parts returns the value of Release.Parts for each table that has another reader. Call it before their rows are judged.
+// Parts returns the value of Release.Parts for each table that has another reader. A reader whose slot does not exist is left out, because it
+// deletes nothing. Call it before their rows are judged.
 func (l *List) Parts(ctx context.Context, conn *pgx.Conn) (map[string][]uint32, error) {
+	var slots []string
+	if err := conn.QueryRow(ctx, "/* walferry:present */ "+slotReadersSQL()).Scan(&slots); err != nil {
+		return nil, fmt.Errorf("look for the slots of the other readers: %w", err)
+	}
+	mayDelete := func(e Entry) bool { return e.Polls || slices.Contains(slots, e.Reader) }
 	parts := map[string][]uint32{}
 	for name, relation := range l.own {
-		if relation == 0 || !l.Shared(name) {
+		if relation == 0 || !slices.ContainsFunc(l.Others(name, ""), mayDelete) {
 			continue
 		}
 		var oids []uint32

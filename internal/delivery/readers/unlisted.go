@@ -57,12 +57,17 @@ func (l *List) Unlisted(ctx context.Context, conn *pgx.Conn) ([]string, error) {
 	return slices.Compact(unlisted), nil
 }
 
+// slotReadersSQL returns an array with the name that each slot of the database would have as a reader.
+func slotReadersSQL() string {
+	return `select array_agg('` + slotName("") + `' || slot_name) from pg_catalog.pg_replication_slots where database = current_database()`
+}
+
 // Absent returns the other listed readers of the database's tables that show no sign of life in this Postgres database. A copy has such readers.
 // conn must not be in a transaction.
 func (l *List) Absent(ctx context.Context, conn *pgx.Conn) (absent []Entry, _ error) {
 	var present []string
 	for _, sql := range []string{
-		`select array_agg('` + slotName("") + `' || slot_name) from pg_catalog.pg_replication_slots where database = current_database()`,
+		slotReadersSQL(),
 		`select array_agg('` + pollerName("") + `' || name) from walferry_poll.pollers where expires > now()`,
 	} {
 		var names []string

@@ -61,7 +61,7 @@ func Release(ctx context.Context, o Options, first bool) error {
 
 func (o Options) releaseShared(ctx context.Context, own *pgx.Conn, list *readers.List) error {
 	parts, err := list.Parts(ctx, own)
-	if err != nil {
+	if err != nil || len(parts) == 0 {
 		return err
 	}
 	if o.Store == nil && !o.ReadsTables {
