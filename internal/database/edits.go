@@ -19,8 +19,14 @@ func FileOf(db DB) edit.File {
 	if db.ExactlyOnce {
 		alone.Delivery = "exactly_once"
 	}
+	var deletes []string
+	for _, t := range entry.Outbox {
+		if t.Progress.By == config.ByDelete {
+			deletes = append(deletes, t.Table)
+		}
+	}
 	return edit.File{
-		Name: entry.Name, Slot: entry.Slot, Publication: entry.Publication, Polls: entry.Polls(), Sources: db.Sources(),
+		Name: entry.Name, Slot: entry.Slot, Publication: entry.Publication, Polls: entry.Polls(), Sources: db.Sources(), Deletes: deletes,
 		HasStore: db.Store != nil, Letters: LettersPlace(db), Record: edit.NewRecord(alone), AdoptSlot: db.AdoptSlot, AcceptGap: db.AcceptGap,
 	}
 }

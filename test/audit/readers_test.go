@@ -259,3 +259,31 @@ func TestNoRowsAreReadForAReaderWithoutItsSlot(t *testing.T) {
 		b.pruneUntil("0")
 	})
 }
+
+func TestInitAddsNoReaderBesideAPollerThatDeletes(t *testing.T) {
+	with(t, []site.Source{site.Polling}, func(poller *shop) {
+		const reason = "does not keep the rows of table public.outbox"
+		deleting := site.Keys{Table: "progress: {by: delete}"}
+		poller.create("")
+		poller.SetUp(timed, deleting)
+		slot := poller.second()
+		slot.Source = site.WAL
+		slot.Use(timed)
+		slot.Do(1, "init", reason)
+
+		poller.SetUp(timed) // as the hint says
+		slot.Do(0, "init")
+		poller.Use(timed, deleting)
+		poller.Do(1, "init --accept-gap", reason)
+
+		for _, s := range []*shop{poller, slot} {
+			s.stream()
+			s.bridge.AwaitOutput(reason)
+			s.Do(0, "init", "warning: ", reason)
+		}
+		poller.bridge.Stop()
+		poller.Do(0, "drop --yes")
+		poller.Do(1, "init", reason)
+		poller.Do(1, "init --accept-gap", reason)
+	})
+}

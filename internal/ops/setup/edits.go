@@ -20,7 +20,7 @@ import (
 // checkEdit fails if the configuration is refused, and reports the steps that it needs. It must precede all changes.
 func (s *target) checkEdit(ctx context.Context) error {
 	differences, err := database.CompareOn(ctx, s.DB, s.owner)
-	if err := cmp.Or(err, differences.Err(s.AcceptGap)); err != nil {
+	if err := cmp.Or(err, differences.InitErr(s.AcceptGap)); err != nil {
 		return err
 	}
 	for _, d := range differences.With(edit.NeedsStep) {

@@ -23,6 +23,7 @@ func Compare(f File, d Deployment) Differences {
 		compareNames(f, d),
 		compareService(f, d),
 		comparePublication(f, d),
+		compareDeleting(f, d),
 		compareReaders(f, d),
 		compareTables(f, d.Tables),
 		comparePayloads(d.EmptyPayloads),
@@ -51,6 +52,8 @@ type Difference struct {
 	OfTables bool
 	// Warns says that events are likely to stop or to go elsewhere without the step. `walferry doctor` fails on such a difference.
 	Warns bool
+	// StopsInit says that `walferry init` refuses to set the difference up, although a bridge only warns of it.
+	StopsInit bool
 	// Foreign says that a refused file may be meant for another deployment. No command may change this one with it.
 	Foreign bool
 	// Gap says that a refusal is a gap of polling, which a person may accept.
@@ -75,6 +78,17 @@ func (all Differences) Err(acceptGap bool) error {
 		}
 	}
 	return nil
+}
+
+// InitErr is Err for `walferry init`.
+func (all Differences) InitErr(acceptGap bool) error {
+	all = slices.Clone(all)
+	for i := range all {
+		if all[i].StopsInit {
+			all[i].Effect = Refused
+		}
+	}
+	return all.Err(acceptGap)
 }
 
 // Foreign returns the first refusal that is Foreign, or nil.

@@ -12,6 +12,7 @@ type File struct {
 	Publication string
 	Polls       bool
 	Sources     *known.Config
+	Deletes     []string // the tables with progress.by: delete
 	HasStore    bool
 	Letters     string // the place of the dead letters, or ""
 	Record      Record // what a leader with this file records
@@ -45,6 +46,7 @@ type Reader struct {
 	Names       []string
 	Publication string   // whose comment is about the slot; "" if none is
 	Tables      []string // names and patterns
+	Deletes     []string // those of Tables whose rows a poller deletes when it has sent them
 	StateIn     string   // the kind of broker that kept the slot's checkpoint at the last `walferry init`, or ""
 	InFile      bool     // another entry of the file has the slot or the poller
 }

@@ -40,7 +40,8 @@ const catalogSQL = `/* walferry:deployments */ select (select system_identifier:
 		where nspname = 'walferry_poll' and relname = 'pollers' and has_schema_privilege(s.oid, 'USAGE') and has_table_privilege(c.oid, 'SELECT'))`
 
 const pollersSQL = `/* walferry:pollers */ select coalesce(json_agg(json_build_object('Names', array[name],
-		'Tables', array(select key from jsonb_each(progress) where value @> '{"polled": true}')) order by name), '[]')
+		'Tables', array(select key from jsonb_each(progress) where value @> '{"polled": true}'),
+		'Deletes', array(select key from jsonb_each(progress) where value @> '{"polled": true, "way": {"by": "delete"}}')) order by name), '[]')
 	from walferry_poll.pollers where switched is null`
 
 // ReadCatalog needs no right. It misses the pollers if the role may not read their progress.
