@@ -4,6 +4,8 @@ const audit = "internal/proof/audit/"
 
 var byCrashesOfTotals = checker{"./internal/proof/audit", "TestEachAcknowledgedRowCountsOnceAcrossCrashes"}
 
+var bySearches = checker{"./internal/proof/audit", "TestTheSearchNeverClearsAnUnsentRow"}
+
 // ofAudit are the bugs to plant in the totals, and in the rules that judge by them.
 var ofAudit = []mutant{
 	{
@@ -26,5 +28,33 @@ var ofAudit = []mutant{
 		edits:   []edit{{audit + "judge.go", "confirmed := l.steady && !l.busy", "confirmed := l.steady"}},
 		checker: checker{"./internal/proof/audit", "TestRowsThatAreNotVisibleYetAreNotTakenForDeleted"},
 		says:    "a false alarm",
+	},
+	{
+		name:    "search-in-unknown-period",
+		repeats: "a repair trusts a correction that may have unsent rows",
+		edits:   []edit{{audit + "search.go", "l.has(unknown|inexact|retired)", "l.has(inexact|retired)"}},
+		checker: bySearches,
+		says:    "an unsent row is cleared",
+	},
+	{
+		name:    "search-by-count",
+		repeats: "the doubted rows are taken for the unsent ones because they are as many",
+		edits:   []edit{{audit + "search.go", "s.doubted == s.difference", "s.doubted.rows == s.difference.rows"}},
+		checker: bySearches,
+		says:    "an unsent row is cleared",
+	},
+	{
+		name:    "search-in-other-snapshot",
+		repeats: "a repair clears rows that the comparison has not seen",
+		edits:   []edit{{audit + "search.go", "s.all.minus(s.difference) != s.expected", "false"}},
+		checker: bySearches,
+		says:    "an unsent row is cleared",
+	},
+	{
+		name:    "altered-column-excuses",
+		repeats: "a new type of the id excuses a table with more rows than were sent: ours",
+		edits:   []edit{{audit + "altered.go", "c.excess > 0 || ", ""}},
+		checker: checker{"./internal/proof/audit", "TestAnAlteredColumnHidesNoSurplus"},
+		says:    "a surplus is hidden",
 	},
 }

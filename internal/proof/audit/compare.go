@@ -217,8 +217,12 @@ func (c *comparison) note(err error) error {
 // flagChanges notes which differences may come from changes since the last audit.
 func (c *comparison) flagChanges() {
 	was, is := c.corrections.basis, c.basis(&c.catalog)
+	hasBasis := was != Basis{}
+	if hasBasis && was.identity != is.identity {
+		c.latest.flag(altered, Always())
+	}
 	switch editions := c.totals.edition - c.corrections.edition; {
-	case was.identity != is.identity, editions > 1:
+	case !hasBasis, editions > 1:
 		c.latest.flag(inexact, Always())
 	case editions == 1:
 		c.latest.flag(inexact, c.totals.uncounted)

@@ -2,6 +2,7 @@
 //
 // A source adds each acknowledged Row to the Totals of its table; with the WAL, a Stream does that. An Audit compares the totals with the tables,
 // and keeps their corrections. judge.go says what a difference means, and verdict.go what follows for the rows of its period.
+// search.go finds the unsent rows of a period for a repair.
 //
 // Its traps:
 //   - Counting too much makes a period unknown, but counting too little is a false alarm. So rows are subtracted after they are deleted.

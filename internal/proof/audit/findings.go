@@ -126,10 +126,17 @@ func (a *Audit) correct(ctx context.Context, f *Findings, change func(*Result, *
 // correct applies what a repair has seen and published of a line's rows.
 func (l *line) correct(seen period, published sum) {
 	sawAll := l.scanned && !l.busy && l.found == seen.sum
+	onlyUnsent := l.has(changed) && l.unsent > 0 && l.difference() == published
 	switch {
 	case seen.rows == 0:
 	case seen.has(doubted):
 		l.sum = l.plus(published)
+		if l.has(altered) && l.suspected != 0 { // the alarm of another line holds its rows, and may end now
+			l.unsent = max(l.unsent, 1)
+		}
+	case sawAll && onlyUnsent: // consumers still have the former content of the changed rows
+		l.accountFor()
+		l.flags |= changed
 	case sawAll:
 		l.accountFor()
 	default: // rows have come or gone since the command's snapshot, or it has left some alone

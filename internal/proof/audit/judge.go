@@ -16,11 +16,17 @@ type circumstances struct {
 // judge draws the conclusions from a comparison: it updates the corrections and notes of the lines.
 func (s sheet) judge(c circumstances) {
 	t := s.overview(c)
+	var byCount []*line
 	for i := range s {
-		if s[i].scanned {
-			s[i].judge(t)
+		switch l := &s[i]; {
+		case !l.scanned:
+		case l.has(altered) && !l.idsAgree() && !t.onlyMoved(l):
+			byCount = append(byCount, l)
+		default:
+			l.judge(t)
 		}
 	}
+	t.judgeByCount(byCount)
 }
 
 func (l *line) judge(t overview) {
@@ -28,7 +34,7 @@ func (l *line) judge(t overview) {
 	postponed := t.postpones(l)
 	switch {
 	case l.unsent > 0: // only a repair or settle ends an alarm
-		if l.steady && !l.has(inexact) {
+		if l.steady && !l.has(inexact|altered) {
 			l.unsent = max(l.unsent, l.surplus())
 		}
 	case l.found == l.counted && !postponed:
@@ -131,7 +137,7 @@ func (l *line) acceptUnknown() {
 		l.gone = uint32(-d.content)
 	}
 	l.flags |= unknown
-	l.flags &^= inexact
+	l.flags &^= inexact | altered
 	l.endDoubts()
 }
 
@@ -159,7 +165,7 @@ func (l *line) endDoubts() {
 		l.flags &^= unknown | changed
 	}
 	if !l.waiting { // a row in flight may have been read before its column has changed
-		l.flags &^= inexact
+		l.flags &^= inexact | altered
 	}
 }
 

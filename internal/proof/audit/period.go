@@ -75,6 +75,7 @@ const (
 	undelivered flags = 16    // only in a scan: it has polled rows that are not delivered yet
 	doubted     flags = 32    // only in Findings: it has a row that is not accounted for
 	changed     flags = 64    // rows were changed after they were sent
+	altered     flags = 128   // its id or time column was altered, so only the count of its next difference is reliable
 )
 
 // notes are what audits remember of a period.

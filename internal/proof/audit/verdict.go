@@ -2,6 +2,7 @@ package audit
 
 import (
 	"encoding/json"
+	"slices"
 	"sort"
 
 	"github.com/walferry/walferry/internal/proof/table"
@@ -24,7 +25,7 @@ const (
 func (v Verdict) Holds() bool { return v == Surplus || v == FormerSurplus }
 
 func (l *line) verdict() Verdict {
-	mayHaveSurplus := l.suspected != 0 && (!l.scanned || l.surplus() > 0)
+	mayHaveSurplus := l.suspected != 0 && (!l.scanned || l.surplus() > 0 || l.has(altered))
 	switch {
 	case l.unsentGone():
 		return FormerSurplus
@@ -42,13 +43,19 @@ func (l *line) verdict() Verdict {
 type judged struct {
 	Span
 	verdict Verdict
-	changed bool // rows were changed after they were sent; the verdict may hide that
+	changed bool    // rows were changed after they were sent; the verdict may hide that
+	unsent  int64   // how many of its present rows were not sent, at least
+	search  *search // nil unless the totals may identify these rows
 }
 
 func (s sheet) verdicts() []judged {
 	all := make([]judged, len(s))
 	for i := range s {
-		all[i] = judged{s[i].Span, s[i].verdict(), s[i].has(changed)}
+		l := &s[i]
+		all[i] = judged{Span: l.Span, verdict: l.verdict(), changed: l.has(changed), unsent: l.unsent, search: l.newSearch()}
+		if l.scanned {
+			all[i].unsent = min(l.unsent, l.surplus())
+		}
 	}
 	return all
 }
@@ -108,6 +115,21 @@ func (v *Verdicts) Of(row *table.Row) Verdict { return v.period(row).verdict }
 
 // MayBeChanged reports whether rows of a row's period are known to have been changed after they were sent.
 func (v *Verdicts) MayBeChanged(row *table.Row) bool { return v.period(row).changed }
+
+// Unsent returns how many rows of the tables were not sent, at least.
+func (v *Verdicts) Unsent() (n int64) {
+	for _, p := range v.all() {
+		n += p.unsent
+	}
+	return n
+}
+
+func (v *Verdicts) all() []judged {
+	if v == nil {
+		return nil
+	}
+	return slices.Concat(v.periods...)
+}
 
 func (v *Verdicts) period(row *table.Row) judged {
 	if v == nil || row.Unsent {

@@ -1,0 +1,72 @@
+package audit
+
+import "testing"
+
+// alter gives all rows other hashes, an earlier time, both or neither, and returns the audit that notices the new column.
+func (m *model) alter(load bool) sheet {
+	rehashes := m.IntN(2) == 0
+	shift := Minute(m.IntN(3))
+	for i := range m.rows {
+		m.rows[i].Minute -= shift
+		if rehashes {
+			m.rows[i].ID = m.Uint32()
+		}
+	}
+	s := m.look(load)
+	s.flag(altered, Always())
+	s.confirm(m.look(load))
+	s.judge(m.circumstances)
+	m.corrections = s.corrections()
+	return s
+}
+
+func TestAnAlteredColumnHidesNoSurplus(t *testing.T) {
+	for seed := range uint64(3000) {
+		m := newModel(seed)
+		for range 1 + m.IntN(30) {
+			m.step(none)
+		}
+		want := int64(m.IntN(3))
+		for range want {
+			m.insert(m.someMinute(), false)
+		}
+		first := m.alter(m.IntN(2) == 0)
+		m.now++
+		for i, s := range []sheet{first, m.audit(false), m.audit(false)} {
+			var got int64
+			for _, l := range s {
+				got += l.unsent
+				kept := l.verdict().Holds() || l.open()
+				if m.unsentIn(l.Span) > 0 && !kept {
+					t.Fatalf("seed %d, audit %d: a surplus is hidden in %+v", seed, i, l)
+				}
+				if want == 0 && i > 0 && kept {
+					t.Fatalf("seed %d, audit %d: %+v holds its rows, although all were sent", seed, i, l)
+				}
+			}
+			mayCountTwice := want > 0 && m.limit < maxPeriods // an alarm stays if its period is merged with the one that its rows came from
+			if (got > want && !mayCountTwice) || (got < want && i > 0) {
+				t.Fatalf("seed %d, audit %d: got %d unsent rows, want %d", seed, i, got, want)
+			}
+		}
+	}
+}
+
+// The two rows of minute 90 move to minute 89, which gets the alarm. The unsent row moves to minute 90.
+func TestAPartialRepairReleasesNoAlteredPeriod(t *testing.T) {
+	m := newModel(1)
+	m.insert(90, true)
+	m.insert(90, true)
+	m.insert(91, false)
+	for i := range m.rows {
+		m.rows[i].Minute--
+		m.corrections.add(period{Span: m.rows[i].Span(), notes: notes{flags: altered}})
+	}
+	s := m.audit(false)
+	s[0].correct(period{sum: s[0].found}, sum{})
+	s[1].correct(period{sum: s[1].found, notes: notes{flags: doubted}}, sum{})
+	m.corrections = s.corrections()
+	if l := m.audit(false)[1]; !l.verdict().Holds() {
+		t.Errorf("got %+v, want its row kept", l)
+	}
+}

@@ -1,0 +1,86 @@
+package audit
+
+import (
+	"slices"
+
+	"github.com/walferry/walferry/internal/proof/table"
+)
+
+// search looks for the unsent rows of a period with a surplus. If some of its rows add up to exactly the difference, the others add up to the
+// totals, and so were sent. It tries two sets: the rows that the streak doubts, and the one row whose hashes are the difference.
+type search struct {
+	expected   sum     // the totals with their correction
+	difference sum     // what the comparison has found beyond that
+	others     Verdict // what the period would have without its unsent rows
+
+	all      sum // the rows that were offered
+	doubted  sum // those of them that the streak doubts
+	matching int // how many of them have the difference as their hashes
+}
+
+// newSearch returns nil unless the line has more rows than its totals, and each row among these is accounted for. That is not so once a
+// difference was accepted as unknown: the correction may have unsent rows. All releases keep that flag until the period is empty, equals
+// what the bridge has counted, or is repaired or settled as a whole.
+func (l *line) newSearch() *search {
+	hasMoreRows := l.verdict() == Surplus && l.difference().rows > 0
+	if !hasMoreRows || l.has(unknown|inexact|retired) {
+		return nil
+	}
+	s := &search{expected: l.counted.plus(l.sum), difference: l.difference(), others: Verified}
+	if l.has(changed) {
+		s.others = Changed
+	}
+	return s
+}
+
+func (s *search) offer(r Row, doubted bool) {
+	one := r.period().sum
+	s.all = s.all.plus(one)
+	if doubted {
+		s.doubted = s.doubted.plus(one)
+	}
+	if one == s.difference {
+		s.matching++
+	}
+}
+
+// verdict is Verdicts.OfRow.
+func (s *search) verdict(r Row, doubted bool) Verdict {
+	var unsent bool
+	switch {
+	case s.all.minus(s.difference) != s.expected: // the command's snapshot has other rows than the comparison had
+		return Unknown
+	case s.doubted == s.difference:
+		unsent = doubted
+	case s.matching == 1:
+		unsent = r.period().sum == s.difference
+	default:
+		return Unknown
+	}
+	if unsent {
+		return Surplus
+	}
+	return s.others
+}
+
+// CanSearch reports whether the totals may identify the unsent rows of a period. To try that, call Offer once for each row of a snapshot.
+func (v *Verdicts) CanSearch() bool {
+	return slices.ContainsFunc(v.all(), func(p judged) bool { return p.search != nil })
+}
+
+// Offer adds a row to the search of its period. doubted says that the streak does not prove its delivery.
+func (v *Verdicts) Offer(row *table.Row, doubted bool) {
+	if s := v.period(row).search; s != nil && Compared(row) {
+		s.offer(v.tables[row.Event.Source].Row(&row.Event), doubted)
+	}
+}
+
+// OfRow returns Unknown unless the search has identified the unsent rows of a row's period. Then it returns Surplus for these, and for the
+// others the verdict that the period would have without them. The arguments must be those of Offer.
+func (v *Verdicts) OfRow(row *table.Row, doubted bool) Verdict {
+	s := v.period(row).search
+	if s == nil || !Compared(row) {
+		return Unknown
+	}
+	return s.verdict(v.tables[row.Event.Source].Row(&row.Event), doubted)
+}
