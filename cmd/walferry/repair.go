@@ -26,14 +26,15 @@ func repairCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "repair",
 		Short: "Publish the outbox rows that may be missing, and restore what walferry needs",
-		Long: "Publish the outbox rows that are not known to be delivered, and those of the periods in which the audit has found unsent rows. With Kafka " +
+		Long: "Publish the outbox rows that are not known to be delivered, and the unsent rows that the audit has found. If its totals do not " +
+			"tell which rows those are, their whole period is published. With Kafka " +
 			"and JetStream, it reads the topics first, publishes only rows without a record, and also finds rows that the broker has lost. " +
 			"Dead letters and rows that you have left out are not published.\n\n" +
 			"The command says how many rows it will publish, and how many may be repeats. It then asks for confirmation. Afterwards the audit's alarm " +
 			"has ended, and `walferry prune` may delete the rows. If it is interrupted, run it again.\n\n" +
 			"If walferry cannot start, because its slot, publication, table or stored state is missing or replaced, the command restores that instead, " +
-			"as `walferry init` and `walferry recover` would. If nothing tells which rows were delivered, it asks whether to publish them all, " +
-			"or needs --backfill or --no-backfill.\n\n" +
+			"as `walferry init` and `walferry recover` would. It counts the rows first then too. If there is no record of which rows were delivered, " +
+			"it asks whether to publish them, or needs --backfill or --no-backfill.\n\n" +
 			"Otherwise walferry must be running, except with sink.file, where it must be stopped. This needs SELECT on the tables. " +
 			"The exit code is 68 if rows are still in doubt afterwards.",
 		Example: "  walferry repair --dry-run\n" +
@@ -130,6 +131,7 @@ func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result
 	o := repair.Restoration{
 		Options: recovery.Options{DB: withAdmin(db, administrator), DryRun: r.dryRun, Say: say, Progress: r.progress.show},
 		Timeout: r.timeout,
+		Choice:  r.choiceOfFlags(),
 		Choose:  func(why string) (repair.Choice, error) { return r.choose(ctx, why) },
 		Agree:   func() error { return r.agree(ctx) },
 
@@ -160,6 +162,7 @@ func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result
 		return nil, err
 	}
 	say(repair.Summary(ctx, db, damage, result.Rows, r.dryRun))
+	result.Repeats = result.Rows
 	if !r.dryRun {
 		result.Published = result.Rows
 	}
@@ -208,13 +211,19 @@ func (r *repairing) agree(ctx context.Context) error {
 	return nil
 }
 
+func (r *repairing) choiceOfFlags() repair.Choice {
+	switch {
+	case r.backfill:
+		return repair.Backfill
+	case r.noBackfill:
+		return repair.NoBackfill
+	}
+	return repair.Undecided
+}
+
 func (r *repairing) choose(ctx context.Context, why string) (repair.Choice, error) {
 	say := r.progress.say(textOut(r.cmd))
 	switch {
-	case r.backfill:
-		return repair.Backfill, nil
-	case r.noBackfill:
-		return repair.NoBackfill, nil
 	case r.dryRun:
 		say(why + ". " + repair.HowToChoose)
 		return repair.Undecided, nil

@@ -152,10 +152,7 @@ func byContent(table, id string, shape []byte, content Digest) Digest {
 // Row returns the state of a row that was read from its table.
 func (b *Book) Row(row *table.Row) (State, error) {
 	name := row.Table()
-	streamed := b.streamed(name, row.TableOID, row.XID)
-	if row.Class != 0 {
-		streamed = b.ByClass(name, row.Class, row.XID)
-	}
+	streamed := b.byStreak(row)
 	if b.Omitted(row) {
 		streamed = LeftOut
 	}
@@ -167,6 +164,22 @@ func (b *Book) Row(row *table.Row) (State, error) {
 		return Ignored, nil
 	}
 	return s, err
+}
+
+// byStreak returns the state of a row by the streak or the marks alone.
+func (b *Book) byStreak(row *table.Row) State {
+	if row.Class != 0 {
+		return b.ByClass(row.Table(), row.Class, row.XID)
+	}
+	return b.streamed(row.Table(), row.TableOID, row.XID)
+}
+
+// StreakDoubts reports whether neither the streak nor a mark says that the bridge has got a row, or will get it.
+func (b *Book) StreakDoubts(row *table.Row) bool { return b.byStreak(row) == Unknown }
+
+// HasRecordOf reports whether the streak can prove the delivery of any row of a table. It cannot if the table or the server was replaced.
+func (b *Book) HasRecordOf(table string) bool {
+	return b.doubts[table] != nil && len(b.streak.Tables[table].XIDs) > 0
 }
 
 // Omitted reports whether the Omission has a row.

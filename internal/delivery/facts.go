@@ -23,19 +23,46 @@ func sketchOf(row *table.Row) Sketch {
 // NeedsPayload reports whether only the content of a table's rows tells which of them are left out.
 func (b *Book) NeedsPayload() bool { return b.Omission.Holds() && b.Omission.ByContent() }
 
+// Findings are what a command has found out by itself, and a Book cannot know.
+type Findings struct {
+	Totals *audit.Verdicts // may be nil
+	// Passed says that the bridge has passed the command's snapshot. The streak lags behind that while an older transaction is open.
+	Passed bool
+	// Gap says that the bridge may never get the rows that it has not passed.
+	Gap bool
+	// ListedOnly makes a row count as left out only if the Omission has that very row. A command that does not compare the totals cannot tell a new
+	// row with a reused id from an updated one, and must not take it for left out.
+	ListedOnly bool
+}
+
 // Facts returns the facts about a row that was read whole.
-func (b *Book) Facts(row *table.Row, period audit.Verdict) (Facts, error) {
+func (b *Book) Facts(row *table.Row, found Findings) (Facts, error) {
 	state, err := b.Row(row)
 	if err != nil {
 		return Facts{}, err
 	}
+	switch {
+	case state == Waiting && found.Passed:
+		state = Delivered
+	case state == Waiting && found.Gap:
+		state = Unknown
+	}
 	s := sketchOf(row)
+	period := found.Totals.Of(row)
 	glance, err := b.Glance(s.Table, s.Relation, s.XID, s.ID)
-	sharesIDWithLetter := glance.Open() && !state.Open()
-	if sharesIDWithLetter && !period.Holds() { // the totals may have counted that letter for it
+	sharesIDWithLetter := glance.Open() && !state.Open() // the totals may have counted that letter for it
+	if sharesIDWithLetter && !period.Holds() {
 		period = audit.Unknown
 	}
-	return b.complete(s, state, period), err
+	f := b.complete(s, state, period)
+	f.WasIgnored = b.Former.Pattern(row) != ""
+	if period == audit.Surplus && !sharesIDWithLetter {
+		f.Row = found.Totals.OfRow(row, b.StreakDoubts(row))
+	}
+	if found.ListedOnly {
+		f.LeftOut = f.LeftOut && state == LeftOut
+	}
+	return f, err
 }
 
 // FactsOfSketch is Facts for a command that deletes. Any open dead letter with the row's id counts as the row's: see Glance.
@@ -72,6 +99,7 @@ func (b *Book) complete(s Sketch, state State, period audit.Verdict) Facts {
 	case table.ClassEarlier:
 		if state == LeftOut { // the mark of another relay counts as proof
 			f.State = Delivered
+			f.OtherRelay = true
 		}
 		f.MayBeLeftOut = b.Unproven(s.Table, s.XID)
 	}

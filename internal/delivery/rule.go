@@ -8,6 +8,8 @@ type Facts struct {
 	State State
 	// Period is what the totals say about the row's period.
 	Period audit.Verdict
+	// Row is what they say about the row itself, if a repair has identified the unsent rows of its period. See audit.Verdicts.OfRow.
+	Row audit.Verdict
 
 	NotSent      bool // polling has not sent it: it is pending, held back, or of another status
 	LeftOut      bool // the user has excluded it, and has not settled that
@@ -16,9 +18,10 @@ type Facts struct {
 	Attached     bool // its partition may have got rows that the slot did not send
 	// MayBeExcluded says that the publication may have excluded its table for a while, which the streak cannot see.
 	MayBeExcluded bool
+	WasIgnored    bool // see FormerlyIgnored
+	OtherRelay    bool // another relay has marked it, so the broker need not have a record that walferry recognizes
 
 	// Only a command that deletes needs these.
-	WasIgnored  bool // see FormerlyIgnored
 	Evidence    bool // a topic is compacted, and another row of its key is not settled
 	OtherReader bool // another walferry reads its table, and has not released it
 }
@@ -84,15 +87,70 @@ func (f Facts) provenByTotals() bool {
 // onlyPresumed reports whether the row counts as delivered by a streak that would not show an exclusion.
 func (f Facts) onlyPresumed() bool { return f.State == Delivered && f.MayBeExcluded }
 
+// Cleared reports whether the alarm of the row's period is known to be about other rows. The row still stays until a repair has ended the alarm.
+func (f Facts) Cleared() bool {
+	wasCounted := f.Row == audit.Verified || f.Row == audit.Changed
+	return f.Period == audit.Surplus && wasCounted && !f.MayBeLost
+}
+
+// withoutAlarm returns the facts that a Cleared row would have without the unsent rows of its period. It leaves other facts as they are.
+func (f Facts) withoutAlarm() Facts {
+	if f.Cleared() {
+		f.Period = f.Row
+	}
+	return f
+}
+
 // MayBeMissing reports whether a repair must publish the row, unless it finds its record.
 func (f Facts) MayBeMissing() bool {
-	switch Decide(f) {
+	if f.State.Withheld() || f.State == Waiting {
+		return false
+	}
+	switch Decide(f.withoutAlarm()) {
 	case IsUnproven:
 		return !f.onlyPresumed()
 	case IsInAlarm:
-		givenUp := f.State == Discarded || f.State == Superseded || f.State == LeftOut || f.State == Ignored
-		doubted := f.Period == audit.Surplus || f.State == Unknown || f.onlyPresumed()
-		return doubted && !givenUp && f.State != Waiting
+		return f.Period == audit.Surplus || !f.State.Settled() || f.onlyPresumed()
 	}
 	return false
+}
+
+// Ruling says whether a command publishes a row if it does not find its record. It is small, so that it can wait on disk while topics are read.
+type Ruling struct {
+	State   State // what has become of the event, by both proofs
+	InDoubt bool  // see Facts.MayBeMissing
+}
+
+// Publishes reports whether the row is published. absent says that its topic would still have the record.
+func (r Ruling) Publishes(absent bool) bool { return r.InDoubt || r.State.Given(absent) == NeverSent }
+
+// ForRepair returns the Ruling of a repair or a recovery.
+func (f Facts) ForRepair() Ruling {
+	switch {
+	case !f.MayBeMissing():
+		return f.ForComparison()
+	case f.OtherRelay: // the totals refute its mark
+		return Ruling{State: Unknown, InDoubt: true}
+	}
+	return Ruling{State: f.State, InDoubt: true}
+}
+
+// ForComparison returns the Ruling of `walferry reconcile`, for which a row is missing only if its record is certainly absent.
+func (f Facts) ForComparison() Ruling {
+	fate := Decide(f.withoutAlarm())
+	awaitsReplay := f.WasIgnored && (f.State == Delivered || fate == IsLeftOut)
+	switch {
+	case f.State.Withheld():
+	case f.LeftOut, f.OtherRelay, awaitsReplay:
+		return Ruling{State: LeftOut}
+	case f.State == Unknown && fate == Done:
+		return Ruling{State: Delivered}
+	}
+	return Ruling{State: f.State}
+}
+
+// OnlySettleReleases reports whether the row stays as left out for another reason than an ignored topic, which has a record of its own.
+func (f Facts) OnlySettleReleases() bool {
+	f.WasIgnored = false
+	return Decide(f.withoutAlarm()) == IsLeftOut
 }

@@ -3,6 +3,7 @@ package delivery
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -47,12 +48,92 @@ var rule = []struct {
 	{"Otherwise, the streak or a mark proves its delivery.", func(Facts) bool { return true }, Done},
 }
 
+// publishing is what a repair does with a row whose record it does not find.
+type publishing string
+
+const (
+	never  publishing = "not published"
+	ifLost publishing = "published if the broker has lost it"
+	always publishing = "published"
+)
+
+func cleared(f Facts) bool {
+	return f.Period == audit.Surplus && !f.MayBeLost && (f.Row == audit.Verified || f.Row == audit.Changed)
+}
+
+func unproven(f Facts) bool {
+	if cleared(f) {
+		f.Period = f.Row
+	}
+	return !byTotals(f) && f.State == Unknown
+}
+
+func passed(f Facts) bool { return f.State != Waiting && !f.NotSent }
+
+// repairRule is the manual's table for repairs. The first line that applies decides.
+var repairRule = []struct {
+	row     string
+	applies func(Facts) bool
+	result  publishing
+}{
+	{
+		"It is a dead letter, parked, discarded, superseded, held back, ignored or left out.",
+		func(f Facts) bool {
+			return f.LeftOut || !slices.Contains([]State{Unknown, Delivered, Waiting}, f.State)
+		}, never,
+	},
+	{
+		"Its period has unsent rows, and the totals do not show that these are other rows.",
+		func(f Facts) bool { return passed(f) && f.Period == audit.Surplus && !cleared(f) }, always,
+	},
+	{"Neither the totals, nor the streak, nor a mark proves its delivery.", func(f Facts) bool { return passed(f) && unproven(f) }, always},
+	{
+		"Its period had unsent rows, and the publication is `FOR ALL TABLES` on Postgres 19 or later.",
+		func(f Facts) bool { return passed(f) && f.Period == audit.FormerSurplus && f.MayBeExcluded }, always,
+	},
+	{"Another relay has marked it.", func(f Facts) bool { return f.OtherRelay }, never},
+	{
+		"It may have been ignored, and its topic no longer is.",
+		func(f Facts) bool { return f.WasIgnored && (passed(f) || f.State == Delivered) }, never,
+	},
+	{"Any other row.", func(Facts) bool { return true }, ifLost},
+}
+
+func TestARepairFollowsTheRule(t *testing.T) {
+	allFacts(func(f Facts) {
+		if f.State == NeverSent { // only a Ruling has this state
+			return
+		}
+		got := never
+		switch r := f.ForRepair(); {
+		case r.Publishes(false):
+			got = always
+		case r.Publishes(true):
+			got = ifLost
+		}
+		if f.MayBeMissing() != (got == always) || f.ForComparison().Publishes(false) {
+			t.Fatalf("%+v: the row is %s, but the commands disagree", f, got)
+		}
+		for _, line := range repairRule {
+			if !line.applies(f) {
+				continue
+			}
+			if got != line.result {
+				t.Fatalf("%+v: got %q, want %q: %s", f, got, line.result, line.row)
+			}
+			return
+		}
+	})
+}
+
 func allFacts(visit func(Facts)) {
 	for state := Unknown; state <= Ignored; state++ {
 		for period := audit.Unknown; period <= audit.FormerSurplus; period++ {
-			for bits := range 1 << 9 {
-				bit := func(i int) bool { return bits>>i&1 == 1 }
-				visit(Facts{state, period, bit(0), bit(1), bit(2), bit(3), bit(4), bit(5), bit(6), bit(7), bit(8)})
+			for row := audit.Unknown; row <= audit.Surplus; row++ {
+				for bits := range 1 << 10 {
+					bit := func(i int) bool { return bits>>i&1 == 1 }
+					visit(Facts{state, period, row, bit(0), bit(1), bit(2), bit(3), bit(4), bit(5), bit(6), bit(7), bit(8), bit(9)})
+				}
 			}
 		}
 	}
@@ -85,8 +166,14 @@ func TestTheManualHasTheRule(t *testing.T) {
 		}
 		fmt.Fprintf(&table, "| %s | %s |\n", line.row, result)
 	}
-	if !strings.Contains(string(manual), table.String()) {
-		t.Errorf("docs/concepts/delivery.md lacks this table:\n%s", &table)
+	var repairs strings.Builder
+	for _, line := range repairRule {
+		fmt.Fprintf(&repairs, "| %s | %s |\n", line.row, line.result)
+	}
+	for _, want := range []string{table.String(), repairs.String()} {
+		if !strings.Contains(string(manual), want) {
+			t.Errorf("docs/concepts/delivery.md lacks this table:\n%s", want)
+		}
 	}
 }
 

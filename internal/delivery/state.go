@@ -2,7 +2,7 @@
 //
 // Nothing is stored for an event that is simply delivered. A Streak says which transactions the bridge has streamed without a break, and the dead
 // letters are the exceptions. A Book puts the two together, and Decide weighs that against the totals of the audit: start with rule.go.
-// Where the topics were read, State.Given adds that evidence. LastValues knows
+// The same Facts give the Ruling on whether a repair publishes a row. LastValues knows
 // whether a compacted topic has a newer value. See docs/adr/0013 and 0019.
 //
 // Its traps:

@@ -8,7 +8,7 @@ type Damage struct {
 	Kind  guard.Damage
 	// NeedsMigration says that an outbox table is missing, and that the application may have to create it.
 	NeedsMigration bool
-	// Unbounded says that nothing tells which rows were delivered, so that each row is a candidate.
+	// Unbounded says that the checkpoint or the progress does not limit which rows may be missing, so that each row is a candidate.
 	Unbounded bool
 
 	// The rest is about a slot.

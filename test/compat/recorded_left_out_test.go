@@ -28,6 +28,7 @@ func TestRecordedLeftOutRowsAreNotRepaired(t *testing.T) {
 		w.finds(map[string]string{"a1": "left out", "b1": "left out"})
 		w.ok(today, "repair", "--yes")
 		w.delivered("c1")
+		w.finds(map[string]string{"a1": "left out", "b1": "left out"})
 
 		// The hash of its id alone would also identify a1.
 		own := leaveOut(t, today).State[leftOutKey]

@@ -30,7 +30,7 @@ func TestRowsOfAnotherEnvironmentAreSentOnlyByChoice(t *testing.T) {
 			s.Exec("CREATE PUBLICATION p FOR TABLE outbox")
 		}
 
-		s.Do(0, "repair --dry-run", "--no-backfill", "nothing was changed")
+		s.Do(0, "repair --dry-run", ": 2 rows would be published", "--no-backfill", "nothing was changed")
 		s.Do(exitUsage, "repair --yes", "nothing was changed", "`walferry repair --backfill`", "`walferry repair --no-backfill`")
 		s.Do(0, "repair --yes --no-backfill", "start `walferry run`")
 		s.Run()

@@ -107,7 +107,7 @@ func TestRowsThatARepairLeavesOutRaiseNoAlarm(t *testing.T) {
 	bridge.Stop()
 	s.Exec("DROP PUBLICATION p")
 	s.Write("p1")
-	s.Do(0, "repair --yes --no-backfill")
+	s.Do(0, "repair --yes --no-backfill", "gives up 1 row")
 	s.Run()
 	s.write(1)
 	s.awaitUnsent("p1")

@@ -37,4 +37,11 @@ var ofDelivery = []mutant{
 		checker: checker{"./internal/impl/broker/window", "TestRandomAnswersKeepTheOrderOfEachKey"},
 		says:    "messages are unanswered",
 	},
+	{
+		name:    "cleared-despite-loss",
+		repeats: "a repair goes by the totals although the broker may have lost events",
+		edits:   []edit{{"internal/delivery/rule.go", "wasCounted && !f.MayBeLost", "wasCounted"}},
+		checker: checker{"./internal/delivery", "TestARepairFollowsTheRule"},
+		says:    "Its period has unsent rows",
+	},
 }

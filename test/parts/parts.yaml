@@ -302,6 +302,7 @@
   runs:
     - {in: test/integration/reconcile, tags: faults, run: Million WhileRecordsExpire}
     - {in: test/audit, tags: faults, run: TestThousandsOfTables}
+    - {in: test/audit, run: TestARepairSendsOnlyTheMissingRows, flags: -parallel 1 -rows 1000000}
     - {in: test/oncall, run: TestFindReadsLittle, flags: -events 1000000}
     - {in: test/scenarios, tags: rabbitmq, run: ATopicForEachKey, flags: -parallel 1 -topics 1000000 -cells wal-nats|wal-rabbitmq|poll-file}
     - {in: test/scenarios, run: TestScenarios/oversized_rows, flags: -parallel 1 -row-bytes 500000000 -cells wal-nats|poll-nats}

@@ -10,7 +10,7 @@ import (
 	"github.com/walferry/walferry/internal/proof/audit"
 )
 
-// repair publishes the periods that have unsent rows. The totals do not tell which rows those are, so it publishes all.
+// repair publishes the unsent rows, or their whole periods if the totals do not tell which rows those are.
 func (o *Options) repair(ctx context.Context) (*audit.Report, error) {
 	s, err := survey.Open(ctx, survey.Options{DB: o.DB, Command: "audit", Timeout: o.Timeout, Say: o.Say})
 	if err != nil {
@@ -24,7 +24,10 @@ func (o *Options) repair(ctx context.Context) (*audit.Report, error) {
 	for _, rows := range plan.Gone {
 		o.Say(rows.Alarm())
 	}
-	o.Say(fmt.Sprintf("this may repeat events: it publishes all rows of the periods that have unsent rows (%d), and %s", plan.Rows, publish.Late))
+	o.Say(fmt.Sprintf("this may repeat events: it publishes the rows that may be missing from the periods with an alarm (%d), and %s", plan.Rows, publish.Late))
+	if plan.MayRepeat() {
+		o.Say(survey.PresentContent)
+	}
 	counts, err := s.Send(ctx, survey.InAlarm, plan)
 	if err != nil {
 		return nil, err

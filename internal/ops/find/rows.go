@@ -99,9 +99,12 @@ func (r *run) weigh(ctx context.Context, book *delivery.Book, t *table.Row, e *E
 	if e.state, err = book.Row(t); err != nil {
 		return err
 	}
-	facts, err := book.Facts(t, survey.Stored(r.resolved, r.values).Verdicts.Of(t))
-	if err == nil && delivery.Decide(facts) == delivery.IsUnproven && r.Database.Audit && !facts.MayBeLost {
-		facts, err = book.Facts(t, r.compare(ctx, t))
+	facts, err := book.Facts(t, delivery.Findings{Totals: survey.Stored(r.resolved, r.values).Verdicts})
+	onlySameID := facts.LeftOut && e.state == delivery.Delivered // as a row that is left out
+	inDoubt := delivery.Decide(facts) == delivery.IsUnproven || onlySameID
+	totalsMayTell := r.Database.Audit && !facts.MayBeLost
+	if err == nil && inDoubt && totalsMayTell {
+		facts, err = book.Facts(t, delivery.Findings{Totals: r.compare(ctx, t)})
 	}
 	switch fate := delivery.Decide(facts); {
 	case fate == delivery.IsInAlarm && facts.MayBeMissing():
@@ -110,23 +113,25 @@ func (r *run) weigh(ctx context.Context, book *delivery.Book, t *table.Row, e *E
 	case fate == delivery.IsUnproven && e.state == delivery.Delivered:
 		e.state = delivery.Unknown
 		e.excludable = true
-	case e.state != delivery.Unknown:
-	case fate == delivery.IsLeftOut:
+	case facts.LeftOut && e.state == delivery.Delivered: // a settlement covers the transaction that has updated it
 		e.state = delivery.LeftOut
-	case fate == delivery.Done:
+	case e.state != delivery.Unknown:
+	case facts.OnlySettleReleases():
+		e.state = delivery.LeftOut
+	case fate == delivery.Done, fate == delivery.IsLeftOut: // judge adds that it may have been ignored
 		e.state = delivery.Delivered
 	}
 	return err
 }
 
-// compare returns the verdict on a row's period. It is audit.Unknown if no bridge answers soon.
-func (r *run) compare(ctx context.Context, t *table.Row) audit.Verdict {
+// compare returns verdicts that cover a row's period, or nil if no bridge answers soon.
+func (r *run) compare(ctx context.Context, t *table.Row) *audit.Verdicts {
 	db := r.resolved
 	ages := database.AuditTables(db.Settings, db.Database.Outbox)[t.Event.Source].Around(&t.Event)
 	ctx, cancel := context.WithTimeout(ctx, r.Timeout/2)
 	defer cancel()
 	if r.uncompared || t.Unsent {
-		return audit.Unknown
+		return nil
 	}
 	var totals survey.Totals
 	err := db.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
@@ -134,7 +139,7 @@ func (r *run) compare(ctx context.Context, t *table.Row) audit.Verdict {
 		return err
 	})
 	r.uncompared = err != nil
-	return totals.Verdicts.Of(t)
+	return totals.Verdicts
 }
 
 // heldOrWaiting asks whether a polled row that is not sent meets progress.where now.

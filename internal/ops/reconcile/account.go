@@ -15,7 +15,6 @@ import (
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/route"
 )
 
 // account is what walferry has recorded about the rows, and what the comparison adds to that.
@@ -74,6 +73,9 @@ func (w *run) openBook(ctx context.Context) (err error) {
 	if w.book, err = delivery.Open(ctx, o, w.streak); err != nil {
 		return err
 	}
+	if w.o.fullRepair() {
+		survey.WarnOfIgnored(ctx, w.book, w.o.Say)
+	}
 	w.book.Classify(w.queries)
 	w.lastValues = &delivery.LastValues{DB: o, Book: w.book}
 	w.found, w.left = delivery.NewSettlement(o, w.snapshot.XIDs, expired), delivery.NewSettlement(o, w.snapshot.XIDs, expired)
@@ -93,84 +95,45 @@ func (a *account) owe(table string, xid uint64, repairable bool) {
 	}
 }
 
-// state returns what is recorded about a row. inDoubt says that `walferry repair` publishes the row unless it finds its record.
-func (w *run) state(t *table.Row) (s delivery.State, inDoubt bool, err error) {
-	s, err = w.book.Row(t)
-	if err != nil {
-		return s, false, err
+// ruling gives the findings about a row to the rule of delivery, and returns its answer.
+func (w *run) ruling(t *table.Row) (delivery.Ruling, delivery.Facts, error) {
+	f, err := w.book.Facts(t, delivery.Findings{Totals: w.totals.Verdicts, Passed: w.unbroken, ListedOnly: !w.o.fullRepair()})
+	if w.o.fullRepair() {
+		return f.ForRepair(), f, err
 	}
-	if s == delivery.LeftOut && t.Class == table.ClassEarlier && w.book.MayBeLost(t.Table(), t.XID) {
+	return f.ForComparison(), f, err
+}
+
+// see is ruling for the first scan, which also tells both proofs of the row. It returns the argument of doubtUnless.
+func (w *run) see(t *table.Row) (delivery.Ruling, audit.Minute, error) {
+	r, f, err := w.ruling(t)
+	skipped := f.LeftOut && t.Class != 0 // polling has no other list of such rows
+	cannotBeLookedFor := f.OtherRelay && w.book.MayBeLost(t.Table(), t.XID)
+	if skipped || cannotBeLookedFor {
 		w.owe(t.Table(), t.XID, false)
 	}
-	passed := s == delivery.Waiting && w.unbroken
-	if passed {
-		s = delivery.Delivered
+	omitted := r.State == delivery.LeftOut && (f.LeftOut || f.State == delivery.LeftOut)
+	if omitted { // it is not accounted for, and is no reason for an alarm either
+		return r, noDoubt, err
 	}
-	if !w.o.Repair {
-		return s, false, nil
+	minute := w.comparison.findings.See(t)
+	if f.Cleared() && !r.InDoubt { // the totals account for it, even if its record has expired
+		minute = noDoubt
 	}
-	facts, err := w.book.Facts(t, w.totals.Verdicts.Of(t))
-	if passed {
-		facts.State = delivery.Delivered
-	}
-	fate := delivery.Decide(facts)
-	switch {
-	case s == delivery.Unknown && fate == delivery.Done:
-		s = delivery.Delivered
-	case w.o.Approve == nil:
-	case fate == delivery.IsLeftOut && facts.LeftOut && !s.Withheld():
-		if t.Class != 0 { // polling has no other list of such rows
-			w.owe(t.Table(), t.XID, false)
-		}
-		s = delivery.LeftOut
-	case facts.MayBeMissing():
-		inDoubt = true
-		if s == delivery.LeftOut { // the totals refute the mark of another relay
-			s = delivery.Unknown
-		}
-	}
-	return s, inDoubt, err
+	return r, minute, err
 }
 
-// see tells the audit of a row, and returns its age. A row that is left out is not accounted for, and is no reason for an alarm either.
-func (w *run) see(t *table.Row, s delivery.State) audit.Minute {
-	omitted := s == delivery.LeftOut && t.Class != table.ClassEarlier
-	if omitted {
-		return unseen
-	}
-	return w.comparison.findings.See(t)
-}
-
-// compacted returns the state that a row has if its compacted topic has no record of it.
-func (a *account) compacted(ctx context.Context, t *table.Row, m *route.Message, known delivery.State) (delivery.State, error) {
-	if compacts, err := a.lastValues.Compacts(ctx, m.Topic); !compacts {
-		return known, err
-	}
-	if known == delivery.Delivered {
-		lost, err := a.lastValues.NeverHad(ctx, m)
-		a.contradicted = a.contradicted || lost
-		return known.Given(lost), err
-	}
-	standing, err := a.lastValues.Judge(ctx, &t.Event, m, known)
-	return map[delivery.Standing]delivery.State{delivery.Newer: delivery.NeverSent, delivery.Last: delivery.Delivered, delivery.Older: delivery.Superseded}[standing], err
-}
-
-// stateOfPoison is state for a row that has no record to look for. If it is in doubt, that outweighs a recorded delivery.
-func (w *run) stateOfPoison(t *table.Row) (delivery.State, error) {
-	s, inDoubt, err := w.state(t)
-	if inDoubt {
-		s = delivery.Unknown
-	}
-	return s, err
-}
+// isOwed reports whether a row that has no record to look for must still be published, or made a dead letter.
+func isOwed(r delivery.Ruling) bool { return r.InDoubt || r.State.Owed() }
 
 // ignore counts a row that today's configuration ignores. It may be a dead letter from before that.
 func (w *run) ignore(t *table.Row) error {
-	s, _, err := w.state(t)
+	r, minute, err := w.see(t)
+	s := r.State
 	if !s.Withheld() {
 		s = delivery.Ignored
 	}
-	w.comparison.doubtUnless(s, t.Event.Source, w.see(t, s))
+	w.comparison.doubtUnless(s, t.Event.Source, minute)
 	w.outside.Rows++
 	w.outside.without(s)
 	return err
@@ -178,12 +141,11 @@ func (w *run) ignore(t *table.Row) error {
 
 // poison counts a row that cannot be published with today's configuration.
 func (w *run) poison(t *table.Row, broken *table.RowError) error {
-	s, err := w.stateOfPoison(t)
-	minute := w.see(t, s)
+	r, minute, err := w.see(t)
 	w.outside.Rows++
-	if !s.Owed() {
-		w.comparison.doubtUnless(s, t.Event.Source, minute)
-		w.outside.without(s)
+	if !isOwed(r) {
+		w.comparison.doubtUnless(r.State, t.Event.Source, minute)
+		w.outside.without(r.State)
 		return err
 	}
 	w.outside.without(delivery.NeverSent)
@@ -192,7 +154,7 @@ func (w *run) poison(t *table.Row, broken *table.RowError) error {
 	if diverts {
 		w.divertible++
 	} else {
-		w.comparison.findings.Doubt(t.Event.Source, minute)
+		w.comparison.doubtUnless(delivery.NeverSent, t.Event.Source, minute)
 	}
 	if w.outside.Blocked == 1 {
 		w.hints = append(w.hints, "the first row that cannot be published: "+broken.Error())
@@ -202,13 +164,13 @@ func (w *run) poison(t *table.Row, broken *table.RowError) error {
 
 // recordResult stores the result, so that `walferry prune` and the audit can go by it. A mere comparison writes only if prune would delete a missing row.
 func (w *run) recordResult(ctx context.Context) error {
-	refused := w.o.Approve != nil && w.refused != nil
+	refused := w.o.fullRepair() && w.refused != nil
 	writes := w.o.Repair && !refused || w.contradicted
 	if !writes || w.o.Store == nil {
 		return nil
 	}
 	w.closeSnapshot(ctx)
-	p := survey.Proved{Settlement: w.found, Streak: w.streak, MustCount: w.o.Approve != nil && !refused}
+	p := survey.Proved{Settlement: w.found, Streak: w.streak, MustCount: w.o.fullRepair() && !refused}
 	if w.repairs() {
 		p.Settlement = w.left
 	}
@@ -225,7 +187,7 @@ func (w *run) recordResult(ctx context.Context) error {
 	_, err := p.Record(ctx, w.o.DB, w.conn, w.wait())
 	switch err = errors.Join(unnoted, err); {
 	case err == nil:
-	case w.o.Approve != nil:
+	case w.o.fullRepair():
 		return err
 	default:
 		w.hints = append(w.hints, bridge.Explain(w.o.Database.Name, err).Error())

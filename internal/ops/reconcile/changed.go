@@ -29,13 +29,14 @@ func (w *run) findChanges(ctx context.Context) error {
 }
 
 // noteChange sets the fields changed and payload of r, which summarizes t.
-func (w *run) noteChange(r *row, t *table.Row) error {
+func (w *run) noteChange(r *row, t *table.Row, known delivery.State) error {
 	period := w.changes.Of(t)
 	if !w.changes.MayBeChanged(t) || period.Holds() {
 		return nil
 	}
-	facts, err := w.book.Facts(t, period)
-	r.changed = r.state == delivery.Delivered || delivery.Decide(facts) == delivery.Done
+	facts, err := w.book.Facts(t, delivery.Findings{Totals: w.changes})
+	sentIfFound := facts.WasIgnored && facts.State == delivery.Delivered
+	r.changed = known == delivery.Delivered || sentIfFound || delivery.Decide(facts) == delivery.Done
 	copy(r.payload[:], w.parts(&route.Message{Value: t.Event.Payload}).at(valuePart))
 	return err
 }

@@ -199,8 +199,9 @@ func (c *comparison) judgeSuspects(step func() error) error {
 			}
 		}
 		certain := t.mustHold(s.row.partition, xid)
+		ruling := delivery.Ruling{State: s.row.state, InDoubt: s.row.inDoubt}
 		switch known := s.row.state.Given(certain); {
-		case s.missing && (known == delivery.NeverSent || s.row.inDoubt):
+		case s.missing && ruling.Publishes(certain):
 			if known != delivery.NeverSent {
 				c.mayRepeat++
 			}

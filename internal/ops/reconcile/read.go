@@ -115,20 +115,21 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Me
 			r.rank = uint64(t.Event.Committed.UnixMicro())
 		}
 	}
-	if r.state, r.inDoubt, err = w.state(t); err != nil {
+	ruling, minute, err := w.see(t)
+	if err != nil {
 		return nil, err
 	}
-	if err := w.noteChange(r, t); err != nil {
+	if err := w.noteChange(r, t, ruling.State); err != nil {
 		return nil, err
 	}
-	r.minute = w.see(t, r.state)
-	if !r.state.Withheld() && w.comparison.topics[number].compacted {
-		if r.inDoubt { // only the last record of its key tells whether it may be published
-			r.state = delivery.Unknown
-			r.inDoubt = false
-		}
-		r.state, err = w.compacted(ctx, t, k, r.state)
+	if w.comparison.topics[number].compacted {
+		var lost bool
+		ruling, lost, err = w.lastValues.Rule(ctx, ruling, &t.Event, k)
+		w.contradicted = w.contradicted || lost
 	}
+	r.state = ruling.State
+	r.inDoubt = ruling.InDoubt
+	r.minute = minute
 	return r, err
 }
 

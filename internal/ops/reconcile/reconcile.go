@@ -51,6 +51,9 @@ type Options struct {
 	Progress func(stage string, done, total int64)
 }
 
+// fullRepair reports whether the command is `walferry repair`. `walferry reconcile --repair` publishes only rows that are certainly missing.
+func (o *Options) fullRepair() bool { return o.Approve != nil }
+
 // The stage names passed to Options.Progress. Each is printed after a count, as in "120 rows read".
 const (
 	StageWait    = "KiB of WAL confirmed by the slot"

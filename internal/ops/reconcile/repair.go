@@ -19,7 +19,7 @@ func (w *run) repairs() bool { return w.o.Repair && w.refused == nil }
 func (w *run) approve() error {
 	found := w.comparison.total()
 	switch {
-	case w.o.Approve != nil:
+	case w.o.fullRepair():
 		return w.o.Approve(survey.Plan{Rows: found.Missing + w.divertible, Repeats: w.comparison.mayRepeat, Differing: found.Different + found.Updated, Gone: w.totals.Gone()})
 	case !w.o.Repair || found.Missing <= w.o.MaxRepair:
 		return nil
@@ -40,7 +40,7 @@ func (w *run) send(ctx context.Context, read func(context.Context, *publish.Comm
 	o := w.o.DB
 	w.book.Keys.DoubtRows(w.queries)
 	sender := survey.Sender{
-		DB: o, Server: w.server, Book: w.book, LastValues: w.lastValues, Late: true, Doubted: w.o.Approve != nil, Timeout: w.o.Timeout,
+		DB: o, Server: w.server, Book: w.book, LastValues: w.lastValues, Late: true, Doubted: w.o.fullRepair(), Timeout: w.o.Timeout,
 		Sink: func(func(error)) broker.Config {
 			return delivery.NotingIfPossible(o, o.PublishingRows(), func(err error) { w.unnoted = err })
 		},
@@ -63,8 +63,8 @@ func repair(ctx context.Context, to *publish.Command, t *table.Row, counts *Coun
 
 // divert makes a dead letter of a row that cannot be published, if it is owed and on_poison says so.
 func (w *run) divert(ctx context.Context, to *publish.Command, t *table.Row, broken *table.RowError) error {
-	s, err := w.stateOfPoison(t)
-	if err != nil || to == nil || !s.Owed() || !publish.Diverts(&w.o.Database.Outbox[t.Event.Source].Routing, broken.Kind) {
+	r, _, err := w.ruling(t)
+	if err != nil || to == nil || !isOwed(r) || !publish.Diverts(&w.o.Database.Outbox[t.Event.Source].Routing, broken.Kind) {
 		return err
 	}
 	w.comparison.findings.Publish(t)

@@ -9,13 +9,13 @@ import (
 	"github.com/walferry/walferry/internal/proof/audit"
 )
 
-// unseen is the age of a row that the audit was not told of.
-const unseen audit.Minute = -2
+// noDoubt takes the place of the age of a row whose lack of a record does not concern the audit.
+const noDoubt audit.Minute = -2
 
 // doubtUnless tells the audit of a row without a record, unless its state explains that. A recorded delivery does not: it is what the audit checks.
 func (c *comparison) doubtUnless(s delivery.State, source int, minute audit.Minute) {
 	unexplained := !s.Withheld() || s == delivery.LeftOut
-	if unexplained && minute != unseen {
+	if unexplained && minute != noDoubt {
 		c.findings.Doubt(source, minute)
 	}
 }
@@ -31,11 +31,15 @@ func (w *run) compareTotals(ctx context.Context) error {
 	if !w.unbroken {
 		return nil
 	}
-	switch totals, err := survey.Compare(ctx, db, w.conn, w.wait(), audit.Always()); {
-	case err == nil:
+	totals, err := survey.Compare(ctx, db, w.conn, w.wait(), audit.Always())
+	if err == nil {
 		w.totals = totals
-	case w.o.Approve != nil:
+	}
+	switch {
+	case !w.o.fullRepair():
+		return nil
+	case err != nil:
 		return err
 	}
-	return nil
+	return totals.Search(ctx, w.snapshot, w.queries, w.book)
 }

@@ -14,7 +14,7 @@ import (
 
 func (w *run) wait() source.Wait {
 	command := "reconcile"
-	if w.o.Approve != nil {
+	if w.o.fullRepair() {
 		command = "repair"
 	}
 	return source.Wait{Command: command, Timeout: w.o.Timeout, Say: w.o.Say}

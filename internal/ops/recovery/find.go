@@ -129,16 +129,18 @@ func (s *search) readCandidates(ctx context.Context) error {
 		if s.book.Rewritten(row) {
 			s.rewritten, s.bound.from = true, time.Time{}
 		}
-		switch known, err := s.book.Row(row); {
+		facts, err := s.book.Facts(row, delivery.Findings{Gap: true, ListedOnly: true})
+		ruling := facts.ForRepair()
+		switch known := facts.State; {
 		case known.Open():
 			s.book.Keys.Postpone(delivery.KeyOf(s.router, &row.Event), row.Event.XID)
 			return s.missing.Add(placeOf(row)) // the publisher parks its key when it meets the row
 		case known == delivery.Ignored:
 			s.ignored++
-		case err != nil, known.Withheld(), broken != nil && known.Settled():
+		case err != nil, known.Withheld(), broken != nil && !ruling.Publishes(false):
 			return err
 		case broken == nil:
-			return s.candidate(ctx, row, m, known)
+			return s.candidate(ctx, row, m, ruling)
 		case publish.Diverts(sources[row.Event.Source], broken.Kind):
 			return s.row(delivery.Digest{}, 0, placeOf(row), sending)
 		case s.transaction != nil:
@@ -156,16 +158,16 @@ func (s *search) readCandidates(ctx context.Context) error {
 	return cmp.Or(err, s.poison)
 }
 
-func (s *search) candidate(ctx context.Context, row *table.Row, m *route.Message, known delivery.State) error {
+func (s *search) candidate(ctx context.Context, row *table.Row, m *route.Message, ruling delivery.Ruling) error {
 	t, err := s.topic(ctx, m.Topic)
 	if err != nil {
 		return err
 	}
 	needs := byte(sending)
 	switch {
-	case known.Given(t.complete).Settled():
+	case !ruling.Publishes(t.complete):
 		needs = nothing
-	case known == delivery.Delivered: // perhaps with another configuration, so any record with its id will do
+	case !ruling.InDoubt: // it was delivered, perhaps with another configuration, so any record with its id will do
 		needs = nothing
 		if err := s.row(delivery.Named(m), uint64(s.read), placeOf(row), sending); err != nil {
 			return err

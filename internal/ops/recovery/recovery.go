@@ -141,8 +141,7 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 	switch {
 	case err != nil:
 	case r.DryRun:
-		r.writes.SystemID = r.server.SystemID
-		err = r.writes.Check(ctx, r.DB, r.note)
+		err = r.checkWrites(ctx)
 	default:
 		err = ops.Steps(ctx, r.finish, r.restoreRetention)
 	}
@@ -150,6 +149,12 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 		return nil, err
 	}
 	return &r.report, nil
+}
+
+// checkWrites fails if the recovery would lack a permission.
+func (r *recovery) checkWrites(ctx context.Context) error {
+	r.writes.SystemID = r.server.SystemID
+	return r.writes.Check(ctx, r.DB, r.note)
 }
 
 // publishMissing finds and publishes the outbox rows that are missing from their topics. A dry run only counts them.
@@ -237,8 +242,7 @@ func (r *recovery) inspect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	server := r.primary
-	if err := r.readSlot(ctx, server.Database); err != nil { // first, because the slot may be that of another database
+	if err := r.readSlot(ctx, r.primary.Database); err != nil { // first, because the slot may be that of another database
 		return err
 	}
 	if err := r.Resolve(ctx, r.conn); err != nil {
@@ -248,6 +252,12 @@ func (r *recovery) inspect(ctx context.Context) error {
 	if r.publication, err = replication.CheckPublication(ctx, r.conn, r.Database.Publication, published); err != nil {
 		return r.explainMissing(err)
 	}
+	return r.inspectServer(ctx, cfg)
+}
+
+// inspectServer reads what the checkpoint is compared with.
+func (r *recovery) inspectServer(ctx context.Context, cfg *pgx.ConnConfig) (err error) {
+	server := r.primary
 	if r.creator, err = replication.NewSlotCreator(ctx, cfg, server); err != nil {
 		return err
 	}

@@ -23,6 +23,7 @@ func RestoreBroker(ctx context.Context, cfg *config.Config, o Options) error {
 		return nil
 	}
 	o.Say(found.List[i].Name + ": " + found.List[i].Found)
+	o.Say(countsLater)
 	if o.DryRun {
 		return nil
 	}

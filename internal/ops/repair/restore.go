@@ -5,14 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/impl/source/wal"
@@ -21,6 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/source"
 )
 
@@ -42,7 +41,9 @@ type Restoration struct {
 	Unattended bool
 	// SubscribersReady lets it create tables that somebody else's publication contains.
 	SubscribersReady bool
-	// Choose is called if each row is a candidate, and there are rows. why says that. It may return Undecided in a dry run.
+	// Choice is the one that the command line has made, if any.
+	Choice Choice
+	// Choose is called otherwise, if there are rows and no record of their delivery. why says that. It may return Undecided in a dry run.
 	Choose func(why string) (Choice, error)
 	// Agree is called before the first change. If it returns an error, nothing is changed.
 	Agree func() error
@@ -59,23 +60,18 @@ func Restore(ctx context.Context, o Restoration, d *source.Damage) (rows int64, 
 	if o.Database.Polls() {
 		return 0, r.restorePolling(ctx)
 	}
-	report, err := r.restoreSlot(ctx)
-	if errors.Is(err, recovery.ErrUnbounded) {
+	rows, err = r.restoreSlot(ctx)
+	if errors.Is(err, recovery.ErrUnbounded) { // the count could not find that out
 		d.Unbounded = true
-		report, err = r.restoreSlot(ctx)
+		return r.restoreSlot(ctx)
 	}
-	switch {
-	case report == nil:
-		return 0, err
-	case o.DryRun:
-		return report.Missing, err
-	}
-	return report.Sent, err
+	return rows, err
 }
 
 // RestoreAccess corrects an error of Inspect for which wiring.LacksAccess holds. It needs an administrator.
 func RestoreAccess(ctx context.Context, o Restoration, cause error) error {
 	o.Say("walferry cannot start: " + cause.Error())
+	o.Say(countsLater)
 	if o.DryRun {
 		return nil
 	}
@@ -92,8 +88,6 @@ func RestoreAccess(ctx context.Context, o Restoration, cause error) error {
 type restorer struct {
 	Restoration
 	damage *source.Damage
-	choice Choice
-	agreed bool
 }
 
 // explain returns a *bridge.Error, or nil. The steps are those of `walferry init`, but that command could not finish their work.
@@ -120,43 +114,87 @@ func (r *restorer) checkSubscribers(ctx context.Context) error {
 	return setup.CheckSubscribersOfRepair(ctx, r.DB, r.Say)
 }
 
-// ask gets the choice, if one is needed for these tables, and the agreement. It precedes all changes, so that a refusal leaves the same damage.
-func (r *restorer) ask(ctx context.Context, tables []config.Outbox) error {
-	if r.damage.Unbounded && r.choice == Undecided {
-		found, err := setup.WithRows(ctx, r.DB, tables)
-		if err != nil {
-			return r.explain(err)
-		}
-		if len(found) > 0 {
-			r.choice, err = r.Choose(strings.Join(found, "; ") + ", and nothing tells which of them were delivered")
-		}
-		if err != nil {
-			return err
-		}
+// ask says what will be published, and gets the choice, if one is needed, and the agreement. It precedes all changes, so that a refusal leaves
+// the same damage.
+func (r *restorer) ask(ctx context.Context, f forecast) (Choice, error) {
+	choice, err := r.choose(ctx, f)
+	if err != nil {
+		return choice, err
 	}
-	if r.DryRun || r.agreed {
-		return nil
+	switch {
+	case f.amount == "":
+		r.Say("no row will be published")
+	case choice == NoBackfill && r.Database.Polls():
+		r.Say("of " + f.amount + " to publish, --no-backfill leaves out those of the tables that have neither marks nor progress")
+	case choice == NoBackfill:
+		r.Say("--no-backfill gives up " + f.amount + " that may be missing: no row will be published")
+	case r.Database.Polls():
+		r.Say(f.amount + " will be published by `walferry run` afterwards")
+		r.Say(survey.PresentContent)
+	default:
+		r.Say(f.amount + " will be published")
+		r.Say(survey.PresentContent)
 	}
-	r.agreed = true
-	return r.Agree()
+	if r.DryRun {
+		return choice, nil
+	}
+	return choice, r.Agree()
 }
 
-func (r *restorer) restoreSlot(ctx context.Context) (*recovery.Report, error) {
-	d := r.damage
-	if d.HasSlot && d.Unbounded && !r.Unattended {
+// choose asks only if a table without a record has rows. A choice that was given in advance also counts for tables with a record.
+func (r *restorer) choose(ctx context.Context, f forecast) (Choice, error) {
+	if !f.unbounded {
+		return Undecided, nil
+	}
+	unrecorded, err := setup.WithRows(ctx, r.DB, f.unrecorded)
+	mayLackRows := f.amount != "" && !r.Database.Polls() // polling needs no repair for a table that has a record
+	switch {
+	case err != nil:
+		return Undecided, r.explain(err)
+	case len(unrecorded) == 0 && !mayLackRows:
+		return Undecided, nil
+	case r.Choice != Undecided:
+		return r.Choice, nil
+	case len(unrecorded) > 0:
+		return r.Choose(strings.Join(unrecorded, "; ") + ", and walferry has no record of which of them were delivered: " +
+			cmp.Or(f.amount, "no row") + " would be published")
+	case r.Unattended:
+		return Undecided, errNeedsPerson
+	}
+	return Undecided, nil
+}
+
+// errNeedsPerson ends an unattended restoration that would publish rows.
+var errNeedsPerson = errors.New("a person must agree to the repair")
+
+// restoreSlot returns how many rows it has published, or would.
+func (r *restorer) restoreSlot(ctx context.Context) (int64, error) {
+	f, err := r.countForSlot(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if r.damage.HasSlot && f.unbounded && !r.Unattended {
 		r.Say("if the slot has changes from before its publication was created, it is replaced. Logical messages and deleted rows from then on are lost")
 	}
-	if err := r.ask(ctx, slices.Concat(r.Database.Outbox, r.Database.Patterns)); err != nil {
-		return nil, err
+	choice, err := r.ask(ctx, f)
+	switch {
+	case err != nil, r.DryRun && choice == NoBackfill:
+		return 0, err
+	case r.DryRun:
+		return f.rows, nil
 	}
 	o := r.Options
-	o.Bounded = !d.Unbounded
-	if r.DryRun {
-		if wal.IsMissing(d.Cause) || d.Unbounded { // a recovery could not count the rows before the rest is restored
-			return nil, nil
-		}
-		return recovery.Run(ctx, o)
+	o.Bounded = !f.unbounded
+	report, err := r.recoverSlot(ctx, o, choice)
+	if report == nil {
+		return 0, err
 	}
+	return report.Sent, err
+}
+
+// recoverSlot makes the changes. The report is nil if there was no gap.
+func (r *restorer) recoverSlot(ctx context.Context, o recovery.Options, choice Choice) (*recovery.Report, error) {
+	d := r.damage
 	if err := r.limited(ctx, func(ctx context.Context) error { return setup.Objects(ctx, r.DB, r.Say) }); err != nil {
 		return nil, err
 	}
@@ -172,8 +210,8 @@ func (r *restorer) restoreSlot(ctx context.Context) (*recovery.Report, error) {
 	}
 	var report *recovery.Report
 	switch {
-	case !d.Continues, r.choice == NoBackfill:
-		report, err = recovery.Restart(ctx, o, r.choice == NoBackfill)
+	case !d.Continues, choice == NoBackfill:
+		report, err = recovery.Restart(ctx, o, choice == NoBackfill)
 	case d.Gap:
 		report, err = recovery.Run(ctx, o)
 	}
@@ -194,15 +232,14 @@ func (r *restorer) checkSlotIsReadable(ctx context.Context) error {
 }
 
 func (r *restorer) restorePolling(ctx context.Context) error {
-	hasMarks := func(t config.Outbox) bool { return t.Progress.Marks() }
-	unmarked := slices.DeleteFunc(slices.Clone(r.Database.Outbox), hasMarks) // a mark tells whether its row is delivered
-	if err := r.ask(ctx, unmarked); err != nil || r.DryRun {
+	choice, err := r.ask(ctx, r.countForPolling(ctx))
+	if err != nil || r.DryRun {
 		return err
 	}
 	db := r.DB
 	db.AcceptGap = true
 	return r.limited(ctx, func(ctx context.Context) error {
-		skips := r.choice == NoBackfill
+		skips := choice == NoBackfill
 		if skips {
 			err := db.WithSQL(ctx, func(conn *pgx.Conn) error { return poll.New(db).ForgetReplaced(ctx, conn) })
 			if err != nil && !errors.Is(err, poll.ErrNotSetUp) {

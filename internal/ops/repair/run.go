@@ -26,7 +26,7 @@ const (
 )
 
 // RunBridge is `walferry run --recover`. It recovers from gaps as recovery.RunBridge does. It also survives a reset of the database, but only if
-// the outbox is empty: otherwise a person must choose what becomes of the rows.
+// no row is to be published: otherwise a person must choose what becomes of the rows.
 func RunBridge(ctx context.Context, b *bridge.Bridge, o recovery.Options) error {
 	for {
 		err := recovery.RunBridge(ctx, b, o)
@@ -63,6 +63,9 @@ func afterReset(ctx context.Context, o recovery.Options, ended *bridge.Error) er
 	}
 	if left, failed := Inspect(ctx, o.DB); left == nil && failed == nil { // another instance was faster
 		return nil
+	}
+	if errors.Is(err, errNeedsPerson) {
+		return ended
 	}
 	return err
 }

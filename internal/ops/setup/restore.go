@@ -117,6 +117,34 @@ func WithRows(ctx context.Context, o database.DB, among []config.Outbox) (found 
 	return s.withRows(ctx, tables)
 }
 
+// CountRows counts the rows of the outbox tables that exist. It uses the administrator's connection if there is one.
+func CountRows(ctx context.Context, o database.DB) (total int64, err error) {
+	s := &setup{target: target{DB: o}}
+	defer s.close(ctx)
+	if err := s.connectOwner(ctx); err != nil {
+		return 0, err
+	}
+	if err := s.ResolveAll(ctx, s.owner); err != nil {
+		return 0, err
+	}
+	if _, err := s.owner.Exec(ctx, "begin read only; set local lock_timeout = '10s'; set local row_security = off"); err != nil {
+		return 0, err
+	}
+	for _, q := range s.Queries() {
+		t := database.Published(q.Table)
+		var n int64
+		exists, err := s.hasTable(ctx, t)
+		if exists {
+			err = s.owner.QueryRow(ctx, "/* walferry:count */ select count(*) from "+t.String()).Scan(&n)
+		}
+		if err != nil {
+			return 0, fmt.Errorf("count the rows of table %s: %w", t, err)
+		}
+		total += n
+	}
+	return total, nil
+}
+
 // CheckTablesExist fails with replication.ErrNoTable if a table of the configuration is missing.
 func CheckTablesExist(ctx context.Context, o database.DB) error {
 	return o.WithSQL(ctx, func(conn *pgx.Conn) error {

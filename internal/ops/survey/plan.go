@@ -13,7 +13,15 @@ type Plan struct {
 	Changed   int64        `json:"changed"`        // so many of them are in periods whose rows were changed after they were sent
 	Differing int64        `json:"differing"`      // records that differ from their rows, which are not published again
 	Gone      []audit.Rows `json:"gone,omitempty"` // the alarms whose rows were deleted; the repair ends them
+
+	identified int64 // so many of Rows are those that the totals lack
 }
+
+// PresentContent is the warning of a command that may repeat rows. It cannot always tell whether they were changed.
+const PresentContent = "a row that is sent again may have been changed or erased since: consumers then get its present content, or a null payload, under the same id"
+
+// MayRepeat reports whether consumers may have had one of the rows. Unlike Repeats, it includes the rows that the broker has lost.
+func (p Plan) MayRepeat() bool { return p.Rows > p.identified }
 
 // Empty reports whether the repair publishes nothing, and ends no alarm.
 func (p Plan) Empty() bool { return p.Rows == 0 && len(p.Gone) == 0 }
@@ -28,6 +36,9 @@ func (p Plan) Lines() (lines []string) {
 	}
 	if p.Changed > 0 {
 		lines = append(lines, plural.Sprintf("%d of them may have been changed after {it was|they were} sent, and would be sent with the present content", p.Changed))
+	}
+	if p.MayRepeat() {
+		lines = append(lines, PresentContent)
 	}
 	if p.Differing > 0 {
 		lines = append(lines, plural.Sprintf("%d {record differs from its row|records differ from their rows}: a changed row is not sent again", p.Differing))
@@ -46,14 +57,4 @@ func (t Totals) Gone() (gone []audit.Rows) {
 		}
 	}
 	return gone
-}
-
-// unsent returns how many rows of the tables were certainly not sent.
-func (t Totals) unsent() (n int64) {
-	for _, rows := range t.Alarms {
-		if !rows.Gone {
-			n += rows.Count
-		}
-	}
-	return n
 }

@@ -96,14 +96,19 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 	if s.book, err = delivery.Open(ctx, s.o.DB, s.streak); err != nil {
 		return nil, err
 	}
-	if found := s.book.Former.Report(ctx); found != nil {
-		o.Say("warning: " + found.Reason + ". A repair does not publish them: " + found.Hint)
-	}
+	WarnOfIgnored(ctx, s.book, o.Say)
 	s.queries = s.book.Classify(s.o.Queries())
 	if _, err := s.book.AwaitUpdates(ctx, s.o.DB, o.Say); err != nil {
 		return nil, err
 	}
 	return s, s.readTotals(ctx, proof.Values)
+}
+
+// WarnOfIgnored names the rows of topics that are no longer ignored, which need a replay.
+func WarnOfIgnored(ctx context.Context, book *delivery.Book, say func(string)) {
+	if found := book.Former.Report(ctx); found != nil {
+		say("warning: " + found.Reason + ". A repair does not publish them: " + found.Hint)
+	}
 }
 
 // Alone reports whether the bridge is stopped so that a command can publish. Nothing can be compared with the totals then.
@@ -135,7 +140,10 @@ func (s *Survey) readTotals(ctx context.Context, values state.Values) (err error
 		return nil
 	}
 	s.totals, err = Compare(ctx, s.o.DB, s.conn, s.o.wait(), audit.Always())
-	return err
+	if err != nil {
+		return err
+	}
+	return s.totals.Search(ctx, s.snapshot, s.queries, s.book)
 }
 
 // Close releases the snapshot and the lock.
@@ -162,12 +170,9 @@ func (s *Survey) closeSnapshot(ctx context.Context) {
 // each visits all rows with their facts.
 func (s *Survey) each(ctx context.Context, visit func(*table.Row, *table.RowError, delivery.Facts) error) error {
 	return s.snapshot.ReadAll(ctx, s.queries, func(row *table.Row, broken *table.RowError) error {
-		facts, err := s.book.Facts(row, s.totals.Verdicts.Of(row))
+		facts, err := s.book.Facts(row, delivery.Findings{Totals: s.totals.Verdicts, Passed: !s.alone})
 		if err != nil {
 			return err
-		}
-		if facts.State == delivery.Waiting && !s.alone && !facts.NotSent { // the bridge has passed the snapshot, but an older transaction is open
-			facts.State = delivery.Delivered
 		}
 		return visit(row, broken, facts)
 	})
@@ -191,6 +196,7 @@ func InAlarm(f delivery.Facts) bool { return f.Period.Holds() }
 // Plan counts the rows that Send would publish, and notes the others that are not accounted for.
 func (s *Survey) Plan(ctx context.Context, chosen Selection) (Plan, error) {
 	plan := Plan{Gone: s.totals.Gone()}
+	unsent := s.totals.Verdicts.Unsent()
 	var read int64
 	err := s.each(ctx, func(row *table.Row, _ *table.RowError, f delivery.Facts) error {
 		read++
@@ -201,22 +207,29 @@ func (s *Survey) Plan(ctx context.Context, chosen Selection) (Plan, error) {
 		missing := f.MayBeMissing()
 		if missing && chosen(f) {
 			plan.Rows++
-			if s.totals.Verdicts.MayBeChanged(row) {
+			switch {
+			case f.Row == audit.Surplus:
+				plan.identified++
+			case s.totals.Verdicts.MayBeChanged(row):
 				plan.Changed++
 			}
 			return nil
 		}
-		if counted := f.State.Withheld() && f.State != delivery.LeftOut; counted && f.Period == audit.Surplus {
-			s.findings.See(row) // the totals count a dead letter, and an ignored row, like an event
+		counted := f.State.Withheld() && f.State != delivery.LeftOut // the totals count a dead letter, and an ignored row, like an event
+		if f.Period == audit.Surplus && (counted || f.Cleared()) {
+			s.findings.See(row)
 		}
-		onlySettleReleases := row.Class != 0 && delivery.Decide(f) == delivery.IsLeftOut // polling has no other list of such rows
+		if f.Row == audit.Surplus { // it is one of the unsent rows, but is withheld
+			unsent--
+		}
+		onlySettleReleases := row.Class != 0 && f.OnlySettleReleases() // polling has no other list of such rows
 		if missing || onlySettleReleases {
 			s.settlement.Owe(row.Table(), row.XID)
 		}
 		s.partial = s.partial || missing
 		return nil
 	})
-	plan.Repeats = max(plan.Rows-s.totals.unsent(), 0)
+	plan.Repeats = max(plan.Rows-max(unsent, plan.identified), 0)
 	return plan, err
 }
 
@@ -256,6 +269,9 @@ func (s *Survey) Send(ctx context.Context, chosen Selection, plan Plan) (publish
 				return nil
 			}
 			s.findings.See(row)
+			if f.Row == audit.Surplus {
+				s.findings.Publish(row)
+			}
 			done++
 			s.progress("rows sent", done, plan.Rows)
 			_, err := out.Row(ctx, row, broken)

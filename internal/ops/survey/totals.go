@@ -6,7 +6,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 )
@@ -42,6 +44,18 @@ func Compare(ctx context.Context, db database.DB, conn *pgx.Conn, w source.Wait,
 		return nil
 	})
 	return t, err
+}
+
+// Search tries to identify the unsent rows of the periods with a surplus, for delivery.Facts.Row. It reads the tables only if that may succeed.
+// Call it once. Its result is void if Book.AwaitUpdates later reports a change.
+func (t Totals) Search(ctx context.Context, snapshot *table.Snapshot, queries []table.Query, book *delivery.Book) error {
+	if !t.Verdicts.CanSearch() {
+		return nil
+	}
+	return snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
+		t.Verdicts.Offer(row, book.StreakDoubts(row))
+		return nil
+	})
 }
 
 // Stored returns the alarms of earlier audits. It verifies no period. It says nothing if the audit of db is off.

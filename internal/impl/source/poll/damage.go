@@ -61,6 +61,37 @@ func (d *Database) ForgetReplaced(ctx context.Context, conn *pgx.Conn) error {
 	return lease.Save(ctx, conn)
 }
 
+// Preview counts the rows that polling publishes once a repair has accepted the gap. It also names the tables that have progress of their own.
+func (d *Database) Preview(ctx context.Context, conn *pgx.Conn) (pending source.RowCount, recorded []string, err error) {
+	r, err := d.Entry.Read(ctx, conn)
+	if err != nil && !errors.Is(err, ErrNotSetUp) {
+		return 0, nil, err
+	}
+	if _, err := d.replaced(ctx, conn, &r); err != nil {
+		return 0, nil, err
+	}
+	for i := range d.Tables {
+		t := &d.Tables[i]
+		if t.OID == 0 { // it does not exist
+			continue
+		}
+		p := r.Places[t.Name()]
+		condition := t.At(p).Pending()
+		if t.At(p).moved() {
+			condition = t.pendingAfterMove(p)
+		}
+		n, err := t.count(ctx, conn, "", condition)
+		if err != nil {
+			return 0, nil, err
+		}
+		pending += n
+		if p.Polled && t.is(p) {
+			recorded = append(recorded, t.Name())
+		}
+	}
+	return pending, recorded, nil
+}
+
 // IsMissing reports whether err says that the progress, a table or its trigger does not exist.
 func IsMissing(err error) bool {
 	return match.Is(ErrNotSetUp, replication.ErrNoTable, ErrNoTrigger)(err)

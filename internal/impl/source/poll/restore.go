@@ -245,19 +245,9 @@ func (l *Lease) testify(ctx context.Context) error {
 
 // restamp translates the progress of a table into this cluster's transaction IDs. While nobody can write to it, the present snapshot becomes
 // the progress. Rows that are not delivered get an ID after that, and the others one before it.
-//
-// A row that was written here may have any ID, but its order column is above those of all delivered rows. If the table is a new one, whose sequence
-// began again, the row's ID is that of its writer.
 func (l *Lease) restamp(ctx context.Context, conn *pgx.Conn, t *Table) error {
-	p, xid := l.Places[t.Name()], column(t.Progress.Column)
-	if p.OID != t.OID { // its partitions have other OIDs too
-		p.Parts, p.NextParts, p.Detached = nil, nil, nil
-	}
-	inNewTable := strconv.FormatBool(p.OID != t.OID)
-	if p.SystemID == t.SystemID { // the former table may be a partition now
-		inNewTable += fmt.Sprintf(" and t.tableoid <> %d::oid", p.OID)
-	}
-	pending := fmt.Sprintf("(%s or %s > %d or %s and %s::xid = t.xmin)", t.At(p).Pending(), column(t.order()), p.High, inNewTable, xid)
+	p := l.Places[t.Name()]
+	pending := t.pendingAfterMove(p)
 	const before = "current_setting('walferry.before')"
 	_, err := run(ctx, conn, writing+fmt.Sprintf(`set local lock_timeout = '10s'; lock %s in exclusive mode;
 		select set_config('walferry.before', pg_current_snapshot()::text, true);
@@ -330,4 +320,19 @@ func (l *Lease) SkipOlder(ctx context.Context, conn *pgx.Conn, kept func(*Table)
 		l.Places[t.Name()] = p
 	}
 	return nil
+}
+
+// pendingAfterMove is Rows.Pending for a table that has moved since p was stored.
+//
+// A row that was written here may have any ID, but its order column is above those of all delivered rows. If the table is a new one, whose sequence
+// began again, the row's ID is that of its writer.
+func (t *Table) pendingAfterMove(p Place) string {
+	if p.OID != t.OID { // its partitions have other OIDs too
+		p.Parts, p.NextParts, p.Detached = nil, nil, nil
+	}
+	inNewTable := strconv.FormatBool(p.OID != t.OID)
+	if p.SystemID == t.SystemID { // the former table may be a partition now
+		inNewTable += fmt.Sprintf(" and t.tableoid <> %d::oid", p.OID)
+	}
+	return fmt.Sprintf("(%s or %s > %d or %s and %s::xid = t.xmin)", t.At(p).Pending(), column(t.order()), p.High, inNewTable, column(t.Progress.Column))
 }

@@ -1,0 +1,108 @@
+package repair
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/impl/source/poll"
+	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/source"
+)
+
+// countsLater is said before a step that must precede the count.
+const countsLater = "this step publishes no row: the repair counts the rows afterwards"
+
+// forecast is what a restoration knows before it changes anything.
+type forecast struct {
+	rows   int64  // how many the command itself publishes, at most
+	amount string // the rows that it or polling publishes, such as "3 rows"; "" if there are none
+	// unbounded is source.Damage.Unbounded, which the count may have found out.
+	unbounded bool
+	// unrecorded are the tables of whose deliveries there is no record. It is set only if unbounded.
+	unrecorded []config.Outbox
+}
+
+// countForSlot counts the rows that the recovery would publish.
+func (r *restorer) countForSlot(ctx context.Context) (f forecast, _ error) {
+	d := r.damage
+	if d.Continues && !d.Gap {
+		return f, nil
+	}
+	found, err := recovery.Preview(ctx, r.Options, d)
+	mustRestoreFirst := d.Unbounded || wal.IsMissing(d.Cause)
+	switch {
+	case err == nil:
+		f = forecast{rows: found.Rows, amount: countIfAny("%d row{|s}", found.Rows)}
+	case ctx.Err() != nil, r.DryRun && !mustRestoreFirst:
+		return f, r.explain(err)
+	default: // the restoration may remove the cause, such as a missing right. If not, the recovery fails with it
+		f = r.countAll(ctx, err)
+	}
+	f.unbounded = d.Unbounded || found.Unbounded
+	if f.unbounded {
+		f.unrecorded = r.withoutStreak(ctx)
+	}
+	return f, nil
+}
+
+// withoutStreak returns the tables for which the streak proves nothing. These are all if it cannot be read.
+func (r *restorer) withoutStreak(ctx context.Context) []config.Outbox {
+	db := r.DB
+	all := slices.Concat(db.Database.Outbox, db.Database.Patterns)
+	if !r.damage.Continues {
+		return all
+	}
+	if err := db.WithSQL(ctx, func(conn *pgx.Conn) error { return db.ResolveAll(ctx, conn) }); err != nil {
+		return all
+	}
+	book, err := delivery.Open(ctx, db, nil)
+	if err != nil {
+		return all
+	}
+	defer book.Close()
+	return slices.DeleteFunc(slices.Clone(db.Database.Outbox), func(t config.Outbox) bool { return book.HasRecordOf(t.Table) })
+}
+
+// countForPolling counts the rows that the bridge publishes afterwards.
+func (r *restorer) countForPolling(ctx context.Context) forecast {
+	var (
+		pending  source.RowCount
+		recorded []string
+	)
+	err := r.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
+		pending, recorded, err = poll.New(r.DB).Preview(ctx, conn)
+		return err
+	})
+	f := forecast{unbounded: r.damage.Unbounded}
+	switch {
+	case err != nil:
+		f.amount = r.countAll(ctx, err).amount
+	case pending > 0:
+		f.amount = plural.Sprintf("%s row{|s}", pending)
+	}
+	if f.unbounded {
+		hasRecord := func(t config.Outbox) bool { return t.Progress.Marks() || slices.Contains(recorded, t.Table) }
+		f.unrecorded = slices.DeleteFunc(slices.Clone(r.Database.Outbox), hasRecord)
+	}
+	return f
+}
+
+// countAll returns an upper limit. cause is why the rows cannot be counted exactly.
+func (r *restorer) countAll(ctx context.Context, cause error) forecast {
+	rows, err := setup.CountRows(ctx, r.DB)
+	if err != nil {
+		r.Say("the rows cannot be counted yet: " + err.Error())
+		return forecast{amount: "an unknown number of rows"}
+	}
+	if rows > 0 {
+		r.Say("the rows cannot be counted exactly yet: " + cause.Error())
+	}
+	return forecast{rows: rows, amount: countIfAny("at most %d row{|s}", rows)}
+}
