@@ -120,7 +120,7 @@ func (a *abridger) text() {
 	limit := 2*a.d.cfg.MaxRecord + len(`\x`) // a bytea has two hex digits for each byte
 	switch {
 	case a.index < 0:
-		a.out = append(a.out[:len(a.out)-5], 'n')
+		binary.BigEndian.PutUint32(field, 0) // checkFormerPayload must still see that it is not NULL
 		a.keep, a.drop = 0, size
 	case size > limit && !(a.index == RoleID && a.d.cfg.CompleteIDs):
 		binary.BigEndian.PutUint32(field, uint32(limit))

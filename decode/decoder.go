@@ -235,7 +235,10 @@ func (d *Decoder) insert(r *reader) error {
 		return err
 	}
 	d.rememberInsert(oid, rel)
-	return d.finishEvent(Row, d.omitted)
+	if err := d.finishEvent(Row, d.omitted); err != nil {
+		return err
+	}
+	return d.checkFormerPayload(rel)
 }
 
 // startEvent resets d.change.Event for a new event. The caller then stores the column values through the layout.

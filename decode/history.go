@@ -25,3 +25,10 @@ type Guard interface {
 	Row(r Relation, at event.Position) error
 	Message(prefix []byte, at event.Position) error
 }
+
+// payloadHistory is a History that also knows where the payloads were.
+type payloadHistory interface {
+	// FormerPayload returns the column of r that was last configured as the payload before the present one, or "". That holds for rows that
+	// commit before until.
+	FormerPayload(t Table, r Relation) (column string, until event.LSN)
+}

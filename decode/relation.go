@@ -30,6 +30,8 @@ type relation struct {
 
 	until   event.LSN // rows that commit before it can do without the missing column, says Config.History
 	watched *Relation // not nil if it is no outbox table, and Config.Guard wants to know of its rows
+
+	former *formerPayload // may be nil
 }
 
 // otherTable is the relation shared by all tables that are not outbox tables. This saves memory, as FOR ALL TABLES may publish any number of them.
@@ -80,6 +82,7 @@ func (d *Decoder) describe(oid uint32, schema, name string, names []string, type
 			d.replace(rel, table, described, i)
 		}
 	}
+	d.watchFormerPayload(rel, table, described)
 	d.relations[oid] = rel
 }
 

@@ -77,19 +77,44 @@ func (m *Memory) Column(t decode.Table, r decode.Relation, column string) (was s
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	names := []string{now, r.Schema + "." + r.Name}
-	if known := m.find(r.OID, now); known != nil {
-		names = append(names, known.Names...)
-	}
-	has := func(p period) bool {
-		return slices.ContainsFunc(names, func(name string) bool { return matchesAny(p.Tables, name) })
-	}
-	earlier := slices.DeleteFunc(slices.Clone(m.Periods), func(p period) bool { return p.Until == 0 && m.used || p.Uses == nil })
+	earlier, has := m.earlierPeriods(now, r)
 	isNew := !slices.ContainsFunc(earlier, has) // the table may then lack what was added to the other tables at the same time
 	for _, p := range slices.Backward(earlier) {
 		was, ok := p.standIn(e.Uses, column)
 		if ok && (isNew && was == "" || has(p) && (was == "" || slices.Contains(r.Columns, was))) {
 			return was, cmp.Or(p.Until, math.MaxUint64)
+		}
+	}
+	return "", 0
+}
+
+// earlierPeriods returns the periods of earlier configurations, oldest first. has reports whether one of them published r, which is the
+// table now of today's configuration. The caller holds the lock.
+func (m *Memory) earlierPeriods(now string, r decode.Relation) (earlier []period, has func(period) bool) {
+	names := []string{now, r.Schema + "." + r.Name}
+	if known := m.find(r.OID, now); known != nil {
+		names = append(names, known.Names...)
+	}
+	has = func(p period) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return matchesAny(p.Tables, name) })
+	}
+	earlier = slices.DeleteFunc(slices.Clone(m.Periods), func(p period) bool {
+		isTodays := p.Until == 0 && m.used
+		return isTodays || p.Uses == nil
+	})
+	return earlier, has
+}
+
+// FormerPayload tells a decoder which column of r had the payloads before the configured one, and until when.
+func (m *Memory) FormerPayload(t decode.Table, r decode.Relation) (column string, until event.LSN) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	earlier, has := m.earlierPeriods(t.Schema+"."+t.Name, r)
+	for _, p := range slices.Backward(earlier) {
+		was := p.Uses[decode.Roles[decode.RolePayload].Name]
+		hasEnded := p.Until != 0
+		if hasEnded && was != t.Columns[decode.RolePayload].Name && has(p) {
+			return was, p.Until
 		}
 	}
 	return "", 0

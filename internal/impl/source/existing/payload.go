@@ -18,7 +18,7 @@ import (
 )
 
 // emptyPayloads returns the changes of a payload column for which a waiting row has a value only in the former column. It reads no table
-// unless that column has changed, and none that the role may not read.
+// unless that column has changed, and none that the role may not read. The decoder stops at the rows that it misses.
 func emptyPayloads(ctx context.Context, db database.DB, conn *pgx.Conn, values state.Values) (empty []known.PayloadChange, _ error) {
 	for _, change := range db.Remember(values).Memory().PayloadChanges() {
 		waits, err := waitingSQL(ctx, db, conn, values, change)
