@@ -25,7 +25,7 @@ type options struct {
 	only, contestants                   []string
 	brokers, workloads                  []string
 	rates                               []string
-	limit, block                        time.Duration
+	limit, block, warmup                time.Duration
 	out, walferry, base, cache, profile string
 }
 
@@ -78,6 +78,7 @@ func parseFlags(args []string, w io.Writer) (options, error) {
 	flags.StringVar(&workloads, "workloads", "", "with --only workloads, some of: "+strings.Join(workloadNames(), ", "))
 	flags.DurationVar(&o.limit, "limit", 10*time.Second, "with --only workloads, when to end a slow run and report its rate")
 	flags.StringVar(&rates, "rates", "0,100,1000", "with --only steady, the transactions a second, separated by commas")
+	flags.DurationVar(&o.warmup, "warmup", 0, "with --only steady, how long each relay runs before it is measured; 0: 2s, or 1s with --quick")
 	flags.DurationVar(&o.block, "block", 0, "with --only steady, how long each block is measured; 0: 8s, or 3s with --quick")
 	flags.StringVar(&contestants, "contestants", "", "who drains each chosen backlog instead of its default contestants, separated by commas; "+
 		"with --only steady, some of: "+strings.Join(steadyContestants(), ", "))

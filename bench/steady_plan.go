@@ -65,6 +65,9 @@ func planSteady(o options) ([]steadyBlock, error) {
 	if o.block < 0 {
 		return nil, fmt.Errorf("--block %s: must not be negative", o.block)
 	}
+	if o.warmup < 0 {
+		return nil, fmt.Errorf("--warmup %s: must not be negative", o.warmup)
+	}
 	p := latencyPlan{rounds: 5, jit: 20 * time.Second, warmup: 2 * time.Second, measured: 8 * time.Second}
 	if o.quick {
 		p = latencyPlan{rounds: 1, jit: 3 * time.Second, warmup: time.Second, measured: 3 * time.Second}
@@ -73,7 +76,7 @@ func planSteady(o options) ([]steadyBlock, error) {
 	for round := 1; round <= cmp.Or(o.rounds, p.rounds); round++ {
 		for _, rate := range rates {
 			for _, name := range names {
-				b := steadyBlock{name, rate, round, p.warmup, cmp.Or(o.block, p.measured)}
+				b := steadyBlock{name, rate, round, cmp.Or(o.warmup, p.warmup), cmp.Or(o.block, p.measured)}
 				if name == debezium {
 					b.warmup = 2 * p.jit // each block has a new JVM
 				}
