@@ -108,7 +108,12 @@ func (r *race) judge() {
 		for s.readLine() {
 		}
 		s.process.Wait()
-		if failed := strings.Count(s.process.Stderr(), "session failed"); failed > 0 {
+		// With few connections, a periodic task of one bridge can delay the start of the other. No catch-up has begun by then.
+		_, log, started := strings.Cut(s.process.Stderr(), `"message":"streaming"`)
+		if !started {
+			r.T.Errorf("%s has never streamed", s.Name)
+		}
+		if failed := strings.Count(log, "session failed"); failed > 0 {
 			r.T.Errorf("%s: %d sessions have failed", s.Name, failed)
 		}
 	}

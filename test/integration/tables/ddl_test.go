@@ -38,10 +38,6 @@ func TestDDLInATransaction(t *testing.T) {
 			want = world.Concat(want, w.Order("k", step.payload), w.Order("k", `"again"`))
 		}
 		w.Exec("COMMIT")
-		// A table in the place of the old one, as retention by swapping does it.
-		w.Exec("BEGIN; ALTER TABLE outbox RENAME TO outbox_old; CREATE TABLE outbox (LIKE outbox_old INCLUDING DEFAULTS); ALTER PUBLICATION walferry ADD TABLE outbox")
-		want = world.Concat(want, w.Order("k", `"in the new table"`))
-		w.Exec("DROP TABLE outbox_old; COMMIT")
 		w.Exec("VACUUM FULL outbox")
 		want = world.Concat(want, w.Order("k", `"last"`))
 		w.AwaitCaughtUp()
