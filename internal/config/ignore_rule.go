@@ -1,7 +1,9 @@
 package config
 
 import (
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/route"
@@ -20,6 +22,8 @@ type TopicNaming struct {
 	Messages bool     `json:"messages,omitempty"`
 	Topic    string   `json:"topic"`
 	Allowed  []string `json:"allowed,omitempty"`
+	// Columns has the column of each role that Topic names, unless the column is called like the role.
+	Columns map[string]string `json:"columns,omitempty"`
 	// Regex and Replacement are Debezium's options, if Topic cannot express them.
 	Regex       string `json:"regex,omitempty"`
 	Replacement string `json:"replacement,omitempty"`
@@ -28,7 +32,7 @@ type TopicNaming struct {
 // TopicNamings returns those of all tables of db, and then those of its logical messages.
 func TopicNamings(db *Database) (all []TopicNaming) {
 	add := func(name string, messages bool, r *Routing) {
-		n := TopicNaming{Name: name, Messages: messages, Topic: r.Topic, Allowed: r.AllowedTopics}
+		n := TopicNaming{Name: name, Messages: messages, Topic: r.Topic, Allowed: r.AllowedTopics, Columns: TopicColumns(r.Topic, r.Columns)}
 		if r.DebeziumOptions != nil && r.DebeziumOptions.Rename != nil {
 			n.Regex = r.Debezium[debezium.TopicRegex]
 			n.Replacement = r.Debezium[debezium.TopicReplacement]
@@ -44,6 +48,19 @@ func TopicNamings(db *Database) (all []TopicNaming) {
 		}
 	}
 	return all
+}
+
+// TopicColumns returns TopicNaming.Columns for a template.
+func TopicColumns(topic string, columns Columns) map[string]string {
+	found := map[string]string{}
+	for i, column := range columns {
+		role := decode.Roles[i].Name
+		hasOwnName := column != "" && column != role
+		if hasOwnName && strings.Contains(topic, "{"+role+"}") {
+			found[role] = column
+		}
+	}
+	return found
 }
 
 // Source returns n as the router needs it. Like route.ParseTemplate, it adds the columns that are missing.
@@ -72,7 +89,8 @@ func (n TopicNaming) sameEntry(other TopicNaming) bool {
 
 // sameNames reports whether both give each event the same topic.
 func (n TopicNaming) sameNames(other TopicNaming) bool {
-	return n.Topic == other.Topic && n.Regex == other.Regex && n.Replacement == other.Replacement
+	sameTemplate := n.Topic == other.Topic && maps.Equal(n.Columns, other.Columns)
+	return sameTemplate && n.Regex == other.Regex && n.Replacement == other.Replacement
 }
 
 // SourcesOf returns the sources of r to which the events of n may have belonged. present are all sources of the configuration of n.

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/source/known"
@@ -29,6 +30,8 @@ type DB struct {
 	Owners []source.Owner
 	// ReadDeployment returns the facts about the deployment that has the name or the slot of a DB. Call Compare.
 	ReadDeployment func(context.Context, DB, *pgx.Conn) (edit.Deployment, error)
+	// OpenEntry returns another entry of the same configuration. It is nil if that is not known.
+	OpenEntry func(config.Database) DB
 	// Classify returns the class of an error of a sink or a store, and a hint for the operator. ok is false for other errors.
 	Classify func(err error) (class sink.Class, hint string, ok bool)
 

@@ -57,7 +57,7 @@ func Compare(ctx context.Context, db DB) (differences edit.Differences, err erro
 	return differences, err
 }
 
-// PeekDifferences is Compare for a command that works without a server, or reports its errors itself. It finds none if a server cannot tell soon.
+// PeekDifferences is Compare for a command that changes nothing, and reports errors itself. It finds none if a server cannot tell soon.
 func PeekDifferences(ctx context.Context, db DB) edit.Differences {
 	ctx, cancel := withOwnerTimeout(ctx)
 	defer cancel()

@@ -29,7 +29,7 @@ func CheckSoleOwner(ctx context.Context, db DB, conn *pgx.Conn, values state.Val
 
 // CheckOwner fails if the stored values are those of another database, or if Postgres cannot tell.
 func CheckOwner(ctx context.Context, db DB) error {
-	values, err := readValues(ctx, db)
+	values, err := ReadValues(ctx, db)
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ const ownerTimeout = 5 * time.Second
 
 // RefuseForeign is CheckOwner for a command that must work while Postgres is down, and that loses no event. It passes if Postgres cannot tell.
 func RefuseForeign(ctx context.Context, db DB) error {
-	values, err := readValues(ctx, db)
+	values, err := ReadValues(ctx, db)
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,8 @@ func withOwnerTimeout(ctx context.Context) (context.Context, context.CancelFunc)
 	return context.WithTimeout(ctx, limit)
 }
 
-func readValues(ctx context.Context, db DB) (state.Values, error) {
+// ReadValues returns what the store has, or nil without a store.
+func ReadValues(ctx context.Context, db DB) (state.Values, error) {
 	if store := db.Store; store != nil {
 		return store.Read(ctx)
 	}

@@ -28,6 +28,8 @@ type Settings struct {
 	Others bool
 	// Entries are all databases of the configuration, if they are known.
 	Entries []config.Database
+	// File is the configuration that Database is from, or nil.
+	File *config.Config
 	// ExactlyOnce commits events and the checkpoint that covers them in one Kafka transaction.
 	ExactlyOnce bool
 	// AcceptGap lets the bridge, `walferry init` and `walferry recover` continue once although events may be missing.

@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -64,6 +65,9 @@ func (f *FormerlyIgnored) newTable(name string) *FormerTable {
 
 // use notes the columns that a topic is made of. ok is false if one of them is not configured.
 func (t *FormerTable) use(naming config.TopicNaming) (source route.Source, ok bool) {
+	if !maps.Equal(naming.Columns, config.TopicColumns(naming.Topic, t.outbox.Columns)) {
+		return source, false
+	}
 	columns := slices.Clone(t.ev.Layout.Columns)
 	for i := range columns {
 		columns[i].Optional = true // until the template needs it

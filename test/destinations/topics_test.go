@@ -222,3 +222,23 @@ func TestMistakesInTopicsAreReported(t *testing.T) {
 	twin.awaitState(p, "streaming")
 	s.Do(0, "doctor", "ignored topics", "matches only itself", "arrive twice")
 }
+
+func TestIgnoredRowsStayAfterTheTopicGetsAnotherColumn(t *testing.T) {
+	t.Parallel()
+	s := site.New(t)
+	shop, _ := newHook(s, "shop", site.WAL)
+	shop.keys = ignoreInvoices
+	configure(shop)
+	s.Do(0, "init")
+	p := s.Run()
+	write(s, "invoice", "i1")
+	shop.awaitPassed()
+	p.Stop()
+
+	shop.table = "columns: {aggregatetype: type}, "
+	configure(shop)
+	shop.awaitState(s.Run(), "streaming")
+	s.Do(0, "prune --keep 1ms", "deleted 0 rows")
+	s.Do(0, advice(s, "shop", 1)[0])
+	shop.ExpectIn(s.Name+".placed", "i1")
+}

@@ -46,6 +46,7 @@ type Options struct {
 	compares     bool                 // set by WithComparison
 	others       bool                 // as database.Settings.Others
 	entries      []config.Database    // as database.Settings.Entries
+	file         *config.Config       // as database.Settings.File
 	watch        *pgstate.Watch       // set by WithWatch; if nil, each store gets its own
 	topics       *kafkasink.Topics    // set by WithTopics
 	clients      *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
@@ -60,7 +61,7 @@ func New(cfg *config.Config, db config.Database, log zerolog.Logger) Options {
 	}
 	return Options{
 		Database: db, Kafka: own.Kafka, Sink: own.Sink, State: own.State, Checkpoint: own.Checkpoint, ExactlyOnce: own.ExactlyOnce(), Log: log,
-		others: slices.ContainsFunc(cfg.Databases, sharesBroker), entries: cfg.Databases,
+		others: slices.ContainsFunc(cfg.Databases, sharesBroker), entries: cfg.Databases, file: cfg,
 	}
 }
 
@@ -80,6 +81,7 @@ func OptionsOf(s database.Settings) Options {
 		Database: s.Database, Kafka: s.Kafka, Sink: s.Sink, State: s.State, Checkpoint: s.Checkpoint, Log: s.Log, Databases: s.Databases,
 		ExactlyOnce: s.ExactlyOnce, AcceptGap: s.AcceptGap, Offline: s.Offline, Admin: s.Admin, Dial: s.Dial, DialPostgres: s.DialPostgres,
 		resolved: s.Resolved, missingOrder: s.MissingOrder, others: s.Others, entries: s.Entries, ignoresPause: s.IgnoresPause, adoptsSlot: s.AdoptSlot,
+		file: s.File,
 	}
 }
 
@@ -88,6 +90,6 @@ func (o Options) settings() database.Settings {
 		Database: o.Database, Kafka: o.Kafka, Sink: o.Sink, State: o.State, Checkpoint: o.Checkpoint, Log: o.Log, Databases: o.Databases,
 		ExactlyOnce: o.ExactlyOnce, AcceptGap: o.AcceptGap, Offline: o.Offline, Admin: o.Admin, Dial: o.Dial, DialPostgres: o.DialPostgres,
 		Resolved: o.resolved, MissingOrder: o.missingOrder, Others: o.others, Entries: o.entries, IgnoresPause: o.ignoresPause,
-		Traits: sourceOf(&o.Database).traits, AdoptSlot: o.adoptsSlot,
+		Traits: sourceOf(&o.Database).traits, AdoptSlot: o.adoptsSlot, File: o.file,
 	}
 }

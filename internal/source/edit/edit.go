@@ -27,6 +27,7 @@ func Compare(f File, d Deployment) Differences {
 		compareReaders(f, d),
 		compareTables(f, d.Tables),
 		comparePayloads(d.EmptyPayloads),
+		compareMove(d.Move),
 		comparePolling(f, d.Polling),
 		compareKeys(f, d.Recorded),
 	)
@@ -50,7 +51,7 @@ type Difference struct {
 
 	// OfTables says that the difference is about the tables in outbox.
 	OfTables bool
-	// Warns says that events are likely to stop or to go elsewhere without the step. `walferry doctor` fails on such a difference.
+	// Warns says that events are likely to stop or to go elsewhere without the step.
 	Warns bool
 	// StopsInit says that `walferry init` refuses to set the difference up, although a bridge only warns of it.
 	StopsInit bool

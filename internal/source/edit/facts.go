@@ -36,6 +36,14 @@ type Deployment struct {
 	// EmptyPayloads are the changes of a payload column for which a waiting row has a value only in the former column.
 	EmptyPayloads []known.PayloadChange
 	Polling       Polling
+	// Move is nil unless the file moves a topic to or from this entry whose events have no rows.
+	Move *Move
+}
+
+// Move says that one entry stops publishing a topic, and another one begins to.
+type Move struct {
+	From, To string // the names of the entries
+	Table    string // whose rows are deleted at once; "" for logical messages
 }
 
 // Reader is a slot that exists, or a poller that has not been switched to the WAL.

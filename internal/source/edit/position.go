@@ -165,3 +165,20 @@ func compareReaders(f File, d Deployment) (all Differences) {
 	}
 	return all
 }
+
+// compareMove refuses to move a topic in one step if its events have no rows. One slot would skip events that the other has already passed.
+// Both entries are refused, so that neither stores its half of the edit.
+func compareMove(m *Move) Differences {
+	if m == nil {
+		return nil
+	}
+	why := "logical messages have no rows"
+	if m.Table != "" {
+		why = "table " + m.Table + " does not keep its rows"
+	}
+	return Differences{{
+		Effect: Refused, Foreign: true,
+		Reason: fmt.Sprintf("this file moves a topic from %s to %s, and %s: its waiting events would reach neither", m.From, m.To, why),
+		Next:   fmt.Sprintf("first change only %s, so that both publish the topic. Ignore it in %s when that has published its backlog", m.To, m.From),
+	}}
+}

@@ -95,7 +95,8 @@ func selectionRows() []Row {
 			Remove: step("skipped events are not published now, and walferry stops at the next one unless the file lists its source"),
 		},
 		anyEdit("ignore.topics", step("the backlog of a topic that is ignored now is skipped. "+
-			"The skipped rows of a topic that is no longer ignored stay until they are replayed or settled, as `walferry status` says")),
+			"The skipped rows of a topic that is no longer ignored stay until they are replayed or settled, as `walferry status` says. "+
+			"A topic whose events have no rows must move to another entry in two steps")),
 		anyEdit("outbox.allowed_topics", step("a waiting event with a topic that is not allowed is poison, or is skipped if ignore.topics is *")),
 		{
 			Keys: []string{"skip_replicated"},

@@ -25,11 +25,9 @@ func Read(ctx context.Context, db database.DB, conn *pgx.Conn) (d edit.Deploymen
 	if err != nil {
 		return d, err
 	}
-	var values state.Values
-	if db.Store != nil {
-		if values, err = db.Store.Read(ctx); err != nil {
-			return d, err
-		}
+	values, err := database.ReadValues(ctx, db)
+	if err != nil {
+		return d, err
 	}
 	if db.Database.Polls() {
 		d, err = poll.New(db).Deployment(ctx, conn, values, catalog.SystemID)
@@ -51,6 +49,9 @@ func readSlot(ctx context.Context, db database.DB, conn *pgx.Conn, catalog *Cata
 		Recorded:           edit.RecordIn(values, key, catalog.SystemID),
 		Readers:            catalog.Readers,
 		PublicationMissing: !slices.Contains(catalog.Publications, db.Database.Publication),
+	}
+	if d.Move, err = findMove(ctx, db, conn, values); err != nil {
+		return d, err
 	}
 	if d.InStore {
 		d.Tables, err = db.Remember(values).Memory().Survey(ctx, conn, catalog.SystemID)

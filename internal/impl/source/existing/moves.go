@@ -1,0 +1,94 @@
+package existing
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// topicEdit is what a file changes about the topics of one entry.
+type topicEdit struct {
+	entry  *config.Database
+	added  []string // the patterns of the topics that it stops publishing
+	lifted []string // and of those that it begins to publish
+}
+
+var allTopics = []string{"*"}
+
+func topicEditOf(db database.DB, values state.Values) topicEdit {
+	e := topicEdit{entry: &db.Database}
+	key := db.CheckpointKey()
+	e.added, e.lifted = delivery.IgnoreChanges(db.Settings, values)
+	if hasLed := state.DestinationKey.In(values, key) != nil; !hasLed {
+		e.added = nil
+	}
+	if isNew := db.Store != nil && values[key] == nil; isNew {
+		e.lifted = allTopics
+	}
+	return e
+}
+
+// findMove returns a move of topics between the slot of db and that of another entry, if their events have no rows. Otherwise it returns nil.
+// It reads the store of another entry only if that can decide, so that one destination does not depend on the others.
+func findMove(ctx context.Context, db database.DB, conn *pgx.Conn, values state.Values) (*edit.Move, error) {
+	if db.OpenEntry == nil {
+		return nil, nil
+	}
+	own := topicEditOf(db, values)
+	for _, entry := range db.Neighbours() {
+		worstCase := topicEdit{entry: &entry, added: entry.Ignore.Topics, lifted: allTopics}
+		possible, err := moveBetween(ctx, conn, own, worstCase)
+		if err != nil {
+			return nil, err
+		}
+		if possible == nil || entry.Polls() {
+			continue
+		}
+		other := db.OpenEntry(entry)
+		stored, err := database.ReadValues(ctx, other)
+		if err != nil {
+			return nil, fmt.Errorf("ask the store of database %s whether a topic moves: %w", entry.Name, err)
+		}
+		if move, err := moveBetween(ctx, conn, own, topicEditOf(other, stored)); move != nil || err != nil {
+			return move, err
+		}
+	}
+	return nil, nil
+}
+
+// emptiedSQL says whether the tables that match the pattern $1 have had rows deleted, and have none left. It needs no right on them.
+const emptiedSQL = `/* walferry:emptied */ select coalesce(sum(n_tup_del) > 0 and sum(n_live_tup) = 0, false)
+	from pg_catalog.pg_stat_user_tables join pg_catalog.pg_class c on c.oid = coalesce(pg_catalog.pg_partition_root(relid), relid)
+	join pg_catalog.pg_namespace s on s.oid = relnamespace
+	where nspname || '.' || c.relname like $1`
+
+var likePattern = strings.NewReplacer(`\`, `\\`, `_`, `\_`, `%`, `\%`, `*`, `%`)
+
+// moveBetween returns a move of events without rows in either direction, or nil.
+func moveBetween(ctx context.Context, conn *pgx.Conn, a, b topicEdit) (*edit.Move, error) {
+	for _, way := range []struct{ from, to topicEdit }{{a, b}, {b, a}} {
+		for _, source := range config.MovedSources(way.from.entry, way.to.entry, way.from.added, way.to.lifted) {
+			move := &edit.Move{From: way.from.entry.Name, To: way.to.entry.Name}
+			if source.Messages {
+				return move, nil
+			}
+			var emptied bool
+			if err := conn.QueryRow(ctx, emptiedSQL, likePattern.Replace(source.Name)).Scan(&emptied); err != nil {
+				return nil, fmt.Errorf("read the statistics of table %s: %w", source.Name, err)
+			}
+			if emptied {
+				move.Table = source.Name
+				return move, nil
+			}
+		}
+	}
+	return nil, nil
+}
