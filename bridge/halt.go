@@ -45,10 +45,10 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 	case n == nil:
 		v.hint = verdict.Cure
 		logged = v
-	case b.out.DB.Store == nil:
+	case b.out.DB.Store == nil: // no note outlives the process, so its last error must name the event
+		v.hint = verdict.Cure
 		withoutID := &guard.Halt{Hint: facts.Hint, Event: &guard.Event{Unsendable: facts.Event.Unsendable}}
-		v.hint = guard.JudgeHalt(database.DeploymentOf(b.out.DB), withoutID).Cure
-		logged = v
+		logged.hint = guard.JudgeHalt(database.DeploymentOf(b.out.DB), withoutID).Cure
 	}
 	state, text := Failed, "stopped"
 	switch v.class {
@@ -62,7 +62,7 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 		recordEnd(r, state, n, named)
 		r.Hint = verdict.Cure
 		r.Local.Halt = facts
-		r.Local.Refused = errors.Is(err, edit.ErrRefused)
+		r.Local.ForeignFile = errors.Is(err, edit.ErrRefused)
 	})
 	return &Error{b.options.Database.Name, v.class, v.hint, err}
 }
@@ -97,11 +97,8 @@ func (b *Bridge) inspect(ctx context.Context, v classification, err error) (*gua
 // is due for a retry. It returns false if ctx ends, if waiting is disabled, or if err is not about an event.
 func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 	n := b.out.NoteOf(err)
-	if n == nil || !b.options.AwaitDecisions {
+	if n == nil || !b.options.AwaitDecisions || b.out.DB.Store == nil {
 		return false
-	}
-	if b.out.DB.Store == nil {
-		return b.awaitCorrection(ctx, n)
 	}
 	waiting, cancel, next := ctx, context.CancelFunc(func() {}), "after a decision with `walferry dlq`"
 	refused := halt.CauseOf(n).Kind == route.Refused && !b.out.Blames(halt.CauseOf(n).At)
@@ -121,18 +118,6 @@ func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 	if b.out.AwaitNotes(waiting, func(values map[string][]byte) bool { return b.out.Decided(values, n) }) {
 		b.options.Log.Info().Str("position", n.Position).Msg("a person has decided on the event: the bridge continues")
 	}
-	return ctx.Err() == nil
-}
-
-// awaitCorrection is awaitDecision without a store. Nobody can decide then, but a polled row that is at fault can be corrected or deleted.
-func (b *Bridge) awaitCorrection(ctx context.Context, n *PoisonNote) bool {
-	if cause := halt.CauseOf(n); !cause.At.IsRowName() || cause.Kind == "" {
-		return false
-	}
-	b.options.Log.Info().Str("position", n.Position).Msg("halted; the bridge continues without a restart when the row has changed. `walferry status` shows its id")
-	waiting, end := b.untilCorrected(ctx, n)
-	defer end()
-	<-waiting.Done()
 	return ctx.Err() == nil
 }
 

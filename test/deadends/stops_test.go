@@ -115,14 +115,12 @@ func TestABadRowInTheQuickStart(t *testing.T) {
 	d.Exec(insertBadRow)
 	id := d.Query("SELECT id FROM outbox")
 	d.Write("after")
-	bridge := d.Run()
-	d.Env = []string{"WALFERRY_ADMIN_LISTEN=" + bridge.Admin}
-	bridge.AwaitOutput("correct the row or delete it")
-	d.AwaitDo(1, "status", "halted: ", "correct the row or delete it", id)
+	d.Do(65, "run", "correct the row or delete it", id)
 	if said := d.Said(); strings.Contains(said, "walferry dlq") || strings.Contains(said, "walferry reload") {
 		t.Errorf("got advice that needs a store:\n%s", said)
 	}
 	d.Exec("UPDATE outbox SET aggregatetype = 'line' WHERE id = $1", id)
+	bridge := d.Run()
 	bridge.AwaitOutput(d.Name + ".line")
 	bridge.AwaitOutput(`\"after\"`)
 }

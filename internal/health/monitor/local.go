@@ -19,8 +19,8 @@ type Local struct {
 	Halt       *guard.Halt     // nil unless the state is a halt
 	Refusal    *guard.Refusal  // nil unless the state is Waiting
 	Deployment guard.Deployment
-	// Refused says that the configuration is not that of the deployment. Such an instance stores nothing.
-	Refused bool
+	// ForeignFile says that the configuration is not that of the deployment. Such an instance stores nothing.
+	ForeignFile bool
 	// SeesPostgres is true if the last look at the slot or the polled tables has succeeded, whatever its verdict.
 	SeesPostgres bool
 }

@@ -156,7 +156,7 @@ func (p *Presence) keep(ctx, writing context.Context) {
 	changes := rate.NewLimiter(rate.Every(beatEvery/2), 20) // sessions may fail several times a second
 	for ; ctx.Err() == nil; wait.Tick(ctx, lookEvery) {
 		r := p.record()
-		if r.Status.Local.Refused && p.stored.ID == "" {
+		if r.Status.Local.ForeignFile && p.stored.ID == "" {
 			return
 		}
 		stored := r.Status.Local.Stored
