@@ -22,6 +22,7 @@ import (
 	"github.com/walferry/walferry/internal/config/awsiam"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/format/schema"
+	"github.com/walferry/walferry/internal/impl/broker/sender"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
@@ -262,10 +263,14 @@ func badSecret(err error) bool {
 // wayOutOf returns advice for the operator about an event that a sink can never publish. An event without a WAL position was read directly from its
 // table, so the row can be corrected.
 func wayOutOf(err error) string {
-	if e, ok := errors.AsType[sink.EventError](err); ok && e.Event().Position == (event.Position{}) {
-		return "if the row is at fault, " + setAside + "Or correct the row or delete it, which affects all destinations" + updateReorders
+	if e, ok := errors.AsType[sink.EventError](err); !ok || e.Event().Position != (event.Position{}) {
+		return wayOut
 	}
-	return wayOut
+	const correct = "correct the row or delete it, which affects all destinations" + updateReorders
+	if errors.Is(err, sender.ErrRefused) { // a command cannot make a dead letter of what Kafka or JetStream refuses
+		return "if the row is at fault, " + setAside + "Or " + correct
+	}
+	return "or " + correct
 }
 
 func brokerKnows(err error) bool {
