@@ -120,7 +120,7 @@ func ReadSlot(ctx context.Context, conn *pgx.Conn, name string) (*Slot, error) {
 		case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_lsn() end,
 		case when pg_is_in_recovery() then '' else pg_current_snapshot()::text end,
 		case when pg_is_in_recovery() then '0/0' else pg_current_wal_insert_lsn() end,
-		concat_ws(' ', 'pid', active_pid, 'application', application_name, 'from', client_addr, 'since', backend_start),
+		concat_ws(' ', 'pid', active_pid, 'application', application_name, 'from ' || host(client_addr), 'since ' || backend_start),
 		coalesce(wait_event = 'WaitForStandbyConfirmation', false),
 		pid is not null and coalesce(wait_event, '') !~ '^(WalSender|WaitForStandbyConfirmation)',
 		coalesce(application_name, ''), current_setting('synchronous_standby_names'),
