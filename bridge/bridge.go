@@ -109,6 +109,7 @@ func New(o Options) *Bridge {
 	b.out.Options = outlet.Options{Until: o.Until, RetainEvery: cmp.Or(o.RetainEvery, RetainEvery)}
 	b.out.Classify = func(err error) sink.Class { return sink.Class(classify(err).class) }
 	b.out.Retries = func(err error) bool { return b.classify(err).class == Retry }
+	b.out.CheckFile = b.checkFile
 	b.source = wiring.Runner(b.out)
 	m.Watcher = guard.NewWatcher(db.Source().Target(), b.own, o.Log)
 	o.Metrics.add(b)

@@ -8,36 +8,49 @@ import (
 	"github.com/walferry/walferry/internal/source/edit"
 )
 
-// compareTimeout limits one comparison of the configuration with the deployment.
+// compareTimeout limits the comparison before a session.
 const compareTimeout = 10 * time.Second
 
-// unlessRefused runs one session, unless the configuration is refused or the database is paused.
+// unlessRefused runs one session, unless the configuration is refused or the database is paused. If a server does not answer, the session starts
+// all the same, because it reports an outage better. It then repeats the comparison before it stores anything.
 func (b *Bridge) unlessRefused(stop context.Context) (confirmed bool, err error) {
-	if err := b.compare(stop); err != nil {
-		return false, err
+	ctx, cancel := context.WithTimeout(stop, compareTimeout)
+	refusal, _ := b.compare(ctx)
+	cancel()
+	if refusal != nil {
+		return false, refusal
 	}
 	return b.unlessPaused(stop, b.source.Run)
 }
 
-// compare fails if the configuration is refused, and logs the steps that it needs. Until the servers have answered once, it asks again before
-// each session. It does not report their errors, because the session meets them too.
-func (b *Bridge) compare(ctx context.Context) error {
-	if !b.mustCompare || b.out.Streamed {
-		return nil
+// checkFile is outlet.Outlet.CheckFile. It passes over an error that no retry can end, such as a missing right on a catalog.
+func (b *Bridge) checkFile(ctx context.Context) error {
+	refusal, err := b.compare(ctx)
+	if err == nil {
+		return refusal
 	}
-	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
-	defer cancel()
+	if classify(err).class == Retry || ctx.Err() != nil {
+		return err
+	}
+	b.options.Log.Warn().Err(err).Msg("an edit of the configuration that loses events would not be noticed")
+	return nil
+}
+
+// compare returns why the configuration is refused, or logs the steps that it needs. It does nothing once the configuration is accepted.
+func (b *Bridge) compare(ctx context.Context) (refusal, err error) {
+	if !b.mustCompare || b.out.Streamed {
+		return nil, nil
+	}
 	differences, err := database.Compare(ctx, b.out.DB)
 	if err != nil {
-		b.options.Log.Debug().Err(err).Msg("the configuration cannot be compared with the deployment")
-		return nil
+		return nil, err
 	}
-	if err := differences.Err(b.out.AcceptsGap); err != nil {
-		return err
+	if refusal := differences.Err(b.out.AcceptsGap); refusal != nil {
+		return refusal, nil
 	}
 	b.mustCompare = false
 	for _, d := range differences.With(edit.NeedsStep) {
 		b.options.Log.Warn().Str("hint", d.Next).Msg(d.Reason)
 	}
-	return nil
+	return nil, nil
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,18 +51,12 @@ func dropCommand() *cobra.Command {
 		var unconfirmed error
 		failed := false
 		err = forEach(cmd, databases, limit, func(ctx context.Context, db config.Database) error {
-			differences := peekDifferences(ctx, cfg, db)
-			if err := cmp.Or(bridge.Explain(db.Name, differences.Foreign()), notRunning(cfg, db)); err != nil {
+			if err := notRunning(cfg, db); err != nil {
 				failed = true
 				return t.end(db.Name, err)
 			}
 			o := withAdmin(options(cfg, db), administrator)
 			say := t.say(db.Name)
-			for _, d := range differences {
-				if d.Warns && !d.OfTables {
-					say("warning: " + d.Reason + ", so this may be the deployment of another file")
-				}
-			}
 			if *tables && failed {
 				say("the tables stay, because a database that could not be dropped may read them")
 			}

@@ -126,7 +126,7 @@ func initCommand() *cobra.Command {
 			noteSlots(cmd, slots)
 			return err
 		}
-		printNextSteps(cmd, len(slots) > 0)
+		printNextSteps(cmd, len(slots) > 0, *adoptSlot)
 		return nil
 	})
 	return cmd
@@ -156,14 +156,18 @@ func printSQL(cmd *cobra.Command, cfg *config.Config, databases []config.Databas
 	return nil
 }
 
-func printNextSteps(cmd *cobra.Command, hasSlots bool) {
+func printNextSteps(cmd *cobra.Command, hasSlots, adoptsSlot bool) {
+	run := "walferry run"
+	if adoptsSlot {
+		run += " --adopt-slot"
+	}
 	printf(textOut(cmd), "\n")
 	if hasSlots {
 		printf(textOut(cmd), "From now on Postgres keeps its WAL until walferry has published it. `walferry drop` ends that. ")
 	}
 	printf(textOut(cmd), "Next:\n\n  %s\n\n"+
 		"If walferry is already running, reload or restart it. A service with its own role needs INSERT on the outbox table.\n",
-		advisorOf(cmd).target("").Command("walferry run"))
+		advisorOf(cmd).target("").Command(run))
 }
 
 // initPolled sets up a database with source: poll. That publishes all pending rows, so --backfill changes nothing.

@@ -2,20 +2,27 @@ package main
 
 import (
 	"context"
+	"errors"
 	"io"
+	"time"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/source/edit"
 )
 
-// checkOwnFile fails if an entry may be meant for another deployment than the one that has its name or slot. A command calls it before it
-// deletes anything, or records rows as delivered.
-func checkOwnFile(ctx context.Context, cfg *config.Config, db config.Database) error {
-	return bridge.Explain(db.Name, peekDifferences(ctx, cfg, db).Foreign())
-}
+// ownFileTimeout is how long checkOwnFile waits for the servers.
+const ownFileTimeout = 30 * time.Second
 
-func peekDifferences(ctx context.Context, cfg *config.Config, db config.Database) edit.Differences {
-	return database.PeekDifferences(ctx, optionsLogging(io.Discard, cfg, db))
+// checkOwnFile fails if an entry may be meant for another deployment than the one that has its name or slot, or if a server that could tell
+// does not answer. A command calls it before it deletes anything, or records rows as delivered. Errors that last are left to the command,
+// which may be the one that repairs them.
+func checkOwnFile(ctx context.Context, cfg *config.Config, db config.Database) error {
+	ctx, cancel := context.WithTimeout(ctx, ownFileTimeout)
+	defer cancel()
+	differences, err := database.Compare(ctx, optionsLogging(io.Discard, cfg, db))
+	if failure, ok := errors.AsType[*bridge.Error](bridge.Explain(db.Name, err)); ok && failure.Class == bridge.Retry {
+		return failure
+	}
+	return bridge.Explain(db.Name, differences.Foreign())
 }

@@ -41,7 +41,7 @@ func TestOnlyTheLeaderRecordsItsDestination(t *testing.T) {
 		leader := d.Run()
 		leader.AwaitState("streaming")
 		moved := withFile(d)
-		d.Do(0, "init --adopt-slot")
+		d.Do(0, "init --adopt-slot", "  walferry run --adopt-slot")
 		successor := d.Run("--adopt-slot")
 		successor.AwaitState("standby")
 		standby := d.Run(strings.Fields(former)...)
@@ -80,7 +80,7 @@ func TestAnotherAddressIsAWarning(t *testing.T) {
 		leader.AwaitState("streaming")
 		moved := &site.Deployment{Site: d.Site, Source: d.Source, Broker: brokers.Webhook(d.Site)}
 		moved.Use()
-		d.Do(1, "doctor", "the new address")
+		d.Do(0, "doctor", "the new address")
 		d.Do(0, "init", "the new address")
 		d.AwaitDo(0, "status", "the new address")
 		d.Do(1, "drop", "another file")
@@ -139,4 +139,61 @@ func TestInitCreatesNoTableBesideOneOfItsName(t *testing.T) {
 		d.Exec(d.Do(0, "init --print"))
 		d.Do(0, "init")
 	}
+}
+
+// The store answers only after the comparison at the start has given up.
+func TestASlowStoreLetsNoFilePass(t *testing.T) {
+	each(t, "wal-webhook", func(d *site.Deployment) {
+		d.Exec("CREATE SCHEMA billing; CREATE TABLE billing.outbox (LIKE outbox INCLUDING ALL); ALTER PUBLICATION p ADD TABLE billing.outbox")
+		file := edited(d, "table: outbox", "table: billing.outbox")
+		locker := d.Connect()
+		_, err := locker.Exec(d.T.Context(), "BEGIN; LOCK walferry_state.checkpoints")
+		d.Check(err)
+		bridge := d.Run(strings.Fields(file)...)
+		prune := d.Start(strings.Fields("prune --keep 1ms" + file)...)
+		d.AwaitQuery("true", "SELECT active FROM pg_replication_slots WHERE slot_name = $1", d.Name)
+		d.Check(locker.Close(d.T.Context()))
+		bridge.Exit(1, "another service")
+		prune.Exit(1)
+		publish(d, "a2", "a1 a2")
+	})
+}
+
+func TestADeletedRowKeepsThePayloadOfItsFormerColumn(t *testing.T) {
+	each(t, "wal-webhook", func(d *site.Deployment) {
+		d.Exec("ALTER TABLE outbox ADD body json")
+		d.Write("a2")
+		d.Exec("DELETE FROM outbox")
+		d.Use(site.Keys{Table: "columns: {payload: body}"})
+		bridge := d.Run()
+		bridge.AwaitOutput("put the former outbox.columns.payload back")
+		bridge.Kill()
+		d.Use()
+		publish(d, "a3", "a1 a2 a3")
+
+		d.Use(site.Keys{Table: "columns: {payload: body}"})
+		d.Exec("DELETE FROM outbox")
+		d.Run().AwaitState("streaming")
+		d.Write("a4") // it is newer than the edit, so its NULL is meant
+		d.CaughtUp()
+	})
+}
+
+func TestARenamedPublicationGetsItsNameBack(t *testing.T) {
+	each(t, "wal-webhook", func(d *site.Deployment) {
+		d.Write("a2")
+		d.Exec("ALTER PUBLICATION p RENAME TO q")
+		d.Write("a3")
+		d.Do(1, "run", "give it its former name again")
+		d.Exec("ALTER PUBLICATION q RENAME TO p")
+		d.Do(gapCode, "run", "walferry repair")
+		d.Do(0, "repair --yes --backfill")
+		d.Run().AwaitState("streaming")
+		got := d.Broker.Messages()
+		for _, want := range []string{"a2", "a3"} {
+			if !slices.ContainsFunc(got, func(m site.Message) bool { return m.Text() == want }) {
+				d.T.Errorf("got %v, want %s among them", got, want)
+			}
+		}
+	})
 }

@@ -58,6 +58,8 @@ type Outlet struct {
 	Classify func(error) sink.Class
 	// Retries reports whether the bridge would start a new session after an error.
 	Retries func(error) bool
+	// CheckFile fails unless the configuration may be used with the deployment. Call it once the store is open, before anything is stored.
+	CheckFile func(context.Context) error
 	// Finish ends the bridge. Call it once Options.Until is confirmed.
 	Finish func()
 

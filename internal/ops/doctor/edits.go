@@ -33,8 +33,8 @@ func (p *postgres) checkEdit(ctx context.Context) (own bool) {
 			p.OK(check, "%s", d.Reason)
 		case d.Effect == edit.Refused:
 			p.Add(Failure, check, d.Reason, "walferry does not start with this file", d.Next)
-		case d.Warns:
-			p.Add(Warning, check, d.Reason, "events may stop, or go elsewhere", d.Next)
+		case d.Warns && d.OfTables: // a new address must not fail a check before each rollout
+			p.Add(Warning, check, d.Reason, "events may stop", d.Next)
 		default:
 			p.Add(Note, check, d.Reason, d.Next)
 		}

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,7 +39,7 @@ func Drop(ctx context.Context, o database.DB, tables bool, agree func([]string) 
 		})
 		return err
 	}
-	steps := []func(context.Context) error{d.connect, findSource, d.findCheckpoints, d.findBorder, d.findReader, d.noteOthers}
+	steps := []func(context.Context) error{d.connect, d.checkFile, findSource, d.findCheckpoints, d.findBorder, d.findReader, d.noteOthers}
 	if tables {
 		steps = append(steps, d.findTables, d.findStateTables)
 	}
@@ -100,6 +101,27 @@ func (d *dropping) checkOwner(ctx context.Context) error {
 	}
 	d.read, d.stored, d.notOwned = true, len(values) > 0, err
 	return err
+}
+
+// checkFile fails if the file may be that of another deployment. If the store cannot be read, it only warns, because a slot that fills the disk
+// must be removable after its broker has gone.
+func (d *dropping) checkFile(ctx context.Context) error {
+	const doubt = ", so this may be the deployment of another file"
+	err := d.checkOwner(ctx)
+	if unreadable := err != nil && !errors.As(err, new(*source.ForeignError)); unreadable {
+		d.did("warning: the store cannot be read" + doubt)
+		return nil
+	}
+	differences, err := database.CompareOn(ctx, d.DB, d.owner)
+	if err := cmp.Or(err, differences.Foreign()); err != nil {
+		return err
+	}
+	for _, difference := range differences {
+		if difference.Warns && !difference.OfTables {
+			d.did("warning: " + difference.Reason + doubt)
+		}
+	}
+	return nil
 }
 
 // findCheckpoints schedules all stored values for removal, including named checkpoints. If another database may use them, they are kept.

@@ -50,6 +50,9 @@ func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, 
 		}
 		maps.Copy(values, s.Store.Values())
 	}
+	if err := s.CheckFile(opening); err != nil {
+		return err
+	}
 	if err := s.SeePause(values).Err(); err != nil {
 		return err
 	}

@@ -26,6 +26,9 @@ func (s *session) resume(ctx context.Context) error {
 		if err := s.checkNotPolled(ctx); err != nil {
 			return err
 		}
+		if err := s.CheckFile(ctx); err != nil {
+			return err
+		}
 		memory.Use(s.stream.Server.SystemID, s.stream.WALEnd, s.stream.Publication)
 		return s.checkSources(nil)
 	}
@@ -35,6 +38,9 @@ func (s *session) resume(ctx context.Context) error {
 	}
 	key := s.DB.CheckpointKey()
 	if err := s.acquire(ctx); err != nil {
+		return err
+	}
+	if err := s.CheckFile(ctx); err != nil {
 		return err
 	}
 	recorded := edit.Deployment{InStore: true, Recorded: edit.RecordIn(s.Store.Values(), key, found.SystemID), Readers: []edit.Reader{{Slot: found.Slot}}}
