@@ -100,7 +100,12 @@ func (c *Command) PeakRSS() int64 {
 }
 
 // HighWater returns VmHWM of a process in bytes, 0 when it has ended.
-func HighWater(pid int) int64 {
+func HighWater(pid int) int64 { return statusBytes(pid, "VmHWM") }
+
+// DataHighWater is HighWater without the pages of the binary. How many of those are mapped depends on the kernel's page cache.
+func DataHighWater(pid int) int64 { return HighWater(pid) - statusBytes(pid, "RssFile") }
+
+func statusBytes(pid int, field string) int64 {
 	file, err := os.Open(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0
@@ -108,7 +113,7 @@ func HighWater(pid int) int64 {
 	defer file.Close()
 	for lines := bufio.NewScanner(file); lines.Scan(); {
 		var kib int64
-		if n, _ := fmt.Sscanf(lines.Text(), "VmHWM: %d kB", &kib); n == 1 {
+		if n, _ := fmt.Sscanf(lines.Text(), field+": %d kB", &kib); n == 1 {
 			return kib << 10
 		}
 	}

@@ -40,7 +40,7 @@ func TestBrokerIsKilledUnderLoad(t *testing.T) {
 // more events waiting than fit into the window.
 func TestKafkaIsDownForLong(t *testing.T) {
 	const senderTimeout = 3 * time.Second
-	const maxPeak = 48 << 20 // bytes
+	const maxPeak = 18 << 20 // bytes
 	broker := world.BreakableKafka(t)
 	w := world.New(t, world.Newest(t), func(cfg *config.Config) {
 		cfg.Databases[0].DSN += config.Secret(fmt.Sprintf("&options=-c%%20wal_sender_timeout%%3D%d", senderTimeout.Milliseconds()))
@@ -62,7 +62,7 @@ func TestKafkaIsDownForLong(t *testing.T) {
 	})
 	end()
 	w.AwaitCaughtUp()
-	peak := world.HighWater(c.Cmd.Process.Pid)
+	peak := world.DataHighWater(c.Cmd.Process.Pid)
 	t.Logf("peak memory %d MiB", peak>>20)
 	if peak > maxPeak {
 		t.Errorf("peak memory %d bytes, want at most %d", peak, maxPeak)
