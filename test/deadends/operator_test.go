@@ -145,6 +145,8 @@ func (o *operator) watch(bridge *site.Process) (arrived bool) {
 	return arrived
 }
 
+var counted = regexp.MustCompile(`: (no|\d+) rows? (will be published|is missing)`)
+
 // take runs the command of a step, and before it the migration if the step asks for that.
 func (o *operator) take(next step) {
 	o.T.Logf("advice: %+v", next)
@@ -171,6 +173,9 @@ func (o *operator) take(next step) {
 	}
 	p := o.Start(args...)
 	p.Exit(0)
+	if args[0] == "repair" && !counted.MatchString(p.Stdout()) {
+		o.T.Errorf("the repair has not counted the rows:\n%s", p.Stdout())
+	}
 	_, o.later, _ = strings.Cut(lastLine(p.Stdout()), "then run ")
 }
 

@@ -95,3 +95,13 @@ func TestAReadOnlyDatabaseCanBeRepaired(t *testing.T) {
 	s.Run().AwaitState("streaming")
 	s.awaitRows()
 }
+
+func TestARepairThatMayNotReadTheRowsYetGivesALimit(t *testing.T) {
+	t.Parallel()
+	s, _, asAdmin := newShopWithRole(t, site.WAL)
+	s.Exec("DROP TABLE outbox; " + migration)
+	s.write(2)
+	s.Do(0, "repair --dry-run", "an unknown number of rows")
+	s.Do(0, "repair --yes --backfill"+asAdmin, "at most 2 rows will be published", "published 2 rows")
+	s.flowsAgain()
+}
