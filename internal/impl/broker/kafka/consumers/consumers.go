@@ -41,9 +41,9 @@ func (c Cluster) List(ctx context.Context, topic string, visit func(broker.Lette
 	})
 }
 
-// read visits the committed records of a topic, up to its current end.
+// read visits the committed records of a topic, up to its current end. Its fetches are small, because the topic may have a huge dead letter of a bridge.
 func (c Cluster) read(ctx context.Context, topic string, visit func(*kgo.Record) error) error {
-	reader, err := kafka.NewReader(ctx, c.Client, kafka.ReaderOptions{Timeout: timeout})
+	reader, err := kafka.NewReader(ctx, c.Client, kafka.ReaderOptions{Timeout: timeout, Samples: true})
 	if err != nil {
 		return err
 	}
