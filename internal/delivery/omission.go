@@ -141,7 +141,8 @@ func (m *Omission) has(row Sketch, systemID string) bool {
 	if m == nil {
 		return false
 	}
-	if row.TooLarge && m.hasID(row, systemID) {
+	// The stored name may be made of more or less of the payload. A later row with the same id is no loss, as long as it is kept.
+	if row.TooLarge && m.Holds() && m.hasID(row, systemID) {
 		return true
 	}
 	of, name := row.Table, nameOf(row)

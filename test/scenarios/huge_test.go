@@ -180,8 +180,16 @@ func abridgedRowThatIsLeftOut(c *cell) {
 	c.Do(0, "init --no-backfill")
 
 	c.Use(tinyBuffer, claiming)
-	c.stream()
+	bridge := c.stream()
 	c.Do(0, "reconcile --json", `"left_out": 1`)
+
+	// Once the rows are settled, a new one with the same id must not pass for left out.
+	c.Do(0, "settle --assume-delivered")
+	bridge.Stop()
+	c.dropSlots()
+	c.Exec(`WITH old AS (DELETE FROM outbox RETURNING id)
+		INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) SELECT id, 'order', 'a', 'placed', to_json(repeat('y', 600000)) FROM old`)
+	c.Do(0, "recover", "published 1 row")
 }
 
 // A retry could not find such a row.
