@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"fmt"
 	"regexp"
 	"testing"
 
@@ -157,10 +158,13 @@ func TestRowsThatATriggerKeepsAreReported(t *testing.T) {
 		s.send(5, 5)
 		s.pruneUntil("3")
 		s.Do(0, "prune --keep 1d --json", `"kept_rows": 3`, `"not_deleted"`)
+		site.Await(s.T, "walferry_prune_kept_rows", func() error {
+			if got := s.bridge.Metric(`walferry_prune_kept_rows{database="` + s.Name + `",reason="not_deleted"}`); got != "3" {
+				return fmt.Errorf("got %q, want 3", got)
+			}
+			return nil
+		})
 		s.AwaitDo(0, "status", "3 old rows that DELETE has not removed")
-		if got := s.bridge.Metric(`walferry_prune_kept_rows{database="` + s.Name + `",reason="not_deleted"}`); got != "3" {
-			s.T.Errorf("walferry_prune_kept_rows is %q, want 3", got)
-		}
 		s.expect(verdict{Verified: 3})
 		s.Exec("DROP TRIGGER refuse ON outbox")
 		s.pruneUntil("0")
