@@ -15,13 +15,17 @@ import (
 
 // checker decides which errors of the client end Run. Only the goroutine that polls uses it.
 type checker struct {
-	group  string
-	log    *engine.Journal
-	beyond func(context.Context, place) bool
-	absent map[place]period // partitions for which the brokers say UNKNOWN_TOPIC_ID
+	group   string
+	log     *engine.Journal
+	beyond  func(context.Context, place) bool
+	backoff func(failures int) time.Duration // how long the client waits before it fetches a failing partition again
+	absent  map[place]period                 // partitions for which the brokers say UNKNOWN_TOPIC_ID
 }
 
-type period struct{ first, last time.Time }
+type period struct {
+	first, last time.Time
+	answers     int // also those of earlier periods
+}
 
 // check returns an error that will not go away by itself. The client tries again after all others.
 func (c *checker) check(ctx context.Context, fetches kgo.Fetches) error {
@@ -61,12 +65,19 @@ func (c *checker) check(ctx context.Context, fetches kgo.Fetches) error {
 // created says that a topic has had another ID for 15 seconds. Brokers that have not heard of a new topic yet say the same for a moment.
 func (c *checker) created(at place, now time.Time) bool {
 	p := c.absent[at]
-	if now.Sub(p.last) > 5*time.Second {
+	p.answers++
+	if hasRecovered := now.Sub(p.last) > 5*time.Second+c.backoff(p.answers); hasRecovered {
 		p.first = now
 	}
 	p.last = now
 	c.absent[at] = p
 	return now.Sub(p.first) > 15*time.Second
+}
+
+// backoff applies the client's kgo.RetryBackoffFn.
+func (c *Consumer) backoff(failures int) time.Duration {
+	backoff, _ := c.client.OptValue(kgo.RetryBackoffFn).(func(int) time.Duration) // the client has a default
+	return backoff(failures)
 }
 
 // beyond reports whether an offset that is out of range is too high. It compares with the oldest record, because the end may have passed it since.

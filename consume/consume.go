@@ -153,7 +153,7 @@ func newConsumer(cfg Config, batches bool, handle Handler, handleBatch BatchHand
 	}
 	c.log, c.assigned = c.engine.Log, newAssignments(c)
 	c.health = health{look: make(chan struct{}, 1), missing: map[string]bool{}}
-	c.errors = checker{group: cfg.Group, log: c.log, beyond: c.beyond, absent: map[place]period{}}
+	c.errors = checker{group: cfg.Group, log: c.log, beyond: c.beyond, backoff: c.backoff, absent: map[place]period{}}
 	return c, nil
 }
 
