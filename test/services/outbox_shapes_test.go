@@ -76,6 +76,7 @@ func TestCheckKnowsWhichTablesAreRead(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		w, messages := newWriter(t, outbox.Config{Table: "billing.outbox"}), newWriter(t, outbox.Config{MessagePrefix: "m"})
 		db.exec("CREATE SCHEMA billing; CREATE PUBLICATION walferry FOR ALL TABLES;" + w.Schema())
+		db.exec(newWriter(t, outbox.Config{Table: "outbox"}).Schema()) // init creates no table beside one of its name
 		const unread = `nobody reads the events: no publication names the table "billing.outbox"`
 		for _, step := range [][]string{
 			{"messages: {prefix: m}", unread},
