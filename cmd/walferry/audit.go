@@ -54,7 +54,7 @@ func auditCommand() *cobra.Command {
 				o.Say("not audited: the audit is off")
 				return nil
 			}
-			if err := checkOwnFile(ctx, cfg, db); err != nil {
+			if err := checkOwnFile(ctx, cfg, db, o.Timeout); err != nil {
 				return err
 			}
 			report, failed := auditing.Run(ctx, o)

@@ -58,7 +58,7 @@ func pruneCommand() *cobra.Command {
 			o.Say = sayTo(textOut(cmd), db.Name)
 			r := pruneResult{Database: db.Name, DryRun: o.DryRun, Tables: []prune.Result{}}
 			o.Pruned = func(table prune.Result) { r.Tables = append(r.Tables, table) }
-			failed := checkOwnFile(ctx, cfg, db)
+			failed := checkOwnFile(ctx, cfg, db, o.Timeout)
 			if failed == nil {
 				failed = prune.Run(ctx, o)
 			}

@@ -127,7 +127,8 @@ func (f *reconcileFlags) run(cmd *cobra.Command, _ []string) (err error) {
 	success := map[string]float64{}
 	bad := &defectsError{}
 	failed := forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
-		if err := checkOwnFile(ctx, cfg, db); err != nil {
+		success[db.Name] = 0
+		if err := checkOwnFile(ctx, cfg, db, f.timeout); err != nil {
 			return err
 		}
 		progress := newProgress(db.Name)
@@ -139,7 +140,6 @@ func (f *reconcileFlags) run(cmd *cobra.Command, _ []string) (err error) {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		success[db.Name] = 0
 		if r != nil {
 			success[db.Name] = 1
 			results = append(results, r)

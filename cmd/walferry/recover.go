@@ -46,12 +46,14 @@ func recoverCommand() *cobra.Command {
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
-		if err := checkOwnFile(ctx, cfg, db); err != nil {
-			return err
-		}
 		progress := newProgress(db.Name)
 		o := recovery.Options{DB: progress.options(cfg, db), Say: progress.say(textOut(cmd)), From: *from, DryRun: *dryRun}
-		r, err := recovering(progress, o, *report, func(o recovery.Options) (*recovery.Report, error) { return recovery.Run(ctx, o) })
+		r, err := recovering(progress, o, *report, func(o recovery.Options) (*recovery.Report, error) {
+			if err := checkOwnFile(ctx, cfg, db, noLimit); err != nil {
+				return nil, err
+			}
+			return recovery.Run(ctx, o)
+		})
 		if err != nil {
 			return err
 		}

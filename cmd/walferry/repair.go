@@ -120,7 +120,7 @@ func (r *repairing) showing(step func(context.Context, database.DB) (*repair.Res
 
 // restore lets the bridge of a database start again.
 func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result, error) {
-	if err := checkOwnFile(ctx, r.cfg, db.Database); err != nil {
+	if err := checkOwnFile(ctx, r.cfg, db.Database, r.timeout); err != nil {
 		return nil, err
 	}
 	administrator, err := r.admin([]config.Database{db.Database})

@@ -33,7 +33,7 @@ func settleCommand() *cobra.Command {
 		}
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
-		if err := checkOwnFile(ctx, cfg, db); err != nil {
+		if err := checkOwnFile(ctx, cfg, db, *timeout); err != nil {
 			return t.end(db.Name, err)
 		}
 		return t.end(db.Name, survey.Settle(ctx, survey.Options{DB: options(cfg, db), Timeout: *timeout, Say: t.say(db.Name)}))
