@@ -71,7 +71,7 @@ func TestOptionsAndSettingsHaveTheSameFields(t *testing.T) {
 		State: config.State{Store: config.StorePostgres}, Checkpoint: config.Checkpoint{Topic: "t"}, Log: zerolog.Nop(), Databases: 2, Others: true,
 		ExactlyOnce: true, AcceptGap: true, AdoptSlot: true, IgnoresPause: true, Offline: true, Admin: &pgx.ConnConfig{}, Dial: new(net.Dialer).DialContext,
 		DialPostgres: new(net.Dialer).DialContext, Traits: source.Traits{Pooled: true, ReadsTables: true}, Resolved: 1,
-		Entries: []config.Database{{Name: "partner"}}, MissingOrder: map[string]bool{"public.outbox": true},
+		File: &config.Config{}, Entries: []config.Database{{Name: "partner"}}, MissingOrder: map[string]bool{"public.outbox": true},
 	}
 	before, after := reflect.ValueOf(want), reflect.ValueOf(OptionsOf(want).settings())
 	for i := range before.NumField() {
