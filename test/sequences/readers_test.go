@@ -90,12 +90,15 @@ func runReader(w *world) {
 		return query[string](w.db, "select coalesce(string_agg(t::text, ''), '') from walferry_readers.tables t where reader like '%_second'")
 	}
 	before := reports()
+	// No rows are released to a reader whose slot is lost.
+	isAlone := before != "" && query[bool](w.db, `select not exists (select from walferry_readers.tables where reader not like '%_second'
+		and (reader not like 'slot %' or reader in (select 'slot ' || slot_name from pg_replication_slots)))`)
 	p := r.cli.spawn()
 	defer p.child.Kill()
 	defer func() { w.story.quote(p.output()) }()
 	w.bridge.await("the second reader has sent its rows, and has released some", func() bool {
 		w.observer.copies = append(w.observer.copies, r.read()...)
-		reported := before == "" || reports() != before
+		reported := before == "" || isAlone || reports() != before
 		return p.hasEnded() || slices.Contains(w.observer.copies, probe) && reported
 	})
 	p.child.Signal(syscall.SIGTERM)
