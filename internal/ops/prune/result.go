@@ -55,7 +55,8 @@ func (t *pruned) explainFate(ctx context.Context, fate delivery.Fate) (which, hi
 	case delivery.IsLetter:
 		return "of open dead letters", "`walferry dlq retry` publishes or discards them"
 	case delivery.IsNotSent:
-		return "that polling has not sent", "they are pending, held back by progress.where, or have a status that outbox.progress lacks. Make them pending, or delete them"
+		return "that polling has not sent", "if they are pending, `walferry status` says why they wait. " +
+			"Rows that progress.where holds back, or whose status outbox.progress lacks, stay until you make them pending or delete them"
 	case delivery.IsLeftOut:
 		if t.wasIgnored.Rows > 0 {
 			return "that walferry has left out, or may have, while ignore.topics had their topics", t.judge.Former.Advice(&t.wasIgnored)
@@ -105,7 +106,7 @@ func (t *pruned) endOldest(ctx context.Context) string {
 	)
 	switch err := t.conn.QueryRow(ctx, oldestSQL).Scan(&name, &database, &pid); {
 	case err != nil:
-		return "the next run deletes them"
+		return "the next run judges them"
 	case pid != 0:
 		return plural.Sprintf("if they stay, end the oldest transaction of the server, that of pid %d", pid)
 	}

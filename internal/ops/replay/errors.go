@@ -8,6 +8,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
@@ -25,6 +26,9 @@ func outsideWindow(w *Window, format string, args ...any) error {
 
 // replayError gives err a hint that suits a replay. The usual hints suggest slot recovery or dead letters, and neither applies to a replay.
 func replayError(db *database.DB, err error) error {
+	if wal.IsOlderSlot(err) { // the usual advice is for the slot of the bridge
+		return hint.Errorf("this part of the WAL cannot be replayed: "+fromTable, "%v", err)
+	}
 	if lost, ok := errors.AsType[*replication.SlotLostError](err); ok {
 		return hint.Errorf("run `walferry init` to create a new one, and set retain.max_bytes to less than max_slot_wal_keep_size. For earlier events, "+fromTable,
 			"retention slot %q is lost (%s)", lost.Slot, lost.Reason)

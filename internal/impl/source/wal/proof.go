@@ -63,7 +63,7 @@ func verifyComplete(ctx context.Context, db database.DB, conn *pgx.Conn) (source
 	}
 	for _, name := range checkpoint.SavedNames(values, db.CheckpointKey()) {
 		if strings.HasPrefix(name, checkpoint.GapPrefix) {
-			return now, nil, hint.Errorf(fmt.Sprintf("publish them with `walferry recover --from %s`, then run `walferry checkpoint forget %[1]s`. "+
+			return now, nil, hint.Errorf(fmt.Sprintf("stop walferry, publish them with `walferry recover --from %s`, then run `walferry checkpoint forget %[1]s`. "+
 				"If you have checked that no event is missing, skip the first command, and end with `walferry settle --assume-delivered`", name),
 				"a gap was accepted, so the tables may hold rows that were never published")
 		}
