@@ -129,7 +129,7 @@ func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result
 	}
 	say := r.progress.say(textOut(r.cmd))
 	o := repair.Restoration{
-		Options: recovery.Options{DB: withAdmin(db, administrator), DryRun: r.dryRun, Say: say, Progress: r.progress.show},
+		Options: recovery.Options{DB: withAdmin(db, administrator), DryRun: r.dryRun, AckTimeout: r.timeout, Say: say, Progress: r.progress.show},
 		Timeout: r.timeout,
 		Choice:  r.choiceOfFlags(),
 		Choose:  func(why string) (repair.Choice, error) { return r.choose(ctx, why) },

@@ -174,7 +174,7 @@ func TestARepairCountsBeforeItRestores(t *testing.T) {
 		"table taken out":      {takeOut, three},
 		"publication dropped":  {"DROP PUBLICATION p", three},
 		"publication replaced": {"DROP PUBLICATION p", three, "CREATE PUBLICATION p FOR TABLE outbox"},
-		"slot dropped":         {"SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots", three},
+		"slot dropped":         {dropAllSlots, three},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -183,11 +183,7 @@ func TestARepairCountsBeforeItRestores(t *testing.T) {
 			s.start()
 			s.send(10, 5)
 			s.Do(0, "repair", "no row is missing") // it records the ten rows, which the last checkpoint may not cover yet
-			s.bridge.Stop()
-			s.AwaitQuery("0", "SELECT count(*) FROM pg_replication_slots WHERE active")
-			for _, sql := range steps {
-				s.Exec(sql)
-			}
+			s.stopAnd(steps...)
 			const plan = ": 3 rows will be published"
 			s.Do(0, "repair --dry-run", plan, "would publish 3 rows")
 			s.Do(64, "repair", plan, erased, "add --yes")

@@ -30,6 +30,7 @@ func (r *recovery) leaveToSlot(ctx context.Context, missing *spill.Table) (left 
 	defer p.rows.Close()
 	if err := p.read(ctx); err != nil {
 		r.tell("warning: the rows that the slot still has are duplicated, and may pass its other events, because no copy of it can be read: %v", err)
+		r.twice = r.report.Missing
 		return left, ctx.Err()
 	}
 	n, inTables := int64(0), int64(0)
@@ -46,6 +47,7 @@ func (r *recovery) leaveToSlot(ctx context.Context, missing *spill.Table) (left 
 			n, r.waiting = n+1, min(cmp.Or(r.waiting, row.XID), row.XID)
 			return left.Add(placeOf(row))
 		case sameID || r.unpublished: // it may be later than the rows so far. Any other is from before the slot's position
+			r.twice += n
 			left.Close()
 			left, n, r.waiting = spill.NewTable(placeBytes, placeBytes), 0, 0
 		}

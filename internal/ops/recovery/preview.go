@@ -17,6 +17,7 @@ import (
 // Forecast is what Run or Restart would find once a deployment is restored.
 type Forecast struct {
 	Rows      int64 // it would publish so many. If the slot cannot be read yet, they include those that it still has
+	Twice     int64 // at most so many of them are also sent by the slot
 	Unbounded bool  // there are rows, and each is a candidate
 }
 
@@ -49,7 +50,11 @@ func Preview(ctx context.Context, o Options, d *source.Damage) (Forecast, error)
 		err = r.checkWrites(ctx)
 	}
 	unbounded := r.bound.since == 0 && r.report.Candidates > 0
-	return Forecast{Rows: r.report.Missing, Unbounded: unbounded}, err
+	found := Forecast{Rows: r.report.Missing, Twice: r.twice, Unbounded: unbounded}
+	if slotIsUnread := d.HasSlot && !r.lost && r.kept == nil; slotIsUnread {
+		found.Twice = found.Rows
+	}
+	return found, err
 }
 
 // inspectDamaged is inspect. If the publication is missing or incomplete, it continues with the tables that exist, and without the slot.

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/walferry/walferry/internal/broker"
@@ -31,7 +32,8 @@ func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err
 	if !late && r.reader != nil { // what was before a dead letter is in its topic, so a missing row follows it, whatever its transaction ID is
 		r.book.Keys.Passed()
 	}
-	sender := survey.Sender{DB: o, Server: r.primary, Book: r.book, LastValues: lastValues, Sink: r.sinkConfig, Late: late, Timeout: publish.Timeout}
+	timeout := cmp.Or(r.AckTimeout, publish.Timeout)
+	sender := survey.Sender{DB: o, Server: r.primary, Book: r.book, LastValues: lastValues, Sink: r.sinkConfig, Late: late, Timeout: timeout}
 	out, err := sender.Send(ctx, func(ctx context.Context, out *publish.Command) error {
 		return r.snapshot.ReadAll(ctx, r.queries(), func(row *table.Row, broken *table.RowError) error {
 			if found, err := missing.First(placeOf(row)); found == nil {

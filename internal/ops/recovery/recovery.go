@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -39,6 +40,8 @@ type Options struct {
 	Where string
 	// Bounded makes it an ErrUnbounded if there are rows, and the checkpoint does not tell which of them were published.
 	Bounded bool
+	// AckTimeout is how long the broker may acknowledge no row; 0 means publish.Timeout.
+	AckTimeout time.Duration
 	// DryRun only reports what would be done.
 	DryRun bool
 	// Say is called with each line of text for the user.
@@ -108,6 +111,7 @@ type recovery struct {
 	doubted     bool               // see checkCovered
 	drained     bool               // see drainSlot
 	waiting     uint64             // the lowest transaction ID of the rows that are left to the kept slot; 0 if there are none
+	twice       int64              // how many of the missing rows the kept slot may send again
 	bound       bound
 	entries     []checkpoint.Entry // the past checkpoints that belong to this server's timeline history
 	reason      string             // why recovery is needed, shown to the user

@@ -22,6 +22,7 @@ const countsLater = "this step publishes no row: the repair counts the rows afte
 // forecast is what a restoration knows before it changes anything.
 type forecast struct {
 	rows   int64  // how many the command itself publishes, at most
+	twice  int64  // see recovery.Forecast
 	amount string // the rows that it or polling publishes, such as "3 rows"; "" if there are none
 	// unbounded is source.Damage.Unbounded, which the count may have found out.
 	unbounded bool
@@ -39,11 +40,14 @@ func (r *restorer) countForSlot(ctx context.Context) (f forecast, _ error) {
 	mustRestoreFirst := d.Unbounded || wal.IsMissing(d.Cause)
 	switch {
 	case err == nil:
-		f = forecast{rows: found.Rows, amount: countIfAny("%d row{|s}", found.Rows)}
+		f = forecast{rows: found.Rows, twice: found.Twice, amount: countIfAny("%d row{|s}", found.Rows)}
 	case ctx.Err() != nil, r.DryRun && !mustRestoreFirst:
 		return f, r.explain(err)
 	default: // the restoration may remove the cause, such as a missing right. If not, the recovery fails with it
 		f = r.countAll(ctx, err)
+		if d.HasSlot {
+			f.twice = f.rows
+		}
 	}
 	f.unbounded = d.Unbounded || found.Unbounded
 	if f.unbounded {

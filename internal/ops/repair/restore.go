@@ -20,6 +20,7 @@ import (
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/ops/survey"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
 )
 
@@ -133,6 +134,9 @@ func (r *restorer) ask(ctx context.Context, f forecast) (Choice, error) {
 		r.Say(survey.PresentContent)
 	default:
 		r.Say(f.amount + " will be published")
+		if f.twice > 0 {
+			r.Say(plural.Sprintf("the slot also sends the events that it still has, so up to %d of these rows may arrive twice", f.twice))
+		}
 		r.Say(survey.PresentContent)
 	}
 	if r.DryRun {
@@ -181,6 +185,9 @@ func (r *restorer) restoreSlot(ctx context.Context) (int64, error) {
 	case err != nil, r.DryRun && choice == NoBackfill:
 		return 0, err
 	case r.DryRun:
+		if wal.IsMissing(r.damage.Cause) {
+			r.Say("the permissions are not checked while something is missing: the repair needs --admin-dsn if `walferry init` did")
+		}
 		return f.rows, nil
 	}
 	o := r.Options
@@ -263,8 +270,12 @@ func Summary(ctx context.Context, db database.DB, d *source.Damage, rows int64, 
 	if db.PeekPause(ctx) != nil {
 		next += ". The database is paused, so also run `walferry resume`"
 	}
-	if d != nil && match.When((*poll.GapError).Doubts)(d.Cause) {
+	values, _ := database.ReadValues(ctx, db) // the bridge reports an alarm too
+	switch {
+	case d != nil && match.When((*poll.GapError).Doubts)(d.Cause):
 		next += ". The older rows are in doubt, so then run `walferry repair` again"
+	case audit.StoredReport(values, db.CheckpointKey()).Alarming():
+		next += ". The audit has also found unsent rows, so then run `walferry repair` again"
 	}
 	return countIfAny("published %d row{|s}; ", rows) + next
 }
