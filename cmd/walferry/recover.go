@@ -49,7 +49,7 @@ func recoverCommand() *cobra.Command {
 		progress := newProgress(db.Name)
 		o := recovery.Options{DB: progress.options(cfg, db), Say: progress.say(textOut(cmd)), From: *from, DryRun: *dryRun}
 		r, err := recovering(progress, o, *report, func(o recovery.Options) (*recovery.Report, error) {
-			if err := checkOwnFile(ctx, cfg, db, noLimit); err != nil {
+			if err := checkOwnFile(ctx, cfg, db, *timeout); err != nil {
 				return nil, err
 			}
 			return recovery.Run(ctx, o)
