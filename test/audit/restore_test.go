@@ -80,3 +80,38 @@ func TestAReplayOfWALWithoutItsPublicationNamesTheTable(t *testing.T) {
 	s.Do(1, "replay --from start --in-place", "cannot be replayed", "--from-table")
 	s.Do(0, "replay --from-table --in-place")
 }
+
+// A new slot waits twice for open transactions, and ignores the commits during its first wait. Its snapshot can then have an xmin above its xmax.
+func TestARowThatCommitsWhileANewSlotWaits(t *testing.T) {
+	t.Parallel()
+	s := webhookShop(alone(t), site.WAL)
+	s.create("")
+	s.start()
+	s.send(10, 5)
+	s.Do(0, "repair", "no row is missing")
+	s.stopAnd(dropAllSlots)
+	begin := func() (awaitSlot, end func()) {
+		conn := s.Connect()
+		tx, err := conn.Begin(t.Context())
+		s.Check(err)
+		var xid string
+		s.Check(tx.QueryRow(t.Context(), "SELECT pg_current_xact_id()::text").Scan(&xid))
+		awaitSlot = func() {
+			s.AwaitQuery("1", "SELECT count(*) FROM pg_locks WHERE NOT granted AND transactionid::text = $1", xid)
+		}
+		return awaitSlot, func() { s.Check(tx.Commit(t.Context())) }
+	}
+
+	awaitFirst, endFirst := begin()
+	recovery := s.Start("recover")
+	awaitFirst()
+	awaitSecond, endSecond := begin()
+	s.Exec(insert("outbox", 1, 7))
+	endFirst()
+	awaitSecond()
+	_, endThird := begin()
+	endSecond()
+	recovery.Exit(0)
+	endThird()
+	s.expectEvents(11)
+}

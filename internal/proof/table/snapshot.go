@@ -76,6 +76,9 @@ func (s *Snapshot) begin(ctx context.Context, exported, set string) error {
 	if err != nil {
 		return fmt.Errorf("read the transaction's snapshot: %w", err)
 	}
+	if xmin, xmax, _ := SnapshotLimits(s.XIDs); xmin > xmax { // see SnapshotXmax; Postgres would not accept that text as a snapshot
+		s.XIDs = fmt.Sprintf("%d:%[1]d:", xmin)
+	}
 	if exported != "" {
 		return s.settle(ctx)
 	}

@@ -12,7 +12,8 @@ import (
 )
 
 // SnapshotXmax is an SQL expression for the current snapshot's xmax, as a bigint. The snapshot sees no transaction with this ID or a higher one.
-const SnapshotXmax = "pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
+// The snapshot of a new slot may have an xmin above its xmax, and then sees all transactions below xmin (snapbuild.c).
+const SnapshotXmax = "greatest(pg_snapshot_xmin(pg_current_snapshot()), pg_snapshot_xmax(pg_current_snapshot()))::text::bigint"
 
 // nextXID is a subquery for a FROM list. Its column x.n is SnapshotXmax.
 const nextXID = `(select ` + SnapshotXmax + ` as n) as x`
