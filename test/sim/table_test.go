@@ -207,6 +207,9 @@ func (t *table) function(name string, arguments []any) any {
 		return t.currentSnapshot()
 	case "pg_visible_in_snapshot":
 		return t.parseSnapshot(arguments[1].(string)).sees(arguments[0].(int64))
+	case "pg_snapshot_xmin":
+		s := t.parseSnapshot(arguments[0].(string))
+		return slices.Min(append([]int64{s.xmax}, s.running...))
 	case "pg_snapshot_xmax":
 		return t.parseSnapshot(arguments[0].(string)).xmax
 	case "pg_postmaster_start_time":
