@@ -138,10 +138,9 @@ func (f Facts) ForRepair() Ruling {
 // ForComparison returns the Ruling of `walferry reconcile`, for which a row is missing only if its record is certainly absent.
 func (f Facts) ForComparison() Ruling {
 	fate := Decide(f.withoutAlarm())
-	awaitsReplay := f.WasIgnored && (f.State == Delivered || fate == IsLeftOut)
 	switch {
 	case f.State.Withheld():
-	case f.LeftOut, f.OtherRelay, awaitsReplay:
+	case f.LeftOut, f.OtherRelay:
 		return Ruling{State: LeftOut}
 	case f.State == Unknown && fate == Done:
 		return Ruling{State: Delivered}

@@ -53,7 +53,7 @@ type publishing string
 
 const (
 	never  publishing = "not published"
-	ifLost publishing = "published if the broker has lost it"
+	ifLost publishing = "published if its record is missing"
 	always publishing = "published"
 )
 
@@ -92,10 +92,6 @@ var repairRule = []struct {
 		func(f Facts) bool { return passed(f) && f.Period == audit.FormerSurplus && f.MayBeExcluded }, always,
 	},
 	{"Another relay has marked it.", func(f Facts) bool { return f.OtherRelay }, never},
-	{
-		"It may have been ignored, and its topic no longer is.",
-		func(f Facts) bool { return f.WasIgnored && (passed(f) || f.State == Delivered) }, never,
-	},
 	{"Any other row.", func(Facts) bool { return true }, ifLost},
 }
 

@@ -219,7 +219,7 @@ func (s *shop) expectState(id, want string) {
 	}
 }
 
-func TestARepairLeavesFormerlyIgnoredRowsToAReplay(t *testing.T) {
+func TestFormerlyIgnoredRowsStayAfterARepair(t *testing.T) {
 	t.Parallel()
 	for name, broker := range map[string]func(*site.Site) site.Broker{"kafka": brokers.Kafka, "nats": brokers.JetStream, "webhook": brokers.Webhook} {
 		t.Run(name, func(t *testing.T) {
@@ -233,16 +233,15 @@ func TestARepairLeavesFormerlyIgnoredRowsToAReplay(t *testing.T) {
 			s.Use(audited, timed)
 			s.stream()
 			const replay = "replay --from-table --in-place --topic "
+			result := "no row is missing"
 			if name != "webhook" {
-				s.Do(0, "reconcile", "2 rows were left out", replay)
+				s.Do(exitUnsent, "reconcile", replay)
+				result = "published 2 rows"
 			}
-			s.Do(0, "repair --yes", "no row is missing", replay+s.Topic())
-			id := s.Query("SELECT id FROM outbox LIMIT 1")
-			s.expectState(id, "unknown")
+			s.Do(0, "repair --yes", result, replay+s.Topic())
 			s.Do(0, "prune --keep 1d", "deleted 0 rows")
 			s.Do(0, replay+s.Topic())
-			s.expectEvents(2)
-			s.expectState(id, "delivered")
+			s.expectState(s.Query("SELECT id FROM outbox LIMIT 1"), "delivered")
 			s.pruneUntil("0")
 		})
 	}

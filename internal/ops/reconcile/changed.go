@@ -35,8 +35,7 @@ func (w *run) noteChange(r *row, t *table.Row, known delivery.State) error {
 		return nil
 	}
 	facts, err := w.book.Facts(t, delivery.Findings{Totals: w.changes})
-	sentIfFound := facts.WasIgnored && facts.State == delivery.Delivered
-	r.changed = known == delivery.Delivered || sentIfFound || delivery.Decide(facts) == delivery.Done
+	r.changed = known == delivery.Delivered || delivery.Decide(facts) == delivery.Done
 	copy(r.payload[:], w.parts(&route.Message{Value: t.Event.Payload}).at(valuePart))
 	return err
 }

@@ -76,7 +76,7 @@ type Counts struct {
 	Late         int64 `json:"late"`       // first delivered after a later event of their key, because a command has sent one of the two
 	Recorded     int64 `json:"recorded"`   // not compared, for example because their record has expired, but recorded as delivered
 	Superseded   int64 `json:"superseded"` // a compacted topic has, or had, a later event of their key
-	LeftOut      int64 `json:"left_out"`   // by the condition of a backfill, or while ignore.topics had their topic
+	LeftOut      int64 `json:"left_out"`   // by the condition of a backfill
 	HeldBack     int64 `json:"held_back"`  // by progress.where
 	Ignored      int64 `json:"ignored"`    // by ignore.topics
 
@@ -197,18 +197,15 @@ func (w *run) advice(c *Counts) (hints []string) {
 	say(c.Blocked, "%d row{|s} cannot be published, and {is not a dead letter|are no dead letters}: correct the configuration, or delete {it|them}. "+
 		"With on_poison: dead_letter, `walferry repair` moves {it|them}", c.Blocked)
 	say(c.Discarded, "%d {row was|rows were} discarded as {a dead letter|dead letters}", c.Discarded)
-	switch {
-	case w.formerlyIgnored > 0:
-		say(c.LeftOut, "%d {row was|rows were} left out, and a repair does not publish {it|them}", c.LeftOut)
-	case w.polled:
+	if w.polled {
 		say(c.LeftOut, "%d {row was|rows were} left alone by polling, because an earlier relay had marked {it|them}, "+
 			"or the status is not a pending one. A repair does not publish {it|them}", c.LeftOut)
-	default:
+	} else {
 		say(c.LeftOut, "%d {row was|rows were} left out by `walferry init`, and a repair does not publish {it|them}", c.LeftOut)
 	}
 	say(c.HeldBack, "%d {row is|rows are} held back by progress.where, and a repair does not publish {it|them}", c.HeldBack)
 	say(c.Ignored, "%d {row is ignored, because its topic matches|rows are ignored, because their topics match} ignore.topics", c.Ignored)
-	if withoutRecord := c.Missing - c.Repaired + c.Recorded + c.LeftOut; withoutRecord > 0 {
+	if withoutRecord := c.Missing - c.Repaired + c.Recorded; withoutRecord > 0 {
 		say(w.formerlyIgnored, "%d row{|s} may have no record because ignore.topics had {its topic|their topics} earlier: %s", w.formerlyIgnored, delivery.SendIgnored)
 	}
 	say(c.Superseded, "%d {row is|rows are} superseded: the topic is compacted, and a later event of {its|their} key was delivered", c.Superseded)

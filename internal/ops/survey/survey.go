@@ -107,7 +107,7 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 // WarnOfIgnored names the rows of topics that are no longer ignored, which need a replay.
 func WarnOfIgnored(ctx context.Context, book *delivery.Book, say func(string)) {
 	if found := book.Former.Report(ctx); found != nil {
-		say("warning: " + found.Reason + ". A repair does not publish them: " + found.Hint)
+		say("warning: " + found.Reason + ". A repair publishes them only if a topic shows that they are missing, and does not release them: " + found.Hint)
 	}
 }
 
