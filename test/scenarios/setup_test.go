@@ -250,7 +250,7 @@ func switchToWAL(c *cell) {
 	c.Use(parking)
 	c.Run()
 	c.Expect("a1 b1 b2 b3")
-	c.Do(0, "prune --keep 1ms", "deleted 5 rows", "kept 3 old rows of open dead letters")
+	c.Do(0, "prune --keep 1ms", "deleted 4 rows", "kept 3 old rows of open dead letters", "while ignore.topics had")
 	c.Do(0, "dlq retry", "3 published")
 	c.Expect("a1 a2! a3 a4 b1 b2 b3")
 }
