@@ -22,7 +22,7 @@ func (s *shop) stopAnd(statements ...string) {
 
 func TestARepairSaysWhatTheSlotRepeats(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct{ damage, mend, twice string }{
+	for name, c := range map[string]struct{ damage, fix, twice string }{
 		"table put back":      {"ALTER PUBLICATION p DROP TABLE outbox", "ALTER PUBLICATION p ADD TABLE outbox", "up to 4 of these"},
 		"publication dropped": {"DROP PUBLICATION p", "SELECT", "up to 7 of these"},
 	} {
@@ -31,7 +31,7 @@ func TestARepairSaysWhatTheSlotRepeats(t *testing.T) {
 			s := webhookShop(alone(t), site.WAL)
 			s.create("")
 			s.start()
-			s.stopAnd(insert("outbox", 4, 6), c.damage, insert("outbox", 3, 7), c.mend)
+			s.stopAnd(insert("outbox", 4, 6), c.damage, insert("outbox", 3, 7), c.fix)
 			s.Do(0, "repair --dry-run", "7 rows will be published", c.twice)
 			s.Do(0, "repair --yes", "published 7 rows")
 			s.stream()

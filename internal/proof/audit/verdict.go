@@ -25,7 +25,9 @@ const (
 func (v Verdict) Holds() bool { return v == Surplus || v == FormerSurplus }
 
 func (l *line) verdict() Verdict {
-	mayHaveSurplus := l.suspected != 0 && (!l.scanned || l.surplus() > 0 || l.has(altered))
+	isSuspected := l.suspected != 0
+	ownCountTells := l.scanned && !l.has(altered) // altered lines are counted together
+	mayHaveSurplus := isSuspected && (!ownCountTells || l.surplus() > 0)
 	switch {
 	case l.unsentGone():
 		return FormerSurplus

@@ -81,7 +81,10 @@ func (m *Memory) Column(t decode.Table, r decode.Relation, column string) (was s
 	isNew := !slices.ContainsFunc(earlier, has) // the table may then lack what was added to the other tables at the same time
 	for _, p := range slices.Backward(earlier) {
 		was, ok := p.standIn(e.Uses, column)
-		if ok && (isNew && was == "" || has(p) && (was == "" || slices.Contains(r.Columns, was))) {
+		wasUnused := was == ""
+		rowFitsPeriod := has(p) && (wasUnused || slices.Contains(r.Columns, was))
+		newTableMayLackIt := isNew && wasUnused
+		if ok && (rowFitsPeriod || newTableMayLackIt) {
 			return was, cmp.Or(p.Until, math.MaxUint64)
 		}
 	}
