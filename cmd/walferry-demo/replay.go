@@ -14,8 +14,8 @@ const (
 )
 
 // savePosition does what `walferry checkpoint save` does.
-func (r *run) savePosition(ctx context.Context, o database.DB) error {
-	saved, err := replay.Save(ctx, o, savedName, false)
+func (r *run) savePosition(ctx context.Context, db database.DB) error {
+	saved, err := replay.Save(ctx, db, savedName, false)
 	if err == nil {
 		r.screen.say("bridge    saved position %s as %s", saved.Pos, savedName)
 	}
@@ -24,12 +24,12 @@ func (r *run) savePosition(ctx context.Context, o database.DB) error {
 
 // replay publishes the events again, and compares what arrives with what was committed. It reads the WAL from the saved position, or with
 // polling the table.
-func (r *run) replay(ctx context.Context, o database.DB) error {
+func (r *run) replay(ctx context.Context, db database.DB) error {
 	topic := replayPrefix + r.topic()
 	if err := r.bindQueue(ctx, topic); err != nil {
 		return err
 	}
-	options := replay.Options{DB: o, Target: replay.Target{Prefix: replayPrefix}, Say: func(string) {}}
+	options := replay.Options{DB: db, Target: replay.Target{Prefix: replayPrefix}, Say: func(string) {}}
 	if r.polls() {
 		if _, err := replay.FromTable(ctx, options); err != nil {
 			return err

@@ -156,15 +156,15 @@ func (r *run) prove(ctx context.Context) (demo.Proof, error) {
 }
 
 // setUp does what `walferry init` does, and saves the position for the replay.
-func (r *run) setUp(ctx context.Context, o database.DB) error {
+func (r *run) setUp(ctx context.Context, db database.DB) error {
 	did := func(what string) { r.screen.say("bridge    %s", what) }
 	if r.polls() {
-		return setup.Poll(ctx, o, false, did)
+		return setup.Poll(ctx, db, false, did)
 	}
-	if err := setup.Run(ctx, o, did); err != nil {
+	if err := setup.Run(ctx, db, did); err != nil {
 		return err
 	}
-	return r.savePosition(ctx, o)
+	return r.savePosition(ctx, db)
 }
 
 // carry runs order service, bridge and consumer until every event is committed, and the

@@ -43,8 +43,8 @@ func checkpointListCommand() *cobra.Command {
 		Args: noArgs,
 	}
 	out := jsonLinesFlag[*replay.Positions](cmd, "database")
-	onCheckpoints(cmd, func(ctx context.Context, o database.DB, w io.Writer, _ string) error {
-		p, err := replay.ReadPositions(ctx, o)
+	onCheckpoints(cmd, func(ctx context.Context, db database.DB, w io.Writer, _ string) error {
+		p, err := replay.ReadPositions(ctx, db)
 		if err != nil {
 			return err
 		}
@@ -86,8 +86,8 @@ func checkpointShowCommand() *cobra.Command {
 	}
 	jsonFlag[namedCheckpoint](cmd)
 	cmd.Flag("json").Usage = "the default: print a JSON object for each database"
-	onCheckpoints(cmd, func(ctx context.Context, o database.DB, _ io.Writer, _ string) error {
-		p, err := replay.ReadPositions(ctx, o)
+	onCheckpoints(cmd, func(ctx context.Context, db database.DB, _ io.Writer, _ string) error {
+		p, err := replay.ReadPositions(ctx, db)
 		if err != nil {
 			return err
 		}
@@ -109,21 +109,21 @@ func checkpointSaveCommand() *cobra.Command {
 	}
 	replace := cmd.Flags().Bool("replace", false, "replace the checkpoint if the name exists")
 	out := jsonLinesFlag[namedCheckpoint](cmd, "database")
-	onCheckpoints(cmd, func(ctx context.Context, o database.DB, w io.Writer, name string) error {
-		if err := database.RefuseForeign(ctx, o); err != nil {
-			return bridge.Explain(o.Database.Name, err)
+	onCheckpoints(cmd, func(ctx context.Context, db database.DB, w io.Writer, name string) error {
+		if err := database.RefuseForeign(ctx, db); err != nil {
+			return bridge.Explain(db.Database.Name, err)
 		}
-		c, err := replay.Save(ctx, o, name, *replace)
+		c, err := replay.Save(ctx, db, name, *replace)
 		if err != nil {
 			return err
 		}
-		printf(w, "%s: saved %s as %s\n", o.Database.Name, c.Pos, name)
-		if o.Database.RetentionSlot() == "" {
+		printf(w, "%s: saved %s as %s\n", db.Database.Name, c.Pos, name)
+		if db.Database.RetentionSlot() == "" {
 			printf(w, "%s: warning: Postgres does not keep the WAL after it, so only rows can be replayed: `walferry replay --from-table --from %s`. "+
 				"Set retain.max_bytes, run `walferry init`, restart `walferry run`, and then save the checkpoint again with --replace to replay all events\n",
-				o.Database.Name, name)
+				db.Database.Name, name)
 		}
-		return out.line(namedCheckpoint{o.Database.Name, name, c})
+		return out.line(namedCheckpoint{db.Database.Name, name, c})
 	})
 	return cmd
 }
@@ -140,14 +140,14 @@ func checkpointForgetCommand() *cobra.Command {
 		Name     string `json:"name"`
 	}
 	out := jsonLinesFlag[forgotten](cmd, "database")
-	onCheckpoints(cmd, func(ctx context.Context, o database.DB, w io.Writer, name string) error {
-		if err := database.RefuseForeign(ctx, o); err != nil {
-			return bridge.Explain(o.Database.Name, err)
+	onCheckpoints(cmd, func(ctx context.Context, db database.DB, w io.Writer, name string) error {
+		if err := database.RefuseForeign(ctx, db); err != nil {
+			return bridge.Explain(db.Database.Name, err)
 		}
-		err := replay.Forget(ctx, o, name)
+		err := replay.Forget(ctx, db, name)
 		if err == nil {
-			printf(w, "%s: deleted checkpoint %s\n", o.Database.Name, name)
-			err = out.line(forgotten{o.Database.Name, name})
+			printf(w, "%s: deleted checkpoint %s\n", db.Database.Name, name)
+			err = out.line(forgotten{db.Database.Name, name})
 		}
 		return err
 	})

@@ -86,7 +86,7 @@ func newRetryFlags(cmd *cobra.Command) retryFlags {
 	return retryFlags{timeoutFlag(cmd, 10*time.Minute), jsonFlag[retryResult](cmd)}
 }
 
-type retryFunc func(ctx context.Context, o database.DB, discard []string) (deadletter.Result, error)
+type retryFunc func(ctx context.Context, db database.DB, discard []string) (deadletter.Result, error)
 
 // run calls do with the positions of the events to discard, and prints the result.
 func (f retryFlags) run(cmd *cobra.Command, discard []string, do retryFunc) (r deadletter.Result, err error) {

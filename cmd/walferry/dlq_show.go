@@ -84,8 +84,8 @@ type shownEvents struct {
 const lettersPatience = 10 * time.Second
 
 // showEvents prints what is known of the event with a name. If name is nil, it prints the halt, or else the first open dead letters.
-func showEvents(ctx context.Context, w io.Writer, path string, o database.DB, name *dlq.Name) (*shownEvents, error) {
-	p, err := halt.Read(ctx, o)
+func showEvents(ctx context.Context, w io.Writer, path string, db database.DB, name *dlq.Name) (*shownEvents, error) {
+	p, err := halt.Read(ctx, db)
 	if err != nil {
 		return nil, err
 	}
@@ -99,28 +99,28 @@ func showEvents(ctx context.Context, w io.Writer, path string, o database.DB, na
 			delete(p.Decided, at)
 		}
 	}
-	s := &shownEvents{Database: o.Database.Name, Halted: p.Note}
+	s := &shownEvents{Database: db.Database.Name, Halted: p.Note}
 	if p.Note != nil {
-		s.Next = nextAfter(path, o, p.Note)
+		s.Next = nextAfter(path, db, p.Note)
 	}
 	s.Decided = slices.SortedFunc(maps.Values(p.Decided), func(a, b *halt.PoisonNote) int { return a.Time.Compare(b.Time) })
-	printPoison(w, path, o, p)
+	printPoison(w, path, db, p)
 	switch {
 	case name != nil:
-		s.Letters, s.More, err = dlq.Describe(ctx, o, name)
+		s.Letters, s.More, err = dlq.Describe(ctx, db, name)
 		s.printLetters(w, true)
 	case s.Halted == nil && len(s.Decided) == 0:
-		s.showOpen(ctx, w, o)
+		s.showOpen(ctx, w, db)
 	}
 	return s, err
 }
 
 // showOpen does not fail, because a role that may read only the checkpoints can ask for a halt.
-func (s *shownEvents) showOpen(ctx context.Context, w io.Writer, o database.DB) {
+func (s *shownEvents) showOpen(ctx context.Context, w io.Writer, db database.DB) {
 	ctx, cancel := context.WithTimeout(ctx, lettersPatience)
 	defer cancel()
 	var err error
-	s.Letters, s.More, err = dlq.Describe(ctx, o, nil)
+	s.Letters, s.More, err = dlq.Describe(ctx, db, nil)
 	switch {
 	case err != nil:
 		s.Error = err.Error()
@@ -215,8 +215,8 @@ func printPoison(w io.Writer, path string, o database.DB, p *bridge.Poisoned) {
 }
 
 // nextAfter returns the step that passes the event of n, as the verdict on a halt has it.
-func nextAfter(path string, o database.DB, n *halt.PoisonNote) *guard.Step {
-	next := guard.JudgeHalt(database.DeploymentOf(o), halt.Facts(o, n)).Next
+func nextAfter(path string, db database.DB, n *halt.PoisonNote) *guard.Step {
+	next := guard.JudgeHalt(database.DeploymentOf(db), halt.Facts(db, n)).Next
 	if path == fromEnvironment {
 		return next
 	}

@@ -201,20 +201,20 @@ func dlqReplayCommand() *cobra.Command {
 }
 
 // letterPlace returns a name with the broker's word for it, such as "queue billing".
-func letterPlace(o database.DB, name string) string {
-	if b, ok := o.Broker.(broker.Consumed); ok {
+func letterPlace(db database.DB, name string) string {
+	if b, ok := db.Broker.(broker.Consumed); ok {
 		return b.LetterPlace() + " " + name
 	}
 	return name
 }
 
 // withAdvice adds the hint that an error has, or that the broker has for it.
-func withAdvice(o database.DB, err error) error {
+func withAdvice(db database.DB, err error) error {
 	var advice string
 	if e, ok := errors.AsType[*hint.Error](err); ok {
 		advice = e.Hint
 	} else if err != nil {
-		_, advice, _ = o.Broker.Classify(err)
+		_, advice, _ = db.Broker.Classify(err)
 	}
 	if advice == "" {
 		return err

@@ -137,14 +137,14 @@ func subscribersFlag(cmd *cobra.Command) *bool {
 }
 
 // checkPostgres waits for the server, and makes sure that no new table stops a subscriber.
-func checkPostgres(ctx context.Context, t *transcript, o database.DB, subscribersReady bool, timeout time.Duration) error {
+func checkPostgres(ctx context.Context, t *transcript, db database.DB, subscribersReady bool, timeout time.Duration) error {
 	ctx, stop := withLimit(ctx, timeout)
 	defer stop()
-	say := t.say(o.Database.Name)
-	if err := setup.AwaitPostgres(ctx, o, say); err != nil || subscribersReady {
+	say := t.say(db.Database.Name)
+	if err := setup.AwaitPostgres(ctx, db, say); err != nil || subscribersReady {
 		return err
 	}
-	return setup.CheckSubscribers(ctx, o, say)
+	return setup.CheckSubscribers(ctx, db, say)
 }
 
 func printSQL(cmd *cobra.Command, cfg *config.Config, databases []config.Database, subscribersReady bool) error {
@@ -171,19 +171,19 @@ func printNextSteps(cmd *cobra.Command, hasSlots, adoptsSlot bool) {
 }
 
 // initPolled sets up a database with source: poll. That publishes all pending rows, so --backfill changes nothing.
-func initPolled(ctx context.Context, t *transcript, o database.DB, noBackfill, ifNew bool, where string, timeout time.Duration) error {
+func initPolled(ctx context.Context, t *transcript, db database.DB, noBackfill, ifNew bool, where string, timeout time.Duration) error {
 	switch {
 	case where != "":
 		return &usageError{errors.New("--where does not work with source: poll: outbox.progress says which rows are published")}
-	case noBackfill && slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return t.Progress.Marks() }):
+	case noBackfill && slices.ContainsFunc(db.Database.Outbox, func(t config.Outbox) bool { return t.Progress.Marks() }):
 		return &usageError{errors.New("--no-backfill does not work with rows that are marked or deleted: mark or delete those that are not to be published")}
 	}
 	ctx, stop := withLimit(ctx, timeout)
 	defer stop()
 	if ifNew {
-		return setup.PollIfNew(ctx, o, noBackfill, t.say(o.Database.Name))
+		return setup.PollIfNew(ctx, db, noBackfill, t.say(db.Database.Name))
 	}
-	return setup.Poll(ctx, o, noBackfill, t.say(o.Database.Name))
+	return setup.Poll(ctx, db, noBackfill, t.say(db.Database.Name))
 }
 
 func checkInitFlags(cmd *cobra.Command, backfill, noBackfill bool, where string) error {
@@ -216,7 +216,7 @@ const (
 	olderLeftOut
 )
 
-func initDatabase(ctx context.Context, cmd *cobra.Command, t *transcript, cfg *config.Config, o database.DB, older olderRows, where, report string, timeout time.Duration) error {
+func initDatabase(ctx context.Context, cmd *cobra.Command, t *transcript, cfg *config.Config, db database.DB, older olderRows, where, report string, timeout time.Duration) error {
 	if older == olderPublished && !cmd.Flags().Changed("timeout") {
 		timeout = 0 // no timeout, because a backfill may have to read a large table
 	}
@@ -224,25 +224,25 @@ func initDatabase(ctx context.Context, cmd *cobra.Command, t *transcript, cfg *c
 	defer stop()
 	switch older {
 	case olderUndecided:
-		return setup.Run(ctx, o, t.say(o.Database.Name))
+		return setup.Run(ctx, db, t.say(db.Database.Name))
 	case olderLeftOut:
-		return setup.LeaveOut(ctx, o, t.say(o.Database.Name))
+		return setup.LeaveOut(ctx, db, t.say(db.Database.Name))
 	}
-	progress := newProgress(o.Database.Name)
-	say := t.keep(o.Database.Name, progress.say(textOut(cmd)))
-	_, err := recovering(progress, recovery.Options{DB: progress.options(cfg, o.Database), Say: say}, report, func(r recovery.Options) (*recovery.Report, error) {
-		r.DB = withAdmin(r.DB, o.Admin)
-		r.AdoptSlot = o.AdoptSlot
-		r.AcceptGap, r.Where = o.AcceptGap, where
+	progress := newProgress(db.Database.Name)
+	say := t.keep(db.Database.Name, progress.say(textOut(cmd)))
+	_, err := recovering(progress, recovery.Options{DB: progress.options(cfg, db.Database), Say: say}, report, func(r recovery.Options) (*recovery.Report, error) {
+		r.DB = withAdmin(r.DB, db.Admin)
+		r.AdoptSlot = db.AdoptSlot
+		r.AcceptGap, r.Where = db.AcceptGap, where
 		return setup.Backfill(ctx, r)
 	})
 	return err
 }
 
 // askForBackfill asks the user whether to publish outbox rows written before the slot is created, if there are any.
-func askForBackfill(ctx context.Context, cmd *cobra.Command, o database.DB, timeout time.Duration) (olderRows, error) {
+func askForBackfill(ctx context.Context, cmd *cobra.Command, db database.DB, timeout time.Duration) (olderRows, error) {
 	looking, stop := withLimit(ctx, timeout)
-	found, advice, err := setup.OlderRows(looking, o)
+	found, advice, err := setup.OlderRows(looking, db)
 	stop()
 	if err != nil || len(found) == 0 {
 		return olderUndecided, err
@@ -254,7 +254,7 @@ func askForBackfill(ctx context.Context, cmd *cobra.Command, o database.DB, time
 	if !isatty.IsTerminal(os.Stdin.Fd()) {
 		return olderUndecided, &usageError{errors.New(what + ". Choose --backfill, which publishes the older rows first, or --no-backfill" + advice)}
 	}
-	printf(textOut(cmd), "%s: %s%s.\n", o.Database.Name, what, advice)
+	printf(textOut(cmd), "%s: %s%s.\n", db.Database.Name, what, advice)
 	yes, err := confirm(ctx, cmd, "Publish the older rows first?")
 	if yes {
 		return olderPublished, err

@@ -44,8 +44,8 @@ func (needs need) some(cfg *config.Config, databases []config.Database) ([]confi
 func needsNothing(database.DB) error { return nil }
 
 // needsState asks for a place that can keep checkpoints and dead letters.
-func needsState(o database.DB) error {
-	if o.Letters == nil {
+func needsState(db database.DB) error {
+	if db.Letters == nil {
 		return errors.New("this needs Kafka or `state: {store: postgres}`, but the configuration has sink.file alone: there are no checkpoints and no dead letters")
 	}
 	return nil
@@ -60,9 +60,9 @@ func needsStateIf(needed bool) need {
 
 // needsProbeIf asks for a broker that takes a test event.
 func needsProbeIf(needed bool) need {
-	return func(o database.DB) error {
-		if _, ok := o.Broker.(broker.Probed); needed && !ok {
-			return errors.New("--send-test-event does not work with " + o.Sink.Name() + ", which is checked without an event")
+	return func(db database.DB) error {
+		if _, ok := db.Broker.(broker.Probed); needed && !ok {
+			return errors.New("--send-test-event does not work with " + db.Sink.Name() + ", which is checked without an event")
 		}
 		return nil
 	}
@@ -70,25 +70,25 @@ func needsProbeIf(needed bool) need {
 
 // needsKafkaFor asks for Kafka. what is the reason, such as "it reads the topics of Debezium".
 func needsKafkaFor(what string) need {
-	return func(o database.DB) error {
-		if err := needsTopics(o); err != nil || o.Sink.IsKafka() {
+	return func(db database.DB) error {
+		if err := needsTopics(db); err != nil || db.Sink.IsKafka() {
 			return err
 		}
-		return errors.New("this does not work with " + o.Sink.Name() + ": " + what)
+		return errors.New("this does not work with " + db.Sink.Name() + ": " + what)
 	}
 }
 
 // needsConsumers asks for a broker of the package consume.
-func needsConsumers(o database.DB) error {
-	if _, ok := o.Broker.(broker.Consumed); !ok {
-		return cmp.Or(needsTopics(o), dlq.ErrNoConsumers)
+func needsConsumers(db database.DB) error {
+	if _, ok := db.Broker.(broker.Consumed); !ok {
+		return cmp.Or(needsTopics(db), dlq.ErrNoConsumers)
 	}
 	return nil
 }
 
 // needsTopics asks for a broker that can be read back.
-func needsTopics(o database.DB) error {
-	b := o.Broker
+func needsTopics(db database.DB) error {
+	b := db.Broker
 	if _, ok := b.(broker.Readable); !ok {
 		return errors.New("this reads events back, which is not possible with " + b.Traits().Name + ": there are no topics to read")
 	}

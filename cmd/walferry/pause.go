@@ -128,8 +128,8 @@ func resumeCommand() *cobra.Command {
 }
 
 // needsStore asks for a place that can keep a pause.
-func needsStore(o database.DB) error {
-	if o.Store == nil {
+func needsStore(db database.DB) error {
+	if db.Store == nil {
 		return errors.New("a pause is stored beside the checkpoint, and this configuration has none (hint: set `state: {store: postgres}`, or stop walferry instead)")
 	}
 	return nil

@@ -58,8 +58,8 @@ func reloadCommand() *cobra.Command {
 	return cmd
 }
 
-func needsInstances(o database.DB) error {
-	if o.Store == nil {
+func needsInstances(db database.DB) error {
+	if db.Store == nil {
 		return errors.New(instance.NoStore + " (hint: send SIGHUP to each, or set `state: {store: postgres}`)")
 	}
 	return nil

@@ -262,15 +262,15 @@ func windowCommand() *cobra.Command {
 		*replay.Window
 	}
 	result := jsonLinesFlag[window](cmd, "database")
-	onCheckpoints(cmd, func(ctx context.Context, o database.DB, out io.Writer, _ string) error {
-		w, err := replay.ReadWindow(ctx, o)
+	onCheckpoints(cmd, func(ctx context.Context, db database.DB, out io.Writer, _ string) error {
+		w, err := replay.ReadWindow(ctx, db)
 		if err != nil {
 			return err
 		}
 		if result.on {
-			return result.line(window{o.Database.Name, w})
+			return result.line(window{db.Database.Name, w})
 		}
-		printf(out, "%s: %s (slot %s)\n", o.Database.Name, w, w.Slot)
+		printf(out, "%s: %s (slot %s)\n", db.Database.Name, w, w.Slot)
 		for _, s := range w.Interrupted {
 			printf(out, "  replay %s, from %s to %s, was interrupted at %s, %s. To continue it: `walferry replay --resume %s`\n",
 				s.ID, s.Range.From, s.Range.To, s.Reached, s.Time.Format(time.RFC3339), quote.Word(s.ID))

@@ -12,34 +12,34 @@ import (
 )
 
 // DeploymentOf returns the facts that decide which commands can be advised.
-func DeploymentOf(o DB) guard.Deployment {
-	d := guard.Deployment{Database: o.Database.Name, NoStore: o.Store == nil}
-	if !o.Database.Polls() {
-		d.Slot = o.Database.Slot
+func DeploymentOf(db DB) guard.Deployment {
+	d := guard.Deployment{Database: db.Database.Name, NoStore: db.Store == nil}
+	if !db.Database.Polls() {
+		d.Slot = db.Database.Slot
 	}
 	return d
 }
 
 // Inspect is source.Source.Inspect on a connection of its own. It fails for a configuration that is refused, which only looks like damage.
-func Inspect(ctx context.Context, o DB) (d *source.Damage, err error) {
-	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
-		differences, _ := CompareOn(ctx, o, conn) // the source reports the cause of an error
-		if err := differences.Err(o.AcceptGap); err != nil {
+func Inspect(ctx context.Context, db DB) (d *source.Damage, err error) {
+	err = db.WithSQL(ctx, func(conn *pgx.Conn) error {
+		differences, _ := CompareOn(ctx, db, conn) // the source reports the cause of an error
+		if err := differences.Err(db.AcceptGap); err != nil {
 			return err
 		}
-		d, err = o.Source().Inspect(ctx, conn)
+		d, err = db.Source().Inspect(ctx, conn)
 		return err
 	})
 	return d, err
 }
 
 // NoteMigration sets d.NeedsMigration, and returns d. An external table that is missing becomes the cause.
-func NoteMigration(ctx context.Context, o DB, conn *pgx.Conn, d *source.Damage) *source.Damage {
+func NoteMigration(ctx context.Context, db DB, conn *pgx.Conn, d *source.Damage) *source.Damage {
 	if !errors.Is(d.Cause, replication.ErrNoTable) {
 		return d
 	}
 	d.NeedsMigration = d.Kind == guard.Gone
-	if external := o.CheckMigrated(ctx, conn); errors.Is(external, replication.ErrNoTable) {
+	if external := db.CheckMigrated(ctx, conn); errors.Is(external, replication.ErrNoTable) {
 		d.Cause = external
 		d.NeedsMigration = true
 	}

@@ -40,25 +40,25 @@ type Book struct {
 
 // Open reads the dead letters of a database. Read streak first, so that it proves nothing of which the dead letter is still to come. If it is
 // nil, Open does that.
-func Open(ctx context.Context, o database.DB, streak *Streak) (_ *Book, err error) {
+func Open(ctx context.Context, db database.DB, streak *Streak) (_ *Book, err error) {
 	if streak == nil {
-		proof, err := o.Source().Proof(ctx)
+		proof, err := db.Source().Proof(ctx)
 		if err != nil {
 			return nil, err
 		}
-		streak = StreakOf(o, proof)
+		streak = StreakOf(db, proof)
 		if !streak.ByRows() {
-			o = o.Remember(proof.Values)
+			db = db.Remember(proof.Values)
 		}
 	}
-	b := &Book{ignoring: o.Ignoring(), streak: streak, letters: spill.NewTable(len(Digest{})+1+4, len(Digest{})), shapes: map[string][][]byte{}}
-	b.Former = FormerlyIgnoredIn(o, streak.values)
+	b := &Book{ignoring: db.Ignoring(), streak: streak, letters: spill.NewTable(len(Digest{})+1+4, len(Digest{})), shapes: map[string][][]byte{}}
+	b.Former = FormerlyIgnoredIn(db, streak.values)
 	if b.Omission, err = streak.Omission(); err != nil {
 		b.Close()
 		return nil, err
 	}
-	if b.Census, err = count(ctx, o, database.DB.RecallNow, nil, b.add); err == nil && len(streak.Tables) > 0 {
-		err = b.trust(ctx, o)
+	if b.Census, err = count(ctx, db, database.DB.RecallNow, nil, b.add); err == nil && len(streak.Tables) > 0 {
+		err = b.trust(ctx, db)
 	}
 	if err != nil {
 		b.Close()
@@ -68,13 +68,13 @@ func Open(ctx context.Context, o database.DB, streak *Streak) (_ *Book, err erro
 }
 
 // trust finds out for which tables the streak holds. It holds for none if dead letters have expired, or a topic is lost: their rows would look delivered.
-func (b *Book) trust(ctx context.Context, o database.DB) error {
-	expired, err := state.Expired(ctx, o.Letters)
+func (b *Book) trust(ctx context.Context, db database.DB) error {
+	expired, err := state.Expired(ctx, db.Letters)
 	if err != nil {
 		return err
 	}
-	used := without(usedTopics(o, b.streak.values), b.streak.Lost)
-	present, gone, err := lookUp(ctx, o, b.streak.values, used)
+	used := without(usedTopics(db, b.streak.values), b.streak.Lost)
+	present, gone, err := lookUp(ctx, db, b.streak.values, used)
 	if err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (b *Book) trust(ctx context.Context, o database.DB) error {
 	if b.unproven || b.streak.ByRows() {
 		return nil
 	}
-	return o.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
+	return db.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
 		b.doubts, err = b.streak.inspect(ctx, conn)
 		return err
 	})

@@ -21,9 +21,9 @@ func letter(id, payload string, xid uint32, how state.Outcome) *state.Letter {
 	}
 }
 
-func rowOf(o database.DB, id, payload string, xid uint32) *table.Row {
+func rowOf(db database.DB, id, payload string, xid uint32) *table.Row {
 	row := &table.Row{XID: uint64(xid), TableOID: 1, Event: decode.Event{XID: xid}}
-	layout := decode.NewLayout(o.Table(o.Database.Outbox[0]), &row.Event)
+	layout := decode.NewLayout(db.Table(db.Database.Outbox[0]), &row.Event)
 	for i, c := range layout.Columns {
 		layout.Set(i, []byte(map[string]string{"id": id, "aggregatetype": "a", "aggregateid": "k", "payload": payload, "tenant": "new"}[c.Name]))
 	}

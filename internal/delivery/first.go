@@ -20,15 +20,15 @@ type FirstCheckpoint struct {
 	Adopted bool
 }
 
-// Write stores the checkpoint, together with the streak and the sources of o's configuration.
-func (f FirstCheckpoint) Write(ctx context.Context, o database.DB, store checkpoint.Store) error {
-	if err := database.UseSources(ctx, o, store.Values(), f.Server, f.Publication); err != nil {
+// Write stores the checkpoint, together with the streak and the sources of db's configuration.
+func (f FirstCheckpoint) Write(ctx context.Context, db database.DB, store checkpoint.Store) error {
+	if err := database.UseSources(ctx, db, store.Values(), f.Server, f.Publication); err != nil {
 		return err
 	}
 	k := &checkpoint.Keeper{
-		Store: store, Key: o.CheckpointKey(), Kept: o.IndexKept(), ConfiguredMessages: o.Database.PrefixGiven,
+		Store: store, Key: db.CheckpointKey(), Kept: db.IndexKept(), ConfiguredMessages: db.Database.PrefixGiven,
 		UnknownMessages: f.Adopted,
-		Beside:          f.Totals.Beside(o.Memory().Beside(f.Streak.Beside)),
+		Beside:          f.Totals.Beside(db.Memory().Beside(f.Streak.Beside)),
 	}
 	return k.Begin(ctx, f.Server, f.Resume, true)
 }

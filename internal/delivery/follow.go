@@ -26,12 +26,12 @@ const nextSQL = `(select x::text::bigint + age(x::xid) from pg_snapshot_xmax(pg_
 
 // Follow opens a range for each published table that has none, and forgets other tables. Call it after the slot exists and the publication was checked:
 // then the slot sends the rows of all transactions that begin from now on. Of an empty table, it sends all rows.
-func (s *Streak) Follow(ctx context.Context, o database.DB, published replication.Membership) error {
+func (s *Streak) Follow(ctx context.Context, db database.DB, published replication.Membership) error {
 	names := s.unfollowed(published)
 	if len(names) == 0 {
 		return nil
 	}
-	return o.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, catalogSettings)
 		if err == nil {
 			err = s.open(ctx, conn, names, "sum(pg_relation_size(relid)) = 0 is true")

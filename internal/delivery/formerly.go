@@ -29,12 +29,12 @@ type formerRule struct {
 }
 
 // FormerlyIgnoredIn returns nil unless values has a rule that the configuration lifts.
-func FormerlyIgnoredIn(o database.DB, values state.Values) *FormerlyIgnored {
-	f := &FormerlyIgnored{db: o, inEffect: len(unstoredRules(o.Settings, values)) == 0, tables: map[string]*FormerTable{}}
-	stored := storedRules(o.Settings, values)
+func FormerlyIgnoredIn(db database.DB, values state.Values) *FormerlyIgnored {
+	f := &FormerlyIgnored{db: db, inEffect: len(unstoredRules(db.Settings, values)) == 0, tables: map[string]*FormerTable{}}
+	stored := storedRules(db.Settings, values)
 	for _, key := range slices.Sorted(maps.Keys(stored)) {
 		rule := stored[key]
-		lifted := rule.lifted(o.Settings)
+		lifted := rule.lifted(db.Settings)
 		if len(lifted) == 0 {
 			continue
 		}
@@ -49,12 +49,12 @@ func FormerlyIgnoredIn(o database.DB, values state.Values) *FormerlyIgnored {
 }
 
 // ReadFormerlyIgnored is FormerlyIgnoredIn for a caller that has not read the store.
-func ReadFormerlyIgnored(ctx context.Context, o database.DB) (*FormerlyIgnored, error) {
-	if o.Store == nil {
+func ReadFormerlyIgnored(ctx context.Context, db database.DB) (*FormerlyIgnored, error) {
+	if db.Store == nil {
 		return nil, nil
 	}
-	values, err := o.Store.Read(ctx)
-	return FormerlyIgnoredIn(o, values), err
+	values, err := db.Store.Read(ctx)
+	return FormerlyIgnoredIn(db, values), err
 }
 
 // Pattern returns an entry of ignore.topics that may have left out a row, going by its transaction ID, or "".

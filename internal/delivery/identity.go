@@ -43,8 +43,8 @@ type Namer struct {
 }
 
 // NewNamer returns the Namer for the events of a database. It is not safe for concurrent use.
-func NewNamer(o database.DB) *Namer {
-	return &Namer{o.Database.Name, o.Database.Sources(), o.RouteConfig().Sources, map[string]ignored{}}
+func NewNamer(db database.DB) *Namer {
+	return &Namer{db.Database.Name, db.Database.Sources(), db.RouteConfig().Sources, map[string]ignored{}}
 }
 
 // Identity returns what a row's message and each of its records have in common.

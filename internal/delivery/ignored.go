@@ -124,19 +124,19 @@ func IgnoreChanges(o database.Settings, values state.Values) (added, lifted []st
 
 // FollowIgnoredTopics returns what a session must write before its first event: the rules that are new, and the end of those that are lifted.
 // The result is empty if nothing has changed.
-func FollowIgnoredTopics(ctx context.Context, o database.DB, values state.Values) (state.Values, error) {
-	wanted := configuredRules(o.Settings)
-	wanted[state.IgnoredKey.Of(o.CheckpointKey())] = nil
-	for key, rule := range storedRules(o.Settings, values) {
+func FollowIgnoredTopics(ctx context.Context, db database.DB, values state.Values) (state.Values, error) {
+	wanted := configuredRules(db.Settings)
+	wanted[state.IgnoredKey.Of(db.CheckpointKey())] = nil
+	for key, rule := range storedRules(db.Settings, values) {
 		if wanted[key] != nil {
 			continue
 		}
-		if len(rule.lifted(o.Settings)) == 0 {
+		if len(rule.lifted(db.Settings)) == 0 {
 			wanted[key] = nil
 			continue
 		}
 		if rule.Until == 0 {
-			err := o.WithSQL(ctx, func(conn *pgx.Conn) error {
+			err := db.WithSQL(ctx, func(conn *pgx.Conn) error {
 				return conn.QueryRow(ctx, "/* walferry:ignored */ select "+table.SnapshotXmax+", to_json(now())").Scan(&rule.Until, &rule.Ended)
 			})
 			if err != nil {
@@ -150,16 +150,16 @@ func FollowIgnoredTopics(ctx context.Context, o database.DB, values state.Values
 }
 
 // NoteIgnoredTopics stores the entries of ignore.topics. A command calls it before it records rows as accounted for.
-func NoteIgnoredTopics(ctx context.Context, o database.DB) error {
-	if len(o.Database.Ignore.Topics) == 0 || o.Store == nil {
+func NoteIgnoredTopics(ctx context.Context, db database.DB) error {
+	if len(db.Database.Ignore.Topics) == 0 || db.Store == nil {
 		return nil
 	}
-	values, err := o.Store.Read(ctx)
+	values, err := db.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
-	for key, value := range unstoredRules(o.Settings, values) {
-		if err := state.Put(ctx, o.Store, key, value); err != nil {
+	for key, value := range unstoredRules(db.Settings, values) {
+		if err := state.Put(ctx, db.Store, key, value); err != nil {
 			return err
 		}
 	}

@@ -28,17 +28,17 @@ func (e *NoRowError) Error() string { return e.Reason }
 
 // OpenKeptRow finds the one row with an id in the outbox table that has the name where. It reads none of its values. The error is a *NoRowError
 // if there is no such row, or if the role may not look.
-func OpenKeptRow(ctx context.Context, o database.DB, where, id string) (*KeptRow, error) {
-	snapshot, err := o.OpenTables(ctx)
+func OpenKeptRow(ctx context.Context, db database.DB, where, id string) (*KeptRow, error) {
+	snapshot, err := db.OpenTables(ctx)
 	if err != nil {
 		return nil, err
 	}
-	k := &KeptRow{snapshot: snapshot, maxBytes: database.MaxLetter(o.Settings)}
-	if err := k.find(ctx, o.Queries(), where, id); err != nil {
+	k := &KeptRow{snapshot: snapshot, maxBytes: database.MaxLetter(db.Settings)}
+	if err := k.find(ctx, db.Queries(), where, id); err != nil {
 		k.Close(ctx)
 		return nil, unlessForbidden(err)
 	}
-	if o.Database.Outbox[k.query.Source].OnPoisonKind[string(route.TooLarge)] == config.ClaimCheck {
+	if db.Database.Outbox[k.query.Source].OnPoisonKind[string(route.TooLarge)] == config.ClaimCheck {
 		k.maxBytes = 0
 	}
 	return k, nil

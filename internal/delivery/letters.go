@@ -29,9 +29,9 @@ type Opener struct {
 }
 
 // NewOpener returns the Opener for the dead letters of a database.
-func NewOpener(o database.DB) *Opener {
+func NewOpener(db database.DB) *Opener {
 	// A message with the former prefix was an event when it became a dead letter.
-	return &Opener{decode.NewDecoder(o.Decoding(true)), route.New(o.RouteConfig()), o.Database.Sources(), o.Database.ParksKeys(), o.Memory(), database.LargeRows(o.Settings)}
+	return &Opener{decode.NewDecoder(db.Decoding(true)), route.New(db.RouteConfig()), db.Database.Sources(), db.Database.ParksKeys(), db.Memory(), database.LargeRows(db.Settings)}
 }
 
 // Where returns l.Where, or the present name of a table that was renamed since.
@@ -119,22 +119,22 @@ const oldestKept = 10
 
 // Count reads the dead letters of a database. A letter parks the later events of its key. If passed is true for it, it parks all: after a crash,
 // earlier events may be redelivered, and must not be queued after later ones. passed may be nil.
-func Count(ctx context.Context, o database.DB, passed func(*state.Letter) bool) (Census, error) {
-	return count(ctx, o, database.DB.Recall, passed, func(*Opener, *state.Letter) error { return nil })
+func Count(ctx context.Context, db database.DB, passed func(*state.Letter) bool) (Census, error) {
+	return count(ctx, db, database.DB.Recall, passed, func(*Opener, *state.Letter) error { return nil })
 }
 
-// count is Count, and calls each for every letter, open or closed. If there is one, recall adds to o what is known of earlier sources.
-func count(ctx context.Context, o database.DB, recall func(database.DB, context.Context) (database.DB, error),
+// count is Count, and calls each for every letter, open or closed. If there is one, recall adds to db what is known of earlier sources.
+func count(ctx context.Context, db database.DB, recall func(database.DB, context.Context) (database.DB, error),
 	passed func(*state.Letter) bool, each func(*Opener, *state.Letter) error,
 ) (Census, error) {
-	c, letters := Census{Keys: ParkedKeys{}}, o.Letters
+	c, letters := Census{Keys: ParkedKeys{}}, db.Letters
 	if letters == nil {
 		return c, nil
 	}
 	var opener *Opener
 	err := letters.Scan(ctx, func(l *state.Letter) error {
 		if opener == nil {
-			recalled, err := recall(o, ctx)
+			recalled, err := recall(db, ctx)
 			if err != nil {
 				return err
 			}

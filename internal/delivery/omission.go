@@ -114,13 +114,13 @@ func (m *Omission) seal() {
 }
 
 // Values returns what is to be stored. Without rows, it removes an earlier Omission.
-func (m *Omission) Values(o database.DB) state.Values {
+func (m *Omission) Values(db database.DB) state.Values {
 	var value []byte
 	m.seal()
 	if m.Rows > 0 {
 		value, _ = json.Marshal(m) // marshaling strings and numbers cannot fail
 	}
-	return state.Values{state.LeftOutKey.Of(o.CheckpointKey()): value}
+	return state.Values{state.LeftOutKey.Of(db.CheckpointKey()): value}
 }
 
 // Omission returns what a backfill has left out, or nil.
@@ -190,12 +190,12 @@ func (m *Omission) CheckSettled() error {
 const HowToRelease = "if consumers have them, or do not need them: `walferry settle --assume-delivered`. If not, first `walferry replay --from-table --in-place`"
 
 // SettleOmission records a person's word that the rows that a backfill has left out may be deleted.
-func (s *Streak) SettleOmission(ctx context.Context, o database.DB) error {
+func (s *Streak) SettleOmission(ctx context.Context, db database.DB) error {
 	m, err := s.Omission()
 	if m == nil || m.Settled {
 		return err
 	}
 	m.Settled = true
-	key := state.LeftOutKey.Of(o.CheckpointKey())
-	return state.Put(ctx, o.Store, key, m.Values(o)[key])
+	key := state.LeftOutKey.Of(db.CheckpointKey())
+	return state.Put(ctx, db.Store, key, m.Values(db)[key])
 }

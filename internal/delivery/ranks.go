@@ -15,7 +15,7 @@ import (
 // Ranks tells where outbox.order_column puts the rows of dead letters. Unlike a transaction ID, that survives an UPDATE and a rewrite.
 // Call Want, then Read, then Of. It is not safe for concurrent use.
 type Ranks struct {
-	o          database.DB
+	db         database.DB
 	opener     *Opener
 	ordered    []bool       // by decode.Event.Source: it is a table with an order column
 	keys, rows *spill.Table // the wanted keys; the rank of each of their rows
@@ -29,11 +29,11 @@ type Rank struct {
 }
 
 // NewRanks returns Ranks that want no key.
-func NewRanks(o database.DB, opener *Opener) *Ranks {
+func NewRanks(db database.DB, opener *Opener) *Ranks {
 	const width = len(Digest{})
-	r := &Ranks{o: o, opener: opener, keys: spill.NewTable(width+1, width), rows: spill.NewTable(width+8, width)}
-	r.ordered = make([]bool, len(o.Database.Sources()))
-	for i, t := range slices.Concat(o.Database.Outbox, o.Database.Patterns) {
+	r := &Ranks{db: db, opener: opener, keys: spill.NewTable(width+1, width), rows: spill.NewTable(width+8, width)}
+	r.ordered = make([]bool, len(db.Database.Sources()))
+	for i, t := range slices.Concat(db.Database.Outbox, db.Database.Patterns) {
 		r.ordered[i] = t.OrderColumn != ""
 	}
 	return r
@@ -60,7 +60,7 @@ func (r *Ranks) Read(ctx context.Context) (found bool, err error) {
 }
 
 func (r *Ranks) read(ctx context.Context) error {
-	o := r.o
+	o := r.db
 	snapshot, err := o.OpenTables(ctx)
 	if err != nil {
 		return err

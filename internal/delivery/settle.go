@@ -32,10 +32,10 @@ type Settlement struct {
 // maxRanges is about how many ranges a Settlement has at most, so that it fits into one record.
 const maxRanges = 4096
 
-// NewSettlement returns the Settlement for the rows that a snapshot sees of o's tables.
-func NewSettlement(o database.DB, snapshot string, expired int64) *Settlement {
+// NewSettlement returns the Settlement for the rows that a snapshot sees of db's tables.
+func NewSettlement(db database.DB, snapshot string, expired int64) *Settlement {
 	s := &Settlement{Version: version, Checked: oldest(snapshot), Expired: expired, Owed: map[string]ranges{}}
-	for _, t := range o.Database.Outbox {
+	for _, t := range db.Database.Outbox {
 		s.Owed[t.Table] = nil
 	}
 	return s
@@ -55,8 +55,8 @@ func (s *Settlement) Complete() bool { return !s.owesOthers(nil) }
 func (s *Settlement) StopAt(waiting uint64) { s.Checked = min(s.Checked, waiting) }
 
 // Save stores the Settlement. streak is the one that the command has judged by.
-func (s *Settlement) Save(ctx context.Context, o database.DB, streak *Streak) error {
-	store := o.Store
+func (s *Settlement) Save(ctx context.Context, db database.DB, streak *Streak) error {
+	store := db.Store
 	if store == nil {
 		return state.ErrNone
 	}
@@ -73,7 +73,7 @@ func (s *Settlement) Save(ctx context.Context, o database.DB, streak *Streak) er
 		}
 	}
 	value, _ := json.Marshal(s) // marshaling strings and numbers cannot fail
-	return state.Put(ctx, store, state.SettledKey.Of(o.CheckpointKey()), value)
+	return state.Put(ctx, store, state.SettledKey.Of(db.CheckpointKey()), value)
 }
 
 // CheckCounts fails unless a Settlement that is saved counts for all of its tables. now is the present streak.

@@ -79,8 +79,8 @@ type Streak struct {
 }
 
 // Load returns the Streak in values, up to their checkpoint. If there is none, it proves nothing.
-func Load(o database.DB, values state.Values) *Streak {
-	s := &Streak{key: o.CheckpointKey(), values: maps.Clone(values), publication: o.Database.Publication}
+func Load(db database.DB, values state.Values) *Streak {
+	s := &Streak{key: db.CheckpointKey(), values: maps.Clone(values), publication: db.Database.Publication}
 	s.index, s.omission = checkpoint.Index(values, s.key), state.LeftOutKey.In(values, s.key)
 	if stored := state.StreakKey.In(values, s.key); json.Unmarshal(stored, &s.record) != nil || !s.valid() {
 		s.record, s.unreadable = record{Version: version, Tables: map[string]*streamed{}}, stored
@@ -89,7 +89,7 @@ func Load(o database.DB, values state.Values) *Streak {
 	s.inherit()
 	s.parts = loadParts(state.PartsKey.In(values, s.key), s.SystemID)
 	place := ""
-	if letters := o.Letters; letters != nil {
+	if letters := db.Letters; letters != nil {
 		place = letters.PlaceID()
 	}
 	switch c, err := checkpoint.Parse(values[s.key]); {
@@ -134,8 +134,8 @@ func (r *record) valid() bool {
 
 // Resume is Load for the next writer of the checkpoint. It keeps only what holds on this server: after a promotion or a restore, transaction IDs
 // are used again.
-func Resume(o database.DB, values state.Values, server checkpoint.ServerState) *Streak {
-	s := Load(o, values)
+func Resume(db database.DB, values state.Values, server checkpoint.ServerState) *Streak {
+	s := Load(db, values)
 	s.SystemID, s.Timeline = server.SystemID, server.Timelines.Current()
 	s.parts = loadParts(state.PartsKey.In(values, s.key), s.SystemID)
 	c, err := checkpoint.Parse(values[s.key])

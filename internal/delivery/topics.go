@@ -24,8 +24,8 @@ func topicNote(key string, t broker.Identity) (string, []byte) {
 
 // Noting returns cfg for a sink that notes each topic before it sends an event there. Use it if the sink's events count as delivered, and its ends
 // are not stored together with that fact.
-func Noting(o database.DB, cfg broker.Config) broker.Config {
-	store := o.Store
+func Noting(db database.DB, cfg broker.Config) broker.Config {
+	store := db.Store
 	if store == nil {
 		return cfg
 	}
@@ -38,7 +38,7 @@ func Noting(o database.DB, cfg broker.Config) broker.Config {
 		if stored == nil {
 			stored, err = store.Read(ctx)
 		}
-		if key, value := topicNote(o.CheckpointKey(), t); err == nil && stored[key] == nil {
+		if key, value := topicNote(db.CheckpointKey(), t); err == nil && stored[key] == nil {
 			err = state.Put(ctx, store, key, value)
 		}
 		if err != nil {
@@ -52,8 +52,8 @@ func Noting(o database.DB, cfg broker.Config) broker.Config {
 
 // NotingIfPossible is Noting for a command that must also publish without the right to write to the store. It tells failed of the first note that
 // cannot be written, and then tries no other.
-func NotingIfPossible(o database.DB, cfg broker.Config, failed func(error)) broker.Config {
-	note := Noting(o, cfg).Using
+func NotingIfPossible(db database.DB, cfg broker.Config, failed func(error)) broker.Config {
+	note := Noting(db, cfg).Using
 	cfg.Using = func(ctx context.Context, t broker.Identity) error {
 		if note == nil {
 			return nil
@@ -87,13 +87,13 @@ func notedTopics(key string, values state.Values) (topics []broker.Identity) {
 }
 
 // usedTopics returns the topics that have acknowledged events according to values. It returns none if the broker cannot be asked about them.
-func usedTopics(o database.DB, values state.Values) []broker.Identity {
-	b, ok := o.Broker.(broker.Readable)
+func usedTopics(db database.DB, values state.Values) []broker.Identity {
+	b, ok := db.Broker.(broker.Readable)
 	if !ok {
 		return nil
 	}
-	topics := notedTopics(o.CheckpointKey(), values)
-	for name, value := range state.Ends.In(values, o.CheckpointKey()) {
+	topics := notedTopics(db.CheckpointKey(), values)
+	for name, value := range state.Ends.In(values, db.CheckpointKey()) {
 		topics = append(topics, b.Acknowledged(name, value)...)
 	}
 	slices.SortFunc(topics, func(a, b broker.Identity) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
@@ -102,11 +102,11 @@ func usedTopics(o database.DB, values state.Values) []broker.Identity {
 
 // lookUp returns the topics that may still exist, with their present IDs, and those that the broker does not show. One of which it does not tell
 // is in both lists, and Hidden in the second.
-func lookUp(ctx context.Context, o database.DB, values state.Values, topics []broker.Identity) (present, gone []broker.Identity, _ error) {
+func lookUp(ctx context.Context, db database.DB, values state.Values, topics []broker.Identity) (present, gone []broker.Identity, _ error) {
 	if len(topics) == 0 {
 		return nil, nil, nil
 	}
-	reader, err := o.NewReader(ctx, broker.Patience{Timeout: time.Minute})
+	reader, err := db.NewReader(ctx, broker.Patience{Timeout: time.Minute})
 	if reader == nil {
 		return topics, nil, err
 	}
@@ -124,7 +124,7 @@ func lookUp(ctx context.Context, o database.DB, values state.Values, topics []br
 		id := now[t.Name]
 		exists := id == t.ID
 		if r, ok := reader.(broker.Recognizer); ok && !exists {
-			exists, err = r.Recognize(ctx, t, state.Ends.Key(t.Name).In(values, o.CheckpointKey()))
+			exists, err = r.Recognize(ctx, t, state.Ends.Key(t.Name).In(values, db.CheckpointKey()))
 		}
 		switch {
 		case err != nil:
@@ -145,8 +145,8 @@ func without(topics, others []broker.Identity) []broker.Identity {
 }
 
 // LostTopics returns the value for Settlement.Lost. Call it before the Settlement's snapshot is taken: these topics then have no row that it does not see.
-func LostTopics(ctx context.Context, o database.DB) ([]broker.Identity, error) {
-	store := o.Store
+func LostTopics(ctx context.Context, db database.DB) ([]broker.Identity, error) {
+	store := db.Store
 	if store == nil {
 		return nil, nil
 	}
@@ -154,19 +154,19 @@ func LostTopics(ctx context.Context, o database.DB) ([]broker.Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, gone, err := lookUp(ctx, o, values, usedTopics(o, values))
+	_, gone, err := lookUp(ctx, db, values, usedTopics(db, values))
 	return gone, err
 }
 
 // DeletedTopics returns the topics with a note that are certainly deleted, and whose events are neither repaired nor settled.
-func DeletedTopics(ctx context.Context, o database.DB, values state.Values) ([]broker.Identity, error) {
+func DeletedTopics(ctx context.Context, db database.DB, values state.Values) ([]broker.Identity, error) {
 	var (
 		r record
 		s Settlement
 	)
-	key := o.CheckpointKey()
+	key := db.CheckpointKey()
 	_, _ = json.Unmarshal(state.StreakKey.In(values, key), &r), json.Unmarshal(state.SettledKey.In(values, key), &s) // if one is unreadable, it settles nothing
-	_, lost, err := lookUp(ctx, o, values, without(notedTopics(key, values), slices.Concat(r.Lost, s.Lost)))
+	_, lost, err := lookUp(ctx, db, values, without(notedTopics(key, values), slices.Concat(r.Lost, s.Lost)))
 	return slices.DeleteFunc(lost, func(t broker.Identity) bool { return t.Hidden }), err
 }
 
@@ -183,13 +183,13 @@ func (b *Book) WhyLost() string {
 	return Title(b.lost[0]) + " was deleted after it had acknowledged events"
 }
 
-// HandOver passes on what b knows of topics to o, which continues with another checkpoint. s must owe each row that b does not prove. HandOver
-// completes s, and returns the values to store for o.
-func (b *Book) HandOver(o database.DB, s *Settlement) state.Values {
+// HandOver passes on what b knows of topics to db, which continues with another checkpoint. s must owe each row that b does not prove. HandOver
+// completes s, and returns the values to store for db.
+func (b *Book) HandOver(db database.DB, s *Settlement) state.Values {
 	s.Lost = slices.Concat(b.streak.Lost, b.lost)
 	values := state.Values{}
 	for _, t := range b.topics {
-		key, value := topicNote(o.CheckpointKey(), t)
+		key, value := topicNote(db.CheckpointKey(), t)
 		values[key] = value
 	}
 	return values

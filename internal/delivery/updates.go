@@ -48,13 +48,13 @@ const busySQL = `/* walferry:busy */ select array(select pid from pg_catalog.pg_
 
 // AwaitUpdates makes sure that no state rests on statistics that are not complete yet. Call it after taking the snapshot of the rows, and before
 // deleting or settling any. It waits only if a table has unknown rows, and reports whether more rows are unknown afterwards.
-func (b *Book) AwaitUpdates(ctx context.Context, o database.DB, say func(string)) (changed bool, err error) {
+func (b *Book) AwaitUpdates(ctx context.Context, db database.DB, say func(string)) (changed bool, err error) {
 	before := b.restingOnCounts()
 	if len(before) == 0 {
 		return false, nil
 	}
 	wait.For(ctx, reportDelay)
-	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err = db.WithSQL(ctx, func(conn *pgx.Conn) error {
 		busy, err := awaitIdle(ctx, conn)
 		if err != nil {
 			return fmt.Errorf("find out whether Postgres has counted all updates: %w", err)

@@ -50,18 +50,18 @@ func Lock(ctx context.Context, conn *pgx.Conn, slot string) error {
 
 // LockApart is Lock on a new connection, which the caller closes and uses for nothing else. A pooler keeps a lock only for a transaction, so with
 // polling one stays open.
-func LockApart(ctx context.Context, o database.DB) (*pgx.Conn, error) {
-	conn, err := o.ConnectSQL(ctx)
+func LockApart(ctx context.Context, db database.DB) (*pgx.Conn, error) {
+	conn, err := db.ConnectSQL(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if !o.Pooled {
-		return conn, Lock(ctx, conn, o.Database.Slot)
+	if !db.Pooled {
+		return conn, Lock(ctx, conn, db.Database.Slot)
 	}
 	if _, err := conn.Exec(ctx, "begin isolation level read committed; "+replication.LocalSettings(nil)); err != nil {
 		return conn, err
 	}
-	return conn, lock(ctx, conn, "pg_try_advisory_xact_lock", o.Database.StateName())
+	return conn, lock(ctx, conn, "pg_try_advisory_xact_lock", db.Database.StateName())
 }
 
 func lock(ctx context.Context, conn *pgx.Conn, function, slot string) error {

@@ -21,8 +21,8 @@ var ErrNoSpareSlot = errors.New("there is no spare slot")
 
 // EnsureRetention creates the slot that keeps WAL for replays, if it is missing or lost. It copies the slot of the events, which is never after the
 // checkpoint. A new slot would begin at the end of WAL, and a checkpoint that is saved now could not be replayed.
-func EnsureRetention(ctx context.Context, o database.DB, conn *pgx.Conn, server replication.Server, did func(string)) (created bool, err error) {
-	name := o.Database.RetentionSlot()
+func EnsureRetention(ctx context.Context, db database.DB, conn *pgx.Conn, server replication.Server, did func(string)) (created bool, err error) {
+	name := db.Database.RetentionSlot()
 	slot, err := replication.ReadSlot(ctx, conn, name)
 	if err == nil {
 		err = slot.Check(server.Database)
@@ -36,7 +36,7 @@ func EnsureRetention(ctx context.Context, o database.DB, conn *pgx.Conn, server 
 	case !errors.Is(err, replication.ErrNoSlot):
 		return false, err
 	}
-	cfg, err := o.ConnConfig()
+	cfg, err := db.ConnConfig()
 	if err != nil {
 		return false, err
 	}
@@ -45,8 +45,8 @@ func EnsureRetention(ctx context.Context, o database.DB, conn *pgx.Conn, server 
 		return false, err
 	}
 	defer creator.Close(ctx)
-	creator.WithoutFailover = o.Database.SlotWithoutFailover
-	err = creator.Copy(ctx, o.Database.Slot, name)
+	creator.WithoutFailover = db.Database.SlotWithoutFailover
+	err = creator.Copy(ctx, db.Database.Slot, name)
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == "53400" { // configuration_limit_exceeded
 		return false, fmt.Errorf("%w for %s. %s", ErrNoSpareSlot, name, MoreSlots)
 	}

@@ -41,28 +41,28 @@ func (w *Writes) To(topic string) {
 }
 
 // Check fails if the store or the broker would refuse the writes. It changes nothing, and says what it cannot check.
-func (w *Writes) Check(ctx context.Context, o database.DB, say func(string)) error {
-	if err := broker.CheckPrefix(o.Broker, w.Prefix); err != nil {
+func (w *Writes) Check(ctx context.Context, db database.DB, say func(string)) error {
+	if err := broker.CheckPrefix(db.Broker, w.Prefix); err != nil {
 		return err
 	}
-	if _, inTables := o.Store.(state.Tables); o.Store != nil && w.SystemID != "" || w.Notes && inTables {
-		for _, f := range o.Store.Check(ctx, w.SystemID, finding.Broker{Answered: true}).List {
+	if _, inTables := db.Store.(state.Tables); db.Store != nil && w.SystemID != "" || w.Notes && inTables {
+		for _, f := range db.Store.Check(ctx, w.SystemID, finding.Broker{Answered: true}).List {
 			if f.Status == finding.Failure {
 				return cmp.Or(f.Err, errors.New(f.Sentence()))
 			}
 		}
 	}
-	b, ok := o.Broker.(broker.Authorizing)
+	b, ok := db.Broker.(broker.Authorizing)
 	if !ok {
-		say("not checked: the permission to publish to " + o.Broker.Traits().Name)
+		say("not checked: the permission to publish to " + db.Broker.Traits().Name)
 		return nil
 	}
 	if w.more {
 		say(fmt.Sprintf("not checked: the permission to publish to more than the first %d topics", maxChecked))
 	}
 	topics := slices.Sorted(maps.Keys(w.topics))
-	if (w.Notes || w.SystemID != "") && o.Store != nil && o.State.Store == "" && o.Sink.IsKafka() {
-		topics = append(topics, o.Checkpoint.Topic)
+	if (w.Notes || w.SystemID != "") && db.Store != nil && db.State.Store == "" && db.Sink.IsKafka() {
+		topics = append(topics, db.Checkpoint.Topic)
 	}
 	unchecked, err := b.MayPublish(ctx, w.Prefix, topics)
 	if err == nil && unchecked != "" {

@@ -28,13 +28,13 @@ const exposedSQL = `/* walferry:exposed */ select n::int - 1, string_agg(quote_i
 	group by n order by n`
 
 // InspectTables returns what `walferry init` and `walferry doctor` both warn of: outbox tables that are open to the web, lack a column that only
-// some commands need, or have one that the configuration does not follow. Resolve the patterns of o first.
-func InspectTables(ctx context.Context, o database.DB, conn *pgx.Conn) (found finding.List, err error) {
-	_, tables := o.Tables()
+// some commands need, or have one that the configuration does not follow. Resolve the patterns of db first.
+func InspectTables(ctx context.Context, db database.DB, conn *pgx.Conn) (found finding.List, err error) {
+	_, tables := db.Tables()
 	var schemas, names, times, orders []string
 	for i, t := range tables {
 		schemas, names = append(schemas, t.Schema), append(names, t.Name)
-		times, orders = append(times, o.Database.Outbox[i].TimeColumn), append(orders, o.Database.Outbox[i].OrderColumn)
+		times, orders = append(times, db.Database.Outbox[i].TimeColumn), append(orders, db.Database.Outbox[i].OrderColumn)
 	}
 	var (
 		i                   int
@@ -55,14 +55,14 @@ func InspectTables(ctx context.Context, o database.DB, conn *pgx.Conn) (found fi
 	if err == nil {
 		rows, _ = conn.Query(ctx, optionColumnsSQL, schemas, names, times, orders)
 		_, err = pgx.ForEachRow(rows, []any{&i, &isTime, &column, &kind}, func() error {
-			found = append(found, wrongColumn(tables[i], o.Database.Outbox[i].Progress.By, isTime, column, kind))
+			found = append(found, wrongColumn(tables[i], db.Database.Outbox[i].Progress.By, isTime, column, kind))
 			return nil
 		})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the permissions and columns of the outbox tables: %w", err)
 	}
-	reviewed, err := reviewTables(ctx, o, conn)
+	reviewed, err := reviewTables(ctx, db, conn)
 	return append(found, reviewed...), err
 }
 
@@ -70,18 +70,18 @@ func InspectTables(ctx context.Context, o database.DB, conn *pgx.Conn) (found fi
 const countingTime = 5 * time.Second
 
 // reviewTables is shape.Table.Review for each outbox table.
-func reviewTables(ctx context.Context, o database.DB, conn *pgx.Conn) (found finding.List, err error) {
-	_, published := o.Tables()
+func reviewTables(ctx context.Context, db database.DB, conn *pgx.Conn) (found finding.List, err error) {
+	_, published := db.Tables()
 	tables, err := shape.Read(ctx, conn, published...)
 	if err != nil {
 		return nil, err
 	}
-	began, source := time.Now(), o.Source()
+	began, source := time.Now(), db.Source()
 	for i, t := range tables {
-		outbox := &o.Database.Outbox[i]
+		outbox := &db.Database.Outbox[i]
 		use := shape.Use{
 			Read:  slices.Concat(published[i].Columns, outbox.Columns[:], []string{outbox.OrderColumn, outbox.TimeColumn}),
-			Kafka: o.Sink.IsKafka(), NoCounts: time.Since(began) > countingTime,
+			Kafka: db.Sink.IsKafka(), NoCounts: time.Since(began) > countingTime,
 		}
 		if !outbox.KeyIsBytes() && outbox.DebeziumOptions == nil {
 			use.TextKey = outbox.Columns[decode.RoleAggregateID]

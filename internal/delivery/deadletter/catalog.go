@@ -24,13 +24,13 @@ const typesSQL = `/* walferry:types */ with recursive typed(name, type, modifier
 
 // complete gives a dead letter of the first form the types that its table has now. Without them, a bytea would be published as hex digits.
 // reason says why that is not possible.
-func (c catalog) complete(ctx context.Context, o database.DB, l *state.Letter) (reason string, _ error) {
+func (c catalog) complete(ctx context.Context, db database.DB, l *state.Letter) (reason string, _ error) {
 	if len(l.Types) == len(l.Columns) {
 		return "", nil
 	}
 	if c[l.Where] == nil {
 		types := map[string]decode.Type{}
-		err := o.WithSQL(ctx, func(conn *pgx.Conn) error {
+		err := db.WithSQL(ctx, func(conn *pgx.Conn) error {
 			name, t := "", decode.Type{}
 			rows, _ := conn.Query(ctx, typesSQL, l.Where) // ForEachRow returns the error
 			_, err := pgx.ForEachRow(rows, []any{&name, &t.OID, &t.Modifier}, func() error {

@@ -42,7 +42,7 @@ type places struct {
 // findPlaces reads the outbox tables if there are letters of late rows. The caller must close the result, even after an error.
 func (r *retry) findPlaces(ctx context.Context, queue state.Letters) (*places, error) {
 	p := &places{keys: spill.NewTable(len(letterName{})+sortKeyBytes, len(letterName{}))}
-	ranks := delivery.NewRanks(r.o, r.opener)
+	ranks := delivery.NewRanks(r.db, r.opener)
 	defer ranks.Close()
 	if !ranks.Possible() {
 		return p, nil
@@ -58,7 +58,7 @@ func (r *retry) findPlaces(ctx context.Context, queue state.Letters) (*places, e
 	}
 	found, err := ranks.Read(ctx)
 	if errors.Is(err, table.ErrForbidden) {
-		r.o.Log.Warn().Err(err).Msg("rows that were found late are retried by transaction ID, because order_column cannot be read")
+		r.db.Log.Warn().Err(err).Msg("rows that were found late are retried by transaction ID, because order_column cannot be read")
 		return p, nil
 	}
 	if !found {

@@ -9,13 +9,13 @@ import (
 )
 
 // Purge deletes the events in the database's closed dead letters: `walferry dlq purge`.
-func Purge(ctx context.Context, o database.DB) (state.Purged, error) {
-	if err := database.CheckOwner(ctx, o); err != nil {
+func Purge(ctx context.Context, db database.DB) (state.Purged, error) {
+	if err := database.CheckOwner(ctx, db); err != nil {
 		return state.Purged{}, err
 	}
-	o, err := o.RecallNow(ctx)
+	db, err := db.RecallNow(ctx)
 	if err != nil {
 		return state.Purged{}, err
 	}
-	return o.Letters.Purge(ctx, delivery.NewOpener(o).Stub)
+	return db.Letters.Purge(ctx, delivery.NewOpener(db).Stub)
 }

@@ -45,7 +45,7 @@ const (
 
 // retry is one call of Retry.
 type retry struct {
-	o           database.DB
+	db          database.DB
 	from        *checkpoint.Checkpoint
 	owner       string // retries with different owners do not fence each other
 	opener      *delivery.Opener
@@ -72,25 +72,25 @@ type retry struct {
 // position is in discard without publishing them. It can be interrupted at any time, and fences any other Retry of the database.
 //
 // If a source has park_keys, only the bridge may call Retry, while it publishes nothing.
-func Retry(ctx context.Context, o database.DB, discard []string) (Result, error) {
-	return resolve(ctx, o, discard, false)
+func Retry(ctx context.Context, db database.DB, discard []string) (Result, error) {
+	return resolve(ctx, db, discard, false)
 }
 
 // Discard is like Retry, but publishes nothing. Result.Reasons names only dead letters that could not be discarded.
-func Discard(ctx context.Context, o database.DB, positions []string) (Result, error) {
-	return resolve(ctx, o, positions, true)
+func Discard(ctx context.Context, db database.DB, positions []string) (Result, error) {
+	return resolve(ctx, db, positions, true)
 }
 
-func resolve(ctx context.Context, o database.DB, discard []string, only bool) (Result, error) {
-	c, values, err := o.ReadProgress(ctx)
+func resolve(ctx context.Context, db database.DB, discard []string, only bool) (Result, error) {
+	c, values, err := db.ReadProgress(ctx)
 	if err != nil || c == nil {
-		return Result{}, cmp.Or(err, o.NoCheckpoint())
+		return Result{}, cmp.Or(err, db.NoCheckpoint())
 	}
-	o = o.Remember(values)
-	r := &retry{o: o, from: c, opener: delivery.NewOpener(o), types: catalog{}, discard: discard, refused: map[event.Position]string{}, batch: batchLetters}
-	r.owner, r.onlyDiscard = o.Source().Writer(values), only
-	r.lastValues = &delivery.LastValues{DB: o, Before: r.commit, Say: func(line string) { o.Log.Warn().Msg(line) }} // an open transaction would hold up its reading
-	r.places, err = r.findPlaces(ctx, o.Letters)
+	db = db.Remember(values)
+	r := &retry{db: db, from: c, opener: delivery.NewOpener(db), types: catalog{}, discard: discard, refused: map[event.Position]string{}, batch: batchLetters}
+	r.owner, r.onlyDiscard = db.Source().Writer(values), only
+	r.lastValues = &delivery.LastValues{DB: db, Before: r.commit, Say: func(line string) { db.Log.Warn().Msg(line) }} // an open transaction would hold up its reading
+	r.places, err = r.findPlaces(ctx, db.Letters)
 	defer r.places.close()
 	if err != nil {
 		return Result{}, err
@@ -103,7 +103,7 @@ func resolve(ctx context.Context, o database.DB, discard []string, only bool) (R
 		case errors.Is(err, broker.ErrReopen), errors.Is(err, errInPart):
 		case broker.IsDisconnected(err) && r.alone:
 			r.refused[r.sent] = broker.EndsConnection
-		case !ok || refusal.Topic == o.Kafka.DeadLetterTopic || !r.permanent(err):
+		case !ok || refusal.Topic == db.Kafka.DeadLetterTopic || !r.permanent(err):
 			return r.result, err
 		case r.batch > 1: // the brokers reject a whole batch, so only a letter that is alone can be blamed
 			r.batch = 1
@@ -115,12 +115,12 @@ func resolve(ctx context.Context, o database.DB, discard []string, only bool) (R
 
 // CheckDiscard fails unless each position is that of a dead letter which can be discarded, or was. After a typing error, a retry would
 // publish the letter that was to be given up.
-func CheckDiscard(ctx context.Context, o database.DB, positions []string) error {
+func CheckDiscard(ctx context.Context, db database.DB, positions []string) error {
 	if len(positions) == 0 {
 		return nil
 	}
 	unknown := slices.Clone(positions)
-	err := o.Letters.Scan(ctx, func(l *state.Letter) error {
+	err := db.Letters.Scan(ctx, func(l *state.Letter) error {
 		if at := l.Position.String(); l.Outcome != state.Published {
 			unknown = slices.DeleteFunc(unknown, func(position string) bool { return position == at })
 		}
@@ -136,7 +136,7 @@ func CheckDiscard(ctx context.Context, o database.DB, positions []string) error 
 func (r *retry) permanent(err error) bool {
 	_, poison := errors.AsType[*route.PoisonError](err)
 	_, ofEvent := errors.AsType[sink.EventError](err)
-	class, _, known := r.o.Classify(err)
+	class, _, known := r.db.Classify(err)
 	return poison || ofEvent && known && class != sink.Retry
 }
 
@@ -145,7 +145,7 @@ func (r *retry) attempt(ctx context.Context) (err error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	defer r.lastValues.Close()
-	cfg, queue := delivery.Noting(r.o, r.o.Publishing()), r.o.Letters
+	cfg, queue := delivery.Noting(r.db, r.db.Publishing()), r.db.Letters
 	cfg.Screen, cfg.Route.Headers = true, []route.Header{{Key: event.HeaderReplay, Value: []byte(ReplayID)}}
 	cfg.Retrying = true
 	if r.letters, err = queue.Retry(ctx, r.owner, cfg); err != nil {
@@ -155,7 +155,7 @@ func (r *retry) attempt(ctx context.Context) (err error) {
 	r.out, r.closing, r.due = nil, Result{}, time.Time{}
 	r.result.Open, r.result.Parked, r.result.Reasons = 0, 0, nil
 	r.out, err = publish.Start(ctx, publish.Options{
-		DB: r.o, Rules: publish.Rules{LastValues: r.lastValues, LeftOut: r.leftOut}, Open: r.sink, Timeout: publish.Timeout,
+		DB: r.db, Rules: publish.Rules{LastValues: r.lastValues, LeftOut: r.leftOut}, Open: r.sink, Timeout: publish.Timeout,
 		Fail: func(err error) {
 			if _, ofEvent := errors.AsType[sink.EventError](err); !ofEvent { // the next commit reports an event, and its client can then still abort
 				fail(err)
@@ -221,7 +221,7 @@ func (r *retry) letter(ctx context.Context, l *state.Letter) (err error) {
 	case err != nil:
 		return err
 	case s == delivery.Delivered:
-		if l.KeyHash == "" || !l.Position.InWAL() && !l.Position.IsRowName() || !r.o.Database.ParksKeys() {
+		if l.KeyHash == "" || !l.Position.InWAL() && !l.Position.IsRowName() || !r.db.Database.ParksKeys() {
 			r.closing.Late++
 		}
 		return r.close(ctx, l, state.Published, &r.closing.Published)
@@ -266,7 +266,7 @@ func (r *retry) publish(ctx context.Context, l *state.Letter) (all delivery.Stat
 			return delivery.NeverSent, err
 		}
 	}
-	if r.reason, err = r.types.complete(ctx, r.o, l); err != nil || r.reason != "" {
+	if r.reason, err = r.types.complete(ctx, r.db, l); err != nil || r.reason != "" {
 		return delivery.NeverSent, err
 	}
 	if len(l.WAL) > decode.MaxBatch { // it may have many events, and be given up in their middle

@@ -18,7 +18,7 @@ func (r *retry) withRow(ctx context.Context, l *state.Letter) (_ *state.Letter, 
 	whole := *l
 	whole.Columns = nil
 	whole.Types = nil
-	kept, err := delivery.OpenKeptRow(ctx, r.o, r.opener.Where(l), l.ID)
+	kept, err := delivery.OpenKeptRow(ctx, r.db, r.opener.Where(l), l.ID)
 	if err == nil {
 		defer kept.Close(ctx)
 		err = kept.Read(ctx, func(row *table.Row) {

@@ -13,20 +13,20 @@ import (
 // Decide stores the operator's decision to dead-letter the event that halted the bridge. If the event is still unpublishable, the next
 // session sends its original bytes to kafka.dead_letter_topic. scope extends the decision to other unpublishable events.
 // If a dead letter cannot hold the event, Decide fails unless the event's row exists and is kept.
-func Decide(ctx context.Context, o database.DB, at event.Position, scope Scope) (*PoisonNote, error) {
-	return decide(ctx, o, at, scope, checkRowIsKept)
+func Decide(ctx context.Context, db database.DB, at event.Position, scope Scope) (*PoisonNote, error) {
+	return decide(ctx, db, at, scope, checkRowIsKept)
 }
 
 // DecideDiscarding is Decide for an operator who accepts the loss of an event that neither a dead letter nor a row keeps.
-func DecideDiscarding(ctx context.Context, o database.DB, at event.Position, scope Scope) (*PoisonNote, error) {
-	return decide(ctx, o, at, scope, func(context.Context, database.DB, *PoisonNote) error { return nil })
+func DecideDiscarding(ctx context.Context, db database.DB, at event.Position, scope Scope) (*PoisonNote, error) {
+	return decide(ctx, db, at, scope, func(context.Context, database.DB, *PoisonNote) error { return nil })
 }
 
-func decide(ctx context.Context, o database.DB, at event.Position, scope Scope, mayOmit func(context.Context, database.DB, *PoisonNote) error) (*PoisonNote, error) {
-	if o.ReadsTables && scope.Until != 0 {
+func decide(ctx context.Context, db database.DB, at event.Position, scope Scope, mayOmit func(context.Context, database.DB, *PoisonNote) error) (*PoisonNote, error) {
+	if db.ReadsTables && scope.Until != 0 {
 		return nil, hint.Errorf("use --same-reason, or on_poison: dead_letter", "--until-lsn needs the WAL: a polled event has no LSN")
 	}
-	n, err := At(ctx, o, at)
+	n, err := At(ctx, db, at)
 	if err != nil {
 		return nil, err
 	}
@@ -34,24 +34,24 @@ func decide(ctx context.Context, o database.DB, at event.Position, scope Scope, 
 		return nil, hint.Errorf("`walferry dlq show` says how to skip it", "Postgres cannot send event %s, so there is nothing to make a dead letter of", at)
 	}
 	if n.WithoutPayload {
-		if err := mayOmit(ctx, o, n); err != nil {
+		if err := mayOmit(ctx, db, n); err != nil {
 			return nil, err
 		}
 	}
 	n.Time, n.Scope = time.Now().UTC(), scope
-	return n, Write(ctx, o, state.Decisions.Key(n.Position), n)
+	return n, Write(ctx, db, state.Decisions.Key(n.Position), n)
 }
 
 // At returns the PoisonNote of the event at the given position. It fails unless the bridge has halted at that event.
-func At(ctx context.Context, o database.DB, at event.Position) (*PoisonNote, error) {
-	p, err := Read(ctx, o)
+func At(ctx context.Context, db database.DB, at event.Position) (*PoisonNote, error) {
+	p, err := Read(ctx, db)
 	if err != nil {
 		return nil, err
 	}
 	switch c := p.checkpoint; {
 	case c == nil:
-		return nil, o.NoCheckpoint()
-	case at.IsRowName() != o.ReadsTables:
+		return nil, db.NoCheckpoint()
+	case at.IsRowName() != db.ReadsTables:
 		return nil, hint.Errorf("`walferry dlq show` names the event", "the bridge has not halted before event %s", at)
 	case c.SystemID != at.SystemID:
 		return nil, hint.Errorf("choose the database with --database", "%s is a position of another cluster: this one has the system identifier %s", at, c.SystemID)

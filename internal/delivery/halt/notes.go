@@ -75,15 +75,15 @@ var ErrNeedsCheckpoints = &hint.Error{
 }
 
 // Read reads the notes about unpublishable events from the store. It does not connect to Postgres.
-func Read(ctx context.Context, o database.DB) (*Poisoned, error) {
-	if o.Store == nil {
+func Read(ctx context.Context, db database.DB) (*Poisoned, error) {
+	if db.Store == nil {
 		return nil, ErrNeedsCheckpoints
 	}
-	c, values, err := o.ReadProgress(ctx)
+	c, values, err := db.ReadProgress(ctx)
 	if err != nil || c == nil {
 		return &Poisoned{}, err
 	}
-	p, _ := Parse(values, o.CheckpointKey(), c.SystemID, c.Progress())
+	p, _ := Parse(values, db.CheckpointKey(), c.SystemID, c.Progress())
 	p.checkpoint = c
 	return &p, nil
 }
@@ -159,7 +159,7 @@ func readNote(value []byte, name string) (n *PoisonNote, moved bool) {
 }
 
 // Write stores n beside the checkpoint.
-func Write(ctx context.Context, o database.DB, key state.Key, n any) error {
+func Write(ctx context.Context, db database.DB, key state.Key, n any) error {
 	value, _ := json.Marshal(n) // marshaling strings and a time cannot fail
-	return state.Put(ctx, o.Store, key.Of(o.CheckpointKey()), value)
+	return state.Put(ctx, db.Store, key.Of(db.CheckpointKey()), value)
 }

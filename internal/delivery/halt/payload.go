@@ -13,15 +13,15 @@ import (
 )
 
 // WhyNoRow says why no row can keep the event of n once that is a dead letter. It returns "" if one may. It does not connect to Postgres.
-func WhyNoRow(o database.DB, n *PoisonNote) string {
+func WhyNoRow(db database.DB, n *PoisonNote) string {
 	switch {
 	case strings.HasPrefix(n.Where, "logical message "):
 		return "a logical message has no row"
 	case n.ID == "" || len(n.ID) >= MaxID:
 		return "its row cannot be found by its id"
 	}
-	for _, outbox := range o.Database.Outbox {
-		t := o.Table(outbox)
+	for _, outbox := range db.Database.Outbox {
+		t := db.Table(outbox)
 		if t.Schema+"."+t.Name == n.Where && outbox.Progress.By == config.ByDelete {
 			return "polling deletes its row"
 		}
@@ -30,10 +30,10 @@ func WhyNoRow(o database.DB, n *PoisonNote) string {
 }
 
 // checkRowIsKept fails unless a row has the event of n, and stays while the dead letter is open.
-func checkRowIsKept(ctx context.Context, o database.DB, n *PoisonNote) error {
-	why := WhyNoRow(o, n)
+func checkRowIsKept(ctx context.Context, db database.DB, n *PoisonNote) error {
+	why := WhyNoRow(db, n)
 	if why == "" {
-		row, err := delivery.OpenKeptRow(ctx, o, n.Where, n.ID)
+		row, err := delivery.OpenKeptRow(ctx, db, n.Where, n.ID)
 		if err == nil {
 			row.Close(ctx)
 			return nil
@@ -44,7 +44,7 @@ func checkRowIsKept(ctx context.Context, o database.DB, n *PoisonNote) error {
 		}
 		why = missing.Reason
 	}
-	discard := quote.Command("`walferry dlq add --discard-payload --database %s %s`", o.Database.Name, n.Position)
+	discard := quote.Command("`walferry dlq add --discard-payload --database %s %s`", db.Database.Name, n.Position)
 	return hint.Errorf(discard+" continues without it, which cannot be undone",
 		"the payload of event %s would be lost: %s, and %s", n.Position, n.NotDiverted, why)
 }

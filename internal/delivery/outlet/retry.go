@@ -29,46 +29,46 @@ type retryNote struct {
 	Error  string            `json:"error,omitempty"`
 }
 
-func (n retryNote) carryOut(ctx context.Context, o database.DB) (deadletter.Result, error) {
+func (n retryNote) carryOut(ctx context.Context, db database.DB) (deadletter.Result, error) {
 	if n.Only {
-		return deadletter.Discard(ctx, o, n.Discard)
+		return deadletter.Discard(ctx, db, n.Discard)
 	}
-	return deadletter.Retry(ctx, o, n.Discard)
+	return deadletter.Retry(ctx, db, n.Discard)
 }
 
 // RetryDeadLetters does what deadletter.Retry does. If a source has park_keys, or only the running bridge can publish, it asks that
 // bridge, and waits for its answer.
-func RetryDeadLetters(ctx context.Context, o database.DB, discard []string) (deadletter.Result, error) {
-	return requestRetry(ctx, o, retryNote{Discard: discard})
+func RetryDeadLetters(ctx context.Context, db database.DB, discard []string) (deadletter.Result, error) {
+	return requestRetry(ctx, db, retryNote{Discard: discard})
 }
 
 // DiscardDeadLetters is RetryDeadLetters for deadletter.Discard.
-func DiscardDeadLetters(ctx context.Context, o database.DB, positions []string) (deadletter.Result, error) {
-	return requestRetry(ctx, o, retryNote{Discard: positions, Only: true})
+func DiscardDeadLetters(ctx context.Context, db database.DB, positions []string) (deadletter.Result, error) {
+	return requestRetry(ctx, db, retryNote{Discard: positions, Only: true})
 }
 
-func requestRetry(ctx context.Context, o database.DB, request retryNote) (result deadletter.Result, err error) {
-	if o.Store == nil {
+func requestRetry(ctx context.Context, db database.DB, request retryNote) (result deadletter.Result, err error) {
+	if db.Store == nil {
 		return result, halt.ErrNeedsCheckpoints
 	}
-	if err := deadletter.CheckDiscard(ctx, o, request.Discard); err != nil {
+	if err := deadletter.CheckDiscard(ctx, db, request.Discard); err != nil {
 		return result, err
 	}
-	if !o.Database.ParksKeys() {
-		if result, err = request.carryOut(ctx, o); !errors.Is(err, broker.ErrBusy) {
+	if !db.Database.ParksKeys() {
+		if result, err = request.carryOut(ctx, db); !errors.Is(err, broker.ErrBusy) {
 			return result, err
 		}
 	}
-	if p, err := o.ReadPause(ctx); err != nil || p != nil {
+	if p, err := db.ReadPause(ctx); err != nil || p != nil {
 		return result, cmp.Or(err, p.Err())
 	}
 	var answer retryNote
 	request.Requested = time.Now().UTC()
-	if err := halt.Write(ctx, o, state.RetryKey, request); err != nil {
+	if err := halt.Write(ctx, db, state.RetryKey, request); err != nil {
 		return result, err
 	}
-	err = o.Store.Await(ctx, func(values map[string][]byte) bool {
-		answer = readRetryNote(state.RetriedKey.In(values, o.CheckpointKey()))
+	err = db.Store.Await(ctx, func(values map[string][]byte) bool {
+		answer = readRetryNote(state.RetriedKey.In(values, db.CheckpointKey()))
 		return answer.Requested.Equal(request.Requested)
 	})
 	switch {

@@ -76,13 +76,13 @@ type Publisher struct {
 }
 
 // New returns a Publisher for the events of a database.
-func New(o database.DB, out Output, rules Rules) *Publisher {
+func New(db database.DB, out Output, rules Rules) *Publisher {
 	if rules.Parked == nil {
 		rules.Parked = delivery.ParkedKeys{}
 	}
 	return &Publisher{
-		Rules: rules, out: out, halting: delivery.ParkedKeys{}, sources: o.Database.Sources(), router: route.New(o.RouteConfig()), opener: delivery.NewOpener(o), db: &o,
-		ignoring: o.Ignoring(),
+		Rules: rules, out: out, halting: delivery.ParkedKeys{}, sources: db.Database.Sources(), router: route.New(db.RouteConfig()), opener: delivery.NewOpener(db), db: &db,
+		ignoring: db.Ignoring(),
 	}
 }
 

@@ -38,15 +38,15 @@ type tracer struct {
 	kept    *fallback     // of the current event, if the sink is a broker.Refuser
 }
 
-func newTracer(t *tracing.Tracer, o database.DB) *tracer {
-	t.LogTo(o.Log)
-	o.Offline, o.Log = true, zerolog.Nop()
-	cfg := o.RouteConfig()
+func newTracer(t *tracing.Tracer, db database.DB) *tracer {
+	t.LogTo(db.Log)
+	db.Offline, db.Log = true, zerolog.Nop()
+	cfg := db.RouteConfig()
 	cfg.Reserved = nil
 	for i, source := range cfg.Sources { // an event whose topic is wrong has a trace too
 		cfg.Sources[i] = route.Source{Topic: route.MustTemplate("any"), Steps: source.Steps}
 	}
-	return &tracer{spans: t, system: config.SinkKey(o.Sink), db: &o, headers: route.New(cfg)}
+	return &tracer{spans: t, system: config.SinkKey(db.Sink), db: &db, headers: route.New(cfg)}
 }
 
 // trace starts the spans of an event, and reports whether it has any.

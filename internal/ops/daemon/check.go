@@ -52,15 +52,15 @@ func (d *Daemon) checkAll(ctx context.Context, cfg *config.Config, steps []step)
 	return errors.Join(errs...)
 }
 
-// checkPause fails if the step takes the place of a paused bridge, also under another name, and would not find a pause with o.
-func (d *Daemon) checkPause(ctx context.Context, o database.DB, s step, steps []step) error {
+// checkPause fails if the step takes the place of a paused bridge, also under another name, and would not find a pause with db.
+func (d *Daemon) checkPause(ctx context.Context, db database.DB, s step, steps []step) error {
 	for _, m := range d.members {
 		renamed := s.old == nil && m.db.Slot == s.db.Slot && !slices.ContainsFunc(steps, func(s step) bool { return s.old == m })
 		if m != s.old && !renamed || m.bridge.Status().Pause == nil {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-		p, err := o.ReadPause(ctx)
+		p, err := db.ReadPause(ctx)
 		if cancel(); err != nil || p != nil {
 			return err
 		}
@@ -70,30 +70,30 @@ func (d *Daemon) checkPause(ctx context.Context, o database.DB, s step, steps []
 	return nil
 }
 
-// checkEdit fails if the configuration of o is refused. Its bridge logs the other differences.
-func checkEdit(ctx context.Context, o database.DB) error {
+// checkEdit fails if the configuration of db is refused. Its bridge logs the other differences.
+func checkEdit(ctx context.Context, db database.DB) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	differences, err := database.Compare(ctx, o)
+	differences, err := database.Compare(ctx, db)
 	return cmp.Or(err, differences.Err(false))
 }
 
-// check fails if a bridge could not start with o, as far as that shows without taking the place of the one that runs.
-func check(ctx context.Context, o database.DB) error {
+// check fails if a bridge could not start with db, as far as that shows without taking the place of the one that runs.
+func check(ctx context.Context, db database.DB) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	if b := o.Broker; !b.Traits().OneWriter {
-		out, err := b.Open(ctx, o.Publishing())
+	if b := db.Broker; !b.Traits().OneWriter {
+		out, err := b.Open(ctx, db.Publishing())
 		if err != nil {
 			return err
 		}
 		out.Close()
 	}
-	return o.WithSQL(ctx, func(conn *pgx.Conn) error {
-		if err := o.Resolve(ctx, conn); err != nil {
+	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
+		if err := db.Resolve(ctx, conn); err != nil {
 			return err
 		}
-		if _, _, err := o.Source().Verify(ctx, conn); !errors.Is(err, state.ErrNone) {
+		if _, _, err := db.Source().Verify(ctx, conn); !errors.Is(err, state.ErrNone) {
 			return err
 		}
 		return nil

@@ -27,8 +27,8 @@ type Letter struct {
 var ErrNoConsumers = errors.New("this reads the dead letters of the Go package consume, which needs Kafka, JetStream or RabbitMQ")
 
 // Replay sends a consumer group's dead letters from place back to that group. See broker.Consumed.
-func Replay(ctx context.Context, o database.DB, place, group string, expired func(origin string)) (broker.Replayed, error) {
-	b, ok := o.Broker.(broker.Consumed)
+func Replay(ctx context.Context, db database.DB, place, group string, expired func(origin string)) (broker.Replayed, error) {
+	b, ok := db.Broker.(broker.Consumed)
 	if !ok {
 		return broker.Replayed{}, ErrNoConsumers
 	}
@@ -37,12 +37,12 @@ func Replay(ctx context.Context, o database.DB, place, group string, expired fun
 
 // List visits the dead letters of consumers in a place, or the open ones of the bridge if place is empty. A Kafka topic may have both kinds, and
 // List then visits both. A missing place is an error, except for kafka.dead_letter_topic: the bridge creates that for its first dead letter.
-func List(ctx context.Context, o database.DB, place string, visit func(Letter) error) error {
-	letters := o.Letters
+func List(ctx context.Context, db database.DB, place string, visit func(Letter) error) error {
+	letters := db.Letters
 	shared, inTopic := letters.(kafkastate.Letters)
 	if place = cmp.Or(place, shared.Topic); place != "" {
 		err := ErrNoConsumers
-		if b, ok := o.Broker.(broker.Consumed); ok {
+		if b, ok := db.Broker.(broker.Consumed); ok {
 			err = b.ListLetters(ctx, place, func(l broker.Letter) error { return visit(Letter(l)) })
 		}
 		if !inTopic || err != nil && (place != shared.Topic || !errors.Is(err, consumers.ErrNoTopic)) {

@@ -51,11 +51,11 @@ func (n Name) IsNote(note *halt.PoisonNote) bool {
 }
 
 // Halted returns the position of the event. An id must be that of the event before which the bridge has halted.
-func (n Name) Halted(ctx context.Context, o database.DB) (event.Position, error) {
+func (n Name) Halted(ctx context.Context, db database.DB) (event.Position, error) {
 	if n.ID == "" {
 		return n.Position, nil
 	}
-	p, err := halt.Read(ctx, o)
+	p, err := halt.Read(ctx, db)
 	if err != nil {
 		return event.Position{}, err
 	}
@@ -70,12 +70,12 @@ const maxNamesakes = 20
 
 // Positions returns the position of the dead letter for each name. An id must be that of exactly one which is not published. Discarded letters
 // count too, so that a command which is repeated does not discard a namesake.
-func Positions(ctx context.Context, o database.DB, names []Name) ([]string, error) {
+func Positions(ctx context.Context, db database.DB, names []Name) ([]string, error) {
 	positions, found := make([]string, len(names)), make([][]string, len(names))
 	if len(names) == 0 {
 		return nil, nil
 	}
-	err := o.Letters.Scan(ctx, func(l *state.Letter) error {
+	err := db.Letters.Scan(ctx, func(l *state.Letter) error {
 		for i, n := range names {
 			if l.Outcome != state.Published && n.isLetter(l) && len(found[i]) < maxNamesakes {
 				positions[i] = l.Position.String()
@@ -112,19 +112,19 @@ type Detail struct {
 var errEnough = errors.New("enough dead letters are read")
 
 // Describe returns the first dead letters with a name, open or closed. If name is nil, it returns the first open ones.
-func Describe(ctx context.Context, o database.DB, name *Name) (found []Detail, more bool, err error) {
+func Describe(ctx context.Context, db database.DB, name *Name) (found []Detail, more bool, err error) {
 	limit := maxNamesakes
 	if name == nil {
 		limit = 5
 	}
-	err = o.Letters.Scan(ctx, func(l *state.Letter) error {
+	err = db.Letters.Scan(ctx, func(l *state.Letter) error {
 		switch {
 		case l.Reason == "", name == nil && l.Outcome != state.Open, name != nil && !name.isLetter(l):
 			return nil
 		case len(found) == limit:
 			return errEnough
 		}
-		found = append(found, Detail{l.Position.String(), delivery.StateOf(l).String(), l.Where, l.ID, columnOf(ctx, o, l), l.Reason, l.Time.UTC()})
+		found = append(found, Detail{l.Position.String(), delivery.StateOf(l).String(), l.Where, l.ID, columnOf(ctx, db, l), l.Reason, l.Time.UTC()})
 		return nil
 	})
 	if errors.Is(err, errEnough) {
@@ -134,14 +134,14 @@ func Describe(ctx context.Context, o database.DB, name *Name) (found []Detail, m
 }
 
 // columnOf routes the event of l again, because the column is not stored. It returns "" unless that fails for the stored reason.
-func columnOf(ctx context.Context, o database.DB, l *state.Letter) string {
+func columnOf(ctx context.Context, db database.DB, l *state.Letter) string {
 	if l.Outcome != state.Open || l.Kind == state.KindParked {
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // it may ask a schema registry
 	defer cancel()
-	router := route.New(o.RouteConfig())
-	for ev, err := range delivery.NewOpener(o).Events(l) {
+	router := route.New(db.RouteConfig())
+	for ev, err := range delivery.NewOpener(db).Events(l) {
 		if err == nil {
 			err = router.Fill(ctx, &route.Message{}, ev)
 		}

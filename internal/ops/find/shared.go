@@ -37,12 +37,12 @@ func (s *search) isForeign(ctx context.Context, k *broker.Stored) bool {
 }
 
 // neighbour returns the rows with the id in another database. If that cannot be read, it has none.
-func (r *run) neighbour(ctx context.Context, o database.DB) *run {
-	other := r.neighbours[o.Database.Name]
+func (r *run) neighbour(ctx context.Context, db database.DB) *run {
+	other := r.neighbours[db.Database.Name]
 	if other == nil {
-		other = &run{Options: Options{DB: o, ID: r.ID, Key: r.Key, Timeout: r.Timeout}, byKey: r.byKey}
+		other = &run{Options: Options{DB: db, ID: r.ID, Key: r.Key, Timeout: r.Timeout}, byKey: r.byKey}
 		other.try(ctx, "", other.readRows)
-		r.neighbours[o.Database.Name] = other
+		r.neighbours[db.Database.Name] = other
 	}
 	return other
 }

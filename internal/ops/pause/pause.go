@@ -20,67 +20,67 @@ import (
 const lookEvery = 100 * time.Millisecond
 
 // Begin stores a pause. If there is one, it keeps its time, and its reason unless a new one is given.
-func Begin(ctx context.Context, o database.DB, reason string) error {
-	values, err := read(ctx, o)
+func Begin(ctx context.Context, db database.DB, reason string) error {
+	values, err := read(ctx, db)
 	if err != nil {
 		return err
 	}
-	p := state.PauseOf(values, o.CheckpointKey())
+	p := state.PauseOf(values, db.CheckpointKey())
 	if p == nil {
 		p = &state.Pause{Since: time.Now().UTC().Truncate(time.Second)}
 	}
 	if reason != "" {
 		p.Reason = reason
 	}
-	return state.Put(ctx, o.Store, state.PauseKey.Of(o.CheckpointKey()), p.Bytes())
+	return state.Put(ctx, db.Store, state.PauseKey.Of(db.CheckpointKey()), p.Bytes())
 }
 
 // End removes the pause, and reports whether there was one.
-func End(ctx context.Context, o database.DB) (bool, error) {
-	values, err := read(ctx, o)
-	if err != nil || state.PauseOf(values, o.CheckpointKey()) == nil {
+func End(ctx context.Context, db database.DB) (bool, error) {
+	values, err := read(ctx, db)
+	if err != nil || state.PauseOf(values, db.CheckpointKey()) == nil {
 		return false, err
 	}
-	return true, state.Put(ctx, o.Store, state.PauseKey.Of(o.CheckpointKey()), nil)
+	return true, state.Put(ctx, db.Store, state.PauseKey.Of(db.CheckpointKey()), nil)
 }
 
 // read returns the stored values. It fails if `walferry init` has not run with this configuration, because no bridge would look there.
 // It also fails if the values are those of another database.
-func read(ctx context.Context, o database.DB) (state.Values, error) {
-	if err := database.RefuseForeign(ctx, o); err != nil {
+func read(ctx context.Context, db database.DB) (state.Values, error) {
+	if err := database.RefuseForeign(ctx, db); err != nil {
 		return nil, err
 	}
-	values, err := o.Store.Read(ctx)
-	if err != nil || !state.Empty(values, o.CheckpointKey()) {
+	values, err := db.Store.Read(ctx)
+	if err != nil || !state.Empty(values, db.CheckpointKey()) {
 		return values, err
 	}
-	if passed, _ := o.Source().Passed(values); passed == nil { // there is no value that it could fail to parse
-		return nil, hint.Errorf("use the configuration of the running walferry, or run `walferry init`", "%s has nothing of %s", o.Store.Place(), o.CheckpointKey())
+	if passed, _ := db.Source().Passed(values); passed == nil { // there is no value that it could fail to parse
+		return nil, hint.Errorf("use the configuration of the running walferry, or run `walferry init`", "%s has nothing of %s", db.Store.Place(), db.CheckpointKey())
 	}
-	return values, o.WithSQL(ctx, func(conn *pgx.Conn) error { // the source needs no stored value, so Postgres tells whether it is set up
-		_, err := o.Source().Hold(ctx, conn)
+	return values, db.WithSQL(ctx, func(conn *pgx.Conn) error { // the source needs no stored value, so Postgres tells whether it is set up
+		_, err := db.Source().Hold(ctx, conn)
 		return err
 	})
 }
 
 // AwaitEffect waits until no bridge publishes. Call it after Begin.
-func AwaitEffect(ctx context.Context, o database.DB) error {
-	switch hold, err := await(ctx, o, func(h source.Hold) bool { return h.Holder == "" }); {
+func AwaitEffect(ctx context.Context, db database.DB) error {
+	switch hold, err := await(ctx, db, func(h source.Hold) bool { return h.Holder == "" }); {
 	case err == nil:
 		return nil
 	case hold.Holder != "":
 		return hint.Errorf("it may wait for the broker, it or its walsender may hang, or its version knows no pause: `walferry status` says what it does, `walferry pause` waits again",
 			"the pause is stored, but has not taken effect: %s still holds the source of the events", hold.Holder)
 	default:
-		return hint.Errorf("each walferry that reaches "+o.Store.Place()+" obeys it; `walferry pause` looks again",
+		return hint.Errorf("each walferry that reaches "+db.Store.Place()+" obeys it; `walferry pause` looks again",
 			"the pause is stored, but it is not known whether it has taken effect: %v", err)
 	}
 }
 
 // IdleLimit returns after what time Postgres invalidates the slot if no walferry runs. It is 0 if there is no such limit, or no slot.
-func IdleLimit(ctx context.Context, o database.DB) (limit time.Duration) {
-	_ = o.WithSQL(ctx, func(conn *pgx.Conn) error { // the pause has taken effect either way
-		slot, err := replication.ReadSlot(ctx, conn, o.Database.Slot)
+func IdleLimit(ctx context.Context, db database.DB) (limit time.Duration) {
+	_ = db.WithSQL(ctx, func(conn *pgx.Conn) error { // the pause has taken effect either way
+		slot, err := replication.ReadSlot(ctx, conn, db.Database.Slot)
 		if err == nil {
 			limit = slot.IdleLimit
 		}
@@ -90,22 +90,22 @@ func IdleLimit(ctx context.Context, o database.DB) (limit time.Duration) {
 }
 
 // Hold says who holds the source. It returns the zero Hold if nobody does, or if Postgres does not tell soon.
-func Hold(ctx context.Context, o database.DB) source.Hold {
-	return *cmp.Or(o.PeekHold(ctx), &source.Hold{}) // a pause can end without Postgres
+func Hold(ctx context.Context, db database.DB) source.Hold {
+	return *cmp.Or(db.PeekHold(ctx), &source.Hold{}) // a pause can end without Postgres
 }
 
 // AwaitBridge waits until a bridge has taken the source, and describes it. before is the Hold during the pause. If ctx ends first, taken
 // is false, and holder is "" or the one that has never let go.
-func AwaitBridge(ctx context.Context, o database.DB, before source.Hold) (holder string, taken bool) {
-	hold, err := await(ctx, o, func(h source.Hold) bool { return h.Holder != "" && h != before })
+func AwaitBridge(ctx context.Context, db database.DB, before source.Hold) (holder string, taken bool) {
+	hold, err := await(ctx, db, func(h source.Hold) bool { return h.Holder != "" && h != before })
 	return hold.Holder, err == nil // the pause has ended either way
 }
 
 // await waits until done accepts the hold on the source. It returns the last that it has seen.
-func await(ctx context.Context, o database.DB, done func(source.Hold) bool) (hold source.Hold, err error) {
-	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
+func await(ctx context.Context, db database.DB, done func(source.Hold) bool) (hold source.Hold, err error) {
+	err = db.WithSQL(ctx, func(conn *pgx.Conn) error {
 		for tick := time.Tick(lookEvery); ; {
-			now, err := o.Source().Hold(ctx, conn)
+			now, err := db.Source().Hold(ctx, conn)
 			if err != nil {
 				return err
 			}

@@ -135,7 +135,7 @@ func hashOf(key []byte) []byte {
 }
 
 // holdKeys fills j.held, if that is needed.
-func (j *judge) holdKeys(ctx context.Context, o database.DB, tables []*pruned) error {
+func (j *judge) holdKeys(ctx context.Context, db database.DB, tables []*pruned) error {
 	allSettled := func(t *pruned) bool {
 		return j.Whole(t.outbox.Table) && !t.audit.Holds() && !j.Omission.Holds() && j.Former == nil
 	}
@@ -143,7 +143,7 @@ func (j *judge) holdKeys(ctx context.Context, o database.DB, tables []*pruned) e
 	if j.Open == 0 && len(tables) == 0 {
 		return nil
 	}
-	if compacted, err := anyCompacted(ctx, o); !compacted {
+	if compacted, err := anyCompacted(ctx, db); !compacted {
 		return err
 	}
 	j.held = spill.NewTable(hashBytes, hashBytes)
@@ -171,14 +171,14 @@ func (j *judge) holdKeys(ctx context.Context, o database.DB, tables []*pruned) e
 }
 
 // anyCompacted reports whether a topic that events may go to is compacted, or may be.
-func anyCompacted(ctx context.Context, o database.DB) (bool, error) {
-	reader, err := o.NewReader(ctx, broker.Patience{Timeout: time.Minute})
+func anyCompacted(ctx context.Context, db database.DB) (bool, error) {
+	reader, err := db.NewReader(ctx, broker.Patience{Timeout: time.Minute})
 	if reader == nil {
 		return false, err
 	}
 	defer reader.Close()
-	partitions, err := reader.Ends(ctx, o.TopicPatterns())
-	own := o.RouteConfig().Reserved
+	partitions, err := reader.Ends(ctx, db.TopicPatterns())
+	own := db.RouteConfig().Reserved
 	for p := range partitions {
 		if p.Number != 0 || slices.Contains(own, p.Topic) {
 			continue

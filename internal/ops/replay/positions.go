@@ -29,13 +29,13 @@ type Saved struct {
 
 // ReadPositions reads a database's current, past and named checkpoints from the checkpoint topic. It does not connect to Postgres.
 // ReadPositions, Save and Forget return errors of type *bridge.Error.
-func ReadPositions(ctx context.Context, o database.DB) (result *Positions, err error) {
-	defer func() { err = bridge.Explain(o.Database.Name, err) }()
-	p, err := read(ctx, o)
+func ReadPositions(ctx context.Context, db database.DB) (result *Positions, err error) {
+	defer func() { err = bridge.Explain(db.Database.Name, err) }()
+	p, err := read(ctx, db)
 	if err != nil {
 		return nil, err
 	}
-	result = &Positions{Database: o.Database.Name, Current: p.current, Index: checkpoint.Index(p.values, p.key)}
+	result = &Positions{Database: db.Database.Name, Current: p.current, Index: checkpoint.Index(p.values, p.key)}
 	for _, name := range checkpoint.SavedNames(p.values, p.key) {
 		saved, err := ops.SavedCheckpoint(p.values, p.key, name)
 		if err != nil {
@@ -47,16 +47,16 @@ func ReadPositions(ctx context.Context, o database.DB) (result *Positions, err e
 }
 
 // Save saves the current checkpoint under a name and returns it.
-func Save(ctx context.Context, o database.DB, name string, replace bool) (_ *checkpoint.Checkpoint, err error) {
-	defer func() { err = bridge.Explain(o.Database.Name, err) }()
-	p, err := read(ctx, o)
+func Save(ctx context.Context, db database.DB, name string, replace bool) (_ *checkpoint.Checkpoint, err error) {
+	defer func() { err = bridge.Explain(db.Database.Name, err) }()
+	p, err := read(ctx, db)
 	if err != nil {
 		return nil, err
 	}
 	if p.values[checkpoint.SavedKey(p.key, name)] != nil && !replace {
 		return nil, hint.Errorf("choose another name, or replace that checkpoint with --replace", "checkpoint %q exists already", name)
 	}
-	sharpen(ctx, o, p.current)
+	sharpen(ctx, db, p.current)
 	value, err := json.Marshal(p.current)
 	if err != nil {
 		return nil, fmt.Errorf("encode the checkpoint: %w", err)
@@ -65,15 +65,15 @@ func Save(ctx context.Context, o database.DB, name string, replace bool) (_ *che
 }
 
 // Forget deletes a saved checkpoint.
-func Forget(ctx context.Context, o database.DB, name string) error {
-	p, err := read(ctx, o)
+func Forget(ctx context.Context, db database.DB, name string) error {
+	p, err := read(ctx, db)
 	if err == nil {
 		_, err = ops.SavedCheckpoint(p.values, p.key, name)
 	}
 	if err == nil {
 		err = p.put(ctx, name, nil)
 	}
-	return bridge.Explain(o.Database.Name, err)
+	return bridge.Explain(db.Database.Name, err)
 }
 
 // put writes a named checkpoint to the checkpoint topic. A nil value deletes that checkpoint.

@@ -106,11 +106,11 @@ func (w *Window) entryAt(at time.Time) (last *checkpoint.Entry) {
 }
 
 // checkPositions refuses the position of an event that this server never had, because its LSN means other transactions here.
-func (q Request) checkPositions(ctx context.Context, o database.DB) error {
+func (q Request) checkPositions(ctx context.Context, db database.DB) error {
 	if q.Positions[0].SystemID == "" && q.Positions[1].SystemID == "" {
 		return nil
 	}
-	return o.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
 		server, err := replication.ReadServer(ctx, conn)
 		if err != nil {
 			return err

@@ -158,15 +158,15 @@ func closest(known []checkpoint.Checkpoint, found checkpoint.ServerState, next u
 
 // sharpen gives c the server's present snapshot, if no WAL was written since c. The bridge's snapshots are some seconds older than its checkpoints,
 // so a replay from tables would begin that much earlier. If Postgres does not answer, c stays as it is.
-func sharpen(ctx context.Context, o database.DB, c *checkpoint.Checkpoint) {
+func sharpen(ctx context.Context, db database.DB, c *checkpoint.Checkpoint) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	_ = o.WithSQL(ctx, func(conn *pgx.Conn) error {
+	_ = db.WithSQL(ctx, func(conn *pgx.Conn) error {
 		server, err := replication.ReadServer(ctx, conn)
 		if err != nil || server.SystemID != c.SystemID || server.Timeline != c.Timeline {
 			return err
 		}
-		slot, err := replication.ReadSlot(ctx, conn, o.Database.Slot)
+		slot, err := replication.ReadSlot(ctx, conn, db.Database.Slot)
 		if err == nil && c.Pos <= slot.SnapshotLSN && replication.Reached(c.Pos, slot.SnapshotLSN) {
 			c.Snapshot = slot.Snapshot
 		}

@@ -70,11 +70,11 @@ type selector struct {
 	waiting int           // see selectsRow
 }
 
-func newSelector(s *Selection, o database.DB) *selector {
+func newSelector(s *Selection, db database.DB) *selector {
 	if s == nil {
 		return nil
 	}
-	return &selector{Selection: s, router: route.New(o.RouteConfig()), tables: make([]string, len(s.IDs))}
+	return &selector{Selection: s, router: route.New(db.RouteConfig()), tables: make([]string, len(s.IDs))}
 }
 
 // has reports whether ev is selected. It fails if its id was also found in another table. An event without a valid topic counts for all topics,

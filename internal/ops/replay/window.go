@@ -45,13 +45,13 @@ func (w *Window) String() string {
 const skew = time.Minute
 
 // ReadWindow returns the WAL range that can currently be replayed.
-func ReadWindow(ctx context.Context, o database.DB) (w *Window, err error) {
-	err = withConnection(ctx, o, func(conn *pgx.Conn) error {
-		p, err := read(ctx, o) // read the checkpoint first, so that it cannot be newer than the end of WAL read below
+func ReadWindow(ctx context.Context, db database.DB) (w *Window, err error) {
+	err = withConnection(ctx, db, func(conn *pgx.Conn) error {
+		p, err := read(ctx, db) // read the checkpoint first, so that it cannot be newer than the end of WAL read below
 		if err != nil {
 			return err
 		}
-		slot, err := replication.ReadSlot(ctx, conn, o.Database.RetentionSlot())
+		slot, err := replication.ReadSlot(ctx, conn, db.Database.RetentionSlot())
 		if err != nil {
 			return err
 		}
@@ -69,17 +69,17 @@ func ReadWindow(ctx context.Context, o database.DB) (w *Window, err error) {
 		w, err = p.window(slot.ConfirmedFlush, checkpoint.ServerState{Slot: slot.Name, SystemID: server.SystemID, Timelines: timelines, WALEnd: slot.SnapshotLSN})
 		return err
 	})
-	return w, bridge.Explain(o.Database.Name, replayError(&o, err))
+	return w, bridge.Explain(db.Database.Name, replayError(&db, err))
 }
 
 // withConnection calls do with a connection to the database. It fails if no WAL is retained for replays.
-func withConnection(ctx context.Context, o database.DB, do func(*pgx.Conn) error) error {
-	if o.Database.RetentionSlot() == "" {
+func withConnection(ctx context.Context, db database.DB, do func(*pgx.Conn) error) error {
+	if db.Database.RetentionSlot() == "" {
 		return hint.Errorf(fromTable+", and takes the same --from, --from-lsn or --from-time. "+
 			"To keep the WAL of later events, set retain.max_bytes, run `walferry init` and restart `walferry run`",
-			"no WAL is kept for replays of database %q", o.Database.Name)
+			"no WAL is kept for replays of database %q", db.Database.Name)
 	}
-	return o.WithSQL(ctx, do)
+	return db.WithSQL(ctx, do)
 }
 
 // positions holds a database's data from the checkpoint topic: its checkpoints and the states of interrupted replays.
@@ -91,10 +91,10 @@ type positions struct {
 }
 
 // read loads the database's checkpoints and replay states from the checkpoint topic. It fails if there is no current checkpoint.
-func read(ctx context.Context, o database.DB) (p *positions, err error) {
-	p = &positions{store: o.Store, key: o.CheckpointKey()}
-	if p.current, p.values, err = o.ReadCheckpoints(ctx); err == nil && p.current == nil {
-		err = o.NoCheckpoint()
+func read(ctx context.Context, db database.DB) (p *positions, err error) {
+	p = &positions{store: db.Store, key: db.CheckpointKey()}
+	if p.current, p.values, err = db.ReadCheckpoints(ctx); err == nil && p.current == nil {
+		err = db.NoCheckpoint()
 	}
 	return p, err
 }

@@ -36,20 +36,20 @@ type Sample struct {
 
 // Print writes the record of s to w, in the form of the file sink. The decoder and the router are those of the bridge. The position is a
 // placeholder, and the commit time is 2000-01-01.
-func Print(ctx context.Context, o database.DB, s Sample, w io.Writer) error {
-	o.Offline = true
+func Print(ctx context.Context, db database.DB, s Sample, w io.Writer) error {
+	db.Offline = true
 	saved := decode.Saved{Position: event.Position{SystemID: "1", Timeline: 1, CommitLSN: 1}, Committed: time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC), Table: s.Table}
 	if s.Prefix != "" {
 		saved.WAL = pgoutput.AppendMessage(nil, true, 0, s.Prefix, s.JSON)
 	} else if err := readRow(s.JSON, &saved); err != nil {
 		return err
 	}
-	ev, err := decode.NewDecoder(o.DecodeConfig()).DecodeSaved(saved)
-	if ev != nil && o.Ignoring().Event(ev, err) {
+	ev, err := decode.NewDecoder(db.DecodeConfig()).DecodeSaved(saved)
+	if ev != nil && db.Ignoring().Event(ev, err) {
 		return errors.New("the sample gives no record: " + delivery.WhyIgnored)
 	}
 	if err == nil {
-		lines := file.New(w, o.Publishing().Config)
+		lines := file.New(w, db.Publishing().Config)
 		defer lines.Close()
 		if err = lines.Publish(ctx, ev, time.Now(), func(error) {}); err == nil {
 			return lines.Flush(ctx)

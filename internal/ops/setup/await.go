@@ -15,13 +15,13 @@ const reconnectAfter = 500 * time.Millisecond
 
 // AwaitPostgres waits until Postgres accepts a connection, for a server or a proxy that starts at the same time as walferry. It fails at once
 // if waiting cannot help, as with a wrong password. If ctx ends, it returns why the last complete attempt has failed.
-func AwaitPostgres(ctx context.Context, o database.DB, say func(string)) error {
+func AwaitPostgres(ctx context.Context, db database.DB, say func(string)) error {
 	var last error
 	for {
-		s := &target{DB: o}
+		s := &target{DB: db}
 		err := s.connectOwner(ctx)
 		s.close(ctx)
-		failure, failed := errors.AsType[*bridge.Error](bridge.Explain(o.Database.Name, err))
+		failure, failed := errors.AsType[*bridge.Error](bridge.Explain(db.Database.Name, err))
 		switch {
 		case !failed:
 			return nil

@@ -30,11 +30,11 @@ type dropping struct {
 // Drop removes what Run created for the source, and the stored values. If tables is true, it also drops the outbox tables. It
 // fails while a bridge holds the source. Before dropping anything, it calls agree for confirmation, with one line per object that says what
 // would be lost. It reports each action through say. If it fails halfway, run it again.
-func Drop(ctx context.Context, o database.DB, tables bool, agree func([]string) (bool, error), say func(string)) error {
-	d := &dropping{target: target{DB: o, did: say}}
+func Drop(ctx context.Context, db database.DB, tables bool, agree func([]string) (bool, error), say func(string)) error {
+	d := &dropping{target: target{DB: db, did: say}}
 	defer d.close(ctx)
 	findSource := func(ctx context.Context) (err error) {
-		d.removals, err = o.Source().Removals(ctx, source.Drop{
+		d.removals, err = db.Source().Removals(ctx, source.Drop{
 			Conn: d.owner, Server: d.server, Tables: tables, ConnectRole: d.connectRole, CheckOwner: d.checkOwner, Say: say,
 		})
 		return err
@@ -44,7 +44,7 @@ func Drop(ctx context.Context, o database.DB, tables bool, agree func([]string) 
 		steps = append(steps, d.findTables, d.findStateTables)
 	}
 	if err := ops.Steps(ctx, steps...); err != nil {
-		return bridge.Explain(o.Database.Name, err)
+		return bridge.Explain(db.Database.Name, err)
 	}
 	if len(d.removals) == 0 {
 		say("there is nothing to drop")
@@ -61,7 +61,7 @@ func Drop(ctx context.Context, o database.DB, tables bool, agree func([]string) 
 	if agreed, err := agree(lines); err != nil || !agreed {
 		return err
 	}
-	return bridge.Explain(o.Database.Name, d.drop(ctx))
+	return bridge.Explain(db.Database.Name, d.drop(ctx))
 }
 
 // drop carries out d.removals. It continues after a failure, unless that removal is essential.

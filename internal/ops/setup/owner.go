@@ -9,8 +9,8 @@ import (
 )
 
 // AsOwner calls do with a connection as Run has it for tables: that of the administrator, or else of walferry's role.
-func AsOwner(ctx context.Context, o database.DB, do func(*pgx.Conn) error) error {
-	s := &target{DB: o}
+func AsOwner(ctx context.Context, db database.DB, do func(*pgx.Conn) error) error {
+	s := &target{DB: db}
 	defer s.close(ctx)
 	if err := s.connectOwner(ctx); err != nil {
 		return err

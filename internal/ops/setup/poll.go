@@ -31,13 +31,13 @@ type pollSetup struct {
 
 // Poll is Run for source: poll. It creates the tables of the outbox and of the progress. If skipOlder is true, the present rows of a table
 // whose progress is kept by snapshot count as delivered, unless it was polled before.
-func Poll(ctx context.Context, o database.DB, skipOlder bool, did func(string)) error {
-	return (&pollSetup{target: target{DB: o, did: did}, db: poll.New(o), skipOlder: skipOlder}).run(ctx)
+func Poll(ctx context.Context, db database.DB, skipOlder bool, did func(string)) error {
+	return (&pollSetup{target: target{DB: db, did: did}, db: poll.New(db), skipOlder: skipOlder}).run(ctx)
 }
 
 // PollIfNew is Poll, but skips no row of a database that has been set up before.
-func PollIfNew(ctx context.Context, o database.DB, skipOlder bool, did func(string)) error {
-	return (&pollSetup{target: target{DB: o, did: did}, db: poll.New(o), skipOlder: skipOlder, ifNew: true}).run(ctx)
+func PollIfNew(ctx context.Context, db database.DB, skipOlder bool, did func(string)) error {
+	return (&pollSetup{target: target{DB: db, did: did}, db: poll.New(db), skipOlder: skipOlder, ifNew: true}).run(ctx)
 }
 
 func (s *pollSetup) run(ctx context.Context) error {

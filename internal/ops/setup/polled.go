@@ -14,18 +14,18 @@ import (
 )
 
 // BeforeSlot is Run up to the slot, for a database that is polled so far.
-func BeforeSlot(ctx context.Context, o database.DB, did func(string)) error {
-	if err := CheckSubscribersOfRepair(ctx, o, did); err != nil { // polling has had all tables, unless one was dropped
+func BeforeSlot(ctx context.Context, db database.DB, did func(string)) error {
+	if err := CheckSubscribersOfRepair(ctx, db, did); err != nil { // polling has had all tables, unless one was dropped
 		return err
 	}
-	s := &setup{target: target{DB: o, did: did}}
+	s := &setup{target: target{DB: db, did: did}}
 	defer s.close(ctx)
 	return ops.Steps(ctx, s.connect, s.ensureReplicationRole, s.prepareState, s.ensureTables)
 }
 
 // CheckBeforeSlot fails if BeforeSlot would lack a right in Postgres. It tries the statements in a transaction that it rolls back.
-func CheckBeforeSlot(ctx context.Context, o database.DB) error {
-	s := &setup{target: target{DB: o, did: func(string) {}}}
+func CheckBeforeSlot(ctx context.Context, db database.DB) error {
+	s := &setup{target: target{DB: db, did: func(string) {}}}
 	defer s.close(ctx)
 	_, s.tables = s.Tables()
 	begin := func(ctx context.Context) error {

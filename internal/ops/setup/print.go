@@ -171,13 +171,13 @@ func statesSQL(cfg *config.Config, databases []config.Database, guard scriptGuar
 	return all, nil
 }
 
-func stateSQL(o database.DB, guard scriptGuard) (string, error) {
-	tables, ok := o.Store.(state.Tables)
+func stateSQL(db database.DB, guard scriptGuard) (string, error) {
+	tables, ok := db.Store.(state.Tables)
 	if !ok {
 		return "", nil
 	}
 	create, grant, elsewhere, err := tables.SQL()
-	create = guard.wrap(o.Database, stateTables, "EXCEPTION", create)
+	create = guard.wrap(db.Database, stateTables, "EXCEPTION", create)
 	if elsewhere {
 		return comment("If the role of state.dsn may not create a schema, run this in the database of state.dsn:\n" + create + grant), err
 	}

@@ -14,11 +14,11 @@ import (
 // Register lists a database that is set up as a reader of its tables, so that no other walferry deletes rows before it has passed them.
 // Events flow without that, so a failure is only a warning. Only `walferry run` releases rows, so Run does not call it.
 // It creates a list that somebody else's publication would contain only if subscribersReady is true, and there is another reader.
-func Register(ctx context.Context, o database.DB, subscribersReady bool, did func(string)) {
-	if !hasTables(o.Database) {
+func Register(ctx context.Context, db database.DB, subscribersReady bool, did func(string)) {
+	if !hasTables(db.Database) {
 		return
 	}
-	s := &target{DB: o, did: did}
+	s := &target{DB: db, did: did}
 	defer s.close(ctx)
 	switch err := s.register(ctx, subscribersReady); {
 	case match.SQLState(insufficientPrivilege)(err):

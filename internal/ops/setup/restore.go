@@ -20,8 +20,8 @@ import (
 // These are the parts of Run that `walferry repair` needs before and after it closes a gap.
 
 // Objects creates what a slot needs and is missing: the role, the broker's objects, the store, the tables and the publication.
-func Objects(ctx context.Context, o database.DB, did func(string)) error {
-	s := &setup{target: target{DB: o, did: did}}
+func Objects(ctx context.Context, db database.DB, did func(string)) error {
+	s := &setup{target: target{DB: db, did: did}}
 	defer s.close(ctx)
 	store := func(ctx context.Context) error {
 		if err := s.reachBroker(ctx, false); err != nil {
@@ -37,21 +37,21 @@ func Objects(ctx context.Context, o database.DB, did func(string)) error {
 }
 
 // Access lets the administrator create walferry's role if it is missing, and grant it its rights on the objects that exist.
-func Access(ctx context.Context, o database.DB, did func(string)) error {
-	s := &target{DB: o, did: did}
+func Access(ctx context.Context, db database.DB, did func(string)) error {
+	s := &target{DB: db, did: did}
 	defer s.close(ctx)
 	if err := s.connect(ctx); err != nil {
 		return err
 	}
-	if err := s.ensureRole(ctx, !o.Database.Polls()); err != nil {
+	if err := s.ensureRole(ctx, !db.Database.Polls()); err != nil {
 		return err
 	}
-	if _, inPostgres := o.Store.(state.Tables); inPostgres {
+	if _, inPostgres := db.Store.(state.Tables); inPostgres {
 		if err := s.PrepareCheckpoints(ctx, s.server.SystemID, did); err != nil {
 			return err
 		}
 	}
-	if o.Database.Polls() {
+	if db.Database.Polls() {
 		return s.grantPolling(ctx)
 	}
 	return nil
@@ -87,19 +87,19 @@ func (s *target) grantPolling(ctx context.Context) error {
 }
 
 // Finish is Run and Register for a database whose slot agrees with its checkpoint. It tells did only of the retention slot and the registration.
-func Finish(ctx context.Context, o database.DB, did func(string)) error {
-	s := &setup{target: target{DB: o, did: did}}
+func Finish(ctx context.Context, db database.DB, did func(string)) error {
+	s := &setup{target: target{DB: db, did: did}}
 	err := ops.Steps(ctx, s.connect, s.connectOwn, s.look, s.prepareUpkeep, s.endFailover, s.ensureRetention, s.prepareCatchUp)
 	s.close(ctx)
 	if err == nil {
-		Register(ctx, o, false, did)
+		Register(ctx, db, false, did)
 	}
 	return err
 }
 
 // WithRows returns a message for each of these tables that has rows, or may have. A pattern stands for the tables that match it.
-func WithRows(ctx context.Context, o database.DB, among []config.Outbox) (found []string, err error) {
-	s := &setup{target: target{DB: o}}
+func WithRows(ctx context.Context, db database.DB, among []config.Outbox) (found []string, err error) {
+	s := &setup{target: target{DB: db}}
 	defer s.close(ctx)
 	if err := s.connectOwner(ctx); err != nil {
 		return nil, err
@@ -118,8 +118,8 @@ func WithRows(ctx context.Context, o database.DB, among []config.Outbox) (found 
 }
 
 // CountRows counts the rows of the outbox tables that exist. It uses the administrator's connection if there is one.
-func CountRows(ctx context.Context, o database.DB) (total int64, err error) {
-	s := &setup{target: target{DB: o}}
+func CountRows(ctx context.Context, db database.DB) (total int64, err error) {
+	s := &setup{target: target{DB: db}}
 	defer s.close(ctx)
 	if err := s.connectOwner(ctx); err != nil {
 		return 0, err
@@ -146,10 +146,10 @@ func CountRows(ctx context.Context, o database.DB) (total int64, err error) {
 }
 
 // CheckTablesExist fails with replication.ErrNoTable if a table of the configuration is missing.
-func CheckTablesExist(ctx context.Context, o database.DB) error {
-	return o.WithSQL(ctx, func(conn *pgx.Conn) error {
-		s := &target{DB: o, owner: conn}
-		for _, q := range o.Queries() {
+func CheckTablesExist(ctx context.Context, db database.DB) error {
+	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
+		s := &target{DB: db, owner: conn}
+		for _, q := range db.Queries() {
 			t := database.Published(q.Table)
 			exists, err := s.hasTable(ctx, t)
 			if err != nil {

@@ -16,8 +16,8 @@ import (
 
 // OlderRows describes the outbox tables that already have rows, which a new slot would never send. If the slot exists, it returns
 // nothing. It makes no changes, and fails on the same preliminary checks as Run. advice is that of recovery.RelayAdvice.
-func OlderRows(ctx context.Context, o database.DB) (found []string, advice string, err error) {
-	s := &setup{target: target{DB: o, did: func(string) {}}}
+func OlderRows(ctx context.Context, db database.DB) (found []string, advice string, err error) {
+	s := &setup{target: target{DB: db, did: func(string) {}}}
 	defer s.close(ctx)
 	if err = ops.Steps(ctx, s.connect, s.checkEdit, s.look, s.checkNotPolled); err == nil && s.slot == nil {
 		_, tables := s.Tables()
@@ -26,7 +26,7 @@ func OlderRows(ctx context.Context, o database.DB) (found []string, advice strin
 	if len(found) > 0 {
 		advice, err = recovery.RelayAdvice(ctx, s.owner, s.Queries())
 	}
-	return found, advice, bridge.Explain(o.Database.Name, err)
+	return found, advice, bridge.Explain(db.Database.Name, err)
 }
 
 // noteOldRows tells the user which outbox tables have rows that are too old for the slot to send. It runs after the slot is created,

@@ -36,18 +36,18 @@ type setup struct {
 // Run creates whichever of these are missing, in order: the checkpoint topic, the outbox tables, the publication, the slot and its first
 // checkpoint. The slot comes after the publication, because it cannot decode WAL that is older than the publication. Run performs the
 // same checks as a bridge, and calls did with one line per action. If it fails, run it again. If a checkpoint exists but its slot is
-// gone, Run creates a new slot only if o.AcceptGap is set.
-func Run(ctx context.Context, o database.DB, did func(string)) error {
-	if o.Database.Polls() {
-		return Poll(ctx, o, false, did)
+// gone, Run creates a new slot only if db.AcceptGap is set.
+func Run(ctx context.Context, db database.DB, did func(string)) error {
+	if db.Database.Polls() {
+		return Poll(ctx, db, false, did)
 	}
-	return (&setup{target: target{DB: o, did: did}}).run(ctx)
+	return (&setup{target: target{DB: db, did: did}}).run(ctx)
 }
 
 // LeaveOut is Run for a user who wants none of the existing rows published. It records them as left out, so that they raise no alarm, and no repair
 // publishes them. After an earlier slot, it is the same as Run.
-func LeaveOut(ctx context.Context, o database.DB, did func(string)) error {
-	return (&setup{target: target{DB: o, did: did}, omits: true}).run(ctx)
+func LeaveOut(ctx context.Context, db database.DB, did func(string)) error {
+	return (&setup{target: target{DB: db, did: did}, omits: true}).run(ctx)
 }
 
 // Backfill sets up the database like Run, and also publishes the existing outbox rows. The slot must not exist yet. Actions are reported to o.Say.

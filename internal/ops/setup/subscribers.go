@@ -40,14 +40,14 @@ const oldestVersion = 140000
 
 // CheckSubscribers fails if `walferry init` would create a table that somebody else's publication contains. It then gives say the SQL that the
 // subscribers need. It changes nothing.
-func CheckSubscribers(ctx context.Context, o database.DB, say func(string)) error {
-	c := &subscriberCheck{target: target{DB: o, did: say}}
+func CheckSubscribers(ctx context.Context, db database.DB, say func(string)) error {
+	c := &subscriberCheck{target: target{DB: db, did: say}}
 	return c.run(ctx, "init", c.checkOutbox, c.checkProgress, c.checkState, c.checkList)
 }
 
 // CheckSubscribersOfRepair is CheckSubscribers for `walferry repair`, which does without the list of readers.
-func CheckSubscribersOfRepair(ctx context.Context, o database.DB, say func(string)) error {
-	c := &subscriberCheck{target: target{DB: o, did: say}}
+func CheckSubscribersOfRepair(ctx context.Context, db database.DB, say func(string)) error {
+	c := &subscriberCheck{target: target{DB: db, did: say}}
 	return c.run(ctx, "repair", c.checkOutbox, c.checkProgress, c.checkState)
 }
 
@@ -79,11 +79,11 @@ func (c *subscriberCheck) check(ctx context.Context, conn *pgx.Conn, t ownTables
 }
 
 // wouldPublish returns other people's publications that would contain the tables, or none if these exist.
-func wouldPublish(ctx context.Context, o database.DB, conn *pgx.Conn, t ownTables) ([]string, error) {
+func wouldPublish(ctx context.Context, db database.DB, conn *pgx.Conn, t ownTables) ([]string, error) {
 	if exists, err := (&target{owner: conn}).hasTable(ctx, t.first); exists || err != nil {
 		return nil, err
 	}
-	return database.ForeignPublications(ctx, o.Settings, conn, t.first.Schema)
+	return database.ForeignPublications(ctx, db.Settings, conn, t.first.Schema)
 }
 
 func (c *subscriberCheck) checkOutbox(ctx context.Context) error {

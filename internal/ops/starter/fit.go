@@ -49,14 +49,14 @@ type fitting struct {
 	notes       []Line
 }
 
-// Fit chooses the columns and the topic of f for the one outbox table of o, or for the first that its pattern matches. It fails if the table lacks
+// Fit chooses the columns and the topic of f for the one outbox table of db, or for the first that its pattern matches. It fails if the table lacks
 // something, but leaves a payload that it cannot find for the user to fill in. Its errors are *bridge.Error.
-func (f *File) Fit(ctx context.Context, o database.DB) (lines []Line, err error) {
-	err = setup.AsOwner(ctx, o, func(conn *pgx.Conn) error {
-		if err := o.ResolveAll(ctx, conn); err != nil {
+func (f *File) Fit(ctx context.Context, db database.DB) (lines []Line, err error) {
+	err = setup.AsOwner(ctx, db, func(conn *pgx.Conn) error {
+		if err := db.ResolveAll(ctx, conn); err != nil {
 			return err
 		}
-		schema, name, _ := strings.Cut(slices.Concat(o.Database.Outbox, o.Database.Patterns)[0].Table, ".")
+		schema, name, _ := strings.Cut(slices.Concat(db.Database.Outbox, db.Database.Patterns)[0].Table, ".")
 		t := replication.Table{Schema: schema, Name: name}
 		tables, err := shape.Read(ctx, conn, t)
 		if err != nil {
@@ -65,10 +65,10 @@ func (f *File) Fit(ctx context.Context, o database.DB) (lines []Line, err error)
 		if len(tables[0].Columns) == 0 {
 			return missing(ctx, conn, t)
 		}
-		lines, err = (&fitting{File: f, destination: o.Sink, conn: conn, table: tables[0], unused: tables[0].Columns}).run(ctx)
+		lines, err = (&fitting{File: f, destination: db.Sink, conn: conn, table: tables[0], unused: tables[0].Columns}).run(ctx)
 		return err
 	})
-	return lines, bridge.Explain(o.Database.Name, err)
+	return lines, bridge.Explain(db.Database.Name, err)
 }
 
 // run makes all choices.

@@ -36,12 +36,12 @@ const doubtSQL = `/* walferry:doubt */ select exists(select from pg_catalog.pg_r
 //
 // The catalog cannot tell: ALTER PUBLICATION renews xmin, and a new slot takes its catalog_xmin from other slots. Reading the slot itself would make
 // it count as read.
-func CheckSlotAge(ctx context.Context, o database.DB, patient bool) error {
-	cfg, err := o.ConnConfig()
+func CheckSlotAge(ctx context.Context, db database.DB, patient bool) error {
+	cfg, err := db.ConnConfig()
 	if err != nil {
 		return err
 	}
-	p := &probe{slot: o.Database.Slot, publication: o.Database.Publication}
+	p := &probe{slot: db.Database.Slot, publication: db.Database.Publication}
 	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
 		p.older = p.older || n.Code == "55000" && n.File == "pgoutput.c"
 	} // Postgres 18 only warns

@@ -14,8 +14,8 @@ import (
 )
 
 // Risks returns notes about defaults of Postgres that hurt only after an outage. They are no warnings, because `walferry doctor` would then fail
-// on every new server. Resolve o first.
-func Risks(ctx context.Context, o database.DB, conn *pgx.Conn) (found finding.List, err error) {
+// on every new server. Resolve db first.
+func Risks(ctx context.Context, db database.DB, conn *pgx.Conn) (found finding.List, err error) {
 	var unlimited, commitTimes bool
 	err = conn.QueryRow(ctx, `/* walferry:risks */ select current_setting('max_slot_wal_keep_size') = '-1', current_setting('track_commit_timestamp')::bool`).
 		Scan(&unlimited, &commitTimes)
@@ -27,15 +27,15 @@ func Risks(ctx context.Context, o database.DB, conn *pgx.Conn) (found finding.Li
 			"while walferry cannot publish, Postgres keeps all WAL, which can fill the disk",
 			"set it below the free disk space. A slot that exceeds the limit is lost, and so are unpublished events whose rows are deleted")
 	}
-	return append(found, orderRisks(o, commitTimes)...), nil
+	return append(found, orderRisks(db, commitTimes)...), nil
 }
 
 // orderRisks reports the tables without an order column. One that has lost its column is a warning, because no default explains it.
-func orderRisks(o database.DB, commitTimes bool) (found finding.List) {
+func orderRisks(db database.DB, commitTimes bool) (found finding.List) {
 	const name, why = "row order", "after a lost slot, events with the same key may be published in the wrong order"
 	var unset, neverHad, dropped []string
-	for _, t := range o.Database.Outbox {
-		switch wasDropped, missing := o.MissingOrder[t.Table]; {
+	for _, t := range db.Database.Outbox {
+		switch wasDropped, missing := db.MissingOrder[t.Table]; {
 		case wasDropped:
 			dropped = append(dropped, t.Table)
 		case t.OrderColumn != "", commitTimes:
