@@ -29,7 +29,7 @@ func ReadPoison(ctx context.Context, o wiring.Options) (*Poisoned, error) {
 
 // DecideDeadLetter stores the operator's decision to dead-letter the event that halted the bridge. scope extends it to other unpublishable events.
 func DecideDeadLetter(ctx context.Context, o wiring.Options, at event.Position, scope Scope) (*PoisonNote, error) {
-	return halt.Decide(ctx, wiring.Open(o), at, scope)
+	return halt.StoreDecision(ctx, wiring.Open(o), at, scope)
 }
 
 // RetryDeadLetters publishes the open dead letters that can be published now, and closes those in discard. If only the running bridge can

@@ -71,7 +71,7 @@ func dlqAddCommand() *cobra.Command {
 		if err := database.RefuseForeign(ctx, options(cfg, db)); err != nil {
 			return bridge.Explain(db.Name, err)
 		}
-		decide := halt.Decide
+		decide := halt.StoreDecision
 		if *discard {
 			decide = halt.DecideDiscarding
 		}

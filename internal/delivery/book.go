@@ -21,11 +21,11 @@ import (
 // Book tells the state of events by what walferry has recorded. It does not read the topics of events. It is not safe for concurrent use.
 type Book struct {
 	Census
-	Omission *Omission
-	Former   *FormerlyIgnored
-	ignoring *database.Ignoring
-	streak   *Streak
-	doubts   map[string]*doubts // by schema.table; the streak proves nothing for other tables
+	LeftOutRows *LeftOutRows
+	Former      *FormerlyIgnored
+	ignoring    *database.Ignoring
+	streak      *Streak
+	doubts      map[string]*doubts // by schema.table; the streak proves nothing for other tables
 	// letters has the state and the transaction of each dead letter, under the digests by which it is looked up. An open letter sorts first.
 	letters *spill.Table
 	// shapes has, by schema.table, which of the configured columns its dead letters have: a byte for each, 1 or 0. A column may be newer than a letter.
@@ -35,7 +35,7 @@ type Book struct {
 	lost   []broker.Identity // have acknowledged events, and are gone since the last Settlement
 
 	unproven bool // dead letters have expired, or a topic is lost: it is not known which rows that concerns
-	strays   bool // an open letter is of no polled table. That may have another name now, so Glance takes it for one of each
+	strays   bool // an open letter is of no polled table. That may have another name now, so StateByID takes it for one of each
 }
 
 // Open reads the dead letters of a database. Read streak first, so that it proves nothing of which the dead letter is still to come. If it is
@@ -53,7 +53,7 @@ func Open(ctx context.Context, db database.DB, streak *Streak) (_ *Book, err err
 	}
 	b := &Book{ignoring: db.Ignoring(), streak: streak, letters: spill.NewTable(len(Digest{})+1+4, len(Digest{})), shapes: map[string][][]byte{}}
 	b.Former = FormerlyIgnoredIn(db, streak.values)
-	if b.Omission, err = streak.Omission(); err != nil {
+	if b.LeftOutRows, err = streak.LeftOutRows(); err != nil {
 		b.Close()
 		return nil, err
 	}
@@ -90,10 +90,10 @@ func (b *Book) trust(ctx context.Context, db database.DB) error {
 }
 
 // With returns a view of b in which the rows of m are left out. m must be complete.
-func (b *Book) With(m *Omission) *Book {
+func (b *Book) With(m *LeftOutRows) *Book {
 	view := *b
 	m.seal()
-	view.Omission = m
+	view.LeftOutRows = m
 	return &view
 }
 
@@ -182,8 +182,10 @@ func (b *Book) HasRecordOf(table string) bool {
 	return b.doubts[table] != nil && len(b.streak.Tables[table].XIDs) > 0
 }
 
-// Omitted reports whether the Omission has a row.
-func (b *Book) Omitted(row *table.Row) bool { return b.Omission.has(sketchOf(row), b.streak.SystemID) }
+// Omitted reports whether the LeftOutRows has a row.
+func (b *Book) Omitted(row *table.Row) bool {
+	return b.LeftOutRows.has(headerOf(row), b.streak.SystemID)
+}
 
 // Event returns the state of an event from the WAL if it is, or was, a dead letter. Otherwise the state is Unknown.
 func (b *Book) Event(ev *decode.Event) (State, error) {
@@ -196,9 +198,9 @@ func (b *Book) Event(ev *decode.Event) (State, error) {
 	return b.byLetters(ev.Layout.Schema+"."+ev.Layout.Table, ev, Unknown, false)
 }
 
-// Glance returns the state of a row by its id and xmin, without its content. Any open dead letter with the id counts as the row's, and a closed one does
-// not count. So a row that Glance calls settled is settled.
-func (b *Book) Glance(table string, relation uint32, xid uint64, id []byte) (State, error) {
+// StateByID returns the state of a row by its id and xmin, without its content. Any open dead letter with the id counts as the row's, and a closed one does
+// not count. So a row that StateByID calls settled is settled.
+func (b *Book) StateByID(table string, relation uint32, xid uint64, id []byte) (State, error) {
 	if b.strays {
 		if s, err := b.find(byID("", state.Hash(id))); err != nil || s != Unknown {
 			return s, err

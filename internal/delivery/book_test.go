@@ -50,9 +50,9 @@ func TestADeadLetterStandsForOneWrite(t *testing.T) {
 		}
 	}
 	for _, c := range []struct {
-		id, payload  string
-		xid          uint32
-		want, glance State
+		id, payload string
+		xid         uint32
+		want, byID  State
 	}{
 		{"open", "big", 200, DeadLetter, DeadLetter},
 		{"open", "corrected", 600, Waiting, DeadLetter},
@@ -66,9 +66,9 @@ func TestADeadLetterStandsForOneWrite(t *testing.T) {
 		{"other", "big", 200, Delivered, Delivered},
 	} {
 		got, err := b.Row(rowOf(o, c.id, c.payload, c.xid))
-		glance, glanceErr := b.Glance("public.outbox", 1, uint64(c.xid), []byte(c.id))
-		if err = errors.Join(err, glanceErr); got != c.want || glance != c.glance || err != nil {
-			t.Errorf("%v: %s, at a glance %s, %v", c, got, glance, err)
+		byID, byIDErr := b.StateByID("public.outbox", 1, uint64(c.xid), []byte(c.id))
+		if err = errors.Join(err, byIDErr); got != c.want || byID != c.byID || err != nil {
+			t.Errorf("%v: %s, by its id %s, %v", c, got, byID, err)
 		}
 	}
 }

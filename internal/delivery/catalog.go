@@ -17,7 +17,7 @@ import (
 // catalogSettings keep a query of the catalog from waiting for a table's lock, and from being compiled.
 const catalogSettings = `/* walferry:set */ select set_config('lock_timeout', '1s', false), set_config('jit', 'off', false)`
 
-// partsSQL returns a sighting for each part of the tables in $1. $2 is the publication.
+// partsSQL returns a catalogRow for each part of the tables in $1. $2 is the publication.
 //
 // The row of a system column in pg_attribute is never updated, so it tells the transaction and the command that created the table. ATTACH and DETACH
 // update the rows of all other columns. So if that command has written an inherited column's row too, the table was a partition from the start.
@@ -53,8 +53,8 @@ func (s *Streak) Look(ctx context.Context, conn *pgx.Conn) (added []string, err 
 	return added, err
 }
 
-func (s *Streak) look(ctx context.Context, conn *pgx.Conn) (now []sighting, added []string, err error) {
-	s.looking.Lock() // or an older sighting could replace a newer one
+func (s *Streak) look(ctx context.Context, conn *pgx.Conn) (now []catalogRow, added []string, err error) {
+	s.looking.Lock() // or an older catalogRow could replace a newer one
 	defer s.looking.Unlock()
 	s.mu.Lock()
 	names, known := slices.Collect(maps.Keys(s.Tables)), s.parts
@@ -64,7 +64,7 @@ func (s *Streak) look(ctx context.Context, conn *pgx.Conn) (now []sighting, adde
 	}
 	if _, err = conn.Exec(ctx, catalogSettings); err == nil {
 		rows, _ := conn.Query(ctx, partsSQL(), names, s.publication) // CollectRows returns the error
-		now, err = pgx.CollectRows(rows, pgx.RowToStructByPos[sighting])
+		now, err = pgx.CollectRows(rows, pgx.RowToStructByPos[catalogRow])
 	}
 	differ := compare(known, now)
 	if err == nil {
@@ -77,7 +77,7 @@ func (s *Streak) look(ctx context.Context, conn *pgx.Conn) (now []sighting, adde
 }
 
 // replaceParts makes s.parts those of now, and returns the names of those that have new rows in doubt.
-func (s *Streak) replaceParts(now []sighting, differ map[uint32]differences) (added []string) {
+func (s *Streak) replaceParts(now []catalogRow, differ map[uint32]differences) (added []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	parts := make(map[uint32]part, len(now))
@@ -157,7 +157,7 @@ func (s *Streak) endIgnoring(before uint64, limit func(change) change) {
 type doubts struct {
 	parts     map[uint32]part // by OID
 	added     []string        // the names of those that may have rows which the slot did not send
-	rewriters []uint32        // see sighting
+	rewriters []uint32        // see catalogRow
 	created   uint32          // the one of them that has created the table
 	// excludable is part.Excludable of the table.
 	excludable uint64

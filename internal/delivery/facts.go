@@ -5,8 +5,8 @@ import (
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
-// Sketch is what is needed of a row to decide whether it may be deleted.
-type Sketch struct {
+// RowHeader is what is needed of a row to decide whether it may be deleted.
+type RowHeader struct {
 	Table    string // schema.table of its outbox table
 	Relation uint32 // the OID of the table or partition that stores it
 	XID      uint64
@@ -16,21 +16,21 @@ type Sketch struct {
 	TooLarge bool   // Payload was not read whole
 }
 
-func sketchOf(row *table.Row) Sketch {
-	return Sketch{Table: row.Table(), Relation: row.TableOID, XID: row.XID, Class: row.Class, ID: row.Event.ID, Payload: row.Event.Payload, TooLarge: row.Abridged}
+func headerOf(row *table.Row) RowHeader {
+	return RowHeader{Table: row.Table(), Relation: row.TableOID, XID: row.XID, Class: row.Class, ID: row.Event.ID, Payload: row.Event.Payload, TooLarge: row.Abridged}
 }
 
 // NeedsPayload reports whether only the content of a table's rows tells which of them are left out.
-func (b *Book) NeedsPayload() bool { return b.Omission.Holds() && b.Omission.ByContent() }
+func (b *Book) NeedsPayload() bool { return b.LeftOutRows.Holds() && b.LeftOutRows.ByContent() }
 
 // Findings are what a command has found out by itself, and a Book cannot know.
 type Findings struct {
-	Totals *audit.Verdicts // may be nil
+	Totals *audit.PeriodStates // may be nil
 	// Passed says that the bridge has passed the command's snapshot. The streak lags behind that while an older transaction is open.
 	Passed bool
 	// Gap says that the bridge may never get the rows that it has not passed.
 	Gap bool
-	// ListedOnly makes a row count as left out only if the Omission has that very row. A command that does not compare the totals cannot tell a new
+	// ListedOnly makes a row count as left out only if the LeftOutRows has that very row. A command that does not compare the totals cannot tell a new
 	// row with a reused id from an updated one, and must not take it for left out.
 	ListedOnly bool
 }
@@ -47,10 +47,10 @@ func (b *Book) Facts(row *table.Row, found Findings) (Facts, error) {
 	case state == Waiting && found.Gap:
 		state = Unknown
 	}
-	s := sketchOf(row)
+	s := headerOf(row)
 	period := found.Totals.Of(row)
-	glance, err := b.Glance(s.Table, s.Relation, s.XID, s.ID)
-	sharesIDWithLetter := glance.Open() && !state.Open() // the totals may have counted that letter for it
+	byID, err := b.StateByID(s.Table, s.Relation, s.XID, s.ID)
+	sharesIDWithLetter := byID.Open() && !state.Open() // the totals may have counted that letter for it
 	if sharesIDWithLetter && !period.Holds() {
 		period = audit.Unknown
 	}
@@ -65,9 +65,9 @@ func (b *Book) Facts(row *table.Row, found Findings) (Facts, error) {
 	return f, err
 }
 
-// FactsOfSketch is Facts for a command that deletes. Any open dead letter with the row's id counts as the row's: see Glance.
-func (b *Book) FactsOfSketch(s Sketch, period audit.Verdict) (Facts, error) {
-	state, err := b.Glance(s.Table, s.Relation, s.XID, s.ID)
+// FactsOfHeader is Facts for a command that deletes. Any open dead letter with the row's id counts as the row's: see StateByID.
+func (b *Book) FactsOfHeader(s RowHeader, period audit.PeriodState) (Facts, error) {
+	state, err := b.StateByID(s.Table, s.Relation, s.XID, s.ID)
 	if s.Class != 0 && !state.Open() {
 		state = b.ByClass(s.Table, s.Class, s.XID)
 	}
@@ -75,7 +75,7 @@ func (b *Book) FactsOfSketch(s Sketch, period audit.Verdict) (Facts, error) {
 }
 
 // WorstFacts returns the facts about the least certain row that a table may have, if all of its periods have one verdict. It reads no row.
-func (b *Book) WorstFacts(table string, period audit.Verdict) Facts {
+func (b *Book) WorstFacts(table string, period audit.PeriodState) Facts {
 	proven := b.unbroken(table)
 	if b.streak.ByRows() {
 		proven = b.Class(table) != "" && !b.Doubts(table)
@@ -87,8 +87,8 @@ func (b *Book) WorstFacts(table string, period audit.Verdict) Facts {
 	return f
 }
 
-// complete adds to the state of a row what its class, the omission and the catalog say.
-func (b *Book) complete(s Sketch, state State, period audit.Verdict) Facts {
+// complete adds to the state of a row what its class, the left-out rows and the catalog say.
+func (b *Book) complete(s RowHeader, state State, period audit.PeriodState) Facts {
 	f := Facts{State: state, Period: period, MayBeLost: b.mayHaveLost(s.Table, s.XID), Attached: b.attached(s)}
 	f.MayBeExcluded = b.mayBeExcluded(s.Table, s.XID)
 	switch s.Class {
@@ -103,10 +103,10 @@ func (b *Book) complete(s Sketch, state State, period audit.Verdict) Facts {
 		}
 		f.MayBeLeftOut = b.Unproven(s.Table, s.XID)
 	}
-	if b.Omission.Holds() {
+	if b.LeftOutRows.Holds() {
 		// A later row with the same id is told from an updated one only by the totals.
-		mayBeUpdated := b.Omission.hasID(s, b.streak.SystemID) && period != audit.Verified && !period.Holds()
-		f.LeftOut = f.LeftOut || b.Omission.has(s, b.streak.SystemID) || mayBeUpdated
+		mayBeUpdated := b.LeftOutRows.hasID(s, b.streak.SystemID) && period != audit.Verified && !period.Holds()
+		f.LeftOut = f.LeftOut || b.LeftOutRows.has(s, b.streak.SystemID) || mayBeUpdated
 		f.MayBeLeftOut = f.MayBeLeftOut || b.hidesOmitted(s)
 	}
 	return f
@@ -131,7 +131,7 @@ func (t *streamed) owes() bool {
 	return t.Checked > 0 && !allChecked
 }
 
-func (b *Book) attached(s Sketch) bool {
+func (b *Book) attached(s RowHeader) bool {
 	if b.streak.ByRows() {
 		return b.streak.Tables[s.Table] == nil || b.streak.Tables[s.Table].XIDs == nil // the trigger was off, or is new
 	}
@@ -143,16 +143,16 @@ func (b *Book) attached(s Sketch) bool {
 	return !known || p.Added.unchecked(b.streak.Tables[s.Table])
 }
 
-// hidesOmitted reports whether a row may be a left-out one that the Omission no longer recognizes.
-func (b *Book) hidesOmitted(s Sketch) bool {
-	if b.Omission.byID() {
+// hidesOmitted reports whether a row may be a left-out one that the LeftOutRows no longer recognizes.
+func (b *Book) hidesOmitted(s RowHeader) bool {
+	if b.LeftOutRows.byID() {
 		return false
 	}
 	if s.TooLarge {
 		return true
 	}
 	d := b.doubts[s.Table]
-	if d == nil || b.Omission.SystemID != b.streak.SystemID {
+	if d == nil || b.LeftOutRows.SystemID != b.streak.SystemID {
 		return true
 	}
 	p := d.parts[s.Relation]

@@ -19,17 +19,17 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// Standing is where an event stands beside the value that its key has in a compacted topic.
-type Standing uint8
+// Recency is where an event stands beside the value that its key has in a compacted topic.
+type Recency uint8
 
 // The standings of an event.
 const (
-	Newer     Standing = iota // no later event of its key was delivered, or its topic is not compacted
-	Last                      // it is the last record of its key
-	Older                     // a later event of its key was delivered
-	Undecided                 // its key has another record, and nothing tells which is later
-	Vanished                  // its key has no record, but may have had one
-	Unordered                 // its key has other events, and their order is not known because rows were updated
+	Newer     Recency = iota // no later event of its key was delivered, or its topic is not compacted
+	Last                     // it is the last record of its key
+	Older                    // a later event of its key was delivered
+	Undecided                // its key has another record, and nothing tells which is later
+	Vanished                 // its key has no record, but may have had one
+	Unordered                // its key has other events, and their order is not known because rows were updated
 )
 
 // LastValues keeps commands that publish past events from giving a key of a compacted topic an older value. It compares an event with the last record of
@@ -110,8 +110,8 @@ func (v *LastValues) Compacts(ctx context.Context, topic string) (bool, error) {
 	return t.Compacted, nil
 }
 
-// Judge returns the standing of ev, whose message is m and whose state is known.
-func (v *LastValues) Judge(ctx context.Context, ev *decode.Event, m *route.Message, known State) (Standing, error) {
+// Judge returns the recency of ev, whose message is m and whose state is known.
+func (v *LastValues) Judge(ctx context.Context, ev *decode.Event, m *route.Message, known State) (Recency, error) {
 	t, err := v.topic(ctx, m.Topic)
 	if err != nil || !t.Compacted || m.Key == nil {
 		return Newer, err
@@ -128,7 +128,7 @@ func (v *LastValues) Judge(ctx context.Context, ev *decode.Event, m *route.Messa
 		return Newer, err
 	}
 	err = v.rows.look(key, &e)
-	return e.standing(), err
+	return e.recency(), err
 }
 
 // NeverHad reports whether a compacted topic certainly never had a record with the key of m, for example because it was created again.
@@ -147,7 +147,7 @@ func (v *LastValues) NeverHad(ctx context.Context, m *route.Message) (bool, erro
 	return last == nil && err == nil, err
 }
 
-// WhyUnordered explains the standing Unordered in a topic, and says what helps.
+// WhyUnordered explains the recency Unordered in a topic, and says what helps.
 func (v *LastValues) WhyUnordered(topic string) string {
 	return cmp.Or(v.rows.updated[topic], "its topic is compacted, and ALTER TABLE has rewritten several rows of its key, so the newest value is not known. "+
 		"Set outbox.order_column, or delete the older rows")

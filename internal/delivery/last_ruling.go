@@ -24,8 +24,8 @@ func (v *LastValues) Rule(ctx context.Context, r Ruling, ev *decode.Event, m *ro
 		lost, err := v.NeverHad(ctx, m)
 		return Ruling{State: known.Given(lost)}, lost, err
 	}
-	standing, err := v.Judge(ctx, ev, m, known)
-	switch standing {
+	recency, err := v.Judge(ctx, ev, m, known)
+	switch recency {
 	case Newer:
 		known = NeverSent
 	case Last:

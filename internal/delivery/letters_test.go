@@ -35,15 +35,15 @@ func TestNoRowOfAnOpenLetterIsSettled(t *testing.T) {
 		d.must(letters.Scan(t.Context(), func(l *state.Letter) error { return b.add(opener, l) }))
 		for n := range 6 {
 			id := strconv.Itoa(n)
-			glance, err := b.Glance("public.outbox", 1, 200, []byte(id))
+			byID, err := b.StateByID("public.outbox", 1, 200, []byte(id))
 			d.must(err)
-			if glance.Settled() == open[id] {
-				t.Fatalf("seed %d: at a glance, row %s is %v, and has an open letter: %t", seed, id, glance, open[id])
+			if byID.Settled() == open[id] {
+				t.Fatalf("seed %d: by its id, row %s is %v, and has an open letter: %t", seed, id, byID, open[id])
 			}
 			got, err := b.Row(rowOf(d.DB, id, "0", 200))
 			d.must(err)
-			if glance.Settled() && !got.Settled() {
-				t.Fatalf("seed %d: row %s is %v, but %v at a glance", seed, id, got, glance)
+			if byID.Settled() && !got.Settled() {
+				t.Fatalf("seed %d: row %s is %v, but %v by its id", seed, id, got, byID)
 			}
 		}
 		b.Close()

@@ -60,8 +60,8 @@ func (p *part) hides(t *streamed, xid uint64) bool {
 	return renumbered && xid >= t.Checked && (added || t.XIDs.resumes()) // before the first break, there was no unsent row to renumber
 }
 
-// sighting is a part as the catalog shows it now.
-type sighting struct {
+// catalogRow is a part as the catalog shows it now.
+type catalogRow struct {
 	Table, Name       string // schema.table of the outbox table, and of the part
 	Root, OID, Parent uint32 // Parent is 0 for the outbox table itself
 	File, Link        uint32
@@ -86,7 +86,7 @@ type differences struct {
 }
 
 // compare returns how each part differs from what is known of it. Parents must precede their partitions.
-func compare(known map[uint32]part, now []sighting) map[uint32]differences {
+func compare(known map[uint32]part, now []catalogRow) map[uint32]differences {
 	all := map[uint32]differences{}
 	for i := range now {
 		v := &now[i]
@@ -109,7 +109,7 @@ func compare(known map[uint32]part, now []sighting) map[uint32]differences {
 }
 
 // note returns p with its differences. The caller holds s.mu.
-func (s *Streak) note(p part, v *sighting, d differences) part {
+func (s *Streak) note(p part, v *catalogRow, d differences) part {
 	p.Excludable = min(p.Excludable, v.Next) // the doubt about earlier rows outlasts the publication
 	if v.Excludable && v.Parent == 0 {
 		p.Excludable = forever

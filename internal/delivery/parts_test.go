@@ -11,7 +11,7 @@ import (
 func TestPartsThatWereNotWatched(t *testing.T) {
 	o, values := options(t, "topic: t"), stored()
 	s := Load(o, values)
-	now := []sighting{
+	now := []catalogRow{
 		{OID: 1, Original: true, Listed: true},
 		{OID: 2, Parent: 1, Link: 120, Linked: 120, File: 20, Native: true, Original: true},
 		{OID: 3, Parent: 1, Link: 200, Linked: 200, File: 30, Original: true},
@@ -41,7 +41,7 @@ func TestPartsThatWereNotWatched(t *testing.T) {
 
 func TestABackfillCoversAPartitionOfPostgres14(t *testing.T) {
 	s := Load(options(t, "topic: t"), stored())
-	now := []sighting{{Table: "public.outbox", OID: 2, Parent: 1, Link: 200, Linked: 200, Original: true, Next: 900, Version: 140000}}
+	now := []catalogRow{{Table: "public.outbox", OID: 2, Parent: 1, Link: 200, Linked: 200, Original: true, Next: 900, Version: 140000}}
 	s.replaceParts(now, compare(s.parts, now))
 	if got := s.Ignored(); got != 201 {
 		t.Errorf("a new walsender is needed after transaction %d, want 201", got)

@@ -7,9 +7,9 @@ type Facts struct {
 	// State is what the streak or the marks say, together with the dead letters.
 	State State
 	// Period is what the totals say about the row's period.
-	Period audit.Verdict
-	// Row is what they say about the row itself, if a repair has identified the unsent rows of its period. See audit.Verdicts.OfRow.
-	Row audit.Verdict
+	Period audit.PeriodState
+	// Row is what they say about the row itself, if a repair has identified the unsent rows of its period. See audit.PeriodStates.OfRow.
+	Row audit.PeriodState
 
 	NotSent      bool // polling has not sent it: it is pending, held back, or of another status
 	LeftOut      bool // the user has excluded it, and has not settled that

@@ -206,7 +206,7 @@ func TestInheritedTotalsProveNothingBeforeTheStreak(t *testing.T) {
 		s.inherit()
 		b := &Book{streak: s}
 		fateOf := func(xid uint64) Fate {
-			return Decide(b.complete(Sketch{Table: "public.outbox", XID: xid}, Unknown, audit.Verified))
+			return Decide(b.complete(RowHeader{Table: "public.outbox", XID: xid}, Unknown, audit.Verified))
 		}
 		if got := fateOf(99); got != want || fateOf(100) != Done {
 			t.Errorf("restarts: %t: got %s before the streak and %s in it, want %s and done", restarts, got, fateOf(100), want)

@@ -14,7 +14,7 @@
 //   - The streak and the totals count an ignored event too. So FormerlyIgnored keeps its row once its topic is no longer ignored.
 //   - A topic that is deleted takes its acknowledged events with it. So Open compares the identities of topics.
 //   - After a promotion or a restore, transaction IDs are used again. So Resume cuts the ranges.
-//   - Compaction removes tombstones too, and a deleted key would come back. So standing compares with the rows of a key, not only with its last
+//   - Compaction removes tombstones too, and a deleted key would come back. So recency compares with the rows of a key, not only with its last
 //     record.
 //   - An older standby deletes decisions that it cannot read. So a new stored value gets a new key, which ends with its version.
 package delivery

@@ -57,12 +57,12 @@ type streamed struct {
 // Streak records, for each outbox table, the ranges of transactions that were streamed without a break, or that a command has made up for. The writer
 // of the checkpoint keeps it. Its exported methods are safe for concurrent use.
 type Streak struct {
-	key      string
-	values   state.Values // that it was loaded from
-	index    []checkpoint.Entry
-	omission []byte            // see Omission
-	classes  map[string]string // see Book.Class; nil unless the database is polled
-	marked   map[string]bool   // the polled tables whose rows hold the progress
+	key         string
+	values      state.Values // that it was loaded from
+	index       []checkpoint.Entry
+	leftOutRows []byte            // see LeftOutRows
+	classes     map[string]string // see Book.Class; nil unless the database is polled
+	marked      map[string]bool   // the polled tables whose rows hold the progress
 	// lostEvents says that rows which were acknowledged or made dead letters may be lost, although the totals still count them.
 	lostEvents bool
 
@@ -81,7 +81,7 @@ type Streak struct {
 // Load returns the Streak in values, up to their checkpoint. If there is none, it proves nothing.
 func Load(db database.DB, values state.Values) *Streak {
 	s := &Streak{key: db.CheckpointKey(), values: maps.Clone(values), publication: db.Database.Publication}
-	s.index, s.omission = checkpoint.Index(values, s.key), state.LeftOutKey.In(values, s.key)
+	s.index, s.leftOutRows = checkpoint.Index(values, s.key), state.LeftOutKey.In(values, s.key)
 	if stored := state.StreakKey.In(values, s.key); json.Unmarshal(stored, &s.record) != nil || !s.valid() {
 		s.record, s.unreadable = record{Version: version, Tables: map[string]*streamed{}}, stored
 	}

@@ -14,20 +14,20 @@ type Key string
 
 // The values of which a database has at most one.
 const (
-	StreakKey  Key = "/streak/1"   // the transactions that were streamed without a break; written with checkpoints
-	PartsKey   Key = "/parts/1"    // partitions and their files. It is not in the streak, from which an earlier version would remove it
-	SettledKey Key = "/settled/1"  // what a command has found out about all rows
-	LeftOutKey Key = "/left-out/1" // the rows that a backfill has left out
-	IgnoredKey Key = "/ignored/1"  // what release 360d06b3 stores in place of IgnoreRules
-	SourcesKey Key = "/sources/1"  // the tables, columns and prefixes of earlier configurations
-	WitnessKey Key = "/poll/1"     // reveals a restore of a polled database. It stays after a switch to the WAL
-	PauseKey   Key = "/pause/1"    // a Pause
-	LettersKey Key = "/letters/1"  // changes when a command has made dead letters, so that the bridge reads the parked keys again
-	HaltKey    Key = "/poison"     // the note about the event before which the bridge has halted
-	StopKey    Key = "/stop/1"     // the note about another error that has ended the bridge
-	RetryKey   Key = "/retry"      // asks the running bridge to retry dead letters
-	RetriedKey Key = "/retried"    // the answer to that
-	ReloadKey  Key = "/reload/1"   // asks instances to reload their configuration
+	StreakKey       Key = "/streak/1"   // the transactions that were streamed without a break; written with checkpoints
+	PartsKey        Key = "/parts/1"    // partitions and their files. It is not in the streak, from which an earlier version would remove it
+	SettledKey      Key = "/settled/1"  // what a command has found out about all rows
+	LeftOutKey      Key = "/left-out/1" // the rows that a backfill has left out
+	IgnoredKey      Key = "/ignored/1"  // what release 360d06b3 stores in place of IgnoreRules
+	SourcesKey      Key = "/sources/1"  // the tables, columns and prefixes of earlier configurations
+	ProgressCopyKey Key = "/poll/1"     // reveals a restore of a polled database. It stays after a switch to the WAL
+	PauseKey        Key = "/pause/1"    // a Pause
+	LettersKey      Key = "/letters/1"  // changes when a command has made dead letters, so that the bridge reads the parked keys again
+	HaltKey         Key = "/poison"     // the note about the event before which the bridge has halted
+	StopKey         Key = "/stop/1"     // the note about another error that has ended the bridge
+	RetryKey        Key = "/retry"      // asks the running bridge to retry dead letters
+	RetriedKey      Key = "/retried"    // the answer to that
+	ReloadKey       Key = "/reload/1"   // asks instances to reload their configuration
 
 	DestinationKey Key = "/destination/1" // where the last leader has published, and with which settings
 

@@ -59,7 +59,7 @@ func (d *Database) checkBook(ctx context.Context, report *audit.Report) (ended m
 	ended = map[string]bool{
 		delivery.IsLetter.String():  book.Open == 0,
 		delivery.IsInAlarm.String(): report != nil && !report.Alarming() && len(report.Suspected) == 0,
-		delivery.IsLeftOut.String(): !book.Omission.Holds() && book.Former == nil && !d.DB.ReadsTables,
+		delivery.IsLeftOut.String(): !book.LeftOutRows.Holds() && book.Former == nil && !d.DB.ReadsTables,
 	}
 	if book.Open == 0 {
 		d.OK(name, "none is open")
@@ -67,7 +67,7 @@ func (d *Database) checkBook(ctx context.Context, report *audit.Report) (ended m
 		d.Add(finding.Warning, name, plural.Sprintf("%d {is|are} open, and %d {key is|keys are} parked", book.Open, len(book.Keys)), why,
 			"walferry dlq list", "correct their cause, and then:", "walferry dlq retry")
 	}
-	if err := book.Omission.CheckSettled(); err != nil {
+	if err := book.LeftOutRows.CheckSettled(); err != nil {
 		d.Take(finding.List{{Status: finding.Note, Name: "left-out rows", Why: "`walferry prune` keeps them", Err: err}})
 	}
 	d.checkIgnored(ctx, book.Former)
@@ -107,7 +107,7 @@ func (d *Database) checkBook(ctx context.Context, report *audit.Report) (ended m
 		d.Add(finding.Warning, "delivery", running.Lost, "consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle)
 		return ended
 	}
-	if book.Omission.Holds() { // the note about those rows has the advice
+	if book.LeftOutRows.Holds() { // the note about those rows has the advice
 		return ended
 	}
 	causes := "an upgrade, a gap or the publication"

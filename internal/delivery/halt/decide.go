@@ -10,14 +10,14 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// Decide stores the operator's decision to dead-letter the event that halted the bridge. If the event is still unpublishable, the next
+// StoreDecision stores the operator's decision to dead-letter the event that halted the bridge. If the event is still unpublishable, the next
 // session sends its original bytes to kafka.dead_letter_topic. scope extends the decision to other unpublishable events.
-// If a dead letter cannot hold the event, Decide fails unless the event's row exists and is kept.
-func Decide(ctx context.Context, db database.DB, at event.Position, scope Scope) (*PoisonNote, error) {
+// If a dead letter cannot hold the event, StoreDecision fails unless the event's row exists and is kept.
+func StoreDecision(ctx context.Context, db database.DB, at event.Position, scope Scope) (*PoisonNote, error) {
 	return decide(ctx, db, at, scope, checkRowIsKept)
 }
 
-// DecideDiscarding is Decide for an operator who accepts the loss of an event that neither a dead letter nor a row keeps.
+// DecideDiscarding is StoreDecision for an operator who accepts the loss of an event that neither a dead letter nor a row keeps.
 func DecideDiscarding(ctx context.Context, db database.DB, at event.Position, scope Scope) (*PoisonNote, error) {
 	return decide(ctx, db, at, scope, func(context.Context, database.DB, *PoisonNote) error { return nil })
 }

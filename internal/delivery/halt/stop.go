@@ -45,5 +45,5 @@ func StopIn(values state.Values, base string) *Stop {
 }
 
 func progressHash(values state.Values, base string) string {
-	return state.Hash(slices.Concat(values[base], state.WitnessKey.In(values, base)))
+	return state.Hash(slices.Concat(values[base], state.ProgressCopyKey.In(values, base)))
 }

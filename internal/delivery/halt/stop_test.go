@@ -9,7 +9,7 @@ import (
 
 func TestProgressOutdatesAStop(t *testing.T) {
 	const base = "shop/walferry_shop"
-	for _, progress := range []string{base, state.WitnessKey.Of(base)} {
+	for _, progress := range []string{base, state.ProgressCopyKey.Of(base)} {
 		values := state.Values{progress: []byte("1")}
 		note, err := json.Marshal(Stop{Progress: progressHash(values, base)})
 		if err != nil {

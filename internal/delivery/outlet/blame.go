@@ -94,7 +94,7 @@ func (s *Session) sendCarefully(ctx context.Context, ev *decode.Event, at time.T
 	case n <= sentSingly, s.search.firsts[ev.Position]:
 		return s.sendAlone(ctx, ev, at)
 	case bits.OnesCount(n) == 1: // each group is twice as large as the one before
-		if err := s.feed.Separate(ctx); err != nil {
+		if err := s.feed.AwaitAcks(ctx); err != nil {
 			return err
 		}
 	}

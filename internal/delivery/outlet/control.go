@@ -41,7 +41,7 @@ func (held) Publish(context.Context, *decode.Event, time.Time, func(error)) erro
 
 // beginControl holds back the suspect, once the events before it are acknowledged.
 func (s *Session) beginControl(ctx context.Context, suspect *decode.Event, at time.Time) error {
-	if err := s.feed.Separate(ctx); err != nil {
+	if err := s.feed.AwaitAcks(ctx); err != nil {
 		return err
 	}
 	c := &control{router: route.New(s.DB.RouteConfig()), keys: map[string]bool{}}

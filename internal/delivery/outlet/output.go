@@ -35,25 +35,25 @@ func (s *Session) Send(ctx context.Context, ev *decode.Event, at time.Time) erro
 // sendAlone sends an event after all earlier ones are acknowledged, and waits for its own acknowledgement.
 func (s *Session) sendAlone(ctx context.Context, ev *decode.Event, at time.Time) error {
 	s.alone = ev.Position
-	if err := s.feed.Separate(ctx); err != nil {
+	if err := s.feed.AwaitAcks(ctx); err != nil {
 		return err
 	}
 	if err := s.feed.Publish(ctx, s.Publisher.Traced(s.Sink), ev, at); err != nil {
 		return err
 	}
-	err := s.feed.Separate(ctx)
+	err := s.feed.AwaitAcks(ctx)
 	if err != nil {
 		s.attempt.single = new(route.Ref(ev, ""))
 	}
 	return err
 }
 
-// Settle implements publish.Output.
-func (s *Session) Settle(ctx context.Context) error {
+// AwaitAcks implements publish.Output.
+func (s *Session) AwaitAcks(ctx context.Context) error {
 	if s.Sink == nil || s.feed.Atomic() {
 		return nil
 	}
-	return s.feed.Separate(ctx)
+	return s.feed.AwaitAcks(ctx)
 }
 
 // Failed implements publish.Output. A session that only skips a transaction has no sink.
@@ -80,7 +80,7 @@ func (s *Session) SendLetter(ctx context.Context, l *state.Letter, at time.Time)
 		s.showFailing("")
 	}
 	if noted := s.Poison.Note; noted != nil && (noted.Refused || noted.Unproven) && halt.CauseOf(noted).At == l.Position || s.search.suspects(l.Position) {
-		return s.feed.Separate(ctx) // or else the next rejected event could abort this Kafka transaction, and replace the note
+		return s.feed.AwaitAcks(ctx) // or else the next rejected event could abort this Kafka transaction, and replace the note
 	}
 	return nil
 }
@@ -97,13 +97,13 @@ func (s *Session) reportLetter(l *state.Letter) {
 func (s *Session) addLetter(ctx context.Context, l *state.Letter, at time.Time) error {
 	alone := s.unstored.at == l.Position
 	if alone {
-		if err := s.feed.Separate(ctx); err != nil {
+		if err := s.feed.AwaitAcks(ctx); err != nil {
 			return err
 		}
 	}
 	err := s.feed.Publish(ctx, deadLetter{s.Sink, s, l}, &decode.Event{Position: l.Position}, at)
 	if err == nil && alone {
-		err = s.feed.Separate(ctx)
+		err = s.feed.AwaitAcks(ctx)
 	}
 	return err
 }

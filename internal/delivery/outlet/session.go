@@ -21,8 +21,8 @@ import (
 type Feed interface {
 	// Publish notes an event as in flight, and hands it to the given sink. at is when the event was received.
 	Publish(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error
-	// Separate waits until all published events are acknowledged, so that the next event starts a new batch or transaction.
-	Separate(ctx context.Context) error
+	// AwaitAcks waits until all published events are acknowledged, so that the next event starts a new batch or transaction.
+	AwaitAcks(ctx context.Context) error
 	// Atomic reports whether the events in flight fail together, so that none has to wait for an earlier one.
 	Atomic() bool
 	// Doubt withdraws the proof of delivery for all that was committed from an LSN on, because the broker has lost some of it.

@@ -200,7 +200,7 @@ func SaveRow(l *state.Letter, row *table.Row) {
 // Finish waits until everything is acknowledged.
 func (c *Command) Finish(ctx context.Context) error {
 	o := c.out.Options.DB
-	err := c.out.Settle(ctx)
+	err := c.out.AwaitAcks(ctx)
 	lettered := c.out.letters != nil
 	if err == nil {
 		for s, n := range c.late {

@@ -42,7 +42,7 @@ func (d *direct) Send(ctx context.Context, ev *decode.Event, at time.Time) error
 		if !errors.Is(err, broker.ErrReopen) {
 			return err
 		}
-		if err := d.Settle(ctx); err != nil {
+		if err := d.AwaitAcks(ctx); err != nil {
 			return err
 		}
 		d.sink.Close()
@@ -96,7 +96,7 @@ func (d *direct) track(ctx context.Context, at event.Position, send func(done fu
 	return err
 }
 
-func (d *direct) Settle(ctx context.Context) error { return d.sink.Flush(ctx) }
+func (d *direct) AwaitAcks(ctx context.Context) error { return d.sink.Flush(ctx) }
 
 func (d *direct) Failed() error { return d.sink.Failed() }
 

@@ -23,8 +23,8 @@ type Output interface {
 	SendLetter(ctx context.Context, l *state.Letter, at time.Time) error
 	// Ignore gets an event that ignore.topics leaves out.
 	Ignore(ctx context.Context, ev *decode.Event, at time.Time) error
-	// Settle returns when no event that was sent can fail any more without the later ones.
-	Settle(ctx context.Context) error
+	// AwaitAcks returns when no event that was sent can fail any more without the later ones.
+	AwaitAcks(ctx context.Context) error
 	// Failed is sink.Sink.Failed.
 	Failed() error
 }
@@ -156,16 +156,16 @@ func (p *Publisher) superseded(ctx context.Context, it *Item) (bool, error) {
 	if err := p.router.Fill(ctx, &p.message, it.Event); err != nil {
 		return false, err
 	}
-	standing, err := p.LastValues.Judge(ctx, it.Event, &p.message, it.Known)
+	recency, err := p.LastValues.Judge(ctx, it.Event, &p.message, it.Known)
 	held := it.Known.Open() && p.sources[it.Event.Source].ParkKeys // so no later event was sent
 	switch {
 	case err != nil:
-	case standing == delivery.Undecided && !held, standing == delivery.Vanished && (p.Partial || it.Orphan && !held):
+	case recency == delivery.Undecided && !held, recency == delivery.Vanished && (p.Partial || it.Orphan && !held):
 		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: "its topic is compacted, and its key may have a newer value there"}
-	case standing == delivery.Unordered && (!held || !it.Event.Position.InWAL()):
+	case recency == delivery.Unordered && (!held || !it.Event.Position.InWAL()):
 		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: p.LastValues.WhyUnordered(topic)}
 	}
-	return standing == delivery.Older, err
+	return recency == delivery.Older, err
 }
 
 // reject handles an event that was not sent because of cause.
@@ -243,7 +243,7 @@ func (p *Publisher) park(ctx context.Context, l *state.Letter, ev *decode.Event)
 			return tooManyParked(l)
 		}
 		// If the brokers reject an earlier event of the key, that one must be the first dead letter.
-		if err := p.out.Settle(ctx); err != nil {
+		if err := p.out.AwaitAcks(ctx); err != nil {
 			return err
 		}
 		p.Parked.Add(key, from)

@@ -99,7 +99,7 @@ func (r *run) weigh(ctx context.Context, book *delivery.Book, t *table.Row, e *E
 	if e.state, err = book.Row(t); err != nil {
 		return err
 	}
-	facts, err := book.Facts(t, delivery.Findings{Totals: survey.Stored(r.resolved, r.values).Verdicts})
+	facts, err := book.Facts(t, delivery.Findings{Totals: survey.Stored(r.resolved, r.values).PeriodStates})
 	onlySameID := facts.LeftOut && e.state == delivery.Delivered // as a row that is left out
 	inDoubt := delivery.Decide(facts) == delivery.IsUnproven || onlySameID
 	totalsMayTell := r.Database.Audit && !facts.MayBeLost
@@ -125,7 +125,7 @@ func (r *run) weigh(ctx context.Context, book *delivery.Book, t *table.Row, e *E
 }
 
 // compare returns verdicts that cover a row's period, or nil if no bridge answers soon.
-func (r *run) compare(ctx context.Context, t *table.Row) *audit.Verdicts {
+func (r *run) compare(ctx context.Context, t *table.Row) *audit.PeriodStates {
 	db := r.resolved
 	ages := database.AuditTables(db.Settings, db.Database.Outbox)[t.Event.Source].Around(&t.Event)
 	ctx, cancel := context.WithTimeout(ctx, r.Timeout/2)
@@ -139,7 +139,7 @@ func (r *run) compare(ctx context.Context, t *table.Row) *audit.Verdicts {
 		return err
 	})
 	r.uncompared = err != nil
-	return totals.Verdicts
+	return totals.PeriodStates
 }
 
 // heldOrWaiting asks whether a polled row that is not sent meets progress.where now.

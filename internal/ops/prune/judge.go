@@ -32,10 +32,10 @@ type judge struct {
 
 // row is what prune reads of a row.
 type row struct {
-	delivery.Sketch
+	delivery.RowHeader
 	ctid   string
 	key    []byte
-	period audit.Verdict
+	period audit.PeriodState
 
 	wasIgnored bool
 	topic      string // only if wasIgnored
@@ -60,11 +60,11 @@ func (t *pruned) eachRow(ctx context.Context, from string, visit func(*row) erro
 		text(decode.RoleID, t.judge.Open > 0 || t.judge.NeedsPayload()),
 		text(decode.RoleAggregateID, t.judge.held != nil),
 		cmp.Or(t.judge.Class(t.outbox.Table), "null::text"),
-		t.audit.VerdictSQL(),
+		t.audit.StateSQL(),
 		fmt.Sprintf("left(%s, %d)", payload, maxPayload),
 	}
 	var (
-		r      = row{Sketch: delivery.Sketch{Table: t.outbox.Table}}
+		r      = row{RowHeader: delivery.RowHeader{Table: t.outbox.Table}}
 		class  []byte
 		values [][]byte
 		older  []bool
@@ -90,7 +90,7 @@ func (t *pruned) eachRow(ctx context.Context, from string, visit func(*row) erro
 
 // decide returns the fate of a row that the bridge has passed.
 func (t *pruned) decide(r *row) (delivery.Fate, error) {
-	facts, err := t.judge.FactsOfSketch(r.Sketch, r.period)
+	facts, err := t.judge.FactsOfHeader(r.RowHeader, r.period)
 	if err != nil {
 		return delivery.IsUnproven, err
 	}
@@ -137,7 +137,7 @@ func hashOf(key []byte) []byte {
 // holdKeys fills j.held, if that is needed.
 func (j *judge) holdKeys(ctx context.Context, db database.DB, tables []*pruned) error {
 	allSettled := func(t *pruned) bool {
-		return j.Whole(t.outbox.Table) && !t.audit.Holds() && !j.Omission.Holds() && j.Former == nil
+		return j.Whole(t.outbox.Table) && !t.audit.Holds() && !j.LeftOutRows.Holds() && j.Former == nil
 	}
 	tables = slices.DeleteFunc(slices.Clone(tables), allSettled)
 	if j.Open == 0 && len(tables) == 0 {
@@ -154,7 +154,7 @@ func (j *judge) holdKeys(ctx context.Context, db database.DB, tables []*pruned) 
 				return err
 			}
 			return t.eachRow(ctx, "from "+t.name+" as t", func(r *row) error {
-				facts, err := j.FactsOfSketch(r.Sketch, r.period)
+				facts, err := j.FactsOfHeader(r.RowHeader, r.period)
 				fate := delivery.Decide(facts)
 				mayBePublished := r.wasIgnored || fate == delivery.IsUnproven || fate == delivery.IsLeftOut || facts.Period.Holds()
 				if err != nil || !mayBePublished {

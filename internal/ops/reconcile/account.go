@@ -97,7 +97,7 @@ func (a *account) owe(table string, xid uint64, repairable bool) {
 
 // ruling gives the findings about a row to the rule of delivery, and returns its answer.
 func (w *run) ruling(t *table.Row) (delivery.Ruling, delivery.Facts, error) {
-	f, err := w.book.Facts(t, delivery.Findings{Totals: w.totals.Verdicts, Passed: w.unbroken, ListedOnly: !w.o.fullRepair()})
+	f, err := w.book.Facts(t, delivery.Findings{Totals: w.totals.PeriodStates, Passed: w.unbroken, ListedOnly: !w.o.fullRepair()})
 	if w.o.fullRepair() {
 		return f.ForRepair(), f, err
 	}

@@ -17,14 +17,14 @@ import (
 func (w *run) findChanges(ctx context.Context) error {
 	db := w.o.DB
 	if w.o.Repair || !db.Database.Audit { // a repair has compared them already
-		w.changes = w.totals.Verdicts
+		w.changes = w.totals.PeriodStates
 		return nil
 	}
 	totals, err := survey.Compare(ctx, db, w.conn, w.wait(), audit.Always())
 	if err != nil {
 		totals = survey.Stored(db, w.values)
 	}
-	w.changes = totals.Verdicts
+	w.changes = totals.PeriodStates
 	return context.Cause(ctx)
 }
 

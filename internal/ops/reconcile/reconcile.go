@@ -88,8 +88,8 @@ type run struct {
 	topicNumbers map[string]uint32 // indexes of topics in comparison.topics
 	refused      error             // why there is no repair
 	history      []snapshot
-	changes      *audit.Verdicts // tells which periods have updated rows; nil without an audit
-	outside      Counts          // counts the rows that can never be published or are ignored, and so belong to no topic
+	changes      *audit.PeriodStates // tells which periods have updated rows; nil without an audit
+	outside      Counts              // counts the rows that can never be published or are ignored, and so belong to no topic
 	hints        []string
 }
 

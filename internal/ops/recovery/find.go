@@ -31,8 +31,8 @@ func (r *recovery) find(ctx context.Context, missing *spill.Table) (err error) {
 	if _, err = r.book.AwaitUpdates(ctx, o, func(text string) { r.tell("%s", text) }); err != nil {
 		return err
 	}
-	if r.omission != nil {
-		r.book.Omission = nil // the new condition replaces an earlier one
+	if r.leftOutRows != nil {
+		r.book.LeftOutRows = nil // the new condition replaces an earlier one
 	}
 	if r.reader, err = o.NewReader(ctx, broker.Patience{Timeout: readTimeout, Say: r.Say}); err != nil {
 		return err

@@ -28,8 +28,8 @@ func (r *recovery) finish(ctx context.Context) error {
 	if err := delivery.NoteIgnoredTopics(ctx, r.DB); err != nil {
 		return err
 	}
-	if r.omission != nil { // before the checkpoint, which says that all older rows are accounted for
-		if err := r.store.Write(ctx, r.omission.Values(r.DB)); err != nil {
+	if r.leftOutRows != nil { // before the checkpoint, which says that all older rows are accounted for
+		if err := r.store.Write(ctx, r.leftOutRows.Values(r.DB)); err != nil {
 			return fmt.Errorf("record the rows that are left out: %w", err)
 		}
 	}

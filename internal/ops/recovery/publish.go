@@ -23,8 +23,8 @@ func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err
 	o := r.DB
 	lastValues, late := &delivery.LastValues{DB: o, Book: r.book, Say: r.Say}, r.unpublished || r.rewritten || r.From != ""
 	defer lastValues.Close()
-	if r.omission != nil {
-		lastValues.Book = r.book.With(r.omission)
+	if r.leftOutRows != nil {
+		lastValues.Book = r.book.With(r.leftOutRows)
 	}
 	if !late {
 		lastValues.Tail = &r.bound.from

@@ -116,16 +116,16 @@ type recovery struct {
 	entries     []checkpoint.Entry // the past checkpoints that belong to this server's timeline history
 	reason      string             // why recovery is needed, shown to the user
 
-	store    checkpoint.Store // nil for a dry run
-	streak   *delivery.Streak // nil if a transaction is skipped
-	book     *delivery.Book
-	omission *delivery.Omission // nil without Where
-	findings *audit.Findings    // nil if the audit is off
-	reader   broker.Reader      // nil if the broker cannot be read back
-	topics   map[string]*topic
-	snapshot *table.Snapshot
-	writes   ops.Writes
-	report   Report
+	store       checkpoint.Store // nil for a dry run
+	streak      *delivery.Streak // nil if a transaction is skipped
+	book        *delivery.Book
+	leftOutRows *delivery.LeftOutRows // nil without Where
+	findings    *audit.Findings       // nil if the audit is off
+	reader      broker.Reader         // nil if the broker cannot be read back
+	topics      map[string]*topic
+	snapshot    *table.Snapshot
+	writes      ops.Writes
+	report      Report
 }
 
 // run runs the steps of a recovery. It can be killed at any point and run again, because:

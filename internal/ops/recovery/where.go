@@ -21,7 +21,7 @@ func (r *recovery) leaveOut(ctx context.Context) error {
 		return nil
 	}
 	if r.Where == "" {
-		return r.checkEarlierOmission()
+		return r.checkEarlierLeftOutRows()
 	}
 	var others []table.Query
 	total := int64(0)
@@ -40,7 +40,7 @@ func (r *recovery) leaveOut(ctx context.Context) error {
 		}
 		others, total = append(others, q.Others()), total+n
 	}
-	r.omission = delivery.NewOmission(r.server.SystemID, r.snapshot.XIDs, total)
+	r.leftOutRows = delivery.NewLeftOutRows(r.server.SystemID, r.snapshot.XIDs, total)
 	if total == 0 {
 		return nil
 	}
@@ -50,11 +50,11 @@ func (r *recovery) leaveOut(ctx context.Context) error {
 	}
 	r.tell("%s leaves out %d row{|s}. recover and repair will not publish {it|them}, and prune keeps {it|them} until `walferry settle --assume-delivered`",
 		chooser, total)
-	if !r.omission.ByContent() {
+	if !r.leftOutRows.ByContent() {
 		r.tell("more than %d rows are known only by their transactions: delete them before you update them, rewrite the table or move the database", delivery.MaxNamed)
 	}
 	return r.snapshot.ReadAll(ctx, others, func(row *table.Row, _ *table.RowError) error {
-		r.omission.Add(row)
+		r.leftOutRows.Add(row)
 		return nil
 	})
 }
@@ -87,9 +87,9 @@ func (r *recovery) showLeftOut(ctx context.Context, q table.Query) error {
 	})
 }
 
-// checkEarlierOmission fails if an earlier backfill has left out rows that cannot be recognized in this cluster.
-func (r *recovery) checkEarlierOmission() error {
-	m, err := r.streak.Omission()
+// checkEarlierLeftOutRows fails if an earlier backfill has left out rows that cannot be recognized in this cluster.
+func (r *recovery) checkEarlierLeftOutRows() error {
+	m, err := r.streak.LeftOutRows()
 	if m == nil || m.ByContent() || m.SystemID == r.server.SystemID {
 		return err
 	}

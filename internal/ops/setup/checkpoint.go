@@ -71,12 +71,12 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	}
 	resume := checkpoint.Resume{From: replication.Progress{Flushed: start}, Snapshot: s.snapshot}
 	first := delivery.FirstCheckpoint{Server: server, Publication: s.publication, Resume: resume, Streak: streak}
-	if s.omission != nil && s.omission.Rows > 0 { // before the checkpoint, with which a second run would not look again
-		if err := store.Write(ctx, s.omission.Values(s.DB)); err != nil {
+	if s.leftOutRows != nil && s.leftOutRows.Rows > 0 { // before the checkpoint, with which a second run would not look again
+		if err := store.Write(ctx, s.leftOutRows.Values(s.DB)); err != nil {
 			return fmt.Errorf("record the rows that are left out: %w", err)
 		}
 	}
-	if kept == "" && s.omission == nil { // otherwise the tables may have rows that are neither counted nor unsent
+	if kept == "" && s.leftOutRows == nil { // otherwise the tables may have rows that are neither counted nor unsent
 		if first.Totals, err = database.FirstTotals(ctx, s.DB, s.conn, s.publication); err != nil {
 			return err
 		}

@@ -14,12 +14,12 @@ import (
 
 // listOlder returns the list of the rows that the slot does not send, as a backfill whose condition is false would. It knows them by their content if
 // they are few, and the role may read them.
-func (s *setup) listOlder(ctx context.Context) (*delivery.Omission, error) {
+func (s *setup) listOlder(ctx context.Context) (*delivery.LeftOutRows, error) {
 	bound, err := s.firstSent(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var m *delivery.Omission
+	var m *delivery.LeftOutRows
 	err = table.Retry(func() (err error) {
 		m, err = s.listByContent(ctx, bound)
 		return err
@@ -44,7 +44,7 @@ func (s *setup) firstSent(ctx context.Context) (bound uint64, err error) {
 }
 
 // listByContent returns nil if there are too many rows.
-func (s *setup) listByContent(ctx context.Context, bound uint64) (*delivery.Omission, error) {
+func (s *setup) listByContent(ctx context.Context, bound uint64) (*delivery.LeftOutRows, error) {
 	db := s.DB
 	snapshot, err := db.OpenTables(ctx)
 	if err != nil {
@@ -64,7 +64,7 @@ func (s *setup) listByContent(ctx context.Context, bound uint64) (*delivery.Omis
 		}
 		queries = append(queries, q)
 	}
-	m := delivery.NewOmission(s.server.SystemID, snapshot.XIDs, total)
+	m := delivery.NewLeftOutRows(s.server.SystemID, snapshot.XIDs, total)
 	err = snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
 		m.Add(row)
 		return nil
@@ -75,8 +75,8 @@ func (s *setup) listByContent(ctx context.Context, bound uint64) (*delivery.Omis
 	return m, nil
 }
 
-func (s *setup) listByTransaction(ctx context.Context, bound uint64) (*delivery.Omission, error) {
-	m := delivery.NewOmission(s.server.SystemID, "", delivery.MaxNamed+1)
+func (s *setup) listByTransaction(ctx context.Context, bound uint64) (*delivery.LeftOutRows, error) {
+	m := delivery.NewLeftOutRows(s.server.SystemID, "", delivery.MaxNamed+1)
 	for _, q := range s.Queries() {
 		var relation uint32
 		t := database.Published(q.Table)

@@ -44,7 +44,7 @@ func (s *setup) noteOldRows(ctx context.Context) error {
 	switch {
 	case s.omits && s.firstSlot:
 		next = ". They are left out: no repair publishes them, and they are not deleted until `walferry settle --assume-delivered`"
-		if s.omission, err = s.listOlder(ctx); err == nil && !s.omission.ByContent() {
+		if s.leftOutRows, err = s.listOlder(ctx); err == nil && !s.leftOutRows.ByContent() {
 			next += ". They are known only by their transactions: settle or delete them before you update them, rewrite the table or move the database"
 		}
 	case s.Store != nil && s.AcceptGap && !s.firstSlot: // a repair is refused after an accepted gap, and another line names the command for it

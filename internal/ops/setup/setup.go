@@ -26,9 +26,9 @@ type setup struct {
 	unfinished      bool              // a failure from here on may leave a slot that no bridge reads
 	snapshot        string            // a pg_current_snapshot() from before the slot was created, "" if none is known
 	publication     *replication.Publication
-	newPublication  bool               // this run has created it
-	omission        *delivery.Omission // the rows that are left out, or nil
-	firstSlot       bool               // no earlier slot has left a checkpoint
+	newPublication  bool                  // this run has created it
+	leftOutRows     *delivery.LeftOutRows // the rows that are left out, or nil
+	firstSlot       bool                  // no earlier slot has left a checkpoint
 	tables          []replication.Table
 	added           []replication.Table // the outbox tables that this run added to the publication
 }

@@ -96,7 +96,7 @@ func Settle(ctx context.Context, o Options) error {
 		if _, err := p.Record(ctx, o.DB, conn, o.wait()); err != nil {
 			return err
 		}
-		if err := p.Streak.SettleOmission(ctx, o.DB); err != nil {
+		if err := p.Streak.SettleLeftOutRows(ctx, o.DB); err != nil {
 			return err
 		}
 		if err := delivery.FormerlyIgnoredIn(o.DB, proof.Values).Settle(ctx); err != nil {

@@ -170,7 +170,7 @@ func (s *Survey) closeSnapshot(ctx context.Context) {
 // each visits all rows with their facts.
 func (s *Survey) each(ctx context.Context, visit func(*table.Row, *table.RowError, delivery.Facts) error) error {
 	return s.snapshot.ReadAll(ctx, s.queries, func(row *table.Row, broken *table.RowError) error {
-		facts, err := s.book.Facts(row, delivery.Findings{Totals: s.totals.Verdicts, Passed: !s.alone})
+		facts, err := s.book.Facts(row, delivery.Findings{Totals: s.totals.PeriodStates, Passed: !s.alone})
 		if err != nil {
 			return err
 		}
@@ -196,7 +196,7 @@ func InAlarm(f delivery.Facts) bool { return f.Period.Holds() }
 // Plan counts the rows that Send would publish, and notes the others that are not accounted for.
 func (s *Survey) Plan(ctx context.Context, chosen Selection) (Plan, error) {
 	plan := Plan{Gone: s.totals.Gone()}
-	unsent := s.totals.Verdicts.Unsent()
+	unsent := s.totals.PeriodStates.Unsent()
 	var read int64
 	err := s.each(ctx, func(row *table.Row, _ *table.RowError, f delivery.Facts) error {
 		read++
@@ -210,7 +210,7 @@ func (s *Survey) Plan(ctx context.Context, chosen Selection) (Plan, error) {
 			switch {
 			case f.Row == audit.Surplus:
 				plan.identified++
-			case s.totals.Verdicts.MayBeChanged(row):
+			case s.totals.PeriodStates.MayBeChanged(row):
 				plan.Changed++
 			}
 			return nil

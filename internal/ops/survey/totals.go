@@ -15,8 +15,8 @@ import (
 
 // Totals is what the audit says about the periods of all outbox tables. The zero Totals says nothing.
 type Totals struct {
-	Verdicts *audit.Verdicts
-	Alarms   []audit.Rows // the first ones
+	PeriodStates *audit.PeriodStates
+	Alarms       []audit.Rows // the first ones
 }
 
 // Audited reports whether there may be totals or alarms, even if the configuration has turned the audit off since.
@@ -40,7 +40,7 @@ func Compare(ctx context.Context, db database.DB, conn *pgx.Conn, w source.Wait,
 		if err := a.Compare(ctx, ages); err != nil {
 			return err
 		}
-		t = Totals{a.Verdicts(), a.Report().Unsent}
+		t = Totals{a.PeriodStates(), a.Report().Unsent}
 		return nil
 	})
 	return t, err
@@ -49,11 +49,11 @@ func Compare(ctx context.Context, db database.DB, conn *pgx.Conn, w source.Wait,
 // Search tries to identify the unsent rows of the periods with a surplus, for delivery.Facts.Row. It reads the tables only if that may succeed.
 // Call it once. Its result is void if Book.AwaitUpdates later reports a change.
 func (t Totals) Search(ctx context.Context, snapshot *table.Snapshot, queries []table.Query, book *delivery.Book) error {
-	if !t.Verdicts.CanSearch() {
+	if !t.PeriodStates.CanSearch() {
 		return nil
 	}
 	return snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
-		t.Verdicts.Offer(row, book.StreakDoubts(row))
+		t.PeriodStates.Offer(row, book.StreakDoubts(row))
 		return nil
 	})
 }
@@ -65,7 +65,7 @@ func Stored(db database.DB, values state.Values) Totals {
 	}
 	key := db.CheckpointKey()
 	return Totals{
-		Verdicts: audit.StoredVerdicts(values, key, database.AuditTables(db.Settings, db.Database.Outbox)),
-		Alarms:   audit.StoredReport(values, key).Unsent,
+		PeriodStates: audit.StoredStates(values, key, database.AuditTables(db.Settings, db.Database.Outbox)),
+		Alarms:       audit.StoredReport(values, key).Unsent,
 	}
 }

@@ -16,11 +16,11 @@ import (
 
 // account is what is known of the rows before the border. After it nothing looks at a row's status, so the exceptions are stored.
 type account struct {
-	book     *delivery.Book
-	pending  int64
-	expired  int64
-	omission *delivery.Omission   // the rows that polling has left alone
-	owed     *delivery.Settlement // the rows that are not known to be delivered
+	book        *delivery.Book
+	pending     int64
+	expired     int64
+	leftOutRows *delivery.LeftOutRows // the rows that polling has left alone
+	owed        *delivery.Settlement  // the rows that are not known to be delivered
 }
 
 func (s *switchover) openBook(ctx context.Context) (err error) {
@@ -70,16 +70,16 @@ func (s *switchover) readExceptions(ctx context.Context) error {
 			q.Where = fmt.Sprintf("%s <> '%c'", q.Class, table.ClassPending)
 		}
 	}
-	a.omission, a.owed = delivery.NewOmission(s.server.SystemID, s.snapshot.XIDs, total), delivery.NewSettlement(s.wal, s.snapshot.XIDs, a.expired)
-	a.omission.Polled, a.omission.Settled = true, true
-	if !a.omission.ByContent() {
+	a.leftOutRows, a.owed = delivery.NewLeftOutRows(s.server.SystemID, s.snapshot.XIDs, total), delivery.NewSettlement(s.wal, s.snapshot.XIDs, a.expired)
+	a.leftOutRows.Polled, a.leftOutRows.Settled = true, true
+	if !a.leftOutRows.ByContent() {
 		s.tell("note: the %d row{|s} that polling has left alone {is|are} known only by their transactions: delete them before you update them, rewrite the table or move the database", total)
 	}
 	return s.snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
 		switch a.book.ByClass(row.Table(), row.Class, row.XID) {
 		case delivery.LeftOut:
-			a.omission.Add(row)
-			a.omission.Settled = a.omission.Settled && row.Class == table.ClassEarlier && !a.book.MayBeLost(row.Table(), row.XID)
+			a.leftOutRows.Add(row)
+			a.leftOutRows.Settled = a.leftOutRows.Settled && row.Class == table.ClassEarlier && !a.book.MayBeLost(row.Table(), row.XID)
 		case delivery.Unknown:
 			a.owed.Owe(row.Table(), row.XID)
 		}

@@ -36,7 +36,7 @@ func TestAnAlteredColumnHidesNoSurplus(t *testing.T) {
 			var got int64
 			for _, l := range s {
 				got += l.unsent
-				kept := l.verdict().Holds() || l.open()
+				kept := l.state().Holds() || l.open()
 				if m.unsentIn(l.Span) > 0 && !kept {
 					t.Fatalf("seed %d, audit %d: a surplus is hidden in %+v", seed, i, l)
 				}
@@ -66,7 +66,7 @@ func TestAPartialRepairReleasesNoAlteredPeriod(t *testing.T) {
 	s[0].correct(period{sum: s[0].found}, sum{})
 	s[1].correct(period{sum: s[1].found, notes: notes{flags: doubted}}, sum{})
 	m.corrections = s.corrections()
-	if l := m.audit(false)[1]; !l.verdict().Holds() {
+	if l := m.audit(false)[1]; !l.state().Holds() {
 		t.Errorf("got %+v, want its row kept", l)
 	}
 }

@@ -1,7 +1,7 @@
 // Package audit checks the bridge's work against the outbox tables, by control totals. Read docs/adr/0017 and 0019 first.
 //
 // A source adds each acknowledged Row to the Totals of its table; with the WAL, a Stream does that. An Audit compares the totals with the tables,
-// and keeps their corrections. judge.go says what a difference means, and verdict.go what follows for the rows of its period.
+// and keeps their corrections. judge.go says what a difference means, and state.go what follows for the rows of its period.
 // search.go finds the unsent rows of a period for a repair.
 //
 // Its traps:

@@ -100,7 +100,7 @@ func (m *model) unsentIn(ages Span) (n int64) {
 	return n
 }
 
-func (l *line) verified() bool { return l.verdict() == Verified || l.verdict() == Changed }
+func (l *line) verified() bool { return l.state() == Verified || l.state() == Changed }
 
 func (m *model) expectNoAlarm(t *testing.T, seed uint64, load bool) {
 	t.Helper()
@@ -146,7 +146,7 @@ func TestMissingRowsExcuseNoSurplusInAnotherPeriod(t *testing.T) {
 		t.Fatalf("got %+v, want 3 unsent rows", s)
 	}
 	m.rows = nil
-	if l := m.audit(false)[1]; l.verdict() != FormerSurplus || l.unsent != 3 {
+	if l := m.audit(false)[1]; l.state() != FormerSurplus || l.unsent != 3 {
 		t.Errorf("got %+v, want the alarm to outlast the rows", l)
 	}
 }
@@ -160,7 +160,7 @@ func TestAPeriodTakesInUncountedRowsOnlyOnce(t *testing.T) {
 	s.judge(m.circumstances)
 	m.corrections = s.corrections()
 	m.insert(90, false)
-	if l := m.audit(false)[0]; s[0].verdict() != Unknown || l.unsent != 1 {
+	if l := m.audit(false)[0]; s[0].state() != Unknown || l.unsent != 1 {
 		t.Errorf("got %+v, and then %+v; want unknown, and then an alarm", s[0], l)
 	}
 }
@@ -203,7 +203,7 @@ func TestADifferenceThatDoesNotPersistIsNoAlarm(t *testing.T) {
 	m.totals.add(m.rows[0].period())
 	s.confirm(m.look(false))
 	s.judge(m.circumstances)
-	if s[0].unsent > 0 || !s[0].verdict().Holds() {
+	if s[0].unsent > 0 || !s[0].state().Holds() {
 		t.Errorf("got %+v, want no alarm, but its rows kept", s[0])
 	}
 }
@@ -220,7 +220,7 @@ func TestRowsThatAreNotVisibleYetAreNotTakenForDeleted(t *testing.T) {
 	s.confirm(m.look(false))
 	s.judge(m.circumstances)
 	m.rows, m.corrections = rows[:1], s.corrections()
-	if l := m.audit(false)[0]; l.verdict().Holds() {
+	if l := m.audit(false)[0]; l.state().Holds() {
 		t.Errorf("a false alarm in %+v", l)
 	}
 }

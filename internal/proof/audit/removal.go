@@ -22,14 +22,14 @@ func (r *Result) Failure() error {
 
 // Holds reports whether a period of the table holds its rows. r may be nil.
 func (r *Result) Holds() bool {
-	return slices.ContainsFunc(r.verdicts(), func(p judged) bool { return p.verdict.Holds() })
+	return slices.ContainsFunc(r.states(), func(p judged) bool { return p.state.Holds() })
 }
 
-// VerdictSQL returns an SQL expression for the Verdict on the period of a row. It is valid for the rows that Judged selects. r may be nil.
-func (r *Result) VerdictSQL() string {
+// StateSQL returns an SQL expression for the PeriodState on the period of a row. It is valid for the rows that Judged selects. r may be nil.
+func (r *Result) StateSQL() string {
 	var runs []judged
-	for _, p := range r.verdicts() {
-		if last := len(runs) - 1; last >= 0 && r.Compared() && runs[last].verdict == p.verdict {
+	for _, p := range r.states() {
+		if last := len(runs) - 1; last >= 0 && r.Compared() && runs[last].state == p.state {
 			runs[last].To = p.To // the comparison has found no row in between
 			continue
 		}
@@ -39,9 +39,9 @@ func (r *Result) VerdictSQL() string {
 	for _, p := range runs {
 		switch {
 		case p.Span == Always():
-			return fmt.Sprint(p.verdict)
-		case p.verdict != Unknown:
-			fmt.Fprintf(&cases, "when %s then %d ", r.within(p.Span), p.verdict)
+			return fmt.Sprint(p.state)
+		case p.state != Unknown:
+			fmt.Fprintf(&cases, "when %s then %d ", r.within(p.Span), p.state)
 		}
 	}
 	if cases.Len() == 0 {
@@ -73,7 +73,7 @@ func (r *Result) Judged(name string) string {
 	for _, p := range r.catalog.Parts {
 		files = append(files, fmt.Sprint(p.File))
 	}
-	open := cmp.Or(r.inLines(func(l line) bool { return l.open() && !l.verdict().Holds() }), "false")
+	open := cmp.Or(r.inLines(func(l line) bool { return l.open() && !l.state().Holds() }), "false")
 	return fmt.Sprintf("(select pg_relation_filenode(%s) = any('{%s}')) and not %s", replication.QuoteLiteral(name), strings.Join(files, ","), open)
 }
 

@@ -71,7 +71,7 @@ func (l *line) listed(t *Result, rows int64) Rows {
 
 func (r *Report) addUnsent(t *Result) {
 	for _, l := range t.sheet {
-		if !l.verdict().Holds() {
+		if !l.state().Holds() {
 			continue
 		}
 		r.stopAt(l.From)
@@ -174,7 +174,7 @@ func (r *Report) VerifiesAll() bool {
 
 const toTheMinute = "2006-01-02 15:04"
 
-// String returns the verdict in one line.
+// String returns the state in one line.
 func (r *Report) String() string {
 	switch {
 	case r.Alarming():
@@ -195,7 +195,7 @@ func (r *Report) String() string {
 	return text
 }
 
-// Details returns the lines that follow the verdict.
+// Details returns the lines that follow the state.
 func (r *Report) Details() (lines []string) {
 	for _, p := range r.Unsent {
 		lines = append(lines, p.Alarm())

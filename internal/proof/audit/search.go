@@ -9,9 +9,9 @@ import (
 // search looks for the unsent rows of a period with a surplus. If some of its rows add up to exactly the difference, the others add up to the
 // totals, and so were sent. It tries two sets: the rows that the streak doubts, and the one row whose hashes are the difference.
 type search struct {
-	expected   sum     // the totals with their correction
-	difference sum     // what the comparison has found beyond that
-	others     Verdict // what the period would have without its unsent rows
+	expected   sum         // the totals with their correction
+	difference sum         // what the comparison has found beyond that
+	others     PeriodState // what the period would have without its unsent rows
 
 	all      sum // the rows that were offered
 	doubted  sum // those of them that the streak doubts
@@ -22,7 +22,7 @@ type search struct {
 // difference was accepted as unknown: the correction may have unsent rows. All releases keep that flag until the period is empty, equals
 // what the bridge has counted, or is repaired or settled as a whole.
 func (l *line) newSearch() *search {
-	hasMoreRows := l.verdict() == Surplus && l.difference().rows > 0
+	hasMoreRows := l.state() == Surplus && l.difference().rows > 0
 	if !hasMoreRows || l.has(unknown|inexact|retired) {
 		return nil
 	}
@@ -44,8 +44,8 @@ func (s *search) offer(r Row, doubted bool) {
 	}
 }
 
-// verdict is Verdicts.OfRow.
-func (s *search) verdict(r Row, doubted bool) Verdict {
+// state is PeriodStates.OfRow.
+func (s *search) state(r Row, doubted bool) PeriodState {
 	var unsent bool
 	switch {
 	case s.all.minus(s.difference) != s.expected: // the command's snapshot has other rows than the comparison had
@@ -64,23 +64,23 @@ func (s *search) verdict(r Row, doubted bool) Verdict {
 }
 
 // CanSearch reports whether the totals may identify the unsent rows of a period. To try that, call Offer once for each row of a snapshot.
-func (v *Verdicts) CanSearch() bool {
+func (v *PeriodStates) CanSearch() bool {
 	return slices.ContainsFunc(v.all(), func(p judged) bool { return p.search != nil })
 }
 
 // Offer adds a row to the search of its period. doubted says that the streak does not prove its delivery.
-func (v *Verdicts) Offer(row *table.Row, doubted bool) {
+func (v *PeriodStates) Offer(row *table.Row, doubted bool) {
 	if s := v.period(row).search; s != nil && Compared(row) {
 		s.offer(v.tables[row.Event.Source].Row(&row.Event), doubted)
 	}
 }
 
 // OfRow returns Unknown unless the search has identified the unsent rows of a row's period. Then it returns Surplus for these, and for the
-// others the verdict that the period would have without them. The arguments must be those of Offer.
-func (v *Verdicts) OfRow(row *table.Row, doubted bool) Verdict {
+// others the state that the period would have without them. The arguments must be those of Offer.
+func (v *PeriodStates) OfRow(row *table.Row, doubted bool) PeriodState {
 	s := v.period(row).search
 	if s == nil || !Compared(row) {
 		return Unknown
 	}
-	return s.verdict(v.tables[row.Event.Source].Row(&row.Event), doubted)
+	return s.state(v.tables[row.Event.Source].Row(&row.Event), doubted)
 }

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// searchIn offers the rows of a line to its search, and returns the verdict on each.
-func (m *model) searchIn(l *line, doubts func(Row) bool) map[Row]Verdict {
+// searchIn offers the rows of a line to its search, and returns the state of each.
+func (m *model) searchIn(l *line, doubts func(Row) bool) map[Row]PeriodState {
 	s := l.newSearch()
 	if s == nil {
 		return nil
@@ -18,11 +18,11 @@ func (m *model) searchIn(l *line, doubts func(Row) bool) map[Row]Verdict {
 			s.offer(r, doubted[r])
 		}
 	}
-	verdicts := map[Row]Verdict{}
+	states := map[Row]PeriodState{}
 	for r := range doubted {
-		verdicts[r] = s.verdict(r, doubted[r])
+		states[r] = s.state(r, doubted[r])
 	}
-	return verdicts
+	return states
 }
 
 // Users delete, change and move rows, periods become unknown and are merged, and the streak may be wrong. The flags pass through their stored form.
@@ -58,7 +58,7 @@ func TestTheSearchNeverClearsAnUnsentRow(t *testing.T) {
 				func(r Row) bool { return !slices.Contains(older, r) },
 			}[m.IntN(4)]
 			for _, l := range s {
-				if l.has(unknown) && l.verdict() == Surplus {
+				if l.has(unknown) && l.state() == Surplus {
 					onceUnknown++
 				}
 				for r, v := range m.searchIn(&l, doubts) {
@@ -83,7 +83,7 @@ func TestTheSearchFindsOneRowOrTheDoubtedOnes(t *testing.T) {
 		unsent  int
 		doubted bool
 		flags   flags
-		others  Verdict
+		others  PeriodState
 	}{
 		"one row":                 {1, false, 0, Verified},
 		"one among changed rows":  {1, false, changed, Changed},
@@ -99,14 +99,14 @@ func TestTheSearchFindsOneRowOrTheDoubtedOnes(t *testing.T) {
 		}
 		l := m.audit(false)[0]
 		l.flags |= c.flags
-		verdicts := m.searchIn(&l, func(r Row) bool { return c.doubted && m.unsent[r.Content] })
+		states := m.searchIn(&l, func(r Row) bool { return c.doubted && m.unsent[r.Content] })
 		for _, r := range m.rows {
 			want := c.others
 			if m.unsent[r.Content] && want != Unknown {
 				want = Surplus
 			}
-			if got := verdicts[r]; got != want {
-				t.Errorf("%s: got verdict %d, want %d", name, got, want)
+			if got := states[r]; got != want {
+				t.Errorf("%s: got state %d, want %d", name, got, want)
 			}
 		}
 	}

@@ -80,19 +80,19 @@ func (s *Snapshot) begin(ctx context.Context, exported, set string) error {
 		s.XIDs = fmt.Sprintf("%d:%[1]d:", xmin)
 	}
 	if exported != "" {
-		return s.settle(ctx)
+		return s.awaitCommits(ctx)
 	}
 	return nil
 }
 
-// settleEvery is how often Snapshot.settle polls pg_locks while it waits for transactions to finish committing.
-const settleEvery = 10 * time.Millisecond
+// commitCheckEvery is how often Snapshot.settle polls pg_locks while it waits for transactions to finish committing.
+const commitCheckEvery = 10 * time.Millisecond
 
-// settle waits until all transactions that an exported snapshot sees as committed have released their locks. A slot's snapshot is built from WAL
+// awaitCommits waits until all transactions that an exported snapshot sees as committed have released their locks. A slot's snapshot is built from WAL
 // commit records, which are written shortly before pg_xact is updated. In between, the transaction looks aborted, and its rows would be missed
 // (heapam_visibility.c, HeapTupleSatisfiesMVCC).
-func (s *Snapshot) settle(ctx context.Context) error {
-	tick := time.NewTicker(settleEvery)
+func (s *Snapshot) awaitCommits(ctx context.Context) error {
+	tick := time.NewTicker(commitCheckEvery)
 	defer tick.Stop()
 	for {
 		var open int

@@ -107,7 +107,7 @@ func (s Source) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, er
 	}
 	d := &source.Damage{Cause: cause, Kind: guard.Gone, Unbounded: true}
 	if errors.Is(cause, ErrNotSetUp) {
-		if state.WitnessKey.In(values, s.of.CheckpointKey()) == nil {
+		if state.ProgressCopyKey.In(values, s.of.CheckpointKey()) == nil {
 			d.Kind = guard.NeverSetUp
 		}
 		return d, nil

@@ -37,7 +37,7 @@ func (d *Database) Deployment(ctx context.Context, conn *pgx.Conn, values state.
 
 func (d *Database) deployment(r *Record, left []leftTable, values state.Values, systemID string) edit.Deployment {
 	found := edit.Deployment{
-		InStore:  d.witness(values).Record != "",
+		InStore:  d.progressCopy(values).Record != "",
 		Recorded: edit.RecordIn(values, d.Key, systemID),
 		Polling:  edit.Polling{Exists: true, Letters: r.usedLetters()},
 	}

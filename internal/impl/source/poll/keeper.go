@@ -36,22 +36,22 @@ type keeper struct {
 
 // run writes until ctx ends. A write in progress ends only with finishing, or its outcome would be unknown.
 func (k *keeper) run(ctx, finishing context.Context) error {
-	var settled chan struct{}
+	var saved chan struct{}
 	for {
-		wait, err := k.step(finishing, settled != nil)
+		wait, err := k.step(finishing, saved != nil)
 		if err != nil {
 			return err
 		}
-		if settled != nil {
-			close(settled)
-			settled = nil
+		if saved != nil {
+			close(saved)
+			saved = nil
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-k.queue.acked:
 		case <-time.After(wait):
-		case settled = <-k.settle:
+		case saved = <-k.saveNow:
 		}
 	}
 }
@@ -154,22 +154,22 @@ func (k *keeper) finish(ctx context.Context) error {
 	return cmp.Or(err, k.lease.Release(ctx, k.conn))
 }
 
-// testify copies the number of writes to the Store, until ctx ends, and then once more. An error only makes the witness older.
-func (p *Poller) testify(ctx, finishing context.Context) {
+// saveCopy copies the number of writes to the Store, until ctx ends, and then once more. An error only makes the progress copy older.
+func (p *Poller) saveCopy(ctx, finishing context.Context) {
 	if p.db.Store == nil {
 		return
 	}
 	notes, err := state.SharedNotes(p.db.Store)
 	if err != nil {
-		p.Log.Warn().Err(err).Msg(noWitness)
+		p.Log.Warn().Err(err).Msg(copyFailed)
 		return
 	}
 	defer notes.Close()
 	const warnAt = 2 // the first failure may only have found that an idle connection was closed
-	for told, failures := p.witnessed, 0; ; {
+	for told, failures := p.copiedWrites, 0; ; {
 		last := sleep(ctx, p.SaveEvery, nil) != nil
 		if writes := p.writes.Load(); writes != told {
-			err := p.db.testify(finishing, notes, p.lease.ID, writes)
+			err := p.db.saveCopy(finishing, notes, p.lease.ID, writes)
 			failures++
 			repeated := failures == warnAt
 			endsUnreported := last && failures < warnAt
@@ -177,7 +177,7 @@ func (p *Poller) testify(ctx, finishing context.Context) {
 				told = writes
 				failures = 0
 			} else if repeated || endsUnreported {
-				p.Log.Warn().Err(err).Msg(noWitness)
+				p.Log.Warn().Err(err).Msg(copyFailed)
 			}
 		}
 		if last {
@@ -186,4 +186,4 @@ func (p *Poller) testify(ctx, finishing context.Context) {
 	}
 }
 
-const noWitness = "the witness of the progress cannot be written: a restore of the database may go unnoticed"
+const copyFailed = "the witness of the progress cannot be written: a restore of the database may go unnoticed"

@@ -10,9 +10,9 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// Owns implements source.Source. The evidence is the witness.
+// Owns implements source.Source. The evidence is the progress copy.
 func (s Source) Owns(ctx context.Context, conn *pgx.Conn, values state.Values) (bool, error) {
-	w := s.db.witness(values)
+	w := s.db.progressCopy(values)
 	if w.Record == "" {
 		return false, nil
 	}
@@ -29,5 +29,5 @@ func (s Source) Owns(ctx context.Context, conn *pgx.Conn, values state.Values) (
 
 // Writer implements source.Source. It is the ID of the Record that the values are about.
 func (s Source) Writer(values state.Values) string {
-	return cmp.Or(s.db.witness(values).Record, "unknown")
+	return cmp.Or(s.db.progressCopy(values).Record, "unknown")
 }

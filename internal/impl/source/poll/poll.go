@@ -15,7 +15,7 @@
 //     table, which a crash empties. The next session starts from stored progress, whose commit is later than all IDs that it covers.
 //   - A frozen process must hold no lock. So each transaction is one message, which Postgres commits without waiting for the client.
 //   - A service may change a row between the read and the mark. So a mark names one version of a row, and never waits for a row's lock.
-//   - Progress is restored with the rows. So the store keeps a witness, and a snapshot counts only for the cluster and table that it was taken for.
+//   - Progress is restored with the rows. So the store keeps a progress copy, and a snapshot counts only for the cluster and table that it was taken for.
 //   - A row looks delivered once its dead letter is stored, and what it looks like depends on the configuration. So the Record says where the letters
 //     are and how progress was kept, and Check compares. Progress follows a table by its OID.
 //
@@ -45,7 +45,7 @@ type Database struct {
 	Entry      Entry
 	Tables     []Table
 	ConnConfig func() (*pgx.ConnConfig, error)
-	Store      state.Store      // keeps the witness; may be nil
+	Store      state.Store      // keeps the progress copy; may be nil
 	Key        string           // the keys of the values in Store begin with it
 	SaveEvery  time.Duration    // checkpoint.interval
 	Letters    string           // where dead letters are kept; "" if nowhere

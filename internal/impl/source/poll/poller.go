@@ -37,27 +37,27 @@ type Output interface {
 //
 // The reader queries the tables, the caller of Run publishes, and the keeper stores what is acknowledged. They work at the same time.
 type Poller struct {
-	SaveEvery        time.Duration // how often progress by snapshot is stored while there are events, and the witness
+	SaveEvery        time.Duration // how often progress by snapshot is stored while there are events, and the progress copy
 	Log              zerolog.Logger
 	Failures         MarkFailures // give each Poller of a bridge the same one
 	Ignored, Changed Counter      // count the rows of Place.Ignored and Place.Changed
 	Large            table.Large
 
-	db        *Database
-	lease     *Lease // belongs to the keeper
-	held      string // Lease.held
-	witnessed int64  // the writes that the witness has
-	queue     queue
-	commits   commits
-	batches   chan *batch
-	used      chan *values
-	watches   []watch                 // by table; they belong to the keeper
-	logged    map[[2]string]time.Time // likewise; see mayLog
-	sending   *audit.Row              // of the row that is being published
+	db           *Database
+	lease        *Lease // belongs to the keeper
+	held         string // Lease.held
+	copiedWrites int64  // the writes that the progress copy has
+	queue        queue
+	commits      commits
+	batches      chan *batch
+	used         chan *values
+	watches      []watch                 // by table; they belong to the keeper
+	logged       map[[2]string]time.Time // likewise; see mayLog
+	sending      *audit.Row              // of the row that is being published
 
 	notified, renewed chan struct{}
 	flushed           chan struct{} // answers wantsFlush
-	settle            chan chan struct{}
+	saveNow           chan chan struct{}
 
 	started            time.Time
 	renewedAt          atomic.Int64 // when the last renewal began, as the time since started
@@ -73,14 +73,14 @@ type Poller struct {
 func NewPoller(l *Lease, stored state.Values) *Poller {
 	n, wake := len(l.db.Tables), func() chan struct{} { return make(chan struct{}, 1) }
 	p := &Poller{
-		db: l.db, lease: l, held: l.held(), witnessed: -1, batches: make(chan *batch, 1), used: make(chan *values, 3),
+		db: l.db, lease: l, held: l.held(), copiedWrites: -1, batches: make(chan *batch, 1), used: make(chan *values, 3),
 		queue:    queue{acked: wake(), room: wake(), unmarked: make([][]rowID, n)},
-		notified: wake(), renewed: wake(), flushed: wake(), settle: make(chan chan struct{}),
+		notified: wake(), renewed: wake(), flushed: wake(), saveNow: make(chan chan struct{}),
 		started: time.Now(), locked: make([]timedWait, n), unmarkable: make([]timedWait, n),
 		watches: make([]watch, n), logged: map[[2]string]time.Time{},
 	}
-	if w := l.db.witness(stored); w.Record == l.ID {
-		p.witnessed = w.Writes
+	if w := l.db.progressCopy(stored); w.Record == l.ID {
+		p.copiedWrites = w.Writes
 	}
 	p.writes.Store(l.Writes)
 	p.renewedAt.Store(-int64(l.db.Lease)) // nothing is published before the first renewal
@@ -101,12 +101,12 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 	defer endReads()
 	defer context.AfterFunc(stop, endReads)()
 	keeps, endKeeper := context.WithCancel(ctx)
-	testifies, endWitness := context.WithCancel(finishing)
+	copying, endCopying := context.WithCancel(finishing)
 
 	for _, why := range p.lease.doubts {
 		p.Log.Warn().Str("hint", "`walferry repair` publishes such rows; until then, `walferry prune` keeps all rows").Msg(why)
 	}
-	var readers, keepers, witnesses sync.WaitGroup
+	var readers, keepers, copiers sync.WaitGroup
 	var readErr, keepErr error
 	k := &keeper{Poller: p, conn: conn, endReads: endReads, markAt: make([]time.Time, len(p.db.Tables))}
 	r := &reader{Poller: p, cursors: newCursors(p.db, p.lease.Places)}
@@ -125,7 +125,7 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 			fail(keepErr)
 		}
 	})
-	witnesses.Go(func() { p.testify(testifies, finishing) })
+	copiers.Go(func() { p.saveCopy(copying, finishing) })
 
 	err := p.publish(ctx, reads, out, fail)
 	if err == nil && reads.Err() == nil { // the reader has failed, and has closed its channel
@@ -146,8 +146,8 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 	} else {
 		_ = p.lease.Release(finishing, conn) // else it expires
 	}
-	endWitness()
-	witnesses.Wait()
+	endCopying()
+	copiers.Wait()
 	if k.handsOver && stop.Err() == nil {
 		keepErr = cmp.Or(keepErr, ErrHeld)
 	}
@@ -219,15 +219,15 @@ func (p *Poller) awaitLease(ctx context.Context) error {
 	return nil
 }
 
-// Settle stores the delivery of all acknowledged rows. Only Output.Row may call it.
-func (p *Poller) Settle(ctx context.Context) error {
-	settled := make(chan struct{})
+// SaveProgress stores the delivery of all acknowledged rows. Only Output.Row may call it.
+func (p *Poller) SaveProgress(ctx context.Context) error {
+	saved := make(chan struct{})
 	select {
-	case p.settle <- settled:
+	case p.saveNow <- saved:
 	case <-ctx.Done():
 	}
 	select {
-	case <-settled:
+	case <-saved:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)

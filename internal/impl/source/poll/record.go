@@ -23,7 +23,7 @@ type Record struct {
 	Switched string `json:"switched"` // the note of Lease.Fence; "" unless polling has ended for good
 
 	Letters   string `json:"letters"`   // Database.Letters of the last configuration
-	Witnessed bool   `json:"witnessed"` // that had a Store, which has got a witness
+	Witnessed bool   `json:"witnessed"` // that had a Store, which has got a progress copy
 	// Doubt gets a new value when rows that count as delivered may not be. Then only a later command's settlement proves a delivery.
 	Doubt string `json:"doubt"`
 }

@@ -43,17 +43,17 @@ func (e *GapError) Doubts() bool { return e.doubts }
 // Class implements source.Classified.
 func (e *GapError) Class() (sink.Class, string) { return source.Gap, e.Hint }
 
-// witness is a copy of how far the Record has come. It is written after the record, so it is ahead only if Postgres has lost commits.
-type witness struct {
+// progressCopy is a copy of how far the Record has come. It is written after the record, so it is ahead only if Postgres has lost commits.
+type progressCopy struct {
 	Version int    `json:"version"`
 	Record  string `json:"record"`
 	Writes  int64  `json:"writes"`
 }
 
-// witness returns the stored witness. One that is missing or cannot be read is zero.
-func (d *Database) witness(values state.Values) (w witness) {
-	if json.Unmarshal(state.WitnessKey.In(values, d.Key), &w) != nil {
-		return witness{}
+// progressCopy returns the stored progress copy. One that is missing or cannot be read is zero.
+func (d *Database) progressCopy(values state.Values) (w progressCopy) {
+	if json.Unmarshal(state.ProgressCopyKey.In(values, d.Key), &w) != nil {
+		return progressCopy{}
 	}
 	return w
 }
@@ -69,9 +69,9 @@ func (d *Database) Values(ctx context.Context) (values state.Values, err error) 
 	return values, err
 }
 
-func (d *Database) testify(ctx context.Context, notes state.Notes, record string, writes int64) error {
-	value, _ := json.Marshal(witness{1, record, writes}) // marshaling strings and numbers cannot fail
-	return notes.Put(ctx, state.WitnessKey.Of(d.Key), value)
+func (d *Database) saveCopy(ctx context.Context, notes state.Notes, record string, writes int64) error {
+	value, _ := json.Marshal(progressCopy{1, record, writes}) // marshaling strings and numbers cannot fail
+	return notes.Put(ctx, state.ProgressCopyKey.Of(d.Key), value)
 }
 
 // Look describes the tables, and returns the Record and the values of the Store. It fails if that is not the progress of these tables any more.
@@ -120,11 +120,11 @@ func (d *Database) gaps(ctx context.Context, conn *pgx.Conn, r *Record, values s
 	return slices.DeleteFunc(gaps, func(gap *GapError) bool { return gap == nil }), nil
 }
 
-// storeGap is not nil if the store has the name of the one with the dead letters, but no witness. The rows of those letters would look delivered.
+// storeGap is not nil if the store has the name of the one with the dead letters, but no progress copy. The rows of those letters would look delivered.
 func (d *Database) storeGap(r *Record, values state.Values) *GapError {
 	samePlace := r.usedLetters() != "" && r.Letters == d.Letters
-	expectsWitness := r.Witnessed && d.Store != nil && values != nil
-	if !samePlace || !expectsWitness || d.witness(values).Record != "" {
+	expectsCopy := r.Witnessed && d.Store != nil && values != nil
+	if !samePlace || !expectsCopy || d.progressCopy(values).Record != "" {
 		return nil
 	}
 	return &GapError{
@@ -157,7 +157,7 @@ func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
 	}
 	const accept = ifCopy + "after `walferry repair`, walferry publishes all rows that this server has as not delivered. " +
 		"Consumers may have events that it has lost, and may see their ids again"
-	switch w := d.witness(values); {
+	switch w := d.progressCopy(values); {
 	case w.Record == "":
 	case w.Record != r.ID:
 		return &GapError{Hint: accept, Reason: d.Store.Place() + " knows another progress than this database has: it is another database, or schema walferry_poll was created again"}
@@ -185,13 +185,13 @@ func (r Rows) moved() bool {
 func (l *Lease) Begin(ctx context.Context, conn *pgx.Conn, values state.Values, accept bool) (accepted *GapError, err error) {
 	err = l.db.Check(ctx, conn, &l.Record, values)
 	if gap, ok := errors.AsType[*GapError](err); ok {
-		if err := l.Renew(ctx, conn); err != nil || !accept { // if we were frozen, the witness may be that of a successor
+		if err := l.Renew(ctx, conn); err != nil || !accept { // if we were frozen, the progress copy may be that of a successor
 			return nil, cmp.Or(err, error(gap))
 		}
 		accepted, err = gap, l.accept(ctx, conn, values, gap)
 	}
-	if err == nil && (accepted != nil || l.db.witness(values).Record == "") {
-		err = l.testify(ctx)
+	if err == nil && (accepted != nil || l.db.progressCopy(values).Record == "") {
+		err = l.saveCopy(ctx)
 	}
 	if err != nil {
 		return nil, err
@@ -202,7 +202,7 @@ func (l *Lease) Begin(ctx context.Context, conn *pgx.Conn, values state.Values, 
 	return accepted, l.Claim(ctx, conn)
 }
 
-// acceptedWrites is how far accept advances Record.Writes, so that no process of the lost history can write a higher witness.
+// acceptedWrites is how far accept advances Record.Writes, so that no process of the lost history can write a higher progress copy.
 const acceptedWrites = 1 << 32
 
 // accept makes the progress that of this database. For a table that has moved, conn needs UPDATE on it.
@@ -225,12 +225,12 @@ func (l *Lease) accept(ctx context.Context, conn *pgx.Conn, values state.Values,
 	if err := l.moveDestination(ctx, values); err != nil {
 		return err
 	}
-	l.Writes = max(l.Writes, d.witness(values).Writes) + acceptedWrites
+	l.Writes = max(l.Writes, d.progressCopy(values).Writes) + acceptedWrites
 	return l.Save(ctx, conn)
 }
 
-// testify writes the witness, if there is a Store.
-func (l *Lease) testify(ctx context.Context) error {
+// saveCopy writes the progress copy, if there is a Store.
+func (l *Lease) saveCopy(ctx context.Context) error {
 	d := l.db
 	if d.Store == nil {
 		return nil
@@ -240,7 +240,7 @@ func (l *Lease) testify(ctx context.Context) error {
 		return err
 	}
 	defer notes.Close()
-	return d.testify(ctx, notes, l.ID, l.Writes)
+	return d.saveCopy(ctx, notes, l.ID, l.Writes)
 }
 
 // restamp translates the progress of a table into this cluster's transaction IDs. While nobody can write to it, the present snapshot becomes

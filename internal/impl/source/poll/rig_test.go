@@ -96,7 +96,7 @@ func (r *rig) record() Record {
 	return Record{Version: version, ID: "A", Writes: 10, Letters: r.Letters, Witnessed: true, Places: Places{outbox: p}}
 }
 
-// witnessOf returns the values of a Store with that witness.
-func (r *rig) witnessOf(record string, writes int64) state.Values {
-	return state.Values{state.WitnessKey.Of(r.Key): fmt.Appendf(nil, `{"version":1,"record":%q,"writes":%d}`, record, writes)}
+// progressCopyOf returns the values of a Store with that progress copy.
+func (r *rig) progressCopyOf(record string, writes int64) state.Values {
+	return state.Values{state.ProgressCopyKey.Of(r.Key): fmt.Appendf(nil, `{"version":1,"record":%q,"writes":%d}`, record, writes)}
 }

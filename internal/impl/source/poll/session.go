@@ -162,12 +162,12 @@ func (s *session) Publish(ctx context.Context, to sink.Sink, ev *decode.Event, a
 	return to.Publish(ctx, ev, at, s.done)
 }
 
-// Separate implements outlet.Feed. It also stores the progress. Otherwise a crash would repeat earlier events of a key, and park them after its dead letter.
-func (s *session) Separate(ctx context.Context) error {
+// AwaitAcks implements outlet.Feed. It also stores the progress. Otherwise a crash would repeat earlier events of a key, and park them after its dead letter.
+func (s *session) AwaitAcks(ctx context.Context) error {
 	if err := s.Sink.Flush(ctx); err != nil {
 		return err
 	}
-	return s.poller.Settle(ctx)
+	return s.poller.SaveProgress(ctx)
 }
 
 // follow updates status and metrics until ctx ends. It deletes the notes about rows that the poller has passed.

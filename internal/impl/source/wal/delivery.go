@@ -16,8 +16,8 @@ type mode interface {
 	receive(ctx context.Context) (*replication.Message, error)
 	// publish registers an event as in flight and hands it to the given sink. at is when the event was received.
 	publish(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error
-	// settle waits until all published events are acknowledged, so that the next event starts a new batch or Kafka transaction.
-	settle(ctx context.Context) error
+	// awaitAcks waits until all published events are acknowledged, so that the next event starts a new batch or Kafka transaction.
+	awaitAcks(ctx context.Context) error
 	// end must be called after the last call of receive, and before drain.
 	end()
 	// drain waits until all published events are acknowledged and, with exactly-once, committed.
@@ -92,7 +92,7 @@ func (d *atLeastOnce) publish(ctx context.Context, to sink.Sink, ev *decode.Even
 	return nil
 }
 
-func (d *atLeastOnce) settle(ctx context.Context) error {
+func (d *atLeastOnce) awaitAcks(ctx context.Context) error {
 	d.inflight.EndChunk() // if the next event fails, those before it must count as published
 	return d.sink.Flush(ctx)
 }

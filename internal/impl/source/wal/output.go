@@ -32,7 +32,7 @@ func (f feed) Publish(ctx context.Context, to sink.Sink, ev *decode.Event, at ti
 	return f.s.out.publish(ctx, to, ev, at)
 }
 
-func (f feed) Separate(ctx context.Context) error { return f.s.out.settle(ctx) }
+func (f feed) AwaitAcks(ctx context.Context) error { return f.s.out.awaitAcks(ctx) }
 
 func (f feed) Atomic() bool { return f.s.txn() != nil }
 

@@ -31,7 +31,7 @@ func (s Slot) Proof(ctx context.Context) (source.Proof, error) {
 
 // ProofAfter implements source.Source.
 func (s Slot) ProofAfter(_ context.Context, values state.Values, passed string) (source.Proof, error) {
-	return source.Proof{Values: values, Passed: passed, Polled: state.WitnessKey.In(values, s.db.CheckpointKey()) != nil}, nil
+	return source.Proof{Values: values, Passed: passed, Polled: state.ProgressCopyKey.In(values, s.db.CheckpointKey()) != nil}, nil
 }
 
 // AwaitProof implements source.Source. The streak covers only what the bridge has passed, so it always waits for all rows.

@@ -35,7 +35,7 @@ func (f feed) publishCounted(ctx context.Context, to sink.Sink, ev *decode.Event
 	s, c := f.s, &f.s.counter
 	c.sent++
 	if c.sent%countEvery == 0 && c.totals.Acknowledge(s.inflight.Progress()) >= s.DB.Limits().Chunks { // one event holds up the prefix
-		if err := s.out.settle(ctx); err != nil {
+		if err := s.out.awaitAcks(ctx); err != nil {
 			return err
 		}
 	}

@@ -115,7 +115,7 @@ func (d *exactlyOnce) publish(ctx context.Context, to sink.Sink, ev *decode.Even
 	return d.waitForRoom(ctx, d.maxEvents, maxTransactionBytes)
 }
 
-func (d *exactlyOnce) settle(ctx context.Context) error { return d.waitForRoom(ctx, 1, 1) }
+func (d *exactlyOnce) awaitAcks(ctx context.Context) error { return d.waitForRoom(ctx, 1, 1) }
 
 // waitForRoom requests commits until the open Kafka transaction is below the given numbers of events and bytes.
 func (d *exactlyOnce) waitForRoom(ctx context.Context, events, bytes int) error {

@@ -9,7 +9,7 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// streamedBook is desk.book for the WAL, the only source that has omissions.
+// streamedBook is desk.book for the WAL, the only source that leaves out rows.
 func (d *desk) streamedBook() *Book {
 	s := Load(d.DB, d.values())
 	s.SystemID = "7"
@@ -20,11 +20,11 @@ func (d *desk) streamedBook() *Book {
 }
 
 // A row that is not left out must not look so: it could be deleted unsent. By transactions, that is promised from the snapshot's xmin on.
-func TestAnOmissionKnowsItsRows(t *testing.T) {
+func TestLeftOutRowsAreRecognized(t *testing.T) {
 	const rows, xmin = 1500, 300
 	for seed := range uint64(2) {
 		random, d := rand.New(rand.NewPCG(seed, 0)), newDesk(t, "topic: t")
-		m, left := NewOmission("7", "300:1500:", []int64{rows, MaxNamed + 1}[seed%2]), map[int]bool{}
+		m, left := NewLeftOutRows("7", "300:1500:", []int64{rows, MaxNamed + 1}[seed%2]), map[int]bool{}
 		row := func(n int) *table.Row { return rowOf(d.DB, strconv.Itoa(n), "{}", uint32(n)) }
 		for _, n := range random.Perm(rows)[:rows/2] {
 			left[n] = true
@@ -48,19 +48,19 @@ func TestAnOmissionKnowsItsRows(t *testing.T) {
 
 func TestLeftOutRowsNeedAPersonsWord(t *testing.T) {
 	d := newDesk(t, "topic: t")
-	m, row := NewOmission("7", "500:500:", 1), rowOf(d.DB, "1", "{}", 200)
+	m, row := NewLeftOutRows("7", "500:500:", 1), rowOf(d.DB, "1", "{}", 200)
 	m.Add(row)
 	d.put(m.Values(d.DB))
-	if d.streamedBook().Omission.CheckSettled() == nil {
+	if d.streamedBook().LeftOutRows.CheckSettled() == nil {
 		t.Error("the rows may be deleted at once")
 	}
-	d.must(Load(d.DB, d.values()).SettleOmission(t.Context(), d.DB))
-	if m := d.streamedBook().Omission; m.CheckSettled() != nil || !m.has(sketchOf(row), "7") {
-		t.Errorf("after a settlement: got %v, and the row is listed: %t", m.CheckSettled(), m.has(sketchOf(row), "7"))
+	d.must(Load(d.DB, d.values()).SettleLeftOutRows(t.Context(), d.DB))
+	if m := d.streamedBook().LeftOutRows; m.CheckSettled() != nil || !m.has(headerOf(row), "7") {
+		t.Errorf("after a settlement: got %v, and the row is listed: %t", m.CheckSettled(), m.has(headerOf(row), "7"))
 	}
 }
 
-func TestAnUnreadableOmissionIsNotTakenForNone(t *testing.T) {
+func TestUnreadableLeftOutRowsAreNotTakenForNone(t *testing.T) {
 	for _, value := range []string{`{`, `{"version":2}`, `{"version":1,"tables":[null]}`} {
 		d := newDesk(t, "topic: t")
 		d.put(state.Values{state.LeftOutKey.Of(d.CheckpointKey()): []byte(value)})

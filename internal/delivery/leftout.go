@@ -14,14 +14,14 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// MaxNamed is how many rows an Omission knows by their content, so that it fits into one record.
+// MaxNamed is how many rows a LeftOutRows knows by their content, so that it fits into one record.
 const MaxNamed = 20_000
 
-// Omission lists the rows that `walferry init` or `walferry switch-to-wal` has left out. Their content identifies them after an UPDATE, a rewrite or a move of
+// LeftOutRows lists the rows that `walferry init` or `walferry switch-to-wal` has left out. Their content identifies them after an UPDATE, a rewrite or a move of
 // the table. If there are too many, only their transactions do. The condition itself is not stored: no stored text is run as SQL.
 //
-// A nil *Omission has no rows.
-type Omission struct {
+// A nil *LeftOutRows has no rows.
+type LeftOutRows struct {
 	Version  int        `json:"version"`
 	SystemID string     `json:"system_id"`
 	Rows     int64      `json:"rows"`
@@ -46,12 +46,12 @@ type omitted struct {
 
 const nameBytes = 8
 
-func nameOf(row Sketch) []byte {
+func nameOf(row RowHeader) []byte {
 	sum := digest(row.ID, plain(row.Payload))
 	return sum[:nameBytes]
 }
 
-func idOf(row Sketch) []byte {
+func idOf(row RowHeader) []byte {
 	sum := digest(row.ID)
 	return sum[:nameBytes]
 }
@@ -70,21 +70,21 @@ func hasHash(stored, hash []byte) bool {
 	return found
 }
 
-// NewOmission returns an Omission for that many rows of a snapshot. Call Add for each, and then Values.
-func NewOmission(systemID, snapshot string, rows int64) *Omission {
-	return &Omission{Version: version, SystemID: systemID, Rows: rows, ended: oldest(snapshot)}
+// NewLeftOutRows returns a LeftOutRows for that many rows of a snapshot. Call Add for each, and then Values.
+func NewLeftOutRows(systemID, snapshot string, rows int64) *LeftOutRows {
+	return &LeftOutRows{Version: version, SystemID: systemID, Rows: rows, ended: oldest(snapshot)}
 }
 
 // Add notes a row that is left out.
-func (m *Omission) Add(row *table.Row) {
+func (m *LeftOutRows) Add(row *table.Row) {
 	i := slices.IndexFunc(m.Tables, func(t *omitted) bool { return t.OID == row.TableOID })
 	if i < 0 {
 		i, m.Tables = len(m.Tables), append(m.Tables, &omitted{Table: row.Table(), OID: row.TableOID})
 	}
 	switch t := m.Tables[i]; {
 	case m.ByContent() && !row.Unsent:
-		t.names = append(t.names, binary.BigEndian.Uint64(nameOf(sketchOf(row))))
-		t.ids = append(t.ids, binary.BigEndian.Uint64(idOf(sketchOf(row))))
+		t.names = append(t.names, binary.BigEndian.Uint64(nameOf(headerOf(row))))
+		t.ids = append(t.ids, binary.BigEndian.Uint64(idOf(headerOf(row))))
 	case row.XID >= m.ended:
 		t.recent.set(row.XID, row.XID+1, true)
 	case !t.XIDs.has(row.XID):
@@ -94,15 +94,15 @@ func (m *Omission) Add(row *table.Row) {
 }
 
 // AddOlder notes that the rows of all transactions below one are left out of a table or partition.
-func (m *Omission) AddOlder(name string, relation uint32, xid uint64) {
+func (m *LeftOutRows) AddOlder(name string, relation uint32, xid uint64) {
 	m.Tables = append(m.Tables, &omitted{Table: name, OID: relation, XIDs: ranges{0, xid}})
 }
 
 // ByContent reports whether the rows are known by their content.
-func (m *Omission) ByContent() bool { return m.Rows <= MaxNamed }
+func (m *LeftOutRows) ByContent() bool { return m.Rows <= MaxNamed }
 
 // seal brings the rows of Add into their stored form.
-func (m *Omission) seal() {
+func (m *LeftOutRows) seal() {
 	for _, t := range m.Tables {
 		t.Names = appendSorted(t.Names, t.names)
 		t.IDs = appendSorted(t.IDs, t.ids)
@@ -113,8 +113,8 @@ func (m *Omission) seal() {
 	}
 }
 
-// Values returns what is to be stored. Without rows, it removes an earlier Omission.
-func (m *Omission) Values(db database.DB) state.Values {
+// Values returns what is to be stored. Without rows, it removes an earlier LeftOutRows.
+func (m *LeftOutRows) Values(db database.DB) state.Values {
 	var value []byte
 	m.seal()
 	if m.Rows > 0 {
@@ -123,13 +123,13 @@ func (m *Omission) Values(db database.DB) state.Values {
 	return state.Values{state.LeftOutKey.Of(db.CheckpointKey()): value}
 }
 
-// Omission returns what a backfill has left out, or nil.
-func (s *Streak) Omission() (*Omission, error) {
-	if s.omission == nil {
+// LeftOutRows returns what a backfill has left out, or nil.
+func (s *Streak) LeftOutRows() (*LeftOutRows, error) {
+	if s.leftOutRows == nil {
 		return nil, nil
 	}
-	m := &Omission{}
-	if json.Unmarshal(s.omission, m) != nil || m.Version != version || slices.Contains(m.Tables, nil) {
+	m := &LeftOutRows{}
+	if json.Unmarshal(s.leftOutRows, m) != nil || m.Version != version || slices.Contains(m.Tables, nil) {
 		return nil, hint.Errorf("find out who wrote it. If the rows are deleted, delete the value too",
 			"the stored value %s cannot be read, so it is not known which rows `walferry init` has left out", state.LeftOutKey.Of(s.key))
 	}
@@ -137,7 +137,7 @@ func (s *Streak) Omission() (*Omission, error) {
 }
 
 // has reports whether a row of the cluster with that system identifier is left out.
-func (m *Omission) has(row Sketch, systemID string) bool {
+func (m *LeftOutRows) has(row RowHeader, systemID string) bool {
 	if m == nil {
 		return false
 	}
@@ -156,7 +156,7 @@ func (m *Omission) has(row Sketch, systemID string) bool {
 }
 
 // hasID reports whether a left-out row had the id of a row. That may be the same row with another payload, or a later one.
-func (m *Omission) hasID(row Sketch, systemID string) bool {
+func (m *LeftOutRows) hasID(row RowHeader, systemID string) bool {
 	id := idOf(row)
 	return slices.ContainsFunc(m.Tables, func(t *omitted) bool {
 		same := t.OID == row.Relation && m.SystemID == systemID
@@ -165,15 +165,15 @@ func (m *Omission) hasID(row Sketch, systemID string) bool {
 }
 
 // byID reports whether each row is known by its id, so that an UPDATE does not hide it.
-func (m *Omission) byID() bool {
+func (m *LeftOutRows) byID() bool {
 	return m.ByContent() && !slices.ContainsFunc(m.Tables, func(t *omitted) bool { return len(t.IDs) != len(t.Names) })
 }
 
 // Holds reports whether there are left-out rows that nobody has released. A wrong condition must not cost events.
-func (m *Omission) Holds() bool { return m != nil && !m.Settled }
+func (m *LeftOutRows) Holds() bool { return m != nil && !m.Settled }
 
 // CheckSettled returns an error that describes the rows that m holds, or nil.
-func (m *Omission) CheckSettled() error {
+func (m *LeftOutRows) CheckSettled() error {
 	switch {
 	case !m.Holds():
 		return nil
@@ -189,9 +189,9 @@ func (m *Omission) CheckSettled() error {
 // HowToRelease says what a person can do about rows that are left out.
 const HowToRelease = "if consumers have them, or do not need them: `walferry settle --assume-delivered`. If not, first `walferry replay --from-table --in-place`"
 
-// SettleOmission records a person's word that the rows that a backfill has left out may be deleted.
-func (s *Streak) SettleOmission(ctx context.Context, db database.DB) error {
-	m, err := s.Omission()
+// SettleLeftOutRows records a person's word that the rows that a backfill has left out may be deleted.
+func (s *Streak) SettleLeftOutRows(ctx context.Context, db database.DB) error {
+	m, err := s.LeftOutRows()
 	if m == nil || m.Settled {
 		return err
 	}

@@ -26,8 +26,8 @@ type evidence struct {
 	index    []checkpoint.Entry
 }
 
-// standing weighs the evidence, the most exact first.
-func (e *evidence) standing() Standing {
+// recency weighs the evidence, the most exact first.
+func (e *evidence) recency() Recency {
 	at, last := e.ev.Position, e.last
 	switch {
 	case last == nil && e.updated && (e.compare(e.newest) != 0 || e.compare(e.delivered) != 0):
@@ -72,7 +72,7 @@ func (e *evidence) compare(other *ranked) int {
 }
 
 // withoutRecord decides for a key that the topic does not have.
-func (e *evidence) withoutRecord() Standing {
+func (e *evidence) withoutRecord() Recency {
 	switch {
 	case !e.thinned:
 	case e.known == Delivered && !e.expires: // only a tombstone can have removed its record
@@ -86,7 +86,7 @@ func (e *evidence) withoutRecord() Standing {
 }
 
 // withoutRow decides if the last record of the key is a logical message, or its row is deleted.
-func (e *evidence) withoutRow() Standing {
+func (e *evidence) withoutRow() Recency {
 	ours := len(e.index) > 0 && e.last.Cluster == digest([]byte(e.index[0].SystemID))
 	switch {
 	case e.known == Delivered, ours && e.row != nil && e.row.XID < EndedBefore(e.index, e.last.Commit):
