@@ -115,8 +115,8 @@ func dropEmpty(ctx context.Context, conn *pgx.Conn, differ map[uint32]difference
 	return err
 }
 
-// Ignored returns the transaction ID that checkpoints must reach before a new walsender sends the rows of all parts, or 0 if this one does.
-func (s *Streak) Ignored() (until uint64) {
+// StaleUntil returns the transaction ID that checkpoints must reach before a new walsender sends the rows of all parts, or 0 if this one does.
+func (s *Streak) StaleUntil() (until uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.parts {
@@ -129,7 +129,7 @@ func (s *Streak) Ignored() (until uint64) {
 
 // Renewed notes that the walsender is new, so that it ignores no part that was attached before the checkpoint.
 func (s *Streak) Renewed(ctx context.Context, conn *pgx.Conn) error {
-	if s.Ignored() == 0 {
+	if s.StaleUntil() == 0 {
 		return nil
 	}
 	var next uint64

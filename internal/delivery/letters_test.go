@@ -13,7 +13,7 @@ import (
 )
 
 // Rows share few ids and payloads, and the letters of some are purged.
-func TestNoRowOfAnOpenLetterIsSettled(t *testing.T) {
+func TestNoRowOfAnOpenLetterIsResolved(t *testing.T) {
 	outcomes := []state.Outcome{state.Open, state.Published, state.Discarded, state.Superseded}
 	d := newDesk(t, "topic: t")
 	streak, opener := Load(options(t, "topic: t"), stored()), NewOpener(d.DB)
@@ -37,12 +37,12 @@ func TestNoRowOfAnOpenLetterIsSettled(t *testing.T) {
 			id := strconv.Itoa(n)
 			byID, err := b.StateByID("public.outbox", 1, 200, []byte(id))
 			d.must(err)
-			if byID.Settled() == open[id] {
+			if byID.Resolved() == open[id] {
 				t.Fatalf("seed %d: by its id, row %s is %v, and has an open letter: %t", seed, id, byID, open[id])
 			}
 			got, err := b.Row(rowOf(d.DB, id, "0", 200))
 			d.must(err)
-			if byID.Settled() && !got.Settled() {
+			if byID.Resolved() && !got.Resolved() {
 				t.Fatalf("seed %d: row %s is %v, but %v by its id", seed, id, got, byID)
 			}
 		}

@@ -43,11 +43,11 @@ func TestABackfillCoversAPartitionOfPostgres14(t *testing.T) {
 	s := Load(options(t, "topic: t"), stored())
 	now := []catalogRow{{Table: "public.outbox", OID: 2, Parent: 1, Link: 200, Linked: 200, Original: true, Next: 900, Version: 140000}}
 	s.replaceParts(now, compare(s.parts, now))
-	if got := s.Ignored(); got != 201 {
+	if got := s.StaleUntil(); got != 201 {
 		t.Errorf("a new walsender is needed after transaction %d, want 201", got)
 	}
 	s.Recovered(0, "800:800:", true, 0)
-	if p := s.parts[2]; s.Ignored() != 0 || p.hides(s.Tables["public.outbox"], 150) {
+	if p := s.parts[2]; s.StaleUntil() != 0 || p.hides(s.Tables["public.outbox"], 150) {
 		t.Errorf("after a backfill, the part is %+v", p)
 	}
 }

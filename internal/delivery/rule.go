@@ -63,7 +63,7 @@ func Decide(f Facts) Fate {
 		return IsInAlarm
 	case f.State == Waiting:
 		return IsNotPassed
-	case !f.State.Settled() && !f.provenByTotals():
+	case !f.State.Resolved() && !f.provenByTotals():
 		return IsUnproven
 	case f.MayBeLeftOut && !f.provenByTotals(), f.WasIgnored:
 		return IsLeftOut
@@ -110,7 +110,7 @@ func (f Facts) MayBeMissing() bool {
 	case IsUnproven:
 		return !f.onlyPresumed()
 	case IsInAlarm:
-		return f.Period == audit.Surplus || !f.State.Settled() || f.onlyPresumed()
+		return f.Period == audit.Surplus || !f.State.Resolved() || f.onlyPresumed()
 	}
 	return false
 }

@@ -130,8 +130,8 @@ func (s *Settlement) owesOthers(tables map[string]*streamed) bool {
 	return false
 }
 
-// Except adds a Settlement for the writer of the checkpoint, which stores it as a part of the streak.
-func (s *Streak) Except(by *Settlement) {
+// Settle adds a Settlement for the writer of the checkpoint, which stores it as a part of the streak.
+func (s *Streak) Settle(by *Settlement) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.settle(by)

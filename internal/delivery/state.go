@@ -41,8 +41,8 @@ func (s State) String() string {
 	return [...]string{"unknown", "open dead letter", "parked", "delivered", "superseded", "discarded", "waiting", "never sent", "left out", "held back", "ignored"}[s]
 }
 
-// Settled reports whether nothing is left to do for the event, so that its row may be deleted. Decide has the last word on that.
-func (s State) Settled() bool {
+// Resolved reports whether nothing is left to do for the event, so that its row may be deleted. Decide has the last word on that.
+func (s State) Resolved() bool {
 	return s == Delivered || s == Superseded || s == Discarded || s == LeftOut || s == Ignored
 }
 
@@ -55,8 +55,8 @@ func (s State) Withheld() bool {
 	return s.Open() || s == Discarded || s == Superseded || s == LeftOut || s == HeldBack || s == Ignored
 }
 
-// Owed reports whether the event is neither settled, nor kept as a dead letter, nor held back.
-func (s State) Owed() bool { return !s.Settled() && !s.Withheld() }
+// Owed reports whether the event is neither resolved, nor kept as a dead letter, nor held back.
+func (s State) Owed() bool { return !s.Resolved() && !s.Withheld() }
 
 // Given returns the state of an event whose record was not found. certain is true if its topic would still have the record. That outweighs
 // what was recorded: the topic may have been deleted, or the brokers may have lost records.

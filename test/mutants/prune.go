@@ -15,7 +15,7 @@ var ofPrune = []mutant{
 	{
 		name:    "prune-unknown-rows",
 		repeats: "a row is deleted because it is old, and nothing says that it is not delivered",
-		edits:   []edit{{delivery + "rule.go", "case !f.State.Settled() && !f.provenByTotals():", "case false:"}},
+		edits:   []edit{{delivery + "rule.go", "case !f.State.Resolved() && !f.provenByTotals():", "case false:"}},
 		checker: bySlotsModel,
 		says:    "is deleted, and is not delivered",
 	},

@@ -289,10 +289,10 @@ func (r *retry) publish(ctx context.Context, l *state.Letter) (all delivery.Stat
 		switch {
 		case s == delivery.Ignored:
 			all = cmp.Or(all, s)
-		case !s.Settled() && all == delivery.Delivered:
+		case !s.Resolved() && all == delivery.Delivered:
 			r.refused[l.Position] = "one of its events: " + r.reason
 			return s, errInPart
-		case !s.Settled():
+		case !s.Resolved():
 			return s, nil
 		case all != delivery.Delivered:
 			all = s

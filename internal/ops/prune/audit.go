@@ -55,7 +55,7 @@ func (t *pruned) passed(l leaf) string {
 	if !t.audit.Compared() {
 		return t.confirmed
 	}
-	return "(" + t.confirmed + " and " + t.audit.Judged(l.Name) + ")"
+	return "(" + t.confirmed + " and " + t.audit.ComparedSQL(l.Name) + ")"
 }
 
 // measure returns the rows that dropping a partition removes from the totals. It reads them before the partition is locked. A row that is written

@@ -35,7 +35,7 @@ func (f *formerRows) see(row *table.Row, s delivery.State) {
 	if f == nil {
 		return
 	}
-	accountedFor := s.Settled() || s == delivery.DeadLetter || s == delivery.HeldBack
+	accountedFor := s.Resolved() || s == delivery.DeadLetter || s == delivery.HeldBack
 	if row.Unsent {
 		f.unreadable = true
 	} else if topic, matches := f.rules.Topic(row); matches {

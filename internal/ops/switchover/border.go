@@ -111,7 +111,7 @@ func (s *switchover) writeCheckpoint(ctx context.Context) error {
 	streak.Recovered(0, s.snapshot.XIDs, true, 0)
 	values := s.account.book.HandOver(o, s.account.owed)
 	maps.Copy(values, s.account.leftOutRows.Values(o))
-	streak.Except(s.account.owed)
+	streak.Settle(s.account.owed)
 	if err := store.Write(ctx, values); err != nil {
 		return fmt.Errorf("record the rows that polling has left alone: %w", err)
 	}

@@ -25,7 +25,7 @@ func (r *Result) Holds() bool {
 	return slices.ContainsFunc(r.states(), func(p judged) bool { return p.state.Holds() })
 }
 
-// StateSQL returns an SQL expression for the PeriodState on the period of a row. It is valid for the rows that Judged selects. r may be nil.
+// StateSQL returns an SQL expression for the PeriodState on the period of a row. It is valid for the rows that ComparedSQL selects. r may be nil.
 func (r *Result) StateSQL() string {
 	var runs []judged
 	for _, p := range r.states() {
@@ -66,9 +66,9 @@ func (r *Result) inLines(chosen func(line) bool) string {
 // Compared reports whether the table was compared. r may be nil.
 func (r *Result) Compared() bool { return r != nil && r.usable() }
 
-// Judged returns an SQL condition on the rows of a table or partition, whose name is quoted. Of the rows whose transactions had ended before the
+// ComparedSQL returns an SQL condition on the rows of a table or partition, whose name is quoted. Of the rows whose transactions had ended before the
 // comparison, it selects those that this has judged. It has not if it has read another file, or if new rows of their period may have hidden unsent ones.
-func (r *Result) Judged(name string) string {
+func (r *Result) ComparedSQL(name string) string {
 	var files []string
 	for _, p := range r.catalog.Parts {
 		files = append(files, fmt.Sprint(p.File))

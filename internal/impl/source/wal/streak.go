@@ -62,7 +62,7 @@ func (c *coverage) watchParts(ctx context.Context, conn *pgx.Conn) {
 		return
 	}
 	c.lookAtParts(ctx, conn, streak)
-	if until := streak.Ignored(); until > c.staleUntil.Load() {
+	if until := streak.StaleUntil(); until > c.staleUntil.Load() {
 		c.staleUntil.Store(until)
 	}
 }
