@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/source/edit"
 )
 
@@ -23,13 +24,14 @@ func (b *Bridge) unlessRefused(stop context.Context) (confirmed bool, err error)
 	return b.unlessPaused(stop, b.source.Run)
 }
 
-// checkFile is outlet.Outlet.CheckFile. It passes over an error that no retry can end, such as a missing right on a catalog.
+// checkFile is outlet.Outlet.CheckFile. It passes only over a missing right on a catalog, which earlier releases did not need.
 func (b *Bridge) checkFile(ctx context.Context) error {
+	const insufficientPrivilege = "42501"
 	refusal, err := b.compare(ctx)
 	if err == nil {
 		return refusal
 	}
-	if classify(err).class == Retry || ctx.Err() != nil {
+	if !match.SQLState(insufficientPrivilege)(err) {
 		return err
 	}
 	b.options.Log.Warn().Err(err).Msg("an edit of the configuration that loses events would not be noticed")

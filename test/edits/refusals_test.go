@@ -159,6 +159,17 @@ func TestASlowStoreLetsNoFilePass(t *testing.T) {
 	})
 }
 
+// With the WAL, only the comparison reads the table of the pollers.
+func TestAnUnexpectedErrorLetsNoFilePass(t *testing.T) {
+	each(t, "wal-webhook", func(d *site.Deployment) {
+		d.Exec("CREATE SCHEMA walferry_poll; CREATE TABLE walferry_poll.pollers ()")
+		d.Do(1, "run --until-lsn "+d.Query("SELECT pg_current_wal_flush_lsn()::text"), "look for the deployments")
+		d.Do(1, "prune --keep 1ms", "look for the deployments")
+		d.Exec("DROP SCHEMA walferry_poll CASCADE")
+		publish(d, "a2", "a1 a2")
+	})
+}
+
 func TestADeletedRowKeepsThePayloadOfItsFormerColumn(t *testing.T) {
 	each(t, "wal-webhook", func(d *site.Deployment) {
 		d.Exec("ALTER TABLE outbox ADD body json")
