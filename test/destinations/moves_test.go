@@ -88,3 +88,48 @@ func TestMessagesDoNotMoveToANewEntryInOneStep(t *testing.T) {
 	configure(shop, billing)
 	s.Do(0, "init")
 }
+
+func TestNewEntriesThatShareOutTheirTopicsMoveNothing(t *testing.T) {
+	t.Parallel()
+	s := site.New(t)
+	shop, _ := newHook(s, "shop", site.WAL)
+	billing, _ := newHook(s, "billing", site.WAL)
+	shop.keys = asMessage.keys + ignoreInvoices
+	billing.keys = asMessage.keys
+	configure(shop, billing)
+	s.Do(0, "init")
+	s.Run()
+	asMessage.write(s, "i1")
+	billing.ExpectIn(s.Name+".invoice", "i1")
+}
+
+func TestATopicThatMovesBetweenTwoFilesKeepsItsRows(t *testing.T) {
+	t.Parallel()
+	s := site.New(t)
+	shop, _ := newHook(s, "shop", site.WAL)
+	billing, _ := newHook(s, "billing", site.WAL)
+	runAlone := func(e *entry, keys string) *site.Process {
+		e.keys = keys
+		configure(e)
+		p := s.Run()
+		e.awaitPassed()
+		return p
+	}
+	billing.keys = ignoreInvoices
+	for _, e := range []*entry{shop, billing} {
+		configure(e)
+		s.Do(0, "init")
+	}
+	write(s, "invoice", "i1", "i2")
+	p := runAlone(billing, ignoreInvoices)
+	s.AwaitQuery("1", `SELECT count(*) FROM walferry_readers.tables
+		WHERE reader LIKE '%billing' AND held = '{}' AND passed > (SELECT max(xmin::text::bigint) FROM outbox)`)
+	p.Stop()
+
+	runAlone(billing, "")
+	runAlone(shop, ignoreInvoices)
+	s.Do(0, "prune --keep 1ms", "deleted 0 rows")
+	configure(billing)
+	s.Do(0, advice(s, "billing", 2)[0])
+	billing.ExpectIn(s.Name+".invoice", "i1 i2")
+}

@@ -58,6 +58,8 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 		if kept, err = checkpoint.SaveGap(ctx, store, key); err != nil {
 			return err
 		}
+	} else if err := delivery.NoteIgnoredTopics(ctx, s.DB); err != nil { // beside a checkpoint, a rule that is not stored counts as an edit
+		return err
 	}
 	timelines, _ := replication.ParseTimelines(s.server.Timeline, "") // cannot fail: the timeline history is empty
 	start := slot.ConfirmedFlush

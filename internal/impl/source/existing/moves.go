@@ -25,13 +25,12 @@ var allTopics = []string{"*"}
 
 func topicEditOf(db database.DB, values state.Values) topicEdit {
 	e := topicEdit{entry: &db.Database}
-	key := db.CheckpointKey()
-	e.added, e.lifted = delivery.IgnoreChanges(db.Settings, values)
-	if hasLed := state.DestinationKey.In(values, key) != nil; !hasLed {
-		e.added = nil
-	}
-	if isNew := db.Store != nil && values[key] == nil; isNew {
+	switch {
+	case db.Store == nil: // nothing tells what it has ignored so far
+	case values[db.CheckpointKey()] == nil:
 		e.lifted = allTopics
+	default: // its first rules were stored before its first checkpoint
+		e.added, e.lifted = delivery.IgnoreChanges(db.Settings, values)
 	}
 	return e
 }

@@ -122,6 +122,9 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 		if err := s.checkNotPolled(ctx); err != nil {
 			return r, false, err
 		}
+		if err := s.NoteIgnoredTopics(ctx); err != nil { // beside a checkpoint, a rule that is not stored counts as an edit
+			return r, false, err
+		}
 		s.DB.Log.Warn().Stringer("confirmed_lsn", found.Start).Msg("adopted a slot without a checkpoint; what it skipped before is not known")
 		return checkpoint.Resume{From: replication.Progress{Flushed: found.Start}}, true, nil
 	}
