@@ -13,7 +13,7 @@ import (
 
 // confirmable returns the highest LSN that may be confirmed to Postgres. If checkpoints are enabled, it never exceeds the last one written.
 func (s *session) confirmable() event.LSN {
-	if s.DB.Store == nil {
+	if s.outlet.DB.Store == nil {
 		return s.inflight.Flushed()
 	}
 	if k := s.keeper.Load(); k != nil {
@@ -30,13 +30,13 @@ func (s *session) keepCheckpoints(ctx context.Context) (end func()) {
 	}
 	k.NextTick = s.ticks.keeper.Next
 	writing, giveUp := context.WithCancel(context.WithoutCancel(ctx)) // let a write in progress finish, or its outcome would be unknown
-	stop := s.Background(ctx, func(ctx context.Context) error {
+	stop := s.output.Background(ctx, func(ctx context.Context) error {
 		for {
 			err := k.Run(ctx, writing)
 			if !errors.Is(err, checkpoint.ErrUnanswered) || ctx.Err() != nil || s.txn() != nil {
 				return err
 			}
-			s.DB.Log.Warn().Err(err).Msg("nothing is confirmed until " + s.DB.Store.Place() + " takes a checkpoint")
+			s.outlet.DB.Log.Warn().Err(err).Msg("nothing is confirmed until " + s.outlet.DB.Store.Place() + " takes a checkpoint")
 			if err := s.reopenStore(ctx, k); err != nil {
 				return err
 			}
@@ -44,7 +44,7 @@ func (s *session) keepCheckpoints(ctx context.Context) (end func()) {
 	})
 	return func() {
 		defer giveUp()
-		defer time.AfterFunc(s.LastWriteTimeout(ctx, context.Cause(ctx)), giveUp).Stop()
+		defer time.AfterFunc(s.output.LastWriteTimeout(ctx, context.Cause(ctx)), giveUp).Stop()
 		stop()
 	}
 }
@@ -56,13 +56,13 @@ func (s *session) reopenStore(ctx context.Context, k *checkpoint.Keeper) error {
 		err := s.holdsSlot(ctx) // if another instance now holds the slot, opening the checkpoint store would fence it
 		if err == nil {
 			var store checkpoint.Store
-			if store, err = s.DB.Store.Acquire(ctx, s.stream.Server.SystemID); err == nil {
-				s.Store.Close()
-				s.Store = store // no lock needed: only this goroutine uses s.Store until the session has ended
+			if store, err = s.outlet.DB.Store.Acquire(ctx, s.stream.Server.SystemID); err == nil {
+				s.output.Store.Close()
+				s.output.Store = store // no lock needed: only this goroutine uses s.Store until the session has ended
 				return k.Reopen(store)
 			}
 		}
-		if errors.Is(err, replication.ErrStreamEnded) || ctx.Err() == nil && !s.Retries(err) {
+		if errors.Is(err, replication.ErrStreamEnded) || ctx.Err() == nil && !s.outlet.Retries(err) {
 			return err
 		}
 	}

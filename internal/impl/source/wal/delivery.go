@@ -29,26 +29,26 @@ func (s *session) openDelivery(ctx context.Context) error {
 	if err := s.resume(ctx); err != nil {
 		return err
 	}
-	if err := s.RecordDestination(ctx, s.stream.Server.SystemID); err != nil {
+	if err := s.output.RecordDestination(ctx, s.stream.Server.SystemID); err != nil {
 		return err
 	}
-	if err := s.LoadPoison(ctx, s.stream.Server.SystemID, s.resumed); err != nil {
+	if err := s.output.LoadPoison(ctx, s.stream.Server.SystemID, s.resumed); err != nil {
 		return err
 	}
-	if err := s.NoteIgnoredTopics(ctx); err != nil {
+	if err := s.output.NoteIgnoredTopics(ctx); err != nil {
 		return err
 	}
-	s.wire.keeps = s.MakesLetters()
+	s.wire.keeps = s.output.MakesLetters()
 	s.stream.OnLargeMessage(s.wire.keepLarge)
 	if s.txn() != nil {
 		return nil
 	}
-	opened, err := s.DB.Broker.Open(ctx, s.WithLossWatch(ctx, s.SinkConfig()))
+	opened, err := s.outlet.DB.Broker.Open(ctx, s.output.WithLossWatch(ctx, s.outlet.SinkConfig()))
 	if err != nil {
 		return err
 	}
-	s.Sink = opened
-	s.out = &atLeastOnce{stream: s.supply, inflight: s.inflight, sink: opened, linger: s.DB.Kafka.Linger}
+	s.output.Sink = opened
+	s.mode = &atLeastOnce{stream: s.supply, inflight: s.inflight, sink: opened, linger: s.outlet.DB.Kafka.Linger}
 	return nil
 }
 

@@ -13,12 +13,12 @@ import (
 // skipPublished reports whether an earlier session has already published the event at p, or its dead letter. If so, it counts the event as skipped.
 func (s *session) skipPublished(p *event.Position) bool {
 	if !s.resumed.Covers(p.CommitLSN, p.Index) {
-		if !halt.Moved(&s.Poison, p) {
+		if !halt.Moved(&s.output.Poison, p) {
 			return false
 		}
 		s.counter.totals.NoteUncounted()
 	}
-	s.Monitor.Skipped.Inc()
+	s.outlet.Monitor.Skipped.Inc()
 	return true
 }
 
@@ -29,10 +29,10 @@ func (f feed) Publish(ctx context.Context, to sink.Sink, ev *decode.Event, at ti
 	if f.s.counter.totals != nil {
 		return f.publishCounted(ctx, to, ev, at)
 	}
-	return f.s.out.publish(ctx, to, ev, at)
+	return f.s.mode.publish(ctx, to, ev, at)
 }
 
-func (f feed) AwaitAcks(ctx context.Context) error { return f.s.out.awaitAcks(ctx) }
+func (f feed) AwaitAcks(ctx context.Context) error { return f.s.mode.awaitAcks(ctx) }
 
 func (f feed) Atomic() bool { return f.s.txn() != nil }
 

@@ -20,14 +20,14 @@ func (r *Runner) Own(o guard.Own, status *monitor.Record) guard.Own {
 		return o
 	}
 	o.Session, o.Delivered, o.Reader = true, s.inflight.Flushed(), r.catchUp.Awaited()
-	if !r.Monitor.IsBlocked() {
+	if !r.outlet.Monitor.IsBlocked() {
 		o.Partial.After, o.Partial.Acknowledged = s.inflight.Partial()
 	}
-	if r.DB.Store == nil {
+	if r.outlet.DB.Store == nil {
 		o.Stored = s.inflight.Progress()
 	}
 	switch {
-	case r.DB.Store != nil && s.keeper.Load() == nil:
+	case r.outlet.DB.Store != nil && s.keeper.Load() == nil:
 		o.Waits = guard.Store
 		if time.Since(s.began) < storeMoment {
 			o.Waits = s.failed
@@ -53,17 +53,17 @@ const storeMoment = 2 * time.Second
 
 // holdSlot shows the session to the guard until end is called.
 func (s *session) holdSlot() (end func()) {
-	s.latest.Store(&tenure{s, s.stream.PID(), time.Now(), cmp.Or(s.latest.Load(), &tenure{}).failed})
-	s.Monitor.Update(func(r *monitor.Record) { r.Local.Turn = s.stream.PID() })
-	s.lastCommit.Store(0) // what the last session has acknowledged says nothing about the lag of this one
+	s.runner.latest.Store(&tenure{s, s.stream.PID(), time.Now(), cmp.Or(s.runner.latest.Load(), &tenure{}).failed})
+	s.outlet.Monitor.Update(func(r *monitor.Record) { r.Local.Turn = s.stream.PID() })
+	s.runner.lastCommit.Store(0) // what the last session has acknowledged says nothing about the lag of this one
 	return func() {
 		ended := &tenure{pid: s.stream.PID()}
 		switch {
-		case s.DB.Store != nil && s.keeper.Load() == nil:
+		case s.outlet.DB.Store != nil && s.keeper.Load() == nil:
 			ended.failed = guard.Store
-		case s.Sink == nil, s.inflight.Pending() > 0:
+		case s.output.Sink == nil, s.inflight.Pending() > 0:
 			ended.failed = guard.Broker
 		}
-		s.latest.Store(ended)
+		s.runner.latest.Store(ended)
 	}
 }

@@ -18,26 +18,26 @@ import (
 // stops the bridge. Otherwise they are logged and counted, because any role can write one. It fails if there is nothing to publish.
 func (s *session) checkSources(value []byte) error {
 	c, _ := checkpoint.Parse(value)
-	unset, former := s.DB.Database.Messages[0].Prefix == "", s.DB.FormerMessages(c)
-	if unset && former && !s.Streamed {
-		s.DB.Log.Warn().Msg("logical messages with the prefix " + config.FormerPrefix + " are events because that was the default of an earlier version. Any database role can write them. " +
+	unset, former := s.outlet.DB.Database.Messages[0].Prefix == "", s.outlet.DB.FormerMessages(c)
+	if unset && former && !s.outlet.Streamed {
+		s.outlet.DB.Log.Warn().Msg("logical messages with the prefix " + config.FormerPrefix + " are events because that was the default of an earlier version. Any database role can write them. " +
 			"Add `messages: {prefix: " + config.FormerPrefix + "}` to the database in the configuration to keep this, or `messages: {prefix: \"\"}` to end it")
 	}
-	s.asksPrefix = s.DB.Store != nil && (c == nil || c.UnknownMessages)
+	s.asksPrefix = s.outlet.DB.Store != nil && (c == nil || c.UnknownMessages)
 	s.noPrefix = unset && !former
-	if s.noPrefix && len(s.decode.Tables) == 0 {
-		return hint.Errorf("add a table to outbox, or set messages.prefix", "the configuration of database %q names nothing to publish", s.DB.Database.Name)
+	if s.noPrefix && len(s.runner.decode.Tables) == 0 {
+		return hint.Errorf("add a table to outbox, or set messages.prefix", "the configuration of database %q names nothing to publish", s.outlet.DB.Database.Name)
 	}
 	return nil
 }
 
 // unconfigured handles such a message that is no event.
 func (s *session) unconfigured(at event.Position) error {
-	if err := s.decode.Guard.Message([]byte(config.FormerPrefix), at); err != nil {
+	if err := s.runner.decode.Guard.Message([]byte(config.FormerPrefix), at); err != nil {
 		return err
 	}
 	if !s.asksPrefix {
-		s.ignore(config.FormerPrefix, prefixUnset)
+		s.runner.ignore(config.FormerPrefix, prefixUnset)
 		return nil
 	}
 	return hint.Errorf("add `messages: {prefix: "+config.FormerPrefix+"}` to the database in the configuration if services write events with pg_logical_emit_message, "+
@@ -62,7 +62,7 @@ var (
 
 // ignore reports a message that looks like an event and is not published, unless ignore.prefixes has its prefix.
 func (r *Runner) ignore(prefix string, cause monitor.IgnoreCause) {
-	if !slices.ContainsFunc(r.DB.Database.Ignore.Prefixes, func(pattern string) bool { return decode.Match(pattern, prefix) }) {
-		r.Monitor.Ignored(prefix, cause)
+	if !slices.ContainsFunc(r.outlet.DB.Database.Ignore.Prefixes, func(pattern string) bool { return decode.Match(pattern, prefix) }) {
+		r.outlet.Monitor.Ignored(prefix, cause)
 	}
 }

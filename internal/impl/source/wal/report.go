@@ -21,14 +21,14 @@ const ChecksOverdue = time.Minute
 
 // tick updates status and metrics. Feedback calls it ten times a second.
 func (s *session) tick(confirmed event.LSN) {
-	s.Monitor.Confirmed.Store(uint64(confirmed))
+	s.outlet.Monitor.Confirmed.Store(uint64(confirmed))
 	// Even in a backlog, there may briefly be no event in flight. Then the lag is measured from the last acknowledged transaction.
-	checked := s.Monitor.InFlight(s.inflight.Pending(), cmp.Or(s.inflight.Oldest(), s.lastCommit.Swap(0))) == monitor.Streaming // before that, a gap may still be found
+	checked := s.outlet.Monitor.InFlight(s.inflight.Pending(), cmp.Or(s.inflight.Oldest(), s.runner.lastCommit.Swap(0))) == monitor.Streaming // before that, a gap may still be found
 	if !checked || s.isBusy() {
 		s.ticks.wake()
 	}
-	if until := s.Until; until != 0 && replication.Reached(confirmed, until) && checked {
-		s.Finish()
+	if until := s.outlet.Until; until != 0 && replication.Reached(confirmed, until) && checked {
+		s.outlet.Finish()
 	}
 }
 
@@ -37,25 +37,25 @@ func (s *session) checkpointed(c *checkpoint.Checkpoint) {
 	s.ticks.feedback.Wake()
 	s.coverage.replaceStaleWalsender(c)
 	s.index.add(c)
-	s.Monitor.Update(func(r *monitor.Record) {
+	s.outlet.Monitor.Update(func(r *monitor.Record) {
 		r.Checkpoint, r.Checkpointed, r.Stored = c.Pos.String(), c.Time, c.Progress()
 	})
 }
 
 // finished is called when all events of a transaction are acknowledged.
 func (s *session) finished(commit time.Time) {
-	s.lastCommit.Store(commit.UnixMicro())
+	s.runner.lastCommit.Store(commit.UnixMicro())
 	if onlyIgnored := commit.UnixMicro() > s.lastSent.Load(); onlyIgnored {
 		return
 	}
 	// Clamp at 0: the clock skew between Postgres and this host may exceed the latency.
-	s.Monitor.CommitToAck.Observe(max(0, s.Sink.LastAck().Sub(commit).Seconds()))
+	s.outlet.Monitor.CommitToAck.Observe(max(0, s.output.Sink.LastAck().Sub(commit).Seconds()))
 }
 
 // reportSlot is called with the slot's state after each poll of the session.
 func (s *session) reportSlot(slot *replication.Slot) {
 	s.updateSlot(slot)
-	s.Monitor.Watcher.Offer(slot)
+	s.outlet.Monitor.Watcher.Offer(slot)
 	s.followCatchUp(slot)
 }
 
@@ -71,15 +71,15 @@ func (s *session) updateSlot(slot *replication.Slot) {
 	case s.feedback.Silent():
 		waitsFor, reason = "walsender", fmt.Sprintf(waitsForWalsender, slot.ActivePID)
 	}
-	s.Monitor.Update(func(r *monitor.Record) {
+	s.outlet.Monitor.Update(func(r *monitor.Record) {
 		switch {
 		case waitsFor != "" && r.WaitsFor != waitsFor:
-			s.DB.Log.Warn().Stringer("confirmed_lsn", slot.ConfirmedFlush).Msg(reason)
+			s.outlet.DB.Log.Warn().Stringer("confirmed_lsn", slot.ConfirmedFlush).Msg(reason)
 		case waitsFor == "" && r.WaitsFor != "":
-			s.DB.Log.Info().Msg("Postgres sends again")
+			s.outlet.DB.Log.Info().Msg("Postgres sends again")
 		}
 		if slot.Synchronous && !r.Synchronous {
-			s.DB.Log.Warn().Msg(monitor.SynchronousStandby)
+			s.outlet.DB.Log.Warn().Msg(monitor.SynchronousStandby)
 		}
 		r.WaitsFor, r.Waits, r.Synchronous = waitsFor, reason, slot.Synchronous
 	})
@@ -94,13 +94,13 @@ func (s *session) updateChecks(err error) {
 		s.observe()
 	}
 	overdue := time.Since(s.lastCheck) > ChecksOverdue
-	s.Monitor.Update(func(r *monitor.Record) {
+	s.outlet.Monitor.Update(func(r *monitor.Record) {
 		switch {
 		case overdue && r.UncheckedSince.IsZero():
-			s.DB.Log.Warn().Err(err).Time("since", s.lastCheck).Msg("slot and publication cannot be checked: until they can, it goes unnoticed if a table is taken out of the publication")
+			s.outlet.DB.Log.Warn().Err(err).Time("since", s.lastCheck).Msg("slot and publication cannot be checked: until they can, it goes unnoticed if a table is taken out of the publication")
 			r.UncheckedSince = s.lastCheck
 		case !overdue && !r.UncheckedSince.IsZero():
-			s.DB.Log.Info().Msg("slot and publication are checked again")
+			s.outlet.DB.Log.Info().Msg("slot and publication are checked again")
 			r.UncheckedSince = time.Time{}
 		}
 	})
@@ -108,10 +108,10 @@ func (s *session) updateChecks(err error) {
 
 // rowUpdated counts an UPDATE that has changed a published column, and logs the first one.
 func (r *Runner) rowUpdated(table string) {
-	r.Monitor.Updated.Inc()
+	r.outlet.Monitor.Updated.Inc()
 	if !r.sawUpdate {
 		r.sawUpdate = true
-		r.DB.Log.Warn().Str("table", table).Msg("a published column was updated, but the event has the values of the INSERT: write each row complete, in one INSERT. " +
+		r.outlet.DB.Log.Warn().Str("table", table).Msg("a published column was updated, but the event has the values of the INSERT: write each row complete, in one INSERT. " +
 			"With the audit on, `walferry status` names the periods of such rows. Further updates are only counted, in walferry_updates_ignored_total")
 	}
 }

@@ -21,82 +21,86 @@ import (
 
 // resume opens the checkpoint store, which fences earlier writers, and decides where the session starts.
 func (s *session) resume(ctx context.Context) error {
-	memory := s.DB.Memory()
-	if s.DB.Store == nil {
-		if err := s.checkNotPolled(ctx); err != nil {
+	memory := s.outlet.DB.Memory()
+	if s.outlet.DB.Store == nil {
+		if err := s.runner.checkNotPolled(ctx); err != nil {
 			return err
 		}
-		if err := s.CheckFile(ctx); err != nil {
+		if err := s.outlet.CheckFile(ctx); err != nil {
 			return err
 		}
 		memory.Use(s.stream.Server.SystemID, s.stream.WALEnd, s.stream.Publication)
 		return s.checkSources(nil)
 	}
 	found := checkpoint.ServerState{
-		Slot: s.DB.Database.Slot, SystemID: s.stream.Server.SystemID, Timelines: s.stream.Timelines,
+		Slot: s.outlet.DB.Database.Slot, SystemID: s.stream.Server.SystemID, Timelines: s.stream.Timelines,
 		Start: s.stream.Start, WALEnd: s.stream.WALEnd, Membership: s.stream.Publication.Membership,
 	}
-	key := s.DB.CheckpointKey()
+	key := s.outlet.DB.CheckpointKey()
 	if err := s.acquire(ctx); err != nil {
 		return err
 	}
-	if err := s.CheckFile(ctx); err != nil {
+	if err := s.outlet.CheckFile(ctx); err != nil {
 		return err
 	}
-	recorded := edit.Deployment{InStore: true, Recorded: edit.RecordIn(s.Store.Values(), key, found.SystemID), Readers: []edit.Reader{{Slot: found.Slot}}}
-	if err := edit.Compare(s.File(), recorded).Err(false); err != nil { // another leader may have recorded it since this instance has started
+	recorded := edit.Deployment{InStore: true, Recorded: edit.RecordIn(s.output.Store.Values(), key, found.SystemID), Readers: []edit.Reader{{Slot: found.Slot}}}
+	if err := edit.Compare(s.outlet.File(), recorded).Err(false); err != nil { // another leader may have recorded it since this instance has started
 		return err
 	}
-	if err := s.SeePause(s.Store.Values()).Err(); err != nil {
+	if err := s.outlet.SeePause(s.output.Store.Values()).Err(); err != nil {
 		return err
 	}
-	s.RestoreEnds()
+	s.output.RestoreEnds()
 	k := &checkpoint.Keeper{
-		Ends: s.Ends, Store: s.Store, Key: key, Interval: s.DB.Checkpoint.Interval,
-		Progress: s.inflight.Progress, Written: s.checkpointed, Kept: s.DB.IndexKept(), Hurry: s.hurries,
+		Ends: s.output.Ends, Store: s.output.Store, Key: key, Interval: s.outlet.DB.Checkpoint.Interval,
+		Progress: s.inflight.Progress, Written: s.checkpointed, Kept: s.outlet.DB.IndexKept(), Hurry: s.hurries,
 		Waiting:            func() bool { return s.inflight.Pending() > 0 },
-		ConfiguredMessages: s.DB.Database.PrefixGiven, Membership: func() replication.Membership { return s.coverage.publication.Load().Membership },
+		ConfiguredMessages: s.outlet.DB.Database.PrefixGiven,
+		Membership:         func() replication.Membership { return s.coverage.publication.Load().Membership },
 	}
 	if s.txn() != nil {
 		s.txn().attach(k)
 	}
-	memory.Load(s.Store.Values())
-	r, rewrite, err := s.resumePoint(ctx, s.Store.Values()[key], found)
+	memory.Load(s.output.Store.Values())
+	r, rewrite, err := s.resumePoint(ctx, s.output.Store.Values()[key], found)
 	if err != nil {
 		return err
 	}
-	if err := s.checkSources(s.Store.Values()[key]); err != nil {
+	if err := s.checkSources(s.output.Store.Values()[key]); err != nil {
 		return err
 	}
-	totals := database.NewTotals(s.DB)
-	if !s.trustsSlot {
-		totals.Resume(s.Store.Values(), found)
+	totals := database.NewTotals(s.outlet.DB)
+	if !s.runner.trustsSlot {
+		totals.Resume(s.output.Store.Values(), found)
 	}
 	s.counter.totals = totals
 	s.coverage.totals.Store(totals)
-	streak, err := s.coverage.resumeStreak(ctx, s.Store.Values(), found, s.trustsSlot)
+	streak, err := s.coverage.resumeStreak(ctx, s.output.Store.Values(), found, s.runner.trustsSlot)
 	if err != nil {
 		return err
 	}
 	if streak.LettersMoved() {
 		totals.Withdraw()
 	}
-	if err := database.UseSources(ctx, s.DB, s.Store.Values(), found, s.stream.Publication); err != nil {
+	if err := database.UseSources(ctx, s.outlet.DB, s.output.Store.Values(), found, s.stream.Publication); err != nil {
 		return err
 	}
-	k.Beside, k.UnknownMessages, rewrite = memory.Beside(streak.Beside), s.asksPrefix, rewrite || streak.Changed() || memory.Changed()
-	k.Beside, k.Changed, rewrite = totals.Beside(k.Beside), totals.Changed, rewrite || totals.Changed()
+	k.Beside = totals.Beside(memory.Beside(streak.Beside))
+	k.Changed = totals.Changed
+	k.UnknownMessages = s.asksPrefix
+	besideChanged := streak.Changed() || memory.Changed() || totals.Changed()
 	found.Start = s.stream.Confirmed // until the checkpoint is proven to be this server's, confirm only this LSN, even if streaming began later
-	if err := k.Begin(ctx, found, r, rewrite); err != nil {
+	if err := k.Begin(ctx, found, r, rewrite || besideChanged); err != nil {
 		return err
 	}
-	s.doubt, s.trustsSlot = r, false
+	s.doubt = r
+	s.runner.trustsSlot = false
 	if r.Doubt == (replication.Transaction{}) {
-		s.AcceptsGap = false // Options.AcceptGap applies only at startup, not to events that go missing later
+		s.outlet.AcceptsGap = false // Options.AcceptGap applies only at startup, not to events that go missing later
 	}
-	if s.DB.Database.RetentionSlot() != "" {
+	if s.outlet.DB.Database.RetentionSlot() != "" {
 		elsewhere := func(e checkpoint.Entry) bool { return !e.On(found.SystemID, found.Timelines) }
-		s.index.set(slices.DeleteFunc(checkpoint.Index(s.Store.Values(), key), elsewhere), s.RetainEvery, s.DB.IndexKept())
+		s.index.set(slices.DeleteFunc(checkpoint.Index(s.output.Store.Values(), key), elsewhere), s.outlet.RetainEvery, s.outlet.DB.IndexKept())
 	}
 	s.resumed = r.From
 	s.keeper.Store(k)
@@ -106,61 +110,61 @@ func (s *session) resume(ctx context.Context) error {
 
 // acquire opens the checkpoint store. With exactly-once, that opens the sink too.
 func (s *session) acquire(ctx context.Context) (err error) {
-	if s.DB.ExactlyOnce {
+	if s.outlet.DB.ExactlyOnce {
 		return s.openExactlyOnce(ctx)
 	}
-	s.Store, err = s.DB.Store.Acquire(ctx, s.stream.Server.SystemID)
+	s.output.Store, err = s.outlet.DB.Store.Acquire(ctx, s.stream.Server.SystemID)
 	return err
 }
 
 // resumePoint returns where the session starts according to the stored checkpoint, and whether a new checkpoint must be written first.
 func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoint.ServerState) (r checkpoint.Resume, rewrite bool, err error) {
 	if value == nil {
-		if !s.DB.AdoptSlot {
-			return r, false, s.DB.NoCheckpoint()
+		if !s.outlet.DB.AdoptSlot {
+			return r, false, s.outlet.DB.NoCheckpoint()
 		}
-		if err := s.checkNotPolled(ctx); err != nil {
+		if err := s.runner.checkNotPolled(ctx); err != nil {
 			return r, false, err
 		}
-		if err := s.NoteIgnoredTopics(ctx); err != nil { // beside a checkpoint, a rule that is not stored counts as an edit
+		if err := s.output.NoteIgnoredTopics(ctx); err != nil { // beside a checkpoint, a rule that is not stored counts as an edit
 			return r, false, err
 		}
-		s.DB.Log.Warn().Stringer("confirmed_lsn", found.Start).Msg("adopted a slot without a checkpoint; what it skipped before is not known")
+		s.outlet.DB.Log.Warn().Stringer("confirmed_lsn", found.Start).Msg("adopted a slot without a checkpoint; what it skipped before is not known")
 		return checkpoint.Resume{From: replication.Progress{Flushed: found.Start}}, true, nil
 	}
 	c, err := checkpoint.Parse(value)
 	if err != nil {
 		return r, false, err
 	}
-	s.DB.Memory().Align(c, s.stream.Publication)
-	if s.txn() == nil && s.sent.Timeline == c.Timeline { // with exactly-once, events that the checkpoint does not cover were aborted
-		found.Sent = s.sent.CommitLSN
+	s.outlet.DB.Memory().Align(c, s.stream.Publication)
+	if s.txn() == nil && s.runner.sent.Timeline == c.Timeline { // with exactly-once, events that the checkpoint does not cover were aborted
+		found.Sent = s.runner.sent.CommitLSN
 	}
-	r, err = state.Resume(s.DB.Store, c, found)
-	if err == nil && s.trustsSlot {
+	r, err = state.Resume(s.outlet.DB.Store, c, found)
+	if err == nil && s.runner.trustsSlot {
 		return checkpoint.Resume{From: replication.Progress{Flushed: found.Start}}, true, nil
 	}
 	gap, ok := errors.AsType[*replication.GapError](err)
 	if ok {
-		err := s.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return checkNotStale(ctx, conn, s, c) })
+		err := s.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return checkNotStale(ctx, conn, s, c) })
 		if errors.Is(err, replication.ErrStreamEnded) {
 			err = s.stream.TerminalError()
 		}
-		if err != nil && s.Classify(err) == sink.Retry { // let the next session check for a gap
+		if err != nil && s.outlet.Classify(err) == sink.Retry { // let the next session check for a gap
 			return r, false, err
 		}
 	}
 	if p := r.LostWAL; p != (checkpoint.Range{}) {
-		s.DB.Log.Warn().Stringer("from", p.From).Stringer("to", p.To).Uint32("timeline", found.Timelines.Current()).
+		s.outlet.DB.Log.Warn().Stringer("from", p.From).Stringer("to", p.To).Uint32("timeline", found.Timelines.Current()).
 			Msg("events in this LSN range were published, but the new primary does not have their WAL: they may not exist in the database")
 		rewrite = true
 	}
-	if ok && s.AcceptsGap {
-		name, err := checkpoint.SaveGap(ctx, s.Store, s.DB.CheckpointKey())
+	if ok && s.outlet.AcceptsGap {
+		name, err := checkpoint.SaveGap(ctx, s.output.Store, s.outlet.DB.CheckpointKey())
 		if err != nil {
 			return r, false, err
 		}
-		s.DB.Log.Warn().Str("reason", gap.Reason).Stringer("from", gap.From).Stringer("to", gap.To).Str("checkpoint", name).
+		s.outlet.DB.Log.Warn().Str("reason", gap.Reason).Stringer("from", gap.From).Stringer("to", gap.To).Str("checkpoint", name).
 			Msg("a gap is accepted: events in it may not have been published; `walferry recover --from <checkpoint>` publishes those that the outbox tables still hold")
 		return r, true, nil
 	}
@@ -179,15 +183,16 @@ func (s *session) prove(next replication.Transaction) {
 	}
 	switch ours, decided := s.doubt.Proves(next); {
 	case ours:
-		s.doubt.Doubt, s.AcceptsGap = replication.Transaction{}, false
+		s.doubt.Doubt = replication.Transaction{}
+		s.outlet.AcceptsGap = false
 		s.keeper.Load().Trust()
 	case decided:
-		err := s.doubt.Refuted(s.DB.Database.Slot, s.stream.Confirmed)
-		if s.AcceptsGap {
-			s.trustsSlot = true
+		err := s.doubt.Refuted(s.outlet.DB.Database.Slot, s.stream.Confirmed)
+		if s.outlet.AcceptsGap {
+			s.runner.trustsSlot = true
 			err = fmt.Errorf("%w: %w", errAccepted, err)
 		}
-		s.Fail(err)
+		s.output.Fail(err)
 	}
 }
 
@@ -206,7 +211,7 @@ func checkNotStale(ctx context.Context, conn *pgx.Conn, s *session, c *checkpoin
 	if err != nil || !c.Time.After(s.began) || reached <= s.stream.WALEnd {
 		return err
 	}
-	slot, err := replication.ReadSlot(ctx, conn, s.DB.Database.Slot)
+	slot, err := replication.ReadSlot(ctx, conn, s.outlet.DB.Database.Slot)
 	if err == nil && reached <= slot.ServerLSN {
 		return errOvertaken
 	}
@@ -215,27 +220,27 @@ func checkNotStale(ctx context.Context, conn *pgx.Conn, s *session, c *checkpoin
 
 // holdsSlot fails if another instance has taken over the slot. Call it before fencing other Kafka producers.
 func (s *session) holdsSlot(ctx context.Context) error {
-	return s.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return s.stream.CheckSlotHeld(ctx, conn) })
+	return s.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return s.stream.CheckSlotHeld(ctx, conn) })
 }
 
 // missingSlot returns a *GapError if there is a checkpoint for a slot that does not exist: then the slot was dropped.
 func (r *Runner) missingSlot(ctx context.Context) error {
-	if r.DB.Store == nil {
+	if r.outlet.DB.Store == nil {
 		return nil
 	}
-	c, err := r.DB.ReadCheckpoint(ctx)
+	c, err := r.outlet.DB.ReadCheckpoint(ctx)
 	if err != nil || c == nil {
 		return err
 	}
-	err = r.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err = r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
 		server, err := replication.ReadServer(ctx, conn)
-		return cmp.Or(err, c.OfCluster(r.DB.Database.Slot, server.SystemID))
+		return cmp.Or(err, c.OfCluster(r.outlet.DB.Database.Slot, server.SystemID))
 	})
 	if err != nil {
 		return err
 	}
 	return &replication.GapError{
-		Slot: r.DB.Database.Slot, From: c.Pos,
+		Slot: r.outlet.DB.Database.Slot, From: c.Pos,
 		Reason: "the slot does not exist any more: it was dropped, or this server never had it. " +
 			"Patroni drops slots that it is not told of, and copies only its permanent ones to standbys (docs/guides/high-availability.md)",
 	}

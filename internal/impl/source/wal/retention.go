@@ -30,13 +30,13 @@ type retention struct {
 
 // run periodically advances the slot that keeps WAL for replays, if there is one, until ctx ends. Errors never end the session.
 func (s retention) run(ctx context.Context) error {
-	if s.DB.Database.RetentionSlot() == "" {
+	if s.outlet.DB.Database.RetentionSlot() == "" {
 		return nil
 	}
 	for ; ctx.Err() == nil; s.awaitAdvance(ctx) {
-		status := &monitor.RetentionStatus{Slot: s.DB.Database.RetentionName()}
+		status := &monitor.RetentionStatus{Slot: s.outlet.DB.Database.RetentionName()}
 		checking, cancel := context.WithTimeout(ctx, advanceTimeout)
-		err := s.DB.WithSQL(checking, func(conn *pgx.Conn) error { return s.advanceRetention(checking, conn, status) })
+		err := s.outlet.DB.WithSQL(checking, func(conn *pgx.Conn) error { return s.advanceRetention(checking, conn, status) })
 		cancel()
 		if ctx.Err() != nil {
 			return nil
@@ -52,18 +52,18 @@ func (s retention) run(ctx context.Context) error {
 // orphanWatch returns a function for replication.Watch.Polled. It reports a slot for replays that exists although this process runs without the
 // `retain` option. That happens if the option was turned off, or was turned on after the process started.
 func (s retention) orphanWatch() func(context.Context, *pgx.Conn) {
-	if s.DB.Database.RetentionSlot() != "" {
+	if s.outlet.DB.Database.RetentionSlot() != "" {
 		return nil
 	}
 	var checked time.Time
 	return func(ctx context.Context, conn *pgx.Conn) {
-		if time.Since(checked) < s.RetainEvery {
+		if time.Since(checked) < s.outlet.RetainEvery {
 			return
 		}
 		checked = time.Now()
 		ctx, cancel := context.WithTimeout(ctx, WatchInterval)
 		defer cancel()
-		status := &monitor.RetentionStatus{Slot: s.DB.Database.RetentionName()}
+		status := &monitor.RetentionStatus{Slot: s.outlet.DB.Database.RetentionName()}
 		switch err := s.checkOrphan(ctx, conn, status); {
 		case errors.Is(err, replication.ErrNoSlot):
 			s.reportRetention(nil)
@@ -76,14 +76,14 @@ func (s retention) orphanWatch() func(context.Context, *pgx.Conn) {
 
 // awaitAdvance waits until the retention slot is due again: after Options.RetainEvery, or sooner if much WAL is written.
 func (r *Runner) awaitAdvance(ctx context.Context) {
-	slack := event.LSN(config.RetainSlack(r.DB.Database.Retain))
+	slack := event.LSN(config.RetainSlack(r.outlet.DB.Database.Retain))
 	if slack == 0 {
-		wait.For(ctx, r.RetainEvery)
+		wait.For(ctx, r.outlet.RetainEvery)
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.RetainEvery)
+	ctx, cancel := context.WithTimeout(ctx, r.outlet.RetainEvery)
 	defer cancel()
-	end := func() event.LSN { return cmp.Or(r.Monitor.Watcher.Report(), &guard.Report{}).ServerLSN }
+	end := func() event.LSN { return cmp.Or(r.outlet.Monitor.Watcher.Report(), &guard.Report{}).ServerLSN }
 	for due := end() + slack; ctx.Err() == nil && end() < due; {
 		wait.Tick(ctx, time.Second)
 	}
@@ -92,16 +92,16 @@ func (r *Runner) awaitAdvance(ctx context.Context) {
 // Maintain implements outlet.Runner. It applies retain.max_bytes while no session streams, until ctx ends. Otherwise a pause,
 // a halt or an outage would add its backlog to the WAL that is kept for replays.
 func (r *Runner) Maintain(ctx context.Context) error {
-	if r.DB.Database.RetentionSlot() == "" || r.DB.Database.Retain.MaxBytes == 0 {
+	if r.outlet.DB.Database.RetentionSlot() == "" || r.outlet.DB.Database.Retain.MaxBytes == 0 {
 		return nil
 	}
 	for r.awaitAdvance(ctx); ctx.Err() == nil; r.awaitAdvance(ctx) {
-		if state := r.Monitor.Record().State; state == monitor.Streaming || state == monitor.Draining || state == monitor.OnStandby {
+		if state := r.outlet.Monitor.Record().State; state == monitor.Streaming || state == monitor.Draining || state == monitor.OnStandby {
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, advanceTimeout)
-		if err := r.DB.WithSQL(limited, func(conn *pgx.Conn) error { return r.advanceToSize(limited, conn) }); err != nil {
-			r.DB.Log.Debug().Err(err).Msg("the retention slot could not be advanced")
+		if err := r.outlet.DB.WithSQL(limited, func(conn *pgx.Conn) error { return r.advanceToSize(limited, conn) }); err != nil {
+			r.outlet.DB.Log.Debug().Err(err).Msg("the retention slot could not be advanced")
 		}
 		cancel()
 	}
@@ -110,7 +110,7 @@ func (r *Runner) Maintain(ctx context.Context) error {
 
 // advanceToSize advances the retention slot as far as retain.max_bytes requires, but not past the slot of the events.
 func (r *Runner) advanceToSize(ctx context.Context, conn *pgx.Conn) error {
-	events, err := replication.ReadSlot(ctx, conn, r.DB.Database.Slot)
+	events, err := replication.ReadSlot(ctx, conn, r.outlet.DB.Database.Slot)
 	if err != nil {
 		return err
 	}
@@ -118,22 +118,22 @@ func (r *Runner) advanceToSize(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
-	slot, err := replication.ReadSlot(ctx, conn, r.DB.Database.RetentionSlot())
+	slot, err := replication.ReadSlot(ctx, conn, r.outlet.DB.Database.RetentionSlot())
 	if err != nil {
 		return err
 	}
-	to := min(sizeLimit(r.DB.Database.Retain, slot.ServerLSN), events.ConfirmedFlush)
+	to := min(sizeLimit(r.outlet.DB.Database.Retain, slot.ServerLSN), events.ConfirmedFlush)
 	if err := cmp.Or(events.Check(server.Database), slot.Check(server.Database)); err != nil || to <= slot.ConfirmedFlush {
 		return err
 	}
-	return FreeBefore(ctx, conn, &server, slot, r.DB.Database.Publication, to)
+	return FreeBefore(ctx, conn, &server, slot, r.outlet.DB.Database.Publication, to)
 }
 
 // reportRetention stores the retention slot's status, and logs its problem unless that is unchanged.
 func (s retention) reportRetention(status *monitor.RetentionStatus) {
-	s.Monitor.Update(func(r *monitor.Record) {
+	s.outlet.Monitor.Update(func(r *monitor.Record) {
 		if status != nil && status.Problem != "" && (r.Retention == nil || r.Retention.Problem != status.Problem) {
-			s.DB.Log.Warn().Str("retention_slot", status.Slot).Str("problem", status.Problem).Str("wal", humanize.IBytes(uint64(status.WAL))).
+			s.outlet.DB.Log.Warn().Str("retention_slot", status.Slot).Str("problem", status.Problem).Str("wal", humanize.IBytes(uint64(status.WAL))).
 				Msg("the retention slot needs attention; publishing is not affected")
 		}
 		r.Retention = status
@@ -155,14 +155,14 @@ func (s retention) advanceRetention(ctx context.Context, conn *pgx.Conn, status 
 	to := s.retainFrom(time.Now(), slot.ServerLSN)
 	// If idle_replication_slot_timeout is set, call Advance even without progress, or Postgres would invalidate the slot as idle.
 	if to > slot.ConfirmedFlush || slot.IdleLimit > 0 {
-		err = FreeBefore(ctx, conn, &s.of.stream.Server, slot, s.DB.Database.Publication, to)
+		err = FreeBefore(ctx, conn, &s.of.stream.Server, slot, s.outlet.DB.Database.Publication, to)
 		if advanced, readErr := replication.ReadSlot(ctx, conn, status.Slot); readErr == nil { // for its restart_lsn
 			slot = advanced
 		}
 	}
 	describe(status, slot)
 	status.FromTime = s.of.index.last(func(e *checkpoint.Entry) bool { return e.Pos <= slot.ConfirmedFlush }).Time
-	return cmp.Or(err, RetentionRisk(slot, s.DB.Database.Retain, s.RetainEvery))
+	return cmp.Or(err, RetentionRisk(slot, s.outlet.DB.Database.Retain, s.outlet.RetainEvery))
 }
 
 // checkOrphan looks for a leftover retention slot that nothing advances. It returns an error with advice if there is one, and ErrNoSlot if not.
@@ -185,7 +185,7 @@ func describe(r *monitor.RetentionStatus, slot *replication.Slot) {
 
 // retainFrom returns the LSN before which no WAL has to be kept. end is the end of WAL.
 func (s retention) retainFrom(now time.Time, end event.LSN) (from event.LSN) {
-	limits := s.DB.Database.Retain
+	limits := s.outlet.DB.Database.Retain
 	from = sizeLimit(limits, end)
 	if limits.MaxAge > 0 {
 		from = max(from, s.of.index.last(func(e *checkpoint.Entry) bool { return now.Sub(e.Time) >= limits.MaxAge }).Pos)

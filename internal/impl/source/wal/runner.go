@@ -20,9 +20,9 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// Runner publishes the events of a slot, in one session after another. It implements outlet.Runner.
+// Runner publishes the events of a slot, in one session after another. Its fields survive a restart of the stream. It implements outlet.Runner.
 type Runner struct {
-	*outlet.Outlet
+	outlet *outlet.Outlet
 	// notPolled fails with source.ErrStillPolled if polling has not handed the database over.
 	notPolled func(context.Context, *pgx.Conn) error
 
@@ -41,7 +41,7 @@ type Runner struct {
 
 // NewRunner returns the runner of the slot of out's database. It connects to nothing.
 func NewRunner(out *outlet.Outlet, checkNotPolled func(context.Context, *pgx.Conn) error) *Runner {
-	r := &Runner{Outlet: out, notPolled: checkNotPolled, decode: out.DB.Decoding(true)}
+	r := &Runner{outlet: out, notPolled: checkNotPolled, decode: out.DB.Decoding(true)}
 	if out.DB.Database.CatchesUp() {
 		r.catchUp = &catchup.Tracker{Config: CatchUpConfig(out.DB.Settings)}
 	}
@@ -56,7 +56,7 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 	defer renew()
 	defer func() { err = r.explainMissingTable(context.WithoutCancel(ctx), err) }()
 	s := r.begin(fail, renew)
-	s.LimitOpening(ctx)
+	s.output.LimitOpening(ctx)
 	opening, cancel := context.WithTimeout(stop, outlet.OpenTimeout)
 	defer cancel()
 	if err := s.open(opening); err != nil {
@@ -64,19 +64,19 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 			err = cmp.Or(r.missingSlot(opening), err)
 		}
 		if errors.Is(err, replication.ErrNoSlot) || match.Of[*hint.Error](err) {
-			if former := s.checkNotPolled(opening); errors.Is(former, source.ErrStillPolled) {
+			if former := s.runner.checkNotPolled(opening); errors.Is(former, source.ErrStillPolled) {
 				err = former // that is why slot or publication is missing
 			}
 		}
-		if s.Classify(err) == source.Standby {
+		if s.outlet.Classify(err) == source.Standby {
 			err = cmp.Or(r.standBy(opening), err)
 		}
 		return false, err
 	}
 	defer s.stream.Close(ctx)
 	defer s.holdSlot()()
-	defer s.CloseStore()
-	r.Monitor.Confirmed.Store(uint64(s.stream.Confirmed)) // after a Postgres restart, this may be lower than the LSN we last confirmed
+	defer s.output.CloseStore()
+	r.outlet.Monitor.Confirmed.Store(uint64(s.stream.Confirmed)) // after a Postgres restart, this may be lower than the LSN we last confirmed
 	err = s.run(ctx, stop)
 	if passed, ok := errors.AsType[*passedError](err); ok {
 		r.passed = &passed.at
@@ -84,14 +84,14 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 	if at := s.inflight.Submitted().Last.Commit; at != 0 {
 		r.sent = event.Position{Timeline: s.stream.Timelines.Current(), CommitLSN: at}
 	}
-	return r.Monitor.Confirmed.Load() > uint64(s.stream.Confirmed), err
+	return r.outlet.Monitor.Confirmed.Load() > uint64(s.stream.Confirmed), err
 }
 
 // begin returns a session that has opened nothing yet.
 func (r *Runner) begin(fail context.CancelCauseFunc, renew context.CancelFunc) *session {
-	s := &session{Runner: r, began: time.Now(), coverage: coverage{DB: &r.DB, fail: fail}}
-	s.Session = r.Begin(feed{s}, fail, renew)
-	s.Outlet, s.wire.outlet = r.Outlet, s.Session
+	s := &session{runner: r, outlet: r.outlet, began: time.Now(), coverage: coverage{DB: &r.outlet.DB, fail: fail}}
+	s.output = r.outlet.Begin(feed{s}, fail, renew)
+	s.wire.outlet = s.output
 	return s
 }
 
@@ -119,8 +119,8 @@ func (r *Runner) Succeed(earlier outlet.Runner) {
 // awaitFreeSlot waits until no instance holds the slot, or ctx ends. It polls on one connection: each attempt to open the stream would
 // cost the server two processes.
 func (r *Runner) awaitFreeSlot(ctx context.Context) {
-	_ = r.DB.WithSQL(ctx, func(conn *pgx.Conn) error { // if the connection fails, the next session reports it
-		replication.AwaitFree(ctx, conn, r.DB.Database.Slot)
+	_ = r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { // if the connection fails, the next session reports it
+		replication.AwaitFree(ctx, conn, r.outlet.DB.Database.Slot)
 		return nil
 	})
 }

@@ -22,21 +22,28 @@ import (
 // session is one connection to the slot, from START_REPLICATION to the first error or the stop. It repairs nothing: after an error it is
 // discarded, and the next session resumes from the slot and its checkpoint.
 type session struct {
-	*outlet.Outlet // both of the following embed it
-	*Runner
-	*outlet.Session
-	began    time.Time
+	// These two outlive the session. Whatever the next session of this process must know is kept in one of them.
+	runner *Runner        // what concerns the slot
+	outlet *outlet.Outlet // what each source has: the configuration, the monitor, and the decisions of people
+
+	// All other fields are discarded with the session.
+	began time.Time
+
+	// The path of an event, in its order.
 	stream   *replication.Stream
-	supply   supply
+	supply   supply // the stream, or the readers that take its place during a catch-up
 	decoder  *decode.Decoder
-	wire     wireCopy
-	counter  counter
-	out      mode
+	wire     wireCopy        // the bytes of the present event, in case it becomes a dead letter
+	output   *outlet.Session // the store, the sink and the Publisher
+	counter  counter         // adds the event to the totals of the audit
+	mode     mode            // at least once, or exactly once
 	inflight *replication.Inflight
-	feedback *replication.Feedback
-	watch    *replication.Watch
 	keeper   atomic.Pointer[checkpoint.Keeper] // nil if checkpoints are disabled
-	checked  atomic.Pointer[replication.Slot]  // the slot's state before the last successful check of the publication
+	feedback *replication.Feedback
+
+	// The checks beside that path.
+	watch    *replication.Watch
+	checked  atomic.Pointer[replication.Slot] // the slot's state before the last successful check of the publication
 	coverage coverage
 	ticks    ticks
 
@@ -56,10 +63,10 @@ type session struct {
 	lastCheck    time.Time        // when slot and publication were last checked successfully
 }
 
-// pump is the main loop: receive, decode, publish, commit. It runs on one goroutine, and returns nil once stop is done and no transaction is open.
+// pump runs the Loop with the session as its Handler. It uses one goroutine, and returns nil once stop is done and no transaction is open.
 // Other goroutines do the rest: the sink acknowledges the event, the Keeper writes a checkpoint, and Feedback confirms it to Postgres.
 func (s *session) pump(ctx, stop context.Context) error {
-	defer s.out.end()
+	defer s.mode.end()
 	return s.unsendable(Loop{Stream: s.stream, Decoder: s.decoder, Inflight: s.inflight, Receive: s.receive}.Run(ctx, stop, s))
 }
 
@@ -78,7 +85,7 @@ func (s *session) Event(ctx context.Context, m *replication.Message, ev *decode.
 		return s.unconfigured(ev.Position)
 	}
 	s.wire.message = m
-	state, err := s.Publisher.Publish(ctx, &publish.Item{Event: ev, At: m.At, Broken: broken})
+	state, err := s.output.Publisher.Publish(ctx, &publish.Item{Event: ev, At: m.At, Broken: broken})
 	if committed := ev.Committed.UnixMicro(); state != delivery.Ignored && committed > s.lastSent.Load() {
 		s.lastSent.Store(committed)
 	}
@@ -91,9 +98,9 @@ func (*session) Committed(event.LSN) error { return nil }
 // Ignored implements Handler.
 func (s *session) Ignored() {
 	if s.noPrefix {
-		s.ignore(config.FormerPrefix, notTransactional)
+		s.runner.ignore(config.FormerPrefix, notTransactional)
 	} else {
-		s.Monitor.Ignored("", notTransactional)
+		s.outlet.Monitor.Ignored("", notTransactional)
 	}
 }
 
@@ -103,7 +110,7 @@ func (s *session) run(ctx, stop context.Context) error {
 	end := s.startBackground(ctx)
 	defer context.AfterFunc(ctx, s.stream.Interrupt)()
 	defer context.AfterFunc(stop, s.stream.Interrupt)()
-	defer context.AfterFunc(stop, func() { s.DrainWithin(ctx) })()
+	defer context.AfterFunc(stop, func() { s.output.DrainWithin(ctx) })()
 
 	err := s.publish(ctx, stop)
 	end()
@@ -112,10 +119,10 @@ func (s *session) run(ctx, stop context.Context) error {
 
 // startBackground starts the goroutines that confirm LSNs to Postgres and monitor the slot. They run until end is called.
 func (s *session) startBackground(ctx context.Context) (end func()) {
-	return s.Background(ctx, s.feedback.Run, s.watch.Run)
+	return s.output.Background(ctx, s.feedback.Run, s.watch.Run)
 }
 
-// publish opens the sink and runs the main loop, pump. After a stop request, or an error that the next session may hit again, it waits for
+// publish opens the sink and runs the Loop. After a stop request, or an error that the next session may hit again, it waits for
 // outstanding acknowledgements.
 func (s *session) publish(ctx, stop context.Context) error {
 	opening, cancel := context.WithCancel(ctx)
@@ -124,17 +131,17 @@ func (s *session) publish(ctx, stop context.Context) error {
 	endSupply := s.openSupply(ctx, stop)
 	err := s.openDelivery(opening)
 	if err == nil {
-		defer s.CloseSink()
+		defer s.output.CloseSink()
 	}
-	if err := s.EndOpening(ctx, stop, err); err != nil {
+	if err := s.output.EndOpening(ctx, stop, err); err != nil {
 		return err
 	}
-	s.Prepare(s.wire.rules())
-	s.Streamed = true
+	s.output.Prepare(s.wire.rules())
+	s.outlet.Streamed = true
 	defer s.keepCheckpoints(ctx)()
-	defer s.Watch(ctx, retention{s.Runner, s}.run)()
-	s.Monitor.Enter(monitor.Streaming)
-	s.DB.Log.Info().Stringer("confirmed_lsn", s.stream.Start).Str("system_id", s.stream.Server.SystemID).
+	defer s.output.Watch(ctx, retention{s.runner, s}.run)()
+	s.outlet.Monitor.Enter(monitor.Streaming)
+	s.outlet.DB.Log.Info().Stringer("confirmed_lsn", s.stream.Start).Str("system_id", s.stream.Server.SystemID).
 		Int("server_version", s.stream.Server.Version).Msg("streaming")
 
 	err = s.pump(ctx, stop)
@@ -145,17 +152,17 @@ func (s *session) publish(ctx, stop context.Context) error {
 	switch {
 	case errors.Is(err, catchup.ErrOver): // the next session follows at once, so the state stays
 		err = nil
-	case err != nil && (!WouldRepeat(err, s.Classify(err)) || s.Sink.Failed() != nil):
+	case err != nil && (!WouldRepeat(err, s.outlet.Classify(err)) || s.output.Sink.Failed() != nil):
 		return err
 	default:
-		s.Monitor.Enter(monitor.Draining)
+		s.outlet.Monitor.Enter(monitor.Draining)
 	}
 	s.draining.Store(true)
 	s.ticks.wake()
 	if err != nil {
-		s.DrainWithin(ctx) // start the drain_timeout timer; if err is nil, a stop request starts it
+		s.output.DrainWithin(ctx) // start the drain_timeout timer; if err is nil, a stop request starts it
 	}
-	if drained := s.out.drain(ctx); err == nil && drained != nil {
+	if drained := s.mode.drain(ctx); err == nil && drained != nil {
 		err = cmp.Or(context.Cause(ctx), drained)
 	}
 	return err // even if err is not nil, the events before the failure have been drained
@@ -163,6 +170,9 @@ func (s *session) publish(ctx, stop context.Context) error {
 
 // hurries reports whether to write checkpoints without delay: the session is draining, Options.Until is reached, or Postgres may be shutting down.
 func (s *session) hurries() bool {
-	until := s.Until
-	return s.draining.Load() || s.disconnected.Load() || until != 0 && replication.Reached(s.inflight.Flushed(), until)
+	until := s.outlet.Until
+	if s.draining.Load() || s.disconnected.Load() {
+		return true
+	}
+	return until != 0 && replication.Reached(s.inflight.Flushed(), until)
 }

@@ -36,7 +36,7 @@ kafka:
 // Any role can write large messages that are not transactional. All of those between two transactions have the same position.
 func TestLargeMessagesDoNotPileUp(t *testing.T) {
 	s := newSession(t)
-	s.decoder = decode.NewDecoder(s.decode)
+	s.decoder = decode.NewDecoder(s.runner.decode)
 	s.wire.decoder = s.decoder
 	s.wire.keeps = true
 	for _, wal := range [][]byte{pgoutput.AppendBegin(nil, 0x1000, time.Now(), 7), pgoutput.AppendCommit(nil, 0, 0x1000, 0x1030, time.Now())} {
@@ -88,7 +88,7 @@ func TestLostWALEndsWhereSendingEnded(t *testing.T) {
 		"on the next timeline": {2, nil, checkpoint.Range{}},
 	} {
 		s := newSession(t)
-		s.sent, s.out = event.Position{Timeline: test.timeline, CommitLSN: 0x1500100}, test.out
+		s.runner.sent, s.mode = event.Position{Timeline: test.timeline, CommitLSN: 0x1500100}, test.out
 		s.stream = &replication.Stream{Publication: &replication.Publication{}}
 		got, _, err := s.resumePoint(t.Context(), value, checkpoint.ServerState{SystemID: "7000", Timelines: timelines, Start: 0x14fff00, WALEnd: 0x1500200})
 		if err != nil || got.LostWAL != test.want {

@@ -43,7 +43,7 @@ func (s *session) unsendable(err error) error {
 // published; the rescue callback publishes as much of the rest as it can. On failure, the only effect is what rescue has published. The slot must not
 // be in use.
 func (r *Runner) SkipTransaction(ctx context.Context, at event.Position, rescue func(context.Context, decode.Transaction) error) error {
-	if _, err := halt.At(ctx, r.DB, at); err != nil {
+	if _, err := halt.At(ctx, r.outlet.DB, at); err != nil {
 		return err
 	}
 	for {
@@ -63,9 +63,9 @@ func (r *Runner) skip(ctx context.Context, at event.Position, rescue func(contex
 	defer fail(nil)
 	s := r.begin(fail, nil)
 	if err := s.open(ctx); err != nil {
-		if s.Classify(err) == source.Standby {
+		if s.outlet.Classify(err) == source.Standby {
 			return hint.Errorf("a transaction is skipped while the bridge of its database has halted; stop what restarts it, or try again when it has halted",
-				"slot %q is held by %s", s.DB.Database.Slot, s.Monitor.Record().Holder)
+				"slot %q is held by %s", s.outlet.DB.Database.Slot, s.outlet.Monitor.Record().Holder)
 		}
 		return err
 	}
@@ -73,17 +73,17 @@ func (r *Runner) skip(ctx context.Context, at event.Position, rescue func(contex
 	defer s.startBackground(ctx)()
 	defer context.AfterFunc(ctx, s.stream.Interrupt)()
 	err := s.resume(ctx)
-	defer s.CloseStore()
+	defer s.output.CloseStore()
 	if err != nil {
 		return err
 	}
-	s.out = &lookout{atLeastOnce{stream: s.stream}, at}
-	s.Prepare(s.wire.rules())
+	s.mode = &lookout{atLeastOnce{stream: s.stream}, at}
+	s.output.Prepare(s.wire.rules())
 	err = s.pump(ctx, ctx)
 	e, ok := errors.AsType[*halt.TransactionError](err)
 	switch {
 	case ctx.Err() != nil:
-		return hint.Errorf("raise --timeout: the stream is read from where the slot stands", "event %s was not reached in slot %q: %v", at, s.DB.Database.Slot, context.Cause(ctx))
+		return hint.Errorf("raise --timeout: the stream is read from where the slot stands", "event %s was not reached in slot %q: %v", at, s.outlet.DB.Database.Slot, context.Cause(ctx))
 	case !ok || e.Next != at:
 		return err
 	}
@@ -97,7 +97,7 @@ func (r *Runner) skip(ctx context.Context, at event.Position, rescue func(contex
 	}
 	err = s.keeper.Load().Pass(ctx, after(&at), replication.Transaction{Commit: at.CommitLSN, Time: e.Committed.UnixMicro()})
 	if errors.Is(err, checkpoint.ErrFenced) { // Postgres released the slot when the stream failed, so another instance could take over
-		return hint.Errorf("stop what restarts it, and run this again", "another walferry has taken over slot %q meanwhile", s.DB.Database.Slot)
+		return hint.Errorf("stop what restarts it, and run this again", "another walferry has taken over slot %q meanwhile", s.outlet.DB.Database.Slot)
 	}
 	return err
 }

@@ -30,7 +30,7 @@ func WouldRepeat(err error, class sink.Class) bool {
 
 // confirm writes the session's final checkpoint and confirms its LSN. If the stream is intact, it waits until Postgres has stored that LSN.
 func (s *session) confirm(ctx context.Context, err error) error {
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.LastWriteTimeout(ctx, err))
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.output.LastWriteTimeout(ctx, err))
 	defer cancel()
 	s.inflight.EndChunk() // count all acknowledged events as progress, or the next session would redeliver those before a failed one
 	var confirmErr error
@@ -38,10 +38,10 @@ func (s *session) confirm(ctx context.Context, err error) error {
 		confirmErr = k.Last(last)
 	}
 	if s.keeper.Load() != nil {
-		err = s.NotePoison(last, err, firstUndelivered(s.inflight, s.decoder))
+		err = s.output.NotePoison(last, err, firstUndelivered(s.inflight, s.decoder))
 	}
 	timedOut := errors.Is(err, outlet.ErrDrainTimeout)
-	if !s.draining.Load() && !timedOut && s.Classify(err) != sink.Poison {
+	if !s.draining.Load() && !timedOut && s.outlet.Classify(err) != sink.Poison {
 		_ = s.feedback.Final() // best effort: if it is lost, consumers get duplicates
 		return err
 	}
@@ -54,7 +54,7 @@ func (s *session) confirm(ctx context.Context, err error) error {
 		if s.txn() != nil {
 			will = "are delivered"
 		}
-		s.DB.Log.Warn().AnErr("cause", confirmErr).Stringer("confirmed_lsn", s.confirmable()).
+		s.outlet.DB.Log.Warn().AnErr("cause", confirmErr).Stringer("confirmed_lsn", s.confirmable()).
 			Int64("unacknowledged_events", s.inflight.Pending()).Bool("open_transaction", s.inflight.InTransaction()).
 			Msg("events after the confirmed LSN " + will + " by the next session")
 	}
@@ -79,12 +79,12 @@ func (s *session) tellPostgres(ctx context.Context, err error) error {
 			return err
 		}
 	}
-	return s.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return s.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
 		if ignored {
-			replication.AwaitFree(ctx, conn, s.DB.Database.Slot) // the walsender sends its ERROR before it releases the slot
+			replication.AwaitFree(ctx, conn, s.outlet.DB.Database.Slot) // the walsender sends its ERROR before it releases the slot
 		}
 		for {
-			slot, err := replication.ReadSlot(ctx, conn, s.DB.Database.Slot)
+			slot, err := replication.ReadSlot(ctx, conn, s.outlet.DB.Database.Slot)
 			switch {
 			case err != nil:
 				return err

@@ -19,10 +19,10 @@ type supply interface {
 // openSupply chooses the supply of the session, until end is called.
 func (s *session) openSupply(ctx, stop context.Context) (end func()) {
 	s.supply = s.stream
-	if s.catchUp == nil {
+	if s.runner.catchUp == nil {
 		return func() {}
 	}
-	supplier := s.catchUp.Supply(ctx, stop, catchup.Source{Stream: s.stream, Slot: s.DB.Database.Slot, Abridge: s.wire.keepLarge}, s.inflight)
+	supplier := s.runner.catchUp.Supply(ctx, stop, catchup.Source{Stream: s.stream, Slot: s.outlet.DB.Database.Slot, Abridge: s.wire.keepLarge}, s.inflight)
 	s.supply, s.resumed = supplier, supplier.Published // a checkpoint, if there is one, replaces that
 	return supplier.Close
 }
@@ -30,13 +30,13 @@ func (s *session) openSupply(ctx, stop context.Context) (end func()) {
 // followCatchUp is called after each poll of the slot. If the walsender was terminated during a leg, it holds the slot until somebody reads
 // its error, and takes no confirmation meanwhile. Then the session has to end.
 func (s *session) followCatchUp(slot *replication.Slot) {
-	if s.catchUp == nil {
+	if s.runner.catchUp == nil {
 		return
 	}
-	s.catchUp.SeeSlot(slot)
-	if slot.ConfirmedFlush < s.told && s.catchUp.Status(true).Readers > 0 {
-		s.DB.Log.Warn().Str("pid", slot.ActivePID).Msg("the walsender takes no confirmations: the catch-up continues with a new one")
-		s.Renew()
+	s.runner.catchUp.SeeSlot(slot)
+	if slot.ConfirmedFlush < s.told && s.runner.catchUp.Status(true).Readers > 0 {
+		s.outlet.DB.Log.Warn().Str("pid", slot.ActivePID).Msg("the walsender takes no confirmations: the catch-up continues with a new one")
+		s.output.Renew()
 	}
-	s.told = event.LSN(s.Monitor.Confirmed.Load())
+	s.told = event.LSN(s.outlet.Monitor.Confirmed.Load())
 }

@@ -18,7 +18,7 @@ func (t *ticks) wake() {
 
 // receive returns the next message. Even a keepalive is work: it may be progress, or ask for a reply.
 func (s *session) receive(ctx context.Context) (*replication.Message, error) {
-	m, err := s.out.receive(ctx)
+	m, err := s.mode.receive(ctx)
 	s.ticks.wake()
 	return m, err
 }
@@ -31,6 +31,6 @@ func (s *session) noteConnected(yes bool) {
 
 // isBusy reports whether the loops have work although no message arrives.
 func (s *session) isBusy() bool {
-	shortInterval := s.DB.Store != nil && s.DB.Checkpoint.Interval < time.Second // idle ticks are too coarse for it
+	shortInterval := s.outlet.DB.Store != nil && s.outlet.DB.Checkpoint.Interval < time.Second // idle ticks are too coarse for it
 	return s.inflight.Pending() > 0 || s.hurries() || shortInterval
 }

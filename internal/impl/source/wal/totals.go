@@ -34,13 +34,13 @@ const countEvery = 4096
 func (f feed) publishCounted(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error {
 	s, c := f.s, &f.s.counter
 	c.sent++
-	if c.sent%countEvery == 0 && c.totals.Acknowledge(s.inflight.Progress()) >= s.DB.Limits().Chunks { // one event holds up the prefix
-		if err := s.out.awaitAcks(ctx); err != nil {
+	if c.sent%countEvery == 0 && c.totals.Acknowledge(s.inflight.Progress()) >= s.outlet.DB.Limits().Chunks { // one event holds up the prefix
+		if err := s.mode.awaitAcks(ctx); err != nil {
 			return err
 		}
 	}
 	c.Sink, c.row = to, s.decoder.Event()
-	return s.out.publish(ctx, c, ev, at)
+	return s.mode.publish(ctx, c, ev, at)
 }
 
 func (f feed) WithdrawTotals() {

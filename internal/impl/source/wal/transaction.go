@@ -45,23 +45,25 @@ type transactor interface {
 
 // openExactlyOnce opens the checkpoint store, and a sink that shares its transactions. Call attach next.
 func (s *session) openExactlyOnce(ctx context.Context) error {
-	t, ok := s.DB.Store.(transactor)
+	t, ok := s.outlet.DB.Store.(transactor)
 	if !ok {
-		return hint.Errorf("set delivery to at_least_once", "events cannot be committed together with checkpoints in %s", s.DB.Store.Place())
+		return hint.Errorf("set delivery to at_least_once", "events cannot be committed together with checkpoints in %s", s.outlet.DB.Store.Place())
 	}
-	store, kafka, err := t.Transact(ctx, s.stream.Server.SystemID, s.SinkConfig())
+	store, kafka, err := t.Transact(ctx, s.stream.Server.SystemID, s.outlet.SinkConfig())
 	if err != nil {
 		return err
 	}
 	if hung := store.Hung; hung != "" {
-		s.DB.Log.Warn().Str("partitions", hung).Msg("completed a committed transaction whose marker was missing on these partitions (KAFKA-20734)")
+		s.outlet.DB.Log.Warn().Str("partitions", hung).Msg("completed a committed transaction whose marker was missing on these partitions (KAFKA-20734)")
 	}
 	if v := store.TransactionVersion; v < kafkastore.SafeTransactionVersion {
-		s.DB.Log.Warn().Int16("transaction_version", v).Msg(kafkastore.UnsafeTransactions)
+		s.outlet.DB.Log.Warn().Int16("transaction_version", v).Msg(kafkastore.UnsafeTransactions)
 	}
-	s.Store, s.Sink, s.out = store, kafka, &exactlyOnce{
-		atLeastOnce: atLeastOnce{stream: s.supply, inflight: s.inflight, sink: kafka, linger: max(s.DB.Kafka.Linger, transactionLinger)},
-		kafka:       kafka, maxEvents: s.DB.Limits().Batch,
+	s.output.Store = store
+	s.output.Sink = kafka
+	s.mode = &exactlyOnce{
+		atLeastOnce: atLeastOnce{stream: s.supply, inflight: s.inflight, sink: kafka, linger: max(s.outlet.DB.Kafka.Linger, transactionLinger)},
+		kafka:       kafka, maxEvents: s.outlet.DB.Limits().Batch,
 		lock: make(chan struct{}, 1), due: make(chan struct{}, 1), committed: make(chan struct{}, 1),
 	}
 	return nil
@@ -69,7 +71,7 @@ func (s *session) openExactlyOnce(ctx context.Context) error {
 
 // txn returns the session's exactly-once delivery, or nil with at-least-once.
 func (s *session) txn() *exactlyOnce {
-	txn, _ := s.out.(*exactlyOnce)
+	txn, _ := s.mode.(*exactlyOnce)
 	return txn
 }
 

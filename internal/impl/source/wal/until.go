@@ -13,11 +13,11 @@ import (
 
 // standBy waits while another instance holds the slot. It fails only if Options.Until is set.
 func (r *Runner) standBy(ctx context.Context) error {
-	if r.Until == 0 {
+	if r.outlet.Until == 0 {
 		r.awaitFreeSlot(ctx)
 		return nil
 	}
-	err := r.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return r.awaitOtherReader(ctx, conn) })
+	err := r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return r.awaitOtherReader(ctx, conn) })
 	if ctx.Err() == nil {
 		return err
 	}
@@ -26,20 +26,20 @@ func (r *Runner) standBy(ctx context.Context) error {
 
 // awaitOtherReader waits until the slot is free or ctx ends. It ends Run if the slot's holder has published everything up to Options.Until.
 func (r *Runner) awaitOtherReader(ctx context.Context, conn *pgx.Conn) error {
-	defer state.Hurry(ctx, r.DB.Store)()
+	defer state.Hurry(ctx, r.outlet.DB.Store)()
 	for ; ; wait.For(ctx, 250*time.Millisecond) {
-		slot, err := replication.ReadSlot(ctx, conn, r.DB.Database.Slot)
+		slot, err := replication.ReadSlot(ctx, conn, r.outlet.DB.Database.Slot)
 		if err != nil || !slot.Active {
 			return err
 		}
-		if !replication.Reached(slot.ConfirmedFlush, r.Until) {
+		if !replication.Reached(slot.ConfirmedFlush, r.outlet.Until) {
 			continue
 		}
 		if err := r.checkPublished(ctx, conn, slot); err != nil {
 			return err
 		}
-		r.DB.Log.Info().Str("holder", slot.Holder).Stringer("confirmed_lsn", slot.ConfirmedFlush).Msg("the slot's holder has confirmed the LSN")
-		r.Finish()
+		r.outlet.DB.Log.Info().Str("holder", slot.Holder).Stringer("confirmed_lsn", slot.ConfirmedFlush).Msg("the slot's holder has confirmed the LSN")
+		r.outlet.Finish()
 		return nil
 	}
 }
@@ -47,19 +47,19 @@ func (r *Runner) awaitOtherReader(ctx context.Context, conn *pgx.Conn) error {
 // checkPublished fails unless the checkpoint covers what the slot has confirmed. It does if a walferry with this configuration reads the
 // slot, because that writes the checkpoint first.
 func (r *Runner) checkPublished(ctx context.Context, conn *pgx.Conn, slot *replication.Slot) error {
-	if r.DB.Store == nil {
+	if r.outlet.DB.Store == nil {
 		return nil
 	}
 	server, err := replication.ReadServer(ctx, conn)
 	if err != nil {
 		return err
 	}
-	c, err := r.DB.ReadCheckpoint(ctx)
+	c, err := r.outlet.DB.ReadCheckpoint(ctx)
 	if err != nil {
 		return err
 	}
 	if c == nil {
-		return r.DB.NoCheckpoint()
+		return r.outlet.DB.NoCheckpoint()
 	}
 	if err := c.OfCluster(slot.Name, server.SystemID); err != nil {
 		return err
