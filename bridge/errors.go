@@ -16,20 +16,15 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/awsiam"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/format/schema"
-	"github.com/walferry/walferry/internal/impl/broker/sender"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
-	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -58,6 +53,8 @@ func (c Class) ExitCode() int {
 type classification struct {
 	class Class
 	hint  string // what to do next, may be empty
+	// wayOut is nil unless the hint offers to give up the event.
+	wayOut *hint.AroundWayOut
 }
 
 // classify returns the class of err and a hint for the operator.
@@ -77,44 +74,47 @@ func lookUp(err error) classification {
 	}
 	if class, hint, ok := wiring.ClassifySink(err); ok {
 		if class == sink.Poison {
-			hint += "; " + wayOutOf(err)
+			return withWayOutOf(err, Poison, hint+"; ")
 		}
-		return classification{Class(class), hint}
+		return classification{class: Class(class), hint: hint}
 	}
 	if e, ok := errors.AsType[*hint.Error](err); ok {
-		return classification{Fatal, e.Hint}
+		return classification{class: Fatal, hint: e.Hint}
 	}
 	if e, ok := errors.AsType[source.Classified](err); ok {
 		return classificationOf(e)
 	}
 	if e, ok := errors.AsType[*replication.RightsError](err); ok {
-		return classification{Fatal, e.Grants}
+		return classification{class: Fatal, hint: e.Grants}
 	}
 	if e, ok := errors.AsType[*schema.Error](err); ok {
 		if e.Topic == "" { // doctor has no event
-			return classification{Fatal, e.Hint}
+			return classification{class: Fatal, hint: e.Hint}
 		}
-		return classification{Fatal, e.Hint + "; " + wayOutOf(err)}
+		return withWayOutOf(err, Fatal, e.Hint+"; ")
 	}
 	if e, ok := errors.AsType[*kafkastore.NoLeaderError](err); ok {
-		return classification{Retry, fmt.Sprintf(electLeader, e.Topic, e.Partition)}
+		return classification{class: Retry, hint: fmt.Sprintf(electLeader, e.Topic, e.Partition)}
+	}
+	if v, ok := lookUpPoison(err); ok {
+		return v
 	}
 	for _, r := range rules {
 		switch {
 		case !r.matches(err):
 		case r.class == "":
 			class, hint, _ := wiring.ClassifyClient(err)
-			return classification{Class(class), hint}
+			return classification{class: Class(class), hint: hint}
 		default:
-			return classification{r.class, r.hint}
+			return classification{class: r.class, hint: r.hint}
 		}
 	}
-	return classification{Fatal, "walferry does not know this error and will not guess; report it unless its text says what to do"}
+	return classification{class: Fatal, hint: "walferry does not know this error and will not guess; report it unless its text says what to do"}
 }
 
 func classificationOf(e source.Classified) classification {
 	class, hint := e.Class()
-	return classification{Class(class), hint}
+	return classification{class: Class(class), hint: hint}
 }
 
 // rules maps errors to classes and hints. Errors wrap each other, so several rules may match: put a specific rule before a general one.
@@ -123,19 +123,7 @@ var rules = []struct {
 	class   Class // empty: the broker says it
 	hint    string
 }{
-	// Events that cannot be published.
-	{match.Of[*table.RowError], Poison, setAside + "Or correct the row or delete it, which affects all destinations: " +
-		"SELECT … WHERE tableoid = … AND ctid = … shows it" + updateReorders},
-	{match.When(func(e *decode.ContractError) bool { return e.AllRows }), Poison, "correct outbox.columns and restart walferry. If some rows have " +
-		"the column under another name, give that in outbox.former_columns. If only a header needs it, remove it from outbox.headers (docs/guides/migrations.md). Otherwise " + wayOut},
-	{match.Of[*decode.ContractError], Poison, wayOut + "; then correct the table, or what writes such events"},
-	{poisonous(route.Unroutable), Poison, "if topic or allowed_topics is wrong, fix it, and reload or restart walferry. " +
-		"If this destination does not need the topic, add it to ignore.topics instead. Otherwise " + wayOut},
-	{poisonous(route.TooLarge), Poison, wayOut + "; or raise max_record, if that is the limit"},
-	{match.When(func(e *route.PoisonError) bool { return e.Reason == broker.EndsConnection }), Poison, wayOut +
-		"; the log of the broker or the proxy may say why. After a restart, walferry tries the event again"},
-	{poisonous(route.Refused), Poison, wayOut + "; or change the topic"},
-	{match.Of[*route.PoisonError], Poison, wayOut + "; then correct what writes such events"},
+	// Changes that cannot be read.
 	{match.Of[*TransactionError], Poison, "`walferry dlq show` says how to skip it and what is lost then; until it is skipped, nothing after it is published"},
 	{beforeBegin, Fatal, "no command can skip this change. If a row filter of the publication fails, correct it first. " +
 		"Then drop the slot with pg_drop_replication_slot, and `walferry recover` publishes the rows that the outbox tables still hold; " +
@@ -227,7 +215,6 @@ var rules = []struct {
 }
 
 const (
-	wayOut      = hint.WayOut
 	recoverLost = "`walferry repair` publishes the rows that the outbox tables still hold, and makes a new slot. Other events after the last confirmed LSN are lost"
 	malformed   = "nothing was confirmed past it; report it with the versions of Postgres and walferry"
 	electLeader = "only if the broker or its disk is lost for good: start a broker with the same node.id and an empty disk. If the partition has no leader then: " +
@@ -260,19 +247,6 @@ func badSecret(err error) bool {
 		wiring.IsBadLogin(err)
 }
 
-// wayOutOf returns advice for the operator about an event that a sink can never publish. An event without a WAL position was read directly from its
-// table, so the row can be corrected.
-func wayOutOf(err error) string {
-	if e, ok := errors.AsType[sink.EventError](err); !ok || e.Event().Position != (event.Position{}) {
-		return wayOut
-	}
-	const correct = "correct the row or delete it, which affects all destinations" + updateReorders
-	if errors.Is(err, sender.ErrRefused) { // a command cannot make a dead letter of what Kafka or JetStream refuses
-		return "if the row is at fault, " + setAside + "Or " + correct
-	}
-	return "or " + correct
-}
-
 func brokerKnows(err error) bool {
 	_, _, ok := wiring.ClassifyClient(err)
 	return ok
@@ -281,13 +255,3 @@ func brokerKnows(err error) bool {
 func lostBy(reason string) match.Matcher {
 	return match.When(func(e *replication.SlotLostError) bool { return e.Reason == reason })
 }
-
-func poisonous(kind route.Kind) match.Matcher {
-	return match.When(func(e *route.PoisonError) bool { return e.Kind == kind })
-}
-
-// setAside is the first advice about a row that a command has read from its table, and cannot publish.
-const setAside = "on_poison: dead_letter sets it aside, and with park_keys keeps the order. "
-
-// updateReorders follows the advice to correct a row.
-const updateReorders = ". Without outbox.order_column, an UPDATE makes the row the newest of its key"

@@ -32,22 +32,19 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 	n := b.out.NoteOf(err)
 	named := halt.Naming(n, err)
 	facts.Reason = named.Error()
-	if n != nil && n.NotDiverted != "" {
-		facts.Hint = n.NotDiverted + "; " + facts.Hint
-	}
 	if n != nil {
-		facts.Event = halt.EventOf(b.out.DB, n)
+		b.addEvent(facts, n, v.wayOut)
 	}
 	verdict := guard.JudgeHalt(database.DeploymentOf(b.out.DB), facts)
 
-	logged := classification{v.class, facts.Hint} // the verdict may have the id of the event, which is user data
+	logged := classification{class: v.class, hint: facts.Hint} // the verdict may have the id of the event, which is user data
 	switch {
 	case n == nil:
 		v.hint = verdict.Cure
 		logged = v
 	case b.out.DB.Store == nil: // no note outlives the process, so its last error must name the event
 		v.hint = verdict.Cure
-		withoutID := &guard.Halt{Hint: facts.Hint, Event: &guard.Event{Unsendable: facts.Event.Unsendable}}
+		withoutID := &guard.Halt{Hint: facts.Hint, Event: &guard.Event{Unsendable: facts.Event.Unsendable, Advice: facts.Event.Advice}}
 		logged.hint = guard.JudgeHalt(database.DeploymentOf(b.out.DB), withoutID).Cure
 	}
 	state, text := Failed, "stopped"
@@ -65,6 +62,19 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 		r.Local.ForeignFile = errors.Is(err, edit.ErrRefused)
 	})
 	return &Error{b.options.Database.Name, v.class, v.hint, err}
+}
+
+// addEvent adds the event of n to the facts of a halt. wayOut may be nil.
+func (b *Bridge) addEvent(facts *guard.Halt, n *PoisonNote, wayOut *hint.AroundWayOut) {
+	var notDiverted string
+	if n.NotDiverted != "" {
+		notDiverted = n.NotDiverted + "; "
+	}
+	facts.Hint = notDiverted + facts.Hint
+	facts.Event = halt.EventOf(b.out.DB, n)
+	if wayOut != nil {
+		facts.Event.Advice = &hint.AroundWayOut{Before: notDiverted + wayOut.Before, After: wayOut.After}
+	}
 }
 
 // inspect finds out whether a command can end a halt, by the checks that `walferry status` and `walferry repair` make. It returns err, or the

@@ -1,6 +1,10 @@
 package guard
 
-import "time"
+import (
+	"time"
+
+	"github.com/walferry/walferry/internal/lib/hint"
+)
 
 // Facts is all that a caller of Judge knows about one database. Each part that is a pointer may be nil.
 type Facts struct {
@@ -93,6 +97,8 @@ type Event struct {
 	// WithoutPayload says that a dead letter cannot hold it. NoRow then says why no row keeps its payload, or is "".
 	WithoutPayload bool
 	NoRow          string
+	// Advice is nil unless the advice of the error offers to give up the event.
+	Advice *hint.AroundWayOut
 }
 
 // Inquiry is what a command has found out from the servers.

@@ -148,7 +148,10 @@ func (f *Facts) withFailingEvent(j *Judgement) *Judgement {
 	const text = "If one event is at fault, `walferry dlq show` names the event"
 	fails := f.Instance != nil && f.Instance.EventFails
 	waits := j.Is(Stalled) || j.Is(Unknown)
-	if !fails || !waits || j.isHalt() || strings.HasSuffix(j.Cure, text) {
+	if !fails || !waits || j.isHalt() {
+		return j
+	}
+	if hasAdvice := strings.HasSuffix(j.Cure, text); hasAdvice { // in the verdict that an instance has stored, only the text shows it
 		return j
 	}
 	next := advice{text: text}

@@ -73,7 +73,8 @@ const (
 )
 
 func instanceCases() map[string]judgeCase {
-	poison := "raise max_record. Otherwise " + hint.WayOut
+	wayOut := &hint.AroundWayOut{Before: "raise max_record. Otherwise "}
+	poison := wayOut.With(hint.WayOut)
 	expiring := stalled(Postgres, "it expires", action("raise idle_replication_slot_timeout"))
 	dropped := Judge(Facts{Deployment: Deployment{Database: "shop"}, Watch: &Watch{Dropped: true}})
 	return map[string]judgeCase{
@@ -95,12 +96,12 @@ func instanceCases() map[string]judgeCase {
 		"a gap without a store":             {halt(Halt{Damage: Gap, Hint: "`walferry repair` closes it"}).withoutStore(), "halted", acceptGap},
 		"an alert about the slot in a halt": {halt(Halt{}).after(expiring), "stalled by postgres: it expires", "raise idle_replication_slot_timeout"},
 
-		"a poison event": {halt(Halt{Hint: poison, Event: &Event{Position: "1/1/0/2/0"}}), "halted", "walferry dlq add --database shop 1/1/0/2/0"},
+		"a poison event": {halt(Halt{Hint: poison, Event: &Event{Advice: wayOut, Position: "1/1/0/2/0"}}), "halted", "walferry dlq add --database shop 1/1/0/2/0"},
 		"one that only its row can keep": {
-			halt(Halt{Hint: poison, Event: &Event{Position: "p", WithoutPayload: true}}), "halted", "walferry dlq add --database shop p",
+			halt(Halt{Hint: poison, Event: &Event{Advice: wayOut, Position: "p", WithoutPayload: true}}), "halted", "walferry dlq add --database shop p",
 		},
 		"one that nothing can keep": {
-			halt(Halt{Hint: poison, Event: &Event{Position: "p", WithoutPayload: true, NoRow: "it has no row"}}),
+			halt(Halt{Hint: poison, Event: &Event{Advice: wayOut, Position: "p", WithoutPayload: true, NoRow: "it has no row"}}),
 			"halted", "walferry dlq add --discard-payload --database shop p",
 		},
 		"one that is not at fault":      {halt(Halt{Hint: "delete the other topic", Event: &Event{Position: "p"}}), "halted", "delete the"},

@@ -168,10 +168,13 @@ func (d Deployment) passWithoutStore(e *Event, errorHint string) advice {
 			way += " (" + e.name() + ")"
 		}
 	}
-	if e.Unsendable {
+	switch {
+	case e.Unsendable:
 		return action(way)
+	case e.Advice != nil:
+		return action(e.Advice.With(way + blocks))
 	}
-	return action(strings.Replace(errorHint, hint.WayOut, way+blocks, 1))
+	return action(errorHint)
 }
 
 const blocks = "; until then nothing after it is published"
@@ -183,8 +186,7 @@ func (e *Event) name() string {
 	return quote.Sprintf("the event with id %q", strings.ReplaceAll(e.ID, "`", "'"))
 }
 
-// giveUp advises the command that passes an event. The command takes the place of hint.WayOut in the advice of the error. If that
-// has none, the event is not at fault.
+// giveUp advises the command that passes an event. If the error has advice that does not offer this, the event is not at fault.
 func (d Deployment) giveUp(e *Event, errorHint string) advice {
 	what := e.name()
 	command := d.command("dlq", "add")
@@ -201,9 +203,9 @@ func (d Deployment) giveUp(e *Event, errorHint string) advice {
 	}
 	command = append(command, e.Position)
 	text := "`" + line(command) + "`" + effect + blocks
-	switch before, after, found := strings.Cut(errorHint, hint.WayOut); {
-	case found:
-		text = before + text + after
+	switch {
+	case e.Advice != nil:
+		text = e.Advice.With(text)
 	case errorHint == "" && !e.Unsendable:
 		text = "if the configuration or a topic is wrong, correct it, and start walferry again. Otherwise " + text
 	case !e.Unsendable:

@@ -38,6 +38,12 @@ const (
 		"Without checkpoints, drop it with pg_drop_replication_slot, and run `walferry init`"
 )
 
+// AroundWayOut is advice that offers to give up an event. It lacks the sentence that says how, which depends on the deployment.
+type AroundWayOut struct{ Before, After string }
+
+// With returns the advice with that sentence, such as WayOut.
+func (a AroundWayOut) With(wayOut string) string { return a.Before + wayOut + a.After }
+
 // ErrOlderSlot is in the error for a slot that has changes from before its publication existed.
 var ErrOlderSlot = errors.New("the slot is older than its publication")
 
