@@ -73,7 +73,7 @@ func dlqAddCommand() *cobra.Command {
 		}
 		decide := halt.StoreDecision
 		if *discard {
-			decide = halt.DecideDiscarding
+			decide = halt.StoreDiscardingDecision
 		}
 		n, err := decide(ctx, options(cfg, db), at, scope)
 		if err != nil {

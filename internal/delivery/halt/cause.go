@@ -33,15 +33,27 @@ func (e *TransactionError) Unwrap() error { return e.Err }
 func NoteOf(db *database.DB, where func(source int) string, err error) *PoisonNote {
 	n := &PoisonNote{Time: time.Now().UTC()}
 	if e, ok := errors.AsType[*TransactionError](err); ok {
-		n.at, n.XID, n.Reason = e.Next, e.XID, e.Err.Error()
+		n.at = e.Next
+		n.XID = e.XID
 		n.Where = fmt.Sprintf("transaction %d, committed %s", e.XID, e.Committed.UTC().Format(time.RFC3339))
+		n.Reason = e.Err.Error()
 	} else if e, ok := errors.AsType[*decode.ContractError](err); ok {
-		n.at, n.Where, n.ID, n.Reason, n.source = e.Position, e.Where, e.ID, e.Why(), e.Source
+		n.at = e.Position
+		n.source = e.Source
+		n.ID = e.ID
+		n.Where = e.Where
+		n.Reason = e.Why()
 	} else if e, ok := errors.AsType[sink.EventError](err); ok {
 		ev := e.Event()
-		n.at, n.Where, n.ID, n.Reason, n.source = ev.Position, cmp.Or(ev.Table, where(ev.Source)), ev.ID, e.Why(), ev.Source
+		n.at = ev.Position
+		n.source = ev.Source
+		n.ID = ev.ID
+		n.Where = cmp.Or(ev.Table, where(ev.Source))
+		n.Reason = e.Why()
 	}
-	n.Position, n.Column, n.kind = n.at.String(), publish.ColumnOf(err), publish.KindOf(db, err)
+	n.Position = n.at.String()
+	n.Column = publish.ColumnOf(err)
+	n.kind = publish.KindOf(db, err)
 	n.WithoutPayload = match.Of[*publish.UnsavedError](err)
 	return n
 }
@@ -62,7 +74,7 @@ type Cause struct {
 }
 
 // CauseOf returns the cause of n. Of a note that was read from the store, only the position is known.
-func CauseOf(n *PoisonNote) Cause { return Cause{n.at, n.source, n.kind} }
+func CauseOf(n *PoisonNote) Cause { return Cause{At: n.at, Source: n.source, Kind: n.kind} }
 
 // Moved reports whether the dead letter of the event at a position was stored together with its decision.
 func Moved(p *Poisoned, at *event.Position) bool { return p.moved != nil && p.moved[*at] }

@@ -10,19 +10,19 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// StoreDecision stores the operator's decision to dead-letter the event that halted the bridge. If the event is still unpublishable, the next
-// session sends its original bytes to kafka.dead_letter_topic. scope extends the decision to other unpublishable events.
+// StoreDecision stores the operator's decision to dead-letter the event that halted the bridge. If the event is still unpublishable, the
+// bridge stores its original bytes as a dead letter. scope extends the decision to other unpublishable events.
 // If a dead letter cannot hold the event, StoreDecision fails unless the event's row exists and is kept.
 func StoreDecision(ctx context.Context, db database.DB, at event.Position, scope Scope) (*PoisonNote, error) {
-	return decide(ctx, db, at, scope, checkRowIsKept)
+	return storeDecision(ctx, db, at, scope, checkRowIsKept)
 }
 
-// DecideDiscarding is StoreDecision for an operator who accepts the loss of an event that neither a dead letter nor a row keeps.
-func DecideDiscarding(ctx context.Context, db database.DB, at event.Position, scope Scope) (*PoisonNote, error) {
-	return decide(ctx, db, at, scope, func(context.Context, database.DB, *PoisonNote) error { return nil })
+// StoreDiscardingDecision is StoreDecision for an operator who accepts the loss of an event that neither a dead letter nor a row keeps.
+func StoreDiscardingDecision(ctx context.Context, db database.DB, at event.Position, scope Scope) (*PoisonNote, error) {
+	return storeDecision(ctx, db, at, scope, func(context.Context, database.DB, *PoisonNote) error { return nil })
 }
 
-func decide(ctx context.Context, db database.DB, at event.Position, scope Scope, mayOmit func(context.Context, database.DB, *PoisonNote) error) (*PoisonNote, error) {
+func storeDecision(ctx context.Context, db database.DB, at event.Position, scope Scope, mayOmit func(context.Context, database.DB, *PoisonNote) error) (*PoisonNote, error) {
 	if db.ReadsTables && scope.Until != 0 {
 		return nil, hint.Errorf("use --same-reason, or on_poison: dead_letter", "--until-lsn needs the WAL: a polled event has no LSN")
 	}
@@ -38,7 +38,8 @@ func decide(ctx context.Context, db database.DB, at event.Position, scope Scope,
 			return nil, err
 		}
 	}
-	n.Time, n.Scope = time.Now().UTC(), scope
+	n.Time = time.Now().UTC()
+	n.Scope = scope
 	return n, Write(ctx, db, state.Decisions.Key(n.Position), n)
 }
 

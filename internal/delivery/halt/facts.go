@@ -1,8 +1,6 @@
 package halt
 
 import (
-	"strings"
-
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
 )
@@ -29,10 +27,4 @@ func Open(p *Poisoned) *PoisonNote {
 		return n
 	}
 	return nil
-}
-
-// HasNoDestination reports whether the event of n is only for a topic that the configuration does not provide for. The kind of its fault is not
-// stored, but the texts of reasons do not change.
-func HasNoDestination(n *PoisonNote) bool {
-	return strings.Contains(n.Reason, "not among allowed_topics") || strings.HasSuffix(n.Reason, " takes its topic")
 }

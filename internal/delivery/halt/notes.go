@@ -17,7 +17,7 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// PoisonNote describes an unpublishable event, without its payload or key, and is stored in the checkpoint topic. The bridge writes one when it halts
+// PoisonNote describes an unpublishable event, without its payload or key, and is stored beside the checkpoint. The bridge writes one when it halts
 // at the event. Another is written when the operator decides to dead-letter the event.
 type PoisonNote struct {
 	Position string    `json:"position"`
@@ -51,7 +51,7 @@ type PoisonNote struct {
 // WhyUnproven explains PoisonNote.Unproven.
 const WhyUnproven = "walferry keeps trying, because the cause may also be an outage"
 
-// Poisoned holds the notes from the checkpoint topic about unpublishable events that the bridge has not yet moved past.
+// Poisoned holds the stored notes about unpublishable events that the bridge has not yet moved past.
 type Poisoned struct {
 	Note    *PoisonNote                    // the event at which the bridge halted, or nil if no halt is recorded
 	Decided map[event.Position]*PoisonNote // events that the operator has decided to dead-letter
@@ -62,11 +62,8 @@ type Poisoned struct {
 	checkpoint *checkpoint.Checkpoint  // the slot's current checkpoint, or nil if there is none
 }
 
-// The keys of notes follow the key of the checkpoint.
-const (
-	// MaxID is the maximum size in bytes of the event ID in a PoisonNote. The ID is untrusted input.
-	MaxID = 100
-)
+// MaxID is the maximum size in bytes of the event ID in a PoisonNote. The ID is untrusted input.
+const MaxID = 100
 
 // ErrNeedsCheckpoints is the error of a command about halts, if the configuration has no store.
 var ErrNeedsCheckpoints = &hint.Error{
@@ -88,10 +85,11 @@ func Read(ctx context.Context, db database.DB) (*Poisoned, error) {
 	return &p, nil
 }
 
-// Parse parses the poison notes in values, the contents of the checkpoint topic. In passed it returns tombstones for notes that are obsolete
+// Parse parses the poison notes among the stored values. In passed it returns tombstones for notes that are obsolete
 // or from another cluster. Deleting a note is safe: at worst, the bridge halts at its event again.
 func Parse(values map[string][]byte, key, systemID string, progress replication.Progress) (p Poisoned, passed map[string][]byte) {
-	p.Decided, passed = map[event.Position]*PoisonNote{}, map[string][]byte{}
+	p.Decided = map[event.Position]*PoisonNote{}
+	passed = map[string][]byte{}
 	p.Unreadable = state.Unreadable(values, key)
 	if state.StopKey.In(values, key) != nil { // a session that has come so far outdates it
 		passed[state.StopKey.Of(key)] = nil
@@ -106,16 +104,8 @@ func Parse(values map[string][]byte, key, systemID string, progress replication.
 			p.Unreadable = append(p.Unreadable, k)
 			continue
 		}
-		over := progress.Covers(n.at.CommitLSN, n.at.Index)
 		switch {
-		case !over: // keep a note until its own event has been passed, regardless of timestamps
-		case n.Until != 0:
-			over = progress.Flushed >= n.Until
-		case n.SameReason:
-			over = progress.Last.Time > n.Time.UnixMicro()
-		}
-		switch {
-		case n.at.SystemID != systemID, over:
+		case n.at.SystemID != systemID, n.isPassed(progress):
 			passed[k] = nil
 		case decision:
 			p.Decided[n.at] = n
@@ -128,6 +118,19 @@ func Parse(values map[string][]byte, key, systemID string, progress replication.
 	}
 	slices.Sort(p.Unreadable)
 	return p, passed
+}
+
+// isPassed reports whether the bridge has passed the event of n, and all other events in its Scope.
+func (n *PoisonNote) isPassed(progress replication.Progress) bool {
+	switch {
+	case !progress.Covers(n.at.CommitLSN, n.at.Index):
+		return false
+	case n.Until != 0:
+		return progress.Flushed >= n.Until
+	case n.SameReason:
+		return progress.Last.Time > n.Time.UnixMicro()
+	}
+	return true
 }
 
 func (p *Poisoned) markMoved(at event.Position) {
@@ -145,7 +148,8 @@ func readNote(value []byte, name string) (n *PoisonNote, moved bool) {
 		Topic string `json:"topic"`
 	}
 	err := json.Unmarshal(value, &stored)
-	n, moved = &stored.PoisonNote, stored.Position == "" && stored.Topic != ""
+	n = &stored.PoisonNote
+	moved = stored.Position == "" && stored.Topic != ""
 	if moved {
 		n.Position = name
 	}

@@ -3,7 +3,6 @@ package halt
 import (
 	"context"
 	"errors"
-	"strings"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
@@ -15,7 +14,7 @@ import (
 // WhyNoRow says why no row can keep the event of n once that is a dead letter. It returns "" if one may. It does not connect to Postgres.
 func WhyNoRow(db database.DB, n *PoisonNote) string {
 	switch {
-	case strings.HasPrefix(n.Where, "logical message "):
+	case n.isAboutMessage():
 		return "a logical message has no row"
 	case n.ID == "" || len(n.ID) >= MaxID:
 		return "its row cannot be found by its id"

@@ -1,8 +1,6 @@
 package halt
 
 import (
-	"regexp"
-	"strings"
 	"time"
 
 	"github.com/walferry/walferry/event"
@@ -20,7 +18,7 @@ type Scope struct {
 // Covers reports whether an operator has decided to dead-letter the unpublishable event n. committed is the commit time of its transaction.
 func Covers(p *Poisoned, n *PoisonNote, committed time.Time) bool {
 	for _, d := range p.Decided {
-		if d.covers(n, committed) {
+		if covers(d, n, committed) {
 			return true
 		}
 	}
@@ -28,27 +26,16 @@ func Covers(p *Poisoned, n *PoisonNote, committed time.Time) bool {
 }
 
 // covers reports whether the operator's dead-letter decision d applies to the unpublishable event n.
-func (d *PoisonNote) covers(n *PoisonNote, committed time.Time) bool {
+func covers(d, n *PoisonNote, committed time.Time) bool {
 	switch {
 	case d.at == n.at:
 		return true
 	case n.Unproven && !d.Unproven: // a decision about poison must not make dead letters during an outage
 		return false
-	case d.Scope == Scope{}, d.SameReason && (d.Where != n.Where || WithoutDetails(d.Reason) != WithoutDetails(n.Reason)):
+	case d.Scope == Scope{}, d.SameReason && !d.hasReasonOf(n):
 		return false
 	case d.Until == 0:
 		return !committed.After(d.Time)
 	}
 	return d.at.Timeline == n.at.Timeline && d.at.CommitLSN <= n.at.CommitLSN && n.at.CommitLSN < d.Until
 }
-
-// WithoutDetails strips numbers and quoted characters from a failure reason, so that the reasons of different events can be compared.
-func WithoutDetails(reason string) string {
-	return details.ReplaceAllString(synonyms.Replace(reason), "")
-}
-
-// synonyms makes the reasons for illegal topics of all brokers equal to those of Kafka, which stored decisions may have with any broker.
-var synonyms = strings.NewReplacer("' is not allowed", "' is none of a-z A-Z 0-9 . _ -", " bytes, the limit is", " characters, the limit is",
-	"name: it is empty, . or ..", "name: it is empty", "the endpoint '", "the endpoint'")
-
-var details = regexp.MustCompile(`\d+|'\\?.[^']*'`)

@@ -1,0 +1,33 @@
+package halt
+
+import (
+	"regexp"
+	"strings"
+)
+
+// A stored note has its reason and its source only as text. This file has all that is concluded from those texts. They are a part of the stored
+// format, and must not be reworded.
+
+// HasNoDestination reports whether the only fault of the event of n is a topic that the configuration does not provide for.
+func HasNoDestination(n *PoisonNote) bool {
+	return strings.Contains(n.Reason, "not among allowed_topics") || strings.HasSuffix(n.Reason, " takes its topic")
+}
+
+// isAboutMessage reports whether the event of n is a logical message. See decode.Config.Where.
+func (n *PoisonNote) isAboutMessage() bool { return strings.HasPrefix(n.Where, "logical message ") }
+
+// hasReasonOf reports whether two notes are about events of one source that fail for the same kind of reason.
+func (n *PoisonNote) hasReasonOf(other *PoisonNote) bool {
+	return n.Where == other.Where && WithoutDetails(n.Reason) == WithoutDetails(other.Reason)
+}
+
+// WithoutDetails strips numbers and quoted characters from a failure reason, so that the reasons of different events can be compared.
+func WithoutDetails(reason string) string {
+	return details.ReplaceAllString(synonyms.Replace(reason), "")
+}
+
+// synonyms makes the reasons for illegal topics of all brokers equal to those of Kafka, which stored decisions may have with any broker.
+var synonyms = strings.NewReplacer("' is not allowed", "' is none of a-z A-Z 0-9 . _ -", " bytes, the limit is", " characters, the limit is",
+	"name: it is empty, . or ..", "name: it is empty", "the endpoint '", "the endpoint'")
+
+var details = regexp.MustCompile(`\d+|'\\?.[^']*'`)
