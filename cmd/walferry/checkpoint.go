@@ -167,7 +167,7 @@ func oneName(cmd *cobra.Command, args []string) error {
 
 // onCheckpoints completes a command about checkpoints. It calls do for each chosen database, but leaves out those that are polled. arg is the
 // command's positional argument, if it has one.
-func onCheckpoints(cmd *cobra.Command, do func(ctx context.Context, o database.DB, w io.Writer, arg string) error) {
+func onCheckpoints(cmd *cobra.Command, do func(ctx context.Context, db database.DB, w io.Writer, arg string) error) {
 	choiceFlags(cmd)
 	timeout := timeoutFlag(cmd, time.Minute)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -175,7 +175,7 @@ func onCheckpoints(cmd *cobra.Command, do func(ctx context.Context, o database.D
 		if err != nil {
 			return err
 		}
-		someStream := slices.ContainsFunc(databases, func(db config.Database) bool { return !db.Polls() })
+		someStream := slices.ContainsFunc(databases, hasLSNs)
 		return forEach(cmd, databases, *timeout, func(ctx context.Context, db config.Database) error {
 			switch refused := needsWAL(db, noCheckpoints); {
 			case refused == nil:

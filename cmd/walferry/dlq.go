@@ -115,7 +115,7 @@ func dlqSkipCommand() *cobra.Command {
 	}
 	report, out := reportFlag(cmd), jsonFlag[*recoverResult](cmd)
 	atPosition(cmd, func(ctx context.Context, cfg *config.Config, db config.Database, at event.Position) error {
-		if db.Polls() {
+		if !hasLSNs(db) {
 			return &usageError{errors.New("dlq skip is for transactions in the WAL: with source: poll, correct the row or delete it, or use `walferry dlq add`")}
 		}
 		progress := newProgress(db.Name)

@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/dlq"
 )
 
@@ -95,9 +96,12 @@ func needsTopics(db database.DB) error {
 	return nil
 }
 
+// hasLSNs reports whether the events of a database come from the WAL, and so have a place in it.
+func hasLSNs(db config.Database) bool { return !wiring.TraitsOf(db).ReadsTables }
+
 // needsWAL refuses a database with source: poll. instead says what polling has in the place of the command.
 func needsWAL(db config.Database, instead string) error {
-	if !db.Polls() {
+	if hasLSNs(db) {
 		return nil
 	}
 	return &configError{fmt.Errorf("database %s: this needs the WAL, but the configuration has source: poll (hint: %s)", db.Name, instead)}

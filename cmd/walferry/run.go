@@ -56,7 +56,7 @@ func runCommand() *cobra.Command {
 				return &usageError{err}
 			}
 			o.Until = end.CommitLSN
-			if cfg.Databases[0].Polls() {
+			if !hasLSNs(cfg.Databases[0]) {
 				return &usageError{errors.New("--until-lsn needs the WAL, and the source is poll: `walferry status` says how many rows wait")}
 			}
 			if len(cfg.Databases) != 1 {

@@ -13,11 +13,7 @@ import (
 
 // DeploymentOf returns the facts that decide which commands can be advised.
 func DeploymentOf(db DB) guard.Deployment {
-	d := guard.Deployment{Database: db.Database.Name, NoStore: db.Store == nil}
-	if !db.Database.Polls() {
-		d.Slot = db.Database.Slot
-	}
-	return d
+	return guard.Deployment{Database: db.Database.Name, Slot: db.Database.Slot, NoStore: db.Store == nil}
 }
 
 // Inspect is source.Source.Inspect on a connection of its own. It fails for a configuration that is refused, which only looks like damage.

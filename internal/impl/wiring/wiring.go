@@ -112,3 +112,6 @@ func LacksAccess(err error) bool {
 	refused := match.SQLState(invalidAuthorization, insufficientPrivilege)(err) && !match.PluginRefused(err)
 	return explained || refused
 }
+
+// TraitsOf returns the traits of the source of an entry that is not opened.
+func TraitsOf(db config.Database) source.Traits { return sourceOf(&db).traits }

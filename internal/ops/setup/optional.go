@@ -18,7 +18,7 @@ func optional(sql string) string {
 func roleSQL(db config.Database, user string) string {
 	role := replication.QuoteIdentifier(user)
 	create := "CREATE ROLE " + role + " LOGIN"
-	if !db.Polls() {
+	if db.Slot != "" {
 		create += " REPLICATION"
 	}
 	sql := optional("IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = " + replication.QuoteLiteral(user) + ") THEN\n  " + create + ";\nEND IF;")

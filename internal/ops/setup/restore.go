@@ -43,7 +43,7 @@ func Access(ctx context.Context, db database.DB, did func(string)) error {
 	if err := s.connect(ctx); err != nil {
 		return err
 	}
-	if err := s.ensureRole(ctx, !db.Database.Polls()); err != nil {
+	if err := s.ensureRole(ctx, db.Database.Slot != ""); err != nil {
 		return err
 	}
 	if _, inPostgres := db.Store.(state.Tables); inPostgres {

@@ -87,7 +87,7 @@ func Look(ctx context.Context, cfg *config.Config, db database.DB, local Local) 
 	lacksStore := v.storeErr != nil && told.Is(guard.Flowing)
 	lacksHolder := v.held() && !holds && told.Is(guard.Unknown)
 	knowsLess := v.Running.Role != "leader" && (lacksStore || lacksHolder)
-	hasOtherSlot := !db.Database.Polls() && v.Running.Slot != db.Database.Slot && !v.Running.State.Halted()
+	hasOtherSlot := db.Database.Slot != "" && v.Running.Slot != db.Database.Slot && !v.Running.State.Halted()
 	if knowsLess || hasOtherSlot {
 		v.Running.Progress = nil
 	}

@@ -24,7 +24,7 @@ var errUnread = &hint.Error{Reason: "the output was not read for " + patience.St
 func (r *run) followSource(ctx context.Context) error {
 	o := r.Options.DB
 	unreadable := o.Broker.Traits().Name + " cannot be read back"
-	if o.Database.Polls() {
+	if o.ReadsTables {
 		return hint.Errorf("query the outbox table, or ask for one event with `walferry find`", "there is nothing to follow: %s, and source: poll has no stream", unreadable)
 	}
 	if !r.Since.IsZero() {

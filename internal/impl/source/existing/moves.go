@@ -48,7 +48,7 @@ func findMove(ctx context.Context, db database.DB, conn *pgx.Conn, values state.
 		if err != nil {
 			return nil, err
 		}
-		if possible == nil || entry.Polls() {
+		if possible == nil || entry.Slot == "" {
 			continue
 		}
 		other := db.OpenEntry(entry)
