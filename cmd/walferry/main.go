@@ -1,4 +1,8 @@
-// Command walferry carries outbox events from Postgres' WAL to Kafka.
+// Command walferry publishes the outbox events of Postgres. It reads them from the WAL or polls their tables, and sends them to Kafka, JetStream,
+// RabbitMQ, SQS, SNS, webhooks or a file.
+//
+// `walferry run` does that with one [bridge.Bridge] for each database. The other subcommands set a deployment up, examine it and repair it. This
+// package has their flags and their output, and the packages in internal/ops do their work.
 package main
 
 import (

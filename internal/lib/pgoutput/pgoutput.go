@@ -1,5 +1,6 @@
 // Package pgoutput encodes the messages of Postgres' pgoutput plugin, proto_version 1, as a walsender puts them into
-// XLogData. It is the test side of the decoder: seeds for fuzzing, streams for the scripted walsender.
+// XLogData. A row that was read from its table gets this form in a dead letter. Tests use it too, for the seeds of
+// fuzzing and the streams of the scripted walsender.
 //
 // The format is that of "Logical Replication Message Formats" in the Postgres manual: big-endian integers,
 // NUL-terminated strings, times in microseconds since 2000-01-01 UTC. Every Append function appends one whole message to
