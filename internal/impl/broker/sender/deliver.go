@@ -51,7 +51,7 @@ func (l *link[T]) deliver(e *endpoint[T], batch []*Message[T], parallel int) {
 	}
 	ctx, cancel := context.WithTimeout(l.alive, e.Timeout)
 	defer cancel()
-	a := attempt{began: time.Now(), parallel: parallel}
+	a := attempt{began: time.Now(), parallel: parallel, events: len(batch)}
 	outcomes := e.Send(ctx, batch)
 	a.ended = time.Now()
 	if l.alive.Err() != nil {
@@ -159,6 +159,7 @@ func (l *link[T]) repeat(e *endpoint[T], failures []failure[T], a attempt) {
 func (l *link[T]) judge(e *endpoint[T], failures []failure[T], a attempt) (verdicts []verdict) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	a.parallel = max(a.parallel, e.active)
 	for _, f := range failures {
 		e.blame.fail(&f.m.Data.record, f.Outcome, a)
 		l.backlog.postpone(f.m.Data.number)

@@ -2,6 +2,7 @@ package sender
 
 import (
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -11,20 +12,30 @@ const (
 	maxPause, maxFailingPause, maxEventPause = 5 * time.Second, time.Second, 10 * time.Second
 	// firstLimit is the number of parallel requests before the first answer.
 	firstLimit = 4
+	// recentAnswers is how many accepted requests show the speed of an endpoint.
+	recentAnswers = 9
+	// failureDecay is the factor by which each accepted request lowers pace.failures.
+	failureDecay = 0.9
 )
 
 // pace decides how fast an endpoint gets requests. It has no lock.
 //
-// A receiver handles a request that has timed out all the same, so it is too late to react only then. The limit therefore grows only while
-// answers come well within the timeout, and shrinks when they come near it. As in TCP, it doubles in each round of requests up to a
-// threshold, and then grows by one. A timeout or an overload halves it.
+// As in TCP, the limit of parallel requests doubles in each round of requests up to a threshold, and then grows by one. It falls only on
+// evidence of overload, which no single answer is:
+//
+//   - Several recent answers have come late, which is after the middle between their normal time and the timeout. Each of them lowers the limit
+//     a little. Waiting for timeouts would cause duplicates, because a receiver handles such requests all the same.
+//   - Several requests have failed close together. That pauses the endpoint, and halves the limit once in each round.
 type pace struct {
 	timeout time.Duration
-	most    float64 // parallel requests as configured
+	most    float64                                          // parallel requests as configured
+	backOff func(n int, longest time.Duration) time.Duration // a simulation leaves out the jitter
 
 	limit     float64       // parallel requests at present
 	threshold float64       // the limit after the last overload
+	recent    latencies     // of accepted requests
 	unqueued  time.Duration // how long an answer takes if the request waits for no other
+	failures  float64       // recent failed requests, at most few; an event counts as its share of a request
 	resume    time.Time     // no request begins earlier
 	slowed    time.Time     // the answers to requests from before do not slow the endpoint again
 	pauses    int           // since the last success
@@ -34,51 +45,78 @@ type pace struct {
 type attempt struct {
 	began, ended time.Time
 	parallel     int // requests that ran together, including itself
+	events       int
+}
+
+// latencies has the times of the most recent answers.
+type latencies struct {
+	ring  [recentAnswers]time.Duration
+	added int
+}
+
+// add notes an answer. It returns the longest recent time, and the longest that several answers have needed.
+func (l *latencies) add(took time.Duration) (longest, repeated time.Duration) {
+	l.ring[l.added%recentAnswers] = took
+	l.added++
+	sorted := l.ring
+	slices.Sort(sorted[:])
+	return sorted[recentAnswers-1], sorted[recentAnswers-min(few, l.added)]
 }
 
 func newPace(concurrency int, timeout time.Duration) pace {
 	most := float64(concurrency)
-	return pace{timeout: timeout, most: most, limit: min(firstLimit, most), threshold: most, unqueued: timeout}
+	return pace{timeout: timeout, most: most, backOff: backOff, limit: min(firstLimit, most), threshold: most, unqueued: timeout}
 }
 
 // allows reports whether another request may begin beside the active ones.
 func (p *pace) allows(active int) bool { return active < int(p.limit) }
 
+// loaded reports whether so many requests ran together with a that its answer says something about the limit.
+func (p *pace) loaded(a attempt) bool { return float64(2*a.parallel) >= p.limit }
+
 // adapt notes that the endpoint has accepted a request.
 func (p *pace) adapt(a attempt) {
 	took := a.ended.Sub(a.began)
-	if a.parallel == 1 || took < p.unqueued {
-		p.unqueued = took
+	longest, repeated := p.recent.add(took)
+	p.unqueued = min(p.unqueued, repeated)
+	if a.parallel == 1 {
+		p.unqueued = max(p.unqueued, took)
 	}
+	p.failures *= failureDecay
 	if a.began.Before(p.slowed) {
 		return
 	}
 	p.pauses = 0
-	queued := took - p.unqueued
 	slack := p.timeout - p.unqueued
-	used := float64(2*a.parallel) >= p.limit // otherwise the answer says nothing about the limit
+	late := p.unqueued + slack/2
+	early := p.unqueued + slack/4
 	switch {
-	case queued > slack/2:
+	case took > late && repeated > late:
 		p.limit = max(p.limit-0.5, 1)
-	case queued > slack/4, !used:
-	case p.limit < p.threshold:
+		p.threshold = p.limit
+	case longest > late, !p.loaded(a):
+	case longest <= early && p.limit < p.threshold:
 		p.limit = min(p.limit+1, p.most)
 	default:
 		p.limit = min(p.limit+1/p.limit, p.most)
 	}
 }
 
-// slow lowers the limit and pauses the endpoint, if a failed request calls for that. blamed says that the event has failed while others
-// passed, and widespread that several events fail.
+// slow notes that an event of a request has failed. It lowers the limit and pauses the endpoint, if the recent failures call for that. blamed
+// says that the event has failed while others passed, and widespread that several events fail.
 func (p *pace) slow(o Outcome, a attempt, blamed, widespread bool) {
 	takesNothing := !blamed && (o.Meaning == Overloaded || o.Meaning == Blocked)
+	mayBeOverload := takesNothing || o.Meaning == TimedOut
 	if takesNothing {
 		p.pause(a.ended, o.Wait)
 	}
-	if a.began.Before(p.slowed) {
+	if mayBeOverload || !blamed {
+		p.failures = min(p.failures+1/float64(a.events), few)
+	}
+	if p.failures < few || a.began.Before(p.slowed) {
 		return
 	}
-	if takesNothing || o.Meaning == TimedOut {
+	if mayBeOverload && p.loaded(a) {
 		p.halve(o, a.ended)
 	}
 	longest := maxPause
@@ -90,7 +128,7 @@ func (p *pace) slow(o Outcome, a attempt, blamed, widespread bool) {
 	}
 	p.pauses++
 	p.slowed = a.ended
-	p.pause(a.ended, backOff(p.pauses, longest))
+	p.pause(a.ended, p.backOff(p.pauses, longest))
 }
 
 func (p *pace) halve(o Outcome, now time.Time) {
@@ -109,6 +147,10 @@ func (p *pace) pause(now time.Time, length time.Duration) {
 
 // backOff returns the pause after the nth failure, with jitter.
 func backOff(n int, longest time.Duration) time.Duration {
-	pause := min(firstPause<<min(n-1, 10), longest)
+	pause := fullPause(n, longest)
 	return pause/2 + rand.N(pause/2)
+}
+
+func fullPause(n int, longest time.Duration) time.Duration {
+	return min(firstPause<<min(n-1, 10), longest)
 }

@@ -157,6 +157,25 @@ func TestEventsThatHangDoNotStarveTheOthers(t *testing.T) {
 	})
 }
 
+func TestAKeyThatAlwaysFailsDoesNotSlowTheOthers(t *testing.T) {
+	for _, o := range []Outcome{{Meaning: Failed}, badGateway, throttled, timedOut} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1, func(_ context.Context, batch []*message) []Outcome {
+				<-time.After(time.Second)
+				if batch[0].Data.Own == 0 {
+					return o.ForAll(1)
+				}
+				return accepted.ForAll(1)
+			})
+			r.publish(t, 3000, unique)
+			<-time.After(105 * time.Second)
+			if got := r.acked.Load(); got != 2999 {
+				t.Errorf("%+v: got %d events, want 2999", o, got)
+			}
+		})
+	}
+}
+
 // Some entries of a request fail, as with SQS. A drain begins at a random time, and must not keep any event from being sent.
 func TestRandomOutcomesKeepTheOrderOfEachKey(t *testing.T) {
 	for seed := range uint64(20) {
