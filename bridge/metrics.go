@@ -123,6 +123,7 @@ func gauge(name, help string, label ...string) *prometheus.Desc {
 var (
 	stateGauge         = gauge("state", "1 for the bridge's present state.", "state")
 	inflightGauge      = gauge("inflight_events", "Events that are not acknowledged yet.")
+	concurrencyGauge   = gauge("endpoint_concurrency_limit", "Parallel requests that a webhook or a queue may get at present. Only the leader reports it.", "endpoint")
 	behindGauge        = gauge("seconds_behind", "How long the oldest unacknowledged event has waited, or 0. Only the leader reports it.")
 	overdueGauge       = gauge("checks_overdue", "1 while slot and publication could not be checked for a minute: a gap would go unnoticed.")
 	restartLagGauge    = gauge("slot_restart_lag_bytes", "WAL that Postgres keeps on disk for the slot.")
@@ -170,6 +171,11 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 			set(synchronousGauge, oneIf(s.Synchronous))
 			for _, status := range []string{"reserved", "extended", "unreserved", "lost"} {
 				set(walStatusGauge, oneIf(s.WALStatus == status), status)
+			}
+		}
+		if s.Concurrency != nil {
+			for _, e := range s.Concurrency.Endpoints {
+				set(concurrencyGauge, float64(e.Limit), e.Endpoint)
 			}
 		}
 		collectGuard(&s, set)

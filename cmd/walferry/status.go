@@ -231,6 +231,11 @@ func printUpkeep(w io.Writer, r status.Report) {
 func printBridge(w io.Writer, r status.Report) {
 	b := r.Running
 	printf(w, "  bridge\t%s\trole %s, ready %t, %s\n", monitor.Name(b.State), b.Role, b.Ready, cmp.Or(r.Speaker, "at admin.listen"))
+	if b.Concurrency != nil {
+		for _, e := range b.Concurrency.Endpoints {
+			printf(w, "  concurrency\t%d of at most %d, for %s\n", e.Limit, e.Configured, e.Endpoint)
+		}
+	}
 	if k := b.BusyKey; k != nil {
 		printf(w, "  busy key\tone key limits the speed: %d of its events wait; the first is %s, for topic %s", k.Events, k.EventID, k.Topic)
 		if k.Hint != "" {

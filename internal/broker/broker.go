@@ -73,6 +73,8 @@ type Config struct {
 	// Outcomes returns the function that counts what an endpoint answers for each event. It is told all outcomes that may occur. status is
 	// empty unless the answer is an error. Any goroutine may call the result.
 	Outcomes func(endpoint string, outcomes []string) (count func(outcome, status string))
+	// Paced is called serially with the present limits of a sink that adapts its parallel requests, and with nil when that closes. It must be quick.
+	Paced func(*Concurrency)
 	// Draining reports whether the sink will be closed soon, even if events are left. Any goroutine may call it.
 	Draining func() bool
 	// Using is called before the first event goes to a topic that has an Identity, and maybe again. If it fails, the event is not sent.
@@ -93,6 +95,18 @@ type BusyKey struct {
 	EventID string `json:"event_id"` // of the oldest event that waits
 	Events  int    `json:"waiting_events"`
 	Hint    string `json:"hint,omitempty"` // names a setting that can make the key faster
+}
+
+// Concurrency says how many requests a sink sends at a time. A value does not change once it is reported.
+type Concurrency struct {
+	Endpoints []EndpointLimit `json:"endpoints"`
+}
+
+// EndpointLimit is the number of parallel requests that one endpoint may get.
+type EndpointLimit struct {
+	Endpoint   string `json:"endpoint"`
+	Limit      int    `json:"limit"` // at present
+	Configured int    `json:"configured"`
 }
 
 // Receipt says where a broker has stored an event. Partition and Offset are -1 if the broker has no such thing.

@@ -1,8 +1,10 @@
 package webhook
 
 import (
+	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -34,6 +36,31 @@ func TestASlowReceiverIsNotFlooded(t *testing.T) {
 	if got := h.duplicates(); got > 0 {
 		t.Errorf("got %d duplicates, want none", got)
 	}
+}
+
+func TestStatusAndMetricsShowTheLimit(t *testing.T) {
+	h := newHook(t, site.WAL)
+	h.Options = ", concurrency: 8"
+	h.SetUp()
+	bridge := h.Run()
+	awaitLimit := func(limit int) {
+		t.Helper()
+		want := fmt.Sprintf(`walferry_endpoint_concurrency_limit{database=%q,endpoint="sink.webhook (%s)"} %d`, h.Name, h.Server.URL, limit)
+		site.Await(t, "the metrics", func() error {
+			if _, page := bridge.Get("/metrics"); !strings.Contains(page, want) {
+				return fmt.Errorf("they lack %s", want)
+			}
+			return nil
+		})
+	}
+	awaitLimit(4)
+	h.AwaitDo(0, "status", "4 of at most 8")
+	h.takes(50*time.Millisecond, 8)
+	h.backlog(100, "i")
+	awaitLimit(8)
+	h.answer(http.StatusServiceUnavailable, "")
+	h.backlog(100, "i")
+	awaitLimit(1)
 }
 
 // Each fourth event has the same key, whose backlog is too long for the drain.

@@ -111,6 +111,7 @@ func (o *Outlet) SinkConfig() broker.Config {
 	cfg.Observe, cfg.Resumes = o.Monitor.Observer(), true
 	cfg.Busy, cfg.Failing = o.Monitor.BusyKey.Store, o.failing.tell
 	cfg.Outcomes = o.Monitor.Outcomes
+	cfg.Paced = o.Monitor.Concurrency.Store
 	cfg.Draining = o.draining.Load
 	logWaiting := cfg.Waiting
 	cfg.Waiting = func(why string) {

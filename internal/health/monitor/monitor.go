@@ -28,7 +28,8 @@ type Monitor struct {
 	LetterParts  atomic.Uint64 // number of records of dead letters that it has acknowledged
 	Confirmed    atomic.Uint64 // the last LSN that was confirmed to Postgres
 
-	BusyKey atomic.Pointer[broker.BusyKey] // see Status.BusyKey
+	BusyKey     atomic.Pointer[broker.BusyKey]     // see Status.BusyKey
+	Concurrency atomic.Pointer[broker.Concurrency] // see Status.Concurrency
 
 	blocked atomic.Pointer[blockage] // nil until the broker has held an event up
 

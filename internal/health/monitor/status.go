@@ -90,6 +90,8 @@ type Status struct {
 	Synchronous bool `json:"synchronous_standby,omitempty"`
 	// BusyKey is nil unless the order of one key limits the speed.
 	BusyKey *broker.BusyKey `json:"busy_key,omitempty"`
+	// Concurrency is nil unless this instance publishes to a destination that answers requests.
+	Concurrency *broker.Concurrency `json:"concurrency,omitempty"`
 
 	// Unanswered is the reason why Kafka is not acknowledging events, if known.
 	Unanswered string `json:"unacknowledged_because,omitempty"`
@@ -158,6 +160,7 @@ func (m *Monitor) Status(catchUp func(leads bool) *CatchUp) Status {
 		}
 	}
 	s.BusyKey = m.BusyKey.Load()
+	s.Concurrency = m.Concurrency.Load()
 	s.Ignored = s.Ignored.recent()
 	s.CatchUp = catchUp(s.Role == "leader")
 	report := m.Watcher.Report()

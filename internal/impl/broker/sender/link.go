@@ -20,12 +20,13 @@ type endpoint[T any] struct {
 	Endpoint[T]
 	count func(outcome, status string)
 
-	pace    pace
-	blame   blame
-	queue   queue[T]
-	active  int  // requests
-	waking  bool // a timer will dispatch
-	letters failedLetters
+	pace     pace
+	blame    blame
+	queue    queue[T]
+	active   int  // requests
+	reported int  // the limit that link.paced has last got
+	waking   bool // a timer will dispatch
+	letters  failedLetters
 }
 
 func newEndpoint[T any](settings Endpoint[T], cfg broker.Config) *endpoint[T] {
@@ -43,7 +44,8 @@ type link[T any] struct {
 	endpoints   []*endpoint[T] // by the lane of a message
 	routes      route.Config
 	retrying    bool
-	isDraining  func() bool // may be nil
+	isDraining  func() bool               // may be nil
+	paced       func(*broker.Concurrency) // may be nil
 
 	alive    context.Context
 	stop     context.CancelFunc
@@ -208,6 +210,9 @@ func (l *link[T]) take(e *endpoint[T]) (batch []*Message[T]) {
 func (l *link[T]) finish(e *endpoint[T]) (next request[T], ok bool) {
 	l.mu.Lock()
 	e.active--
+	if int(e.pace.limit) != e.reported {
+		l.reportLimits()
+	}
 	next, ok = l.begin(e)
 	l.dispatch()
 	h := l.halt
@@ -218,6 +223,19 @@ func (l *link[T]) finish(e *endpoint[T]) (next request[T], ok bool) {
 		l.abort(h.err)
 	}
 	return next, ok
+}
+
+// reportLimits calls broker.Config.Paced. The caller holds l.mu, unless no request has begun yet.
+func (l *link[T]) reportLimits() {
+	if l.paced == nil {
+		return
+	}
+	var c broker.Concurrency
+	for _, e := range l.endpoints {
+		e.reported = int(e.pace.limit)
+		c.Endpoints = append(c.Endpoints, broker.EndpointLimit{Endpoint: e.Name, Limit: e.reported, Configured: e.Concurrency})
+	}
+	l.paced(&c)
 }
 
 // forget notes that m has ended. The window reuses m after its Ack.
@@ -239,5 +257,8 @@ func (l *link[T]) Close() {
 	l.stop()
 	l.mu.Unlock()
 	l.requests.Wait()
+	if l.paced != nil {
+		l.paced(nil)
+	}
 	l.destination.Close()
 }

@@ -79,13 +79,14 @@ func Open[T any](ctx context.Context, cfg broker.Config, d Destination[T]) (sink
 		d.Close()
 		return nil, err
 	}
-	l := &link[T]{destination: d, routes: cfg.Route, retrying: cfg.Retrying, isDraining: cfg.Draining, backlog: newBacklog()}
+	l := &link[T]{destination: d, routes: cfg.Route, retrying: cfg.Retrying, isDraining: cfg.Draining, paced: cfg.Paced, backlog: newBacklog()}
 	pending := 0
 	for _, e := range d.endpointsFor(prefix) {
 		l.endpoints = append(l.endpoints, newEndpoint(e, cfg))
 		parallel := e.Concurrency * e.Batch
 		pending += min(rounds*parallel, parallel+maxWaiting)
 	}
+	l.reportLimits()
 	pending = min(pending, maxPending, d.MaxRecords)
 	l.alive, l.stop = context.WithCancel(context.WithoutCancel(ctx))
 	l.out = window.New(cfg, window.Limits{Pending: pending, Sent: pending, Answer: math.MaxInt64 / 2}, l) // each request has its own timeout
