@@ -430,7 +430,7 @@
 
 - name: speed
   level: long
-  about: The packages for services beside hand-written code, single functions, and the CPU time of traces
+  about: The packages for services beside hand-written code, single functions, the CPU time of traces, and the pace of webhooks
   needs: [servers, rabbitmq-server]
   verbose: true
   runs:
@@ -438,3 +438,4 @@
     - {in: examples/shop/test, bench: ., flags: -benchtime 1x}
     - {<<: *units, bench: ., flags: -benchmem}
     - {in: test/traces, tags: speed, run: TestCost}
+    - {in: test/webhook, tags: speed, run: TestPace, flags: -parallel 4}

@@ -33,6 +33,11 @@ type hook struct {
 
 func newHook(t *testing.T, source site.Source) hook {
 	t.Parallel()
+	return hookOf(t, source)
+}
+
+// hookOf is newHook for a test that needs several.
+func hookOf(t *testing.T, source site.Source) hook {
 	s := site.New(t)
 	t.Cleanup(func() {
 		if strings.Contains(s.Said(), plantedInAnswer) {
