@@ -17,7 +17,7 @@ type Refuser interface {
 }
 
 // Parker is a Refuser that calls Keep and Park for every event. So a bridge also gives it the events of keys that are parked already. Otherwise
-// each of their letters would wait for all events in flight.
+// each of their letters would wait for all events in flight. It gets fallbacks under every policy, so that it can offer Failure.GiveUp.
 type Parker interface {
 	Refuser
 	// ParksEach only marks the type.
@@ -33,7 +33,7 @@ type Fallbacks interface {
 
 // Fallback is the dead letter that an event in flight may become. Any goroutine may call it, when all earlier events of the key have ended.
 type Fallback interface {
-	// Size returns how many bytes it holds.
+	// Size returns how many bytes it holds. That is 0 if the event was too large to be kept.
 	Size() int
 	// Park stores the letter if an earlier event of the key has become one, and the key waits for that. Call it before the event is sent.
 	Park(ctx context.Context) (stored bool, err error)
@@ -41,6 +41,8 @@ type Fallback interface {
 	ByRule(cause sink.EventError) bool
 	// Refuse stores the letter if the configuration or a decision of the operator says so.
 	Refuse(ctx context.Context, cause sink.EventError) (stored bool, err error)
+	// GiveUp stores the letter after a call of Failure.GiveUp. Size must not be 0.
+	GiveUp(ctx context.Context, reason string) (stored bool, err error)
 }
 
 // Failure describes an event that a sink keeps sending in vain.
@@ -48,4 +50,7 @@ type Failure struct {
 	route.EventRef
 	Reason    string
 	Committed time.Time
+	// GiveUp has the sink put a dead letter in the place of the event, unless a request that has already begun delivers it. It does not wait,
+	// and may be called repeatedly, but not within Config.Failing. It is nil if the sink cannot do that.
+	GiveUp func()
 }

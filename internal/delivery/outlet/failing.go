@@ -1,6 +1,7 @@
 package outlet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -58,7 +59,8 @@ func (f *failing) lasts(ctx context.Context, failure *broker.Failure, pause time
 	return false
 }
 
-// followFailures keeps the note of a failing event up to date until ctx ends. It ends the session once a person has decided on the event.
+// followFailures keeps the note of a failing event up to date until ctx ends. If a person gives the event up and the sink cannot
+// replace it with its dead letter, it ends the session, and the next one stores the letter.
 func (s *Session) followFailures(ctx context.Context) error {
 	for {
 		select {
@@ -72,17 +74,20 @@ func (s *Session) followFailures(ctx context.Context) error {
 	}
 }
 
-// followFailure keeps the note of one event for as long as that fails. It reports whether a person has decided on the event.
-func (s *Session) followFailure(ctx context.Context, f *broker.Failure) (decided bool) {
-	var err error
+// followFailure keeps the note of one event for as long as that fails. It carries out a person's decision, or reports that this needs a new session.
+func (s *Session) followFailure(ctx context.Context, f *broker.Failure) (needsSession bool) {
 	pause := firstLook
 	for s.failing.lasts(ctx, f, pause) {
-		decided, err = s.noteFailure(ctx, f)
-		if decided {
-			return true
-		}
-		if err != nil {
+		decided, err := s.noteFailure(ctx, f)
+		switch {
+		case err != nil:
 			s.DB.Log.Debug().Err(err).Msg("the note of a failing event cannot be stored")
+		case decided == nil:
+		case f.GiveUp == nil:
+			return true
+		default:
+			s.adoptDecisions(decided)
+			f.GiveUp()
 		}
 		pause = min(2*pause, lastLook)
 	}
@@ -97,23 +102,44 @@ func (s *Session) followFailure(ctx context.Context, f *broker.Failure) (decided
 	return false
 }
 
-// noteFailure stores the note of a failure, unless it is there.
-func (s *Session) noteFailure(ctx context.Context, f *broker.Failure) (decided bool, err error) {
+// noteFailure stores the note of a failure, unless it is there. It returns the stored notes if they have a decision on the event, and otherwise nil.
+func (s *Session) noteFailure(ctx context.Context, f *broker.Failure) (decided *halt.Poisoned, err error) {
 	stored, err := halt.Read(ctx, s.DB)
 	if err != nil || !s.failing.is(f) { // the store may have been away together with the broker
-		return false, err
+		return nil, err
 	}
 	n := s.unproven(refusal(f.EventRef, f.Reason))
 	if !isNoteOf(stored.Note, f) {
 		if err := halt.Write(ctx, s.DB, state.HaltKey, n); err != nil {
-			return false, err
+			return nil, err
 		}
 		s.logUnproven(n)
 		stored.Note = n
 	}
 	s.showFailing(n.Position)
-	return halt.Covers(stored, stored.Note, f.Committed), nil
+	if !halt.Covers(stored, stored.Note, f.Committed) {
+		return nil, nil
+	}
+	return stored, nil
 }
+
+// adoptDecisions applies the stored decisions to the rest of the session, if one of them is new. It may cover more events than the failing one.
+func (s *Session) adoptDecisions(stored *halt.Poisoned) {
+	known := s.Notes().Decided
+	for at, d := range stored.Decided {
+		if before := known[at]; before != nil && before.Time.Equal(d.Time) {
+			continue
+		}
+		if s.BeforeDecision != nil {
+			s.BeforeDecision()
+		}
+		s.adopted.Store(&halt.Poisoned{Decided: stored.Decided})
+		return
+	}
+}
+
+// Notes returns the notes that are in effect: Poison, or the decisions that the session has adopted since. Any goroutine may call it.
+func (s *Session) Notes() *halt.Poisoned { return cmp.Or(s.adopted.Load(), &s.Poison) }
 
 // deleteFailure deletes the note of a failure, if it is there.
 func (s *Session) deleteFailure(ctx context.Context, f *broker.Failure) error {

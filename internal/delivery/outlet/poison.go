@@ -9,6 +9,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
@@ -100,15 +101,18 @@ func (o *Outlet) Decided(values state.Values, n *halt.PoisonNote) bool {
 	return readable && (news || o.retryRequested(values))
 }
 
-// MakesLetters reports whether an event of the session may become a dead letter.
+// MakesLetters reports whether an event of the session may become a dead letter. Call it when the sink is open.
 func (s *Session) MakesLetters() bool {
-	return s.Store != nil && (len(s.Poison.Decided) > 0 || slices.ContainsFunc(s.sources, (*config.Routing).MakesDeadLetters))
+	_, givesUpInPlace := s.Sink.(broker.Parker)
+	byDecision := givesUpInPlace || len(s.Poison.Decided) > 0
+	byPolicy := slices.ContainsFunc(s.sources, (*config.Routing).MakesDeadLetters)
+	return s.Store != nil && (byDecision || byPolicy)
 }
 
 // IsDecided reports whether the operator wants a dead letter of the event that has caused an error. committed is the time of its commit.
 func (s *Session) IsDecided(cause error, committed time.Time) bool {
 	n := s.NoteOf(cause)
-	return n != nil && halt.Covers(&s.Poison, n, committed)
+	return n != nil && halt.Covers(s.Notes(), n, committed)
 }
 
 // errDecided ends a session when the brokers reject an event that is to be dead-lettered. A sink publishes nothing after a failure, so a later

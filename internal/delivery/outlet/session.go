@@ -42,6 +42,8 @@ type Session struct {
 
 	Fail  context.CancelCauseFunc // ends the session immediately
 	Renew context.CancelFunc      // drains the session, so that the next one starts
+	// BeforeDecision, if not nil, is called before Notes has a new decision. The source sets it before Watch.
+	BeforeDecision func()
 
 	feed     Feed
 	opening  *time.Timer             // see LimitOpening
@@ -51,6 +53,7 @@ type Session struct {
 	attempt  attempt
 	draining *atomic.Bool // as in the Outlet, which may belong to the next session when a stop is noticed
 
+	adopted      atomic.Pointer[halt.Poisoned] // see Notes
 	failedLetter atomic.Pointer[letterFailure] // nil unless a dead letter could not be stored
 }
 

@@ -114,6 +114,10 @@ func (f *fallback) Refuse(ctx context.Context, cause sink.EventError) (stored bo
 	return f.store(ctx, KindOf(f.all.p.db, cause), cause.Why())
 }
 
+func (f *fallback) GiveUp(ctx context.Context, reason string) (stored bool, err error) {
+	return f.store(ctx, route.Refused, reason)
+}
+
 // allowed reports whether the configuration wants the letter.
 func (f *fallback) allowed(cause sink.EventError) bool {
 	p := f.all.p

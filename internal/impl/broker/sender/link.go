@@ -110,9 +110,22 @@ func (l *link[T]) layOut(ctx context.Context, m *Message[T], ev *decode.Event) (
 func (l *link[T]) Send(m *Message[T]) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.endpoints[m.Lane].queue.add(m, l.backlog.rank(m.Data.number, m.Data.failures))
+	e := l.endpoints[m.Lane]
+	if m.GivenUp() && l.alive.Err() == nil { // deliver only stores its letter, which need not wait for the endpoint
+		e.active++
+		l.work(e, request[T]{batch: []*Message[T]{m}})
+		return nil
+	}
+	e.queue.add(m, l.backlog.rank(m.Data.number, m.Data.failures))
 	l.dispatch()
 	return nil
+}
+
+// Recall implements window.Recaller.
+func (l *link[T]) Recall(m *Message[T]) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.endpoints[m.Lane].queue.remove(m)
 }
 
 // dispatch starts as many requests as the endpoints may have. The caller holds l.mu.
@@ -121,19 +134,23 @@ func (l *link[T]) dispatch() {
 	}
 }
 
-// startWorker starts a goroutine that sends requests to e for as long as one may follow the other. It reports whether there was a first one.
-// A goroutine for each request would grow its stack each time. The caller holds l.mu.
+// startWorker starts a request to e, and reports whether one could begin. The caller holds l.mu.
 func (l *link[T]) startWorker(e *endpoint[T]) bool {
 	first, ok := l.begin(e)
-	if !ok {
-		return false
+	if ok {
+		l.work(e, first)
 	}
+	return ok
+}
+
+// work starts a goroutine that sends requests to e for as long as one may follow the other. A goroutine for each request would grow its stack
+// each time. The caller holds l.mu.
+func (l *link[T]) work(e *endpoint[T], first request[T]) {
 	l.requests.Go(func() {
 		for r, more := first, true; more; r, more = l.finish(e) {
 			l.deliver(e, r.batch, r.parallel)
 		}
 	})
-	return true
 }
 
 // request is a batch that counts as active.

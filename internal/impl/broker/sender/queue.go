@@ -18,6 +18,13 @@ func (q *queue[T]) add(m *Message[T], rank uint64) {
 	*q = slices.Insert(*q, i, ranked[T]{rank, m})
 }
 
+// remove reports whether m was in the queue.
+func (q *queue[T]) remove(m *Message[T]) bool {
+	before := len(*q)
+	*q = slices.DeleteFunc(*q, func(r ranked[T]) bool { return r.m == m })
+	return len(*q) < before
+}
+
 func (q *queue[T]) removeFirst() {
 	(*q)[0] = ranked[T]{}
 	*q = (*q)[1:]

@@ -29,12 +29,13 @@ type rig struct {
 	sink.Sink
 	acked    atomic.Int64
 	draining atomic.Bool
+	failing  atomic.Pointer[broker.Failure]
 }
 
 func newRig(t *testing.T, batch int, send send) *rig {
 	r := &rig{}
 	routes := route.Config{Sources: []route.Source{{Topic: route.MustTemplate("t")}}, MaxRecord: 1000}
-	cfg := broker.Config{Config: sink.Config{Route: routes, MaxBuffered: 1 << 20}, Draining: r.draining.Load}
+	cfg := broker.Config{Config: sink.Config{Route: routes, MaxBuffered: 1 << 20}, Draining: r.draining.Load, Failing: r.failing.Store}
 	var err error
 	r.Sink, err = Open(t.Context(), cfg, Destination[int]{
 		Endpoints:  []Endpoint[int]{{Concurrency: 32, Batch: batch, BatchBytes: 1000, Timeout: 30 * time.Second, Send: send}},
@@ -57,6 +58,7 @@ func (r *rig) publish(t *testing.T, n int, key func(int) int) {
 	go func() {
 		for i := range n {
 			ev := decode.Event{ID: []byte(strconv.Itoa(i)), AggregateID: []byte(strconv.Itoa(key(i))), Payload: []byte("p")}
+			ev.Position.Index = uint64(i)
 			done := func(err error) {
 				if err == nil {
 					r.acked.Add(1)

@@ -80,7 +80,10 @@ func (s *Sink[T]) AgainBecause(m *Message[T], pause time.Duration, why, reason s
 	}
 	s.tell()
 	s.reportFailing(m, reason)
-	time.AfterFunc(pause, func() {
+	if m.GivenUp() {
+		pause = 0
+	}
+	m.pause = time.AfterFunc(pause, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.failed == nil {

@@ -26,11 +26,13 @@ func (m *Message[T]) DivertsByRule(cause sink.EventError) bool {
 	return m.fallback != nil && m.fallback.ByRule(cause)
 }
 
-// Divert ends m with its dead letter, if it may become one for that cause. Without a cause it does so if the key of m is parked, so a Link
-// calls it before it sends m. If no letter is stored, the Link still has to answer m.
+// Divert ends m with its dead letter, if it may become one for that cause. Without a cause it does so if m is given up or its key is parked,
+// so a Link calls it before it sends m. If no letter is stored, the Link still has to answer m.
 func (s *Sink[T]) Divert(ctx context.Context, m *Message[T], cause sink.EventError) (stored bool, err error) {
 	switch {
 	case m.fallback == nil:
+	case m.GivenUp():
+		stored, err = m.fallback.GiveUp(ctx, *m.givenUp.Load())
 	case cause == nil:
 		stored, err = m.fallback.Park(ctx)
 	default:

@@ -73,9 +73,11 @@ type Message[T any] struct {
 	at        time.Time // when the event was received
 	sent      time.Time // zero unless it waits for an answer
 	done      func(error)
-	index     int         // in Sink.pending; -1 once it has ended
-	next      *Message[T] // of its key
-	refused   string      // why it had to be sent again
+	index     int                    // in Sink.pending; -1 once it has ended
+	next      *Message[T]            // of its key
+	refused   string                 // why it had to be sent again
+	pause     *time.Timer            // releases it after Again; nil before the first. Sink.calls guards it
+	givenUp   atomic.Pointer[string] // the reason of its dead letter; nil unless a person has asked for that
 }
 
 // Sink implements sink.Sink.
@@ -145,6 +147,7 @@ func (s *Sink[T]) Publish(ctx context.Context, ev *decode.Event, at time.Time, d
 	m.committed = ev.Committed
 	m.Refusable = false
 	m.Trial = false
+	m.givenUp.Store(nil)
 	if err := s.link.Prepare(ctx, m, ev); err != nil {
 		if poison, ok := errors.AsType[*route.PoisonError](err); ok {
 			return &route.PoisonError{EventRef: m.Ref, Kind: poison.Kind, Reason: poison.Reason}

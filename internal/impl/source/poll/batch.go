@@ -39,9 +39,10 @@ type batch struct {
 	open  atomic.Int64 // how many rows are not acknowledged
 	since time.Time    // since when its rows may have waited
 
-	window Place // with progress by snapshot: the window of its rows, without After
-	closes bool  // no row of that window follows
-	final  bool  // it has no rows, and follows all that waited when the session began
+	window  Place // with progress by snapshot: the window of its rows, without After
+	closes  bool  // no row of that window follows
+	final   bool  // it has no rows, and follows all rows of a backlog
+	backlog int64 // of a final batch: see Poller.backlog
 
 	values *values // nil once the rows are published
 	passed int     // how many rows the keeper has taken

@@ -22,10 +22,10 @@ const (
 type keeper struct {
 	*Poller
 	conn    *pgx.Conn
-	written time.Time // when the last successful write began
-	dirty   bool      // rows were acknowledged since
-	noticed bool      // a Notice has changed since
-	final   bool
+	written time.Time   // when the last successful write began
+	dirty   bool        // rows were acknowledged since
+	noticed bool        // a Notice has changed since
+	final   *batch      // the last final batch that it has taken, or nil
 	markAt  []time.Time // by table: when a mark that has failed is tried again
 
 	sawRemovals time.Time // when it last looked for rows that have vanished
@@ -61,7 +61,8 @@ func (k *keeper) step(ctx context.Context, now bool) (next time.Duration, err er
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	rows, final := k.queue.take(k.db.Tables, k.lease.Places)
-	k.dirty, k.final = k.dirty || rows > 0, k.final || final
+	k.dirty = k.dirty || rows > 0
+	k.final = cmp.Or(final, k.final)
 	next, left := watchEvery, false
 	looksForRemovals := !now && time.Since(k.sawRemovals) >= removalsEvery
 	if looksForRemovals {
@@ -90,8 +91,8 @@ func (k *keeper) step(ctx context.Context, now bool) (next time.Duration, err er
 	if flush {
 		wait.Wake(k.flushed)
 	}
-	if k.final && !k.dirty && !left {
-		k.caughtUp.Store(true)
+	if k.final != nil && !k.dirty && !left {
+		k.caughtUp.Store(k.final.backlog + 1)
 	}
 	return min(next, k.period()-time.Since(k.written)), nil
 }

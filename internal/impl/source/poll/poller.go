@@ -63,8 +63,9 @@ type Poller struct {
 	renewedAt          atomic.Int64 // when the last renewal began, as the time since started
 	writes             atomic.Int64
 	unacknowledged     atomic.Int64
-	caughtUp           atomic.Bool
-	wantsFlush         atomic.Bool // the reader waits for a write of the keeper
+	backlog            atomic.Int64 // the number of the present backlog: 0 for the rows that waited at the start, and one more after each ExtendBacklog
+	caughtUp           atomic.Int64 // the delivery of all backlogs below this number is stored
+	wantsFlush         atomic.Bool  // the reader waits for a write of the keeper
 	querying, saving   timedWait
 	locked, unmarkable []timedWait // by table
 }

@@ -73,9 +73,9 @@ func (q *queue) inFlight(table int) []rowID {
 	return rows
 }
 
-// take removes the rows up to the first that is not acknowledged. It moves them to q.unmarked, or advances their table's progress. final says that
-// the final batch was among them.
-func (q *queue) take(tables []Table, places Places) (rows int, final bool) {
+// take removes the rows up to the first that is not acknowledged. It moves them to q.unmarked, or advances their table's progress. final is the
+// last final batch among them, or nil.
+func (q *queue) take(tables []Table, places Places) (rows int, final *batch) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	defer wait.Wake(q.room)
@@ -89,7 +89,7 @@ func (q *queue) take(tables []Table, places Places) (rows int, final bool) {
 		q.counters[b.table].pass(b, from, t.Progress.Marks())
 		switch {
 		case b.final:
-			final = true
+			final = b
 		case t.Progress.Marks():
 			q.unmarked[b.table] = append(q.unmarked[b.table], b.rows[from:b.passed]...)
 		default:

@@ -71,8 +71,8 @@ func TestOnlyRowsBeforeTheFirstUnacknowledgedOneArePassed(t *testing.T) {
 					t.Fatalf("seed %d: row %d is covered: %t, want %t: %+v", seed, n, covered, passed, p)
 				}
 			}
-			if !slices.Equal(q.toMark(1), toMark) || !slices.Equal(q.inFlight(1), inFlight) || final != passed {
-				t.Fatalf("seed %d: got %v to mark, %v in flight and final: %t, want %v, %v and %t", seed, q.toMark(1), q.inFlight(1), final, toMark, inFlight, passed)
+			if !slices.Equal(q.toMark(1), toMark) || !slices.Equal(q.inFlight(1), inFlight) || (final != nil) != passed {
+				t.Fatalf("seed %d: got %v to mark, %v in flight and final: %t, want %v, %v and %t", seed, q.toMark(1), q.inFlight(1), final != nil, toMark, inFlight, passed)
 			}
 		}
 	}

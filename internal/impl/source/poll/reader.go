@@ -52,7 +52,7 @@ type cursor struct {
 	// With progress by snapshot:
 	place   Place
 	parts   Parts // those that adopt has seen last
-	resumed bool  // the open window is that of an earlier session
+	resumed bool  // the open window is that of an earlier session or backlog
 	rows    int64 // how many rows the open window has; 0 if none is open, or it is not measured yet
 	small   bool  // no window is open, and the last one has ended with less than a batch
 	// first and last are the values of the order column between which the rest of the open window lies.
@@ -67,8 +67,23 @@ func (c *cursor) notify() {
 	}
 }
 
+// forgetEnd has the end of the table found again, with a snapshot that is not older than this call.
+func (c *cursor) forgetEnd() {
+	c.ended = false
+	c.quiet = quiet{}
+	c.resumed = c.place.Next != ""
+}
+
 func (r *reader) run(ctx context.Context) error {
+	var backlog int64
 	for final := false; ; {
+		if latest := r.backlog.Load(); latest != backlog {
+			backlog = latest
+			final = false
+			for i := range r.cursors {
+				r.cursors[i].forgetEnd()
+			}
+		}
 		next, ended := time.Now().Add(r.db.Interval), true
 		if err := r.pollDue(ctx); err != nil {
 			return err
@@ -82,7 +97,7 @@ func (r *reader) run(ctx context.Context) error {
 		}
 		if ended && !final {
 			final = true
-			r.queue.push(&batch{final: true})
+			r.queue.push(&batch{final: true, backlog: backlog})
 		}
 		select {
 		case <-ctx.Done():

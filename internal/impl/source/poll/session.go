@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/health/monitor"
@@ -91,6 +92,7 @@ func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, 
 		return err
 	}
 	s.Sink = opened
+	s.BeforeDecision = s.poller.ExtendBacklog
 	s.Prepare(publish.Rules{Save: s.save, Oversized: s.oversized, Decided: s.decided})
 	return nil
 }
@@ -104,7 +106,7 @@ func (s *session) save(l *state.Letter) bool {
 // oversized implements publish.Rules.Oversized.
 func (s *session) oversized(event.Position) bool { return s.row.Event.Omitted > 0 }
 
-// decided implements publish.Rules.Decided. A row has no commit time, so a decision for many covers those that waited when the session began.
+// decided implements publish.Rules.Decided. A row has no commit time, so a decision for many covers those that waited when the session read it.
 func (s *session) decided(cause error, _ time.Time) bool {
 	return s.IsDecided(cause, time.Time{}) && !s.poller.Status().CaughtUp
 }
@@ -172,26 +174,19 @@ func (s *session) AwaitAcks(ctx context.Context) error {
 
 // follow updates status and metrics until ctx ends. It deletes the notes about rows that the poller has passed.
 func (s *session) follow(ctx context.Context) error {
-	passed := map[string][]byte{}
-	if s.Poison.Note != nil {
-		passed[state.HaltKey.Of(s.DB.CheckpointKey())] = nil
-	}
-	for at := range s.Poison.Decided {
-		passed[state.Decisions.Key(at.String()).Of(s.DB.CheckpointKey())] = nil
-	}
+	var deleted *halt.Poisoned
 	for last := false; !last; {
 		last = ctx.Err() != nil
+		notes := s.Notes() // before the status, so that CaughtUp is not about an earlier backlog than theirs
 		now, oldest := s.poller.Status(), int64(0)
 		if !now.Oldest.IsZero() {
 			oldest = now.Oldest.UnixMicro()
 		}
 		s.Monitor.InFlight(now.Unacknowledged, oldest)
 		s.reportWait(now.Waits)
-		if now.CaughtUp && len(passed) > 0 {
-			writing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
-			_ = s.Store.Write(writing, passed) // else the next session deletes them
-			cancel()
-			passed = nil
+		if now.CaughtUp && notes != deleted {
+			s.deleteNotes(ctx, notes)
+			deleted = notes
 		}
 		if idle := (Status{CaughtUp: true}); now != idle {
 			s.ticker.Wake()
@@ -202,6 +197,23 @@ func (s *session) follow(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// deleteNotes deletes notes from the store. If that fails, the next session deletes them.
+func (s *session) deleteNotes(ctx context.Context, notes *halt.Poisoned) {
+	passed := state.Values{}
+	if notes.Note != nil {
+		passed[state.HaltKey.Of(s.DB.CheckpointKey())] = nil
+	}
+	for at := range notes.Decided {
+		passed[state.Decisions.Key(at.String()).Of(s.DB.CheckpointKey())] = nil
+	}
+	if len(passed) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
+	defer cancel()
+	_ = s.Store.Write(ctx, passed)
 }
 
 // reportWait makes the bridge not ready while Postgres holds the poller up.

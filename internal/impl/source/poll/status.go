@@ -12,12 +12,15 @@ type Status struct {
 	Unacknowledged int64
 	Oldest         time.Time // since when the oldest row that is read and not acknowledged is known to wait; zero if there is none
 	Waits          string    // if not empty: why Postgres holds the poller up
-	CaughtUp       bool      // the delivery of all rows that waited at the start is stored
+	CaughtUp       bool      // the delivery of all rows that waited at the start, or at the last ExtendBacklog, is stored
 }
+
+// ExtendBacklog makes Status.CaughtUp wait for all rows that are committed by now. It may be called at any time.
+func (p *Poller) ExtendBacklog() { p.backlog.Add(1) }
 
 // Status may be called at any time.
 func (p *Poller) Status() Status {
-	s := Status{Unacknowledged: p.unacknowledged.Load(), Oldest: p.queue.oldest(), CaughtUp: p.caughtUp.Load()}
+	s := Status{Unacknowledged: p.unacknowledged.Load(), Oldest: p.queue.oldest(), CaughtUp: p.caughtUp.Load() > p.backlog.Load()}
 	waits := []*timedWait{&p.saving, &p.querying}
 	for i := range p.locked {
 		waits = append(waits, &p.locked[i], &p.unmarkable[i])

@@ -38,7 +38,6 @@ func (s *session) openDelivery(ctx context.Context) error {
 	if err := s.output.NoteIgnoredTopics(ctx); err != nil {
 		return err
 	}
-	s.wire.keeps = s.output.MakesLetters()
 	s.stream.OnLargeMessage(s.wire.keepLarge)
 	if s.txn() != nil {
 		return nil

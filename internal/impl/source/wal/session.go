@@ -136,6 +136,7 @@ func (s *session) publish(ctx, stop context.Context) error {
 	if err := s.output.EndOpening(ctx, stop, err); err != nil {
 		return err
 	}
+	s.wire.keeps = s.output.MakesLetters()
 	s.output.Prepare(s.wire.rules())
 	s.outlet.Streamed = true
 	defer s.keepCheckpoints(ctx)()
