@@ -1,4 +1,4 @@
-// Package awsiam logs in to Amazon RDS, MSK and SQS. AWS's libraries find the credentials and sign the tokens.
+// Package awsiam logs in to Amazon RDS, MSK, SQS and SNS. AWS's libraries find the credentials and sign the tokens.
 package awsiam
 
 import (
@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -130,12 +131,9 @@ func lookUp(ctx context.Context, region string) (*identity, error) {
 	return &identity{cfg.Region, found, cfg}, nil
 }
 
-const regionPattern = `[a-z]{2,4}(?:-[a-z]+)+-[0-9]+`
-
 var (
-	regionName = regexp.MustCompile(`^` + regionPattern + `$`)
-	// hostInRegion matches shop.c9akciq32.eu-west-1.rds.amazonaws.com and b-1.shop.a1b2c3.c2.kafka.eu-west-1.amazonaws.com.
-	hostInRegion = regexp.MustCompile(`\.(` + regionPattern + `)(?:\.rds|\.vpce)?\.amazonaws\.com(?:\.cn)?\.?$`)
+	regionName = regexp.MustCompile(`^[a-z]{2,4}(-[a-z]+)+-[0-9]+$`)
+	hostOfAWS  = regexp.MustCompile(`\.(aws|(amazonaws|amazonwebservices)\.(com|com\.cn|eu))\.?$`)
 )
 
 // IsRegion reports whether name has the form of an AWS region.
@@ -143,8 +141,14 @@ func IsRegion(name string) bool { return regionName.MatchString(name) }
 
 // regionOf returns the region in a host name of RDS, MSK or SQS, or "". It wins over AWS_REGION, which says where walferry runs.
 func regionOf(host string) string {
-	if match := hostInRegion.FindStringSubmatch(strings.ToLower(host)); match != nil {
-		return match[1]
+	host = strings.ToLower(host)
+	if !hostOfAWS.MatchString(host) {
+		return ""
+	}
+	for _, label := range slices.Backward(strings.Split(host, ".")) { // the first ones may be the user's, such as shop-db-1
+		if IsRegion(label) {
+			return label
+		}
 	}
 	return ""
 }

@@ -39,6 +39,10 @@ func TestRegion(t *testing.T) {
 		{"", "boot-a1b2.c1.kafka-serverless.us-gov-west-1.amazonaws.com", "", "%2Fus-gov-west-1%2F"},
 		{"", "sqs.eu-west-2.amazonaws.com", "region = us-east-1", "%2Feu-west-2%2F"},
 		{"", "vpce-0a1b-c2d3.sqs.eu-west-3.vpce.amazonaws.com", "", "%2Feu-west-3%2F"},
+		{"", "eu-west-2.queue.amazonaws.com", "region = us-east-1", "%2Feu-west-2%2F"},
+		{"", "sqs.eu-west-2.api.aws", "region = us-east-1", "%2Feu-west-2%2F"},
+		{"", "sqs.eusc-de-east-1.amazonaws.eu", "region = us-east-1", "%2Feusc-de-east-1%2F"},
+		{"", "shop-db-1.c9akciq32.eu-west-1.rds.amazonaws.com", "", "%2Feu-west-1%2F"},
 		{"", "db.eu-west-1.example.com", "region = us-east-1", "%2Fus-east-1%2F"},
 		{"", "db.example.com", "", "region is not known"},
 	} {
