@@ -85,9 +85,16 @@ func (l *link[T]) Prepare(ctx context.Context, m *Message[T], ev *decode.Event) 
 	return nil
 }
 
+func (l *link[T]) prepare(ctx context.Context, m *Message[T], ev *decode.Event) (size int, err error) {
+	if own := l.endpoints[m.Lane].Prepare; own != nil {
+		return own(ctx, m, ev)
+	}
+	return l.destination.Prepare(m, ev)
+}
+
 // layOut is Destination.Prepare. An event that is too large only in the destination's encoding becomes a claim check, if its source has those.
 func (l *link[T]) layOut(ctx context.Context, m *Message[T], ev *decode.Event) (size int, err error) {
-	size, err = l.destination.Prepare(m, ev)
+	size, err = l.prepare(ctx, m, ev)
 	tooLarge := match.When(func(e *route.PoisonError) bool { return e.Kind == route.TooLarge })(err)
 	mayClaim := l.routes.Sources[ev.Source].ClaimCheck && !m.Claimed
 	if !tooLarge || !mayClaim {
@@ -103,7 +110,7 @@ func (l *link[T]) layOut(ctx context.Context, m *Message[T], ev *decode.Event) (
 		return 0, claimErr
 	}
 	m.Message = claim
-	return l.destination.Prepare(m, ev)
+	return l.prepare(ctx, m, ev)
 }
 
 // Send implements window.Link.

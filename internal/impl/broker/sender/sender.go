@@ -54,6 +54,8 @@ type Endpoint[T any] struct {
 	BatchBytes  int      // the most bytes in a request with several messages
 	Timeout     time.Duration
 	GiveUpAfter time.Duration // how long an event may fail while others pass; 0: no limit
+	// Prepare, if not nil, replaces that of the Destination, for a layout that depends on the endpoint.
+	Prepare func(ctx context.Context, m *Message[T], ev *decode.Event) (size int, err error)
 	// Send sends one request, and returns the outcome of each message, in their order. ctx ends after Timeout. The messages have different
 	// keys. They are reused after it has returned.
 	Send func(ctx context.Context, batch []*Message[T]) []Outcome
