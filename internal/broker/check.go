@@ -16,6 +16,20 @@ type Checked interface {
 	Check(ctx context.Context, cfg *config.Config, topics []string) finding.Broker
 }
 
+// Reachable is a Broker whose Open connects to nothing, but which can try its addresses and its login without sending an event.
+type Reachable interface {
+	// Reach returns nil or a *hint.Error.
+	Reach(ctx context.Context) error
+}
+
+// Reach fails if b is Reachable, and cannot be reached.
+func Reach(ctx context.Context, b Broker) error {
+	if r, ok := b.(Reachable); ok {
+		return r.Reach(ctx)
+	}
+	return nil
+}
+
 // Probed is a Broker that can be checked further with an event that consumers get.
 type Probed interface {
 	Probe(ctx context.Context, events []TestEvent) finding.List

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
@@ -38,6 +39,9 @@ func (d *Daemon) checkAll(ctx context.Context, cfg *config.Config, steps []step)
 			err := d.checkPause(ctx, o, s, steps)
 			if err == nil {
 				err = checkEdit(ctx, o)
+			}
+			if err == nil {
+				err = broker.Reach(ctx, o.Broker)
 			}
 			if err == nil {
 				err = check(ctx, o)

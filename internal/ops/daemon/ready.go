@@ -10,6 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/lib/finding"
@@ -24,33 +25,39 @@ const (
 // readiness keeps an instance that only waits from being ready before it has shown that it could publish. Otherwise a rollout with a wrong
 // address would go on, and end the leader. One success is enough: a later outage says nothing about the configuration.
 type readiness struct {
-	proven  atomic.Bool
-	failure atomic.Pointer[bridge.Error] // of the last check
+	proven   atomic.Bool
+	reaching atomic.Bool                  // a broker.Reachable has not answered yet, so that even a session proves nothing
+	failure  atomic.Pointer[bridge.Error] // of the last check
 }
 
 // onlyWaits reports whether a bridge is ready without having a session.
 func onlyWaits(s *bridge.Status) bool { return s.State == bridge.OnStandby || s.State == bridge.Paused }
 
-// prove returns when the bridge has had a session, or db has passed the check of a reload, or ctx has ended.
+// prove returns when ctx has ended, or when the broker was reached and the bridge has had a session or db has passed the check of a reload.
 func (r *readiness) prove(ctx context.Context, db database.DB, status func() bridge.Status, log zerolog.Logger) {
+	r.reaching.Store(true)
+	for ctx.Err() == nil && r.reaching.Load() {
+		r.reaching.Store(!r.passes(ctx, db, broker.Reach(ctx, db.Broker), log))
+	}
 	for ; ctx.Err() == nil && !r.proven.Load(); wait.For(ctx, stateEvery) {
 		switch s := status(); {
 		case s.Role == "leader":
 			r.proven.Store(true)
 		case onlyWaits(&s):
-			r.try(ctx, db, log)
+			r.proven.Store(r.passes(ctx, db, check(ctx, db), log))
 		}
 	}
 }
 
-func (r *readiness) try(ctx context.Context, db database.DB, log zerolog.Logger) {
-	failure, failed := errors.AsType[*bridge.Error](bridge.Explain(db.Database.Name, check(ctx, db)))
+// passes reports whether the result of a check is nil. Otherwise it notes the failure, and waits until the next check is due.
+func (r *readiness) passes(ctx context.Context, db database.DB, result error, log zerolog.Logger) bool {
+	failure, failed := errors.AsType[*bridge.Error](bridge.Explain(db.Database.Name, result))
 	if !failed {
-		r.proven.Store(true)
-		return
+		r.failure.Store(nil)
+		return true
 	}
 	if ctx.Err() != nil {
-		return
+		return false
 	}
 	if r.failure.Swap(failure) == nil {
 		line := log.Warn().Err(failure.Err)
@@ -60,14 +67,15 @@ func (r *readiness) try(ctx context.Context, db database.DB, log zerolog.Logger)
 		line.Msg("not ready, because this instance could not publish; trying again")
 	}
 	wait.For(ctx, recheckAfter)
+	return false
 }
 
-// correct sets the readiness of a bridge that has no session.
+// correct sets the readiness of a bridge that has no session, or has not reached its broker.
 func (r *readiness) correct(s *bridge.Status) {
 	switch proven := r.proven.Load(); {
 	case proven && standsBy(s):
 		s.Ready = true
-	case !proven && onlyWaits(s):
+	case !proven && onlyWaits(s), r.reaching.Load() && s.Ready:
 		s.Ready = false
 		s.Reason = "it has not reached all its servers yet"
 		if failure := r.failure.Load(); failure != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -37,6 +38,9 @@ func (s *target) reachBroker(ctx context.Context, connects bool) error {
 	b := s.Broker
 	if prepared, ok := b.(broker.Prepared); ok {
 		return prepared.Prepare(ctx, s.UsedTopics(), s.did)
+	}
+	if failure, failed := errors.AsType[*hint.Error](broker.Reach(ctx, b)); failed { // init may run before the queue exists, or with another role
+		s.did(fmt.Sprintf("warning: %v (hint: %s)", failure, failure.Hint))
 	}
 	if _, remote := b.(broker.Readable); !remote || !connects || s.State.Store == "" {
 		return nil
