@@ -288,6 +288,9 @@ helm-tools:
 kubernetes-tools:
 	GO='$(GO)' sh test/servers/kubernetes.sh
 
+.PHONY: moto-server
+moto-server: .cache/moto/installed
+
 .PHONY: python-tools
 python-tools: .cache/python/installed $(SQS_CONSUMER)
 
@@ -296,9 +299,11 @@ $(SQS_CONSUMER): docs/guides/sqs.md
 	sed -n '/^```python$$/,/^```$$/p' $< | grep -v '^```' >$@
 
 .cache/python/installed: examples/participant/requirements-test.txt
+.cache/moto/installed: test/servers/moto/requirements.txt
+.cache/python/installed .cache/moto/installed:
 	rm -rf $(@D)
 	python3 -m venv $(@D)
-	$(@D)/bin/pip install -q -r $<
+	$(@D)/bin/pip install -q -r $^
 	touch $@
 
 # Drivers for the programs in the docs.

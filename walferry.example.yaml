@@ -506,7 +506,7 @@ sink:
   #   cert_file: ""
   #   # The key of that certificate.
   #   key_file: ""
-  # FIFO queues of Amazon SQS; see docs/guides/sqs.md. A single one needs no list. Checkpoints and dead letters are kept in Postgres.
+  # Standard or FIFO queues of Amazon SQS; see docs/guides/sqs.md. A single one needs no list. Checkpoints and dead letters are kept in Postgres.
   sqs:
   # - # The URL of the queue. Requests go to its host, unless AWS_ENDPOINT_URL names another. Required.
   #   url: https://sqs.eu-west-1.amazonaws.com/123456789012/events.fifo
@@ -516,11 +516,19 @@ sink:
   #   concurrency: 16
   #   # The region of the queue. The default is that in the URL, or else that of AWS's configuration.
   #   aws_region: ""
+  # Standard or FIFO topics of Amazon SNS; see docs/guides/sqs.md. A single one needs no list. Checkpoints and dead letters are kept in Postgres.
+  sns:
+  # - # The ARN of the SNS topic. Requests go to its region, unless AWS_ENDPOINT_URL names another server. Required.
+  #   arn: arn:aws:sns:eu-west-1:123456789012:events.fifo
+  #   # Patterns for the topics of events. An event goes to the first SNS topic that matches.
+  #   topics: ["*"]
+  #   # The parallel requests of each database, each with up to 10 events: 1 to 1024.
+  #   concurrency: 16
 
 # Where checkpoints and dead letters are kept. See docs/guides/state.md.
 state:
   # With postgres, they are in the schema walferry_state; leave out checkpoint.topic then. By default they are in Kafka or
-  # JetStream. RabbitMQ and webhooks always use postgres, and a file has no store.
+  # JetStream. RabbitMQ, SQS, SNS and webhooks always use postgres, and a file has no store.
   store: ""
 
   # The database for the state. The default is the database of the events.

@@ -53,11 +53,13 @@ func contestants() map[string]contestant {
 		exactlyOnce:  {reads: true, publishes: true, transactional: true, command: walferryCommand(deliverOnce)},
 		debezium:     {reads: true, publishes: true, peer: true, command: debeziumCommand, finished: awaitRecords},
 	}
-	for _, to := range []string{natsName, rabbitMQ, sqsName} {
+	for _, to := range []string{natsName, rabbitMQ, sqsName, sqsStandard, snsName} {
 		all[to] = contestant{to: to, reads: true, publishes: true, command: walferryCommand("")}
 		all[to+bareClient] = contestant{to: to, publishes: true, command: produceCommand}
-		all[to+byDebezium] = contestant{to: to, reads: true, publishes: true, peer: true, command: debeziumCommand, finished: awaitRecords}
 		all[to+whileAway] = contestant{to: to, reads: true, publishes: true, command: endlessCommand, finished: awaitAfterOutage}
+	}
+	for _, to := range []string{natsName, rabbitMQ, sqsName} {
+		all[to+byDebezium] = contestant{to: to, reads: true, publishes: true, peer: true, command: debeziumCommand, finished: awaitRecords}
 	}
 	maps.Copy(all, posters())
 	maps.Copy(all, pollers())

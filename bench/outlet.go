@@ -49,8 +49,8 @@ func (h *harness) outlet(ctx context.Context, name string) (o outlet, err error)
 		o, stop, err = startRabbit(ctx)
 	case webhookName, webhookBatches:
 		o, stop = startEndpoint(name)
-	case sqsName:
-		o, stop, err = startQueue()
+	case sqsName, sqsStandard, snsName:
+		o, stop, err = startQueue(name)
 	default:
 		return kafkaOutlet{h.bed.kafka, h.client}, nil
 	}

@@ -17,6 +17,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	kafkasink "github.com/walferry/walferry/sink/kafka"
+
+	"github.com/walferry/walferry/internal/testkit/queues"
 )
 
 const (
@@ -29,7 +31,7 @@ const (
 // as it likes. What it reaches is the limit on the way out.
 func produce(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("produce", flag.ExitOnError)
-	broker := flags.String("broker", "", "seed broker of Kafka, or URL of NATS, RabbitMQ, an endpoint or a queue")
+	broker := flags.String("broker", "", "seed broker of Kafka, or URL of NATS, RabbitMQ, an endpoint, a queue or SNS")
 	topic := flags.String("topic", "", "topic")
 	sample := flags.String("sample", "", "file of payloads, see writeSample")
 	events := flags.Int64("events", 0, "records to produce")
@@ -42,11 +44,13 @@ func produce(ctx context.Context, args []string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", *sample, err)
 	}
-	switch scheme, _, _ := strings.Cut(*broker, "://"); scheme {
+	switch scheme, host, _ := strings.Cut(*broker, "://"); scheme {
 	case "nats":
 		return produceToNATS(ctx, *broker, *topic, payloads, *events)
+	case snsName:
+		return produceToTopic(ctx, host, *topic, payloads, *events)
 	case "http":
-		if strings.HasSuffix(*broker, ".fifo") {
+		if strings.Contains(*broker, queues.Account) {
 			return produceToQueue(ctx, *broker, *topic, payloads, *events)
 		}
 		return produceToEndpoint(*broker, payloads, *events)

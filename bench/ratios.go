@@ -42,7 +42,9 @@ func comparisons(backlogs []Backlog) (pairs [][2]turn) {
 		}
 	}
 	add(turn{webhookName, webhookBatches}, turn{webhookName, webhookBatches + byDebezium})
-	add(turn{sqsName, sqsName}, turn{sqsName, sqsName + bareClient})
+	for _, to := range []string{sqsName, sqsStandard, snsName} {
+		add(turn{sqsName, to}, turn{sqsName, to + bareClient})
+	}
 	add(turn{sqsName, sqsName}, turn{sqsSmall, sqsName + byDebezium})
 	add(turn{pollBacklog, bySnapshot}, turn{pollBacklog, byWAL})
 	add(turn{heldBacklog, bySnapshot}, turn{pollBacklog, bySnapshot})

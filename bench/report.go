@@ -195,7 +195,7 @@ const method = "Postgres, Kafka and the contestant share the machine. Each conte
 	"The last two have ten events in each transaction. In the others, half of the events are alone and half in transactions of 100. " +
 	"The limit is the best run of the coalescing reader, which reads as walferry does, to nowhere. `produce` only publishes. " +
 	"Debezium's rate counts from the first record in the topic, without the start of its JVM; its CPU and memory are of the whole run. " +
-	"A contestant whose name begins with nats, rabbitmq, webhook or sqs publishes there. The time of one that ends in _away includes 5 s with a frozen broker. " +
+	"A contestant whose name begins with nats, rabbitmq, webhook, sqs or sns publishes there. The time of one that ends in _away includes 5 s with a frozen broker. " +
 	"The contestants of poll, held and status are timed until the broker has the last event, and the last row is marked. " +
 	"loop and watermill get a twentieth of the events, and their rate counts from the first record. " +
 	"Topics that do not hold exactly the events of the backlog fail the run."

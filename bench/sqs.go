@@ -11,8 +11,10 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"os"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -26,8 +28,11 @@ import (
 )
 
 const (
-	// sqsName is a backlog, and walferry as a contestant that sends it to a queue.
+	// sqsName is a backlog, and walferry as a contestant that sends it to a FIFO queue.
 	sqsName = "sqs"
+	// sqsStandard and snsName send that backlog to a standard queue, and to a FIFO topic.
+	sqsStandard = "sqs_standard"
+	snsName     = "sns"
 	// sqsSmall is the backlog of Debezium Server, which sends one event in a request, and one request at a time.
 	sqsSmall = "sqs_small"
 )
@@ -39,22 +44,38 @@ const (
 )
 
 func queueing(events int64) experiment {
+	var contestants []string
+	for _, to := range []string{sqsName, sqsStandard, snsName} {
+		contestants = append(contestants, to, to+bareClient, to+whileAway)
+	}
 	return experiment{3, []spec{
-		{name: sqsName, fills: mix("rows", events), onRequest: true, contestants: []string{sqsName, sqsName + bareClient, sqsName + whileAway}},
+		{name: sqsName, fills: mix("rows", events), onRequest: true, contestants: contestants},
 		{name: sqsSmall, fills: mix("rows", 1000), onRequest: true, contestants: []string{sqsName + byDebezium}},
 	}}
 }
 
-// queueOutlet is an endpointOutlet that answers like SQS. ElasticMQ would set the rate of all contestants.
-type queueOutlet struct{ endpointOutlet }
+// queueOutlet is an endpointOutlet that answers like SQS and SNS. ElasticMQ would set the rate of all contestants.
+type queueOutlet struct {
+	endpointOutlet
+	name string // of its contestant
+}
 
-func startQueue() (_ outlet, stop func() error, _ error) {
-	if err := queues.InventLogin(); err != nil { // all contestants inherit it
+// inventLogin runs once, because it removes the variable with the address of SNS.
+var inventLogin = sync.OnceValue(queues.InventLogin)
+
+func startQueue(name string) (_ outlet, stop func() error, _ error) {
+	if err := inventLogin(); err != nil { // all contestants inherit it
 		return nil, nil, err
 	}
-	q := &queueOutlet{}
+	q := &queueOutlet{name: name}
 	server := httptest.NewServer(q)
 	q.url = server.URL
+	if name == snsName {
+		if err := os.Setenv("AWS_ENDPOINT_URL_SNS", q.url); err != nil {
+			server.Close()
+			return nil, nil, err
+		}
+	}
 	return q, func() error { server.Close(); return nil }, nil
 }
 
@@ -69,7 +90,10 @@ func (q *queueOutlet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	answerTo := answerBatch
-	if r.Header.Get("X-Amz-Target") == "" {
+	switch {
+	case q.name == snsName:
+		answerTo = answerTopic
+	case r.Header.Get("X-Amz-Target") == "":
 		answerTo = answerForm
 	}
 	answer, events := answerTo(string(request))
@@ -112,13 +136,26 @@ func membersNamed(name, text string) (values []string) {
 	return values
 }
 
-func (q *queueOutlet) addr() string { return queues.URLOf(q.url, "bench") }
-
-func (*queueOutlet) family(context.Context, string, workload) (none family, _ error) {
-	return none, errors.New("the workloads are not measured with SQS")
+func (q *queueOutlet) addr() string {
+	switch q.name {
+	case snsName:
+		return snsName + "://" + q.Addr()
+	case sqsStandard:
+		return queues.URLOf(q.url, "bench")
+	}
+	return queues.URLOf(q.url, "bench.fifo")
 }
 
-func (q *queueOutlet) walferryKeys() string { return fmt.Sprintf("sink: {sqs: {url: %q}}\n", q.addr()) }
+func (*queueOutlet) family(context.Context, string, workload) (none family, _ error) {
+	return none, errors.New("the workloads are not measured with SQS or SNS")
+}
+
+func (q *queueOutlet) walferryKeys() string {
+	if q.name == snsName {
+		return fmt.Sprintf("sink: {sns: {arn: %q}}\n", topicARN)
+	}
+	return fmt.Sprintf("sink: {sqs: {url: %q}}\n", q.addr())
+}
 
 func (q *queueOutlet) debeziumKeys(string) string {
 	return `debezium.sink.type=sqs
@@ -134,23 +171,41 @@ func produceToQueue(ctx context.Context, queue, topic string, payloads [][]byte,
 	if err != nil {
 		return err
 	}
-	client := sqs.New(sqs.Options{
-		BaseEndpoint: new("http://" + u.Host),
+	client := sqs.NewFromConfig(bareAWSConfig(u.Host))
+	return sendBatches(ctx, topic, payloads, events, func(ctx context.Context, entries []types.SendMessageBatchRequestEntry) error {
+		if !strings.HasSuffix(queue, ".fifo") {
+			for i := range entries {
+				entries[i].MessageGroupId = nil
+				entries[i].MessageDeduplicationId = nil
+			}
+		}
+		_, err := client.SendMessageBatch(ctx, &sqs.SendMessageBatchInput{QueueUrl: &queue, Entries: entries})
+		return err
+	})
+}
+
+func bareAWSConfig(host string) aws.Config {
+	return aws.Config{
+		BaseEndpoint: new("http://" + host),
 		Region:       queueRegion,
 		Credentials:  credentials.NewStaticCredentialsProvider(queues.AccessKey, queues.SecretKey, ""),
 		HTTPClient:   &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: queueRequests}},
-		Retryer:      aws.NopRetryer{},
-	})
+		Retryer:      func() aws.Retryer { return aws.NopRetryer{} },
+	}
+}
+
+// sendBatches calls send in parallel with full batches of events.
+func sendBatches(ctx context.Context, topic string, payloads [][]byte, events int64, send func(context.Context, []types.SendMessageBatchRequestEntry) error) error {
 	var taken atomic.Int64
 	senders, ctx := errgroup.WithContext(ctx)
 	for range queueRequests {
 		senders.Go(func() error {
 			for end := taken.Add(queueBatch); end <= events; end = taken.Add(queueBatch) {
-				batch := &sqs.SendMessageBatchInput{QueueUrl: &queue}
+				var entries []types.SendMessageBatchRequestEntry
 				for i := end - queueBatch; i < end; i++ {
-					batch.Entries = append(batch.Entries, queueEntry(i, topic, payloads[i%int64(len(payloads))]))
+					entries = append(entries, queueEntry(i, topic, payloads[i%int64(len(payloads))]))
 				}
-				if _, err := client.SendMessageBatch(ctx, batch); err != nil {
+				if err := send(ctx, entries); err != nil {
 					return err
 				}
 			}
@@ -173,6 +228,7 @@ func queueEntry(i int64, topic string, payload []byte) types.SendMessageBatchReq
 		MessageDeduplicationId: new(id[:24]),
 		MessageAttributes: map[string]types.MessageAttributeValue{
 			"id":               text(id),
+			"walferry-id":      text(id),
 			keyHeader:          text(key),
 			"walferry-topic":   text(topic),
 			"walferry-time":    text("2027-01-15T08:00:00.000005Z"),

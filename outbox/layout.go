@@ -67,7 +67,7 @@ func (w *Writer) layOut() error {
 		w.columns = append(w.columns, name)
 	}
 	if topicRule(w.cfg.Sink) == nil {
-		return fmt.Errorf("Config.Sink %q is none of kafka, nats, rabbitmq, webhook, sqs and file", w.cfg.Sink)
+		return fmt.Errorf("Config.Sink %q is none of kafka, nats, rabbitmq, webhook, sqs, sns and file", w.cfg.Sink)
 	}
 	if reason := w.parseTopic(); reason != "" {
 		return fmt.Errorf("Config.Topic %q: %s", w.cfg.Topic, reason)

@@ -95,7 +95,7 @@ type Config struct {
 	// Topic is walferry's option topic. Empty: outbox.event.{aggregatetype}.
 	Topic string
 
-	// Sink is where walferry publishes: kafka, nats, rabbitmq, webhook, sqs or file. It decides which topic names are legal. Empty: kafka.
+	// Sink is where walferry publishes: kafka, nats, rabbitmq, webhook, sqs, sns or file. It decides which topic names are legal. Empty: kafka.
 	Sink string
 
 	// MaxRecord is kafka.max_record: how many bytes key, payload, ID, type and headers may have together. 0: 1,044,480 (1020 KiB).

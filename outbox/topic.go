@@ -14,7 +14,7 @@ func topicRule(sink string) func(name string) string {
 		return illegalTopic
 	case "nats":
 		return illegalSubject
-	case "rabbitmq", "webhook", "sqs":
+	case "rabbitmq", "webhook", "sqs", "sns":
 		return func(name string) string { return illegalText(name, 255, unicode.IsControl) }
 	}
 	return nil

@@ -79,7 +79,7 @@ func (p *place) startQueues(ctx context.Context, say func(string, ...any)) error
 	p.later(func(context.Context) error { return server.Close() })
 	p.queues = map[string]*queues.Queue{}
 	for topic, name := range map[string]string{p.topic(): "events", replayPrefix + p.topic(): "replays"} {
-		if p.queues[topic], err = queues.Create(ctx, server.URL(), name); err != nil {
+		if p.queues[topic], err = queues.Create(ctx, server.URL(), name+".fifo"); err != nil {
 			return err
 		}
 	}

@@ -39,8 +39,8 @@ func configNewCommand() *cobra.Command {
 	table := cmd.Flags().String("table", "", "outbox `table` that exists, as schema.table")
 	topic := cmd.Flags().String("topic", "", "`topic` of the events, which may have columns such as {type}")
 	brokers := cmd.Flags().String("brokers", "", "brokers of Kafka, as `host:port`, with commas between them")
-	sink := cmd.Flags().String("sink", "kafka", "`broker` that gets the events: kafka, nats, rabbitmq, webhook, sqs or file")
-	url := cmd.Flags().String("url", "", "`URL` of the server, with --sink nats, rabbitmq or webhook; of the queue, with sqs; with --sink file, a path or - (default events.ndjson)")
+	sink := cmd.Flags().String("sink", "kafka", "`broker` that gets the events: kafka, nats, rabbitmq, webhook, sqs, sns or file")
+	url := cmd.Flags().String("url", "", "`URL` of the server, with --sink nats, rabbitmq or webhook; of the queue, with sqs; the ARN of the topic, with sns; with --sink file, a path or - (default events.ndjson)")
 	source, timeout := sourceFlags(cmd), timeoutFlag(cmd, time.Minute)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		given := starter.Flags{DSN: *dsn, Brokers: *brokers, Table: *table, Topic: *topic, URL: *url}
@@ -63,6 +63,7 @@ func configNewCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		printChoices(cmd, starter.SinkNotes(cfg.Sink))
 		file.NameAfter(cfg.Databases[0])
 		file.Succeed(os.LookupEnv)
 		cfg.Databases[0].Name = file.Name

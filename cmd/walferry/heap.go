@@ -27,7 +27,7 @@ func growthFor(cfg *config.Config) growth {
 	}
 	usesHTTP := func(db config.Database) bool {
 		sink := config.For(cfg, db).Sink
-		return sink.Webhook != nil || sink.SQS != nil
+		return sink.Webhook != nil || sink.SQS != nil || sink.SNS != nil
 	}
 	if slices.ContainsFunc(cfg.Databases, usesHTTP) { // its clients leave kilobytes of garbage for each event, beside a small heap
 		g.atLeast = 12 << 20

@@ -39,6 +39,8 @@ func (d binder) bind(n ast.Node, path string, v reflect.Value, tag reflect.Struc
 			bindEndpoints(d, n, path, webhookPath, into)
 		case **Queues:
 			bindEndpoints(d, n, path, sqsPath, into)
+		case **SNSTopics:
+			bindEndpoints(d, n, path, snsPath, into)
 		case **Secrets:
 			d.secrets(n, path, into)
 		default: // a section that is nil unless the file has it

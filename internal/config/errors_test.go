@@ -26,11 +26,11 @@ func TestShapeErrors(t *testing.T) {
 		return kafka + "databases:\n  - name: a\n    dsn: host=localhost\n    slot: s\n    publication: p\n" + lines
 	}
 	for _, test := range []struct{ name, text, want string }{
-		{"empty", "", "w.yaml:1:1: databases is required\nw.yaml:1:1: kafka.brokers is required, unless sink.nats, sink.rabbitmq, sink.webhook, sink.sqs or sink.file is set"},
-		{"only a comment", "# x\n", "w.yaml:1:1: databases is required\nw.yaml:1:1: kafka.brokers is required, unless sink.nats, sink.rabbitmq, sink.webhook, sink.sqs or sink.file is set"},
+		{"empty", "", "w.yaml:1:1: databases is required\nw.yaml:1:1: kafka.brokers is required, unless sink.nats, sink.rabbitmq, sink.webhook, sink.sqs, sink.sns or sink.file is set"},
+		{"only a comment", "# x\n", "w.yaml:1:1: databases is required\nw.yaml:1:1: kafka.brokers is required, unless sink.nats, sink.rabbitmq, sink.webhook, sink.sqs, sink.sns or sink.file is set"},
 		{"text", "x", "w.yaml:1:1: the file must be a mapping, not a text"},
 		{"list", "- x", "w.yaml:1:1: the file must be a mapping, not a list"},
-		{"empty values", "databases:\nkafka:\n  brokers: []\n", "w.yaml:1:1: databases is required\nw.yaml:3:12: kafka.brokers is required, unless sink.nats, sink.rabbitmq, sink.webhook, sink.sqs or sink.file is set"},
+		{"empty values", "databases:\nkafka:\n  brokers: []\n", "w.yaml:1:1: databases is required\nw.yaml:3:12: kafka.brokers is required, unless sink.nats, sink.rabbitmq, sink.webhook, sink.sqs, sink.sns or sink.file is set"},
 		{"text for a list", kafka + "databases: x", "w.yaml:2:12: databases must be a list, not a text"},
 		{"text for a mapping", kafka + "databases: [x]", "w.yaml:2:13: databases[0] must be a mapping, not a text"},
 		{"null item", kafka + "databases:\n  - ~", strings.Join([]string{
@@ -204,7 +204,7 @@ func TestValueErrors(t *testing.T) {
 			"a file for two databases", strings.Replace(other("sink: {file: f}\n"), "databases:\n", "databases:\n  - {name: b, dsn: host=h, slot: s, publication: p}\n", 1),
 			"w.yaml:9:14: sink.file must be - with more than one database: a file takes the events of one",
 		},
-		{"no brokers", other(""), "w.yaml:1:1: kafka.brokers is required, unless sink.nats, sink.rabbitmq, sink.webhook, sink.sqs or sink.file is set"},
+		{"no brokers", other(""), "w.yaml:1:1: kafka.brokers is required, unless sink.nats, sink.rabbitmq, sink.webhook, sink.sqs, sink.sns or sink.file is set"},
 		{"brokers", other(`kafka: {brokers: [a, "a:b", ":1", "a:0", "kafka://u:pw@h:1"]}`), strings.Join([]string{
 			`w.yaml:8:19: kafka.brokers[0] must be host:port such as 127.0.0.1:9092, not "a"`,
 			`w.yaml:8:22: kafka.brokers[1] must be host:port such as 127.0.0.1:9092, not "a:b"`,

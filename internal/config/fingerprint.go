@@ -20,7 +20,7 @@ func Fingerprint(c *Config, db Database) string {
 }
 
 // localKey matches the keys that Fingerprint leaves out, with all below them.
-var localKey = regexp.MustCompile(`^(brokers|client_id|username|sasl|oauth|tls|server_name|aws_\w+|(\w+_)?(url|files?))$`)
+var localKey = regexp.MustCompile(`^(brokers|arn|client_id|username|sasl|oauth|tls|server_name|aws_\w+|(\w+_)?(url|files?))$`)
 
 func appendSettings(b []byte, v reflect.Value) []byte {
 	switch v.Interface().(type) {

@@ -42,6 +42,10 @@ func Address(c Config) (hosts, hash string) {
 	switch {
 	case c.Sink.File != "":
 		add(c.Sink.File, "")
+	case c.Sink.SNS != nil:
+		for _, topic := range *c.Sink.SNS {
+			add(topic.ARN, "")
+		}
 	case c.Sink.RabbitMQ.IsSet():
 		login, err := c.Sink.RabbitMQ.Load()
 		if err != nil {

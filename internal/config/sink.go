@@ -20,6 +20,8 @@ type Sink struct {
 	Webhook *Webhooks `yaml:"webhook"`
 	// SQS is used if it is not nil. The state is then in Postgres.
 	SQS *Queues `yaml:"sqs" fingerprint:"omitzero"`
+	// SNS is used if it is not nil. The state is then in Postgres.
+	SNS *SNSTopics `yaml:"sns" fingerprint:"omitzero"`
 
 	// The following keys are other names for those of [Kafka]. After parsing, only Kafka has their values.
 	MaxRecord      Size           `yaml:"max_record"`
@@ -53,6 +55,7 @@ func (s Sink) kinds() []destination {
 		{rabbitPath, "RabbitMQ", s.RabbitMQ.IsSet(), func(d *document) sinkRules { return rabbitRules{d} }, illegalShortText},
 		{webhookPath, "the endpoint", s.Webhook != nil, func(d *document) sinkRules { return webhookRules{d} }, illegalShortText},
 		{sqsPath, "SQS", s.SQS != nil, func(d *document) sinkRules { return sqsRules{d} }, illegalShortText},
+		{snsPath, "SNS", s.SNS != nil, func(d *document) sinkRules { return snsRules{d} }, illegalShortText},
 	}
 }
 
@@ -99,7 +102,7 @@ func (d validator) sink(c *Config) {
 	all := c.Sink.destinations()
 	if len(all) == 0 {
 		if len(c.Kafka.Brokers) == 0 {
-			d.errorf("kafka.brokers", "is required, unless sink.nats, sink.rabbitmq, sink.webhook, sink.sqs or sink.file is set")
+			d.errorf("kafka.brokers", "is required, unless sink.nats, sink.rabbitmq, sink.webhook, sink.sqs, sink.sns or sink.file is set")
 		}
 		return
 	}

@@ -14,7 +14,7 @@ import (
 // Queues are queues of Amazon SQS. An event goes to the first one that takes its topic. [Sink] has a pointer to them, so that it stays comparable.
 type Queues []Queue
 
-// Queue is a FIFO queue of Amazon SQS.
+// Queue is a standard or FIFO queue of Amazon SQS.
 type Queue struct {
 	// URL is that of the queue, such as https://sqs.eu-west-1.amazonaws.com/123456789012/events.fifo.
 	URL string `yaml:"url,required"`
@@ -36,6 +36,9 @@ func (q *Queue) Key() string { return cmp.Or(q.path, sqsPath) }
 func (q *Queue) setKey(path string) { q.path = path }
 
 func (q *Queue) patterns() []string { return q.Topics }
+
+// IsFIFO reports whether the URL of a queue, or the ARN of a topic, is that of one that keeps the order and drops duplicates.
+func IsFIFO(address string) bool { return strings.HasSuffix(address, ".fifo") }
 
 // queuePath matches the account and the name of a queue. Other servers with the API of SQS have more parts before the name.
 var queuePath = regexp.MustCompile(`^(/[\w-]+){2,}(\.fifo)?$`)
@@ -66,8 +69,6 @@ func (d sqsRules) address(q *Queue, earlier Queues) {
 	switch {
 	case !isQueueURL(q.URL):
 		d.errorf(path, "must be the URL of a queue, such as https://sqs.eu-west-1.amazonaws.com/123456789012/events.fifo")
-	case !strings.HasSuffix(q.URL, ".fifo"):
-		d.errorf(path, "must name a FIFO queue, whose name ends with .fifo: a standard queue neither keeps the order of a key nor drops duplicates")
 	case same >= 0:
 		d.errorf(path, "must differ from that of %s, or the events of a key could overtake each other: list all topics of a queue in one place",
 			earlier[same].Key())

@@ -56,6 +56,10 @@ func addressesOf(c *Config) (all []string) {
 		for _, queue := range *s.SQS {
 			all = append(all, queue.URL)
 		}
+	case s.SNS != nil:
+		for _, topic := range *s.SNS {
+			all = append(all, topic.ARN)
+		}
 	case s.RabbitMQ.URL != "":
 		all = append(all, s.RabbitMQ.URL.Reveal()+" "+s.RabbitMQ.Exchange)
 	case s.NATS.URL != "":

@@ -47,7 +47,7 @@ func TestExampleShowsAWebhookWithItsDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, section, _ := strings.Cut(string(text), "\n  webhook:")
-	section, _, _ = strings.Cut(section, "\n  # FIFO queues")
+	section, _, _ = strings.Cut(section, "\n  # Standard or FIFO queues")
 	c, err := parseWebhook(strings.NewReplacer("\n  #", "\n   ", "${SECRET}", webhookSecret).Replace(section), "")
 	if err != nil {
 		t.Fatal(err)

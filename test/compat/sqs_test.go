@@ -22,7 +22,7 @@ var inventedLogin = []string{
 // toQueue lets the world publish to a new FIFO queue.
 func (w *world) toQueue() *queues.Queue {
 	server := must(site.SharedElasticMQ())(w.T)
-	queue := must(queues.Create(w.Context(), server.URL(), strings.TrimSuffix(w.prefix, ".")))(w.T)
+	queue := must(queues.Create(w.Context(), server.URL(), strings.TrimSuffix(w.prefix, ".")+".fifo"))(w.T)
 	w.prefix = "shop."
 	w.sink = fmt.Sprintf("sqs: {url: %q}", queue.URL)
 	w.env = inventedLogin

@@ -138,7 +138,7 @@
 
 - name: brokers
   level: regression
-  about: What is special to JetStream, RabbitMQ, SQS and webhooks, and several destinations
+  about: What is special to JetStream, RabbitMQ, SQS, SNS and webhooks, and several destinations
   needs: [servers, rabbitmq-server]
   jobs: 3
   flags: -parallel 4
@@ -151,10 +151,18 @@
 
 - name: cells
   level: regression
-  about: Each scenario with each source and each destination
+  about: Each scenario with each source and each destination but SNS
   needs: [servers, rabbitmq-server]
   runs:
     - {in: test/scenarios, tags: rabbitmq, flags: -parallel 6}
+
+- name: sns
+  level: regression
+  about: Each scenario with SNS, and kills before a topic with two subscriptions, on moto (needs Python 3.11+)
+  needs: [servers, moto-server]
+  runs:
+    - {in: test/sqs, tags: moto, run: OnMoto, flags: -kills 30}
+    - {in: test/scenarios, tags: moto, run: ^TestScenarios$, flags: -parallel 4 -cells sns}
 
 - name: services
   level: regression

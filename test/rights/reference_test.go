@@ -40,7 +40,7 @@ var needs = []struct{ command, postgres, events, checkpoints, deadLetters, trans
 const introduction = "# Permissions\n\n" +
 	"These are the least permissions of each command, with a slot and Kafka. Each command is tested with exactly these.\n" +
 	"[JetStream](../guides/nats.md#permissions), [RabbitMQ](../guides/rabbitmq.md#permissions), [polling](../guides/polling.md#track-progress) and\n" +
-	"[state in Postgres](../guides/state.md) have their own. Those for [Amazon SQS](#amazon-sqs) are below.\n\n" +
+	"[state in Postgres](../guides/state.md) have their own. Those for [Amazon SQS and SNS](#amazon-sqs-and-sns) are below.\n\n" +
 	"In Postgres, every role needs LOGIN. SELECT and DELETE are on the outbox tables, and OWNER is the owner of the publication.\n" +
 	"In [Kafka](../guides/kafka.md#permissions), CONFIGS stands for DESCRIBE_CONFIGS.\n\n" +
 	"| Command | Postgres | Event topics | Checkpoints | Dead letters | Transactional IDs |\n|---|---|---|---|---|---|\n"
@@ -60,9 +60,10 @@ const additions = "\n## Further cases\n\n" +
 	"- `config validate`, `route` and `healthcheck` need no permissions.\n\n" +
 	"A command with `--dry-run` fails if the real run would lack a permission, and names what it cannot check.\n"
 
-const ofSQS = "\n## Amazon SQS\n\n" +
-	"This IAM policy follows AWS's documentation, and has not been tested on AWS. Commands that publish need `sqs:SendMessage`, which covers batches.\n" +
-	"`doctor` and `status` use `sqs:GetQueueAttributes`. The second statement is only for a queue that is encrypted with your own KMS key.\n\n" +
+const ofSQS = "\n## Amazon SQS and SNS\n\n" +
+	"This IAM policy follows AWS's documentation, and has not been tested on AWS. Commands that publish need `sqs:SendMessage` or `sns:Publish`, which cover batches.\n" +
+	"The other actions let walferry read the [size limit](../guides/sqs.md#errors), and `doctor` the settings. The last statement is only for your own KMS key.\n" +
+	"A queue or topic in another account must also allow these actions in its own policy, and cannot use the key `alias/aws/sqs` or `alias/aws/sns`.\n\n" +
 	"```json" + `
 {
   "Version": "2012-10-17",
@@ -70,7 +71,12 @@ const ofSQS = "\n## Amazon SQS\n\n" +
     {
       "Effect": "Allow",
       "Action": ["sqs:SendMessage", "sqs:GetQueueAttributes"],
-      "Resource": "arn:aws:sqs:REGION:ACCOUNT:QUEUE.fifo"
+      "Resource": "arn:aws:sqs:REGION:ACCOUNT:QUEUE"
+    },
+    {
+      "Effect": "Allow",
+      "Action": ["sns:Publish", "sns:GetTopicAttributes", "sns:ListSubscriptionsByTopic"],
+      "Resource": "arn:aws:sns:REGION:ACCOUNT:TOPIC"
     },
     {
       "Effect": "Allow",

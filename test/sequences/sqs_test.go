@@ -27,11 +27,11 @@ func fifoQueues(t *testing.T) func(*world) broker {
 		server, err := start()
 		w.story.check(err)
 		q := &fifoQueue{w: w, proxy: &queues.Proxy{Server: server.URL()}}
-		q.consumer, err = queues.Create(w.ctx, server.URL(), w.name)
+		q.consumer, err = queues.Create(w.ctx, server.URL(), w.name+".fifo")
 		w.story.check(err)
 		q.proxy.SetScript(failSomeOnce())
 		front := httptest.NewServer(q.proxy)
-		q.url = queues.URLOf(front.URL, w.name)
+		q.url = queues.URLOf(front.URL, w.name+".fifo")
 		w.cleanups = append(w.cleanups, front.Close, func() { _ = q.consumer.Delete(w.ctx) })
 		return q
 	}

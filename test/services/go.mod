@@ -30,7 +30,10 @@ require (
 	go.opentelemetry.io/otel/trace v1.48.0
 )
 
-require github.com/aws/aws-sdk-go-v2/service/sqs v1.53.0 // indirect
+require (
+	github.com/aws/aws-sdk-go-v2/service/sns v1.48.0 // indirect
+	github.com/aws/aws-sdk-go-v2/service/sqs v1.53.0 // indirect
+)
 
 require (
 	github.com/aws/aws-msk-iam-sasl-signer-go v1.0.4 // indirect

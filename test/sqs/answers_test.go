@@ -57,7 +57,7 @@ func TestAMissingQueueIsTheOperatorsProblem(t *testing.T) {
 	s.SetUp(letters)
 	s.Check(s.Consumer.Delete(t.Context()))
 	throughProxy := s.URL
-	s.URL = queues.URLOf(s.Server, s.Name) // ElasticMQ words this error in another way than AWS
+	s.URL = queues.URLOf(s.Server, s.Name+".fifo") // ElasticMQ words this error in another way than AWS
 	s.Use(letters)
 	s.Do(1, "doctor", "answers QueueDoesNotExist", "create the queue")
 	s.URL = throughProxy
@@ -66,7 +66,7 @@ func TestAMissingQueueIsTheOperatorsProblem(t *testing.T) {
 	s.Run().AwaitOutput("create the queue")
 	s.Do(1, "doctor", "answers QueueDoesNotExist", "create the queue")
 	s.AwaitDo(1, "status", "create the queue")
-	_, err := queues.Create(t.Context(), s.Server, s.Name)
+	_, err := queues.Create(t.Context(), s.Server, s.Name+".fifo")
 	s.Check(err)
 	s.Expect("a1")
 	s.awaitLetters("")
@@ -133,7 +133,7 @@ func TestEventsWaitForALogin(t *testing.T) {
 
 func TestTheEndpointOfTheEnvironmentWins(t *testing.T) {
 	s := newShop(t, site.WAL)
-	s.URL = queues.URLOf("http://"+servers.HeldAddr(t), s.Name) // nothing listens there
+	s.URL = queues.URLOf("http://"+servers.HeldAddr(t), s.Name+".fifo") // nothing listens there
 	s.Options = ", aws_region: eu-north-1"
 	s.SetUp()
 	s.Do(1, "doctor", "cannot be reached: connection refused")

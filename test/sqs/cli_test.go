@@ -15,12 +15,12 @@ import (
 func TestDoctorsAdviceWorksWithTheCLI(t *testing.T) {
 	s := newShop(t, site.WAL)
 	s.SetUp()
-	s.Set(map[string]string{"MessageRetentionPeriod": "60", "MaximumMessageSize": "1024"})
+	s.Set(map[string]string{"MessageRetentionPeriod": "60"})
 	for _, command := range regexp.MustCompile(`aws sqs .*`).FindAllString(s.Do(1, "doctor"), -1) {
 		if !strings.Contains(command, " --endpoint-url "+s.Front.URL+" ") {
 			t.Fatalf("this would ask AWS: %s", command)
 		}
 		site.Launch(t, exec.Command("../../.cache/aws-cli/bin/aws", strings.Fields(command)[1:]...), io.Discard).Exit(0)
 	}
-	s.Do(0, "doctor", "for 14 days", "of 1048576 bytes")
+	s.Do(0, "doctor", "for 14 days")
 }

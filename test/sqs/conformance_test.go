@@ -8,8 +8,8 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/impl/broker/amazon"
 	"github.com/walferry/walferry/internal/impl/broker/sender"
-	"github.com/walferry/walferry/internal/impl/broker/sqs"
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/queues"
 	"github.com/walferry/walferry/route"
@@ -20,7 +20,7 @@ import (
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	sinktest.Run(t, sinktest.Features{Deduplicates: true, NamesEvent: true}, func(t *testing.T) sinktest.Destination {
-		d := &destination{Queue: brokers.NewQueue(t, rand.Text())}
+		d := &destination{Queue: brokers.NewQueue(t, rand.Text()+".fifo")}
 		d.SetScript(d.script)
 		return d
 	})
@@ -34,6 +34,9 @@ type destination struct {
 }
 
 func (d *destination) script(r queues.Request) queues.Fault {
+	if len(r.Entries) == 0 { // Publish waits for the size limit, and the faults are those of messages
+		return queues.Fault{}
+	}
 	d.paused.RLock()
 	defer d.paused.RUnlock()
 	fault := queues.Fault{Entries: map[string]string{}, LoseAnswer: d.losing.Swap(false)}
@@ -46,7 +49,7 @@ func (d *destination) script(r queues.Request) queues.Fault {
 }
 
 func (d *destination) Open(t *testing.T, cfg sink.Config) sink.Sink {
-	b := sqs.Broker{Queues: config.Queues{{URL: d.URL, Concurrency: 8}}, MaxRecords: 1000}
+	b := amazon.Broker{Sink: config.Sink{SQS: &config.Queues{{URL: d.URL, Concurrency: 8}}}, MaxRecords: 1000}
 	s, err := b.Open(t.Context(), broker.Config{Config: cfg})
 	if err != nil {
 		t.Fatal(err)

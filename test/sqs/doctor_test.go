@@ -1,7 +1,6 @@
 package sqs
 
 import (
-	"regexp"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/queues"
@@ -18,9 +17,7 @@ func TestDoctorNamesSettingsThatLoseMessages(t *testing.T) {
 	s.Do(1, "doctor", "within 1m0s", "MessageRetentionPeriod=1209600", "--endpoint-url "+s.Front.URL, "overtake")
 
 	s.Set(map[string]string{"MessageRetentionPeriod": "1209600", "MaximumMessageSize": "262144"})
-	said := s.Do(1, "doctor", "takes only messages of 262144 bytes", "MaximumMessageSize=1048576", "or set sink.max_record to ")
-	s.Use(site.Keys{Sink: "max_record: " + regexp.MustCompile(`max_record to (\w+)`).FindStringSubmatch(said)[1]})
-	s.Do(0, "doctor", "for 14 days")
+	s.Do(0, "doctor", "for 14 days", "takes messages of 262144 bytes")
 
 	s.Set(map[string]string{"FifoQueue": "false"})
 	s.Do(1, "doctor", "is no FIFO queue")
@@ -28,8 +25,21 @@ func TestDoctorNamesSettingsThatLoseMessages(t *testing.T) {
 	s.Do(1, "doctor", "allow sqs:GetQueueAttributes")
 }
 
-func TestAStandardQueueIsRefused(t *testing.T) {
-	s := newShop(t, site.WAL)
-	const exitConfig = 78
-	s.Do(exitConfig, "config new --dsn "+s.DSN+" --sink sqs --url "+s.Front.URL+"/"+queues.Account+"/standard", "must name a FIFO queue", "order")
+// The proxy fails the test if a message has a group or a deduplication id.
+func TestAStandardQueueOrTopicIsAcceptedWithANote(t *testing.T) {
+	t.Parallel()
+	for _, k := range []kind{standardQueue, standardTopic} {
+		t.Run(k.sink, func(t *testing.T) {
+			const note = "keeps no order and drops no duplicates"
+			s := k.newShop(t, site.WAL)
+			s.Do(0, "config new --dsn "+s.DSN+" --sink "+k.sink+" --url "+s.Broker.Address(), note)
+			s.SetUp()
+			s.Do(0, "doctor", note)
+			s.Write("a1", "b1")
+			s.Run()
+			s.Expect("a1 b1")
+			s.Env = append(s.Env, "WALFERRY_DSN="+s.DSN, "WALFERRY_BROKERS="+s.Broker.Address())
+			s.Bare("config", "new", "--config", "-").Exit(0, k.sink+":", note)
+		})
+	}
 }

@@ -12,19 +12,36 @@ import (
 )
 
 func TestAnyEventArrivesUnchangedOrIsPoison(t *testing.T) {
-	s := newShop(t, site.WAL)
-	s.writeOddRows()
-	s.Run()
-	for _, e := range s.awaitEvents(oddRows) {
-		s.checkOddRow(e.Headers["id"], e.Key, e.Value)
-		for n := 1; n <= 20 && string(e.Value) == "headers"; n++ {
-			if got, want := e.Headers[fmt.Sprint("AWS.h ", n)], fmt.Sprint("ü&=", n); got != want {
-				t.Errorf("header %d: got %q, want %q", n, got, want)
+	withBoth(t, func(s shop) {
+		s.writeOddRows()
+		s.Run()
+		for _, e := range s.awaitEvents(oddRows) {
+			s.checkOddRow(e.Headers["id"], e.Key, e.Value)
+			for n := 1; n <= 20 && string(e.Value) == "headers"; n++ {
+				if got, want := e.Headers[fmt.Sprint("AWS.h ", n)], fmt.Sprint("ü&=", n); got != want {
+					s.T.Errorf("header %d: got %q, want %q", n, got, want)
+				}
 			}
 		}
-	}
-	s.awaitLetters("1 too_large")
-	s.Do(0, "dlq list", "SQS allows 1048576")
+		s.awaitLetters("1 too_large")
+		s.Do(0, "dlq list", "allows 1048576")
+	})
+}
+
+func TestConsumersGetPlainAttributes(t *testing.T) {
+	withBoth(t, func(s shop) {
+		s.SetUp(site.Keys{Table: "headers: {eventType: type, 'not legal': type}"})
+		s.Write("a1")
+		s.Run()
+		s.CaughtUp()
+		s.Do(0, "replay --from-table --in-place")
+		for _, e := range s.awaitEvents(2) {
+			got := e.Message.MessageAttributes
+			if got["walferry-id"].StringValue != s.IDOf("a1") || got["eventType"].StringValue != s.Query("SELECT type FROM outbox") {
+				s.T.Errorf("got %v, want the id and the type", got)
+			}
+		}
+	})
 }
 
 // The proxy fails the test if a batch is too long, or has a key twice.
@@ -83,7 +100,7 @@ func TestARepairIsNotDroppedAsADuplicate(t *testing.T) {
 
 func TestAnEventGoesToTheFirstQueueThatTakesItsTopic(t *testing.T) {
 	s := newShop(t, site.WAL)
-	replays := brokers.NewQueue(t, s.Name+"-replays")
+	replays := brokers.NewQueue(t, s.Name+"-replays.fifo")
 	s.Broker = configured{s.Queue, fmt.Sprintf("[{url: '%s', topics: 'replay.*'}, {url: '%s', topics: '*.order'}]", replays.URL, s.URL)}
 	s.SetUp(letters)
 	s.Write("a1")

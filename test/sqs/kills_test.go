@@ -12,12 +12,15 @@ import (
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-var kills = flag.Int("kills", 2, "how often TestKillsBeforeAFaultyQueue kills walferry, with each source")
+var kills = flag.Int("kills", 2, "how often each test with kills ends walferry")
 
 // faults is a script that throttles, fails single entries and loses answers. Each fault has its turn, so that a short run meets all.
 type faults struct{ requests, throttled, failedEntries, lostAnswers atomic.Int64 }
 
 func (f *faults) script(r queues.Request) queues.Fault {
+	if len(r.Entries) == 0 {
+		return queues.Fault{}
+	}
 	switch f.requests.Add(1) % 20 {
 	case 2, 12:
 		f.failedEntries.Add(1)
@@ -27,29 +30,38 @@ func (f *faults) script(r queues.Request) queues.Fault {
 		return queues.Fault{LoseAnswer: true}
 	case 6:
 		f.throttled.Add(1)
-		return queues.Fault{Code: "RequestThrottled"}
+		return queues.Fault{Code: map[string]string{"SendMessageBatch": "RequestThrottled", "PublishBatch": "Throttled"}[r.Action]}
 	}
 	return queues.Fault{}
 }
 
+// runWithKills kills walferry again and again while it publishes, and leaves it running.
+func runWithKills(s *site.Site) {
+	bridge := s.Run()
+	for range *kills {
+		site.AwaitMore(bridge)
+		<-time.After(rand.N(time.Second)) // anywhere between two checkpoints
+		bridge.Kill()
+		bridge = s.Run()
+	}
+	site.AwaitMore(bridge)
+}
+
 func TestKillsBeforeAFaultyQueue(t *testing.T) {
 	t.Parallel()
-	for _, source := range []site.Source{site.WAL, site.Polling} {
-		t.Run(source.Name, func(t *testing.T) {
-			s := newShop(t, source)
+	for _, test := range []struct {
+		kind
+		source site.Source
+	}{{fifoQueue, site.WAL}, {fifoQueue, site.Polling}, {fifoTopic, site.WAL}} {
+		source := test.source
+		t.Run(source.Name+"-"+test.sink, func(t *testing.T) {
+			s := test.newShop(t, source)
 			s.Source.Keys.Database = strings.Replace(source.Keys.Database, "poll: {", "poll: {lease: 2s, ", 1) // each kill costs a lease
 			var f faults
 			s.SetUp()
 			s.SetScript(f.script)
 			load := s.Load(site.InsertOutbox, 50)
-			bridge := s.Run()
-			for range *kills {
-				site.AwaitMore(bridge)
-				<-time.After(rand.N(time.Second)) // anywhere between two checkpoints
-				bridge.Kill()
-				bridge = s.Run()
-			}
-			site.AwaitMore(bridge)
+			runWithKills(s.Site)
 			load.Stop()
 			if !source.Polls {
 				s.CaughtUp()

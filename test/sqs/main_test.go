@@ -1,9 +1,10 @@
-// Package sqs tests what is special to sink.sqs, on ElasticMQ behind a proxy that adds the errors and limits of AWS. The login is invented, and
-// all addresses are on loopback. The consumer in Python needs the build tag python, and AWS's CLI the tag interop: see the parts services and interop.
+// Package sqs tests what is special to sink.sqs and sink.sns, on ElasticMQ behind a proxy that adds the errors and limits of AWS. The login is
+// invented, and all addresses are on loopback. The build tags moto, python and interop add the tests with moto, the guide's consumer and AWS's CLI.
 package sqs
 
 import (
 	"fmt"
+	"net/http"
 	"os"
 	"strings"
 	"testing"
@@ -23,11 +24,43 @@ type shop struct {
 	*brokers.Queue
 }
 
-func newShop(t *testing.T, source site.Source) shop {
+// kind is a kind of destination.
+type kind struct{ sink, ending string }
+
+var (
+	fifoQueue     = kind{"sqs", ".fifo"}
+	standardQueue = kind{"sqs", ""}
+	fifoTopic     = kind{"sns", ".fifo"}
+	standardTopic = kind{"sns", ""}
+)
+
+func newShop(t *testing.T, source site.Source) shop { return fifoQueue.newShop(t, source) }
+
+func (k kind) newShop(t *testing.T, source site.Source) shop {
 	t.Parallel()
 	s := site.New(t)
-	q := brokers.QueueOf(s)
-	return shop{&site.Deployment{Site: s, Source: source, Broker: q}, q}
+	q := brokers.QueueOf(s, s.Name+k.ending)
+	d := &site.Deployment{Site: s, Source: source, Broker: q}
+	if k.sink == "sns" {
+		d.Broker = brokers.ScriptedTopic(s, q)
+	}
+	return shop{d, q}
+}
+
+// withBoth runs a test with a FIFO queue, and with a FIFO topic.
+func withBoth(t *testing.T, test func(s shop)) {
+	t.Parallel()
+	for _, k := range []kind{fifoQueue, fifoTopic} {
+		t.Run(k.sink, func(t *testing.T) { test(k.newShop(t, site.WAL)) })
+	}
+}
+
+// allowOnlySending answers as to a role that may do nothing else.
+func (s shop) allowOnlySending() {
+	codes := map[string]string{"GetQueueAttributes": "AccessDenied", "GetTopicAttributes": "AuthorizationError"}
+	s.SetScript(func(r queues.Request) queues.Fault {
+		return queues.Fault{Code: codes[r.Action], Status: http.StatusForbidden}
+	})
 }
 
 // failAll gives each request this fault.

@@ -16,7 +16,8 @@ import (
 
 // `make test-all PART=services` has copied the consumer out of the guide.
 func TestTheConsumerInPython(t *testing.T) {
-	s := newShop(t, site.WAL)
+	s := standardQueue.newShop(t, site.WAL)
+	s.Check(s.Consumer.Send(t.Context(), "from the console"))
 	var deleted atomic.Int64
 	s.SetScript(func(r queues.Request) queues.Fault {
 		if r.Action == "DeleteMessage" {
@@ -30,12 +31,13 @@ func TestTheConsumerInPython(t *testing.T) {
 	cmd.Env = append(cmd.Environ(), "AWS_ENDPOINT_URL="+s.Front.URL, "QUEUE_URL="+s.URL, "PYTHONUTF8=1")
 	consumer := site.Launch(t, cmd, io.Discard)
 	site.Await(t, "the consumer", func() error {
-		if n := deleted.Load(); n < oddRows && !consumer.Ended() {
+		if n := deleted.Load(); n < oddRows+1 && !consumer.Ended() {
 			return fmt.Errorf("it has deleted %d messages", n)
 		}
 		return nil
 	})
 	for _, want := range []string{
+		`topic='', key=None, payload=b'from the console'`,
 		"topic='" + s.Topic() + "'",
 		`key=b'plain', payload=b'{"text": "\xc3\xa4 <\xe2\x82\xac> & \xf0\x9f\x98\x80"}'`,
 		`key=b'binary', payload=b'\x00\xff'`,

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: walferry
-description: Carries outbox events from Postgres to Kafka, NATS JetStream or RabbitMQ, and loses none
+description: Carries outbox events from Postgres to Kafka, NATS JetStream, RabbitMQ, SQS, SNS or HTTP endpoints, and loses none
 type: application
 version: 0.1.0
 appVersion: dev

@@ -4,11 +4,11 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/broker/amazon"
 	filebroker "github.com/walferry/walferry/internal/impl/broker/file"
 	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
 	natsbroker "github.com/walferry/walferry/internal/impl/broker/nats"
 	"github.com/walferry/walferry/internal/impl/broker/rabbitmq"
-	"github.com/walferry/walferry/internal/impl/broker/sqs"
 	"github.com/walferry/walferry/internal/impl/broker/webhook"
 	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
 	natsstate "github.com/walferry/walferry/internal/impl/state/nats"
@@ -36,7 +36,8 @@ func brokerKinds() []brokerKind {
 		{"nats", openNATS, stateOfNATS, natsbroker.Broker{}.Classify, natsbroker.IsBadLogin},
 		{"rabbitmq", openRabbitMQ, stateInPostgres, rabbitmq.Broker{}.Classify, match.Is(rabbitmq.ErrLogin)},
 		{"webhook", openWebhook, stateInPostgres, webhook.Broker{}.Classify, func(error) bool { return false }},
-		{"sqs", openSQS, stateInPostgres, sqs.Broker{}.Classify, func(error) bool { return false }},
+		{"sqs", openAmazon, stateInPostgres, amazon.Broker{}.Classify, func(error) bool { return false }},
+		{"sns", openAmazon, stateInPostgres, amazon.Broker{}.Classify, func(error) bool { return false }},
 		{"kafka", openKafka, stateOfKafka, kafkabroker.Broker{}.Classify, kafkabroker.IsBadLogin},
 	}
 }
@@ -75,8 +76,8 @@ func openWebhook(o Options) broker.Broker {
 	return webhook.Broker{Endpoints: *o.Sink.Webhook, Database: o.Database.Name, MaxRecords: o.Limits().Records}
 }
 
-func openSQS(o Options) broker.Broker {
-	return sqs.Broker{Queues: *o.Sink.SQS, Database: o.Database.Name, MaxRecords: o.Limits().Records}
+func openAmazon(o Options) broker.Broker {
+	return amazon.Broker{Sink: o.Sink, Database: o.Database.Name, MaxRecords: o.Limits().Records}
 }
 
 func openKafka(o Options) broker.Broker { return o.kafka() }

@@ -42,6 +42,7 @@ func TestEachBrokerHasTheReleasedPlaces(t *testing.T) {
 		{`sink: {rabbitmq: {url: "amqp://walferry@localhost"}}`, schema, table},
 		{`sink: {webhook: {url: "http://localhost", secret: whsec_AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA}}`, schema, table},
 		{`sink: {sqs: {url: "http://localhost/000000000000/events.fifo"}}`, schema, table},
+		{`sink: {sns: {arn: "arn:aws:sns:eu-west-1:000000000000:events"}}`, schema, table},
 		{`sink: {file: events.jsonl}`, "", ""},
 	} {
 		db := open(t, c.destination)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -76,25 +77,34 @@ func ref(env func(string) (string, bool), name string) string {
 // sinkOf returns the broker in WALFERRY_BROKERS, which is "" for Kafka. Its error does not quote the value, which may have a password.
 func sinkOf(env func(string) (string, bool)) (string, error) {
 	value, _ := env(brokersVariable)
-	if isQueue(value) && ref(env, secretVariable) == "" { // with a secret, the URL has always meant a webhook
+	if strings.HasPrefix(value, "arn:aws") {
+		return "sns", nil
+	}
+	if queueURL.MatchString(value) && ref(env, secretVariable) == "" { // with a secret, the URL has always meant a webhook
 		return "sqs", nil
 	}
 	if scheme, _, isURL := strings.Cut(value, "://"); isURL && sinks[strings.ToLower(scheme)] != "" {
 		return sinks[strings.ToLower(scheme)], nil
 	}
-	_, err := config.Parse("the environment", []byte(New("", ref(env, brokersVariable), "", "").YAML()), env)
-	if problems, _ := errors.AsType[config.Errors](err); slices.ContainsFunc(problems, func(p *config.Error) bool { return strings.Contains(p.Message, brokersVariable) }) {
+	if !isListOfBrokers(env) {
 		return "", errors.New(brokersVariable + " must be host:port of Kafka's brokers, with commas between them; or a URL: " +
-			"nats:// or tls:// for NATS, amqp:// or amqps:// for RabbitMQ, http:// or https:// for a webhook or a queue of SQS")
+			"nats:// or tls:// for NATS, amqp:// or amqps:// for RabbitMQ, http:// or https:// for a webhook or a queue of SQS; or the ARN of an SNS topic")
 	}
 	return "", nil
 }
 
-// isQueue reports whether an address looks like the URL of a queue of SQS.
-func isQueue(address string) bool {
-	isFIFO := strings.HasPrefix(address, "http") && strings.HasSuffix(address, ".fifo")
-	return isFIFO || strings.HasPrefix(address, "https://sqs.")
+// isListOfBrokers reports whether WALFERRY_BROKERS is valid as kafka.brokers.
+func isListOfBrokers(env func(string) (string, bool)) bool {
+	file := New("", ref(env, brokersVariable), "", "").YAML()
+	before, _, _ := strings.Cut(file, brokersVariable)
+	lineOfBrokers := strings.Count(before, "\n") + 1
+	_, err := config.Parse("the environment", []byte(file), env)
+	problems, _ := errors.AsType[config.Errors](err)
+	return !slices.ContainsFunc(problems, func(p *config.Error) bool { return p.Line == lineOfBrokers })
 }
+
+// queueURL matches what looks like the URL of a queue of SQS: by its host, by its ending, or by an account and a name.
+var queueURL = regexp.MustCompile(`^https://sqs\.|^http.*\.fifo$|^https?://[^/]+/\d{12}/[\w-]+$`)
 
 // Flags are those of `walferry config new` that variables can stand for. One that was not given is empty.
 type Flags struct{ DSN, Brokers, Table, Topic, Sink, URL string }

@@ -18,25 +18,40 @@ import (
 var exampleURLs = map[string]string{
 	"nats": "nats://127.0.0.1:4222", "rabbitmq": "amqp://guest:guest@127.0.0.1:5672/", "webhook": "http://127.0.0.1:8080/events",
 	"sqs": "http://127.0.0.1:9324/000000000000/events.fifo", "file": "events.ndjson",
+	"sns": "", // any ARN would lead to AWS
 }
 
 // ChooseSink sets the broker by the flags --sink, --url and --brokers. An empty url selects an example.
 func (f *File) ChooseSink(sink, url string, brokersGiven bool) error {
-	sink, _ = input.Choice(sink, "kafka", "nats", "rabbitmq", "webhook", "sqs", "file")
+	sink, _ = input.Choice(sink, "kafka", "nats", "rabbitmq", "webhook", "sqs", "sns", "file")
 	example, known := exampleURLs[sink]
 	switch {
 	case sink == "kafka" && url != "":
-		return errors.New("--url needs --sink nats, rabbitmq, webhook, sqs or file")
+		return errors.New("--url needs --sink nats, rabbitmq, webhook, sqs, sns or file")
 	case sink == "kafka":
 	case !known:
-		return errors.New("--sink must be kafka, nats, rabbitmq, webhook, sqs or file")
+		return errors.New("--sink must be kafka, nats, rabbitmq, webhook, sqs, sns or file")
 	case brokersGiven:
 		return errors.New("--sink " + sink + " takes --url, not --brokers")
+	case sink == "sns" && url == "":
+		return errors.New("--sink sns needs the ARN of the topic in --url")
 	default:
 		f.sink, f.url = sink, cmp.Or(url, example)
 	}
 	if f.sink == "file" {
 		return f.completePath()
+	}
+	return nil
+}
+
+// SinkNotes says what the destination of a new file does not promise.
+func SinkNotes(s config.Sink) []Line {
+	const lacks = " keeps no order and drops no duplicates; one whose name ends with .fifo does"
+	switch {
+	case s.SQS != nil && !config.IsFIFO((*s.SQS)[0].URL):
+		return []Line{{Label: "note", Text: "a standard queue" + lacks}}
+	case s.SNS != nil && !config.IsFIFO((*s.SNS)[0].ARN):
+		return []Line{{Label: "note", Text: "a standard SNS topic" + lacks}}
 	}
 	return nil
 }

@@ -103,6 +103,9 @@ func (f *File) YAML() string {
 		if !f.stateless() {
 			b.WriteString("state:\n  store: postgres # checkpoints and dead letters\n")
 		}
+	case "sns":
+		b.WriteString("sink:\n  sns:\n")
+		line(4, "arn", f.url)
 	default:
 		b.WriteString("sink:\n  " + f.sink + ":\n")
 		line(4, "url", f.url)

@@ -60,11 +60,11 @@ func destinationRows() []Row {
 	otherKind := refused("another kind of destination needs `walferry run --adopt-slot` once: see docs/guides/brokers.md")
 	return []Row{
 		{
-			Keys:    strings.Fields("kafka.brokers sink.file sink.nats.url sink.rabbitmq.url sink.rabbitmq.url_file sink.webhook.url sink.sqs.url"),
+			Keys:    strings.Fields("kafka.brokers sink.file sink.nats.url sink.rabbitmq.url sink.rabbitmq.url_file sink.webhook.url sink.sqs.url sink.sns.arn"),
 			ByFacts: true, Add: otherKind, Remove: otherKind,
 			Change: step("the backlog goes only to the new address, with a warning. Another cluster of Kafka or NATS may also be another store"),
 		},
-		anyEdit("outbox.topic sink.rabbitmq.exchange sink.webhook.topics sink.sqs.topics",
+		anyEdit("outbox.topic sink.rabbitmq.exchange sink.webhook.topics sink.sqs.topics sink.sns.topics",
 			step("the backlog is routed by the new value too. Prepare the consumers first; `walferry init` creates a missing stream or exchange")),
 		anyEdit("kafka.partitioner outbox.bytea_key outbox.columns.aggregateid outbox.columns.partition",
 			step("events may overtake earlier ones of their key. Pause walferry until the consumers have read those")),
@@ -164,5 +164,6 @@ func harmlessKeys() []string {
 		under("sink.webhook", "secret secret_file concurrency batch timeout give_up_after headers header_files"+certificates),
 		under("sink.webhook.oauth", oauth),
 		under("sink.sqs", "concurrency aws_region"),
+		under("sink.sns", "concurrency"),
 	)
 }

@@ -11,15 +11,13 @@ import (
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-// Queue is a FIFO queue of the shared ElasticMQ, behind a proxy that checks the limits of SQS. It implements site.Broker.
+// Queue is a queue of the shared ElasticMQ, behind a proxy that checks the limits of SQS. It implements site.Broker.
 type Queue struct {
 	*queues.Proxy
-	Consumer *queues.Queue
-	Front    *httptest.Server // of the proxy
-	URL      string           // of the queue, through the proxy
-	Options  string           // more keys of the queue, each after a comma
-
-	t *testing.T
+	Subscriber
+	Front   *httptest.Server // of the proxy
+	URL     string           // of the queue, through the proxy
+	Options string           // more keys of the queue, each after a comma
 }
 
 // NewQueue returns a Queue that lives as long as the test. From then on, the process has an invented login.
@@ -32,7 +30,7 @@ func NewQueue(t *testing.T, name string) *Queue {
 	if err != nil {
 		t.Fatal(err)
 	}
-	q := &Queue{Proxy: &queues.Proxy{Server: server.URL()}, t: t}
+	q := &Queue{Proxy: &queues.Proxy{Server: server.URL()}, Subscriber: Subscriber{t: t}}
 	if q.Consumer, err = queues.Create(t.Context(), server.URL(), name); err != nil {
 		t.Fatal(err)
 	}
@@ -50,19 +48,19 @@ func NewQueue(t *testing.T, name string) *Queue {
 	return q
 }
 
-// QueueOf returns the Queue of a Site, whose commands must print neither the login nor the text of an answer.
-func QueueOf(s *site.Site) *Queue {
+// QueueOf returns a Queue for a Site, whose commands must print neither the login nor the text of an answer.
+func QueueOf(s *site.Site, name string) *Queue {
 	s.T.Cleanup(func() {
 		if said := s.Said(); strings.Contains(said, queues.SecretKey) || strings.Contains(said, queues.PlantedInAnswer) {
 			s.T.Error("walferry has printed the secret key, or the text of an answer")
 		}
 	})
-	return NewQueue(s.T, s.Name)
+	return NewQueue(s.T, name)
 }
 
 // SQS returns a Queue that also takes replays.
 func SQS(s *site.Site) site.Broker {
-	q := QueueOf(s)
+	q := QueueOf(s, s.Name+".fifo")
 	q.Options = ", topics: ['*', 'replay.*']"
 	return q
 }
@@ -75,11 +73,17 @@ func (q *Queue) Keys() site.Keys {
 // Address implements site.Broker.
 func (q *Queue) Address() string { return q.URL }
 
+// Subscriber is the part of a site.Broker that reads a queue.
+type Subscriber struct {
+	Consumer *queues.Queue
+	t        *testing.T
+}
+
 // Listen implements site.Broker.
-func (*Queue) Listen() {}
+func (Subscriber) Listen() {}
 
 // Events returns all events that the queue has had.
-func (q *Queue) Events() []queues.Event {
+func (q Subscriber) Events() []queues.Event {
 	q.t.Helper()
 	events, err := q.Consumer.Events(q.t.Context())
 	if err != nil {
@@ -89,7 +93,7 @@ func (q *Queue) Events() []queues.Event {
 }
 
 // Messages implements site.Broker.
-func (q *Queue) Messages() (all []site.Message) {
+func (q Subscriber) Messages() (all []site.Message) {
 	for _, e := range q.Events() {
 		all = append(all, site.Message{Topic: e.Topic, Key: string(e.Key), Value: string(e.Value), Headers: e.Headers})
 	}

@@ -10,12 +10,12 @@ import (
 // MaxBytes is the limit of a message, and of a batch.
 const MaxBytes = 1 << 20
 
-// Entry is a message in a request of SendMessageBatch.
+// Entry is a message in a request of SendMessageBatch or PublishBatch.
 type Entry struct {
 	ID                string `json:"Id"`
 	Body              string `json:"MessageBody"`
-	Group             string `json:"MessageGroupId"`
-	DeduplicationID   string `json:"MessageDeduplicationId"`
+	Group             string `json:"MessageGroupId,omitempty"`
+	DeduplicationID   string `json:"MessageDeduplicationId,omitempty"`
 	MessageAttributes map[string]Attribute
 }
 
@@ -38,11 +38,11 @@ var (
 func isText(text string) bool { return utf8.ValidString(text) && validText.MatchString(text) }
 
 // CheckBatch fails if a batch breaks a limit that AWS documents, or has two messages of a group. ElasticMQ enforces only some of these.
-func CheckBatch(entries []Entry) error {
+func CheckBatch(entries []Entry, fifo bool) error {
 	groups := map[string]bool{}
 	size := 0
 	for _, e := range entries {
-		if err := e.check(); err != nil {
+		if err := e.check(fifo); err != nil {
 			return err
 		}
 		groups[e.Group] = true
@@ -51,17 +51,18 @@ func CheckBatch(entries []Entry) error {
 	switch {
 	case len(entries) == 0, len(entries) > 10, size > MaxBytes:
 		return fmt.Errorf("a batch has %d entries and %d bytes", len(entries), size)
-	case len(groups) < len(entries):
+	case fifo && len(groups) < len(entries):
 		return fmt.Errorf("a batch of %d entries has only %d groups", len(entries), len(groups))
 	}
 	return nil
 }
 
-func (e Entry) check() error {
+func (e Entry) check(fifo bool) error {
+	hasValidIDs := validID.MatchString(e.Group) && validID.MatchString(e.DeduplicationID)
 	switch {
 	case !isText(e.Body):
 		return fmt.Errorf("the body %.50q is not allowed", e.Body)
-	case !validID.MatchString(e.Group), !validID.MatchString(e.DeduplicationID):
+	case fifo && !hasValidIDs, !fifo && e.Group+e.DeduplicationID != "":
 		return fmt.Errorf("the group %.200q or the id %.200q is not allowed", e.Group, e.DeduplicationID)
 	case len(e.MessageAttributes) > 10:
 		return fmt.Errorf("a message has %d attributes", len(e.MessageAttributes))

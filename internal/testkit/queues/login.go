@@ -23,8 +23,7 @@ func InventLogin() (err error) {
 		"AWS_SHARED_CREDENTIALS_FILE": os.DevNull,
 		"AWS_ACCESS_KEY_ID":           AccessKey,
 		"AWS_SECRET_ACCESS_KEY":       SecretKey,
-		"AWS_REGION":                  "eu-west-1",
-		"AWS_DEFAULT_REGION":          "eu-west-1", // for boto3
+		"AWS_REGION":                  region,
 		"HTTPS_PROXY":                 noProxy,
 		"https_proxy":                 noProxy,
 		"NO_PROXY":                    "127.0.0.1",

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"maps"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync"
 )
@@ -33,6 +34,7 @@ type Fault struct {
 }
 
 // Proxy is an http.Handler before ElasticMQ that adds what only AWS has: its errors, its limits, and more settings of a queue.
+// It also answers like SNS: see serveTopic.
 type Proxy struct {
 	Server string // the URL of ElasticMQ
 
@@ -49,7 +51,7 @@ func (p *Proxy) SetScript(script func(Request) Fault) {
 	p.script = script
 }
 
-// Set changes settings of all queues, as GetQueueAttributes reports them.
+// Set changes settings of all queues, as GetQueueAttributes reports them. MaximumMessageSize is also enforced.
 func (p *Proxy) Set(settings map[string]string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -57,6 +59,16 @@ func (p *Proxy) Set(settings map[string]string) {
 	maps.Copy(changed, p.settings)
 	maps.Copy(changed, settings)
 	p.settings = changed
+}
+
+// number returns a setting, or its default.
+func (p *Proxy) number(name string, byDefault int) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if n, err := strconv.Atoi(p.settings[name]); err == nil {
+		return n
+	}
+	return byDefault
 }
 
 // Breach returns the first error of CheckBatch.
@@ -67,6 +79,10 @@ func (p *Proxy) Breach() error {
 }
 
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, in *http.Request) {
+	if in.Header.Get("X-Amz-Target") == "" {
+		p.serveTopic(w, in)
+		return
+	}
 	r := Request{Action: strings.TrimPrefix(in.Header.Get("X-Amz-Target"), "AmazonSQS."), Signature: in.Header.Get("Authorization")}
 	var body json.RawMessage
 	if err := errors.Join(json.NewDecoder(in.Body).Decode(&body), json.Unmarshal(body, &r)); err != nil {
@@ -85,8 +101,8 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, in *http.Request) {
 
 func (p *Proxy) faultOf(r Request) Fault {
 	var breach error
-	if r.Action == "SendMessageBatch" {
-		breach = CheckBatch(r.Entries)
+	if r.Action == "SendMessageBatch" || r.Action == "PublishBatch" {
+		breach = CheckBatch(r.Entries, isFIFO(r.QueueURL))
 	}
 	p.mu.Lock()
 	p.breach = cmp.Or(p.breach, breach)
@@ -125,6 +141,8 @@ func (p *Proxy) send(ctx context.Context, r Request, fault Fault) (status int, a
 	var failed []any
 	for _, e := range r.Entries {
 		switch code, fails := fault.Entries[e.ID]; {
+		case e.Size() > p.number("MaximumMessageSize", MaxBytes):
+			failed = append(failed, object{"Id": e.ID, "Code": "InvalidParameterValue", "SenderFault": true})
 		case !fails:
 			passing = append(passing, e)
 		case code != "":
@@ -134,7 +152,7 @@ func (p *Proxy) send(ctx context.Context, r Request, fault Fault) (status int, a
 	if len(passing) == 0 {
 		return http.StatusOK, object{"Failed": failed}, nil
 	}
-	status, answer, err = p.forward(ctx, r.Action, object{"QueueUrl": r.QueueURL, "Entries": passing})
+	status, answer, err = p.forward(ctx, "SendMessageBatch", object{"QueueUrl": r.QueueURL, "Entries": passing})
 	if err != nil || status != http.StatusOK {
 		return status, answer, err
 	}

@@ -1,4 +1,4 @@
-// Package queues creates and reads queues of a local server with the API of Amazon SQS, for tests and the demo. It follows docs/guides/sqs.md,
+// Package queues creates and reads queues of a local server with the API of Amazon SQS, and topics of SNS, for tests and the demo. It follows docs/guides/sqs.md,
 // and shares no code with the sink or with AWS's client.
 package queues
 
@@ -11,17 +11,19 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 )
 
 const (
-	// Account owns all queues of ElasticMQ.
+	// Account owns all queues and topics.
 	Account     = "000000000000"
+	region      = "eu-west-1"
 	contentType = "application/x-amz-json-1.0"
 )
 
-// Queue is a FIFO queue, with a consumer that keeps all events. It is safe for concurrent use.
+// Queue is a queue, with a consumer that keeps all events. It is safe for concurrent use.
 type Queue struct {
 	URL    string
 	server string
@@ -35,14 +37,24 @@ var client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64, Id
 
 type object = map[string]any
 
-// URLOf returns the URL of the FIFO queue with that name, which lacks the ending .fifo.
-func URLOf(server, name string) string { return server + "/" + Account + "/" + name + ".fifo" }
+// URLOf returns the URL of the queue with that name.
+func URLOf(server, name string) string { return server + "/" + Account + "/" + name }
 
-// Create creates the queue of URLOf, unless it exists.
+func isFIFO(name string) bool { return strings.HasSuffix(name, ".fifo") }
+
+// Create creates the queue of URLOf, unless it exists. It is a FIFO queue if its name ends with .fifo.
 func Create(ctx context.Context, server, name string) (*Queue, error) {
 	q := &Queue{URL: URLOf(server, name), server: server}
-	attributes := object{"FifoQueue": "true", "VisibilityTimeout": "600"}
-	return q, q.call(ctx, "CreateQueue", object{"QueueName": name + ".fifo", "Attributes": attributes}, &object{})
+	attributes := object{"VisibilityTimeout": "600"}
+	if isFIFO(name) {
+		attributes["FifoQueue"] = "true"
+	}
+	return q, q.call(ctx, "CreateQueue", object{"QueueName": name, "Attributes": attributes}, &object{})
+}
+
+// Send sends a message without attributes to a standard queue, as AWS's console does.
+func (q *Queue) Send(ctx context.Context, body string) error {
+	return q.call(ctx, "SendMessage", object{"QueueUrl": q.URL, "MessageBody": body}, &object{})
 }
 
 // Delete deletes the queue with its messages.
@@ -107,7 +119,7 @@ func (q *Queue) call(ctx context.Context, action string, request, answer any) er
 	return json.Unmarshal(body, answer)
 }
 
-// post sends a request without a signature.
+// post sends a request to SQS.
 func post(ctx context.Context, server, action string, request any) (status int, body []byte, err error) {
 	text, err := json.Marshal(request)
 	if err != nil {
@@ -119,6 +131,12 @@ func post(ctx context.Context, server, action string, request any) (status int, 
 	}
 	out.Header.Set("Content-Type", contentType)
 	out.Header.Set("X-Amz-Target", "AmazonSQS."+action)
+	return exchange(out, "sqs")
+}
+
+// exchange sends a request with only the scope of a signature, by which moto chooses the service.
+func exchange(out *http.Request, service string) (status int, body []byte, err error) {
+	out.Header.Set("Authorization", "AWS4-HMAC-SHA256 Credential="+AccessKey+"/20260101/"+region+"/"+service+"/aws4_request")
 	in, err := client.Do(out)
 	if err != nil {
 		return 0, nil, err

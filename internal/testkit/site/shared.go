@@ -19,6 +19,7 @@ var shared struct {
 	postgres map[string]func() (*servers.PG, error) // by version
 	kafka    func() (*servers.Broker, error)
 	queues   func() (*servers.QueueServer, error)
+	moto     func() (*servers.QueueServer, error)
 
 	mu      sync.Mutex
 	closers []func() error
@@ -29,7 +30,8 @@ func Main(m *testing.M) int {
 	ctx := context.Background() //nolint:forbidigo // the servers outlive each test
 	shared.binary = sync.OnceValues(func() (string, error) { return usualBinary(ctx) })
 	shared.kafka = sync.OnceValues(func() (*servers.Broker, error) { return startKafka(ctx) })
-	shared.queues = sync.OnceValues(func() (*servers.QueueServer, error) { return startElasticMQ(ctx) })
+	shared.queues = sync.OnceValues(func() (*servers.QueueServer, error) { return untilExit(servers.ElasticMQ(ctx)) })
+	shared.moto = sync.OnceValues(func() (*servers.QueueServer, error) { return untilExit(servers.Moto(ctx)) })
 	shared.postgres = map[string]func() (*servers.PG, error){}
 	for _, version := range servers.PostgresVersions() {
 		shared.postgres[version] = sync.OnceValues(func() (*servers.PG, error) { return startPostgres(ctx, version) })
@@ -64,8 +66,7 @@ func startKafka(ctx context.Context) (*servers.Broker, error) {
 	return broker, nil
 }
 
-func startElasticMQ(ctx context.Context) (*servers.QueueServer, error) {
-	server, err := servers.ElasticMQ(ctx)
+func untilExit(server *servers.QueueServer, err error) (*servers.QueueServer, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -75,6 +76,9 @@ func startElasticMQ(ctx context.Context) (*servers.QueueServer, error) {
 
 // SharedElasticMQ returns the stand-in for SQS that the tests of this process share.
 func SharedElasticMQ() (*servers.QueueServer, error) { return shared.queues() }
+
+// SharedMoto returns the stand-in for SNS that the tests of this process share.
+func SharedMoto() (*servers.QueueServer, error) { return shared.moto() }
 
 // NeverFenced returns the properties of a Kafka that no test kills. Otherwise a busy machine can delay its heartbeats, and it refuses requests.
 func NeverFenced() map[string]string { return map[string]string{"broker.session.timeout.ms": "600000"} }

@@ -1,21 +1,16 @@
-package sqs
+package amazon
 
 import (
-	"crypto/md5" //nolint:gosec // it is the checksum of SQS
 	"crypto/tls"
-	"encoding/hex"
 	"errors"
 	"net"
 	"net/http"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/service/sqs"
-	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/aws/smithy-go"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
@@ -27,46 +22,55 @@ import (
 
 const (
 	checkLogin   = "renew or correct the AWS credentials, and check the region and the clock"
-	checkPolicy  = "allow sqs:SendMessage on the queue; see docs/reference/permissions.md"
-	checkQueue   = "create the queue, or correct its url or the region"
-	checkKey     = "enable the queue's KMS key, and allow kms:GenerateDataKey and kms:Decrypt on it"
-	checkSize    = "the queue's MaximumMessageSize may be too low; `walferry doctor` checks that"
-	checkAddress = "check its url, and the variables AWS_ENDPOINT_URL and HTTPS_PROXY"
-	checkTLS     = "check the scheme of its url, and the variable AWS_CA_BUNDLE"
+	checkAddress = "check its address, and the variables AWS_ENDPOINT_URL and HTTPS_PROXY"
+	checkTLS     = "check the scheme of its address, and the variable AWS_CA_BUNDLE"
 )
 
-// outcomesOf returns the outcome of each entry in an answer with the status 200.
-func outcomesOf(entries []types.SendMessageBatchRequestEntry, answer *sqs.SendMessageBatchOutput) []sender.Outcome {
-	outcomes := make([]sender.Outcome, len(entries))
-	for i, entry := range entries {
-		outcomes[i] = outcomeOfEntry(entry, answer)
+// answer is one with the status 200. It has a receipt for each entry of the request.
+type answer []receipt
+
+// receipt is what an answer says of an entry. The zero value means that it says nothing.
+type receipt struct {
+	stored, damaged, failed bool
+	code                    string // of the failure
+}
+
+// indexOf returns the entry with that id, if there is one.
+func (a answer) indexOf(id *string) (i int, ok bool) {
+	i, err := strconv.Atoi(aws.ToString(id))
+	return i, err == nil && 0 <= i && i < len(a)
+}
+
+func (a answer) fail(id, code *string) {
+	if i, ok := a.indexOf(id); ok {
+		a[i] = receipt{failed: true, code: aws.ToString(code)}
+	}
+}
+
+func (s *service) outcomesOf(a answer) []sender.Outcome {
+	outcomes := make([]sender.Outcome, len(a))
+	for i, r := range a {
+		outcomes[i] = s.outcomeOfEntry(r)
 		outcomes[i].Particular = true
 	}
 	return outcomes
 }
 
-func outcomeOfEntry(entry types.SendMessageBatchRequestEntry, answer *sqs.SendMessageBatchOutput) sender.Outcome {
-	failed := slices.IndexFunc(answer.Failed, func(e types.BatchResultErrorEntry) bool { return aws.ToString(e.Id) == *entry.Id })
-	stored := slices.IndexFunc(answer.Successful, func(e types.SendMessageBatchResultEntry) bool { return aws.ToString(e.Id) == *entry.Id })
+func (s *service) outcomeOfEntry(r receipt) sender.Outcome {
 	switch {
-	case failed >= 0:
-		return outcomeOfCode(aws.ToString(answer.Failed[failed].Code), http.StatusOK)
-	case stored < 0:
+	case r.failed:
+		return s.outcomeOfCode(r.code, http.StatusOK)
+	case !r.stored:
 		return sender.Outcome{Meaning: sender.Failed, What: "leaves the event out of its answer", Cure: checkAddress}
-	case isDamaged(*entry.MessageBody, answer.Successful[stored].MD5OfMessageBody):
+	case r.damaged:
 		// A repetition would be acknowledged as a duplicate, and only the damaged message would arrive. A dead letter gets a new id.
 		return sender.Outcome{Meaning: sender.Refused, What: "has stored a body with another checksum"}
 	}
 	return sender.Outcome{Meaning: sender.Accepted}
 }
 
-func isDamaged(body string, checksum *string) bool {
-	sum := md5.Sum([]byte(body)) //nolint:gosec // see the import
-	return checksum != nil && !strings.EqualFold(*checksum, hex.EncodeToString(sum[:]))
-}
-
 // outcomeOfError judges a request that has failed as a whole.
-func outcomeOfError(err error) sender.Outcome {
+func (s *service) outcomeOfError(err error) sender.Outcome {
 	response, ok := errors.AsType[*smithyhttp.ResponseError](err)
 	answered := ok && response.HTTPStatusCode() >= http.StatusMultipleChoices
 	if !answered {
@@ -76,18 +80,19 @@ func outcomeOfError(err error) sender.Outcome {
 	if named, ok := errors.AsType[smithy.APIError](err); ok {
 		code = named.ErrorCode()
 	}
-	return outcomeOfCode(code, response.HTTPStatusCode())
+	return s.outcomeOfCode(code, response.HTTPStatusCode())
 }
 
 // plainCode matches a code that may be shown.
 var plainCode = regexp.MustCompile(`^[A-Za-z.]{1,80}$`)
 
 // outcomeOfCode judges the error of a request, or of an entry. Only one that is certainly about the content refuses an event.
-func outcomeOfCode(code string, status int) sender.Outcome {
+func (s *service) outcomeOfCode(code string, status int) sender.Outcome {
 	name := nameOf(code)
-	o, known := knownOutcome(name)
+	c := s.causeOf(name)
+	o := s.outcomeOfCause(c)
 	switch {
-	case known:
+	case c != unknown:
 		o.Status = name
 		o.What = "answers " + name
 		return o
@@ -115,37 +120,82 @@ func outcomeOfCode(code string, status int) sender.Outcome {
 	return o
 }
 
-// nameOf returns one name for the spellings of a code in the two protocols of SQS, such as KMS.DisabledException and KmsDisabled.
+// nameOf returns one name for the spellings of a code in SQS and SNS, such as KMS.DisabledException, KMSDisabled and KmsDisabled.
 func nameOf(code string) string {
 	name := strings.TrimPrefix(code, "com.amazonaws.sqs#")
 	name = strings.TrimPrefix(name, "AWS.SimpleQueueService.")
 	name = strings.Replace(name, "KMS.", "Kms", 1)
+	name = strings.Replace(name, "KMS", "Kms", 1)
 	return strings.TrimSuffix(name, "Exception")
 }
 
-func knownOutcome(name string) (o sender.Outcome, known bool) {
+// cause is what the code of an error stands for.
+type cause int
+
+const (
+	unknown cause = iota
+	badContent
+	mayBeTooLarge // a parameter is invalid, and the layout has checked all but the target's own limit
+	serverError
+	throttled
+	badLogin
+	denied
+	missing
+	badKey
+)
+
+const batchTooLong = "BatchRequestTooLong"
+
+// causeOf returns the cause for a result of nameOf.
+func (s *service) causeOf(name string) cause {
+	switch name {
+	case "InvalidParameterValue", batchTooLong:
+		return mayBeTooLarge
+	case "InternalError", "InternalFailure":
+		return serverError
+	case "Throttling", "KmsThrottled", "KmsThrottling":
+		return throttled
+	case "ExpiredToken", "RequestExpired", "InvalidClientTokenId", "UnrecognizedClient", "InvalidSecurity", "SignatureDoesNotMatch", "InvalidSignature":
+		return badLogin
+	case "AccessDenied", "NotAuthorized":
+		return denied
+	case "KmsAccessDenied", "KmsDisabled", "KmsInvalidKeyUsage", "KmsInvalidState", "KmsNotFound", "KmsOptInRequired":
+		return badKey
+	}
+	return s.codes[name]
+}
+
+func (s *service) outcomeOfCause(c cause) sender.Outcome {
 	blocked := func(cure string) sender.Outcome {
 		return sender.Outcome{Meaning: sender.Blocked, General: true, Cure: cure}
 	}
-	switch name {
-	case "InvalidMessageContents":
-		return sender.Outcome{Meaning: sender.Refused}, true
-	case "InvalidParameterValue", "InvalidAttributeValue", "BatchRequestTooLong": // the message is within the limits of SQS, so the queue has its own
-		return sender.Outcome{Meaning: sender.Failed, Cure: checkSize}, true
-	case "InternalError", "InternalFailure":
-		return sender.Outcome{Meaning: sender.Failed}, true
-	case "RequestThrottled", "Throttling", "KmsThrottled", "KmsThrottling":
-		return sender.Outcome{Meaning: sender.Overloaded, General: true, Throttled: true}, true
-	case "ExpiredToken", "RequestExpired", "InvalidClientTokenId", "UnrecognizedClient", "InvalidSecurity", "SignatureDoesNotMatch", "InvalidSignature":
-		return blocked(checkLogin), true
-	case "AccessDenied", "NotAuthorized":
-		return blocked(checkPolicy), true
-	case "QueueDoesNotExist", "NonExistentQueue", "InvalidAddress":
-		return blocked(checkQueue), true
-	case "KmsAccessDenied", "KmsDisabled", "KmsInvalidKeyUsage", "KmsInvalidState", "KmsNotFound", "KmsOptInRequired":
-		return blocked(checkKey), true
+	switch c {
+	case badContent:
+		return sender.Outcome{Meaning: sender.Refused}
+	case mayBeTooLarge:
+		return sender.Outcome{Meaning: sender.Failed, Cure: "the " + s.noun + "'s MaximumMessageSize may be too low; walferry needs " + s.readAction + " to read it"}
+	case throttled:
+		return sender.Outcome{Meaning: sender.Overloaded, General: true, Throttled: true}
+	case badLogin:
+		return blocked(checkLogin)
+	case denied:
+		return blocked(s.allow(s.sendAction))
+	case missing:
+		return blocked("create the " + s.noun + ", or correct its address or the region")
+	case badKey:
+		return blocked("enable the " + s.noun + "'s KMS key, and allow kms:GenerateDataKey and kms:Decrypt on it")
 	}
-	return o, false
+	return sender.Outcome{Meaning: sender.Failed}
+}
+
+// rejectsLogin reports whether other credentials may change an outcome.
+func (s *service) rejectsLogin(o sender.Outcome) bool {
+	return s.causeOf(o.Status) == badLogin || o.Status == "401" || o.Status == "403"
+}
+
+// allow returns the advice for an action of IAM that is denied.
+func (s *service) allow(action string) string {
+	return "allow " + action + " on the " + s.noun + "; see docs/reference/permissions.md"
 }
 
 // noAnswer judges a request without a readable answer. The same cause has the same text, without port numbers or parts of the answer.

@@ -1,4 +1,4 @@
-package sqs
+package amazon
 
 import (
 	"fmt"
@@ -8,27 +8,36 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/aws"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/impl/broker/sender"
 	"github.com/walferry/walferry/internal/testkit/queues"
 )
 
+func queueAt(server string) *target {
+	return newQueue(config.Queue{URL: queues.URLOf(server, "q"), Concurrency: 1})
+}
+
+func topicAt(string) *target {
+	return newTopic(config.SNSTopic{ARN: queues.ARNOf("q"), Concurrency: 1})
+}
+
 // sendOne sends the body x to a server on loopback.
-func sendOne(t *testing.T, server string) sender.Outcome {
+func sendOne(t *testing.T, server string, targetAt func(string) *target) sender.Outcome {
 	t.Helper()
 	if err := queues.InventLogin(); err != nil {
 		t.Fatal(err)
 	}
-	q := newQueue(config.Queue{URL: queues.URLOf(server, "q"), Concurrency: 1})
+	t.Setenv("AWS_ENDPOINT_URL_SNS", server)
+	q := targetAt(server)
 	defer q.close()
 	m := &message{}
 	m.Value = []byte("x")
 	return q.send(t.Context(), []*message{m})[0]
 }
 
-func TestAnswers(t *testing.T) {
+func TestAnswersOfSQS(t *testing.T) {
 	const stored = `"Successful": [{"Id": "0", "MD5OfMessageBody": "9dd4e461268c8034f5c8564e155c67a6"}]`
 	failed := func(code string) string {
 		return fmt.Sprintf(`"Failed": [{"Id": "0", "Code": %q, "SenderFault": true, "Message": "s3cret"}]`, code)
@@ -36,12 +45,7 @@ func TestAnswers(t *testing.T) {
 	whole := func(code string) string {
 		return fmt.Sprintf(`{"__type": "com.amazonaws.sqs#%s", "message": "s3cret"}`, code)
 	}
-	for _, test := range []struct {
-		status int
-		body   string
-		want   sender.Meaning
-		says   string
-	}{
+	checkAnswers(t, queueAt, []answerTest{
 		{200, "{" + stored + "}", sender.Accepted, ""},
 		{200, "{" + stored + ", " + failed("InternalError") + "}", sender.Failed, "InternalError"},
 		{200, `{"Successful": [{"Id": "0", "MD5OfMessageBody": "00"}]}`, sender.Refused, "checksum"},
@@ -62,10 +66,53 @@ func TestAnswers(t *testing.T) {
 		{403, whole("InvalidClientTokenId"), sender.Blocked, "credentials"},
 		{403, `s3cret`, sender.Blocked, "status 403"},
 		{307, ``, sender.Blocked, "status 307"},
-		{404, `s3cret`, sender.Blocked, "check its url"},
+		{404, `s3cret`, sender.Blocked, "check its address"},
 		{413, `s3cret`, sender.Failed, "status 413"},
 		{503, whole("ServiceUnavailable"), sender.Overloaded, "ServiceUnavailable"},
-	} {
+	})
+}
+
+func TestAnswersOfSNS(t *testing.T) {
+	result := func(list, member string) string {
+		return fmt.Sprintf("<PublishBatchResponse><PublishBatchResult><%s><member>%s</member></%[1]s></PublishBatchResult></PublishBatchResponse>", list, member)
+	}
+	failed := func(code string) string {
+		return result("Failed", "<Id>0</Id><Code>"+code+"</Code><SenderFault>true</SenderFault><Message>s3cret</Message>")
+	}
+	whole := func(code string) string {
+		return "<ErrorResponse><Error><Code>" + code + "</Code><Message>s3cret</Message></Error></ErrorResponse>"
+	}
+	checkAnswers(t, topicAt, []answerTest{
+		{200, result("Successful", "<Id>0</Id><MessageId>m</MessageId>"), sender.Accepted, ""},
+		{200, result("Successful", "<Id>1</Id>"), sender.Failed, "leaves the event out"},
+		{200, result("Successful", ""), sender.Failed, "leaves the event out"},
+		{200, ``, sender.Failed, "leaves the event out"},
+		{200, `<html>s3cret`, sender.Failed, ""},
+		{200, failed("InternalError"), sender.Failed, "InternalError"},
+		{200, failed("InvalidParameter"), sender.Failed, "MaximumMessageSize"},
+		{200, failed("Throttled"), sender.Overloaded, "Throttled"},
+		{400, whole("ParameterValueInvalid"), sender.Failed, "MaximumMessageSize"},
+		{400, whole("BatchRequestTooLong"), sender.Failed, "MaximumMessageSize"},
+		{400, whole("Throttling"), sender.Overloaded, "Throttling"},
+		{400, whole("KMSThrottling"), sender.Overloaded, "KmsThrottling"},
+		{400, whole("KMSDisabled"), sender.Blocked, "SNS topic's KMS key"},
+		{403, whole("AuthorizationError"), sender.Blocked, "allow sns:Publish"},
+		{403, whole("ExpiredToken"), sender.Blocked, "credentials"},
+		{404, whole("NotFound"), sender.Blocked, "create the SNS topic"},
+		{429, whole("Throttled"), sender.Overloaded, "Throttled"},
+		{503, `s3cret`, sender.Overloaded, "status 503"},
+	})
+}
+
+type answerTest struct {
+	status int
+	body   string
+	want   sender.Meaning
+	says   string
+}
+
+func checkAnswers(t *testing.T, targetAt func(string) *target, tests []answerTest) {
+	for _, test := range tests {
 		requests := 0
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			requests++
@@ -73,7 +120,7 @@ func TestAnswers(t *testing.T) {
 			w.WriteHeader(test.status)
 			_, _ = io.WriteString(w, test.body)
 		}))
-		got := sendOne(t, server.URL)
+		got := sendOne(t, server.URL, targetAt)
 		server.Close()
 		said := got.Explain("q")
 		if got.Meaning != test.want || !strings.Contains(said, test.says) || strings.Contains(said+got.Status, "s3cret") || requests != 1 {
@@ -88,13 +135,13 @@ func TestServersThatCannotBeReached(t *testing.T) {
 	untrusted := httptest.NewTLSServer(http.NotFoundHandler())
 	defer untrusted.Close()
 	for server, want := range map[string]string{"https://" + plain.Listener.Addr().String(): "does not speak TLS", untrusted.URL: "not trusted"} {
-		if got := sendOne(t, server); got.Meaning != sender.Blocked || !strings.Contains(got.What, want) {
+		if got := sendOne(t, server, queueAt); got.Meaning != sender.Blocked || !strings.Contains(got.What, want) {
 			t.Errorf("got %+v, want %q", got, want)
 		}
 	}
 }
 
-// This makes no client, and so no request.
+// This makes no request.
 func TestOnlyTheUsualHostIsLeftToTheClient(t *testing.T) {
 	for server, isLeft := range map[string]bool{
 		"https://sqs.eu-west-1.amazonaws.com":                true,
@@ -102,8 +149,7 @@ func TestOnlyTheUsualHostIsLeftToTheClient(t *testing.T) {
 		"https://vpce-0a1b.sqs.eu-west-1.vpce.amazonaws.com": false,
 		"http://localhost:9324":                              false,
 	} {
-		var o sqs.Options
-		newQueue(config.Queue{URL: queues.URLOf(server, "q")}).configure(&o)
+		o := queueAt(server).newClient(aws.Config{}).(*sqsClient).api.Options()
 		if (o.BaseEndpoint == nil) != isLeft || !isLeft && *o.BaseEndpoint != server {
 			t.Errorf("%s: got the endpoint %v", server, o.BaseEndpoint)
 		}
