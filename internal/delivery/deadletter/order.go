@@ -17,7 +17,8 @@ import (
 // sortMemory is how many bytes a sorter keeps in memory.
 const sortMemory = 2 << 20
 
-// byTransaction is queue.Scan, except for rows that a command has found late: each of these comes before the first letter of a later transaction.
+// byTransaction is queue.Scan, except for rows that a command has found late: each of these comes before the first
+// letter of a later transaction.
 func byTransaction(ctx context.Context, queue state.Letters, visit func(*state.Letter) error) error {
 	late := &lateRows{}
 	defer late.close()
@@ -38,7 +39,7 @@ func byTransaction(ctx context.Context, queue state.Letters, visit func(*state.L
 		}
 		return err
 	}
-	if err := queue.Scan(ctx, func(l *state.Letter) error {
+	scanErr := queue.Scan(ctx, func(l *state.Letter) error {
 		if _, moved := publish.FoundLate(l.Position); moved {
 			return nil
 		}
@@ -48,18 +49,25 @@ func byTransaction(ctx context.Context, queue state.Letters, visit func(*state.L
 			}
 		}
 		return visit(l)
-	}); err != nil {
-		return err
+	})
+	if scanErr != nil {
+		return scanErr
 	}
 	return visitBefore(math.MaxUint64)
 }
 
 // lateRows sorts the open letters of rows that were found late.
 type lateRows struct {
-	sorter  *spill.Values // nil if there are none; a value is a rank and a letter
-	first   uint32        // the transaction of the first
-	run, n  uint64
-	highest uint32 // the highest rank in this run, whose rows keep their order
+	// sorter is nil until there is such a letter. Each value is a rank, followed by the encoded letter.
+	sorter *spill.Values
+	// first is the transaction ID of the first letter. Ranks are relative to it.
+	first uint32
+	// run identifies the run of the command that has found the latest letter.
+	run uint64
+	// n counts the letters, so that those with the same rank keep their order.
+	n uint64
+	// highest is the highest rank of this run so far. Each letter gets that rank, so that the run keeps its order.
+	highest uint32
 }
 
 // rank orders transaction IDs across their wraparound.
@@ -71,12 +79,15 @@ func (r *lateRows) add(l *state.Letter) error {
 		return nil
 	}
 	if r.sorter == nil {
-		r.sorter, r.first = spill.NewValues("", 4+8, sortMemory), l.XID
+		r.sorter = spill.NewValues("", 4+8, sortMemory)
+		r.first = l.XID
 	}
 	if run != r.run {
-		r.run, r.highest = run, 0
+		r.run = run
+		r.highest = 0
 	}
-	r.highest, r.n = max(r.highest, r.rank(l.XID)), r.n+1
+	r.highest = max(r.highest, r.rank(l.XID))
+	r.n++
 	value, err := appendLetter(binary.BigEndian.AppendUint32(nil, r.highest), l)
 	if err != nil {
 		return err

@@ -14,13 +14,18 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// The transaction ID of a row that was found late may be that of an UPDATE or a rewrite. So outbox.order_column corrects the order of byTransaction:
-// the letter of such a row moves as far as is needed to agree with the other letters of its key. No other letter moves.
+// The transaction ID of a row that was found late may be that of an UPDATE or a rewrite. So outbox.order_column
+// corrects the order of byTransaction: the letter of such a row moves as far as is needed to agree with the other
+// letters of its key. No other letter moves.
 
 // place is where a letter is retried. Its binary form sorts by its fields.
 type place struct {
-	Rank   delivery.Rank
-	Slot   uint64 // even in the order of byTransaction; a letter that has moved has an odd one
+	// Rank is where the order column puts the letter's row.
+	Rank delivery.Rank
+	// Slot is the letter's place in the retry. byTransaction gives each letter an even number, so that a letter that
+	// moves can take an odd number between two others.
+	Slot uint64
+	// Late is true if a command has made the letter of a row that it found late. Only such letters move.
 	Late   bool
 	Letter letterName
 }
@@ -39,7 +44,8 @@ type places struct {
 	moved bool         // the order differs from that of byTransaction
 }
 
-// findPlaces reads the outbox tables if there are letters of late rows. The caller must close the result, even after an error.
+// findPlaces reads the outbox tables if there are letters of late rows. The caller must close the result, even after an
+// error.
 func (r *retry) findPlaces(ctx context.Context, queue state.Letters) (*places, error) {
 	p := &places{keys: spill.NewTable(len(letterName{})+sortKeyBytes, len(letterName{}))}
 	ranks := delivery.NewRanks(r.db, r.opener)
@@ -68,7 +74,8 @@ func (r *retry) findPlaces(ctx context.Context, queue state.Letters) (*places, e
 }
 
 func (p *places) fill(ctx context.Context, queue state.Letters, ranks *delivery.Ranks) error {
-	ascending, descending := newPlaceSorter(), newPlaceSorter()
+	ascending := newPlaceSorter()
+	descending := newPlaceSorter()
 	defer ascending.close()
 	defer descending.close()
 	var slot uint64
@@ -93,26 +100,31 @@ func (p *places) fill(ctx context.Context, queue state.Letters, ranks *delivery.
 	return err
 }
 
-// moveAfterEarlier puts each late letter after the streamed ones with a lower rank. It passes the letters that have a rank on to descending.
-// If the row of a late letter is gone, its whole series stays as it is: the others could overtake it.
+// moveAfterEarlier puts each late letter after the streamed ones with a lower rank. It passes the letters that have a
+// rank on to descending. If the row of a late letter is gone, its whole series stays as it is: the others could
+// overtake it.
 func (p *places) moveAfterEarlier(ascending, descending placeSorter) error {
 	var series delivery.Digest
 	var last uint64 // the highest slot of a streamed letter in the series so far
 	var stays bool
 	return ascending.each(func(at place) error {
 		if at.Rank.Series != series {
-			series, last, stays = at.Rank.Series, 0, false
+			series = at.Rank.Series
+			last = 0
+			stays = false
 		}
-		stays = stays || at.Late && at.Rank.N == 0
+		lateRowIsGone := at.Late && at.Rank.N == 0
+		stays = stays || lateRowIsGone
 		switch {
 		case stays || at.Rank.N == 0:
 			return p.set(at)
 		case !at.Late:
 			last = max(last, at.Slot)
 		case at.Slot < last:
-			at.Slot, p.moved = last+1, true
+			at.Slot = last + 1
+			p.moved = true
 		}
-		at.Rank.N = ^at.Rank.N
+		at.Rank.N = ^at.Rank.N // reverses the order; moveBeforeLater restores the rank
 		return descending.add(at)
 	})
 }
@@ -123,12 +135,15 @@ func (p *places) moveBeforeLater(descending placeSorter) error {
 	var first uint64 // the lowest slot in the series so far
 	return descending.each(func(at place) error {
 		if at.Rank.Series != series {
-			series, first = at.Rank.Series, math.MaxUint64
+			series = at.Rank.Series
+			first = math.MaxUint64
 		}
 		if at.Late && at.Slot > first {
-			at.Slot, p.moved = (first-1)|1, true // first itself if it is odd: the ranks decide there
+			at.Slot = (first - 1) | 1 // first itself if it is odd: the ranks decide there
+			p.moved = true
 		}
-		first, at.Rank.N = min(first, at.Slot), ^at.Rank.N
+		first = min(first, at.Slot)
+		at.Rank.N = ^at.Rank.N
 		return p.set(at)
 	})
 }
@@ -137,7 +152,8 @@ func (p *places) set(at place) error {
 	return p.keys.Add(at.Letter[:], binary.BigEndian.AppendUint64(nil, at.Slot), binary.BigEndian.AppendUint64(nil, at.Rank.N))
 }
 
-// scan is queue.Scan in the order of the events. It may leave out closed letters. Letters that are newer than p come last.
+// scan is queue.Scan in the order of the events. It may leave out closed letters. Letters that are newer than p come
+// last.
 func (p *places) scan(ctx context.Context, queue state.Letters, visit func(*state.Letter) error) error {
 	if !p.moved {
 		return byTransaction(ctx, queue, visit)
@@ -184,7 +200,7 @@ func (p *places) close() { p.keys.Close() }
 type placeSorter struct{ records *spill.Sorter }
 
 func newPlaceSorter() placeSorter {
-	return placeSorter{spill.New("", binary.Size(place{}), sortMemory)}
+	return placeSorter{records: spill.New("", binary.Size(place{}), sortMemory)}
 }
 
 func (s placeSorter) add(at place) error {

@@ -38,38 +38,56 @@ type Result struct {
 const (
 	maxReasons = 20
 	// A retry commits after this many dead letters, or after this time.
-	batchLetters, batchTime = 5000, time.Second
+	batchLetters = 5000
+	batchTime    = time.Second
 	// ReplayID is the value of event.HeaderReplay in the records that a retry publishes.
 	ReplayID = "dlq-retry"
 )
 
 // retry is one call of Retry.
 type retry struct {
-	db          database.DB
-	from        *checkpoint.Checkpoint
-	owner       string // retries with different owners do not fence each other
-	opener      *delivery.Opener
-	lastValues  *delivery.LastValues
-	types       catalog
-	places      *places
-	discard     []string
+	db database.DB
+	// from is the bridge's checkpoint when the retry began. A letter that it does not cover stays open.
+	from *checkpoint.Checkpoint
+	// owner is the identifier with which the retry writes. Retries with different owners do not fence each other.
+	owner      string
+	opener     *delivery.Opener
+	lastValues *delivery.LastValues
+	types      catalog
+	// places has the order in which the letters are retried.
+	places *places
+	// discard has the positions of the letters that are closed without being published.
+	discard []string
+	// onlyDiscard is true if all other letters stay open.
 	onlyDiscard bool
-	refused     map[event.Position]string // dead letters that an earlier attempt has failed at, with the reason
-	batch       int                       // maximum number of dead letters in a commit
-	sent        event.Position            // the last dead letter that was published
-	result      Result
+	// refused has the reason for each letter at which an earlier attempt has failed. Later attempts leave these letters
+	// open, so that they get further.
+	refused map[event.Position]string
+	// batch is the highest number of published letters in one commit. It is 1 while the retry looks for the letter that
+	// the broker has refused.
+	batch int
+	// sent is the position of the last letter that was published.
+	sent event.Position
+	// result counts the letters that all attempts have closed, and the letters that the last attempt has left open.
+	result Result
 
 	// The following fields belong to one attempt.
 	letters state.Retry
 	out     *publish.Command
-	closing Result    // what the next commit closes
-	due     time.Time // when that must be; zero if it closes nothing
-	reason  string    // why the last event was left out
-	alone   bool      // only the letter in sent is in flight, and it has ended connections before
+	// closing counts the letters that the next commit closes.
+	closing Result
+	// due is when the next commit must happen. It is zero if there is nothing to commit.
+	due time.Time
+	// reason says why the present letter stays open. It is a field because the publisher reports it through a callback.
+	reason string
+	// alone is true while the only letter in flight is the one in the field sent, and that letter has ended a
+	// connection before.
+	alone bool
 }
 
-// Retry publishes the database's open dead letters that the configuration and the topics now allow, in their order. It closes those whose
-// position is in discard without publishing them. It can be interrupted at any time, and fences any other Retry of the database.
+// Retry publishes the database's open dead letters that the configuration and the topics now allow, in their order. It
+// closes those whose position is in discard without publishing them. It can be interrupted at any time, and fences any
+// other Retry of the database.
 //
 // If a source has park_keys, only the bridge may call Retry, while it publishes nothing.
 func Retry(ctx context.Context, db database.DB, discard []string) (Result, error) {
@@ -81,15 +99,29 @@ func Discard(ctx context.Context, db database.DB, positions []string) (Result, e
 	return resolve(ctx, db, positions, true)
 }
 
+// resolve makes attempts until one gets through all letters, or fails for a reason that is not a single letter.
 func resolve(ctx context.Context, db database.DB, discard []string, only bool) (Result, error) {
 	c, values, err := db.ReadProgress(ctx)
 	if err != nil || c == nil {
 		return Result{}, cmp.Or(err, db.NoCheckpoint())
 	}
 	db = db.Remember(values)
-	r := &retry{db: db, from: c, opener: delivery.NewOpener(db), types: catalog{}, discard: discard, refused: map[event.Position]string{}, batch: batchLetters}
-	r.owner, r.onlyDiscard = db.Source().Writer(values), only
-	r.lastValues = &delivery.LastValues{DB: db, Before: r.commit, Say: func(line string) { db.Log.Warn().Msg(line) }} // an open transaction would hold up its reading
+	r := &retry{
+		db:          db,
+		from:        c,
+		opener:      delivery.NewOpener(db),
+		types:       catalog{},
+		discard:     discard,
+		refused:     map[event.Position]string{},
+		batch:       batchLetters,
+		owner:       db.Source().Writer(values),
+		onlyDiscard: only,
+	}
+	r.lastValues = &delivery.LastValues{
+		DB:     db,
+		Before: r.commit, // an open transaction would hold up the reading of a topic
+		Say:    func(line string) { db.Log.Warn().Msg(line) },
+	}
 	r.places, err = r.findPlaces(ctx, db.Letters)
 	defer r.places.close()
 	if err != nil {
@@ -100,7 +132,7 @@ func resolve(ctx context.Context, db database.DB, discard []string, only bool) (
 		err := r.attempt(ctx)
 		refusal, ok := errors.AsType[*sink.PublishError](err)
 		switch {
-		case errors.Is(err, broker.ErrReopen), errors.Is(err, errInPart):
+		case errors.Is(err, broker.ErrReopen), errors.Is(err, errInPart): // the next attempt continues
 		case broker.IsDisconnected(err) && r.alone:
 			r.refused[r.sent] = broker.EndsConnection
 		case !ok || refusal.Topic == db.Kafka.DeadLetterTopic || !r.permanent(err):
@@ -108,20 +140,22 @@ func resolve(ctx context.Context, db database.DB, discard []string, only bool) (
 		case r.batch > 1: // the brokers reject a whole batch, so only a letter that is alone can be blamed
 			r.batch = 1
 		default:
-			r.refused[r.sent], r.batch = refusal.Why(), batchLetters
+			r.refused[r.sent] = refusal.Why()
+			r.batch = batchLetters
 		}
 	}
 }
 
-// CheckDiscard fails unless each position is that of a dead letter which can be discarded, or was. After a typing error, a retry would
-// publish the letter that was to be given up.
+// CheckDiscard fails unless each position is that of a dead letter which can be discarded, or was. After a typing
+// error, a retry would publish the letter that was to be given up.
 func CheckDiscard(ctx context.Context, db database.DB, positions []string) error {
 	if len(positions) == 0 {
 		return nil
 	}
 	unknown := slices.Clone(positions)
 	err := db.Letters.Scan(ctx, func(l *state.Letter) error {
-		if at := l.Position.String(); l.Outcome != state.Published {
+		if l.Outcome != state.Published {
+			at := l.Position.String()
 			unknown = slices.DeleteFunc(unknown, func(position string) bool { return position == at })
 		}
 		return nil
@@ -137,7 +171,8 @@ func (r *retry) permanent(err error) bool {
 	_, poison := errors.AsType[*route.PoisonError](err)
 	_, ofEvent := errors.AsType[sink.EventError](err)
 	class, _, known := r.db.Classify(err)
-	return poison || ofEvent && known && class != sink.Retry
+	refused := ofEvent && known && class != sink.Retry
+	return poison || refused
 }
 
 // attempt goes through the open dead letters with one sink, until an event fails.
@@ -145,17 +180,26 @@ func (r *retry) attempt(ctx context.Context) (err error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	defer r.lastValues.Close()
-	cfg, queue := delivery.Noting(r.db, r.db.Publishing()), r.db.Letters
-	cfg.Screen, cfg.Route.Headers = true, []route.Header{{Key: event.HeaderReplay, Value: []byte(ReplayID)}}
+	cfg := delivery.Noting(r.db, r.db.Publishing())
+	queue := r.db.Letters
+	cfg.Screen = true
+	cfg.Route.Headers = []route.Header{{Key: event.HeaderReplay, Value: []byte(ReplayID)}}
 	cfg.Retrying = true
 	if r.letters, err = queue.Retry(ctx, r.owner, cfg); err != nil {
 		return err
 	}
 	defer r.letters.Close(ctx)
-	r.out, r.closing, r.due = nil, Result{}, time.Time{}
-	r.result.Open, r.result.Parked, r.result.Reasons = 0, 0, nil
+	r.out = nil
+	r.closing = Result{}
+	r.due = time.Time{}
+	r.result.Open = 0
+	r.result.Parked = 0
+	r.result.Reasons = nil
 	r.out, err = publish.Start(ctx, publish.Options{
-		DB: r.db, Rules: publish.Rules{LastValues: r.lastValues, LeftOut: r.leftOut}, Open: r.sink, Timeout: publish.Timeout,
+		DB:      r.db,
+		Rules:   publish.Rules{LastValues: r.lastValues, LeftOut: r.leftOut},
+		Open:    r.sink,
+		Timeout: publish.Timeout,
 		Fail: func(err error) {
 			if _, ofEvent := errors.AsType[sink.EventError](err); !ofEvent { // the next commit reports an event, and its client can then still abort
 				fail(err)
@@ -167,8 +211,11 @@ func (r *retry) attempt(ctx context.Context) (err error) {
 	}
 	defer r.out.Close()
 	err = r.places.scan(ctx, queue, func(l *state.Letter) error {
-		if err := r.letter(ctx, l); err != nil || r.closing.Published < r.batch && time.Now().Before(r.due) {
+		if err := r.letter(ctx, l); err != nil {
 			return err
+		}
+		if r.closing.Published < r.batch && time.Now().Before(r.due) {
+			return nil
 		}
 		return r.commit(ctx)
 	})
@@ -190,7 +237,8 @@ func (r *retry) sink(context.Context) (sink.Sink, error) {
 }
 
 func (r *retry) leftOut(_ context.Context, _ *decode.Event, cause error) error {
-	if r.reason = publish.Why(cause); r.permanent(cause) {
+	r.reason = publish.Why(cause)
+	if r.permanent(cause) {
 		return nil
 	}
 	return cause
@@ -199,7 +247,8 @@ func (r *retry) leftOut(_ context.Context, _ *decode.Event, cause error) error {
 // letter publishes or discards l, or notes why it stays open.
 func (r *retry) letter(ctx context.Context, l *state.Letter) (err error) {
 	s := delivery.NeverSent
-	switch r.reason = r.refused[l.Position]; {
+	r.reason = r.refused[l.Position]
+	switch {
 	case l.Outcome != state.Open:
 		return nil
 	case r.onlyDiscard && !slices.Contains(r.discard, l.Position.String()):
@@ -221,7 +270,9 @@ func (r *retry) letter(ctx context.Context, l *state.Letter) (err error) {
 	case err != nil:
 		return err
 	case s == delivery.Delivered:
-		if l.KeyHash == "" || !l.Position.InWAL() && !l.Position.IsRowName() || !r.db.Database.ParksKeys() {
+		madeByBridge := l.Position.InWAL() || l.Position.IsRowName()
+		parkedItsKey := l.KeyHash != "" && madeByBridge && r.db.Database.ParksKeys()
+		if !parkedItsKey {
 			r.closing.Late++
 		}
 		return r.close(ctx, l, state.Published, &r.closing.Published)
@@ -239,12 +290,14 @@ func (r *retry) letter(ctx context.Context, l *state.Letter) (err error) {
 	return nil
 }
 
-// publishAlone is publish for a letter that may end the connection again. It then stays open, and no other letter is sent twice.
+// publishAlone is publish for a letter that may end the connection again. It then stays open, and no other letter is
+// sent twice.
 func (r *retry) publishAlone(ctx context.Context, l *state.Letter) (delivery.State, error) {
 	if err := r.commit(ctx); err != nil {
 		return delivery.NeverSent, err
 	}
-	r.sent, r.alone = l.Position, true
+	r.sent = l.Position
+	r.alone = true
 	s, err := r.publish(ctx, l)
 	if err == nil {
 		err = r.letters.Sink().Flush(ctx)
@@ -305,7 +358,8 @@ func (r *retry) publish(ctx context.Context, l *state.Letter) (all delivery.Stat
 }
 
 func (r *retry) close(ctx context.Context, l *state.Letter, how state.Outcome, count *int) error {
-	if *count++; r.due.IsZero() {
+	*count++
+	if r.due.IsZero() {
 		r.due = time.Now().Add(batchTime)
 	}
 	return r.letters.Resolve(ctx, l, how)
@@ -322,6 +376,7 @@ func (r *retry) commit(ctx context.Context) error {
 	r.result.Late += r.closing.Late
 	r.result.Discarded += r.closing.Discarded
 	r.result.Superseded += r.closing.Superseded
-	r.closing, r.due = Result{}, time.Time{}
+	r.closing = Result{}
+	r.due = time.Time{}
 	return nil
 }

@@ -13,7 +13,8 @@ import (
 // omitted is how many bytes of a large row were not read, as in decode.Event.
 type omitted struct{ all, payload int }
 
-// withRow returns a copy of a dead letter that does not hold its event, with the values that its row has now. reason says why that is not possible.
+// withRow returns a copy of a dead letter that does not hold its event, with the values that its row has now. reason
+// says why that is not possible.
 func (r *retry) withRow(ctx context.Context, l *state.Letter) (_ *state.Letter, cut omitted, reason string, _ error) {
 	whole := *l
 	whole.Columns = nil
