@@ -22,7 +22,8 @@ type Leftover struct {
 	Database string   `json:"postgres_database"` // it may be another one of the server
 	Bytes    int64    `json:"kept_wal_bytes"`
 	Caution  string   `json:"caution"` // what to know before the removal
-	// Remove has the SQL statements that drop the slots and their entry in the list of readers. It is empty if they may be somebody else's.
+	// Remove has the SQL statements that drop the slots and their entry in the list of readers. It is empty if they may
+	// be somebody else's.
 	Remove []string `json:"remove,omitempty"`
 
 	Confirmed event.LSN `json:"-"` // of the first slot
@@ -36,7 +37,8 @@ const (
 	ofOriginal    = mayBePaused + ". This database seems to be a copy of that one, so leave the slot to its owner"
 )
 
-// Finding describes the slots. It is no warning, because `walferry doctor` must not fail while another deployment is stopped.
+// Finding describes the slots. It is no warning, because `walferry doctor` must not fail while another deployment is
+// stopped.
 func (l Leftover) Finding() finding.Finding {
 	f := finding.Finding{Status: finding.Note, Guess: true, Name: "leftover slot", Why: l.Caution}
 	found := "slot %s of database %s is not in the configuration, is inactive, and keeps %s of WAL"
@@ -69,22 +71,35 @@ type serverSlot struct {
 	Confirmed      event.LSN
 }
 
-// serverSlotsSQL returns the slots of the kind that walferry creates. It returns none on a standby, whose copies of slots are always inactive.
-const serverSlotsSQL = `/* walferry:leftovers */ select slot_name::text, database::text, database = current_database(), active,
-		restart_lsn is not null and wal_status <> 'lost', greatest(pg_current_wal_lsn() - restart_lsn, 0)::bigint, coalesce(confirmed_flush_lsn, '0/0')
-	from pg_catalog.pg_replication_slots where plugin = 'pgoutput' and not temporary and not two_phase and not pg_is_in_recovery() order by slot_name`
+// serverSlotsSQL returns the slots of the kind that walferry creates. It returns none on a standby, whose copies of
+// slots are always inactive.
+const serverSlotsSQL = `/* walferry:leftovers */ select
+		slot_name::text as name,
+		database::text,
+		database = current_database() as here,
+		active,
+		restart_lsn is not null and wal_status <> 'lost' as keeps_wal,
+		greatest(pg_current_wal_lsn() - restart_lsn, 0)::bigint as bytes,
+		coalesce(confirmed_flush_lsn, '0/0') as confirmed
+	from pg_catalog.pg_replication_slots
+	where plugin = 'pgoutput' and not temporary and not two_phase and not pg_is_in_recovery() order by slot_name`
 
 const commentsSQL = `/* walferry:comments */ select coalesce(string_agg(chr(10) || obj_description(oid, 'pg_publication'), ''), '') from pg_catalog.pg_publication`
 
-// Leftovers returns the leftover slots of the server of db. entries are all databases of the configuration. It needs no right, and only one
-// statement unless there is an inactive slot that the configuration lacks. conn must not be in a transaction.
+// Leftovers returns the leftover slots of the server of db. entries are all databases of the configuration. It needs no
+// right, and only one statement unless there is an inactive slot that the configuration lacks. conn must not be in a
+// transaction.
 func Leftovers(ctx context.Context, conn *pgx.Conn, db *config.Database, entries []config.Database) ([]Leftover, error) {
 	rows, _ := conn.Query(ctx, serverSlotsSQL) // CollectRows returns the error
-	slots, err := pgx.CollectRows(rows, pgx.RowToStructByPos[serverSlot])
+	slots, err := pgx.CollectRows(rows, pgx.RowToStructByName[serverSlot])
 	if err != nil {
 		return nil, fmt.Errorf("look for leftover slots: %w", err)
 	}
-	v := &inventory{slots: slots, entries: map[string][]config.Database{}, local: append(config.Neighbours(entries, *db), *db)}
+	v := &inventory{
+		slots:   slots,
+		entries: map[string][]config.Database{},
+		local:   append(config.Neighbours(entries, *db), *db),
+	}
 	for _, e := range entries {
 		if cfg, err := e.ConnConfig(); err == nil {
 			database := cmp.Or(cfg.Database, cfg.User)
@@ -102,10 +117,12 @@ func Leftovers(ctx context.Context, conn *pgx.Conn, db *config.Database, entries
 	return v.leftovers(), nil
 }
 
-// inventory has the slots of a server, and what one of its databases tells about their owners. Postgres does not record who has created a slot.
+// inventory has the slots of a server, and what one of its databases tells about their owners. Postgres does not record
+// who has created a slot.
 type inventory struct {
 	slots []serverSlot
-	// entries has those of the configuration by the name of their Postgres database. Hosts are not compared, because a server may have several names.
+	// entries has the entries of the configuration, by the name of their Postgres database. Hosts are not compared,
+	// because a server may have several names.
 	entries map[string][]config.Database
 	local   []config.Database // the entries that may use this database, whatever their DSN calls it
 
@@ -145,7 +162,8 @@ func (v *inventory) isUnattended(s serverSlot) bool {
 	return s.KeepsWAL && !s.Active && !v.isConfigured(s.Name, s.Database) && !anotherEntryReports
 }
 
-// isRecorded reports whether `walferry init` has written a slot's name into this database. An entry without tables is only in the comment.
+// isRecorded reports whether `walferry init` has written a slot's name into this database. An entry without tables is
+// only in the comment.
 func (v *inventory) isRecorded(slot string) bool {
 	return v.list.Has(slotName(slot)) || strings.Contains(v.comments, "\n"+NoteLabel(slot))
 }
@@ -163,7 +181,7 @@ func (v *inventory) leftovers() (all []Leftover) {
 	var owners []owner
 	slots := map[owner][]serverSlot{}
 	for _, s := range v.slots {
-		o := owner{v.mainOf(s), s.Database}
+		o := owner{main: v.mainOf(s), database: s.Database}
 		slots[o] = append(slots[o], s)
 		if v.isUnattended(s) && !slices.Contains(owners, o) {
 			owners = append(owners, o)
@@ -177,7 +195,8 @@ func (v *inventory) leftovers() (all []Leftover) {
 	return all
 }
 
-// judge decides on a main slot and its retention slot, in that order. One of them is unattended, and the other may be missing.
+// judge decides on a main slot and its retention slot, in that order. One of them is unattended, and the other may be
+// missing.
 func (v *inventory) judge(main string, slots []serverSlot) (_ Leftover, isLeftover bool) {
 	first := slots[0]
 	retainWasRemoved := v.isConfigured(main, first.Database)

@@ -1,10 +1,13 @@
-// Package readers keeps the list of the walferry deployments that read each outbox table, and of the rows that they have released. It is a table in
-// Postgres, because readers may have different stores. See docs/adr/0019.
+// Package readers keeps the list of the walferry deployments that read each outbox table, and of the rows that they
+// have released. It is a table in Postgres, because readers may have different stores. See docs/adr/0019.
 //
 // Its traps:
-//   - A dump copies the table to a cluster with other transaction IDs. So a report counts only in the cluster that it names.
-//   - A table may be renamed or replaced while a reader is stopped. So an entry has the name and the relation, and either makes it a reader.
-//   - Judging and deleting rows take minutes, and a reader may withdraw its release meanwhile. So both compare Entry.Withdrawals before they commit.
+//   - A dump copies the table to a cluster with other transaction IDs. So a report counts only in the cluster that it
+//     names.
+//   - A table may be renamed or replaced while a reader is stopped. So an entry has the name and the relation, and
+//     either makes it a reader.
+//   - Judging and deleting rows take minutes, and a reader may withdraw its release meanwhile. So both compare
+//     Entry.Withdrawals before they commit.
 //   - A reader may be gone without `walferry drop`. It holds rows all the same, and the message says how to remove it.
 package readers
 
@@ -19,8 +22,6 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/lib/quote"
-	"github.com/walferry/walferry/internal/source"
 )
 
 // version is that of an Entry.
@@ -34,26 +35,40 @@ const (
 
 // Entry says that a reader reads a table, or the tables of a pattern.
 type Entry struct {
-	Reader   string
-	Outbox   string // schema.table or a pattern, as in the reader's configuration
-	Relation uint32 // 0 for a pattern
-	Polls    bool
-	Version  int
-	// Withdrawals counts how often the reader has taken its Release back. Work that has begun with an earlier count must not go by that Release.
+	// Reader is the reader's name: see NameOf.
+	Reader string
+	// Outbox is schema.table or a pattern, as in the reader's configuration.
+	Outbox string
+	// Relation is the OID of the table, or 0 for a pattern.
+	Relation uint32
+	// Polls is true if the reader polls, and so has no slot.
+	Polls bool
+	// Version is the version of the entry's format. The Release of any other version releases no row.
+	Version int
+	// Withdrawals counts how often the reader has taken its Release back. Work that has begun with an earlier count
+	// must not go by that Release.
 	Withdrawals int64
 	Release
 
-	database     string // the reader's name in this configuration, or ""; see List.Expect
+	// database is the reader's name in this configuration, or "" if it belongs to another one. See List.Expect.
+	database string
+	// unregistered is true if the entry is not from Postgres' table, but is expected or suspected. It releases no row.
 	unregistered bool
 }
 
-// Release is a reader's report on the rows of one table.
+// Release says which rows of one table a reader no longer needs. The zero Release releases no row.
 type Release struct {
+	// SystemID identifies the cluster in which the OIDs and transaction IDs are valid.
 	SystemID string
-	Parts    []uint32              // the OIDs of the table and its partitions at that time; a later partition may bring old rows
-	Passed   uint64                // it releases the rows of the transactions below this one,
-	Held     delivery.Transactions // except for these
-	Why      string                // names the reasons for Held
+	// Parts has the sorted OIDs of the table and its partitions at the time of the report. No row of a later partition
+	// is released, because that may bring old rows which the reader has not seen.
+	Parts []uint32
+	// Passed is the transaction ID below which rows are released, unless they are in Held.
+	Passed uint64
+	// Held has the transactions with rows that the reader still needs. It may contain others too.
+	Held delivery.Transactions
+	// Why names the reasons for Held, for messages.
+	Why string
 }
 
 // NameOf returns the name under which a database of the configuration is listed.
@@ -69,14 +84,22 @@ func slotName(slot string) string   { return "slot " + slot }
 
 // List has the entries of all readers of a Postgres database.
 type List struct {
-	Exists    bool // the table of the entries does
-	entries   []Entry
-	expected  []Entry
-	suspected []Entry // see ReadWithSigns
-	self      string
-	former    string            // the database's own poller, if `walferry switch-to-wal` has ended it
-	own       map[string]uint32 // the relation of each table of the configuration; 0 for a pattern, or if it does not exist
-	next      uint64            // the next transaction ID
+	// Exists is true if Postgres has the table of the entries.
+	Exists bool
+	// entries are the rows of that table.
+	entries []Entry
+	// expected has an entry for each table of the other databases of the configuration: see Expect.
+	expected []Entry
+	// suspected has an entry for each reader of which there is only a sign: see ReadWithSigns.
+	suspected []Entry
+	// self is the name under which this database is listed.
+	self string
+	// former is the name of this database's poller if `walferry switch-to-wal` has ended it, and "" otherwise.
+	former string
+	// own has the OID of each configured table, by name. The OID is 0 for a pattern, and for a missing table.
+	own map[string]uint32
+	// next is the xmax of a present snapshot. A Release that has passed more is from before a restore.
+	next uint64
 }
 
 // Read returns the list as a database of the configuration sees it. Resolve its patterns first.
@@ -99,7 +122,8 @@ func Read(ctx context.Context, conn *pgx.Conn, db *config.Database) (*List, erro
 	return l, nil
 }
 
-// Expect makes other databases of the configuration count as readers of their tables. Until they are registered, they release no row.
+// Expect makes other databases of the configuration count as readers of their tables. Until they are registered, they
+// release no row.
 func (l *List) Expect(databases []config.Database) {
 	for _, db := range databases {
 		for i := range l.entries {
@@ -108,7 +132,13 @@ func (l *List) Expect(databases []config.Database) {
 			}
 		}
 		for _, t := range slices.Concat(db.Outbox, db.Patterns) {
-			l.expected = append(l.expected, Entry{Reader: NameOf(&db), Outbox: t.Table, Polls: db.Polls(), database: db.Name, unregistered: true})
+			l.expected = append(l.expected, Entry{
+				Reader:       NameOf(&db),
+				Outbox:       t.Table,
+				Polls:        db.Polls(),
+				database:     db.Name,
+				unregistered: true,
+			})
 		}
 	}
 }
@@ -118,18 +148,22 @@ func (e *Entry) reads(name string, relation uint32) bool {
 	schemas, tables, _ := strings.Cut(e.Outbox, ".")
 	schema, table, _ := strings.Cut(name, ".")
 	byName := decode.Match(schemas, schema) && decode.Match(tables, table)
-	return byName || relation != 0 && e.Relation == relation
+	byRelation := relation != 0 && e.Relation == relation
+	return byName || byRelation
 }
 
-// Others returns an entry for each other reader of a table. Its Release is empty unless it holds for this table in this cluster.
+// Others returns an entry for each other reader of a table. Its Release is empty unless it holds for this table in this
+// cluster.
 func (l *List) Others(table, systemID string) []Entry {
 	var others []Entry
 	relation := l.own[table]
 	for _, e := range slices.Concat(l.entries, l.expected, l.suspected) {
-		if isOwn := e.Reader == l.self || e.Reader == l.former; isOwn || !e.reads(table, relation) {
+		isOwn := e.Reader == l.self || e.Reader == l.former
+		if isOwn || !e.reads(table, relation) {
 			continue
 		}
-		valid := e.Version == version && e.Relation == relation && e.SystemID == systemID && e.Passed <= l.next
+		sameHistory := e.SystemID == systemID && e.Passed <= l.next
+		valid := e.Version == version && e.Relation == relation && sameHistory
 		if !valid {
 			e.Release = Release{}
 		}
@@ -143,7 +177,8 @@ func (l *List) Others(table, systemID string) []Entry {
 	return others
 }
 
-// OthersNow is Others by the present entries. Like Read, it needs no right. conn may be in a transaction that reads committed rows.
+// OthersNow is Others by the present entries. Like Read, it needs no right. conn may be in a transaction that reads
+// committed rows.
 func (l *List) OthersNow(ctx context.Context, conn *pgx.Conn, table, systemID string) ([]Entry, error) {
 	now := *l
 	now.entries = nil
@@ -196,52 +231,6 @@ func (l *List) Except(databases []config.Database) (names []string) {
 
 // Releases reports whether the reader no longer needs the rows of a transaction in a table or partition.
 func (r *Release) Releases(relation uint32, xid uint64) bool {
-	_, judged := slices.BinarySearch(r.Parts, relation)
-	return judged && xid < r.Passed && !r.Held.Has(xid)
-}
-
-func (e *Entry) adviceForNeighbour() string {
-	if e.Why != "" {
-		return quote.Command("`walferry prune --dry-run --keep 1s --database %s` says how to release those that it keeps as ", e.database) + quote.Text(e.Why)
-	}
-	return quote.Command("it releases them within minutes after it has published them; `walferry status --database %s` shows how far it is", e.database)
-}
-
-// Advice says how the rows that the reader holds are released.
-func (e *Entry) Advice() string {
-	if e.unregistered && e.database == "" {
-		return "it is not registered, so nothing tells which rows it has sent. If it reads this database, run `walferry init --config ITS_FILE`, " +
-			"and `walferry init` for this walferry too, with --admin-dsn if a role may not write to schema walferry_readers. " + e.HowToForget()
-	}
-	if e.unregistered {
-		return quote.Command("database %[1]s of this configuration is not registered as a reader: run `walferry init --database %[1]s`, "+
-			"with --admin-dsn if its role may not write to schema walferry_readers", e.database)
-	}
-	if e.database != "" { // it is in use, so the advice is not to drop it
-		return e.adviceForNeighbour()
-	}
-	next := "it releases them within minutes after it has published them"
-	if e.Why != "" {
-		next += "; `walferry doctor --config ITS_FILE` explains those that it keeps as " + quote.Text(e.Why)
-	}
-	return next + ". " + e.HowToForget()
-}
-
-// HowToForget says how a reader is removed from this database. It names no command, because in a copy, the reader's configuration is that of the original.
-func (e *Entry) HowToForget() string {
-	var statements []string
-	if !e.unregistered {
-		statements = append(statements, quote.SQL(deleteSQL(e.Reader)))
-	}
-	if name, polls := strings.CutPrefix(e.Reader, pollerName("")); polls {
-		statements = append(statements, source.ForgetPollerSQL(name))
-	}
-	const when = "If this database is a copy, or that reader is not used any more, "
-	switch {
-	case e.Reader == unnamedPoller:
-		return when + "delete its row from walferry_poll.pollers in this database"
-	case len(statements) == 0:
-		return when + "`walferry status` shows the slot that it has left"
-	}
-	return when + "run `" + strings.Join(statements, "; ") + "` in this database"
+	_, isKnownPart := slices.BinarySearch(r.Parts, relation)
+	return isKnownPart && xid < r.Passed && !r.Held.Has(xid)
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/lib/match"
 )
 
 // Schema is that of the list.
@@ -26,20 +25,20 @@ func WhyOmitted(publications []string) string {
 // unnamedPoller stands for the pollers whose names the role may not read.
 const unnamedPoller = "a poller"
 
-// ReadWithSigns is Read for a command that deletes. If the list is missing, each sign of another reader counts as a reader that releases no row.
-// That also holds if somebody else's publication contains the list, because `walferry init` has then not registered the first reader.
-// conn must not be in a transaction.
-func ReadWithSigns(ctx context.Context, conn *pgx.Conn, o database.Settings) (*List, error) {
-	l, err := Read(ctx, conn, &o.Database)
+// ReadWithSigns is Read for a command that deletes. If the list is missing, each sign of another reader counts as a
+// reader that releases no row. That also holds if somebody else's publication contains the list, because
+// `walferry init` has then not registered the first reader. conn must not be in a transaction.
+func ReadWithSigns(ctx context.Context, conn *pgx.Conn, settings database.Settings) (*List, error) {
+	l, err := Read(ctx, conn, &settings.Database)
 	if err != nil {
 		return nil, err
 	}
 	if l.Exists {
-		if publications, err := database.ForeignPublications(ctx, o, conn, Schema); len(publications) == 0 {
+		if publications, err := database.ForeignPublications(ctx, settings, conn, Schema); len(publications) == 0 {
 			return l, err
 		}
 	}
-	signs, err := l.signs(ctx, conn, &o.Database)
+	signs, err := l.signs(ctx, conn, &settings.Database)
 	for _, reader := range signs {
 		l.suspected = append(l.suspected, Entry{Reader: reader, Outbox: "*.*", unregistered: true})
 	}
@@ -56,7 +55,7 @@ func (l *List) signs(ctx context.Context, conn *pgx.Conn, db *config.Database) (
 	if len(signs) == 0 && !db.Polls() {
 		var polled bool
 		err := conn.QueryRow(ctx, polledSQL, slices.DeleteFunc(slices.Collect(maps.Keys(l.own)), l.Polled)).Scan(&polled)
-		if notThere := match.SQLState("42P01", "42501"); err != nil && !notThere(err) {
+		if err != nil && !isMissingOrForbidden(err) {
 			return nil, fmt.Errorf("look for pollers of the outbox tables: %w", err)
 		}
 		if polled {
@@ -80,8 +79,8 @@ func (l *List) signs(ctx context.Context, conn *pgx.Conn, db *config.Database) (
 
 const polledSQL = `/* walferry:polled */ select exists (select from walferry_poll.tables where not switched and outbox = any($1::text[]))`
 
-// unnotedSQL returns the slots with walferry in their name whose tables no comment tells. The first releases have written none, and nor does a role
-// that does not own the publication.
+// unnotedSQL returns the slots with walferry in their name whose tables no comment tells. The first releases have
+// written none, and nor does a role that does not own the publication.
 func unnotedSQL() string {
 	return `/* walferry:unnoted */ select array_agg(slot_name::text order by slot_name) from pg_catalog.pg_replication_slots
 	where database = current_database() and plugin = 'pgoutput' and not temporary and slot_name ~ 'walferry'

@@ -16,8 +16,8 @@ import (
 
 const tableName = "walferry_readers.tables"
 
-// SchemaSQL creates the table if it is missing. Any role may read it, because a role that cannot register must still respect the others.
-// It has a primary key, because a publication FOR ALL TABLES would otherwise forbid updates.
+// SchemaSQL creates the table if it is missing. Any role may read it, because a role that cannot register must still
+// respect the others. It has a primary key, because a publication FOR ALL TABLES would otherwise forbid updates.
 const SchemaSQL = `DO $walferry$ BEGIN
   PERFORM pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('walferry_readers', 0));
   IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = 'walferry_readers') THEN
@@ -65,10 +65,10 @@ func deleteSQL(reader string) string {
 // ExistsSQL is true if the table exists. It needs no right.
 const ExistsSQL = `exists (select from pg_catalog.pg_tables where schemaname = 'walferry_readers' and tablename = 'tables')`
 
-const lookUpSQL = `/* walferry:readers */ select ` + ExistsSQL + `,
+const lookUpSQL = `/* walferry:readers */ select ` + ExistsSQL + ` as has_list,
 	(select coalesce(json_object_agg(name, coalesce(c.oid::bigint, 0)), '{}') from unnest($1::text[]) as name
-		left join (pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace and relkind in ('r', 'p')) on name = nspname || '.' || relname),
-	` + table.SnapshotXmax
+		left join (pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace and relkind in ('r', 'p')) on name = nspname || '.' || relname) as own,
+	` + table.SnapshotXmax + ` as next`
 
 const entriesSQL = `coalesce(json_agg(json_build_object('Reader', reader, 'Outbox', outbox,
 		'Relation', coalesce(relation::oid::bigint, 0), 'Polls', polls, 'Version', version, 'Withdrawals', withdrawals,
@@ -78,7 +78,8 @@ const entriesSQL = `coalesce(json_agg(json_build_object('Reader', reader, 'Outbo
 const allSQL = `/* walferry:entries */ select ` + entriesSQL + ` from ` + tableName
 
 // othersSQL returns the entries of other readers than $1 that may be about the table with the name $2 and the OID $3.
-const othersSQL = `/* walferry:others */ select ` + entriesSQL + `, ` + table.SnapshotXmax + ` from ` + tableName + `
+const othersSQL = `/* walferry:others */ select ` + entriesSQL + ` as entries, ` + table.SnapshotXmax + ` as next
+	from ` + tableName + `
 	where reader <> $1 and (outbox = $2 or relation::oid = $3::oid or relation is null)`
 
 // Register adds the entries that the database lacks. A new entry releases no row.
@@ -106,14 +107,16 @@ func (l *List) Register(ctx context.Context, conn *pgx.Conn, db *config.Database
 	return nil
 }
 
-// hasSwitched reports whether `walferry switch-to-wal` has ended a poller. After an error, the poller is taken for another deployment.
+// hasSwitched reports whether `walferry switch-to-wal` has ended a poller. After an error, the poller is taken for
+// another deployment.
 func hasSwitched(ctx context.Context, conn *pgx.Conn, name string) (switched bool) {
 	_ = conn.QueryRow(ctx, `/* walferry:switched */ select switched is not null from walferry_poll.pollers where name = $1`, name).Scan(&switched)
 	return switched
 }
 
-// ForgetFormer deletes the entries of the database's earlier configurations: those of other tables, and those of the poller that
-// `walferry switch-to-wal` has ended. Call it only when a configuration is first used. Later, a newer one may have added entries.
+// ForgetFormer deletes the entries of the database's earlier configurations: those of other tables, and those of the
+// poller that `walferry switch-to-wal` has ended. Call it only when a configuration is first used. Later, a newer one
+// may have added entries.
 func (l *List) ForgetFormer(ctx context.Context, conn *pgx.Conn) error {
 	var readers, tables []string
 	for _, e := range l.entries {
@@ -134,8 +137,8 @@ func (l *List) ForgetFormer(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// Parts returns the value of Release.Parts for each table that has another reader. A reader whose slot does not exist is left out, because it
-// deletes nothing. Call it before their rows are judged.
+// Parts returns the value of Release.Parts for each table that has another reader. A reader whose slot does not exist
+// is left out, because it deletes nothing. Call it before their rows are judged.
 func (l *List) Parts(ctx context.Context, conn *pgx.Conn) (map[string][]uint32, error) {
 	var slots []string
 	if err := conn.QueryRow(ctx, "/* walferry:present */ "+slotReadersSQL()).Scan(&slots); err != nil {
@@ -156,8 +159,8 @@ func (l *List) Parts(ctx context.Context, conn *pgx.Conn) (map[string][]uint32, 
 	return parts, nil
 }
 
-// Report stores which rows of a table the database releases. Read the list before the rows are judged: the report has no effect if the database
-// has withdrawn since.
+// Report stores which rows of a table the database releases. Read the list before the rows are judged: the report has
+// no effect if the database has withdrawn since.
 func (l *List) Report(ctx context.Context, conn *pgx.Conn, outbox string, r Release) error {
 	var withdrawals int64 // a new entry has none
 	for _, e := range l.entries {
@@ -175,8 +178,8 @@ func (l *List) Report(ctx context.Context, conn *pgx.Conn, outbox string, r Rele
 	return nil
 }
 
-// Withdraw keeps other readers from deleting any row until the database's next report. It is for a new doubt about rows that may be released
-// already. Store that doubt first.
+// Withdraw keeps other readers from deleting any row until the database's next report. It is for a new doubt about rows
+// that may be released already. Store that doubt first.
 func Withdraw(ctx context.Context, conn *pgx.Conn, db *config.Database) error {
 	l, err := Read(ctx, conn, db)
 	if err != nil || !l.Has(l.self) {
@@ -200,7 +203,8 @@ type Removed struct {
 	Partitions int64 `json:"partitions,omitempty"`
 }
 
-// Announce tells the pollers of a table that the database is about to remove rows, so that they do not report these as vanished.
+// Announce tells the pollers of a table that the database is about to remove rows, so that they do not report these as
+// vanished.
 func (l *List) Announce(ctx context.Context, conn *pgx.Conn, outbox string, r Removed) error {
 	if !l.Has(l.self) || !l.Polled(outbox) {
 		return nil
@@ -213,8 +217,8 @@ func (l *List) Announce(ctx context.Context, conn *pgx.Conn, outbox string, r Re
 	return nil
 }
 
-// AnnouncedSQL returns a query for all that was announced for a relation, as the JSON of a Removed. It is NULL unless the poller with that name
-// is registered.
+// AnnouncedSQL returns a query for all that was announced for a relation, as the JSON of a Removed. It is NULL unless
+// the poller with that name is registered.
 func AnnouncedSQL(poller string, relation uint32) string {
 	return fmt.Sprintf(`select json_build_object('rows', sum(deleted_rows), 'partitions', sum(dropped_partitions)) from %s
 		where relation = %d::oid having bool_or(reader = %s)`, tableName, relation, replication.QuoteLiteral(pollerName(poller)))

@@ -23,23 +23,24 @@ func TablesLabelSQL() string { return "format('" + TablesLabel("%s") + "', slot_
 
 // slotsSQL returns the tables that `walferry init` has noted for each slot in the comment of a publication.
 func slotsSQL() string {
-	return `/* walferry:slots */ select slot_name::text, substr(line, length(label) + 1)
+	return `/* walferry:slots */ select slot_name::text, substr(line, length(label) + 1) as tables
 	from pg_catalog.pg_replication_slots, ` + TablesLabelSQL() + ` label, pg_catalog.pg_publication p,
 		regexp_split_to_table(obj_description(p.oid, 'pg_publication'), chr(10)) line
 	where database = current_database() and starts_with(line, label)`
 }
 
-const pollersSQL = `/* walferry:pollers */ select name, json_agg(key)::text from walferry_poll.pollers, jsonb_each(progress)
+const pollersSQL = `/* walferry:pollers */ select name, json_agg(key)::text as tables
+	from walferry_poll.pollers, jsonb_each(progress)
 	where switched is null and value @> '{"polled": true}' group by name`
 
-// Unlisted returns the other readers of the database's tables that Postgres shows, and that have no entry. It misses pollers if the role may not
-// read their progress. conn must not be in a transaction.
+// Unlisted returns the other readers of the database's tables that Postgres shows, and that have no entry. It misses
+// pollers if the role may not read their progress. conn must not be in a transaction.
 func (l *List) Unlisted(ctx context.Context, conn *pgx.Conn) ([]string, error) {
 	var unlisted []string
 	for _, kind := range []struct {
 		sql  string
 		name func(string) string
-	}{{slotsSQL(), slotName}, {pollersSQL, pollerName}} {
+	}{{sql: slotsSQL(), name: slotName}, {sql: pollersSQL, name: pollerName}} {
 		var name, tables string
 		rows, _ := conn.Query(ctx, kind.sql) // ForEachRow returns the error
 		_, err := pgx.ForEachRow(rows, []any{&name, &tables}, func() error {
@@ -49,7 +50,7 @@ func (l *List) Unlisted(ctx context.Context, conn *pgx.Conn) ([]string, error) {
 			}
 			return nil
 		})
-		if notThere := match.SQLState("42P01", "42501"); err != nil && !notThere(err) {
+		if err != nil && !isMissingOrForbidden(err) {
 			return nil, fmt.Errorf("look for other readers of the outbox tables: %w", err)
 		}
 	}
@@ -62,8 +63,8 @@ func slotReadersSQL() string {
 	return `select array_agg('` + slotName("") + `' || slot_name) from pg_catalog.pg_replication_slots where database = current_database()`
 }
 
-// Absent returns the other listed readers of the database's tables that show no sign of life in this Postgres database. A copy has such readers.
-// conn must not be in a transaction.
+// Absent returns the other listed readers of the database's tables that show no sign of life in this Postgres database.
+// A copy has such readers. conn must not be in a transaction.
 func (l *List) Absent(ctx context.Context, conn *pgx.Conn) (absent []Entry, _ error) {
 	var present []string
 	for _, sql := range []string{
@@ -72,7 +73,7 @@ func (l *List) Absent(ctx context.Context, conn *pgx.Conn) (absent []Entry, _ er
 	} {
 		var names []string
 		err := conn.QueryRow(ctx, "/* walferry:present */ "+sql).Scan(&names)
-		if notThere := match.SQLState("42P01", "42501"); err != nil && !notThere(err) {
+		if err != nil && !isMissingOrForbidden(err) {
 			return nil, fmt.Errorf("look for the other readers of the outbox tables: %w", err)
 		}
 		present = append(present, names...)
@@ -100,3 +101,6 @@ func (l *List) sharesAny(array string) bool {
 	}
 	return false
 }
+
+// isMissingOrForbidden reports whether a query has failed because its table does not exist, or may not be read.
+func isMissingOrForbidden(err error) bool { return match.SQLState("42P01", "42501")(err) }
