@@ -14,8 +14,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// checkAudit reports the latest audit, which may be nil, the old rows that remain, and what keeps the bridge from auditing and pruning.
-// ended is the result of checkBook: a repair may be newer than the last attempt to prune.
+// checkAudit reports the latest audit, which may be nil, the old rows that remain, and what keeps the bridge from
+// auditing and pruning. ended is the result of checkBook: a repair may be newer than the last attempt to prune.
 func (d *Database) checkAudit(ctx context.Context, r *audit.Report, ended map[string]bool) error {
 	const name = "audit"
 	switch {
@@ -52,7 +52,8 @@ func (d *Database) checkAudit(ctx context.Context, r *audit.Report, ended map[st
 // maxObstacles is for how many tables CheckUpkeep reports the same kind of problem.
 const maxObstacles = 10
 
-// CheckUpkeep reports what the role of conn and the tables lack for the options audit and keep. Resolve the patterns of db first.
+// CheckUpkeep reports what the role of conn and the tables lack for the options audit and keep. Resolve the patterns of
+// db first.
 func CheckUpkeep(ctx context.Context, db database.DB, conn *pgx.Conn) (found finding.List, _ error) {
 	for _, t := range database.AuditTables(db.Settings, db.Database.Outbox) {
 		if !db.Database.Audit || len(found) == maxObstacles {
@@ -79,7 +80,7 @@ func CheckUpkeep(ctx context.Context, db database.DB, conn *pgx.Conn) (found fin
 		Role         string // quoted
 	}
 	rows, _ := conn.Query(ctx, undeletableSQL, names, maxObstacles) // CollectRows returns the error
-	tables, err := pgx.CollectRows(rows, pgx.RowToStructByPos[undeletable])
+	tables, err := pgx.CollectRows(rows, pgx.RowToStructByName[undeletable])
 	for _, u := range tables {
 		t := replication.Table{Schema: u.Schema, Name: u.Name}
 		cure := []string{fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT, DELETE ON %s TO %[2]s;", replication.QuoteIdentifier(t.Schema), u.Role, t)}
@@ -94,13 +95,14 @@ func CheckUpkeep(ctx context.Context, db database.DB, conn *pgx.Conn) (found fin
 	return found, err
 }
 
-const undeletableSQL = `/* walferry:keep */ select nspname::text, relname::text, relkind = 'p', quote_ident(current_user)
+const undeletableSQL = `/* walferry:keep */ select nspname::text as schema, relname::text as name,
+		relkind = 'p' as partitioned, quote_ident(current_user) as role
 	from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace
 	where nspname || '.' || relname = any($1::text[]) and not (has_schema_privilege(s.oid, 'USAGE') and has_table_privilege(c.oid, 'SELECT')
 		and has_table_privilege(c.oid, 'DELETE') and (relkind <> 'p' or pg_has_role(relowner, 'USAGE'))) order by 1, 2 limit $2`
 
-// OwnershipSQL returns the statements that make the role of conn the owner of a partitioned table, whose name is quoted, and of its partitions.
-// It returns "" if the table is not partitioned, or if the role owns them all.
+// OwnershipSQL returns the statements that make the role of conn the owner of a partitioned table, whose name is
+// quoted, and of its partitions. It returns "" if the table is not partitioned, or if the role owns them all.
 func OwnershipSQL(ctx context.Context, conn *pgx.Conn, name string) (statements string, err error) {
 	err = conn.QueryRow(ctx, `/* walferry:owning */ select coalesce(string_agg(format('ALTER TABLE %I.%I OWNER TO %I;', nspname, relname, current_user), ' '
 			order by level, relname), '')

@@ -19,8 +19,8 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// CheckDelivery reports events that the bridge has not delivered, or cannot vouch for. The stored progress must agree with the source.
-// held says that a bridge holds the source. name is that under which a halt is reported.
+// CheckDelivery reports events that the bridge has not delivered, or cannot vouch for. The stored progress must agree
+// with the source. held says that a bridge holds the source. name is that under which a halt is reported.
 func (d *Database) CheckDelivery(ctx context.Context, held bool, name string) error {
 	poison, err := halt.Read(ctx, d.DB)
 	if err != nil {
@@ -46,8 +46,8 @@ func (d *Database) CheckDelivery(ctx context.Context, held bool, name string) er
 	return d.checkIDs(ctx)
 }
 
-// checkBook reports the rows that the streak or the marks do not prove, unless the latest audit, which may be nil, has.
-// It returns the names of the fates that no row can have now.
+// checkBook reports dead letters, and the rows that are left out, were ignored or are unproven. report is the latest
+// audit, or nil. The result is true for the name of each delivery.Fate that no row can have now.
 func (d *Database) checkBook(ctx context.Context, report *audit.Report) (ended map[string]bool) {
 	const name, why = "dead letters", "consumers do not have these events"
 	book, err := delivery.Open(ctx, d.DB, nil)
@@ -71,9 +71,16 @@ func (d *Database) checkBook(ctx context.Context, report *audit.Report) (ended m
 		d.Take(finding.List{{Status: finding.Note, Name: "left-out rows", Why: "`walferry prune` keeps them", Err: err}})
 	}
 	d.checkIgnored(ctx, book.Former)
+	ended[delivery.IsUnproven.String()] = d.checkProof(book, report)
+	return ended
+}
+
+// checkProof reports the tables with rows whose delivery neither the book nor the latest audit proves. report may be
+// nil. It returns true if there is no such table.
+func (d *Database) checkProof(book *delivery.Book, report *audit.Report) (allProven bool) {
 	if why := book.WhyLost(); why != "" {
 		d.Add(finding.Warning, "delivery", why, "consumers may not have these events, and `walferry prune` keeps all rows", delivery.HowToSettle)
-		return ended
+		return false
 	}
 	var unproven, added, excludable []string
 	period := audit.Unknown
@@ -100,15 +107,14 @@ func (d *Database) checkBook(ctx context.Context, report *audit.Report) (ended m
 	}
 	if len(unproven) == 0 {
 		awaitsAudit := len(excludable) > 0 && period != audit.Verified
-		ended[delivery.IsUnproven.String()] = len(added) == 0 && !awaitsAudit
-		return ended
+		return len(added) == 0 && !awaitsAudit
 	}
 	if running := d.Running(); running != nil && running.Lost != "" {
 		d.Add(finding.Warning, "delivery", running.Lost, "consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle)
-		return ended
+		return false
 	}
 	if book.LeftOutRows.Holds() { // the note about those rows has the advice
-		return ended
+		return false
 	}
 	causes := "an upgrade, a gap or the publication"
 	if book.Class(unproven[0]) != "" {
@@ -116,7 +122,7 @@ func (d *Database) checkBook(ctx context.Context, report *audit.Report) (ended m
 	}
 	d.Add(finding.Note, "delivery", "unknown for rows from before "+causes+" of "+finding.Some(unproven),
 		"such rows may never have been sent, or the broker has lost them, and `walferry prune` keeps them", delivery.HowToSettle)
-	return ended
+	return false
 }
 
 // checkIgnored names the entries of ignore.topics, and reports the events that earlier ones may have left out.
@@ -135,13 +141,15 @@ func (d *Database) checkIDs(ctx context.Context) error {
 	outbox := d.DB.Database.Outbox
 	var tables, columns, counted, grants []string
 	for _, t := range outbox {
-		tables, columns = append(tables, t.Table), append(columns, t.Columns[decode.RoleID])
+		tables = append(tables, t.Table)
+		columns = append(columns, t.Columns[decode.RoleID])
 	}
 	var (
 		i              int
 		uuid, readable bool
 	)
-	rows, _ := d.Conn.Query(ctx, `select n::int - 1, atttypid = 'uuid'::regtype, has_column_privilege(c.oid, attnum, 'SELECT') and has_schema_privilege(s.oid, 'USAGE')
+	rows, _ := d.Conn.Query(ctx, `select n::int - 1 as i, atttypid = 'uuid'::regtype as is_uuid,
+			has_column_privilege(c.oid, attnum, 'SELECT') and has_schema_privilege(s.oid, 'USAGE') as readable
 		from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace
 		join unnest($1::text[], $2::name[]) with ordinality as w(name, id, n) on name = nspname || '.' || relname
 		join pg_catalog.pg_attribute on attrelid = c.oid and attname = id order by n`, tables, columns)
@@ -150,7 +158,8 @@ func (d *Database) checkIDs(ctx context.Context) error {
 			counted = append(counted, tables[i])
 		}
 		if !readable && outbox[i].OnPoisonKind[string(route.TooLarge)] == config.ClaimCheck {
-			name, role := pgx.Identifier(strings.SplitN(tables[i], ".", 2)), replication.QuoteIdentifier(d.Conn.Config().User)
+			name := pgx.Identifier(strings.SplitN(tables[i], ".", 2))
+			role := replication.QuoteIdentifier(d.Conn.Config().User)
 			grants = append(grants, fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT (%s) ON %s TO %[2]s;",
 				name[:1].Sanitize(), role, replication.QuoteIdentifier(columns[i]), name.Sanitize()))
 		}

@@ -1,4 +1,5 @@
-// Package diagnosis has the checks of `walferry doctor` that all sources share. Each source runs them among its own, where their conditions are met.
+// Package diagnosis has the checks of `walferry doctor` that all sources share. Each source runs them among its own,
+// where their conditions are met.
 package diagnosis
 
 import (
@@ -37,7 +38,8 @@ type Database struct {
 	Readable bool     // there is a store, and it can be read; see InspectStore
 }
 
-// InspectStore lets the store check itself, and sets Readable. The caller reports the findings that apply to its source.
+// InspectStore lets the store check itself, and sets Readable. The caller reports the findings that apply to its
+// source.
 func (d *Database) InspectStore(ctx context.Context, systemID string) (found finding.Store) {
 	if d.DB.Store != nil {
 		found = d.DB.Store.Check(ctx, systemID, d.Broker)
