@@ -14,7 +14,8 @@ var (
 	errRejected = errors.New("it has rejected spans of a request that it has accepted; its log may say why")
 )
 
-// rejectedSpans reads partial_success.rejected_spans from the body of a successful answer, which is an ExportTraceServiceResponse.
+// rejectedSpans reads partial_success.rejected_spans from the body of a successful answer, which is an
+// ExportTraceServiceResponse.
 func rejectedSpans(contentType string, body []byte) (uint64, error) {
 	switch media, _, _ := mime.ParseMediaType(contentType); {
 	case len(body) == 0:
@@ -45,7 +46,7 @@ func rejectedSpans(contentType string, body []byte) (uint64, error) {
 func fieldOne(message []byte, want protowire.Type) (value []byte, err error) {
 	for len(message) > 0 {
 		number, kind, size := protowire.ConsumeField(message)
-		if size < 0 || number == 1 && kind != want {
+		if size < 0 || (number == 1 && kind != want) {
 			return nil, errNotOTLP
 		}
 		if number == 1 {

@@ -11,7 +11,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// message is a Protobuf message. The numbers of fields are those of opentelemetry-proto: trace/v1, resource/v1 and common/v1.
+// message is a Protobuf message. The numbers of fields are those of opentelemetry-proto: trace/v1, resource/v1 and
+// common/v1.
 type message []byte
 
 func (m message) bytes(field protowire.Number, value []byte) message {
@@ -49,14 +50,24 @@ func (m message) attribute(field protowire.Number, key, value string) message {
 
 // The fields of a Span.
 const (
-	spanTrace, spanID, spanState, spanParent, spanName, spanKind = 1, 2, 3, 4, 5, 6
-	spanStart, spanEnd, spanAttribute, spanStatus, spanFlags     = 7, 8, 9, 15, 16
+	spanTrace     = 1
+	spanID        = 2
+	spanState     = 3
+	spanParent    = 4
+	spanName      = 5
+	spanKind      = 6
+	spanStart     = 7
+	spanEnd       = 8
+	spanAttribute = 9
+	spanStatus    = 15
+	spanFlags     = 16
 )
 
 const (
-	kindInternal, kindProducer = 1, 4
-	statusError                = 2
-	sampledWithRemoteParent    = 0x301
+	kindInternal            = 1
+	kindProducer            = 4
+	statusError             = 2
+	sampledWithRemoteParent = 0x301
 )
 
 // encode returns an ExportTraceServiceRequest. It allocates little else, because garbage is what traces cost most.

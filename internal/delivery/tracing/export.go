@@ -17,8 +17,9 @@ import (
 )
 
 const (
-	firstPause, longestPause = time.Second, 30 * time.Second // between attempts with one batch
-	logEvery                 = time.Minute
+	firstPause   = time.Second // between attempts with one batch
+	longestPause = 30 * time.Second
+	logEvery     = time.Minute
 )
 
 // exporter is the goroutine that empties the queue. It holds one batch at a time.
@@ -33,7 +34,11 @@ type exporter struct {
 
 // export sends batches until the Tracer is closed and its queue is empty, or until ctx ends.
 func (t *Tracer) export(ctx context.Context) {
-	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: t.settings.tls, IdleConnTimeout: time.Minute}
+	transport := &http.Transport{
+		Proxy:           http.ProxyFromEnvironment,
+		TLSClientConfig: t.settings.tls,
+		IdleConnTimeout: time.Minute,
+	}
 	defer transport.CloseIdleConnections()
 	e := exporter{Tracer: t, client: &http.Client{
 		Transport: retryafter.Transport{Next: transport}, Timeout: t.settings.timeout,
@@ -41,22 +46,27 @@ func (t *Tracer) export(ctx context.Context) {
 	}}
 	tick := time.NewTicker(t.settings.delay)
 	defer tick.Stop()
-	for last := false; !last; e.report(last) {
+	for last := false; !last; {
 		select {
 		case <-t.full:
 		case <-tick.C:
 		case <-t.closing:
 			last = true
 		}
-		for more := len(t.queue) > 0; more; more = len(t.queue) >= t.settings.batch || last && len(t.queue) > 0 {
+		for len(t.queue) > 0 {
 			e.deliver(ctx)
+			if !last && len(t.queue) < t.settings.batch {
+				break // the rest waits for a full batch or the next tick
+			}
 		}
+		e.report(last)
 	}
 }
 
 // deliver takes a batch from the queue, and sends it until the collector has taken or refused it.
 func (e *exporter) deliver(ctx context.Context) {
-	batch, spans := make([]*Span, min(len(e.queue), e.settings.batch)), int64(0)
+	batch := make([]*Span, min(len(e.queue), e.settings.batch))
+	spans := int64(0)
 	for i := range batch {
 		batch[i] = <-e.queue
 		spans += batch[i].count()
@@ -68,7 +78,8 @@ func (e *exporter) deliver(ctx context.Context) {
 	body := e.compress(e.encode(batch))
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		again, err := e.post(ctx, body, spans)
-		if e.failing.Store(err != nil); err == nil {
+		e.failing.Store(err != nil)
+		if err == nil {
 			return
 		}
 		if ctx.Err() == nil {
@@ -136,7 +147,9 @@ func withoutURL(err error) error {
 
 // report logs what has gone wrong since the last report, at most once in logEvery, and at the end.
 func (e *exporter) report(last bool) {
-	if e.reason == nil && e.dropped.Load() == 0 || !last && time.Since(e.logged) < logEvery {
+	nothingWrong := e.reason == nil && e.dropped.Load() == 0
+	tooSoon := !last && time.Since(e.logged) < logEvery
+	if nothingWrong || tooSoon {
 		return
 	}
 	line := e.log.Load().Warn().Str("collector", e.settings.endpoint.Host).Int64("dropped_spans", e.dropped.Swap(0))
@@ -150,5 +163,6 @@ func (e *exporter) report(last bool) {
 	default:
 		line.Str("hint", "sample fewer traces, or raise OTEL_BSP_MAX_QUEUE_SIZE").Msg("the collector is too slow for the spans; events are not affected")
 	}
-	e.logged, e.reason = time.Now(), nil
+	e.logged = time.Now()
+	e.reason = nil
 }

@@ -9,8 +9,10 @@ import (
 
 // A traceparent is version-trace-span-flags, in hex. These are the places of its parts.
 const (
-	traceAt, spanAt, flagsAt = 3, 36, 53
-	parentSize               = 55
+	traceAt    = 3
+	spanAt     = 36
+	flagsAt    = 53
+	parentSize = 55
 )
 
 // parent is the span of the writer.
@@ -19,8 +21,8 @@ type parent struct {
 	span  [8]byte
 }
 
-// nextParent returns the first bytes of text that have the hyphens of a traceparent, and the text in which to look for more. It returns nil if
-// there are none.
+// nextParent returns the first bytes of text that have the hyphens of a traceparent, and the text in which to look for
+// more. It returns nil if there are none.
 func nextParent(text []byte) (found, rest []byte) {
 	for len(text) >= parentSize {
 		i := bytes.IndexByte(text[traceAt-1:], '-')
@@ -38,8 +40,15 @@ func nextParent(text []byte) (found, rest []byte) {
 // parseParent reads a result of nextParent. ok is false if W3C Trace Context calls it invalid.
 func parseParent(text []byte) (p parent, ok bool) {
 	var version, flags [1]byte
-	ok = unhex(version[:], text) && unhex(p.trace[:], text[traceAt:]) && unhex(p.span[:], text[spanAt:]) && unhex(flags[:], text[flagsAt:])
-	return p, ok && version[0] != 0xff && p.trace != [16]byte{} && p.span != [8]byte{} && !bytes.ContainsAny(text, "ABCDEF")
+	if !unhex(version[:], text) || !unhex(flags[:], text[flagsAt:]) {
+		return p, false
+	}
+	if !unhex(p.trace[:], text[traceAt:]) || !unhex(p.span[:], text[spanAt:]) {
+		return p, false
+	}
+	hasIDs := p.trace != [16]byte{} && p.span != [8]byte{}
+	isLowercase := !bytes.ContainsAny(text, "ABCDEF")
+	return p, version[0] != 0xff && hasIDs && isLowercase
 }
 
 // unhex fills b from the first digits of text.
@@ -54,7 +63,8 @@ type sampler struct {
 	below  string // else the last 16 digits of the trace ID must sort before it
 }
 
-// share returns the sampler that takes this share of all traces. They are those that TraceIDRatioBased takes in OpenTelemetry for Go.
+// share returns the sampler that takes this share of all traces. They are those that TraceIDRatioBased takes in
+// OpenTelemetry for Go.
 func share(ratio float64) sampler {
 	if ratio >= 1 {
 		return sampler{below: "g"} // after every digit
@@ -70,7 +80,8 @@ func (s *sampler) takes(text []byte) bool {
 	return string(text[traceAt+16:spanAt-1]) < s.below
 }
 
-// MaySample reports whether a traceparent that is sampled may be anywhere in text. It spares the events that are not sampled the parsing of JSON.
+// MaySample reports whether a traceparent that is sampled may be anywhere in text. It spares the events that are not
+// sampled the parsing of JSON.
 func (t *Tracer) MaySample(text []byte) bool {
 	if len(text) == parentSize && text[spanAt-1] == '-' { // the usual case needs no search
 		return t.settings.sampler.takes(text)

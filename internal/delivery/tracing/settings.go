@@ -37,12 +37,16 @@ type environment struct {
 	errs   []error
 }
 
-// FromEnvironment reads the OTEL_* variables, for a command and a version of walferry. It returns nil if they do not ask for traces.
-// The error names the values that it cannot use. The settings then have defaults in their place, or are nil if there is no safe default.
+// FromEnvironment reads the OTEL_* variables, for a command and a version of walferry. It returns nil if they do not
+// ask for traces. The error names the values that it cannot use. The settings then have defaults in their place, or are
+// nil if there is no safe default.
 func FromEnvironment(getenv func(string) string, command, version string) (*Settings, error) {
 	e := &environment{getenv: getenv}
-	exporter, endpoint := e.word("OTEL_TRACES_EXPORTER"), e.otlp("ENDPOINT")
-	if e.word("OTEL_SDK_DISABLED") == "true" || exporter == "none" || exporter == "" && e.get(endpoint) == "" {
+	exporter := e.word("OTEL_TRACES_EXPORTER")
+	endpoint := e.otlp("ENDPOINT")
+	turnedOff := e.word("OTEL_SDK_DISABLED") == "true" || exporter == "none"
+	notConfigured := exporter == "" && e.get(endpoint) == ""
+	if turnedOff || notConfigured {
 		return nil, nil
 	}
 	// After a mistake in one of these, spans might reach the wrong place, or go there without their protection.
@@ -53,7 +57,13 @@ func FromEnvironment(getenv func(string) string, command, version string) (*Sett
 	if name := e.otlp("PROTOCOL"); e.word(name) != "" && e.word(name) != "http/protobuf" {
 		e.wrong(name, "is %q, but walferry sends spans only by http/protobuf: set that, and the collector's port for HTTP, usually 4318", e.get(name))
 	}
-	s := &Settings{endpoint: e.endpoint(endpoint), tls: e.tls(), headers: e.headers(version), command: command, version: version}
+	s := &Settings{
+		endpoint: e.endpoint(endpoint),
+		tls:      e.tls(),
+		headers:  e.headers(version),
+		command:  command,
+		version:  version,
+	}
 	usable := len(e.errs) == 0
 	if usable && len(exporters) > 1 {
 		e.wrong("OTEL_TRACES_EXPORTER", "is %q, of which walferry has only otlp", exporter)
@@ -80,7 +90,8 @@ func (e *environment) tune(s *Settings) {
 	s.delay = time.Duration(e.number("OTEL_BSP_SCHEDULE_DELAY", 5000)) * time.Millisecond
 	s.queue = (e.number("OTEL_BSP_MAX_QUEUE_SIZE", 2048) + 1) / 2
 	s.batch = min(s.queue, (e.number("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 512)+1)/2)
-	s.sampler, s.resource = e.sampler(), e.resource(s.version)
+	s.sampler = e.sampler()
+	s.resource = e.resource(s.version)
 }
 
 func (e *environment) get(name string) string { return strings.TrimSpace(e.getenv(name)) }
@@ -121,7 +132,8 @@ func (e *environment) number(name string, standard int) int {
 
 func (e *environment) endpoint(name string) *url.URL {
 	u, err := url.Parse(e.get(name))
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" {
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+	if !isHTTP || u.Hostname() == "" {
 		e.wrong(name, "must be a URL such as http://collector:4318")
 		return nil
 	}
@@ -131,7 +143,8 @@ func (e *environment) endpoint(name string) *url.URL {
 	return u
 }
 
-// sampler returns the sampler for spans that have a parent, as all of ours do. So each sampler that is based on the parent follows the writer.
+// sampler returns the sampler for spans that have a parent, as all of ours do. So each sampler that is based on the
+// parent follows the writer.
 func (e *environment) sampler() sampler {
 	switch e.oneOf("OTEL_TRACES_SAMPLER", "parentbased_always_on", "parentbased_always_off", "parentbased_traceidratio",
 		"always_on", "always_off", "traceidratio") {
@@ -167,7 +180,8 @@ func (e *environment) pairs(name string) map[string]string {
 var headerName = regexp.MustCompile("^[-!#$%&'*+.^_`|~0-9A-Za-z]+$")
 
 func (e *environment) headers(version string) http.Header {
-	name, headers := e.otlp("HEADERS"), http.Header{"User-Agent": {"walferry/" + version}}
+	name := e.otlp("HEADERS")
+	headers := http.Header{"User-Agent": {"walferry/" + version}}
 	for key, value := range e.pairs(name) {
 		if !headerName.MatchString(key) || strings.ContainsFunc(value, unicode.IsControl) {
 			e.wrong(name, "has a character that an HTTP header cannot have")
@@ -182,7 +196,8 @@ func (e *environment) resource(version string) map[string]string {
 	r := e.pairs("OTEL_RESOURCE_ATTRIBUTES")
 	host, _ := os.Hostname() // an empty attribute is left out
 	r["service.name"] = cmp.Or(e.get("OTEL_SERVICE_NAME"), r["service.name"], "walferry")
-	r["service.version"], r["host.name"] = cmp.Or(r["service.version"], version), cmp.Or(r["host.name"], host)
+	r["service.version"] = cmp.Or(r["service.version"], version)
+	r["host.name"] = cmp.Or(r["host.name"], host)
 	return r
 }
 

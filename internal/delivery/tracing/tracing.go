@@ -1,12 +1,15 @@
-// Package tracing adds the wait and the publishing of an event to the trace of its writer, and sends these spans to a collector by OTLP over HTTP.
-// The standard OTEL_* variables configure it.
+// Package tracing adds the wait and the publishing of an event to the trace of its writer, and sends these spans to a
+// collector by OTLP over HTTP. The standard OTEL_* variables configure it.
 //
-// It does without OpenTelemetry's SDK, whose HTTP exporter links gRPC, and whose sampler is asked only after a span's context and options are built.
+// It does without OpenTelemetry's SDK, whose HTTP exporter links gRPC, and whose sampler is asked only after a span's
+// context and options are built.
 //
 // Traps:
-//   - Tracer.MaySample runs for each event, and Span.End in the callback of a sink. Neither may block, and the first must not allocate.
+//   - Tracer.MaySample runs for each event, and Span.End in the callback of a sink. Neither may block, and the first
+//     must not allocate.
 //   - A collector rejects a whole request for one string that is not UTF-8.
-//   - The endpoint and the headers may have secrets, and the text of an error may have users' values. No span, log or error repeats them.
+//   - The endpoint and the headers may have secrets, and the text of an error may have users' values. No span, log or
+//     error repeats them.
 //
 // Package publish feeds it in spans.go, and the module test/traces tests it.
 package tracing
@@ -38,7 +41,13 @@ type Tracer struct {
 
 // Start returns a Tracer. It must be closed.
 func Start(ctx context.Context, s *Settings) *Tracer {
-	t := &Tracer{settings: s, queue: make(chan *Span, s.queue), full: make(chan struct{}, 1), closing: make(chan struct{}), ended: make(chan struct{})}
+	t := &Tracer{
+		settings: s,
+		queue:    make(chan *Span, s.queue),
+		full:     make(chan struct{}, 1),
+		closing:  make(chan struct{}),
+		ended:    make(chan struct{}),
+	}
 	t.LogTo(zerolog.Nop())
 	ctx, t.abort = context.WithCancel(context.WithoutCancel(ctx))
 	go func() {
@@ -102,7 +111,8 @@ type Span struct {
 // The limits of what a writer can make a span keep, in bytes. W3C Trace Context allows dropping a longer tracestate.
 const maxID, maxState = 128, 512
 
-// Begin starts the publishing of e, given the values of its headers. It returns nil if they have no trace that is sampled. It copies what it needs.
+// Begin starts the publishing of e, given the values of its headers. It returns nil if they have no trace that is
+// sampled. It copies what it needs.
 func (t *Tracer) Begin(traceparent, tracestate []byte, e Event) *Span {
 	text, _ := nextParent(traceparent)
 	if text == nil || !t.settings.sampler.takes(text) {
@@ -120,9 +130,11 @@ func (t *Tracer) Begin(traceparent, tracestate []byte, e Event) *Span {
 	return s
 }
 
-// End ends the publishing. failure is "" if the broker has acknowledged the event, and else one word. If the queue is full, the spans are dropped.
+// End ends the publishing. failure is "" if the broker has acknowledged the event, and else one word. If the queue is
+// full, the spans are dropped.
 func (s *Span) End(failure string) {
-	s.ended, s.failure = time.Now(), failure
+	s.ended = time.Now()
+	s.failure = failure
 	t := s.tracer
 	select {
 	case t.queue <- s:
