@@ -20,8 +20,9 @@ type Large struct {
 	Value int // the bytes that each value of such a row keeps
 }
 
-// Abridger stands between a connection and its client, and shortens large rows while they arrive. The client would first read a row whole,
-// and a query for the size of a jsonb value would print it a second time. Set its fields for the duration of a query.
+// Abridger stands between a connection and its client, and shortens large rows while they arrive. The client would
+// first read a row whole, and a query for the size of a jsonb value would print it a second time. Set its fields for
+// the duration of a query.
 //
 // A shortened row has one more value than the query has columns: see CutOf.
 type Abridger struct {
@@ -96,7 +97,8 @@ func (a *abridged) shorten() ([]byte, error) {
 		return nil, err
 	}
 	values := binary.BigEndian.Uint16(row[messageHeader:])
-	sum, omitted := crc32.New(crc32.MakeTable(crc32.Castagnoli)), []byte{}
+	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
+	omitted := []byte{}
 	for i := range int(values) {
 		if i == a.Heads {
 			sum.Reset()
@@ -104,7 +106,8 @@ func (a *abridged) shorten() ([]byte, error) {
 		if row, err = a.take(row, lengthBytes); err != nil {
 			return nil, err
 		}
-		start, rest := len(row), 0
+		start := len(row)
+		rest := 0
 		if length := binary.BigEndian.Uint32(row[start-lengthBytes:]); length != nullLength {
 			kept := min(int(length), a.Value)
 			rest = int(length) - kept
@@ -155,7 +158,8 @@ func CutOf(row [][]byte, columns int) ([][]byte, *Cut) {
 	return row[:columns], c
 }
 
-// noteOmitted tells a row how many bytes each of its configured columns has lost. They count towards the size of its record as in package decode.
+// noteOmitted tells a row how many bytes each of its configured columns has lost. They count towards the size of its
+// record as in package decode.
 func (r *Row) noteOmitted(omitted []int) {
 	r.Abridged = true
 	ev := &r.Event

@@ -1,11 +1,18 @@
 package table
 
-// The results of Query.Class.
+// The classes of a polled row, which are the results of Query.Class.
 const (
-	ClassPending   = 'p'
-	ClassHeld      = 'h' // it is not marked, and progress.where decides when it is pending. Commands do not race with polling for it
-	ClassDelivered = 'd' // or made a dead letter
-	ClassSkipped   = 's' // it may be one of those that poll.Lease.SkipOlder has passed
-	ClassEarlier   = 'e' // it was marked before walferry marked any row, so by another relay
-	ClassOther     = 'o' // its status is neither pending nor sent
+	// ClassPending is a row that polling has yet to send.
+	ClassPending = 'p'
+	// ClassHeld is a row that is not marked, and for which progress.where decides when it is pending. Commands do not
+	// publish it, so that they do not race with polling.
+	ClassHeld = 'h'
+	// ClassDelivered is a row that polling has sent, or has made a dead letter of.
+	ClassDelivered = 'd'
+	// ClassSkipped is a row that poll.Lease.SkipOlder may have passed without sending it.
+	ClassSkipped = 's'
+	// ClassEarlier is a row that was marked before walferry marked any row, and so by another relay.
+	ClassEarlier = 'e'
+	// ClassOther is a row whose status is neither pending nor sent.
+	ClassOther = 'o'
 )

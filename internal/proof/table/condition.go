@@ -19,8 +19,8 @@ func (q Query) Others() Query {
 	return q
 }
 
-// CheckWhere fails unless q.Where is one condition on the rows of its table. Postgres parses it with and without parentheses, as a single statement: so
-// it cannot end the statements that it becomes a part of.
+// CheckWhere fails unless q.Where is one condition on the rows of its table. Postgres parses it with and without
+// parentheses, as a single statement: so it cannot end the statements that it becomes a part of.
 func (s *Snapshot) CheckWhere(ctx context.Context, q Query) error {
 	for _, sql := range []string{s.from(q, false), " from " + tableName(q.Table) + " as t where " + q.Where} {
 		_, err := s.conn.PgConn().Prepare(ctx, "", "select"+sql, nil)

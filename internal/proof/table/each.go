@@ -19,12 +19,14 @@ type reading struct {
 	*Snapshot
 	queries []Query
 	visit   func(*Row, *RowError) error
-	last    *Query // of the latest row
-	stopped error  // the error of visit
+	// last is the query of the latest row. An error is reported for its table.
+	last *Query
+	// stopped is the error that visit has returned, if any. It is passed on as it is, unlike an error of Postgres.
+	stopped error
 }
 
-// ReadAll is Read for several tables, whose rows it sorts into one order: see mergeSQL. Query.Broken is not used. If a row cannot become an
-// event, visit gets the reason with it.
+// ReadAll is Read for several tables, whose rows it sorts into one order: see mergeSQL. Query.Broken is not used. If a
+// row cannot become an event, visit gets the reason with it.
 func (s *Snapshot) ReadAll(ctx context.Context, queries []Query, visit func(row *Row, broken *RowError) error) error {
 	if len(queries) == 0 {
 		return nil
@@ -55,15 +57,17 @@ func (s *Snapshot) ReadAll(ctx context.Context, queries []Query, visit func(row 
 
 // prepare looks up the columns of q's table. So a missing column or privilege is reported for the right table.
 func (s *Snapshot) prepare(ctx context.Context, q *Query, number int) (err error) {
-	q.row, q.number = &Row{}, number
+	q.row = &Row{}
+	q.number = number
 	q.layout = decode.NewLayout(q.Table, &q.row.Event)
 	if q.only, err = s.lock(ctx, *q); err != nil {
 		return err
 	}
-	// The values of two sequences say nothing about each other.
-	err = s.conn.QueryRow(ctx, `/* walferry:columns */ select array_agg(attname::text), coalesce(min(concat_ws(' ',
+	// Order columns can be compared if they have the same kind of type, collation and sequence. The values of two
+	// sequences say nothing about each other.
+	err = s.conn.QueryRow(ctx, `/* walferry:columns */ select array_agg(attname::text) as columns, coalesce(min(concat_ws(' ',
 			case when typcategory = 'N' then 0 else atttypid end, attcollation, case when attidentity <> '' then attrelid end,
-			substring(pg_get_expr(adbin, adrelid), 'nextval.*'))) filter (where attname = $2), '')
+			substring(pg_get_expr(adbin, adrelid), 'nextval.*'))) filter (where attname = $2), '') as sorts
 		from pg_catalog.pg_attribute join pg_catalog.pg_type t on t.oid = atttypid left join pg_catalog.pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
 		where attrelid = to_regclass($1) and attnum > 0 and has_column_privilege(attrelid, attnum, 'select')`,
 		tableName(q.Table), q.OrderColumn).Scan(&q.columns, &q.sorts)
@@ -89,7 +93,8 @@ func (r *reading) run(ctx context.Context, sql string) (n int, err error) {
 	results := r.conn.PgConn().Exec(ctx, sql)
 	for results.NextResult() {
 		for rows := results.ResultReader(); rows.NextRow(); {
-			if n++; err != nil {
+			n++
+			if err != nil {
 				continue // after an error, discard the remaining rows, which the server has already sent
 			}
 			var broken *RowError
@@ -126,8 +131,8 @@ type place struct {
 	ctid     string
 }
 
-// readEach resumes with one SELECT per row; after is the number of rows already read. This way, a row that Postgres cannot send (an encoding error,
-// for example) does not hide the remaining rows.
+// readEach resumes with one SELECT per row; after is the number of rows already read. This way, a row that Postgres
+// cannot send (an encoding error, for example) does not hide the remaining rows.
 func (r *reading) readEach(ctx context.Context, after int) error {
 	_, err := r.conn.Exec(ctx, fmt.Sprintf(
 		"rollback to savepoint walferry; declare walferry no scroll cursor for %s offset %d; savepoint walferry_row", r.mergeSQL(r.queries, false), after))
@@ -152,7 +157,7 @@ func (r *reading) readOne(ctx context.Context, values [][]byte) error {
 		return err
 	}
 	q := *r.last
-	q.at = &place{q.row.TableOID, q.row.CTID}
+	q.at = &place{tableOID: q.row.TableOID, ctid: q.row.CTID}
 	_, err := r.run(ctx, r.selectSQL(q, true))
 	refused, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok || r.stopped != nil || !replication.CannotSend(err) {

@@ -15,8 +15,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// WithID narrows q to the rows with that id, in a way that can use an index. possible is false if the type of the column has no such value.
-// The Snapshot stays usable after a missing privilege.
+// WithID narrows q to the rows with that id, in a way that can use an index. possible is false if the type of the
+// column has no such value. The Snapshot stays usable after a missing privilege.
 func (s *Snapshot) WithID(ctx context.Context, q Query, id string) (_ Query, possible bool, err error) {
 	q.Where = column(q.Table.Columns[decode.RoleID].Name) + " = " + replication.QuoteLiteral(id)
 	if _, err := s.conn.Exec(ctx, "savepoint walferry_id"); err != nil {
@@ -36,7 +36,8 @@ func (s *Snapshot) WithID(ctx context.Context, q Query, id string) (_ Query, pos
 	return q, true, nil
 }
 
-// WithKey narrows q to the rows whose aggregate ID is key. If it is a bytea, key may have its bytes, so a few other rows may be among them.
+// WithKey narrows q to the rows whose aggregate ID is key. If it is a bytea, key may have its bytes, so a few other
+// rows may be among them.
 func WithKey(q Query, key []byte) Query {
 	texts := replication.QuoteLiteral(fmt.Sprintf(`\x%x`, key))
 	if utf8.Valid(key) && bytes.IndexByte(key, 0) < 0 {
@@ -49,4 +50,4 @@ func WithKey(q Query, key []byte) Query {
 var uuid = regexp.MustCompile(`(?i)^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
 // SameID reports whether two texts are the same id. A UUID may be in either case.
-func SameID(a, b string) bool { return a == b || strings.EqualFold(a, b) && uuid.MatchString(a) }
+func SameID(a, b string) bool { return a == b || (strings.EqualFold(a, b) && uuid.MatchString(a)) }

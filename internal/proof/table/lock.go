@@ -16,12 +16,13 @@ const rewrittenState = "WF003"
 
 // Lock returns the statement that must precede each read of outbox rows in a transaction.
 //
-// A statement that rewrites a table gives all rows its own transaction ID, so an older snapshot finds the table empty. Names and partitions are also
-// resolved by the present catalog, whatever the snapshot sees. The statement therefore locks the table and its partitions, and then fails unless
-// each one that the snapshot sees still has its place and its file. Rewritten recognises that error. With a new snapshot, the read can be repeated.
+// A statement that rewrites a table gives all rows its own transaction ID, so an older snapshot finds the table empty.
+// Names and partitions are also resolved by the present catalog, whatever the snapshot sees. The statement therefore
+// locks the table and its partitions, and then fails unless each one that the snapshot sees still has its place and its
+// file. Rewritten recognises that error. With a new snapshot, the read can be repeated.
 //
-// The lock cannot simply be taken first, because the snapshot of a new slot exists before any transaction can use it. It is taken by a query,
-// because LOCK TABLE would refuse a role that may read only some columns.
+// The lock cannot simply be taken first, because the snapshot of a new slot exists before any transaction can use it.
+// It is taken by a query, because LOCK TABLE would refuse a role that may read only some columns.
 func Lock(t replication.Table) string {
 	seen := fmt.Sprintf(`(select c.oid from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace where nspname = %s and relname = %s)`,
 		replication.QuoteLiteral(t.Schema), replication.QuoteLiteral(t.Name))
@@ -30,7 +31,7 @@ func Lock(t replication.Table) string {
 		if exists (select from pg_catalog.pg_class where oid = %[2]s and relkind = 'r' and relfilenode = pg_relation_filenode(oid) and relname = %[5]s
 			and (select nspname from pg_catalog.pg_namespace s where s.oid = relnamespace) = %[6]s)
 		then
-			return; -- the test below is dear to plan, and says the same of a table without partitions
+			return; -- the test below is costly to plan, and says the same of a table without partitions
 		end if;
 		if (select bool_and(relfilenode = coalesce(pg_relation_filenode(oid), 0)
 				and (oid = %[2]s or %[2]s in (select relid from pg_partition_ancestors(oid))))
@@ -42,8 +43,9 @@ func Lock(t replication.Table) string {
 		replication.QuoteLiteral(t.Name), replication.QuoteLiteral(t.Schema))) + ";"
 }
 
-// Tree returns an SQL expression for the sorted array of the OIDs of a table and of all its partitions, as the transaction's snapshot sees them.
-// oid is an SQL expression. pg_partition_tree would return those of the present catalog.
+// Tree returns an SQL expression for the sorted array of the OIDs of a table and of all its partitions, as the
+// transaction's snapshot sees them. oid is an SQL expression. pg_partition_tree would return those of the present
+// catalog.
 func Tree(oid string) string {
 	return fmt.Sprintf(`array(with recursive tree(oid) as (select %s::oid union all
 		select unnest(array(select inhrelid from pg_catalog.pg_inherits where inhparent = tree.oid and not inhdetachpending
@@ -56,13 +58,15 @@ var ErrRewritten = errors.New("a table was rewritten after the snapshot")
 // Rewritten reports whether err comes from the statement of Lock.
 func Rewritten(err error) bool {
 	refused, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && refused.Code == rewrittenState || errors.Is(err, ErrRewritten)
+	raisedByLock := ok && refused.Code == rewrittenState
+	return raisedByLock || errors.Is(err, ErrRewritten)
 }
 
 // attempts is how often Retry takes a snapshot.
 const attempts = 5
 
-// Retry calls read, which takes a new snapshot each time, until no table is rewritten between that snapshot and its lock.
+// Retry calls read, which takes a new snapshot each time, until no table is rewritten between that snapshot and its
+// lock.
 func Retry(read func() error) (err error) {
 	for range attempts {
 		if err = read(); !Rewritten(err) {
@@ -72,7 +76,8 @@ func Retry(read func() error) (err error) {
 	return err
 }
 
-// lock runs the statement of Lock for the table of q. It reports whether to query that with FROM ONLY: see Snapshot.only.
+// lock runs the statement of Lock for the table of q. It reports whether to query that with FROM ONLY: see
+// Snapshot.only.
 func (s *Snapshot) lock(ctx context.Context, q Query) (only bool, err error) {
 	if only, err = s.only(ctx, q); err == nil {
 		_, err = s.conn.Exec(ctx, Lock(replication.Table{Schema: q.Table.Schema, Name: q.Table.Name}))
@@ -80,19 +85,19 @@ func (s *Snapshot) lock(ctx context.Context, q Query) (only bool, err error) {
 	return only, err
 }
 
-// only reports whether to query the table with FROM ONLY, which is true unless it is partitioned. This matches pgoutput, which sends the rows of
-// inheritance children under the child's name, not the parent's.
+// only reports whether to query the table with FROM ONLY, which is true unless it is partitioned. This matches
+// pgoutput, which sends the rows of inheritance children under the child's name, not the parent's.
 func (s *Snapshot) only(ctx context.Context, q Query) (only bool, err error) {
 	var kind *string
 	var exists bool
-	err = s.conn.QueryRow(ctx, `/* walferry:relkind */ select to_regclass($1) is not null,
-		(select relkind::text from pg_catalog.pg_class where oid = to_regclass($1))`, tableName(q.Table)).Scan(&exists, &kind)
+	err = s.conn.QueryRow(ctx, `/* walferry:relkind */ select to_regclass($1) is not null as present,
+		(select relkind::text from pg_catalog.pg_class where oid = to_regclass($1)) as kind`, tableName(q.Table)).Scan(&exists, &kind)
 	switch {
 	case err != nil:
 		return false, err
 	case !exists:
 		return false, hint.Errorf("create it, or correct outbox.table", "it does not exist")
-	case kind == nil:
+	case kind == nil: // the name now belongs to a table that the snapshot does not see
 		return false, ErrRewritten
 	}
 	return *kind != "p", nil

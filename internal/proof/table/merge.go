@@ -8,13 +8,15 @@ import (
 	"strings"
 )
 
-// mergeSQL returns a SELECT statement for the rows of all queries, because events of one key may be in several tables. Each table keeps its
-// own order. If all have order columns that can be compared, these decide between tables too. Otherwise commit times or transaction IDs do.
+// mergeSQL returns a SELECT statement for the rows of all queries, because events of one key may be in several tables.
+// Each table keeps its own order. If all have order columns that can be compared, these decide between tables too.
+// Otherwise commit times or transaction IDs do.
 func (s *Snapshot) mergeSQL(queries []Query, values bool) string {
 	if len(queries) == 1 {
 		return s.selectSQL(queries[0], values)
 	}
-	width, byColumn := 0, sortAlike(queries)
+	width := 0
+	byColumn := sortAlike(queries)
 	for _, q := range queries {
 		width = max(width, len(s.selected(q, values)))
 	}
@@ -56,7 +58,8 @@ func sortAlike(queries []Query) bool {
 
 // sortKeys returns two expressions by which the rows of q are sorted among those of other tables.
 func (s *Snapshot) sortKeys(q Query, byColumn bool) string {
-	xid, command := fullXID("t.xmin"), "t.cmin::text::bigint"
+	xid := fullXID("t.xmin")
+	command := "t.cmin::text::bigint"
 	written := fmt.Sprintf("array[%s, %s]", xid, command)
 	if s.CommitTimes { // as in orderBy
 		written = fmt.Sprintf("array[coalesce(%s, 0), case when %s is null then %s else 0 end, %s, %[3]s]", commitMicros, commitTime, xid, command)

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -29,10 +28,13 @@ type Query struct {
 	Large       Large  // limits what is read of a row. Of several queries that are read together, the first decides
 	// Of, if not nil, restricts the query to the rows written by this transaction.
 	Of *Transaction
-	// Broken is called for each row that cannot become an event, instead of Read's visit callback. If Broken is nil, Read returns the *RowError.
+	// Broken is called for each row that cannot become an event, instead of Read's visit callback. If Broken is nil,
+	// Read returns the *RowError.
 	Broken func(*RowError) error
 
-	at      *place         // if not nil, restricts the query to the row with this tableoid and ctid
+	at *place // if not nil, restricts the query to the row with this tableoid and ctid
+
+	// Snapshot.prepare sets the following fields.
 	row     *Row           // is reused for all rows
 	layout  *decode.Layout // stores values in row.Event
 	columns []string       // the columns that the table has
@@ -44,64 +46,10 @@ type Query struct {
 // Transaction identifies a transaction that has written rows.
 type Transaction struct {
 	XID uint32
-	// Committed is the commit time by Postgres' clock. If track_commit_timestamp is on, it is used to find the rows written
-	// in subtransactions, whose xmin differs from XID.
+	// Committed is the commit time by Postgres' clock. If track_commit_timestamp is on, it is used to find the rows
+	// written in subtransactions, whose xmin differs from XID.
 	Committed time.Time
 }
-
-// Row is an outbox row, read as an event. The Row and the bytes of its Event are valid only until the callback of Snapshot.Read returns.
-type Row struct {
-	Event    decode.Event // Event.Position is zero, because the row was not read from the WAL
-	XID      uint64       // the row's xmin, extended to 64 bits with its epoch
-	TableOID uint32       // OID of the table or partition that stores the row
-	CTID     string       // the row's physical location in its table or partition
-	Tuple    uint64       // CTID as one number
-	Class    byte         // the first character of the value of Query.Class
-	Unsent   bool         // Postgres cannot send the row, so Event has no values
-	Abridged bool         // Event has only the beginning of its long values: see Query.Large
-}
-
-// RowError reports an outbox row that cannot become an event. Its message contains names, the row's location and its id, but no other value.
-type RowError struct {
-	Table    string // schema.table
-	TableOID uint32 // OID of the table or partition that stores the row
-	CTID     string // the row's physical location in its table or partition
-	Column   string // the column that caused the error; may be empty
-	Reason   string
-	ID       string     // the event ID, or empty if it cannot be read
-	Kind     route.Kind // empty if Postgres cannot send the row, so that no dead letter can be made of it
-
-	blamed string // like Column, but no part of Why, which is stored
-}
-
-func (e *RowError) Error() string {
-	where := e.Table
-	if e.Column != "" {
-		where += "." + e.Column
-	}
-	return fmt.Sprintf("the row of %s with tableoid %d and ctid '%s' breaks the outbox contract: %s: %s%s",
-		e.Table, e.TableOID, e.CTID, where, e.Reason, Naming(e.ID, e.blamed))
-}
-
-// Naming returns an id and a column as the end of a list. It leaves out what is empty.
-func Naming(id, column string) (text string) {
-	if id != "" {
-		text = fmt.Sprintf("; id %.100q", id)
-	}
-	if column != "" {
-		text += "; column " + column
-	}
-	return text
-}
-
-// Why returns column and reason, without the row's place.
-func (e *RowError) Why() string { return strings.TrimSpace(e.Column + " " + e.Reason) }
-
-// Table returns schema.table.
-func (r *Row) Table() string { return r.Event.Layout.Schema + "." + r.Event.Layout.Table }
-
-// HasUUID reports whether the row's id has the type uuid. Other ids may be counted, so that another table has them too.
-func (r *Row) HasUUID() bool { return r.Event.Layout.Types[decode.RoleID].OID == pgtype.UUIDOID }
 
 // parseCTID parses a ctid of the form "(block,index)" and packs it into one number.
 func parseCTID(text string) (uint64, error) {
@@ -114,43 +62,13 @@ func parseCTID(text string) (uint64, error) {
 	return b<<16 | i, nil
 }
 
-// Refuse returns a RowError which says why r cannot become an event.
-func (r *Row) Refuse(column, reason string) *RowError {
-	return &RowError{Table: r.Table(), TableOID: r.TableOID, CTID: r.CTID, Column: column, Reason: reason, ID: string(r.Event.ID)}
-}
-
-// Poisoned is Refuse for an error of the router or of a sink.
-func (r *Row) Poisoned(e *route.PoisonError) *RowError {
-	broken := r.Refuse("", e.Why())
-	broken.Kind, broken.blamed = e.Kind, e.Column
-	return broken
-}
-
-// eventError is an error of a sink that names its event.
-type eventError interface {
-	error
-	Event() *route.EventRef
-}
-
-// Done returns the completion callback for publishing r. If publishing fails, the callback names the row at fault in the error and calls fail.
-// The callback remains valid after r is reused.
-func (r *Row) Done(fail func(error)) func(error) {
-	t, oid, ctid := r.Event.Layout, r.TableOID, r.CTID
-	return func(err error) {
-		if e, ok := errors.AsType[eventError](err); ok && e.Event().Table != "" { // all rows in flight get the error of the one at fault
-			fail(fmt.Errorf("the row of %s with id %.100q: %w", e.Event().Table, e.Event().ID, err))
-		} else if err != nil {
-			fail(fmt.Errorf("the row of %s.%s with tableoid %d and ctid '%s', or one that shares its batch: %w", t.Schema, t.Table, oid, ctid, err))
-		}
-	}
-}
-
 // fetched is the number of rows requested by each FETCH from the cursor.
 const fetched = 500
 
-// Read calls visit for each row that q selects, sorted as [Snapshot.Order] describes. It stops at the first error from visit. A row that is not a
-// valid event, or that Postgres cannot send, causes a *RowError; see Query.Broken. A missing privilege causes a *hint.Error. After any other server
-// error, the Snapshot is unusable. As in a publication, the rows of partitions are included, but those of inheritance children are not.
+// Read calls visit for each row that q selects, sorted as [Snapshot.Order] describes. It stops at the first error from
+// visit. A row that is not a valid event, or that Postgres cannot send, causes a *RowError; see Query.Broken. A missing
+// privilege causes a *hint.Error. After any other server error, the Snapshot is unusable. As in a publication, the rows
+// of partitions are included, but those of inheritance children are not.
 func (s *Snapshot) Read(ctx context.Context, q Query, visit func(*Row) error) error {
 	return s.ReadAll(ctx, []Query{q}, func(row *Row, broken *RowError) error {
 		switch {
@@ -174,7 +92,8 @@ const (
 	firstColumn // index of the first of the outbox table's own columns (Table.Columns)
 )
 
-// read fills q.row from the column values of one result row, without copying their bytes. values may end before the table's own columns.
+// read fills q.row from the column values of one result row, without copying their bytes. values may end before the
+// table's own columns.
 func (q *Query) read(values [][]byte) (broken *RowError, err error) {
 	x, xidErr := strconv.ParseUint(string(values[xid]), 10, 64)
 	oid, oidErr := strconv.ParseUint(string(values[tableOID]), 10, 32)
@@ -249,8 +168,9 @@ func (s *Snapshot) Newest(ctx context.Context, q Query) (xid uint64, err error) 
 	return xid, nil
 }
 
-// Updates returns the number of row updates in Postgres' statistics for a table and its partitions, and the SQL that resets the counters. Updates
-// matter because the xmin of an updated row no longer identifies the transaction that inserted it.
+// Updates returns the number of row updates in Postgres' statistics for a table and its partitions, and the SQL that
+// resets the counters. Updates matter because the xmin of an updated row no longer identifies the transaction that
+// inserted it.
 func (s *Snapshot) Updates(ctx context.Context, q Query) (n int64, reset string, err error) {
 	only, err := s.only(ctx, q)
 	if err == nil {
@@ -270,7 +190,8 @@ func (s *Snapshot) Updates(ctx context.Context, q Query) (n int64, reset string,
 // ErrForbidden is the cause of an error if the role may not read all rows of a table.
 var ErrForbidden = errors.New("the role may not read the table")
 
-// failed turns an error from reading q's table into one for the user, with a hint on how to fix it if the cause is known.
+// failed turns an error from reading q's table into one for the user, with a hint on how to fix it if the cause is
+// known.
 func (s *Snapshot) failed(ctx context.Context, q Query, err error) error {
 	name := tableName(q.Table)
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)

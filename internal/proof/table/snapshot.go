@@ -11,8 +11,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// Snapshot is a read-only REPEATABLE READ transaction on a connection of its own, so that each Read sees the same rows. While it is open,
-// Postgres cannot vacuum newer dead rows. It is not safe for concurrent use.
+// Snapshot is a read-only REPEATABLE READ transaction on a connection of its own, so that each Read sees the same rows.
+// While it is open, Postgres cannot vacuum newer dead rows. It is not safe for concurrent use.
 type Snapshot struct {
 	XIDs        string    // the result of pg_current_snapshot() in this transaction
 	LSN         event.LSN // pg_current_wal_insert_lsn(), read after taking the snapshot; all visible transactions committed before this LSN
@@ -22,14 +22,16 @@ type Snapshot struct {
 	abridger *Abridger // of conn
 }
 
-// settings are the Postgres session settings for reading outbox tables. replication.ConnectToRead adds those that pin the text format of values.
+// settings are the Postgres session settings for reading outbox tables. replication.ConnectToRead adds those that pin
+// the text format of values.
 var settings = map[string]string{
 	"row_security":          "off", // make a query fail if a row-level security policy would hide rows; see Snapshot.failed
 	"jit":                   "off", // compiling a statement for thousands of tables would take minutes
 	"cursor_tuple_fraction": "1",   // plan for reading all rows, not for the first ones
 }
 
-// Open connects to Postgres and begins a read-only transaction. exported names a snapshot exported by another session; "" takes a new snapshot.
+// Open connects to Postgres and begins a read-only transaction. exported names a snapshot exported by another session;
+// "" takes a new snapshot.
 func Open(ctx context.Context, cfg *pgx.ConnConfig, exported string) (*Snapshot, error) {
 	abridger := &Abridger{}
 	conn, err := replication.ConnectToRead(ctx, abridger.Configure(cfg), settings)
@@ -68,8 +70,9 @@ func (s *Snapshot) begin(ctx context.Context, exported, set string) error {
 		return fmt.Errorf("begin a transaction that reads: %w", err)
 	}
 	var lsn string
-	err := s.conn.QueryRow(ctx, `/* walferry:snapshot */ select pg_current_snapshot()::text, pg_current_wal_insert_lsn()::text,
-		current_setting('track_commit_timestamp') = 'on'`).Scan(&s.XIDs, &lsn, &s.CommitTimes)
+	err := s.conn.QueryRow(ctx, `/* walferry:snapshot */ select pg_current_snapshot()::text as xids,
+		pg_current_wal_insert_lsn()::text as lsn,
+		current_setting('track_commit_timestamp') = 'on' as commit_times`).Scan(&s.XIDs, &lsn, &s.CommitTimes)
 	if err == nil {
 		s.LSN, err = event.ParseLSN(lsn)
 	}
@@ -85,12 +88,13 @@ func (s *Snapshot) begin(ctx context.Context, exported, set string) error {
 	return nil
 }
 
-// commitCheckEvery is how often Snapshot.settle polls pg_locks while it waits for transactions to finish committing.
+// commitCheckEvery is how often Snapshot.awaitCommits polls pg_locks while it waits for transactions to finish
+// committing.
 const commitCheckEvery = 10 * time.Millisecond
 
-// awaitCommits waits until all transactions that an exported snapshot sees as committed have released their locks. A slot's snapshot is built from WAL
-// commit records, which are written shortly before pg_xact is updated. In between, the transaction looks aborted, and its rows would be missed
-// (heapam_visibility.c, HeapTupleSatisfiesMVCC).
+// awaitCommits waits until all transactions that an exported snapshot sees as committed have released their locks. A
+// slot's snapshot is built from WAL commit records, which are written shortly before pg_xact is updated. In between,
+// the transaction looks aborted, and its rows would be missed (heapam_visibility.c, HeapTupleSatisfiesMVCC).
 func (s *Snapshot) awaitCommits(ctx context.Context) error {
 	tick := time.NewTicker(commitCheckEvery)
 	defer tick.Stop()
@@ -130,7 +134,8 @@ func (s *Snapshot) Close(ctx context.Context) {
 	_ = s.conn.Close(ctx) // the transaction was read-only, so a close error loses nothing
 }
 
-// SnapshotLimits parses xmin and xmax from a pg_snapshot string. Transactions below xmin had ended; those at or above xmax had not.
+// SnapshotLimits parses xmin and xmax from a pg_snapshot string. Transactions below xmin had ended; those at or above
+// xmax had not.
 func SnapshotLimits(text string) (xmin, xmax uint64, ok bool) {
 	_, err := fmt.Sscanf(text, "%d:%d:", &xmin, &xmax)
 	return xmin, xmax, err == nil && 0 < xmin && xmin <= xmax

@@ -11,28 +11,32 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// SnapshotXmax is an SQL expression for the current snapshot's xmax, as a bigint. The snapshot sees no transaction with this ID or a higher one.
-// The snapshot of a new slot may have an xmin above its xmax, and then sees all transactions below xmin (snapbuild.c).
+// SnapshotXmax is an SQL expression for the current snapshot's xmax, as a bigint. The snapshot sees no transaction with
+// this ID or a higher one. The snapshot of a new slot may have an xmin above its xmax, and then sees all transactions
+// below xmin (snapbuild.c).
 const SnapshotXmax = "greatest(pg_snapshot_xmin(pg_current_snapshot()), pg_snapshot_xmax(pg_current_snapshot()))::text::bigint"
 
 // nextXID is a subquery for a FROM list. Its column x.n is SnapshotXmax.
 const nextXID = `(select ` + SnapshotXmax + ` as n) as x`
 
-// FullXID returns an SQL expression that extends a 32-bit xid to a bigint with its epoch. The result is the highest number below next that has the
-// same lower 32 bits. IDs below 3 stay unchanged: they mark rows as old as the cluster (transam.h). If a row is older than 2^32 transactions, the
-// result is too high, because VACUUM does not change its xmin.
+// FullXID returns an SQL expression that extends a 32-bit xid to a bigint with its epoch. The result is the highest
+// number below next that has the same lower 32 bits. IDs below 3 stay unchanged: they mark rows as old as the cluster
+// (transam.h). If a row is older than 2^32 transactions, the result is too high, because VACUUM does not change its
+// xmin.
 func FullXID(xid, next string) string {
 	return fmt.Sprintf(`case when %[1]s < 3 then %[1]s
 		when (%[2]s >> 32 << 32) + %[1]s < %[2]s then (%[2]s >> 32 << 32) + %[1]s
 		else (%[2]s >> 32 << 32) + %[1]s - 4294967296 end`, xid+"::text::bigint", next)
 }
 
-// RunningXID returns an SQL expression that extends a running transaction's xid to 64 bits. The xid may be before or after next, by less than 2^31.
+// RunningXID returns an SQL expression that extends a running transaction's xid to 64 bits. The xid may be before or
+// after next, by less than 2^31.
 func RunningXID(xid, next string) string {
 	return fmt.Sprintf("%[2]s + (%[1]s - (%[2]s & 4294967295) + 6442450944) %% 4294967296 - 2147483648", xid+"::text::bigint", next)
 }
 
-// fullXID returns an SQL expression that extends a 32-bit xid to 64 bits. The query must have the nextXID subquery in its FROM list.
+// fullXID returns an SQL expression that extends a 32-bit xid to 64 bits. The query must have the nextXID subquery in
+// its FROM list.
 func fullXID(xid string) string { return FullXID(xid, "x.n") }
 
 // TextSQL returns an SQL expression for a value as Postgres prints it, or NULL. A cast to text may give another text.
@@ -62,8 +66,8 @@ func (o Order) String() string {
 		"events of one key may change places if their transactions ran at the same time, or wrote them inside and outside of a savepoint"
 }
 
-// Order returns how Read sorts the rows of q. Ties are broken by command ID (cmin), then by physical location. A DELETE overwrites cmin, even if it
-// is rolled back. ByXID treats each subtransaction as a separate transaction.
+// Order returns how Read sorts the rows of q. Ties are broken by command ID (cmin), then by physical location. A DELETE
+// overwrites cmin, even if it is rolled back. ByXID treats each subtransaction as a separate transaction.
 func (s *Snapshot) Order(q Query) Order {
 	switch {
 	case q.OrderColumn != "":
@@ -74,7 +78,8 @@ func (s *Snapshot) Order(q Query) Order {
 	return ByXID
 }
 
-// selectSQL returns the SELECT statement for q. It does not cast the outbox columns, so their values have the same text format as in pgoutput.
+// selectSQL returns the SELECT statement for q. It does not cast the outbox columns, so their values have the same text
+// format as in pgoutput.
 func (s *Snapshot) selectSQL(q Query, values bool) string {
 	return "select " + strings.Join(s.selected(q, values), ", ") + s.from(q, q.only) + s.orderBy(q)
 }
@@ -96,7 +101,8 @@ func (s *Snapshot) selected(q Query, values bool) []string {
 	return columns
 }
 
-// selects reports whether to read the column with index i in q.Table.Columns. An optional column is read if the table has it.
+// selects reports whether to read the column with index i in q.Table.Columns. An optional column is read if the table
+// has it.
 func (q *Query) selects(i int) bool {
 	return q.Table.Columns.Needed(i) || slices.Contains(q.columns, q.Table.Columns[i].Name)
 }
@@ -109,8 +115,9 @@ const (
 func (s *Snapshot) orderBy(q Query) string {
 	order := []string{fullXID("t.xmin"), "t.cmin::text::bigint", "t.tableoid", "t.ctid"}
 	if s.CommitTimes {
-		// Rows without a commit timestamp were written before track_commit_timestamp was turned on, so they sort first. Rows with the same timestamp
-		// sort by cmin before xmin, because command IDs keep counting across subtransactions.
+		// Rows without a commit timestamp were written before track_commit_timestamp was turned on, so they sort first.
+		// Rows with the same timestamp sort by cmin before xmin, because command IDs keep counting across
+		// subtransactions.
 		order = append([]string{
 			commitTime + " nulls first", "case when " + commitTime + " is null then " + order[0] + " end", order[1],
 		}, order...)
