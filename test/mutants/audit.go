@@ -25,14 +25,14 @@ var ofAudit = []mutant{
 	{
 		name:    "audit-corrects-busy-period",
 		repeats: "rows that are sent but not visible yet are taken for deleted ones",
-		edits:   []edit{{audit + "judge.go", "confirmed := l.steady && !l.busy", "confirmed := l.steady"}},
+		edits:   []edit{{audit + "judge.go", "confirmed := p.repeated && !p.busy", "confirmed := p.repeated"}},
 		checker: checker{"./internal/proof/audit", "TestRowsThatAreNotVisibleYetAreNotTakenForDeleted"},
 		says:    "a false alarm",
 	},
 	{
 		name:    "search-in-unknown-period",
 		repeats: "a repair trusts a correction that may have unsent rows",
-		edits:   []edit{{audit + "search.go", "l.has(unknown|inexact|retired)", "l.has(inexact|retired)"}},
+		edits:   []edit{{audit + "search.go", "p.has(unknown|inexact|retired)", "p.has(inexact|retired)"}},
 		checker: bySearches,
 		says:    "an unsent row is cleared",
 	},

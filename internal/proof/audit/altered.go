@@ -2,54 +2,60 @@ package audit
 
 import "cmp"
 
-// After the id or the time column was altered, a row that was sent may have other hashes, and may be in another period. But the table still
-// has no more rows than were sent. So the lines that differ are judged together, by the sum of their counts.
+// After the id or the time column was altered, a row that was sent may have other hashes, and may be in another period.
+// But the table still has no more rows than were sent. So the periods that differ are judged together, by the sum of
+// their counts.
 
-// recount is the result of adding up such lines.
+// recount is the result of adding up such periods.
 type recount struct {
-	excess   int64 // how many more rows they have than were sent, at least
-	reported int64 // how many unsent rows their alarms have
-	final    bool  // each difference is confirmed, and no new rows distort it
+	// excess is a lower bound of how many more rows the periods have than were sent. It is negative if rows are
+	// missing.
+	excess int64
+	// reported is the number of unsent rows that the alarms of the periods already have.
+	reported int64
+	// final is true if each difference was found twice, and no new rows distort it.
+	final bool
 }
 
-func (t overview) recount(lines []*line) recount {
+func (o overview) recount(checks []*periodCheck) recount {
 	c := recount{final: true}
-	for _, l := range lines {
-		rows := l.difference().rows
-		if t.expectsSurplus(l) {
+	for _, p := range checks {
+		rows := p.difference().rows
+		if o.expectsSurplus(p) {
 			rows = min(rows, 0)
 		}
-		if l.From == undated && l.busy { // it may never close, and its new rows would hide an excess
+		if p.From == undated && p.busy { // it may never close, and its new rows would hide an excess
 			continue
 		}
 		c.excess += rows
-		c.reported += l.unsent
-		c.final = c.final && l.steady && !l.busy
+		c.reported += p.unsent
+		c.final = c.final && p.repeated && !p.busy
 	}
 	return c
 }
 
-// judgeByCount accepts the differences of all lines or of none, because the rest would no longer add up. An excess is reported in the lines that
-// have gained rows. The unsent rows may as well be in one of the others, so these hold their rows too.
-func (t overview) judgeByCount(lines []*line) {
-	c := t.recount(lines)
+// judgeByCount accepts the differences of all periods or of none, because the rest would no longer add up. An excess is
+// reported in the periods that have gained rows. The unsent rows may as well be in one of the others, so these hold
+// their rows too.
+func (o overview) judgeByCount(checks []*periodCheck) {
+	c := o.recount(checks)
 	hasUnsent := c.excess > 0 || c.reported > 0
 	mayHaveUnsent := hasUnsent || !c.final
 	unreported := c.excess - c.reported
-	for _, l := range lines {
-		holds := mayHaveUnsent && l.found.rows > 0 && l.questionable()
+	for _, p := range checks {
+		holds := mayHaveUnsent && p.found.rows > 0 && p.questionable()
 		switch {
-		case c.final && !hasUnsent && !l.busy:
-			l.acceptUnknown()
-		case holds && !t.expectsSurplus(l):
-			l.suspected = cmp.Or(l.suspected, t.now)
-			if l.steady {
-				more := max(min(l.difference().rows-l.unsent, unreported), 0)
-				l.unsent += more
+		case c.final && !hasUnsent && !p.busy:
+			p.acceptUnknown()
+		case holds && !o.expectsSurplus(p):
+			p.suspected = cmp.Or(p.suspected, o.now)
+			if p.repeated {
+				more := max(min(p.difference().rows-p.unsent, unreported), 0)
+				p.unsent += more
 				unreported -= more
 			}
 		default:
-			l.suspected = 0
+			p.suspected = 0
 		}
 	}
 }

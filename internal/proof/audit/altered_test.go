@@ -3,7 +3,7 @@ package audit
 import "testing"
 
 // alter gives all rows other hashes, an earlier time, both or neither, and returns the audit that notices the new column.
-func (m *model) alter(load bool) sheet {
+func (m *model) alter(load bool) periodChecks {
 	rehashes := m.IntN(2) == 0
 	shift := Minute(m.IntN(3))
 	for i := range m.rows {
@@ -12,12 +12,12 @@ func (m *model) alter(load bool) sheet {
 			m.rows[i].ID = m.Uint32()
 		}
 	}
-	s := m.look(load)
-	s.flag(altered, Always())
-	s.confirm(m.look(load))
-	s.judge(m.circumstances)
-	m.corrections = s.corrections()
-	return s
+	checks := m.look(load)
+	checks.flag(altered, Always())
+	checks.confirm(m.look(load))
+	checks.judge(m.circumstances)
+	m.corrections = checks.corrections()
+	return checks
 }
 
 func TestAnAlteredColumnHidesNoSurplus(t *testing.T) {
@@ -32,16 +32,16 @@ func TestAnAlteredColumnHidesNoSurplus(t *testing.T) {
 		}
 		first := m.alter(m.IntN(2) == 0)
 		m.now++
-		for i, s := range []sheet{first, m.audit(false), m.audit(false)} {
+		for i, checks := range []periodChecks{first, m.audit(false), m.audit(false)} {
 			var got int64
-			for _, l := range s {
-				got += l.unsent
-				kept := l.state().Holds() || l.open()
-				if m.unsentIn(l.Span) > 0 && !kept {
-					t.Fatalf("seed %d, audit %d: a surplus is hidden in %+v", seed, i, l)
+			for _, p := range checks {
+				got += p.unsent
+				kept := p.state().Holds() || p.stillFilling()
+				if m.unsentIn(p.Span) > 0 && !kept {
+					t.Fatalf("seed %d, audit %d: a surplus is hidden in %+v", seed, i, p)
 				}
 				if want == 0 && i > 0 && kept {
-					t.Fatalf("seed %d, audit %d: %+v holds its rows, although all were sent", seed, i, l)
+					t.Fatalf("seed %d, audit %d: %+v holds its rows, although all were sent", seed, i, p)
 				}
 			}
 			mayCountTwice := want > 0 && m.limit < maxPeriods // an alarm stays if its period is merged with the one that its rows came from
@@ -62,11 +62,11 @@ func TestAPartialRepairReleasesNoAlteredPeriod(t *testing.T) {
 		m.rows[i].Minute--
 		m.corrections.add(period{Span: m.rows[i].Span(), notes: notes{flags: altered}})
 	}
-	s := m.audit(false)
-	s[0].correct(period{sum: s[0].found}, sum{})
-	s[1].correct(period{sum: s[1].found, notes: notes{flags: doubted}}, sum{})
-	m.corrections = s.corrections()
-	if l := m.audit(false)[1]; !l.state().Holds() {
-		t.Errorf("got %+v, want its row kept", l)
+	checks := m.audit(false)
+	checks[0].correct(period{sum: checks[0].found}, sum{})
+	checks[1].correct(period{sum: checks[1].found, notes: notes{flags: doubted}}, sum{})
+	m.corrections = checks.corrections()
+	if p := m.audit(false)[1]; !p.state().Holds() {
+		t.Errorf("got %+v, want its row kept", p)
 	}
 }

@@ -22,7 +22,8 @@ type Options struct {
 
 	Store state.Store
 	Key   string // of the checkpoint
-	// Counts returns the totals of the source. If passed is true, it first waits until they have each row that a read of the tables has found so far.
+	// Counts returns the totals of the source. If passed is true, it first waits until they have each row that a read
+	// of the tables has found so far.
 	Counts func(ctx context.Context, passed bool) (Counts, error)
 
 	Conn    *pgx.Conn                                // reads the tables
@@ -36,16 +37,25 @@ type Options struct {
 	NeedsIndex bool
 }
 
-// Audit compares the tables of a database with their totals, and corrects these. Only one exists at a time.
+// Audit compares the tables of a database with their totals, and keeps the corrections. An advisory lock ensures that a
+// database has only one Audit at a time. Its results are in memory until Save stores them.
 type Audit struct {
-	o       Options
+	options Options
 	lock    *lock
-	values  state.Values // of the store
-	stored  map[Key]*Totals
-	damaged []byte // the stored corrections, if they cannot be read
-	counts  Counts // the latest
-	now     time.Time
-	ages    Span // that were compared; empty before that
+	// values is a copy of the stored values. Save updates it, and writes only what differs.
+	values state.Values
+	// stored has the corrections as they were loaded, without those that assignCorrections has found by OID.
+	stored map[Key]*Totals
+	// damaged is the stored value of the corrections if it cannot be parsed, and nil otherwise. Save keeps it under
+	// another key.
+	damaged []byte
+	// counts are the totals as the source has last reported them.
+	counts Counts
+	// now is when the Audit began, by Postgres' clock.
+	now time.Time
+	// ages is the Span that the last comparison was asked for. It is empty before the first comparison.
+	ages Span
+	// results has an entry for each of Options.Tables, in that order.
 	results []*Result
 }
 
@@ -57,10 +67,14 @@ type Result struct {
 	// Err, if not nil, says why the comparison has failed. Another attempt may succeed.
 	Err error
 
-	key         Key
-	corrections *Totals // without their periods, which are in the sheet
-	sheet       sheet
-	removed     periods
+	key Key
+	// corrections says which totals, Basis and age column the corrections belong to. It is never nil. Its periods are
+	// outdated after loading: the present ones are in checks.
+	corrections *Totals
+	// checks is the last successful comparison. Before that, it has the stored corrections, with no period scanned.
+	checks periodChecks
+	// removed has the rows that Subtract was given. Save takes them out of the corrections.
+	removed periods
 }
 
 // storedCorrections is the stored form of the corrections of all tables.
@@ -74,14 +88,15 @@ func InUse(values state.Values, key string) bool {
 	return state.TotalsKey.In(values, key) != nil || state.CorrectionsKey.In(values, key) != nil
 }
 
-// With waits until no other Audit of the database exists, and calls do with a new one. Its context ends if it must give way.
+// With waits until no other Audit of the database exists, and calls do with a new one. Its context ends if it must give
+// way.
 func With(ctx context.Context, o Options, do func(context.Context, *Audit) error) error {
 	l, held, err := takeLock(ctx, o)
 	if err != nil {
 		return err
 	}
 	defer l.release(ctx)
-	a := &Audit{o: o, lock: l}
+	a := &Audit{options: o, lock: l}
 	if err = a.load(held); err == nil {
 		err = do(held, a)
 	}
@@ -95,26 +110,34 @@ func With(ctx context.Context, o Options, do func(context.Context, *Audit) error
 func (a *Audit) Results() []*Result { return a.results }
 
 func (a *Audit) load(ctx context.Context) error {
-	values, err := a.o.Store.Read(ctx)
+	values, err := a.options.Store.Read(ctx)
 	if err != nil {
 		return err
 	}
 	a.values = maps.Collect(maps.All(values))
-	if value := state.CorrectionsKey.In(a.values, a.o.Key); value != nil {
+	if value := state.CorrectionsKey.In(a.values, a.options.Key); value != nil {
 		a.stored = parseCorrections(value)
 		if a.stored == nil {
 			a.damaged = value
 		}
 	}
-	if a.counts, err = a.o.Counts(ctx, false); err != nil {
+	if a.counts, err = a.options.Counts(ctx, false); err != nil {
 		return err
 	}
-	if err := a.o.Conn.QueryRow(ctx, "/* walferry:now */ select to_json(now())").Scan(&a.now); err != nil {
+	if err := a.options.Conn.QueryRow(ctx, "/* walferry:now */ select to_json(now())").Scan(&a.now); err != nil {
 		return fmt.Errorf("read the server's clock: %w", err)
 	}
-	for _, t := range a.o.Tables {
-		r := &Result{key: KeyOf(t.String()), scanner: scanner{Table: t, conn: a.o.Conn, paced: a.o.Background, limit: 4 * periodsEach(len(a.o.Tables))}}
-		if r.catalog, err = t.describe(ctx, a.o.Conn); err != nil {
+	for _, t := range a.options.Tables {
+		r := &Result{
+			key: KeyOf(t.String()),
+			scanner: scanner{
+				Table: t,
+				conn:  a.options.Conn,
+				paced: a.options.Background,
+				limit: 4 * periodsEach(len(a.options.Tables)),
+			},
+		}
+		if r.catalog, err = t.describe(ctx, a.options.Conn); err != nil {
 			return err
 		}
 		a.results = append(a.results, r)
@@ -123,7 +146,8 @@ func (a *Audit) load(ctx context.Context) error {
 	return nil
 }
 
-// assignCorrections moves the stored corrections to the results. They follow a table that is renamed, and else its name.
+// assignCorrections moves the stored corrections to the results. They follow a table that is renamed, and else its
+// name.
 func (a *Audit) assignCorrections() {
 	byOID := map[uint32]Key{}
 	for key, c := range a.stored {
@@ -142,7 +166,7 @@ func (a *Audit) assignCorrections() {
 		if r.corrections == nil {
 			r.corrections = &Totals{}
 		}
-		r.sheet = newSheet(r.corrections.periods, nil, nil, nil, Span{})
+		r.checks = unscannedChecks(r.corrections.periods)
 	}
 }
 
@@ -151,21 +175,22 @@ func (a *Audit) Save(ctx context.Context) error {
 	if err := a.lock.check(ctx); err != nil {
 		return err
 	}
-	notes, err := a.o.Store.Notes()
+	notes, err := a.options.Store.Notes()
 	if err != nil {
 		return err
 	}
 	defer notes.Close()
 	put := func(key state.Key, value []byte) {
-		if err == nil && !bytes.Equal(value, key.In(a.values, a.o.Key)) {
-			err = notes.Put(ctx, key.Of(a.o.Key), value)
-			a.values[key.Of(a.o.Key)] = value
+		if err == nil && !bytes.Equal(value, key.In(a.values, a.options.Key)) {
+			err = notes.Put(ctx, key.Of(a.options.Key), value)
+			a.values[key.Of(a.options.Key)] = value
 		}
 	}
 	if a.damaged != nil {
 		put(state.AsideKey(a.damaged), a.damaged)
 	}
-	corrections, _ := json.Marshal(storedCorrections{version, encodeTables(a.allCorrections())}) // marshaling bytes and numbers cannot fail
+	stored := storedCorrections{Version: version, Tables: encodeTables(a.allCorrections())}
+	corrections, _ := json.Marshal(stored) // marshaling bytes and numbers cannot fail
 	put(state.CorrectionsKey, corrections)
 	put(state.AuditKey, a.Report().encode())
 	if err != nil {
@@ -174,20 +199,23 @@ func (a *Audit) Save(ctx context.Context) error {
 	return nil
 }
 
+// allCorrections returns what Save stores. A table that this configuration lacks keeps its corrections while the bridge
+// counts it, or while it has an alarm or a suspicion.
 func (a *Audit) allCorrections() map[Key]*Totals {
 	all := map[Key]*Totals{}
-	for key, c := range a.stored { // of tables that this configuration does not have
+	for key, c := range a.stored {
 		if a.counts.Totals[key] != nil || slices.ContainsFunc(c.periods, period.unresolved) {
 			all[key] = c
 		}
 	}
 	for _, r := range a.results {
 		c := *r.corrections
-		c.oid, c.periods = r.catalog.OID, r.sheet.corrections()
+		c.oid = r.catalog.OID
+		c.periods = r.checks.corrections()
 		for _, p := range r.removed {
 			c.periods.add(period{Span: p.Span, sum: sum{}.minus(p.sum)})
 		}
-		if c.id != 0 {
+		if c.id != 0 { // otherwise the table never had totals
 			all[r.key] = &c
 		}
 	}

@@ -23,7 +23,7 @@ type catalog struct {
 	Indexed     bool     // an index sorts all rows by their age
 	Updated     bool     // the statistics have an UPDATE, or are off
 	Parts       []part   // the table and its partitions
-	Columns     []column // in the order of Table.read
+	Columns     []column // in the order of Table.readColumns
 }
 
 type part struct {
@@ -61,7 +61,7 @@ var catalogSQL = `/* walferry:audited */ select json_build_object('OID', c.oid::
 // describe returns the zero catalog if there is no such table. It takes no lock.
 func (t *Table) describe(ctx context.Context, conn *pgx.Conn) (c catalog, err error) {
 	var names []string
-	for _, i := range t.read() {
+	for _, i := range t.readColumns() {
 		names = append(names, t.Columns[i].Name)
 	}
 	var text string
@@ -78,12 +78,13 @@ func (t *Table) describe(ctx context.Context, conn *pgx.Conn) (c catalog, err er
 	return c, nil
 }
 
-// same reports whether the table has the same rows and values as at o, apart from what INSERT, UPDATE and DELETE have changed.
+// same reports whether the table has the same rows and values as at o, apart from what INSERT, UPDATE and DELETE have
+// changed.
 func (c *catalog) same(o *catalog) bool {
 	return slices.Equal(c.Parts, o.Parts) && slices.Equal(c.Columns, o.Columns)
 }
 
-func (t *Table) ageColumn(c *catalog) column { return c.Columns[slices.Index(t.read(), t.age)] }
+func (t *Table) ageColumn(c *catalog) column { return c.Columns[slices.Index(t.readColumns(), t.age)] }
 
 func (t *Table) basis(c *catalog) Basis {
 	hash := func(text string, columns []column) uint32 {
@@ -93,7 +94,7 @@ func (t *Table) basis(c *catalog) Basis {
 		return uint32(xxhash.Sum64String(text)) | 1
 	}
 	first := max(len(c.Columns)-len(t.content), 0)
-	return Basis{hash(fmt.Sprint(c.OID), c.Columns[:first]), hash("", c.Columns[first:])}
+	return Basis{identity: hash(fmt.Sprint(c.OID), c.Columns[:first]), content: hash("", c.Columns[first:])}
 }
 
 // ReadBases returns the present Basis of each table. It needs no right on them.
@@ -141,7 +142,7 @@ func (t *Table) Unfit(ctx context.Context, conn *pgx.Conn) (*Obstacle, error) {
 }
 
 func (t *Table) obstacle(c *catalog, needsIndex bool) *Obstacle {
-	because := func(reason, hint string) *Obstacle { return &Obstacle{t.String(), reason, hint} }
+	because := func(reason, hint string) *Obstacle { return &Obstacle{Table: t.String(), Reason: reason, Hint: hint} }
 	if t.Obstacle != "" {
 		return because(t.Obstacle, "change that, or set audit to false")
 	}
@@ -158,14 +159,15 @@ func (t *Table) obstacle(c *catalog, needsIndex bool) *Obstacle {
 				fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT ON %s TO %[2]s;", replication.QuoteIdentifier(t.Schema), role, t.relation()))
 		}
 	}
-	age, dating := t.ageColumn(c), []string{"uuid_out", "textout", "varcharout", "bpcharout"}
+	age := t.ageColumn(c)
+	ageOutputs := []string{"uuid_out", "textout", "varcharout", "bpcharout"}
 	if t.hasTimeColumn() {
-		dating = []string{"timestamptz_out", "timestamp_out", "date_out"}
+		ageOutputs = []string{"timestamptz_out", "timestamp_out", "date_out"}
 	}
 	switch {
 	case c.Hidden:
 		return because("row-level security would hide rows from role "+role, "ALTER ROLE "+role+" BYPASSRLS;")
-	case !slices.Contains(dating, age.Output):
+	case !slices.Contains(ageOutputs, age.Output):
 		return because(fmt.Sprintf("column %q does not tell the age of a row", age.Name), SetTimeColumn)
 	case needsIndex && !c.Indexed:
 		how := "CONCURRENTLY "

@@ -18,10 +18,14 @@ import (
 // comparison is one attempt to compare a table.
 type comparison struct {
 	*Result
-	ages     Span     // what the next look reads; empty for nothing
-	findings findings // of a command
-	totals   *Totals  // after the latest look
-	latest   sheet
+	// ages is what the next call of compareOnce reads. The table is skipped if it is empty.
+	ages Span
+	// findings is what a repair has seen and published of the table. It is empty in an ordinary audit.
+	findings tableFindings
+	// totals are the table's totals from the end of the latest compareOnce, or nil before the first.
+	totals *Totals
+	// latest is the result of the latest compareOnce. It replaces Result.checks only if the whole attempt succeeds.
+	latest periodChecks
 }
 
 const (
@@ -31,38 +35,53 @@ const (
 )
 
 // errChanged reports that a comparison is void, because the table was altered or its totals were reset.
-var errChanged = &hint.Error{Reason: "it was altered, or has got new totals, while it was read", Hint: "run the command again when the migration has ended"}
-
-// Compare judges the periods that overlap the ages. If one differs, it judges the whole table, because rows may have moved.
-// An error that concerns one table is in its Result.
-func (a *Audit) Compare(ctx context.Context, ages Span) error {
-	return a.attempt(ctx, ages, func(list []*comparison) error {
-		if err := a.look(ctx, list); err != nil {
-			return err
-		}
-		for _, c := range list {
-			partial := c.ages != Always() && c.latest.questionable() != Span{}
-			c.ages = Span{}
-			if partial {
-				c.ages = Always()
-			}
-		}
-		if err := a.look(ctx, list); err != nil {
-			return err
-		}
-		return a.confirm(ctx, list)
-	}, func(c *comparison) {
-		c.latest.followAlarms(c.redated())
-		c.latest.judge(circumstances{now: MinuteOf(a.now), skips: a.o.Skips, timeColumn: c.hasTimeColumn(), updated: c.catalog.Updated})
-	})
+var errChanged = &hint.Error{
+	Reason: "it was altered, or has got new totals, while it was read",
+	Hint:   "run the command again when the migration has ended",
 }
 
-// confirm looks at the questionable periods once more.
+// Compare judges the periods that overlap the ages. If one differs, it judges the whole table, because rows may have
+// moved. An error that concerns one table is in its Result.
+func (a *Audit) Compare(ctx context.Context, ages Span) error {
+	read := func(list []*comparison) error { return a.findDifferences(ctx, list) }
+	judge := func(c *comparison) {
+		c.latest.followAlarms(c.alarmsOfOtherColumn())
+		c.latest.judge(circumstances{
+			now:        MinuteOf(a.now),
+			skips:      a.options.Skips,
+			timeColumn: c.hasTimeColumn(),
+			updated:    c.catalog.Updated,
+		})
+	}
+	return a.attempt(ctx, ages, read, judge)
+}
+
+// findDifferences reads a table up to three times: the requested ages, then the whole table if these ages differ, and
+// then the differing periods again.
+func (a *Audit) findDifferences(ctx context.Context, list []*comparison) error {
+	if err := a.compareOnce(ctx, list); err != nil {
+		return err
+	}
+	for _, c := range list {
+		needsWholeTable := c.ages != Always() && c.latest.questionable() != Span{}
+		c.ages = Span{}
+		if needsWholeTable {
+			c.ages = Always()
+		}
+	}
+	if err := a.compareOnce(ctx, list); err != nil {
+		return err
+	}
+	return a.confirm(ctx, list)
+}
+
+// confirm compares the questionable periods again after a pause, and notes which differences are repeated.
 func (a *Audit) confirm(ctx context.Context, list []*comparison) error {
 	var firsts, seconds []*comparison
 	for _, c := range list {
 		if ages := c.latest.questionable(); ages != (Span{}) && c.usable() {
-			firsts, seconds = append(firsts, c), append(seconds, &comparison{Result: c.Result, ages: ages})
+			firsts = append(firsts, c)
+			seconds = append(seconds, &comparison{Result: c.Result, ages: ages})
 		}
 	}
 	if len(seconds) == 0 {
@@ -77,7 +96,7 @@ func (a *Audit) confirm(ctx context.Context, list []*comparison) error {
 	if err != nil {
 		return err
 	}
-	if err := a.look(ctx, seconds); err != nil {
+	if err := a.compareOnce(ctx, seconds); err != nil {
 		return err
 	}
 	for i, c := range firsts {
@@ -91,12 +110,15 @@ func (a *Audit) confirm(ctx context.Context, list []*comparison) error {
 
 func (r *Result) usable() bool { return r.Obstacle == nil && r.Err == nil }
 
-// redated reports whether the table has unsent rows whose periods are those of another time column.
-func (r *Result) redated() bool {
-	return r.corrections.method != r.dating() && slices.ContainsFunc(r.sheet, func(l line) bool { return l.unsent > 0 })
+// alarmsOfOtherColumn reports whether the table has alarms from when another column told the age of its rows. Their
+// periods then do not say where the unsent rows are.
+func (r *Result) alarmsOfOtherColumn() bool {
+	hasAlarm := func(p periodCheck) bool { return p.unsent > 0 }
+	return r.corrections.method != r.ageColumnHash() && slices.ContainsFunc(r.checks, hasAlarm)
 }
 
-// attempt calls read for the tables that can be compared, and then conclude for each that was not altered meanwhile. It repeats that for the others.
+// attempt calls read for the tables that can be compared, and then conclude for each that was not altered meanwhile. It
+// repeats that for the others.
 func (a *Audit) attempt(ctx context.Context, ages Span, read func([]*comparison) error, conclude func(*comparison)) error {
 	todo := slices.Clone(a.results)
 	for range attempts {
@@ -126,17 +148,23 @@ func (a *Audit) prepare(r *Result, ages Span) *comparison {
 	if totals != nil && totals.id != r.corrections.id {
 		r.restart(totals, a.damaged != nil)
 	}
-	r.Err, r.Obstacle = nil, r.obstacle(&r.catalog, a.o.NeedsIndex)
+	r.Err = nil
+	r.Obstacle = r.obstacle(&r.catalog, a.options.NeedsIndex)
 	switch {
 	case r.Obstacle != nil:
 	case totals == nil && len(a.counts.Totals) >= MaxTables:
-		r.Obstacle = &Obstacle{r.String(), fmt.Sprintf("walferry keeps totals for %d tables at most", MaxTables), "divide the tables among several entries of databases"}
+		r.Obstacle = &Obstacle{
+			Table:  r.String(),
+			Reason: fmt.Sprintf("walferry keeps totals for %d tables at most", MaxTables),
+			Hint:   "divide the tables among several entries of databases",
+		}
 	case !totals.Fit(r.Table):
 		r.Obstacle = &Obstacle{
-			r.String(), "the bridge keeps no totals for these columns",
-			"`walferry run` needs this configuration with `audit: true`, and a few seconds to find a new table",
+			Table:  r.String(),
+			Reason: "the bridge keeps no totals for these columns",
+			Hint:   "`walferry run` needs this configuration with `audit: true`, and a few seconds to find a new table",
 		}
-	case r.corrections.basis != r.basis(&r.catalog), r.corrections.edition != totals.edition, slices.ContainsFunc(r.sheet, line.unresolved):
+	case r.needsWholeScan(totals):
 		return &comparison{Result: r, ages: Always()}
 	default:
 		return &comparison{Result: r, ages: ages}
@@ -144,70 +172,90 @@ func (a *Audit) prepare(r *Result, ages Span) *comparison {
 	return nil
 }
 
-// restart begins the corrections of new totals. Only alarms are kept. lost says that these totals may have had corrections.
+// needsWholeScan reports whether periods of any age may need a new judgement.
+func (r *Result) needsWholeScan(totals *Totals) bool {
+	catalogChanged := r.corrections.basis != r.basis(&r.catalog)
+	sentUncounted := r.corrections.edition != totals.edition
+	return catalogChanged || sentUncounted || slices.ContainsFunc(r.checks, periodCheck.unresolved)
+}
+
+// restart begins the corrections of new totals, and keeps only the alarms. lost is true if these totals may have had
+// corrections that can no longer be read. The next difference is then no alarm.
 func (r *Result) restart(totals *Totals, lost bool) {
 	var alarms periods
-	for _, l := range r.sheet {
-		if l.unsent > 0 {
-			alarms.add(period{Span: l.Span, notes: notes{unsent: l.unsent}})
+	for _, p := range r.checks {
+		if p.unsent > 0 {
+			alarms.add(period{Span: p.Span, notes: notes{unsent: p.unsent}})
 		}
 	}
-	r.corrections, r.sheet = &Totals{id: totals.id, method: r.corrections.method, basis: totals.basis}, newSheet(alarms, nil, nil, nil, Span{})
+	r.corrections = &Totals{id: totals.id, method: r.corrections.method, basis: totals.basis}
+	r.checks = unscannedChecks(alarms)
 	if lost {
 		r.corrections.basis = Basis{}
 	}
 }
 
-// look scans the tables, waits for the bridge, and sets the latest sheet of each.
-func (a *Audit) look(ctx context.Context, list []*comparison) error {
+// compareOnce scans the tables, waits until the bridge has passed all rows that the scans could see, and then sets
+// comparison.latest. Because of this order, a row that was found but not counted was not sent.
+func (a *Audit) compareOnce(ctx context.Context, list []*comparison) error {
 	list = slices.DeleteFunc(slices.Clone(list), func(c *comparison) bool { return c.ages == Span{} || !c.usable() })
 	if len(list) == 0 {
 		return nil
 	}
-	before, found := a.counts, make([]periods, len(list))
+	before := a.counts
+	found := make([]periods, len(list))
 	for i, c := range list {
-		if !c.continues(before) {
+		c.checkSameTotals(before)
+		if c.Err != nil {
 			continue
 		}
-		found[i] = frame(before.Totals[c.key].periods, c.sheet.corrections())
-		c.ages = found[i].in(c.ages).Span
-		if err := c.note(c.scan(ctx, c.ages, before.Delivered[c.key], &found[i])); err != nil {
+		found[i] = commonPeriods(before.Totals[c.key].periods, c.checks.corrections())
+		c.ages = found[i].in(c.ages).Span // only whole periods can be compared
+		scanErr := c.scan(ctx, c.ages, before.Delivered[c.key], &found[i])
+		if err := c.noteScanError(scanErr); err != nil {
 			return err
 		}
 	}
-	after, err := a.o.Counts(ctx, true)
+	after, err := a.options.Counts(ctx, true)
 	if err != nil {
 		return err
 	}
 	a.counts = after
 	for i, c := range list {
-		if c.usable() && c.continues(after) {
+		if !c.usable() {
+			continue
+		}
+		c.checkSameTotals(after)
+		if c.Err == nil {
 			c.totals = after.Totals[c.key]
-			c.latest = newSheet(c.sheet.corrections(), before.Totals[c.key].periods, c.totals.periods, found[i], c.ages, c.findings.seen, c.findings.published)
+			c.latest = newChecks(c.checks.corrections(), before.Totals[c.key].periods, c.totals.periods, found[i],
+				c.ages, c.findings.seen, c.findings.published)
 			c.flagChanges()
 		}
 	}
 	return nil
 }
 
-// continues reports whether counts has the totals that the corrections belong to. If not, the comparison is void.
-func (c *comparison) continues(counts Counts) bool {
+// checkSameTotals sets c.Err unless counts still has the totals that the corrections belong to.
+func (c *comparison) checkSameTotals(counts Counts) {
 	if t := counts.Totals[c.key]; t == nil || t.id != c.corrections.id {
 		c.Err = errChanged
 	}
-	return c.Err == nil
 }
 
-// note keeps the error of a scan in the Result. It returns it instead if it does not concern the table alone.
-func (c *comparison) note(err error) error {
+// noteScanError keeps the error of a scan in the Result. It returns it instead if it does not concern the table alone.
+func (c *comparison) noteScanError(err error) error {
 	refused, ok := errors.AsType[*pgconn.PgError](err)
 	switch {
 	case !ok || c.conn.IsClosed():
 		return err
 	case table.Rewritten(err):
 		c.Err = errChanged
-	case replication.CannotSend(err), refused.Code == "42501": // or the role lacks a privilege
-		c.Obstacle = &Obstacle{c.String(), "Postgres does not send all of its rows: " + replication.Redact(refused).Error(), ""}
+	case replication.CannotSend(err), refused.Code == "42501": // 42501: the role lacks a privilege
+		c.Obstacle = &Obstacle{
+			Table:  c.String(),
+			Reason: "Postgres does not send all of its rows: " + replication.Redact(refused).Error(),
+		}
 	default:
 		c.Err = replication.Redact(refused)
 	}
@@ -216,13 +264,14 @@ func (c *comparison) note(err error) error {
 
 // flagChanges notes which differences may come from changes since the last audit.
 func (c *comparison) flagChanges() {
-	was, is := c.corrections.basis, c.basis(&c.catalog)
+	was := c.corrections.basis
+	is := c.basis(&c.catalog)
 	hasBasis := was != Basis{}
 	if hasBasis && was.identity != is.identity {
 		c.latest.flag(altered, Always())
 	}
 	switch editions := c.totals.edition - c.corrections.edition; {
-	case !hasBasis, editions > 1:
+	case !hasBasis, editions > 1: // the ages of the uncounted rows are not known
 		c.latest.flag(inexact, Always())
 	case editions == 1:
 		c.latest.flag(inexact, c.totals.uncounted)
@@ -243,8 +292,10 @@ func (c *comparison) finish(ctx context.Context, conclude func(*comparison)) err
 		return nil
 	}
 	conclude(c)
-	c.sheet, c.corrections.basis, c.corrections.method = c.latest, c.basis(&now), c.dating()
-	if !slices.ContainsFunc(c.sheet, func(l line) bool { return !l.scanned }) {
+	c.checks = c.latest
+	c.corrections.basis = c.basis(&now)
+	c.corrections.method = c.ageColumnHash()
+	if !slices.ContainsFunc(c.checks, func(p periodCheck) bool { return !p.scanned }) {
 		c.corrections.edition = c.totals.edition
 	}
 	return nil

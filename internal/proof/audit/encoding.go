@@ -37,7 +37,7 @@ func (r Row) AppendTo(b []byte) []byte {
 // ParseRows reads rows that Row.AppendTo has written.
 func ParseRows(stored []byte) (rows []Row, err error) {
 	for r := (&reader{rest: stored}); len(r.rest) > 0; {
-		row := Row{Minute(r.uint32()), r.uint32(), r.uint64()}
+		row := Row{Minute: Minute(r.uint32()), ID: r.uint32(), Content: r.uint64()}
 		if r.failed || row.Minute < undated || row.Minute > lastMinute {
 			return nil, errMalformed
 		}
@@ -98,30 +98,48 @@ type reader struct {
 }
 
 func (r *reader) totals() *Totals {
-	s := &Totals{id: r.uint32(), method: r.uint32(), basis: Basis{r.uint32(), r.uint32()}}
-	s.oid, s.edition, s.uncounted = uint32(r.number()), uint32(r.number()), Span{Minute(r.number()), Minute(r.number())}
+	s := &Totals{id: r.uint32(), method: r.uint32(), basis: Basis{identity: r.uint32(), content: r.uint32()}}
+	s.oid = uint32(r.number())
+	s.edition = uint32(r.number())
+	s.uncounted = Span{From: Minute(r.number()), To: Minute(r.number())}
 	end := undated
 	for n := r.number(); n > 0 && !r.failed; n-- {
-		gap, length, room := r.number(), r.number(), int64(lastMinute+1-end)
-		if gap < 0 || length < 1 || gap > room || length > room-gap {
+		gap := r.number()
+		length := r.number()
+		room := int64(lastMinute + 1 - end)
+		ascends := gap >= 0 && length >= 1
+		fits := gap <= room && length <= room-gap
+		if !ascends || !fits {
 			r.fail()
 		}
-		p := period{Span: Span{end + Minute(gap), end + Minute(gap+length)}}
-		p.rows, p.notes = r.number(), notes{flags(r.number()), r.number(), Minute(r.number()), uint32(r.number())}
-		p.ids, p.content = r.uint32(), r.uint64()
-		s.periods, end = append(s.periods, p), p.To
+		p := period{Span: Span{From: end + Minute(gap), To: end + Minute(gap+length)}}
+		p.rows = r.number()
+		p.notes = notes{
+			flags:     flags(r.number()),
+			unsent:    r.number(),
+			suspected: Minute(r.number()),
+			gone:      uint32(r.number()),
+		}
+		p.ids = r.uint32()
+		p.content = r.uint64()
+		s.periods = append(s.periods, p)
+		end = p.To
 	}
 	return s
 }
 
-func (r *reader) fail() { r.rest, r.failed = nil, true }
+func (r *reader) fail() {
+	r.rest = nil
+	r.failed = true
+}
 
 func (r *reader) take(n int) (b []byte) {
 	if len(r.rest) < n {
 		r.fail()
 		return make([]byte, n)
 	}
-	b, r.rest = r.rest[:n], r.rest[n:]
+	b = r.rest[:n]
+	r.rest = r.rest[n:]
 	return b
 }
 

@@ -11,26 +11,32 @@ import (
 // Findings are what a command has learned by looking at each row of some periods. A nil *Findings notes nothing.
 type Findings struct {
 	tables []*Table // by decode.Event.Source
-	found  []findings
+	found  []tableFindings
 	index  map[Key]int
 }
 
-type findings struct{ seen, published periods }
+// tableFindings are the Findings of one table.
+type tableFindings struct {
+	// seen has the sums of all rows that the command has looked at.
+	seen periods
+	// published has the sums of the rows that the command has sent. The bridge does not count these.
+	published periods
+}
 
 // NewFindings returns empty findings for the tables that a command reads.
 func NewFindings(tables []*Table) *Findings {
-	f := &Findings{tables: tables, found: make([]findings, len(tables)), index: map[Key]int{}}
+	f := &Findings{tables: tables, found: make([]tableFindings, len(tables)), index: map[Key]int{}}
 	for i, t := range tables {
 		f.index[KeyOf(t.String())] = i
 	}
 	return f
 }
 
-func (f *Findings) of(key Key) findings {
+func (f *Findings) of(key Key) tableFindings {
 	if i, ok := f.index[key]; ok {
 		return f.found[i]
 	}
-	return findings{}
+	return tableFindings{}
 }
 
 // Compared reports whether an audit expects a row among the totals. It does, unless polling has not passed the row.
@@ -66,20 +72,20 @@ func (f *Findings) add(to *periods, p period) { to.addWithin(p, 8*periodsEach(le
 
 // Correct makes the totals agree with what a command has found, once all that it has published is acknowledged.
 func (a *Audit) Correct(ctx context.Context, f *Findings) error {
-	return a.correct(ctx, f, func(r *Result, l *line) {
+	return a.correct(ctx, f, func(r *Result, p *periodCheck) {
 		found := f.of(r.key)
-		l.correct(found.seen.in(l.Span), found.published.in(l.Span).sum)
+		p.correct(found.seen.in(p.Span), found.published.in(p.Span).sum)
 	})
 }
 
-// Excuse is Correct for a command that runs while no bridge does, so that nothing can be compared. The command must have published all rows of
-// the periods with an alarm. These, and the other periods that it has seen, become unknown.
+// Excuse is Correct for a command that runs while no bridge does, so that nothing can be compared. The command must
+// have published all rows of the periods with an alarm. These, and the other periods that it has seen, become unknown.
 func (a *Audit) Excuse(ctx context.Context, f *Findings) error {
 	for _, r := range a.results {
-		for i := range r.sheet {
-			l := &r.sheet[i]
-			if l.unsent > 0 || f.of(r.key).seen.in(l.Span).rows > 0 {
-				l.excuse()
+		for i := range r.checks {
+			p := &r.checks[i]
+			if p.unsent > 0 || f.of(r.key).seen.in(p.Span).rows > 0 {
+				p.excuse()
 			}
 		}
 	}
@@ -88,23 +94,25 @@ func (a *Audit) Excuse(ctx context.Context, f *Findings) error {
 
 // Settle makes the totals agree with the tables, on a person's word.
 func (a *Audit) Settle(ctx context.Context) error {
-	return a.correct(ctx, NewFindings(nil), func(_ *Result, l *line) {
-		if l.scanned && !l.busy {
-			l.accountFor()
+	return a.correct(ctx, NewFindings(nil), func(_ *Result, p *periodCheck) {
+		if p.scanned && !p.busy {
+			p.accountFor()
 		} else {
-			l.excuse()
+			p.excuse()
 		}
 	})
 }
 
-func (a *Audit) correct(ctx context.Context, f *Findings, change func(*Result, *line)) error {
+// correct compares the whole tables, applies change to each period instead of judging it, and saves the result.
+func (a *Audit) correct(ctx context.Context, f *Findings, change func(*Result, *periodCheck)) error {
 	read := func(list []*comparison) error {
 		for _, c := range list {
 			c.findings = f.of(c.key)
 		}
-		return a.look(ctx, list)
+		return a.compareOnce(ctx, list)
 	}
-	if err := a.attempt(ctx, Always(), read, func(c *comparison) { c.latest.followAlarms(c.redated()) }); err != nil {
+	followAlarms := func(c *comparison) { c.latest.followAlarms(c.alarmsOfOtherColumn()) }
+	if err := a.attempt(ctx, Always(), read, followAlarms); err != nil {
 		return err
 	}
 	var failed error
@@ -116,48 +124,48 @@ func (a *Audit) correct(ctx context.Context, f *Findings, change func(*Result, *
 		if r.Obstacle != nil { // the next audit that can read the table takes its differences for unknown
 			r.corrections.basis = Basis{}
 		}
-		for i := range r.sheet {
-			change(r, &r.sheet[i])
+		for i := range r.checks {
+			change(r, &r.checks[i])
 		}
 	}
 	return errors.Join(failed, a.Save(ctx))
 }
 
-// correct applies what a repair has seen and published of a line's rows.
-func (l *line) correct(seen period, published sum) {
-	sawAll := l.scanned && !l.busy && l.found == seen.sum
-	onlyUnsent := l.has(changed) && l.unsent > 0 && l.difference() == published
+// correct applies what a repair has seen and published of a period's rows.
+func (p *periodCheck) correct(seen period, published sum) {
+	sawAll := p.scanned && !p.busy && p.found == seen.sum
+	onlyUnsent := p.has(changed) && p.unsent > 0 && p.difference() == published
 	switch {
-	case seen.rows == 0:
-	case seen.has(doubted):
-		l.sum = l.plus(published)
-		if l.has(altered) && l.suspected != 0 { // the alarm of another line holds its rows, and may end now
-			l.unsent = max(l.unsent, 1)
+	case seen.rows == 0: // the repair has learned nothing about the period
+	case seen.has(doubted): // a row is still owed, so the period is not accounted for
+		p.addToCorrection(published)
+		if p.has(altered) && p.suspected != 0 { // the alarm of another period holds its rows, and may end now
+			p.unsent = max(p.unsent, 1)
 		}
 	case sawAll && onlyUnsent: // consumers still have the former content of the changed rows
-		l.accountFor()
-		l.flags |= changed
+		p.accountFor()
+		p.flags |= changed
 	case sawAll:
-		l.accountFor()
+		p.accountFor()
 	default: // rows have come or gone since the command's snapshot, or it has left some alone
-		l.sum = l.plus(published)
-		if !l.scanned || !l.agrees() {
-			l.excuse()
+		p.addToCorrection(published)
+		if !p.scanned || !p.agrees() {
+			p.excuse()
 		}
-		l.endAlarm()
+		p.endAlarm()
 	}
-	if l.unsentGone() {
-		l.endAlarm()
+	if p.unsentGone() {
+		p.endAlarm()
 	}
 }
 
-// excuse ends the alarm of a line whose rows are accounted for, but whose difference is not known exactly.
-func (l *line) excuse() {
-	l.endAlarm()
-	l.flags |= inexact
+// excuse ends the alarm of a period whose rows are accounted for, but whose difference is not known exactly.
+func (p *periodCheck) excuse() {
+	p.endAlarm()
+	p.flags |= inexact
 }
 
-func (l *line) endAlarm() {
-	l.unsent = 0
-	l.suspected = 0
+func (p *periodCheck) endAlarm() {
+	p.unsent = 0
+	p.suspected = 0
 }

@@ -7,184 +7,206 @@ import (
 
 // circumstances are the facts about a table that may explain a difference.
 type circumstances struct {
-	now        Minute
-	skips      bool // the source leaves some rows out on purpose
-	timeColumn bool // so a row may be in another period than the one that it was counted in
-	updated    bool // rows may have been updated
+	// now is when the audit began, by Postgres' clock.
+	now Minute
+	// skips is true if the source leaves some rows out on purpose, so that a surplus is normal.
+	skips bool
+	// timeColumn is true if a column other than the id tells the age of a row. An UPDATE can then move a row to another
+	// period than the one in which it was counted.
+	timeColumn bool
+	// updated is true if rows may have been updated.
+	updated bool
 }
 
-// judge draws the conclusions from a comparison: it updates the corrections and notes of the lines.
-func (s sheet) judge(c circumstances) {
-	t := s.overview(c)
-	var byCount []*line
-	for i := range s {
-		switch l := &s[i]; {
-		case !l.scanned:
-		case l.has(altered) && !l.idsAgree() && !t.onlyMoved(l):
-			byCount = append(byCount, l)
+// judge draws the conclusions from a comparison: it updates the corrections and notes of the periods.
+func (checks periodChecks) judge(c circumstances) {
+	o := checks.overview(c)
+	var byCount []*periodCheck
+	for i := range checks {
+		switch p := &checks[i]; {
+		case !p.scanned:
+		case p.has(altered) && !p.idsAgree() && !o.onlyMoved(p):
+			byCount = append(byCount, p)
 		default:
-			l.judge(t)
+			p.judge(o)
 		}
 	}
-	t.judgeByCount(byCount)
+	o.judgeByCount(byCount)
 }
 
-func (l *line) judge(t overview) {
-	confirmed := l.steady && !l.busy
-	postponed := t.postpones(l)
+// judge decides what the difference of a scanned period means. The first case that applies decides. If none applies,
+// the difference stays until a later audit can confirm it.
+func (p *periodCheck) judge(o overview) {
+	confirmed := p.repeated && !p.busy
+	postponed := o.postpones(p)
 	switch {
-	case l.unsent > 0: // only a repair or settle ends an alarm
-		if l.steady && !l.has(inexact|altered) {
-			l.unsent = max(l.unsent, l.surplus())
+	case p.unsent > 0: // only a repair or settle ends an alarm
+		if p.repeated && !p.has(inexact|altered) {
+			p.unsent = max(p.unsent, p.surplus())
 		}
-	case l.found == l.counted && !postponed:
-		l.accountFor()
-	case l.agrees():
-		l.endDoubts()
-	case l.idsAgree():
-		l.suspected = 0
+	case p.found == p.counted && !postponed:
+		// The table has exactly the rows that were sent, so no earlier correction or doubt is needed any more.
+		p.accountFor()
+	case p.agrees():
+		p.endDoubts()
+	case p.idsAgree():
+		// The same rows have other content.
+		p.suspected = 0
 		if confirmed {
-			l.acceptChange()
+			p.acceptChange()
 		}
-	case t.onlyMoved(l):
-		l.acceptUnknown()
-		if t.movedAndChanged {
-			l.flags |= changed
+	case o.onlyMoved(p):
+		p.acceptUnknown()
+		if o.movedAndChanged {
+			p.flags |= changed
 		}
-	case l.surplus() > 0 && !t.expectsSurplus(l):
-		l.suspected = cmp.Or(l.suspected, t.now)
-		if l.steady && !postponed {
-			l.unsent = l.surplus()
+	case p.surplus() > 0 && !o.expectsSurplus(p):
+		// Nothing explains these rows. The suspicion holds the period at once; the alarm needs a second comparison.
+		p.suspected = cmp.Or(p.suspected, o.now)
+		if p.repeated && !postponed {
+			p.unsent = p.surplus()
 		}
-	case l.surplus() == 0 && postponed:
-		l.suspected = cmp.Or(l.suspected, t.now)
+	case p.surplus() == 0 && postponed:
+		// The missing rows may have moved. Their lack must stay visible, so that it can cancel a surplus elsewhere.
+		p.suspected = cmp.Or(p.suspected, o.now)
 	case confirmed:
-		l.acceptUnknown()
+		// Rows are missing, or a surplus has an explanation. Either may hide an unsent row.
+		p.acceptUnknown()
 	}
 }
 
-// overview is what the judgement of one line needs to know about the others.
+// overview is what the judgement of one period needs to know about the others.
 type overview struct {
 	circumstances
-	allCancel       bool   // the count and the ids of the whole table agree
-	quietCancel     bool   // those of the periods that are not busy do
-	movedAndChanged bool   // the rows that have moved have other content too
-	timeless        bool   // no counted row had a time, as when the publication lacks that column
-	differing       int    // how many lines have other ids than were counted
-	open            []Span // these lines cannot be compared exactly yet
+	// allCancel is true if the differences of all periods add up to zero in count and ids.
+	allCancel bool
+	// quietCancel is the same for the periods that are not busy.
+	quietCancel bool
+	// movedAndChanged is true if the differences that cancel leave a difference in content.
+	movedAndChanged bool
+	// noneDated is true if rows were counted, but none with a time, as when the publication lacks the time column.
+	noneDated bool
+	// differing is the number of periods that have other ids than expected.
+	differing int
+	// filling has those of the differing periods that still get rows, and so cannot be compared exactly yet.
+	filling []Span
 }
 
-func (s sheet) overview(c circumstances) overview {
-	t := overview{circumstances: c}
+func (checks periodChecks) overview(c circumstances) overview {
+	o := overview{circumstances: c}
 	var all, quiet sum
 	var countedDated, countedUndated bool
-	for i := range s {
-		l := &s[i]
-		if l.counted.rows > 0 {
-			countedDated = countedDated || l.From != undated
-			countedUndated = countedUndated || l.From == undated
+	for i := range checks {
+		p := &checks[i]
+		if p.counted.rows > 0 {
+			countedDated = countedDated || p.From != undated
+			countedUndated = countedUndated || p.From == undated
 		}
-		if l.idsAgree() {
+		if p.idsAgree() {
 			continue
 		}
-		t.differing++
-		all = all.plus(l.difference())
-		if !l.busy {
-			quiet = quiet.plus(l.difference())
+		o.differing++
+		all = all.plus(p.difference())
+		if !p.busy {
+			quiet = quiet.plus(p.difference())
 		}
-		if l.open() {
-			t.open = append(t.open, l.Span)
+		if p.stillFilling() {
+			o.filling = append(o.filling, p.Span)
 		}
 	}
-	t.allCancel = all.sameIDs()
-	t.quietCancel = quiet.sameIDs()
-	t.movedAndChanged = quiet.content != 0
-	if t.allCancel {
-		t.movedAndChanged = all.content != 0
+	o.allCancel = all.sameIDs()
+	o.quietCancel = quiet.sameIDs()
+	o.movedAndChanged = quiet.content != 0
+	if o.allCancel {
+		o.movedAndChanged = all.content != 0
 	}
-	t.timeless = c.timeColumn && countedUndated && !countedDated
-	return t
+	o.noneDated = c.timeColumn && countedUndated && !countedDated
+	return o
 }
 
-// onlyMoved reports whether the difference of a line consists of rows that were counted in other periods, or are in other periods now.
-func (t overview) onlyMoved(l *line) bool {
-	amongQuiet := t.quietCancel && !l.busy
-	return t.timeColumn && (t.allCancel || amongQuiet)
+// onlyMoved reports whether the difference of a period consists of rows that were counted in other periods, or are in
+// other periods now.
+func (o overview) onlyMoved(p *periodCheck) bool {
+	amongQuiet := o.quietCancel && !p.busy
+	return o.timeColumn && (o.allCancel || amongQuiet)
 }
 
-// expectsSurplus reports whether a line may have rows that are not counted, although they are not unsent.
-func (t overview) expectsSurplus(l *line) bool {
-	notCounted := l.has(inexact) || t.skips
-	notDated := l.From == undated || t.timeless
-	returned := l.gone != 0 && l.gone == uint32(l.difference().content)
+// expectsSurplus reports whether a period may have rows that are not counted, although they are not unsent.
+func (o overview) expectsSurplus(p *periodCheck) bool {
+	notCounted := p.has(inexact) || o.skips
+	notDated := p.From == undated || o.noneDated
+	returned := p.gone != 0 && p.gone == uint32(p.difference().content)
 	return notCounted || notDated || returned
 }
 
-// postpones reports whether a later audit may still find that the rows of a line have only moved: a period that was open when its difference
-// was first found is open still.
-func (t overview) postpones(l *line) bool {
-	mayHaveMoved := t.timeColumn && t.updated && t.differing > 1 && !l.idsAgree()
-	firstFound := cmp.Or(l.suspected, t.now)
-	return mayHaveMoved && slices.ContainsFunc(t.open, func(s Span) bool { return s.From <= firstFound })
+// postpones reports whether a later audit may still find that the rows of p have only moved. That is so while a period
+// is still filling that had begun when the difference of p was first found.
+func (o overview) postpones(p *periodCheck) bool {
+	timesMayChange := o.timeColumn && o.updated
+	mayHaveMoved := timesMayChange && o.differing > 1 && !p.idsAgree()
+	firstFound := cmp.Or(p.suspected, o.now)
+	return mayHaveMoved && slices.ContainsFunc(o.filling, func(s Span) bool { return s.From <= firstFound })
 }
 
-// acceptUnknown makes a difference a part of the correction, although its rows are not accounted for.
-func (l *line) acceptUnknown() {
-	d := l.difference()
-	l.sum = l.plus(d)
-	l.gone = 0
+// acceptUnknown adds the difference to the correction, although its rows are not accounted for. The period then proves
+// nothing, but agrees again, so that the next unsent row is noticed.
+func (p *periodCheck) acceptUnknown() {
+	d := p.difference()
+	p.addToCorrection(d)
+	p.gone = 0
 	if d.rows < 0 {
-		l.gone = uint32(-d.content)
+		p.gone = uint32(-d.content)
 	}
-	l.flags |= unknown
-	l.flags &^= inexact | altered
-	l.endDoubts()
+	p.flags |= unknown
+	p.flags &^= inexact | altered
+	p.endDoubts()
 }
 
 // acceptChange makes the other content of the same rows a part of the correction.
-func (l *line) acceptChange() {
-	l.sum = l.plus(l.difference())
-	l.flags |= changed
-	l.endDoubts()
+func (p *periodCheck) acceptChange() {
+	p.addToCorrection(p.difference())
+	p.flags |= changed
+	p.endDoubts()
 }
 
-// accountFor makes the line agree, because each of its rows is accounted for.
-func (l *line) accountFor() {
-	l.sum = l.found.minus(l.counted)
-	l.gone = 0
-	l.unsent = 0
-	l.flags &^= unknown | changed
-	l.endDoubts()
+// accountFor makes the period agree, because each of its rows is accounted for.
+func (p *periodCheck) accountFor() {
+	p.sum = p.found.minus(p.counted)
+	p.gone = 0
+	p.unsent = 0
+	p.flags &^= unknown | changed
+	p.endDoubts()
 }
 
-// endDoubts removes the notes that do not hold for a line that agrees.
-func (l *line) endDoubts() {
-	l.suspected = 0
-	l.flags &^= retired
-	if l.found.rows == 0 {
-		l.flags &^= unknown | changed
+// endDoubts removes the notes that do not hold for a period that agrees.
+func (p *periodCheck) endDoubts() {
+	p.suspected = 0
+	p.flags &^= retired
+	if p.found.rows == 0 {
+		p.flags &^= unknown | changed
 	}
-	if !l.waiting { // a row in flight may have been read before its column has changed
-		l.flags &^= inexact | altered
+	if !p.waiting { // a row in flight may have been read before its column has changed
+		p.flags &^= inexact | altered
 	}
 }
 
-// followAlarms passes an alarm on to each line with a surplus, if its rows may be there now: because another column tells their age, or because
-// they have left their line. Otherwise that surplus could be taken in as unknown.
-func (s sheet) followAlarms(redated bool) {
-	if !redated && !slices.ContainsFunc(s, func(l line) bool { return l.unsentGone() }) {
+// followAlarms passes an alarm on to each period with a surplus, if the unsent rows may be there now. Otherwise that
+// surplus could be accepted as unknown. The rows may have moved if they have left the period of their alarm, or if
+// columnChanged says that another column now tells their age.
+func (checks periodChecks) followAlarms(columnChanged bool) {
+	if !columnChanged && !slices.ContainsFunc(checks, func(p periodCheck) bool { return p.unsentGone() }) {
 		return
 	}
 	passedOn := false
-	for i := range s {
-		if l := &s[i]; l.surplus() > 0 && l.From != undated {
-			l.unsent = max(l.unsent, 1)
+	for i := range checks {
+		if p := &checks[i]; p.surplus() > 0 && p.From != undated {
+			p.unsent = max(p.unsent, 1)
 			passedOn = true
 		}
 	}
-	for i := range s {
-		if l := &s[i]; redated && passedOn && l.unsentGone() { // the period was one of the former column
-			l.unsent = 0
+	for i := range checks {
+		if p := &checks[i]; columnChanged && passedOn && p.unsentGone() { // the period was one of the former column
+			p.unsent = 0
 		}
 	}
 }

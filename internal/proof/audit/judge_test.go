@@ -34,7 +34,7 @@ func (m *model) insert(at Minute, sent bool) {
 }
 
 // look compares. Under load, rows are sent just before and just after the scan.
-func (m *model) look(load bool) sheet {
+func (m *model) look(load bool) periodChecks {
 	write := func() {
 		for load && m.IntN(2) == 0 {
 			m.insert(m.now, true)
@@ -46,16 +46,16 @@ func (m *model) look(load bool) sheet {
 		found.add(r.period())
 	}
 	write()
-	return newSheet(m.corrections, before, m.totals, found, Always())
+	return newChecks(m.corrections, before, m.totals, found, Always())
 }
 
-func (m *model) audit(load bool) sheet {
-	s := m.look(load)
-	s.confirm(m.look(load))
-	s.judge(m.circumstances)
-	m.corrections = s.corrections()
+func (m *model) audit(load bool) periodChecks {
+	checks := m.look(load)
+	checks.confirm(m.look(load))
+	checks.judge(m.circumstances)
+	m.corrections = checks.corrections()
 	m.corrections.shrink(m.limit, m.now)
-	return s
+	return checks
 }
 
 // meddling is what users do to delivered rows.
@@ -100,13 +100,13 @@ func (m *model) unsentIn(ages Span) (n int64) {
 	return n
 }
 
-func (l *line) verified() bool { return l.state() == Verified || l.state() == Changed }
+func (p *periodCheck) verified() bool { return p.state() == Verified || p.state() == Changed }
 
 func (m *model) expectNoAlarm(t *testing.T, seed uint64, load bool) {
 	t.Helper()
-	for _, l := range m.audit(load) {
-		if l.unsent > 0 {
-			t.Fatalf("seed %d: a false alarm in %+v", seed, l)
+	for _, p := range m.audit(load) {
+		if p.unsent > 0 {
+			t.Fatalf("seed %d: a false alarm in %+v", seed, p)
 		}
 	}
 }
@@ -142,30 +142,30 @@ func TestMissingRowsExcuseNoSurplusInAnotherPeriod(t *testing.T) {
 	for range 3 {
 		m.insert(95, false)
 	}
-	if s := m.audit(false); s[1].unsent != 3 {
-		t.Fatalf("got %+v, want 3 unsent rows", s)
+	if checks := m.audit(false); checks[1].unsent != 3 {
+		t.Fatalf("got %+v, want 3 unsent rows", checks)
 	}
 	m.rows = nil
-	if l := m.audit(false)[1]; l.state() != FormerSurplus || l.unsent != 3 {
-		t.Errorf("got %+v, want the alarm to outlast the rows", l)
+	if p := m.audit(false)[1]; p.state() != FormerSurplus || p.unsent != 3 {
+		t.Errorf("got %+v, want the alarm to outlast the rows", p)
 	}
 }
 
 func TestAPeriodTakesInUncountedRowsOnlyOnce(t *testing.T) {
 	m := newModel(1)
 	m.insert(90, false)
-	s := m.look(false)
-	s[0].flags, s[0].waiting = inexact, true
-	s.confirm(m.look(false))
-	s.judge(m.circumstances)
-	m.corrections = s.corrections()
+	checks := m.look(false)
+	checks[0].flags, checks[0].waiting = inexact, true
+	checks.confirm(m.look(false))
+	checks.judge(m.circumstances)
+	m.corrections = checks.corrections()
 	m.insert(90, false)
-	if l := m.audit(false)[0]; s[0].state() != Unknown || l.unsent != 1 {
-		t.Errorf("got %+v, and then %+v; want unknown, and then an alarm", s[0], l)
+	if p := m.audit(false)[0]; checks[0].state() != Unknown || p.unsent != 1 {
+		t.Errorf("got %+v, and then %+v; want unknown, and then an alarm", checks[0], p)
 	}
 }
 
-func TestVerdictsAreExactUnlessUsersMeddle(t *testing.T) {
+func TestStatesAreExactUnlessUsersMeddle(t *testing.T) {
 	for seed := range uint64(2000) {
 		m, meddles := newModel(seed), seed%2 == 0
 		kind := func() meddling {
@@ -183,13 +183,13 @@ func TestVerdictsAreExactUnlessUsersMeddle(t *testing.T) {
 				m.insert(m.someMinute(), false)
 			}
 			load := m.IntN(2) == 0
-			for _, l := range m.audit(load) {
-				unsent := m.unsentIn(l.Span)
-				if unsent > 0 && l.verified() {
-					t.Fatalf("seed %d, round %d: %+v is verified, and has unsent rows", seed, round, l)
+			for _, p := range m.audit(load) {
+				unsent := m.unsentIn(p.Span)
+				if unsent > 0 && p.verified() {
+					t.Fatalf("seed %d, round %d: %+v is verified, and has unsent rows", seed, round, p)
 				}
-				if !meddles && !load && (l.unsent != unsent || unsent == 0 && !l.verified()) {
-					t.Fatalf("seed %d, round %d: got %+v, which has %d unsent rows", seed, round, l, unsent)
+				if !meddles && !load && (p.unsent != unsent || unsent == 0 && !p.verified()) {
+					t.Fatalf("seed %d, round %d: got %+v, which has %d unsent rows", seed, round, p, unsent)
 				}
 			}
 		}
@@ -199,12 +199,12 @@ func TestVerdictsAreExactUnlessUsersMeddle(t *testing.T) {
 func TestADifferenceThatDoesNotPersistIsNoAlarm(t *testing.T) {
 	m := newModel(1)
 	m.insert(90, false)
-	s := m.look(false)
+	checks := m.look(false)
 	m.totals.add(m.rows[0].period())
-	s.confirm(m.look(false))
-	s.judge(m.circumstances)
-	if s[0].unsent > 0 || !s[0].state().Holds() {
-		t.Errorf("got %+v, want no alarm, but its rows kept", s[0])
+	checks.confirm(m.look(false))
+	checks.judge(m.circumstances)
+	if checks[0].unsent > 0 || !checks[0].state().Holds() {
+		t.Errorf("got %+v, want no alarm, but its rows kept", checks[0])
 	}
 }
 
@@ -215,12 +215,12 @@ func TestRowsThatAreNotVisibleYetAreNotTakenForDeleted(t *testing.T) {
 	m.insert(90, true)
 	rows := m.rows
 	m.rows = nil
-	s := m.look(false)
-	s[0].busy = true // as noteWriters does
-	s.confirm(m.look(false))
-	s.judge(m.circumstances)
-	m.rows, m.corrections = rows[:1], s.corrections()
-	if l := m.audit(false)[0]; l.state().Holds() {
-		t.Errorf("a false alarm in %+v", l)
+	checks := m.look(false)
+	checks[0].busy = true // as noteWriters does
+	checks.confirm(m.look(false))
+	checks.judge(m.circumstances)
+	m.rows, m.corrections = rows[:1], checks.corrections()
+	if p := m.audit(false)[0]; p.state().Holds() {
+		t.Errorf("a false alarm in %+v", p)
 	}
 }

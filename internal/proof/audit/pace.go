@@ -17,8 +17,9 @@ type pace struct {
 	fastest time.Duration // of the steps so far. It estimates the round trips, which a smaller step would not save
 }
 
-// after plans the next step, and returns the pause before it. recent says that the step has ended at a row that was written during the scan.
-// Such rows are read at full speed, because a scan that is slower than the writers would never end.
+// after plans the next step, and returns the pause before it. recent says that the step has ended at a row that was
+// written during the scan. Such rows are read at full speed, because a scan that is slower than the writers would never
+// end.
 func (p *pace) after(took time.Duration, recent bool) time.Duration {
 	p.fastest = min(cmp.Or(p.fastest, took), took)
 	if recent {

@@ -10,7 +10,8 @@ import (
 	"github.com/walferry/walferry/decode"
 )
 
-// Minute is the age of a row, in minutes since 1970 (UTC). Earlier times count as minute 0, and those from the year 6000 on as lastMinute.
+// Minute is the age of a row, in minutes since 1970 (UTC). Earlier times count as minute 0, and those from the year
+// 6000 on as lastMinute.
 type Minute int32
 
 const (
@@ -28,18 +29,18 @@ func (at Minute) Time() time.Time { return time.Unix(int64(at)*60, 0).UTC() }
 type Span struct{ From, To Minute }
 
 // Always returns the Span of all rows, including those without a time.
-func Always() Span { return Span{undated, lastMinute + 1} }
+func Always() Span { return Span{From: undated, To: lastMinute + 1} }
 
 // Since returns the Span of the rows from the minute of t on.
-func Since(t time.Time) Span { return Span{MinuteOf(t), lastMinute + 1} }
+func Since(t time.Time) Span { return Span{From: MinuteOf(t), To: lastMinute + 1} }
 
 // Until returns the Span of the rows up to the end of the minute of t.
-func Until(t time.Time) Span { return Span{0, MinuteOf(t) + 1} }
+func Until(t time.Time) Span { return Span{From: 0, To: MinuteOf(t) + 1} }
 
 // Around returns the Span of the minute of a row of t.
 func (t *Table) Around(ev *decode.Event) Span { return t.minute(ev).span() }
 
-func (at Minute) span() Span { return Span{at, at + 1} }
+func (at Minute) span() Span { return Span{From: at, To: at + 1} }
 
 func (s Span) overlaps(o Span) bool { return s.From < o.To && o.From < s.To }
 func (s Span) contains(o Span) bool { return s.From <= o.From && o.To <= s.To }
@@ -49,18 +50,26 @@ func (s Span) With(o Span) Span {
 	if s == (Span{}) {
 		return o
 	}
-	return Span{min(s.From, o.From), max(s.To, o.To)}
+	return Span{From: min(s.From, o.From), To: max(s.To, o.To)}
 }
 
 // sum stands for a set of rows. Its hashes wrap around, so rows can be added and subtracted in any order.
 type sum struct {
-	rows    int64
-	ids     uint32
+	// rows is the number of rows.
+	rows int64
+	// ids is the sum of Row.ID.
+	ids uint32
+	// content is the sum of Row.Content.
 	content uint64
 }
 
-func (s sum) plus(o sum) sum  { return sum{s.rows + o.rows, s.ids + o.ids, s.content + o.content} }
-func (s sum) minus(o sum) sum { return sum{s.rows - o.rows, s.ids - o.ids, s.content - o.content} }
+func (s sum) plus(o sum) sum {
+	return sum{rows: s.rows + o.rows, ids: s.ids + o.ids, content: s.content + o.content}
+}
+
+func (s sum) minus(o sum) sum {
+	return sum{rows: s.rows - o.rows, ids: s.ids - o.ids, content: s.content - o.content}
+}
 
 // sameIDs reports whether a difference of two sums is at most one of content.
 func (s sum) sameIDs() bool { return s.rows == 0 && s.ids == 0 }
@@ -69,21 +78,33 @@ func (s sum) sameIDs() bool { return s.rows == 0 && s.ids == 0 }
 type flags uint8
 
 const (
-	unknown     flags = 1     // its correction stands for rows that nobody has accounted for
-	inexact     flags = 2     // it may have sent rows that are not counted, so its next difference is no alarm
-	retired     flags = 4 | 8 // earlier releases have stored these
-	undelivered flags = 16    // only in a scan: it has polled rows that are not delivered yet
-	doubted     flags = 32    // only in Findings: it has a row that is not accounted for
-	changed     flags = 64    // rows were changed after they were sent
-	altered     flags = 128   // its id or time column was altered, so only the count of its next difference is reliable
+	// unknown: the correction contains a difference that nobody has accounted for, so agreement proves nothing.
+	unknown flags = 1
+	// inexact: rows may have been sent without being counted, so the next difference is no alarm.
+	inexact flags = 2
+	// retired are flags that only earlier releases set. Their values must not be used again.
+	retired flags = 4 | 8
+	// undelivered: the period has polled rows that are not delivered yet. Only the result of a scan has this flag.
+	undelivered flags = 16
+	// doubted: the period has a row that is not accounted for. Only Findings have this flag.
+	doubted flags = 32
+	// changed: rows were changed after they were sent.
+	changed flags = 64
+	// altered: the id or the time column was altered, so only the count of the next difference is reliable.
+	altered flags = 128
 )
 
 // notes are what audits remember of a period.
 type notes struct {
-	flags     flags
-	unsent    int64  // how many rows are unsent, at least
-	suspected Minute // when a difference was first found that is not judged yet; 0 if there is none
-	gone      uint32 // identifies the rows that were last found deleted, so that their return is no alarm
+	flags flags
+	// unsent is a lower bound of the number of unsent rows. The period has an alarm if it is above 0. Deleting the rows
+	// does not lower it.
+	unsent int64
+	// suspected is when an audit first found a difference that it could not accept, or 0.
+	suspected Minute
+	// gone is the content hash of the rows that were last found missing, or 0. If exactly these rows return, they raise
+	// no alarm.
+	gone uint32
 }
 
 func (n notes) has(f flags) bool { return n.flags&f != 0 }
@@ -99,7 +120,16 @@ type period struct {
 }
 
 func (p period) merged(o period) period {
-	return period{p.With(o.Span), p.plus(o.sum), notes{p.flags | o.flags, p.unsent + o.unsent, max(p.suspected, o.suspected), p.gone + o.gone}}
+	return period{
+		Span: p.With(o.Span),
+		sum:  p.plus(o.sum),
+		notes: notes{
+			flags:     p.flags | o.flags,
+			unsent:    p.unsent + o.unsent,
+			suspected: max(p.suspected, o.suspected),
+			gone:      p.gone + o.gone,
+		},
+	}
 }
 
 // periods are sorted, and do not overlap.
@@ -150,21 +180,25 @@ func (ps *periods) addWithin(p period, limit int) {
 func (ps *periods) shrink(limit int, now Minute) {
 	for len(*ps) > max(limit, minPeriods) {
 		now = min(now, (*ps)[len(*ps)-1].From) // in a backlog, or if all rows are backdated, the newest period is the one that gets rows
-		best, lowest := Span{}, math.Inf(1)
+		best := Span{}
+		lowest := math.Inf(1)
 		for i, p := range (*ps)[:len(*ps)-1] {
 			both := p.With((*ps)[i+1].Span)
 			if cost := mergeCost(both, now); p.From != undated && cost < lowest {
-				best, lowest = both, cost
+				best = both
+				lowest = cost
 			}
 		}
 		ps.add(period{Span: best})
 	}
 }
 
-// mergeCost is low for a Span that is short for its distance from the present. One that contains the present would not close in time.
+// mergeCost is low for a Span that is short for its distance from the present. One that contains the present would not
+// close in time.
 //
-// Its length is taken as that of the smallest aligned power of two around it. So lists that shrink apart from each other keep the same borders.
-// Otherwise each period of one could overlap two of the other, and together they would make one long period.
+// Its length is taken as that of the smallest aligned power of two around it. So lists that shrink apart from each
+// other keep the same borders. Otherwise each period of one could overlap two of the other, and together they would
+// make one long period.
 func mergeCost(s Span, now Minute) float64 {
 	length := float64(int64(1) << bits.Len32(uint32(s.From^(s.To-1))))
 	if s.contains(now.span()) {
@@ -173,8 +207,9 @@ func mergeCost(s Span, now Minute) float64 {
 	return length / float64(max(now-s.To+1, s.From-now))
 }
 
-// frame returns empty periods, of which each period of the lists is within one.
-func frame(lists ...periods) (all periods) {
+// commonPeriods returns empty periods that are just wide enough for each period of the lists to lie within one of them.
+// Lists merge their periods independently, so they can be compared only in these.
+func commonPeriods(lists ...periods) (all periods) {
 	for _, list := range lists {
 		for _, p := range list {
 			all.add(period{Span: p.Span})
@@ -185,8 +220,9 @@ func frame(lists ...periods) (all periods) {
 
 // The limits that keep the totals of a database within one record of any store.
 const (
-	MaxTables              = 5120
-	minPeriods, maxPeriods = 4, 128
+	MaxTables  = 5120
+	minPeriods = 4
+	maxPeriods = 128
 )
 
 // periodsEach returns how many periods each of that many tables may have.

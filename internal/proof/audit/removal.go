@@ -10,7 +10,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// The methods in this file serve the commands that delete or publish rows after a comparison. In their SQL, the table has the alias t.
+// The methods in this file serve the commands that delete or publish rows after a comparison. In their SQL, the table
+// has the alias t.
 
 // Failure returns Err with the name of the table, or nil. r may be nil.
 func (r *Result) Failure() error {
@@ -22,12 +23,13 @@ func (r *Result) Failure() error {
 
 // Holds reports whether a period of the table holds its rows. r may be nil.
 func (r *Result) Holds() bool {
-	return slices.ContainsFunc(r.states(), func(p judged) bool { return p.state.Holds() })
+	return slices.ContainsFunc(r.states(), func(p periodResult) bool { return p.state.Holds() })
 }
 
-// StateSQL returns an SQL expression for the PeriodState on the period of a row. It is valid for the rows that ComparedSQL selects. r may be nil.
+// StateSQL returns an SQL expression for the PeriodState of the period of a row. It is valid for the rows that
+// ComparedSQL selects. r may be nil.
 func (r *Result) StateSQL() string {
-	var runs []judged
+	var runs []periodResult
 	for _, p := range r.states() {
 		if last := len(runs) - 1; last >= 0 && r.Compared() && runs[last].state == p.state {
 			runs[last].To = p.To // the comparison has found no row in between
@@ -50,11 +52,11 @@ func (r *Result) StateSQL() string {
 	return fmt.Sprintf("case %selse %d end", &cases, Unknown)
 }
 
-func (r *Result) inLines(chosen func(line) bool) string {
+func (r *Result) inPeriods(chosen func(periodCheck) bool) string {
 	var either []string
-	for _, l := range r.sheet {
-		if chosen(l) {
-			either = append(either, r.within(l.Span))
+	for _, p := range r.checks {
+		if chosen(p) {
+			either = append(either, r.within(p.Span))
 		}
 	}
 	if either == nil {
@@ -66,15 +68,18 @@ func (r *Result) inLines(chosen func(line) bool) string {
 // Compared reports whether the table was compared. r may be nil.
 func (r *Result) Compared() bool { return r != nil && r.usable() }
 
-// ComparedSQL returns an SQL condition on the rows of a table or partition, whose name is quoted. Of the rows whose transactions had ended before the
-// comparison, it selects those that this has judged. It has not if it has read another file, or if new rows of their period may have hidden unsent ones.
+// ComparedSQL returns an SQL condition that selects the rows for which the comparison is valid. name is the quoted name
+// of a table or partition. The caller must also require that a row's transaction had ended before the comparison.
+//
+// The condition excludes all rows if the relation has another file than the comparison has read. It also excludes a
+// period that is still filling and does not hold its rows, because new rows may hide unsent ones there.
 func (r *Result) ComparedSQL(name string) string {
 	var files []string
 	for _, p := range r.catalog.Parts {
 		files = append(files, fmt.Sprint(p.File))
 	}
-	open := cmp.Or(r.inLines(func(l line) bool { return l.open() && !l.state().Holds() }), "false")
-	return fmt.Sprintf("(select pg_relation_filenode(%s) = any('{%s}')) and not %s", replication.QuoteLiteral(name), strings.Join(files, ","), open)
+	filling := cmp.Or(r.inPeriods(func(p periodCheck) bool { return p.stillFilling() && !p.state().Holds() }), "false")
+	return fmt.Sprintf("(select pg_relation_filenode(%s) = any('{%s}')) and not %s", replication.QuoteLiteral(name), strings.Join(files, ","), filling)
 }
 
 // Removal is a set of rows that is about to be deleted.
@@ -83,16 +88,18 @@ type Removal struct {
 	sums periods
 }
 
-// Measure runs a statement in the open transaction of Options.Conn, and returns its rows. statement gets the columns to select or return.
+// Measure runs a statement in the open transaction of Options.Conn, and returns its rows. statement gets the columns to
+// select or return.
 func (r *Result) Measure(ctx context.Context, statement func(columns string) string) (m Removal, err error) {
-	for _, l := range r.sheet { // so that no periods have to be merged
-		m.sums = append(m.sums, period{Span: l.Span})
+	for _, p := range r.checks { // so that no periods have to be merged
+		m.sums = append(m.sums, period{Span: p.Span})
 	}
 	m.Rows, err = r.sum(ctx, statement(r.selected("")), &m.sums)
 	return m, err
 }
 
-// Subtract takes rows out of the totals. Call it after their deletion has committed, and then Audit.Save. r may be nil if m is not from Measure.
+// Subtract takes rows out of the totals. Call it after their deletion has committed, and then Audit.Save. r may be nil
+// if m is not from Measure.
 func (r *Result) Subtract(m Removal) {
 	for _, p := range m.sums {
 		if p.rows > 0 {

@@ -14,7 +14,8 @@ import (
 // Report is the result of the latest audit of a database, for people. It is stored, but nothing is deleted by it.
 type Report struct {
 	Time time.Time `json:"time,omitzero"` // when the audit began, by Postgres' clock; zero if there was none
-	// VerifiedUpTo is the time before which all rows are verified, except for the unknown ones. It is zero if no row is verified.
+	// VerifiedUpTo is the time before which all rows are verified, except for the unknown ones. It is zero if no row is
+	// verified.
 	VerifiedUpTo time.Time `json:"verified_up_to,omitzero"`
 	VerifiedRows int64     `json:"verified_rows"`
 	UnknownRows  int64     `json:"unknown_rows"`
@@ -50,8 +51,10 @@ func (a *Audit) Report() *Report {
 	r.VerifiedUpTo = r.Time
 	current := a.ages.contains(MinuteOf(a.now).span())
 	if !current {
-		r = StoredReport(a.values, a.o.Key)
-		r.UnsentRows, r.Unsent, r.Suspected = 0, nil, nil
+		r = StoredReport(a.values, a.options.Key)
+		r.UnsentRows = 0
+		r.Unsent = nil
+		r.Suspected = nil
 	}
 	for _, t := range a.results {
 		r.addUnsent(t)
@@ -65,20 +68,20 @@ func (a *Audit) Report() *Report {
 	return r
 }
 
-func (l *line) listed(t *Result, rows int64) Rows {
-	return Rows{Table: t.String(), From: l.From.Time(), To: l.To.Time(), Count: rows}
+func (p period) listed(t *Result, rows int64) Rows {
+	return Rows{Table: t.String(), From: p.From.Time(), To: p.To.Time(), Count: rows}
 }
 
 func (r *Report) addUnsent(t *Result) {
-	for _, l := range t.sheet {
-		if !l.state().Holds() {
+	for _, p := range t.checks {
+		if !p.state().Holds() {
 			continue
 		}
-		r.stopAt(l.From)
-		r.UnsentRows += l.unsent
-		rows := l.listed(t, l.unsent)
-		rows.Gone = l.unsentGone()
-		if l.unsent == 0 {
+		r.stopAt(p.From)
+		r.UnsentRows += p.unsent
+		rows := p.listed(t, p.unsent)
+		rows.Gone = p.unsentGone()
+		if p.unsent == 0 {
 			r.Suspected = appendListed(r.Suspected, rows)
 		} else {
 			r.Unsent = appendListed(r.Unsent, rows)
@@ -105,34 +108,34 @@ func (r *Report) addRows(t *Result) {
 		}
 		return
 	}
-	var unjudged, altered line
-	for _, l := range t.sheet {
-		rows := max(l.found.rows, 0)
-		if l.has(changed) {
-			altered.Span = altered.With(l.Span)
-			altered.rows++
+	var unknownRows, changedRows period
+	for _, p := range t.checks {
+		rows := max(p.found.rows, 0)
+		if p.has(changed) {
+			changedRows.Span = changedRows.With(p.Span)
+			changedRows.rows++ // the sums show only that at least one row has changed
 		}
 		switch {
-		case l.unsent > 0:
-		case l.From == undated:
+		case p.unsent > 0: // addUnsent reports it
+		case p.From == undated:
 			r.UnknownRows += rows
 			r.UndatedRows += rows
-		case l.agrees() && !l.has(unknown): // by this comparison, or by an earlier one
+		case p.agrees() && !p.has(unknown): // by this comparison, or by an earlier one
 			r.VerifiedRows += rows
-		case l.open():
-			r.stopAt(l.From)
+		case p.stillFilling():
+			r.stopAt(p.From)
 		case rows > 0:
-			unjudged.Span = unjudged.With(l.Span)
-			unjudged.rows += rows
+			unknownRows.Span = unknownRows.With(p.Span)
+			unknownRows.rows += rows
 		}
 	}
-	if unjudged.rows > 0 {
-		r.UnknownRows += unjudged.rows
-		r.Unknown = appendListed(r.Unknown, unjudged.listed(t, unjudged.rows))
+	if unknownRows.rows > 0 {
+		r.UnknownRows += unknownRows.rows
+		r.Unknown = appendListed(r.Unknown, unknownRows.listed(t, unknownRows.rows))
 	}
-	if altered.rows > 0 {
-		r.ChangedRows += altered.rows
-		r.Changed = appendListed(r.Changed, altered.listed(t, altered.rows))
+	if changedRows.rows > 0 {
+		r.ChangedRows += changedRows.rows
+		r.Changed = appendListed(r.Changed, changedRows.listed(t, changedRows.rows))
 	}
 }
 
@@ -148,7 +151,7 @@ type storedReport struct {
 }
 
 func (r *Report) encode() []byte {
-	value, _ := json.Marshal(storedReport{version, *r}) // its times are before the year 10000
+	value, _ := json.Marshal(storedReport{Version: version, Report: *r}) // its times are before the year 10000
 	return value
 }
 
@@ -169,7 +172,9 @@ func (r *Report) VerifiesAll() bool {
 	if r == nil || r.Time.IsZero() {
 		return false
 	}
-	return !r.Alarming() && len(r.Suspected) == 0 && r.UnknownRows == 0 && r.NotAudited == 0
+	noneUnsent := !r.Alarming() && len(r.Suspected) == 0
+	allCompared := r.UnknownRows == 0 && r.NotAudited == 0
+	return noneUnsent && allCompared
 }
 
 const toTheMinute = "2006-01-02 15:04"

@@ -27,13 +27,16 @@ type Table struct {
 // maxHashed is the most bytes of a value that are hashed.
 const maxHashed = 1 << 20
 
-// NewTable returns the Table for t, whose columns include timeColumn unless that is "". marks are the columns that polling updates.
-// Values are hashed as far as a source keeps them, which depends on maxRecord.
+// NewTable returns the Table for t, whose columns include timeColumn unless that is "". marks are the columns that
+// polling updates. Values are hashed as far as a source keeps them, which depends on maxRecord.
 func NewTable(t decode.Table, timeColumn string, marks []string, maxRecord int) *Table {
 	a := &Table{Table: t, age: max(t.Columns.Index(timeColumn), decode.RoleID), hashed: min(2*maxRecord, maxHashed)}
 	for i, c := range t.Columns {
 		first := t.Columns.Index(c.Name)
-		if t.Columns.Needed(i) && first != decode.RoleID && first != a.age && !slices.Contains(marks, c.Name) && !slices.Contains(a.content, first) {
+		isIDOrAge := first == decode.RoleID || first == a.age
+		isMark := slices.Contains(marks, c.Name)
+		isListed := slices.Contains(a.content, first) // one column may have several roles
+		if t.Columns.Needed(i) && !isIDOrAge && !isMark && !isListed {
 			a.content = append(a.content, first)
 		}
 	}
@@ -52,34 +55,39 @@ func (t *Table) relation() replication.Table {
 
 func (t *Table) hasTimeColumn() bool { return t.age != decode.RoleID }
 
-// read returns the indexes of the columns that a Row is made of: first the id, and last the content.
-func (t *Table) read() []int {
+// readColumns returns the indexes of the columns that a Row is made of: first the id, and last the content.
+func (t *Table) readColumns() []int {
 	return slices.Concat(slices.Compact([]int{decode.RoleID, t.age}), t.content)
 }
 
 // method identifies how rows are hashed. Totals that were counted by another method cannot be compared.
 func (t *Table) method() uint32 {
 	text := fmt.Sprint(t.hashed, t.hasTimeColumn())
-	for _, i := range t.read() {
+	for _, i := range t.readColumns() {
 		text += "\x00" + t.Columns[i].Name
 	}
 	return uint32(xxhash.Sum64String(text))
 }
 
-// dating identifies the column that tells the age of a row.
-func (t *Table) dating() uint32 { return uint32(xxhash.Sum64String(t.Columns[t.age].Name)) }
+// ageColumnHash identifies the column that tells the age of a row.
+func (t *Table) ageColumnHash() uint32 { return uint32(xxhash.Sum64String(t.Columns[t.age].Name)) }
 
 // Row is what one row adds to the totals. The zero Row stands for none.
 type Row struct {
-	Minute  Minute
-	ID      uint32
+	// Minute is the age of the row, and chooses its period. The time column is not hashed.
+	Minute Minute
+	// ID is a hash of the row's id.
+	ID uint32
+	// Content is a hash of the id and of the other published columns.
 	Content uint64
 }
 
 // Span returns the minute of the row.
 func (r Row) Span() Span { return r.Minute.span() }
 
-func (r Row) period() period { return period{Span: r.Span(), sum: sum{1, r.ID, r.Content}} }
+func (r Row) period() period {
+	return period{Span: r.Span(), sum: sum{rows: 1, ids: r.ID, content: r.Content}}
+}
 
 // Row returns the Row of an event that has the columns of t. Sums of its hashes are stored, so they must not change.
 func (t *Table) Row(ev *decode.Event) Row {
@@ -113,7 +121,12 @@ func IsUUIDv7(id string) bool { return minuteOfUUID([]byte(id)) != undated }
 
 // minuteOfUUID returns the age of a UUIDv7, which begins with 48 bits of milliseconds (RFC 9562, 5.7).
 func minuteOfUUID(id []byte) Minute {
-	if len(id) != 36 || id[8] != '-' || id[13] != '-' || id[14] != '7' || id[18] != '-' || id[23] != '-' {
+	if len(id) != 36 {
+		return undated
+	}
+	hyphens := [...]byte{id[8], id[13], id[18], id[23]}
+	isVersion7 := id[14] == '7'
+	if string(hyphens[:]) != "----" || !isVersion7 {
 		return undated
 	}
 	var head [6]byte
@@ -142,9 +155,13 @@ func minuteOfTime(text []byte) Minute {
 	case number(text[:5]) >= 0: // a year of five digits or more
 		return lastMinute
 	}
-	year, month, day, hour, minute := number(text[:4]), number(text[5:7]), number(text[8:10]), 0, 0
+	year := number(text[:4])
+	month := number(text[5:7])
+	day := number(text[8:10])
+	var hour, minute int
 	if len(text) >= len(time.DateTime) {
-		hour, minute = number(text[11:13]), number(text[14:16])
+		hour = number(text[11:13])
+		minute = number(text[14:16])
 	}
 	if min(year, month, day, hour, minute) < 0 {
 		return undated

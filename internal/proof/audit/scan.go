@@ -45,7 +45,8 @@ func (s *scanner) begin() string {
 
 // within returns an SQL condition that selects the rows of a Span, and none without a time.
 func (s *scanner) within(ages Span) string {
-	age, condition := s.column(s.age), s.column(s.age)+" is not null"
+	age := s.column(s.age)
+	condition := age + " is not null"
 	bound := func(at Minute) string { return "timestamptz '" + at.Time().Format(time.RFC3339) + "'" }
 	if !s.hasTimeColumn() {
 		condition = age + "::text like '________-____-7___-____-____________'"
@@ -89,13 +90,15 @@ func (s *scanner) scan(ctx context.Context, ages Span, delivered string, sums *p
 
 // inSteps calls read with one condition after another. Together they select each row that has an age once.
 func (s *scanner) inSteps(ctx context.Context, where string, read func(condition string) error) error {
-	age, steps := s.column(s.age), pace{rows: leastStep}
+	age := s.column(s.age)
+	steps := pace{rows: leastStep}
 	firstXID := table.SnapshotXmax // of the transactions that write during the scan; the first step finds its value
 	for rest := age + " is not null"; ; {
 		began := time.Now()
 		end := fmt.Sprintf("select %s as age%s where %s and %s order by 1 offset %d limit 1", age, s.from(), where, rest, steps.rows)
 		recent := fmt.Sprintf("select %s >= %s%s where %s = step.age limit 1", table.FullXID("t.xmin", table.SnapshotXmax), firstXID, s.from(), age)
-		results, err := s.conn.PgConn().Exec(ctx, s.begin()+fmt.Sprintf("select age, (%s), %s from (%s) step", recent, firstXID, end)).ReadAll()
+		sql := fmt.Sprintf("select age, (%s) as recent, %s as first_xid from (%s) step", recent, firstXID, end)
+		results, err := s.conn.PgConn().Exec(ctx, s.begin()+sql).ReadAll()
 		if err != nil {
 			return err
 		}
@@ -103,11 +106,13 @@ func (s *scanner) inSteps(ctx context.Context, where string, read func(condition
 		if len(found) == 0 {
 			return read(rest)
 		}
-		last, isRecent := replication.QuoteLiteral(string(found[0][0])), string(found[0][1]) == "t"
+		last := replication.QuoteLiteral(string(found[0][0]))
+		isRecent := string(found[0][1]) == "t"
 		if err := read(rest + " and " + age + " <= " + last); err != nil {
 			return err
 		}
-		rest, firstXID = age+" > "+last, string(found[0][2])
+		rest = age + " > " + last
+		firstXID = string(found[0][2])
 		wait.For(ctx, steps.after(time.Since(began), isRecent))
 	}
 }
@@ -115,11 +120,11 @@ func (s *scanner) inSteps(ctx context.Context, where string, read func(condition
 // deliveredField names the first column of a result that sum reads.
 const deliveredField = "walferry_delivered"
 
-// selected returns the result columns that sum needs. A column that may be long takes two: one for a short value, and one for the beginning of
-// a long one. Postgres would need more time to cut every value than to send it.
+// selected returns the result columns that sum needs. A column that may be long takes two: one for a short value, and
+// one for the beginning of a long one. Postgres would need more time to cut every value than to send it.
 func (s *scanner) selected(delivered string) string {
 	list := []string{"(" + cmp.Or(delivered, "true") + ") is true as " + deliveredField}
-	for n, i := range s.read() {
+	for n, i := range s.readColumns() {
 		if !s.catalog.Columns[n].Long {
 			list = append(list, s.column(i))
 			continue
@@ -130,21 +135,26 @@ func (s *scanner) selected(delivered string) string {
 	return strings.Join(list, ", ")
 }
 
-// sum runs statements, of which one returns the columns of selected. It adds those rows to sums, and returns their number.
+// sum runs statements, of which one returns the columns of selected. It adds those rows to sums, and returns their
+// number.
 func (s *scanner) sum(ctx context.Context, sql string, sums *periods) (n int64, err error) {
 	var ev decode.Event
-	layout, read := decode.NewLayout(s.Table.Table, &ev), s.read()
+	layout := decode.NewLayout(s.Table.Table, &ev)
+	read := s.readColumns()
 	ev.Layout = layout
 	results := s.conn.PgConn().Exec(ctx, sql)
 	for results.NextResult() {
 		rows := results.ResultReader()
 		fields := rows.FieldDescriptions()
-		for wanted := len(fields) > 0 && fields[0].Name == deliveredField; wanted && rows.NextRow(); n++ {
+		wanted := len(fields) > 0 && fields[0].Name == deliveredField
+		for wanted && rows.NextRow() {
+			n++
 			values := rows.Values()
 			s.load(layout, read, values[1:])
 			p := s.Row(&ev).period()
 			if string(values[0]) != "t" {
-				p.sum, p.flags = sum{}, undelivered
+				p.sum = sum{}
+				p.flags = undelivered
 			}
 			sums.addWithin(p, s.limit)
 		}

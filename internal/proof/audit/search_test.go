@@ -5,15 +5,15 @@ import (
 	"testing"
 )
 
-// searchIn offers the rows of a line to its search, and returns the state of each.
-func (m *model) searchIn(l *line, doubts func(Row) bool) map[Row]PeriodState {
-	s := l.newSearch()
+// searchIn offers the rows of a period to its search, and returns the state of each.
+func (m *model) searchIn(p *periodCheck, doubts func(Row) bool) map[Row]PeriodState {
+	s := p.newSearch()
 	if s == nil {
 		return nil
 	}
 	doubted := map[Row]bool{}
 	for _, r := range m.rows {
-		if l.contains(r.Span()) {
+		if p.contains(r.Span()) {
 			doubted[r] = doubts(r)
 			s.offer(r, doubted[r])
 		}
@@ -47,7 +47,7 @@ func TestTheSearchNeverClearsAnUnsentRow(t *testing.T) {
 				t.Fatal(err)
 			}
 			m.corrections = stored.periods
-			s := m.audit(m.IntN(4) == 0)
+			checks := m.audit(m.IntN(4) == 0)
 			if m.IntN(4) == 0 { // only the repair's snapshot has this row
 				m.insert(at, false)
 			}
@@ -57,17 +57,17 @@ func TestTheSearchNeverClearsAnUnsentRow(t *testing.T) {
 				func(r Row) bool { return m.unsent[r.Content] },
 				func(r Row) bool { return !slices.Contains(older, r) },
 			}[m.IntN(4)]
-			for _, l := range s {
-				if l.has(unknown) && l.state() == Surplus {
+			for _, p := range checks {
+				if p.has(unknown) && p.state() == Surplus {
 					onceUnknown++
 				}
-				for r, v := range m.searchIn(&l, doubts) {
+				for r, v := range m.searchIn(&p, doubts) {
 					if v != Verified && v != Changed {
 						continue
 					}
 					cleared++
 					if m.unsent[r.Content] {
-						t.Fatalf("seed %d, round %d: an unsent row is cleared in %+v", seed, round, l)
+						t.Fatalf("seed %d, round %d: an unsent row is cleared in %+v", seed, round, p)
 					}
 				}
 			}
@@ -97,9 +97,9 @@ func TestTheSearchFindsOneRowOrTheDoubtedOnes(t *testing.T) {
 		for i := range 10 {
 			m.insert(90, i >= c.unsent)
 		}
-		l := m.audit(false)[0]
-		l.flags |= c.flags
-		states := m.searchIn(&l, func(r Row) bool { return c.doubted && m.unsent[r.Content] })
+		p := m.audit(false)[0]
+		p.flags |= c.flags
+		states := m.searchIn(&p, func(r Row) bool { return c.doubted && m.unsent[r.Content] })
 		for _, r := range m.rows {
 			want := c.others
 			if m.unsent[r.Content] && want != Unknown {

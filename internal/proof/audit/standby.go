@@ -6,8 +6,9 @@ import (
 	"slices"
 )
 
-// A commit that waits for a synchronous standby is in the WAL, so the bridge counts its rows, but no query sees them yet. If they were taken for
-// deleted, they would later look unsent. Only a privileged role can see what a transaction waits for, so any writer that lasts may be such a one.
+// A commit that waits for a synchronous standby is in the WAL, so the bridge counts its rows, but no query sees them
+// yet. If they were taken for deleted, they would later look unsent. Only a privileged role can see what a transaction
+// waits for, so any writer that lasts may be such a commit.
 
 // A writer is a transaction that may have written to a table or partition.
 type writer struct {
@@ -15,9 +16,9 @@ type writer struct {
 	Relation    uint32
 }
 
-// writers returns those of the database, or none if the server has no synchronous standby.
+// writers returns the writers of the database, or none if the server has no synchronous standby.
 func (a *Audit) writers(ctx context.Context) (all []writer, err error) {
-	err = a.o.Conn.QueryRow(ctx, `/* walferry:writers */ select json_agg(json_build_object('Transaction', virtualtransaction, 'Relation', relation::bigint))
+	err = a.options.Conn.QueryRow(ctx, `/* walferry:writers */ select json_agg(json_build_object('Transaction', virtualtransaction, 'Relation', relation::bigint))
 		from pg_catalog.pg_locks join pg_catalog.pg_database d on d.oid = database
 		where current_setting('synchronous_standby_names') <> '' and datname = current_database() and mode = 'RowExclusiveLock' and granted`).Scan(&all)
 	if err != nil {
@@ -26,7 +27,7 @@ func (a *Audit) writers(ctx context.Context) (all []writer, err error) {
 	return all, nil
 }
 
-// noteWriters makes the lines that differ busy, if a writer of the table is in both lists.
+// noteWriters makes the periods that differ busy, if a writer of the table is in both lists.
 func (c *comparison) noteWriters(before, after []writer) {
 	lasts := func(w writer) bool {
 		return slices.ContainsFunc(c.catalog.Parts, func(p part) bool { return p.OID == w.Relation }) && slices.Contains(after, w)
@@ -35,7 +36,7 @@ func (c *comparison) noteWriters(before, after []writer) {
 		return
 	}
 	for i := range c.latest {
-		l := &c.latest[i]
-		l.busy = l.busy || !l.agrees()
+		p := &c.latest[i]
+		p.busy = p.busy || !p.agrees()
 	}
 }

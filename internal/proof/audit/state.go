@@ -12,94 +12,112 @@ import (
 // PeriodState is what the totals say about the rows of a period.
 type PeriodState uint8
 
-// The states.
+// The states of a period.
 const (
-	Unknown       PeriodState = iota // they cannot tell
-	Verified                         // each row was sent, or made a dead letter
-	Changed                          // so was each id, but rows have other content now
-	Surplus                          // it has rows that were not sent, or may have
-	FormerSurplus                    // it had such rows, and its alarm has not ended
+	// Unknown means that the totals cannot tell, so that the streak or the marks decide.
+	Unknown PeriodState = iota
+	// Verified means that each row was sent, or made a dead letter.
+	Verified
+	// Changed means that each id was sent, or made a dead letter, but that some rows have other content now.
+	Changed
+	// Surplus means that the period has rows that were not sent, or is suspected of having them.
+	Surplus
+	// FormerSurplus means that the unsent rows have left the period, and that its alarm has not ended.
+	FormerSurplus
 )
 
 // Holds reports whether no row of the period may be deleted.
-func (v PeriodState) Holds() bool { return v == Surplus || v == FormerSurplus }
+func (s PeriodState) Holds() bool { return s == Surplus || s == FormerSurplus }
 
-func (l *line) state() PeriodState {
-	isSuspected := l.suspected != 0
-	ownCountTells := l.scanned && !l.has(altered) // altered lines are counted together
-	mayHaveSurplus := isSuspected && (!ownCountTells || l.surplus() > 0)
+func (p *periodCheck) state() PeriodState {
+	isSuspected := p.suspected != 0
+	ownCountTells := p.scanned && !p.has(altered) // altered periods are counted together
+	mayHaveSurplus := isSuspected && (!ownCountTells || p.surplus() > 0)
+	matches := p.scanned && p.agrees()
+	canProve := !p.has(unknown) && p.From != undated
 	switch {
-	case l.unsentGone():
+	case p.unsentGone():
 		return FormerSurplus
-	case l.unsent > 0, mayHaveSurplus:
+	case p.unsent > 0, mayHaveSurplus:
 		return Surplus
-	case !l.scanned, !l.agrees(), l.has(unknown), l.From == undated:
+	case !matches, !canProve:
 		return Unknown
-	case l.has(changed):
+	case p.has(changed):
 		return Changed
 	}
 	return Verified
 }
 
-// judged is a period with its state.
-type judged struct {
+// periodResult is what commands need of a periodCheck. The zero value stands for a period of which nothing is known.
+type periodResult struct {
 	Span
-	state   PeriodState
-	changed bool    // rows were changed after they were sent; the state may hide that
-	unsent  int64   // how many of its present rows were not sent, at least
-	search  *search // nil unless the totals may identify these rows
+	state PeriodState
+	// changed is true if rows were changed after they were sent, even if state is not Changed.
+	changed bool
+	// unsent is a lower bound of the unsent rows that are still in the period.
+	unsent int64
+	// search is nil unless the totals may identify the unsent rows.
+	search *search
 }
 
-func (s sheet) states() []judged {
-	all := make([]judged, len(s))
-	for i := range s {
-		l := &s[i]
-		all[i] = judged{Span: l.Span, state: l.state(), changed: l.has(changed), unsent: l.unsent, search: l.newSearch()}
-		if l.scanned {
-			all[i].unsent = min(l.unsent, l.surplus())
+func (checks periodChecks) states() []periodResult {
+	all := make([]periodResult, len(checks))
+	for i := range checks {
+		p := &checks[i]
+		all[i] = periodResult{
+			Span:    p.Span,
+			state:   p.state(),
+			changed: p.has(changed),
+			unsent:  p.unsent,
+			search:  p.newSearch(),
+		}
+		if p.scanned {
+			all[i].unsent = min(p.unsent, p.surplus())
 		}
 	}
 	return all
 }
 
-// states returns those of the table's periods. r may be nil.
-func (r *Result) states() []judged {
+// states returns the result of each period of the table. r may be nil.
+func (r *Result) states() []periodResult {
 	switch {
 	case r == nil:
 		return nil
-	case r.redated(): // any period may have the unsent rows
-		return []judged{{Span: Always(), state: Surplus}}
+	case r.alarmsOfOtherColumn(): // any period may have the unsent rows
+		return []periodResult{{Span: Always(), state: Surplus}}
 	}
-	return r.sheet.states()
+	return r.checks.states()
 }
 
-// PeriodStates has the states of the periods of all outbox tables. It needs no lock. With a nil *PeriodStates, each period is Unknown.
+// PeriodStates has the states of the periods of all outbox tables. It needs no lock. With a nil *PeriodStates, each
+// period is Unknown.
 type PeriodStates struct {
 	tables  []*Table // by decode.Event.Source
-	periods [][]judged
+	periods [][]periodResult
 }
 
-// PeriodStates returns those of the latest comparison.
+// PeriodStates returns the states of the latest comparison.
 func (a *Audit) PeriodStates() *PeriodStates {
-	v := &PeriodStates{tables: a.o.Tables}
+	states := &PeriodStates{tables: a.options.Tables}
 	for _, r := range a.results {
-		v.periods = append(v.periods, r.states())
+		states.periods = append(states.periods, r.states())
 	}
-	return v
+	return states
 }
 
-// StoredStates returns what is known without a comparison: each period has a Surplus, or is Unknown. key is that of the checkpoint.
+// StoredStates returns what is known without a comparison: each period has a Surplus, or is Unknown. key is the key of
+// the checkpoint.
 func StoredStates(values state.Values, key string, tables []*Table) *PeriodStates {
 	stored := parseCorrections(state.CorrectionsKey.In(values, key))
-	v := &PeriodStates{tables: tables}
+	states := &PeriodStates{tables: tables}
 	for _, t := range tables {
 		var r *Result
 		if c := stored[KeyOf(t.String())]; c != nil {
-			r = &Result{scanner: scanner{Table: t}, corrections: c, sheet: newSheet(c.periods, nil, nil, nil, Span{})}
+			r = &Result{scanner: scanner{Table: t}, corrections: c, checks: unscannedChecks(c.periods)}
 		}
-		v.periods = append(v.periods, r.states())
+		states.periods = append(states.periods, r.states())
 	}
-	return v
+	return states
 }
 
 // parseCorrections returns nil if the value is missing or cannot be read.
@@ -113,35 +131,35 @@ func parseCorrections(value []byte) map[Key]*Totals {
 }
 
 // Of returns the state of the period of a row.
-func (v *PeriodStates) Of(row *table.Row) PeriodState { return v.period(row).state }
+func (states *PeriodStates) Of(row *table.Row) PeriodState { return states.period(row).state }
 
 // MayBeChanged reports whether rows of a row's period are known to have been changed after they were sent.
-func (v *PeriodStates) MayBeChanged(row *table.Row) bool { return v.period(row).changed }
+func (states *PeriodStates) MayBeChanged(row *table.Row) bool { return states.period(row).changed }
 
 // Unsent returns how many rows of the tables were not sent, at least.
-func (v *PeriodStates) Unsent() (n int64) {
-	for _, p := range v.all() {
+func (states *PeriodStates) Unsent() (n int64) {
+	for _, p := range states.all() {
 		n += p.unsent
 	}
 	return n
 }
 
-func (v *PeriodStates) all() []judged {
-	if v == nil {
+func (states *PeriodStates) all() []periodResult {
+	if states == nil {
 		return nil
 	}
-	return slices.Concat(v.periods...)
+	return slices.Concat(states.periods...)
 }
 
-func (v *PeriodStates) period(row *table.Row) judged {
-	if v == nil || row.Unsent {
-		return judged{}
+func (states *PeriodStates) period(row *table.Row) periodResult {
+	if states == nil || row.Unsent {
+		return periodResult{}
 	}
-	periods := v.periods[row.Event.Source]
-	at := v.tables[row.Event.Source].minute(&row.Event)
+	periods := states.periods[row.Event.Source]
+	at := states.tables[row.Event.Source].minute(&row.Event)
 	i := sort.Search(len(periods), func(i int) bool { return periods[i].To > at })
 	if i == len(periods) || periods[i].From > at {
-		return judged{}
+		return periodResult{}
 	}
 	return periods[i]
 }

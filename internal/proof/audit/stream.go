@@ -13,37 +13,50 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// Stream keeps the totals of the rows that a slot sends, for the writer of its checkpoint. It is safe for concurrent use.
-// A nil *Stream counts nothing.
+// Stream keeps the totals of the rows that a slot sends, for the writer of its checkpoint. It is safe for concurrent
+// use. A nil *Stream counts nothing.
 type Stream struct {
 	key     string   // of the checkpoint
 	sources []*Table // by decode.Event.Source
 
-	mu       sync.Mutex
-	record   // its tables lack the recent rows
-	recent   map[Key]*Totals
-	followed map[Key]bool      // the tables at the last call of Follow
-	names    map[uint32]string // of those tables, by OID
-	flying   []flyingRow       // sent, and not counted yet; in the order of the WAL
+	// mu guards the fields below.
+	mu sync.Mutex
+	// record has the totals without the rows in recent.
+	record
+	// recent has the rows that were counted since the complete record was last encoded. They are stored as a second,
+	// smaller value.
+	recent map[Key]*Totals
+	// followed has the tables of the last call of Follow. It is nil before the first call.
+	followed map[Key]bool
+	// names has the present schema.table of those tables, by OID.
+	names map[uint32]string
+	// inflight has the rows that were sent and are not counted yet, in the order of the WAL.
+	inflight []inflightRow
 
-	layout    *decode.Layout // of the last event
+	// layout and layoutKey cache the table of the last event.
+	layout    *decode.Layout
 	layoutKey Key
 
-	values   state.Values // the stored forms
-	counted  bool         // rows were counted since values were encoded
-	reshaped bool         // more than that has changed
-	spent    int          // bytes that recent rows have cost since the complete value was encoded
+	// values are the encoded forms that Beside returns.
+	values state.Values
+	// counted is true if rows were counted since values was encoded.
+	counted bool
+	// needsFullWrite is true after any other change, which the value of the recent rows cannot express.
+	needsFullWrite bool
+	// recentBytes is the size of all values of recent rows since the complete record was encoded.
+	recentBytes int
 }
 
-type flyingRow struct {
+type inflightRow struct {
 	Row
 	table Key
 	at    position
 }
 
-// NewStream returns a Stream without totals. sources has the configured tables and patterns, and key is that of the checkpoint.
+// NewStream returns a Stream without totals. sources has the configured tables and patterns, and key is that of the
+// checkpoint.
 func NewStream(sources []*Table, key string) *Stream {
-	s := &Stream{key: key, sources: sources, recent: map[Key]*Totals{}, reshaped: true}
+	s := &Stream{key: key, sources: sources, recent: map[Key]*Totals{}, needsFullWrite: true}
 	s.record = record{Version: version, ID: rand.Text()[:13], tables: map[Key]*Totals{}}
 	return s
 }
@@ -61,13 +74,15 @@ func (s *Stream) Resume(values state.Values, server checkpoint.ServerState) {
 	if err != nil || r.Last.Commit >= min(shared, server.WALEnd) { // later rows could have the positions of counted ones
 		return
 	}
-	s.record, s.reshaped = *r, false
+	s.record = *r
+	s.needsFullWrite = false
 	if c.Timeline != server.Timelines.Current() { // a failover may have brought back rows that prune has subtracted
 		s.NoteUncounted()
 	}
 }
 
-// Follow begins totals for the tables of p that have none, and ends those of tables that have left it. bases may be nil: see NewTotals.
+// Follow begins totals for the tables of p that have none, and ends those of tables that have left it. bases may be
+// nil: see NewTotals.
 func (s *Stream) Follow(p *replication.Publication, bases map[Key]Basis) {
 	if s == nil {
 		return
@@ -82,7 +97,7 @@ func (s *Stream) Follow(p *replication.Publication, bases map[Key]Basis) {
 		if !present[key] && (s.followed == nil || s.followed[key]) { // otherwise the table is newer than p
 			delete(s.tables, key)
 			delete(s.recent, key)
-			s.reshaped = true
+			s.needsFullWrite = true
 		}
 	}
 	for _, name := range p.Names {
@@ -90,7 +105,9 @@ func (s *Stream) Follow(p *replication.Publication, bases map[Key]Basis) {
 			s.begin(key, s.sourceOf(name), bases[key])
 		}
 	}
-	s.followed, s.names, s.layout = present, p.Names, nil
+	s.followed = present
+	s.names = p.Names
+	s.layout = nil
 }
 
 // sourceOf returns the entry of the configuration for schema.table, or nil. Patterns come last in s.sources.
@@ -105,21 +122,24 @@ func (s *Stream) sourceOf(name string) *Table {
 
 // begin gives a table new totals, unless it has some that fit.
 func (s *Stream) begin(key Key, t *Table, b Basis) {
-	if old := s.tables[key]; t == nil || old.Fit(t) || old == nil && len(s.tables) >= MaxTables {
+	old := s.tables[key]
+	noRoom := old == nil && len(s.tables) >= MaxTables
+	if t == nil || old.Fit(t) || noRoom {
 		return
 	}
-	s.tables[key], s.reshaped = NewTotals(t, b), true
+	s.tables[key] = NewTotals(t, b)
+	s.needsFullWrite = true
 	delete(s.recent, key)
 }
 
-// Send calls send, which hands ev or its dead letter to the sink. If that succeeds, the row is counted once it is acknowledged.
-// Only one goroutine may call it.
+// Send calls send, which hands ev or its dead letter to the sink. If that succeeds, the row is counted once it is
+// acknowledged. Only one goroutine may call it.
 func (s *Stream) Send(ev *decode.Event, send func() error) error {
 	if ev.Layout.Table == "" { // a logical message has no row
 		return send()
 	}
 	source := s.sources[ev.Source]
-	row := flyingRow{Row: source.Row(ev), at: position{ev.Position.CommitLSN, ev.Position.Index}}
+	row := inflightRow{Row: source.Row(ev), at: position{Commit: ev.Position.CommitLSN, Index: ev.Position.Index}}
 	if err := send(); err != nil {
 		return err
 	}
@@ -127,13 +147,14 @@ func (s *Stream) Send(ev *decode.Event, send func() error) error {
 	defer s.mu.Unlock()
 	if ev.Layout != s.layout {
 		name := cmp.Or(s.names[ev.Layout.OID], ev.Layout.Schema+"."+ev.Layout.Table) // the row may have been written under another name
-		s.layout, s.layoutKey = ev.Layout, KeyOf(name)
+		s.layout = ev.Layout
+		s.layoutKey = KeyOf(name)
 		if s.tables[s.layoutKey] == nil {
 			s.begin(s.layoutKey, source, Basis{})
 		}
 	}
 	row.table = s.layoutKey
-	s.flying = append(s.flying, row)
+	s.inflight = append(s.inflight, row)
 	return nil
 }
 
@@ -141,8 +162,9 @@ func (s *Stream) Send(ev *decode.Event, send func() error) error {
 func (s *Stream) Acknowledge(p replication.Progress) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	done, limit := 0, periodsEach(len(s.tables))
-	for _, row := range s.flying {
+	done := 0
+	limit := periodsEach(len(s.tables))
+	for _, row := range s.inflight {
 		if !p.Covers(row.at.Commit, row.at.Index) {
 			break
 		}
@@ -156,14 +178,15 @@ func (s *Stream) Acknowledge(p replication.Progress) int {
 			s.recent[row.table] = recent
 		}
 		recent.Add(row.Row, limit)
-		s.Last, s.counted = row.at, true
+		s.Last = row.at
+		s.counted = true
 	}
-	s.flying = slices.Delete(s.flying, 0, done)
-	return len(s.flying)
+	s.inflight = slices.Delete(s.inflight, 0, done)
+	return len(s.inflight)
 }
 
-// Recovered adds the rows that a recovery has published. It has looked at other rows too, of which the bridge may have sent some after its checkpoint.
-// If all is true, it has looked at every row instead, and the totals are new.
+// Recovered adds the rows that a recovery has published. It has looked at other rows too, of which the bridge may have
+// sent some after its checkpoint. If all is true, it has looked at every row instead, and the totals are new.
 func (s *Stream) Recovered(f *Findings, all bool) {
 	s.edit(func(key Key, t *Totals) {
 		found := f.of(key)
@@ -201,7 +224,7 @@ func (s *Stream) edit(change func(Key, *Totals)) {
 	for key, t := range s.tables {
 		change(key, t)
 	}
-	s.reshaped = true
+	s.needsFullWrite = true
 }
 
 // Changed reports whether the totals must be written even if the bridge makes no progress.
@@ -211,5 +234,5 @@ func (s *Stream) Changed() bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.reshaped
+	return s.needsFullWrite
 }

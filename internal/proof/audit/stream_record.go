@@ -15,13 +15,17 @@ import (
 
 // record is the stored form of a Stream, and of its recent rows. Checkpoint.Totals has its ID and Serial.
 type record struct {
-	Version int    `json:"version"`
-	ID      string `json:"id"`
-	Serial  int64  `json:"serial"`            // grows with each change
-	Extends int64  `json:"extends,omitempty"` // only for recent rows: the Serial of the complete record
-	// Last is the last row that is counted.
-	Last    position `json:"last"`
-	Encoded []byte   `json:"tables"`
+	Version int `json:"version"`
+	// ID is random, and changes when a Stream begins without stored totals.
+	ID string `json:"id"`
+	// Serial grows with each encoded change. A record with a lower Serial than its checkpoint names lacks rows.
+	Serial int64 `json:"serial"`
+	// Extends is stored only with recent rows. It is the Serial of the complete record to which they must be added.
+	Extends int64 `json:"extends,omitempty"`
+	// Last is the position of the last counted row. An event up to Last that is sent again is not counted again.
+	Last position `json:"last"`
+	// Encoded is the binary form of tables. It is nil except while the record is encoded or parsed.
+	Encoded []byte `json:"tables"`
 
 	tables map[Key]*Totals
 }
@@ -32,7 +36,10 @@ type position struct {
 }
 
 func (p position) before(o position) bool {
-	return p.Commit < o.Commit || p.Commit == o.Commit && p.Index < o.Index
+	if p.Commit != o.Commit {
+		return p.Commit < o.Commit
+	}
+	return p.Index < o.Index
 }
 
 func (r record) encode(tables map[Key]*Totals) []byte {
@@ -60,7 +67,8 @@ func (r *record) add(recent map[Key]*Totals) {
 	}
 }
 
-// ErrIncomplete reports stored totals that lack rows which their checkpoint covers. A store that is read during a write may look like that.
+// ErrIncomplete reports stored totals that lack rows which their checkpoint covers. A store that is read during a write
+// may look like that.
 var ErrIncomplete = &hint.Error{
 	Reason: "the stored totals of the audit are missing, malformed or older than their checkpoint",
 	Hint:   "restart `walferry run`, which then begins new ones",
@@ -80,7 +88,8 @@ func load(values state.Values, key string) (*record, *checkpoint.Checkpoint, err
 	recent, err := parseRecord(state.RecentTotalsKey.In(values, key))
 	if err == nil && recent.ID == id && recent.Extends == r.Serial {
 		r.add(recent.tables)
-		r.Serial, r.Last = recent.Serial, recent.Last
+		r.Serial = recent.Serial
+		r.Last = recent.Last
 	}
 	if serial, err := strconv.ParseInt(number, 10, 64); err != nil || r.Serial < serial {
 		return nil, nil, ErrIncomplete
@@ -108,7 +117,7 @@ func (s *Stream) Beside(other func(*checkpoint.Checkpoint) state.Values) func(*c
 		s.Acknowledge(c.Progress())
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.counted || s.reshaped {
+		if s.counted || s.needsFullWrite {
 			s.encodeChanges()
 		}
 		c.Totals = fmt.Sprintf("%s/%d", s.ID, s.Serial)
@@ -117,13 +126,15 @@ func (s *Stream) Beside(other func(*checkpoint.Checkpoint) state.Values) func(*c
 	}
 }
 
-// encodeChanges brings s.values up to date. It encodes only the recent rows, until these have cost as many bytes as the complete value.
+// encodeChanges brings s.values up to date. It encodes only the recent rows, until these have cost as many bytes as the
+// complete value.
 func (s *Stream) encodeChanges() {
 	s.Serial++
-	if !s.reshaped && s.spent < len(state.TotalsKey.In(s.values, s.key)) {
+	if !s.needsFullWrite && s.recentBytes < len(state.TotalsKey.In(s.values, s.key)) {
 		value := s.encode(s.recent)
 		s.values[state.RecentTotalsKey.Of(s.key)] = value
-		s.spent, s.counted = s.spent+len(value), false
+		s.recentBytes += len(value)
+		s.counted = false
 		return
 	}
 	s.add(s.recent)
@@ -131,5 +142,8 @@ func (s *Stream) encodeChanges() {
 	shrinkAll(s.tables)
 	s.Extends = 0
 	s.values = state.Values{state.TotalsKey.Of(s.key): s.encode(s.tables)}
-	s.Extends, s.spent, s.counted, s.reshaped = s.Serial, 0, false, false
+	s.Extends = s.Serial
+	s.recentBytes = 0
+	s.counted = false
+	s.needsFullWrite = false
 }

@@ -8,27 +8,38 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Totals are the sums of the rows that the bridge has passed in one table. The same type holds their corrections.
+// Totals are the sums of the acknowledged rows of one table, including those that became dead letters. The same type
+// holds the corrections of a table; the fields say what differs there.
 type Totals struct {
-	id     uint32 // random; new totals have another
-	method uint32 // see Table.method; corrections have the Table.dating of their periods instead
-	oid    uint32 // only in corrections, which follow a renamed table by it
-	// basis is that of the table when counting began, or zero if earlier rows may have been sent. Corrections have that of the last audit.
+	// id is random and not 0. It changes when counting begins anew. Corrections have the id of the totals that they
+	// belong to.
+	id uint32
+	// method is the Table.method by which the rows were hashed. In corrections, it is the Table.ageColumnHash of their
+	// periods instead.
+	method uint32
+	// oid is set only in corrections, which use it to follow a renamed table.
+	oid uint32
+	// basis is the table's Basis when counting began. It is zero if rows may have been sent before that. In
+	// corrections, it is the Basis of the last audit.
 	basis Basis
-	// edition grows when rows were sent that could not be counted. uncounted has their ages for the latest edition.
-	edition   uint32
+	// edition grows each time that rows may have been sent without being counted. In corrections, it is the edition of
+	// the last comparison of the whole table.
+	edition uint32
+	// uncounted has the ages of the uncounted rows of the latest edition only.
 	uncounted Span
-	periods   periods
+	// periods has the sums. In corrections, a count may be negative, and the periods have notes.
+	periods periods
 }
 
-// Basis stands for all in the catalog that decides how the values of a table are printed.
+// Basis is a fingerprint of everything in the catalog that decides how the values of a table are printed. If it
+// changes, the same rows may have other hashes. The zero Basis is unknown.
 type Basis struct {
 	identity uint32 // the table itself, its id and its time
 	content  uint32 // the other columns
 }
 
-// NewTotals returns empty totals. If no row of the table was sent so far, pass its result of ReadBases: then every row that is not counted
-// is unsent. With the zero Basis, the rows that the first audit finds uncounted are unknown.
+// NewTotals returns empty totals. If no row of the table was sent so far, pass its result of ReadBases: then every row
+// that is not counted is unsent. With the zero Basis, the rows that the first audit finds uncounted are unknown.
 func NewTotals(t *Table, b Basis) *Totals {
 	return &Totals{id: newID(), method: t.method(), basis: b}
 }
@@ -50,7 +61,8 @@ func (s *Totals) Remove(r Row) {
 	}
 }
 
-// NoteUncounted records that rows of these ages may have been sent without being counted. Their difference is then unknown, and no alarm.
+// NoteUncounted records that rows of these ages may have been sent without being counted. Their difference is then
+// unknown, and no alarm.
 func (s *Totals) NoteUncounted(ages Span) {
 	if ages != (Span{}) {
 		s.edition++
@@ -87,6 +99,7 @@ func KeyOf(table string) Key { return Key(xxhash.Sum64String(table)) }
 // Counts is what a source has counted up to one moment.
 type Counts struct {
 	Totals map[Key]*Totals
-	// Delivered has an SQL condition on the alias t for each polled table. It selects the rows that the source takes for delivered.
+	// Delivered has an SQL condition on the alias t for each polled table. It selects the rows that the source takes
+	// for delivered.
 	Delivered map[Key]string
 }

@@ -120,7 +120,7 @@ func TestRecentPeriodsStayShort(t *testing.T) {
 
 func TestListsThatShrinkApartKeepCommonBorders(t *testing.T) {
 	const now = 30_000_000
-	if got := len(frame(written(90, now, maxPeriods), written(30, now-7, 4*maxPeriods))); got < maxPeriods {
+	if got := len(commonPeriods(written(90, now, maxPeriods), written(30, now-7, 4*maxPeriods))); got < maxPeriods {
 		t.Errorf("together they have %d periods", got)
 	}
 }
@@ -141,7 +141,7 @@ func FuzzTotals(f *testing.F) {
 			return
 		}
 		again, err := ParseTotals(totals.Bytes())
-		if err != nil || !reflect.DeepEqual(totals, again) || len(frame(totals.periods)) != len(totals.periods) {
+		if err != nil || !reflect.DeepEqual(totals, again) || len(commonPeriods(totals.periods)) != len(totals.periods) {
 			t.Errorf("got %+v, and then %+v, %v", totals, again, err)
 		}
 	})
