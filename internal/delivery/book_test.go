@@ -33,8 +33,8 @@ func rowOf(db database.DB, id, payload string, xid uint32) *table.Row {
 
 // The table has got a column since. Any producer with the right to write may have put something else into the dead-letter topic.
 func TestADeadLetterStandsForOneWrite(t *testing.T) {
-	o := options(t, "headers: {tenant: tenant}")
-	b, opener := bookOf(Load(o, stored()), doubts{}), NewOpener(o)
+	db := options(t, "headers: {tenant: tenant}")
+	b, opener := bookOf(Load(db, stored()), doubts{}), NewOpener(db)
 	defer b.Close()
 	for _, l := range []*state.Letter{
 		letter("open", "big", 200, state.Open), letter("given up", "big", 200, state.Discarded),
@@ -45,7 +45,7 @@ func TestADeadLetterStandsForOneWrite(t *testing.T) {
 		{Where: "public.outbox", IDHash: "no hex"},
 		{Where: "public.outbox", ID: "no bytes"},
 	} {
-		if err := b.add(opener, l); err != nil {
+		if err := b.indexLetter(opener, l); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -65,7 +65,7 @@ func TestADeadLetterStandsForOneWrite(t *testing.T) {
 		{"no bytes", "any", 200, DeadLetter, DeadLetter},
 		{"other", "big", 200, Delivered, Delivered},
 	} {
-		got, err := b.Row(rowOf(o, c.id, c.payload, c.xid))
+		got, err := b.Row(rowOf(db, c.id, c.payload, c.xid))
 		byID, byIDErr := b.StateByID("public.outbox", 1, uint64(c.xid), []byte(c.id))
 		if err = errors.Join(err, byIDErr); got != c.want || byID != c.byID || err != nil {
 			t.Errorf("%v: %s, by its id %s, %v", c, got, byID, err)
@@ -74,13 +74,13 @@ func TestADeadLetterStandsForOneWrite(t *testing.T) {
 }
 
 func TestAKeyStaysParkedIfItsColumnIsRenamed(t *testing.T) {
-	o, parked := options(t, "park_keys: true, columns: {aggregateid: renamed}"), ParkedKeys{}
-	for key := range NewOpener(o).Keys(letter("1", "big", 200, state.Open)) {
+	db, parked := options(t, "park_keys: true, columns: {aggregateid: renamed}"), ParkedKeys{}
+	for key := range NewOpener(db).Keys(letter("1", "big", 200, state.Open)) {
 		parked.Add(key, Since{})
 	}
 	for key, want := range map[string]bool{"k": true, "l": false} {
 		ev := &decode.Event{AggregateType: []byte("a"), AggregateID: []byte(key)}
-		if got := parked.Has(KeyOf(route.New(o.RouteConfig()), ev), SinceEvent(ev)); got != want {
+		if got := parked.Has(KeyOf(route.New(db.RouteConfig()), ev), SinceEvent(ev)); got != want {
 			t.Errorf("key %s is parked: %t", key, got)
 		}
 	}

@@ -1,7 +1,8 @@
 package delivery
 
-// From Postgres 19 on, a publication FOR ALL TABLES can exclude a table and include it again, and the catalog keeps no trace of that. So the streak
-// of such a table releases no row: only the totals do, or a person. But nothing suggests that a row is missing, so a repair sends none.
+// From Postgres 19 on, a publication FOR ALL TABLES can exclude a table and include it again, and the catalog keeps no
+// trace of that. So the streak of such a table releases no row: only the totals do, or a person. But nothing suggests
+// that a row is missing, so a repair sends none.
 
 // WhyExcludable says why the streak proves nothing for a table that Book.Excludable reports.
 const WhyExcludable = "since Postgres 19, a publication FOR ALL TABLES can exclude a table for a while without a trace"

@@ -7,17 +7,32 @@ import (
 
 // RowHeader is what is needed of a row to decide whether it may be deleted.
 type RowHeader struct {
-	Table    string // schema.table of its outbox table
-	Relation uint32 // the OID of the table or partition that stores it
-	XID      uint64
-	Class    byte   // see table.Row.Class
-	ID       []byte // needed if there are open dead letters, or if Book.NeedsPayload
-	Payload  []byte // needed if Book.NeedsPayload
-	TooLarge bool   // Payload was not read whole
+	// Table is schema.table of the outbox table, also for a row of a partition.
+	Table string
+	// Relation is the OID of the table or partition that stores the row.
+	Relation uint32
+	// XID is the row's xmin, extended to 64 bits.
+	XID uint64
+	// Class is one of the table.Class constants for a polled row, and 0 otherwise.
+	Class byte
+	// ID is the event's id. It may be left nil unless there are open dead letters, or Book.NeedsPayload is true.
+	ID []byte
+	// Payload may be left nil unless Book.NeedsPayload is true.
+	Payload []byte
+	// TooLarge is true if Payload was not read whole.
+	TooLarge bool
 }
 
 func headerOf(row *table.Row) RowHeader {
-	return RowHeader{Table: row.Table(), Relation: row.TableOID, XID: row.XID, Class: row.Class, ID: row.Event.ID, Payload: row.Event.Payload, TooLarge: row.Abridged}
+	return RowHeader{
+		Table:    row.Table(),
+		Relation: row.TableOID,
+		XID:      row.XID,
+		Class:    row.Class,
+		ID:       row.Event.ID,
+		Payload:  row.Event.Payload,
+		TooLarge: row.Abridged,
+	}
 }
 
 // NeedsPayload reports whether only the content of a table's rows tells which of them are left out.
@@ -25,13 +40,15 @@ func (b *Book) NeedsPayload() bool { return b.LeftOutRows.Holds() && b.LeftOutRo
 
 // Findings are what a command has found out by itself, and a Book cannot know.
 type Findings struct {
-	Totals *audit.PeriodStates // may be nil
-	// Passed says that the bridge has passed the command's snapshot. The streak lags behind that while an older transaction is open.
+	// Totals has the result of an audit. If it is nil, each period is audit.Unknown.
+	Totals *audit.PeriodStates
+	// Passed is true if the bridge has passed the command's snapshot, so that a Waiting row counts as Delivered. The
+	// streak lags behind the bridge while an older transaction is open.
 	Passed bool
-	// Gap says that the bridge may never get the rows that it has not passed.
+	// Gap is true if the bridge may never get the rows that it has not passed, so that a Waiting row counts as Unknown.
 	Gap bool
-	// ListedOnly makes a row count as left out only if the LeftOutRows has that very row. A command that does not compare the totals cannot tell a new
-	// row with a reused id from an updated one, and must not take it for left out.
+	// ListedOnly makes a row count as left out only if Book.LeftOutRows lists that very row. A command that does not
+	// compare the totals cannot tell a new row with a reused id from an updated one, and must not take it for left out.
 	ListedOnly bool
 }
 
@@ -47,14 +64,16 @@ func (b *Book) Facts(row *table.Row, found Findings) (Facts, error) {
 	case state == Waiting && found.Gap:
 		state = Unknown
 	}
-	s := headerOf(row)
+	header := headerOf(row)
 	period := found.Totals.Of(row)
-	byID, err := b.StateByID(s.Table, s.Relation, s.XID, s.ID)
-	sharesIDWithLetter := byID.Open() && !state.Open() // the totals may have counted that letter for it
+	byID, err := b.StateByID(header.Table, header.Relation, header.XID, header.ID)
+	// The totals count dead letters too. If another event with this id is one, the totals may have counted the letter
+	// in place of this row.
+	sharesIDWithLetter := byID.Open() && !state.Open()
 	if sharesIDWithLetter && !period.Holds() {
 		period = audit.Unknown
 	}
-	f := b.complete(s, state, period)
+	f := b.factsOf(header, state, period)
 	f.WasIgnored = b.Former.Pattern(row) != ""
 	if period == audit.Surplus && !sharesIDWithLetter {
 		f.Row = found.Totals.OfRow(row, b.StreakDoubts(row))
@@ -65,16 +84,18 @@ func (b *Book) Facts(row *table.Row, found Findings) (Facts, error) {
 	return f, err
 }
 
-// FactsOfHeader is Facts for a command that deletes. Any open dead letter with the row's id counts as the row's: see StateByID.
-func (b *Book) FactsOfHeader(s RowHeader, period audit.PeriodState) (Facts, error) {
-	state, err := b.StateByID(s.Table, s.Relation, s.XID, s.ID)
-	if s.Class != 0 && !state.Open() {
-		state = b.ByClass(s.Table, s.Class, s.XID)
+// FactsOfHeader is Facts for a command that deletes, and does not read whole rows. Any open dead letter with the row's
+// id counts as the row's: see StateByID. The caller must set WasIgnored, Evidence and OtherReader.
+func (b *Book) FactsOfHeader(header RowHeader, period audit.PeriodState) (Facts, error) {
+	state, err := b.StateByID(header.Table, header.Relation, header.XID, header.ID)
+	if header.Class != 0 && !state.Open() {
+		state = b.ByClass(header.Table, header.Class, header.XID)
 	}
-	return b.complete(s, state, period), err
+	return b.factsOf(header, state, period), err
 }
 
-// WorstFacts returns the facts about the least certain row that a table may have, if all of its periods have one verdict. It reads no row.
+// WorstFacts returns the facts about the least certain row that a table may have, if all of its periods have the given
+// state. It reads no row.
 func (b *Book) WorstFacts(table string, period audit.PeriodState) Facts {
 	proven := b.unbroken(table)
 	if b.streak.ByRows() {
@@ -87,34 +108,42 @@ func (b *Book) WorstFacts(table string, period audit.PeriodState) Facts {
 	return f
 }
 
-// complete adds to the state of a row what its class, the left-out rows and the catalog say.
-func (b *Book) complete(s RowHeader, state State, period audit.PeriodState) Facts {
-	f := Facts{State: state, Period: period, MayBeLost: b.mayHaveLost(s.Table, s.XID), Attached: b.attached(s)}
-	f.MayBeExcluded = b.mayBeExcluded(s.Table, s.XID)
-	switch s.Class {
+// factsOf adds to the state of a row what its class, the left-out rows and the catalog say.
+func (b *Book) factsOf(header RowHeader, state State, period audit.PeriodState) Facts {
+	f := Facts{
+		State:         state,
+		Period:        period,
+		MayBeLost:     b.mayHaveLost(header.Table, header.XID),
+		Attached:      b.attached(header),
+		MayBeExcluded: b.mayBeExcluded(header.Table, header.XID),
+	}
+	switch header.Class {
 	case table.ClassPending, table.ClassHeld, table.ClassOther:
 		f.NotSent = true
 	case table.ClassSkipped:
-		f.LeftOut = state == Unknown
+		f.LeftOut = state == Unknown // a settlement makes it Delivered
 	case table.ClassEarlier:
 		if state == LeftOut { // the mark of another relay counts as proof
 			f.State = Delivered
 			f.OtherRelay = true
 		}
-		f.MayBeLeftOut = b.Unproven(s.Table, s.XID)
+		f.MayBeLeftOut = b.Unproven(header.Table, header.XID)
 	}
 	if b.LeftOutRows.Holds() {
-		// A later row with the same id is told from an updated one only by the totals.
-		mayBeUpdated := b.LeftOutRows.hasID(s, b.streak.SystemID) && period != audit.Verified && !period.Holds()
-		f.LeftOut = f.LeftOut || b.LeftOutRows.has(s, b.streak.SystemID) || mayBeUpdated
-		f.MayBeLeftOut = f.MayBeLeftOut || b.hidesOmitted(s)
+		// A row with the id of a left-out row may be that row after an UPDATE, or a new event. Only the totals can
+		// tell. Without their answer, the row counts as left out.
+		totalsTell := period == audit.Verified || period.Holds()
+		mayBeUpdated := b.LeftOutRows.hasID(header, b.streak.SystemID) && !totalsTell
+		f.LeftOut = f.LeftOut || b.LeftOutRows.has(header, b.streak.SystemID) || mayBeUpdated
+		f.MayBeLeftOut = f.MayBeLeftOut || b.mayHideLeftOut(header)
 	}
 	return f
 }
 
-// mayHaveLost reports whether something may have happened to the events of a transaction after they were acknowledged.
+// mayHaveLost returns Facts.MayBeLost for the rows of a transaction. If a command has left any row of the table owed,
+// it is true for all rows, because the totals may count the events that the command has found missing.
 func (b *Book) mayHaveLost(name string, xid uint64) bool {
-	if b.unproven || b.streak.lostEvents {
+	if b.lossDetected || b.streak.lostEvents {
 		return true
 	}
 	t := b.streak.Tables[name]
@@ -126,35 +155,38 @@ func (b *Book) mayHaveLost(name string, xid uint64) bool {
 }
 
 // owes reports whether a command has looked at the rows, and has left some unaccounted for.
-func (t *streamed) owes() bool {
+func (t *tableStreak) owes() bool {
 	allChecked := t.XIDs.has(0) && t.XIDs.upTo(t.Checked-1) == 1
 	return t.Checked > 0 && !allChecked
 }
 
-func (b *Book) attached(s RowHeader) bool {
+// attached returns Facts.Attached. It is true for a table or partition of which nothing is known.
+func (b *Book) attached(header RowHeader) bool {
+	t := b.streak.Tables[header.Table]
 	if b.streak.ByRows() {
-		return b.streak.Tables[s.Table] == nil || b.streak.Tables[s.Table].XIDs == nil // the trigger was off, or is new
+		return t == nil || t.XIDs == nil // polling's trigger was off, or is new
 	}
-	d := b.doubts[s.Table]
+	d := b.doubts[header.Table]
 	if d == nil {
 		return true
 	}
-	p, known := d.parts[s.Relation]
-	return !known || p.Added.unchecked(b.streak.Tables[s.Table])
+	p, known := d.parts[header.Relation]
+	return !known || p.Added.unchecked(t)
 }
 
-// hidesOmitted reports whether a row may be a left-out one that the LeftOutRows no longer recognizes.
-func (b *Book) hidesOmitted(s RowHeader) bool {
+// mayHideLeftOut reports whether a row may be a left-out row that b.LeftOutRows no longer recognizes. A list without
+// ids knows a row by its content or its xmin, which an UPDATE, a rewrite or a move to another cluster may change.
+func (b *Book) mayHideLeftOut(header RowHeader) bool {
 	if b.LeftOutRows.byID() {
 		return false
 	}
-	if s.TooLarge {
+	if header.TooLarge {
 		return true
 	}
-	d := b.doubts[s.Table]
+	d := b.doubts[header.Table]
 	if d == nil || b.LeftOutRows.SystemID != b.streak.SystemID {
 		return true
 	}
-	p := d.parts[s.Relation]
-	return p.Updated || s.XID < p.Rewritten.Until
+	p := d.parts[header.Relation]
+	return p.Updated || header.XID < p.Rewritten.Until
 }

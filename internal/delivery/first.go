@@ -16,7 +16,8 @@ type FirstCheckpoint struct {
 	Resume      checkpoint.Resume
 	Streak      *Streak
 	Totals      *audit.Stream // if nil, the bridge begins new ones
-	// Adopted says that the slot is older than any checkpoint, so that it is not known whether its logical messages are events.
+	// Adopted says that the slot is older than any checkpoint, so that it is not known whether its logical messages are
+	// events.
 	Adopted bool
 }
 

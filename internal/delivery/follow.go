@@ -13,7 +13,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// treesSQL begins a query about the tables whose names are in $1, each with its partitions. It needs no right on them, and opens none.
+// treesSQL begins a query about the tables whose names are in $1, each with its partitions. It needs no right on them,
+// and opens none.
 const treesSQL = `with recursive tree(name, root, relid, depth) as (
 		select name, c.oid, c.oid, 0 from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace
 		join unnest($1::text[]) as name on name = nspname || '.' || relname where relkind in ('r', 'p')
@@ -21,11 +22,13 @@ const treesSQL = `with recursive tree(name, root, relid, depth) as (
 		select name, root, inhrelid, depth + 1 from tree join pg_catalog.pg_inherits on inhparent = relid
 		join pg_catalog.pg_class c on c.oid = inhrelid and relispartition) `
 
-// nextSQL is the next transaction ID. A snapshot's xmax may be lower than the IDs of running transactions, but age counts from the next one.
+// nextSQL is the next transaction ID. A snapshot's xmax may be lower than the IDs of running transactions, but age
+// counts from the next one.
 const nextSQL = `(select x::text::bigint + age(x::xid) from pg_snapshot_xmax(pg_current_snapshot()) as x)`
 
-// Follow opens a range for each published table that has none, and forgets other tables. Call it after the slot exists and the publication was checked:
-// then the slot sends the rows of all transactions that begin from now on. Of an empty table, it sends all rows.
+// Follow opens a range for each published table that has none, and forgets other tables. Call it after the slot exists
+// and the publication was checked: then the slot sends the rows of all transactions that begin from now on. Of an empty
+// table, it sends all rows.
 func (s *Streak) Follow(ctx context.Context, db database.DB, published replication.Membership) error {
 	names := s.unfollowed(published)
 	if len(names) == 0 {
@@ -34,10 +37,10 @@ func (s *Streak) Follow(ctx context.Context, db database.DB, published replicati
 	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, catalogSettings)
 		if err == nil {
-			err = s.open(ctx, conn, names, "sum(pg_relation_size(relid)) = 0 is true")
+			err = s.openRanges(ctx, conn, names, "sum(pg_relation_size(relid)) = 0 is true")
 		}
 		if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == replication.LockNotAvailable {
-			err = s.open(ctx, conn, names, "false")
+			err = s.openRanges(ctx, conn, names, "false") // the size of a locked table cannot be read
 		}
 		if err != nil {
 			return fmt.Errorf("find out from which transaction on the outbox tables are streamed: %w", err)
@@ -54,47 +57,56 @@ func (s *Streak) unfollowed(published replication.Membership) (names []string) {
 	for name := range s.Tables {
 		if published[name] == "" {
 			delete(s.Tables, name)
-			s.encoded, s.changed = nil, true
+			s.encoded = nil
+			s.changed = true
 		}
 	}
 	for name := range published {
-		if t := s.Tables[name]; strings.Contains(name, ".") && (t == nil || !t.XIDs.open()) {
+		t := s.Tables[name]
+		isTable := strings.Contains(name, ".")
+		hasOpenRange := t != nil && t.XIDs.open()
+		if isTable && !hasOpenRange {
 			names = append(names, name)
 		}
 	}
 	return names
 }
 
-// open opens the ranges of tables. isEmpty is an SQL condition.
-func (s *Streak) open(ctx context.Context, conn *pgx.Conn, names []string, isEmpty string) error {
+// openRanges opens a range for each named table. isEmpty is an SQL condition that is true if the table certainly has no
+// row.
+func (s *Streak) openRanges(ctx context.Context, conn *pgx.Conn, names []string, isEmpty string) error {
 	var (
 		name  string
 		oid   uint32
 		empty bool
 		next  uint64
 	)
-	rows, _ := conn.Query(ctx, `/* walferry:follow */ `+treesSQL+`select name, root, `+isEmpty+`, `+nextSQL+` from tree group by 1, 2`, names)
+	sql := `/* walferry:follow */ ` + treesSQL + `select name, root, ` + isEmpty + ` as empty, ` + nextSQL + ` as next
+		from tree group by name, root`
+	rows, _ := conn.Query(ctx, sql, names) // ForEachRow returns the error
 	_, err := pgx.ForEachRow(rows, []any{&name, &oid, &empty, &next}, func() error {
-		s.checkNext(next)
+		s.forgetIfRestored(next)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if t := s.Tables[name]; t == nil || t.OID != oid {
-			s.Tables[name] = &streamed{OID: oid}
+			s.Tables[name] = &tableStreak{OID: oid}
 		}
 		switch t := s.Tables[name]; {
-		case empty:
+		case empty: // there is no earlier row that the slot could have missed
 			t.XIDs = ranges{0}
 		case s.Stale == 0:
 			t.XIDs.set(next, forever, true)
 		}
-		s.encoded, s.changed = nil, true
+		s.encoded = nil
+		s.changed = true
 		return nil
 	})
 	return err
 }
 
-// checkNext forgets everything if the server has not used the transaction IDs yet that the streak speaks of: it was restored.
-func (s *Streak) checkNext(next uint64) {
+// forgetIfRestored forgets all ranges if the server's next transaction ID is one that the bridge has already passed.
+// The server was then restored, and will use those IDs again.
+func (s *Streak) forgetIfRestored(next uint64) {
 	s.mu.Lock()
 	restored := next < s.Reached
 	s.mu.Unlock()
@@ -103,17 +115,19 @@ func (s *Streak) checkNext(next uint64) {
 	}
 }
 
-// Distrust notes that a walsender may ignore added tables if it has decoded a transaction below until, which may be 0. Follow then opens no range
-// for a table with rows. It returns the ID that checkpoints must reach before a new walsender can be trusted, or 0. fresh says that the walsender is new.
+// Distrust notes that a walsender may skip added tables if it has decoded a transaction below until, which may be 0.
+// Follow then opens no range for a table with rows. It returns the ID that checkpoints must reach before a new
+// walsender can be trusted, or 0. fresh says that the walsender is new.
 func (s *Streak) Distrust(until uint64, fresh bool) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if fresh && s.Stale <= s.Reached {
 		s.Stale = 0
 	}
-	s.Stale, s.encoded = max(s.Stale, until), nil
+	s.Stale = max(s.Stale, until)
+	s.encoded = nil
 	return s.Stale
 }
 
-// whole reports whether no row of the table can have been left out.
-func (t *streamed) whole() bool { return len(t.XIDs) == 1 && t.XIDs[0] == 0 }
+// whole reports whether the ranges contain every transaction, past and future.
+func (t *tableStreak) whole() bool { return len(t.XIDs) == 1 && t.XIDs[0] == 0 }

@@ -12,25 +12,37 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// FormerlyIgnored finds the rows that a stored rule may have left out, and that the configuration no longer ignores. Such a row may as well have
-// been sent before the rule was added. A nil *FormerlyIgnored has no rows. It is not safe for concurrent use.
+// FormerlyIgnored finds the rows that a stored rule may have left out, and that the configuration no longer ignores.
+// Such a row may as well have been sent before the rule was added. A nil *FormerlyIgnored has no rows. It is not safe
+// for concurrent use.
 type FormerlyIgnored struct {
-	db       database.DB
-	rules    []formerRule
-	inEffect bool                    // a session has run with the rules of the configuration
-	tables   map[string]*FormerTable // by schema.table
+	db database.DB
+	// rules are the stored rules that the configuration lifts. There is at least one.
+	rules []formerRule
+	// inEffect is true if a session has run with the present configuration, and so has ended these rules. Until then
+	// the bridge may still ignore events, so no rule may be removed.
+	inEffect bool
+	// tables caches the results of Table, by schema.table.
+	tables map[string]*FormerTable
 }
 
 type formerRule struct {
 	storedRule
+	// storedAt is the rule's key in the store.
 	storedAt string
-	value    []byte // as it was read
-	messages bool   // it may have left out logical messages, which have no rows
+	// value is the rule as it was read. It shows whether another process has changed the rule since.
+	value []byte
+	// messages is true if the rule may have left out logical messages, which have no rows.
+	messages bool
 }
 
 // FormerlyIgnoredIn returns nil unless values has a rule that the configuration lifts.
 func FormerlyIgnoredIn(db database.DB, values state.Values) *FormerlyIgnored {
-	f := &FormerlyIgnored{db: db, inEffect: len(unstoredRules(db.Settings, values)) == 0, tables: map[string]*FormerTable{}}
+	f := &FormerlyIgnored{
+		db:       db,
+		inEffect: len(unstoredRules(db.Settings, values)) == 0,
+		tables:   map[string]*FormerTable{},
+	}
 	stored := storedRules(db.Settings, values)
 	for _, key := range slices.Sorted(maps.Keys(stored)) {
 		rule := stored[key]
@@ -39,7 +51,7 @@ func FormerlyIgnoredIn(db database.DB, values state.Values) *FormerlyIgnored {
 			continue
 		}
 		messages := slices.ContainsFunc(lifted, func(n config.TopicNaming) bool { return n.Messages })
-		f.rules = append(f.rules, formerRule{rule, key, values[key], messages})
+		f.rules = append(f.rules, formerRule{storedRule: rule, storedAt: key, value: values[key], messages: messages})
 		f.inEffect = f.inEffect && rule.Until != 0 && values[key] != nil
 	}
 	if f.rules == nil {
@@ -81,7 +93,8 @@ func (f *FormerlyIgnored) Settle(ctx context.Context) error {
 // maxReplayed is how many topics a rule remembers, so that it fits into one record.
 const maxReplayed = 500
 
-// Replayed records that all rows of some topics were published. all says that no other row is left. The rows must have been read after f.
+// Replayed records that all rows of some topics were published. all says that no other row is left. The rows must have
+// been read after f.
 func (f *FormerlyIgnored) Replayed(ctx context.Context, topics []string, all bool) error {
 	return f.update(ctx, func(rule formerRule) []byte {
 		if all && !rule.messages {
@@ -105,7 +118,8 @@ func (f *FormerlyIgnored) ForgetIfEmpty(ctx context.Context) error {
 	return f.Replayed(ctx, nil, true)
 }
 
-// update replaces each rule that nobody has changed meanwhile. It does nothing while the bridge may ignore other events than the configuration does.
+// update replaces each rule that nobody has changed meanwhile. It does nothing while the bridge may ignore other events
+// than the configuration does.
 func (f *FormerlyIgnored) update(ctx context.Context, replace func(formerRule) []byte) error {
 	if f == nil || !f.inEffect {
 		return nil

@@ -17,7 +17,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// IgnoredEvents describes the events that ignore.topics may have left out, and that the configuration no longer ignores.
+// IgnoredEvents describes the events that ignore.topics may have left out, and that the configuration no longer
+// ignores.
 type IgnoredEvents struct {
 	Rows     int64    `json:"rows"`                       // the rows that stay until they are replayed or settled
 	Topics   []string `json:"topics,omitempty"`           // up to 20 of their topics
@@ -66,14 +67,14 @@ func (f *FormerlyIgnored) Report(ctx context.Context) *IgnoredEvents {
 
 // count reads all tables.
 func (f *FormerlyIgnored) count(ctx context.Context, found *IgnoredEvents) error {
-	o := f.db
-	snapshot, err := o.OpenTables(ctx)
+	db := f.db
+	snapshot, err := db.OpenTables(ctx)
 	if err != nil {
 		return err
 	}
 	defer snapshot.Close(ctx)
-	for _, outbox := range o.Database.Outbox {
-		name := database.Published(o.Table(outbox))
+	for _, outbox := range db.Database.Outbox {
+		name := database.Published(db.Table(outbox))
 		err := snapshot.With(func(conn *pgx.Conn) error { return f.Table(outbox.Table).count(ctx, conn, name, found) })
 		if err != nil {
 			return fmt.Errorf("read table %s: %w", name, err)
@@ -102,7 +103,8 @@ func (t *FormerTable) count(ctx context.Context, conn *pgx.Conn, name replicatio
 	return err
 }
 
-// Add adds rows of a topic to found. Any writer may have chosen the topic, so it is named only if it is legal, and safe in a printed command.
+// Add adds rows of a topic to found. Any writer may have chosen the topic, so it is named only if it is legal, and safe
+// in a printed command.
 func (f *FormerlyIgnored) Add(found *IgnoredEvents, topic string, rows int64) {
 	found.Rows += rows
 	i, known := slices.BinarySearch(found.Topics, topic)

@@ -110,7 +110,8 @@ func (s formerSource) ignored(pattern string, ev *decode.Event) bool {
 	return named && config.Ignores([]string{pattern}, s.Allowed, topic)
 }
 
-// topicOf returns the topic of an event, even if that is not legal or not allowed. named is false if one of its values is NULL.
+// topicOf returns the topic of an event, even if that is not legal or not allowed. named is false if one of its values
+// is NULL.
 func topicOf(source route.Source, ev *decode.Event) (topic string, named bool) {
 	name, err := source.Topic.Append(nil, ev)
 	switch {
@@ -124,7 +125,8 @@ func topicOf(source route.Source, ev *decode.Event) (topic string, named bool) {
 
 // SQL returns two result columns, which are the arguments of Has for a row. t must not be nil.
 //
-// An UPDATE, a rewrite or a move gives a row another transaction ID. So its age can also show that it is older than the end of a rule.
+// An UPDATE, a rewrite or a move gives a row another transaction ID. So its age can also show that it is older than the
+// end of a rule.
 func (t *FormerTable) SQL() string {
 	var values, older []string
 	for _, i := range t.used {

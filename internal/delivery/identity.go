@@ -33,18 +33,24 @@ func digest(parts ...[]byte) Digest {
 	return Digest(h.Sum(buffer[:0]))
 }
 
-// Namer tells which event a message or a record is. An event is one write, and an id alone does not name it: two tables may count
-// their ids alike, and a row may be deleted and written again. So the content is part of the identity. Book does the same for dead letters.
+// Namer tells which event a message or a record is. An event is one write, and an id alone does not name it: two tables
+// may count their ids alike, and a row may be deleted and written again. So the content is part of the identity. Book
+// does the same for dead letters.
 type Namer struct {
 	database string
 	sources  []*config.Routing
 	routes   []route.Source
-	ignored  map[string]ignored // by topic
+	volatile map[string]volatileParts // by topic
 }
 
 // NewNamer returns the Namer for the events of a database. It is not safe for concurrent use.
 func NewNamer(db database.DB) *Namer {
-	return &Namer{db.Database.Name, db.Database.Sources(), db.RouteConfig().Sources, map[string]ignored{}}
+	return &Namer{
+		database: db.Database.Name,
+		sources:  db.Database.Sources(),
+		routes:   db.RouteConfig().Sources,
+		volatile: map[string]volatileParts{},
+	}
 }
 
 // Identity returns what a row's message and each of its records have in common.
@@ -52,7 +58,8 @@ func (n *Namer) Identity(m *route.Message) Digest {
 	return digest([]byte(m.Topic), m.Key, m.ID(), n.Value(m))
 }
 
-// Named returns the part of a message's identity that depends neither on its format nor on a claim check. Other events may share it.
+// Named returns the part of a message's identity that depends neither on its format nor on a claim check. Other events
+// may share it.
 func Named(m *route.Message) Digest { return digest([]byte(m.Topic), m.Key, m.ID()) }
 
 // Ours reports whether a record can be an event of the database.
@@ -64,25 +71,26 @@ func (n *Namer) Ours(m *route.Message) bool {
 
 // Value returns the part of a message's value that its row determines.
 func (n *Namer) Value(m *route.Message) []byte {
-	parts, ok := n.ignored[m.Topic]
+	parts, ok := n.volatile[m.Topic]
 	if !ok {
-		parts = n.ignoredIn(m.Topic)
-		if len(n.ignored) < tally.MaxTopics {
-			n.ignored[m.Topic] = parts
+		parts = n.volatileIn(m.Topic)
+		if len(n.volatile) < tally.MaxTopics {
+			n.volatile[m.Topic] = parts
 		}
 	}
 	return parts.strip(m.Value)
 }
 
-// ignored says which parts of a topic's values are not compared, because a row does not determine them. A row may have no commit time, and
-// its schema may have had another ID when it was published.
-type ignored struct {
+// volatileParts says which parts of a topic's values are not compared, because a row does not determine them. A row may
+// have no commit time, and its schema may have had another ID when it was published.
+type volatileParts struct {
 	envelopeTime, cloudEventTime, frame bool
 	protobuf                            bool // the frame has message indexes
 }
 
-// ignoredIn returns what any source that may publish to the topic needs ignored. A record does not say which source it is from.
-func (n *Namer) ignoredIn(topic string) (parts ignored) {
+// volatileIn returns the volatile parts of all sources that may publish to the topic. A record does not say which
+// source it is from.
+func (n *Namer) volatileIn(topic string) (parts volatileParts) {
 	for i, r := range n.sources {
 		if !route.Allows(n.routes[i].Patterns(), topic) {
 			continue
@@ -90,28 +98,29 @@ func (n *Namer) ignoredIn(topic string) (parts ignored) {
 		parts.envelopeTime = parts.envelopeTime || r.Format == config.Envelope
 		parts.cloudEventTime = parts.cloudEventTime || r.Format == config.CloudEventsStructured
 		if r.Schema.Type != "" && !r.Schema.Framed {
-			parts.frame, parts.protobuf = true, parts.protobuf || r.Schema.IsProtobuf()
+			parts.frame = true
+			parts.protobuf = parts.protobuf || r.Schema.IsProtobuf()
 		}
 	}
 	return parts
 }
 
-// strip returns value without the ignored parts.
-func (i ignored) strip(value []byte) []byte {
-	if i.envelopeTime {
+// strip returns value without the volatile parts.
+func (v volatileParts) strip(value []byte) []byte {
+	if v.envelopeTime {
 		value = format.WithoutTime(value, format.EnvelopeTime)
 	}
-	if i.cloudEventTime {
+	if v.cloudEventTime {
 		value = format.WithoutTime(value, format.CloudEventTime)
 	}
-	if i.frame {
-		value = value[max(schema.FrameLength(value, false), schema.FrameLength(value, i.protobuf)):]
+	if v.frame {
+		value = value[max(schema.FrameLength(value, false), schema.FrameLength(value, v.protobuf)):]
 	}
 	return value
 }
 
-// OfRow returns what a row has in common with itself in the WAL: its table and id, and its content. Of each value, only limit bytes count,
-// because the decoder may have cut the rest.
+// OfRow returns what a row has in common with itself in the WAL: its table and id, and its content. Of each value, only
+// limit bytes count, because the decoder may have cut the rest.
 func OfRow(ev *decode.Event, limit int) (id, content Digest) {
 	cut := func(value []byte) []byte { return value[:min(len(value), limit)] }
 	return digest([]byte(ev.Layout.Schema), []byte(ev.Layout.Table), cut(ev.ID)), digest(cut(ev.AggregateType), cut(ev.AggregateID), cut(ev.Payload))

@@ -17,10 +17,12 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// The streak, the marks and the totals count an ignored event like a delivered one. So each entry of ignore.topics is stored as a rule before it
-// takes effect. The first session without the rule ends it, and its rows then stay until a command removes it: see FormerlyIgnored.
+// The streak, the marks and the totals count an ignored event like a delivered one. So each entry of ignore.topics is
+// stored as a rule before it takes effect. The first session without the rule ends it, and its rows then stay until a
+// command removes it: see FormerlyIgnored.
 //
-// A rule has no beginning, because it also applies to the backlog. So it takes the place of each earlier rule for the rows that both match.
+// A rule has no beginning, because it also applies to the backlog. So it takes the place of each earlier rule for the
+// rows that both match.
 
 // WhyIgnored is how every command says that an event is ignored.
 const WhyIgnored = "its topic matches ignore.topics"
@@ -44,39 +46,39 @@ func (r storedRule) encode() []byte {
 	return value
 }
 
-func (r storedRule) key(o database.Settings) string {
+func (r storedRule) key(settings database.Settings) string {
 	name := state.Hash(storedRule{IgnoreRule: r.IgnoreRule}.encode())[:16]
-	return state.IgnoreRules.Key(name).Of(o.CheckpointKey())
+	return state.IgnoreRules.Key(name).Of(settings.CheckpointKey())
 }
 
-func (r storedRule) lifted(o database.Settings) []config.TopicNaming {
-	return r.Lifted(o.Database.Ignore.Topics, o.TopicNamings())
+func (r storedRule) lifted(settings database.Settings) []config.TopicNaming {
+	return r.Lifted(settings.Database.Ignore.Topics, settings.TopicNamings())
 }
 
-func ruleOf(o database.Settings, pattern string) storedRule {
-	return storedRule{IgnoreRule: config.IgnoreRule{Pattern: pattern, Sources: o.TopicNamings()}}
+func ruleOf(settings database.Settings, pattern string) storedRule {
+	return storedRule{IgnoreRule: config.IgnoreRule{Pattern: pattern, Sources: settings.TopicNamings()}}
 }
 
 // configuredRules returns the rules of the configuration in their stored form.
-func configuredRules(o database.Settings) state.Values {
+func configuredRules(settings database.Settings) state.Values {
 	rules := state.Values{}
-	for _, pattern := range o.Database.Ignore.Topics {
-		rule := ruleOf(o, pattern)
-		rules[rule.key(o)] = rule.encode()
+	for _, pattern := range settings.Database.Ignore.Topics {
+		rule := ruleOf(settings, pattern)
+		rules[rule.key(settings)] = rule.encode()
 	}
 	return rules
 }
 
 // unstoredRules returns those of configuredRules that values lacks, or has as ended.
-func unstoredRules(o database.Settings, values state.Values) state.Values {
-	rules := configuredRules(o)
+func unstoredRules(settings database.Settings, values state.Values) state.Values {
+	rules := configuredRules(settings)
 	maps.DeleteFunc(rules, func(key string, value []byte) bool { return bytes.Equal(value, values[key]) })
 	return rules
 }
 
 // storedRules returns the rules in values, by their keys. One that cannot be read may have left out any row.
-func storedRules(o database.Settings, values state.Values) map[string]storedRule {
-	base := o.CheckpointKey()
+func storedRules(settings database.Settings, values state.Values) map[string]storedRule {
+	base := settings.CheckpointKey()
 	rules := map[string]storedRule{}
 	for name, value := range state.IgnoreRules.In(values, base) {
 		var rule storedRule
@@ -91,28 +93,29 @@ func storedRules(o database.Settings, values state.Values) map[string]storedRule
 	}
 	_ = json.Unmarshal(state.IgnoredKey.In(values, base), &earlier) // only release 360d06b3 writes it
 	for pattern, until := range earlier.Until {
-		rule := ruleOf(o, pattern)
+		rule := ruleOf(settings, pattern)
 		rule.Until = until
-		rules[rule.key(o)] = rule
+		rules[rule.key(settings)] = rule
 	}
 	return rules
 }
 
-// IgnoreChanges compares ignore.topics with the rules that are in effect. added has the patterns that may leave out events which were published so
-// far, and lifted those that have left out events which may be published now. With another topic or allowed_topics, a pattern can be in both.
-func IgnoreChanges(o database.Settings, values state.Values) (added, lifted []string) {
+// IgnoreChanges compares ignore.topics with the rules that are in effect. added has the patterns that may leave out
+// events which were published so far, and lifted those that have left out events which may be published now. With
+// another topic or allowed_topics, a pattern can be in both.
+func IgnoreChanges(settings database.Settings, values state.Values) (added, lifted []string) {
 	var inEffect []storedRule
-	for _, rule := range storedRules(o, values) {
+	for _, rule := range storedRules(settings, values) {
 		if rule.Until != 0 {
 			continue
 		}
 		inEffect = append(inEffect, rule)
-		if len(rule.lifted(o)) > 0 {
+		if len(rule.lifted(settings)) > 0 {
 			lifted = append(lifted, rule.Pattern)
 		}
 	}
-	for _, pattern := range o.Database.Ignore.Topics {
-		rule := ruleOf(o, pattern)
+	for _, pattern := range settings.Database.Ignore.Topics {
+		rule := ruleOf(settings, pattern)
 		covers := func(stored storedRule) bool { return len(rule.Lifted([]string{stored.Pattern}, stored.Sources)) == 0 }
 		if !slices.ContainsFunc(inEffect, covers) {
 			added = append(added, pattern)
@@ -122,8 +125,8 @@ func IgnoreChanges(o database.Settings, values state.Values) (added, lifted []st
 	return added, slices.Compact(lifted)
 }
 
-// FollowIgnoredTopics returns what a session must write before its first event: the rules that are new, and the end of those that are lifted.
-// The result is empty if nothing has changed.
+// FollowIgnoredTopics returns what a session must write before its first event: the rules that are new, and the end of
+// those that are lifted. The result is empty if nothing has changed.
 func FollowIgnoredTopics(ctx context.Context, db database.DB, values state.Values) (state.Values, error) {
 	wanted := configuredRules(db.Settings)
 	wanted[state.IgnoredKey.Of(db.CheckpointKey())] = nil
@@ -137,7 +140,8 @@ func FollowIgnoredTopics(ctx context.Context, db database.DB, values state.Value
 		}
 		if rule.Until == 0 {
 			err := db.WithSQL(ctx, func(conn *pgx.Conn) error {
-				return conn.QueryRow(ctx, "/* walferry:ignored */ select "+table.SnapshotXmax+", to_json(now())").Scan(&rule.Until, &rule.Ended)
+				const sql = "/* walferry:ignored */ select " + table.SnapshotXmax + " as until, to_json(now()) as ended"
+				return conn.QueryRow(ctx, sql).Scan(&rule.Until, &rule.Ended)
 			})
 			if err != nil {
 				return nil, fmt.Errorf("note the end of an entry of ignore.topics: %w", err)

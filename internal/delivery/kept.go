@@ -26,8 +26,8 @@ type NoRowError struct{ Reason string }
 
 func (e *NoRowError) Error() string { return e.Reason }
 
-// OpenKeptRow finds the one row with an id in the outbox table that has the name where. It reads none of its values. The error is a *NoRowError
-// if there is no such row, or if the role may not look.
+// OpenKeptRow finds the one row with an id in the outbox table that has the name where. It reads none of its values.
+// The error is a *NoRowError if there is no such row, or if the role may not look.
 func OpenKeptRow(ctx context.Context, db database.DB, where, id string) (*KeptRow, error) {
 	snapshot, err := db.OpenTables(ctx)
 	if err != nil {
@@ -47,7 +47,7 @@ func OpenKeptRow(ctx context.Context, db database.DB, where, id string) (*KeptRo
 func (k *KeptRow) find(ctx context.Context, queries []table.Query, where, id string) error {
 	i := slices.IndexFunc(queries, func(q table.Query) bool { return q.Table.Schema+"."+q.Table.Name == where })
 	if i < 0 {
-		return &NoRowError{where + " is no outbox table"}
+		return &NoRowError{Reason: where + " is no outbox table"}
 	}
 	query, possible, err := k.snapshot.WithID(ctx, queries[i], id)
 	var rows int64
@@ -58,22 +58,23 @@ func (k *KeptRow) find(ctx context.Context, queries []table.Query, where, id str
 	case err != nil:
 		return err
 	case rows == 0:
-		return &NoRowError{"no row of " + where + " has its id"}
+		return &NoRowError{Reason: "no row of " + where + " has its id"}
 	case rows > 1:
-		return &NoRowError{"several rows of " + where + " have its id"}
+		return &NoRowError{Reason: "several rows of " + where + " have its id"}
 	}
 	k.query = query
 	return nil
 }
 
-// Read calls visit with the row, which may be abridged. The error is a *NoRowError if the row is too large, or cannot be read.
+// Read calls visit with the row, which may be abridged. The error is a *NoRowError if the row is too large, or cannot
+// be read.
 func (k *KeptRow) Read(ctx context.Context, visit func(*table.Row)) error {
 	query := k.query
 	query.MaxBytes = k.maxBytes
-	var missed error = &NoRowError{fmt.Sprintf("its row is larger than sink.max_buffered (%s): make the row smaller, or raise the limit",
+	var missed error = &NoRowError{Reason: fmt.Sprintf("its row is larger than sink.max_buffered (%s): make the row smaller, or raise the limit",
 		humanize.IBytes(uint64(k.maxBytes)))}
 	query.Broken = func(e *table.RowError) error {
-		missed = &NoRowError{"its row is no event: " + e.Why()}
+		missed = &NoRowError{Reason: "its row is no event: " + e.Why()}
 		return nil
 	}
 	err := k.snapshot.Read(ctx, query, func(row *table.Row) error {
@@ -92,7 +93,7 @@ func (k *KeptRow) Close(ctx context.Context) { k.snapshot.Close(ctx) }
 
 func unlessForbidden(err error) error {
 	if errors.Is(err, table.ErrForbidden) {
-		return &NoRowError{err.Error()}
+		return &NoRowError{Reason: err.Error()}
 	}
 	return err
 }

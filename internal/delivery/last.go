@@ -19,10 +19,10 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// Recency is where an event stands beside the value that its key has in a compacted topic.
+// Recency says whether an event is newer or older than the value that its key has in a compacted topic.
 type Recency uint8
 
-// The standings of an event.
+// The values of Recency.
 const (
 	Newer     Recency = iota // no later event of its key was delivered, or its topic is not compacted
 	Last                     // it is the last record of its key
@@ -32,42 +32,61 @@ const (
 	Unordered                // its key has other events, and their order is not known because rows were updated
 )
 
-// LastValues keeps commands that publish past events from giving a key of a compacted topic an older value. It compares an event with the last record of
-// its key, and with the rows of that key, because compaction removes tombstones too. For other topics it reads nothing. It is not safe for concurrent use.
+// LastValues keeps commands that publish past events from giving a key of a compacted topic an older value. It compares
+// an event with the last record of its key, and with the rows of that key, because compaction removes tombstones too.
+// For other topics it reads nothing. It is not safe for concurrent use.
 type LastValues struct {
-	DB   database.DB
-	Book *Book // if nil, it opens one
-	Say  func(string)
-	// Before, if not nil, is called before it reads a compacted topic.
+	DB database.DB
+	// Book tells which rows are delivered. If it is nil, LastValues opens a Book while it reads the rows.
+	Book *Book
+	// Say, if not nil, gets a warning for each topic whose settings cannot be read.
+	Say func(string)
+	// Before, if not nil, is called before a compacted topic is read.
 	Before func(context.Context) error
-	// Tail, if not nil, says that the bridge has published events in the state Waiting only in order, and none with a time before this.
+	// Tail is set by a recovery, and is nil otherwise. It says that any Waiting events which the bridge has published
+	// were published in order, and have no time before Tail.
 	Tail *time.Time
 
+	// reader is opened at the first question about a topic. It stays nil if the broker cannot be read back.
 	reader broker.Reader
 	namer  *Namer
+	// topics caches what is known of each topic, by name. It is nil before the first question and after Close.
 	topics map[string]*compactedTopic
-	ends   broker.Offsets // from before the rows were read, and then of what was read
-	rows   *rowIndex
+	// ends has an offset for each partition. It begins as the end of the partition from before the rows were read, and
+	// advances as records are read. Restore continues from there.
+	ends broker.Offsets
+	// rows is nil until the first compacted topic is read.
+	rows *rowIndex
 }
 
 // compactedTopic is what LastValues knows of a topic.
 type compactedTopic struct {
 	broker.Topic
-	records *spill.Table // a lastRecord for each record, by key; nil until the topic is read
-	warned  bool
+	// records has a lastRecord for each record, under its keyOf. It is nil until the topic is read.
+	records *spill.Table
+	// warned is true once the user was told that the topic's settings cannot be read.
+	warned bool
 }
 
-// lastRecord describes a record. The latest one of a key sorts first.
+// lastRecord describes a record of a compacted topic. It is sorted by its binary form, so NotOffset must be the first
+// field.
 type lastRecord struct {
+	// NotOffset is the complement of the offset, so that the latest record of a key sorts first.
 	NotOffset uint64
-	Names     names
-	Time      int64 // Unix milliseconds
-	Cluster   Digest
-	Timeline  uint32
-	Commit    event.LSN // 0 if it has no position
-	Index     uint64
-	Streamed  bool // the bridge has sent it
-	Fresh     bool // it may be newer than the rows that were read
+	// Digests identify the record's event. They are zero if the record is not from this database.
+	Digests eventDigests
+	// Time is the record's timestamp, in Unix milliseconds.
+	Time int64
+	// Cluster, Timeline, Commit and Index are the event's position, with a digest in place of the system identifier.
+	// Commit is 0 if the record has no position in the WAL.
+	Cluster  Digest
+	Timeline uint32
+	Commit   event.LSN
+	Index    uint64
+	// Streamed is false if a command has published the record: see isStreamed.
+	Streamed bool
+	// Fresh is true if the record arrived after the reading of the rows began, so that its row may not have been read.
+	Fresh bool
 }
 
 // topic describes a topic. A broker that cannot be read back compacts nothing.
@@ -76,7 +95,8 @@ func (v *LastValues) topic(ctx context.Context, name string) (t *compactedTopic,
 		if v.reader, err = v.DB.NewReader(ctx, broker.Patience{Timeout: time.Minute}); err != nil {
 			return nil, err
 		}
-		v.topics, v.namer = map[string]*compactedTopic{}, NewNamer(v.DB)
+		v.topics = map[string]*compactedTopic{}
+		v.namer = NewNamer(v.DB)
 	}
 	t = v.topics[name]
 	if t != nil {
@@ -91,7 +111,9 @@ func (v *LastValues) topic(ctx context.Context, name string) (t *compactedTopic,
 		}
 	}
 	t.Compacted = t.Compacted && !t.Assumed
-	if len(v.topics) < tally.MaxTopics || v.reader != nil && !v.DB.Broker.Traits().Sequenced { // only Kafka is asked about each topic
+	// The cache is limited, unless each miss costs a request, as with Kafka.
+	missIsCostly := v.reader != nil && !v.DB.Broker.Traits().Sequenced
+	if len(v.topics) < tally.MaxTopics || missIsCostly {
 		v.topics[name] = t
 	}
 	return t, nil
@@ -110,7 +132,7 @@ func (v *LastValues) Compacts(ctx context.Context, topic string) (bool, error) {
 	return t.Compacted, nil
 }
 
-// Judge returns the recency of ev, whose message is m and whose state is known.
+// Judge returns the Recency of ev. m is its message, and known is its State so far.
 func (v *LastValues) Judge(ctx context.Context, ev *decode.Event, m *route.Message, known State) (Recency, error) {
 	t, err := v.topic(ctx, m.Topic)
 	if err != nil || !t.Compacted || m.Key == nil {
@@ -119,10 +141,19 @@ func (v *LastValues) Judge(ctx context.Context, ev *decode.Event, m *route.Messa
 	if err := v.read(ctx, m.Topic, t); err != nil {
 		return Newer, err
 	}
-	e := evidence{ev: ev, known: known, own: v.names(m), expires: t.Expires, index: v.rows.index, ownTimes: v.rows.ownTimes, updated: v.rows.updated[m.Topic] != ""}
-	var until time.Time
-	until, e.thinned = v.reader.Thinned(m.Topic)
-	e.inOrder = v.Tail != nil && known == Waiting && v.rows.byXID && (!e.thinned || until.Before(*v.Tail))
+	thinnedUntil, thinned := v.reader.Thinned(m.Topic)
+	tailIsComplete := v.Tail != nil && (!thinned || thinnedUntil.Before(*v.Tail))
+	e := evidence{
+		ev:       ev,
+		known:    known,
+		own:      v.digestsOf(m),
+		thinned:  thinned,
+		expires:  t.Expires,
+		inOrder:  tailIsComplete && known == Waiting && v.rows.byXID,
+		updated:  v.rows.updated[m.Topic] != "",
+		ownTimes: v.rows.ownTimes,
+		index:    v.rows.index,
+	}
 	key := keyOf(m)
 	if e.last, err = first[lastRecord](t.records, key); err != nil {
 		return Newer, err
@@ -131,7 +162,8 @@ func (v *LastValues) Judge(ctx context.Context, ev *decode.Event, m *route.Messa
 	return e.recency(), err
 }
 
-// NeverHad reports whether a compacted topic certainly never had a record with the key of m, for example because it was created again.
+// NeverHad reports whether a compacted topic certainly never had a record with the key of m, for example because it was
+// created again.
 func (v *LastValues) NeverHad(ctx context.Context, m *route.Message) (bool, error) {
 	t, err := v.topic(ctx, m.Topic)
 	if err != nil || !t.Compacted || m.Key == nil {
@@ -155,11 +187,12 @@ func (v *LastValues) WhyUnordered(topic string) string {
 
 func keyOf(m *route.Message) Digest { return digest([]byte(m.Topic), m.Key) }
 
-// names are two ways to find the row of a record. If the configuration has changed, only the second does.
-type names struct{ Identity, ID Digest }
+// eventDigests are two ways to find the row of a record. Identity is the result of Namer.Identity, and is exact. ID is
+// the result of Named, and still matches after the configured format has changed.
+type eventDigests struct{ Identity, ID Digest }
 
-func (v *LastValues) names(m *route.Message) names {
-	return names{v.namer.Identity(m), Named(m)}
+func (v *LastValues) digestsOf(m *route.Message) eventDigests {
+	return eventDigests{Identity: v.namer.Identity(m), ID: Named(m)}
 }
 
 // isStreamed reports whether a record is from a running bridge or another writer, and not from a command.
@@ -169,7 +202,8 @@ func isStreamed(s *broker.Stored) bool {
 	return !replayed && !fromTable
 }
 
-// read indexes the records of a topic once, and before the first topic the rows.
+// read indexes the records of a topic, unless it has done so. Before the first topic, it indexes the rows of the outbox
+// tables.
 func (v *LastValues) read(ctx context.Context, name string, t *compactedTopic) (err error) {
 	if t.records != nil {
 		return nil
@@ -183,19 +217,30 @@ func (v *LastValues) read(ctx context.Context, name string, t *compactedTopic) (
 		if v.ends, err = v.reader.Ends(ctx, v.DB.TopicPatterns()); err != nil {
 			return err
 		}
-		err := table.Retry(func() error { return v.readRows(ctx) })
-		if err != nil && !errors.Is(err, table.ErrForbidden) { // then only the topics are evidence
+		err := table.Retry(func() (err error) {
+			v.rows, err = v.readRows(ctx)
+			return err
+		})
+		if err != nil && !errors.Is(err, table.ErrForbidden) { // without the right to read rows, the records decide
 			return err
 		}
 	}
 	t.records = newTable[lastRecord]()
 	return v.reader.Read(ctx, broker.Range{Topics: []string{name}}, func(s *broker.Stored) error {
-		r := lastRecord{NotOffset: ^uint64(s.Offset), Time: s.Time.UnixMilli(), Streamed: isStreamed(s), Fresh: s.Offset >= v.ends[s.Place()]}
+		r := lastRecord{
+			NotOffset: ^uint64(s.Offset),
+			Time:      s.Time.UnixMilli(),
+			Streamed:  isStreamed(s),
+			Fresh:     s.Offset >= v.ends[s.Place()],
+		}
 		if v.namer.Ours(&s.Message) {
-			r.Names = v.names(&s.Message)
+			r.Digests = v.digestsOf(&s.Message)
 		}
 		if at, ok := s.Position(cmp.Or(v.DB.Kafka.PositionHeader, event.HeaderPosition)); ok {
-			r.Cluster, r.Timeline, r.Commit, r.Index = digest([]byte(at.SystemID)), at.Timeline, at.CommitLSN, at.Index
+			r.Cluster = digest([]byte(at.SystemID))
+			r.Timeline = at.Timeline
+			r.Commit = at.CommitLSN
+			r.Index = at.Index
 		}
 		v.ends[s.Place()] = max(v.ends[s.Place()], s.Offset+1)
 		return put(t.records, keyOf(&s.Message), &r)
@@ -215,7 +260,9 @@ func (v *LastValues) Close() {
 	if v.reader != nil {
 		v.reader.Close()
 	}
-	v.topics, v.rows, v.reader = nil, nil, nil
+	v.topics = nil
+	v.rows = nil
+	v.reader = nil
 }
 
 // newTable returns a table with values of the fixed-size type T under digests.

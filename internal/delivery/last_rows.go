@@ -14,54 +14,72 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// rowIndex has the rows that go to compacted topics. `walferry prune` keeps all rows of a key for as long as one of its events is not settled.
+// rowIndex has the rows that go to compacted topics. `walferry prune` keeps all rows of a key for as long as one of its
+// events is not resolved.
 type rowIndex struct {
 	*spill.Table
-	index    []checkpoint.Entry
-	byXID    bool              // the order of some rows is only that of their transaction IDs
-	ownTimes bool              // see database.Settings.OwnTimes
-	updated  map[string]string // by topic: why the order of its rows is not known
+	// index has the earlier checkpoints of the streak's cluster and timeline.
+	index []checkpoint.Entry
+	// byXID is true if some table can be sorted only by transaction ID, which may differ from the order of commits.
+	byXID bool
+	// ownTimes is the result of database.Settings.OwnTimes.
+	ownTimes bool
+	// updated says, by topic, why the order of the rows is not known. It is "" if no table of the topic is in doubt.
+	updated map[string]string
 }
 
-// ranked is a row with its place in the order of all rows.
-type ranked struct {
-	Sort      uint64 // decides which row of several a name stands for
-	Rank, XID uint64
+// rankedRow is a row with its place in the order of all rows.
+type rankedRow struct {
+	// Sort decides which of the rows under one digest is found, namely that with the lowest Sort. It is Rank where the
+	// oldest row is wanted, and the complement of Rank for the newest.
+	Sort uint64
+	// Rank is the row's place in the order of all rows, from 1 on.
+	Rank uint64
+	// XID is the row's xmin.
+	XID uint64
+	// Tombstone is true if the row's record has no value, and so deletes its key.
 	Tombstone bool
-	Rewritten bool // its rank among the rows with the same XID says nothing
+	// Rewritten is true if a rewrite may have set XID. Rank then says nothing among the rows with that XID.
+	Rewritten bool
 }
 
-// delivered returns the name of the newest delivered row of a key. The key itself names its newest row.
-func delivered(key Digest) Digest { return digest(key[:]) }
+// newestDeliveredOf returns the digest under which a rowIndex has the newest delivered row of a key. The newest row
+// that is not withheld is under the key itself.
+func newestDeliveredOf(key Digest) Digest { return digest(key[:]) }
 
-// oldestOf returns the name of the first rewritten row of a key.
-func oldestOf(key Digest) Digest { return digest(key[:], nil) }
+// oldestRewrittenOf returns the digest under which a rowIndex has the oldest rewritten row of a key.
+func oldestRewrittenOf(key Digest) Digest { return digest(key[:], nil) }
 
-// readRows fills v.rows.
-func (v *LastValues) readRows(ctx context.Context) (err error) {
-	o, book := v.DB, v.Book
+// readRows indexes the rows that go to compacted topics. If a table cannot be read, it returns the index so far
+// together with the error.
+func (v *LastValues) readRows(ctx context.Context) (_ *rowIndex, err error) {
+	db := v.DB
+	book := v.Book
 	if book == nil {
-		if book, err = Open(ctx, o, nil); err != nil {
-			return err
+		if book, err = Open(ctx, db, nil); err != nil {
+			return nil, err
 		}
 		defer book.Close()
 	}
-	v.rows = &rowIndex{Table: newTable[ranked](), ownTimes: o.OwnTimes(), updated: map[string]string{}}
-	v.rows.index = slices.DeleteFunc(slices.Clone(book.streak.index), func(e checkpoint.Entry) bool {
-		return e.SystemID != book.streak.SystemID || e.Timeline != book.streak.Timeline
+	rows := &rowIndex{Table: newTable[rankedRow](), ownTimes: db.OwnTimes(), updated: map[string]string{}}
+	rows.index = slices.DeleteFunc(slices.Clone(book.streak.index), func(e checkpoint.Entry) bool {
+		return !book.streak.isOn(e.SystemID, e.Timeline)
 	})
-	snapshot, err := o.OpenTables(ctx)
+	snapshot, err := db.OpenTables(ctx)
 	if err != nil {
-		return err
+		return rows, err
 	}
 	defer snapshot.Close(ctx)
-	queries, router, m, rank := book.Classify(o.Queries()), route.New(o.RouteConfig()), &route.Message{}, uint64(0)
-	v.rows.byXID = slices.ContainsFunc(queries, func(q table.Query) bool { return snapshot.Order(q) == table.ByXID })
+	queries := book.Classify(db.Queries())
+	router := route.New(db.RouteConfig())
+	m := &route.Message{}
+	rank := uint64(0)
+	rows.byXID = slices.ContainsFunc(queries, func(q table.Query) bool { return snapshot.Order(q) == table.ByXID })
 	updated, err := whyUpdated(ctx, snapshot, queries)
 	if err != nil {
-		return err
+		return rows, err
 	}
-	return snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
+	err = snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
 		rank++
 		if broken != nil || book.ignoring.Row(row) {
 			return nil
@@ -69,17 +87,25 @@ func (v *LastValues) readRows(ctx context.Context) (err error) {
 		if compacted, err := v.message(ctx, router, m, &row.Event); !compacted {
 			return err
 		}
-		v.rows.updated[m.Topic] = cmp.Or(v.rows.updated[m.Topic], updated[row.Table()])
+		rows.updated[m.Topic] = cmp.Or(rows.updated[m.Topic], updated[row.Table()])
 		s, err := book.Row(row)
 		if err != nil {
 			return err
 		}
 		rewritten := snapshot.Order(queries[row.Event.Source]) != table.ByColumn && book.Rewritten(row)
-		return v.rows.add(keyOf(m), v.names(m), s, ranked{^rank, rank, row.XID, m.Value == nil, rewritten})
+		return rows.add(keyOf(m), v.digestsOf(m), s, rankedRow{
+			Sort:      ^rank,
+			Rank:      rank,
+			XID:       row.XID,
+			Tombstone: m.Value == nil,
+			Rewritten: rewritten,
+		})
 	})
+	return rows, err
 }
 
-// whyUpdated explains, by schema.table, that the order of a table's rows is not known. An UPDATE makes a row look like the newest.
+// whyUpdated explains, by schema.table, that the order of a table's rows is not known. An UPDATE makes a row look like
+// the newest.
 func whyUpdated(ctx context.Context, snapshot *table.Snapshot, queries []table.Query) (map[string]string, error) {
 	why := map[string]string{}
 	for _, q := range queries {
@@ -90,7 +116,8 @@ func whyUpdated(ctx context.Context, snapshot *table.Snapshot, queries []table.Q
 		if err != nil {
 			return nil, err
 		}
-		if name := q.Table.Schema + "." + q.Table.Name; n > 0 {
+		if n > 0 {
+			name := q.Table.Schema + "." + q.Table.Name
 			why[name] = "its topic is compacted, and rows of table " + name + " were updated, so the newest value of its key is not known. " +
 				"Set outbox.order_column; or, if the updated rows are deleted: " + reset
 		}
@@ -98,7 +125,8 @@ func whyUpdated(ctx context.Context, snapshot *table.Snapshot, queries []table.Q
 	return why, nil
 }
 
-// message fills m if ev goes to a compacted topic. A row that is poison today may have been delivered, so it gets its plain key and id.
+// message fills m if ev goes to a compacted topic. A row that is poison today may have been delivered, so it gets its
+// plain key and id.
 func (v *LastValues) message(ctx context.Context, router *route.Router, m *route.Message, ev *decode.Event) (compacted bool, _ error) {
 	name, _ := router.Topic(ev)
 	if name == "" {
@@ -115,7 +143,9 @@ func (v *LastValues) message(ctx context.Context, router *route.Router, m *route
 	return err == nil, err
 }
 
-func (x *rowIndex) add(key Digest, n names, s State, newest ranked) error {
+// add stores a row in the state s under each digest by which look may ask for it. newest.Sort must be the complement of
+// its rank.
+func (x *rowIndex) add(key Digest, n eventDigests, s State, newest rankedRow) error {
 	err := put(x.Table, n.Identity, &newest)
 	if s == LeftOut { // most likely a polling relay has sent it
 		s = Delivered
@@ -130,28 +160,33 @@ func (x *rowIndex) add(key Digest, n names, s State, newest ranked) error {
 		err = cmp.Or(err, put(x.Table, n.ID, &oldest))
 	}
 	if newest.Rewritten {
-		err = cmp.Or(err, put(x.Table, oldestOf(key), &oldest))
+		err = cmp.Or(err, put(x.Table, oldestRewrittenOf(key), &oldest))
 	}
 	if s == Delivered {
-		err = cmp.Or(err, put(x.Table, delivered(key), &newest))
+		err = cmp.Or(err, put(x.Table, newestDeliveredOf(key), &newest))
 	}
 	return err
 }
 
 // look adds to e what the rows say about a key.
 func (x *rowIndex) look(key Digest, e *evidence) (err error) {
-	find := func(names ...Digest) (row *ranked) {
+	find := func(names ...Digest) (row *rankedRow) {
 		for i := 0; i < len(names) && row == nil && err == nil; i++ {
-			row, err = first[ranked](x.Table, names[i])
+			row, err = first[rankedRow](x.Table, names[i])
 		}
 		return row
 	}
-	e.row, e.newest, e.delivered = find(e.own.Identity), find(key), find(delivered(key))
+	e.row = find(e.own.Identity)
+	e.newest = find(key)
+	e.delivered = find(newestDeliveredOf(key))
 	if e.last != nil {
-		e.lastRow = find(e.last.Names.Identity, e.last.Names.ID)
+		e.lastRow = find(e.last.Digests.Identity, e.last.Digests.ID)
 	}
-	if e.row != nil && e.row.Rewritten && e.newest != nil && e.newest.Rewritten { // then no later row decides
-		e.updated = e.updated || e.row.Rank != e.newest.Rank || e.compare(find(oldestOf(key))) != 0
+	// A rewrite loses the order of a key's rows. That matters if the key has several rewritten rows, and no later row.
+	rowRewritten := e.row != nil && e.row.Rewritten
+	newestRewritten := e.newest != nil && e.newest.Rewritten
+	if rowRewritten && newestRewritten {
+		e.updated = e.updated || e.row.Rank != e.newest.Rank || e.compare(find(oldestRewrittenOf(key))) != 0
 	}
 	return err
 }

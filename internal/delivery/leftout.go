@@ -14,46 +14,64 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// MaxNamed is how many rows a LeftOutRows knows by their content, so that it fits into one record.
+// MaxNamed is the highest number of left-out rows that are listed by their content. The list must fit into one record.
 const MaxNamed = 20_000
 
-// LeftOutRows lists the rows that `walferry init` or `walferry switch-to-wal` has left out. Their content identifies them after an UPDATE, a rewrite or a move of
-// the table. If there are too many, only their transactions do. The condition itself is not stored: no stored text is run as SQL.
+// LeftOutRows lists the rows that `walferry init` or `walferry switch-to-wal` has deliberately not published. They are
+// kept until a person settles them.
+//
+// Up to MaxNamed rows are listed by hashes, which still identify them after an UPDATE, a rewrite or a move of the
+// table. More rows are listed only by their transactions. The user's condition is not stored, so that no stored text is
+// ever run as SQL.
 //
 // A nil *LeftOutRows has no rows.
 type LeftOutRows struct {
-	Version  int        `json:"version"`
-	SystemID string     `json:"system_id"`
-	Rows     int64      `json:"rows"`
-	Settled  bool       `json:"settled,omitempty"` // a person has said that the rows may be deleted
-	Polled   bool       `json:"polled,omitempty"`  // they are the rows that polling has left alone
-	Tables   []*omitted `json:"tables"`
+	Version int `json:"version"`
+	// SystemID identifies the cluster in which the OIDs and transaction IDs of Tables are valid.
+	SystemID string `json:"system_id"`
+	// Rows is the number of rows as given to NewLeftOutRows. It decides how they are listed: see ByContent.
+	Rows int64 `json:"rows"`
+	// Settled is true if the rows may be deleted. They stay listed, so that no repair publishes them.
+	Settled bool `json:"settled,omitempty"`
+	// Polled is true if these are the rows that polling had left alone when the source was switched.
+	Polled bool `json:"polled,omitempty"`
+	// Tables has an entry for each table or partition with left-out rows. No entry is nil.
+	Tables []*leftOutPart `json:"tables"`
 
-	ended uint64 // all transactions below it had ended when the rows were read
+	// ended is the xmin of the snapshot in which the rows are read. Only Add needs it.
+	ended uint64
 }
 
-// omitted are the rows of one table or partition.
-type omitted struct {
+// leftOutPart lists the left-out rows of one table or partition.
+type leftOutPart struct {
+	// Table is schema.table of the outbox table. It finds the hashes if the OID has changed.
 	Table string `json:"table"`
-	OID   uint32 `json:"oid"`
-	Names []byte `json:"names,omitempty"` // sorted hashes of id and payload, nameBytes each
-	IDs   []byte `json:"ids,omitempty"`   // the same for the id alone; releases up to 5ef01bc9 store none
-	XIDs  ranges `json:"xids,omitempty"`
+	// OID identifies the table or partition that stored the rows.
+	OID uint32 `json:"oid"`
+	// Contents has the contentHash of each row, sorted and concatenated.
+	Contents []byte `json:"names,omitempty"`
+	// IDs has the idHash of each row in the same form. Releases up to 5ef01bc9 store none.
+	IDs []byte `json:"ids,omitempty"`
+	// XIDs has the transactions of the rows that have no hash. Its ranges may have been joined to limit their number.
+	XIDs ranges `json:"xids,omitempty"`
 
-	names, ids []uint64
-	recent     ranges // must stay exact: between them are transactions that the slot sends
+	// contents and ids collect the hashes until seal moves them to Contents and IDs.
+	contents, ids []uint64
+	// recent collects the transactions from LeftOutRows.ended on, until seal moves them to XIDs. Its ranges are never
+	// joined, because the slot may send the transactions between them.
+	recent ranges
 }
 
-const nameBytes = 8
+const hashBytes = 8
 
-func nameOf(row RowHeader) []byte {
-	sum := digest(row.ID, plain(row.Payload))
-	return sum[:nameBytes]
+func contentHash(row RowHeader) []byte {
+	sum := digest(row.ID, canonicalPayload(row.Payload))
+	return sum[:hashBytes]
 }
 
-func idOf(row RowHeader) []byte {
+func idHash(row RowHeader) []byte {
 	sum := digest(row.ID)
-	return sum[:nameBytes]
+	return sum[:hashBytes]
 }
 
 // appendSorted appends hashes in their stored form.
@@ -66,59 +84,60 @@ func appendSorted(stored []byte, hashes []uint64) []byte {
 }
 
 func hasHash(stored, hash []byte) bool {
-	_, found := sort.Find(len(stored)/nameBytes, func(i int) int { return bytes.Compare(hash, stored[i*nameBytes:][:nameBytes]) })
+	_, found := sort.Find(len(stored)/hashBytes, func(i int) int { return bytes.Compare(hash, stored[i*hashBytes:][:hashBytes]) })
 	return found
 }
 
-// NewLeftOutRows returns a LeftOutRows for that many rows of a snapshot. Call Add for each, and then Values.
+// NewLeftOutRows returns an empty list for that many rows of a snapshot. Call Add for each, and then Values.
 func NewLeftOutRows(systemID, snapshot string, rows int64) *LeftOutRows {
-	return &LeftOutRows{Version: version, SystemID: systemID, Rows: rows, ended: oldest(snapshot)}
+	return &LeftOutRows{Version: version, SystemID: systemID, Rows: rows, ended: xminOf(snapshot)}
 }
 
 // Add notes a row that is left out.
-func (m *LeftOutRows) Add(row *table.Row) {
-	i := slices.IndexFunc(m.Tables, func(t *omitted) bool { return t.OID == row.TableOID })
+func (l *LeftOutRows) Add(row *table.Row) {
+	i := slices.IndexFunc(l.Tables, func(t *leftOutPart) bool { return t.OID == row.TableOID })
 	if i < 0 {
-		i, m.Tables = len(m.Tables), append(m.Tables, &omitted{Table: row.Table(), OID: row.TableOID})
+		i = len(l.Tables)
+		l.Tables = append(l.Tables, &leftOutPart{Table: row.Table(), OID: row.TableOID})
 	}
-	switch t := m.Tables[i]; {
-	case m.ByContent() && !row.Unsent:
-		t.names = append(t.names, binary.BigEndian.Uint64(nameOf(headerOf(row))))
-		t.ids = append(t.ids, binary.BigEndian.Uint64(idOf(headerOf(row))))
-	case row.XID >= m.ended:
+	switch t := l.Tables[i]; {
+	case l.ByContent() && !row.Unsent:
+		t.contents = append(t.contents, binary.BigEndian.Uint64(contentHash(headerOf(row))))
+		t.ids = append(t.ids, binary.BigEndian.Uint64(idHash(headerOf(row))))
+	case row.XID >= l.ended:
 		t.recent.set(row.XID, row.XID+1, true)
 	case !t.XIDs.has(row.XID):
 		t.XIDs.set(row.XID, row.XID+1, true)
-		t.XIDs.coarsen(min(256, maxRanges/len(m.Tables)+1))
+		t.XIDs.coarsen(min(256, maxRanges/len(l.Tables)+1))
 	}
 }
 
 // AddOlder notes that the rows of all transactions below one are left out of a table or partition.
-func (m *LeftOutRows) AddOlder(name string, relation uint32, xid uint64) {
-	m.Tables = append(m.Tables, &omitted{Table: name, OID: relation, XIDs: ranges{0, xid}})
+func (l *LeftOutRows) AddOlder(name string, relation uint32, xid uint64) {
+	l.Tables = append(l.Tables, &leftOutPart{Table: name, OID: relation, XIDs: ranges{0, xid}})
 }
 
 // ByContent reports whether the rows are known by their content.
-func (m *LeftOutRows) ByContent() bool { return m.Rows <= MaxNamed }
+func (l *LeftOutRows) ByContent() bool { return l.Rows <= MaxNamed }
 
 // seal brings the rows of Add into their stored form.
-func (m *LeftOutRows) seal() {
-	for _, t := range m.Tables {
-		t.Names = appendSorted(t.Names, t.names)
+func (l *LeftOutRows) seal() {
+	for _, t := range l.Tables {
+		t.Contents = appendSorted(t.Contents, t.contents)
 		t.IDs = appendSorted(t.IDs, t.ids)
 		t.XIDs.setAll(t.recent, true)
-		t.names = nil
+		t.contents = nil
 		t.ids = nil
 		t.recent = nil
 	}
 }
 
-// Values returns what is to be stored. Without rows, it removes an earlier LeftOutRows.
-func (m *LeftOutRows) Values(db database.DB) state.Values {
+// Values returns what is to be stored. Without rows, it removes an earlier list.
+func (l *LeftOutRows) Values(db database.DB) state.Values {
 	var value []byte
-	m.seal()
-	if m.Rows > 0 {
-		value, _ = json.Marshal(m) // marshaling strings and numbers cannot fail
+	l.seal()
+	if l.Rows > 0 {
+		value, _ = json.Marshal(l) // marshaling strings and numbers cannot fail
 	}
 	return state.Values{state.LeftOutKey.Of(db.CheckpointKey()): value}
 }
@@ -128,62 +147,66 @@ func (s *Streak) LeftOutRows() (*LeftOutRows, error) {
 	if s.leftOutRows == nil {
 		return nil, nil
 	}
-	m := &LeftOutRows{}
-	if json.Unmarshal(s.leftOutRows, m) != nil || m.Version != version || slices.Contains(m.Tables, nil) {
+	l := &LeftOutRows{}
+	if json.Unmarshal(s.leftOutRows, l) != nil || l.Version != version || slices.Contains(l.Tables, nil) {
 		return nil, hint.Errorf("find out who wrote it. If the rows are deleted, delete the value too",
 			"the stored value %s cannot be read, so it is not known which rows `walferry init` has left out", state.LeftOutKey.Of(s.key))
 	}
-	return m, nil
+	return l, nil
 }
 
 // has reports whether a row of the cluster with that system identifier is left out.
-func (m *LeftOutRows) has(row RowHeader, systemID string) bool {
-	if m == nil {
+func (l *LeftOutRows) has(row RowHeader, systemID string) bool {
+	if l == nil {
 		return false
 	}
-	// The stored name may be made of more or less of the payload. A later row with the same id is no loss, as long as it is kept.
-	if row.TooLarge && m.Holds() && m.hasID(row, systemID) {
+	// The stored hash of a large row may cover more or less of the payload than was read now, so only the id is
+	// compared. That may match a later row too, which is safe only while matching rows are kept.
+	if row.TooLarge && l.Holds() && l.hasID(row, systemID) {
 		return true
 	}
-	of, name := row.Table, nameOf(row)
-	return slices.ContainsFunc(m.Tables, func(t *omitted) bool {
-		same := t.OID == row.Relation && m.SystemID == systemID
-		if same && t.XIDs.has(row.XID) {
+	content := contentHash(row)
+	return slices.ContainsFunc(l.Tables, func(t *leftOutPart) bool {
+		samePart := t.OID == row.Relation && l.SystemID == systemID
+		if samePart && t.XIDs.has(row.XID) {
 			return true
 		}
-		return (same || t.Table == of) && hasHash(t.Names, name)
+		return (samePart || t.Table == row.Table) && hasHash(t.Contents, content)
 	})
 }
 
-// hasID reports whether a left-out row had the id of a row. That may be the same row with another payload, or a later one.
-func (m *LeftOutRows) hasID(row RowHeader, systemID string) bool {
-	id := idOf(row)
-	return slices.ContainsFunc(m.Tables, func(t *omitted) bool {
-		same := t.OID == row.Relation && m.SystemID == systemID
-		return (same || t.Table == row.Table) && hasHash(t.IDs, id)
+// hasID reports whether a left-out row had the id of a row. That may be the same row with another payload, or a later
+// one.
+func (l *LeftOutRows) hasID(row RowHeader, systemID string) bool {
+	id := idHash(row)
+	return slices.ContainsFunc(l.Tables, func(t *leftOutPart) bool {
+		samePart := t.OID == row.Relation && l.SystemID == systemID
+		return (samePart || t.Table == row.Table) && hasHash(t.IDs, id)
 	})
 }
 
 // byID reports whether each row is known by its id, so that an UPDATE does not hide it.
-func (m *LeftOutRows) byID() bool {
-	return m.ByContent() && !slices.ContainsFunc(m.Tables, func(t *omitted) bool { return len(t.IDs) != len(t.Names) })
+func (l *LeftOutRows) byID() bool {
+	lacksIDs := func(t *leftOutPart) bool { return len(t.IDs) != len(t.Contents) }
+	return l.ByContent() && !slices.ContainsFunc(l.Tables, lacksIDs)
 }
 
-// Holds reports whether there are left-out rows that nobody has released. A wrong condition must not cost events.
-func (m *LeftOutRows) Holds() bool { return m != nil && !m.Settled }
+// Holds reports whether there are left-out rows that must be kept. They stay until they are settled, so that a mistake
+// in the user's condition loses no event.
+func (l *LeftOutRows) Holds() bool { return l != nil && !l.Settled }
 
-// CheckSettled returns an error that describes the rows that m holds, or nil.
-func (m *LeftOutRows) CheckSettled() error {
+// CheckSettled returns an error that describes the rows that l holds, or nil.
+func (l *LeftOutRows) CheckSettled() error {
 	switch {
-	case !m.Holds():
+	case !l.Holds():
 		return nil
-	case m.Polled:
+	case l.Polled:
 		return hint.Errorf("if consumers have them, or do not need them: `walferry settle --assume-delivered`. If not, first insert copies of them",
 			"some rows were neither pending nor sent when polling ended, and nothing proves that they were delivered")
-	case !m.ByContent():
+	case !l.ByContent():
 		return hint.Errorf(HowToRelease, "`walferry init` has left out the older rows, or many of them, and nothing proves that they were delivered")
 	}
-	return hint.Errorf(HowToRelease, "`walferry init` has left out %d row{|s}, and nothing proves that {it was|they were} delivered", m.Rows)
+	return hint.Errorf(HowToRelease, "`walferry init` has left out %d row{|s}, and nothing proves that {it was|they were} delivered", l.Rows)
 }
 
 // HowToRelease says what a person can do about rows that are left out.
@@ -191,11 +214,11 @@ const HowToRelease = "if consumers have them, or do not need them: `walferry set
 
 // SettleLeftOutRows records a person's word that the rows that a backfill has left out may be deleted.
 func (s *Streak) SettleLeftOutRows(ctx context.Context, db database.DB) error {
-	m, err := s.LeftOutRows()
-	if m == nil || m.Settled {
+	l, err := s.LeftOutRows()
+	if l == nil || l.Settled {
 		return err
 	}
-	m.Settled = true
+	l.Settled = true
 	key := state.LeftOutKey.Of(db.CheckpointKey())
-	return state.Put(ctx, db.Store, key, m.Values(db)[key])
+	return state.Put(ctx, db.Store, key, l.Values(db)[key])
 }

@@ -24,22 +24,22 @@ func TestLeftOutRowsAreRecognized(t *testing.T) {
 	const rows, xmin = 1500, 300
 	for seed := range uint64(2) {
 		random, d := rand.New(rand.NewPCG(seed, 0)), newDesk(t, "topic: t")
-		m, left := NewLeftOutRows("7", "300:1500:", []int64{rows, MaxNamed + 1}[seed%2]), map[int]bool{}
+		l, left := NewLeftOutRows("7", "300:1500:", []int64{rows, MaxNamed + 1}[seed%2]), map[int]bool{}
 		row := func(n int) *table.Row { return rowOf(d.DB, strconv.Itoa(n), "{}", uint32(n)) }
 		for _, n := range random.Perm(rows)[:rows/2] {
 			left[n] = true
-			m.Add(row(n))
+			l.Add(row(n))
 		}
-		d.put(m.Values(d.DB))
+		d.put(l.Values(d.DB))
 		b := d.streamedBook()
 		for n := range rows + 10 {
 			r := row(n)
-			if m.ByContent() { // as after a move
+			if l.ByContent() { // as after a move
 				r.XID, r.TableOID = 9000, 2
 			}
 			got, err := b.Row(r)
 			d.must(err)
-			if left[n] && got != LeftOut || !left[n] && got == LeftOut && (m.ByContent() || n >= xmin) {
+			if left[n] && got != LeftOut || !left[n] && got == LeftOut && (l.ByContent() || n >= xmin) {
 				t.Fatalf("seed %d: row %d is %v, and was left out: %t", seed, n, got, left[n])
 			}
 		}
@@ -48,15 +48,15 @@ func TestLeftOutRowsAreRecognized(t *testing.T) {
 
 func TestLeftOutRowsNeedAPersonsWord(t *testing.T) {
 	d := newDesk(t, "topic: t")
-	m, row := NewLeftOutRows("7", "500:500:", 1), rowOf(d.DB, "1", "{}", 200)
-	m.Add(row)
-	d.put(m.Values(d.DB))
+	l, row := NewLeftOutRows("7", "500:500:", 1), rowOf(d.DB, "1", "{}", 200)
+	l.Add(row)
+	d.put(l.Values(d.DB))
 	if d.streamedBook().LeftOutRows.CheckSettled() == nil {
 		t.Error("the rows may be deleted at once")
 	}
 	d.must(Load(d.DB, d.values()).SettleLeftOutRows(t.Context(), d.DB))
-	if m := d.streamedBook().LeftOutRows; m.CheckSettled() != nil || !m.has(headerOf(row), "7") {
-		t.Errorf("after a settlement: got %v, and the row is listed: %t", m.CheckSettled(), m.has(headerOf(row), "7"))
+	if l := d.streamedBook().LeftOutRows; l.CheckSettled() != nil || !l.has(headerOf(row), "7") {
+		t.Errorf("after a settlement: got %v, and the row is listed: %t", l.CheckSettled(), l.has(headerOf(row), "7"))
 	}
 }
 

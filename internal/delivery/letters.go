@@ -18,7 +18,8 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// Opener reads dead letters by today's configuration, which may give an event another topic or key than it had. It is not safe for concurrent use.
+// Opener reads dead letters by today's configuration, which may give an event another topic or key than it had. It is
+// not safe for concurrent use.
 type Opener struct {
 	decoder *decode.Decoder
 	router  *route.Router
@@ -31,7 +32,14 @@ type Opener struct {
 // NewOpener returns the Opener for the dead letters of a database.
 func NewOpener(db database.DB) *Opener {
 	// A message with the former prefix was an event when it became a dead letter.
-	return &Opener{decode.NewDecoder(db.Decoding(true)), route.New(db.RouteConfig()), db.Database.Sources(), db.Database.ParksKeys(), db.Memory(), database.LargeRows(db.Settings)}
+	return &Opener{
+		decoder: decode.NewDecoder(db.Decoding(true)),
+		router:  route.New(db.RouteConfig()),
+		sources: db.Database.Sources(),
+		parks:   db.Database.ParksKeys(),
+		memory:  db.Memory(),
+		large:   database.LargeRows(db.Settings),
+	}
 }
 
 // Where returns l.Where, or the present name of a table that was renamed since.
@@ -46,6 +54,8 @@ func (o *Opener) Orphaned(l *state.Letter) bool {
 	return replaced
 }
 
+// table returns the present name of a letter's table. It finds the table by the OID with which pgoutput's Insert
+// message begins.
 func (o *Opener) table(l *state.Letter) (name string, replaced bool) {
 	if len(l.WAL) < 5 || l.WAL[0] != 'I' {
 		return l.Where, false
@@ -53,8 +63,8 @@ func (o *Opener) table(l *state.Letter) (name string, replaced bool) {
 	return o.memory.Now(binary.BigEndian.Uint32(l.WAL[1:]), l.Where)
 }
 
-// mayBeLarge reports whether l may be the letter of a row that is too large to be read whole. The summary of a purged letter does not tell the
-// size, so such a letter counts only if it does not make the row look delivered.
+// mayBeLarge reports whether l may be the letter of a row that is too large to be read whole. The summary of a purged
+// letter does not tell the size, so such a letter counts only if it does not make the row look delivered.
 func (o *Opener) mayBeLarge(l *state.Letter) bool {
 	if l.IsPurged() {
 		return len(l.Summary()) == 0 || l.Outcome == state.Discarded
@@ -64,7 +74,8 @@ func (o *Opener) mayBeLarge(l *state.Letter) bool {
 
 var errNoEvent = errors.New("the dead letter does not have its event")
 
-// Events yields the events of l, as decode.Decoder.EachSaved does. There is more than one only if a message was too large as a whole.
+// Events yields the events of l, as decode.Decoder.EachSaved does. There is more than one only if a message was too
+// large as a whole.
 func (o *Opener) Events(l *state.Letter) iter.Seq2[*decode.Event, error] {
 	if l.IsPurged() {
 		return func(yield func(*decode.Event, error) bool) { yield(nil, errNoEvent) }
@@ -73,7 +84,15 @@ func (o *Opener) Events(l *state.Letter) iter.Seq2[*decode.Event, error] {
 	if len(types) != len(l.Columns) { // the first form of a dead letter has none; the values can be read without them
 		types = make([]decode.Type, len(l.Columns))
 	}
-	return o.decoder.EachSaved(decode.Saved{Position: l.Position, XID: l.XID, Committed: l.Committed, Table: o.Where(l), Columns: l.Columns, Types: types, WAL: l.WAL})
+	return o.decoder.EachSaved(decode.Saved{
+		Position:  l.Position,
+		XID:       l.XID,
+		Committed: l.Committed,
+		Table:     o.Where(l),
+		Columns:   l.Columns,
+		Types:     types,
+		WAL:       l.WAL,
+	})
 }
 
 // Keys yields the keys that l parks while it is open. If its key cannot be read any more, that is the one which it had.
@@ -100,15 +119,21 @@ func (o *Opener) Keys(l *state.Letter) iter.Seq[Key] {
 	}
 }
 
-// Passed reports whether the bridge has moved past l for good. If not, Postgres sends the event again, and maybe earlier ones of its key.
+// Passed reports whether the bridge has durably passed l. If not, Postgres sends the event again, and maybe earlier
+// ones of its key.
 func Passed(l *state.Letter, systemID string, progress replication.Progress) bool {
 	at := l.Position
-	return at.IsRowName() || at.SystemID != systemID || at.CommitLSN < progress.Flushed || progress.Covers(at.CommitLSN, at.Index)
+	if at.IsRowName() || at.SystemID != systemID { // no slot of this cluster can send it
+		return true
+	}
+	return at.CommitLSN < progress.Flushed || progress.Covers(at.CommitLSN, at.Index)
 }
 
 // Census is what the open dead letters of a database amount to.
 type Census struct {
-	Open int64 // dead letters, the parked ones too
+	// Open is the number of open dead letters, including the parked ones.
+	Open int64
+	// Keys are the keys whose events must wait for an open letter.
 	Keys ParkedKeys
 	// Oldest has the first open letters that are not just parked, without their events.
 	Oldest []state.Letter
@@ -117,17 +142,22 @@ type Census struct {
 // oldestKept limits Census.Oldest.
 const oldestKept = 10
 
-// Count reads the dead letters of a database. A letter parks the later events of its key. If passed is true for it, it parks all: after a crash,
-// earlier events may be redelivered, and must not be queued after later ones. passed may be nil.
+// Count reads the dead letters of a database.
+//
+// A letter parks only the later events of its key: after a crash, earlier events may be sent again, and must not be
+// queued after the letter. If passed is true for the letter, no earlier event can come, so it parks all events of its
+// key. passed may be nil.
 func Count(ctx context.Context, db database.DB, passed func(*state.Letter) bool) (Census, error) {
-	return count(ctx, db, database.DB.Recall, passed, func(*Opener, *state.Letter) error { return nil })
+	return scanLetters(ctx, db, database.DB.Recall, passed, func(*Opener, *state.Letter) error { return nil })
 }
 
-// count is Count, and calls each for every letter, open or closed. If there is one, recall adds to db what is known of earlier sources.
-func count(ctx context.Context, db database.DB, recall func(database.DB, context.Context) (database.DB, error),
+// scanLetters is Count, and calls each for every letter, open or closed. Before the first letter, recall adds to db
+// what is known of earlier sources.
+func scanLetters(ctx context.Context, db database.DB, recall func(database.DB, context.Context) (database.DB, error),
 	passed func(*state.Letter) bool, each func(*Opener, *state.Letter) error,
 ) (Census, error) {
-	c, letters := Census{Keys: ParkedKeys{}}, db.Letters
+	c := Census{Keys: ParkedKeys{}}
+	letters := db.Letters
 	if letters == nil {
 		return c, nil
 	}
@@ -141,10 +171,11 @@ func count(ctx context.Context, db database.DB, recall func(database.DB, context
 			opener = NewOpener(recalled)
 		}
 		if l.Outcome == state.Open {
-			from := sinceLetter(l)
-			// A slot may still send events from before a row that a command has made a letter of.
 			c.Open++
-			if l.Position.IsRowName() || passed != nil && l.Position.InWAL() && passed(l) {
+			from := sinceLetter(l)
+			// A letter that a command has made of a row is never passed: the slot may still send earlier events.
+			slotHasPassed := passed != nil && l.Position.InWAL() && passed(l)
+			if l.Position.IsRowName() || slotHasPassed {
 				from = Since{}
 			}
 			for key := range opener.Keys(l) {
@@ -152,7 +183,13 @@ func count(ctx context.Context, db database.DB, recall func(database.DB, context
 			}
 		}
 		if StateOf(l) == DeadLetter && len(c.Oldest) < oldestKept {
-			c.Oldest = append(c.Oldest, state.Letter{Position: l.Position, Where: l.Where, ID: fmt.Sprintf("%.100s", l.ID), Reason: l.Reason, Time: l.Time})
+			c.Oldest = append(c.Oldest, state.Letter{
+				Position: l.Position,
+				Where:    l.Where,
+				ID:       fmt.Sprintf("%.100s", l.ID),
+				Reason:   l.Reason,
+				Time:     l.Time,
+			})
 		}
 		return each(opener, l)
 	})

@@ -32,7 +32,7 @@ func TestNoRowOfAnOpenLetterIsResolved(t *testing.T) {
 				d.must(err)
 			}
 		}
-		d.must(letters.Scan(t.Context(), func(l *state.Letter) error { return b.add(opener, l) }))
+		d.must(letters.Scan(t.Context(), func(l *state.Letter) error { return b.indexLetter(opener, l) }))
 		for n := range 6 {
 			id := strconv.Itoa(n)
 			byID, err := b.StateByID("public.outbox", 1, 200, []byte(id))

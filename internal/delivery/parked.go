@@ -49,19 +49,32 @@ const MaxParked = 100_000
 
 // Since is the place of an event among those of its key. The zero Since is before all events.
 type Since struct {
-	timeline, xid uint32
-	commit        event.LSN
-	index         uint64
-	time          int64  // of its commit or later, in Unix microseconds; only its order matters
-	table, id     uint64 // hashes; table is 0 once the WAL has sent the row
+	// timeline, commit and index are the event's position. commit is 0 if the event was read from its table.
+	timeline uint32
+	commit   event.LSN
+	index    uint64
+	// xid is the event's transaction, or 0 if that is not known.
+	xid uint32
+	// time is the time of the commit or a later time, in Unix microseconds.
+	time int64
+	// table and id are hashes by which the WAL's copy of a row is recognized. table is 0 if the row cannot be
+	// recognized, or once the WAL has sent it.
+	table, id uint64
 }
 
 // SinceEvent returns the place of ev.
 func SinceEvent(ev *decode.Event) Since {
 	at := ev.Position
-	s := Since{timeline: at.Timeline, xid: ev.XID, commit: at.CommitLSN, index: at.Index, time: ev.Committed.UnixMicro()}
+	s := Since{
+		timeline: at.Timeline,
+		xid:      ev.XID,
+		commit:   at.CommitLSN,
+		index:    at.Index,
+		time:     ev.Committed.UnixMicro(),
+	}
 	if ev.Layout != nil {
-		s.table, s.id = maphash.String(seed, ev.Layout.Schema+"."+ev.Layout.Table), maphash.Bytes(seed, ev.ID)
+		s.table = maphash.String(seed, ev.Layout.Schema+"."+ev.Layout.Table)
+		s.id = maphash.Bytes(seed, ev.ID)
 	}
 	return s
 }
@@ -70,14 +83,16 @@ func SinceEvent(ev *decode.Event) Since {
 func sinceLetter(l *state.Letter) Since {
 	s := SinceEvent(&decode.Event{Position: l.Position, XID: l.XID, Committed: l.Time})
 	if l.IDHash == "" { // else ID is shortened
-		s.table, s.id = maphash.String(seed, l.Where), maphash.String(seed, l.ID)
+		s.table = maphash.String(seed, l.Where)
+		s.id = maphash.String(seed, l.ID)
 	}
 	return s
 }
 
 var seed = maphash.MakeSeed()
 
-// before reports whether s is known to be before other: by the WAL or, if one of them was read from its table, by transaction ID.
+// before reports whether s is known to be before other: by the WAL or, if one of them was read from its table, by
+// transaction ID.
 func (s Since) before(other Since) bool {
 	switch {
 	case s == Since{}:
@@ -97,16 +112,22 @@ func (p ParkedKeys) Add(key Key, from Since) {
 	}
 }
 
-// Has reports whether an event of that key has to wait for a dead letter. Call it for the events of a transaction in their order.
+// Has reports whether an event of that key has to wait for a dead letter. Call it for the events of a transaction in
+// their order.
 func (p ParkedKeys) Has(key Key, at Since) bool {
-	inTopic, inAll := p.has(key, at), p.has(Key{aggregate: key.aggregate}, at)
+	// Both calls must run, because has notes when the WAL has sent the row of a letter.
+	inTopic := p.has(key, at)
+	inAll := p.has(Key{aggregate: key.aggregate}, at)
 	return inTopic || inAll
 }
 
 func (p ParkedKeys) has(key Key, at Since) bool {
 	from, ok := p[key]
-	// A slot that recover has kept sends the transaction of a dead letter's row again. What it sends before that row is earlier.
-	if from.commit == 0 && at.commit != 0 && from.xid == at.xid && from.table != 0 && from.table == at.table {
+	// A slot that recover has kept sends the transaction of a dead letter's row again. What it sends before that row is
+	// earlier.
+	awaitsRow := from.commit == 0 && from.table != 0
+	mayBeThatRow := at.commit != 0 && at.xid == from.xid && at.table == from.table
+	if awaitsRow && mayBeThatRow {
 		if from.id != at.id {
 			return false
 		}
@@ -116,16 +137,19 @@ func (p ParkedKeys) has(key Key, at Since) bool {
 	return ok && !at.before(from)
 }
 
-// Postpone frees the events of the transaction in which a key was parked. The caller will meet the dead letter's row, and park the key there.
+// Postpone frees the events of the transaction in which a key was parked. The caller will meet the dead letter's row,
+// and park the key there.
 func (p ParkedKeys) Postpone(key Key, xid uint32) {
 	if from, ok := p[key]; ok && from.xid == xid {
-		from.xid, from.table = xid+1, 0
+		from.xid = xid + 1
+		from.table = 0
 		p[key] = from
 	}
 }
 
-// DoubtRows parks a key for all events if its dead letter was made from a row. A rewrite may have given that row a later transaction ID than
-// events that follow it. It does nothing unless each of the tables has an order column, by which a retry finds the order again.
+// DoubtRows parks a key for all events if its dead letter was made from a row. A rewrite may have given that row a
+// later transaction ID than events that follow it. It does nothing unless each of the tables has an order column, by
+// which a retry finds the order again.
 func (p ParkedKeys) DoubtRows(tables []table.Query) {
 	if slices.ContainsFunc(tables, func(q table.Query) bool { return q.OrderColumn == "" }) {
 		return

@@ -7,8 +7,9 @@ import (
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
-// The xmin of a row proves that the slot has sent it only if the row was inserted into the outbox table, and has kept that xmin. The catalog keeps
-// no history that would tell. So the Streak stores what each part of a table looked like, and notes each difference when it first sees it.
+// The xmin of a row proves that the slot has sent it only if the row was inserted into the outbox table, and has kept
+// that xmin. The catalog keeps no history that would tell. So the Streak stores what each part of a table looked like,
+// and notes each difference when it first sees it.
 
 // WhyAdded continues the name of a part that Streak.Look or Book.Added returns.
 const WhyAdded = "may have rows that the slot did not send: it was attached as a partition, or rewritten as by SET LOGGED"
@@ -22,136 +23,162 @@ type storedParts struct {
 
 // part is an outbox table, or one of its partitions at any level.
 type part struct {
-	// File changes when a rewrite gives the rows new transaction IDs. It is the OID of the TOAST table, which VACUUM FULL, CLUSTER and TRUNCATE
-	// keep, as they give no row a new ID. Without a TOAST table it is the relfilenode.
+	// File changes when a rewrite gives the rows new transaction IDs. It is the OID of the TOAST table, which survives
+	// VACUUM FULL, CLUSTER and TRUNCATE: these give no row a new ID. Without a TOAST table, File is the relfilenode.
 	File uint32 `json:"file,omitempty"`
-	// Link is the xmin of its row in pg_inherits, if it is published only as a partition. It changes when the part is attached again.
+	// Link is the xmin of the part's row in pg_inherits, and so changes when the part is attached again. It is 0 if the
+	// part is no partition, or is an outbox table that the publication names.
 	Link uint32 `json:"link,omitempty"`
 
-	Added     change `json:"added,omitzero"`     // it may have got rows that the slot did not send
-	Rewritten change `json:"rewritten,omitzero"` // its rows may have got new transaction IDs
-	Updated   bool   `json:"updated,omitempty"`  // Postgres' statistics have counted an UPDATE, or cannot show that there was none
-	// Counting is when these statistics were last reset, in microseconds since 1970. A crash resets them, and a promoted standby has its own.
+	// Added covers the rows that may have entered the part without passing the slot: by ATTACH PARTITION, or while the
+	// part was unlogged.
+	Added change `json:"added,omitzero"`
+	// Rewritten covers the rows that may have got a new xmin: by a rewrite, or by an UPDATE that Postgres' statistics
+	// have forgotten.
+	Rewritten change `json:"rewritten,omitzero"`
+	// Updated is true once the statistics have counted an UPDATE, or could not show that there was none. It stays true.
+	Updated bool `json:"updated,omitempty"`
+	// Counting is when the statistics were last reset, in microseconds since 1970. A crash resets them, and a promoted
+	// standby has its own.
 	Counting int64 `json:"counting,omitempty"`
-	// Excludable is above the IDs of the transactions during which the publication may have excluded the outbox table. See excluded.go.
+	// Excludable is above the IDs of the transactions during which the publication may have excluded the outbox table.
+	// It is forever while the publication can do so, and 0 if it never could. See excluded.go.
 	Excludable uint64 `json:"excludable,omitempty"`
 }
 
-// change says which rows of a part a change concerns.
+// change says which rows of a part are affected by an event such as an ATTACH or a rewrite. The zero change affects no
+// row.
 type change struct {
-	// By is a transaction that ended with the change, or after it. A command whose snapshot is past that one has seen the rows.
+	// By is a transaction that ended with the change, or after it. A command whose snapshot has a higher xmin has seen
+	// all affected rows.
 	By uint64 `json:"by"`
-	// Until is above the transaction IDs of all these rows. It is forever while the walsender may ignore the part.
+	// Until is above the xmin of each affected row. It is forever while the walsender may skip the part, because new
+	// rows are then affected too.
 	Until uint64 `json:"until"`
 }
 
-// unchecked reports whether no command has looked at the rows of t since the change.
-func (c change) unchecked(t *streamed) bool {
-	return c.Until == forever || c.Until != 0 && c.By >= t.Checked
-}
-
-// hides reports whether a row may never have been streamed although t has its xmin.
-func (p *part) hides(t *streamed, xid uint64) bool {
-	added := p.Added.unchecked(t)
-	if added && xid < p.Added.Until {
+// unchecked reports whether the change may affect rows of t that no command has looked at since.
+func (c change) unchecked(t *tableStreak) bool {
+	switch c.Until {
+	case 0:
+		return false
+	case forever:
 		return true
 	}
-	renumbered := p.Updated || p.Rewritten.unchecked(t) && xid < p.Rewritten.Until
-	return renumbered && xid >= t.Checked && (added || t.XIDs.resumes()) // before the first break, there was no unsent row to renumber
+	return c.By >= t.Checked
 }
 
-// catalogRow is a part as the catalog shows it now.
-type catalogRow struct {
-	Table, Name       string // schema.table of the outbox table, and of the part
-	Root, OID, Parent uint32 // Parent is 0 for the outbox table itself
-	File, Link        uint32
-	Linked, Altered   uint64 // the transactions that wrote its rows in pg_inherits and pg_class
-	Native            bool   // it was created as a partition, and never detached
-	Original          bool   // it is logged, and has the rows' first transaction IDs
-	Moved             bool   // it has another file than the one that it was created with
-	Listed            bool   // the publication names it, so Postgres refuses to make it unlogged
-	Updated           bool
-	Counting          int64
-	Created           uint32   // the transaction that created it
-	Rewriters         []uint32 // transactions that have changed a column or made a TOAST table, and so may have rewritten all rows
-	Next              uint64   // the next transaction ID
-	Version           int      // of the server
-	Excludable        bool     // the publication can exclude it without a trace
+// mayBeUnsent reports whether the slot may never have sent a row of the part, although the ranges of t contain its
+// xmin. Either the row was written where the slot did not see it, or it is an older unsent row with a new xmin.
+func (p *part) mayBeUnsent(t *tableStreak, xid uint64) bool {
+	if p.Added.unchecked(t) && xid < p.Added.Until {
+		return true
+	}
+	rewritten := p.Rewritten.unchecked(t) && xid < p.Rewritten.Until
+	renumbered := p.Updated || rewritten
+	return renumbered && xid >= t.Checked && p.mayHaveOlderUnsent(t)
+}
+
+// mayHaveOlderUnsent reports whether the part may have an unsent row that a new xmin would move into a range of t. If
+// the table was streamed from its first row on, updates and rewrites are harmless.
+func (p *part) mayHaveOlderUnsent(t *tableStreak) bool {
+	return p.Added.unchecked(t) || t.XIDs.beginsAfterGap()
 }
 
 // differences are the changes of a part that are not noted yet.
 type differences struct {
-	attached, rewritten uint64 // change.By, or 0
-	recounted           bool   // the statistics may have lost an update
+	// attached is the transaction that has attached the part or one of its ancestors, or 0.
+	attached uint64
+	// rewritten is change.By of a possible rewrite, or 0.
+	rewritten uint64
+	// statsReset is true if the statistics were reset, and so may have forgotten an UPDATE.
+	statsReset bool
 }
 
-// compare returns how each part differs from what is known of it. Parents must precede their partitions.
-func compare(known map[uint32]part, now []catalogRow) map[uint32]differences {
+// compareParts returns how each part differs from what is known of it. Parents must precede their partitions.
+func compareParts(known map[uint32]part, now []catalogRow) map[uint32]differences {
 	all := map[uint32]differences{}
 	for i := range now {
-		v := &now[i]
-		p, seen := known[v.OID]
-		d := differences{attached: all[v.Parent].attached}
-		if v.Link != 0 && v.Link != p.Link && !v.Native {
-			d.attached = max(d.attached, v.Linked)
+		row := &now[i]
+		p := known[row.OID]
+		d := differences{attached: all[row.Parent].attached}
+		if row.Link != 0 && row.Link != p.Link && !row.Native {
+			d.attached = max(d.attached, row.Linked)
 		}
-		// VACUUM FULL hides a SET LOGGED in the transaction that has created the part. So Original suffices only if nothing is stored about the table.
-		_, followed := known[v.Root]
-		if seen && v.File != p.File || !seen && (!v.Original || followed && v.Moved) {
-			d.rewritten = v.Altered
+		if mayBeRewritten(known, row) {
+			d.rewritten = row.Altered
 		}
-		d.recounted = p.Counting != v.Counting
+		d.statsReset = p.Counting != row.Counting
 		if d != (differences{}) {
-			all[v.OID] = d
+			all[row.OID] = d
 		}
 	}
 	return all
 }
 
-// note returns p with its differences. The caller holds s.mu.
-func (s *Streak) note(p part, v *catalogRow, d differences) part {
-	p.Excludable = min(p.Excludable, v.Next) // the doubt about earlier rows outlasts the publication
-	if v.Excludable && v.Parent == 0 {
+// mayBeRewritten reports whether a part may have been rewritten since it was last seen or, if it is new, at any time.
+func mayBeRewritten(known map[uint32]part, row *catalogRow) bool {
+	if p, seen := known[row.OID]; seen {
+		return row.File != p.File
+	}
+	// VACUUM FULL hides a SET LOGGED in the transaction that has created the part. So a new partition of a known table
+	// must also have its first file.
+	_, tableIsKnown := known[row.Root]
+	return !row.Original || (tableIsKnown && row.Moved)
+}
+
+// updatedPart returns p with the present values of the catalog, and with the doubts that its differences raise. The
+// caller holds s.mu.
+func (s *Streak) updatedPart(p part, row *catalogRow, d differences) part {
+	p.Excludable = min(p.Excludable, row.Next) // the doubt about earlier rows outlasts the publication
+	if row.Excludable && row.Parent == 0 {
 		p.Excludable = forever
 	}
 	if d.rewritten != 0 {
-		p.Rewritten = s.after(p.Rewritten, d.rewritten, v.Next)
-		if !v.Listed || v.Parent != 0 { // the rewrite may have been SET LOGGED
-			p.Added = s.after(p.Added, d.rewritten, v.Next)
+		p.Rewritten = s.extendChange(p.Rewritten, d.rewritten, row.Next)
+		if !row.Listed || row.Parent != 0 { // the rewrite may have been SET LOGGED
+			p.Added = s.extendChange(p.Added, d.rewritten, row.Next)
 		}
 	}
-	if d.recounted {
-		until := v.Next
-		if p.Counting == 0 { // the reset may be long ago
-			until = min(until, s.aboveEnded(time.UnixMicro(v.Counting)))
+	if d.statsReset {
+		until := row.Next
+		if p.Counting == 0 { // the part is seen for the first time, so the reset may be long ago
+			until = min(until, s.xidAfter(time.UnixMicro(row.Counting)))
 		}
 		p.Rewritten = change{By: max(p.Rewritten.By, until-1), Until: max(p.Rewritten.Until, until)}
 	}
 	if d.attached != 0 {
-		p.Added = s.after(p.Added, d.attached, v.Next)
-		// A walsender of Postgres 14 that has skipped a row of a table goes on skipping it when it becomes a partition (rel_sync_cache_relation_cb).
-		if v.Version < 150000 && !v.Listed {
+		p.Added = s.extendChange(p.Added, d.attached, row.Next)
+		// A walsender of Postgres 14 that has skipped a row of a table goes on skipping it when it becomes a partition
+		// (rel_sync_cache_relation_cb).
+		if row.Version < 150000 && !row.Listed {
 			p.Added.Until = forever
 		}
 	}
+	p.File = row.File
+	p.Link = row.Link
+	p.Updated = p.Updated || row.Updated
+	p.Counting = row.Counting
 	return p
 }
 
-// after extends c by a change that a transaction has made. Its rows are older than next, and than all that the first snapshot after it does not see.
-// The ID of the transaction itself is no limit: a savepoint has a higher one.
-func (s *Streak) after(c change, by, next uint64) change {
+// extendChange returns c, extended by a change that transaction by has made.
+//
+// The affected rows are below next, the server's next transaction ID. A checkpoint from after the end of by gives a
+// lower limit, and so leaves fewer rows in doubt. The ID by itself is no limit, because a savepoint has a higher ID.
+func (s *Streak) extendChange(c change, by, next uint64) change {
 	for _, e := range s.index {
-		if xmin, xmax, ok := table.SnapshotLimits(e.Snapshot); ok && by < xmin && e.SystemID == s.SystemID && e.Timeline == s.Timeline {
+		if xmin, xmax, ok := table.SnapshotLimits(e.Snapshot); ok && by < xmin && s.isOn(e.SystemID, e.Timeline) {
 			next = min(next, xmax)
 		}
 	}
 	return change{By: max(c.By, by), Until: max(c.Until, next)}
 }
 
-// aboveEnded returns an ID above those of all transactions that had ended at a time, or forever if no checkpoint tells.
-func (s *Streak) aboveEnded(at time.Time) uint64 {
+// xidAfter returns an ID above those of all transactions that had ended at a time, or forever if no checkpoint tells.
+func (s *Streak) xidAfter(at time.Time) uint64 {
 	for _, e := range s.index {
-		if _, xmax, ok := table.SnapshotLimits(e.Snapshot); ok && e.Time.After(at) && e.SystemID == s.SystemID && e.Timeline == s.Timeline {
+		if _, xmax, ok := table.SnapshotLimits(e.Snapshot); ok && e.Time.After(at) && s.isOn(e.SystemID, e.Timeline) {
 			return xmax
 		}
 	}

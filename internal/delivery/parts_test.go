@@ -9,8 +9,8 @@ import (
 
 // An earlier version has stored no parts, or has not kept them up to date. The snapshots of its checkpoints still limit the doubt.
 func TestPartsThatWereNotWatched(t *testing.T) {
-	o, values := options(t, "topic: t"), stored()
-	s := Load(o, values)
+	db, values := options(t, "topic: t"), stored()
+	s := Load(db, values)
 	now := []catalogRow{
 		{OID: 1, Original: true, Listed: true},
 		{OID: 2, Parent: 1, Link: 120, Linked: 120, File: 20, Native: true, Original: true},
@@ -21,7 +21,7 @@ func TestPartsThatWereNotWatched(t *testing.T) {
 	for i := range now {
 		now[i].Table, now[i].Next, now[i].Version = "public.outbox", 900, 180000
 	}
-	s.replaceParts(now, compare(s.parts, now))
+	s.replaceParts(now, compareParts(s.parts, now))
 	want := map[uint32]part{
 		1: {},
 		2: {File: 20, Link: 120},
@@ -30,11 +30,11 @@ func TestPartsThatWereNotWatched(t *testing.T) {
 		5: {File: 50, Link: 120, Added: change{210, 250}, Rewritten: change{210, 250}},
 	}
 	maps.Copy(values, s.Beside(&checkpoint.Checkpoint{}))
-	got := Load(o, values).parts
+	got := Load(db, values).parts
 	if !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
-	if again := compare(got, now); len(again) > 0 {
+	if again := compareParts(got, now); len(again) > 0 {
 		t.Errorf("the same catalog differs again: %v", again)
 	}
 }
@@ -42,12 +42,12 @@ func TestPartsThatWereNotWatched(t *testing.T) {
 func TestABackfillCoversAPartitionOfPostgres14(t *testing.T) {
 	s := Load(options(t, "topic: t"), stored())
 	now := []catalogRow{{Table: "public.outbox", OID: 2, Parent: 1, Link: 200, Linked: 200, Original: true, Next: 900, Version: 140000}}
-	s.replaceParts(now, compare(s.parts, now))
+	s.replaceParts(now, compareParts(s.parts, now))
 	if got := s.StaleUntil(); got != 201 {
 		t.Errorf("a new walsender is needed after transaction %d, want 201", got)
 	}
 	s.Recovered(0, "800:800:", true, 0)
-	if p := s.parts[2]; s.StaleUntil() != 0 || p.hides(s.Tables["public.outbox"], 150) {
+	if p := s.parts[2]; s.StaleUntil() != 0 || p.mayBeUnsent(s.Tables["public.outbox"], 150) {
 		t.Errorf("after a backfill, the part is %+v", p)
 	}
 }

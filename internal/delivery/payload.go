@@ -5,13 +5,13 @@ import (
 	"encoding/json"
 )
 
-// maxPlain is the size up to which plain parses a payload.
-const maxPlain = 2 << 20
+// maxCanonicalBytes is the size up to which canonicalPayload parses a payload.
+const maxCanonicalBytes = 2 << 20
 
-// plain returns what a row's payload keeps if its column changes between text, json and jsonb: of JSON, the value without its spacing, its
-// escapes and the order of its members.
-func plain(payload []byte) []byte {
-	if len(payload) > maxPlain || !json.Valid(payload) {
+// canonicalPayload returns what a row's payload keeps if its column changes between text, json and jsonb: of JSON, the
+// value without its spacing, its escapes and the order of its members.
+func canonicalPayload(payload []byte) []byte {
+	if len(payload) > maxCanonicalBytes || !json.Valid(payload) {
 		return payload
 	}
 	var value any

@@ -9,8 +9,9 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// With polling no Streak is stored: the progress and the row say whether it is delivered. Commands make one of that, so that a Settlement can
-// add its exceptions.
+// With polling, no Streak is stored: the class of a row, which Postgres computes from its mark or from polling's
+// progress, says whether it is delivered. Commands still build a Streak, whose ranges say for which transactions the
+// class can be trusted. At first these are all transactions. A Settlement or a doubt then takes some out.
 
 // StreakOf returns the Streak that a source's proof amounts to.
 func StreakOf(db database.DB, p source.Proof) *Streak {
@@ -20,24 +21,40 @@ func StreakOf(db database.DB, p source.Proof) *Streak {
 		s := Load(db, p.Values)
 		s.Reach(p.Passed)
 		return s
-	case p.Rows.Problem != nil:
+	case p.Rows.Problem != nil: // the result proves nothing, and Settlement.Save refuses it
 		return &Streak{key: key, classes: map[string]string{}, changed: true}
 	}
-	s := &Streak{key: key, values: p.Values, classes: map[string]string{}, marked: map[string]bool{}, record: record{Version: version, Tables: map[string]*streamed{}}}
-	s.ID, s.SystemID = p.Rows.ID, p.Rows.SystemID
-	for name, t := range p.Rows.Tables {
-		s.marked[name], s.classes[name], s.Tables[name] = t.Marks, t.Class, &streamed{OID: t.OID, XIDs: ranges{0}}
+	s := &Streak{
+		key:     key,
+		values:  p.Values,
+		classes: map[string]string{},
+		marked:  map[string]bool{},
+		streakRecord: streakRecord{
+			Version:  version,
+			ID:       p.Rows.ID,
+			SystemID: p.Rows.SystemID,
+			Tables:   map[string]*tableStreak{},
+		},
 	}
-	settled := s.apply(state.SettledKey.In(p.Values, key))
+	for name, t := range p.Rows.Tables {
+		s.marked[name] = t.Marks
+		s.classes[name] = t.Class
+		s.Tables[name] = &tableStreak{OID: t.OID, XIDs: ranges{0}}
+	}
+	stored := state.SettledKey.In(p.Values, key)
+	settled := s.applyStoredSettlement(stored)
 	lossUnsettled := p.Rows.Lost && settled == nil
-	s.lostEvents = lossUnsettled || owesAny(state.SettledKey.In(p.Values, key))
+	s.lostEvents = lossUnsettled || owesAny(stored)
 	for _, t := range s.Tables {
-		if settled != nil && settled.OIDs == nil { // an earlier version has stored it, and tables may have exchanged their names since
+		// A Settlement of an earlier release has no OIDs, and tables may have exchanged their names since. So what any
+		// table owes counts for each table.
+		if settled != nil && settled.OIDs == nil {
 			for _, owed := range settled.Owed {
 				t.XIDs.setAll(owed, false)
 			}
 		}
-		// A table that the Settlement lacks may have had another name then.
+		// A table that no Settlement covers loses its proof if polling has a doubt, or if the table may owe rows under
+		// a former name.
 		if t.Checked == 0 && (p.Rows.Doubted || settled.owesOthers(s.Tables)) {
 			t.XIDs = nil
 		}
@@ -59,7 +76,10 @@ func (b *Book) Class(table string) string { return b.streak.classes[table] }
 
 // Classify makes the queries select what Row needs to know of a polled row. b may be nil.
 func (b *Book) Classify(queries []table.Query) []table.Query {
-	for i := 0; i < len(queries) && b != nil; i++ {
+	if b == nil {
+		return queries
+	}
+	for i := range queries {
 		queries[i].Class = b.Class(queries[i].Table.Schema + "." + queries[i].Table.Name)
 	}
 	return queries
@@ -74,24 +94,35 @@ func (b *Book) ByClass(name string, class byte, xid uint64) State {
 		return HeldBack
 	case class == table.ClassEarlier, class == table.ClassOther:
 		return LeftOut
-	case t == nil, b.unproven, !t.XIDs.has(xid):
-	case class == table.ClassDelivered, class == table.ClassSkipped && xid < t.Checked:
+	case t == nil, b.lossDetected, !t.XIDs.has(xid):
+		return Unknown
+	case class == table.ClassDelivered:
+		return Delivered
+	case class == table.ClassSkipped && xid < t.Checked: // a Settlement has accounted for it
 		return Delivered
 	}
 	return Unknown
 }
 
 // Doubts reports whether ByClass may return Unknown for a row of table.ClassDelivered.
-func (b *Book) Doubts(table string) bool { return b.unproven || !b.streak.Tables[table].whole() }
+func (b *Book) Doubts(table string) bool { return b.lossDetected || !b.streak.Tables[table].whole() }
 
-// Unproven reports whether a row of table.ClassEarlier must stay. After a move, walferry's own marks look like those of an earlier relay.
+// Unproven reports whether a row of table.ClassEarlier must stay. After a move, walferry's own marks look like those of
+// an earlier relay.
 func (b *Book) Unproven(table string, xid uint64) bool {
 	t := b.streak.Tables[table]
 	return t == nil || t.XIDs == nil || b.MayBeLost(table, xid)
 }
 
-// MayBeLost reports whether the record or the dead letter of such a row may be gone. It cannot be looked for, so only a person can settle the row.
+// MayBeLost reports whether the record or the dead letter of a row of table.ClassEarlier may be gone. The record cannot
+// be looked for, so only a person can settle the row.
 func (b *Book) MayBeLost(table string, xid uint64) bool {
+	if b.lossDetected {
+		return true
+	}
 	t := b.streak.Tables[table]
-	return b.unproven || t != nil && t.XIDs != nil && xid < t.Checked && !t.XIDs.has(xid)
+	if t == nil || t.XIDs == nil {
+		return false
+	}
+	return xid < t.Checked && !t.XIDs.has(xid) // a Settlement owes it
 }

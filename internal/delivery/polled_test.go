@@ -43,7 +43,7 @@ func TestWhatTheClassOfARowProves(t *testing.T) {
 		if c.settled {
 			proof.Values[state.SettledKey.Of(db.CheckpointKey())] = []byte(settlement)
 		}
-		book := &Book{streak: StreakOf(db, proof), unproven: c.lostTopic}
+		book := &Book{streak: StreakOf(db, proof), lossDetected: c.lostTopic}
 		var got []State
 		for _, class := range []byte{table.ClassPending, table.ClassHeld, table.ClassDelivered, table.ClassSkipped, table.ClassEarlier, table.ClassOther} {
 			got = append(got, book.ByClass(outbox, class, c.xid))

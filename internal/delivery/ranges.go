@@ -6,8 +6,10 @@ import (
 	"sort"
 )
 
-// ranges is a set of transaction IDs with their epoch. It lists in ascending order where each range begins, and the ID after its end. If the
-// length is odd, the last range has no end.
+// ranges is a set of transaction IDs with their epoch. It lists in ascending order where each range begins, and the ID
+// after its end. If the length is odd, the last range is open: it has no end.
+//
+// For example, {5, 8, 20} contains 5, 6, 7, and all IDs from 20 on. {0} contains every ID, and nil contains none.
 type ranges []uint64
 
 // forever is the end of a range that has none.
@@ -17,8 +19,12 @@ func (r ranges) has(xid uint64) bool { return r.upTo(xid)%2 == 1 }
 
 func (r ranges) open() bool { return len(r)%2 == 1 }
 
-// resumes reports whether an ID in the set follows one that is not in it.
-func (r ranges) resumes() bool { return len(r) > 2 || len(r) > 0 && r[0] > 0 }
+// beginsAfterGap reports whether any range begins after an ID that is not in the set.
+func (r ranges) beginsAfterGap() bool {
+	hasSeveral := len(r) > 2
+	beginsLate := len(r) > 0 && r[0] > 0
+	return hasSeveral || beginsLate
+}
 
 // upTo returns how many bounds are at most xid.
 func (r ranges) upTo(xid uint64) int {
@@ -31,11 +37,15 @@ func (r *ranges) set(from, to uint64, in bool) {
 		return
 	}
 	low, _ := slices.BinarySearch(*r, from)
-	high, bounds := r.upTo(to), make([]uint64, 0, 2)
-	if low%2 == 1 != in {
+	high := r.upTo(to)
+	bounds := make([]uint64, 0, 2)
+	// The bounds from low to high are removed. A new bound is needed only where the neighboring ID differs.
+	inBefore := low%2 == 1
+	inAfter := high%2 == 1
+	if inBefore != in {
 		bounds = append(bounds, from)
 	}
-	if high%2 == 1 != in && to != forever {
+	if inAfter != in && to != forever {
 		bounds = append(bounds, to)
 	}
 	*r = slices.Replace(*r, low, high, bounds...)
@@ -72,7 +82,8 @@ func (r *ranges) coarsen(n int) {
 	}
 }
 
-// Transactions is a set of transaction IDs of limited size: if it gets too many ranges, it takes in the IDs between some of them.
+// Transactions is a set of transaction IDs of limited size: if it gets too many ranges, it takes in the IDs between
+// some of them.
 type Transactions []uint64
 
 // Add puts an ID into the set.

@@ -12,14 +12,19 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// Ranks tells where outbox.order_column puts the rows of dead letters. Unlike a transaction ID, that survives an UPDATE and a rewrite.
-// Call Want, then Read, then Of. It is not safe for concurrent use.
+// Ranks tells where outbox.order_column puts the rows of dead letters. Unlike a transaction ID, that survives an UPDATE
+// and a rewrite. Call Want, then Read, then Of. It is not safe for concurrent use.
 type Ranks struct {
-	db         database.DB
-	opener     *Opener
-	ordered    []bool       // by decode.Event.Source: it is a table with an order column
-	keys, rows *spill.Table // the wanted keys; the rank of each of their rows
-	comparable bool         // the order columns of different tables can be compared
+	db     database.DB
+	opener *Opener
+	// ordered is true for each decode.Event.Source that is a table with an order column.
+	ordered []bool
+	// keys is the set of the keys that Want has asked for.
+	keys *spill.Table
+	// rows has the rank of each row of those keys. Read fills it.
+	rows *spill.Table
+	// comparable is true if the order columns of different tables can be compared. Read sets it.
+	comparable bool
 }
 
 // Rank is the place of a row among those of its Series, which are rows of one key whose order columns can be compared.
@@ -60,20 +65,21 @@ func (r *Ranks) Read(ctx context.Context) (found bool, err error) {
 }
 
 func (r *Ranks) read(ctx context.Context) error {
-	o := r.db
-	snapshot, err := o.OpenTables(ctx)
+	db := r.db
+	snapshot, err := db.OpenTables(ctx)
 	if err != nil {
 		return err
 	}
 	defer snapshot.Close(ctx)
-	queries := slices.DeleteFunc(o.Queries(), func(q table.Query) bool { return q.OrderColumn == "" })
+	queries := slices.DeleteFunc(db.Queries(), func(q table.Query) bool { return q.OrderColumn == "" })
 	if len(queries) == 0 { // see config.OwnOrder
 		return nil
 	}
 	if r.comparable, err = snapshot.Comparable(ctx, queries); err != nil {
 		return err
 	}
-	opener, n := NewOpener(o), uint64(0) // the patterns of o are resolved
+	opener := NewOpener(db) // the patterns of db are resolved
+	n := uint64(0)
 	return snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
 		if row.Unsent {
 			return nil
@@ -127,7 +133,8 @@ func (r *Ranks) identify(l *state.Letter) (key, name Digest, ok bool) {
 	return key, name, false
 }
 
-// rowNames returns digests of the Key of a row, and of the row itself. They leave out the payload, whose text a migration may change.
+// rowNames returns digests of the Key of a row, and of the row itself. They leave out the payload, whose text a
+// migration may change.
 func (o *Opener) rowNames(table string, ev *decode.Event) (key, name Digest) {
 	k := KeyOf(o.router, ev)
 	key = digest(k.aggregate[:], binary.BigEndian.AppendUint64(nil, k.topic))

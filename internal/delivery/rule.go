@@ -4,26 +4,45 @@ import "github.com/walferry/walferry/internal/proof/audit"
 
 // Facts are all that decides the Fate of a row. A Book collects them.
 type Facts struct {
-	// State is what the streak or the marks say, together with the dead letters.
+	// State is what the streak or polling's marks say about the row, together with the dead letters.
 	State State
-	// Period is what the totals say about the row's period.
+	// Period is what the totals say about the row's period. It is audit.Unknown without an audit.
 	Period audit.PeriodState
-	// Row is what they say about the row itself, if a repair has identified the unsent rows of its period. See audit.PeriodStates.OfRow.
+	// Row is what the totals say about the row itself. It is audit.Unknown unless Period is audit.Surplus and a repair
+	// has identified the unsent rows of the period. Decide does not read it: see Cleared.
 	Row audit.PeriodState
 
-	NotSent      bool // polling has not sent it: it is pending, held back, or of another status
-	LeftOut      bool // the user has excluded it, and has not settled that
-	MayBeLeftOut bool // it cannot be told from such a row, or from one that another relay has marked
-	MayBeLost    bool // the broker or the dead letters may have lost events of its table, which the totals cannot see
-	Attached     bool // its partition may have got rows that the slot did not send
-	// MayBeExcluded says that the publication may have excluded its table for a while, which the streak cannot see.
+	// NotSent is true if polling has not sent the row, because it is pending, held back, or of another status.
+	NotSent bool
+	// LeftOut is true if the user has excluded the row from publishing, and has not yet allowed its deletion with
+	// `walferry settle`. A row whose State is LeftOut may be deleted once this field is false.
+	LeftOut bool
+	// MayBeLeftOut is true if the row cannot be told from a left-out row, or if it is not certain that its mark is from
+	// another relay. Only the totals can then release the row.
+	MayBeLeftOut bool
+	// MayBeLost is true if the row's event or dead letter may have been lost after it was acknowledged. The totals
+	// still count such a row, so they prove nothing for it.
+	MayBeLost bool
+	// Attached is true if the row's table or partition may have got rows that the source did not send, as by ATTACH
+	// PARTITION.
+	Attached bool
+	// MayBeExcluded is true if the publication may have excluded the row's table for a while, which the streak cannot
+	// see. See excluded.go.
 	MayBeExcluded bool
-	WasIgnored    bool // see FormerlyIgnored
-	OtherRelay    bool // another relay has marked it, so the broker need not have a record that walferry recognizes
+	// WasIgnored is true if ignore.topics may have left the row out, and no longer ignores its topic. Both proofs count
+	// an ignored row as delivered, so neither can release it. See FormerlyIgnored.
+	WasIgnored bool
+	// OtherRelay is true if another relay has marked the row as sent. State is then Delivered, but the broker need not
+	// have a record that walferry recognizes.
+	OtherRelay bool
 
-	// Only a command that deletes needs these.
-	Evidence    bool // a topic is compacted, and another row of its key is not settled
-	OtherReader bool // another walferry reads its table, and has not released it
+	// Evidence is true if a topic is compacted, and an event of the same key may still be published by a repair or a
+	// retry. LastValues needs this row to tell whether that event is outdated. A Book leaves the field false; the
+	// command that deletes sets it.
+	Evidence bool
+	// OtherReader is true if another walferry reads the table, and has not released the row. The command that deletes
+	// sets this field too.
+	OtherReader bool
 }
 
 // Fate says whether a row may be deleted, and else why not.
@@ -41,18 +60,29 @@ const (
 	IsEvidence               // see Facts.Evidence
 	IsUnreleased             // see Facts.OtherReader
 
-	// Fates is their number.
+	// Fates is the number of fates.
 	Fates
 )
 
 // String returns the name of the fate in metrics and in JSON.
 func (f Fate) String() string {
-	return [Fates]string{"done", "dead_letter", "not_sent", "left_out", "alarm", "not_passed", "unproven", "evidence", "other_reader"}[f]
+	return [Fates]string{
+		Done:         "done",
+		IsLetter:     "dead_letter",
+		IsNotSent:    "not_sent",
+		IsLeftOut:    "left_out",
+		IsInAlarm:    "alarm",
+		IsNotPassed:  "not_passed",
+		IsUnproven:   "unproven",
+		IsEvidence:   "evidence",
+		IsUnreleased: "other_reader",
+	}[f]
 }
 
 // Decide is the rule of docs/adr/0019. The first case that applies decides.
 func Decide(f Facts) Fate {
 	switch {
+	// These reasons keep a row whatever proves its delivery.
 	case f.State.Open():
 		return IsLetter
 	case f.NotSent:
@@ -63,12 +93,16 @@ func Decide(f Facts) Fate {
 		return IsInAlarm
 	case f.State == Waiting:
 		return IsNotPassed
+
+	// One proof is enough: either the totals, or a State about which there is no doubt.
 	case !f.State.Resolved() && !f.provenByTotals():
 		return IsUnproven
 	case f.MayBeLeftOut && !f.provenByTotals(), f.WasIgnored:
 		return IsLeftOut
 	case f.onlyPresumed() && !f.provenByTotals():
 		return IsUnproven
+
+	// The event needs nothing more, but its row may be needed for something else.
 	case f.Evidence:
 		return IsEvidence
 	case f.OtherReader:
@@ -80,20 +114,24 @@ func Decide(f Facts) Fate {
 // provenByTotals reports whether the totals show that the row was sent, whatever the streak doubts.
 func (f Facts) provenByTotals() bool {
 	verified := f.Period == audit.Verified
-	onlyUpdated := f.Period == audit.Changed && !f.Attached // else it may have been inserted again with the same id
+	// Other content under a counted id usually comes from an UPDATE. But in an attached partition, it may be a new
+	// event that reuses the id.
+	onlyUpdated := f.Period == audit.Changed && !f.Attached
 	return !f.MayBeLost && (verified || onlyUpdated)
 }
 
 // onlyPresumed reports whether the row counts as delivered by a streak that would not show an exclusion.
 func (f Facts) onlyPresumed() bool { return f.State == Delivered && f.MayBeExcluded }
 
-// Cleared reports whether the alarm of the row's period is known to be about other rows. The row still stays until a repair has ended the alarm.
+// Cleared reports whether the alarm of the row's period is known to be about other rows. The row still stays until a
+// repair has ended the alarm.
 func (f Facts) Cleared() bool {
 	wasCounted := f.Row == audit.Verified || f.Row == audit.Changed
 	return f.Period == audit.Surplus && wasCounted && !f.MayBeLost
 }
 
-// withoutAlarm returns the facts that a Cleared row would have without the unsent rows of its period. It leaves other facts as they are.
+// withoutAlarm returns the facts that a Cleared row would have without the unsent rows of its period. It leaves other
+// facts as they are.
 func (f Facts) withoutAlarm() Facts {
 	if f.Cleared() {
 		f.Period = f.Row
@@ -108,20 +146,27 @@ func (f Facts) MayBeMissing() bool {
 	}
 	switch Decide(f.withoutAlarm()) {
 	case IsUnproven:
+		// A possible exclusion keeps the row, but is no sign that its event is missing.
 		return !f.onlyPresumed()
 	case IsInAlarm:
+		// In a period with a surplus, any row may be an unsent one. If the unsent rows have left the period
+		// (audit.FormerSurplus), the streak decides about the remaining rows.
 		return f.Period == audit.Surplus || !f.State.Resolved() || f.onlyPresumed()
 	}
 	return false
 }
 
-// Ruling says whether a command publishes a row if it does not find its record. It is small, so that it can wait on disk while topics are read.
+// Ruling says whether a command publishes a row if it does not find its record. It is small, so that it can wait on
+// disk while topics are read.
 type Ruling struct {
-	State   State // what has become of the event, by both proofs
-	InDoubt bool  // see Facts.MayBeMissing
+	// State is what has become of the event, according to both proofs.
+	State State
+	// InDoubt is Facts.MayBeMissing: the row is published even if retention could explain why no record is found.
+	InDoubt bool
 }
 
-// Publishes reports whether the row is published. absent says that its topic would still have the record.
+// Publishes reports whether a row whose record was not found is published. absent is true if the topic would still have
+// the record, had the row been sent.
 func (r Ruling) Publishes(absent bool) bool { return r.InDoubt || r.State.Given(absent) == NeverSent }
 
 // ForRepair returns the Ruling of a repair or a recovery.
@@ -135,20 +180,23 @@ func (f Facts) ForRepair() Ruling {
 	return Ruling{State: f.State, InDoubt: true}
 }
 
-// ForComparison returns the Ruling of `walferry reconcile`, for which a row is missing only if its record is certainly absent.
+// ForComparison returns the Ruling of `walferry reconcile`, for which a row is missing only if its record is certainly
+// absent.
 func (f Facts) ForComparison() Ruling {
 	fate := Decide(f.withoutAlarm())
 	switch {
 	case f.State.Withheld():
-	case f.LeftOut, f.OtherRelay:
+		return Ruling{State: f.State}
+	case f.LeftOut, f.OtherRelay: // no record is expected
 		return Ruling{State: LeftOut}
-	case f.State == Unknown && fate == Done:
+	case f.State == Unknown && fate == Done: // the totals prove what the streak cannot
 		return Ruling{State: Delivered}
 	}
 	return Ruling{State: f.State}
 }
 
-// OnlySettleReleases reports whether the row stays as left out for another reason than an ignored topic, which has a record of its own.
+// OnlySettleReleases reports whether the row stays as left out until a person runs `walferry settle`. It disregards a
+// formerly ignored topic, because a replay releases those rows too.
 func (f Facts) OnlySettleReleases() bool {
 	f.WasIgnored = false
 	return Decide(f.withoutAlarm()) == IsLeftOut

@@ -184,14 +184,14 @@ func TestARepairPublishesNoRowThatIsWithheld(t *testing.T) {
 
 func TestOnlyACommandThatLeavesRowsOwes(t *testing.T) {
 	for _, c := range []struct {
-		table streamed
+		table tableStreak
 		want  bool
 	}{
-		{streamed{XIDs: ranges{100}}, false}, // a break alone
-		{streamed{XIDs: ranges{0}, Checked: 50}, false},
-		{streamed{XIDs: ranges{0, 50, 100}, Checked: 50}, false},
-		{streamed{XIDs: ranges{0, 49, 50}, Checked: 50}, true},
-		{streamed{XIDs: ranges{10}, Checked: 50}, true},
+		{tableStreak{XIDs: ranges{100}}, false}, // a break alone
+		{tableStreak{XIDs: ranges{0}, Checked: 50}, false},
+		{tableStreak{XIDs: ranges{0, 50, 100}, Checked: 50}, false},
+		{tableStreak{XIDs: ranges{0, 49, 50}, Checked: 50}, true},
+		{tableStreak{XIDs: ranges{10}, Checked: 50}, true},
 	} {
 		if got := c.table.owes(); got != c.want {
 			t.Errorf("%+v: got %t", c.table, got)
@@ -202,11 +202,11 @@ func TestOnlyACommandThatLeavesRowsOwes(t *testing.T) {
 // An earlier release has kept its totals when the dead letters moved, and has only begun the streak anew.
 func TestInheritedTotalsProveNothingBeforeTheStreak(t *testing.T) {
 	for restarts, want := range map[bool]Fate{false: IsUnproven, true: Done} {
-		s := &Streak{record: record{RestartsTotals: restarts, Tables: map[string]*streamed{"public.outbox": {XIDs: ranges{100}}}}}
+		s := &Streak{streakRecord: streakRecord{RestartsTotals: restarts, Tables: map[string]*tableStreak{"public.outbox": {XIDs: ranges{100}}}}}
 		s.inherit()
 		b := &Book{streak: s}
 		fateOf := func(xid uint64) Fate {
-			return Decide(b.complete(RowHeader{Table: "public.outbox", XID: xid}, Unknown, audit.Verified))
+			return Decide(b.factsOf(RowHeader{Table: "public.outbox", XID: xid}, Unknown, audit.Verified))
 		}
 		if got := fateOf(99); got != want || fateOf(100) != Done {
 			t.Errorf("restarts: %t: got %s before the streak and %s in it, want %s and done", restarts, got, fateOf(100), want)

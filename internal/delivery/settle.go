@@ -12,20 +12,29 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// Settlement is the finding of a command that has looked at every row of some tables: all are accounted for, except those that it lists.
+// Settlement is the result of a command that has looked at every row of some tables in one snapshot. It says that all
+// rows below Checked are accounted for, except for the rows in Owed.
+//
+// A command cannot write the Streak while the bridge runs. So it stores the Settlement under a separate key, and each
+// reader of the Streak applies it. A new Settlement replaces the stored one.
 type Settlement struct {
-	Version int    `json:"version"`
-	Streak  string `json:"streak"`  // it counts only with this one
-	Checked uint64 `json:"checked"` // the xmin of the command's snapshot
-	// Assumed is Checked of the last Settlement that was a person's word.
+	Version int `json:"version"`
+	// Streak is the ID of the streak that the command has used. The Settlement does not count with any other ID.
+	Streak string `json:"streak"`
+	// Checked is the xmin of the command's snapshot, unless StopAt has lowered it. All transactions below Checked had
+	// ended, so the command has seen all of their rows.
+	Checked uint64 `json:"checked"`
+	// Assumed is Checked of the last Settlement in which a person has declared the rows delivered, or 0.
 	Assumed uint64 `json:"assumed,omitempty"`
-	// Expired is state.Expired from before the command has read the dead letters.
+	// Expired is the result of state.Expired from before the command read the dead letters.
 	Expired int64 `json:"expired,omitempty"`
 	// Lost are the topics that had acknowledged events, and were gone before the command began. See LostTopics.
 	Lost []broker.Identity `json:"lost,omitempty"`
-	// Owed has, by schema.table, the transactions with rows that are not accounted for.
+	// Owed has the transactions with rows that are not accounted for, by schema.table. It may contain more transactions
+	// than those, but never fewer. Each table that the command has read has an entry, even if nothing is owed.
 	Owed map[string]ranges `json:"owed"`
-	// OIDs has those of the polled tables, by schema.table. Their progress follows a rename, so the Settlement must too.
+	// OIDs has the OID of each polled table, by schema.table. Polling's progress follows a renamed table, so the
+	// Settlement must too. OIDs is nil with a slot, and if an earlier release has stored the Settlement.
 	OIDs map[string]uint32 `json:"oids,omitempty"`
 }
 
@@ -34,7 +43,7 @@ const maxRanges = 4096
 
 // NewSettlement returns the Settlement for the rows that a snapshot sees of db's tables.
 func NewSettlement(db database.DB, snapshot string, expired int64) *Settlement {
-	s := &Settlement{Version: version, Checked: oldest(snapshot), Expired: expired, Owed: map[string]ranges{}}
+	s := &Settlement{Version: version, Checked: xminOf(snapshot), Expired: expired, Owed: map[string]ranges{}}
 	for _, t := range db.Database.Outbox {
 		s.Owed[t.Table] = nil
 	}
@@ -54,7 +63,8 @@ func (s *Settlement) Complete() bool { return !s.owesOthers(nil) }
 // StopAt limits the Settlement to the transactions before one that the bridge has yet to send.
 func (s *Settlement) StopAt(waiting uint64) { s.Checked = min(s.Checked, waiting) }
 
-// Save stores the Settlement. streak is the one that the command has judged by.
+// Save stores the Settlement. streak must be the Streak of the command's Book. Save fails if that Streak differs from
+// the stored one, because the Settlement would never count.
 func (s *Settlement) Save(ctx context.Context, db database.DB, streak *Streak) error {
 	store := db.Store
 	if store == nil {
@@ -76,7 +86,7 @@ func (s *Settlement) Save(ctx context.Context, db database.DB, streak *Streak) e
 	return state.Put(ctx, store, state.SettledKey.Of(db.CheckpointKey()), value)
 }
 
-// CheckCounts fails unless a Settlement that is saved counts for all of its tables. now is the present streak.
+// CheckCounts fails unless a saved Settlement takes effect for all of its tables. now is the present streak.
 func (s *Settlement) CheckCounts(now *Streak) error {
 	if now.ID != s.Streak {
 		return hint.Errorf("run the command again", "the bridge has found a new reason to doubt the rows meanwhile")
@@ -90,19 +100,20 @@ func (s *Settlement) CheckCounts(now *Streak) error {
 	return nil
 }
 
-// apply adds a stored Settlement to the record, and returns it if it counts.
-func (r *record) apply(value []byte) *Settlement {
+// applyStoredSettlement applies a stored Settlement, and returns it. It does nothing and returns nil if the value is
+// missing, is unreadable, or belongs to another streak.
+func (r *streakRecord) applyStoredSettlement(value []byte) *Settlement {
 	var s Settlement
 	if json.Unmarshal(value, &s) != nil || s.Version != version || s.Streak != r.ID {
 		return nil
 	}
 	s.followRenames(r.Tables)
-	r.settle(&s)
+	r.applySettlement(&s)
 	return &s
 }
 
 // followRenames adds what each renamed table owes to its present name.
-func (s *Settlement) followRenames(tables map[string]*streamed) {
+func (s *Settlement) followRenames(tables map[string]*tableStreak) {
 	names := map[uint32]string{}
 	for name, t := range tables {
 		names[t.OID] = name
@@ -118,7 +129,7 @@ func (s *Settlement) followRenames(tables map[string]*streamed) {
 }
 
 // owesOthers reports whether rows are not accounted for in a table that is not among these. s may be nil.
-func (s *Settlement) owesOthers(tables map[string]*streamed) bool {
+func (s *Settlement) owesOthers(tables map[string]*tableStreak) bool {
 	if s == nil {
 		return false
 	}
@@ -130,16 +141,21 @@ func (s *Settlement) owesOthers(tables map[string]*streamed) bool {
 	return false
 }
 
-// Settle adds a Settlement for the writer of the checkpoint, which stores it as a part of the streak.
+// Settle applies a Settlement directly. It is for a command that writes the checkpoint, and so stores the Streak
+// itself.
 func (s *Streak) Settle(by *Settlement) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.settle(by)
-	s.encoded, s.changed = nil, true
+	s.applySettlement(by)
+	s.encoded = nil
+	s.changed = true
 }
 
-func (r *record) settle(s *Settlement) {
-	r.Expired, r.Lost = s.Expired, s.Lost
+// applySettlement adds all transactions below s.Checked to the ranges, and then takes the owed transactions out. So it
+// can also withdraw a proof.
+func (r *streakRecord) applySettlement(s *Settlement) {
+	r.Expired = s.Expired
+	r.Lost = s.Lost
 	r.Assumed = max(r.Assumed, s.Assumed)
 	for name, owed := range s.Owed {
 		if t := r.Tables[name]; t != nil {

@@ -42,7 +42,7 @@ func bookOf(s *Streak, d doubts) *Book {
 // states returns the first letters of the states of the transactions 50, 200, 400 and 600.
 func states(b *Book) (letters string) {
 	for _, xid := range []uint64{50, 200, 400, 600} {
-		letters += b.streamed("public.outbox", 1, xid).String()[:1]
+		letters += b.byXID("public.outbox", 1, xid).String()[:1]
 	}
 	return letters
 }
@@ -111,17 +111,17 @@ func FuzzStreak(f *testing.F) {
 	f.Add([]byte(storedStreak), []byte(storedSettlement))
 	f.Add([]byte(`{"version":1,"id":"A","tables":{"public.outbox":null}}`), []byte(`{`))
 	f.Add([]byte(storedStreak), []byte(`{"version":1,"streak":"A","checked":9,"owed":{"public.outbox":[7,3,5]}}`))
-	o := options(f, "topic: t")
+	db := options(f, "topic: t")
 	f.Fuzz(func(t *testing.T, streak, settled []byte) {
 		values := stored()
 		values["shop/s/streak/1"], values["shop/s/settled/1"] = streak, settled
-		s := Load(o, values)
+		s := Load(db, values)
 		s.SystemID, s.Timeline = "7", 1
 		want := states(bookOf(s, doubts{}))
 		c, _ := checkpoint.Parse(values["shop/s"])
 		maps.Copy(values, s.Beside(c))
 		values["shop/s"], _ = json.Marshal(c)
-		if got := states(bookOf(Load(o, values), doubts{})); got != want {
+		if got := states(bookOf(Load(db, values), doubts{})); got != want {
 			t.Errorf("%s, and %s after it was written", want, got)
 		}
 		if len(streak) > 0 && !json.Valid(streak) && !bytes.Equal(values[state.AsideKey(streak).Of("shop/s")], streak) {

@@ -7,8 +7,9 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// Stub returns what is kept of the event of a closed letter: see state.Letter.Stub. Its summary tells the letter's row from a later one with the
-// same id. It has the shape and the digest of the standard columns, whose order does not depend on the configuration. It is stored, so it must not change.
+// Stub returns what is kept of the event of a closed letter: see state.Letter.Stub. Its summary tells the letter's row
+// from a later one with the same id. It has the shape and the digest of the standard columns, whose order does not
+// depend on the configuration. It is stored, so it must not change.
 func (o *Opener) Stub(l *state.Letter) []byte {
 	for ev := range o.Events(l) { //nolint:errcheck // an event that is broken counts too
 		if ev != nil && ev.Layout.Table != "" {
@@ -20,7 +21,8 @@ func (o *Opener) Stub(l *state.Letter) []byte {
 	return l.Stub(nil)
 }
 
-// summaryOf returns what Opener.Stub has kept of a row. For any other letter, it returns the shape and the content of no columns.
+// summaryOf returns what Opener.Stub has kept of a row. For any other letter, it returns the shape and the content of
+// no columns.
 func summaryOf(l *state.Letter) (shape []byte, content Digest) {
 	summary := l.Summary()
 	if len(summary) != decode.StandardRoles+len(content) {
@@ -47,7 +49,7 @@ func contentOf(shape []byte, ev *decode.Event) Digest {
 		if has == 1 && i < len(ev.Layout.Columns) {
 			value := ev.Value(i)
 			if i == decode.RolePayload {
-				value = plain(value)
+				value = canonicalPayload(value)
 			}
 			parts = append(parts, value)
 		}

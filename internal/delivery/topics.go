@@ -14,16 +14,17 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// An acknowledgement proves delivery only while the topic that gave it exists. The identities of those topics are stored in two places: in the
-// ends that the bridge writes with its progress, and in a note for each topic that has got events in another way.
+// An acknowledgement proves delivery only while the topic that gave it exists. The identities of those topics are
+// stored in two places: in the ends that the bridge writes with its progress, and in a note for each topic that has got
+// events in another way.
 
 func topicNote(key string, t broker.Identity) (string, []byte) {
 	value, _ := json.Marshal(t) // marshaling strings cannot fail
 	return state.Topics.Key(state.Hash(value)[:16]).Of(key), value
 }
 
-// Noting returns cfg for a sink that notes each topic before it sends an event there. Use it if the sink's events count as delivered, and its ends
-// are not stored together with that fact.
+// Noting returns cfg for a sink that notes each topic before it sends an event there. Use it if the sink's events count
+// as delivered, and its ends are not stored together with that fact.
 func Noting(db database.DB, cfg broker.Config) broker.Config {
 	store := db.Store
 	if store == nil {
@@ -50,8 +51,8 @@ func Noting(db database.DB, cfg broker.Config) broker.Config {
 	return cfg
 }
 
-// NotingIfPossible is Noting for a command that must also publish without the right to write to the store. It tells failed of the first note that
-// cannot be written, and then tries no other.
+// NotingIfPossible is Noting for a command that must also publish without the right to write to the store. It tells
+// failed of the first note that cannot be written, and then tries no other.
 func NotingIfPossible(db database.DB, cfg broker.Config, failed func(error)) broker.Config {
 	note := Noting(db, cfg).Using
 	cfg.Using = func(ctx context.Context, t broker.Identity) error {
@@ -86,7 +87,8 @@ func notedTopics(key string, values state.Values) (topics []broker.Identity) {
 	return topics
 }
 
-// usedTopics returns the topics that have acknowledged events according to values. It returns none if the broker cannot be asked about them.
+// usedTopics returns the topics that have acknowledged events according to values. It returns none if the broker cannot
+// be asked about them.
 func usedTopics(db database.DB, values state.Values) []broker.Identity {
 	b, ok := db.Broker.(broker.Readable)
 	if !ok {
@@ -100,9 +102,10 @@ func usedTopics(db database.DB, values state.Values) []broker.Identity {
 	return slices.Compact(topics)
 }
 
-// lookUp returns the topics that may still exist, with their present IDs, and those that the broker does not show. One of which it does not tell
-// is in both lists, and Hidden in the second.
-func lookUp(ctx context.Context, db database.DB, values state.Values, topics []broker.Identity) (present, gone []broker.Identity, _ error) {
+// lookUpTopics asks the broker about topics. present has the topics that may still exist, with their present IDs, and
+// gone has the topics that may be deleted. If the broker does not tell, a topic is in both lists, and is Hidden in
+// gone.
+func lookUpTopics(ctx context.Context, db database.DB, values state.Values, topics []broker.Identity) (present, gone []broker.Identity, _ error) {
 	if len(topics) == 0 {
 		return nil, nil, nil
 	}
@@ -132,7 +135,8 @@ func lookUp(ctx context.Context, db database.DB, values state.Values, topics []b
 		case exists:
 			present = append(present, broker.Identity{Name: t.Name, ID: id})
 		case id == "":
-			present, gone = append(present, t), append(gone, broker.Identity{Name: t.Name, ID: t.ID, Hidden: true})
+			present = append(present, t)
+			gone = append(gone, broker.Identity{Name: t.Name, ID: t.ID, Hidden: true})
 		default:
 			gone = append(gone, t)
 		}
@@ -144,7 +148,8 @@ func without(topics, others []broker.Identity) []broker.Identity {
 	return slices.DeleteFunc(slices.Clone(topics), func(t broker.Identity) bool { return slices.Contains(others, t) })
 }
 
-// LostTopics returns the value for Settlement.Lost. Call it before the Settlement's snapshot is taken: these topics then have no row that it does not see.
+// LostTopics returns the value for Settlement.Lost. Call it before the Settlement's snapshot is taken: these topics
+// then have no row that it does not see.
 func LostTopics(ctx context.Context, db database.DB) ([]broker.Identity, error) {
 	store := db.Store
 	if store == nil {
@@ -154,26 +159,30 @@ func LostTopics(ctx context.Context, db database.DB) ([]broker.Identity, error) 
 	if err != nil {
 		return nil, err
 	}
-	_, gone, err := lookUp(ctx, db, values, usedTopics(db, values))
+	_, gone, err := lookUpTopics(ctx, db, values, usedTopics(db, values))
 	return gone, err
 }
 
-// DeletedTopics returns the topics with a note that are certainly deleted, and whose events are neither repaired nor settled.
+// DeletedTopics returns the topics with a note that are certainly deleted, and whose events are neither repaired nor
+// settled.
 func DeletedTopics(ctx context.Context, db database.DB, values state.Values) ([]broker.Identity, error) {
 	var (
-		r record
+		r streakRecord
 		s Settlement
 	)
 	key := db.CheckpointKey()
-	_, _ = json.Unmarshal(state.StreakKey.In(values, key), &r), json.Unmarshal(state.SettledKey.In(values, key), &s) // if one is unreadable, it settles nothing
-	_, lost, err := lookUp(ctx, db, values, without(notedTopics(key, values), slices.Concat(r.Lost, s.Lost)))
+	// A value that is missing or unreadable settles nothing.
+	_ = json.Unmarshal(state.StreakKey.In(values, key), &r)
+	_ = json.Unmarshal(state.SettledKey.In(values, key), &s)
+	_, lost, err := lookUpTopics(ctx, db, values, without(notedTopics(key, values), slices.Concat(r.Lost, s.Lost)))
 	return slices.DeleteFunc(lost, func(t broker.Identity) bool { return t.Hidden }), err
 }
 
-// WhyLost says that dead letters or the topic of delivered events are gone, or returns "". Until a command has settled that, no row counts as delivered.
+// WhyLost says that dead letters or the topic of delivered events are gone, or returns "". Until a command has settled
+// that, no row counts as delivered.
 func (b *Book) WhyLost() string {
 	switch {
-	case !b.unproven:
+	case !b.lossDetected:
 		return ""
 	case len(b.lost) == 0:
 		return "dead letters were deleted or have expired"
@@ -183,8 +192,8 @@ func (b *Book) WhyLost() string {
 	return Title(b.lost[0]) + " was deleted after it had acknowledged events"
 }
 
-// HandOver passes on what b knows of topics to db, which continues with another checkpoint. s must owe each row that b does not prove. HandOver
-// completes s, and returns the values to store for db.
+// HandOver passes on what b knows of topics to db, which continues with another checkpoint. s must owe each row that b
+// does not prove. HandOver completes s, and returns the values to store for db.
 func (b *Book) HandOver(db database.DB, s *Settlement) state.Values {
 	s.Lost = slices.Concat(b.streak.Lost, b.lost)
 	values := state.Values{}

@@ -13,13 +13,15 @@ import (
 	"github.com/walferry/walferry/internal/lib/wait"
 )
 
-// An UPDATE gives a row that was never sent the ID of a transaction that was streamed. So in a table with unknown rows, a row counts as delivered
-// only if Postgres has counted no update. A session adds its counts to the statistics when it is outside a transaction: at once, or after 10 s
-// if it has done so in the last second (pgstat_report_stat). Until then, a count of 0 proves nothing.
+// An UPDATE gives a row that was never sent the ID of a transaction that was streamed. So in a table with unknown rows,
+// a row counts as delivered only if Postgres has counted no update. A session adds its counts to the statistics when it
+// is outside a transaction: at once, or after 10 s if it has done so in the last second (pgstat_report_stat). Until
+// then, a count of 0 proves nothing.
 
 const (
 	reportDelay = 11 * time.Second
-	// A session must be outside a transaction in idleLooks successive looks, because a procedure that commits in a loop reports nothing.
+	// A session must be outside a transaction in idleLooks successive looks, because a procedure that commits in a loop
+	// reports nothing.
 	idleLooks    = 3
 	maxLooks     = 100
 	betweenLooks = 50 * time.Millisecond
@@ -38,18 +40,19 @@ const (
 		* 1000000)::bigint`
 )
 
-// busySQL returns the sessions of this database that are in a transaction. It needs no right. It leaves out autovacuum, which has no role,
-// and walferry's own sessions, which update no outbox row.
+// busySQL returns the sessions of this database that are in a transaction. It needs no right. It leaves out autovacuum,
+// which has no role, and walferry's own sessions, which update no outbox row.
 const busySQL = `/* walferry:busy */ select array(select pid from pg_catalog.pg_stat_activity
 	where datname = current_database() and usesysid is not null and application_name !~ '^walferry'
 		and (usename, application_name) <> (session_user, current_setting('application_name'))
 		and pid in (select pid from pg_catalog.pg_locks where locktype = 'virtualxid' and granted)
 		and pid not in (select active_pid from pg_catalog.pg_replication_slots where active))`
 
-// AwaitUpdates makes sure that no state rests on statistics that are not complete yet. Call it after taking the snapshot of the rows, and before
-// deleting or settling any. It waits only if a table has unknown rows, and reports whether more rows are unknown afterwards.
+// AwaitUpdates makes sure that no state rests on statistics that are not complete yet. Call it after taking the
+// snapshot of the rows, and before deleting or settling any. It waits only if a table has unknown rows, and reports
+// whether more rows are unknown afterwards.
 func (b *Book) AwaitUpdates(ctx context.Context, db database.DB, say func(string)) (changed bool, err error) {
-	before := b.restingOnCounts()
+	before := b.partsRelyingOnCounts()
 	if len(before) == 0 {
 		return false, nil
 	}
@@ -67,23 +70,24 @@ func (b *Book) AwaitUpdates(ctx context.Context, db database.DB, say func(string
 		b.distrustCounts()
 		return nil
 	})
-	return !maps.Equal(before, b.restingOnCounts()), err
+	return !maps.Equal(before, b.partsRelyingOnCounts()), err
 }
 
-// restingOnCounts returns the parts, by OID, whose rows count as delivered only because no update was counted.
-func (b *Book) restingOnCounts() map[uint32]part {
-	resting := map[uint32]part{}
+// partsRelyingOnCounts returns the parts, by OID, whose rows count as delivered only because no update was counted.
+func (b *Book) partsRelyingOnCounts() map[uint32]part {
+	parts := map[uint32]part{}
 	for name, d := range b.doubts {
 		t := b.streak.Tables[name]
 		for oid, p := range d.parts {
-			if !p.Updated && (p.Added.unchecked(t) || t.XIDs.resumes()) {
-				resting[oid] = p
+			if !p.Updated && p.mayHaveOlderUnsent(t) {
+				parts[oid] = p
 			}
 		}
 	}
-	return resting
+	return parts
 }
 
+// distrustCounts treats each part as updated. That affects only this Book, and is not stored.
 func (b *Book) distrustCounts() {
 	for _, d := range b.doubts {
 		for oid, p := range d.parts {
@@ -95,13 +99,14 @@ func (b *Book) distrustCounts() {
 
 // awaitIdle waits until it has seen each session outside a transaction. It returns those for which it has given up.
 func awaitIdle(ctx context.Context, conn *pgx.Conn) (busy []int32, err error) {
-	lastBusy := map[int32]int{} // by process ID, the number of the look
+	lastBusy := map[int32]int{} // the last look in which each process was in a transaction
 	for look := range maxLooks {
 		var now []int32
 		if err := conn.QueryRow(ctx, busySQL).Scan(&now); err != nil {
 			return nil, err
 		}
 		for _, pid := range now {
+			// A session that was idle in all of the first looks has reported its counts, and is not awaited.
 			if _, awaited := lastBusy[pid]; awaited || look < idleLooks {
 				lastBusy[pid] = look
 			}

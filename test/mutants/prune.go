@@ -92,7 +92,7 @@ var ofPrune = []mutant{
 	{
 		name:    "proof-omits-too-much",
 		repeats: "the ranges of left-out rows are joined across transactions that the slot sends",
-		edits:   []edit{{delivery + "leftout.go", "case row.XID >= m.ended:", "case false:"}},
+		edits:   []edit{{delivery + "leftout.go", "case row.XID >= l.ended:", "case false:"}},
 		checker: checker{"./internal/delivery", "TestLeftOutRowsAreRecognized"},
 		says:    "was left out: false",
 	},

@@ -82,6 +82,8 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 		add(s.sighting(expiredLeaf, root)...)
 		add(s.sighting(presentLeaf, root)...)
 		result.OIDs[slices.Index(s.sighting(root, 0), "{}")] = bigints
+		result.Columns = strings.Fields(`table name root oid parent file link linked altered native original moved
+			listed updated counting created rewriters next version excludable`)
 	case "empty":
 		add(map[bool]string{true: "{100,101,102}", false: "{}"}[len(s.rows) == 0])
 		result.OIDs[0] = bigints
