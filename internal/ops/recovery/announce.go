@@ -2,14 +2,20 @@ package recovery
 
 import (
 	"context"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/lib/plural"
 )
 
-// announce tells the user what will be published, and what cannot be recovered.
-func (r *recovery) announce(context.Context) error {
-	if r.reason != "" {
-		r.Say(r.reason)
+// announce tells the user what will be published, what cannot be recovered, and what a new slot has to wait for.
+func (r *recovery) announce(ctx context.Context, d *deployment, p plan) error {
+	if p.reason != "" {
+		r.Say(p.reason)
 	}
 	which := "the rows of the outbox tables that the slot has not sent"
 	if r.backfill {
@@ -28,11 +34,61 @@ func (r *recovery) announce(context.Context) error {
 		messages = " and logical messages"
 	}
 	r.note("cannot publish deleted rows" + messages + ", because only the WAL had them")
-	if r.kept != nil {
-		r.note("keeps the slot, which is at " + r.slot.ConfirmedFlush.String() + ", and leaves to it the rows that it still has. " +
+	if p.keepsSlot() {
+		r.note("keeps the slot, which is at " + d.slot.ConfirmedFlush.String() + ", and leaves to it the rows that it still has. " +
 			"Those that precede a row which it lacks are duplicated, to keep the order")
 	}
-	r.note(r.bound.describe(r.Broker))
+	r.note(p.bound.describe(r.Broker))
 	r.note("duplicates are possible: rows that were updated after they were published, and events that have expired from their topic and are not recorded as delivered")
-	return nil
+	if p.keepsSlot() {
+		return nil
+	}
+	return r.nameOpenTransactions(ctx, d.pg.conn)
+}
+
+// nameOpenTransactions names the old transactions that a new slot has to wait for. Postgres may hide the age of a
+// transaction from the role, so only transactions that are still open a second later are named.
+func (r *recovery) nameOpenTransactions(ctx context.Context, conn *pgx.Conn) error {
+	const named = 5
+	before, err := guard.OpenTransactions(ctx, conn, named)
+	before = slices.DeleteFunc(before, func(t guard.Transaction) bool { return !t.MayBeOld() })
+	if len(before) == 0 {
+		return err
+	}
+	select {
+	case <-ctx.Done():
+	case <-time.After(time.Second):
+	}
+	open, err := guard.OpenTransactions(ctx, conn, named)
+	for _, t := range open {
+		if slices.ContainsFunc(before, func(b guard.Transaction) bool { return b.XID == t.XID }) {
+			r.tell("a new slot has to wait for %s. To continue, %s", &t, t.Cure())
+		}
+	}
+	return err
+}
+
+func (r *recovery) tell(format string, args ...any) { r.Say(plural.Sprintf(format, args...)) }
+
+func (r *recovery) notef(format string, args ...any) { r.note(plural.Sprintf(format, args...)) }
+
+func (r *recovery) note(line string) {
+	if r.Note == nil {
+		r.Say(line)
+		return
+	}
+	r.Note(line)
+}
+
+// The stage names passed to Options.Progress. Each is printed after a count, as in "120 rows read".
+const (
+	stageCandidates = "rows read"
+	stageTopics     = "records read"
+	stageSending    = "rows published"
+)
+
+func (r *recovery) progress(stage string, done, total int64) {
+	if r.Progress != nil {
+		r.Progress(stage, done, total)
+	}
 }

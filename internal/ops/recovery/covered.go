@@ -15,76 +15,103 @@ import (
 
 // coveredRow is the newest outbox row that, according to the checkpoint, has already been published.
 type coveredRow struct {
-	xid              uint64 // the ID of the transaction that wrote the row; 0 if no row was found
-	table, id, topic string
-	recorded         bool   // it is recorded as delivered
-	key, header      []byte // as its record has key and id
+	// xid is the ID of the transaction that wrote the row. It is 0 if no row was found.
+	xid uint64
+
+	// table and id name the row for the user.
+	table, id string
+
+	// topic, key and idHeader identify the record of the row.
+	topic         string
+	key, idHeader []byte
+
+	// recorded says that the row is recorded as delivered.
+	recorded bool
 }
 
 // errFound is returned by a callback to stop reading a topic or table at the first match.
 var errFound = errors.New("found")
 
-// checkCovered warns if the newest row that the checkpoint claims is published is missing from its topic. The checkpoint may then come
-// from a clone of this server, or predate a restore from backup. In both cases this server has reused transaction IDs, so recovery skips
-// rows that were never published. Without a slot, nothing else reveals this.
-func (s *search) checkCovered(ctx context.Context) error {
-	if s.bound.since == 0 || s.reader == nil || s.Database.SkipReplicated { // with skip_replicated, rows that have a replication origin are never published
-		return nil
+// checkCovered warns if the newest row that the checkpoint claims is published is missing from its topic. The
+// checkpoint may then come from a clone of this server, or predate a restore from backup. In both cases this server has
+// reused transaction IDs, so recovery skips rows that were never published. Without a slot, nothing else reveals this.
+//
+// refuted is true if that row is also recorded as delivered, and its topic is not known to be compacted.
+func (s *search) checkCovered(ctx context.Context) (refuted bool, _ error) {
+	// With skip_replicated, rows that have a replication origin are never published.
+	if s.rows.plan.bound.selectsAll() || s.reader == nil || s.Database.SkipReplicated {
+		return false, nil
 	}
-	w, err := s.newestCovered(ctx)
-	if err != nil || w.xid == 0 {
-		return err
+	covered, err := s.newestCovered(ctx)
+	if err != nil || covered.xid == 0 {
+		return false, err
 	}
-	t, err := s.topic(ctx, w.topic)
+	t, err := s.topic(ctx, covered.topic)
 	if err != nil {
-		return err
+		return false, err
 	}
-	err = s.readTopics(ctx, []string{t.name}, s.byCommit(earliestRecord(w.xid, s.entries)), func(_ delivery.Digest, k *broker.Stored) error {
+	from := s.byCommit(earliestRecord(covered.xid, s.rows.plan.history))
+	err = s.readTopics(ctx, []string{t.name}, from, func(_ delivery.Digest, k *broker.Stored) error {
 		if replay, _ := k.Header(event.HeaderReplay); bytes.HasSuffix(replay, []byte(ops.Selective)) {
 			return nil
 		}
-		if k.Topic == w.topic && bytes.Equal(k.Key, w.key) && bytes.Equal(k.ID(), w.header) { // its value may be that of an earlier configuration
+		// The value is not compared, because an earlier configuration may have had another format.
+		if k.Topic == covered.topic && bytes.Equal(k.Key, covered.key) && bytes.Equal(k.ID(), covered.idHeader) {
 			return errFound
 		}
 		return nil
 	})
 	if errors.Is(err, errFound) {
-		return nil
+		return false, nil
 	}
-	if err == nil {
-		s.doubted = w.recorded && (!t.Compacted || t.Assumed)
-		s.notef("warning: the checkpoint says that row %.100q of %s was published, but topic %s does not have it. If it has not expired there, older rows may be missing too: "+
-			"a copy of this server wrote the checkpoint, or this server was restored from a backup. `walferry repair` publishes such rows",
-			w.id, w.table, w.topic)
+	if err != nil {
+		return false, err
 	}
-	return err
+	s.notef("warning: the checkpoint says that row %.100q of %s was published, but topic %s does not have it. If it has not expired there, older rows may be missing too: "+
+		"a copy of this server wrote the checkpoint, or this server was restored from a backup. `walferry repair` publishes such rows",
+		covered.id, covered.table, covered.topic)
+	knownCompacted := t.Compacted && !t.Assumed
+	return covered.recorded && !knownCompacted, nil
 }
 
 // newestCovered finds the newest outbox row that the checkpoint claims is published. It ignores dead-lettered rows.
-func (s *search) newestCovered(ctx context.Context) (w coveredRow, err error) {
-	newest, of := uint64(0), table.Query{}
-	for _, q := range s.queries() {
-		xid, err := s.snapshot.Newest(ctx, q)
+func (s *search) newestCovered(ctx context.Context) (covered coveredRow, err error) {
+	var (
+		newest uint64
+		query  table.Query // selects the rows of transaction newest
+	)
+	for _, q := range s.rows.queries {
+		xid, err := s.rows.snapshot.Newest(ctx, q)
 		if err != nil {
-			return w, err
+			return covered, err
 		}
 		if xid > newest {
-			newest, of = xid, table.Query{Table: q.Table, Source: q.Source, Large: q.Large, Of: &table.Transaction{XID: uint32(xid)}}
+			newest = xid
+			query = table.Query{Table: q.Table, Source: q.Source, Large: q.Large, Of: &table.Transaction{XID: uint32(xid)}}
 		}
 	}
 	if newest == 0 {
-		return w, nil
+		return covered, nil
 	}
-	err = ops.ReadMessages(ctx, s.snapshot, s.router, s.Ignoring(), []table.Query{of}, func(row *table.Row, m *route.Message, _ *table.RowError) error {
-		known, err := s.book.Row(row)
+	visit := func(row *table.Row, m *route.Message, _ *table.RowError) error {
+		known, err := s.rows.book.Row(row)
 		if err != nil || m == nil || known.Withheld() {
 			return err
 		}
-		w = coveredRow{newest, row.Table(), string(row.Event.ID), m.Topic, known == delivery.Delivered, m.Key, m.ID()}
+		covered = coveredRow{
+			xid:      newest,
+			table:    row.Table(),
+			id:       string(row.Event.ID),
+			topic:    m.Topic,
+			key:      m.Key,
+			idHeader: m.ID(),
+			recorded: known == delivery.Delivered,
+		}
 		return errFound
-	})
+	}
+	err = ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.Ignoring(), []table.Query{query}, visit)
 	if errors.Is(err, errFound) {
 		err = nil
 	}
-	return w, err
+	return covered, err
 }

@@ -15,14 +15,33 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// errDrainFirst ends a recovery before it has published anything. Rows are missing, and the slot may have older events of their keys, which
-// the recovery cannot publish before them.
+// errDrainFirst ends a recovery before it has published anything. Rows are missing, and the slot may have older events
+// of their keys, which the recovery cannot publish before them.
 var errDrainFirst = errors.New("the slot must be drained first")
 
-// drainSlot lets a bridge publish what the slot has, and then recovers the gap that this bridge has accepted. In the other order, the slot's
-// events would pass as the newest of their keys.
-func (r *recovery) drainSlot(ctx context.Context) (*Report, error) {
-	current, err := checkpoint.Parse(r.value)
+// backlogError is errDrainFirst, with what drainSlot needs to know after the first attempt has released its lock.
+type backlogError struct {
+	// until is the end of the WAL when the slot was inspected.
+	until event.LSN
+
+	// stored and gap come from the plan of the first attempt.
+	stored []byte
+	gap    bool
+}
+
+func (*backlogError) Error() string { return errDrainFirst.Error() }
+
+// mayDrainFirst reports whether the slot may have events that are older than missing rows, and this attempt may end
+// with errDrainFirst to publish those events.
+func (r *recovery) mayDrainFirst(p plan) bool {
+	mayHaveOlderEvents := p.keepsSlot() && p.publicationChanged
+	return mayHaveOlderEvents && !r.drained && !r.DryRun
+}
+
+// drainSlot lets a bridge publish what the slot has, and then recovers the gap that this bridge has accepted. In the
+// other order, the slot's events would pass as the newest of their keys.
+func (r *recovery) drainSlot(ctx context.Context, backlog *backlogError) (*Report, error) {
+	current, err := checkpoint.Parse(backlog.stored)
 	if err != nil {
 		return nil, err
 	}
@@ -30,7 +49,7 @@ func (r *recovery) drainSlot(ctx context.Context) (*Report, error) {
 	o.From = cmp.Or(o.From, current.GapName())
 	r.tell("the events that the slot still has may be older, so they are published first. If this command does not finish, "+
 		"continue with `walferry recover --from %s`", o.From)
-	if ended := drain(ctx, o, r.slot.ServerLSN, false); ended != nil {
+	if ended := drain(ctx, o, backlog.until, false); ended != nil {
 		return nil, ended.Err
 	}
 	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
@@ -43,13 +62,14 @@ func (r *recovery) drainSlot(ctx context.Context) (*Report, error) {
 		return nil, err
 	}
 	report, err := (&recovery{Options: o, drained: true}).run(ctx)
-	if err == nil && r.gap {
+	if err == nil && backlog.gap {
 		err = ForgetGap(ctx, o, current.GapName())
 	}
 	return report, err
 }
 
-// drain runs a bridge that accepts a gap, and publishes what the slot has up to an LSN. It returns why that has ended early, or nil.
+// drain runs a bridge that accepts a gap, and publishes what the slot has up to an LSN. It returns why the bridge has
+// ended early, or nil.
 func drain(ctx context.Context, o Options, until event.LSN, adopt bool) *bridge.Error {
 	o.IgnoresPause = true
 	draining := bridge.Options{Options: wiring.OptionsOf(o.Settings), Until: until}

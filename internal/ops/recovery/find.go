@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -13,224 +12,281 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/lib/spill"
-	"github.com/walferry/walferry/internal/lib/tally"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/route"
 )
 
-// readTimeout is how long a read may wait for data from the brokers while it has not reached the end of a partition.
-const readTimeout = time.Minute
+// searchResult says which candidates must be published.
+type searchResult struct {
+	// places has placeOf of each missing row. It also has the rows of open dead letters. The publisher does not send
+	// those rows, but must meet them to park their keys at the right point.
+	places *spill.Table
 
-// find checks the possibly unpublished outbox rows against their topics, counts the missing ones, and adds their places to missing.
-func (r *recovery) find(ctx context.Context, missing *spill.Table) (err error) {
-	o := r.DB
-	if r.book, err = delivery.Open(ctx, o, r.streak); err != nil {
-		return err
-	}
-	if _, err = r.book.AwaitUpdates(ctx, o, func(text string) { r.tell("%s", text) }); err != nil {
-		return err
-	}
-	if r.leftOutRows != nil {
-		r.book.LeftOutRows = nil // the new condition replaces an earlier one
-	}
-	if r.reader, err = o.NewReader(ctx, broker.Patience{Timeout: readTimeout, Say: r.Say}); err != nil {
-		return err
-	}
-	r.topics = map[string]*topic{}
-	s := &search{recovery: r, missing: missing, join: join{spill.New("", entryBytes, sorterMemory)}, namer: delivery.NewNamer(o), router: route.New(r.RouteConfig())}
-	defer func() { _ = s.join.Close() }() // it holds only temporary data
-	if err := ops.Steps(ctx, s.readCandidates, s.readTwins, s.readRecords, s.checkCovered); err != nil {
-		return err
-	}
-	if s.ignored > 0 {
-		r.notef("%d {row is ignored, because its topic matches|rows are ignored, because their topics match} ignore.topics", s.ignored)
-	}
-	compacted := false
-	err = s.unpaired(func(place []byte, needs byte) error {
-		r.report.Missing++
-		compacted = compacted || needs == sendingCompacted
-		return missing.Add(place)
-	})
-	if err != nil {
-		return err
-	}
-	if r.reader != nil {
-		r.notef("found %d row{|s} in no topic", r.report.Missing)
-	} else {
-		r.notef("found %d {row that is|rows that are} not known to be delivered: %s cannot be read back", r.report.Missing, o.Broker.Traits().Name)
-	}
-	if compacted && r.kept != nil && r.unpublished && !r.drained && !r.DryRun {
-		return errDrainFirst
-	}
-	return s.checkRelay(ctx)
+	// missing counts the rows that must be published or made dead letters.
+	missing int64
+
+	// lost counts the rows of a skipped transaction that can be neither published nor made dead letters.
+	lost int64
+
+	// recordsWithoutID counts the records that cannot be matched with any row, because they have no id.
+	recordsWithoutID int64
+
+	// readBack says that the topics were read. If it is false, every candidate that is in doubt counts as missing.
+	readBack bool
+
+	// inCompactedTopic says that a missing row goes to a compacted topic, where the order decides the value of a key.
+	inCompactedTopic bool
+
+	// rewritten says that a rewrite of its table may have given a candidate its transaction ID. That row may be much
+	// older than the checkpoint.
+	rewritten bool
+
+	// streakRefuted says that a row from before the bound is recorded as delivered, and has no record: see
+	// checkCovered.
+	streakRefuted bool
+
+	// writes has the topics whose permissions a dry run checks.
+	writes ops.Writes
 }
 
 // search is one call of find.
 type search struct {
 	*recovery
-	join
-	missing *spill.Table
-	namer   *delivery.Namer
-	router  *route.Router
+	rows   *candidates
+	join   join
+	namer  *delivery.Namer
+	router *route.Router
 
-	read    int64 // rows
-	ignored int64 // rows
-	unnamed int64 // records without an id
-	counted bool  // a candidate has an id that another table may have too
-	byName  bool  // a candidate is looked for by delivery.Named
-	poison  error // the first row that can never be published
-	others  int   // the number of further ones
+	// reader is nil if the broker cannot be read back.
+	reader broker.Reader
+
+	// topics has the topics that were described so far, by topic.name. It stays empty if reader is nil.
+	topics map[string]*topic
+
+	// result collects what find returns.
+	result searchResult
 }
 
-// topic is what is known of a topic that rows go to.
-type topic struct {
-	broker.Topic
-	name     string // its own, or that of its group if there are many topics
-	complete bool   // it has every record that it was given
+// find compares the candidates with their topics. The caller must close the places of the result, also after an error.
+func (r *recovery) find(ctx context.Context, rows *candidates) (searchResult, error) {
+	places := newPlaces()
+	reader, err := r.NewReader(ctx, broker.Patience{Timeout: readTimeout, Say: r.Say})
+	if err != nil {
+		return searchResult{places: places}, err
+	}
+	if reader != nil {
+		defer reader.Close()
+	}
+	s := &search{
+		recovery: r,
+		rows:     rows,
+		join:     join{Sorter: spill.New("", entryBytes, sorterMemory)},
+		namer:    delivery.NewNamer(r.DB),
+		router:   route.New(r.RouteConfig()),
+		reader:   reader,
+		topics:   map[string]*topic{},
+		result:   searchResult{places: places, readBack: reader != nil},
+	}
+	defer func() { _ = s.join.Close() }() // it holds only temporary data
+	err = s.compare(ctx)
+	return s.result, err
 }
 
-func (r *recovery) topic(ctx context.Context, name string) (t *topic, err error) {
-	if t = r.topics[name]; t != nil {
-		return t, nil
+// compare adds the rows and the records to the join, and notes the rows that remain without a record.
+func (s *search) compare(ctx context.Context) error {
+	seen, err := s.readCandidates(ctx)
+	if err != nil {
+		return err
 	}
-	t = &topic{}
-	if r.reader == nil {
-		return t, nil
-	}
-	if t.Topic, err = r.reader.Describe(ctx, name); err != nil {
-		return t, err
-	}
-	if t.Group != "" && len(r.topics) >= tally.MaxTopics {
-		name = t.Group
-		if known := r.topics[name]; known != nil {
-			return known, nil
+	s.result.rewritten = seen.rewritten
+	if seen.mayShareID {
+		if err := s.readOlderRows(ctx); err != nil {
+			return err
 		}
 	}
-	t.name, r.topics[name] = name, t
-	var starts broker.Offsets
-	if t.Partitions > 0 {
-		starts, err = r.reader.Starts(ctx, []string{name})
+	if err := s.readRecords(ctx, seen); err != nil {
+		return err
 	}
-	t.complete = !t.Compacted
-	for _, start := range starts {
-		t.complete = t.complete && start == 0
+	if s.result.streakRefuted, err = s.checkCovered(ctx); err != nil {
+		return err
 	}
-	return t, err
+	if seen.ignored > 0 {
+		s.notef("%d {row is ignored, because its topic matches|rows are ignored, because their topics match} ignore.topics", seen.ignored)
+	}
+	err = s.join.unpaired(func(place []byte, needs byte) error {
+		s.result.missing++
+		if needs == sendingCompacted {
+			s.result.inCompactedTopic = true
+		}
+		return s.result.places.Add(place)
+	})
+	if err != nil {
+		return err
+	}
+	if s.reader != nil {
+		s.notef("found %d row{|s} in no topic", s.result.missing)
+	} else {
+		s.notef("found %d {row that is|rows that are} not known to be delivered: %s cannot be read back",
+			s.result.missing, s.Broker.Traits().Name)
+	}
+	return nil
 }
 
-// readCandidates adds each possibly unpublished outbox row to the join. If a bridge would halt at a row, it fails before anything is changed.
-func (s *search) readCandidates(ctx context.Context) error {
+// scan is what readCandidates has seen. It decides what else must be read.
+type scan struct {
+	// rows counts the candidates that were read, and ignored the candidates that ignore.topics matches.
+	rows, ignored int64
+
+	// rewritten is searchResult.rewritten.
+	rewritten bool
+
+	// mayShareID says that the id of a candidate is not a UUID, so that another table may have the same id.
+	mayShareID bool
+
+	// byName says that a candidate is in the join under delivery.Named, so that the records must be too.
+	byName bool
+}
+
+// readCandidates adds the candidates to the join. If a bridge would halt at a row, it fails before anything is
+// published.
+func (s *search) readCandidates(ctx context.Context) (scan, error) {
+	var (
+		seen        scan
+		firstPoison error
+		morePoison  int
+	)
 	sources := s.Database.Sources()
-	err := ops.ReadMessages(ctx, s.snapshot, s.router, s.Ignoring(), s.queries(), func(row *table.Row, m *route.Message, broken *table.RowError) error {
-		s.read++
-		s.findings.See(row)
-		s.progress(stageCandidates, s.read, s.report.Candidates)
-		if s.book.Rewritten(row) {
-			s.rewritten, s.bound.from = true, time.Time{}
+	book := s.rows.book
+	visit := func(row *table.Row, m *route.Message, broken *table.RowError) error {
+		seen.rows++
+		s.rows.findings.See(row)
+		s.progress(stageCandidates, seen.rows, s.rows.count)
+		if book.Rewritten(row) {
+			seen.rewritten = true
 		}
-		facts, err := s.book.Facts(row, delivery.Findings{Gap: true, ListedOnly: true})
+		facts, err := book.Facts(row, delivery.Findings{Gap: true, ListedOnly: true})
 		ruling := facts.ForRepair()
-		switch known := facts.State; {
-		case known.Open():
-			s.book.Keys.Postpone(delivery.KeyOf(s.router, &row.Event), row.Event.XID)
-			return s.missing.Add(placeOf(row)) // the publisher parks its key when it meets the row
-		case known == delivery.Ignored:
-			s.ignored++
-		case err != nil, known.Withheld(), broken != nil && !ruling.Publishes(false):
+		switch {
+		case facts.State.Open():
+			book.Keys.Postpone(delivery.KeyOf(s.router, &row.Event), row.Event.XID)
+			return s.result.places.Add(placeOf(row)) // the publisher parks its key when it meets the row
+		case facts.State == delivery.Ignored:
+			seen.ignored++
+			return nil
+		case err != nil, facts.State.Withheld():
 			return err
 		case broken == nil:
-			return s.candidate(ctx, row, m, ruling)
+			return s.addCandidate(ctx, &seen, row, m, ruling)
+		}
+
+		// Today's configuration cannot make a message of the row, so there is no record to look for.
+		switch {
+		case !ruling.Publishes(false): // it is not in doubt
 		case publish.Diverts(sources[row.Event.Source], broken.Kind):
-			return s.row(delivery.Digest{}, 0, placeOf(row), sending)
-		case s.transaction != nil:
-			s.reportLost(broken)
-		case s.poison == nil:
-			s.poison = broken
+			// No record has the zero digest, so the row reaches the publisher, which makes the dead letter.
+			return s.join.row(delivery.Digest{}, 0, placeOf(row), sending)
+		case s.rows.plan.transaction != nil:
+			s.result.lost++
+			if s.result.lost <= maxNamedRows {
+				s.notef("lost: %v", broken)
+			}
+		case firstPoison == nil:
+			firstPoison = broken
 		default:
-			s.others++
+			morePoison++
 		}
 		return nil
-	})
-	if s.others > 0 {
-		s.poison = fmt.Errorf("%w (and %d more)", s.poison, s.others)
 	}
-	return cmp.Or(err, s.poison)
+	if err := ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.Ignoring(), s.rows.queries, visit); err != nil {
+		return seen, err
+	}
+	if morePoison > 0 {
+		return seen, fmt.Errorf("%w (and %d more)", firstPoison, morePoison)
+	}
+	return seen, firstPoison
 }
 
-func (s *search) candidate(ctx context.Context, row *table.Row, m *route.Message, ruling delivery.Ruling) error {
+// maxNamedRows is how many unpublishable rows are listed individually. Further rows are only counted.
+const maxNamedRows = 100
+
+// addCandidate adds a row with its message to the join. It also adds a row that needs no record, so that the record of
+// this row cannot count for another row with the same content.
+func (s *search) addCandidate(ctx context.Context, seen *scan, row *table.Row, m *route.Message, ruling delivery.Ruling) error {
 	t, err := s.topic(ctx, m.Topic)
 	if err != nil {
 		return err
 	}
+	ordinal := uint64(seen.rows)
 	needs := byte(sending)
 	switch {
 	case !ruling.Publishes(t.complete):
 		needs = nothing
-	case !ruling.InDoubt: // it was delivered, perhaps with another configuration, so any record with its id will do
+	case !ruling.InDoubt:
+		// The row is recorded as delivered, perhaps in the format of another configuration. So it is sent again only if
+		// no record has its key and id, whatever the value is.
 		needs = nothing
-		if err := s.row(delivery.Named(m), uint64(s.read), placeOf(row), sending); err != nil {
+		if err := s.join.row(delivery.Named(m), ordinal, placeOf(row), sending); err != nil {
 			return err
 		}
-		s.byName = true
+		seen.byName = true
 	case t.Compacted && !t.Assumed:
 		needs = sendingCompacted
 	}
 	if needs != nothing {
-		s.writes.To(m.Topic)
+		s.result.writes.To(m.Topic)
 	}
-	s.counted = s.counted || !row.HasUUID()
-	return s.row(s.namer.Identity(m), uint64(s.read), placeOf(row), needs)
+	seen.mayShareID = seen.mayShareID || !row.HasUUID()
+	return s.join.row(s.namer.Identity(m), ordinal, placeOf(row), needs)
 }
 
-// readTwins adds the rows that are no candidates, if one of them may have the id, key and value of a candidate in another table. Its record
-// must not pass for the candidate's.
-func (s *search) readTwins(ctx context.Context) error {
+// readOlderRows adds the rows from before the bound to the join. Such a row may have the id, key and value of a
+// candidate in another table, and its record must not count for that candidate.
+func (s *search) readOlderRows(ctx context.Context) error {
 	queries := s.Queries()
-	if !s.counted || len(queries) < 2 || s.bound.since == 0 || s.reader == nil {
+	bound := s.rows.plan.bound
+	if len(queries) < 2 || bound.selectsAll() || s.reader == nil {
 		return nil
 	}
-	return ops.ReadMessages(ctx, s.snapshot, s.router, s.Ignoring(), queries, func(row *table.Row, m *route.Message, _ *table.RowError) error {
-		if m == nil || row.XID >= s.bound.since || s.topics[m.Topic] == nil && len(s.topics) <= tally.MaxTopics {
+	visit := func(row *table.Row, m *route.Message, _ *table.RowError) error {
+		isCandidate := row.XID >= bound.since
+		if m == nil || isCandidate || !s.mayReadTopic(m.Topic) {
 			return nil
 		}
-		if known, err := s.book.Row(row); err != nil || known.Withheld() {
+		if known, err := s.rows.book.Row(row); err != nil || known.Withheld() {
 			return err
 		}
-		return s.row(s.namer.Identity(m), 0, placeOf(row), nothing)
-	})
+		return s.join.row(s.namer.Identity(m), 0, placeOf(row), nothing) // with ordinal 0, it is paired first
+	}
+	return ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.Ignoring(), queries, visit)
 }
 
 // readRecords adds the records of the candidates' topics to the join.
-func (s *search) readRecords(ctx context.Context) error {
-	return s.readTopics(ctx, slices.Sorted(maps.Keys(s.topics)), s.bound.from, func(id delivery.Digest, k *broker.Stored) error {
-		side, write := byte(original), fmt.Sprint(k.Partition, k.Offset)
-		if at, ok := k.Header(s.Kafka.PositionHeader); ok {
-			write = string(at)
-		} else if _, ok := k.Header(event.HeaderReplay); ok {
-			side, write = replayed, ""
-		}
-		if err := s.record(id, side, write); err != nil || !s.byName {
+func (s *search) readRecords(ctx context.Context, seen scan) error {
+	from := s.rows.plan.bound.from
+	if seen.rewritten {
+		from = time.Time{}
+	}
+	return s.readTopics(ctx, slices.Sorted(maps.Keys(s.topics)), from, func(id delivery.Digest, k *broker.Stored) error {
+		side, write := s.writeOf(k)
+		if err := s.join.record(id, side, write); err != nil {
 			return err
 		}
-		return s.record(delivery.Named(&k.Message), side, write)
+		if !seen.byName {
+			return nil
+		}
+		return s.join.record(delivery.Named(&k.Message), side, write)
 	})
 }
 
-// readTopics visits the events in those of the topics that exist, starting at time from (zero: the beginning).
-func (s *search) readTopics(ctx context.Context, names []string, from time.Time, visit func(delivery.Digest, *broker.Stored) error) error {
-	if s.reader == nil {
-		return nil
+// writeOf tells which write to an outbox table a record stands for. Redeliveries of a write share its position. A
+// record without a position counts as a write of its own, unless it is a replay.
+func (s *search) writeOf(k *broker.Stored) (side byte, write string) {
+	if position, ok := k.Header(s.Kafka.PositionHeader); ok {
+		return original, string(position)
 	}
-	names = slices.DeleteFunc(names, func(name string) bool { return s.topics[name].Partitions == 0 })
-	what := broker.Range{Topics: names, Since: from, Progress: func(done, total int64) { s.progress(stageTopics, done, total) }}
-	return s.reader.Read(ctx, what, func(k *broker.Stored) error {
-		if k.ID() == nil {
-			s.unnamed++
-		}
-		if !s.namer.Ours(&k.Message) {
-			return nil
-		}
-		return visit(s.namer.Identity(&k.Message), k)
-	})
+	if _, ok := k.Header(event.HeaderReplay); ok {
+		return replayed, ""
+	}
+	return original, fmt.Sprint(k.Partition, k.Offset)
 }

@@ -10,15 +10,19 @@ import (
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
-// checkFormer fails if a table that has left outbox has rows in the gap. The new checkpoint would claim that they are published.
-func (r *recovery) checkFormer(ctx context.Context) error {
-	_, former, err := database.CheckSources(ctx, r.DB, r.conn, r.server.SystemID)
-	if err != nil || r.unmoved || r.drained { // a bridge meets these rows, or has met them
+// checkFormer fails if a table that was removed from the configuration has rows in the gap. The new checkpoint would
+// claim that they are published.
+func (r *recovery) checkFormer(ctx context.Context, pg *primary, p plan, snapshot *table.Snapshot) error {
+	_, former, err := database.CheckSources(ctx, r.DB, pg.conn, pg.server.SystemID)
+	if err != nil {
 		return err
+	}
+	if p.slotUnmoved || r.drained { // a bridge will get these rows from the slot, or has got them
+		return nil
 	}
 	for _, t := range former {
 		schema, name, _ := strings.Cut(t.Name, ".")
-		n, err := r.snapshot.Count(ctx, table.Query{Table: decode.Table{Schema: schema, Name: name}, Since: r.bound.since})
+		n, err := snapshot.Count(ctx, table.Query{Table: decode.Table{Schema: schema, Name: name}, Since: p.bound.since})
 		if err != nil {
 			return err
 		}

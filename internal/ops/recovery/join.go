@@ -10,7 +10,12 @@ import (
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
-// An entry is a row or a record: its identity, its side, and a detail. So the records of an event sort before its rows, and the rows by their order.
+// An entry of the join is a row or a record:
+//
+//	record: identity | original or replayed | hash of its write
+//	row:    identity | rowSide              | ordinal | place | what it needs
+//
+// So the records of an event sort before its rows, and the rows sort in the order in which they were read.
 const (
 	identityBytes = len(delivery.Digest{})
 	placeBytes    = 4 + 8 // the size of a row's tableoid and ctid
@@ -19,9 +24,10 @@ const (
 	sorterMemory = 4 << 20
 )
 
+// The sides of an entry, in the order in which they sort.
 const (
-	original = iota // a record; its detail is the same for redeliveries of one write
-	replayed        // a record that repeats some write
+	original = iota // a record; redeliveries of one write have equal entries
+	replayed        // a record that repeats a write, but does not tell which
 	rowSide
 )
 
@@ -37,21 +43,33 @@ type join struct{ *spill.Sorter }
 
 func (j join) record(id delivery.Digest, side byte, write string) error {
 	sum := sha256.Sum256([]byte(write))
-	return j.Add(append(append(id[:], side), sum[:entryBytes-identityBytes-1]...))
+	entry := append(id[:], side)
+	entry = append(entry, sum[:entryBytes-len(entry)]...)
+	return j.Add(entry)
 }
 
 func (j join) row(id delivery.Digest, ordinal uint64, place []byte, needs byte) error {
-	return j.Add(append(append(binary.BigEndian.AppendUint64(append(id[:], rowSide), ordinal), place...), needs))
+	entry := append(id[:], rowSide)
+	entry = binary.BigEndian.AppendUint64(entry, ordinal)
+	entry = append(entry, place...)
+	entry = append(entry, needs)
+	return j.Add(entry)
 }
 
-// placeOf names a row within a snapshot. Its number would not do: rows are sorted by cmin, which a concurrent DELETE overwrites.
+// newPlaces returns an empty set of the results of placeOf.
+func newPlaces() *spill.Table { return spill.NewTable(placeBytes, placeBytes) }
+
+// placeOf names a row within a snapshot. Its ordinal would not do: rows are sorted by cmin, which a concurrent DELETE
+// overwrites.
 func placeOf(row *table.Row) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, row.TableOID), row.Tuple)
 }
 
-// unpaired visits the rows that have no record, and need one. If several rows are alike, each needs a write of its own, and the oldest come first.
+// unpaired visits the rows that have no record, and need one. If several rows are alike, each needs a write of its own,
+// and the oldest rows are paired first.
 func (j join) unpaired(visit func(place []byte, needs byte) error) error {
-	last, writes := make([]byte, entryBytes), 0
+	last := make([]byte, entryBytes)
+	writes := 0 // the writes of the current identity that have a record, and are not paired with a row yet
 	for entry, err := range j.Sorted() {
 		if err != nil {
 			return err
@@ -59,14 +77,20 @@ func (j join) unpaired(visit func(place []byte, needs byte) error) error {
 		if !bytes.Equal(entry[:identityBytes], last[:identityBytes]) {
 			writes = 0
 		}
-		switch side, needs := entry[identityBytes], entry[entryBytes-1]; {
-		case side == original && !bytes.Equal(entry, last), side == replayed && writes == 0:
-			writes++
-		case side != rowSide:
+		side := entry[identityBytes]
+		needs := entry[entryBytes-1]
+		switch {
+		case side == original:
+			if !bytes.Equal(entry, last) {
+				writes++
+			}
+		case side == replayed: // any number of replays prove only one write
+			writes = max(writes, 1)
 		case writes > 0:
 			writes--
 		case needs != nothing:
-			if err := visit(entry[entryBytes-1-placeBytes:][:placeBytes], needs); err != nil {
+			place := entry[entryBytes-1-placeBytes:][:placeBytes]
+			if err := visit(place, needs); err != nil {
 				return err
 			}
 		}

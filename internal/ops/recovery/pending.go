@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/spill"
@@ -17,64 +18,105 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// A slot that is kept sends some of the missing rows itself. If the recovery published them too, they would come twice, and before
-// older events that only the slot has.
+// A slot that is kept sends some of the missing rows itself. If the recovery published them too, they would come twice,
+// and before older events that only the slot has.
 
-// leaveToSlot returns the places of the missing rows that the kept slot will send, and which no other missing row must follow.
-func (r *recovery) leaveToSlot(ctx context.Context, missing *spill.Table) (left *spill.Table, err error) {
-	left = spill.NewTable(placeBytes, placeBytes)
-	if r.kept == nil || r.report.Missing == 0 {
-		return left, nil
+// slotShare counts the missing rows that a kept slot will send. It is zero if no slot is kept.
+type slotShare struct {
+	// rows is the number of missing rows that are left to the slot, and lowestXID is their lowest transaction ID, or 0
+	// if there are none. The recovery must not record these rows as delivered.
+	rows      int64
+	lowestXID uint64
+
+	// twice is the number of missing rows that the recovery publishes although the slot may send them too.
+	twice int64
+}
+
+// leaveToSlot returns the places of the missing rows that the kept slot will send, and that no other missing row must
+// follow. The caller must close left, also after an error.
+func (r *recovery) leaveToSlot(ctx context.Context, c *candidates, found searchResult) (left *spill.Table, share slotShare, err error) {
+	left = newPlaces()
+	if !c.plan.keepsSlot() || found.missing == 0 {
+		return left, share, nil
 	}
-	p := &pending{recovery: r, rows: spill.NewTable(2*identityBytes+4, identityBytes)}
-	defer p.rows.Close()
-	if err := p.read(ctx); err != nil {
+	slot := &pending{
+		published: c.plan.kept.From,
+		until:     c.snapshot.LSN,
+		maxRecord: int(r.Kafka.MaxRecord),
+		rows:      spill.NewTable(2*identityBytes+4, identityBytes),
+	}
+	defer slot.rows.Close()
+	if err := slot.read(ctx, r.DB); err != nil {
 		r.tell("warning: the rows that the slot still has are duplicated, and may pass its other events, because no copy of it can be read: %v", err)
-		r.twice = r.report.Missing
-		return left, ctx.Err()
+		return left, slotShare{twice: found.missing}, ctx.Err()
 	}
-	n, inTables := int64(0), int64(0)
-	err = r.snapshot.ReadAll(ctx, r.queries(), func(row *table.Row, _ *table.RowError) error {
-		found, findErr := missing.First(placeOf(row))
-		known, bookErr := r.book.Row(row)
-		sameID, same, err := p.has(row)
-		if same {
-			inTables++
+
+	var candidatesInSlot int64
+	err = c.snapshot.ReadAll(ctx, c.queries, func(row *table.Row, _ *table.RowError) error {
+		entry, findErr := found.places.First(placeOf(row))
+		known, bookErr := c.book.Row(row)
+		idInSlot, inSlot, slotErr := slot.has(row)
+		if err := cmp.Or(findErr, bookErr, slotErr); err != nil {
+			return err
 		}
-		switch err = cmp.Or(findErr, bookErr, err); {
-		case err != nil, known.Withheld(), found == nil && !same:
-		case found != nil && same:
-			n, r.waiting = n+1, min(cmp.Or(r.waiting, row.XID), row.XID)
+		if inSlot {
+			candidatesInSlot++
+		}
+		missing := entry != nil
+		switch {
+		case known.Withheld():
+		case !missing && !inSlot:
+		case missing && inSlot:
+			share.rows++
+			share.lowestXID = min(cmp.Or(share.lowestXID, row.XID), row.XID)
 			return left.Add(placeOf(row))
-		case sameID || r.unpublished: // it may be later than the rows so far. Any other is from before the slot's position
-			r.twice += n
+		case idInSlot || c.plan.publicationChanged:
+			// This row is in its topic before the slot sends anything, and may be later than the rows that were left so
+			// far. So the recovery publishes those rows too. Any other missing row is from before the slot's position,
+			// and may come first.
+			share = slotShare{twice: share.twice + share.rows}
 			left.Close()
-			left, n, r.waiting = spill.NewTable(placeBytes, placeBytes), 0, 0
+			left = newPlaces()
 		}
-		return err
+		return nil
 	})
-	if err == nil && r.unpublished && n < r.report.Missing && inTables < p.events && !r.drained && !r.DryRun {
-		return left, errDrainFirst
+	if err != nil {
+		return left, share, err
 	}
-	if r.report.Missing -= n; err == nil && n > 0 {
-		r.tell("%d of these are left to the slot, which still has them", n)
+	publishesRows := share.rows < found.missing
+	slotHasOtherEvents := candidatesInSlot < slot.events // such as logical messages and deleted rows
+	if publishesRows && slotHasOtherEvents && r.mayDrainFirst(c.plan) {
+		return left, share, errDrainFirst
 	}
-	return left, err
+	if share.rows > 0 {
+		r.tell("%d of these are left to the slot, which still has them", share.rows)
+	}
+	return left, share, nil
 }
 
 // pending has the rows that a kept slot will send. It implements wal.Handler.
 type pending struct {
-	*recovery
-	rows   *spill.Table // the digests of id and of content, and the transaction
-	events int64        // rows and logical messages
+	// published covers the events that the bridge will skip when it resumes.
+	published replication.Progress
+
+	// until is the LSN of the candidates' snapshot. Later transactions are not read.
+	until event.LSN
+
+	// maxRecord is the size limit that delivery.OfRow needs, in bytes.
+	maxRecord int
+
+	// rows has an entry for each row: the digest of its id, the digest of its content, and its transaction ID.
+	rows *spill.Table
+
+	// events counts the rows and the logical messages.
+	events int64
 }
 
 // read reads a temporary copy of the slot, up to the snapshot.
-func (p *pending) read(ctx context.Context) error {
+func (p *pending) read(ctx context.Context, db database.DB) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	o := p.DB
-	conn, err := o.ConnectSQL(ctx)
+	conn, err := db.ConnectSQL(ctx)
 	if err != nil {
 		return err
 	}
@@ -83,7 +125,8 @@ func (p *pending) read(ctx context.Context) error {
 	if _, err := conn.Exec(ctx, `/* walferry:flush */ select pg_current_xact_id()`); err != nil {
 		return err
 	}
-	slot, err := wal.New(o, o.Database.Slot).Copy(ctx, conn, "walferry_recover_"+strings.ToLower(rand.Text()), o.Decoding(false))
+	name := "walferry_recover_" + strings.ToLower(rand.Text())
+	slot, err := wal.New(db, db.Database.Slot).Copy(ctx, conn, name, db.Decoding(false))
 	if err != nil {
 		return err
 	}
@@ -98,20 +141,21 @@ func (p *pending) read(ctx context.Context) error {
 }
 
 func (p *pending) Reached(next replication.Transaction) error {
-	if replication.Reached(next.Commit, p.snapshot.LSN) {
+	if replication.Reached(next.Commit, p.until) {
 		return wal.ErrEnd
 	}
 	return nil
 }
 
 func (p *pending) Event(_ context.Context, _ *replication.Message, ev *decode.Event, _ error) error {
-	if p.kept.From.Covers(ev.Position.CommitLSN, ev.Position.Index) {
+	if p.published.Covers(ev.Position.CommitLSN, ev.Position.Index) {
 		return nil
 	}
-	if p.events++; ev.Layout.Table == "" {
+	p.events++
+	if ev.Layout.Table == "" { // a logical message
 		return nil
 	}
-	id, content := delivery.OfRow(ev, int(p.Kafka.MaxRecord))
+	id, content := delivery.OfRow(ev, p.maxRecord)
 	return p.rows.Add(id[:], content[:], binary.BigEndian.AppendUint32(nil, ev.XID))
 }
 
@@ -121,14 +165,17 @@ func (*pending) Ignored() {}
 
 // has reports whether the slot has a row with the table and id of this one, and whether it has this very row.
 func (p *pending) has(row *table.Row) (sameID, same bool, _ error) {
-	id, content := delivery.OfRow(&row.Event, int(p.Kafka.MaxRecord))
+	id, content := delivery.OfRow(&row.Event, p.maxRecord)
 	for entry, err := range p.rows.Find(id[:]) {
 		if err != nil {
 			return false, false, err
 		}
-		// A savepoint has a later ID than its transaction. A row with an earlier one is another write.
+		sameID = true
+		sameContent := bytes.HasPrefix(entry[identityBytes:], content[:])
+		// A savepoint has a later ID than its transaction. A row with an earlier ID is another write.
 		xid := binary.BigEndian.Uint32(entry[2*identityBytes:])
-		if sameID = true; bytes.HasPrefix(entry[identityBytes:], content[:]) && int32(uint32(row.XID)-xid) >= 0 {
+		mayBeSameWrite := int32(uint32(row.XID)-xid) >= 0
+		if sameContent && mayBeSameWrite {
 			return true, true, nil
 		}
 	}

@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -16,48 +15,93 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// plan uses the checkpoint and the slot to determine which outbox rows may be missing from Kafka. It fails if there is nothing to
-// recover, or if it cannot be sure of finding all such rows.
-func (r *recovery) plan(ctx context.Context) error {
+// plan says which rows are candidates, and whether the slot is kept. The plan of Skip has only a bound and a
+// transaction.
+type plan struct {
+	// bound selects the candidates, and the records that they are compared with.
+	bound bound
+
+	// transaction, if not nil, limits the candidates to the rows of the transaction that Skip passes.
+	transaction *table.Transaction
+
+	// reason tells the user why a recovery is needed. A backfill has a reason only if the slot is lost.
+	reason string
+
+	// stored is the value of the current checkpoint in the store, or nil if there is no checkpoint.
+	stored []byte
+
+	// history has the past checkpoints of this server's cluster and timelines, oldest first. It is nil in a backfill.
+	history []checkpoint.Entry
+
+	// streak continues the stored streak. writeCheckpoint adds the recovered rows to it, and stores it.
+	streak *delivery.Streak
+
+	// kept is where streaming resumes on the existing slot. It is nil if a new slot is created.
+	kept *checkpoint.Resume
+
+	// gap says that no slot continues the current checkpoint. It is false if a bridge has already accepted the gap that
+	// Options.From names.
+	gap bool
+
+	// slotUnmoved says that the slot is kept, and still has all WAL since the checkpoint that is recovered from.
+	slotUnmoved bool
+
+	// publicationChanged says that the publication may have left out rows. Otherwise the rows that a kept slot lacks
+	// are all from before its position. After such a change, they may also be between or after its events.
+	publicationChanged bool
+}
+
+func (p plan) keepsSlot() bool { return p.kept != nil }
+
+// plan compares the checkpoint with the deployment. It fails if there is nothing to recover, or if it cannot be sure of
+// finding all rows that may be missing.
+func (r *recovery) plan(ctx context.Context, d *deployment) (plan, error) {
 	current, values, err := r.ReadCheckpoints(ctx)
 	if err != nil {
-		return err
+		return plan{}, err
 	}
 	key := r.CheckpointKey()
 	r.DB = r.Remember(values)
-	r.value, r.streak, r.gap = values[key], delivery.Resume(r.DB, values, r.server), true
-	if r.backfill {
-		r.streak.Forget(0)
-		return r.planBackfill(current)
+	p := plan{stored: values[key], streak: delivery.Resume(r.DB, values, d.state), gap: true}
+	if d.lost != nil {
+		p.reason = d.lost.Error()
 	}
+	if r.backfill {
+		p.streak.Forget(0)
+		p.bound = bound{why: "every row is a candidate"}
+		p.kept, err = r.slotForBackfill(d, current)
+		return p, err
+	}
+
 	if current == nil {
-		return hint.Errorf("if the slot exists, run `walferry run --adopt-slot` once, and `walferry repair` for older rows. If not, `walferry init --backfill` publishes all rows",
+		return plan{}, hint.Errorf("if the slot exists, run `walferry run --adopt-slot` once, and `walferry repair` for older rows. If not, `walferry init --backfill` publishes all rows",
 			"%s has no checkpoint %s: it is not known what was published", r.Store.Place(), key)
 	}
-	c := current // the checkpoint to recover from
+	from := current
 	if r.From != "" {
-		if c, err = ops.SavedCheckpoint(values, key, r.From); err != nil {
-			return err
+		if from, err = ops.SavedCheckpoint(values, key, r.From); err != nil {
+			return plan{}, err
 		}
 	}
-	r.Memory().Align(c, r.publication)
-	r.Memory().Align(current, r.publication)
-	if r.bound, err = r.boundOf(c, checkpoint.Index(values, key)); err != nil {
-		return err
+	r.Memory().Align(from, d.publication)
+	r.Memory().Align(current, d.publication)
+	p.history = ofHistory(checkpoint.Index(values, key), d.state)
+	if p.bound, err = r.boundOf(d, from, p.history); err != nil {
+		return plan{}, err
 	}
-	r.unpublished = c.Membership.Changed(r.server.Membership) != ""
-	r.bound.from = r.byCommit(r.bound.from)
-	switch {
-	case r.lost:
-	case r.slot == nil:
-		r.reason = fmt.Sprintf("slot %q does not exist, and its checkpoint is at %s", r.Database.Slot, c.Pos)
-	default:
-		return r.planWithSlot(c, current)
+	p.bound.from = r.byCommit(p.bound.from)
+	p.publicationChanged = from.Membership.Changed(d.state.Membership) != ""
+	if d.slotIsIntact() {
+		return r.keepSlot(p, d.state, from, current)
 	}
-	return nil
+	if d.lost == nil {
+		p.reason = fmt.Sprintf("slot %q does not exist, and its checkpoint is at %s", r.Database.Slot, from.Pos)
+	}
+	return p, nil
 }
 
-// byCommit returns the time from which topics have the records of what was committed since. If a column gives records their time, that is any time.
+// byCommit returns the record time from which topics must be read to find all events that were committed since a time.
+// If a column gives records their time, it returns the zero time, so that whole topics are read.
 func (r *recovery) byCommit(since time.Time) time.Time {
 	if r.OwnTimes() {
 		return time.Time{}
@@ -65,27 +109,29 @@ func (r *recovery) byCommit(since time.Time) time.Time {
 	return since
 }
 
-// planWithSlot plans a recovery that keeps the existing, intact slot. It fails if there is nothing to recover: the slot matches the
-// current checkpoint, and Options.From names no saved one.
-func (r *recovery) planWithSlot(c, current *checkpoint.Checkpoint) error {
-	resume, err := current.Resume(r.server)
-	gap, ok := errors.AsType[*replication.GapError](err)
+// keepSlot completes a plan for an intact slot. It fails if there is nothing to recover: the slot matches the current
+// checkpoint, and Options.From names no saved checkpoint.
+func (r *recovery) keepSlot(p plan, server checkpoint.ServerState, from, current *checkpoint.Checkpoint) (plan, error) {
+	resume, err := current.Resume(server)
+	gap, hasGap := errors.AsType[*replication.GapError](err)
 	switch {
-	case ok:
-		r.reason = gap.Error()
+	case hasGap:
+		p.reason = gap.Error()
 	case r.From != "":
-		r.reason = fmt.Sprintf("events after %s may not have been published, says checkpoint %s", c.Pos, r.From)
+		p.reason = fmt.Sprintf("events after %s may not have been published, says checkpoint %s", from.Pos, r.From)
 	default:
-		return hint.Errorf("start `walferry run`. To recover an accepted gap: `walferry checkpoint list` shows the checkpoint before it, gap-…, for `walferry recover --from NAME`",
+		return plan{}, hint.Errorf("start `walferry run`. To recover an accepted gap: `walferry checkpoint list` shows the checkpoint before it, gap-…, for `walferry recover --from NAME`",
 			"slot %q is intact and agrees with its checkpoint: there is nothing to recover", r.Database.Slot)
 	}
-	r.kept, r.gap, r.unmoved = &resume, ok, r.server.Start <= c.Pos
-	return nil
+	p.kept = &resume
+	p.gap = hasGap
+	p.slotUnmoved = server.Start <= from.Pos
+	return p, nil
 }
 
 // checkKeptSlot fails if the slot that would be kept cannot be read.
-func (r *recovery) checkKeptSlot(ctx context.Context) error {
-	if r.kept == nil {
+func (r *recovery) checkKeptSlot(ctx context.Context, p plan) error {
+	if !p.keepsSlot() {
 		return nil
 	}
 	err := wal.CheckSlotAge(ctx, r.DB, false)
@@ -96,15 +142,16 @@ func (r *recovery) checkKeptSlot(ctx context.Context) error {
 	return err
 }
 
-// boundOf selects the outbox rows that may still have been unpublished at checkpoint c. It fails if c does not match this server's WAL history.
-func (r *recovery) boundOf(c *checkpoint.Checkpoint, entries []checkpoint.Entry) (bound, error) {
-	if r.From != "" && c.OfCluster(r.Database.Slot, r.server.SystemID) != nil {
+// boundOf selects the outbox rows that may still have been unpublished at checkpoint c. It fails if c does not match
+// this server's WAL history.
+func (r *recovery) boundOf(d *deployment, c *checkpoint.Checkpoint, history []checkpoint.Entry) (bound, error) {
+	if r.From != "" && c.OfCluster(r.Database.Slot, d.state.SystemID) != nil {
 		return bound{why: "every row is a candidate, because the checkpoint is of the cluster that this one has replaced"}, nil
 	}
-	shared, err := c.CommonHistory(r.server)
+	shared, err := c.CommonHistory(d.state)
 	if gap, ok := errors.AsType[*replication.GapError](err); ok && !gap.OtherServer {
 		next := "the checkpoint does not belong to this server: `walferry init --backfill --accept-gap` publishes every row that no topic has"
-		if r.slot != nil && !r.lost {
+		if d.slotIsIntact() {
 			next = "run `walferry run --accept-gap`: the slot still has everything after its own position, so nothing is lost"
 		}
 		return bound{}, hint.Errorf(next, "slot %q: %s", r.Database.Slot, gap.Reason)
@@ -112,8 +159,19 @@ func (r *recovery) boundOf(c *checkpoint.Checkpoint, entries []checkpoint.Entry)
 	if err != nil {
 		return bound{}, err
 	}
-	r.entries = ofHistory(entries, r.server)
-	return newBound(c, shared, r.server, r.entries), nil
+	return newBound(c, shared, d.state, history), nil
+}
+
+// widenIfAhead makes every row a candidate if the bound is a transaction that the server has not reached. The stored
+// transaction IDs are then not those of this server, so the streak proves nothing either.
+func (r *recovery) widenIfAhead(p plan, snapshot *table.Snapshot) plan {
+	if _, next, ok := table.SnapshotLimits(snapshot.XIDs); ok && p.bound.since <= next {
+		return p
+	}
+	p.bound = bound{why: fmt.Sprintf("every row is a candidate, because the checkpoint has transaction %d, which this server has not reached", p.bound.since)}
+	r.note(p.bound.describe(r.Broker))
+	p.streak.Forget(0)
+	return p
 }
 
 // ErrSlotExists is in each result of SlotExists.
@@ -128,95 +186,22 @@ func SlotExists(name string) error {
 	}
 }
 
-// planBackfill checks that the slot and the checkpoint allow a backfill, and selects all outbox rows for comparison with the topics.
-func (r *recovery) planBackfill(current *checkpoint.Checkpoint) error {
-	var moved error
+// slotForBackfill returns plan.kept for a backfill. It fails unless the slot and the current checkpoint, which may be
+// nil, allow a backfill.
+func (r *recovery) slotForBackfill(d *deployment, current *checkpoint.Checkpoint) (*checkpoint.Resume, error) {
+	var otherCluster error
 	if current != nil {
-		moved = current.OfCluster(r.Database.Slot, r.server.SystemID)
+		otherCluster = current.OfCluster(r.Database.Slot, d.state.SystemID)
 	}
 	switch {
-	case moved != nil && !r.AcceptGap:
-		return moved
-	case r.slot != nil && moved == nil && !r.restart:
-		return SlotExists(r.Database.Slot)
-	case r.slot != nil && !r.lost: // keep the slot: pg_upgrade copied it, or it was created before the rows were written
-		r.kept = &checkpoint.Resume{From: replication.Progress{Flushed: r.slot.ConfirmedFlush}}
+	case otherCluster != nil && !r.AcceptGap:
+		return nil, otherCluster
+	case d.slot != nil && otherCluster == nil && !r.restart:
+		return nil, SlotExists(r.Database.Slot)
+	case d.slotIsIntact(): // pg_upgrade has copied the slot, or it was created before the rows were written
+		return &checkpoint.Resume{From: replication.Progress{Flushed: d.slot.ConfirmedFlush}}, nil
 	case current != nil && !r.AcceptGap:
-		return &replication.GapError{Slot: r.Database.Slot, Reason: "there is a checkpoint, but the slot does not exist any more"}
+		return nil, &replication.GapError{Slot: r.Database.Slot, Reason: "there is a checkpoint, but the slot does not exist any more"}
 	}
-	r.bound = bound{why: "every row is a candidate"}
-	return nil
-}
-
-// fence fences all other writers of the checkpoint. This also aborts a transaction that an exactly-once bridge has left open.
-func (r *recovery) fence(ctx context.Context) error {
-	if r.DryRun {
-		return nil
-	}
-	var err error
-	if r.store, err = r.Store.Acquire(ctx, r.server.SystemID); err != nil {
-		return err
-	}
-	if !bytes.Equal(r.store.Values()[r.CheckpointKey()], r.value) {
-		return hint.Errorf("stop the other walferry and try again", "another walferry has written a checkpoint of slot %q meanwhile", r.Database.Slot)
-	}
-	return nil
-}
-
-// openSnapshot creates a temporary slot and opens its exported snapshot. In a dry run, or if the existing slot is kept, it opens an
-// ordinary snapshot.
-func (r *recovery) openSnapshot(ctx context.Context) error {
-	if r.kept == nil && !r.DryRun {
-		r.Say("creating a slot, which waits for all transactions that are open now")
-		if err := r.creator.Create(ctx); err != nil {
-			return err
-		}
-		r.server.Start = r.creator.Start
-		r.notef("a new slot starts at %s, and sends everything after that", r.creator.Start)
-	}
-	cfg, err := r.ConnConfig()
-	if err != nil {
-		return err
-	}
-	if r.snapshot, err = table.Open(ctx, cfg, r.creator.Snapshot); err != nil {
-		return err
-	}
-	if _, next, ok := table.SnapshotLimits(r.snapshot.XIDs); !ok || r.bound.since > next {
-		r.bound = bound{why: fmt.Sprintf("every row is a candidate, because the checkpoint has transaction %d, which this server has not reached", r.bound.since)}
-		r.note(r.bound.describe(r.Broker))
-		r.streak.Forget(0)
-	}
-	return nil
-}
-
-// The stage names passed to Options.Progress. Each is printed after a count, as in "120 rows read".
-const (
-	stageCandidates = "rows read"
-	stageTopics     = "records read"
-	stageSending    = "rows published"
-)
-
-// queries returns the queries for the rows that may not have been published.
-func (r *recovery) queries() []table.Query {
-	queries := r.Queries()
-	for i := range queries {
-		queries[i].Since, queries[i].Of, queries[i].Where = r.bound.since, r.transaction, r.Where
-	}
-	return queries
-}
-
-// count counts the outbox rows that may not have been published, and tells the user in which order they would be sent.
-func (r *recovery) count(ctx context.Context) error {
-	for _, q := range r.queries() {
-		n, err := r.snapshot.Count(ctx, q)
-		if err != nil {
-			return err
-		}
-		r.report.Candidates += n
-		r.notef("checked %d row{|s} of %s.%s, ordered %s", n, q.Table.Schema, q.Table.Name, r.snapshot.Order(q))
-	}
-	if r.Bounded && r.bound.since == 0 && r.report.Candidates > 0 {
-		return ErrUnbounded
-	}
-	return nil
+	return nil, nil
 }

@@ -5,73 +5,125 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
 // Forecast is what Run or Restart would find once a deployment is restored.
 type Forecast struct {
-	Rows      int64 // it would publish so many. If the slot cannot be read yet, they include those that it still has
-	Twice     int64 // at most so many of them are also sent by the slot
-	Unbounded bool  // there are rows, and each is a candidate
+	// Rows is the number of rows that would be published. If the slot cannot be read yet, it includes the rows that the
+	// slot still has.
+	Rows int64
+	// Twice is how many of these rows the slot also sends, at most.
+	Twice int64
+	// Unbounded says that there are rows, and that every row is a candidate. It may be true beside an error.
+	Unbounded bool
 }
 
-// Preview is a dry run that also works while the publication or a table is missing, or the slot cannot be read. With o.DryRun, it reports its
-// steps, and checks the permissions unless something is missing.
-func Preview(ctx context.Context, o Options, d *source.Damage) (Forecast, error) {
-	verbose := o.DryRun && !d.Unbounded && !wal.IsMissing(d.Cause)
+// Preview is a dry run that also works while the publication or a table is missing, or the slot cannot be read. With
+// o.DryRun, it reports its steps, and checks the permissions unless something is missing.
+func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, error) {
+	if o.Store == nil {
+		return Forecast{}, state.ErrNone
+	}
+	verbose := o.DryRun && !damage.Unbounded && !wal.IsMissing(damage.Cause)
 	if !verbose {
 		o.Say = func(string) {}
 		o.Note = nil
 	}
 	o.DryRun = true
-	o.AcceptGap = !d.Continues
-	r := &recovery{Options: o, backfill: !d.Continues, restart: !d.Continues}
-	defer r.close(ctx)
-	if err := ops.Steps(ctx, r.inspectDamaged, r.plan); err != nil {
+	o.AcceptGap = !damage.Continues
+	r := &recovery{Options: o, backfill: !damage.Continues, restart: !damage.Continues}
+	pg, err := r.connect(ctx)
+	if err != nil {
 		return Forecast{}, err
 	}
-	if d.Unbounded {
-		r.bound = bound{}
+	defer pg.close(ctx)
+	d, err := r.inspectDamaged(ctx, pg)
+	if err != nil {
+		return Forecast{}, err
 	}
-	switch err := r.checkKeptSlot(ctx); {
-	case errors.Is(err, hint.ErrOlderSlot): // the repair replaces it
-		r.kept = nil
+	defer d.creator.Close(ctx)
+
+	p, err := r.plan(ctx, d)
+	if err != nil {
+		return Forecast{}, err
+	}
+	if damage.Unbounded {
+		p.bound = bound{}
+	}
+	switch err := r.checkKeptSlot(ctx, p); {
+	case errors.Is(err, hint.ErrOlderSlot): // the repair replaces the slot
+		p.kept = nil
 	case err != nil:
 		return Forecast{}, err
 	}
-	err := ops.Steps(ctx, r.announce, r.nameOpenTransactions, r.openSnapshot, r.checkFormer, r.publishMissing)
-	if err == nil && verbose {
-		err = r.checkWrites(ctx)
+	if err := r.announce(ctx, d, p); err != nil {
+		return Forecast{}, err
 	}
-	unbounded := r.bound.since == 0 && r.report.Candidates > 0
-	found := Forecast{Rows: r.report.Missing, Twice: r.twice, Unbounded: unbounded}
-	if slotIsUnread := d.HasSlot && !r.lost && r.kept == nil; slotIsUnread {
+
+	snapshot, err := r.openSnapshot(ctx, d.creator, p)
+	if err != nil {
+		return Forecast{}, err
+	}
+	defer snapshot.Close(ctx)
+	p = r.widenIfAhead(p, snapshot)
+	if err := r.checkFormer(ctx, pg, p, snapshot); err != nil {
+		return Forecast{}, err
+	}
+	out, err := r.publishMissing(ctx, pg, p, snapshot)
+	if err == nil && verbose {
+		err = r.checkWrites(ctx, pg, out.writes)
+	}
+	found := Forecast{
+		Rows:      out.report.Missing,
+		Twice:     out.slot.twice,
+		Unbounded: p.bound.selectsAll() && out.report.Candidates > 0,
+	}
+	slotIsUnread := damage.HasSlot && d.lost == nil && !p.keepsSlot()
+	if slotIsUnread {
 		found.Twice = found.Rows
 	}
 	return found, err
 }
 
-// inspectDamaged is inspect. If the publication is missing or incomplete, it continues with the tables that exist, and without the slot.
-func (r *recovery) inspectDamaged(ctx context.Context) error {
-	if err := r.inspect(ctx); !wal.IsMissing(err) {
-		return err
+// inspectDamaged is inspect. If the publication is missing or incomplete, it continues with the tables that exist, and
+// without the slot.
+func (r *recovery) inspectDamaged(ctx context.Context, pg *primary) (*deployment, error) {
+	slot, lost, err := r.readSlot(ctx, pg)
+	if err != nil {
+		return nil, err
 	}
-	r.publication = &replication.Publication{}
-	r.slot = nil
-	if err := r.ResolveAll(ctx, r.conn); err != nil {
+	publication, err := r.readPublication(ctx, pg.conn)
+	if wal.IsMissing(err) {
+		publication = &replication.Publication{}
+		slot = nil
+		err = r.resolveExisting(ctx, pg.conn)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return r.inspectServer(ctx, pg, slot, lost, publication)
+}
+
+// resolveExisting resolves the table patterns, and removes the tables that do not exist from r.Database.Outbox.
+func (r *recovery) resolveExisting(ctx context.Context, conn *pgx.Conn) error {
+	if err := r.ResolveAll(ctx, conn); err != nil {
 		return err
 	}
 	var present []config.Outbox
 	for _, t := range r.Database.Outbox {
 		name := database.Published(r.Table(t)).String()
 		var exists bool
-		if err := r.conn.QueryRow(ctx, `/* walferry:exists */ select to_regclass($1) is not null`, name).Scan(&exists); err != nil {
+		err := conn.QueryRow(ctx, `/* walferry:exists */ select to_regclass($1) is not null`, name).Scan(&exists)
+		if err != nil {
 			return fmt.Errorf("look up table %s: %w", name, err)
 		}
 		if exists {
@@ -79,9 +131,5 @@ func (r *recovery) inspectDamaged(ctx context.Context) error {
 		}
 	}
 	r.Database.Outbox = present
-	cfg, err := r.ConnConfig()
-	if err != nil {
-		return err
-	}
-	return r.inspectServer(ctx, cfg)
+	return nil
 }

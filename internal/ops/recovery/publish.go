@@ -11,38 +11,70 @@ import (
 	"github.com/walferry/walferry/internal/lib/tally"
 	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/replication"
 )
 
-// publish sends the missing outbox rows that are not left to the slot to Kafka in order, and waits until all in-sync replicas have them. It uses no Kafka transaction, even with
-// exactly-once delivery, so consumers see the records immediately. If the process is killed, the next run finds them in the topics.
-func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err error) {
-	r.report.Topics = map[string]int64{}
-	if r.report.Missing == 0 {
-		return nil
+// acknowledged counts the rows that the broker has acknowledged, for the Report.
+type acknowledged struct {
+	rows        int64
+	byTopic     map[string]int64
+	first, last Sent
+}
+
+func (a *acknowledged) add(s Sent) {
+	if a.rows == 0 {
+		a.first = s
 	}
-	o := r.DB
-	lastValues, late := &delivery.LastValues{DB: o, Book: r.book, Say: r.Say}, r.unpublished || r.rewritten || r.From != ""
+	a.last = s
+	a.rows++
+	a.byTopic[tally.Name(a.byTopic, s.Topic)]++
+}
+
+// publish sends the missing rows that are not left to the slot, in order, and waits for their acknowledgements. total
+// is their number. It returns what was acknowledged, also after an error.
+//
+// It uses no Kafka transaction, even with exactly-once delivery, so consumers see the records immediately. If the
+// process is killed, the next run finds them in the topics.
+func (r *recovery) publish(ctx context.Context, server replication.Server, c *candidates, found searchResult,
+	leftToSlot *spill.Table, total int64,
+) (*acknowledged, error) {
+	acked := &acknowledged{byTopic: map[string]int64{}}
+	if total == 0 {
+		return acked, nil
+	}
+	// Usually the missing rows follow all that the bridge has published. In these cases they may be older.
+	late := c.plan.publicationChanged || found.rewritten || r.From != ""
+	lastValues := &delivery.LastValues{DB: r.DB, Book: c.book, Say: r.Say}
 	defer lastValues.Close()
-	if r.leftOutRows != nil {
-		lastValues.Book = r.book.With(r.leftOutRows)
+	if c.leftOut != nil {
+		lastValues.Book = c.book.With(c.leftOut)
 	}
 	if !late {
-		lastValues.Tail = &r.bound.from
+		lastValues.Tail = &c.plan.bound.from
 	}
-	if !late && r.reader != nil { // what was before a dead letter is in its topic, so a missing row follows it, whatever its transaction ID is
-		r.book.Keys.Passed()
+	if !late && found.readBack {
+		// The events before a dead letter were found in their topics. So a missing row follows the dead letter,
+		// whatever its transaction ID is.
+		c.book.Keys.Passed()
 	}
-	timeout := cmp.Or(r.AckTimeout, publish.Timeout)
-	sender := survey.Sender{DB: o, Server: r.primary, Book: r.book, LastValues: lastValues, Sink: r.sinkConfig, Late: late, Timeout: timeout}
-	out, err := sender.Send(ctx, func(ctx context.Context, out *publish.Command) error {
-		return r.snapshot.ReadAll(ctx, r.queries(), func(row *table.Row, broken *table.RowError) error {
-			if found, err := missing.First(placeOf(row)); found == nil {
+	sender := survey.Sender{
+		DB:         r.DB,
+		Server:     server,
+		Book:       c.book,
+		LastValues: lastValues,
+		Sink:       func(fail func(error)) broker.Config { return r.sinkConfig(acked, total, fail) },
+		Late:       late,
+		Timeout:    cmp.Or(r.AckTimeout, publish.Timeout),
+	}
+	sent, err := sender.Send(ctx, func(ctx context.Context, out *publish.Command) error {
+		return c.snapshot.ReadAll(ctx, c.queries, func(row *table.Row, broken *table.RowError) error {
+			if missing, err := found.places.First(placeOf(row)); missing == nil {
 				return err
 			}
-			if found, err := left.First(placeOf(row)); found != nil || err != nil {
+			if left, err := leftToSlot.First(placeOf(row)); left != nil || err != nil {
 				return err
 			}
-			if err := r.countPublished(row); err != nil {
+			if err := c.countPublished(row); err != nil {
 				return err
 			}
 			_, err := out.Row(ctx, row, broken)
@@ -50,40 +82,45 @@ func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err
 		})
 	})
 	if err != nil {
-		return err
+		return acked, err
 	}
-	for _, line := range out.Counts.Lines() {
+	for _, line := range sent.Counts.Lines() {
 		r.note(line)
 	}
-	if r.report.Sent > 0 && (late || out.Unordered) && r.value != nil {
+	mayBeOutOfOrder := late || sent.Unordered
+	hadCheckpoint := c.plan.stored != nil
+	if acked.rows > 0 && mayBeOutOfOrder && hadCheckpoint {
 		r.note("the bridge may have passed some of these rows: " + publish.Late)
 	}
-	return nil
+	return acked, nil
 }
 
-// sinkConfig implements survey.Sender.Sink.
-func (r *recovery) sinkConfig(fail func(error)) broker.Config {
+// sinkConfig configures a sink that adds each acknowledged row to acked, and calls Options.Progress and Options.Sent.
+func (r *recovery) sinkConfig(acked *acknowledged, total int64, fail func(error)) broker.Config {
 	cfg := r.PublishingRows()
 	cfg.Created = func(topic string) { r.note("created topic " + topic) }
 	cfg.Acked = func(s Sent) {
-		if err := r.sent(s); err != nil {
+		acked.add(s)
+		r.progress(stageSending, acked.rows, total)
+		if r.Sent == nil {
+			return
+		}
+		if err := r.Sent(s); err != nil {
 			fail(err)
 		}
 	}
 	return delivery.Noting(r.DB, cfg)
 }
 
-// sent counts an acknowledged row in the recovery report, and calls the Progress and Sent callbacks.
-func (r *recovery) sent(s Sent) error {
-	if r.report.Sent == 0 {
-		r.report.First = s
-	}
-	r.report.Last = s
-	r.report.Sent++
-	r.report.Topics[tally.Name(r.report.Topics, s.Topic)]++
-	r.progress(stageSending, r.report.Sent, r.report.Missing)
-	if r.Sent == nil {
+// countPublished notes for the totals a row that is about to be published, unless the bridge has already counted it as
+// delivered or as a dead letter.
+func (c *candidates) countPublished(row *table.Row) error {
+	if c.findings == nil {
 		return nil
 	}
-	return r.Sent(s)
+	known, err := c.book.Row(row)
+	if known.Owed() {
+		c.findings.Publish(row)
+	}
+	return err
 }

@@ -10,8 +10,6 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/state"
@@ -21,8 +19,8 @@ import (
 // ErrUnbounded is returned with Options.Bounded, before anything is published, if each row is a candidate.
 var ErrUnbounded = errors.New("every row is a candidate")
 
-// Restart is Backfill for a database that may have a slot and a checkpoint. It keeps a slot that is not lost, and ignores the checkpoint. If
-// leaveOut is true, it publishes no row, and records all as left out.
+// Restart is Backfill for a database that may have a slot and a checkpoint. It keeps a slot that is not lost, and
+// ignores the checkpoint. If leaveOut is true, it publishes no row, and records all as left out.
 func Restart(ctx context.Context, o Options, leaveOut bool) (*Report, error) {
 	o.AcceptGap = true
 	if leaveOut {
@@ -35,8 +33,9 @@ func Restart(ctx context.Context, o Options, leaveOut bool) (*Report, error) {
 // noRow is the condition of a Restart that leaves all rows out.
 const noRow = "false"
 
-// DropUnreadableSlot drops the slot if it has changes from before its publication was created. First it publishes the events before these changes,
-// because only the slot may have them. If it has accepted a gap for that, it returns the name of the saved checkpoint: see Options.From and ForgetGap.
+// DropUnreadableSlot drops the slot if it has changes from before its publication was created. First it publishes the
+// events before these changes, because only the slot may have them. If it has accepted a gap for that, it returns the
+// name of the saved checkpoint: see Options.From and ForgetGap.
 func DropUnreadableSlot(ctx context.Context, o Options) (gap string, err error) {
 	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
 		slot, err := replication.ReadSlot(ctx, conn, o.Database.Slot)
@@ -47,7 +46,7 @@ func DropUnreadableSlot(ctx context.Context, o Options) (gap string, err error) 
 			return err
 		}
 		err = wal.CheckSlotAge(ctx, o.DB, true)
-		if errors.Is(err, wal.ErrUnchecked) { // so it is with a slot that is lost. The recovery reports any other cause
+		if errors.Is(err, wal.ErrUnchecked) { // a lost slot cannot be checked. The recovery reports any other cause
 			return nil
 		}
 		if !errors.Is(err, hint.ErrOlderSlot) {
@@ -67,7 +66,8 @@ func DropUnreadableSlot(ctx context.Context, o Options) (gap string, err error) 
 	return gap, err
 }
 
-// salvage runs a bridge up to the first change that the slot cannot send.
+// salvage runs a bridge up to the first change that the slot cannot send. If that bridge has accepted a gap, salvage
+// returns the name of the checkpoint that was saved before the gap.
 func salvage(ctx context.Context, o Options, slot *replication.Slot) (gap string, err error) {
 	former, err := o.ReadCheckpoint(ctx)
 	if err != nil {
@@ -91,13 +91,4 @@ func salvage(ctx context.Context, o Options, slot *replication.Slot) (gap string
 // ForgetGap deletes the checkpoint that was saved before a gap, once the rows of the gap are accounted for.
 func ForgetGap(ctx context.Context, o Options, name string) error {
 	return state.Put(ctx, o.Store, checkpoint.SavedKey(o.CheckpointKey(), name), nil)
-}
-
-// explainMissing names the command that does what `walferry init` does, and then recovers.
-func (r *recovery) explainMissing(err error) error {
-	if r.backfill || !wal.IsMissing(err) {
-		return err
-	}
-	gone := &guard.Halt{Reason: err.Error(), Damage: guard.Gone, NeedsMigration: errors.Is(err, replication.ErrNoTable)}
-	return &hint.Error{Reason: gone.Reason, Hint: guard.JudgeHalt(database.DeploymentOf(r.DB), gone).Cure, Err: err}
 }

@@ -10,20 +10,20 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// retryDelay is the pause after a failed recovery. Meanwhile another walferry instance may hold the advisory lock and recover the slot.
+// retryDelay is the pause after a failed recovery. Meanwhile another walferry instance may hold the advisory lock and
+// recover the slot.
 const retryDelay = 5 * time.Second
 
-// RunBridge runs a bridge. If its slot is lost, it recovers the slot and runs the bridge again immediately, because Patroni drops slots
-// that nobody reads.
+// RunBridge runs a bridge. If its slot is lost, it recovers the slot and runs the bridge again immediately, because
+// Patroni drops slots that nobody reads.
 func RunBridge(ctx context.Context, b *bridge.Bridge, o Options) error {
-	for refused := error(nil); ; {
+	// refused is an error of a recovery that a retry cannot correct. It is returned only after one more attempt to run
+	// the bridge, because another instance may have recovered the slot by then.
+	var refused error
+	for {
 		err := b.Run(ctx)
-		e, ok := errors.AsType[*bridge.Error](err)
-		if !ok || e.Class != bridge.Lost && e.Class != bridge.Gap {
+		if !needsRecovery(err) {
 			return err
-		}
-		if gap, ok := errors.AsType[*replication.GapError](err); ok && gap.SlotIntact {
-			return err // the slot can still send all unpublished events, so there is nothing to recover
 		}
 		if refused != nil {
 			return refused
@@ -36,7 +36,7 @@ func RunBridge(ctx context.Context, b *bridge.Bridge, o Options) error {
 			continue
 		}
 		if e, ok := errors.AsType[*bridge.Error](err); ok && e.Class != bridge.Retry && !table.Rewritten(err) {
-			refused = err // returned after one more attempt to run the bridge, unless another instance has recovered the slot by then
+			refused = err
 		}
 		select {
 		case <-ctx.Done():
@@ -44,4 +44,13 @@ func RunBridge(ctx context.Context, b *bridge.Bridge, o Options) error {
 		case <-time.After(retryDelay):
 		}
 	}
+}
+
+// needsRecovery reports whether a bridge has ended because its slot cannot send all unpublished events.
+func needsRecovery(err error) bool {
+	if gap, ok := errors.AsType[*replication.GapError](err); ok && gap.SlotIntact {
+		return false
+	}
+	ended, ok := errors.AsType[*bridge.Error](err)
+	return ok && (ended.Class == bridge.Lost || ended.Class == bridge.Gap)
 }

@@ -1,0 +1,149 @@
+package recovery
+
+import (
+	"context"
+
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
+)
+
+// candidates are the rows of a snapshot that may not have been published, with what is recorded about them.
+type candidates struct {
+	plan     plan
+	snapshot *table.Snapshot
+
+	// queries select the candidates, with one query for each outbox table. They return count rows.
+	queries []table.Query
+	count   int64
+
+	// book tells the state of a row by the streak and the dead letters.
+	book *delivery.Book
+
+	// leftOut has the rows that Options.Where excludes, which are not candidates. It is nil without a condition.
+	leftOut *delivery.LeftOutRows
+
+	// findings collects the rows that are read and published, to correct the totals. It is nil if the audit is off.
+	findings *audit.Findings
+}
+
+// outcome is the result of publishMissing.
+type outcome struct {
+	// report lacks only its Start.
+	report Report
+
+	// leftOut and findings come from the candidates. They are stored with the checkpoint.
+	leftOut  *delivery.LeftOutRows
+	findings *audit.Findings
+
+	// writes and streakRefuted come from the searchResult.
+	writes        ops.Writes
+	streakRefuted bool
+
+	// slot counts the missing rows that a kept slot will send.
+	slot slotShare
+}
+
+// publishMissing finds and publishes the candidates that are missing from their topics. A dry run only counts them.
+// After an error, the report of the outcome has the counts so far.
+func (r *recovery) publishMissing(ctx context.Context, pg *primary, p plan, snapshot *table.Snapshot) (out outcome, err error) {
+	// A table that was created just before the snapshot has rows that the new slot does not send.
+	if err := r.Resolve(ctx, pg.conn); err != nil {
+		return out, err
+	}
+	queries := r.queries(p)
+	out.findings = database.NewFindings(r.DB)
+	switch {
+	case r.backfill && r.Where != "":
+		out.leftOut, err = r.leaveOut(ctx, snapshot, queries, pg.server.SystemID)
+	case r.backfill:
+		err = checkEarlierLeftOutRows(p.streak, pg.server.SystemID)
+	}
+	if err != nil {
+		return out, err
+	}
+	if out.report.Candidates, err = r.count(ctx, snapshot, queries); err != nil {
+		return out, err
+	}
+	if r.Bounded && p.bound.selectsAll() && out.report.Candidates > 0 {
+		return out, ErrUnbounded
+	}
+
+	book, err := delivery.Open(ctx, r.DB, p.streak)
+	if err != nil {
+		return out, err
+	}
+	defer book.Close()
+	if _, err := book.AwaitUpdates(ctx, r.DB, func(text string) { r.tell("%s", text) }); err != nil {
+		return out, err
+	}
+	if out.leftOut != nil {
+		book.LeftOutRows = nil // the new condition replaces the earlier condition
+	}
+	c := &candidates{
+		plan:     p,
+		snapshot: snapshot,
+		queries:  queries,
+		count:    out.report.Candidates,
+		book:     book,
+		leftOut:  out.leftOut,
+		findings: out.findings,
+	}
+
+	found, err := r.find(ctx, c)
+	defer found.places.Close()
+	out.report.Missing = found.missing
+	out.report.Lost = found.lost
+	out.writes = found.writes
+	out.streakRefuted = found.streakRefuted
+	if err != nil {
+		return out, err
+	}
+	if found.inCompactedTopic && r.mayDrainFirst(p) {
+		return out, errDrainFirst
+	}
+	if err := r.checkRelay(ctx, c, found); err != nil {
+		return out, err
+	}
+
+	left, share, err := r.leaveToSlot(ctx, c, found)
+	defer left.Close()
+	out.slot = share
+	out.report.Missing -= share.rows
+	if err != nil || r.DryRun {
+		return out, err
+	}
+
+	acked, err := r.publish(ctx, pg.server, c, found, left, out.report.Missing)
+	out.report.Sent = acked.rows
+	out.report.Topics = acked.byTopic
+	out.report.First = acked.first
+	out.report.Last = acked.last
+	return out, err
+}
+
+// queries returns the queries for the candidates of a plan.
+func (r *recovery) queries(p plan) []table.Query {
+	queries := r.Queries()
+	for i := range queries {
+		queries[i].Since = p.bound.since
+		queries[i].Of = p.transaction
+		queries[i].Where = r.Where
+	}
+	return queries
+}
+
+// count counts the candidates, and tells the user in which order they would be sent.
+func (r *recovery) count(ctx context.Context, snapshot *table.Snapshot, queries []table.Query) (total int64, _ error) {
+	for _, q := range queries {
+		n, err := snapshot.Count(ctx, q)
+		if err != nil {
+			return total, err
+		}
+		total += n
+		r.notef("checked %d row{|s} of %s.%s, ordered %s", n, q.Table.Schema, q.Table.Name, snapshot.Order(q))
+	}
+	return total, nil
+}

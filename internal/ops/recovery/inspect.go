@@ -1,0 +1,169 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/replication"
+)
+
+// primary is the connection of a recovery to Postgres.
+type primary struct {
+	// conn holds the advisory lock that excludes other recoveries and repairs of the slot.
+	conn *pgx.Conn
+
+	// config has the settings of conn, for further connections.
+	config *pgx.ConnConfig
+
+	// server identifies the server that conn has reached.
+	server replication.Server
+}
+
+// connect connects to Postgres and takes the advisory lock.
+func (r *recovery) connect(ctx context.Context) (*primary, error) {
+	cfg, err := r.ConnConfig()
+	if err != nil {
+		return nil, err
+	}
+	conn, err := replication.ConnectSQL(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	pg := &primary{conn: conn, config: cfg}
+	if pg.server, err = replication.ReadServer(ctx, conn); err == nil {
+		err = ops.Lock(ctx, conn, r.Database.Slot)
+	}
+	if err != nil {
+		pg.close(ctx)
+		return nil, err
+	}
+	return pg, nil
+}
+
+func (pg *primary) close(ctx context.Context) {
+	_ = pg.conn.Close(context.WithoutCancel(ctx)) // the connection has no open transaction
+}
+
+// deployment is what Postgres has before the recovery changes anything.
+type deployment struct {
+	pg *primary
+
+	// slot is nil if the replication slot does not exist, or if Preview cannot read it for lack of a publication.
+	slot *replication.Slot
+
+	// lost says why Postgres has invalidated the slot. It is nil if the slot is intact, or does not exist.
+	lost *replication.SlotLostError
+
+	// publication is never nil. It is empty if Preview has found the publication missing or incomplete.
+	publication *replication.Publication
+
+	// state is what checkpoints are compared with. Its Start is the confirmed LSN of slot, or 0 if slot is nil.
+	state checkpoint.ServerState
+
+	// creator is the replication connection that makes the new slot. The caller of inspect must close it.
+	creator *replication.SlotCreator
+}
+
+func (d *deployment) slotIsIntact() bool { return d.slot != nil && d.lost == nil }
+
+// inspect reads the state of the slot, the publication and the server.
+func (r *recovery) inspect(ctx context.Context, pg *primary) (*deployment, error) {
+	slot, lost, err := r.readSlot(ctx, pg) // first, because the slot may belong to another database
+	if err != nil {
+		return nil, err
+	}
+	publication, err := r.readPublication(ctx, pg.conn)
+	if err != nil {
+		return nil, err
+	}
+	return r.inspectServer(ctx, pg, slot, lost, publication)
+}
+
+// readSlot returns deployment.slot and deployment.lost. It fails if the slot is in use, or cannot be recovered.
+func (r *recovery) readSlot(ctx context.Context, pg *primary) (*replication.Slot, *replication.SlotLostError, error) {
+	slot, err := replication.ReadSlot(ctx, pg.conn, r.Database.Slot)
+	if errors.Is(err, replication.ErrNoSlot) {
+		return nil, nil, nil
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	err = slot.Check(pg.server.Database)
+	unsuitable := match.Of[*hint.Error](err) // stopping the reader of such a slot would not help
+	if slot.Active && !unsuitable {
+		return nil, nil, hint.Errorf("stop that process, and whatever restarts it",
+			"slot %q is in use by %s", r.Database.Slot, slot.Holder)
+	}
+	if lost, ok := errors.AsType[*replication.SlotLostError](err); ok {
+		return slot, lost, nil
+	}
+	return slot, nil, err
+}
+
+// readPublication resolves the table patterns, and fails unless the publication has all outbox tables.
+func (r *recovery) readPublication(ctx context.Context, conn *pgx.Conn) (*replication.Publication, error) {
+	if err := r.Resolve(ctx, conn); err != nil {
+		return nil, err
+	}
+	_, published := r.Tables()
+	publication, err := replication.CheckPublication(ctx, conn, r.Database.Publication, published)
+	if err != nil {
+		return nil, r.explainMissing(err)
+	}
+	return publication, nil
+}
+
+// explainMissing names the command that does what `walferry init` does, and then recovers.
+func (r *recovery) explainMissing(err error) error {
+	if r.backfill || !wal.IsMissing(err) {
+		return err
+	}
+	gone := &guard.Halt{Reason: err.Error(), Damage: guard.Gone, NeedsMigration: errors.Is(err, replication.ErrNoTable)}
+	return &hint.Error{Reason: gone.Reason, Hint: guard.JudgeHalt(database.DeploymentOf(r.DB), gone).Cure, Err: err}
+}
+
+// inspectServer opens the replication connection, and reads the timelines and the end of the WAL.
+func (r *recovery) inspectServer(ctx context.Context, pg *primary, slot *replication.Slot,
+	lost *replication.SlotLostError, publication *replication.Publication,
+) (*deployment, error) {
+	creator, err := replication.NewSlotCreator(ctx, pg.config, pg.server)
+	if err != nil {
+		return nil, err
+	}
+	creator.WithoutFailover = r.Database.SlotWithoutFailover
+	end, err := readWALEnd(ctx, pg.conn)
+	if err != nil {
+		creator.Close(ctx)
+		return nil, err
+	}
+	server := checkpoint.ServerState{
+		Slot:       r.Database.Slot,
+		SystemID:   pg.server.SystemID,
+		Timelines:  creator.Timelines,
+		Membership: publication.Membership,
+		WALEnd:     end,
+	}
+	if slot != nil {
+		server.Start = slot.ConfirmedFlush
+	}
+	return &deployment{pg: pg, slot: slot, lost: lost, publication: publication, state: server, creator: creator}, nil
+}
+
+func readWALEnd(ctx context.Context, conn *pgx.Conn) (event.LSN, error) {
+	var end string
+	if err := conn.QueryRow(ctx, `/* walferry:end */ select pg_current_wal_insert_lsn()::text`).Scan(&end); err != nil {
+		return 0, fmt.Errorf("read the end of WAL: %w", err)
+	}
+	return event.ParseLSN(end)
+}

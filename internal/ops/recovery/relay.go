@@ -1,0 +1,62 @@
+package recovery
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/ops/shape"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/replication"
+)
+
+// checkRelay looks for the work of a polling relay, if a backfill without a condition is about to publish rows. Records
+// without an id cannot be matched with rows. Other producers write such records too, so it fails only if a table also
+// has a status.
+func (r *recovery) checkRelay(ctx context.Context, c *candidates, found searchResult) error {
+	plainBackfill := r.backfill && !r.restart && r.Where == ""
+	if !plainBackfill || found.missing == 0 {
+		return nil
+	}
+	advice := ""
+	err := c.snapshot.With(func(conn *pgx.Conn) (err error) {
+		advice, err = RelayAdvice(ctx, conn, c.queries)
+		return err
+	})
+	unnamed := plural.Sprintf("the topics have %d record{|s} without an id, which cannot be matched with rows", found.recordsWithoutID)
+	switch {
+	case err != nil:
+		return err
+	case found.recordsWithoutID > 0 && advice != "":
+		return hint.Errorf(advice+". --where true publishes all rows", "%s: %d row{|s} would be published, perhaps for the second time", unnamed, found.missing)
+	case found.recordsWithoutID > 0:
+		r.Say("note: " + unnamed + ". If a polling relay wrote them, their rows are published again; --where leaves rows out")
+	case advice != "":
+		r.Say("note: " + advice)
+	}
+	return nil
+}
+
+// shapes returns the tables of the queries.
+func shapes(ctx context.Context, conn *pgx.Conn, queries ...table.Query) ([]*shape.Table, error) {
+	var names []replication.Table
+	for _, q := range queries {
+		names = append(names, database.Published(q.Table))
+	}
+	return shape.Read(ctx, conn, names...)
+}
+
+// RelayAdvice points to the condition of a backfill if one of the tables seems to be read by a polling relay. Otherwise
+// it returns "".
+func RelayAdvice(ctx context.Context, conn *pgx.Conn, queries []table.Query) (string, error) {
+	tables, err := shapes(ctx, conn, queries...)
+	for _, t := range tables {
+		if advice, err := t.BackfillAdvice(ctx); advice != "" || err != nil {
+			return advice, err
+		}
+	}
+	return "", err
+}
