@@ -7,6 +7,7 @@ import (
 
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -14,100 +15,142 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// account is what is known of the rows before the border. After it nothing looks at a row's status, so the exceptions are stored.
-type account struct {
-	book        *delivery.Book
-	pending     int64
-	expired     int64
-	leftOutRows *delivery.LeftOutRows // the rows that polling has left alone
-	owed        *delivery.Settlement  // the rows that are not known to be delivered
+// rows are the rows of a snapshot, with what polling has recorded about them.
+type rows struct {
+	snapshot *table.Snapshot
+
+	// book tells the state of a row by the progress of polling and the dead letters.
+	book *delivery.Book
+
+	// pending selects the rows that polling has yet to send, in the order of polling.
+	pending []table.Query
+
+	// expiredLetters is the result of state.Expired before the dead letters were read.
+	expiredLetters int64
 }
 
-func (s *switchover) openBook(ctx context.Context) (err error) {
-	if s.account.expired, err = state.Expired(ctx, s.wal.Letters); err == nil {
-		s.account.book, err = delivery.Open(ctx, s.DB, delivery.StreakOf(s.DB, s.db.ProofOf(&s.record, s.values)))
+// openRows opens the snapshot that a slot has exported. If exported is "", as in a dry run, it takes a new snapshot.
+func (s *switchover) openRows(ctx context.Context, exported string, p *progress) (*rows, error) {
+	cfg, err := s.ConnConfig()
+	if err != nil {
+		return nil, err
 	}
-	return err
+	snapshot, err := table.Open(ctx, cfg, exported)
+	if err != nil {
+		return nil, err
+	}
+	expired, err := state.Expired(ctx, s.wal.Letters)
+	if err != nil {
+		snapshot.Close(ctx)
+		return nil, err
+	}
+	book, err := delivery.Open(ctx, s.DB, delivery.StreakOf(s.DB, s.polled.ProofOf(&p.record, p.values)))
+	if err != nil {
+		snapshot.Close(ctx)
+		return nil, err
+	}
+	pending := book.Classify(s.polled.Queries(p.record.Places))
+	return &rows{snapshot: snapshot, book: book, pending: pending, expiredLetters: expired}, nil
 }
 
-// pending returns the queries for the rows that are not delivered.
-func (s *switchover) pending() []table.Query {
-	return s.account.book.Classify(s.db.Queries(s.record.Places))
+func (r *rows) close(ctx context.Context) {
+	r.book.Close()
+	r.snapshot.Close(ctx)
 }
 
-// screen counts the pending rows, and fails if a bridge would halt at one. So nothing is published whose delivery is not stored afterwards.
-func (s *switchover) screen(ctx context.Context) error {
-	return ops.ReadMessages(ctx, s.snapshot, route.New(s.RouteConfig()), s.Ignoring(), s.pending(), func(row *table.Row, m *route.Message, broken *table.RowError) error {
+// checkPending counts the pending rows, and collects their topics. It fails if a bridge would halt at a row. Otherwise
+// the switch would publish the rows before that row, and then fail without storing their delivery.
+func (s *switchover) checkPending(ctx context.Context, r *rows) (pending int64, writes ops.Writes, err error) {
+	visit := func(row *table.Row, m *route.Message, broken *table.RowError) error {
+		pending++
 		if m != nil {
-			s.writes.To(m.Topic)
+			writes.To(m.Topic)
 		}
-		if s.account.pending++; broken == nil || publish.Diverts(&s.Database.Outbox[row.Event.Source].Routing, broken.Kind) {
+		if broken == nil || publish.Diverts(&s.Database.Outbox[row.Event.Source].Routing, broken.Kind) {
 			return nil
 		}
-		if known, err := s.account.book.Row(row); err != nil || known.Withheld() {
+		if known, err := r.book.Row(row); err != nil || known.Withheld() {
 			return err
 		}
 		return hint.Errorf("correct the row, or let `walferry run` halt there and decide with `walferry dlq show`. Then run this command again", "%v", broken)
-	})
+	}
+	err = ops.ReadMessages(ctx, r.snapshot, route.New(s.RouteConfig()), s.Ignoring(), r.pending, visit)
+	return pending, writes, err
 }
 
-// readExceptions finds the rows of the snapshot that are neither pending nor known to be delivered by walferry.
-func (s *switchover) readExceptions(ctx context.Context) error {
-	if err := ops.Steps(ctx, s.openBook, s.screen); err != nil || s.db.Store == nil {
-		return err
+// exceptions are the rows that are neither pending nor known to be delivered by walferry. They must be stored, because
+// nothing looks at the status of a row after the switch. Both fields are nil if there is no store.
+type exceptions struct {
+	// leftOut has the rows that polling has left alone: another relay has marked them, or they have another status.
+	leftOut *delivery.LeftOutRows
+
+	// owed has the rows that polling has passed, but whose delivery is not proven.
+	owed *delivery.Settlement
+}
+
+func (s *switchover) readExceptions(ctx context.Context, r *rows) (exceptions, error) {
+	if s.polled.Store == nil {
+		return exceptions{}, nil
 	}
-	a, total := &s.account, int64(0)
-	queries := a.book.Classify(s.wal.Queries())
-	for i := range queries {
-		q := &queries[i]
-		q.Where = fmt.Sprintf("%s in ('%c', '%c')", q.Class, table.ClassEarlier, table.ClassOther)
-		n, err := s.snapshot.Count(ctx, *q)
+	queries := r.book.Classify(s.wal.Queries())
+	var total int64
+	for i, q := range queries {
+		leftAlone := q
+		leftAlone.Where = fmt.Sprintf("%s in ('%c', '%c')", q.Class, table.ClassEarlier, table.ClassOther)
+		n, err := r.snapshot.Count(ctx, leftAlone)
 		if err != nil {
-			return err
+			return exceptions{}, err
 		}
-		total, q.Where = total+n, fmt.Sprintf("%s not in ('%c', '%c')", q.Class, table.ClassPending, table.ClassDelivered)
-		if a.book.Doubts(s.db.Tables[i].Name()) {
-			q.Where = fmt.Sprintf("%s <> '%c'", q.Class, table.ClassPending)
+		total += n
+		if r.book.Doubts(s.polled.Tables[i].Name()) { // even a row that polling has sent may be owed
+			queries[i].Where = fmt.Sprintf("%s <> '%c'", q.Class, table.ClassPending)
+		} else {
+			queries[i].Where = fmt.Sprintf("%s not in ('%c', '%c')", q.Class, table.ClassPending, table.ClassDelivered)
 		}
 	}
-	a.leftOutRows, a.owed = delivery.NewLeftOutRows(s.server.SystemID, s.snapshot.XIDs, total), delivery.NewSettlement(s.wal, s.snapshot.XIDs, a.expired)
-	a.leftOutRows.Polled, a.leftOutRows.Settled = true, true
-	if !a.leftOutRows.ByContent() {
+	owed := delivery.NewSettlement(s.wal, r.snapshot.XIDs, r.expiredLetters)
+	leftOut := delivery.NewLeftOutRows(s.server.SystemID, r.snapshot.XIDs, total)
+	leftOut.Polled = true
+	leftOut.Settled = true // these rows need no `walferry settle` if another relay has delivered all of them
+	if !leftOut.ByContent() {
 		s.tell("note: the %d row{|s} that polling has left alone {is|are} known only by their transactions: delete them before you update them, rewrite the table or move the database", total)
 	}
-	return s.snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
-		switch a.book.ByClass(row.Table(), row.Class, row.XID) {
+	err := r.snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
+		switch r.book.ByClass(row.Table(), row.Class, row.XID) {
 		case delivery.LeftOut:
-			a.leftOutRows.Add(row)
-			a.leftOutRows.Settled = a.leftOutRows.Settled && row.Class == table.ClassEarlier && !a.book.MayBeLost(row.Table(), row.XID)
+			leftOut.Add(row)
+			markedByOtherRelay := row.Class == table.ClassEarlier
+			leftOut.Settled = leftOut.Settled && markedByOtherRelay && !r.book.MayBeLost(row.Table(), row.XID)
 		case delivery.Unknown:
-			a.owed.Owe(row.Table(), row.XID)
+			owed.Owe(row.Table(), row.XID)
 		}
 		return nil
 	})
+	return exceptions{leftOut: leftOut, owed: owed}, err
 }
 
 // publish publishes the pending rows in the order of polling, and waits for their acknowledgements.
-func (s *switchover) publish(ctx context.Context) error {
-	if s.account.pending == 0 {
-		return nil
-	}
+func (s *switchover) publish(ctx context.Context, r *rows) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	o, book := s.DB, s.account.book
-	if err := delivery.NoteIgnoredTopics(ctx, o); err != nil {
+	if err := delivery.NoteIgnoredTopics(ctx, s.DB); err != nil {
 		return err
 	}
-	book.Keys.Passed()
+	r.book.Keys.Passed() // the pending rows follow all dead letters
 	out, err := publish.Start(ctx, publish.Options{
-		DB: o, Rules: publish.Rules{Parked: book.Keys}, Server: s.server, Book: book,
-		Open: publish.To(o.Broker, delivery.Noting(s.wal, o.PublishingRows())), Fail: fail, Timeout: s.Timeout,
+		DB:      s.DB,
+		Rules:   publish.Rules{Parked: r.book.Keys},
+		Server:  s.server,
+		Book:    r.book,
+		Open:    publish.To(s.Broker, delivery.Noting(s.wal, s.PublishingRows())),
+		Fail:    fail,
+		Timeout: s.Timeout,
 	})
 	if err != nil {
 		return err
 	}
 	defer out.Close()
-	err = s.snapshot.ReadAll(ctx, s.pending(), func(row *table.Row, broken *table.RowError) error {
+	err = r.snapshot.ReadAll(ctx, r.pending, func(row *table.Row, broken *table.RowError) error {
 		if _, err := out.Row(ctx, row, broken); err != nil {
 			return err
 		}
@@ -126,23 +169,13 @@ func (s *switchover) publish(ctx context.Context) error {
 	return nil
 }
 
-// endPolling stores all that the slot needs. The slot would send what a mark writes: a row that moves to another partition is an INSERT there.
-// So the rows that were published are marked only after a failure, when this slot is never read, and a poller or a second run would repeat them.
-func (s *switchover) endPolling(ctx context.Context) error {
-	defer s.snapshot.Close(ctx)
-	err := ops.Steps(ctx, s.pass, s.fence, s.writeCheckpoint)
-	if err != nil {
-		s.markPublished(ctx)
-	}
-	return err
-}
-
-func (s *switchover) pass(ctx context.Context) error { return s.lease.Pass(ctx, s.conn, s.snapshot) }
-
-func (s *switchover) markPublished(ctx context.Context) {
+// markPublished marks the published rows after a failure, so that a poller or a second run does not repeat them. The
+// temporary slot is never read then. A switch that succeeds must mark no row, because the slot would send what a mark
+// writes: a row that moves to another partition is an INSERT there.
+func (s *switchover) markPublished(ctx context.Context, lease *poll.Lease, snapshot *table.Snapshot) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout)
 	defer cancel()
-	if unmarked, err := s.lease.MarkPending(ctx, s.conn, s.snapshot); err != nil {
+	if unmarked, err := lease.MarkPending(ctx, s.conn, snapshot); err != nil {
 		s.tell("note: rows may be published again: %v", err)
 	} else if unmarked > 0 {
 		s.tell("note: %d {row is|rows are} published again, because {it was|they were} locked and could not be marked", unmarked)
