@@ -27,8 +27,8 @@ var ofReconcile = []mutant{
 		name:    "repetitions-out-of-order",
 		repeats: "a repeated stretch of the stream is taken for events out of order: ours",
 		edits: []edit{
-			{"internal/ops/reconcile/pair.go", "k.repaired || e.places > 0 && e.copy.row.partition == k.partition {", "k.repaired {"},
-			{"internal/ops/reconcile/pair.go", "\te.places++\n", "\te.places = 1\n"},
+			{"internal/ops/reconcile/pair.go", "redelivered := e.partitions > 0 && e.fromBridge.row.partition == k.partition", "redelivered := false"},
+			{"internal/ops/reconcile/pair.go", "\te.partitions++\n", "\te.partitions = 1\n"},
 		},
 		checker: checker{"./internal/ops/reconcile", "TestAHealthyPastHasNoDefectsButRepetitions"},
 		says:    "not there: out_of_order",

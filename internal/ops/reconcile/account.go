@@ -1,119 +1,101 @@
 package reconcile
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/internal/state"
 )
 
-// account is what walferry has recorded about the rows, and what the comparison adds to that.
+// account collects the rows that are owed: neither a record nor a proof shows their delivery, and they are not
+// withheld.
 type account struct {
-	streak     *delivery.Streak
-	book       *delivery.Book
-	lastValues *delivery.LastValues
-	lost       []broker.Identity // see delivery.Settlement.Lost
-	unnoted    error             // why the repair could not note the identity of a topic
-	polled     bool              // the tables are polled, or were
-	values     state.Values
-	totals     survey.Totals // only during a repair
-	unbroken   bool          // the bridge itself has passed all rows of the snapshot
+	// beforeRepair owes all such rows, and afterRepair only the rows that a repair does not publish. recordResult
+	// stores at most one of the two settlements.
+	beforeRepair, afterRepair *delivery.Settlement
 
-	// found has the rows that are owed, and left those of them that a repair does not publish.
-	found, left  *delivery.Settlement
-	contradicted bool  // a row is missing that is recorded as delivered
-	unresolved   int64 // rows of topics that are owed, and that a repair does not publish
-	divertible   int64 // rows that on_poison makes dead letters of
+	// contradicted says that a row is missing although it is recorded as delivered, so that prune would delete it.
+	contradicted bool
 
-	formerlyIgnored int64 // rows that an earlier entry of ignore.topics may have left out
+	// unresolved counts the owed rows that have a topic, and that a repair does not publish.
+	unresolved int64
+
+	// divertible counts the owed rows that cannot be published, and that on_poison lets a repair make dead letters of.
+	divertible int64
+
+	// formerlyIgnored counts the rows that an earlier entry of ignore.topics may have left out.
+	formerlyIgnored int64
+
+	// withoutTopic counts the rows that are ignored or cannot be published. The comparison does not get these rows.
+	withoutTopic Counts
+
+	// unnoted says why the repair could not store the identity of a topic that it has published to, or is nil.
+	unnoted error
 }
 
-func (w *run) findLostTopics(ctx context.Context) (err error) {
-	w.lost, err = delivery.LostTopics(ctx, w.o.DB)
-	return err
+func newAccount(db database.DB, snapshot string, expiredLetters int64, lostTopics []broker.Identity) *account {
+	settlement := func() *delivery.Settlement {
+		s := delivery.NewSettlement(db, snapshot, expiredLetters)
+		s.Lost = lostTopics
+		return s
+	}
+	return &account{beforeRepair: settlement(), afterRepair: settlement()}
 }
 
-// openBook reads the dead letters, the record of what was streamed, and past snapshots. These help to tell missing records from expired ones.
-func (w *run) openBook(ctx context.Context) (err error) {
-	o := w.o.DB
-	_, values, doubt := o.Source().Verify(ctx, w.conn) // rows can be compared despite a gap, and without checkpoints
-	if store := o.Store; doubt != nil && store != nil {
-		if values, err = store.Read(ctx); err != nil {
-			return err
-		}
-	}
-	w.values = values
-	w.history = snapshots(checkpoint.Index(values, o.CheckpointKey()), w.server)
-	passed := ""
-	if doubt == nil {
-		passed = w.snapshot.XIDs
-	}
-	proof, err := o.Source().ProofAfter(ctx, values, passed)
-	if err = cmp.Or(err, proof.Err()); err != nil {
-		return err
-	}
-	w.streak, w.unbroken, w.polled = delivery.StreakOf(o, proof), doubt == nil, proof.Polled
-	for i := range w.comparison.sources {
-		w.comparison.sources[i].polled = w.polled
-	}
-	expired, err := state.Expired(ctx, o.Letters)
-	if err != nil {
-		return err
-	}
-	if w.book, err = delivery.Open(ctx, o, w.streak); err != nil {
-		return err
-	}
-	if w.o.fullRepair() {
-		survey.WarnOfIgnored(ctx, w.book, w.o.Say)
-	}
-	w.book.Classify(w.queries)
-	w.lastValues = &delivery.LastValues{DB: o, Book: w.book}
-	w.found, w.left = delivery.NewSettlement(o, w.snapshot.XIDs, expired), delivery.NewSettlement(o, w.snapshot.XIDs, expired)
-	w.comparison.owed = func(r *row, missing bool) {
-		w.contradicted = w.contradicted || r.state == delivery.Delivered
-		w.owe(w.rows[r.source].Table, r.xid, missing)
-		if !missing {
-			w.unresolved++
-		}
-	}
-	return nil
-}
-
+// owe notes an owed row. repairable says that a repair publishes the row, or makes a dead letter of it.
 func (a *account) owe(table string, xid uint64, repairable bool) {
-	if a.found.Owe(table, xid); !repairable {
-		a.left.Owe(table, xid)
+	a.beforeRepair.Owe(table, xid)
+	if !repairable {
+		a.afterRepair.Owe(table, xid)
+	}
+}
+
+// oweRow is owe for a row of the comparison.
+func (a *account) oweRow(table string, r *row, repairable bool) {
+	a.owe(table, r.xid, repairable)
+	if r.state == delivery.Delivered {
+		a.contradicted = true
+	}
+	if !repairable {
+		a.unresolved++
 	}
 }
 
 // ruling gives the findings about a row to the rule of delivery, and returns its answer.
 func (w *run) ruling(t *table.Row) (delivery.Ruling, delivery.Facts, error) {
-	f, err := w.book.Facts(t, delivery.Findings{Totals: w.totals.PeriodStates, Passed: w.unbroken, ListedOnly: !w.o.fullRepair()})
+	f, err := w.evidence.book.Facts(t, delivery.Findings{
+		Totals:     w.totals.PeriodStates,
+		Passed:     w.evidence.bridgePassed,
+		ListedOnly: !w.o.fullRepair(),
+	})
 	if w.o.fullRepair() {
 		return f.ForRepair(), f, err
 	}
 	return f.ForComparison(), f, err
 }
 
-// see is ruling for the first scan, which also tells both proofs of the row. It returns the argument of doubtUnless.
+// see is ruling for the first scan, and also tells both proofs of the row. For the totals, the row then counts as
+// accounted for, unless doubtUnless is called with the returned minute.
 func (w *run) see(t *table.Row) (delivery.Ruling, audit.Minute, error) {
 	r, f, err := w.ruling(t)
-	skipped := f.LeftOut && t.Class != 0 // polling has no other list of such rows
-	cannotBeLookedFor := f.OtherRelay && w.book.MayBeLost(t.Table(), t.XID)
-	if skipped || cannotBeLookedFor {
-		w.owe(t.Table(), t.XID, false)
+	// Polling has no list of the rows that it has left out. So the settlement must owe them, or it would release them.
+	leftOutByPolling := f.LeftOut && t.Class != 0
+	// The record of another relay cannot be recognized, so nothing shows whether it has survived a loss.
+	cannotBeLookedFor := f.OtherRelay && w.evidence.book.MayBeLost(t.Table(), t.XID)
+	if leftOutByPolling || cannotBeLookedFor {
+		w.account.owe(t.Table(), t.XID, false)
 	}
-	omitted := r.State == delivery.LeftOut && (f.LeftOut || f.State == delivery.LeftOut)
-	if omitted { // it is not accounted for, and is no reason for an alarm either
+	recordedAsLeftOut := f.LeftOut || f.State == delivery.LeftOut
+	if r.State == delivery.LeftOut && recordedAsLeftOut {
+		// The row is not accounted for, and is no reason for an alarm either.
 		return r, noDoubt, err
 	}
 	minute := w.comparison.findings.See(t)
@@ -126,7 +108,7 @@ func (w *run) see(t *table.Row) (delivery.Ruling, audit.Minute, error) {
 // isOwed reports whether a row that has no record to look for must still be published, or made a dead letter.
 func isOwed(r delivery.Ruling) bool { return r.InDoubt || r.State.Owed() }
 
-// ignore counts a row that today's configuration ignores. It may be a dead letter from before that.
+// ignore counts a row that today's configuration ignores. The row may have become a dead letter before it was ignored.
 func (w *run) ignore(t *table.Row) error {
 	r, minute, err := w.see(t)
 	s := r.State
@@ -134,58 +116,67 @@ func (w *run) ignore(t *table.Row) error {
 		s = delivery.Ignored
 	}
 	w.comparison.doubtUnless(s, t.Event.Source, minute)
-	w.outside.Rows++
-	w.outside.without(s)
+	w.account.withoutTopic.Rows++
+	w.account.withoutTopic.without(s)
 	return err
 }
 
 // poison counts a row that cannot be published with today's configuration.
 func (w *run) poison(t *table.Row, broken *table.RowError) error {
 	r, minute, err := w.see(t)
-	w.outside.Rows++
+	w.account.withoutTopic.Rows++
 	if !isOwed(r) {
 		w.comparison.doubtUnless(r.State, t.Event.Source, minute)
-		w.outside.without(r.State)
+		w.account.withoutTopic.without(r.State)
 		return err
 	}
-	w.outside.without(delivery.NeverSent)
+	w.account.withoutTopic.without(delivery.NeverSent)
 	diverts := publish.Diverts(&w.o.Database.Outbox[t.Event.Source].Routing, broken.Kind)
-	w.owe(t.Table(), t.XID, diverts)
+	w.account.owe(t.Table(), t.XID, diverts)
 	if diverts {
-		w.divertible++
+		w.account.divertible++
 	} else {
 		w.comparison.doubtUnless(delivery.NeverSent, t.Event.Source, minute)
 	}
-	if w.outside.Blocked == 1 {
+	if w.account.withoutTopic.Blocked == 1 {
 		w.hints = append(w.hints, "the first row that cannot be published: "+broken.Error())
 	}
 	return err
 }
 
-// recordResult stores the result, so that `walferry prune` and the audit can go by it. A mere comparison writes only if prune would delete a missing row.
-func (w *run) recordResult(ctx context.Context) error {
-	refused := w.o.fullRepair() && w.refused != nil
-	writes := w.o.Repair && !refused || w.contradicted
+// recordResult stores the result, so that `walferry prune` and the audit can go by it. repaired says that the missing
+// rows were published. A mere comparison writes only if prune would delete a missing row. So does a `walferry repair`
+// that was declined, or is a dry run.
+func (w *run) recordResult(ctx context.Context, repaired bool) error {
+	declined := w.o.fullRepair() && !repaired
+	mayWrite := w.o.Repair && !declined
+	writes := mayWrite || w.account.contradicted
 	if !writes || w.o.Store == nil {
 		return nil
 	}
-	w.closeSnapshot(ctx)
-	p := survey.Proved{Settlement: w.found, Streak: w.streak, MustCount: w.o.fullRepair() && !refused}
-	if w.repairs() {
-		p.Settlement = w.left
+	w.pg.closeSnapshot(ctx)
+	settlement := w.account.beforeRepair
+	if repaired {
+		settlement = w.account.afterRepair
 	}
-	p.Settlement.Lost = w.lost
-	p.Refutes = w.contradicted && !p.Settlement.Complete()
-	if findings := w.comparison.findings; findings != nil && w.repairs() {
+	p := survey.Proved{
+		Settlement: settlement,
+		Streak:     w.evidence.streak,
+		MustCount:  w.o.fullRepair() && repaired,
+		Refutes:    w.account.contradicted && !settlement.Complete(),
+	}
+	if findings := w.comparison.findings; findings != nil && repaired {
 		p.Correct = func(ctx context.Context, a *audit.Audit) error { return a.Correct(ctx, findings) }
 	}
 	var unnoted error
-	if w.unnoted != nil { // a deletion of that topic would go unnoticed, so its rows must not count as delivered
+	if w.account.unnoted != nil {
+		// A deletion of that topic would go unnoticed, so its rows must not count as delivered.
 		p.Settlement = nil
-		unnoted = fmt.Errorf("`walferry prune` does not learn of this result: %w", w.unnoted)
+		unnoted = fmt.Errorf("`walferry prune` does not learn of this result: %w", w.account.unnoted)
 	}
-	_, err := p.Record(ctx, w.o.DB, w.conn, w.wait())
-	switch err = errors.Join(unnoted, err); {
+	_, err := p.Record(ctx, w.o.DB, w.pg.conn, w.o.wait())
+	err = errors.Join(unnoted, err)
+	switch {
 	case err == nil:
 	case w.o.fullRepair():
 		return err

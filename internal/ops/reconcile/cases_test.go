@@ -308,11 +308,11 @@ func TestFullCount(t *testing.T) {
 
 func TestTwinsWithoutEnd(t *testing.T) {
 	var rows []row
-	for i := range uint64(maxTwins + 5) {
+	for i := range uint64(maxGroup + 5) {
 		rows = append(rows, row{tuple: i, content: i})
 	}
 	found, counts := judged(t, []*topic{{partitions: make([]partition, 1)}}, nil, 0, rows, nil)
-	if len(found) != maxTwins || counts.Unknown != 5 {
+	if len(found) != maxGroup || counts.Unknown != 5 {
 		t.Errorf("%d are missing and %d unknown", len(found), counts.Unknown)
 	}
 }

@@ -3,29 +3,30 @@ package reconcile
 import (
 	"context"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/route"
 )
 
-// This file tells a row that was updated after it was sent from other differences between a row and its record. Postgres does not say which rows
-// were updated. The audit knows their periods, and the records rule out other causes.
+// This file tells a row that was updated after it was sent from other differences between a row and its record.
+// Postgres does not say which rows were updated. The audit knows their periods, and the records rule out other causes.
 
-// findChanges asks the audit which periods have updated rows. If the totals cannot be compared, the stored result counts.
-func (w *run) findChanges(ctx context.Context) error {
-	db := w.o.DB
-	if w.o.Repair || !db.Database.Audit { // a repair has compared them already
-		w.changes = w.totals.PeriodStates
-		return nil
+// findChanges asks the audit which periods have updated rows. If the totals cannot be compared, the stored result
+// counts.
+func (o *Options) findChanges(ctx context.Context, conn *pgx.Conn, values state.Values, ofRepair survey.Totals) (*audit.PeriodStates, error) {
+	if o.Repair || !o.Database.Audit { // a repair has compared the totals already
+		return ofRepair.PeriodStates, nil
 	}
-	totals, err := survey.Compare(ctx, db, w.conn, w.wait(), audit.Always())
+	totals, err := survey.Compare(ctx, o.DB, conn, o.wait(), audit.Always())
 	if err != nil {
-		totals = survey.Stored(db, w.values)
+		totals = survey.Stored(o.DB, values)
 	}
-	w.changes = totals.PeriodStates
-	return context.Cause(ctx)
+	return totals.PeriodStates, context.Cause(ctx)
 }
 
 // noteChange sets the fields changed and payload of r, which summarizes t.
@@ -34,14 +35,14 @@ func (w *run) noteChange(r *row, t *table.Row, known delivery.State) error {
 	if !w.changes.MayBeChanged(t) || period.Holds() {
 		return nil
 	}
-	facts, err := w.book.Facts(t, delivery.Findings{Totals: w.changes})
+	facts, err := w.evidence.book.Facts(t, delivery.Findings{Totals: w.changes})
 	r.changed = known == delivery.Delivered || delivery.Decide(facts) == delivery.Done
-	copy(r.payload[:], w.parts(&route.Message{Value: t.Event.Payload}).at(valuePart))
+	copy(r.payload[:], w.content.parts(&route.Message{Value: t.Event.Payload}).at(valuePart))
 	return err
 }
 
-// updateExplains reports whether an update of a row explains how a record differs from it. If the record has the present payload, another
-// value or other headers come from a change of the format.
+// updateExplains reports whether an update of a row explains how a record differs from it. If the record has the
+// present payload, another value or other headers come from a change of the format.
 func updateExplains(r *row, k *record) bool {
 	if !r.changed {
 		return false
@@ -53,14 +54,13 @@ func updateExplains(r *row, k *record) bool {
 	return otherPayload || onlyColumns
 }
 
-// mayBeOriginal reports whether a record that differs from its row may have been sent before an update. The bridge sends a row with only one
-// content, but a command may have sent it again between two updates.
+// mayBeOriginal reports whether a record that differs from its row may have been sent before an update. The bridge
+// sends a row with only one content, but a command may have sent it again between two updates.
 func (e *group) mayBeOriginal(k *record) bool {
-	if len(e.rows) != 1 || len(e.originals) == maxTwins || !updateExplains(&e.rows[0].row, k) {
+	if len(e.rows) != 1 || len(e.originals) == maxGroup || !updateExplains(&e.rows[0].row, k) {
 		return false
 	}
-	byCommand := k.replayed || k.repaired
-	return len(e.originals) == 0 || byCommand || k.content == e.originals[0].content
+	return len(e.originals) == 0 || k.byCommand() || k.content == e.originals[0].content
 }
 
 // reportOriginals reports the records that mayBeOriginal has accepted, once all records of the event are known.
@@ -69,7 +69,7 @@ func (e *group) reportOriginals() error {
 		k := &e.originals[i]
 		kind := Duplicated
 		switch {
-		case e.unchanged:
+		case e.unchanged: // the bridge has sent the present content, so no update explains this record
 			kind = Different
 		case i == 0:
 			kind = Updated

@@ -8,57 +8,98 @@ import (
 	"github.com/walferry/walferry/internal/proof/audit"
 )
 
-// Kind classifies a defect, which is a mismatch between an outbox table and its Kafka topic.
+// Kind classifies a defect, which is a mismatch between an outbox table and its topic.
 type Kind uint8
 
-// The kinds of mismatch between outbox rows and Kafka records.
+// The kinds of mismatch between outbox rows and records.
 const (
-	Missing    Kind = iota + 1 // an outbox row has no Kafka record, and retention or compaction cannot explain that
-	Duplicated                 // a second or later Kafka record for the same outbox row
-	Different                  // a Kafka record whose content differs from its outbox row
-	OutOfOrder                 // an event's first Kafka record comes after a later event with the same key
+	Missing    Kind = iota + 1 // an outbox row has no record, and retention or compaction cannot explain that
+	Duplicated                 // a second or later record for the same outbox row
+	Different                  // a record whose content differs from its outbox row
+	OutOfOrder                 // an event's first record comes after a later event with the same key
 	Updated                    // like Different, but the row was updated after it was sent. This is only a warning
 )
 
 // String returns the kind's name in reports.
 func (k Kind) String() string {
-	return [...]string{Missing: "missing", Duplicated: "duplicated", Different: "different", OutOfOrder: "out_of_order", Updated: "updated"}[k]
+	return [...]string{
+		Missing:    "missing",
+		Duplicated: "duplicated",
+		Different:  "different",
+		OutOfOrder: "out_of_order",
+		Updated:    "updated",
+	}[k]
 }
 
-// comparison compares outbox rows with Kafka records. The caller adds all rows and records, in any order, and then calls finish to find
-// the mismatches. It uses bounded memory and spills to temporary files in dir. It accesses neither Postgres nor Kafka.
+// comparison compares outbox rows with records. The caller adds all rows and records, in any order, and then calls
+// finish to find the mismatches. It uses bounded memory and spills to temporary files in dir. It accesses neither
+// Postgres nor the broker.
 //
-// A row and a record belong to the same event if they have the same topic and id, because consumers identify events by id. Records
-// without a row are only counted.
+// A row and a record belong to the same event if they have the same topic and id, because consumers identify events by
+// id. Records without a row are only counted.
 type comparison struct {
-	dir      string
-	sources  []ordering
-	topics   []*topic
-	entries  *spill.Sorter // outbox rows and Kafka records, sorted by the hash of topic and event id
-	suspects *spill.Sorter // events that may be missing or out of order, sorted by topic, partition and key
-	defects  *spill.Sorter // the mismatches found, sorted by the tableoid and ctid of their rows
-	sparse   *spill.Sorter // records that lack a header
-	buffer   []byte
-	findings *audit.Findings // nil except during a repair with the audit on
+	dir string
 
-	// owed is called for each row that is not accounted for. missing says that a repair publishes it.
+	// sources describes each outbox table, and topics each topic. Rows and records refer to both by index.
+	sources []ordering
+	topics  []*topic
+
+	// entries has the rows and the records, sorted by the hash of topic and event id.
+	entries *spill.Sorter
+
+	// suspects has the events that may be missing or out of order, sorted by topic, partition and key. They can be
+	// judged only after all entries are paired, because the pairs show what may have expired.
+	suspects *spill.Sorter
+
+	// sparse has the records that lack a header. They can be judged only after firstUse is complete.
+	sparse *spill.Sorter
+
+	// defects has the mismatches, sorted by the tableoid and ctid of their rows.
+	defects *spill.Sorter
+
+	// buffer is reused for each entry that is encoded.
+	buffer []byte
+
+	// findings collects what corrects the totals. It is nil unless this is a repair with the audit on.
+	findings *audit.Findings
+
+	// owed is called for each row that is not accounted for. missing says that a repair publishes the row.
 	owed func(r *row, missing bool)
 
-	headers   []string            // see namedHeaders
-	firstUse  map[headerUse]int64 // the offset of the first record with the header
-	added     partSet             // the headers that are newer than some records
-	differing map[string]int64    // the number of different records, by the name of a part
+	// headers is the result of namedHeaders.
+	headers []string
 
-	mayRepeat     int64  // how many missing rows are only in doubt, because their records may have expired
-	newestMissing uint64 // the highest transaction ID among the rows that are missing from Kafka
+	// firstUse has the offset of the first record that the bridge has sent with a header.
+	firstUse map[headerUse]int64
+
+	// added has the headers that some records lack only because the header is newer than they are.
+	added partSet
+
+	// differing counts the different records by the name of the part that differs.
+	differing map[string]int64
+
+	// mayRepeat counts the missing rows that are only in doubt: they may have had a record that has expired.
+	mayRepeat int64
+
+	// newestMissing is the highest transaction ID of the missing rows, or 0 if no row is missing.
+	newestMissing uint64
 }
 
 // ordering says how reliably the order and age of an outbox table's rows can be determined.
 type ordering struct {
-	slack   uint64 // commit times within this many microseconds do not prove an order; 0 if rows are not ordered by commit time
-	undated bool   // xmin does not tell when the table's rows were inserted, because of updates or wraparound
-	polled  bool   // a row that commits late is published after rows with a higher rank, and its record has no position to prove that right
-	parks   bool   // park_keys promises that a retry keeps the order
+	// slack is commitSlack if the rank of a row is its commit time, and otherwise 0. Ranks that differ by no more than
+	// slack do not prove an order.
+	slack uint64
+
+	// undated says that xmin does not tell when a row was inserted, because of updates or wraparound.
+	undated bool
+
+	// polled says that a row that commits late is published after rows with a higher rank. Its record has no position
+	// which could show that this order is right.
+	polled bool
+
+	// parks says that park_keys is set, which promises that a retry of dead letters keeps the order.
+	parks bool
 }
 
 func newComparison(dir string, memory int, headers ...string) *comparison {
@@ -86,7 +127,7 @@ func (c *comparison) row(r *row) error {
 	return c.addEntry(r.fields(), r.parts)
 }
 
-// record adds a Kafka record to the comparison.
+// record adds a record to the comparison.
 func (c *comparison) record(r *record) error {
 	c.topics[r.topic].counts.Records++
 	return c.addEntry(r.fields(), r.parts)
@@ -103,13 +144,15 @@ func (c *comparison) add(to *spill.Sorter, width int, fields []any) error {
 	return to.Add(c.buffer)
 }
 
-// finish finds the mismatches among the outbox rows and Kafka records that were added. history holds past Postgres snapshots, oldest
-// first. The step callback is called for each item processed, and can abort the comparison by returning an error.
+// finish finds the mismatches among the outbox rows and records that were added. history holds past Postgres snapshots,
+// oldest first. The step callback is called for each item processed, and can abort the comparison by returning an
+// error.
 func (c *comparison) finish(history []snapshot, step func() error) error {
 	for _, t := range c.topics {
 		t.fullCountXID = never
 		for i := range t.partitions {
-			t.partitions[i].first, t.partitions[i].firstXID = -1, never
+			t.partitions[i].first = -1
+			t.partitions[i].firstXID = never
 		}
 	}
 	if err := c.pair(step); err != nil {
@@ -151,9 +194,10 @@ func each(s *spill.Sorter, step func() error, visit func([]byte) error) error {
 	return s.Close()
 }
 
+// defect counts a mismatch of row r, and keeps it for the report and the repair.
 func (c *comparison) defect(f *defect, r *row) error {
 	if f.kind == Different {
-		if r.counted { // the record may be that of another table, so it does not show that the id was sent
+		if r.mayShareID { // the record may be that of another table, so it does not show that the id was sent
 			c.doubtUnless(r.state, int(r.source), r.minute)
 		}
 		for _, name := range c.partNames(f.parts) {
@@ -163,12 +207,14 @@ func (c *comparison) defect(f *defect, r *row) error {
 	if f.kind == Updated { // otherwise a repair would make the audit forget the change
 		c.doubtUnless(r.state, int(r.source), r.minute)
 	}
-	*c.topics[f.topic].counts.of(f.kind)++
-	f.relation, f.tuple = r.relation, r.tuple
+	c.topics[f.topic].counts.count(f.kind)
+	f.relation = r.relation
+	f.tuple = r.tuple
 	return c.add(c.defects, defectWidth, f.fields())
 }
 
-// defectIndex returns the mismatches found, indexed by the tableoid and ctid of their rows. It may be called once, after finish.
+// defectIndex returns the mismatches found, indexed by the tableoid and ctid of their rows. It may be called once,
+// after finish.
 func (c *comparison) defectIndex() (*spill.Index, error) {
 	x := spill.NewIndex(c.dir, defectWidth, locationWidth)
 	if err := each(c.defects, func() error { return nil }, x.Add); err != nil {
@@ -180,18 +226,22 @@ func (c *comparison) defectIndex() (*spill.Index, error) {
 // without counts a row that has no record, and is not missing.
 func (c *comparison) without(r *row, s delivery.State) {
 	c.doubtUnless(s, int(r.source), r.minute)
-	if c.topics[r.topic].counts.without(s); s.Owed() {
+	c.topics[r.topic].counts.without(s)
+	if s.Owed() {
 		c.owed(r, false)
 	}
 }
 
-// judgeSuspects decides which rows without a Kafka record are certainly missing rather than expired, and which events are out of order.
+// judgeSuspects decides which rows without a record are certainly missing rather than expired, and which events are out
+// of order.
 func (c *comparison) judgeSuspects(step func() error) error {
 	var orders orders
 	return each(c.suspects, step, func(b []byte) error {
 		var s suspect
 		unpack(b, s.fields())
-		t, source, xid := c.topics[s.row.topic], c.sources[s.row.source], s.row.xid
+		t := c.topics[s.row.topic]
+		source := c.sources[s.row.source]
+		xid := s.row.xid
 		if source.undated {
 			xid = 0 // the row's age is unknown, so treat it as older than every other row
 			if source.slack > 0 {
@@ -199,30 +249,53 @@ func (c *comparison) judgeSuspects(step func() error) error {
 			}
 		}
 		certain := t.mustHold(s.row.partition, xid)
-		ruling := delivery.Ruling{State: s.row.state, InDoubt: s.row.inDoubt}
-		switch known := s.row.state.Given(certain); {
-		case s.missing && ruling.Publishes(certain):
-			if known != delivery.NeverSent {
-				c.mayRepeat++
-			}
-			c.newestMissing = max(c.newestMissing, s.row.xid)
-			c.owed(&s.row, true)
-			return c.defect(&defect{kind: Missing, topic: s.row.topic, partition: s.row.partition, offset: -1, otherOffset: -1}, &s.row)
-		case s.missing:
-			c.without(&s.row, known)
-			return nil
+		if s.missing {
+			return c.judgeAbsence(&s.row, certain)
 		}
-		switch before, late, known := orders.check(&s, source); {
-		case !known, before >= 0 && (!certain || source.polled && !s.positioned): // order unknown: nothing to order by, or an earlier record of this event may have expired
-			t.counts.OrderUnknown++
-		case before >= 0:
-			return c.defect(&defect{
-				kind: OutOfOrder, topic: s.row.topic, partition: s.row.partition, offset: s.offset,
-				otherPartition: s.row.partition, otherOffset: before,
-			}, &s.row)
-		case late && certain:
-			t.counts.Late++
-		}
-		return nil
+		return c.judgeOrder(&orders, &s, certain)
 	})
+}
+
+// judgeAbsence decides whether a row without a record is missing, so that a repair publishes it. certain says that no
+// record of the row can have expired.
+func (c *comparison) judgeAbsence(r *row, certain bool) error {
+	ruling := delivery.Ruling{State: r.state, InDoubt: r.inDoubt}
+	known := r.state.Given(certain)
+	if !ruling.Publishes(certain) {
+		c.without(r, known)
+		return nil
+	}
+	if known != delivery.NeverSent {
+		c.mayRepeat++
+	}
+	c.newestMissing = max(c.newestMissing, r.xid)
+	c.owed(r, true)
+	return c.defect(&defect{kind: Missing, topic: r.topic, partition: r.partition, offset: -1, otherOffset: -1}, r)
+}
+
+// judgeOrder decides whether the first record of an event is out of order. certain says that no earlier record of the
+// event can have expired.
+func (c *comparison) judgeOrder(orders *orders, s *suspect, certain bool) error {
+	source := c.sources[s.row.source]
+	counts := &c.topics[s.row.topic].counts
+	before, late, known := orders.check(s, source)
+	followsLaterEvent := before >= 0
+	mayHaveCommittedLate := source.polled && !s.positioned
+	mayBeExcused := !certain || mayHaveCommittedLate
+	switch {
+	case !known, followsLaterEvent && mayBeExcused:
+		counts.OrderUnknown++
+	case followsLaterEvent:
+		return c.defect(&defect{
+			kind:           OutOfOrder,
+			topic:          s.row.topic,
+			partition:      s.row.partition,
+			offset:         s.offset,
+			otherPartition: s.row.partition,
+			otherOffset:    before,
+		}, &s.row)
+	case late && certain:
+		counts.Late++
+	}
+	return nil
 }

@@ -11,44 +11,85 @@ import (
 // identity is a hash of an event's topic and id. Two events have the same one with a probability of 2^-128.
 type identity [16]byte
 
-// row is the fixed-size summary of an outbox row that is compared with Kafka records.
+// row is the fixed-size summary of an outbox row that is compared with records.
 type row struct {
-	id        identity
-	topic     uint32         // index of the row's topic in comparison.topics
-	partition int32          // the Kafka partition that the row's key currently maps to; anyPartition if the row has no key
-	relation  uint32         // OID of the table or table partition that holds the row
-	tuple     uint64         // the row's ctid, packed into one number
-	content   uint64         // hash of the key, value and column headers that the row's Kafka record should have
-	key       uint64         // hash of the row's Kafka key
-	xid       uint64         // ID (with epoch) of the transaction that wrote the row
-	rank      uint64         // the row's expected order: its ordinal by the order column, or its commit time; 0 if unknown
-	source    uint16         // index of the row's outbox table in comparison.sources
-	state     delivery.State // what has become of its event, if no record is found
-	counted   bool           // another table may have its id
-	inDoubt   bool           // it is published unless its record is found
-	minute    audit.Minute   // its age, during a repair with the audit on
+	id identity
+
+	// source is the index of the row's table in comparison.sources, and topic that of its topic in comparison.topics.
+	source uint16
+	topic  uint32
+
+	// partition is the partition that the row would go to now, or anyPartition if that is not known.
+	partition int32
+
+	// relation and tuple are the tableoid and the packed ctid, which identify the row within the snapshot.
+	relation uint32
+	tuple    uint64
+
+	// content, key and parts are the hashes that the row's record should have: see contentHasher. In an encoded entry,
+	// parts follows the other fields.
+	content uint64
+	key     uint64
+	parts   parts
+
+	// xid is the ID, with its epoch, of the transaction that wrote the row.
+	xid uint64
+
+	// rank is the row's expected place in the order: its ordinal by the order column, or its commit time in
+	// microseconds. It is 0 if neither is known.
+	rank uint64
+
+	// state and inDoubt are the row's delivery.Ruling. state says what has become of the event if no record is found. A
+	// row in doubt is then published, even if its record may have expired.
+	state   delivery.State
+	inDoubt bool
+
+	// mayShareID says that the id is not a UUID, and that another table or database may use it in the same topic.
+	mayShareID bool
+
+	// minute is the row's age for doubtUnless, or noDoubt. It matters only in a repair with the audit on.
+	minute audit.Minute
+
 	// changed says that the row was delivered, and that the audit has found updated rows in its period.
 	changed bool
-	payload [partBytes]byte // if changed: the part that a record has whose value is the bare payload
-	parts   parts           // follows the fields in an entry
+
+	// payload is the valuePart of a record whose value is the row's bare payload. It is set if changed is true.
+	payload [partBytes]byte
 }
 
-// record is the fixed-size summary of a Kafka record that is compared with outbox rows.
+// record is the fixed-size summary of a record that is compared with outbox rows.
 type record struct {
-	id         identity
-	topic      uint32
-	partition  int32
-	offset     int64
-	content    uint64
-	key        uint64
-	parts      parts // follows the fields in an entry
+	id identity
+
+	// topic is an index in comparison.topics. With partition and offset, it says where the record is.
+	topic     uint32
+	partition int32
+	offset    int64
+
+	// content, key and parts are compared with the same fields of a row.
+	content uint64
+	key     uint64
+	parts   parts
+
+	// at is the WAL position from the record's header. It is valid only if positioned is true.
 	at         position
-	positioned bool // the Kafka record has a header with its WAL position, stored in the field at
-	replayed   bool // published by `walferry replay`
-	repaired   bool // published from a table instead of the WAL, so it is not in commit order and has no WAL position
-	retried    bool // published by `walferry dlq retry`, which counts as a replay too
-	fullCount  bool // published with the topic's current partition count: with fewer partitions, its key would map to another one
+	positioned bool
+
+	// replayed says that `walferry replay` or `walferry dlq retry` has published the record. retried says the latter.
+	replayed bool
+	retried  bool
+
+	// repaired says that a command has published the record from a table, so it is not in commit order and has no
+	// position.
+	repaired bool
+
+	// fullCount says that the record was published with the topic's current partition count. With fewer partitions, its
+	// key would map to another partition.
+	fullCount bool
 }
+
+// byCommand reports whether a command has published the record, and not the bridge.
+func (r *record) byCommand() bool { return r.replayed || r.repaired }
 
 // position is an event's place in the WAL: an event.Position in a fixed-size form, for sorting on disk.
 type position struct {
@@ -58,26 +99,35 @@ type position struct {
 	index    uint64
 }
 
-// suspect is an event that needs a second check: an outbox row without a Kafka record, or an event's first record, which may be out of order.
+// suspect is an event that needs a second check: an outbox row without a record, or an event's first record, which may
+// be out of order.
 type suspect struct {
-	row              row
-	missing          bool
-	offset           int64 // the offset of the event's first Kafka record
+	// row is the event's row. If there is a record, row has the partition and the key of that record.
+	row row
+
+	// missing says that no record was found. The remaining fields are then zero.
+	missing bool
+
+	// offset, at, positioned and retried come from the record, and command is its byCommand.
+	offset           int64
 	at               position
-	positioned       bool // the field at holds the event's WAL position
-	command, retried bool // a command has sent the record; it was `walferry dlq retry`
-	repeat           bool // a command has sent the event before the bridge did
+	positioned       bool
+	command, retried bool
+
+	// repeat says that a command has sent the event before the bridge did.
+	repeat bool
 }
 
-// defect is a mismatch between Kafka and one outbox row. relation and tuple are the row's tableoid and ctid.
+// defect is a mismatch between the broker and one outbox row. relation and tuple are the row's tableoid and ctid.
 type defect struct {
 	relation  uint32
 	tuple     uint64
 	kind      Kind
 	topic     uint32
 	partition int32
-	offset    int64 // the offset of the Kafka record; -1 if the record is missing
-	// The location of a related Kafka record: the original of a duplicate, or the later event that precedes an out-of-order record.
+	offset    int64 // the offset of the record; -1 if the record is missing
+	// The location of a related record: the original of a duplicate, or the later event that precedes an out-of-order
+	// record.
 	otherPartition int32
 	otherOffset    int64
 	parts          partSet // in which the record differs
@@ -93,7 +143,7 @@ const (
 	positionWidth = 8 + 4 + 8 + 8
 )
 
-// These tags follow the event's hash in an encoded entry, so that an event's outbox rows sort before its Kafka records.
+// These tags follow the event's hash in an encoded entry, so that an event's outbox rows sort before its records.
 const (
 	rowSide = uint8(iota)
 	recordSide
@@ -103,7 +153,7 @@ const (
 
 func (r *row) fields() []any {
 	return []any{
-		r.id[:], rowSide, &r.relation, &r.tuple, &r.topic, &r.content, &r.key, &r.xid, &r.partition, &r.rank, &r.source, (*uint8)(&r.state), &r.counted,
+		r.id[:], rowSide, &r.relation, &r.tuple, &r.topic, &r.content, &r.key, &r.xid, &r.partition, &r.rank, &r.source, (*uint8)(&r.state), &r.mayShareID,
 		(*int32)(&r.minute), &r.inDoubt, &r.changed, r.payload[:],
 	}
 }
@@ -127,7 +177,8 @@ func (f *defect) fields() []any {
 	return []any{&f.relation, &f.tuple, (*uint8)(&f.kind), &f.topic, &f.partition, &f.offset, &f.otherPartition, &f.otherOffset, &f.parts}
 }
 
-// pack encodes fields into b and pads the result with zeros to width. It uses big-endian order, so that sorting the bytes sorts by the fields.
+// pack encodes fields into b and pads the result with zeros to width. It uses big-endian order, so that sorting the
+// bytes sorts by the fields.
 func pack(b []byte, width int, fields []any) []byte {
 	b = b[:0]
 	for _, f := range fields {
@@ -165,26 +216,34 @@ func unpack(b []byte, fields []any) {
 		case []byte:
 			b = b[copy(f, b):]
 		case *bool:
-			*f, b = b[0] != 0, b[1:]
+			*f = b[0] != 0
+			b = b[1:]
 		case uint8:
 			b = b[1:]
 		case *uint8:
-			*f, b = b[0], b[1:]
+			*f = b[0]
+			b = b[1:]
 		case *uint16:
-			*f, b = binary.BigEndian.Uint16(b), b[2:]
+			*f = binary.BigEndian.Uint16(b)
+			b = b[2:]
 		case *uint32:
-			*f, b = binary.BigEndian.Uint32(b), b[4:]
+			*f = binary.BigEndian.Uint32(b)
+			b = b[4:]
 		case *int32:
-			*f, b = int32(binary.BigEndian.Uint32(b)), b[4:]
+			*f = int32(binary.BigEndian.Uint32(b))
+			b = b[4:]
 		case *uint64:
-			*f, b = binary.BigEndian.Uint64(b), b[8:]
+			*f = binary.BigEndian.Uint64(b)
+			b = b[8:]
 		case *int64:
-			*f, b = int64(binary.BigEndian.Uint64(b)), b[8:]
+			*f = int64(binary.BigEndian.Uint64(b))
+			b = b[8:]
 		}
 	}
 }
 
-// location encodes a row's tableoid and ctid as the key for looking up its mismatches. The key is unique within a snapshot.
+// location encodes a row's tableoid and ctid as the key for looking up its mismatches. The key is unique within a
+// snapshot.
 func location(relation uint32, tuple uint64) []byte {
 	return pack(nil, locationWidth, []any{&relation, &tuple})
 }
@@ -194,7 +253,7 @@ type hasher [2]maphash.Seed
 
 func newHasher() *hasher { return &hasher{maphash.MakeSeed(), maphash.MakeSeed()} }
 
-// identity returns the 128-bit hash of an event's topic and id. topic is an index into comparison.topics.
+// identity returns the 128-bit hash of an event's topic and id.
 func (h *hasher) identity(topic string, id []byte) (v identity) {
 	for i, seed := range h {
 		binary.BigEndian.PutUint64(v[8*i:], hash(seed, []byte(topic), id))

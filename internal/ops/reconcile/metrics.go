@@ -1,11 +1,9 @@
 package reconcile
 
-import (
-	"github.com/prometheus/client_golang/prometheus"
-)
+import "github.com/prometheus/client_golang/prometheus"
 
-// WriteMetrics atomically replaces the file at path with the results, in the Prometheus text format. success is 1 for each database whose
-// tables could be compared with the topics, and 0 for the others.
+// WriteMetrics atomically replaces the file at path with the results, in the Prometheus text format. success is 1 for
+// each database whose tables could be compared with the topics, and 0 for the others.
 func WriteMetrics(path string, results []*Result, success map[string]float64) error {
 	registry := prometheus.NewRegistry()
 	of := func(name, help string) *prometheus.GaugeVec {
@@ -33,7 +31,12 @@ func WriteMetrics(path string, results []*Result, success map[string]float64) er
 	gauge("unknown", "Rows without a record, which may have expired", func(r *Result) int64 { return r.Total.Unknown })
 	gauge("undelivered", "Rows that are open dead letters, are parked, or cannot be published", func(r *Result) int64 { return r.Total.Undelivered() })
 	gauge("late", "Events that a command has delivered out of the order of their key", func(r *Result) int64 { return r.Total.Late })
-	gauge("agree", "Whether every row is accounted for, 1 or 0", func(r *Result) int64 { return map[bool]int64{true: 1}[r.Agree] })
+	gauge("agree", "Whether every row is accounted for, 1 or 0", func(r *Result) int64 {
+		if r.Agree {
+			return 1
+		}
+		return 0
+	})
 	gauge("repaired", "Missing rows that were published", func(r *Result) int64 { return r.Total.Repaired })
 	gauge("timestamp_seconds", "When the tables were read, in seconds since the Unix epoch", func(r *Result) int64 { return r.Time.Unix() })
 	return prometheus.WriteToTextfile(path, registry)

@@ -1,17 +1,15 @@
 package reconcile
 
 import (
-	"encoding/binary"
-	"hash/maphash"
 	"slices"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/route"
 )
 
-// parts has a short hash for each part of a record but its key: the value, the headers that the configuration does not name, and each that it names.
-// It tells how a record differs from its row. The hash of a header that is not there is absent.
+// parts has a short hash for each part of a record but its key: the value, the headers that the configuration does not
+// name, and each header that it names. It tells how a record differs from its row. The hash of a header that the record
+// lacks is the constant absent.
 type parts string
 
 const (
@@ -19,7 +17,10 @@ const (
 	absent    parts = "\x00\x00\x00\x00"
 
 	// Indexes in parts, and bits of a partSet.
-	valuePart, otherHeadersPart, firstHeaderPart, keyPart = 0, 1, 2, 63
+	valuePart        = 0
+	otherHeadersPart = 1
+	firstHeaderPart  = 2
+	keyPart          = 63 // only in a partSet
 )
 
 // partSet has a bit for each part.
@@ -29,7 +30,8 @@ func partsWidth(headers []string) int { return (firstHeaderPart + len(headers)) 
 
 func (p parts) at(i int) parts { return p[i*partBytes:][:partBytes] }
 
-// namedHeaders returns the headers that are parts of their own: those which a change of the configuration can add to a record.
+// namedHeaders returns the headers that are parts of their own: those which a change of the configuration can add to a
+// record.
 func namedHeaders(columns decode.Columns, sources []*config.Routing) (names []string) {
 	for _, c := range columns {
 		if c.Header != "" {
@@ -44,29 +46,8 @@ func namedHeaders(columns decode.Columns, sources []*config.Routing) (names []st
 	return names[:min(len(names), keyPart-firstHeaderPart)]
 }
 
-// parts hashes what content does, part by part.
-func (w *run) parts(k *route.Message) parts {
-	var sums [keyPart]uint32
-	add := func(i int, values ...[]byte) { sums[i] = (sums[i] + uint32(w.hash.bytes(values...))&^1) | 1 }
-	add(valuePart, w.namer.Value(k))
-	for _, h := range k.Headers {
-		if !w.headers[maphash.String(w.hash[0], h.Key)] {
-			continue
-		}
-		if i, named := slices.BinarySearch(w.comparison.headers, h.Key); named {
-			add(firstHeaderPart+i, h.Value)
-		} else {
-			add(otherHeadersPart, []byte(h.Key), h.Value)
-		}
-	}
-	b := make([]byte, 0, keyPart*partBytes)
-	for _, sum := range sums[:firstHeaderPart+len(w.comparison.headers)] {
-		b = binary.BigEndian.AppendUint32(b, sum)
-	}
-	return parts(b)
-}
-
-// differences returns the parts in which a record differs from a row. lacking are those among them that are named headers which only the row has.
+// differences returns the parts in which a record differs from a row. lacking is the subset of the named headers that
+// only the row has.
 func differences(r *row, k *record) (all, lacking partSet) {
 	if r.key != k.key {
 		all = 1 << keyPart
@@ -99,8 +80,9 @@ func (c *comparison) partNames(set partSet) (names []string) {
 	return names
 }
 
-// A record that only lacks a header may be older than that part of the configuration. The topic itself tells since when the header is
-// published, with either source. After the first record that has it, one without it is a defect, such as from an instance that was not reloaded.
+// A record that only lacks a header may be older than that part of the configuration. The topic itself tells since when
+// the header is published, with either source. After the first record that has it, one without it is a defect, such as
+// from an instance that was not reloaded.
 
 // headerUse names a header in the records of one table in one partition.
 type headerUse struct {
@@ -122,20 +104,34 @@ func (s *sparse) fields() []any {
 	return append(s.defect.fields(), &s.row.source, (*int32)(&s.row.minute))
 }
 
-// noteHeaders notes which headers a record has and lacks. It must be like the row in all else.
+// noteHeaders notes which headers a record has and lacks. The record must be like the row in all else.
 func (c *comparison) noteHeaders(r *row, k *record) error {
-	for i := firstHeaderPart; i < firstHeaderPart+len(c.headers) && !k.replayed && !k.repaired; i++ { // a command may know the new configuration first
-		use := headerUse{k.topic, k.partition, r.source, i}
-		if first, seen := c.firstUse[use]; k.parts.at(i) != absent && (!seen || k.offset < first) {
-			c.firstUse[use] = k.offset
+	if !k.byCommand() { // a command may know a new configuration before the bridge does
+		for i := firstHeaderPart; i < firstHeaderPart+len(c.headers); i++ {
+			if k.parts.at(i) == absent {
+				continue
+			}
+			use := headerUse{topic: k.topic, partition: k.partition, source: r.source, part: i}
+			if first, seen := c.firstUse[use]; !seen || k.offset < first {
+				c.firstUse[use] = k.offset
+			}
 		}
 	}
 	_, lacking := differences(r, k)
 	if lacking == 0 {
 		return nil
 	}
-	f := defect{relation: r.relation, tuple: r.tuple, kind: Different, topic: k.topic, partition: k.partition, offset: k.offset, otherOffset: -1, parts: lacking}
-	return c.add(c.sparse, sparseWidth, (&sparse{f, *r}).fields())
+	s := sparse{row: *r, defect: defect{
+		relation:    r.relation,
+		tuple:       r.tuple,
+		kind:        Different,
+		topic:       k.topic,
+		partition:   k.partition,
+		offset:      k.offset,
+		otherOffset: -1,
+		parts:       lacking,
+	}}
+	return c.add(c.sparse, sparseWidth, s.fields())
 }
 
 // judgeSparse reports the records that lack a header although an earlier record has it.
@@ -145,7 +141,8 @@ func (c *comparison) judgeSparse(step func() error) error {
 		unpack(b, s.fields())
 		lacking := s.parts
 		for i := firstHeaderPart; i < firstHeaderPart+len(c.headers); i++ {
-			if first, seen := c.firstUse[headerUse{s.topic, s.partition, s.row.source, i}]; !seen || s.offset < first {
+			use := headerUse{topic: s.topic, partition: s.partition, source: s.row.source, part: i}
+			if first, seen := c.firstUse[use]; !seen || s.offset < first {
 				s.parts &^= 1 << i
 			}
 		}
@@ -154,7 +151,8 @@ func (c *comparison) judgeSparse(step func() error) error {
 			c.topics[s.topic].counts.BeforeHeader++
 			return nil
 		}
-		s.row.relation, s.row.tuple = s.relation, s.tuple
+		s.row.relation = s.relation
+		s.row.tuple = s.tuple
 		return c.defect(&s.defect, &s.row)
 	})
 }

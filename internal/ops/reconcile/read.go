@@ -5,37 +5,61 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/deadletter"
-	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
-	"github.com/walferry/walferry/internal/lib/tally"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/route"
 )
 
-// readTables reads the outbox tables and adds their rows to the comparison with Kafka. Rows that can never be published, or are ignored, are only counted.
-func (w *run) readTables(ctx context.Context) error {
-	total, done := int64(0), int64(0)
-	for _, q := range w.queries {
-		n, err := w.snapshot.Count(ctx, q)
+// countRows returns the name, the order and the number of rows of each table.
+func countRows(ctx context.Context, snapshot *table.Snapshot, queries []table.Query) (tables []TableResult, _ error) {
+	for _, q := range queries {
+		n, err := snapshot.Count(ctx, q)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		total += n
-		w.rows = append(w.rows, TableResult{Table: q.Table.Schema + "." + q.Table.Name, Order: w.snapshot.Order(q).String(), Rows: n})
+		name := q.Table.Schema + "." + q.Table.Name
+		tables = append(tables, TableResult{Table: name, Order: snapshot.Order(q).String(), Rows: n})
 	}
-	report, oldest := w.progress(StageTables), slices.Repeat([]uint64{never}, len(w.queries))
-	former := delivery.FormerlyIgnoredIn(w.o.DB, w.values)
-	err := ops.ReadMessages(ctx, w.snapshot, w.router, w.o.Ignoring(), w.queries, func(t *table.Row, m *route.Message, broken *table.RowError) error {
+	return tables, nil
+}
+
+func (w *run) totalRows() (total int64) {
+	for _, t := range w.tables {
+		total += t.Rows
+	}
+	return total
+}
+
+// orderings returns the ordering of each table. Whether a table is undated is known only after it is read: see
+// checkXIDs.
+func (o *Options) orderings(snapshot *table.Snapshot, queries []table.Query, polled bool) (sources []ordering) {
+	for i, q := range queries {
+		s := ordering{polled: polled, parks: o.Database.Outbox[i].ParkKeys}
+		if snapshot.Order(q) == table.ByCommit {
+			s.slack = commitSlack
+		}
+		sources = append(sources, s)
+	}
+	return sources
+}
+
+// readTables adds the rows of the outbox tables to the comparison. Rows that can never be published, or are ignored,
+// are only counted.
+func (w *run) readTables(ctx context.Context) error {
+	var done int64
+	total := w.totalRows()
+	report := w.progress(StageTables)
+	oldest := slices.Repeat([]uint64{never}, len(w.queries))
+	former := delivery.FormerlyIgnoredIn(w.o.DB, w.evidence.values)
+	err := ops.ReadMessages(ctx, w.pg.snapshot, w.router, w.o.Ignoring(), w.queries, func(t *table.Row, m *route.Message, broken *table.RowError) error {
 		if former.Pattern(t) != "" {
-			w.formerlyIgnored++
+			w.account.formerlyIgnored++
 		}
 		done++
-		if report(done, total); broken != nil {
+		report(done, total)
+		if broken != nil {
 			return w.poison(t, broken)
 		}
 		if m == nil {
@@ -57,23 +81,23 @@ func (w *run) readTables(ctx context.Context) error {
 			return err
 		}
 	}
-	if !w.readsAgain() {
-		w.closeSnapshot(ctx)
-	}
 	return nil
 }
 
-// checkXIDs marks an outbox table as undated if updates or wraparound make xmin useless for telling a row's age. oldest is the table's lowest xmin.
+// checkXIDs marks an outbox table as undated if updates or wraparound make xmin useless for telling a row's age. oldest
+// is the table's lowest xmin.
 func (w *run) checkXIDs(ctx context.Context, source int, oldest uint64) error {
-	updates, reset, err := w.snapshot.Updates(ctx, w.queries[source]) // read after the table scan, because Postgres statistics may lag by seconds
+	// The statistics are read after the table, because they may lag by seconds.
+	updates, reset, err := w.pg.snapshot.Updates(ctx, w.queries[source])
 	if err != nil {
 		return err
 	}
-	s, name := &w.comparison.sources[source], w.rows[source].Table
-	_, next, _ := table.SnapshotLimits(w.snapshot.XIDs)
+	s := &w.comparison.sources[source]
+	name := w.tables[source].Table
+	_, next, _ := table.SnapshotLimits(w.pg.snapshot.XIDs)
 	const so = "so their age is unknown. If anything has expired from a topic, none of its rows is called missing"
 	switch {
-	case w.polled && (updates > 0 || w.o.Database.Outbox[source].Progress.Marks()): // a mark is an update
+	case w.evidence.polled && (updates > 0 || w.o.Database.Outbox[source].Progress.Marks()): // a mark is an update
 		s.undated = true
 	case updates > 0:
 		s.undated = true
@@ -86,28 +110,30 @@ func (w *run) checkXIDs(ctx context.Context, source int, oldest uint64) error {
 	return nil
 }
 
-// row summarizes outbox row t, whose expected Kafka record is k, for the comparison. ordinal must increase with each row read from the table.
+// row summarizes outbox row t, whose expected record is k, for the comparison. ordinal must increase with each row read
+// from the table.
 func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Message) (*row, error) {
 	number, err := w.topicNumber(ctx, k.Topic)
 	if err != nil {
 		return nil, err
 	}
 	for _, h := range k.Headers {
-		w.compareHeader(h.Key)
+		w.content.compareHeader(h.Key)
 	}
 	r := &row{
-		id: w.hash.identity(k.Topic, k.ID()), topic: number, relation: t.TableOID, tuple: t.Tuple, counted: w.sharesIDs && !t.HasUUID(),
-		content: w.content(k), key: w.hash.bytes([]byte(k.Topic), k.Key), xid: t.XID, source: uint16(t.Event.Source),
+		id:         w.content.identity(k.Topic, k.ID()),
+		source:     uint16(t.Event.Source),
+		topic:      number,
+		partition:  w.partitionOf(k, len(w.comparison.topics[number].partitions)),
+		relation:   t.TableOID,
+		tuple:      t.Tuple,
+		content:    w.content.whole(k),
+		key:        w.content.key(k),
+		parts:      w.content.parts(k),
+		xid:        t.XID,
+		mayShareID: w.sharesIDs && !t.HasUUID(),
 	}
-	r.parts = w.parts(k)
-	if n := len(w.comparison.topics[number].partitions); k.Key == nil && k.Partition < 0 || int(k.Partition) >= n {
-		r.partition = anyPartition
-	} else if k.Partition >= 0 {
-		r.partition = k.Partition
-	} else if n > 0 {
-		r.partition = w.reader.Partition(k.Key, n)
-	}
-	switch w.snapshot.Order(w.queries[t.Event.Source]) {
+	switch w.pg.snapshot.Order(w.queries[t.Event.Source]) {
 	case table.ByColumn:
 		r.rank = ordinal
 	case table.ByCommit:
@@ -124,8 +150,8 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Me
 	}
 	if w.comparison.topics[number].compacted {
 		var lost bool
-		ruling, lost, err = w.lastValues.Rule(ctx, ruling, &t.Event, k)
-		w.contradicted = w.contradicted || lost
+		ruling, lost, err = w.evidence.lastValues.Rule(ctx, ruling, &t.Event, k)
+		w.account.contradicted = w.account.contradicted || lost
 	}
 	r.state = ruling.State
 	r.inDoubt = ruling.InDoubt
@@ -133,121 +159,21 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Me
 	return r, err
 }
 
-// commitSlack is the difference, in microseconds, that two commit times must exceed to prove the commit order. Closer times may be out of
-// order, because a transaction reads the clock before it writes its commit record to the WAL.
+// partitionOf returns the partition that a message would go to now, in a topic with so many partitions.
+func (w *run) partitionOf(m *route.Message, partitions int) int32 {
+	switch {
+	case int(m.Partition) >= partitions: // the row names a partition that does not exist
+		return anyPartition
+	case m.Partition >= 0:
+		return m.Partition
+	case m.Key == nil:
+		return anyPartition
+	case partitions == 0: // the topic does not exist
+		return 0
+	}
+	return w.reader.Partition(m.Key, partitions)
+}
+
+// commitSlack is the difference, in microseconds, that two commit times must exceed to prove the commit order. Closer
+// times may be out of order, because a transaction reads the clock before it writes its commit record to the WAL.
 const commitSlack = 1_000_000
-
-// topicNumber returns a topic's index in comparison.topics. On first use, it fetches the topic's partition count and cleanup policy.
-// Once there are many topics, further ones share the index of their group.
-func (w *run) topicNumber(ctx context.Context, name string) (uint32, error) {
-	if n, ok := w.topicNumbers[name]; ok {
-		return n, nil
-	}
-	found, err := w.reader.Describe(ctx, name)
-	if err != nil {
-		return 0, err
-	}
-	if found.Group != "" && len(w.topicNumbers) >= tally.MaxTopics {
-		name = found.Group
-		if n, ok := w.topicNumbers[name]; ok {
-			return n, nil
-		}
-	}
-	t := &topic{name: name, partitions: make([]partition, found.Partitions), compacted: found.Compacted}
-	if found.Assumed {
-		w.hints = append(w.hints, fmt.Sprintf("cleanup.policy of topic %s cannot be read, so no row is called missing there: grant the client DESCRIBE_CONFIGS on it", name))
-	}
-	n := uint32(len(w.comparison.topics))
-	w.comparison.topics, w.topicNumbers[name] = append(w.comparison.topics, t), n
-	return n, nil
-}
-
-// readTopics reads every topic that an outbox row is routed to, and adds its Kafka records to the comparison with the rows.
-func (w *run) readTopics(ctx context.Context) error {
-	var names []string
-	for _, t := range w.comparison.topics {
-		if len(t.partitions) > 0 {
-			names = append(names, t.name)
-		}
-	}
-	if err := w.reader.Read(ctx, broker.Range{Topics: names, Progress: w.progress(StageTopics)}, w.record); err != nil {
-		return err
-	}
-	start, err := w.reader.Starts(ctx, names) // fetch log start offsets last, because Kafka may have deleted records before they were read
-	if err != nil {
-		return err
-	}
-	for p, offset := range start {
-		t := w.comparison.topics[w.topicNumbers[p.Topic]]
-		if int(p.Number) >= len(t.partitions) {
-			return morePartitions(p.Topic)
-		}
-		t.partitions[p.Number].start = offset
-	}
-	return w.checkAbsent(ctx)
-}
-
-// checkAbsent fails if a topic that was reported as nonexistent during the table scan exists now. A broker with stale metadata can cause that.
-func (w *run) checkAbsent(ctx context.Context) error {
-	for _, t := range w.comparison.topics {
-		if len(t.partitions) > 0 {
-			continue
-		}
-		found, err := w.reader.Describe(ctx, t.name)
-		if err != nil {
-			return err
-		}
-		if found.Partitions > 0 {
-			return hint.Errorf("run it again", "topic %q exists, and did not when the tables were read", t.name)
-		}
-	}
-	return nil
-}
-
-// record adds a Kafka record to the comparison with the outbox rows. A record without an event id header is only counted, as foreign.
-func (w *run) record(k *broker.Stored) error {
-	number, own := w.topicNumbers[k.Topic]
-	if !own {
-		number = w.topicNumbers[k.Place().Topic]
-	}
-	t := w.comparison.topics[number]
-	if int(k.Partition) >= len(t.partitions) {
-		return morePartitions(k.Topic)
-	}
-	if !w.namer.Ours(&k.Message) {
-		t.counts.Foreign++
-		return nil
-	}
-	r := record{
-		id: w.hash.identity(k.Topic, k.ID()), topic: number, partition: k.Partition, offset: k.Offset,
-		content: w.content(&k.Message), key: w.hash.bytes([]byte(k.Topic), k.Key), fullCount: w.fullCount(k, len(t.partitions)),
-	}
-	r.parts = w.parts(&k.Message)
-	for _, h := range k.Headers {
-		switch h.Key {
-		case event.HeaderReplay:
-			r.replayed, r.retried = true, string(h.Value) == deadletter.ReplayID
-		case event.HeaderSource:
-			r.repaired = string(h.Value) == event.SourceTable
-		case w.o.Kafka.PositionHeader:
-			if p, err := event.ParsePosition(string(h.Value)); err == nil {
-				r.at, r.positioned = position{w.hash.bytes([]byte(p.SystemID)), p.Timeline, uint64(p.CommitLSN), p.Index}, true
-			}
-		}
-	}
-	return w.comparison.record(&r)
-}
-
-// fullCount reports whether k must have been published while its topic had all n partitions. That is so if k's key maps to k's partition
-// with n partitions, but not with any smaller number.
-func (w *run) fullCount(k *broker.Stored, n int) bool {
-	if k.Key == nil {
-		return false
-	}
-	for fewer := int(k.Partition) + 1; fewer < n; fewer++ {
-		if w.reader.Partition(k.Key, fewer) == k.Partition {
-			return false
-		}
-	}
-	return w.reader.Partition(k.Key, n) == k.Partition
-}

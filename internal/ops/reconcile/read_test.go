@@ -28,7 +28,7 @@ func TestATopicThatOneBrokerDoesNotKnow(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer reader.Close()
-	w := &run{reader: reader, hash: newHasher(), topicNumbers: map[string]uint32{}, comparison: newComparison(t.TempDir(), 0)}
+	w := &run{reader: reader, topicNumbers: map[string]uint32{}, comparison: newComparison(t.TempDir(), 0)}
 	lookUp := func(topic string, partitions int) {
 		t.Helper()
 		n, err := w.topicNumber(t.Context(), topic)

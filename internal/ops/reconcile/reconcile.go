@@ -1,8 +1,10 @@
-// Package reconcile compares the rows of a database's outbox tables with their records in Kafka, and can publish missing rows.
+// Package reconcile compares the rows of a database's outbox tables with their records in a broker that can be read
+// back, Kafka or JetStream. It can also publish the missing rows.
 //
-// It takes a snapshot of the tables and waits until the slot has confirmed everything that the snapshot sees. Then it reads the rows and
-// their topics, and compares them. expiry.go decides which rows must have a record, order.go whether records are in order. The bridge can
-// run meanwhile. Only a repair publishes anything.
+// It takes a snapshot of the tables, and waits until the bridge has passed everything that the snapshot sees. Then it
+// reads the rows (read.go) and their topics (topics.go), and pairs rows with records (pair.go). expiry.go decides which
+// rows must have a record, and order.go whether records are in order. account.go asks the rule of delivery about each
+// row, and stores the result. The bridge can run meanwhile. Only a repair publishes anything.
 package reconcile
 
 import (
@@ -14,44 +16,46 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
 
 // Options say what is compared, and how.
 type Options struct {
 	database.DB
-	// Repair makes Run publish the outbox rows that are missing from Kafka, unless there are more than MaxRepair of them.
+	// Repair makes Run publish the outbox rows that are missing from the broker, unless there are more than MaxRepair
+	// of them.
 	Repair    bool
 	MaxRepair int64
-	// Approve, if not nil, makes the repair that of `walferry repair`: it also publishes the rows that may be missing, and whose records may have
-	// expired. Approve takes the place of MaxRepair. If it returns an error, nothing is published, and Run returns that error with the result.
+	// Approve, if not nil, makes the repair that of `walferry repair`: it also publishes the rows that may be missing,
+	// and whose records may have expired. Approve takes the place of MaxRepair. If it returns an error, nothing is
+	// published, and Run returns that error with the result.
 	Approve func(survey.Plan) error
-	// Report, if not nil, receives one JSON line per mismatch, with its kind, the event id, and the topic, partition and offset.
+	// Report, if not nil, receives one JSON line per mismatch, with its kind, the event id, and the topic, partition
+	// and offset.
 	Report io.Writer
-	// Memory is the approximate number of bytes used to sort outbox rows and Kafka records in memory. The rest spills to temporary files
-	// in Dir. An empty Dir means the system's temporary directory.
+	// Memory is the approximate number of bytes used to sort outbox rows and records in memory. The rest spills to
+	// temporary files in Dir. An empty Dir means the system's temporary directory.
 	Memory int
 	Dir    string
-	// Timeout limits the wait for the slot to reach the table snapshot's LSN, and each wait for data or acknowledgements from Kafka.
+	// Timeout limits the wait for the bridge to pass the snapshot, and each wait for data or acknowledgements from the
+	// broker.
 	Timeout time.Duration
 	// Say, if not nil, is called with each line of text for the user that is not part of the result.
 	Say func(string)
-	// Progress, if not nil, is called about once per row or Kafka record, and at the end of each stage. total is 0 if it is unknown.
+	// Progress, if not nil, is called about once per row or record, and at the end of each stage. total is 0 if it is
+	// unknown.
 	Progress func(stage string, done, total int64)
 }
 
-// fullRepair reports whether the command is `walferry repair`. `walferry reconcile --repair` publishes only rows that are certainly missing.
+// fullRepair reports whether the command is `walferry repair`. `walferry reconcile --repair` publishes only rows that
+// are certainly missing.
 func (o *Options) fullRepair() bool { return o.Approve != nil }
 
 // The stage names passed to Options.Progress. Each is printed after a count, as in "120 rows read".
@@ -63,158 +67,199 @@ const (
 	StageReport  = "rows read again for the report"
 )
 
-// run holds the state of one `walferry reconcile` for one database.
+// run compares the rows of one snapshot with their topics. attempt collects its inputs before any row is read.
 type run struct {
-	account
-	o          Options
-	began      time.Time
-	awaitFirst bool // see awaitUpdatesLate
-	queries    []table.Query
-	rows       []TableResult // the row count and ordering of each outbox table
-	conn       *pgx.Conn
-	lock       *pgx.Conn // during a repair, holds the advisory lock that excludes other repairs and recoveries
-	server     replication.Server
+	o       Options
+	pg      *postgres
+	reader  broker.Reader
+	router  *route.Router
+	content *contentHasher
 
-	snapshot     *table.Snapshot
-	lsn          event.LSN // the WAL position at which the table snapshot was taken
-	taken        time.Time
-	reader       broker.Reader
-	router       *route.Router
-	namer        *delivery.Namer
-	sharesIDs    bool            // see database.Settings.SharesIDs
-	headers      map[uint64]bool // hashes of the names of the headers that are compared
-	comparison   *comparison
-	hash         *hasher
-	topicNumbers map[string]uint32 // indexes of topics in comparison.topics
-	refused      error             // why there is no repair
-	history      []snapshot
-	changes      *audit.PeriodStates // tells which periods have updated rows; nil without an audit
-	outside      Counts              // counts the rows that can never be published or are ignored, and so belong to no topic
-	hints        []string
+	// queries select all rows, and tables has their counts. Both have one element for each outbox table.
+	queries []table.Query
+	tables  []TableResult
+
+	// sharesIDs says that several tables or databases may use the same id in a topic.
+	sharesIDs bool
+
+	// evidence is what walferry has recorded about the rows.
+	evidence *evidence
+
+	// totals says which periods have unsent rows. It is zero unless this is a repair with the audit on.
+	totals survey.Totals
+
+	// changes says which periods have updated rows. It is nil without an audit.
+	changes *audit.PeriodStates
+
+	// The remaining fields collect what is found.
+
+	comparison *comparison
+	account    *account
+
+	// topicNumbers has the index in comparison.topics of each topic, or group of topics, that a row goes to.
+	topicNumbers map[string]uint32
+
+	// hints are the first lines of Result.Hints.
+	hints []string
 }
 
-// Run compares one database's outbox tables with Kafka. Mismatches are reported in the result, not as an error. If too many rows are
-// missing to repair, it returns both the result and an error. Its errors are *bridge.Error.
+// Run compares one database's outbox tables with the broker. Mismatches are reported in the result, not as an error. If
+// too many rows are missing to repair, it returns both the result and an error. Its errors are *bridge.Error.
 func Run(ctx context.Context, o Options) (*Result, error) {
-	var w *run
-	attempt := func(awaitFirst bool) error {
-		return table.Retry(func() error {
-			w = &run{o: o, began: time.Now(), awaitFirst: awaitFirst, hash: newHasher(), headers: map[uint64]bool{}, topicNumbers: map[string]uint32{}}
-			return w.run(ctx)
+	var out outcome
+	try := func(awaitFirst bool) error {
+		return table.Retry(func() (err error) {
+			began := time.Now()
+			if out, err = attempt(ctx, o, awaitFirst); err == nil {
+				out.result.Seconds = time.Since(began).Seconds()
+			}
+			return err
 		})
 	}
-	err := attempt(false)
+	err := try(false)
 	if errors.Is(err, errUpdated) {
-		err = attempt(true)
+		err = try(true)
 	}
 	if err != nil {
 		return nil, bridge.Explain(o.Database.Name, err)
 	}
-	return w.result(), bridge.Explain(o.Database.Name, w.refused)
+	return out.result, bridge.Explain(o.Database.Name, out.refused)
 }
 
-func (w *run) run(ctx context.Context) (err error) {
+// outcome is the result of an attempt that has finished its comparison.
+type outcome struct {
+	result *Result
+
+	// refused says why the repair has published nothing. It is nil if the repair was approved, or not asked for.
+	refused error
+}
+
+// attempt takes a snapshot, reads both proofs of delivery, and then compares. awaitFirst makes it wait for Postgres'
+// statistics of updates before it reads the rows: see awaitUpdatesLate.
+func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	if w.o.Repair {
-		if w.o.DB, err = survey.WithTotals(ctx, w.o.DB); err != nil {
-			return err
+	if o.Repair {
+		if o.DB, err = survey.WithTotals(ctx, o.DB); err != nil {
+			return out, err
 		}
 	}
-	if err := w.o.WithSQL(ctx, func(conn *pgx.Conn) error { return w.o.Resolve(ctx, conn) }); err != nil {
-		return err
+	if err := o.WithSQL(ctx, func(conn *pgx.Conn) error { return o.Resolve(ctx, conn) }); err != nil {
+		return out, err
 	}
-	if w.queries = w.o.Queries(); len(w.queries) == 0 {
-		return hint.Errorf("see databases.outbox", "no outbox table is configured, and logical messages have no rows to compare with topics")
+	queries := o.Queries()
+	if len(queries) == 0 {
+		return out, hint.Errorf("see databases.outbox",
+			"no outbox table is configured, and logical messages have no rows to compare with topics")
 	}
-	var columns decode.Columns
-	for _, m := range w.o.DecodeConfig().Messages {
-		columns = append(columns, m.Members...)
-	}
-	for _, q := range w.queries {
-		columns = append(columns, q.Table.Columns...)
-	}
-	for _, c := range columns {
-		w.compareHeader(c.Header) // even if it is NULL in every row
-	}
-	cfg := w.o.RouteConfig()
-	cfg.PositionHeader = ""
-	w.router, w.namer, w.sharesIDs = route.New(cfg), delivery.NewNamer(w.o.DB), w.o.SharesIDs()
-	w.comparison = newComparison(w.o.Dir, w.o.Memory, namedHeaders(columns, w.o.Database.Sources())...)
-	defer func() { err = errors.Join(err, w.close(ctx)) }()
-	return ops.Steps(ctx, w.findLostTopics, w.open, w.waitForSlot, w.openBook, w.awaitUpdatesFirst, w.compareTotals, w.findChanges,
-		w.readTables, w.readTopics, w.compare, w.awaitUpdatesLate, w.reportDefects, w.recordResult)
-}
+	content := newContentHasher(o.DB, queries)
+	c := newComparison(o.Dir, o.Memory, content.named...)
+	defer func() { err = errors.Join(err, c.Close()) }()
 
-// open connects to Postgres and Kafka, and takes a snapshot of the outbox tables. For a repair it also takes the slot's advisory lock.
-func (w *run) open(ctx context.Context) (err error) {
-	if w.conn, err = w.o.ConnectSQL(ctx); err != nil {
-		return err
-	}
-	if w.server, err = w.o.Source().ReadServer(ctx, w.conn); err == nil && w.o.Repair {
-		w.lock, err = ops.LockApart(ctx, w.o.DB)
-	}
+	// This precedes the snapshot, because the settlement must account for all rows that went to these topics.
+	lostTopics, err := delivery.LostTopics(ctx, o.DB)
 	if err != nil {
-		return err
+		return out, err
 	}
-	resolved := w.o.DB // w.queries must stay those of w.o
-	if w.snapshot, err = resolved.OpenTables(ctx); err != nil {
-		return err
-	}
-	var of replication.Server
-	err = w.snapshot.With(func(conn *pgx.Conn) (err error) {
-		of, err = w.o.Source().ReadServer(ctx, conn)
-		return err
-	})
+	pg, err := o.openPostgres(ctx)
 	if err != nil {
-		return err
+		return out, err
 	}
-	if !of.Same(&w.server) {
-		return hint.Errorf("run it again. If the DSN has several hosts, add target_session_attrs=primary, so that only the primary is used",
-			"the tables were read from server %s on timeline %d, but the slot from server %s on timeline %d",
-			of.SystemID, of.Timeline, w.server.SystemID, w.server.Timeline)
+	defer pg.close(ctx)
+	reader, err := o.openReader(ctx)
+	if err != nil {
+		return out, err
 	}
-	w.lsn, w.taken = w.snapshot.LSN, time.Now()
-	for i, q := range w.queries {
-		s := ordering{parks: w.o.Database.Outbox[i].ParkKeys}
-		if w.snapshot.Order(q) == table.ByCommit {
-			s.slack = commitSlack
-		}
-		w.comparison.sources = append(w.comparison.sources, s)
+	defer reader.Close()
+	if err := o.awaitBridge(ctx, pg); err != nil {
+		return out, err
 	}
-	if w.reader, err = w.o.NewReader(ctx, broker.Patience{Timeout: w.o.Timeout}); err == nil && w.reader == nil {
-		err = hint.Errorf("`walferry doctor` says what is recorded about the rows", "%s cannot be read back", w.o.Broker.Traits().Name)
-	}
-	return err
-}
 
-// close closes the table snapshot and the Kafka and Postgres connections, and removes the temporary files.
-func (w *run) close(ctx context.Context) error {
-	w.closeSnapshot(ctx)
-	if w.book != nil {
-		w.lastValues.Close()
-		w.book.Close()
+	known, err := o.readEvidence(ctx, pg)
+	if err != nil {
+		return out, err
 	}
-	if w.reader != nil {
-		w.reader.Close()
-	}
-	for _, conn := range []*pgx.Conn{w.conn, w.lock} {
-		if conn != nil {
-			_ = conn.Close(context.WithoutCancel(ctx)) // no data was written on this connection
+	defer known.close()
+	queries = known.book.Classify(queries)
+	var hints []string
+	if awaitFirst {
+		if _, err := known.book.AwaitUpdates(ctx, o.DB, func(text string) { hints = append(hints, text) }); err != nil {
+			return out, err
 		}
 	}
-	return w.comparison.Close()
-}
-
-// closeSnapshot closes the snapshot, so that Postgres can vacuum again.
-func (w *run) closeSnapshot(ctx context.Context) {
-	if w.snapshot != nil {
-		w.snapshot.Close(ctx)
-		w.snapshot = nil
+	totals, err := o.compareTotals(ctx, pg, known, queries)
+	if err != nil {
+		return out, err
 	}
+	changes, err := o.findChanges(ctx, pg.conn, known.values, totals)
+	if err != nil {
+		return out, err
+	}
+	tables, err := countRows(ctx, pg.snapshot, queries)
+	if err != nil {
+		return out, err
+	}
+
+	account := newAccount(o.DB, pg.snapshot.XIDs, known.expiredLetters, lostTopics)
+	c.owed = func(r *row, missing bool) { account.oweRow(tables[r.source].Table, r, missing) }
+	c.sources = o.orderings(pg.snapshot, queries, known.polled)
+	if o.Repair {
+		c.findings = database.NewFindings(o.DB)
+	}
+	routing := o.RouteConfig()
+	routing.PositionHeader = "" // a row has no position
+	w := &run{
+		o:            o,
+		pg:           pg,
+		reader:       reader,
+		router:       route.New(routing),
+		content:      content,
+		queries:      queries,
+		tables:       tables,
+		sharesIDs:    o.SharesIDs(),
+		evidence:     known,
+		totals:       totals,
+		changes:      changes,
+		comparison:   c,
+		account:      account,
+		topicNumbers: map[string]uint32{},
+		hints:        hints,
+	}
+	return w.reconcile(ctx, awaitFirst)
 }
 
-// readsAgain reports whether mismatches require a second scan of the outbox tables, to repair them or to list them in the report.
+// reconcile compares the rows with the records, publishes the missing rows in a repair, and stores the result.
+func (w *run) reconcile(ctx context.Context, awaitedUpdates bool) (outcome, error) {
+	if err := w.readTables(ctx); err != nil {
+		return outcome{}, err
+	}
+	if !w.readsAgain() {
+		w.pg.closeSnapshot(ctx)
+	}
+	if err := w.readTopics(ctx); err != nil {
+		return outcome{}, err
+	}
+	if err := w.compare(ctx); err != nil {
+		return outcome{}, err
+	}
+	if !awaitedUpdates {
+		if err := w.awaitUpdatesLate(ctx); err != nil {
+			return outcome{}, err
+		}
+	}
+	refused := w.approve()
+	repairs := w.o.Repair && refused == nil
+	if err := w.reportDefects(ctx, repairs); err != nil {
+		return outcome{}, err
+	}
+	if err := w.recordResult(ctx, repairs); err != nil {
+		return outcome{}, err
+	}
+	return outcome{result: w.result(), refused: refused}, nil
+}
+
+// readsAgain reports whether mismatches require a second scan of the outbox tables, to repair them or to list them in
+// the report.
 func (w *run) readsAgain() bool { return w.o.Repair || w.o.Report != nil }
 
 // progress returns a function that reports the progress of a stage.
@@ -226,15 +271,19 @@ func (w *run) progress(stage string) func(done, total int64) {
 	return func(done, total int64) { w.o.Progress(stage, done, total) }
 }
 
-// compare finds the missing, duplicated, different and out-of-order events among the outbox rows and Kafka records that were read.
+// compare finds the missing, duplicated, different and out-of-order events among the outbox rows and records that were
+// read.
 func (w *run) compare(ctx context.Context) error {
 	total := int64(0)
 	for _, t := range w.comparison.topics {
 		total += 2*t.counts.Rows + t.counts.Records // a row may be visited twice: to match it, then to check expiry or order
 	}
-	report, done := w.progress(StageCompare), int64(0)
-	err := w.comparison.finish(w.history, func() error {
-		if done++; done%(1<<12) == 0 {
+	const reportEvery = 4096
+	report := w.progress(StageCompare)
+	var done int64
+	err := w.comparison.finish(w.evidence.history, func() error {
+		done++
+		if done%reportEvery == 0 {
 			report(min(done, total-1), total)
 			return context.Cause(ctx)
 		}

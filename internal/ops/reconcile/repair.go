@@ -12,15 +12,17 @@ import (
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
-// repairs reports whether missing rows are published.
-func (w *run) repairs() bool { return w.o.Repair && w.refused == nil }
-
 // approve returns why the missing rows must not be published, or nil.
 func (w *run) approve() error {
 	found := w.comparison.total()
 	switch {
 	case w.o.fullRepair():
-		return w.o.Approve(survey.Plan{Rows: found.Missing + w.divertible, Repeats: w.comparison.mayRepeat, Differing: found.Different + found.Updated, Gone: w.totals.Gone()})
+		return w.o.Approve(survey.Plan{
+			Rows:      found.Missing + w.account.divertible,
+			Repeats:   w.comparison.mayRepeat,
+			Differing: found.Different + found.Updated,
+			Gone:      w.totals.Gone(),
+		})
 	case !w.o.Repair || found.Missing <= w.o.MaxRepair:
 		return nil
 	}
@@ -29,27 +31,35 @@ func (w *run) approve() error {
 		"%d {row is|rows are} missing, which is more than --max-repair %d: nothing was published", found.Missing, w.o.MaxRepair)
 }
 
-// send calls read with a sink for the missing rows. It fails if the advisory lock was lost, or if a previously absent topic now exists.
+// send calls read with a sink for the missing rows. It fails if the advisory lock was lost, or if a previously absent
+// topic now exists.
 func (w *run) send(ctx context.Context, read func(context.Context, *publish.Command) error) error {
-	if err := w.lock.Ping(ctx); err != nil {
+	if err := w.pg.lock.Ping(ctx); err != nil {
 		return fmt.Errorf("the connection that has the lock: %w", err)
 	}
 	if err := w.checkAbsent(ctx); err != nil {
 		return err
 	}
-	o := w.o.DB
-	w.book.Keys.DoubtRows(w.queries)
+	db := w.o.DB
+	w.evidence.book.Keys.DoubtRows(w.queries)
 	sender := survey.Sender{
-		DB: o, Server: w.server, Book: w.book, LastValues: w.lastValues, Late: true, Doubted: w.o.fullRepair(), Timeout: w.o.Timeout,
+		DB:         db,
+		Server:     w.pg.server,
+		Book:       w.evidence.book,
+		LastValues: w.evidence.lastValues,
+		Late:       true,
+		Doubted:    w.o.fullRepair(),
+		Timeout:    w.o.Timeout,
 		Sink: func(func(error)) broker.Config {
-			return delivery.NotingIfPossible(o, o.PublishingRows(), func(err error) { w.unnoted = err })
+			return delivery.NotingIfPossible(db, db.PublishingRows(), func(err error) { w.account.unnoted = err })
 		},
 	}
 	_, err := sender.Send(ctx, read)
 	return err
 }
 
-// repair publishes a missing row, and counts what has become of it. That is not acknowledged yet: if it fails, the whole result is discarded.
+// repair publishes a missing row, and counts what has become of it. The row is not acknowledged yet. If its delivery
+// fails, the whole result is discarded.
 func repair(ctx context.Context, to *publish.Command, t *table.Row, counts *Counts) (repaired bool, _ error) {
 	s, err := to.Row(ctx, t, nil)
 	if s == delivery.Delivered {
@@ -61,15 +71,20 @@ func repair(ctx context.Context, to *publish.Command, t *table.Row, counts *Coun
 	return s == delivery.Delivered, err
 }
 
-// divert makes a dead letter of a row that cannot be published, if it is owed and on_poison says so.
+// divert makes a dead letter of a row that cannot be published, if it is owed and on_poison says so. It does nothing if
+// to is nil.
 func (w *run) divert(ctx context.Context, to *publish.Command, t *table.Row, broken *table.RowError) error {
 	r, _, err := w.ruling(t)
-	if err != nil || to == nil || !isOwed(r) || !publish.Diverts(&w.o.Database.Outbox[t.Event.Source].Routing, broken.Kind) {
+	if err != nil || to == nil {
 		return err
 	}
+	diverts := publish.Diverts(&w.o.Database.Outbox[t.Event.Source].Routing, broken.Kind)
+	if !isOwed(r) || !diverts {
+		return nil
+	}
 	w.comparison.findings.Publish(t)
-	w.outside.Blocked--
-	w.outside.DeadLetters++
+	w.account.withoutTopic.Blocked--
+	w.account.withoutTopic.DeadLetters++
 	_, err = to.Row(ctx, t, broken)
 	return err
 }

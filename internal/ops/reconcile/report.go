@@ -22,7 +22,8 @@ type line struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"` // for a missing record, the partition that its key maps to, or -1 if it has no key
 	Offset    *int64 `json:"offset,omitempty"`
-	// The location of a related Kafka record: the original of a duplicate, or the later event that precedes an out-of-order record.
+	// The location of a related record: the original of a duplicate, or the later event that precedes an out-of-order
+	// record.
 	OtherPartition *int32 `json:"other_partition,omitempty"`
 	OtherOffset    *int64 `json:"other_offset,omitempty"`
 	Repaired       bool   `json:"repaired,omitempty"`
@@ -30,11 +31,12 @@ type line struct {
 	Differs []string `json:"differs,omitempty"` // the parts of a record that differ from its row
 }
 
-// reportDefects writes the mismatches to Options.Report, if set, and publishes the missing outbox rows if Options.Repair is set.
-func (w *run) reportDefects(ctx context.Context) (err error) {
+// reportDefects writes the mismatches to Options.Report, if set, and publishes the missing outbox rows if repairs is
+// true.
+func (w *run) reportDefects(ctx context.Context, repairs bool) (err error) {
 	found := w.comparison.total()
-	w.refused = w.approve()
-	if !w.readsAgain() || found.defects(true)+found.Updated+w.divertible == 0 {
+	mismatches := found.defects(true) + found.Updated // the report also lists the mismatches that are allowed
+	if !w.readsAgain() || mismatches+w.account.divertible == 0 {
 		return nil
 	}
 	defects, err := w.comparison.defectIndex()
@@ -43,22 +45,23 @@ func (w *run) reportDefects(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, defects.Close()) }()
 	read := func(ctx context.Context, to *publish.Command) error { return w.readDefective(ctx, defects, to) }
-	if w.repairs() && found.Missing+w.divertible > 0 {
+	if repairs && found.Missing+w.account.divertible > 0 {
 		return w.send(ctx, read)
 	}
 	return read(ctx, nil)
 }
 
-// readDefective scans the outbox tables again, in the same snapshot, and reports each row's mismatches with Kafka. It looks them up by
-// tableoid and ctid, because a concurrent DELETE may change the order of the rows but not their ctid.
+// readDefective scans the outbox tables again, in the same snapshot, and reports each row's mismatches with the broker.
+// It looks them up by tableoid and ctid, because a concurrent DELETE may change the order of the rows but not their
+// ctid.
 func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *publish.Command) error {
-	report, done, total := w.progress(StageReport), int64(0), int64(0)
-	for _, t := range w.rows {
-		total += t.Rows
-	}
-	return ops.ReadMessages(ctx, w.snapshot, w.router, w.o.Ignoring(), w.queries, func(t *table.Row, m *route.Message, broken *table.RowError) error {
+	var done int64
+	total := w.totalRows()
+	report := w.progress(StageReport)
+	return ops.ReadMessages(ctx, w.pg.snapshot, w.router, w.o.Ignoring(), w.queries, func(t *table.Row, m *route.Message, broken *table.RowError) error {
 		done++
-		if report(done, total); broken != nil {
+		report(done, total)
+		if broken != nil {
 			return w.divert(ctx, to, t, broken)
 		}
 		if m == nil { // it is ignored
@@ -78,20 +81,25 @@ func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *publi
 	})
 }
 
-// reportDefect writes one mismatch of row t to the JSON report. If the row is missing from Kafka and a repair is running (to != nil), it
-// also publishes the row.
+// reportDefect writes one mismatch of row t to the JSON report. If the row is missing from the broker and a repair is
+// running (to != nil), it also publishes the row.
 func (w *run) reportDefect(ctx context.Context, to *publish.Command, t *table.Row, topic string, f *defect) (err error) {
 	counts := &w.comparison.topics[f.topic].counts
 	l := line{
-		Database: w.o.Database.Name, Kind: f.kind.String(), ID: string(t.Event.ID), Table: t.Table(),
-		Topic: topic, Partition: f.partition,
+		Database:  w.o.Database.Name,
+		Kind:      f.kind.String(),
+		ID:        string(t.Event.ID),
+		Table:     t.Table(),
+		Topic:     topic,
+		Partition: f.partition,
+		Differs:   w.comparison.partNames(f.parts),
 	}
-	l.Differs = w.comparison.partNames(f.parts)
 	if f.offset >= 0 {
 		l.Offset = &f.offset
 	}
 	if f.otherOffset >= 0 {
-		l.OtherPartition, l.OtherOffset = &f.otherPartition, &f.otherOffset
+		l.OtherPartition = &f.otherPartition
+		l.OtherOffset = &f.otherOffset
 	}
 	if f.kind == Missing && to != nil {
 		w.comparison.findings.Publish(t)

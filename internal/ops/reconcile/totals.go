@@ -3,16 +3,17 @@ package reconcile
 import (
 	"context"
 
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // noDoubt takes the place of the age of a row whose lack of a record does not concern the audit.
 const noDoubt audit.Minute = -2
 
-// doubtUnless tells the audit of a row without a record, unless its state explains that. A recorded delivery does not: it is what the audit checks.
+// doubtUnless tells the audit that a row has no record, unless the state of the row explains why. A recorded delivery
+// is no explanation, because the audit exists to check such records of delivery.
 func (c *comparison) doubtUnless(s delivery.State, source int, minute audit.Minute) {
 	unexplained := !s.Withheld() || s == delivery.LeftOut
 	if unexplained && minute != noDoubt {
@@ -20,26 +21,24 @@ func (c *comparison) doubtUnless(s delivery.State, source int, minute audit.Minu
 	}
 }
 
-// compareTotals gets the verdicts of the audit for a repair. If the totals cannot be compared, the stored alarms count.
-func (w *run) compareTotals(ctx context.Context) error {
-	db := w.o.DB
-	if !w.o.Repair || !db.Database.Audit {
-		return nil
+// compareTotals returns what the audit says about the periods, for a repair. The stored alarms count if the bridge has
+// not passed the snapshot. For `walferry reconcile --repair`, they also count if the comparison fails.
+func (o *Options) compareTotals(ctx context.Context, pg *postgres, known *evidence, queries []table.Query) (survey.Totals, error) {
+	if !o.Repair || !o.Database.Audit {
+		return survey.Totals{}, nil
 	}
-	w.comparison.findings = database.NewFindings(db)
-	w.totals = survey.Stored(db, w.values)
-	if !w.unbroken {
-		return nil
+	stored := survey.Stored(o.DB, known.values)
+	if !known.bridgePassed {
+		return stored, nil
 	}
-	totals, err := survey.Compare(ctx, db, w.conn, w.wait(), audit.Always())
-	if err == nil {
-		w.totals = totals
-	}
+	totals, err := survey.Compare(ctx, o.DB, pg.conn, o.wait(), audit.Always())
 	switch {
-	case !w.o.fullRepair():
-		return nil
+	case err != nil && o.fullRepair():
+		return survey.Totals{}, err
 	case err != nil:
-		return err
+		return stored, nil
+	case o.fullRepair():
+		return totals, totals.Search(ctx, pg.snapshot, queries, known.book)
 	}
-	return totals.Search(ctx, w.snapshot, w.queries, w.book)
+	return totals, nil
 }
