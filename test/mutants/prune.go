@@ -29,14 +29,14 @@ var ofPrune = []mutant{
 	{
 		name:    "prune-drops-by-age",
 		repeats: "a partition is dropped with rows that must stay",
-		edits:   []edit{{prune + "table.go", "removable = removable && fate == delivery.Done", "removable = fate == delivery.Done"}},
+		edits:   []edit{{prune + "partition.go", "removable = removable && fate == delivery.Done", "removable = fate == delivery.Done"}},
 		checker: bySlotsModel,
 		says:    "is deleted, and",
 	},
 	{
 		name:    "prune-dry-run-deletes",
 		repeats: "--dry-run deletes rows",
-		edits:   []edit{{prune + "table.go", "err != nil || t.dryRun || len(places) == 0", "err != nil || len(places) == 0"}},
+		edits:   []edit{{prune + "delete.go", "err != nil || t.dryRun || len(places) == 0", "err != nil || len(places) == 0"}},
 		checker: byPollingsModel,
 		says:    "is deleted by a dry run",
 	},

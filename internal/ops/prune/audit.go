@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
 )
@@ -19,48 +20,55 @@ func (o Options) wait(command string) source.Wait {
 	return source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say}
 }
 
-// withAudit compares the rows of some ages with their totals, and gives each table its result. It then calls remove, and subtracts the
-// rows that were removed. own has walferry's role.
-func (o Options) withAudit(ctx context.Context, own *pgx.Conn, tables []*pruned, ages audit.Span, remove func(context.Context) error) error {
-	if !o.audited || len(tables) == 0 {
-		return remove(ctx)
+// withTables compares the rows of some ages with their totals, and calls use with a pruner for each outbox table.
+// Afterwards it stores the totals without the rows that use has removed. If list is nil, the pruners disregard other
+// readers, and must remove nothing.
+func (p *pass) withTables(ctx context.Context, ages audit.Span, list *readers.List, use func(context.Context, []*pruner) error) error {
+	var tables []*pruner
+	for _, outbox := range p.Database.Outbox {
+		tables = append(tables, p.newPruner(outbox, list))
 	}
-	options := database.AuditOptions(o.DB, own, o.wait("prune"))
-	options.Conn, options.Background = tables[0].conn, o.Background
+	if !p.audited || len(tables) == 0 {
+		return use(ctx, tables)
+	}
+	options := database.AuditOptions(p.DB, p.own, p.wait("prune"))
+	options.Conn = p.conn
+	options.Background = p.Background
 	return audit.With(ctx, options, func(ctx context.Context, a *audit.Audit) error {
 		if err := a.Compare(ctx, ages); err != nil {
 			return err
 		}
 		for i, result := range a.Results() {
 			tables[i].audit = result
-			if result.Obstacle != nil && o.Database.Audit {
-				o.Say(result.Obstacle.String())
+			if result.Obstacle != nil && p.Database.Audit {
+				p.Say(result.Obstacle.String())
 			}
 		}
-		err := remove(ctx)
-		if o.DryRun {
+		err := use(ctx, tables)
+		if p.DryRun {
 			return err
 		}
 		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
 		defer cancel()
 		if err := a.Save(saving); err != nil {
-			o.Say(fmt.Sprintf("the periods of the deleted rows become unknown to the audit: %v", err))
+			p.Say(fmt.Sprintf("the periods of the deleted rows become unknown to the audit: %v", err))
 		}
 		return err
 	})
 }
 
-// passed returns an SQL condition for the rows of a leaf that the bridge has passed, and that the audit has judged if there was one.
-func (t *pruned) passed(l leaf) string {
+// passed returns an SQL condition for the rows of a leaf that the bridge has passed. If the table was compared with its
+// totals, the condition selects only rows that this comparison has judged.
+func (t *pruner) passed(l leaf) string {
 	if !t.audit.Compared() {
-		return t.confirmed
+		return t.belowHorizon
 	}
-	return "(" + t.confirmed + " and " + t.audit.ComparedSQL(l.Name) + ")"
+	return "(" + t.belowHorizon + " and " + t.audit.ComparedSQL(l.Name) + ")"
 }
 
-// measure returns the rows that dropping a partition removes from the totals. It reads them before the partition is locked. A row that is written
-// later has not passed, and so prevents the drop.
-func (t *pruned) measure(ctx context.Context, l leaf) (m audit.Removal, err error) {
+// measure returns the rows that dropping a partition removes from the totals. It reads them before the partition is
+// locked. A row that is written later has not passed, and so prevents the drop.
+func (t *pruner) measure(ctx context.Context, l leaf) (m audit.Removal, err error) {
 	if !t.audit.Compared() || t.dryRun {
 		return m, nil
 	}
@@ -73,8 +81,8 @@ func (t *pruned) measure(ctx context.Context, l leaf) (m audit.Removal, err erro
 	return m, err
 }
 
-// delete runs a DELETE statement in the open transaction.
-func (t *pruned) delete(ctx context.Context, sql string) (audit.Removal, error) {
+// delete runs a DELETE statement in the open transaction, and returns what must be subtracted from the totals.
+func (t *pruner) delete(ctx context.Context, sql string) (audit.Removal, error) {
 	if t.audit.Compared() {
 		return t.audit.Measure(ctx, func(columns string) string { return sql + " returning " + columns })
 	}

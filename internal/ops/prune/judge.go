@@ -25,27 +25,39 @@ import (
 // judge collects the facts about rows, and asks delivery.Decide.
 type judge struct {
 	*delivery.Book
-	// held has the hashed keys of rows that are not settled. It is nil unless a topic is compacted. Once a tombstone is gone, only the other rows of
-	// such a key show that its event is superseded.
+
+	// held has the hashed keys of the rows that a later command may publish. The other rows of such a key must stay:
+	// once compaction has removed a tombstone, only these rows show that the unsent event is superseded.
+	//
+	// holdKeys sets it before any row is judged. It stays nil if no topic is compacted, or if no dead letter is open
+	// and no table can have such a row.
 	held *spill.Table
 }
 
 // row is what prune reads of a row.
 type row struct {
 	delivery.RowHeader
-	ctid   string
-	key    []byte
+
+	// ctid is the place of the row in its leaf.
+	ctid string
+
+	// key is the aggregate ID. It is read only if judge.held is not nil.
+	key []byte
+
+	// period is what the totals say about the period of the row.
 	period audit.PeriodState
 
+	// wasIgnored says that an earlier entry of ignore.topics may have left the row out. Only then is topic set.
 	wasIgnored bool
-	topic      string // only if wasIgnored
+	topic      string
 }
 
 // maxPayload is the size up to which a payload is read to find out whether its row is left out.
 const maxPayload = 8 << 20
 
-// eachRow visits the rows of a FROM clause.
-func (t *pruned) eachRow(ctx context.Context, from string, visit func(*row) error) error {
+// eachRow visits the rows of a FROM clause. It reads ids, keys and payloads only if a decision can depend on them.
+// visit must not keep the row.
+func (t *pruner) eachRow(ctx context.Context, from string, visit func(*row) error) error {
 	text := func(role int, needed bool) string {
 		if !needed || t.outbox.Columns[role] == "" {
 			return "null::text"
@@ -53,23 +65,28 @@ func (t *pruned) eachRow(ctx context.Context, from string, visit func(*row) erro
 		return table.TextSQL(replication.QuoteIdentifier(t.outbox.Columns[role]))
 	}
 	payload := text(decode.RolePayload, t.judge.NeedsPayload())
-	columns := []string{
-		"ctid::text",
-		"tableoid",
-		table.FullXID("xmin", next),
-		text(decode.RoleID, t.judge.Open > 0 || t.judge.NeedsPayload()),
-		text(decode.RoleAggregateID, t.judge.held != nil),
-		cmp.Or(t.judge.Class(t.outbox.Table), "null::text"),
-		t.audit.StateSQL(),
-		fmt.Sprintf("left(%s, %d)", payload, maxPayload),
-	}
 	var (
-		r      = row{RowHeader: delivery.RowHeader{Table: t.outbox.Table}}
-		class  []byte
-		values [][]byte
-		older  []bool
+		r       = row{RowHeader: delivery.RowHeader{Table: t.outbox.Table}}
+		class   []byte
+		columns []string
+		into    []any
 	)
-	into := []any{&r.ctid, &r.Relation, &r.XID, &r.ID, &r.key, &class, &r.period, &r.Payload}
+	read := func(target any, sql string) {
+		into = append(into, target)
+		columns = append(columns, sql)
+	}
+	read(&r.ctid, "ctid::text")
+	read(&r.Relation, "tableoid")
+	read(&r.XID, table.FullXID("xmin", nextXID))
+	read(&r.ID, text(decode.RoleID, t.judge.Open > 0 || t.judge.NeedsPayload()))
+	read(&r.key, text(decode.RoleAggregateID, t.judge.held != nil))
+	read(&class, cmp.Or(t.judge.Class(t.outbox.Table), "null::text"))
+	read(&r.period, t.audit.StateSQL())
+	read(&r.Payload, fmt.Sprintf("left(%s, %d)", payload, maxPayload))
+
+	// The former entries of ignore.topics need two more columns, which only former.Has interprets.
+	var values [][]byte
+	var older []bool
 	former := t.judge.Former.Table(t.outbox.Table)
 	if former != nil {
 		columns = append(columns, former.SQL())
@@ -88,8 +105,9 @@ func (t *pruned) eachRow(ctx context.Context, from string, visit func(*row) erro
 	return err
 }
 
-// decide returns the fate of a row that the bridge has passed.
-func (t *pruned) decide(r *row) (delivery.Fate, error) {
+// decide returns the fate of a row that the bridge has passed. For the advice in the result, it also notes the formerly
+// ignored topic of the row, and the readers that keep the row.
+func (t *pruner) decide(r *row) (delivery.Fate, error) {
 	facts, err := t.judge.FactsOfHeader(r.RowHeader, r.period)
 	if err != nil {
 		return delivery.IsUnproven, err
@@ -115,7 +133,8 @@ func (t *pruned) decide(r *row) (delivery.Fate, error) {
 	return fate, nil
 }
 
-// isEvidence reports whether a compacted topic needs the rows of a key.
+// isEvidence reports whether a compacted topic needs the rows of a key, because the key has an open dead letter or a
+// row that may still be published.
 func (j *judge) isEvidence(key []byte) (bool, error) {
 	if j.held == nil {
 		return false, nil
@@ -134,12 +153,11 @@ func hashOf(key []byte) []byte {
 	return sum[:hashBytes]
 }
 
-// holdKeys fills j.held, if that is needed.
-func (j *judge) holdKeys(ctx context.Context, db database.DB, tables []*pruned) error {
-	allSettled := func(t *pruned) bool {
-		return j.Whole(t.outbox.Table) && !t.audit.Holds() && !j.LeftOutRows.Holds() && j.Former == nil
-	}
-	tables = slices.DeleteFunc(slices.Clone(tables), allSettled)
+// holdKeys reads the tables that may have unsent rows, and sets j.held. It looks at rows of any age, and at all tables
+// before any is pruned, because tables may share a topic.
+func (j *judge) holdKeys(ctx context.Context, db database.DB, tables []*pruner) error {
+	hasNoUnsentRows := func(t *pruner) bool { return t.allStreamed() && !j.LeftOutRows.Holds() }
+	tables = slices.DeleteFunc(slices.Clone(tables), hasNoUnsentRows)
 	if j.Open == 0 && len(tables) == 0 {
 		return nil
 	}
@@ -156,7 +174,9 @@ func (j *judge) holdKeys(ctx context.Context, db database.DB, tables []*pruned) 
 			return t.eachRow(ctx, "from "+t.name+" as t", func(r *row) error {
 				facts, err := j.FactsOfHeader(r.RowHeader, r.period)
 				fate := delivery.Decide(facts)
-				mayBePublished := r.wasIgnored || fate == delivery.IsUnproven || fate == delivery.IsLeftOut || facts.Period.Holds()
+				mayBeRepaired := fate == delivery.IsUnproven || facts.Period.Holds()
+				mayBeReplayed := fate == delivery.IsLeftOut || r.wasIgnored
+				mayBePublished := mayBeRepaired || mayBeReplayed
 				if err != nil || !mayBePublished {
 					return err
 				}
@@ -170,7 +190,13 @@ func (j *judge) holdKeys(ctx context.Context, db database.DB, tables []*pruned) 
 	return nil
 }
 
-// anyCompacted reports whether a topic that events may go to is compacted, or may be.
+// allStreamed reports whether the streak covers the whole table, and neither an alarm nor a formerly ignored topic
+// casts doubt on a row. It reads no row.
+func (t *pruner) allStreamed() bool {
+	return t.judge.Whole(t.outbox.Table) && !t.audit.Holds() && t.judge.Former == nil
+}
+
+// anyCompacted reports whether events may go to a topic that is compacted, or whose policy cannot be read.
 func anyCompacted(ctx context.Context, db database.DB) (bool, error) {
 	reader, err := db.NewReader(ctx, broker.Patience{Timeout: time.Minute})
 	if reader == nil {
@@ -183,8 +209,12 @@ func anyCompacted(ctx context.Context, db database.DB) (bool, error) {
 		if p.Number != 0 || slices.Contains(own, p.Topic) {
 			continue
 		}
-		if t, err := reader.Describe(ctx, p.Topic); err != nil || t.Compacted {
-			return err == nil, err
+		topic, err := reader.Describe(ctx, p.Topic)
+		if err != nil {
+			return false, err
+		}
+		if topic.Compacted {
+			return true, nil
 		}
 	}
 	return false, err

@@ -90,6 +90,7 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 	case "leaves":
 		add(leafNames[expiredLeaf], "outbox", 1, true, expiredLeaf)
 		add(leafNames[presentLeaf], "outbox", 1, false, presentLeaf)
+		result.Columns = []string{"name", "parent", "pages", "expired", "file"}
 	case "readers":
 		add(false, walsender.JSON("{}"), int(s.nextXID))
 	case "slots", "pollers": // there is no other reader

@@ -1,9 +1,12 @@
 // Package prune removes old rows from outbox tables, but only those that delivery.Decide releases.
 //
-// It takes a transaction snapshot, and waits until the slot has confirmed all WAL before it. Transactions below the snapshot's xmin had
-// ended by then, so the bridge has passed them. A row's age proves nothing: a row with an old ID may have been committed a moment ago.
+// It takes a transaction snapshot, and waits until the slot has confirmed all WAL before it. Transactions below the
+// snapshot's xmin had ended by then, so the bridge has passed them. A row's age proves nothing: a row with an old ID
+// may have been committed a moment ago.
 //
-// With the audit, it then compares the old rows with their totals: see audit.go. release.go tells other readers of a table which rows they may delete.
+// With the audit, it then compares the old rows with their totals: see audit.go. judge.go collects the facts about each
+// row. partition.go drops a partition if all of its rows may be deleted, and delete.go deletes single rows. release.go
+// tells other readers of a table which rows they may delete.
 package prune
 
 import (
@@ -36,11 +39,10 @@ type Options struct {
 	Pruned  func(Result)  // if not nil, gets the result of each table
 	// Background is for a running bridge: it rests between its steps, and gives way to writers and to commands.
 	Background bool
-
-	audited bool // there may be totals of the audit
 }
 
-// Run prunes the outbox tables of one database. If it is interrupted, it can be run again. Its errors are *bridge.Error.
+// Run prunes the outbox tables of one database. If it is interrupted, it can be run again. Its errors are
+// *bridge.Error.
 func Run(ctx context.Context, o Options) error {
 	if len(o.Database.Outbox)+len(o.Database.Patterns) == 0 {
 		o.Say("no outbox table is configured, so there is nothing to prune")
@@ -59,91 +61,110 @@ func Run(ctx context.Context, o Options) error {
 	}))
 }
 
-// pass is one look at the rows of all tables.
+// pass is what one call of Run or Release knows before it reads a row.
 type pass struct {
 	Options
-	own     *pgx.Conn // has walferry's role
-	conn    *pgx.Conn // reads and deletes the rows
-	server  replication.Server
-	horizon uint64 // the bridge has passed the transactions below it
-	cutoff  time.Time
-	judge   *judge
-	tables  []*pruned
+
+	// own has walferry's role, and belongs to the caller of begin.
+	own *pgx.Conn
+
+	// conn reads and deletes the rows. It has the role of Admin if that is set, and reaches the same server as own.
+	conn *pgx.Conn
+
+	// systemID identifies the cluster. The release of another reader counts only for this cluster.
+	systemID string
+
+	// horizon is a transaction ID. All transactions below it have ended, and the proof of delivery was read afterwards.
+	// No row of a later transaction is deleted.
+	horizon uint64
+
+	// cutoff is the time before which a row is old, by the server's clock.
+	cutoff time.Time
+
+	// audited says that there may be totals or alarms, even if the audit is off now.
+	audited bool
+
+	judge *judge
 }
 
 // begin waits for the bridge, and collects what is recorded about the rows. Resolve the patterns of o first.
 func (o Options) begin(ctx context.Context, own *pgx.Conn) (_ *pass, err error) {
-	p := &pass{Options: o, own: own}
-	defer func() {
-		if err != nil {
-			p.close(ctx)
-		}
-	}()
-	if p.server, err = o.Source().ReadServer(ctx, own); err != nil {
+	server, err := o.Source().ReadServer(ctx, own)
+	if err != nil {
 		return nil, err
 	}
 	now, proof, err := o.Source().AwaitProof(ctx, own, o.wait("prune"), false)
 	if err = cmp.Or(err, proof.Err()); err != nil {
 		return nil, err
 	}
-	p.horizon, _, _ = table.SnapshotLimits(now.Snapshot)
-	p.audited = survey.Audited(o.DB, proof.Values)
+	horizon, _, _ := table.SnapshotLimits(now.Snapshot)
+	audited := survey.Audited(o.DB, proof.Values)
 	book, err := delivery.Open(ctx, o.DB, delivery.StreakOf(o.DB, proof))
 	if err != nil {
 		return nil, err
 	}
-	p.judge = &judge{Book: book}
+	defer func() {
+		if err != nil {
+			book.Close()
+		}
+	}()
 	if _, err := book.AwaitUpdates(ctx, o.DB, o.Say); err != nil {
 		return nil, err
 	}
 	if why := book.WhyLost(); why != "" {
 		o.Say(why + ", so no row counts as delivered")
 	}
-	if err := p.connect(ctx); err != nil {
+	conn, err := o.connect(ctx, server.Database)
+	if err != nil {
 		return nil, err
 	}
-	for _, outbox := range o.Database.Outbox {
-		t := newTable(p.conn, p.judge, outbox, p.cutoff, p.horizon, o.DryRun)
-		t.background = o.Background
-		p.tables = append(p.tables, t)
+	clock, err := o.readClock(ctx, conn, server)
+	if err != nil {
+		database.Disconnect(ctx, conn)
+		return nil, err
 	}
-	return p, nil
+	return &pass{
+		Options:  o,
+		own:      own,
+		conn:     conn,
+		systemID: server.SystemID,
+		horizon:  horizon,
+		cutoff:   clock.Add(-o.Keep),
+		audited:  audited,
+		judge:    &judge{Book: book},
+	}, nil
 }
 
-// connect opens p.conn, and sets the cutoff by the server's clock.
-func (p *pass) connect(ctx context.Context) (err error) {
-	if p.Admin == nil {
-		p.conn, err = p.ConnectSQL(ctx)
-	} else {
-		cfg := p.Admin.Copy()
-		cfg.Database = p.server.Database
-		p.conn, err = p.ConnectAs(ctx, cfg)
+// connect opens the connection that reads and deletes the rows.
+func (o Options) connect(ctx context.Context, databaseName string) (*pgx.Conn, error) {
+	if o.Admin == nil {
+		return o.ConnectSQL(ctx)
 	}
+	cfg := o.Admin.Copy()
+	cfg.Database = databaseName
+	return o.ConnectAs(ctx, cfg)
+}
+
+// readClock returns the time of a server. It fails if conn has reached another server, whose rows the proof is not
+// about.
+func (o Options) readClock(ctx context.Context, conn *pgx.Conn, server replication.Server) (now time.Time, _ error) {
+	reached, err := o.Source().ReadServer(ctx, conn)
 	if err != nil {
-		return err
+		return now, err
 	}
-	reached, err := p.Source().ReadServer(ctx, p.conn)
-	if err != nil {
-		return err
+	if !reached.Same(&server) {
+		return now, hint.Errorf("make sure that all DSNs lead to the primary, and run it again",
+			"the tables and the slot were reached on different servers")
 	}
-	if !reached.Same(&p.server) {
-		return hint.Errorf("make sure that all DSNs lead to the primary, and run it again", "the tables and the slot were reached on different servers")
+	if err := conn.QueryRow(ctx, `/* walferry:now */ select to_json(now())`).Scan(&now); err != nil {
+		return now, fmt.Errorf("read the server's clock: %w", err)
 	}
-	var now time.Time
-	if err := p.conn.QueryRow(ctx, `/* walferry:now */ select to_json(now())`).Scan(&now); err != nil {
-		return fmt.Errorf("read the server's clock: %w", err)
-	}
-	p.cutoff = now.Add(-p.Keep)
-	return nil
+	return now, nil
 }
 
 func (p *pass) close(ctx context.Context) {
-	if p.conn != nil {
-		database.Disconnect(ctx, p.conn)
-	}
-	if p.judge != nil {
-		p.judge.close()
-	}
+	database.Disconnect(ctx, p.conn)
+	p.judge.close()
 }
 
 // prune removes the old rows that neither this database nor another reader needs.
@@ -153,22 +174,20 @@ func (p *pass) prune(ctx context.Context) error {
 		return err
 	}
 	list.Expect(p.Neighbours())
-	for _, t := range p.tables {
-		t.others = newSharing(list, p.own, t.outbox.Table, p.server.SystemID)
-	}
-	return p.withAudit(ctx, p.own, p.tables, audit.Until(p.cutoff), p.remove)
+	return p.withTables(ctx, audit.Until(p.cutoff), list, p.remove)
 }
 
-// remove prunes the tables. If one fails, it continues with the others.
-func (p *pass) remove(ctx context.Context) (err error) {
-	if err := p.judge.holdKeys(ctx, p.DB, p.tables); err != nil {
+// remove prunes the tables. If a table fails, it continues with the others.
+func (p *pass) remove(ctx context.Context, tables []*pruner) (err error) {
+	if err := p.judge.holdKeys(ctx, p.DB, tables); err != nil {
 		return err
 	}
-	for _, t := range p.tables {
+	for _, t := range tables {
 		failed := t.prune(ctx)
 		rowsStay := t.kept != kept{} || t.notDeleted > 0
 		eventful := t.deleted > 0 || t.dropped > 0 || rowsStay
-		if eventful || failed == nil && !p.Background {
+		commandSucceeded := failed == nil && !p.Background
+		if eventful || commandSucceeded {
 			result := t.result(ctx)
 			p.Say(t.summary(result))
 			if p.Pruned != nil {

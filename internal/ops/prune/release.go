@@ -24,9 +24,9 @@ import (
 // ErrUnreleased is in the error of Release if there is another reader, which then keeps rows.
 var ErrUnreleased = errors.New("release the rows of a shared table")
 
-// Release registers the database as a reader of its tables, and tells the other readers which rows it no longer needs. It does nothing if the role
-// cannot register, and reads no table that has no other reader. first says that the configuration has not called it before.
-// Its errors are *bridge.Error.
+// Release registers the database as a reader of its tables, and tells the other readers which rows it no longer needs.
+// It does nothing if the role cannot register, and reads no table that has no other reader. first is true in the first
+// call with a configuration. Its errors are *bridge.Error.
 func Release(ctx context.Context, o Options, first bool) error {
 	o.Background = true
 	o.DryRun = true // it stores no result of the audit
@@ -47,7 +47,7 @@ func Release(ctx context.Context, o Options, first bool) error {
 		}
 		shares := slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return list.Shared(t.Table) })
 		switch {
-		case readers.LacksRight(err): // doctor says so
+		case readers.LacksRight(err): // `walferry doctor` reports the missing right
 			return nil
 		case err != nil, !shares:
 			return err
@@ -72,10 +72,13 @@ func (o Options) releaseShared(ctx context.Context, own *pgx.Conn, list *readers
 		return err
 	}
 	defer p.close(ctx)
-	return p.withAudit(ctx, own, p.tables, audit.Always(), func(ctx context.Context) error { return p.release(ctx, list, parts) })
+	return p.withTables(ctx, audit.Always(), nil, func(ctx context.Context, tables []*pruner) error {
+		return p.release(ctx, tables, list, parts)
+	})
 }
 
-// forgetEmptyRules removes the former entries of ignore.topics that have left out no row. If it fails, they only stay.
+// forgetEmptyRules removes the former entries of ignore.topics that have left out no row. If it fails, the entries
+// stay, which is safe.
 func (o Options) forgetEmptyRules(ctx context.Context) {
 	former, err := delivery.ReadFormerlyIgnored(ctx, o.DB)
 	if err == nil {
@@ -96,30 +99,35 @@ func (o Options) releasePassed(ctx context.Context, own *pgx.Conn, list *readers
 	if err != nil {
 		return err
 	}
-	if err := o.Source().Await(ctx, own, source.Moment{Snapshot: slot.Snapshot, LSN: slot.SnapshotLSN}, o.wait("run")); err != nil {
+	now := source.Moment{Snapshot: slot.Snapshot, LSN: slot.SnapshotLSN}
+	if err := o.Source().Await(ctx, own, now, o.wait("run")); err != nil {
 		return err
 	}
 	passed, _, _ := table.SnapshotLimits(slot.Snapshot)
 	for name, oids := range parts {
-		err = errors.Join(err, list.Report(ctx, own, name, readers.Release{SystemID: server.SystemID, Parts: oids, Passed: passed}))
+		release := readers.Release{SystemID: server.SystemID, Parts: oids, Passed: passed}
+		err = errors.Join(err, list.Report(ctx, own, name, release))
 	}
 	return err
 }
 
-// release reports on the tables that parts has.
-func (p *pass) release(ctx context.Context, list *readers.List, parts map[string][]uint32) (err error) {
-	if err := p.judge.holdKeys(ctx, p.DB, p.tables); err != nil {
+// release tells the other readers which rows this database still needs. parts has the OIDs of each shared table and its
+// partitions.
+func (p *pass) release(ctx context.Context, tables []*pruner, list *readers.List, parts map[string][]uint32) (err error) {
+	if err := p.judge.holdKeys(ctx, p.DB, tables); err != nil {
 		return err
 	}
-	for _, t := range p.tables {
+	for _, t := range tables {
 		oids, shared := parts[t.outbox.Table]
 		if !shared {
 			continue
 		}
-		r := readers.Release{SystemID: p.server.SystemID, Parts: oids, Passed: p.horizon}
+		r := readers.Release{SystemID: p.systemID, Parts: oids, Passed: p.horizon}
 		failed := t.findNeeded(ctx, &r)
-		allDelivered := t.judge.Open == 0 && t.judge.Whole(t.outbox.Table) && t.judge.WhyLost() == "" && !t.audit.Holds() && t.judge.Former == nil
-		if failed == nil || readers.LacksRight(failed) && allDelivered { // a slot can publish a table that its role may not read
+		// A slot can publish a table that its role may not read. The rows are then released only if none can be needed.
+		allDelivered := t.allStreamed() && t.judge.Open == 0 && t.judge.WhyLost() == ""
+		releasesUnread := readers.LacksRight(failed) && allDelivered
+		if failed == nil || releasesUnread {
 			failed = list.Report(ctx, p.own, t.outbox.Table, r)
 		}
 		err = errors.Join(err, t.explain(ctx, failed))
@@ -128,7 +136,7 @@ func (p *pass) release(ctx context.Context, list *readers.List, parts map[string
 }
 
 // findNeeded adds the transactions of the rows that this database would not delete to r.
-func (t *pruned) findNeeded(ctx context.Context, r *readers.Release) error {
+func (t *pruner) findNeeded(ctx context.Context, r *readers.Release) error {
 	if err := t.audit.Failure(); err != nil {
 		return err
 	}
@@ -154,7 +162,9 @@ func (t *pruned) findNeeded(ctx context.Context, r *readers.Release) error {
 	return t.checkUnmoved(ctx, leaves)
 }
 
-func (t *pruned) findNeededIn(ctx context.Context, l leaf, page int64, hold func(uint64, delivery.Fate)) error {
+// findNeededIn calls hold for the rows of one step that must stay. These include the rows below the horizon that the
+// audit has not judged, because the release would otherwise cover them.
+func (t *pruner) findNeededIn(ctx context.Context, l leaf, page int64, hold func(uint64, delivery.Fate)) error {
 	err := t.eachRow(ctx, l.fromStep(page)+" and "+t.passed(l), func(r *row) error {
 		fate, err := t.decide(r)
 		if fate != delivery.Done {
@@ -165,14 +175,14 @@ func (t *pruned) findNeededIn(ctx context.Context, l leaf, page int64, hold func
 	if err != nil {
 		return err
 	}
-	return t.eachRow(ctx, l.fromStep(page)+" and "+t.confirmed+" and not "+t.passed(l), func(r *row) error {
+	return t.eachRow(ctx, l.fromStep(page)+" and "+t.belowHorizon+" and not "+t.passed(l), func(r *row) error {
 		hold(r.XID, delivery.IsNotPassed)
 		return nil
 	})
 }
 
-// checkUnmoved fails if rows may have changed their places between two steps, so that none of them has seen these.
-func (t *pruned) checkUnmoved(ctx context.Context, before []leaf) error {
+// checkUnmoved fails if rows may have changed their places between two steps, so that no step has seen them.
+func (t *pruner) checkUnmoved(ctx context.Context, before []leaf) error {
 	now, err := t.leaves(ctx)
 	if err == nil && !slices.EqualFunc(before, now, func(a, b leaf) bool { return a.File == b.File }) {
 		return table.RewrittenError(t.name)

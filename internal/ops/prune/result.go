@@ -22,13 +22,14 @@ type Result struct {
 	Reasons []monitor.KeptRows `json:"kept_because,omitempty"` // the kept rows, by the reason
 }
 
-// NotDeleted is the reason for rows that may be deleted, and that Postgres has kept. Each other reason is a delivery.Fate.
+// NotDeleted is the reason for rows that may be deleted, and that Postgres has kept. Each other reason is a
+// delivery.Fate.
 const NotDeleted = "not_deleted"
 
 // kept counts the old rows that stay, by their fate.
 type kept [delivery.Fates]int64
 
-func (t *pruned) result(ctx context.Context) Result {
+func (t *pruner) result(ctx context.Context) Result {
 	r := Result{Table: t.outbox.Table, Deleted: t.deleted, Dropped: t.dropped}
 	for fate := delivery.Done + 1; fate < delivery.Fates; fate++ {
 		if n := t.kept[fate]; n > 0 {
@@ -50,7 +51,7 @@ func (t *pruned) result(ctx context.Context) Result {
 }
 
 // explainFate returns the words that follow "old rows", and what releases such rows.
-func (t *pruned) explainFate(ctx context.Context, fate delivery.Fate) (which, hint string) {
+func (t *pruner) explainFate(ctx context.Context, fate delivery.Fate) (which, hint string) {
 	switch fate {
 	case delivery.IsLetter:
 		return "of open dead letters", "`walferry dlq retry` publishes or discards them"
@@ -71,7 +72,8 @@ func (t *pruned) explainFate(ctx context.Context, fate delivery.Fate) (which, hi
 	case delivery.IsUnreleased:
 		return describeBlockers(t.blockers)
 	}
-	if worst := t.judge.WorstFacts(t.outbox.Table, audit.Unknown); worst.MayBeExcluded && !worst.MayBeMissing() {
+	worst := t.judge.WorstFacts(t.outbox.Table, audit.Unknown)
+	if worst.MayBeExcluded && !worst.MayBeMissing() { // a repair would send nothing
 		return "not known to be delivered", delivery.WhyExcludable + "; " + delivery.HowToProveExcludable
 	}
 	return "not known to be delivered", delivery.HowToSettle
@@ -92,14 +94,15 @@ func describeBlockers(blockers []readers.Entry) (which, advice string) {
 	return "that another walferry still needs, " + strings.Join(names, " and "), strings.Join(steps, ". ")
 }
 
-// oldestSQL returns the oldest transaction that has written: the name and the database of a prepared one, or else the process ID.
+// oldestSQL returns the oldest transaction that has written: the name and the database of a prepared one, or else the
+// process ID.
 const oldestSQL = `/* walferry:oldest */ select gid, database, pid from (
 		select gid, database::text, 0 as pid, age(transaction) as age from pg_catalog.pg_prepared_xacts
 		union all select '', '', pid, age(backend_xid) from pg_catalog.pg_stat_activity where backend_xid is not null) open
 	order by age desc limit 1`
 
 // endOldest says how the transaction that holds rows back can be ended.
-func (t *pruned) endOldest(ctx context.Context) string {
+func (t *pruner) endOldest(ctx context.Context) string {
 	var (
 		name, database string
 		pid            int
@@ -115,7 +118,7 @@ func (t *pruned) endOldest(ctx context.Context) string {
 }
 
 // summary says what was removed, and what was left.
-func (t *pruned) summary(r Result) string {
+func (t *pruner) summary(r Result) string {
 	text := plural.Sprintf("table %s: deleted %d row{|s}, dropped %d partition{|s}", t.name, t.deleted, t.dropped)
 	if t.dryRun {
 		text = plural.Sprintf("table %s: would delete %d row{|s} and drop %d partition{|s}", t.name, t.deleted, t.dropped)

@@ -11,9 +11,10 @@ import (
 // transact runs do in a transaction. It brings its own settings, because with polling the connection may pass a pooler.
 //
 // Before a partition is dropped, we must see all of its rows: none hidden by a policy, and none by an older snapshot.
-func (t *pruned) transact(ctx context.Context, do func(pgx.Tx) error) error {
+func (t *pruner) transact(ctx context.Context, do func(pgx.Tx) error) error {
 	settings := map[string]string{"row_security": "off", "lock_timeout": "10s"}
-	if t.background { // below the default of deadlock_timeout, so that a service's transaction never fails because of ours
+	if t.background {
+		// This is below the default of deadlock_timeout, so that a service's transaction never fails because of ours.
 		settings["lock_timeout"] = "100ms"
 	}
 	begin := "begin isolation level read committed; " + replication.LocalSettings(settings)

@@ -1,0 +1,117 @@
+package prune
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/proof/audit"
+)
+
+// staying counts the rows that stay for another reason than being young.
+type staying struct {
+	kept kept
+
+	// undated counts the rows whose time column does not tell their age.
+	undated int64
+
+	// notDeleted counts the rows that a DELETE has chosen and not deleted, for example because of a trigger.
+	notDeleted int64
+}
+
+func (s *staying) add(more staying) {
+	for fate, rows := range more.kept {
+		s.kept[fate] += rows
+	}
+	s.undated += more.undated
+	s.notDeleted += more.notDeleted
+}
+
+// deleteRows deletes the old rows that delivery.Decide releases, in one transaction for each step of stepPages.
+func (t *pruner) deleteRows(ctx context.Context, l leaf) error {
+	for page := int64(0); page < l.Pages; page += stepPages {
+		began := time.Now()
+		deleted, stay, err := t.commitStep(ctx, l, page)
+		t.staying.add(stay)
+		if err != nil {
+			return err
+		}
+		t.deleted += deleted.Rows
+		t.audit.Subtract(deleted)
+		if t.background { // it rests for as long as it has worked
+			wait.For(ctx, time.Since(began))
+		}
+	}
+	return nil
+}
+
+// commitStep runs a step in a transaction, and repeats it if another reader has withdrawn its release meanwhile.
+func (t *pruner) commitStep(ctx context.Context, l leaf, page int64) (audit.Removal, staying, error) {
+	for {
+		var deleted audit.Removal
+		var stay staying
+		err := t.transact(ctx, func(tx pgx.Tx) (err error) {
+			deleted, stay, err = t.step(ctx, l, page)
+			if err != nil || deleted.Rows == 0 {
+				return err
+			}
+			return t.others.checkReleases(ctx, tx)
+		})
+		if !errors.Is(err, errWithdrawn) {
+			return deleted, stay, err
+		}
+	}
+}
+
+// step judges the old rows of stepPages pages, and deletes by ctid the rows that may be deleted. It must run in a
+// transaction, whose table lock prevents a rewrite between the read and the DELETE.
+func (t *pruner) step(ctx context.Context, l leaf, page int64) (deleted audit.Removal, stay staying, err error) {
+	if t.dryRun && page == 0 { // EXPLAIN checks the rights of a statement, and does not run it
+		if _, err := t.conn.Exec(ctx, "explain delete from only "+l.Name+" where false"); err != nil {
+			return deleted, stay, err
+		}
+	}
+	pages := l.fromStep(page)
+	count := fmt.Sprintf(`/* walferry:left */ select count(*) filter (where (%s) is not true) as undated,
+		count(*) filter (where %s and not %s) as not_passed %s`, t.age.Dated, t.age.Old, t.passed(l), pages)
+	if err := t.conn.QueryRow(ctx, count).Scan(&stay.undated, &stay.kept[delivery.IsNotPassed]); err != nil {
+		return deleted, staying{}, err
+	}
+
+	oldAndPassed := " and " + t.age.Old + " and " + t.passed(l)
+	var places []string
+	err = t.eachRow(ctx, pages+oldAndPassed, func(r *row) error {
+		fate, err := t.decide(r)
+		if fate == delivery.Done {
+			places = append(places, r.ctid)
+		} else {
+			stay.kept[fate]++
+		}
+		return err
+	})
+	chosen := int64(len(places))
+	if err != nil || t.dryRun || len(places) == 0 {
+		return audit.Removal{Rows: chosen}, stay, err
+	}
+
+	if err := t.others.announce(ctx, readers.Removed{Rows: chosen}); err != nil {
+		return deleted, stay, err
+	}
+	// The subquery hides the length of the array from the planner, which then chooses a scan by ctid.
+	ctids := `(select '{"` + strings.Join(places, `","`) + `"}'::tid[])::tid[]`
+	// The DELETE repeats the condition, because a new row may have taken the place of a chosen row. Such a row is not
+	// below the horizon.
+	sql := `/* walferry:prune */ delete from only ` + l.Name + ` as t where ctid = any(` + ctids + `)` + oldAndPassed
+	deleted, err = t.delete(ctx, sql)
+	if err == nil {
+		stay.notDeleted = chosen - deleted.Rows
+	}
+	return deleted, stay, err
+}

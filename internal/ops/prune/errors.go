@@ -1,0 +1,71 @@
+package prune
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/internal/delivery/diagnosis"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/replication"
+)
+
+// explain adds to an error of Postgres what the user can do about it.
+func (t *pruner) explain(ctx context.Context, err error) error {
+	refused, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok {
+		return err
+	}
+	next := "correct that, and run `walferry prune` again"
+	switch refused.Code {
+	case "42501": // insufficient privilege
+		next = t.missingRight(ctx)
+	case "42703", "42883": // undefined column or operator
+		next = "outbox.time_column must name a column of type timestamptz, timestamp or date"
+	case replication.LockNotAvailable:
+		next = "another transaction has held a lock for 10 s: run `walferry prune` again later"
+		if t.background {
+			next = "walferry has given way to another transaction, and tries again later"
+		}
+	}
+	return hint.Errorf(next, "prune table %s: %v", t.name, replication.Redact(refused))
+}
+
+// missingRight says how the role gets access to all rows. Postgres has one code for a missing privilege and for
+// row-level security.
+func (t *pruner) missingRight(ctx context.Context) string {
+	if advice := t.missingOwnership(ctx); advice != "" {
+		return advice
+	}
+	var role, hidden string
+	var forced bool
+	err := t.conn.QueryRow(ctx, `/* walferry:hidden */ select current_user::text as role_name,
+			c.oid::regclass::text as hidden, relforcerowsecurity as forced
+		from pg_catalog.pg_class c
+		where (c.oid = $1::regclass or c.oid in (select relid from pg_partition_tree($1::regclass))) and row_security_active(c.oid)
+		order by relforcerowsecurity desc limit 1`, t.name).Scan(&role, &hidden, &forced)
+	bypass := "ALTER ROLE " + replication.QuoteIdentifier(role) + " BYPASSRLS"
+	switch {
+	case err != nil && t.background:
+		return "GRANT SELECT, DELETE ON " + t.name + " to walferry's role, or let `walferry init --admin-dsn ADMIN_DSN` do that"
+	case err != nil:
+		return "pass the table's owner with --admin-dsn. If it has no partitions, it is enough to GRANT SELECT, DELETE ON " + t.name + " to walferry's role"
+	case forced:
+		return "row-level security applies even to the owner of " + hidden + ": " + bypass + ", or ALTER TABLE " + hidden + " NO FORCE ROW LEVEL SECURITY and prune as its owner"
+	}
+	return "row-level security would hide rows of " + hidden + ": " + bypass + ", or pass the table's owner with --admin-dsn"
+}
+
+// missingOwnership returns the statements that let the option keep drop partitions, or "" if the role owns them all.
+// Only a command has --admin-dsn.
+func (t *pruner) missingOwnership(ctx context.Context) string {
+	if !t.background {
+		return ""
+	}
+	statements, err := diagnosis.OwnershipSQL(ctx, t.conn, t.name)
+	if err != nil || statements == "" {
+		return ""
+	}
+	return "walferry's role must own a partitioned table, and each partition: " + statements
+}
