@@ -14,13 +14,15 @@ type Plan struct {
 	Differing int64        `json:"differing"`      // records that differ from their rows, which are not published again
 	Gone      []audit.Rows `json:"gone,omitempty"` // the alarms whose rows were deleted; the repair ends them
 
-	identified int64 // so many of Rows are those that the totals lack
+	// identified is how many of Rows the totals have identified as unsent. These rows cannot be repeats.
+	identified int64
 }
 
 // PresentContent is the warning of a command that may repeat rows. It cannot always tell whether they were changed.
 const PresentContent = "a row that is sent again may have been changed or erased since: consumers then get its present content, or a null payload, under the same id"
 
-// MayRepeat reports whether consumers may have had one of the rows. Unlike Repeats, it includes the rows that the broker has lost.
+// MayRepeat reports whether consumers may have had one of the rows. Unlike Repeats, it includes the rows that the
+// broker has lost.
 func (p Plan) MayRepeat() bool { return p.Rows > p.identified }
 
 // Empty reports whether the repair publishes nothing, and ends no alarm.

@@ -20,18 +20,26 @@ import (
 
 // Proved is what a command has found out about the rows, in the terms of both proofs.
 type Proved struct {
-	// Settlement, if not nil, extends Streak, by which the command has judged.
+	// Settlement says which rows are accounted for. If it is nil, no settlement is stored.
 	Settlement *delivery.Settlement
-	Streak     *delivery.Streak
-	// MustCount makes it an error if the bridge has ended that streak meanwhile, or does not follow a table yet.
+
+	// Streak is the streak by which the command has judged the rows. The Settlement extends only this streak.
+	Streak *delivery.Streak
+
+	// MustCount makes it an error if the stored Settlement has no effect, because the bridge has ended the Streak
+	// meanwhile, or does not follow a table yet.
 	MustCount bool
-	// Refutes says that a row is missing which counted as delivered. Other readers may have been told that they can delete it.
+
+	// Refutes says that a row is missing which counted as delivered. Other readers may have been told that they can
+	// delete the row, so Record withdraws the releases.
 	Refutes bool
-	// Correct, if not nil, corrects and saves the totals.
+
+	// Correct corrects and saves the totals. If it is nil, the totals stay as they are.
 	Correct func(context.Context, *audit.Audit) error
 }
 
-// Record stores both, even if one of them fails. It returns the new result of the audit, or nil. conn has walferry's role.
+// Record stores the settlement and corrects the totals. If one of the two fails, it still tries the other. It returns
+// the new result of the audit, or nil. conn has walferry's role.
 func (p Proved) Record(ctx context.Context, db database.DB, conn *pgx.Conn, w source.Wait) (report *audit.Report, err error) {
 	if err := delivery.NoteIgnoredTopics(ctx, db); err != nil {
 		return nil, err
@@ -58,8 +66,11 @@ func (p Proved) Record(ctx context.Context, db database.DB, conn *pgx.Conn, w so
 }
 
 func (p Proved) save(ctx context.Context, db database.DB) error {
-	if err := p.Settlement.Save(ctx, db, p.Streak); err != nil || !p.MustCount {
+	if err := p.Settlement.Save(ctx, db, p.Streak); err != nil {
 		return err
+	}
+	if !p.MustCount {
+		return nil
 	}
 	proof, err := db.Source().Proof(ctx)
 	if err = cmp.Or(err, proof.Err()); err != nil {
@@ -68,7 +79,8 @@ func (p Proved) save(ctx context.Context, db database.DB) error {
 	return p.Settlement.CheckCounts(delivery.StreakOf(db, proof))
 }
 
-// Settle records a person's word that all rows so far were delivered, or need not be. Open dead letters stay open. Its errors are *bridge.Error.
+// Settle records a person's declaration that all rows so far were delivered, or need not be. Open dead letters stay
+// open. Its errors are *bridge.Error.
 func Settle(ctx context.Context, o Options) error {
 	o.Command = "settle"
 	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(conn *pgx.Conn) error {
@@ -102,7 +114,8 @@ func Settle(ctx context.Context, o Options) error {
 		if err := delivery.FormerlyIgnoredIn(o.DB, proof.Values).Settle(ctx); err != nil {
 			return err
 		}
-		o.Say(plural.Sprintf("the rows of %d table{|s} count as delivered up to transaction %d, except for dead letters", len(p.Settlement.Owed), p.Settlement.Checked))
+		o.Say(plural.Sprintf("the rows of %d table{|s} count as delivered up to transaction %d, except for dead letters",
+			len(p.Settlement.Owed), p.Settlement.Checked))
 		return nil
 	}))
 }

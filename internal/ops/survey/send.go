@@ -12,17 +12,31 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// Sender publishes rows that the bridge may not have sent. It leaves out what its Book withholds, and makes dead letters as the bridge would.
+// Sender publishes rows that the bridge may not have sent. It leaves out what its Book withholds, and makes dead
+// letters as the bridge would.
 type Sender struct {
-	DB         database.DB
-	Server     replication.Server
-	Book       *delivery.Book
+	DB database.DB
+
+	// Server is the server that the rows were read from. Dead letters need it.
+	Server replication.Server
+
+	// Book says which rows are withheld, and which keys are parked. It must not be nil.
+	Book *delivery.Book
+
+	// LastValues withholds a row that would give a key of a compacted topic an older value.
 	LastValues *delivery.LastValues
-	// Sink configures the sink. It must note the topics that it uses: see delivery.Noting.
+
+	// Sink configures the sink, which must note the topics that it uses: see delivery.Noting. A call of fail ends Send.
 	Sink func(fail func(error)) broker.Config
-	// Late and Doubted are those of publish.Options.
-	Late, Doubted bool
-	Timeout       time.Duration
+
+	// Late says that the rows may be older than events that the bridge has passed.
+	Late bool
+
+	// Doubted says that some rows were not sent although the Book takes them for delivered.
+	Doubted bool
+
+	// Timeout is how long the broker may acknowledge no row. 0 means no limit.
+	Timeout time.Duration
 }
 
 // Sent is what has become of the rows that a Sender was given.
@@ -56,5 +70,5 @@ func (s Sender) Send(ctx context.Context, read func(context.Context, *publish.Co
 	if err != nil {
 		return Sent{}, cmp.Or(context.Cause(ctx), err)
 	}
-	return Sent{out.Counts, out.Unordered}, nil
+	return Sent{Counts: out.Counts, Unordered: out.Unordered}, nil
 }

@@ -1,22 +1,20 @@
-// Package survey reads outbox rows, sends those that may be missing, and records the result for both proofs of delivery.
+// Package survey reads outbox rows, sends those that may be missing, and records the result for both proofs of
+// delivery.
 //
-// A Sender publishes the rows of every repair, recovery and backfill. Proved.Record stores what a repair or Settle has proved; a recovery stores its
-// result with its checkpoint instead. A Survey puts the steps together for a repair that does not read the broker.
+// A Sender publishes the rows of every repair, recovery and backfill. Proved.Record stores what a repair or Settle has
+// proved; a recovery stores its result with its checkpoint instead. A Survey puts the steps together for a repair that
+// does not read the broker.
 package survey
 
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/publish"
-	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -37,25 +35,47 @@ func (o *Options) wait() source.Wait {
 	return source.Wait{Command: o.Command, Timeout: o.Timeout, Say: o.Say}
 }
 
-// Survey is a snapshot of the outbox tables, with all that is recorded about their rows. Only one exists for a database at a time.
-// Call Plan, Send and Record, in this order. If it is killed before Record, the next Survey chooses the same rows.
+// Survey is a snapshot of the outbox tables, with all that is recorded about their rows. A database has only one Survey
+// at a time. Call Plan, Send and Record, in this order. If the process is killed before Record, the next Survey chooses
+// the same rows.
 type Survey struct {
-	o          Options
-	conn, lock *pgx.Conn
-	snapshot   *table.Snapshot
-	queries    []table.Query
-	alone      bool // the bridge is stopped, because only one process can publish
+	o Options
 
+	// conn has walferry's role. lock holds the advisory lock that excludes other repairs and recoveries.
+	conn, lock *pgx.Conn
+
+	// snapshot has the rows, so that Plan and Send see the same rows. It is nil once Record has closed it.
+	snapshot *table.Snapshot
+
+	// queries select all rows, with one query for each outbox table.
+	queries []table.Query
+
+	// alone says that the bridge is stopped, because only one process can write to the destination. The snapshot may
+	// then have rows that the bridge has yet to send. Otherwise the bridge has passed all of its rows.
+	alone bool
+
+	// streak is the proof by which book tells the state of a row, and which the settlement extends.
 	streak *delivery.Streak
 	book   *delivery.Book
+
+	// totals says which periods have unsent rows. It is zero without an audit, and has only stored alarms if alone is
+	// true.
 	totals Totals
 
+	// The remaining fields collect what Record stores.
+
+	// settlement says that the rows of the snapshot are accounted for. Plan adds the exceptions.
 	settlement *delivery.Settlement
-	findings   *audit.Findings // nil without totals
-	partial    bool            // the Selection leaves out rows that may be missing
+
+	// findings has the rows that Plan and Send have accounted for, to correct the totals. It is nil without an audit.
+	findings *audit.Findings
+
+	// partial says that Plan has found a row that may be missing, and that the Selection does not choose.
+	partial bool
 }
 
-// Open takes a snapshot, and waits until the bridge has passed it. So no row overtakes one that the bridge has yet to send.
+// Open takes a snapshot, and waits until the bridge has passed it. So no row overtakes a row that the bridge has yet to
+// send.
 func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 	if o.DB, err = WithTotals(ctx, o.DB); err != nil {
 		return nil, err
@@ -72,6 +92,7 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 	if s.lock, err = ops.LockApart(ctx, o.DB); err != nil {
 		return nil, err
 	}
+	// This precedes the snapshot, because the settlement must account for all rows that went to these topics.
 	lost, err := delivery.LostTopics(ctx, o.DB)
 	if err != nil {
 		return nil, err
@@ -101,7 +122,9 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 	if _, err := s.book.AwaitUpdates(ctx, s.o.DB, o.Say); err != nil {
 		return nil, err
 	}
-	return s, s.readTotals(ctx, proof.Values)
+	s.findings = database.NewFindings(s.o.DB)
+	s.totals, err = s.readTotals(ctx, proof.Values)
+	return s, err
 }
 
 // WarnOfIgnored names the rows of topics that are no longer ignored, which need a replay.
@@ -111,7 +134,8 @@ func WarnOfIgnored(ctx context.Context, book *delivery.Book, say func(string)) {
 	}
 }
 
-// Alone reports whether the bridge is stopped so that a command can publish. Nothing can be compared with the totals then.
+// Alone reports whether the bridge is stopped so that a command can publish. Nothing can be compared with the totals
+// then.
 func Alone(ctx context.Context, db database.DB, conn *pgx.Conn) (bool, error) {
 	if !db.Broker.Traits().OneWriter {
 		return false, nil
@@ -120,6 +144,7 @@ func Alone(ctx context.Context, db database.DB, conn *pgx.Conn) (bool, error) {
 	return hold.Holder == "", err
 }
 
+// prove returns the proof of delivery, after it has waited for a running bridge. It fails if the source has a gap.
 func (s *Survey) prove(ctx context.Context) (source.Proof, error) {
 	if !s.alone {
 		_, proof, err := s.o.Source().AwaitProof(ctx, s.conn, s.o.wait(), true)
@@ -131,19 +156,19 @@ func (s *Survey) prove(ctx context.Context) (source.Proof, error) {
 	return s.o.Source().Proof(ctx)
 }
 
-func (s *Survey) readTotals(ctx context.Context, values state.Values) (err error) {
-	if s.findings = database.NewFindings(s.o.DB); s.findings == nil {
-		return nil
+// readTotals compares the tables with their totals, and tries to identify the unsent rows.
+func (s *Survey) readTotals(ctx context.Context, values state.Values) (Totals, error) {
+	if !s.o.Database.Audit {
+		return Totals{}, nil
 	}
 	if s.alone {
-		s.totals = Stored(s.o.DB, values)
-		return nil
+		return Stored(s.o.DB, values), nil
 	}
-	s.totals, err = Compare(ctx, s.o.DB, s.conn, s.o.wait(), audit.Always())
+	totals, err := Compare(ctx, s.o.DB, s.conn, s.o.wait(), audit.Always())
 	if err != nil {
-		return err
+		return Totals{}, err
 	}
-	return s.totals.Search(ctx, s.snapshot, s.queries, s.book)
+	return totals, totals.Search(ctx, s.snapshot, s.queries, s.book)
 }
 
 // Close releases the snapshot and the lock.
@@ -167,125 +192,13 @@ func (s *Survey) closeSnapshot(ctx context.Context) {
 	}
 }
 
-// each visits all rows with their facts.
-func (s *Survey) each(ctx context.Context, visit func(*table.Row, *table.RowError, delivery.Facts) error) error {
-	return s.snapshot.ReadAll(ctx, s.queries, func(row *table.Row, broken *table.RowError) error {
-		facts, err := s.book.Facts(row, delivery.Findings{Totals: s.totals.PeriodStates, Passed: !s.alone})
-		if err != nil {
-			return err
-		}
-		return visit(row, broken, facts)
-	})
-}
-
-func (s *Survey) progress(stage string, done, total int64) {
-	if s.o.Progress != nil {
-		s.o.Progress(stage, done, total)
-	}
-}
-
-// A Selection chooses among the rows that may be missing.
-type Selection func(delivery.Facts) bool
-
-// All is the Selection of all rows that may be missing.
-func All(delivery.Facts) bool { return true }
-
-// InAlarm is the Selection of the periods that have unsent rows.
-func InAlarm(f delivery.Facts) bool { return f.Period.Holds() }
-
-// Plan counts the rows that Send would publish, and notes the others that are not accounted for.
-func (s *Survey) Plan(ctx context.Context, chosen Selection) (Plan, error) {
-	plan := Plan{Gone: s.totals.Gone()}
-	unsent := s.totals.PeriodStates.Unsent()
-	var read int64
-	err := s.each(ctx, func(row *table.Row, _ *table.RowError, f delivery.Facts) error {
-		read++
-		s.progress("rows read", read, 0)
-		if f.State == delivery.Waiting && !f.NotSent { // the bridge is stopped
-			s.settlement.StopAt(row.XID)
-		}
-		missing := f.MayBeMissing()
-		if missing && chosen(f) {
-			plan.Rows++
-			switch {
-			case f.Row == audit.Surplus:
-				plan.identified++
-			case s.totals.PeriodStates.MayBeChanged(row):
-				plan.Changed++
-			}
-			return nil
-		}
-		counted := f.State.Withheld() && f.State != delivery.LeftOut // the totals count a dead letter, and an ignored row, like an event
-		if f.Period == audit.Surplus && (counted || f.Cleared()) {
-			s.findings.See(row)
-		}
-		if f.Row == audit.Surplus { // it is one of the unsent rows, but is withheld
-			unsent--
-		}
-		onlySettleReleases := row.Class != 0 && f.OnlySettleReleases() // polling has no other list of such rows
-		if missing || onlySettleReleases {
-			s.settlement.Owe(row.Table(), row.XID)
-		}
-		s.partial = s.partial || missing
-		return nil
-	})
-	plan.Repeats = max(plan.Rows-max(unsent, plan.identified), 0)
-	return plan, err
-}
-
-// CheckFree fails if the running bridge would keep Send from publishing.
-func (s *Survey) CheckFree(plan Plan) error {
-	if traits := s.o.Broker.Traits(); traits.OneWriter && !s.alone && plan.Rows > 0 {
-		return hint.Errorf("stop `walferry run`, run `walferry repair` again, and then start it", "%d row{|s} may be missing, and only one process can write to %s",
-			plan.Rows, traits.Name)
-	}
-	return nil
-}
-
-// Send publishes the rows of a Plan, and returns when they are acknowledged.
-func (s *Survey) Send(ctx context.Context, chosen Selection, plan Plan) (publish.Counts, error) {
-	if plan.Rows == 0 {
-		return publish.Counts{}, nil
-	}
-	server, err := s.o.Source().ReadServer(ctx, s.conn)
-	if err != nil {
-		return publish.Counts{}, err
-	}
-	if err := s.lock.Ping(ctx); err != nil {
-		return publish.Counts{}, fmt.Errorf("the connection that has the lock: %w", err)
-	}
-	db := s.o.DB
-	lastValues := &delivery.LastValues{DB: db, Book: s.book, Say: s.o.Say}
-	defer lastValues.Close()
-	s.book.Keys.DoubtRows(s.queries)
-	sender := Sender{
-		DB: db, Server: server, Book: s.book, LastValues: lastValues, Late: true, Doubted: true, Timeout: s.o.Timeout,
-		Sink: func(func(error)) broker.Config { return delivery.Noting(db, db.PublishingRows()) },
-	}
-	var done int64
-	sent, err := sender.Send(ctx, func(ctx context.Context, out *publish.Command) error {
-		return s.each(ctx, func(row *table.Row, broken *table.RowError, f delivery.Facts) error {
-			if !f.MayBeMissing() || !chosen(f) {
-				return nil
-			}
-			s.findings.See(row)
-			if f.Row == audit.Surplus {
-				s.findings.Publish(row)
-			}
-			done++
-			s.progress("rows sent", done, plan.Rows)
-			_, err := out.Row(ctx, row, broken)
-			return err
-		})
-	})
-	return sent.Counts, err
-}
-
 // Record stores that the rows are accounted for. It returns the new result of the audit, or nil.
 func (s *Survey) Record(ctx context.Context) (*audit.Report, error) {
 	s.closeSnapshot(ctx)
 	p := Proved{Streak: s.streak, MustCount: true}
-	if !s.partial { // rows that a settlement owes count as lost, and the totals could no longer release them
+	// A partial repair stores no settlement. The rows that it owes would count as lost, and the totals could no longer
+	// release them.
+	if !s.partial {
 		p.Settlement = s.settlement
 	}
 	switch {

@@ -15,8 +15,10 @@ import (
 
 // Totals is what the audit says about the periods of all outbox tables. The zero Totals says nothing.
 type Totals struct {
+	// PeriodStates has the state of each period. If it is nil, all periods are unknown.
 	PeriodStates *audit.PeriodStates
-	Alarms       []audit.Rows // the first ones
+	// Alarms describes the periods with unsent rows. Like the report of the audit, it may have only the first of them.
+	Alarms []audit.Rows
 }
 
 // Audited reports whether there may be totals or alarms, even if the configuration has turned the audit off since.
@@ -34,20 +36,21 @@ func WithTotals(ctx context.Context, db database.DB) (database.DB, error) {
 	return db, err
 }
 
-// Compare compares the rows of some ages with their totals, and stores nothing. It needs a running bridge. Resolve the patterns of db first.
+// Compare compares the rows of some ages with their totals, and stores nothing. It needs a running bridge. Resolve the
+// patterns of db first.
 func Compare(ctx context.Context, db database.DB, conn *pgx.Conn, w source.Wait, ages audit.Span) (t Totals, err error) {
 	err = audit.With(ctx, database.AuditOptions(db, conn, w), func(ctx context.Context, a *audit.Audit) error {
 		if err := a.Compare(ctx, ages); err != nil {
 			return err
 		}
-		t = Totals{a.PeriodStates(), a.Report().Unsent}
+		t = Totals{PeriodStates: a.PeriodStates(), Alarms: a.Report().Unsent}
 		return nil
 	})
 	return t, err
 }
 
-// Search tries to identify the unsent rows of the periods with a surplus, for delivery.Facts.Row. It reads the tables only if that may succeed.
-// Call it once. Its result is void if Book.AwaitUpdates later reports a change.
+// Search tries to identify the unsent rows of the periods with a surplus, for delivery.Facts.Row. It reads the tables
+// only if that may succeed. Call it once. Its result is void if Book.AwaitUpdates later reports a change.
 func (t Totals) Search(ctx context.Context, snapshot *table.Snapshot, queries []table.Query, book *delivery.Book) error {
 	if !t.PeriodStates.CanSearch() {
 		return nil
