@@ -10,7 +10,8 @@ import (
 	"github.com/walferry/walferry/internal/lib/finding"
 )
 
-// RestoreBroker creates what the broker has lost, such as a stream. Call it before Run, which would wait for a bridge that cannot publish.
+// RestoreBroker creates what the broker has lost, such as a stream. Call it before Run, which would wait for a bridge
+// that cannot publish.
 func RestoreBroker(ctx context.Context, cfg *config.Config, o Options) error {
 	prepared, needsObjects := o.Broker.(broker.Prepared)
 	checked, canTell := o.Broker.(broker.Checked)

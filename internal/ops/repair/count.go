@@ -21,12 +21,23 @@ const countsLater = "this step publishes no row: the repair counts the rows afte
 
 // forecast is what a restoration knows before it changes anything.
 type forecast struct {
-	rows   int64  // how many the command itself publishes, at most
-	twice  int64  // see recovery.Forecast
-	amount string // the rows that it or polling publishes, such as "3 rows"; "" if there are none
-	// unbounded is source.Damage.Unbounded, which the count may have found out.
+	// rows is how many rows the command itself publishes, at most. It is 0 if byBridge is true, or if the rows cannot
+	// be counted.
+	rows int64
+
+	// twice is how many of these rows the slot also sends, at most.
+	twice int64
+
+	// amount describes the rows that the command or the bridge publishes, such as "3 rows". It is "" if there are none.
+	amount string
+
+	// byBridge says that the command publishes nothing. The bridge finds the pending rows by itself afterwards.
+	byBridge bool
+
+	// unbounded says that every row is a candidate. The count may find that out even if source.Damage does not say so.
 	unbounded bool
-	// unrecorded are the tables of whose deliveries there is no record. It is set only if unbounded.
+
+	// unrecorded are the tables of whose deliveries there is no record. It is set only if unbounded is true.
 	unrecorded []config.Outbox
 }
 
@@ -38,10 +49,11 @@ func (r *restorer) countForSlot(ctx context.Context) (f forecast, _ error) {
 	}
 	found, err := recovery.Preview(ctx, r.Options, d)
 	mustRestoreFirst := d.Unbounded || wal.IsMissing(d.Cause)
+	failsDryRun := r.DryRun && !mustRestoreFirst
 	switch {
 	case err == nil:
 		f = forecast{rows: found.Rows, twice: found.Twice, amount: countIfAny("%d row{|s}", found.Rows)}
-	case ctx.Err() != nil, r.DryRun && !mustRestoreFirst:
+	case ctx.Err() != nil, failsDryRun:
 		return f, r.explain(err)
 	default: // the restoration may remove the cause, such as a missing right. If not, the recovery fails with it
 		f = r.countAll(ctx, err)
@@ -56,7 +68,8 @@ func (r *restorer) countForSlot(ctx context.Context) (f forecast, _ error) {
 	return f, nil
 }
 
-// withoutStreak returns the tables for which the streak proves nothing. These are all if it cannot be read.
+// withoutStreak returns the tables for which the streak proves nothing. It returns all tables if the streak cannot be
+// read.
 func (r *restorer) withoutStreak(ctx context.Context) []config.Outbox {
 	db := r.DB
 	all := slices.Concat(db.Database.Outbox, db.Database.Patterns)
@@ -84,7 +97,7 @@ func (r *restorer) countForPolling(ctx context.Context) forecast {
 		pending, recorded, err = poll.New(r.DB).Preview(ctx, conn)
 		return err
 	})
-	f := forecast{unbounded: r.damage.Unbounded}
+	f := forecast{byBridge: true, unbounded: r.damage.Unbounded}
 	switch {
 	case err != nil:
 		f.amount = r.countAll(ctx, err).amount

@@ -13,8 +13,8 @@ import (
 	"github.com/walferry/walferry/internal/source"
 )
 
-// Inspect returns the damage that Restore can correct. It returns nil if there is none, or if a bridge holds the source.
-// If a check fails for a reason that only a person can correct, it returns that error.
+// Inspect returns the damage that Restore can correct. It returns nil if there is none, or if a bridge holds the
+// source. If a check fails for a reason that only a person can correct, it returns that error.
 func Inspect(ctx context.Context, db database.DB) (d *source.Damage, err error) {
 	if db.Store == nil {
 		return nil, nil
@@ -32,11 +32,15 @@ func Inspect(ctx context.Context, db database.DB) (d *source.Damage, err error) 
 	return d, err
 }
 
-// InspectFully is Inspect, and also finds a slot that stops at a change from before its publication. That may take a temporary slot.
+// InspectFully is Inspect, and also finds a slot that stops at a change from before its publication. That may take a
+// temporary slot.
 func InspectFully(ctx context.Context, db database.DB) (*source.Damage, error) {
 	d, err := Inspect(ctx, db)
-	if d != nil || err != nil || db.Store == nil || db.Database.Polls() {
+	if d != nil || err != nil {
 		return d, err
+	}
+	if db.Store == nil || db.Database.Polls() {
+		return nil, nil
 	}
 	cause := wal.CheckSlotAge(ctx, db, false)
 	if !errors.Is(cause, hint.ErrOlderSlot) {

@@ -1,5 +1,6 @@
-// Package repair publishes the outbox rows that may be missing, on any broker: `walferry repair`. If the broker can be read back, package reconcile
-// looks for their records first. Otherwise a survey.Survey sends all rows that delivery.Decide leaves in doubt.
+// Package repair publishes the outbox rows that may be missing, on any broker: `walferry repair`. If the broker can be
+// read back, package reconcile looks for their records first. Otherwise a survey.Survey sends all rows that
+// delivery.Decide leaves in doubt.
 //
 // If the bridge cannot start, Inspect finds out why, and Restore corrects that.
 package repair
@@ -22,7 +23,7 @@ import (
 type Options struct {
 	survey.Options
 	DryRun bool
-	// Agree is called after the plan was said, unless that is empty. If it returns an error, nothing is published.
+	// Agree is called after the plan was shown, unless the plan is empty. If it returns an error, nothing is published.
 	Agree func() error
 }
 
@@ -36,12 +37,14 @@ type Result struct {
 	Remaining int64  `json:"remaining"`          // at least so many rows are still unsent or in doubt, apart from open dead letters
 }
 
-// memory is how many bytes the comparison with the broker sorts in memory. The command may run beside a bridge, within its limit.
+// memory is how many bytes the comparison with the broker sorts in memory. The command may run beside a bridge, within
+// its limit.
 const memory = 64 << 20
 
 var errDryRun = errors.New("this is a dry run")
 
-// Run repairs one database. If it is interrupted, it can be run again. An error of Options.Agree is returned as it is, and others are *bridge.Error.
+// Run repairs one database. If it is interrupted, it can be run again. An error of Options.Agree is returned as it is,
+// and others are *bridge.Error.
 func Run(ctx context.Context, o Options) (*Result, error) {
 	o.Command = "repair"
 	r := &repair{Options: o, result: Result{Database: o.Database.Name, DryRun: o.DryRun}}
@@ -73,10 +76,16 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	return &r.result, nil
 }
 
+// repair is one call of Run.
 type repair struct {
 	Options
-	result  Result
-	refused error // why the plan is not carried out
+
+	// result gets its plan from approve, and its counts once the rows are published.
+	result Result
+
+	// refused is errDryRun or the error of Options.Agree, or nil if approve has not refused the plan. It is kept here
+	// because Run returns it unchanged, and the callers of approve wrap their errors.
+	refused error
 }
 
 // approve says what the repair is about to do, and returns an error unless it may.
@@ -94,15 +103,23 @@ func (r *repair) approve(plan survey.Plan) error {
 	return r.refused
 }
 
+// readBack repairs a broker that can be read back. It publishes no row whose record is found.
 func (r *repair) readBack(ctx context.Context) error {
 	found, err := reconcile.Run(ctx, reconcile.Options{
-		DB: r.DB, Repair: true, Approve: r.approve, Memory: memory, Timeout: r.Timeout, Say: r.Say, Progress: r.Progress,
+		DB:       r.DB,
+		Repair:   true,
+		Approve:  r.approve,
+		Memory:   memory,
+		Timeout:  r.Timeout,
+		Say:      r.Say,
+		Progress: r.Progress,
 	})
 	if err != nil {
 		return err
 	}
 	c := &found.Total
 	r.result.Published = c.Repaired
+	// An unresolved row either has no record, and is counted as unknown, or has a record with other content.
 	differing := max(found.Unresolved-c.Unknown, 0)
 	r.result.Remaining = c.Unknown + c.Blocked + differing
 	say := func(n int64, text string) {
@@ -119,6 +136,7 @@ func (r *repair) readBack(ctx context.Context) error {
 	return nil
 }
 
+// sendDoubted repairs a broker that cannot be read back. It publishes every row that may be missing.
 func (r *repair) sendDoubted(ctx context.Context) error {
 	s, err := survey.Open(ctx, r.Options.Options)
 	if err != nil {

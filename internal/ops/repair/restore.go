@@ -19,7 +19,6 @@ import (
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
-	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
 )
@@ -37,21 +36,25 @@ const (
 // Restoration says how a deployment is restored, and who agrees to it.
 type Restoration struct {
 	recovery.Options
-	Timeout time.Duration // limits each step but the one that publishes rows
-	// Unattended says that no person has agreed. A slot that cannot be read is then kept, because only it may have some events.
+	// Timeout limits each step, except for counting and publishing rows.
+	Timeout time.Duration
+	// Unattended says that no person has agreed. A slot that cannot be read is then kept, because only that slot may
+	// have some events.
 	Unattended bool
-	// SubscribersReady lets it create tables that somebody else's publication contains.
+	// SubscribersReady lets the restoration create tables that somebody else's publication contains.
 	SubscribersReady bool
-	// Choice is the one that the command line has made, if any.
+	// Choice comes from the command line. It is Undecided if no flag was given.
 	Choice Choice
-	// Choose is called otherwise, if there are rows and no record of their delivery. why says that. It may return Undecided in a dry run.
+	// Choose is called if Choice is Undecided, and there are rows without a record of their delivery. why describes
+	// these rows. Choose may return Undecided in a dry run.
 	Choose func(why string) (Choice, error)
 	// Agree is called before the first change. If it returns an error, nothing is changed.
 	Agree func() error
 }
 
-// Restore creates what a deployment lacks, as `walferry init` does, and closes its gap, as `walferry recover` does. It returns how many rows it
-// has published, or would. If it is interrupted, it can be run again. Errors of Choose and Agree are returned as they are, and others are *bridge.Error.
+// Restore creates what a deployment lacks, as `walferry init` does, and closes its gap, as `walferry recover` does. It
+// returns how many rows it has published, or would. If it is interrupted, it can be run again. Errors of Choose and
+// Agree are returned as they are, and others are *bridge.Error.
 func Restore(ctx context.Context, o Restoration, d *source.Damage) (rows int64, err error) {
 	o.Say("walferry cannot start: " + d.Cause.Error())
 	r := &restorer{Restoration: o, damage: d}
@@ -62,7 +65,7 @@ func Restore(ctx context.Context, o Restoration, d *source.Damage) (rows int64, 
 		return 0, r.restorePolling(ctx)
 	}
 	rows, err = r.restoreSlot(ctx)
-	if errors.Is(err, recovery.ErrUnbounded) { // the count could not find that out
+	if errors.Is(err, recovery.ErrUnbounded) { // the count has missed this, so the user must be asked again
 		d.Unbounded = true
 		return r.restoreSlot(ctx)
 	}
@@ -86,12 +89,16 @@ func RestoreAccess(ctx context.Context, o Restoration, cause error) error {
 	return r.limited(ctx, func(ctx context.Context) error { return setup.Access(ctx, o.DB, o.Say) })
 }
 
+// restorer is one call of Restore or RestoreAccess.
 type restorer struct {
 	Restoration
+
+	// damage is what Inspect has found. It is nil in RestoreAccess, because Inspect has failed then.
 	damage *source.Damage
 }
 
-// explain returns a *bridge.Error, or nil. The steps are those of `walferry init`, but that command could not finish their work.
+// explain returns a *bridge.Error, or nil. The steps are those of `walferry init`, but that command could not finish
+// their work.
 func (r *restorer) explain(err error) error {
 	explained, ok := errors.AsType[*bridge.Error](bridge.Explain(r.Database.Name, err))
 	if !ok {
@@ -115,62 +122,6 @@ func (r *restorer) checkSubscribers(ctx context.Context) error {
 	return setup.CheckSubscribersOfRepair(ctx, r.DB, r.Say)
 }
 
-// ask says what will be published, and gets the choice, if one is needed, and the agreement. It precedes all changes, so that a refusal leaves
-// the same damage.
-func (r *restorer) ask(ctx context.Context, f forecast) (Choice, error) {
-	choice, err := r.choose(ctx, f)
-	if err != nil {
-		return choice, err
-	}
-	switch {
-	case f.amount == "":
-		r.Say("no row will be published")
-	case choice == NoBackfill && r.Database.Polls():
-		r.Say("of " + f.amount + " to publish, --no-backfill leaves out those of the tables that have neither marks nor progress")
-	case choice == NoBackfill:
-		r.Say("--no-backfill gives up " + f.amount + " that may be missing: no row will be published")
-	case r.Database.Polls():
-		r.Say(f.amount + " will be published by `walferry run` afterwards")
-		r.Say(survey.PresentContent)
-	default:
-		r.Say(f.amount + " will be published")
-		if f.twice > 0 {
-			r.Say(plural.Sprintf("the slot also sends the events that it still has, so up to %d of these rows may arrive twice", f.twice))
-		}
-		r.Say(survey.PresentContent)
-	}
-	if r.DryRun {
-		return choice, nil
-	}
-	return choice, r.Agree()
-}
-
-// choose asks only if a table without a record has rows. A choice that was given in advance also counts for tables with a record.
-func (r *restorer) choose(ctx context.Context, f forecast) (Choice, error) {
-	if !f.unbounded {
-		return Undecided, nil
-	}
-	unrecorded, err := setup.WithRows(ctx, r.DB, f.unrecorded)
-	mayLackRows := f.amount != "" && !r.Database.Polls() // polling needs no repair for a table that has a record
-	switch {
-	case err != nil:
-		return Undecided, r.explain(err)
-	case len(unrecorded) == 0 && !mayLackRows:
-		return Undecided, nil
-	case r.Choice != Undecided:
-		return r.Choice, nil
-	case len(unrecorded) > 0:
-		return r.Choose(strings.Join(unrecorded, "; ") + ", and walferry has no record of which of them were delivered: " +
-			cmp.Or(f.amount, "no row") + " would be published")
-	case r.Unattended:
-		return Undecided, errNeedsPerson
-	}
-	return Undecided, nil
-}
-
-// errNeedsPerson ends an unattended restoration that would publish rows.
-var errNeedsPerson = errors.New("a person must agree to the repair")
-
 // restoreSlot returns how many rows it has published, or would.
 func (r *restorer) restoreSlot(ctx context.Context) (int64, error) {
 	f, err := r.countForSlot(ctx)
@@ -182,8 +133,10 @@ func (r *restorer) restoreSlot(ctx context.Context) (int64, error) {
 	}
 	choice, err := r.ask(ctx, f)
 	switch {
-	case err != nil, r.DryRun && choice == NoBackfill:
+	case err != nil:
 		return 0, err
+	case r.DryRun && choice == NoBackfill:
+		return 0, nil
 	case r.DryRun:
 		if wal.IsMissing(r.damage.Cause) {
 			r.Say("the permissions are not checked while something is missing: the repair needs --admin-dsn if `walferry init` did")
@@ -191,7 +144,7 @@ func (r *restorer) restoreSlot(ctx context.Context) (int64, error) {
 		return f.rows, nil
 	}
 	o := r.Options
-	o.Bounded = !f.unbounded
+	o.Bounded = !f.unbounded // the user has not agreed to a recovery of all rows unless the forecast said so
 	report, err := r.recoverSlot(ctx, o, choice)
 	if report == nil {
 		return 0, err
@@ -232,12 +185,14 @@ func (r *restorer) recoverSlot(ctx context.Context, o recovery.Options, choice C
 }
 
 func (r *restorer) checkSlotIsReadable(ctx context.Context) error {
-	if err := wal.CheckSlotAge(ctx, r.DB, true); !errors.Is(err, wal.ErrUnchecked) { // the recovery reports the cause of that
-		return err
+	err := wal.CheckSlotAge(ctx, r.DB, true)
+	if errors.Is(err, wal.ErrUnchecked) { // the recovery reports why the slot cannot be checked
+		return nil
 	}
-	return nil
+	return err
 }
 
+// restorePolling creates what polling lacks, and accepts its gap. It publishes no row.
 func (r *restorer) restorePolling(ctx context.Context) error {
 	choice, err := r.ask(ctx, r.countForPolling(ctx))
 	if err != nil || r.DryRun {
@@ -270,7 +225,7 @@ func Summary(ctx context.Context, db database.DB, d *source.Damage, rows int64, 
 	if db.PeekPause(ctx) != nil {
 		next += ". The database is paused, so also run `walferry resume`"
 	}
-	values, _ := database.ReadValues(ctx, db) // the bridge reports an alarm too
+	values, _ := database.ReadValues(ctx, db) // if this fails, the bridge still reports the alarm
 	switch {
 	case d != nil && match.When((*poll.GapError).Doubts)(d.Cause):
 		next += ". The older rows are in doubt, so then run `walferry repair` again"

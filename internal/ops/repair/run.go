@@ -25,8 +25,8 @@ const (
 	migrationPause = 2 * time.Second
 )
 
-// RunBridge is `walferry run --recover`. It recovers from gaps as recovery.RunBridge does. It also survives a reset of the database, but only if
-// no row is to be published: otherwise a person must choose what becomes of the rows.
+// RunBridge is `walferry run --recover`. It recovers from gaps as recovery.RunBridge does. It also survives a reset of
+// the database, but only if no row is to be published: otherwise a person must choose what becomes of the rows.
 func RunBridge(ctx context.Context, b *bridge.Bridge, o recovery.Options) error {
 	for {
 		err := recovery.RunBridge(ctx, b, o)
@@ -34,11 +34,12 @@ func RunBridge(ctx context.Context, b *bridge.Bridge, o recovery.Options) error 
 		if !ok || ended.Class == bridge.Poison {
 			return err
 		}
-		if err := afterReset(ctx, o, ended); err != nil && ctx.Err() == nil {
-			return err
-		}
+		err = afterReset(ctx, o, ended)
 		if ctx.Err() != nil {
 			return nil
+		}
+		if err != nil {
+			return err
 		}
 	}
 }
@@ -70,24 +71,28 @@ func afterReset(ctx context.Context, o recovery.Options, ended *bridge.Error) er
 	return err
 }
 
-// awaitTables is Inspect, but waits for the application's migration to create the tables that a reset has dropped. It returns nil if a table is
-// missing and nothing shows a reset.
+// awaitTables is Inspect, but waits for the application's migration to create the tables that a reset has dropped. It
+// returns nil if a table is missing and nothing shows a reset.
 func awaitTables(ctx context.Context, o recovery.Options) (*source.Damage, error) {
-	for said := false; ctx.Err() == nil; wait.For(ctx, migrationPause) {
+	said := false
+	for ctx.Err() == nil {
 		d, err := Inspect(ctx, o.DB)
 		if d == nil || err != nil {
 			return nil, err
 		}
 		err = setup.CheckTablesExist(ctx, o.DB)
-		switch {
-		case err == nil:
+		if err == nil {
 			return d, nil
-		case !errors.Is(err, replication.ErrNoTable), d.Kind == guard.NeverSetUp, !d.Unbounded:
+		}
+		wasReset := d.Unbounded && d.Kind != guard.NeverSetUp
+		if !errors.Is(err, replication.ErrNoTable) || !wasReset {
 			return nil, err
-		case !said:
+		}
+		if !said {
 			o.Say(err.Error() + ": walferry waits for a migration to create it")
 			said = true
 		}
+		wait.For(ctx, migrationPause)
 	}
 	return nil, ctx.Err()
 }

@@ -1,0 +1,69 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/ops/survey"
+)
+
+// ask says what will be published, and gets the choice, if one is needed, and the agreement. It precedes all changes,
+// so that a refusal leaves the same damage.
+func (r *restorer) ask(ctx context.Context, f forecast) (Choice, error) {
+	choice, err := r.choose(ctx, f)
+	if err != nil {
+		return choice, err
+	}
+	switch {
+	case f.amount == "":
+		r.Say("no row will be published")
+	case choice == NoBackfill && f.byBridge:
+		r.Say("of " + f.amount + " to publish, --no-backfill leaves out those of the tables that have neither marks nor progress")
+	case choice == NoBackfill:
+		r.Say("--no-backfill gives up " + f.amount + " that may be missing: no row will be published")
+	case f.byBridge:
+		r.Say(f.amount + " will be published by `walferry run` afterwards")
+		r.Say(survey.PresentContent)
+	default:
+		r.Say(f.amount + " will be published")
+		if f.twice > 0 {
+			r.Say(plural.Sprintf("the slot also sends the events that it still has, so up to %d of these rows may arrive twice", f.twice))
+		}
+		r.Say(survey.PresentContent)
+	}
+	if r.DryRun {
+		return choice, nil
+	}
+	return choice, r.Agree()
+}
+
+// choose asks only if a table without a record has rows. A choice that was given in advance also counts for tables with
+// a record.
+func (r *restorer) choose(ctx context.Context, f forecast) (Choice, error) {
+	if !f.unbounded {
+		return Undecided, nil
+	}
+	unrecorded, err := setup.WithRows(ctx, r.DB, f.unrecorded)
+	mayLackRows := f.amount != "" && !f.byBridge // polling needs no repair for a table that has a record
+	switch {
+	case err != nil:
+		return Undecided, r.explain(err)
+	case len(unrecorded) == 0 && !mayLackRows:
+		return Undecided, nil
+	case r.Choice != Undecided:
+		return r.Choice, nil
+	case len(unrecorded) > 0:
+		return r.Choose(strings.Join(unrecorded, "; ") + ", and walferry has no record of which of them were delivered: " +
+			cmp.Or(f.amount, "no row") + " would be published")
+	case r.Unattended:
+		return Undecided, errNeedsPerson
+	}
+	return Undecided, nil
+}
+
+// errNeedsPerson ends an unattended restoration that would publish rows.
+var errNeedsPerson = errors.New("a person must agree to the repair")
