@@ -44,6 +44,14 @@ type AroundWayOut struct{ Before, After string }
 // With returns the advice with that sentence, such as WayOut.
 func (a AroundWayOut) With(wayOut string) string { return a.Before + wayOut + a.After }
 
+// NeedsAdmin is an error whose advice may be InitAsAdmin. Another command that runs the steps of `walferry init` uses
+// it to advise its own flag instead.
+type NeedsAdmin interface {
+	error
+	// AdminHint returns the advice with command in place of InitAsAdmin. ok is false if the error has other advice.
+	AdminHint(command string) (advice string, ok bool)
+}
+
 // ErrOlderSlot is in the error for a slot that has changes from before its publication existed.
 var ErrOlderSlot = errors.New("the slot is older than its publication")
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -104,7 +103,11 @@ func (r *restorer) explain(err error) error {
 	if !ok {
 		return nil
 	}
-	explained.Hint = strings.Replace(explained.Hint, hint.InitAsAdmin, "this command with `--admin-dsn postgres://ADMIN@HOST/`", 1)
+	if cause, ok := errors.AsType[hint.NeedsAdmin](err); ok {
+		if advice, ok := cause.AdminHint("this command with `--admin-dsn postgres://ADMIN@HOST/`"); ok {
+			explained.Hint = advice
+		}
+	}
 	return explained
 }
 

@@ -110,8 +110,20 @@ func (s *target) explain(err error, do string) error {
 	if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != insufficientPrivilege || match.PluginRefused(err) {
 		return err
 	}
-	if s.Admin == nil {
-		do += "; -- or let an administrator do it: " + hint.InitAsAdmin
+	if s.Admin != nil {
+		return &hint.Error{Reason: err.Error(), Hint: do}
 	}
-	return &hint.Error{Reason: err.Error(), Hint: do}
+	cause := rightError{reason: err.Error(), do: do}
+	advice, _ := cause.AdminHint(hint.InitAsAdmin)
+	return &hint.Error{Reason: cause.reason, Hint: advice, Err: cause}
+}
+
+// rightError says that walferry's own role lacks a right. do is what the user can do without --admin-dsn.
+type rightError struct{ reason, do string }
+
+func (e rightError) Error() string { return e.reason }
+
+// AdminHint implements hint.NeedsAdmin.
+func (e rightError) AdminHint(command string) (string, bool) {
+	return e.do + "; -- or let an administrator do it: " + command, true
 }

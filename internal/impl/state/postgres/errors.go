@@ -37,6 +37,16 @@ type storeError struct {
 func (e *storeError) Error() string { return e.store.Place() + ": " + e.err.Error() }
 func (e *storeError) Unwrap() error { return e.err }
 
+// AdminHint implements hint.NeedsAdmin, for tables that are missing.
+func (e *storeError) AdminHint(command string) (string, bool) {
+	applies := sqlState(e.err) == undefinedTable
+	if errors.Is(e.err, errNoTables) {
+		// --admin-dsn does not reach the database of state.dsn, and does not prepare the subscribers of a publication.
+		applies = !e.store.Elsewhere && !errors.Is(e.err, errForeign)
+	}
+	return "let an administrator create them: " + command + ", or the SQL of `walferry init --print`", applies
+}
+
 func (l *link) explain(err error) error {
 	if err == nil {
 		return nil
@@ -51,13 +61,14 @@ func Classify(err error) (class sink.Class, advice string, ok bool) {
 	if _, connecting := errors.AsType[*pgconn.ConnectError](err); !ok || connecting {
 		return "", "", false
 	}
+	asAdmin, needsAdmin := e.AdminHint(hint.InitAsAdmin)
 	switch code := sqlState(err); {
 	case errors.Is(err, errForeign):
 		return sink.Fatal, "`walferry init` prints the SQL that its subscribers need", true
 	case errors.Is(err, errNoTables) && e.store.Elsewhere:
 		return sink.Fatal, "give the role of state.dsn CREATE on its database, or let an administrator run there what `walferry init --print` prints for it", true
-	case errors.Is(err, errNoTables), code == undefinedTable:
-		return sink.Fatal, "let an administrator create them: " + hint.InitAsAdmin + ", or the SQL of `walferry init --print`", true
+	case needsAdmin:
+		return sink.Fatal, asAdmin, true
 	case errors.Is(err, errVersion):
 		return sink.Fatal, "use the walferry that wrote them, or a later one", true
 	case errors.Is(err, errNotOwner):
