@@ -41,15 +41,17 @@ func TestPaceBesideAnUnpacedRelease(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			var before, now, ratios []float64
+			var before, now, ratios [pairs]float64
 			for i := range pairs {
-				before = append(before, r.rate(t, release))
-				now = append(now, r.rate(t, site.Binary(t)))
-				ratios = append(ratios, now[i]/before[i])
+				t.Run("pair", func(t *testing.T) { // its end drops the slots
+					before[i] = r.rate(t, release)
+					now[i] = r.rate(t, site.Binary(t))
+				})
+				ratios[i] = now[i] / before[i]
 			}
-			slices.Sort(before)
-			slices.Sort(now)
-			slices.Sort(ratios)
+			slices.Sort(before[:])
+			slices.Sort(now[:])
+			slices.Sort(ratios[:])
 			const median = pairs / 2
 			t.Logf("%s: %.0f events/s, %s had %.0f; ratio %.2f (%.2f–%.2f)", name, now[median], unpaced, before[median], ratios[median], ratios[0], ratios[pairs-1])
 			if ratios[median] < 0.8 {

@@ -20,8 +20,8 @@ const (
 
 // pace decides how fast an endpoint gets requests. It has no lock.
 //
-// As in TCP, the limit of parallel requests doubles in each round of requests up to a threshold, and then grows by one. It falls only on
-// evidence of overload, which no single answer is:
+// As in TCP, the limit of parallel requests at most doubles in each round of requests up to a threshold, and then grows by one. It falls only
+// on evidence of overload, which no single answer is:
 //
 //   - Several recent answers have come late, which is after the middle between their normal time and the timeout. Each of them lowers the limit
 //     a little. Waiting for timeouts would cause duplicates, because a receiver handles such requests all the same.
@@ -89,14 +89,15 @@ func (p *pace) adapt(a attempt) {
 	p.pauses = 0
 	slack := p.timeout - p.unqueued
 	late := p.unqueued + slack/2
-	early := p.unqueued + slack/4
 	switch {
 	case took > late && repeated > late:
 		p.limit = max(p.limit-0.5, 1)
 		p.threshold = p.limit
 	case longest > late, !p.loaded(a):
-	case longest <= early && p.limit < p.threshold:
-		p.limit = min(p.limit+1, p.most)
+	case p.limit < p.threshold: // the time in the receiver's queue may grow by the same factor as the limit, and should not make answers late
+		queued := max(longest-p.unqueued, time.Nanosecond)
+		growth := min(float64(late-longest)/float64(queued), 1)
+		p.limit = min(p.limit+max(growth, 1/p.limit), p.most)
 	default:
 		p.limit = min(p.limit+1/p.limit, p.most)
 	}

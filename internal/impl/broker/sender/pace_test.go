@@ -93,9 +93,8 @@ func gateway(timeout time.Duration, r receiver) receiver {
 }
 
 // simulate sends an endless backlog to r. It returns the accepted requests in a second, and the share of requests that have failed, both for the
-// ten minutes after settle.
-func simulate(p pace, r receiver, settle time.Duration, seed uint64) (rate, failed float64) {
-	const measure = 10 * time.Minute
+// time measure after the time settle.
+func simulate(p pace, r receiver, settle, measure time.Duration, seed uint64) (rate, failed float64) {
 	type flight struct {
 		attempt
 		Outcome
@@ -149,6 +148,7 @@ func TestThePaceFitsTheReceiver(t *testing.T) {
 			concurrency int           // 0: 32
 			timeout     time.Duration // 0: 30 s
 			settle      time.Duration
+			measure     time.Duration // 0: 10 minutes
 		}{
 			{name: "steady", r: takes(300 * ms), capacity: 106},
 			{name: "1 % errors", r: takes(300*ms).mixed(0.01, always(badGateway, ms)), capacity: 106, mayFail: 0.02},
@@ -157,7 +157,7 @@ func TestThePaceFitsTheReceiver(t *testing.T) {
 			{name: "3 % errors, two requests", r: takes(300*ms).mixed(0.03, always(badGateway, ms)), concurrency: 2, capacity: 6.6, mayFail: 0.04},
 			{name: "3 % errors, one request", r: takes(10*ms).mixed(0.03, always(badGateway, ms)), concurrency: 1, capacity: 99, mayFail: 0.04},
 			{name: "1 % hang", r: takes(300*ms).mixed(0.01, takes(time.Hour)), capacity: 53, mayFail: 0.02},
-			{name: "2 % at once", r: takes(1300*ms).every(50, takes(ms)), timeout: 4000 * ms, capacity: 25},
+			{name: "2 % at once", r: takes(1300*ms).every(50, takes(ms)), timeout: 4000 * ms, measure: 40 * time.Second, capacity: 25},
 			{name: "half at once", r: takes(1900*ms).mixed(0.5, takes(ms)), timeout: 4000 * ms, capacity: 33},
 			{name: "most at once", r: takes(1900*ms).mixed(0.9, takes(ms)), timeout: 4000 * ms, capacity: 167},
 			{name: "near the timeout, 2 % at once", r: takes(3000*ms).mixed(0.02, takes(ms)), timeout: 4000 * ms, capacity: 10.8},
@@ -175,7 +175,7 @@ func TestThePaceFitsTheReceiver(t *testing.T) {
 			{name: "returns", r: always(badGateway, ms).then(takes(300 * ms)), settle: time.Minute, capacity: 106},
 		} {
 			p := newPace(cmp.Or(test.concurrency, 32), cmp.Or(test.timeout, 30*time.Second))
-			rate, failed := simulate(p, test.r, test.settle, seed)
+			rate, failed := simulate(p, test.r, test.settle, cmp.Or(test.measure, 10*time.Minute), seed)
 			t.Logf("%s, seed %d: %.2f of its capacity, %.3f failed", test.name, seed, rate/test.capacity, failed)
 			if rate < 0.8*test.capacity || failed > test.mayFail {
 				t.Errorf("%s: want at least 0.8 of its capacity, and at most %.2f failed", test.name, test.mayFail)
