@@ -120,7 +120,8 @@ func (c *client) post(ctx context.Context, r request) sender.Outcome {
 	}
 	r.sign(login.Keys, time.Now())
 	o := c.exchange(ctx, transport, r)
-	if token != "" && o.Cure == checkLogin {
+	rejectsLogin := o.Status == "401" || o.Status == "403"
+	if token != "" && rejectsLogin {
 		c.tokens.Rejected(ctx, token)
 	}
 	if o.Meaning == sender.Blocked {
