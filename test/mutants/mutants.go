@@ -206,8 +206,8 @@ var mutants = []mutant{
 		repeats: "the brokers refuse a batch, and its first event is taken for the bad one: ours",
 		edits: []edit{{
 			"internal/delivery/outlet/output.go",
-			"	case noted && (n.Refused || n.Unproven && halt.Covers(&s.Poison, n, ev.Committed)):\n",
-			"	case noted && s.Poison.Decided[ev.Position] != nil:\n",
+			"	case refusedAlone, givenUp:\n",
+			"	case refusedAlone, givenUp, noted && s.Poison.Decided[ev.Position] != nil:\n",
 		}},
 		checker: checker{"./bridge", "TestOnlyWhatTheBrokersRefuseNowIsMoved"},
 		says:    "dead letters",

@@ -35,19 +35,25 @@ const (
 
 // search is the state of the search for such an event. It lasts over sessions.
 type search struct {
-	firsts   map[event.Position]bool // the first event of each table or prefix in the last session
-	careful  bool                    // sessions begin with single events
-	suspect  *route.EventRef         // nil unless an event has failed alone
-	step     int                     // how many sessions of the experiment have had the result that blames the suspect
-	failed   map[event.Position]bool // events that have failed as controls, and are not chosen again
-	advanced bool                    // the last session has added a step, and a control has passed
+	// firsts has the first event of each table or prefix in the last session that has lost its connection.
+	firsts map[event.Position]bool
+	// careful is true once two such sessions have begun with the same event. Sessions then begin with single events.
+	careful bool
+	// suspect is the event that has lost the connection while it was alone in flight, or nil.
+	suspect *route.EventRef
+	// step is how many sessions in a row have had the result that blames the suspect. It is the index of the next session in experiment.
+	step int
+	// failed has the events that have failed as controls, so that they are not chosen again. It has at most maxFailed of them.
+	failed map[event.Position]bool
+	// advanced is true if the last session has added a step, and a control has passed by now. Experimenting resets it.
+	advanced bool
 }
 
 // attempt is what one session contributes to the search.
 type attempt struct {
-	began   time.Time // when its first event was sent
-	sent    uint
-	firsts  []event.Position // by decode.Event.Source
+	began   time.Time        // when its first event was sent
+	sent    uint             // the number of its events
+	firsts  []event.Position // its first event of each decode.Event.Source, or the zero position
 	single  *route.EventRef  // the event that has failed while it was alone
 	control *control         // nil unless the suspect is held back
 }
@@ -110,7 +116,9 @@ func (s *Session) sendSuspect(ctx context.Context, ev *decode.Event, at time.Tim
 	}
 	err := s.sendAlone(ctx, ev, at)
 	if err == nil {
-		s.search.suspect, s.search.step, s.search.failed = nil, 0, nil
+		s.search.suspect = nil
+		s.search.step = 0
+		s.search.failed = nil
 		s.showFailing("")
 	}
 	return err
@@ -122,13 +130,16 @@ func (s *Session) continueSearch(ctx context.Context, err error) error {
 	if a.control != nil {
 		return s.endControl(ctx, err)
 	}
-	if a.sent > 0 && time.Since(a.began) > healthyFor && a.single == nil && !s.stuck(err) {
+	lastedLong := a.sent > 0 && time.Since(a.began) > healthyFor
+	failedAtEvent := a.single != nil || s.stuck(err)
+	if lastedLong && !failedAtEvent {
 		s.search = search{}
 	}
 	if !broker.IsDisconnected(err) || a.sent == 0 || !s.Retries(err) {
 		return err
 	}
-	search, firsts := &s.search, map[event.Position]bool{}
+	search := &s.search
+	firsts := map[event.Position]bool{}
 	for _, at := range a.firsts {
 		firsts[at] = at != event.Position{}
 		search.careful = search.careful || search.firsts[at]
@@ -139,7 +150,8 @@ func (s *Session) continueSearch(ctx context.Context, err error) error {
 	case search.suspects(a.single.Position):
 		search.advance()
 	default:
-		search.suspect, search.step = a.single, 1
+		search.suspect = a.single
+		search.step = 1
 		s.DB.Log.Warn().Stringer("position", a.single.Position).Msg("the connection has ended while only this event was in flight; testing whether it is the cause")
 	}
 	return err
@@ -147,21 +159,25 @@ func (s *Session) continueSearch(ctx context.Context, err error) error {
 
 // endControl evaluates a session that has held the suspect back.
 func (s *Session) endControl(ctx context.Context, err error) error {
-	c, search := s.attempt.control, &s.search
+	c := s.attempt.control
+	search := &s.search
 	c.timer.Stop()
 	over := errors.Is(err, errControlOver) || s.stuck(err)
+	endedInOrder := over || err == nil // the leg of a catch-up may end first
 	switch {
 	case c.unanswered != event.Position{}:
 		if search.failed == nil || len(search.failed) >= maxFailed {
 			search.failed = map[event.Position]bool{}
 		}
-		search.failed[c.unanswered], search.step = true, 0
-	case c.passed > 0 && (over || err == nil): // the leg of a catch-up may end first
+		search.failed[c.unanswered] = true
+		search.step = 0
+	case c.passed > 0 && endedInOrder:
 		search.advance()
 	default:
-		search.failed, search.step = nil, 0
+		search.failed = nil
+		search.step = 0
 	}
-	if c.passed == 0 && (over || err == nil || broker.IsDisconnected(err)) {
+	if c.passed == 0 && (endedInOrder || broker.IsDisconnected(err)) {
 		s.noteSuspect(ctx)
 	}
 	if over { // a halt at a later event must wait until the suspect is published

@@ -27,11 +27,11 @@ var errControlOver = errors.New("other events were tried in its place")
 // Only the first event of a key is sent, so the order of keys is kept.
 type control struct {
 	router     *route.Router
-	topic      string          // see topicOf
+	topic      string          // of the suspect; see topicOf
 	keys       map[string]bool // hashes of the keys that have a held event
 	timer      *time.Timer     // ends the session
-	passed     int
-	unanswered event.Position // the event that is in flight, or has failed
+	passed     int             // how many events the broker has taken in place of the suspect
+	unanswered event.Position  // the event that is in flight, or has failed
 }
 
 // held is a sink that sends nothing, and never answers.
@@ -58,7 +58,12 @@ func (s *Session) sendControl(ctx context.Context, ev *decode.Event, at time.Tim
 	if err := s.feed.Publish(ctx, held{s.Sink}, ev, at); err != nil {
 		return err
 	}
-	if !c.hold(ev) || s.search.failed[ev.Position] || c.topicOf(ev) != c.topic || !c.timer.Stop() {
+	firstOfKey := c.hold(ev)
+	suitable := firstOfKey && !s.search.failed[ev.Position] && c.topicOf(ev) == c.topic
+	if !suitable {
+		return nil
+	}
+	if inTime := c.timer.Stop(); !inTime {
 		return nil
 	}
 	c.unanswered = ev.Position
@@ -97,7 +102,8 @@ func (c *control) hold(ev *decode.Event) (first bool) {
 // topicOf returns the topic that an event would have with a fixed key and id. If each key has a topic, events of other keys are similar enough.
 func (c *control) topicOf(ev *decode.Event) string {
 	similar := *ev
-	similar.ID, similar.AggregateID = []byte("0"), []byte("0")
+	similar.ID = []byte("0")
+	similar.AggregateID = []byte("0")
 	topic, err := c.router.Topic(&similar)
 	if err != nil { // allowed_topics may list the keys
 		topic, _ = c.router.Topic(ev)

@@ -19,8 +19,8 @@ import (
 // failing is what the sink has last told broker.Config.Failing. Such an event holds up the source, and walferry may not skip it by itself.
 // So it gets a note like that of a halt, and a person can decide.
 type failing struct {
-	last atomic.Pointer[broker.Failure]
-	told chan struct{}
+	last atomic.Pointer[broker.Failure] // nil while no event keeps failing
+	told chan struct{}                  // wakes followFailures after each change of last
 }
 
 func (f *failing) tell(failure *broker.Failure) {
@@ -166,7 +166,8 @@ func refusal(ref route.EventRef, reason string) error {
 // unproven returns the note of an event that may be the cause of failures.
 func (s *Session) unproven(cause error) *halt.PoisonNote {
 	n := halt.NoteOf(&s.DB, s.where, cause)
-	n.ID, n.Unproven = n.ID[:min(len(n.ID), halt.MaxID)], true
+	n.ID = n.ID[:min(len(n.ID), halt.MaxID)]
+	n.Unproven = true
 	return n
 }
 

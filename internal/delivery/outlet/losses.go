@@ -13,7 +13,8 @@ import (
 
 // WithLossWatch returns cfg with what a broker.LossWatcher sink needs. ctx need last only while the sink is opened.
 func (s *Session) WithLossWatch(ctx context.Context, cfg broker.Config) broker.Config {
-	cfg.Ends, cfg.Lost = s.storedEnds(), func(l broker.Loss) { s.reportLost(context.WithoutCancel(ctx), l) }
+	cfg.Ends = s.storedEnds()
+	cfg.Lost = func(l broker.Loss) { s.reportLost(context.WithoutCancel(ctx), l) }
 	return cfg
 }
 

@@ -63,28 +63,54 @@ type Outlet struct {
 	// Finish ends the bridge. Call it once Options.Until is confirmed.
 	Finish func()
 
-	AcceptsGap bool // starts as DB.AcceptGap; cleared once a session has accepted a gap or found none
-	Streamed   bool // a session has connected to Postgres and the sink, so the credentials were once valid
-	Unnoted    bool // the note of the last halt could not be stored
+	// AcceptsGap is true while a session may continue after a gap. It starts as DB.AcceptGap, and the source clears it once a session has
+	// accepted a gap or found none.
+	AcceptsGap bool
+	// Streamed is true once a session has connected to Postgres and the sink, which shows that the credentials were valid.
+	Streamed bool
+	// Unnoted is true if the note of the last halt could not be stored.
+	Unnoted bool
 
-	recorded     bool // a session has recorded the destination
-	slowOpenings int  // sessions that have reached the limit of LimitOpening since one was open
+	// New sets the next four fields, and they are never replaced.
 
-	sources   []*config.Routing // indexed by decode.Event.Source
-	where     func(source int) string
-	letterLog zerolog.Logger // logs dead letters, rate-limited to letterLines a minute
-	topics    *kafkasink.Topics
+	// sources has the options of each table and message prefix, indexed by decode.Event.Source.
+	sources []*config.Routing
+	// where returns the name of the table or prefix with such an index.
+	where func(source int) string
+	// letterLog logs at most letterLines dead letters in a minute.
+	letterLog zerolog.Logger
+	// topics has what Kafka has acknowledged to the sinks of all sessions.
+	topics *kafkasink.Topics
 
-	decisions map[event.Position]*halt.PoisonNote // the operator's dead-letter decisions, as loaded by the last session
-	requested time.Time                           // the last request to retry dead letters that a session has seen
-	lettered  string                              // the last value of state.LettersKey that a session has seen
-	judged    map[string]bool                     // topics that warnOfWeakTopics has checked
-	deleted   sync.Map                            // has the broker.Identity of each topic whose deletion was reported
-	search    search
-	unstored  unstored
-	failing   *failing     // of the current session
-	draining  *atomic.Bool // the current session runs out its drain_timeout
-	waiting   time.Time    // see halt.PoisonNote.Waiting
+	// The following fields are what one session leaves to the next.
+
+	// recorded is true once a session has recorded the destination. --adopt-slot has no effect from then on.
+	recorded bool
+	// slowOpenings counts the sessions that have reached the limit of LimitOpening since one was open.
+	slowOpenings int
+	// decisions has the decisions of `dlq add` with which the last session has begun. Any other decision ends a halt.
+	decisions map[event.Position]*halt.PoisonNote
+	// requested identifies the last request of `dlq retry` that a session has seen.
+	requested time.Time
+	// lettered is the last value of state.LettersKey that a session has seen. It changes when a command may have parked keys.
+	lettered string
+	// judged has the topics that warnOfWeakTopics has checked. Only the goroutine of watchTopics uses it.
+	judged map[string]bool
+	// deleted has the broker.Identity of each topic whose deletion was reported. Any goroutine may use it.
+	deleted sync.Map
+	// search is the state of the search for an event that ends the broker's connection.
+	search search
+	// unstored counts the sessions that could not store the same dead letter.
+	unstored unstored
+	// waiting is since when the first undelivered event of the last session has waited, or zero. It becomes halt.PoisonNote.Waiting.
+	waiting time.Time
+
+	// Begin replaces the last two fields, so that a late call of an earlier session cannot affect the current one.
+
+	// failing has the event that the current sink keeps sending in vain.
+	failing *failing
+	// draining is true once the drain_timeout of the current session has begun.
+	draining *atomic.Bool
 }
 
 // letterLines is the maximum number of dead letters logged per minute. The metric and the dead-letter topic still get every one.
@@ -100,16 +126,24 @@ const NotesRetry = 5 * time.Second
 func New(db database.DB, m *monitor.Monitor, topics *kafkasink.Topics) *Outlet {
 	decoding := db.Decoding(true)
 	return &Outlet{
-		DB: db, Monitor: m, AcceptsGap: db.AcceptGap, sources: db.Database.Sources(), where: decoding.Where, topics: topics, judged: map[string]bool{},
-		letterLog: db.Log.Sample(&zerolog.BurstSampler{Burst: letterLines, Period: time.Minute}),
+		DB:         db,
+		Monitor:    m,
+		AcceptsGap: db.AcceptGap,
+		sources:    db.Database.Sources(),
+		where:      decoding.Where,
+		topics:     topics,
+		judged:     map[string]bool{},
+		letterLog:  db.Log.Sample(&zerolog.BurstSampler{Burst: letterLines, Period: time.Minute}),
 	}
 }
 
 // SinkConfig returns the sink's configuration, with the callbacks that update the monitor.
 func (o *Outlet) SinkConfig() broker.Config {
 	cfg := o.DB.Publishing()
-	cfg.Observe, cfg.Resumes = o.Monitor.Observer(), true
-	cfg.Busy, cfg.Failing = o.Monitor.BusyKey.Store, o.failing.tell
+	cfg.Resumes = true
+	cfg.Observe = o.Monitor.Observer()
+	cfg.Busy = o.Monitor.BusyKey.Store
+	cfg.Failing = o.failing.tell
 	cfg.Outcomes = o.Monitor.Outcomes
 	cfg.Paced = o.Monitor.Concurrency.Store
 	cfg.Draining = o.draining.Load

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/route"
@@ -17,19 +18,28 @@ import (
 func (s *Session) Send(ctx context.Context, ev *decode.Event, at time.Time) error {
 	s.attempt.note(ev)
 	n := s.Poison.Note
-	switch noted := n != nil && halt.CauseOf(n).At == ev.Position; {
+	noted := s.isNoted(ev.Position)
+	refusedAlone := noted && n.Refused
+	givenUp := noted && n.Unproven && halt.Covers(&s.Poison, n, ev.Committed)
+	haltedHere := noted && !n.Unproven
+	switch {
 	case s.attempt.control != nil:
 		return s.sendControl(ctx, ev, at)
-	case noted && (n.Refused || n.Unproven && halt.Covers(&s.Poison, n, ev.Committed)):
+	case refusedAlone, givenUp:
 		return refusal(route.Ref(ev, ""), n.Reason)
 	case s.search.suspects(ev.Position):
 		return s.sendSuspect(ctx, ev, at)
-	case noted && !n.Unproven, s.suspects[ev.Position]:
+	case haltedHere, s.suspects[ev.Position]:
 		return s.sendAlone(ctx, ev, at)
 	case s.search.careful:
 		return s.sendCarefully(ctx, ev, at)
 	}
 	return s.feed.Publish(ctx, s.Publisher.Traced(s.Sink), ev, at)
+}
+
+// isNoted reports whether an earlier session has left a note about the event at a position.
+func (s *Session) isNoted(at event.Position) bool {
+	return s.Poison.Note != nil && halt.CauseOf(s.Poison.Note).At == at
 }
 
 // sendAlone sends an event after all earlier ones are acknowledged, and waits for its own acknowledgement.
@@ -76,10 +86,12 @@ func (s *Session) SendLetter(ctx context.Context, l *state.Letter, at time.Time)
 		return err
 	}
 	s.reportLetter(l)
-	if s.search.suspects(l.Position) {
+	endedConnections := s.search.suspects(l.Position)
+	if endedConnections {
 		s.showFailing("")
 	}
-	if noted := s.Poison.Note; noted != nil && (noted.Refused || noted.Unproven) && halt.CauseOf(noted).At == l.Position || s.search.suspects(l.Position) {
+	failedAtBroker := s.isNoted(l.Position) && (s.Poison.Note.Refused || s.Poison.Note.Unproven)
+	if failedAtBroker || endedConnections {
 		return s.feed.AwaitAcks(ctx) // or else the next rejected event could abort this Kafka transaction, and replace the note
 	}
 	return nil

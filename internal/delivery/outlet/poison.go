@@ -59,9 +59,9 @@ func (o *Outlet) stuck(err error) bool {
 	if err == nil {
 		return false
 	}
-	_, event := errors.AsType[sink.EventError](err)
+	_, ofEvent := errors.AsType[sink.EventError](err)
 	class := o.Classify(err)
-	return class == sink.Poison || event && class == sink.Fatal
+	return class == sink.Poison || (ofEvent && class == sink.Fatal)
 }
 
 // NoteOf returns the note about the unpublishable event that caused err, or nil if err has another cause.
@@ -70,7 +70,8 @@ func (o *Outlet) NoteOf(err error) *halt.PoisonNote {
 		return nil
 	}
 	n := halt.NoteOf(&o.DB, o.where, err)
-	n.NotDiverted, n.Waiting = o.whyNotDiverted(n, err), o.waiting
+	n.NotDiverted = o.whyNotDiverted(n, err)
+	n.Waiting = o.waiting
 	return n
 }
 
@@ -134,10 +135,14 @@ func (s *Session) NotePoison(ctx context.Context, err error, waiting time.Time) 
 		return err // keep the existing note, which says why the original event is unpublishable
 	}
 	if before := s.Poison.Note; before != nil && before.Position == n.Position && !before.Waiting.IsZero() {
-		n.Waiting, s.waiting = before.Waiting, before.Waiting // a row does not tell a later session its age
+		n.Waiting = before.Waiting // a row does not tell a later session its age
+		s.waiting = before.Waiting
 	}
 	cause := halt.CauseOf(n)
-	if match.Of[*sink.PublishError](err) && (publish.Diverts(s.sources[cause.Source], cause.Kind) || halt.Covers(&s.Poison, n, time.Time{})) {
+	refusedByBroker := match.Of[*sink.PublishError](err)
+	byPolicy := refusedByBroker && publish.Diverts(s.sources[cause.Source], cause.Kind)
+	byDecision := refusedByBroker && halt.Covers(&s.Poison, n, time.Time{})
+	if byPolicy || byDecision {
 		n.Refused = s.alone == cause.At
 		err = fmt.Errorf("%w: %s: %s", errDecided, n.Position, n.Reason)
 	}

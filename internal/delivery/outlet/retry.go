@@ -93,11 +93,13 @@ func (o *Outlet) retryRequested(values map[string][]byte) bool {
 
 // answerRetry retries the dead letters if a person has asked for it. If that fails, the person gets the error, and the session goes on.
 func (s *Session) answerRetry(ctx context.Context) (err error) {
-	key, values := s.DB.CheckpointKey(), s.Store.Values()
+	key := s.DB.CheckpointKey()
+	values := s.Store.Values()
 	s.lettered = string(state.LettersKey.In(values, key))
 	n := readRetryNote(state.RetryKey.In(values, key))
 	s.requested = n.Requested
-	if n.Requested.IsZero() || n.Requested.Equal(readRetryNote(state.RetriedKey.In(values, key)).Requested) {
+	lastAnswer := readRetryNote(state.RetriedKey.In(values, key))
+	if n.Requested.IsZero() || n.Requested.Equal(lastAnswer.Requested) {
 		return nil
 	}
 	s.DB.Log.Info().Msg("retrying dead letters; new events wait")
@@ -114,7 +116,8 @@ func (s *Session) awaitRetry(ctx context.Context) error {
 	asked := func(values state.Values) bool {
 		return s.retryRequested(values) || string(state.LettersKey.In(values, s.DB.CheckpointKey())) != s.lettered
 	}
-	if s.DB.Store != nil && (s.DB.Database.ParksKeys() || s.DB.Broker.Traits().OneWriter) && s.AwaitNotes(ctx, asked) {
+	bridgeRetries := s.DB.Store != nil && (s.DB.Database.ParksKeys() || s.DB.Broker.Traits().OneWriter)
+	if bridgeRetries && s.AwaitNotes(ctx, asked) {
 		s.Renew()
 	}
 	return nil

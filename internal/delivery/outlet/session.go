@@ -34,27 +34,49 @@ type Feed interface {
 // Session is the outlet's part of one session of a source. It repairs nothing: after an error it is discarded.
 type Session struct {
 	*Outlet
-	Store     checkpoint.Store // nil without checkpoints, or until the source has acquired it
-	Sink      sink.Sink        // nil until it is opened
-	Publisher *publish.Publisher
-	Poison    halt.Poisoned       // stored notes about unpublishable events, and the operator's decisions about them
-	Parked    delivery.ParkedKeys // nil without park_keys
 
-	Fail  context.CancelCauseFunc // ends the session immediately
-	Renew context.CancelFunc      // drains the session, so that the next one starts
+	// The next five fields are set while the session opens, before Watch starts its other goroutines.
+
+	// Store has the checkpoint and the notes beside it. It is nil without checkpoints, and until the source has acquired it.
+	Store checkpoint.Store
+	// Sink is nil until the source has opened it. A session that only skips a transaction has none.
+	Sink sink.Sink
+	// Publisher gets each event from the source, and has this session as its Output. It is nil until Prepare.
+	Publisher *publish.Publisher
+	// Poison has the stored notes about unpublishable events, and the operator's decisions, as LoadPoison has found them. It does not change
+	// afterwards: see Notes.
+	Poison halt.Poisoned
+	// Parked has the keys that wait for a dead letter. It is nil without park_keys. The Publisher adds to it.
+	Parked delivery.ParkedKeys
+
+	// Fail ends the session immediately. Any goroutine may call it.
+	Fail context.CancelCauseFunc
+	// Renew drains the session, so that the next one starts. Any goroutine may call it.
+	Renew context.CancelFunc
 	// BeforeDecision, if not nil, is called before Notes has a new decision. The source sets it before Watch.
 	BeforeDecision func()
 
-	feed     Feed
-	opening  *time.Timer             // see LimitOpening
-	writer   state.LetterWriter      // nil without a place for dead letters
-	suspects map[event.Position]bool // events of the batch that the brokers rejected in the last session
-	alone    event.Position          // the last event that was sent in a batch of its own
-	attempt  attempt
-	draining *atomic.Bool // as in the Outlet, which may belong to the next session when a stop is noticed
+	// feed is the source's side of the session. Each event and dead letter goes through it, so that the source learns of the acknowledgement.
+	feed Feed
+	// opening ends the session unless EndOpening stops it in time.
+	opening *time.Timer
+	// writer stores the dead letters of events that are not in flight. It is nil without a sink, or without a place for dead letters.
+	writer state.LetterWriter
+	// suspects has the events of the batch that Kafka has rejected in the last session. Each is sent alone, until one of them is a dead letter.
+	suspects map[event.Position]bool
+	// alone is the last event that was sent in a batch of its own. Only a rejection of that event proves that it is at fault.
+	alone event.Position
+	// attempt is what this session contributes to Outlet.search.
+	attempt attempt
 
-	adopted      atomic.Pointer[halt.Poisoned] // see Notes
-	failedLetter atomic.Pointer[letterFailure] // nil unless a dead letter could not be stored
+	// Any goroutine may use the remaining fields.
+
+	// draining is this session's Outlet.draining. The field there may belong to the next session by the time a stop is noticed.
+	draining *atomic.Bool
+	// adopted has the decisions that replace those of Poison. It is nil until a person gives up an event during this session.
+	adopted atomic.Pointer[halt.Poisoned]
+	// failedLetter is the first dead letter that this session could not store, or nil.
+	failedLetter atomic.Pointer[letterFailure]
 }
 
 // Begin returns a session that has opened nothing yet.
@@ -65,7 +87,14 @@ func (o *Outlet) Begin(feed Feed, fail context.CancelCauseFunc, renew context.Ca
 	}
 	o.failing = &failing{told: make(chan struct{}, 1)}
 	o.draining = new(atomic.Bool)
-	return &Session{Outlet: o, Fail: fail, Renew: renew, feed: feed, draining: o.draining, attempt: attempt{firsts: make([]event.Position, len(o.sources))}}
+	return &Session{
+		Outlet:   o,
+		Fail:     fail,
+		Renew:    renew,
+		feed:     feed,
+		draining: o.draining,
+		attempt:  attempt{firsts: make([]event.Position, len(o.sources))},
+	}
 }
 
 // Prepare makes the Publisher, and the writer of dead letters. Call LoadPoison first. The source sets Save, Oversized and Decided in rules. If Save

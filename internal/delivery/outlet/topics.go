@@ -93,9 +93,11 @@ func (s *Session) reportLoss(ctx context.Context, topics topicChecker, l *kafkas
 	reading, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	after := topics.EventBefore(reading, l.Topic, l.Partition, l.From)
-	why, where := "the partition ends before them", "topic "+l.Topic
+	why := "the partition ends before them"
+	where := "topic " + l.Topic
 	if l.DeletedID != "" { // the stored ends have that ID, and commands compare it with the topic's
-		why, where = "the topic was deleted", "deleted "+where
+		why = "the topic was deleted"
+		where = "deleted " + where
 		s.deleted.Store(broker.Identity{Name: l.Topic, ID: l.DeletedID}, true)
 	} else if err := s.feed.Doubt(ctx, after.CommitLSN); err != nil {
 		s.DB.Log.Warn().Err(err).Msg("until walferry connects again, `walferry prune` keeps new rows unless `walferry repair` has seen them")
