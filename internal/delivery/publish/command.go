@@ -67,9 +67,12 @@ type Command struct {
 	// Unordered is true if a row was sent that is not known to be delivered, nor to be next in the stream.
 	Unordered bool
 
-	out  *direct
-	next event.Position // names the next dead letter
-	late Counts         // dead letters that the sink has made; Counts has them as delivered until Finish
+	out *direct
+	// next is the position of the next dead letter. A row has no position in the WAL, so the Command makes one up: see lateFlag.
+	next event.Position
+	// late corrects Counts for the events that the sink has made dead letters after they were counted as delivered. The sink's goroutines
+	// write it, so Finish applies it only when all events are acknowledged.
+	late Counts
 }
 
 // Start opens the sink of a Command.
@@ -83,8 +86,9 @@ func Start(ctx context.Context, o Options) (*Command, error) {
 		out.limit = rate.NewLimiter(rate.Limit(o.Rate), max(1, int(o.Rate/10)))
 	}
 	var run [4]byte
-	_, _ = rand.Read(run[:]) // crypto/rand.Read never fails
-	c := &Command{out: out, next: event.Position{SystemID: o.Server.SystemID, Timeline: o.Server.Timeline, Index: uint64(binary.BigEndian.Uint32(run[:])>>2) << 32}}
+	_, _ = rand.Read(run[:])                                       // crypto/rand.Read never fails
+	firstIndex := uint64(binary.BigEndian.Uint32(run[:])>>2) << 32 // see lateFlag
+	c := &Command{out: out, next: event.Position{SystemID: o.Server.SystemID, Timeline: o.Server.Timeline, Index: firstIndex}}
 	o.Save = c.save
 	c.Publisher = New(o.DB, out, o.Rules)
 	out.traced = c.Traced
@@ -123,7 +127,8 @@ func (c *Command) Event(ctx context.Context, ev *decode.Event, at time.Time, bro
 // Row publishes a row that was read from its table. See Publisher.Publish.
 func (c *Command) Row(ctx context.Context, row *table.Row, broken *table.RowError) (_ delivery.State, err error) {
 	it := Item{Event: &row.Event, At: time.Now()}
-	if c.out.row = row; broken != nil {
+	c.out.row = row
+	if broken != nil {
 		it.Broken = broken
 	}
 	if c.out.Book != nil {
@@ -144,7 +149,9 @@ func (c *Command) Row(ctx context.Context, row *table.Row, broken *table.RowErro
 		c.next.Index |= lateFlag // for all later rows too, so that they keep their order
 	}
 	s, err := c.unlessWithheld(ctx, &it)
-	c.Unordered = c.Unordered || s == delivery.Delivered && it.Known == delivery.Unknown
+	if s == delivery.Delivered && it.Known == delivery.Unknown {
+		c.Unordered = true
+	}
 	if match.Of[*UnsavedError](err) {
 		return s, hint.Errorf("make the row smaller, delete it, or raise sink.max_buffered. Then run the command again",
 			"%v. It is too large for a dead letter, and cannot be kept for one without a payload", row.Refuse("", Why(err)))
@@ -192,27 +199,31 @@ func SaveRow(l *state.Letter, row *table.Row) {
 		if text := row.Event.Value(i); text != nil {
 			value = pgoutput.Text(text)
 		}
-		l.Columns, l.Types, values = append(l.Columns, column.Name), append(l.Types, layout.Types[i]), append(values, value)
+		l.Columns = append(l.Columns, column.Name)
+		l.Types = append(l.Types, layout.Types[i])
+		values = append(values, value)
 	}
-	l.Where, l.WAL = row.Table(), pgoutput.AppendInsert(nil, row.TableOID, values)
+	l.Where = row.Table()
+	l.WAL = pgoutput.AppendInsert(nil, row.TableOID, values)
 }
 
 // Finish waits until everything is acknowledged.
 func (c *Command) Finish(ctx context.Context) error {
-	o := c.out.Options.DB
+	db := c.out.Options.DB
 	err := c.out.AwaitAcks(ctx)
 	lettered := c.out.letters != nil
 	if err == nil {
 		for s, n := range c.late {
 			c.Counts[s] += n
 		}
-		lettered, c.late = lettered || c.late != Counts{}, Counts{}
+		lettered = lettered || c.late != Counts{}
+		c.late = Counts{}
 	}
 	if err == nil && c.LastValues != nil {
 		err = c.LastValues.Restore(ctx)
 	}
-	if err == nil && lettered && o.Database.ParksKeys() {
-		err = state.Put(ctx, o.Store, state.LettersKey.Of(o.CheckpointKey()), fmt.Appendf(nil, `{"version":1,"next":%q}`, c.next))
+	if err == nil && lettered && db.Database.ParksKeys() {
+		err = state.Put(ctx, db.Store, state.LettersKey.Of(db.CheckpointKey()), fmt.Appendf(nil, `{"version":1,"next":%q}`, c.next))
 	}
 	return cmp.Or(context.Cause(ctx), err)
 }
@@ -221,7 +232,8 @@ func (c *Command) Finish(ctx context.Context) error {
 func (c *Command) Close() {
 	c.out.closed.Store(true)
 	c.out.watchdog.stop()
-	if c.out.sink.Close(); c.out.letters != nil {
+	c.out.sink.Close()
+	if c.out.letters != nil {
 		c.out.letters.Close()
 	}
 }

@@ -22,13 +22,20 @@ import (
 // direct is the Output of a Command.
 type direct struct {
 	Options
-	sink     sink.Sink
-	traced   func(sink.Sink) sink.Sink
-	letters  state.LetterWriter // nil until the first dead letter
-	limit    *rate.Limiter
+	// sink is the open sink. Send replaces it after broker.ErrReopen.
+	sink sink.Sink
+	// traced is Publisher.Traced.
+	traced func(sink.Sink) sink.Sink
+	// letters is nil until the first call of SendLetter.
+	letters state.LetterWriter
+	// limit enforces Options.Rate. It is nil if there is none.
+	limit *rate.Limiter
+	// watchdog enforces Options.Timeout.
 	watchdog watchdog
-	closed   atomic.Bool // events then fail only because the command has ended, and their errors would hide its own
-	row      *table.Row  // the current row; nil for events with a position
+	// closed is true once the command has ended. Events then fail only for that reason, and their errors would hide that of the command.
+	closed atomic.Bool
+	// row is the row that is being published. It is nil if the events come from the WAL.
+	row *table.Row
 }
 
 func (d *direct) Send(ctx context.Context, ev *decode.Event, at time.Time) error {
@@ -89,7 +96,8 @@ func (d *direct) track(ctx context.Context, at event.Position, send func(done fu
 		}
 	})
 	if err != nil {
-		if d.watchdog.count(-1); d.Inflight != nil {
+		d.watchdog.count(-1)
+		if d.Inflight != nil {
 			d.Inflight.Withdraw(at.Index)
 		}
 	}
@@ -115,7 +123,8 @@ type watchdog struct {
 func (w *watchdog) count(n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	switch w.inFlight += n; {
+	w.inFlight += n
+	switch {
 	case w.timeout == 0:
 	case w.timer == nil:
 		err := hint.Errorf("`walferry doctor` checks the brokers; see their logs too, then run it again",
@@ -131,7 +140,8 @@ func (w *watchdog) count(n int) {
 func (w *watchdog) stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.timeout = 0; w.timer != nil {
+	w.timeout = 0
+	if w.timer != nil {
 		w.timer.Stop()
 	}
 }

@@ -38,7 +38,8 @@ func (p *Publisher) sendParked(ctx context.Context, it *Item) error {
 		p.parking = true
 		err := p.out.Send(ctx, it.Event, it.At)
 		p.parking = false
-		if err == nil || p.out.Failed() != nil || KindOf(p.db, err) == "" {
+		eventIsRejected := err != nil && p.out.Failed() == nil && KindOf(p.db, err) != ""
+		if !eventIsRejected {
 			return err
 		}
 	}
@@ -50,9 +51,11 @@ func (p *Publisher) sendParked(ctx context.Context, it *Item) error {
 // The keys that it parks are not those of Publisher.Parked. Their later events still go to the sink, and become dead letters when it is their
 // turn there. So the letters of a key are stored in order, and the other keys do not wait.
 type lateLetters struct {
-	p      *Publisher
-	parked sync.Map // has a delivery.Key
+	p *Publisher
+	// parked has the delivery.Key of each event in flight that has become a dead letter, with park_keys. A key is added once its letter is stored.
+	parked sync.Map
 
+	// mu guards the following fields. It is held while a letter is stored, so letters are stored one at a time.
 	mu     sync.Mutex
 	writer state.LetterStorer
 	stored func(*state.Letter)
@@ -70,12 +73,13 @@ type fallback struct {
 }
 
 func (all *lateLetters) Keep(ev *decode.Event) broker.Fallback {
-	p, source, f := all.p, all.p.sources[ev.Source], &fallback{}
+	p := all.p
+	f := &fallback{}
 	if p.tracer != nil && p.tracer.kept != nil { // its span tells what has become of the event
 		f = p.tracer.kept
 	}
 	*f = fallback{all: all, ref: route.Ref(ev, "")}
-	if source.ParkKeys {
+	if p.sources[ev.Source].ParkKeys {
 		f.key = delivery.KeyOf(p.router, ev)
 	}
 	if l := p.letterOf(ev); p.Save(l) {
@@ -126,18 +130,19 @@ func (f *fallback) allowed(cause sink.EventError) bool {
 
 // decided reports whether a person wants the letter.
 func (f *fallback) decided(cause sink.EventError) bool {
-	p := f.all.p
-	return f.letter != nil && p.Decided != nil && p.Decided(cause, f.letter.Committed)
+	return f.letter != nil && f.all.p.isDecided(cause, f.letter.Committed)
 }
 
 func (f *fallback) store(ctx context.Context, kind route.Kind, reason string) (stored bool, err error) {
-	all, parks := f.all, kind != state.KindParked && f.key != delivery.Key{}
+	all := f.all
+	parks := kind != state.KindParked && f.key != delivery.Key{}
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if parks && all.room <= 0 {
 		return false, tooManyParked(f.letter)
 	}
-	f.letter.Kind, f.letter.Reason = kind, reason
+	f.letter.Kind = kind
+	f.letter.Reason = reason
 	if err := all.writer.Store(ctx, f.letter); err != nil {
 		if all.p.StoreFailed != nil && ctx.Err() == nil {
 			all.p.StoreFailed(f.letter, err)

@@ -36,7 +36,7 @@ func KindOf(db *database.DB, err error) route.Kind {
 
 // Diverts reports whether the configuration makes dead letters of a source's events with that kind of fault.
 func Diverts(source *config.Routing, kind route.Kind) bool {
-	return kind == state.KindParked || kind != "" && source.Policy(kind) == config.DeadLetter
+	return kind == state.KindParked || (kind != "" && source.Policy(kind) == config.DeadLetter)
 }
 
 // UnsavedError wraps the error of an event that no dead letter can hold.

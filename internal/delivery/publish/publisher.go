@@ -31,8 +31,10 @@ type Output interface {
 
 // Rules say what a Publisher does with an event that it must not send. Either Save or LeftOut is set.
 type Rules struct {
-	Parked     delivery.ParkedKeys  // may be nil; the Publisher adds to it
-	LastValues *delivery.LastValues // nil if each event is the newest of its key
+	// Parked has the keys that wait for a dead letter. It may be nil. The Publisher adds to it.
+	Parked delivery.ParkedKeys
+	// LastValues keeps an old event from replacing a newer one in a compacted topic. It is nil if each event is the newest of its key.
+	LastValues *delivery.LastValues
 
 	// Save completes the dead letter of the current event with its original bytes. It returns false if they were not kept.
 	Save func(l *state.Letter) bool
@@ -57,22 +59,34 @@ type Counts [delivery.Ignored + 1]int64
 // Publisher applies ignore.topics, on_poison, park_keys and the state of an event. It is not safe for concurrent use.
 type Publisher struct {
 	Rules
+	// Counts has the result of each call of Publish that has succeeded. The events need not be acknowledged yet.
 	Counts Counts
 
-	out     Output
+	db  *database.DB
+	out Output
+	// sources has the options of each table and message prefix, indexed by decode.Event.Source.
 	sources []*config.Routing
-	router  *route.Router // without a topic prefix; the sink has its own
-	opener  *delivery.Opener
-	halting delivery.ParkedKeys // keys of events that were left out, and that the bridge halts before; it sends the later ones in order
-	message route.Message
-	db      *database.DB
-	begun   bool    // an event has come, whose context says whether there is a tracer
-	tracer  *tracer // nil if traces are off
-
+	// router finds the topic and the key of an event. Unlike the sink's router, it adds no topic prefix.
+	router *route.Router
+	// opener finds the keys in a dead letter.
+	opener *delivery.Opener
+	// ignoring matches events with ignore.topics.
 	ignoring *database.Ignoring
+	// halting has the key of each event that a command has left out, and before which the bridge will halt. The later events of such a key
+	// are left to the bridge, which sends them in order.
+	halting delivery.ParkedKeys
+	// message is a buffer for superseded. Its content means nothing between two calls.
+	message route.Message
 
-	parker  bool // the sink is the broker.Parker of a bridge
-	parking bool // it gets the current event only to park it
+	// begun is true once trace has looked for a tracer in the context of the first event.
+	begun bool
+	// tracer is nil before that, and if traces are off.
+	tracer *tracer
+
+	// parker is true if the sink is the broker.Parker of a bridge. The sink then stores the letters of parked events.
+	parker bool
+	// parking is true only while sendParked gives such an event to the sink.
+	parking bool
 }
 
 // New returns a Publisher for the events of a database.
@@ -81,7 +95,13 @@ func New(db database.DB, out Output, rules Rules) *Publisher {
 		rules.Parked = delivery.ParkedKeys{}
 	}
 	return &Publisher{
-		Rules: rules, out: out, halting: delivery.ParkedKeys{}, sources: db.Database.Sources(), router: route.New(db.RouteConfig()), opener: delivery.NewOpener(db), db: &db,
+		Rules:    rules,
+		db:       &db,
+		out:      out,
+		halting:  delivery.ParkedKeys{},
+		sources:  db.Database.Sources(),
+		router:   route.New(db.RouteConfig()),
+		opener:   delivery.NewOpener(db),
 		ignoring: db.Ignoring(),
 	}
 }
@@ -104,7 +124,8 @@ func (p *Publisher) Publish(ctx context.Context, it *Item) (s delivery.State, er
 		return delivery.Ignored, p.out.Ignore(ctx, it.Event, it.At)
 	}
 	sampled := p.trace(ctx, it)
-	if s, err = p.send(ctx, it); sampled {
+	s, err = p.send(ctx, it)
+	if sampled {
 		p.tracer.unsent(s, err)
 	}
 	if err != nil {
@@ -123,7 +144,7 @@ func (p *Publisher) send(ctx context.Context, it *Item) (delivery.State, error) 
 	if it.Known != delivery.Delivered && p.isParked(it.Event) {
 		return delivery.Parked, p.sendParked(ctx, it)
 	}
-	if it.Known == delivery.Waiting && len(p.halting) > 0 && p.halting.Has(delivery.KeyOf(p.router, it.Event), delivery.SinceEvent(it.Event)) {
+	if it.Known == delivery.Waiting && p.followsHalt(it.Event) {
 		return delivery.Waiting, nil
 	}
 	if p.LastValues != nil {
@@ -139,6 +160,11 @@ const whyParked = "an earlier event with its key is a dead letter"
 // isParked reports whether ev has to wait for the dead letter of an earlier event with its key.
 func (p *Publisher) isParked(ev *decode.Event) bool {
 	return len(p.Parked) > 0 && p.sources[ev.Source].ParkKeys && p.Parked.Has(delivery.KeyOf(p.router, ev), delivery.SinceEvent(ev))
+}
+
+// followsHalt reports whether the bridge will halt before an earlier event with the key of ev.
+func (p *Publisher) followsHalt(ev *decode.Event) bool {
+	return len(p.halting) > 0 && p.halting.Has(delivery.KeyOf(p.router, ev), delivery.SinceEvent(ev))
 }
 
 // KindUndecided is the kind of the error for an event that may be older than the value of its key in a compacted topic.
@@ -158,11 +184,13 @@ func (p *Publisher) superseded(ctx context.Context, it *Item) (bool, error) {
 	}
 	recency, err := p.LastValues.Judge(ctx, it.Event, &p.message, it.Known)
 	held := it.Known.Open() && p.sources[it.Event.Source].ParkKeys // so no later event was sent
+	laterMayBeMissing := p.Partial || (it.Orphan && !held)
+	orderIsKnown := held && it.Event.Position.InWAL()
 	switch {
 	case err != nil:
-	case recency == delivery.Undecided && !held, recency == delivery.Vanished && (p.Partial || it.Orphan && !held):
+	case recency == delivery.Undecided && !held, recency == delivery.Vanished && laterMayBeMissing:
 		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: "its topic is compacted, and its key may have a newer value there"}
-	case recency == delivery.Unordered && (!held || !it.Event.Position.InWAL()):
+	case recency == delivery.Unordered && !orderIsKnown:
 		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: p.LastValues.WhyUnordered(topic)}
 	}
 	return recency == delivery.Older, err
@@ -170,7 +198,9 @@ func (p *Publisher) superseded(ctx context.Context, it *Item) (bool, error) {
 
 // reject handles an event that was not sent because of cause.
 func (p *Publisher) reject(ctx context.Context, it *Item, cause error) (delivery.State, error) {
-	ev, kind, s := it.Event, KindOf(p.db, cause), delivery.DeadLetter
+	ev := it.Event
+	kind := KindOf(p.db, cause)
+	s := delivery.DeadLetter
 	if kind == state.KindParked {
 		s = delivery.Parked
 	}
@@ -179,14 +209,16 @@ func (p *Publisher) reject(ctx context.Context, it *Item, cause error) (delivery
 		return s, cause
 	case p.LeftOut != nil:
 		return p.leaveOut(ctx, it, cause)
-	case !Diverts(p.sources[ev.Source], kind) && (p.Decided == nil || !p.Decided(cause, ev.Committed)):
+	case !Diverts(p.sources[ev.Source], kind) && !p.isDecided(cause, ev.Committed):
 		if p.Oversized != nil && p.Oversized(ev.Position) {
 			return s, &UnsavedError{error: cause}
 		}
 		return s, cause
 	}
 	l := p.letterOf(ev)
-	l.Kind, l.Reason, l.Column = kind, Why(cause), ColumnOf(cause)
+	l.Kind = kind
+	l.Reason = Why(cause)
+	l.Column = ColumnOf(cause)
 	if !p.Save(l) {
 		return s, &UnsavedError{error: cause}
 	}
@@ -194,6 +226,11 @@ func (p *Publisher) reject(ctx context.Context, it *Item, cause error) (delivery
 		return s, err
 	}
 	return s, p.out.SendLetter(ctx, l, it.At)
+}
+
+// isDecided reports whether a person wants a dead letter of the event that has caused an error. Any goroutine may call it.
+func (p *Publisher) isDecided(cause error, committed time.Time) bool {
+	return p.Decided != nil && p.Decided(cause, committed)
 }
 
 // letterOf returns the dead letter of ev, without its bytes and its reason.

@@ -32,15 +32,16 @@ type tracer struct {
 	system  string
 	db      *database.DB
 	headers *route.Router // gives an event the headers that the sink will, and asks no server
-	bare    decode.Event
-	message route.Message
+	bare    decode.Event  // the current event without its payload
+	message route.Message // has the headers of bare
 	span    *tracing.Span // of the current event, until a sink has taken it
 	kept    *fallback     // of the current event, if the sink is a broker.Refuser
 }
 
 func newTracer(t *tracing.Tracer, db database.DB) *tracer {
 	t.LogTo(db.Log)
-	db.Offline, db.Log = true, zerolog.Nop()
+	db.Offline = true
+	db.Log = zerolog.Nop()
 	cfg := db.RouteConfig()
 	cfg.Reserved = nil
 	for i, source := range cfg.Sources { // an event whose topic is wrong has a trace too
@@ -57,12 +58,16 @@ func (p *Publisher) trace(ctx context.Context, it *Item) bool {
 		}
 		p.begun = true
 	}
-	t, ev := p.tracer, it.Event
+	t := p.tracer
+	ev := it.Event
 	if t == nil || it.Broken != nil || !t.maySample(ev) {
 		return false
 	}
-	t.bare, t.message.Headers = *ev, t.message.Headers[:0]
-	t.bare.Payload, t.bare.Omitted, t.bare.PayloadOmitted = nil, 0, 0
+	t.message.Headers = t.message.Headers[:0]
+	t.bare = *ev
+	t.bare.Payload = nil
+	t.bare.Omitted = 0
+	t.bare.PayloadOmitted = 0
 	_ = t.headers.Fill(ctx, &t.message, &t.bare) // the sink will report the error, and the headers up to it count
 	e := tracing.Event{System: t.system, Database: t.db.Database.Name, ID: ev.ID, Position: ev.Position}
 	if topic, err := p.router.Topic(ev); err == nil {
@@ -109,7 +114,8 @@ func (p *Publisher) Traced(s sink.Sink) sink.Sink {
 
 // Publish implements sink.Sink. The span ends when the event is acknowledged, or has failed.
 func (t *tracer) Publish(ctx context.Context, ev *decode.Event, at time.Time, done func(error)) error {
-	span, kept := t.span, &fallback{}
+	span := t.span
+	kept := &fallback{}
 	t.kept = kept
 	err := t.Sink.Publish(ctx, ev, at, func(err error) {
 		if err != nil { // a letter may be on its way to the store
