@@ -81,40 +81,70 @@ type Message[T any] struct {
 }
 
 // Sink implements sink.Sink.
+//
+// A message is pending from Publish until it is acknowledged, dropped or failed. Meanwhile it is in one of four states:
+//
+//   - It waits for an earlier message of its key, which points to it with next.
+//   - It is in ready.
+//   - The Link has it, and owes an answer. Only then is Message.sent not zero.
+//   - It pauses after Again, until its timer puts it into ready.
+//
+// Publish and Flush run in the caller's goroutine, and send gives the ready messages to the Link in another. Answers come from any goroutine.
+//
+// There are two locks, because callbacks must run one at a time, but must not hold up Publish and send. An answer holds calls from its beginning
+// to its end. It takes mu within that for each change of the state, and releases mu before each callback. calls is never taken while mu is held.
 type Sink[T any] struct {
-	cfg     broker.Config
-	limits  Limits
-	link    Link[T]
-	batcher Batcher[T] // link, or nil
-	router  *route.Router
-	seed    maphash.Seed
+	// These fields are not replaced after the first event.
+	cfg       broker.Config
+	limits    Limits
+	link      Link[T]
+	batcher   Batcher[T]       // link, if that is a Batcher; otherwise nil
+	router    *route.Router    // only Publish uses it
+	seed      maphash.Seed     // for the hashes of keys
+	began     time.Time        // when the Sink was made
+	fallbacks broker.Fallbacks // nil unless messages can become dead letters
 
-	fallbacks broker.Fallbacks // may be nil
+	// work wakes send when a message has become ready, or may be sent because another one is answered.
+	work chan struct{}
+	// progress wakes Publish or Flush when a message has ended.
+	progress chan struct{}
+	// closing ends the goroutines. Close closes it once, and then waits for them.
+	closing    chan struct{}
+	close      sync.Once
+	goroutines sync.WaitGroup
+	// lastAck is when a message was last acknowledged or replaced by its dead letter, in nanoseconds since began. It is 0 before the first.
+	lastAck atomic.Int64
 
-	work, progress chan struct{} // wake the sender, and Publish or Flush
-	closing        chan struct{}
-	close          sync.Once
-	goroutines     sync.WaitGroup
-	lastAck        atomic.Int64 // nanoseconds since began
-	began          time.Time
+	// calls serializes the answers and their callbacks. It guards failing.
+	calls sync.Mutex
+	// failing is the message that broker.Config.Failing was last told of, or nil if that has passed.
+	failing *Message[T]
 
-	calls sync.Mutex // serializes answers and their callbacks; taken before mu
-
-	mu      sync.Mutex // guards the following
+	// mu guards all following fields, and the index, next and sent of each pending message.
+	mu sync.Mutex
+	// pending has the pending messages in no order. For each of them, pending[m.index] is m.
 	pending []*Message[T]
-	ready   []*Message[T]          // may be sent, oldest first
-	last    map[uint64]*Message[T] // the newest pending message of each key
-	free    []*Message[T]
-	open    int // messages whose done callback has not returned
-	bytes   int
-	kept    int // bytes in the fallbacks of the pending messages
-	sent    int
-	failed  error
-	waits   waits
-	added   uint64      // the number of the newest message
-	oldest  *Message[T] // of the pending messages; nil if that is not known
-
-	failing *Message[T] // what broker.Config.Failing was last told of; calls guards it
+	// oldest caches the pending message with the lowest number. It is nil if that must be searched again.
+	oldest *Message[T]
+	// added is the number of the newest message.
+	added uint64
+	// ready has the messages that may be sent, in the order of their release. It has at most one of each key.
+	ready []*Message[T]
+	// last has the newest pending message of each key, by Message.key. The next message of that key is chained to it.
+	last map[uint64]*Message[T]
+	// free has acknowledged messages, which Publish reuses with their buffers.
+	free []*Message[T]
+	// open counts the pending messages, and those whose callback Flush still has to wait for. Publish waits while it is at Limits.Pending.
+	open int
+	// bytes is the size of those messages, and kept that of their fallbacks. MaxBuffered limits each sum, but a single message always fits.
+	// Neither is kept up to date after a failure.
+	bytes, kept int
+	// sent counts the messages for which the Link owes an answer. It is at most Limits.Sent.
+	sent int
+	// failed is the first error of the Sink. Once it is set, it never changes, and no message is added or sent.
+	failed error
+	// waits says why the broker does not take messages. A change needs both locks, so either is enough to read it.
+	waits waits
 }
 
 var _ sink.Sink = (*Sink[int])(nil)
