@@ -218,6 +218,9 @@ func (v *LastValues) read(ctx context.Context, name string, t *compactedTopic) (
 			return err
 		}
 		err := table.Retry(func() (err error) {
+			if v.rows != nil { // of the attempt before
+				v.rows.Close()
+			}
 			v.rows, err = v.readRows(ctx)
 			return err
 		})
