@@ -3,7 +3,7 @@
 // Nothing is stored for an event that is simply delivered. A Streak says which transactions the bridge has streamed
 // without a break, and the dead letters are the exceptions. A Book combines the two into the State of a row, and adds
 // what the totals of the audit say. The result is the row's Facts. Decide turns these into the row's Fate, and
-// Facts.ForRepair into the Ruling on whether a repair publishes the row. See docs/adr/0013 and 0019.
+// Facts.MayBeMissing says whether a repair publishes the row. See docs/adr/0013 and 0019.
 //
 // Read rule.go first, then facts.go, book.go, streak.go and doubts.go. With polling, polled.go replaces the last two.
 // LastValues is a separate subject: it knows whether a compacted topic has a newer value of a key.

@@ -9,7 +9,8 @@ type Facts struct {
 	// Period is what the totals say about the row's period. It is audit.Unknown without an audit.
 	Period audit.PeriodState
 	// Row is what the totals say about the row itself. It is audit.Unknown unless Period is audit.Surplus and a repair
-	// has identified the unsent rows of the period. Decide does not read it: see Cleared.
+	// has identified the unsent rows of the period. audit.Surplus then means that this row is unsent.
+	// Decide does not read it: see Cleared.
 	Row audit.PeriodState
 
 	// NotSent is true if polling has not sent the row, because it is pending, held back, or of another status.

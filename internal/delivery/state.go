@@ -4,17 +4,18 @@ package delivery
 // open dead letter before a closed one.
 type State uint8
 
-// The states of an event.
+// The states of an event. LeftOut and Ignored need the content of a row. Without it, as in Book.FactsOfHeader, an
+// ignored event is Delivered and a left-out event is Unknown. Other fields of Facts keep such rows.
 const (
 	Unknown    State = iota // nothing proves that it was delivered, or that it was not
 	DeadLetter              // an open dead letter
 	Parked                  // an open dead letter that only waits for an earlier one of its key
-	Delivered               // a broker has acknowledged it
+	Delivered               // a broker has acknowledged it, or the bridge has passed it while it was ignored
 	Superseded              // a compacted topic has, or had, a newer value of its key
 	Discarded               // a person has given it up
 	Waiting                 // the bridge gets it, but no checkpoint says yet that it has
 	NeverSent               // the bridge does not get it, and its topic does not have it
-	LeftOut                 // the condition of a backfill has left it out
+	LeftOut                 // a backfill has left it out; Facts.LeftOut keeps its row until a person settles that
 	HeldBack                // polling has not sent it, and does so when it meets progress.where
 	Ignored                 // its topic matches ignore.topics
 )

@@ -22,7 +22,7 @@ import (
 type place struct {
 	// Rank is where the order column puts the letter's row.
 	Rank delivery.Rank
-	// Slot is the letter's place in the retry. byTransaction gives each letter an even number, so that a letter that
+	// Slot is the letter's place in the retry. fill gives each open letter an even number, so that a letter that
 	// moves can take an odd number between two others.
 	Slot uint64
 	// Late is true if a command has made the letter of a row that it found late. Only such letters move.

@@ -47,7 +47,7 @@ const (
 // retry is one call of Retry.
 type retry struct {
 	db database.DB
-	// from is the bridge's checkpoint when the retry began. A letter that it does not cover stays open.
+	// from is the bridge's checkpoint when the retry began. A letter that the bridge had not passed then stays open.
 	from *checkpoint.Checkpoint
 	// owner is the identifier with which the retry writes. Retries with different owners do not fence each other.
 	owner      string

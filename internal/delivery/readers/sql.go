@@ -179,7 +179,7 @@ func (l *List) Report(ctx context.Context, conn *pgx.Conn, outbox string, r Rele
 }
 
 // Withdraw keeps other readers from deleting any row until the database's next report. It is for a new doubt about rows
-// that may be released already. Store that doubt first.
+// that may be released already. The next report must find that doubt, in the store or in its configuration.
 func Withdraw(ctx context.Context, conn *pgx.Conn, db *config.Database) error {
 	l, err := Read(ctx, conn, db)
 	if err != nil || !l.Has(l.self) {

@@ -47,7 +47,7 @@ type row struct {
 	// period is what the totals say about the period of the row.
 	period audit.PeriodState
 
-	// wasIgnored says that an earlier entry of ignore.topics may have left the row out. Only then is topic set.
+	// wasIgnored says that an earlier entry of ignore.topics may have left the row out. topic matters only then.
 	wasIgnored bool
 	topic      string
 }

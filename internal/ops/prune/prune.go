@@ -5,8 +5,10 @@
 // may have been committed a moment ago.
 //
 // With the audit, it then compares the old rows with their totals: see audit.go. judge.go collects the facts about each
-// row. partition.go drops a partition if all of its rows may be deleted, and delete.go deletes single rows. release.go
-// tells other readers of a table which rows they may delete.
+// row. partition.go drops a partition if all of its rows may be deleted, and delete.go deletes single rows.
+//
+// release.go tells other readers of a table which transactions they may delete. Only a running bridge does that, at
+// intervals. The command does not.
 package prune
 
 import (

@@ -48,7 +48,7 @@ type pruner struct {
 	// others has the other readers of the table. It is zero in Release, which asks only what this database needs.
 	others sharing
 
-	// The remaining fields collect the result. No decision depends on them.
+	// The remaining fields collect the result. No deletion depends on them.
 	staying
 
 	// deleted counts the rows that were deleted, apart from the rows of truncated partitions.

@@ -16,9 +16,9 @@ type PeriodState uint8
 const (
 	// Unknown means that the totals cannot tell, so that the streak or the marks decide.
 	Unknown PeriodState = iota
-	// Verified means that each row was sent, or made a dead letter.
+	// Verified means that each row was sent, ignored, or made a dead letter.
 	Verified
-	// Changed means that each id was sent, or made a dead letter, but that some rows have other content now.
+	// Changed means that each id was sent, ignored, or made a dead letter, but that some rows have other content now.
 	Changed
 	// Surplus means that the period has rows that were not sent, or is suspected of having them.
 	Surplus
