@@ -96,15 +96,15 @@ func (s *service) layOut(m *route.Message, plain []string) envelope {
 	id := url.PathEscape(string(m.ID()))
 	if s.hasFilters {
 		e.add(attributeID, id)
-		e.copyHeaders(m, plain, isFilterable)
+		e.copyHeaders(m, plain, forFilters)
 		e.required = len(e.attributes)
-		e.copyHeaders(m, commonHeaders, isFilterable)
+		e.copyHeaders(m, commonHeaders, forFilters)
 		return e
 	}
-	e.copyHeaders(m, commonHeaders, isText)
+	e.copyHeaders(m, commonHeaders, ifText)
 	e.required = len(e.attributes)
 	e.add(attributeID, id)
-	e.copyHeaders(m, plain, isText)
+	e.copyHeaders(m, plain, ifText)
 	return e
 }
 
@@ -173,12 +173,12 @@ func (e *envelope) describe(m *route.Message) {
 	e.add(attributeHeaders, encodeHeaders(m.Headers))
 }
 
-// copyHeaders adds an attribute for each of the named headers whose value is allowed.
-func (e *envelope) copyHeaders(m *route.Message, names []string, isAllowed func([]byte) bool) {
+// copyHeaders adds an attribute for each of the named headers. convert returns its value, or "" to leave it out.
+func (e *envelope) copyHeaders(m *route.Message, names []string, convert func([]byte) string) {
 	for _, name := range names {
 		isPresent := slices.ContainsFunc(e.attributes, func(a attribute) bool { return a.name == name })
-		if value, _ := m.Header(name); !isPresent && isAllowed(value) {
-			e.add(name, string(value))
+		if value, _ := m.Header(name); !isPresent {
+			e.add(name, convert(value))
 		}
 	}
 }
@@ -215,8 +215,21 @@ func isText(b []byte) bool {
 	return utf8.Valid(b) && !bytes.Contains(b, []byte("\uFFFE")) && !bytes.Contains(b, []byte("\uFFFF"))
 }
 
-// isFilterable reports whether b is text that needs no escapes in a JSON string.
-func isFilterable(b []byte) bool { return isText(b) && !bytes.ContainsAny(b, "\"\\\t\n\r") }
+// ifText returns "" for a value that SQS does not allow.
+func ifText(value []byte) string {
+	if !isText(value) {
+		return ""
+	}
+	return string(value)
+}
+
+// forFilters percent-encodes a value that would need escapes in a JSON string. Without its attribute, no filter could select the event.
+func forFilters(value []byte) string {
+	if !isText(value) || bytes.ContainsAny(value, "\"\\\t\n\r") {
+		return url.PathEscape(string(value))
+	}
+	return string(value)
+}
 
 // entriesOf returns the entries of a request, in the type of a client.
 func entriesOf[T any](batch []*message, entry func(id string, e *envelope, payload []byte) T) []T {

@@ -92,8 +92,8 @@ func TestWhichHeadersBecomeAttributes(t *testing.T) {
 		{"a b c d traceparent tracestate", "x", "eventType id traceparent tracestate", "a b c eventType"},
 		{"traceparent", "x", "eventType id traceparent", "eventType id traceparent"},
 		{"AWS.a amazon.a .a a. a..b ä a:b " + strings.Repeat("a", 257), "x", "eventType id", "eventType id"},
-		{"a", `{"b": 1}`, "a eventType id", "eventType id"},
-		{"a", "\x00", "eventType id", "eventType id"},
+		{"a", `{"b": 1}`, "a eventType id", "a eventType id"},
+		{"a", "\x00", "eventType id", "a eventType id"},
 		{"a", "", "eventType id", "eventType id"},
 	} {
 		m := route.Message{Topic: "t", Key: []byte("k"), Time: time.Now()} // a tombstone has the most attributes
@@ -110,6 +110,16 @@ func TestWhichHeadersBecomeAttributes(t *testing.T) {
 			if want := plain + " walferry-headers walferry-id walferry-key walferry-time walferry-tombstone walferry-topic"; got != want {
 				t.Errorf("%s, %.40s: got %s, want %s", s.name, test.headers, got, want)
 			}
+		}
+	}
+}
+
+func TestAFilterCanSelectEachType(t *testing.T) {
+	for eventType, want := range map[string]string{`App\OrderPaid`: "App%5COrderPaid", "order paid/ü": "order paid/ü"} {
+		var m route.Message
+		m.Add("eventType", []byte(eventType))
+		if entry, _ := sent(&snsService, m); entry.MessageAttributes["eventType"].StringValue != want {
+			t.Errorf("got %v, want the eventType %s", entry.MessageAttributes, want)
 		}
 	}
 }
