@@ -6,7 +6,6 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/impl/broker/sender"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -55,7 +54,7 @@ func withWayOutOf(err error, class Class, first string) classification {
 		return withWayOut(class, hint.AroundWayOut{Before: first})
 	}
 	otherwise := "or "
-	if errors.Is(err, sender.ErrRefused) { // a command cannot make a dead letter of what Kafka or JetStream refuses
+	if broker.IsRefusal(err) { // a command cannot make a dead letter of what Kafka or JetStream refuses
 		otherwise = "if the row is at fault, " + setAside + "Or "
 	}
 	return classification{class: class, hint: first + otherwise + correctRow + updateReorders}

@@ -8,13 +8,27 @@ import (
 
 // Error is an error of a broker, with its class and a hint for the operator.
 type Error struct {
-	class sink.Class
-	hint  string
-	err   error
+	class   sink.Class
+	hint    string
+	err     error
+	refusal bool // see NewRefusal
 }
 
 // NewError returns err as an *Error. hint may be empty.
-func NewError(class sink.Class, hint string, err error) error { return &Error{class, hint, err} }
+func NewError(class sink.Class, hint string, err error) error {
+	return &Error{class: class, hint: hint, err: err}
+}
+
+// NewRefusal is NewError for a poison event that the destination of a Refuser has refused. So on_poison applies to it in commands too.
+func NewRefusal(hint string, err error) error {
+	return &Error{class: sink.Poison, hint: hint, err: err, refusal: true}
+}
+
+// IsRefusal reports whether err comes from NewRefusal.
+func IsRefusal(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.refusal
+}
 
 func (e *Error) Error() string { return e.err.Error() }
 

@@ -55,6 +55,21 @@ func TestAnEventWithoutAQueueCanBeGivenUp(t *testing.T) {
 	}
 }
 
+func TestABackfillAdvisesOnPoisonForARefusedRow(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.exchange("walferry", amqp.ExchangeTopic, nil)
+	w.queue("q", nil)
+	w.bind("q", orders)
+	w.Exec("CREATE TABLE outbox (id serial PRIMARY KEY, aggregatetype text, aggregateid text, type text, payload text)")
+	w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', 'k', 'placed', repeat('x', $1))", maxMessage+1)
+	w.configure("", "max_record: 2MiB", "")
+	w.Do(65, "init --backfill", "on_poison: dead_letter sets it aside")
+	w.configure("", "max_record: 2MiB", "on_poison: dead_letter")
+	w.Do(0, "init --backfill")
+	w.AwaitQuery("refused", "SELECT kind FROM walferry_state.dead_letters")
+}
+
 func TestUnbindUnderLoad(t *testing.T) {
 	t.Parallel()
 	w := ready(t, "", "", "")

@@ -66,10 +66,10 @@ func (c *connection) blame(exchange string, err error) error {
 		)
 	case amqp.PreconditionFailed, amqp.ContentTooLarge:
 		if text := reason(err); strings.Contains(text.Error(), "message size") {
-			return broker.NewError(sink.Poison, "raise max_message_size in rabbitmq.conf, or lower sink.max_record to it", text)
+			return broker.NewRefusal("raise max_message_size in rabbitmq.conf, or lower sink.max_record to it", text)
 		}
 		// Other reasons may quote a header.
-		return broker.NewError(sink.Poison, "RabbitMQ's log says why", errors.New("it violates a precondition of RabbitMQ"))
+		return broker.NewRefusal("RabbitMQ's log says why", errors.New("it violates a precondition of RabbitMQ"))
 	}
 	return nil
 }

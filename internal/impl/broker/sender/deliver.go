@@ -14,7 +14,7 @@ import (
 )
 
 // ErrRefused is in the error of an event that its endpoint does not take.
-var ErrRefused = broker.NewError(sink.Poison, "the log of the receiver may say why", errors.New("the endpoint refuses the event"))
+var ErrRefused = broker.NewRefusal("the log of the receiver may say why", errors.New("the endpoint refuses the event"))
 
 const cureRefusals = "it has refused several events in a row, so its settings may be wrong: check them, and its log"
 
