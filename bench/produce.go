@@ -16,9 +16,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	kafkasink "github.com/walferry/walferry/sink/kafka"
-
 	"github.com/walferry/walferry/internal/testkit/queues"
+	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
 const (

@@ -93,7 +93,6 @@ func (r *recovery) publishMissing(ctx context.Context, pg *primary, p plan, snap
 	}
 
 	found, err := r.find(ctx, c)
-	defer found.places.Close()
 	out.report.Missing = found.missing
 	out.report.Lost = found.lost
 	out.writes = found.writes
@@ -101,6 +100,7 @@ func (r *recovery) publishMissing(ctx context.Context, pg *primary, p plan, snap
 	if err != nil {
 		return out, err
 	}
+	defer found.places.Close()
 	if found.inCompactedTopic && r.mayDrainFirst(p) {
 		return out, errDrainFirst
 	}
@@ -109,11 +109,14 @@ func (r *recovery) publishMissing(ctx context.Context, pg *primary, p plan, snap
 	}
 
 	left, share, err := r.leaveToSlot(ctx, c, found)
-	defer left.Close()
 	out.slot = share
 	out.report.Missing -= share.rows
-	if err != nil || r.DryRun {
+	if err != nil {
 		return out, err
+	}
+	defer left.Close()
+	if r.DryRun {
+		return out, nil
 	}
 
 	acked, err := r.publish(ctx, pg.server, c, found, left, out.report.Missing)

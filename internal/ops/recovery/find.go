@@ -68,12 +68,11 @@ type search struct {
 	result searchResult
 }
 
-// find compares the candidates with their topics. The caller must close the places of the result, also after an error.
+// find compares the candidates with their topics. Unless it fails, the caller must close the places of the result.
 func (r *recovery) find(ctx context.Context, rows *candidates) (searchResult, error) {
-	places := newPlaces()
 	reader, err := r.NewReader(ctx, broker.Patience{Timeout: readTimeout, Say: r.Say})
 	if err != nil {
-		return searchResult{places: places}, err
+		return searchResult{}, err
 	}
 	if reader != nil {
 		defer reader.Close()
@@ -86,10 +85,12 @@ func (r *recovery) find(ctx context.Context, rows *candidates) (searchResult, er
 		router:   route.New(r.RouteConfig()),
 		reader:   reader,
 		topics:   map[string]*topic{},
-		result:   searchResult{places: places, readBack: reader != nil},
+		result:   searchResult{places: newPlaces(), readBack: reader != nil},
 	}
 	defer func() { _ = s.join.Close() }() // it holds only temporary data
-	err = s.compare(ctx)
+	if err = s.compare(ctx); err != nil {
+		s.result.places.Close()
+	}
 	return s.result, err
 }
 

@@ -33,9 +33,14 @@ type slotShare struct {
 }
 
 // leaveToSlot returns the places of the missing rows that the kept slot will send, and that no other missing row must
-// follow. The caller must close left, also after an error.
+// follow. Unless it fails, the caller must close left.
 func (r *recovery) leaveToSlot(ctx context.Context, c *candidates, found searchResult) (left *spill.Table, share slotShare, err error) {
 	left = newPlaces()
+	defer func() {
+		if err != nil {
+			left.Close()
+		}
+	}()
 	if !c.plan.keepsSlot() || found.missing == 0 {
 		return left, share, nil
 	}
