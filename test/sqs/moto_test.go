@@ -3,19 +3,48 @@
 package sqs
 
 import (
+	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/queues"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-const insertTwoTypes = `INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
-	VALUES ('order', $1, CASE WHEN random() < 0.3 THEN 'paid' ELSE 'placed' END, $2)`
+// subscription is a queue, and the payloads that it must get for each key.
+type subscription struct {
+	brokers.Subscriber
+	want map[string][]string
+}
 
-// The queues are read only at the end, because moto forgets a deduplication id when the message is deleted.
+// check fails if an event is missing or foreign. With fifo, it also fails for a duplicate, and for another order.
+func (s subscription) check(t *testing.T, fifo bool) {
+	t.Helper()
+	got := map[string][]string{}
+	messages := s.Messages()
+	for _, m := range messages {
+		got[m.Key] = append(got[m.Key], m.Value)
+	}
+	events := 0
+	for key, values := range got {
+		if !fifo {
+			slices.Sort(values)
+			got[key] = slices.Compact(values)
+		}
+		events += len(got[key])
+	}
+	if !maps.EqualFunc(got, s.want, slices.Equal) {
+		t.Errorf("got %v, want %v", got, s.want)
+	}
+	t.Logf("%d kills: %d events in %d messages", *kills, events, len(messages))
+}
+
+// moto scans a whole queue for each new message, and forgets a deduplication id when its message is deleted. So there is no steady load:
+// each kill interrupts a burst, and the queues are emptied when that is confirmed.
 func TestKillsBeforeTwoSubscriptionsOnMoto(t *testing.T) {
 	t.Parallel()
 	for name, k := range map[string]kind{"fifo": fifoTopic, "standard": standardTopic} {
@@ -23,33 +52,35 @@ func TestKillsBeforeTwoSubscriptionsOnMoto(t *testing.T) {
 			t.Parallel()
 			s := site.New(t)
 			topic := brokers.MotoTopic(s, s.Name+k.ending)
-			topic.Subscriber = topic.Subscribe(s.Name+k.ending, "")
-			filtered := topic.Subscribe(s.Name+"-paid"+k.ending, `{"eventType": ["paid"]}`)
+			all := subscription{topic.Subscribe(s.Name+k.ending, ""), map[string][]string{}}
+			paid := subscription{topic.Subscribe(s.Name+"-paid"+k.ending, `{"eventType": ["paid"]}`), map[string][]string{}}
 			d := &site.Deployment{Site: s, Source: site.WAL, Broker: topic}
 			d.SetUp(site.Keys{Table: "headers: {eventType: type}"})
-			load := s.Load(insertTwoTypes, 10)
-			runWithKills(s)
-			load.Stop()
+			bridge := s.Run()
 			s.CaughtUp()
-			if proof := load.Prove(d.Payloads); k == fifoTopic && len(proof.Duplicated) > 0 {
-				t.Errorf("got %v, want no duplicates", proof)
+			for round := range *kills {
+				for n := range 30 {
+					key := fmt.Sprint("k", n%5)
+					payload := fmt.Sprintf(`"%04d-%02d"`, round, n)
+					all.want[key] = append(all.want[key], payload)
+					eventType := "placed"
+					if n%3 == 0 {
+						eventType = "paid"
+						paid.want[key] = append(paid.want[key], payload)
+					}
+					s.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', $1, $2, $3)", key, eventType, payload)
+				}
+				<-time.After(rand.N(200 * time.Millisecond))
+				bridge.Kill()
+				bridge = s.Run()
+				s.CaughtUp()
+				all.Events()
+				paid.Events()
 			}
-			paid := slices.DeleteFunc(topic.Messages(), func(m site.Message) bool { return m.Headers["eventType"] != "paid" })
-			got := filtered.Messages()
-			if len(paid) == 0 || !maps.EqualFunc(byKey(got), byKey(paid), slices.Equal) {
-				t.Errorf("the filter has passed %d messages, want the %d of its type in the same order", len(got), len(paid))
-			}
-			t.Logf("%d kills; the filter has passed %d messages", *kills, len(got))
+			all.check(t, k == fifoTopic)
+			paid.check(t, k == fifoTopic)
 		})
 	}
-}
-
-func byKey(messages []site.Message) map[string][]string {
-	values := map[string][]string{}
-	for _, m := range messages {
-		values[m.Key] = append(values[m.Key], m.Value)
-	}
-	return values
 }
 
 func TestDoctorOnMoto(t *testing.T) {
