@@ -29,6 +29,7 @@ func Compare(f File, d Deployment) Differences {
 		comparePayloads(d.EmptyPayloads),
 		compareMove(d.Move),
 		comparePolling(f, d.Polling),
+		compareHeaders(f, d.Recorded),
 		compareKeys(f, d.Recorded),
 	)
 }

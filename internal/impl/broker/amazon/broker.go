@@ -1,5 +1,5 @@
 // Package amazon is the broker that sends events to queues of Amazon SQS, or to topics of Amazon SNS. An event is delivered when an answer
-// lists it as successful. Neither can be read back. What differs between the two is in sqs.go and sns.go.
+// lists it as successful. Neither can be read back. What differs between the two is in sqs.go, sns.go and subscriptions.go.
 //
 // The traps of these services and of AWS's clients:
 //
@@ -137,5 +137,9 @@ func (Broker) Classify(err error) (class sink.Class, hint string, ok bool) {
 
 // Traits implements broker.Broker. The sender gives a replay only to targets whose patterns spell out its prefix.
 func (b Broker) Traits() broker.Traits {
-	return broker.Traits{Name: b.service().key, SeparatesPrefixes: true}
+	traits := broker.Traits{Name: b.service().key, SeparatesPrefixes: true}
+	if b.service().hasFilters {
+		traits.FilterHeaders = maxFilterHeaders
+	}
+	return traits
 }
