@@ -13,8 +13,12 @@ import (
 
 var topicARN = queues.ARNOf("bench.fifo")
 
-// answerTopic answers GetTopicAttributes or PublishBatch.
+// answerTopic answers ListSubscriptionsByTopic, GetTopicAttributes or PublishBatch.
 func answerTopic(request string) (answer string, events int) {
+	if strings.HasPrefix(request, "Action=ListSubscriptionsByTopic") {
+		list := "<Subscriptions><member><SubscriptionArn>" + topicARN + ":1</SubscriptionArn></member></Subscriptions>"
+		return "<ListSubscriptionsByTopicResponse><ListSubscriptionsByTopicResult>" + list + "</ListSubscriptionsByTopicResult></ListSubscriptionsByTopicResponse>", 0
+	}
 	var receipts []string
 	for _, rest := range strings.Split(request, ".Id=")[1:] {
 		id, _, _ := strings.Cut(rest, "&")

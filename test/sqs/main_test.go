@@ -57,7 +57,7 @@ func withBoth(t *testing.T, test func(s shop)) {
 
 // allowOnlySending answers as to a role that may do nothing else.
 func (s shop) allowOnlySending() {
-	codes := map[string]string{"GetQueueAttributes": "AccessDenied", "GetTopicAttributes": "AuthorizationError"}
+	codes := map[string]string{"GetQueueAttributes": "AccessDenied", "GetTopicAttributes": "AuthorizationError", "ListSubscriptionsByTopic": "AuthorizationError"}
 	s.SetScript(func(r queues.Request) queues.Fault {
 		return queues.Fault{Code: codes[r.Action], Status: http.StatusForbidden}
 	})

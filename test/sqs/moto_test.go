@@ -96,3 +96,17 @@ func TestDoctorOnMoto(t *testing.T) {
 	d.Use()
 	s.Do(1, "doctor", "answers NotFound", "create the SNS topic")
 }
+
+func TestEventsWaitForTheFirstSubscriptionOnMoto(t *testing.T) {
+	t.Parallel()
+	s := site.New(t)
+	topic := brokers.MotoTopic(s, s.Name+".fifo")
+	d := &site.Deployment{Site: s, Source: site.WAL, Broker: topic}
+	d.SetUp(letters)
+	d.Write("a1", "a2")
+	s.Run()
+	s.AwaitDo(1, "status", "has no confirmed subscription")
+	late := subscription{topic.Subscribe(s.Name+".fifo", ""), map[string][]string{"a": {`"a1"`, `"a2"`}}}
+	s.CaughtUp()
+	late.check(t, true)
+}

@@ -71,6 +71,9 @@ func (s *service) outcomeOfEntry(r receipt) sender.Outcome {
 
 // outcomeOfError judges a request that has failed as a whole.
 func (s *service) outcomeOfError(err error) sender.Outcome {
+	if errors.Is(err, errNoSubscription) {
+		return sender.Outcome{Meaning: sender.Blocked, General: true, What: err.Error(), Cure: subscribe}
+	}
 	response, ok := errors.AsType[*smithyhttp.ResponseError](err)
 	answered := ok && response.HTTPStatusCode() >= http.StatusMultipleChoices
 	if !answered {
@@ -164,6 +167,8 @@ func (s *service) causeOf(name string) cause {
 	}
 	return s.codes[name]
 }
+
+func (s *service) causeOfError(err error) cause { return s.causeOf(s.outcomeOfError(err).Status) }
 
 func (s *service) outcomeOfCause(c cause) sender.Outcome {
 	blocked := func(cure string) sender.Outcome {

@@ -3,7 +3,7 @@ package amazon
 import (
 	"context"
 	"fmt"
-	"strings"
+	"sync/atomic"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sns"
@@ -11,7 +11,6 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/awsiam"
-	"github.com/walferry/walferry/internal/lib/finding"
 )
 
 // No code of SNS is only about the content of a message, so SNS refuses no event.
@@ -31,10 +30,13 @@ var snsService = service{
 func newTopic(t config.SNSTopic) *target {
 	region, name := t.RegionAndName()
 	name = fmt.Sprintf("%s (%s)", t.Key(), name)
+	subscribed := new(atomic.Bool)
 	return &target{
 		service: &snsService, name: name, fifo: config.IsFIFO(t.ARN), patterns: t.Topics, concurrency: t.Concurrency,
-		login:     awsiam.Login{Region: region},
-		newClient: func(cfg aws.Config) client { return &snsClient{api: sns.NewFromConfig(cfg), arn: t.ARN, name: name} },
+		login: awsiam.Login{Region: region},
+		newClient: func(cfg aws.Config) client {
+			return &snsClient{api: sns.NewFromConfig(cfg), arn: t.ARN, name: name, subscribed: subscribed}
+		},
 	}
 }
 
@@ -42,6 +44,8 @@ func newTopic(t config.SNSTopic) *target {
 type snsClient struct {
 	api       *sns.Client
 	arn, name string
+	// subscribed says that checkSubscribed has passed since the topic was last missing. All clients of a target share it.
+	subscribed *atomic.Bool
 }
 
 func snsEntry(id string, e *envelope, payload []byte) types.PublishBatchRequestEntry {
@@ -54,8 +58,14 @@ func snsEntry(id string, e *envelope, payload []byte) types.PublishBatchRequestE
 }
 
 func (t *snsClient) send(ctx context.Context, batch []*message) (answer, error) {
+	if err := t.checkSubscribed(ctx); err != nil {
+		return nil, err
+	}
 	result, err := t.api.PublishBatch(ctx, &sns.PublishBatchInput{TopicArn: &t.arn, PublishBatchRequestEntries: entriesOf(batch, snsEntry)})
 	if err != nil {
+		if snsService.causeOfError(err) == missing { // a topic that is created again has no subscriptions
+			t.subscribed.Store(false)
+		}
 		return nil, err
 	}
 	a := make(answer, len(batch))
@@ -76,31 +86,4 @@ func (t *snsClient) settings(ctx context.Context) (map[string]string, error) {
 		return nil, err
 	}
 	return result.Attributes, nil
-}
-
-// checkLosses looks at the first hundred subscriptions.
-func (t *snsClient) checkLosses(ctx context.Context, found *finding.List, _ map[string]string) {
-	const check = "subscriptions"
-	result, err := t.api.ListSubscriptionsByTopic(ctx, &sns.ListSubscriptionsByTopicInput{TopicArn: &t.arn})
-	if err != nil {
-		found.Add(finding.Warning, check, t.name+" "+snsService.outcomeOfError(err).What, "if it has no subscription, it discards all messages",
-			snsService.allow("sns:ListSubscriptionsByTopic"))
-		return
-	}
-	anyConfirmed := false
-	for _, s := range result.Subscriptions {
-		anyConfirmed = anyConfirmed || strings.HasPrefix(aws.ToString(s.SubscriptionArn), "arn:") // or else it is PendingConfirmation or Deleted
-		toStandardQueue := aws.ToString(s.Protocol) == "sqs" && !config.IsFIFO(aws.ToString(s.Endpoint))
-		if config.IsFIFO(t.arn) && toStandardQueue {
-			found.Add(finding.Note, check, t.name+" delivers to the standard queue "+aws.ToString(s.Endpoint), whyStandard,
-				"if its consumers need the order, subscribe a FIFO queue instead")
-		}
-	}
-	if !anyConfirmed {
-		found.Add(finding.Warning, check, t.name+" has no confirmed subscription, so nobody gets an event", whyLoss,
-			"subscribe the consumers before you start walferry")
-		return
-	}
-	found.Add(finding.Note, check, t.name+" discards a message that it cannot deliver, unless the subscription has a dead-letter queue", whyLoss,
-		"give each subscription a redrive policy, and alert on the metric NumberOfNotificationsFailed")
 }
