@@ -87,7 +87,7 @@ func dlqAddCommand() *cobra.Command {
 		case n.WithoutPayload:
 			printf(textOut(cmd), "%s: the dead letter will not have the payload, so do not delete the row with id %q: `walferry dlq retry` publishes it as it is then\n",
 				db.Name, n.ID)
-		case n.ID != "":
+		case n.ID != "" && !n.Unproven: // otherwise the row may be correct
 			printf(textOut(cmd), "%s: to publish it after all, INSERT a correct copy of the row with id %q\n", db.Name, n.ID)
 		}
 		printf(textOut(cmd), "%s: the dead letter stays open until it is retried. If a copy replaces it, or it is not needed: %s\n",
