@@ -27,8 +27,8 @@ type record struct {
 	blamed   time.Time // since when it does so although a later request has passed
 	counted  time.Time // blame.passed at its last failure
 	refused  bool      // the endpoint has refused it
-	// witnessed says that a later request had passed when the present try began. So the endpoint was not at fault during that try.
-	witnessed bool
+	// othersPassed says that a later request had passed when the present try began. So the endpoint was not at fault during that try.
+	othersPassed bool
 }
 
 // pass notes that the endpoint has accepted a request.
@@ -41,7 +41,7 @@ func (b *blame) pass(a attempt) {
 }
 
 // begin notes that an event is sent.
-func (b *blame) begin(r *record) { r.witnessed = !r.first.IsZero() && b.passed.After(r.first) }
+func (b *blame) begin(r *record) { r.othersPassed = !r.first.IsZero() && b.passed.After(r.first) }
 
 // fail notes the outcome for one event of a request.
 func (b *blame) fail(r *record, o Outcome, a attempt) {
@@ -66,10 +66,10 @@ func (b *blame) fail(r *record, o Outcome, a attempt) {
 
 // refuse notes that an event was refused, and reports whether that event is at fault.
 func (b *blame) refuse(r *record) bool {
-	if r.witnessed && r.refused {
+	if r.othersPassed && r.refused {
 		return true
 	}
-	if !r.refused { // only a success after this refusal is a witness for it
+	if !r.refused { // only a success after this refusal shows that the event is at fault
 		r.refused = true
 		r.first = time.Time{}
 	}

@@ -123,8 +123,8 @@ func (l *link[T]) split(e *endpoint[T], batch []*Message[T]) {
 
 func half(n int) int { return (n + 1) / 2 }
 
-// verdict is what follows from a failure.
-type verdict struct {
+// reaction is what follows from a failure.
+type reaction struct {
 	spent   bool // a retry of dead letters gives the event up
 	overdue bool // it has failed for Endpoint.GiveUpAfter
 	lasting bool // the operator should hear of it
@@ -135,28 +135,28 @@ func (l *link[T]) repeat(e *endpoint[T], failures []failure[T], a attempt) {
 	if len(failures) == 0 {
 		return
 	}
-	verdicts := l.judge(e, failures, a)
+	reactions := l.judge(e, failures, a)
 	pause := backOff(failures[0].m.Data.failures, maxEventPause) // the same for all, so that they can share a batch again
 	for i, f := range failures {
 		var why, letterReason string
-		if verdicts[i].lasting {
+		if reactions[i].lasting {
 			why = f.Explain(e.Name)
 		}
-		if verdicts[i].lasting && f.alone {
+		if reactions[i].lasting && f.alone {
 			letterReason = l.refusal(f.m, f.What).Why()
 		}
 		switch {
-		case verdicts[i].spent:
+		case reactions[i].spent:
 			l.refuse(f.m, f.Outcome)
-		case verdicts[i].overdue && l.divert(f.m, l.refusal(f.m, f.What+", for longer than give_up_after")):
+		case reactions[i].overdue && l.divert(f.m, l.refusal(f.m, f.What+", for longer than give_up_after")):
 		default:
 			l.out.AgainBecause(f.m, max(pause, f.Wait), why, letterReason)
 		}
 	}
 }
 
-// judge notes the failures of one request, and returns the verdict on each.
-func (l *link[T]) judge(e *endpoint[T], failures []failure[T], a attempt) (verdicts []verdict) {
+// judge notes the failures of one request, and returns the reaction to each.
+func (l *link[T]) judge(e *endpoint[T], failures []failure[T], a attempt) (reactions []reaction) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	a.parallel = max(a.parallel, e.active)
@@ -178,16 +178,16 @@ func (l *link[T]) judge(e *endpoint[T], failures []failure[T], a attempt) (verdi
 		if !impatient {
 			e.pace.slow(f.Outcome, a, f.alone && !r.blamed.IsZero(), e.blame.widespread())
 		}
-		v := verdict{spent: impatient && f.m.Tries >= letterTries}
-		if v.spent {
+		next := reaction{spent: impatient && f.m.Tries >= letterTries}
+		if next.spent {
 			e.letters.add(f.Outcome, a.began)
 		}
-		v.overdue = f.alone && e.blame.overdue(r, e.GiveUpAfter, a.ended)
+		next.overdue = f.alone && e.blame.overdue(r, e.GiveUpAfter, a.ended)
 		mayPassSoon := (f.Meaning == Failed || f.Meaning == Overloaded) && f.Wait <= maxPause
-		v.lasting = !mayPassSoon || r.failures >= few || e.pace.pauses >= few
-		verdicts = append(verdicts, v)
+		next.lasting = !mayPassSoon || r.failures >= few || e.pace.pauses >= few
+		reactions = append(reactions, next)
 	}
-	return verdicts
+	return reactions
 }
 
 // holdsUp reports whether f is the oldest event, and keeps getting bad answers. Its batch is then sent singly: any answer may be about one
