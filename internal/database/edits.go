@@ -34,6 +34,9 @@ func FileOf(db DB) edit.File {
 }
 
 func hidesHeaders(db DB) bool {
+	if db.Broker == nil { // a source needs none
+		return false
+	}
 	room := db.Broker.Traits().FilterHeaders
 	return room > 0 && slices.ContainsFunc(db.Database.Sources(), func(r *config.Routing) bool { return len(r.Headers) > room })
 }
