@@ -15,9 +15,13 @@ import (
 )
 
 // What init says of rows that no slot will send.
+func neverSent(table string) string {
+	return "note: " + table + " has rows. Rows from before the table was published, or from before the slot existed, are never sent"
+}
+
+// olderRows is neverSent with its advice, which does not hold after an accepted gap.
 func olderRows(table string) string {
-	return "note: " + table + " has rows. Rows from before the table was published, or from before the slot existed, are never sent. " +
-		"Once the bridge runs, `walferry repair` publishes them. If consumers do not need them, run `walferry settle --assume-delivered` instead"
+	return neverSent(table) + ". Once the bridge runs, `walferry repair` publishes them. If consumers do not need them, run `walferry settle --assume-delivered` instead"
 }
 
 func mustDo(t *testing.T, did []string, want ...string) {
@@ -63,7 +67,7 @@ func TestInitMakesOnlyWhatIsMissing(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-		mustDo(t, did, exists[0], exists[1], exists[2], "created "+slot, olderRows(`"public"."outbox"`), olderRows(`"public"."Out Box"`), world.KeptCheckpoint, world.FirstCheckpoint)
+		mustDo(t, did, exists[0], exists[1], exists[2], "created "+slot, neverSent(`"public"."outbox"`), neverSent(`"public"."Out Box"`), world.KeptCheckpoint, world.FirstCheckpoint)
 		w.DrainAll()
 		if records := w.Records(); len(records) != 0 {
 			t.Errorf("%d records are older than the slot, want 0 of %d", len(records), len(want))
