@@ -66,6 +66,24 @@ func TestEventsOfAFormerProducerAreNotCovered(t *testing.T) {
 	})
 }
 
+// franz-go 1.22 fails instead of taking a new epoch within a transaction, but does not promise that. So the test changes the remembered epoch.
+func TestANewEpochCommitsNoCheckpoint(t *testing.T) {
+	onCheckpoints(t, func(t *testing.T, r *checkpointRig) {
+		cfg, _ := r.config()
+		cfg.Producer = []kgo.Opt{kgo.ProducerLinger(0)}
+		cfg.Settle = func(context.Context) error { return nil }
+		c := r.openWith(cfg)
+		defer c.Close()
+		r.write(c, one("1"))
+		c.epoch--
+		if err := c.Write(t.Context(), one("2")); !errors.Is(err, kerr.TransactionAbortable) {
+			t.Errorf("the checkpoint: got %v, want %v", err, kerr.TransactionAbortable)
+		}
+		c.Close()
+		r.holds(one("1"))
+	})
+}
+
 // If the brokers do not acknowledge the events of one database, others can still open their checkpoints without waiting.
 func TestWhatIsNotSettledHoldsNobodyUp(t *testing.T) {
 	onCheckpoints(t, func(t *testing.T, r *checkpointRig) {

@@ -20,7 +20,7 @@ var ofTransactions = []mutant{
 			"err == nil && (id != s.producerID || epoch != s.epoch) {",
 			"err == nil && id < 0 {",
 		}},
-		checker: checker{"./checkpoint/kafkastore", "TestEventsOfAFormerProducerAreNotCovered"},
+		checker: checker{"./checkpoint/kafkastore", "TestANewEpochCommitsNoCheckpoint"},
 		says:    "got <nil>, want TRANSACTION_ABORTABLE",
 	},
 	{
