@@ -19,8 +19,11 @@ func queueAt(server string) *target {
 	return newQueue(config.Queue{URL: queues.URLOf(server, "q"), Concurrency: 1})
 }
 
+// topicAt returns a topic that is known to have a subscription.
 func topicAt(string) *target {
-	return newTopic(config.SNSTopic{ARN: queues.ARNOf("q"), Concurrency: 1})
+	topic := newTopic(config.SNSTopic{ARN: queues.ARNOf("q"), Concurrency: 1})
+	topic.newClient(aws.Config{}).(*snsClient).subscribed.Store(true)
+	return topic
 }
 
 // sendOne sends the body x to a server on loopback.
@@ -102,6 +105,21 @@ func TestAnswersOfSNS(t *testing.T) {
 		{429, whole("Throttled"), sender.Overloaded, "Throttled"},
 		{503, `s3cret`, sender.Overloaded, "status 503"},
 	})
+}
+
+func TestATopicThatIsCreatedAgainWaitsForASubscription(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.FormValue("Action") == "PublishBatch" { // the list of subscriptions is empty
+			http.Error(w, "<ErrorResponse><Error><Code>NotFound</Code></Error></ErrorResponse>", http.StatusNotFound)
+		}
+	}))
+	defer server.Close()
+	topic := topicAt(server.URL)
+	for _, want := range []string{"answers NotFound", "has no confirmed subscription"} {
+		if got := sendOne(t, server.URL, func(string) *target { return topic }); got.Meaning != sender.Blocked || got.What != want {
+			t.Errorf("got %+v, want %q", got, want)
+		}
+	}
 }
 
 type answerTest struct {
