@@ -46,6 +46,7 @@ type service struct {
 	sendAction   string           // of IAM
 	readAction   string           // of IAM, for the settings of a target
 	defaultLimit int              // of a message, in bytes
+	tooLarge     string           // formats the reason for a message above highestLimit; stored decisions depend on the text
 	hasFilters   bool             // attributes decide who gets a message
 	codes        map[string]cause // of its own errors, by their nameOf
 }

@@ -47,12 +47,11 @@ func (t *target) fit(ctx context.Context, e *envelope) error {
 		return nil
 	}
 	limit := t.readLimit(ctx)
-	const tooLarge = "it has %d bytes with its encoding and attributes, %s allows %d" // stored decisions depend on this text
 	switch e.shrinkTo(limit); {
 	case e.size > highestLimit:
-		return route.Reject(route.TooLarge, tooLarge, e.size, t.service.name, highestLimit)
+		return route.Reject(route.TooLarge, t.service.tooLarge, e.size, highestLimit)
 	case e.size > limit:
-		return route.Reject(route.TooLarge, tooLarge, e.size, "the "+t.service.noun+"'s MaximumMessageSize", limit)
+		return route.Reject(route.TooLarge, "it has %d bytes with its encoding and attributes, the %s's MaximumMessageSize allows %d", e.size, t.service.noun, limit)
 	}
 	return nil
 }

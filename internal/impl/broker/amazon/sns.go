@@ -18,6 +18,7 @@ var snsService = service{
 	name: "SNS", key: "sink.sns", noun: "SNS topic", sendAction: "sns:Publish", readAction: "sns:GetTopicAttributes",
 	defaultLimit: 256 << 10,
 	hasFilters:   true,
+	tooLarge:     "it has %d bytes with its encoding and attributes, SNS allows %d",
 	codes: map[string]cause{
 		"InvalidParameter":      mayBeTooLarge,
 		"ParameterValueInvalid": mayBeTooLarge,
