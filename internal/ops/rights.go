@@ -45,7 +45,10 @@ func (w *Writes) Check(ctx context.Context, db database.DB, say func(string)) er
 	if err := broker.CheckPrefix(db.Broker, w.Prefix); err != nil {
 		return err
 	}
-	if _, inTables := db.Store.(state.Tables); db.Store != nil && w.SystemID != "" || w.Notes && inTables {
+	_, storeInTables := db.Store.(state.Tables)
+	writesCheckpoint := db.Store != nil && w.SystemID != ""
+	writesNotesToTables := w.Notes && storeInTables
+	if writesCheckpoint || writesNotesToTables {
 		for _, f := range db.Store.Check(ctx, w.SystemID, finding.Broker{Answered: true}).List {
 			if f.Status == finding.Failure {
 				return cmp.Or(f.Err, errors.New(f.Sentence()))
@@ -61,7 +64,9 @@ func (w *Writes) Check(ctx context.Context, db database.DB, say func(string)) er
 		say(fmt.Sprintf("not checked: the permission to publish to more than the first %d topics", maxChecked))
 	}
 	topics := slices.Sorted(maps.Keys(w.topics))
-	if (w.Notes || w.SystemID != "") && db.Store != nil && db.State.Store == "" && db.Sink.IsKafka() {
+	storeInKafka := db.Store != nil && db.State.Store == "" && db.Sink.IsKafka()
+	writesState := writesCheckpoint || w.Notes
+	if writesState && storeInKafka {
 		topics = append(topics, db.Checkpoint.Topic)
 	}
 	unchecked, err := b.MayPublish(ctx, w.Prefix, topics)
