@@ -83,7 +83,7 @@ func TestSwitchUnderLoad(t *testing.T) {
 }
 
 func TestSwitchWithKills(t *testing.T) {
-	steps := []string{"ended polling for good", "creating a slot", "wrote the first checkpoint", "waits until", "published the last", "publication"}
+	steps := []string{"ended polling permanently", "creating a slot", "wrote the first checkpoint", "waits until", "published the last", "publication"}
 	eachSwitch(t, func(w *world, n int) {
 		poller := w.run()
 		w.awaitMore()

@@ -131,7 +131,7 @@ func (s *switchover) endPolling(ctx context.Context, lease *poll.Lease, h *hando
 	if err := lease.Fence(ctx, s.conn, string(note)); err != nil {
 		return err
 	}
-	s.tell("ended polling for good, at %s: each instance that polls exits", border.LSN)
+	s.tell("ended polling permanently, at %s: each instance that polls exits", border.LSN)
 	return s.writeCheckpoint(ctx, h)
 }
 

@@ -200,7 +200,7 @@ func (s *switchover) takeLease(ctx context.Context, fenced bool) (lease *poll.Le
 		})
 	}
 	if err != nil && ctx.Err() != nil {
-		err = hint.Errorf("if `walferry status` says that it waits for the broker, mend that. Or stop it, or raise --timeout",
+		err = hint.Errorf("if `walferry status` says that it waits for the broker, fix that. Or stop it, or raise --timeout",
 			"the instance that polls has not stopped in time")
 	}
 	if err != nil {
