@@ -300,9 +300,6 @@ func sagaManual(t *testing.T, name, language string) (blocks []string) {
 func TestSagaManualHasThisCode(t *testing.T) {
 	source, err := os.ReadFile("saga_manual_test.go")
 	must(t, err)
-	provider, err := os.ReadFile("../../examples/shop/topup/provider.go") // the tests of the shop run it
-	must(t, err)
-	source = append(source, provider...)
 	words := func(code string) string { return strings.Join(strings.Fields(code), " ") }
 	for _, block := range sagaManual(t, "guides/sagas.md", "go") {
 		block = strings.ReplaceAll(block, " kafka.", " onkafka.") // this package has a variable of that name

@@ -1,6 +1,6 @@
 package topup
 
-// docs/guides/sagas.md has a copy of this code, and a test compares the two.
+// docs/guides/sagas.md tells users to copy this file, so it imports nothing of the shop.
 
 import (
 	"bytes"
