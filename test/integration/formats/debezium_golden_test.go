@@ -287,7 +287,7 @@ func TestDebeziumGoldenRows(t *testing.T) {
 	}
 	const want = "map[NULL for a default:11 a message outside of a transaction:1 data that Debezium loses:26 equal:654 no equivalent:14 unstable order:4]"
 	if t.Log(len(presets), "presets:", counts); fmt.Sprint(counts) != want {
-		t.Errorf("docs/evidence/compatibility.md has the numbers %s", want)
+		t.Errorf("got %v, want %s", counts, want)
 	}
 }
 
