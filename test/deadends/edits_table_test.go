@@ -60,6 +60,7 @@ var changes = []change{
 
 	{key: "outbox.columns.payload", to: "body"},
 	{key: "outbox.format", to: "cloudevents_binary"},
+	{key: "outbox.headers", from: "{kind: aggregatetype}"},
 	{key: "outbox.allow_null_key", from: "true"},
 	{key: "outbox.park_keys", from: "true"},
 	{key: "retain.max_bytes", to: "1GiB", only: streams},

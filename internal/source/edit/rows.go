@@ -106,6 +106,7 @@ func selectionRows() []Row {
 }
 
 func recordRows() []Row {
+	lacksHeader := step("the backlog gets the new headers too. If one goes away, first change the subscriptions and bindings that filter by it")
 	return []Row{
 		anyEdit("outbox.columns.id outbox.columns.aggregatetype outbox.columns.payload",
 			step("a renamed column is harmless. Another column is also used for the backlog, so first publish the rows that have no value in it. "+
@@ -113,6 +114,7 @@ func recordRows() []Row {
 		anyEdit("outbox.format outbox.tombstones outbox.cloudevents_source outbox.debezium "+
 			"outbox.schema.type outbox.schema.subject outbox.schema.version outbox.schema.message outbox.schema.framed",
 			step("the backlog gets the new form too. Publish it first, unless its payloads and the consumers fit both forms")),
+		{Keys: []string{"outbox.headers"}, Change: lacksHeader, Remove: lacksHeader},
 		{Keys: []string{"outbox.allow_null_key"}, Remove: step("a waiting row without a key is poison")},
 		{Keys: []string{"outbox.park_keys"}, Remove: step("later events overtake the open dead letters of their keys, so retry those first")},
 	}
@@ -145,7 +147,7 @@ func harmlessKeys() []string {
 		under("", "slot_without_failover catch_up catch_up_readers catch_up_after audit drain_timeout shutdown_grace"),
 		under("", "checkpoint.interval admin.listen log.level log.format"),
 		under("poll", "interval batch notify lease"),
-		under("outbox", "external headers properties typed_headers type_header content_type on_poison on_poison_kind"),
+		under("outbox", "external properties typed_headers type_header content_type on_poison on_poison_kind"),
 		under("outbox", "order_column time_column former_columns progress.sent_at"),
 		under("outbox.columns", "type timestamp headers tracecontext version"),
 		under("state", login),
