@@ -192,16 +192,17 @@ type bridged struct {
 
 // walferryConfig returns a configuration with walferry's defaults, including what costs something: checkpoints, position
 // header, metrics. Only the HTTP listener is off. The base build gets it too: it has only settings that old builds know.
+// Each slot is a deployment with a name of its own, because walferry refuses another slot for a name.
 func walferryConfig(brokerKeys string, d bridged) string {
 	return fmt.Sprintf(`databases:
-  - name: bench
+  - name: %s
     dsn: %q
     slot: %s
     publication: %s
 %s    outbox: [{table: public.outbox, topic: %q}]
     messages: {prefix: %s, topic: %q}
 admin: {listen: ""}
-`, d.dsn, d.slot, publication, d.keys, d.topic, messagePrefix, d.topic) + brokerKeys
+`, d.slot, d.dsn, d.slot, publication, d.keys, d.topic, messagePrefix, d.topic) + brokerKeys
 }
 
 // errNoContestant is a contestant that this machine does not have.
