@@ -31,8 +31,6 @@ type Traits struct {
 	Sequenced bool
 	// SeparatesPrefixes is true if events whose topics have a prefix never reach the consumers of the topics without it. A replay needs that.
 	SeparatesPrefixes bool
-	// FilterHeaders, if not 0, is how many configured headers of a source the filters of subscriptions can see.
-	FilterHeaders int
 }
 
 // CheckPrefix fails if events whose topics have that prefix could reach the live consumers of b.

@@ -81,4 +81,9 @@ func (d snsRules) routing(path string, _ *Config, r *Routing) {
 	if r.Columns[decode.Role("partition")] != "" {
 		d.errorf(path+".columns.partition", "must be left out with %s: an SNS topic has no partitions", snsPath)
 	}
+	// If walferry chose among more, a new header could displace one by which a subscription filters.
+	if n := len(AttributeHeaders(r)); n > maxSNSHeaders {
+		d.errorf(path+".headers", "has %d headers that would be attributes, but the filters of SNS can see only %d: "+
+			"put a colon into the names of those that no filter needs, such as app:region, to send them only in walferry-headers", n, maxSNSHeaders)
+	}
 }

@@ -2,7 +2,6 @@ package database
 
 import (
 	"context"
-	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -29,16 +28,7 @@ func FileOf(db DB) edit.File {
 	return edit.File{
 		Name: entry.Name, Slot: entry.Slot, Publication: entry.Publication, Polls: entry.Polls(), Sources: db.Sources(), Deletes: deletes,
 		HasStore: db.Store != nil, Letters: LettersPlace(db), Record: edit.NewRecord(alone), AdoptSlot: db.AdoptSlot, AcceptGap: db.AcceptGap,
-		HidesHeaders: hidesHeaders(db),
 	}
-}
-
-func hidesHeaders(db DB) bool {
-	if db.Broker == nil { // a source needs none
-		return false
-	}
-	room := db.Broker.Traits().FilterHeaders
-	return room > 0 && slices.ContainsFunc(db.Database.Sources(), func(r *config.Routing) bool { return len(r.Headers) > room })
 }
 
 // LettersPlace returns state.Letters.PlaceID, or "" if dead letters are kept nowhere.

@@ -43,14 +43,3 @@ func TestAStandardQueueOrTopicIsAcceptedWithANote(t *testing.T) {
 		})
 	}
 }
-
-func TestAHeaderThatMayDisplaceAnotherGetsAWarning(t *testing.T) {
-	const warning = "than the filters of subscriptions can see"
-	s := fifoTopic.newShop(t, site.WAL)
-	s.SetUp(site.Keys{Table: "headers: {eventType: type, tenant: id, a: id, b: id}"})
-	s.Run().AwaitState("streaming")
-	s.Use(site.Keys{Table: "headers: {eventType: type, tenant: id, a: id, b: id, c: id}"})
-	s.Do(1, "doctor", warning, "only in walferry-headers: tenant")
-	s.Do(0, "reload", warning)
-	s.AwaitDo(0, "doctor")
-}

@@ -88,10 +88,10 @@ func TestDoctorOnMoto(t *testing.T) {
 	s := site.New(t)
 	topic := brokers.MotoTopic(s, s.Name+".fifo")
 	d := &site.Deployment{Site: s, Source: site.WAL, Broker: topic}
-	d.SetUp(site.Keys{Table: "headers: {a: id, b: id, c: id, d: id, eventType: type}"})
+	d.SetUp(site.Keys{Table: "headers: {a: id, b: id, c: id, 'app:d': id, eventType: type}"})
 	s.Do(1, "doctor", "has no confirmed subscription")
 	topic.Subscribe(s.Name, "")
-	s.Do(0, "doctor", "delivers to the standard queue", "redrive policy", "262144 bytes", "only in walferry-headers: d\n")
+	s.Do(0, "doctor", "delivers to the standard queue", "redrive policy", "262144 bytes", "only in walferry-headers: app:d\n")
 	topic.ARN = queues.ARNOf("mistyped")
 	d.Use()
 	s.Do(1, "doctor", "answers NotFound", "create the SNS topic")
@@ -109,4 +109,23 @@ func TestEventsWaitForTheFirstSubscriptionOnMoto(t *testing.T) {
 	late := subscription{topic.Subscribe(s.Name+".fifo", ""), map[string][]string{"a": {`"a1"`, `"a2"`}}}
 	s.CaughtUp()
 	late.check(t, true)
+}
+
+func TestAPauseKeepsEventsForSeveralSubscriptionsOnMoto(t *testing.T) {
+	t.Parallel()
+	s := site.New(t)
+	topic := brokers.MotoTopic(s, s.Name+".fifo")
+	d := &site.Deployment{Site: s, Source: site.WAL, Broker: topic}
+	d.SetUp(letters)
+	d.Write("a1", "a2")
+	s.Run()
+	s.AwaitDo(1, "status", "walferry pause")
+	s.Do(0, "pause")
+	want := map[string][]string{"a": {`"a1"`, `"a2"`}}
+	first := subscription{topic.Subscribe(s.Name+"-first.fifo", ""), want}
+	second := subscription{topic.Subscribe(s.Name+"-second.fifo", ""), want}
+	s.Do(0, "resume")
+	s.CaughtUp()
+	first.check(t, true)
+	second.check(t, true)
 }

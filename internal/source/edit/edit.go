@@ -29,7 +29,6 @@ func Compare(f File, d Deployment) Differences {
 		comparePayloads(d.EmptyPayloads),
 		compareMove(d.Move),
 		comparePolling(f, d.Polling),
-		compareHeaders(f, d.Recorded),
 		compareKeys(f, d.Recorded),
 	)
 }

@@ -16,8 +16,6 @@ type File struct {
 	HasStore    bool
 	Letters     string // the place of the dead letters, or ""
 	Record      Record // what a leader with this file records
-	// HidesHeaders says that a table or prefix has more headers than the filters of its destination can see.
-	HidesHeaders bool
 
 	AdoptSlot bool
 	AcceptGap bool

@@ -62,22 +62,6 @@ func compareKeys(f File, was *Record) (all Differences) {
 	return all
 }
 
-// compareHeaders warns if a header by which subscriptions filter may have had to make room for another.
-func compareHeaders(f File, was *Record) Differences {
-	if was == nil || !f.HidesHeaders {
-		return nil
-	}
-	differs := func(key string) bool { return was.Keys[key] != f.Record.Keys[key] }
-	if !differs("outbox.headers") && !differs("messages.headers") {
-		return nil
-	}
-	return Differences{{
-		Effect: NeedsStep, OfTables: true, Warns: true,
-		Reason: "this file changes the headers, and has more of them than the filters of subscriptions can see",
-		Next:   "`walferry doctor` names those that they cannot see. If a subscription filters by one of these, it gets no event, so remove another header",
-	}}
-}
-
 // changed reports whether the hashes show an edit of a key. One hash covers all tables or prefixes, so it tells nothing if those have changed.
 func changed(before, now map[string]string, key string) bool {
 	for _, name := range []string{"outbox.table", "messages.prefix"} {

@@ -74,6 +74,9 @@ func (s *service) outcomeOfError(err error) sender.Outcome {
 	if errors.Is(err, errNoSubscription) {
 		return sender.Outcome{Meaning: sender.Blocked, General: true, What: err.Error(), Cure: subscribe}
 	}
+	if errors.Is(err, errWasMissing) {
+		return sender.Outcome{Meaning: sender.Blocked, General: true, What: err.Error(), Cure: s.create}
+	}
 	response, ok := errors.AsType[*smithyhttp.ResponseError](err)
 	answered := ok && response.HTTPStatusCode() >= http.StatusMultipleChoices
 	if !answered {
@@ -186,7 +189,7 @@ func (s *service) outcomeOfCause(c cause) sender.Outcome {
 	case denied:
 		return blocked(s.allow(s.sendAction))
 	case missing:
-		return blocked("create the " + s.noun + ", or correct its address or the region")
+		return blocked(s.create)
 	case badKey:
 		return blocked("enable the " + s.noun + "'s KMS key, and allow kms:GenerateDataKey and kms:Decrypt on it")
 	}

@@ -47,6 +47,7 @@ type service struct {
 	readAction   string           // of IAM, for the settings of a target
 	defaultLimit int              // of a message, in bytes
 	tooLarge     string           // formats the reason for a message above highestLimit; stored decisions depend on the text
+	create       string           // the advice for a missing target
 	hasFilters   bool             // attributes decide who gets a message
 	codes        map[string]cause // of its own errors, by their nameOf
 }
@@ -81,7 +82,7 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 	ids := window.NewIDs(b.Database, cfg)
 	plain := map[int][]string{} // by source
 	for i, source := range cfg.Sources {
-		plain[i] = b.service().plainHeaders(source)
+		plain[i] = config.AttributeHeaders(source)
 	}
 	targets := b.targets()
 	d := b.destination(targets)
@@ -138,9 +139,5 @@ func (Broker) Classify(err error) (class sink.Class, hint string, ok bool) {
 
 // Traits implements broker.Broker. The sender gives a replay only to targets whose patterns spell out its prefix.
 func (b Broker) Traits() broker.Traits {
-	traits := broker.Traits{Name: b.service().key, SeparatesPrefixes: true}
-	if b.service().hasFilters {
-		traits.FilterHeaders = maxFilterHeaders
-	}
-	return traits
+	return broker.Traits{Name: b.service().key, SeparatesPrefixes: true}
 }

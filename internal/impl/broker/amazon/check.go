@@ -65,7 +65,7 @@ func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) 
 	k.Answered = !slices.ContainsFunc(k.List, func(f finding.Finding) bool { return f.Err != nil })
 	b.destination(targets).CheckTopics(&k, topics)
 	if b.service().hasFilters {
-		b.checkHeaders(&k.List, cfg)
+		checkHeaders(&k.List, cfg)
 	}
 	return k
 }
@@ -103,14 +103,14 @@ func (t *target) check(ctx context.Context) (found finding.List) {
 }
 
 // checkHeaders names the configured headers that no filter can see.
-func (b Broker) checkHeaders(found *finding.List, cfg *config.Config) {
+func checkHeaders(found *finding.List, cfg *config.Config) {
 	hidden := map[string]bool{}
 	for _, db := range cfg.Databases {
 		if config.For(cfg, db).Sink.SNS == nil {
 			continue
 		}
 		for _, source := range db.Sources() {
-			plain := b.service().plainHeaders(source)
+			plain := config.AttributeHeaders(source)
 			for name := range source.Headers {
 				if !slices.Contains(plain, name) {
 					hidden[name] = true
@@ -120,6 +120,6 @@ func (b Broker) checkHeaders(found *finding.List, cfg *config.Config) {
 	}
 	if len(hidden) > 0 {
 		found.Add(finding.Note, "headers", "these headers are only in "+attributeHeaders+": "+strings.Join(slices.Sorted(maps.Keys(hidden)), ", "),
-			"a subscription that filters by one of them gets no event", "rename them, or configure fewer headers; see docs/guides/sqs.md")
+			"a subscription that filters by one of them gets no event", "if a filter needs one, give it a name that AWS allows; see docs/guides/sqs.md")
 	}
 }

@@ -3,18 +3,14 @@ package amazon
 import (
 	"bytes"
 	"encoding/base64"
-	"maps"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
 
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/impl/broker/sender"
 	"github.com/walferry/walferry/internal/impl/broker/window"
 	"github.com/walferry/walferry/route"
@@ -33,11 +29,9 @@ const (
 )
 
 const (
-	maxAttributes    = 10
-	maxFilterHeaders = 4 // there is always room for them beside the id, topic, key, time, headers and encoding
-	maxNameBytes     = 256
-	maxGroupBytes    = 128
-	attributeType    = "String"
+	maxAttributes = 10
+	maxGroupBytes = 128
+	attributeType = "String"
 )
 
 // message is an event on its way.
@@ -58,33 +52,10 @@ type attribute struct{ name, value string }
 
 func (a attribute) size() int { return len(a.name) + len(attributeType) + len(a.value) }
 
-var (
-	legalName    = regexp.MustCompile(`^[\w-]+(\.[\w-]+)*$`)
-	reservedName = regexp.MustCompile(`(?i)^(aws\.|amazon\.|walferry-)`)
-	// commonHeaders are attributes for tools that do not know walferry.
-	commonHeaders = []string{"traceparent", "tracestate", event.HeaderID}
-)
+// commonHeaders are attributes for tools that do not know walferry.
+var commonHeaders = []string{"traceparent", "tracestate", event.HeaderID}
 
-// plainHeaders returns the configured headers that become attributes: first those with the event's type, and then the others by name.
-func (s *service) plainHeaders(source *config.Routing) []string {
-	var ofType, others []string
-	for _, name := range slices.Sorted(maps.Keys(source.Headers)) {
-		switch {
-		case len(name) > maxNameBytes, !legalName.MatchString(name), reservedName.MatchString(name):
-		case source.Headers[name] == source.Columns[decode.RoleType]:
-			ofType = append(ofType, name)
-		default:
-			others = append(others, name)
-		}
-	}
-	names := slices.Concat(ofType, others)
-	if s.hasFilters { // an attribute that only most messages have room for would make a filter lose the others
-		return names[:min(len(names), maxFilterHeaders)]
-	}
-	return names
-}
-
-// layOut returns the envelope of m. plain is a result of plainHeaders.
+// layOut returns the envelope of m. plain is a result of config.AttributeHeaders.
 //
 // The services differ in which attributes give way at a limit. SQS keeps those of its first release, so that each event still fits that
 // fitted then. SNS keeps those that a subscription may filter by.

@@ -28,7 +28,7 @@ func headersOf(names ...string) *config.Routing {
 
 // sent returns m as a FIFO queue gets it from a service, and the size that layOut has counted.
 func sent(s *service, m route.Message, configured ...string) (queues.Entry, int) {
-	e := s.layOut(&m, s.plainHeaders(headersOf(configured...)))
+	e := s.layOut(&m, config.AttributeHeaders(headersOf(configured...)))
 	e.setGroup(m.Key, "the-id")
 	entry := sqsEntry("0", &e, m.Value)
 	attributes := map[string]queues.Attribute{}

@@ -3,7 +3,6 @@ package amazon
 import (
 	"context"
 	"fmt"
-	"sync/atomic"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sns"
@@ -18,7 +17,9 @@ var snsService = service{
 	name: "SNS", key: "sink.sns", noun: "SNS topic", sendAction: "sns:Publish", readAction: "sns:GetTopicAttributes",
 	defaultLimit: 256 << 10,
 	hasFilters:   true,
-	tooLarge:     "it has %d bytes with its encoding and attributes, SNS allows %d",
+	create: "correct its address, or create the SNS topic and subscribe its consumers. " +
+		"If walferry is running, do that between `walferry pause` and `walferry resume`",
+	tooLarge: "it has %d bytes with its encoding and attributes, SNS allows %d",
 	codes: map[string]cause{
 		"InvalidParameter":      mayBeTooLarge,
 		"ParameterValueInvalid": mayBeTooLarge,
@@ -31,12 +32,12 @@ var snsService = service{
 func newTopic(t config.SNSTopic) *target {
 	region, name := t.RegionAndName()
 	name = fmt.Sprintf("%s (%s)", t.Key(), name)
-	subscribed := new(atomic.Bool)
+	seen := new(topicState)
 	return &target{
 		service: &snsService, name: name, fifo: config.IsFIFO(t.ARN), patterns: t.Topics, concurrency: t.Concurrency,
 		login: awsiam.Login{Region: region},
 		newClient: func(cfg aws.Config) client {
-			return &snsClient{api: sns.NewFromConfig(cfg), arn: t.ARN, name: name, subscribed: subscribed}
+			return &snsClient{api: sns.NewFromConfig(cfg), arn: t.ARN, name: name, topicState: seen}
 		},
 	}
 }
@@ -45,8 +46,7 @@ func newTopic(t config.SNSTopic) *target {
 type snsClient struct {
 	api       *sns.Client
 	arn, name string
-	// subscribed says that checkSubscribed has passed since the topic was last missing. All clients of a target share it.
-	subscribed *atomic.Bool
+	*topicState
 }
 
 func snsEntry(id string, e *envelope, payload []byte) types.PublishBatchRequestEntry {
@@ -64,9 +64,7 @@ func (t *snsClient) send(ctx context.Context, batch []*message) (answer, error) 
 	}
 	result, err := t.api.PublishBatch(ctx, &sns.PublishBatchInput{TopicArn: &t.arn, PublishBatchRequestEntries: entriesOf(batch, snsEntry)})
 	if err != nil {
-		if snsService.causeOfError(err) == missing { // a topic that is created again has no subscriptions
-			t.subscribed.Store(false)
-		}
+		t.observe(err)
 		return nil, err
 	}
 	a := make(answer, len(batch))

@@ -26,6 +26,7 @@ import (
 var sqsService = service{
 	name: "SQS", key: "sink.sqs", noun: "queue", sendAction: "sqs:SendMessage", readAction: "sqs:GetQueueAttributes",
 	defaultLimit: highestLimit,
+	create:       "create the queue, or correct its address or the region",
 	tooLarge:     "it has %d bytes with its encoding and attributes, SQS allows %d",
 	codes: map[string]cause{
 		"InvalidMessageContents": badContent,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync/atomic"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sns"
@@ -13,7 +14,25 @@ import (
 	"github.com/walferry/walferry/internal/lib/finding"
 )
 
-var errNoSubscription = errors.New("has no confirmed subscription")
+var (
+	errNoSubscription = errors.New("has no confirmed subscription")
+	errWasMissing     = errors.New("was missing, and walferry may not list its subscriptions")
+)
+
+// topicState is what a session has seen of a topic. All clients of a target share it.
+type topicState struct {
+	subscribed atomic.Bool // a subscription was listed since the topic was last missing
+	unchecked  atomic.Bool // the role may not list the subscriptions
+	wasMissing atomic.Bool
+}
+
+// observe takes note of an error that says that the topic is missing. A topic that is created again has no subscriptions.
+func (s *topicState) observe(err error) {
+	if snsService.causeOfError(err) == missing {
+		s.wasMissing.Store(true)
+		s.subscribed.Store(false)
+	}
+}
 
 const subscribe = "subscribe its consumers; if there are several, `walferry pause` keeps the events until all are subscribed"
 
@@ -36,13 +55,22 @@ func (t *snsClient) confirmedSubscriptions(ctx context.Context) (confirmed []typ
 
 // checkSubscribed fails while SNS would acknowledge each message and discard it. Once it has passed, it asks no more.
 func (t *snsClient) checkSubscribed(ctx context.Context) error {
-	if t.subscribed.Load() {
+	sendsUnchecked := t.unchecked.Load() && !t.wasMissing.Load()
+	if t.subscribed.Load() || sendsUnchecked {
 		return nil
 	}
-	switch confirmed, err := t.confirmedSubscriptions(ctx); {
+	confirmed, err := t.confirmedSubscriptions(ctx)
+	mayOnlySend := err != nil && snsService.causeOfError(err) == denied
+	switch {
 	case err == nil && len(confirmed) == 0:
 		return errNoSubscription
-	case err != nil && snsService.causeOfError(err) != denied: // a role may be allowed only to send
+	case mayOnlySend && t.wasMissing.Load(): // the first request that succeeds would probably come before the first subscription
+		return errWasMissing
+	case mayOnlySend:
+		t.unchecked.Store(true)
+		return nil
+	case err != nil:
+		t.observe(err)
 		return err
 	}
 	t.subscribed.Store(true)
