@@ -347,7 +347,9 @@ $(ZENSICAL):
 	$(@D)/pip install --quiet zensical==$(ZENSICAL_VERSION)
 
 # A release without images, and the unpacked archive for this machine.
+# By itself, GoReleaser would take its version from any tag, also from that of a module, such as saga/v0.6.0.
 .PHONY: snapshot
+snapshot: export GORELEASER_CURRENT_TAG ?= $(shell git describe --tags --match 'v*' --abbrev=0 2>/dev/null || echo v0.0.0)
 snapshot: $(RELEASE_TOOLS)
 	$(goreleaser) check
 	$(goreleaser) release --snapshot --clean --skip=docker

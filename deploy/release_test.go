@@ -15,6 +15,7 @@ type workflow struct {
 	On   map[string]any
 	Jobs map[string]struct {
 		Uses, Needs string
+		Env         map[string]string
 		Steps       []step
 	}
 }
@@ -42,5 +43,14 @@ func TestAReleaseIsTestedBeforeItIsPushed(t *testing.T) {
 	login := slices.IndexFunc(release.Steps, func(s step) bool { return strings.Contains(s.Run, "docker login") })
 	if check < 0 || login < check {
 		t.Errorf("got the steps %q, want make release-check before the login", release.Steps)
+	}
+}
+
+// A commit has two tags if its release candidate has become the release.
+func TestAReleaseNamesItsTag(t *testing.T) {
+	const want = "${{ github.ref_name }}"
+	release := readWorkflow(t, ".github/workflows/release.yml").Jobs["release"]
+	if got := release.Env["GORELEASER_CURRENT_TAG"]; got != want {
+		t.Errorf("GORELEASER_CURRENT_TAG: got %q, want %s", got, want)
 	}
 }

@@ -20,6 +20,9 @@ jobs:
     permissions:
       contents: write
       packages: write
+    env:
+      # GoReleaser would choose among the tags of the commit, and prefer v1.0.0-rc.1 to v1.0.0.
+      GORELEASER_CURRENT_TAG: ${{ github.ref_name }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
