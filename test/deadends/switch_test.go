@@ -36,7 +36,14 @@ var newKeys = regexp.MustCompile("Replace `source: poll` by:\n\n((?: +.+\n)+)")
 func TestFromTheQuickStartToTheWALAndKafka(t *testing.T) {
 	t.Parallel()
 	for name, start := range map[string]func(*shop){
-		"by the manual": func(s *shop) {
+		"by the guide to polling": func(s *shop) {
+			s.Do(0, "repair --backfill --yes")
+			bridge := s.Run()
+			bridge.AwaitOutput("streaming")
+			s.awaitRows()
+			bridge.Stop()
+		},
+		"by the guide to brokers": func(s *shop) {
 			bridge := s.Run("--adopt-slot")
 			bridge.AwaitOutput("streaming")
 			s.Do(0, "init")
