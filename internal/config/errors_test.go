@@ -105,7 +105,7 @@ func TestValueErrors(t *testing.T) {
 		},
 		{
 			"publication", strings.Replace(database("dsn: host=localhost\n    slot: s"), "publication: p", `publication: "a\nb"`, 1),
-			`w.yaml:3:18: databases[0].publication must be a name of 1 to 63 bytes without control characters, not "a\nb"`,
+			`w.yaml:3:18: databases[0].publication must be a name without control characters, not "a\nb"`,
 		},
 		{"no dsn", database("slot: s"), "w.yaml:2:5: databases[0].dsn is required, unless dsn_file is set"},
 		{"two dsn", database("dsn_file: x\n    dsn: host=localhost\n    slot: s"), "w.yaml:4:15: databases[0].dsn_file must not be set together with dsn"},
@@ -156,7 +156,9 @@ func TestValueErrors(t *testing.T) {
 			"w.yaml:8:16: databases[0].outbox[1].table must be unique in its database: databases[0].outbox[0].table at w.yaml:7:16 is the same",
 		},
 		{"no column", outbox("{table: t, columns: {id: ''}}"), `w.yaml:7:34: databases[0].outbox[0].columns.id must be a column name of 1 to 63 bytes, not ""`},
-		{"no order column", outbox("{table: t, order_column: \"a\\tb\"}"), `w.yaml:7:34: databases[0].outbox[0].order_column must be a column name of 1 to 63 bytes, not "a\tb"`},
+		{"no order column", outbox("{table: t, order_column: \"a\\tb\"}"), `w.yaml:7:34: databases[0].outbox[0].order_column must be a name without control characters, not "a\tb"`},
+		{"a tab in a table", outbox(`table: "a\tb"`), `w.yaml:7:16: databases[0].outbox[0].table must be a name without control characters, not "a\tb"`},
+		{"an escape in a schema", outbox(`table: "a\e.b"`), `w.yaml:7:16: databases[0].outbox[0].table must be a name without control characters, not "a\x1b.b"`},
 		{
 			"topic without its column", outbox("{table: t, columns: {aggregatetype: ''}}"),
 			"w.yaml:7:9: databases[0].outbox[0].topic must not have {aggregatetype} if columns.aggregatetype is empty",

@@ -101,7 +101,7 @@ func (d validator) source(path string, c *Config, db *Database) {
 		d.errorf(path+".publication", "is required")
 	}
 	d.must(consistsOf(db.Slot, lower+digits+"_") && len(db.Slot) <= maxIdentifier, path+".slot", "be 1 to 63 of a-z, 0-9 and _")
-	d.must(isIdentifier(db.Publication), path+".publication", "be a name of 1 to 63 bytes without control characters")
+	d.mustName(isIdentifier(db.Publication), db.Publication, path+".publication", "be a name of 1 to 63 bytes")
 	d.catchUp(path, db)
 	if db.Poll != defaults[Poll]() {
 		d.warnf(path+".poll", "has no effect without source: poll")
@@ -142,7 +142,7 @@ func (d validator) polling(path string, c *Config, db *Database) {
 	p := db.Poll
 	d.must(minPoll <= p.Interval && p.Interval <= maxPoll, path+".poll.interval", "be from %v to %v", minPoll, maxPoll)
 	d.must(1 <= p.Batch && p.Batch <= maxBatch, path+".poll.batch", "be from 1 to %d", maxBatch)
-	d.must(p.Notify == "" || isIdentifier(p.Notify), path+".poll.notify", "be the name of a channel, 1 to 63 bytes")
+	d.mustName(p.Notify == "" || isIdentifier(p.Notify), p.Notify, path+".poll.notify", "be the name of a channel, 1 to 63 bytes")
 	d.must(minLease <= p.Lease && p.Lease <= maxLease, path+".poll.lease", "be from %v to %v", minLease, maxLease)
 	for i := range db.Outbox {
 		at, t := fmt.Sprintf("%s.outbox[%d]", path, i), &db.Outbox[i]
@@ -161,8 +161,8 @@ func (d validator) progress(path string, t *Outbox) {
 	p := &t.Progress
 	p.By = cmp.Or(p.By, BySnapshot)
 	p.Column = cmp.Or(p.Column, map[string]string{BySnapshot: "xid", ByStatus: "status", ByBoolean: "sent", ByTimestamp: "sent_at"}[p.By])
-	d.must(p.Column == "" || isIdentifier(p.Column), path+".column", columnName)
-	d.must(p.SentAt == "" || isIdentifier(p.SentAt) && p.SentAt != p.Column, path+".sent_at", "be the name of another column")
+	d.mustName(p.Column == "" || isIdentifier(p.Column), p.Column, path+".column", columnName)
+	d.mustName(p.SentAt == "" || isIdentifier(p.SentAt) && p.SentAt != p.Column, p.SentAt, path+".sent_at", "be the name of another column")
 	p.Where = strings.TrimSpace(p.Where)
 	d.must(!strings.ContainsRune(p.Where, 0), path+".where", "have no NUL character")
 	status := p.By == ByStatus || p.By == ByDelete && p.Column != ""

@@ -197,7 +197,7 @@ func (d rabbitRules) fields(path string, c *Config, r *Routing, table bool) {
 		if !slices.Contains(known, name) {
 			d.errorf(at, "is no property that a column can set: there are %s", strings.Join(known, ", "))
 		}
-		d.must(isIdentifier(r.Properties[name]), at, columnName)
+		d.mustName(isIdentifier(r.Properties[name]), r.Properties[name], at, columnName)
 	}
 	if r.TypedHeaders && r.Columns[decode.Role("headers")] == "" {
 		d.errorf(path+".typed_headers", "needs columns.headers")

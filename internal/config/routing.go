@@ -116,11 +116,11 @@ func (d routingRules) outboxes(path string, c *Config, db *Database) {
 		d.table(path+".table", &outbox)
 		validator(d).notState(path+".table", c, outbox.Table)
 		d.unique(tables, path+".table", outbox.Table, "its database")
-		d.must(outbox.OrderColumn == "" || isIdentifier(outbox.OrderColumn), path+".order_column", columnName)
-		d.must(outbox.TimeColumn == "" || isIdentifier(outbox.TimeColumn), path+".time_column", columnName)
+		d.mustName(outbox.OrderColumn == "" || isIdentifier(outbox.OrderColumn), outbox.OrderColumn, path+".order_column", columnName)
+		d.mustName(outbox.TimeColumn == "" || isIdentifier(outbox.TimeColumn), outbox.TimeColumn, path+".time_column", columnName)
 		d.routing(path, c, &outbox.Routing, true)
 		for column, former := range outbox.FormerColumns {
-			d.must(isIdentifier(former) && former != column, path+".former_columns."+column, "be the name of another column")
+			d.mustName(isIdentifier(former) && former != column, former, path+".former_columns."+column, "be the name of another column")
 		}
 		if strings.Contains(outbox.Table, "*") {
 			db.Patterns = append(db.Patterns, outbox)
@@ -167,7 +167,7 @@ func (d routingRules) routing(path string, c *Config, r *Routing, table bool) {
 	d.debezium(path, c, r)
 	for role, name := range r.Columns {
 		unused := name == "" && role != decode.RoleID && role != decode.RolePayload
-		d.must(isIdentifier(name) || unused, path+".columns."+decode.Roles[role].Name, columnName)
+		d.mustName(isIdentifier(name) || unused, name, path+".columns."+decode.Roles[role].Name, columnName)
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Headers)) {
 		at := path + ".headers." + name
@@ -175,7 +175,7 @@ func (d routingRules) routing(path string, c *Config, r *Routing, table bool) {
 			d.errorf(at, "must have another name: it is empty, or that of kafka.position_header")
 		}
 		d.header(at, name)
-		d.must(isIdentifier(r.Headers[name]), at, columnName)
+		d.mustName(isIdentifier(r.Headers[name]), r.Headers[name], at, columnName)
 	}
 	d.must(table || !r.KeyIsBytes(), path+".bytea_key", "be left out for logical messages, which have no bytea columns")
 	d.typeHeader(path+".type_header", c, r)

@@ -101,6 +101,14 @@ func (d *document) must(ok bool, path, format string, args ...any) bool {
 	return ok
 }
 
+// mustName is must for a rule about a name in Postgres. If the name has a control character, it reports that instead of the rule.
+func (d *document) mustName(ok bool, name, path, rule string) {
+	if strings.ContainsFunc(name, unicode.IsControl) {
+		rule = "be a name without control characters"
+	}
+	d.must(ok, path, "%s", rule)
+}
+
 func (d validator) database(path string, c *Config, db *Database) {
 	d.must(consistsOf(db.Name, lower+digits+"_-") && len(db.Name) <= maxIdentifier, path+".name", "be 1 to 63 of a-z, 0-9, _ and -")
 	d.source(path, c, db)
@@ -141,7 +149,7 @@ func (d validator) connection(path string, db *Database) string {
 
 func (d routingRules) table(path string, outbox *Outbox) {
 	schema, table, ok := input.Table(outbox.Table)
-	d.must(ok && isIdentifier(schema) && isIdentifier(table), path, "be schema.table such as public.outbox, each part 1 to 63 bytes")
+	d.mustName(ok && isIdentifier(schema) && isIdentifier(table), outbox.Table, path, "be schema.table such as public.outbox, each part 1 to 63 bytes")
 	outbox.Table = schema + "." + table
 }
 
