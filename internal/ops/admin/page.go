@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"html/template"
 	"net/http"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -239,14 +240,20 @@ func newChart(title, unit, present string, limit float64, h *history, value func
 	return c
 }
 
-// code escapes text as HTML and wraps backquoted parts in <code>, so that a command can be copied with a double click.
+// hintPart matches a command in backquotes as its group, or else a name in double quotes or one character. Within the quotes of SQL or of a
+// shell, a backquote belongs to a name.
+var hintPart = regexp.MustCompile("(?s)`((?:[^`" + `'"\\]|\\.|'[^']*'|"[^"]*")+)` + "`" + `|"[^"]*"|.`)
+
+// code escapes a hint as HTML and wraps its commands in <code>, so that they can be copied with a double click. It is not for reasons, which
+// quote topics and the answers of servers.
 func code(text string) template.HTML {
 	var out strings.Builder
-	for i, part := range strings.Split(text, "`") {
-		if part = template.HTMLEscapeString(part); i%2 == 1 {
-			part = "<code>" + part + "</code>"
+	for _, part := range hintPart.FindAllStringSubmatch(text, -1) {
+		if command := part[1]; command != "" {
+			out.WriteString("<code>" + template.HTMLEscapeString(command) + "</code>")
+		} else {
+			out.WriteString(template.HTMLEscapeString(part[0]))
 		}
-		out.WriteString(part)
 	}
 	return template.HTML(out.String()) //nolint:gosec // every part is escaped
 }

@@ -13,7 +13,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/admin"
+	"github.com/walferry/walferry/internal/proof/audit"
 )
 
 // told is a bridge that says what the test tells it.
@@ -112,4 +114,33 @@ func TestThePageEscapesWhatOthersWrote(t *testing.T) {
 func sleep(d time.Duration) {
 	<-time.After(d)
 	synctest.Wait()
+}
+
+func TestBackquotesInAReasonAreText(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := &told{status: bridge.Status{Database: "shop", State: bridge.Failed, Reason: "an `earlier` reason"}}
+		h := admin.Handler(t.Context(), b.statuses, alone, prometheus.NewRegistry(), "")
+		sleep(3 * time.Second / 2)
+		b.tell(func(s *bridge.Status) {
+			s.State = bridge.Waiting
+			s.Reason = "topic a`b`c is refused"
+			s.CatchUp = &monitor.CatchUp{Refused: "role `r` lacks a right"}
+			s.Audit = &audit.Report{Obstacles: []audit.Obstacle{{Reason: "column `at` has no index"}}}
+		})
+		sleep(time.Second)
+		mustShow(t, read(t, h), "an `earlier` reason", "topic a`b`c", "role `r`", "column `at`")
+	})
+}
+
+func TestAHintKeepsTheBackquotesOfAName(t *testing.T) {
+	for hint, want := range map[string]string{
+		"`walferry replay --topic 'a`b`'\\''c'`":   "<code>walferry replay --topic 'a`b`'\\''c'</code>",
+		"`GRANT SELECT ON \"a`b\" TO r`":           "<code>GRANT SELECT ON \"a`b\" TO r</code>",
+		"create \"a`b`\", and run `walferry init`": "create \"a`b`\", and run <code>walferry init</code>",
+		"the slot's `retain`, or the role's `dsn`": "the slot's <code>retain</code>, or the role's <code>dsn</code>",
+		"create a`b": "create a`b",
+	} {
+		b := &told{status: bridge.Status{Database: "shop", State: bridge.Failed, Hint: hint}}
+		mustShow(t, read(t, admin.Handler(t.Context(), b.statuses, alone, prometheus.NewRegistry(), "")), want)
+	}
 }

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"strings"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/health/monitor"
@@ -40,10 +41,16 @@ func (v view) kept() int64 { return max(v.RestartLag, v.Retained) }
 // Letters returns the oldest open dead letters.
 func (v view) Letters() []state.Letter { return *cmp.Or(v.Local.Letters, new([]state.Letter)) }
 
+// warning is a sentence in two parts, because only the hint has commands.
+type warning struct{ Reason, Hint string }
+
 // Warnings returns the failed reloads, and what differs between the instances.
-func (v view) Warnings() (all []string) {
+func (v view) Warnings() (all []warning) {
 	for _, f := range v.Instances.Findings() {
-		all = append(all, instance.Sentence(f))
+		whole := instance.Sentence(f)
+		f.Cure = nil
+		reason := instance.Sentence(f)
+		all = append(all, warning{Reason: reason, Hint: strings.TrimPrefix(whole, reason)})
 	}
 	return all
 }
