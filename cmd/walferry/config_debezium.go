@@ -75,6 +75,9 @@ func fromDebeziumCommand() *cobra.Command {
 			}
 			return &configError{errors.Join(lines...)}
 		}
+		if *path != "-" {
+			printf(cmd.ErrOrStderr(), "next: compare and switch as docs/guides/debezium.md describes\n")
+		}
 		return nil
 	}
 	return cmd

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops/starter"
 )
 
@@ -90,10 +91,25 @@ func configNewCommand() *cobra.Command {
 		for _, name := range referred {
 			printf(cmd.ErrOrStderr(), "keep %s set: the file refers to it, because it may have a password\n", name)
 		}
-		_, err = parseNew(*path, file) // an invalid configuration is still written, so that the user can complete it
-		return err
+		if _, err := parseNew(*path, file); err != nil { // an invalid configuration is still written, so that the user can complete it
+			return err
+		}
+		printStepAfterNew(cmd, *path)
+		return nil
 	}
 	return cmd
+}
+
+// printStepAfterNew names the command to run with a new configuration, unless that was only printed.
+func printStepAfterNew(cmd *cobra.Command, path string) {
+	if path == "-" {
+		return
+	}
+	command := "walferry init"
+	if cmd.Flags().Changed("config") {
+		command = hint.Target{File: path}.Command(command)
+	}
+	printf(cmd.ErrOrStderr(), "next: `%s`\n", command)
 }
 
 func parseNew(path string, file *starter.File) (*config.Config, error) {

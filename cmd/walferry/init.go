@@ -82,6 +82,7 @@ func initCommand() *cobra.Command {
 			o := options(cfg, db)
 			o.AcceptGap = *acceptGap
 			o.AdoptSlot = *adoptSlot
+			o.Asides = t.asides(db.Name)
 			o = withAdmin(o, administrator)
 			finish := func(err error) error {
 				if err == nil {
@@ -118,7 +119,7 @@ func initCommand() *cobra.Command {
 			}
 			slots = append(slots, db)
 			if db.RetentionSlot() == "" {
-				t.say(db.Name)(noRetention)
+				o.Detail(noRetention)
 			}
 			return nil
 		})
@@ -126,7 +127,7 @@ func initCommand() *cobra.Command {
 			noteSlots(cmd, slots)
 			return err
 		}
-		printNextSteps(cmd, len(slots) > 0, *adoptSlot)
+		printStepAfterInit(cmd, len(slots) > 0, *adoptSlot)
 		return nil
 	})
 	return cmd
@@ -156,18 +157,15 @@ func printSQL(cmd *cobra.Command, cfg *config.Config, databases []config.Databas
 	return nil
 }
 
-func printNextSteps(cmd *cobra.Command, hasSlots, adoptsSlot bool) {
-	run := "walferry run"
+func printStepAfterInit(cmd *cobra.Command, hasSlots, adoptsSlot bool) {
+	step := "start or reload `walferry run`"
 	if adoptsSlot {
-		run += " --adopt-slot"
+		step = "start `walferry run --adopt-slot`"
 	}
-	printf(textOut(cmd), "\n")
 	if hasSlots {
-		printf(textOut(cmd), "From now on Postgres keeps its WAL until walferry has published it. `walferry drop` ends that. ")
+		step += ". While it does not run, Postgres keeps all WAL"
 	}
-	printf(textOut(cmd), "Next:\n\n  %s\n\n"+
-		"If walferry is already running, reload or restart it. A service with its own role needs INSERT on the outbox table.\n",
-		advisorOf(cmd).target("").Command(run))
+	printf(textOut(cmd), "next: %s\n", step)
 }
 
 // initPolled sets up a database with source: poll. That publishes all pending rows, so --backfill changes nothing.
@@ -230,7 +228,9 @@ func initDatabase(ctx context.Context, cmd *cobra.Command, t *transcript, cfg *c
 	}
 	progress := newProgress(db.Database.Name)
 	say := t.keep(db.Database.Name, progress.say(textOut(cmd)))
-	_, err := recovering(progress, recovery.Options{DB: progress.options(cfg, db.Database), Say: say}, report, func(r recovery.Options) (*recovery.Report, error) {
+	o := recovery.Options{DB: progress.options(cfg, db.Database), Say: say}
+	o.Asides = db.Asides
+	_, err := recovering(progress, o, report, func(r recovery.Options) (*recovery.Report, error) {
 		r.DB = withAdmin(r.DB, db.Admin)
 		r.AdoptSlot = db.AdoptSlot
 		r.AcceptGap, r.Where = db.AcceptGap, where

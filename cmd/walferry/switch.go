@@ -63,12 +63,14 @@ func switchCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		o.DB = withAdmin(options(cfg, db), administrator)
 		out := textOut(cmd)
 		if config.For(cfg, db).Sink.File == "-" {
 			out = textErr(cmd)
 		}
-		o.Say = func(line string) { printf(out, "%s: %s\n", db.Name, line) }
+		o.Say = sayTo(out, db.Name)
+		o.DB = options(cfg, db)
+		o.Asides = briefly(o.Say)
+		o.DB = withAdmin(o.DB, administrator)
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		border, err := switchover.Run(ctx, o)
@@ -83,11 +85,15 @@ func switchCommand() *cobra.Command {
 
 // printChanges says what the configuration needs after the switch.
 func printChanges(w io.Writer, o *switchover.Options, b *switchover.Border) {
-	when := "Now"
-	if o.DryRun {
-		when = "After the switch,"
+	if slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return t.Progress.Marks() }) {
+		o.Say("warning: with the WAL, rows are no longer marked or deleted, so start no other relay")
+		o.Say("warning: with the WAL, each INSERT is published, whatever its status, and no UPDATE is")
 	}
-	printf(w, "\n%s change database %s in the configuration. Replace `source: poll` by:\n\n    slot: %s\n    publication: %s\n", when, o.Database.Name, b.Slot, strconv.Quote(b.Publication))
+	when := "next:"
+	if o.DryRun {
+		when = "next: run this without --dry-run. After the switch,"
+	}
+	printf(w, "%s change database %s in the configuration. Replace `source: poll` by:\n\n    slot: %s\n    publication: %s\n", when, o.Database.Name, b.Slot, strconv.Quote(b.Publication))
 	if o.WithoutFailover {
 		printf(w, "    slot_without_failover: true\n")
 	}
@@ -97,9 +103,5 @@ func printChanges(w io.Writer, o *switchover.Options, b *switchover.Border) {
 			printf(w, "Give table %s `order_column: %s`, unless it has that.\n", t.Table, t.OrderColumn)
 		}
 	}
-	printf(w, "Then start `walferry run`. Until then events wait, and Postgres keeps its WAL.\n\n")
-	printf(w, "With the WAL, rows are no longer marked or deleted: `walferry prune` deletes old ones.\n")
-	if slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return t.Progress.Marks() }) {
-		printf(w, "Each INSERT is published, whatever its status, and no UPDATE is. New rows always look pending, so start no other relay.\n")
-	}
+	printf(w, "Then start `walferry run`. Until then events wait, and Postgres keeps its WAL.\n")
 }

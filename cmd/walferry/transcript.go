@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/internal/database"
 )
 
 // outcome is the JSON of a command that changes something and has nothing to count.
@@ -53,6 +55,18 @@ func (t *transcript) keep(database string, say func(string)) func(string) {
 		o.Messages = append(o.Messages, line)
 		say(line)
 	}
+}
+
+// asides is like briefly, but keeps all lines for --json.
+func (t *transcript) asides(name string) database.Asides {
+	brief := briefly(sayTo(textOut(t.out.cmd), name))
+	return database.Asides{Detail: t.keep(name, brief.Detail), Granted: t.keep(name, brief.Granted)}
+}
+
+// briefly leaves out the details of a report, and says one line for all permissions.
+func briefly(say func(string)) database.Asides {
+	sayGranted := sync.OnceFunc(func() { say("granted permissions to walferry's role (see docs/reference/permissions.md)") })
+	return database.Asides{Detail: func(string) {}, Granted: func(string) { sayGranted() }}
 }
 
 // end notes whether the command has succeeded for a database, and returns err.

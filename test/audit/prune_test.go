@@ -23,7 +23,7 @@ func TestKeepDeletesWithTheRightsThatInitGives(t *testing.T) {
 	with(t, allSources, func(s *shop) {
 		s.create("")
 		s.asRole(audited, timed, keeping)
-		s.Do(0, "init --admin-dsn "+s.DSN, "SELECT, DELETE")
+		s.Do(0, "init --json --admin-dsn "+s.DSN, "SELECT, DELETE")
 		s.Exec(insert("outbox", 3, 5) + "INSERT INTO outbox DEFAULT VALUES")
 		s.stream()
 		s.AwaitQuery("1", "SELECT count(*) FROM outbox")

@@ -126,5 +126,5 @@ func TestRetentionSlotStaysWithinItsSize(t *testing.T) {
 	s.Exec("ALTER SYSTEM SET max_slot_wal_keep_size = '17MB'")
 	s.Exec("SELECT pg_reload_conf()")
 	s.AwaitQuery("17MB", "SELECT current_setting('max_slot_wal_keep_size')")
-	s.Do(0, "init", "up to 18 MiB of disk plus the WAL of about 20 seconds", "warning: max_slot_wal_keep_size is 17 MiB")
+	s.Do(0, "init --json", "up to 18 MiB of disk plus the WAL of about 20 seconds", "warning: max_slot_wal_keep_size is 17 MiB")
 }

@@ -128,7 +128,7 @@ func TestInitGivesItsRoleTheRight(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, newest, nil, small, toFile)
 	l.configure(l.DSNOf("bridge"), "$NAME", small, toFile)
-	l.Do(0, "init --admin-dsn "+l.DSN, "set temp_file_limit")
+	l.Do(0, "init --json --admin-dsn "+l.DSN, "set temp_file_limit")
 	l.Do(0, "doctor", "at most 512 MiB of temporary files")
 	l.Exec("ALTER ROLE bridge CONNECTION LIMIT 18") // enough without a catch-up
 	l.Do(0, "doctor", "may leave none for readers")

@@ -41,7 +41,7 @@ func TestOnlyTheLeaderRecordsItsDestination(t *testing.T) {
 		leader := d.Run()
 		leader.AwaitState("streaming")
 		moved := withFile(d)
-		d.Do(0, "init --adopt-slot", "  walferry run --adopt-slot")
+		d.Do(0, "init --adopt-slot", "next: start `walferry run --adopt-slot")
 		successor := d.Run("--adopt-slot")
 		successor.AwaitState("standby")
 		standby := d.Run(strings.Fields(former)...)

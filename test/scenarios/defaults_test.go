@@ -83,7 +83,7 @@ func TestANewTableHasAnOrder(t *testing.T) {
 	inCell(t, site.WAL, toFile, func(c *cell) {
 		newWALConfig(c)
 		const unlimited = "max_slot_wal_keep_size is unlimited"
-		if said := c.Do(0, "init", "note: "+unlimited) + c.Do(0, "doctor", unlimited); strings.Contains(said, "no column gives the order") {
+		if said := c.Do(0, "init --json", "note: "+unlimited) + c.Do(0, "doctor", unlimited); strings.Contains(said, "no column gives the order") {
 			c.T.Errorf("the new table has no order:\n%s", said)
 		}
 		c.dropSlots()
@@ -105,7 +105,7 @@ func TestANewConfigurationFitsAnOldTable(t *testing.T) {
 	inCell(t, site.WAL, toFile, func(c *cell) {
 		newWALConfig(c)
 		c.Exec("CREATE TABLE outbox (id uuid PRIMARY KEY, aggregatetype text NOT NULL, aggregateid text NOT NULL, type text NOT NULL, payload json)")
-		c.Do(0, "init", "note: no column gives the order of the rows in public.outbox")
+		c.Do(0, "init --json", "note: no column gives the order of the rows in public.outbox")
 		c.Do(0, "doctor", "walferry_order is missing", "track_commit_timestamp")
 		c.dropSlots()
 		c.insert("outbox", uuid(1), "order", "a1")

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -27,15 +28,32 @@ func firstSteps(c *cell) {
 	}
 	c.Do(0, "config validate")
 	c.Do(1, "doctor", "walferry init")
-	c.Do(0, "init")
-	c.Do(0, "init")
+	c.Start("init").ExitBriefly()
+	result[any](c, 0, "init", "names a superuser")
 	c.Broker.Listen()
-	c.Do(0, "doctor")
+	c.Do(0, "doctor", "names a superuser")
 	c.Write("a1")
 	c.Run()
 	c.Expect("a1")
 	if got, want := c.Broker.Messages()[0], c.IDOf("a1"); got.Key != "a" || got.Headers["id"] != want {
 		c.T.Errorf("got %+v, want the key a and the id %s", got, want)
+	}
+}
+
+// An administrator also creates the role, so init has the most to report.
+func TestInitIsBrief(t *testing.T) {
+	for name, flags := range map[string][]string{"plain": nil, "backfill": {"--backfill", "--if-new"}} {
+		t.Run(name, func(t *testing.T) {
+			inEachCell(t, func(c *cell) {
+				c.open()
+				keys := retaining
+				if c.Source.Polls {
+					keys = site.Keys{}
+				}
+				c.useRole(keys)
+				c.Start(append([]string{"init", "--admin-dsn", c.DSN}, flags...)...).ExitBriefly()
+			})
+		})
 	}
 }
 
@@ -45,7 +63,7 @@ func (c *cell) writeNewConfig(address string) {
 	if c.isKafka {
 		flag = " --brokers "
 	}
-	c.Do(0, "config new --dsn "+c.DSN+" --source "+c.Source.Name+" --topic "+c.Name+".{aggregatetype} --sink "+c.name+flag+address)
+	c.Do(0, "config new --dsn "+c.DSN+" --source "+c.Source.Name+" --topic "+c.Name+".{aggregatetype} --sink "+c.name+flag+address, "`walferry init")
 	text, err := os.ReadFile(c.Path)
 	c.Check(err)
 	withoutAdmin, _, _ := strings.Cut(string(text), "admin:")

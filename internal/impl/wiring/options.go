@@ -43,6 +43,7 @@ type Options struct {
 	missingOrder map[string]bool      // as database.Settings.MissingOrder
 	ignoresPause bool                 // as database.Settings.IgnoresPause
 	adoptsSlot   bool                 // as database.Settings.AdoptSlot
+	asides       database.Asides      // as database.Settings.Asides
 	compares     bool                 // set by WithComparison
 	others       bool                 // as database.Settings.Others
 	entries      []config.Database    // as database.Settings.Entries
@@ -81,7 +82,7 @@ func OptionsOf(s database.Settings) Options {
 		Database: s.Database, Kafka: s.Kafka, Sink: s.Sink, State: s.State, Checkpoint: s.Checkpoint, Log: s.Log, Databases: s.Databases,
 		ExactlyOnce: s.ExactlyOnce, AcceptGap: s.AcceptGap, Offline: s.Offline, Admin: s.Admin, Dial: s.Dial, DialPostgres: s.DialPostgres,
 		resolved: s.Resolved, missingOrder: s.MissingOrder, others: s.Others, entries: s.Entries, ignoresPause: s.IgnoresPause, adoptsSlot: s.AdoptSlot,
-		file: s.File,
+		file: s.File, asides: s.Asides,
 	}
 }
 
@@ -90,6 +91,6 @@ func (o Options) settings() database.Settings {
 		Database: o.Database, Kafka: o.Kafka, Sink: o.Sink, State: o.State, Checkpoint: o.Checkpoint, Log: o.Log, Databases: o.Databases,
 		ExactlyOnce: o.ExactlyOnce, AcceptGap: o.AcceptGap, Offline: o.Offline, Admin: o.Admin, Dial: o.Dial, DialPostgres: o.DialPostgres,
 		Resolved: o.resolved, MissingOrder: o.missingOrder, Others: o.others, Entries: o.entries, IgnoresPause: o.ignoresPause,
-		Traits: sourceOf(&o.Database).traits, AdoptSlot: o.adoptsSlot, File: o.file,
+		Traits: sourceOf(&o.Database).traits, AdoptSlot: o.adoptsSlot, File: o.file, Asides: o.asides,
 	}
 }

@@ -72,10 +72,18 @@ func (p *postgres) checkSource(ctx context.Context) {
 		return
 	}
 	wiring.Diagnose(ctx, &p.Database)
+	p.checkSuperuser()
 	p.checkStateConnections(ctx)
 	p.agreeWithVerdict(ctx)
 	if ctx.Err() == nil && !p.Conn.IsClosed() {
 		p.checkReaders(ctx)
+	}
+}
+
+func (p *postgres) checkSuperuser() {
+	if p.Conn.PgConn().ParameterStatus("is_superuser") == "on" {
+		p.Add(finding.Note, "superuser", "the dsn names a superuser", "walferry needs only a few of its permissions",
+			"in production, give walferry a role of its own (docs/guides/production.md)")
 	}
 }
 

@@ -22,13 +22,13 @@ func (s *setup) prepareCatchUp(ctx context.Context) error {
 		}
 		if missing {
 			if _, err := s.owner.Exec(ctx, catchup.GrantSQL(role)); err == nil { // or else the note has the statement
-				s.did("let role " + s.role + " set temp_file_limit, to catch up")
+				s.granted("let role " + s.role + " set temp_file_limit, to catch up")
 			}
 		}
 	}
 	_, err := wal.CatchUpConfig(s.Settings).Check(ctx, &s.server)
 	if e, ok := errors.AsType[*hint.Error](err); ok {
-		s.did("note: a backlog will be streamed, which is slower, because " + e.Reason + ". To change that: " + e.Hint)
+		s.detail("note: a backlog will be streamed, which is slower, because " + e.Reason + ". To change that: " + e.Hint)
 	}
 	return nil
 }

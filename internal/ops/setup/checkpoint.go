@@ -89,7 +89,7 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	if kept != "" {
 		s.did(fmt.Sprintf("kept the checkpoint before the gap as %s: `walferry recover --from %[1]s` publishes what the outbox tables still hold of the gap", kept))
 	}
-	s.did(fmt.Sprintf("wrote the first checkpoint, at %s, to %s", start, place.Place()))
+	s.detail(fmt.Sprintf("wrote the first checkpoint, at %s, to %s", start, place.Place()))
 	if !s.Database.PrefixGiven && kept == "" {
 		s.did("logical messages are not published, because messages.prefix is not set")
 	}

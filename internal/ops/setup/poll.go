@@ -91,33 +91,33 @@ func (s *pollSetup) ensurePolledTables(ctx context.Context) error {
 
 func (s *pollSetup) ensurePolledTable(ctx context.Context, t *poll.Table, outbox config.Outbox) error {
 	name := t.SQLName()
-	run := func(did, sql, right string) error {
+	run := func(report func(string), line, sql, right string) error {
 		if _, err := s.owner.Exec(ctx, "select pg_advisory_xact_lock(hashtextextended('walferry init', 0)); set local lock_timeout = '10s';"+sql); err != nil {
 			return s.explain(fmt.Errorf("set up table %s: %w", name, err), right)
 		}
-		s.did(did)
+		report(line)
 		_, err := t.Describe(ctx, s.owner)
 		return err
 	}
 	exists, err := t.Describe(ctx, s.owner)
 	if exists {
-		s.did("table " + name + " exists")
+		s.detail("table " + name + " exists")
 	} else if err = cmp.Or(err, s.checkNewTable(ctx, database.Published(t.Query.Table))); err == nil {
 		schema := replication.QuoteIdentifier(t.Query.Table.Schema)
-		err = run("created table "+name, polledTableSQL(t, outbox, s.server.Version), "GRANT USAGE, CREATE ON SCHEMA "+schema+" TO "+s.ownerRole())
+		err = run(s.did, "created table "+name, polledTableSQL(t, outbox, s.server.Version), "GRANT USAGE, CREATE ON SCHEMA "+schema+" TO "+s.ownerRole())
 	}
 	if err == nil {
 		err = t.Fits()
 	}
 	const asOwner = "run what `walferry init --print` prints, as the owner of the table"
 	if err == nil && !t.Progress.Marks() && !t.Stamped {
-		err = run("created the trigger that keeps "+t.Progress.Column+" of table "+name+" true", t.DDL().StampSQL(), asOwner)
+		err = run(s.did, "created a trigger on "+name+" that sets column "+t.Progress.Column+" to the transaction ID", t.DDL().StampSQL(), asOwner)
 	}
 	if err == nil && s.db.Notify != "" && !exists {
-		err = run("created the trigger that notifies channel "+s.db.Notify, t.DDL().NotifySQL(s.db.Notify), asOwner)
+		err = run(s.did, "created the trigger that notifies channel "+s.db.Notify, t.DDL().NotifySQL(s.db.Notify), asOwner)
 	}
 	if err == nil && s.Admin != nil {
-		err = run("role "+s.role+" has "+strings.Join(t.DDL().Rights(), ", ")+" on table "+name, t.DDL().GrantSQL(s.conn.Config().User), asOwner)
+		err = run(s.granted, "role "+s.role+" has "+strings.Join(t.DDL().Rights(), ", ")+" on table "+name, t.DDL().GrantSQL(s.conn.Config().User), asOwner)
 	}
 	if err == nil {
 		err = t.Inspect(ctx, s.conn)
@@ -218,12 +218,15 @@ func polledTableSQL(t *poll.Table, outbox config.Outbox, version int) string {
 }
 
 // do returns a DO statement with that body.
-func do(body string) string {
+func do(body string) string { return "DO " + dollarQuote(" BEGIN\n"+body+"\nEND ") + ";\n" }
+
+// dollarQuote quotes a block of PL/pgSQL with a tag that is in none of its names and inner blocks.
+func dollarQuote(block string) string {
 	tag := "$walferry$"
-	for strings.Contains(body, tag) {
+	for strings.Contains(block, tag) {
 		tag = "$_" + tag[1:]
 	}
-	return "DO " + tag + " BEGIN\n" + body + "\nEND " + tag + ";\n"
+	return tag + block + tag
 }
 
 // polledSQL is the part of SQL for a database with source: poll.

@@ -41,7 +41,25 @@ var script = template.Must(template.New("").Funcs(template.FuncMap{
 -- If a publication covers all tables or this schema, create the table at its subscribers first.
 {{tableSQL $t $outbox 140000}};
 {{end}}{{end}}
-DO $walferry$
+DO {{.PublicationBlock}};
+{{range .Patterns}}
+-- Add each table of {{.Table}} in the transaction that creates it:  ALTER PUBLICATION {{identifier $.Publication}} ADD TABLE ...;
+-- Let walferry read it, for a recovery:  GRANT USAGE ON SCHEMA ... TO {{$role}}; GRANT SELECT ON ... TO {{$role}};
+{{end}}{{with .Published}}
+-- The commands that read the tables need SELECT: repair, find, replay and init --backfill.
+{{range .}}{{optional (readSQL . $role)}}{{end}}
+-- A service that writes events with a role of its own needs INSERT:
+{{range .}}-- {{if ne .Schema "public"}}GRANT USAGE ON SCHEMA {{identifier .Schema}} TO your_service; {{end}}GRANT INSERT ON {{.}} TO your_service;
+{{end}}{{end}}{{if (index .Messages 0).Prefix}}
+-- Any role may write logical messages, and so events, unless this is revoked:
+-- REVOKE EXECUTE ON FUNCTION pg_logical_emit_message(boolean, text, text) FROM PUBLIC;
+-- REVOKE EXECUTE ON FUNCTION pg_logical_emit_message(boolean, text, bytea) FROM PUBLIC;
+-- (Postgres 17 and later: both have a fourth parameter, boolean.)
+{{end}}
+`))
+
+// publicationBlock is the part of script that creates or extends the publication.
+var publicationBlock = template.Must(script.New("publication").Parse(`
 DECLARE
   lock_timeout_before text := current_setting('lock_timeout');
 BEGIN
@@ -59,22 +77,7 @@ BEGIN
   IF (SELECT pg_has_role(pubowner, 'USAGE') FROM pg_catalog.pg_publication WHERE pubname = {{literal .Publication}}) THEN
     {{noteSQL .Database}};
   END IF;
-END $walferry$;
-{{range .Patterns}}
--- Add each table of {{.Table}} in the transaction that creates it:  ALTER PUBLICATION {{identifier $.Publication}} ADD TABLE ...;
--- Let walferry read it, for a recovery:  GRANT USAGE ON SCHEMA ... TO {{$role}}; GRANT SELECT ON ... TO {{$role}};
-{{end}}{{with .Published}}
--- The commands that read the tables need SELECT: repair, recover, find, replay --from-table and init --backfill.
-{{range .}}{{optional (readSQL . $role)}}{{end}}
--- A service that writes events with a role of its own needs INSERT:
-{{range .}}-- {{if ne .Schema "public"}}GRANT USAGE ON SCHEMA {{identifier .Schema}} TO your_service; {{end}}GRANT INSERT ON {{.}} TO your_service;
-{{end}}{{end}}{{if (index .Messages 0).Prefix}}
--- Any role may write logical messages, and so events, unless this is revoked:
--- REVOKE EXECUTE ON FUNCTION pg_logical_emit_message(boolean, text, text) FROM PUBLIC;
--- REVOKE EXECUTE ON FUNCTION pg_logical_emit_message(boolean, text, bytea) FROM PUBLIC;
--- (Postgres 17 and later: both have a fourth parameter, boolean.)
-{{end}}
-`))
+END `))
 
 // SQL returns a script, for psql or a migration, that creates the same Postgres objects as Run except the slot. walferry's role gets
 // LOGIN, REPLICATION and SELECT on the tables, and with the option keep also DELETE.
@@ -113,13 +116,20 @@ func sourcesSQL(databases []config.Database, guard scriptGuard) (string, error) 
 			continue
 		}
 		tables, published := database.Settings{Database: db}.Tables()
-		if err := script.Execute(&b, struct {
+		data := struct {
 			config.Database
-			Conn      *pgx.ConnConfig
-			Several   bool
-			Tables    []decode.Table
-			Published []replication.Table
-		}{db, conn, len(databases) > 1, tables, published}); err != nil {
+			Conn             *pgx.ConnConfig
+			Several          bool
+			Tables           []decode.Table
+			Published        []replication.Table
+			PublicationBlock string
+		}{Database: db, Conn: conn, Several: len(databases) > 1, Tables: tables, Published: published}
+		var block strings.Builder
+		if err := publicationBlock.Execute(&block, data); err != nil {
+			return "", err
+		}
+		data.PublicationBlock = dollarQuote(block.String())
+		if err := script.Execute(&b, data); err != nil {
 			return "", err
 		}
 		b.WriteString(upkeepSQL(db, conn.User) + readersSQL(db, conn, guard))

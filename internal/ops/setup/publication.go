@@ -63,7 +63,7 @@ func (s *setup) ensurePublication(ctx context.Context) error {
 		s.added, s.newPublication = s.tables, true
 		return s.noteSources(ctx)
 	}
-	s.did("publication " + quoted + " exists")
+	s.detail("publication " + quoted + " exists")
 	if s.added, err = replication.Unpublished(ctx, s.owner, name, s.tables); err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func (s *setup) ensureRetention(ctx context.Context) error {
 	case err != nil:
 		return err
 	case !created:
-		s.did("slot " + name + " exists")
+		s.detail("slot " + name + " exists")
 	case s.slot != nil && s.slot.Active:
 		s.did("restart `walferry run`: it does not advance slot " + name + " yet")
 	}
@@ -48,15 +48,15 @@ func (s *setup) describeRetention(ctx context.Context, name string) error {
 	case limits.MaxAge == 0:
 		reach = size + " of WAL"
 	}
-	s.did(fmt.Sprintf("`walferry replay` reaches back %s, but not before %s", reach, slot.ConfirmedFlush))
-	s.did("that costs Postgres one more slot, and " + cost + " while walferry runs; retain in the configuration changes it")
+	s.detail(fmt.Sprintf("`walferry replay` reaches back %s, but not before %s", reach, slot.ConfirmedFlush))
+	s.detail("that costs Postgres one more slot, and " + cost + " while walferry runs; retain in the configuration changes it")
 	if err := bridge.RetentionRisk(slot, limits, bridge.RetainEvery); err != nil {
 		s.did("warning: " + err.Error())
 	}
 	spare, err := s.ask(ctx, "spare slots", `/* walferry:spare */ select count(*) < current_setting('max_replication_slots')::int
 		from pg_catalog.pg_replication_slots where not temporary`)
 	if err == nil && !spare {
-		s.did("warning: there is no spare slot, which `walferry replay` and `walferry recover` need while they run. " + ops.MoreSlots)
+		s.did("warning: there is no spare slot, which `walferry replay` and `walferry repair` need while they run. " + ops.MoreSlots)
 	}
 	return err
 }

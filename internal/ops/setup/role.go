@@ -51,8 +51,12 @@ func (s *target) ensureRole(ctx context.Context, replicates bool) error {
 	} {
 		missing, err := s.ask(ctx, "role "+s.role, "/* walferry:role */ select "+right.missing, own.User)
 		if err == nil && missing {
+			report := s.granted
+			if right.grant == create {
+				report = s.did
+			}
 			if _, err = s.owner.Exec(ctx, right.grant); err == nil {
-				s.did(right.did)
+				report(right.did)
 			}
 		}
 		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && right.grant == create && own.Password != "" && refusesHash(refused) {
@@ -76,12 +80,12 @@ func (s *setup) ensureReplicationRole(ctx context.Context) error { return s.ensu
 // noteSuperuser tells the user if walferry's role is a superuser, and so has more privileges than it needs.
 func (s *target) noteSuperuser(context.Context) error {
 	if s.conn.PgConn().ParameterStatus("is_superuser") == "on" {
-		s.did("note: the dsn names a superuser. For production, put a dedicated role into the dsn, and run `walferry init` again with --admin-dsn")
+		s.detail("note: the dsn names a superuser. For production, put a dedicated role into the dsn, and run `walferry init` again with --admin-dsn")
 	}
 	return nil
 }
 
-// grantSelect lets walferry's role read the outbox tables, which `walferry recover` needs. REPLICATION already shows it every new row. Events flow
+// grantSelect lets walferry's role read the outbox tables, which `walferry repair` needs. REPLICATION already shows it every new row. Events flow
 // without that right, so a failure is only a warning. Without --admin-dsn it does nothing.
 func (s *setup) grantSelect(ctx context.Context) error {
 	if s.Admin == nil {
@@ -101,9 +105,9 @@ func (s *setup) grantSelect(ctx context.Context) error {
 		case err != nil:
 			return err
 		case granted:
-			s.did(fmt.Sprintf("let role %s read table %s", s.role, t))
+			s.granted(fmt.Sprintf("let role %s read table %s", s.role, t))
 		default:
-			s.did(fmt.Sprintf("warning: role %s cannot read table %s, which `walferry recover` needs (hint: as the owner of the table: %s)", s.role, t, sql))
+			s.did(fmt.Sprintf("warning: role %s cannot read table %s, which `walferry repair` needs (hint: as the owner of the table: %s)", s.role, t, sql))
 		}
 	}
 	return nil

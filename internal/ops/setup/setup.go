@@ -162,7 +162,7 @@ func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.O
 	case err != nil:
 		return err
 	case exists:
-		s.did("table " + name + " exists")
+		s.detail("table " + name + " exists")
 		return nil
 	}
 	if err := s.checkNewTable(ctx, database.Published(t)); err != nil {

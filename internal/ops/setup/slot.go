@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -43,7 +44,7 @@ func (s *setup) ensureSlot(ctx context.Context, name string) error {
 	_, err := replication.ReadSlot(ctx, s.conn, name)
 	switch {
 	case err == nil:
-		s.did("slot " + name + " exists")
+		s.detail("slot " + name + " exists")
 		return nil
 	case !errors.Is(err, replication.ErrNoSlot):
 		return err
@@ -78,7 +79,11 @@ func (s *setup) checkUnread(ctx context.Context) error {
 func (s *setup) noteRisks(ctx context.Context) error {
 	found, err := wal.Risks(ctx, s.DB, s.conn)
 	for _, f := range found {
-		s.did(f.Label() + ": " + f.Sentence())
+		report := s.did
+		if f.Status == finding.Note {
+			report = s.detail
+		}
+		report(f.Label() + ": " + f.Sentence())
 	}
 	return err
 }

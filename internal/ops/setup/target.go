@@ -25,6 +25,20 @@ type target struct {
 	server replication.Server
 }
 
+// detail reports a line that needs no action. It must not be the only sign that events may be lost.
+func (s *target) detail(line string) { s.reportTo(s.Detail, line) }
+
+// granted reports a permission that walferry's role was given.
+func (s *target) granted(line string) { s.reportTo(s.Granted, line) }
+
+func (s *target) reportTo(aside func(string), line string) {
+	if aside == nil {
+		s.did(line)
+		return
+	}
+	aside(line)
+}
+
 // connect opens the connection that runs DDL, checks the server, and waits for an advisory lock, which is held until the connection ends.
 // The lock serializes `walferry init` and `walferry drop`, because every replica of a deployment may run init at startup.
 func (s *target) connect(ctx context.Context) error {

@@ -77,7 +77,7 @@ func (s *target) prepareUpkeep(ctx context.Context) error {
 		case err != nil: // events can flow without it
 			s.did(fmt.Sprintf("warning: table %s is not prepared for the options audit and keep: %v", t, err))
 		case s.Admin != nil:
-			s.did(fmt.Sprintf("role %s has %s on table %s, for the options audit and keep", s.role, rights, t))
+			s.granted(fmt.Sprintf("role %s has %s on table %s, for the options audit and keep", s.role, rights, t))
 		}
 	}
 	found, err := diagnosis.CheckUpkeep(ctx, s.DB, s.conn)

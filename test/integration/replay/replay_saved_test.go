@@ -38,10 +38,11 @@ func TestACheckpointSavedRightAfterInitReplays(t *testing.T) {
 			t.Cleanup(func() { w.Postgres().DropSlot(w.Prefix + "_retain") })
 			if !strings.HasPrefix(way, "init") {
 				way = "init"
-				printsAll(w, way, "no WAL is kept for replays")
+				printsAll(w, way+" --json", "no WAL is kept for replays")
+				w.Commands().DoctorSays("no WAL is kept for replays")
 			}
 			w.Cfg.Databases[0].Retain = config.Retain{MaxBytes: 1 << 30, MaxAge: 24 * time.Hour}
-			printsAll(w, way, "reaches back 24h or 1GiB of WAL", "one more slot, and up to 1.1 GiB of disk plus the WAL of about 20 seconds")
+			printsAll(w, way+" --json", "reaches back 24h or 1GiB of WAL", "one more slot, and up to 1.1 GiB of disk plus the WAL of about 20 seconds")
 			if w.Query("SELECT coalesce(to_jsonb(s)->>'failover', 'true') FROM pg_replication_slots s WHERE slot_name = $1", w.Prefix+"_retain") != "true" {
 				t.Error("the retention slot is not synchronized to standbys")
 			}
@@ -58,12 +59,12 @@ func TestInitWarnsOfWhatHindersAReplay(t *testing.T) {
 	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{Settings: map[string]string{"max_replication_slots": "3", "max_slot_wal_keep_size": "512MB"}})
 	w := world.Bare(t, pg.DSN("postgres"), "", world.Retaining)
 	w.Exec("SELECT pg_create_physical_replication_slot('a'), pg_create_physical_replication_slot('b')")
-	printsAll(w, "init", "wrote the first checkpoint", "warning: no WAL is kept for replays, because there is no spare slot")
+	printsAll(w, "init --json", "wrote the first checkpoint", "warning: no WAL is kept for replays, because there is no spare slot")
 	w.Postgres().DropSlot("a")
 	printsAll(w, "init", "created slot "+w.Prefix+"_retain", "warning: there is no spare slot", "warning: max_slot_wal_keep_size is 512 MiB")
 	w.Postgres().DropSlot("b")
 	w.Cfg.Databases[0].Retain.MaxBytes = 128 << 20
-	if stdout := printsAll(w, "init", "reaches back 128MiB of WAL"); strings.Contains(stdout, "warning") {
+	if stdout := printsAll(w, "init --json", "reaches back 128MiB of WAL"); strings.Contains(stdout, "warning") {
 		t.Errorf("got a warning without a cause:\n%s", stdout)
 	}
 }

@@ -110,6 +110,24 @@ func TestDevelopWithAFile(t *testing.T) {
 	d.checkEvents()
 }
 
+func TestDevelopSetsUpWithoutAWarning(t *testing.T) {
+	t.Parallel()
+	d := newDeveloper(t)
+	d.shop.Exec(d.migration)
+	configNew, initialize, _ := strings.Cut(d.blocks(d.section(d.guide, "Set up"), "sh", 2)[1], "\n")
+	d.run(configNew)
+	site.Launch(t, d.shell(initialize), io.Discard).ExitBriefly()
+	file := d.read(filepath.Join(d.dir, "walferry.yaml"))
+	for _, option := range []string{"audit: true", "order_column: walferry_order"} {
+		if !strings.Contains(file, "  "+option) {
+			t.Errorf("got this file, want %s:\n%s", option, file)
+		}
+	}
+	d.write("seed")
+	d.shop.AwaitQuery("7", `SELECT substr(id::text, 15, 1) FROM outbox
+		WHERE abs(extract(epoch FROM walferry_order) - ('x' || translate(left(id::text, 13), '-', ''))::bit(48)::bigint / 1000) < 60`)
+}
+
 func TestTheFileIsDeletedWhileWalferryRuns(t *testing.T) {
 	t.Parallel()
 	d := newDeveloper(t)

@@ -3,12 +3,15 @@ package setup
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -101,6 +104,20 @@ func TestPrintedSQLOfSeveralDatabases(t *testing.T) {
 	}
 	worlds[1].Postgres().On(writer, "COMMIT")
 	psql(worlds[0], printed("third"))
+}
+
+func TestPrintedSQLWithDollarQuotesInNames(t *testing.T) {
+	t.Parallel()
+	const name = "a$walferry$_walferry$$"
+	for source, keys := range map[string]string{"wal": "slot: dollars, publication: 'p$__walferry$'", "poll": "source: poll, poll: {notify: '" + name + "'}"} {
+		t.Run(source, func(t *testing.T) {
+			s := site.On(t, site.Postgres(t, servers.PostgresOptions{}))
+			s.Configure(fmt.Sprintf("databases: [{name: shop, dsn: %q, %s, audit: true, outbox: [{table: %q, time_column: %[3]q}]}]\n"+
+				"sink: {file: %q}\nstate: {store: postgres}\n", s.DSN, keys, name, filepath.Join(s.Dir, "events")))
+			s.Exec(s.Do(0, "init --print"))
+			s.Do(0, "init --json", name+`\" exists`)
+		})
+	}
 }
 
 // psql runs SQL as psql does with ON_ERROR_STOP, which is not among the servers' binaries.

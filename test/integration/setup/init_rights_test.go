@@ -3,6 +3,7 @@ package setup
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -26,9 +27,12 @@ func TestInitWithAnAdministrator(t *testing.T) {
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w, role := roleWorld(t, admin)
 		path, dsn := w.ConfigFile(""), world.WriteFile(t, admin)
-		stdout, _ := world.Walferry(t, "init", "--config", path, "--admin-dsn-file", dsn).Exit(0)
+		stdout, text := world.Walferry(t, "init", "--json", "--config", path, "--admin-dsn-file", dsn).Exit(0)
+		if strings.Count(text, "granted permissions") != 1 || strings.Contains(stdout, "granted permissions") {
+			t.Errorf("want one line for all permissions, and only in the text:\n%s%s", text, stdout)
+		}
 		for _, line := range []string{`created role "` + role + `"`, `gave role "` + role + `" the permission to replicate`, `created table "public"."outbox"`, "created slot " + w.Prefix} {
-			if !strings.Contains(stdout, "shop: "+line+"\n") {
+			if !strings.Contains(stdout, strconv.Quote(line)) {
 				t.Errorf("init does not say %q:\n%s", line, stdout)
 			}
 		}
@@ -42,7 +46,7 @@ func TestInitWithAnAdministrator(t *testing.T) {
 		world.Walferry(t, "run", "--until-lsn", w.Postgres().WALEnd(), "--config", path).Exit(0)
 		w.MustPublish("order", want)
 		stdout, _ = world.Walferry(t, "init", "--config", path, "--admin-dsn-file", dsn).Exit(0)
-		if strings.Contains(stdout, "created") || strings.Contains(stdout, "gave") {
+		if strings.Contains(stdout, "created") || strings.Contains(stdout, "granted") {
 			t.Errorf("the second init says %s", stdout)
 		}
 	})

@@ -124,7 +124,7 @@ func TestInitWaitsForOpenTransactions(t *testing.T) {
 		t.Fatal(err)
 	}
 	stdout, _ = world.Walferry(t, "init", "--config", path).Exit(0)
-	if !strings.Contains(stdout, "shop: created slot "+w.Prefix+"\n") || !strings.Contains(stdout, "walferry run --config "+path+"\n") {
+	if !strings.Contains(stdout, "shop: created slot "+w.Prefix+"\n") || !strings.Contains(stdout, "`walferry run --config "+path+"`") {
 		t.Errorf("init says %q", stdout)
 	}
 }

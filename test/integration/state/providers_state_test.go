@@ -123,7 +123,7 @@ func TestBrokersWithoutTransactionsAndCompaction(t *testing.T) {
 
 	k.Rest, k.Table, k.Database = stateBesideKafka, "on_poison: dead_letter", "retain: {max_bytes: 1GiB}"
 	t.Cleanup(func() { k.Postgres().DropSlot(k.Prefix + "_retain") })
-	k.Ends("init", 0, "wrote the first checkpoint", "walferry_state")
+	k.Ends("init --json", 0, "wrote the first checkpoint", "walferry_state")
 	k.Ends("checkpoint save start", 0)
 	k.Insert("k", "1")
 	k.CatchUp()

@@ -23,7 +23,7 @@ func hasStateSchema(w *world.World) bool {
 func TestPostgresStateByAnAdministrator(t *testing.T) {
 	f := newFileWorld(t, world.Newest(t)).withOwnRole()
 	admin := " --admin-dsn " + f.Admin
-	f.ends("init"+admin, 0, "created role", "created the tables of schema walferry_state", "wrote the first checkpoint")
+	f.ends("init --json"+admin, 0, "created role", "created the tables of schema walferry_state", "wrote the first checkpoint")
 	f.ends("init", 0)
 	f.Insert("k", "1")
 	f.catchUp()
@@ -32,7 +32,7 @@ func TestPostgresStateByAnAdministrator(t *testing.T) {
 	f.ends("doctor", 0, "may write to it", "agrees with the slot", "is restored too")
 	f.Exec("REVOKE UPDATE ON walferry_state.checkpoints FROM " + f.Prefix)
 	f.ends("doctor", 1, "may not write", "GRANT SELECT, INSERT, UPDATE, DELETE")
-	f.ends("init"+admin, 0, "use schema walferry_state")
+	f.ends("init --json"+admin, 0, "use schema walferry_state")
 
 	f.ends("drop --yes", 0, "dropped checkpoints")
 	if _, err := os.Stat(f.Cfg.Sink.File + ".checkpoint"); !os.IsNotExist(err) || !hasStateSchema(f.World) {

@@ -69,6 +69,9 @@ func (s Store) Prepare(ctx context.Context, _ string, did func(string)) error {
 	if err := l.script(ctx, grantSQL(l.role)); err != nil {
 		return err
 	}
+	if s.Granted != nil {
+		did = s.Granted
+	}
 	did("let role " + replication.QuoteIdentifier(l.role) + " use " + s.Place())
 	return l.checkRights(ctx) // without the right to grant, GRANT only warns
 }

@@ -26,6 +26,7 @@ type Store struct {
 	Key       string                          // of the database's checkpoint
 	CopyPath  string                          // the file that gets a copy of each checkpoint; "" if there is none
 	Pooled    bool                            // connections may pass a pooler, so sessions keep no settings
+	Granted   func(string)                    // if not nil, Prepare reports a GRANT to it instead
 	Watch     *Watch
 	Log       zerolog.Logger
 

@@ -224,6 +224,8 @@ func (c *checker) checkRetention(ctx context.Context) error {
 			"`walferry replay` needs the WAL that it keeps", "walferry init")
 	case wanted && err != nil:
 		return err
+	case missing:
+		c.OK("retention slot", "no WAL is kept for replays, because retain is not set")
 	case err != nil || !wanted && slot.Active: // there is no usable retention slot, or another process is using it
 	case !wanted:
 		c.Add(finding.Warning, "retention slot", fmt.Sprintf("retain is off, and slot %s keeps %s of WAL", name, humanize.IBytes(uint64(slot.RestartLag()))),
