@@ -73,14 +73,16 @@ func TestOptionsAndSettingsHaveTheSameFields(t *testing.T) {
 		ExactlyOnce: true, AcceptGap: true, AdoptSlot: true, IgnoresPause: true, Offline: true, Admin: &pgx.ConnConfig{}, Dial: new(net.Dialer).DialContext,
 		DialPostgres: new(net.Dialer).DialContext, Traits: source.Traits{Pooled: true, ReadsTables: true}, Resolved: 1,
 		File: &config.Config{}, Entries: []config.Database{{Name: "partner"}}, MissingOrder: map[string]bool{"public.outbox": true},
+		Asides: database.Asides{Detail: func(string) {}},
 	}
 	before, after := reflect.ValueOf(want), reflect.ValueOf(OptionsOf(want).settings())
 	for i := range before.NumField() {
 		name, given, got := before.Type().Field(i).Name, before.Field(i), after.Field(i)
+		hasFuncs := given.Kind() == reflect.Func || name == "Asides"
 		switch {
 		case given.IsZero():
 			t.Errorf("this test does not set %s", name)
-		case got.IsZero(), given.Kind() != reflect.Func && !reflect.DeepEqual(got.Interface(), given.Interface()):
+		case got.IsZero(), !hasFuncs && !reflect.DeepEqual(got.Interface(), given.Interface()):
 			t.Errorf("%s: got %v, want %v", name, got, given)
 		}
 	}
