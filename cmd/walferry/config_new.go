@@ -106,6 +106,9 @@ func printStepAfterNew(cmd *cobra.Command, path string) {
 		return
 	}
 	command := "walferry init"
+	if cmd.Flags().Changed("admin-dsn") || cmd.Flags().Changed("admin-dsn-file") { // walferry's role may not exist yet
+		command += " --admin-dsn ADMIN_DSN"
+	}
 	if cmd.Flags().Changed("config") {
 		command = hint.Target{File: path}.Command(command)
 	}
