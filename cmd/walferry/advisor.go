@@ -99,17 +99,29 @@ func (a *advisor) logLine(line string) string {
 // errorText returns err as it is printed. The advice in each of several joined errors is for the database of that error.
 func (a *advisor) errorText(err error) string {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok && errors.Join(joined.Unwrap()...).Error() == err.Error() {
-		var lines []string
+		var (
+			lines    []string
+			previous shownErrors // only that of the last database, so that it is clear which one is meant
+		)
 		for _, e := range joined.Unwrap() {
-			lines = append(lines, a.errorText(e))
+			text := a.errorText(e)
+			lines = append(lines, previous.shorten(text))
+			if databaseOf(e) != "" {
+				previous = shownErrors{text}
+			}
 		}
 		return strings.Join(lines, "\n")
 	}
-	var database string
+	return distinctAttempts(a.target(databaseOf(err)).Text(quote.Error(err)))
+}
+
+// databaseOf returns the name of the database that err is about, or "".
+func databaseOf(err error) string {
 	if e, ok := errors.AsType[*databaseError](err); ok {
-		database = e.database
-	} else if e, ok := errors.AsType[*bridge.Error](err); ok {
-		database = e.Database
+		return e.database
 	}
-	return a.target(database).Text(quote.Error(err))
+	if e, ok := errors.AsType[*bridge.Error](err); ok {
+		return e.Database
+	}
+	return ""
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"text/tabwriter"
 	"time"
 
@@ -60,15 +61,23 @@ func doctorCommand() *cobra.Command {
 	return cmd
 }
 
+// connectionChecks are the checks that fail first if a server is down. Later checks then get the same error.
+var connectionChecks = []string{"connection", "kafka.brokers", "NATS"}
+
 // printChecks prints the check results as a table. Each problem is followed by lines that say why it matters and how to fix it.
 func printChecks(out io.Writer, checks []doctor.Check) error {
 	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
+	var outages shownErrors
 	for i, c := range checks {
 		if i == 0 || c.On != checks[i-1].On {
 			printf(w, "%s\n", c.On)
 		}
 		if c.Name == "poison" { // with polling, JSON has this name for the check that finds a halt
 			c.Name = "bridge"
+		}
+		c.Found = outages.shorten(c.Found)
+		if c.Status == doctor.Failure && slices.Contains(connectionChecks, c.Name) {
+			outages = append(outages, c.Found)
 		}
 		printf(w, "  %s\t%s\t%s\n", c.Status, c.Name, c.Found)
 		if c.Why != "" && c.Status != doctor.OK {

@@ -54,6 +54,7 @@ func findCommand() *cobra.Command {
 			return err
 		}
 		reports := []*find.Report{}
+		errs := &shownErrors{}
 		err = forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
 			o.DB, o.Key = options(cfg, db), key(db)
 			o.Databases = sharingBroker(cfg, db)
@@ -63,7 +64,7 @@ func findCommand() *cobra.Command {
 			}
 			reports = append(reports, report)
 			if !out.on {
-				printFound(textOut(cmd), report, o.Broker.Traits().Sequenced)
+				printFound(textOut(cmd), report, o.Broker.Traits().Sequenced, errs)
 			}
 			return nil
 		})
@@ -87,7 +88,7 @@ func sharingBroker(cfg *config.Config, db config.Database) (all []database.DB) {
 }
 
 // printFound prints a report. sequenced says that the broker numbers its records without partitions.
-func printFound(w io.Writer, r *find.Report, sequenced bool) {
+func printFound(w io.Writer, r *find.Report, sequenced bool, errs *shownErrors) {
 	const milli = "2006-01-02T15:04:05.000Z07:00"
 	for _, e := range r.Events {
 		printf(w, "%s: %s: %s\n", r.Database, cmp.Or(r.ID, e.ID, "(no id)"), e.State)
@@ -115,6 +116,9 @@ func printFound(w io.Writer, r *find.Report, sequenced bool) {
 		}
 	}
 	for _, note := range r.Notes {
+		if strings.Contains(note, " cannot be read: ") {
+			note = errs.once(note)
+		}
 		printf(w, "  note         %s\n", note)
 	}
 	printf(w, "  read         %s %s\n", humanize.Comma(r.Read), english.PluralWord(int(r.Read), "record", ""))

@@ -404,7 +404,7 @@ func TestEveryDatabaseFails(t *testing.T) {
 	path := configFile(t, servers.FreeAddr(t), "a@"+addr, "b@"+addr)
 	for _, args := range [][]string{{"run"}, {"run", "--recover"}} {
 		s := walferry(t, append(args, "--config", path)...).exits(bridge.Fatal.ExitCode(),
-			"walferry: database a: connect to Postgres: ", "\ndatabase b: connect to Postgres: ", "(hint: ")
+			"walferry: database a: connect to Postgres: ", "\ndatabase b: see above", "(hint: ")
 		logged := regexp.MustCompile(`"level":"error","database":"([ab])".*"class":"fatal","hint":"[^"]+".*"message":"stopped"`).FindAllStringSubmatch(s.stderr, -1)
 		if len(logged) != 2 {
 			t.Errorf("%v: %d bridges log why they stopped, want 2:\n%s", args, len(logged), s.stderr)

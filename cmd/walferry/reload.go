@@ -66,6 +66,7 @@ func needsInstances(db database.DB) error {
 }
 
 func printReloads(cmd *cobra.Command, results []reload.Result, databases []database.DB, cfg *config.Config) {
+	var errs shownErrors
 	for n, r := range results {
 		w := advisorOf(cmd).text(cmd.OutOrStdout(), r.Database)
 		own := config.Fingerprint(cfg, databases[n].Database)
@@ -83,7 +84,7 @@ func printReloads(cmd *cobra.Command, results []reload.Result, databases []datab
 			sayTo(w, r.Database)(step)
 		}
 		for _, e := range r.Errors {
-			printf(w, "%s: %s\n", r.Database, strings.TrimPrefix(e, "database "+r.Database+": "))
+			printf(w, "%s: %s\n", r.Database, errs.once(strings.TrimPrefix(e, "database "+r.Database+": ")))
 		}
 	}
 }

@@ -113,8 +113,8 @@ func overall(reports []status.Report) string {
 }
 
 // printVerdict prints whether events move, and who moves them.
-func printVerdict(w io.Writer, r status.Report) {
-	verdict := r.Progress.Sentence()
+func printVerdict(w io.Writer, r status.Report, errs *shownErrors) {
+	verdict := errs.once(r.Progress.Sentence())
 	if text := danger(r); text != "" {
 		verdict += "; " + text
 	}
@@ -140,7 +140,7 @@ func printVerdict(w io.Writer, r status.Report) {
 		printf(w, "  instance\t%s\n", i)
 	}
 	if r.Unlisted != "" {
-		printf(w, "  instances\tunknown: %s\n", r.Unlisted)
+		printf(w, "  instances\tunknown: %s\n", errs.once(r.Unlisted))
 	}
 	for _, warning := range r.Warnings {
 		printf(w, "  warning\t%s\n", warning)
@@ -154,7 +154,8 @@ func printReports(out io.Writer, a *advisor, reports []status.Report) error {
 	}
 	for _, r := range reports {
 		w := a.text(table, r.Database)
-		printVerdict(w, r)
+		errs := &shownErrors{} // for each database, so that its verdict can be read alone
+		printVerdict(w, r, errs)
 		if s := r.Slot; s != nil {
 			printf(w, "  slot\t%s\tactive %t, wal_status %s %s\n", s.Name, s.Active, s.WALStatus, s.InvalidationReason)
 			if s.Holder != "" {
@@ -174,7 +175,7 @@ func printReports(out io.Writer, a *advisor, reports []status.Report) error {
 		}
 		printGuard(w, r)
 		if r.Running != nil {
-			printBridge(w, r)
+			printBridge(w, r, errs)
 		}
 		if r.Pause != nil {
 			printf(w, "  pause\t%s\n", r.Pause)
@@ -192,10 +193,17 @@ func printReports(out io.Writer, a *advisor, reports []status.Report) error {
 			printf(w, "  leftover\t%s\n", l)
 		}
 		for _, e := range r.Errors {
-			printf(w, "  problem\t%s\n", e)
+			printError(w, "problem", errs.once(e))
 		}
 	}
 	return table.Flush()
+}
+
+// printError prints a result of shownErrors.once, unless that says nothing new.
+func printError(w io.Writer, label, text string) {
+	if text != seeAbove {
+		printf(w, "  %s\t%s\n", label, text)
+	}
 }
 
 // printUpkeep prints the results of the options audit and keep.
@@ -228,7 +236,7 @@ func printUpkeep(w io.Writer, r status.Report) {
 }
 
 // printBridge prints the figures of the instance that knows best.
-func printBridge(w io.Writer, r status.Report) {
+func printBridge(w io.Writer, r status.Report, errs *shownErrors) {
 	b := r.Running
 	printf(w, "  bridge\t%s\trole %s, ready %t, %s\n", monitor.Name(b.State), b.Role, b.Ready, cmp.Or(r.Speaker, "at admin.listen"))
 	if b.Concurrency != nil {
@@ -243,13 +251,17 @@ func printBridge(w io.Writer, r status.Report) {
 		}
 		printf(w, "\n")
 	}
+	hint := monitor.HintBeside(b, r.Progress)
 	switch {
 	case b.Role == "leader" && b.Unanswered != "" && !strings.Contains(r.Progress.Reason, b.Unanswered):
 		printf(w, "  reason\t%s\n", b.Unanswered)
+	case b.State == bridge.Waiting && hint != "" && r.Progress.Cure != "": // the verdict has the next step
+		printf(w, "  last error\t%s (hint: %s)\n", errs.once(b.LastError), hint)
+		hint = ""
 	case b.State == bridge.Waiting:
-		printf(w, "  last error\t%s\n", b.LastError)
+		printError(w, "last error", errs.once(b.LastError))
 	}
-	if hint := monitor.HintBeside(b, r.Progress); hint != "" {
+	if hint != "" {
 		printf(w, "  next\t%s\n", hint)
 	}
 	printf(w, "  published\t%s\n", eventCount(b.Events))
