@@ -81,17 +81,19 @@ func dlqAddCommand() *cobra.Command {
 		}
 		printf(textOut(cmd), "%s: event %s of %s (%s) becomes a dead letter in %s%s\n%[1]s: %[7]s\n",
 			db.Name, at, n.Where, n.Reason, options(cfg, db).Letters.Place(), andOthers(n), continues)
+		closeLetter := advisorOf(cmd).target(db.Name).Command(quote.Command("walferry dlq discard --database %s %s", db.Name, at))
 		switch {
 		case n.WithoutPayload && *discard:
-			printf(textOut(cmd), "%s: the dead letter will not have the payload, which is lost unless a row has it\n", db.Name)
+			printf(textOut(cmd), "%s: the dead letter will not have the payload, which is lost unless a row has it. To close it: %s\n", db.Name, closeLetter)
 		case n.WithoutPayload:
 			printf(textOut(cmd), "%s: the dead letter will not have the payload, so do not delete the row with id %q: `walferry dlq retry` publishes it as it is then\n",
 				db.Name, n.ID)
 		case n.ID != "" && !n.Unproven: // otherwise the row may be correct
-			printf(textOut(cmd), "%s: to publish it after all, INSERT a correct copy of the row with id %q\n", db.Name, n.ID)
+			printf(textOut(cmd), "%s: if consumers need the event, INSERT a correct copy of the row with id %q. Then close the dead letter: %s\n",
+				db.Name, n.ID, closeLetter)
+		default:
+			printf(textOut(cmd), "%s: consumers do not get the event until you correct the cause, and run `walferry dlq retry`\n", db.Name)
 		}
-		printf(textOut(cmd), "%s: the dead letter stays open until it is retried. If a copy replaces it, or it is not needed: %s\n",
-			db.Name, advisorOf(cmd).target(db.Name).Command(quote.Command("walferry dlq discard --database %s %s", db.Name, at)))
 		return out.print(decision{db.Name, n})
 	})
 	return cmd
@@ -120,6 +122,7 @@ func dlqSkipCommand() *cobra.Command {
 		}
 		progress := newProgress(db.Name)
 		o := recovery.Options{DB: progress.options(cfg, db), Say: progress.say(textOut(cmd))}
+		o.Detail = omit
 		r, err := recovering(progress, o, *report, func(o recovery.Options) (*recovery.Report, error) {
 			return recovery.Skip(ctx, o, at)
 		})

@@ -230,12 +230,15 @@ func initDatabase(ctx context.Context, cmd *cobra.Command, t *transcript, cfg *c
 	say := t.keep(db.Database.Name, progress.say(textOut(cmd)))
 	o := recovery.Options{DB: progress.options(cfg, db.Database), Say: say}
 	o.Asides = db.Asides
-	_, err := recovering(progress, o, report, func(r recovery.Options) (*recovery.Report, error) {
+	result, err := recovering(progress, o, report, func(r recovery.Options) (*recovery.Report, error) {
 		r.DB = withAdmin(r.DB, db.Admin)
 		r.AdoptSlot = db.AdoptSlot
 		r.AcceptGap, r.Where = db.AcceptGap, where
 		return setup.Backfill(ctx, r)
 	})
+	if err == nil {
+		o.Detail(result.nextStep()) // the text ends with one step for all databases
+	}
 	return err
 }
 

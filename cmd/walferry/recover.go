@@ -18,16 +18,17 @@ import (
 func recoverCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Replace a lost slot, and publish the rows that it missed",
-		Long: "Recover from a slot that was invalidated, dropped, left behind by a failover, or moved ahead of its checkpoint. The command publishes " +
+		Short: "Publish the rows of an accepted gap; otherwise use repair",
+		Long: "Use `walferry repair` unless you need --from or --report. It does the same, and also restores a missing publication or checkpoint.\n\n" +
+			"Recover from a slot that was invalidated, dropped, left behind by a failover, or moved ahead of its checkpoint. The command publishes " +
 			"the missing rows, and creates the slot and the retention slot again. Then start `walferry run`.\n\n" +
 			"Only rows that are still in an outbox table can be published. Deleted rows and logical messages are lost. Events with the same key are " +
 			"sure to keep their order only with outbox.order_column or track_commit_timestamp.\n\n" +
 			"Stop `walferry run` first. The role needs SELECT on the outbox tables. If the command is interrupted, run it again.\n\n" +
 			"To recover a gap that was skipped with --accept-gap, pass its checkpoint to --from. `walferry checkpoint list` shows the name.",
-		Example: "  walferry recover --dry-run\n" +
-			"  walferry recover --database shop --report resent.ndjson\n" +
-			"  walferry recover --from gap-20261130-174500",
+		Example: "  walferry recover --from gap-20261130-174500 --dry-run\n" +
+			"  walferry recover --from gap-20261130-174500\n" +
+			"  walferry recover --report resent.ndjson --database shop",
 		Args: noArgs,
 	}
 	choiceFlags(cmd)
@@ -48,6 +49,9 @@ func recoverCommand() *cobra.Command {
 		defer stop()
 		progress := newProgress(db.Name)
 		o := recovery.Options{DB: progress.options(cfg, db), Say: progress.say(textOut(cmd)), From: *from, DryRun: *dryRun}
+		if !*dryRun {
+			o.Detail = omit
+		}
 		r, err := recovering(progress, o, *report, func(o recovery.Options) (*recovery.Report, error) {
 			if err := checkOwnFile(ctx, cfg, db, *timeout); err != nil {
 				return nil, err
@@ -57,7 +61,11 @@ func recoverCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if !*dryRun && o.PeekPause(ctx) != nil {
+		if *dryRun {
+			return out.print(r)
+		}
+		o.Say(r.nextStep())
+		if o.PeekPause(ctx) != nil {
 			o.Say("the database is paused, so also run `walferry resume`")
 		}
 		return out.print(r)
@@ -83,13 +91,22 @@ type recoverResult struct {
 	Notes     []string         `json:"notes,omitempty"`
 }
 
+// nextStep is for a result that has a Start.
+func (r *recoverResult) nextStep() string {
+	return fmt.Sprintf("start `walferry run` now: it continues at %s", r.Start)
+}
+
 // recovering calls run, which publishes rows from the outbox tables, and ends progress. It prints the result, and then the details. If
 // file is not "", it appends a line of JSON to that file for each published row.
 func recovering(progress *progress, o recovery.Options, file string, run func(recovery.Options) (*recovery.Report, error)) (_ *recoverResult, err error) {
 	usualGrowth.apply()
 	defer progress.end()
 	details := &notes{say: o.Say}
-	o.Note, o.Progress = details.add, progress.show
+	o.Note = details.add
+	if o.Detail != nil {
+		o.NoteDetail = details.addFor(o.Detail)
+	}
+	o.Progress = progress.show
 	if file != "" {
 		var f *os.File
 		// Append, because the report may list rows that an earlier, killed run published. This run does not publish them again.
@@ -108,11 +125,7 @@ func recovering(progress *progress, o recovery.Options, file string, run func(re
 		return nil, err
 	}
 	printRecovered(o.Say, r, o.DryRun)
-	result := &recoverResult{o.Database.Name, o.DryRun, r.Candidates, r.Missing, r.Sent, r.Lost, r.Topics, r.Start, details.flush()}
-	if r.Start != 0 { // 0 after a dry run
-		o.Say(fmt.Sprintf("start `walferry run` now: it continues at %s", r.Start))
-	}
-	return result, nil
+	return &recoverResult{o.Database.Name, o.DryRun, r.Candidates, r.Missing, r.Sent, r.Lost, r.Topics, r.Start, details.flush()}, nil
 }
 
 func printRecovered(say func(string), r *recovery.Report, dryRun bool) {

@@ -32,8 +32,8 @@ func repairCommand() *cobra.Command {
 			"Dead letters and rows that you have left out are not published.\n\n" +
 			"The command says how many rows it will publish, and how many may be repeats. It then asks for confirmation. Afterwards the audit's alarm " +
 			"has ended, and `walferry prune` may delete the rows. If it is interrupted, run it again.\n\n" +
-			"If walferry cannot start, because its slot, publication, table or stored state is missing or replaced, the command restores that instead, " +
-			"as `walferry init` and `walferry recover` would. It counts the rows first then too. If there is no record of which rows were delivered, " +
+			"If walferry cannot start, because its slot, publication, table or stored state is missing or replaced, the command restores that instead. " +
+			"In that case too, it counts the rows first. If there is no record of which rows were delivered, " +
 			"it asks whether to publish them, or needs --backfill or --no-backfill.\n\n" +
 			"Otherwise walferry must be running, except with sink.file, where it must be stopped. This needs SELECT on the tables. " +
 			"The exit code is 68 if rows are still in doubt afterwards.",
@@ -46,7 +46,7 @@ func repairCommand() *cobra.Command {
 	r := &repairing{cmd: cmd, admin: adminFlags(cmd), subscribersReady: subscribersFlag(cmd)}
 	cmd.Flags().BoolVar(&r.dryRun, "dry-run", false, "change nothing: only count the rows")
 	cmd.Flags().BoolVar(&r.yes, "yes", false, "do not ask for confirmation; required without a terminal")
-	cmd.Flags().BoolVar(&r.backfill, "backfill", false, "if walferry cannot start, and nothing tells which rows were delivered: publish them")
+	cmd.Flags().BoolVar(&r.backfill, "backfill", false, "if walferry cannot start, and has no record of which rows were delivered: publish them")
 	cmd.Flags().BoolVar(&r.noBackfill, "no-backfill", false, "in that case, leave the rows out")
 	cmd.Flags().DurationVar(&r.timeout, "timeout", 5*time.Minute, "maximum `duration` of each wait for the running walferry or the broker")
 	out := jsonFlag[[]*repair.Result](cmd)
@@ -128,8 +128,9 @@ func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result
 		return nil, err
 	}
 	say := r.progress.say(textOut(r.cmd))
+	db.Asides = briefly(say)
 	o := repair.Restoration{
-		Options: recovery.Options{DB: withAdmin(db, administrator), DryRun: r.dryRun, AckTimeout: r.timeout, Say: say, Progress: r.progress.show},
+		Options: recovery.Options{DB: withAdmin(db, administrator), DryRun: r.dryRun, AckTimeout: r.timeout, Say: say, NoteDetail: omit, Progress: r.progress.show},
 		Timeout: r.timeout,
 		Choice:  r.choiceOfFlags(),
 		Choose:  func(why string) (repair.Choice, error) { return r.choose(ctx, why) },

@@ -66,7 +66,7 @@ func (t *transcript) asides(name string) database.Asides {
 // briefly leaves out the details of a report, and says one line for all permissions.
 func briefly(say func(string)) database.Asides {
 	sayGranted := sync.OnceFunc(func() { say("granted permissions to walferry's role (see docs/reference/permissions.md)") })
-	return database.Asides{Detail: func(string) {}, Granted: func(string) { sayGranted() }}
+	return database.Asides{Detail: omit, Granted: func(string) { sayGranted() }}
 }
 
 // end notes whether the command has succeeded for a database, and returns err.
@@ -77,30 +77,47 @@ func (t *transcript) end(database string, err error) error {
 
 // notes holds back details and caveats until the result is printed. It is safe for concurrent use.
 type notes struct {
-	mu    sync.Mutex
-	lines []string
-	say   func(string)
+	mu   sync.Mutex
+	held []note
+	say  func(string)
 }
+
+// note is a line, and the function that prints it.
+type note struct {
+	line string
+	say  func(string)
+}
+
+// omit takes the place of a function that prints a line.
+func omit(string) {}
 
 // maxNotes limits the lines that are held back, because there may be one for each topic. Further ones are printed at once.
 const maxNotes = 1000
 
-func (n *notes) add(line string) {
+func (n *notes) add(line string) { n.hold(note{line, n.say}) }
+
+// addFor returns a function like add, whose lines go to say.
+func (n *notes) addFor(say func(string)) func(string) {
+	return func(line string) { n.hold(note{line, say}) }
+}
+
+func (n *notes) hold(next note) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if len(n.lines) == maxNotes {
-		n.say(line)
+	if len(n.held) == maxNotes {
+		next.say(next.line)
 		return
 	}
-	n.lines = append(n.lines, line)
+	n.held = append(n.held, next)
 }
 
 // flush prints the lines, and returns them.
-func (n *notes) flush() []string {
+func (n *notes) flush() (lines []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, line := range n.lines {
-		n.say(line)
+	for _, held := range n.held {
+		held.say(held.line)
+		lines = append(lines, held.line)
 	}
-	return n.lines
+	return lines
 }

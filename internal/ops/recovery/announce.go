@@ -14,8 +14,12 @@ import (
 
 // announce tells the user what will be published, what cannot be recovered, and what a new slot has to wait for.
 func (r *recovery) announce(ctx context.Context, d *deployment, p plan) error {
-	if p.reason != "" {
+	if p.reason != "" && !r.ReasonShown {
 		r.Say(p.reason)
+	}
+	caveatf := r.notef
+	if r.isFirst(p) { // walferry has neither published nor missed an event yet
+		caveatf = r.detailf
 	}
 	which := "the rows of the outbox tables that the slot has not sent"
 	if r.backfill {
@@ -25,26 +29,29 @@ func (r *recovery) announce(ctx context.Context, d *deployment, p plan) error {
 		which = "the rows of the outbox tables that meet the condition"
 	}
 	if _, readable := r.Broker.(broker.Readable); readable {
-		r.note("selected " + which + ", except those that a topic already has")
+		r.detailf("selected %s, except those that a topic already has", which)
 	} else {
-		r.note("selected " + which + ". What was published cannot be read back, so the rows of the last seconds before the checkpoint are sent again")
+		caveatf("selected %s. What was published cannot be read back, so the rows of the last seconds before the checkpoint are sent again", which)
 	}
 	messages := ""
 	if r.Database.Messages[0].Prefix != "" || !r.Database.PrefixGiven {
 		messages = " and logical messages"
 	}
-	r.note("cannot publish deleted rows" + messages + ", because only the WAL had them")
+	caveatf("cannot publish deleted rows%s, because only the WAL had them", messages)
 	if p.keepsSlot() {
 		r.note("keeps the slot, which is at " + d.slot.ConfirmedFlush.String() + ", and leaves to it the rows that it still has. " +
 			"Those that precede a row which it lacks are duplicated, to keep the order")
 	}
-	r.note(p.bound.describe(r.Broker))
-	r.note("duplicates are possible: rows that were updated after they were published, and events that have expired from their topic and are not recorded as delivered")
+	r.detailf("%s", p.bound.describe(r.Broker))
+	caveatf("duplicates are possible: rows that were updated after they were published, and events that have expired from their topic and are not recorded as delivered")
 	if p.keepsSlot() {
 		return nil
 	}
 	return r.nameOpenTransactions(ctx, d.pg.conn)
 }
+
+// isFirst reports whether this is the backfill that sets a deployment up.
+func (r *recovery) isFirst(p plan) bool { return r.backfill && !r.restart && p.stored == nil }
 
 // nameOpenTransactions names the old transactions that a new slot has to wait for. Postgres may hide the age of a
 // transaction from the role, so only transactions that are still open a second later are named.
@@ -78,6 +85,14 @@ func (r *recovery) note(line string) {
 		return
 	}
 	r.Note(line)
+}
+
+func (r *recovery) detailf(format string, args ...any) {
+	if r.NoteDetail == nil {
+		r.notef(format, args...)
+		return
+	}
+	r.NoteDetail(plural.Sprintf(format, args...))
 }
 
 // The stage names passed to Options.Progress. Each is printed after a count, as in "120 rows read".

@@ -146,7 +146,12 @@ func (r *recovery) count(ctx context.Context, snapshot *table.Snapshot, queries 
 			return total, err
 		}
 		total += n
-		r.notef("checked %d row{|s} of %s.%s, ordered %s", n, q.Table.Schema, q.Table.Name, snapshot.Order(q))
+		order := snapshot.Order(q)
+		report := r.detailf
+		if mayChangePlaces := order == table.ByXID && n > 0 && total > 1; mayChangePlaces {
+			report = r.notef
+		}
+		report("checked %d row{|s} of %s.%s, ordered %s", n, q.Table.Schema, q.Table.Name, order)
 	}
 	return total, nil
 }

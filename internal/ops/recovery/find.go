@@ -126,9 +126,9 @@ func (s *search) compare(ctx context.Context) error {
 		return err
 	}
 	if s.reader != nil {
-		s.notef("found %d row{|s} in no topic", s.result.missing)
+		s.detailf("found %d row{|s} in no topic", s.result.missing)
 	} else {
-		s.notef("found %d {row that is|rows that are} not known to be delivered: %s cannot be read back",
+		s.detailf("found %d {row that is|rows that are} not known to be delivered: %s cannot be read back",
 			s.result.missing, s.Broker.Traits().Name)
 	}
 	return nil

@@ -67,7 +67,7 @@ func (r *recovery) writeCheckpoint(ctx context.Context, store checkpoint.Store, 
 		return 0, err
 	}
 	start = first.Resume.From.Flushed
-	r.notef("wrote the checkpoint, at %s, to %s", start, r.Store.Place())
+	r.detailf("wrote the checkpoint, at %s, to %s", start, r.Store.Place())
 	return start, nil
 }
 
@@ -148,7 +148,7 @@ func (r *recovery) dropLostSlot(ctx context.Context, d *deployment) error {
 		return err
 	}
 	if _, ok := errors.AsType[*replication.SlotLostError](now.Check(d.creator.Server.Database)); !ok {
-		return hint.Errorf("find out who created it, and run `walferry recover` again",
+		return hint.Errorf("find out who created it, and try again",
 			"slot %q was created again meanwhile, and is not lost", r.Database.Slot)
 	}
 	if _, err := d.pg.conn.Exec(ctx, `/* walferry:drop */ select pg_drop_replication_slot($1)`, r.Database.Slot); err != nil {

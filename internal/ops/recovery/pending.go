@@ -94,7 +94,7 @@ func (r *recovery) leaveToSlot(ctx context.Context, c *candidates, found searchR
 		return left, share, errDrainFirst
 	}
 	if share.rows > 0 {
-		r.tell("%d of these are left to the slot, which still has them", share.rows)
+		r.tell("%d {row is|rows are} left to the slot, which still has {it|them}", share.rows)
 	}
 	return left, share, nil
 }

@@ -74,7 +74,8 @@ func (r *recovery) plan(ctx context.Context, d *deployment) (plan, error) {
 	}
 
 	if current == nil {
-		return plan{}, hint.Errorf("if the slot exists, run `walferry run --adopt-slot` once, and `walferry repair` for older rows. If not, `walferry init --backfill` publishes all rows",
+		return plan{}, hint.Errorf("if the slot exists, `walferry repair` writes a checkpoint, and publishes the older rows or leaves them out. "+
+			"If not, `walferry init --backfill` publishes all rows",
 			"%s has no checkpoint %s: it is not known what was published", r.Store.Place(), key)
 	}
 	from := current
@@ -181,7 +182,7 @@ var ErrSlotExists = errors.New("the slot exists")
 func SlotExists(name string) error {
 	return &hint.Error{
 		Reason: fmt.Sprintf("slot %q exists already: what it does not send was decided when it was made", name),
-		Hint:   "`walferry recover` if it is lost; else `walferry repair` publishes rows that are older than it",
+		Hint:   "`walferry repair` publishes rows that are older than the slot, and replaces a lost slot",
 		Err:    ErrSlotExists,
 	}
 }

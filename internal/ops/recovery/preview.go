@@ -37,6 +37,7 @@ func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, e
 	if !verbose {
 		o.Say = func(string) {}
 		o.Note = nil
+		o.NoteDetail = nil
 	}
 	o.DryRun = true
 	o.AcceptGap = !damage.Continues

@@ -46,8 +46,12 @@ type Options struct {
 	DryRun bool
 	// Say is called with each line of text for the user.
 	Say func(string)
-	// Note, if not nil, takes the place of Say for details and caveats, which can wait until the result is known.
+	// Note, if not nil, takes the place of Say for changes and caveats, which can wait until the result is known.
 	Note func(string)
+	// NoteDetail, if not nil, takes the place of Note for lines that only explain how the recovery works.
+	NoteDetail func(string)
+	// ReasonShown says that the caller has told the user why a recovery is needed.
+	ReasonShown bool
 	// Progress, if not nil, is called about once per row with the progress of the current recovery stage.
 	Progress func(stage string, done, total int64)
 	// Sent, if not nil, is called for each published row once the broker has acknowledged it. The calls come from
@@ -201,11 +205,15 @@ func (r *recovery) fence(ctx context.Context, systemID string, planned []byte) (
 // it opens an ordinary snapshot.
 func (r *recovery) openSnapshot(ctx context.Context, creator *replication.SlotCreator, p plan) (*table.Snapshot, error) {
 	if !p.keepsSlot() && !r.DryRun {
-		r.Say("creating a slot, which waits for all transactions that are open now")
+		say := r.Say
+		if r.isFirst(p) && r.Detail != nil {
+			say = r.Detail
+		}
+		say("creating a slot, which waits for all transactions that are open now")
 		if err := creator.Create(ctx); err != nil {
 			return nil, err
 		}
-		r.notef("a new slot starts at %s, and sends everything after that", creator.Start)
+		r.detailf("a new slot starts at %s, and sends everything after that", creator.Start)
 	}
 	cfg, err := r.ConnConfig()
 	if err != nil {

@@ -41,7 +41,7 @@ func (r *recovery) leaveOut(ctx context.Context, snapshot *table.Snapshot, queri
 	if r.restart {
 		chooser = "--no-backfill"
 	}
-	r.tell("%s leaves out %d row{|s}. recover and repair will not publish {it|them}, and prune keeps {it|them} until `walferry settle --assume-delivered`",
+	r.tell("%s leaves out %d row{|s}. A repair will not publish {it|them}, and prune keeps {it|them} until `walferry settle --assume-delivered`",
 		chooser, total)
 	if !leftOut.ByContent() {
 		r.tell("more than %d rows are known only by their transactions: delete them before you update them, rewrite the table or move the database", delivery.MaxNamed)

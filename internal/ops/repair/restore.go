@@ -56,6 +56,7 @@ type Restoration struct {
 // Agree are returned as they are, and others are *bridge.Error.
 func Restore(ctx context.Context, o Restoration, d *source.Damage) (rows int64, err error) {
 	o.Say("walferry cannot start: " + d.Cause.Error())
+	o.ReasonShown = true
 	r := &restorer{Restoration: o, damage: d}
 	if err := r.limited(ctx, r.checkSubscribers); err != nil {
 		return 0, err

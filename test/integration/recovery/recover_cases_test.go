@@ -172,7 +172,7 @@ func TestRecoverWhatASlotHasSkipped(t *testing.T) {
 			before := w.Postgres().Confirmed()
 			r := w.Commands().Recover()
 			r.MustSend(t, skipped)
-			r.MustSay(t, "ahead of the checkpoint", "keeps the slot", "1 of these are left to the slot")
+			r.MustSay(t, "ahead of the checkpoint", "keeps the slot", "1 row is left to the slot")
 			if w.Postgres().Confirmed() != before {
 				t.Error("the slot has moved")
 			}
@@ -526,7 +526,7 @@ func TestBackfillCommand(t *testing.T) {
 	want := world.Concat(w.Order("k", "1"), w.Order("k", "2"))
 	path, report := w.ConfigFile(""), filepath.Join(t.TempDir(), "report")
 	stdout, _ := world.Walferry(t, "init", "--backfill", "--report", report, "--config", path).Exit(0)
-	for _, part := range []string{`created publication "walferry"`, "all rows of the outbox tables", "found 2 rows in no topic", "created slot " + w.Prefix, "published 2 rows"} {
+	for _, part := range []string{`created publication "walferry"`, "created slot " + w.Prefix, "published 2 rows", "events of one key may change places"} {
 		if !strings.Contains(stdout, part) {
 			t.Errorf("it does not say %q:\n%s", part, stdout)
 		}
@@ -534,7 +534,7 @@ func TestBackfillCommand(t *testing.T) {
 	if lines, err := os.ReadFile(report); err != nil || strings.Count(string(lines), "\n") != 2 {
 		t.Errorf("the report is %q, %v", lines, err)
 	}
-	world.MustExit(t, 1, []string{"init", "--backfill", "--config", path}, "exists already", "walferry recover")
+	world.MustExit(t, 1, []string{"init", "--backfill", "--config", path}, "exists already", "walferry repair")
 	want = world.Concat(want, w.Order("k", "3"))
 	world.Walferry(t, "run", "--config", path, "--until-lsn", w.Postgres().WALEnd()).Exit(0)
 	w.MustPublish("order", want)

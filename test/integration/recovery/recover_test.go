@@ -154,7 +154,7 @@ func TestBackfill(t *testing.T) {
 		w.DrainAll()
 		mustHold(w, want)
 		_, err = w.Commands().Recovering(t.Context(), setup.Backfill, nil)
-		world.MustSay(t, world.AsError(t, err), bridge.Fatal, "exists already", "walferry recover")
+		world.MustSay(t, world.AsError(t, err), bridge.Fatal, "exists already", "walferry repair")
 	})
 }
 
