@@ -109,7 +109,7 @@ func lookUp(err error) classification {
 			return classification{class: r.class, hint: r.hint}
 		}
 	}
-	return classification{class: Fatal, hint: "walferry does not know this error and will not guess; report it unless its text says what to do"}
+	return classification{class: Fatal, hint: "walferry does not know this error; report it unless its text says what to do"}
 }
 
 func classificationOf(e source.Classified) classification {
@@ -126,7 +126,7 @@ var rules = []struct {
 	// Changes that cannot be read.
 	{match.Of[*TransactionError], Poison, "`walferry dlq show` says how to skip it and what is lost then; until it is skipped, nothing after it is published"},
 	{beforeBegin, Fatal, "no command can skip this change. If a row filter of the publication fails, correct it first. " +
-		"Then drop the slot with pg_drop_replication_slot, and `walferry recover` publishes the rows that the outbox tables still hold; " +
+		"Then drop the slot with pg_drop_replication_slot, and `walferry repair` publishes the rows that the outbox tables still hold; " +
 		"logical messages that are not published yet are lost"},
 	{match.Of[*decode.MalformedError], Fatal, malformed},
 	{match.Of[*replication.MalformedError], Fatal, malformed},
@@ -217,7 +217,7 @@ var rules = []struct {
 const (
 	recoverLost = "`walferry repair` publishes the rows that the outbox tables still hold, and makes a new slot. Other events after the last confirmed LSN are lost"
 	malformed   = "nothing was confirmed past it; report it with the versions of Postgres and walferry"
-	electLeader = "only if the broker or its disk is lost for good: start a broker with the same node.id and an empty disk. If the partition has no leader then: " +
+	electLeader = "only if the broker or its disk is permanently lost: start a broker with the same node.id and an empty disk. If the partition has no leader then: " +
 		"`kafka-leader-election.sh --bootstrap-server <broker> --election-type unclean --topic %s --partition %d`; " +
 		"`walferry repair` publishes what the outbox tables still hold of the lost events"
 )

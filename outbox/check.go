@@ -90,7 +90,7 @@ func (w *Writer) findings(query func(query string, args ...any) row) error {
 	case 0:
 		add("this database has no replication slot%s: run `walferry init`", named(w.cfg.Slot))
 	case lost:
-		add("the replication slot%s is lost, because Postgres has invalidated it: run `walferry recover`", named(w.cfg.Slot))
+		add("the replication slot%s is lost, because Postgres has invalidated it: run `walferry repair`", named(w.cfg.Slot))
 	}
 	return errors.Join(found...)
 }

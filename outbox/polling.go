@@ -25,7 +25,7 @@ func (w *Writer) checkPolling(query func(query string, args ...any) row, slots i
 	case slots > 0:
 	case switched:
 		return true, errors.New(nobody + "polling has ended, and this database has no replication slot" + named(w.cfg.Slot) +
-			": run `walferry switch-to-wal` again, or `walferry recover` if that had finished")
+			": run `walferry switch-to-wal` again, or `walferry repair` if that had finished")
 	case others && w.table == "":
 		return true, errors.New(nobody + "walferry polls this database, and finds no logical messages that way: write to a table, or run `walferry switch-to-wal`")
 	case others:

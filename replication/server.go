@@ -61,7 +61,7 @@ func InspectServer(ctx context.Context, conn *pgx.Conn) (s Server, problems []er
 		problems = append(problems, walLevelError(ctx, conn, walLevel))
 	}
 	if encoding == "SQL_ASCII" {
-		problems = append(problems, hint.Errorf("bytes that are not UTF-8 would stop the walsender for good; move the outbox to a database with a real encoding",
+		problems = append(problems, hint.Errorf("bytes that are not UTF-8 would stop the walsender permanently; move the outbox to a database with a real encoding",
 			"database %q has encoding SQL_ASCII", s.Database))
 	}
 	return s, problems, nil

@@ -61,3 +61,29 @@ func judgeAdvice(text string) (n int, bad []string) {
 	}
 	return n, bad
 }
+
+// namedCommand matches a command in a line of code or in backquotes. Its group lacks the word walferry, which backquotes need not have.
+var namedCommand = regexp.MustCompile("(?m)(?:^[$ ]*walferry |`walferry |`)([^`\n]+)`?")
+
+func TestGuidesAndAlertsTeachRepair(t *testing.T) {
+	for _, pattern := range []string{"README.md", "docs/runbooks.md", "docs/tutorial/*.md", "docs/guides/*.md", "deploy/prometheus/alerts.yml"} {
+		paths, err := filepath.Glob(filepath.Join("..", "..", pattern))
+		if len(paths) == 0 {
+			t.Fatalf("no file matches %s: %v", pattern, err)
+		}
+		for _, path := range paths {
+			if filepath.Base(path) == "upgrade.md" { // it also describes versions that have no repair
+				continue
+			}
+			text, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, match := range namedCommand.FindAllStringSubmatch(string(text), -1) {
+				if repairDoes(match[1]) {
+					t.Errorf("%s names `%s`, want `walferry repair`", path, match[1])
+				}
+			}
+		}
+	}
+}

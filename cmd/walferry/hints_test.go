@@ -86,6 +86,14 @@ func misuse(line string) string {
 	return ""
 }
 
+// repairDoes reports whether a command, without the word walferry, is an older way to do what `walferry repair` does. That cannot start at
+// a saved checkpoint, and writes no report.
+func repairDoes(line string) bool {
+	words := strings.Fields(line)
+	needsRecover := slices.Contains(words, "--from") || slices.Contains(words, "--report")
+	return slices.Contains(words, "--repair") || slices.Index(words, "recover") == 0 && !needsRecover
+}
+
 func TestEachCommandInAMessageExists(t *testing.T) {
 	for _, wrong := range []string{"fix", "dlq empty", "repair --all", "%s --nothing"} {
 		if misuse(wrong) == "" {
@@ -107,6 +115,10 @@ func TestEachCommandInAMessageExists(t *testing.T) {
 			seen++
 			if why := misuse(line); why != "" {
 				t.Errorf("%s names `walferry %s`: %s", path, line, why)
+			}
+			isReleasedText := entry.Name() == "deprecated.go"
+			if repairDoes(line) && !isReleasedText {
+				t.Errorf("%s names `walferry %s`, want `walferry repair`", path, line)
 			}
 		}
 		return nil

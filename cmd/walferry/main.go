@@ -67,7 +67,7 @@ func rootCommand() *cobra.Command {
 		Long: "walferry publishes the events in a Postgres outbox to a message broker.\n\n" +
 			"To get started, write a configuration, set up the database, and run it:\n\n" +
 			"  walferry config new --dsn postgres://USER@HOST/DB --brokers HOST:9092\n  walferry init\n  walferry run\n\n" +
-			"If something is wrong, run `walferry status`, and then `walferry doctor`.",
+			"If something is wrong, run `walferry status`, and then `walferry doctor`. If events are missing, run `walferry repair`.",
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		Args:          noArgs, // cobra passes an unknown subcommand as an argument, which noArgs rejects
@@ -83,7 +83,7 @@ func rootCommand() *cobra.Command {
 		dlqCommand(), repairCommand(), replayCommand(), pruneCommand())
 	addGroup(root, "Set up and remove", routeCommand(), shadowCommand(), switchCommand(), dropCommand())
 	addGroup(root, "Control and check", pauseCommand(), resumeCommand(), healthcheckCommand(), auditCommand(), reconcileCommand())
-	addGroup(root, "Special repairs", recoverCommand(), checkpointCommand(), settleCommand())
+	addGroup(root, "Rarely needed", recoverCommand(), checkpointCommand(), settleCommand())
 	addGroup(root, "Other", versionCommand(), poisonCommand(), idleCommand())
 	root.SetHelpCommandGroupID("Other")
 	root.SetCompletionCommandGroupID("Other")

@@ -116,7 +116,7 @@ func resumeCommand() *cobra.Command {
 			case taken:
 				t.say(db.Name)(fmt.Sprintf("resumed: %s is publishing", holder))
 			case holder != "":
-				t.say(db.Name)(fmt.Sprintf("resumed, but %s has never let go of the source, and may hang: `walferry status` says whether events move", holder))
+				t.say(db.Name)(fmt.Sprintf("resumed, but %s has not released the source, and may hang: `walferry status` says whether events move", holder))
 			default:
 				t.say(db.Name)("resumed, but no walferry was seen to continue: `walferry status` says whether one runs")
 			}

@@ -41,6 +41,7 @@ func reconcileCommand() *cobra.Command {
 			"  out of order:  events that follow a later event of their key\n" +
 			"  unknown:       rows whose record may have expired or been compacted\n" +
 			"  without row:   records whose row is deleted, or newer than the snapshot\n\n" +
+			"To publish the missing rows, use `walferry repair`.\n\n" +
 			"walferry must be running. This needs SELECT on the tables, and permission to read the topics. While the tables are read, VACUUM cannot " +
 			"remove rows that were deleted since.\n\n" +
 			"The exit code is 68 if tables and topics differ, or if rows are unknown or open dead letters. Repaired rows and records without a row " +

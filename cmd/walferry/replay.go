@@ -40,6 +40,7 @@ func replayCommand() *cobra.Command {
 		Short: "Publish past events again, by time, key, id or topic",
 		Long: "Publish past events again, while walferry keeps running. They go to topics with a prefix, or with --in-place to their original topics. " +
 			"The records get the header walferry-replay-id.\n\n" +
+			"A replay repeats events that were delivered. If events are missing, use `walferry repair`.\n\n" +
 			"With a start (--since, --from or --from-lsn), events are read from the WAL that the option retain keeps. `walferry replay window` shows " +
 			"how far back that reaches. Without an end, the replay stops at the last published event. If it is interrupted, --resume continues it.\n\n" +
 			"With --from-table, the rows that are still in the outbox tables are read instead. Deleted rows and logical messages are missing, and " +

@@ -27,9 +27,9 @@ func runCommand() *cobra.Command {
 			"`walferry reload` or SIGHUP reloads the file. An invalid file changes nothing, and unchanged databases are not interrupted.\n\n" +
 			"If an event can never be published, the bridge of its database halts before it. It continues after a decision with\n" +
 			"`walferry dlq`. With --exit-on-poison or --until-lsn, that bridge ends instead. When all have ended, walferry exits with 65.\n\n" +
-			"With --recover, walferry recovers a slot that is lost or was dropped, as `walferry recover` does, and continues.\n" +
+			"With --recover, walferry recovers a slot that is lost or was dropped, and continues. Use it where no person can run `walferry repair`.\n" +
 			"Rows that were deleted meanwhile and logical messages are lost, and the log says so. It also survives a reset of the database\n" +
-			"if the outbox is empty. Otherwise it exits, and `walferry repair` asks what is to become of the rows.",
+			"if the outbox is empty. Otherwise it exits, and `walferry repair` asks whether to publish the rows.",
 		Example: "  walferry run --config walferry.yaml\n" +
 			"  walferry run --recover      # if idle slots are dropped, as by Patroni\n" +
 			"  walferry run --adopt-slot   # once, for a new broker or another program's slot\n" +
@@ -42,7 +42,7 @@ func runCommand() *cobra.Command {
 	var o bridge.Options
 	recovers := cmd.Flags().Bool("recover", false, "if the slot is lost, publish the rows that it has not sent, create a new one, and continue")
 	cmd.Flags().BoolVar(&o.AdoptSlot, "adopt-slot", false, "accept another kind of destination; without a checkpoint, start at the slot's position, and check no earlier event")
-	cmd.Flags().BoolVar(&o.AcceptGap, "accept-gap", false, "continue once after a gap, without its events; recover publishes them instead, or later with --from")
+	cmd.Flags().BoolVar(&o.AcceptGap, "accept-gap", false, "continue once after a gap, without its events; to publish them, run walferry repair instead")
 	exits := cmd.Flags().Bool("exit-on-poison", false, "do not wait for a decision about an event that can never be published: exit with 65")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		hangup := hangups()

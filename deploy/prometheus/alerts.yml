@@ -283,7 +283,7 @@ groups:
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryslotlost
           runbook: >-
             In state gap find out who recreated or altered slot or publication. If the slot was invalidated, read invalidation_reason in pg_replication_slots. Then run
-            `walferry recover --dry-run`, which says how many rows of the outbox tables were never published, and `walferry recover`, which publishes
+            `walferry repair --dry-run`, which says how many rows of the outbox tables were never published, and `walferry repair`, which publishes
             them and makes a new slot if there is none. Then start walferry again, and raise max_slot_wal_keep_size or idle_replication_slot_timeout.
             Delete no rows of the outbox tables before that: they are the record of what is missing.
 

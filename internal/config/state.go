@@ -78,7 +78,7 @@ func (d validator) state(c *Config) {
 		d.errorf("state.store", "is required for the other keys of state to have an effect")
 	case c.Sink.File != "" && IsStream(c.Sink.File):
 		d.errorf("state.store", "needs a sink.file that is the path of a regular file: "+
-			"a command such as `walferry recover` would print events to its own output, and count them as delivered")
+			"a command such as `walferry repair` would print events to its own output, and count them as delivered")
 	case c.State.Elsewhere():
 		d.connection("state", c.State.database())
 	case c.State.Password != "":

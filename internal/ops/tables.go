@@ -112,7 +112,7 @@ const (
 
 // wrongColumn describes a column that has the type kind, or is missing if that is "".
 func wrongColumn(t replication.Table, progress string, isTime bool, column, kind string) finding.Finding {
-	f := finding.Finding{Status: finding.Warning, Name: "order_column", Why: "recover, reconcile and replay --from-table fail"}
+	f := finding.Finding{Status: finding.Warning, Name: "order_column", Why: "repair and the other commands that publish or compare rows fail"}
 	definition := OrderColumnSQL
 	if progress == config.BySnapshot {
 		definition += " UNIQUE"

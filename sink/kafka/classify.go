@@ -61,7 +61,7 @@ func classifyCreation(e *kafka.CreateError) (sink.Class, string) {
 	case strings.Contains(e.Message, "All brokers are currently fenced"): // the code is that of a wrong replication factor
 		return sink.Retry, "the brokers have lost their controller for a while"
 	case e.BrokerAway:
-		return sink.Retry, fmt.Sprintf("other topics have %d replicas, so a broker is down: start it. If it is gone for good, set kafka.topics.replication_factor", e.Topic.Replicas)
+		return sink.Retry, fmt.Sprintf("other topics have %d replicas, so a broker is down: start it. If it will not return, set kafka.topics.replication_factor", e.Topic.Replicas)
 	case errors.Is(e, kerr.InvalidPartitions) && e.Topic.Partitions == 0:
 		return sink.Fatal, "set kafka.topics.partitions, because brokers before Kafka 2.4 do not choose the number; or " + create
 	case slices.Contains(e.Topic.Refused, kafka.Compacted):

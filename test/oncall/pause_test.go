@@ -115,7 +115,7 @@ func TestResumeNamesAHolderThatHasNeverLetGo(t *testing.T) {
 			}))
 			d.AwaitQuery("true", "SELECT active FROM pg_replication_slots WHERE slot_name = $1", d.Name)
 			said := d.Do(0, "resume --wait 1s")
-			if !strings.Contains(said, fmt.Sprint("pid ", holder.PID())) || !strings.Contains(said, "has never let go of the source, and may hang") {
+			if !strings.Contains(said, fmt.Sprint("pid ", holder.PID())) || !strings.Contains(said, "has not released the source, and may hang") {
 				return fmt.Errorf("got %s", said)
 			}
 			return nil

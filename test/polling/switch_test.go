@@ -77,7 +77,7 @@ func TestSwitchUnderLoad(t *testing.T) {
 		w.awaitMore()
 		w.Do(0, "switch-to-wal", "slot: walferry_shop", "no longer marked or deleted")
 		for _, p := range pollers {
-			p.Exit(1, "polling has ended for good")
+			p.Exit(1, "polling has ended permanently")
 		}
 	}, false)
 }
@@ -98,7 +98,7 @@ func TestSwitchWithKills(t *testing.T) {
 			w.T.Log("killed after:", lines[len(lines)-1])
 		}
 		w.Do(0, "switch-to-wal", "slot: walferry_shop")
-		poller.Exit(1, "polling has ended for good")
+		poller.Exit(1, "polling has ended permanently")
 	}, true)
 }
 
@@ -120,7 +120,7 @@ func TestSwitchKeepsWhatIsKnownOfOlderRows(t *testing.T) {
 	w.Do(0, "switch-to-wal", "published the last 1 row", "1 event waits for a dead letter", "start no other relay")
 	w.Do(0, "switch-to-wal", "an earlier run has switched", "slot: walferry_shop")
 	for _, command := range []string{"run", "init", "drop --yes", "prune --keep 1ms", "reconcile"} {
-		w.Do(1, command, "polling has ended for good")
+		w.Do(1, command, "polling has ended permanently")
 	}
 	w.toWAL()
 	w.Do(0, "init")

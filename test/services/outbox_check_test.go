@@ -97,7 +97,7 @@ func TestCheckFindsAServerThatKeepsNoWAL(t *testing.T) {
 		exec("SELECT pg_logical_emit_message(false, '', 'fills the segment')", "SELECT pg_switch_wal()")
 	}
 	exec("CHECKPOINT")
-	checks(t, w, dsn, "is lost, because Postgres has invalidated it: run `walferry recover`")
+	checks(t, w, dsn, "is lost, because Postgres has invalidated it: run `walferry repair`")
 }
 
 // Schema creates the table that `walferry init` creates. Only the default of id is written in another way on Postgres 18.

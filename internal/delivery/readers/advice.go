@@ -10,7 +10,7 @@ import (
 // Advice says how the rows that the reader holds are released.
 func (e *Entry) Advice() string {
 	if e.unregistered && e.database == "" {
-		return "it is not registered, so nothing tells which rows it has sent. If it reads this database, run `walferry init --config ITS_FILE`, " +
+		return "it is not registered, so there is no record of which rows it has sent. If it reads this database, run `walferry init --config ITS_FILE`, " +
 			"and `walferry init` for this walferry too, with --admin-dsn if a role may not write to schema walferry_readers. " + e.HowToForget()
 	}
 	if e.unregistered {

@@ -33,7 +33,7 @@ type RecentReplicas struct {
 const replicasKnownFor = 5 * time.Second
 
 // defaultReplicas returns one replica for each broker, at most three. The metadata leaves out a broker that is restarting, but the other topics
-// still have their replicas on it. Without it, a new topic would be too weak for good.
+// still have their replicas on it. Without it, a new topic would be too weak permanently.
 func defaultReplicas(ctx context.Context, client *kgo.Client, brokers int, recent *RecentReplicas) (int16, error) {
 	if brokers >= safeReplicas {
 		return safeReplicas, nil

@@ -12,7 +12,7 @@ import (
 // URL returns the URL of path on the admin server. If the server listens on all interfaces, the URL uses 127.0.0.1.
 func URL(listen, path string) (string, error) {
 	if listen == "" {
-		return "", errors.New("admin.listen is empty: there is nobody to ask")
+		return "", errors.New("admin.listen is empty: there is no address to ask")
 	}
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 func checkTemporary() (found finding.List) {
 	const name = "TMPDIR"
 	if err := spill.Check(); err != nil {
-		found.Fail(name, "`walferry recover` and other commands fail if they have more rows or dead letters than they keep in memory", err)
+		found.Fail(name, "`walferry repair` and other commands fail if they have more rows or dead letters than they keep in memory", err)
 		found.Regrade(Warning)
 		return found
 	}

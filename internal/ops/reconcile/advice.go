@@ -30,8 +30,8 @@ func (w *run) advice(c *Counts) (hints []string) {
 	if !w.o.ExactlyOnce {
 		say(c.Duplicated, "delivery at_least_once allows duplicates: consumers must skip an id that they have handled")
 	}
-	say(c.Unknown, "%d {row has|rows have} no record, but it may have expired: {it does|they do} not count as missing, "+
-		"and --repair does not publish {it|them}. If consumers have {it|them}: `walferry settle --assume-delivered`. "+
+	say(c.Unknown, "%d {row has|rows have} no record, but it may have expired: {it does|they do} not count as missing. "+
+		"If consumers have {it|them}: `walferry settle --assume-delivered`. "+
 		"If not: `walferry repair`", c.Unknown)
 	say(c.Repaired, "%d {row is|rows are} published now: %s", c.Repaired, publish.Late)
 	say(c.Late, "%d event{|s} first arrived after a later one of {its|their} key, through a repair, recovery, retry or replay", c.Late)

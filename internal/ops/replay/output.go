@@ -105,7 +105,7 @@ func (r *run) checkSlot(ctx context.Context) error {
 	return r.WithSQL(ctx, func(conn *pgx.Conn) error {
 		_, _, err := r.Source().Verify(ctx, conn)
 		if _, gap := errors.AsType[*replication.GapError](err); gap {
-			return hint.Errorf("run `walferry recover` first", "a compacted topic takes no replay while there is a gap: %v", err)
+			return hint.Errorf("run `walferry repair` first", "a compacted topic takes no replay while there is a gap: %v", err)
 		}
 		return nil // a replay of rows needs neither slot nor checkpoint
 	})

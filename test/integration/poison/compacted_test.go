@@ -37,8 +37,8 @@ func TestRecoverDrainsTheSlotBeforeACompactedTopic(t *testing.T) {
 	d.Write("a", "1, 'k', 'old'")
 	d.Unpublished("2, 'k', 'new'", "3, 'l', 'x'")
 	d.Write("a", "4, 'l', 'y'")
-	d.Do(1, "replay --in-place --from-table", "run `walferry recover --config "+d.Path+"` first")
-	d.Do(0, "recover", "1 event is left out as superseded")
+	d.Do(1, "replay --in-place --from-table", "run `walferry repair --config "+d.Path+"` first")
+	d.Do(0, "repair --yes", "1 event is left out as superseded")
 	d.PruneUntil("a", "", "reconcile --repair")
 	d.MustHave("old y new")
 }

@@ -241,12 +241,10 @@ func TestARowFilterThatFails(t *testing.T) {
 	want := w.Order2("1")
 	w.Exec("BEGIN; INSERT INTO numbers VALUES (0); INSERT INTO outbox VALUES ('2', 'order', 'k', 'T', '1'); COMMIT")
 	w.Exec("INSERT INTO outbox VALUES ('3', 'order', 'k', 'T', '1')")
-	w.MustStop(bridge.Fatal, "22012", "cannot send the change at", "walferry recover")
+	w.MustStop(bridge.Fatal, "22012", "cannot send the change at", "walferry repair")
 	w.MustPublish("order", want)
 	w.Postgres().DropOwnSlot()
-	if _, err := w.Commands().Recovering(t.Context(), recovery.Run, nil); err != nil {
-		t.Fatal(err)
-	}
+	world.Walferry(t, "repair", "--yes", "--config", w.ConfigFile("")).Exit(0)
 	w.DrainAll()
 	if got := world.IdsOf(w.Records()); !slices.Equal(got, []string{"1", "2", "3"}) {
 		t.Errorf("published %v", got)

@@ -30,7 +30,7 @@ func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
 	case is(kerr.TopicAuthorizationFailed, kerr.ClusterAuthorizationFailed):
 		return sink.Fatal, "grant the client WRITE, DESCRIBE and, for kafka.topics.create, CREATE on the topic; " +
 			"READ and DESCRIBE_CONFIGS as well on checkpoint.topic; and IDEMPOTENT_WRITE on clusters before 2.8; " +
-			"`walferry reconcile` needs READ and DESCRIBE_CONFIGS on all topics of events, and recover and init --backfill need READ", true
+			"commands that read events back, such as `walferry repair`, need READ and DESCRIBE_CONFIGS on all topics of events", true
 	case is(kerr.TransactionalIDAuthorizationFailed):
 		return sink.Fatal, "grant the client WRITE on transactional IDs with the prefix walferry. If it may have no transactions, " + kafka.StateElsewhere, true
 	case is(kerr.UnsupportedForMessageFormat, kerr.UnsupportedCompressionType):

@@ -168,7 +168,7 @@ func (c *Conn) checkStream(ctx context.Context, found *finding.List, info *jetst
 	}
 	if cfg.Retention != jetstream.LimitsPolicy || cfg.SubjectTransform != nil {
 		found.Add(finding.Note, name, "deletes what was consumed, or changes subjects",
-			"`walferry reconcile` cannot tell whether a row is missing, and `walferry recover` may send rows again")
+			"`walferry repair` cannot tell whether a row is missing, and may send rows again")
 	}
 	c.CheckCopies(found, name, info)
 	return nil

@@ -101,7 +101,7 @@ func (b Broker) checkDestination(ctx context.Context, c *Conn, found *finding.Li
 		found.Add(finding.Failure, name, mapped+", which no stream takes", "the bridge waits at an event that no stream takes", "create a stream for the mapped subjects")
 	default:
 		found.Add(finding.Note, name, mapped+", which goes to stream "+streams[0].Config.Name,
-			"`walferry reconcile` cannot tell whether a row is missing, and `walferry recover` may send rows again")
+			"`walferry repair` cannot tell whether a row is missing, and may send rows again")
 	}
 	return streams, err
 }

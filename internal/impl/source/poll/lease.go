@@ -20,7 +20,7 @@ var (
 	// ErrLost reports that a Lease has ended. Nothing was written.
 	ErrLost = source.Restart(errors.New("the lease has ended: another process has taken it, or Postgres has restarted"))
 	// ErrSwitched is the cause of an error after Lease.Fence.
-	ErrSwitched = errors.New("polling has ended for good: the database was switched to the WAL")
+	ErrSwitched = errors.New("polling has ended permanently: the database was switched to the WAL")
 )
 
 // lostState is the SQLSTATE by which a write reports ErrLost.
@@ -169,7 +169,7 @@ func (l *Lease) abandon(ctx context.Context, conn *pgx.Conn) {
 	_ = l.Release(ctx, conn) // else it expires
 }
 
-// Fence ends polling for good: from now on Acquire fails with ErrSwitched. It stores note, which must not be empty, as Record.Switched.
+// Fence ends polling permanently: from now on Acquire fails with ErrSwitched. It stores note, which must not be empty, as Record.Switched.
 // A later call replaces the note.
 func (l *Lease) Fence(ctx context.Context, conn *pgx.Conn, note string) error {
 	err := l.write(ctx, conn, l.update("switched = "+literal(note)))

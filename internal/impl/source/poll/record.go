@@ -20,7 +20,7 @@ type Record struct {
 	Held     bool   `json:"held"`   // its lease has not expired
 	Writes   int64  `json:"writes"` // grows with each write that covers events
 	Places   Places `json:"progress"`
-	Switched string `json:"switched"` // the note of Lease.Fence; "" unless polling has ended for good
+	Switched string `json:"switched"` // the note of Lease.Fence; "" unless polling has ended permanently
 
 	Letters   string `json:"letters"`   // Database.Letters of the last configuration
 	Witnessed bool   `json:"witnessed"` // that had a Store, which has got a progress copy
@@ -87,7 +87,7 @@ func parseRecord(text []byte) (r Record, err error) {
 	return r, nil
 }
 
-// Ended returns an error if polling has ended for good.
+// Ended returns an error if polling has ended permanently.
 func (r *Record) Ended() error {
 	if r.Switched == "" {
 		return nil

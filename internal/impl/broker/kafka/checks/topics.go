@@ -40,7 +40,7 @@ func checkpoints(name string) use {
 
 func deadLetters(name string) use {
 	return use{
-		"dead-letter topic", "without it an event that can never be published cannot be moved out of the way, and `walferry recover` reads it",
+		"dead-letter topic", "without it an event that can never be published cannot be moved out of the way, and `walferry repair` reads it",
 		finding.Warning, kafkasink.DeadLetterTopic(name),
 		[]kmsg.ACLOperation{kmsg.ACLOperationRead, kmsg.ACLOperationWrite, kmsg.ACLOperationDescribe},
 	}

@@ -69,8 +69,8 @@ func (c jsonbColumn) stepsToJSON() (lines []string) {
 	}
 	return append(lines,
 		"the change rewrites the table, and writers wait until it ends: prune old rows first",
-		"the bridge may run, and should have caught up. Do not run recover, reconcile, init --backfill or replay --from-table meanwhile",
-		"afterwards all rows look as if one new transaction had written them: a later recover may publish some of them again",
+		"the bridge may run, and should have caught up. Meanwhile, run no command that reads the table, such as repair",
+		"afterwards all rows look as if one new transaction had written them: a later repair may publish some of them again",
 		fmt.Sprintf("BEGIN; SET LOCAL lock_timeout = '2s'; ALTER TABLE %s ALTER COLUMN %s TYPE json; COMMIT; -- after a timeout, try again",
 			c.table, replication.QuoteIdentifier(c.name)))
 }

@@ -56,7 +56,7 @@ func (c *checker) checkRows(ctx context.Context) error {
 	}
 	if len(hidden) > 0 {
 		c.Add(finding.Note, "row-level security", fmt.Sprintf("applies to role %s in %s", c.settings.role, finding.Some(hidden)),
-			"`walferry run` gets all rows, but recover, reconcile, prune, init --backfill and replay --from-table refuse to work",
+			"`walferry run` gets all rows, but repair, prune and the other commands that read the table refuse to work",
 			fmt.Sprintf("ALTER ROLE %s BYPASSRLS;", replication.QuoteIdentifier(c.settings.role)))
 	}
 	found, err := c.InspectTables(ctx, c.DB, c.Conn)

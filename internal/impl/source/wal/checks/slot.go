@@ -72,7 +72,7 @@ func (c *checker) checkTables(ctx context.Context) error {
 	}
 	if len(c.Grants) > 0 {
 		c.Add(finding.Note, "right to read", fmt.Sprintf("role %s cannot read all outbox tables", c.settings.role),
-			"`walferry run` does not read them; recover, reconcile, init --backfill and replay --from-table do. prune needs DELETE as well", c.Grants...)
+			"`walferry run` does not read them, but commands such as repair and init --backfill do. prune needs DELETE as well", c.Grants...)
 	}
 	if subscribed != "" && !c.DB.Database.SkipReplicated {
 		c.Add(finding.Note, "subscription", "a subscription writes to "+subscribed, "its rows are events here too; skip_replicated: true leaves them out")
