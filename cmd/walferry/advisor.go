@@ -112,7 +112,7 @@ func (a *advisor) errorText(err error) string {
 		}
 		return strings.Join(lines, "\n")
 	}
-	return distinctAttempts(a.target(databaseOf(err)).Text(quote.Error(err)))
+	return a.target(databaseOf(err)).Text(quote.Error(err))
 }
 
 // databaseOf returns the name of the database that err is about, or "".

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -20,13 +19,12 @@ type shownErrors []string
 // once is shorten, and adds the error to s.
 func (s *shownErrors) once(text string) string {
 	short := s.shorten(text)
-	*s = append(*s, distinctAttempts(text))
+	*s = append(*s, text)
 	return short
 }
 
 // shorten replaces the cause of an error with seeAbove if an earlier error had it. In that case, it also removes a repeated hint.
 func (s *shownErrors) shorten(text string) string {
-	text = distinctAttempts(text)
 	message, _, _ := strings.Cut(text, " (hint: ")
 	hint := strings.TrimPrefix(text, message)
 	if s.contain(hint) {
@@ -42,21 +40,4 @@ func (s *shownErrors) shorten(text string) string {
 
 func (s *shownErrors) contain(part string) bool {
 	return slices.ContainsFunc(*s, func(shown string) bool { return strings.Contains(shown, part) })
-}
-
-// attempt matches the address with which pgconn begins the error of each attempt to connect. The line break before it may be escaped.
-var attempt = regexp.MustCompile(`(?:\s+|\\n\\t)([0-9a-f.:\[\]]+:\d+ \([^\s)]+\): )`)
-
-// distinctAttempts puts the attempts to connect to Postgres on one line, and removes each that has failed like the next. With the default
-// sslmode, there are two for each address.
-func distinctAttempts(text string) string {
-	const mark = "\x00"
-	parts := strings.Split(attempt.ReplaceAllString(text, mark+"$1"), mark)
-	var distinct []string
-	for i, part := range parts {
-		if repeated := i+1 < len(parts) && strings.HasPrefix(parts[i+1], part); !repeated {
-			distinct = append(distinct, part)
-		}
-	}
-	return strings.Join(distinct, " ")
 }

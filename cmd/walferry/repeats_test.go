@@ -9,13 +9,11 @@ func TestOnlyARepeatedCauseIsLeftOut(t *testing.T) {
 		hint    = " (hint: start the server, or correct the address in dsn)"
 	)
 	for name, test := range map[string]struct{ earlier, text, want string }{
-		"the same error":      {"shop: unknown: " + refused, refused, seeAbove},
-		"another step":        {"read: " + refused + hint, "write: " + refused + hint, "write: " + seeAbove},
-		"another server":      {refused, other, other},
-		"another hint":        {refused, refused + hint, seeAbove + hint},
-		"only the same hint":  {"no route" + hint, "timeout" + hint, "timeout" + hint},
-		"equal attempts":      {"", "connect:\n\t" + refused + "\n\t" + refused + hint, "connect: " + refused + hint},
-		"escaped line breaks": {"", `connect:\n\t` + other + `\n\t` + other + `\n\t` + refused, "connect: " + other + " " + refused},
+		"the same error":     {"shop: unknown: " + refused, refused, seeAbove},
+		"another step":       {"read: " + refused + hint, "write: " + refused + hint, "write: " + seeAbove},
+		"another server":     {refused, other, other},
+		"another hint":       {refused, refused + hint, seeAbove + hint},
+		"only the same hint": {"no route" + hint, "timeout" + hint, "timeout" + hint},
 	} {
 		shown := shownErrors{test.earlier}
 		if got := shown.once(test.text); got != test.want {
