@@ -17,7 +17,7 @@ x-walferry: &walferry
     dockerfile: deploy/Dockerfile
     target: walferry
   read_only: true
-  tmpfs: ["/tmp:mode=1777"] # for `walferry recover`
+  tmpfs: ["/tmp:mode=1777"] # for `walferry repair`
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 

@@ -13,7 +13,8 @@
 #
 #   kubectl exec POD -- walferry dlq show
 #
-# If the slot is lost, the pods exit with 66. Add --recover to args: see docs/guides/resend.md.
+# If the slot is lost, the pods exit with 66 or 67. Scale them to 0, run `walferry repair` where you ran init,
+# and scale them up again: see docs/guides/resend.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -93,7 +94,7 @@ spec:
           volumeMounts:
             - {name: config, mountPath: /etc/walferry, readOnly: true}
             - {name: secret, mountPath: /run/secrets/walferry, readOnly: true}
-            - {name: tmp, mountPath: /tmp} # for a recovery of many rows, and for many dead letters
+            - {name: tmp, mountPath: /tmp} # for a repair of many rows, and for many dead letters
       volumes:
         - name: tmp
           emptyDir: {}

@@ -23,5 +23,5 @@ GRANT CONNECT ON DATABASE shop TO walferry;
 
 -- What the role that runs this file creates in schema public from now on, such
 -- as the outbox, belongs to it, and the application may write to it. The bridge
--- needs SELECT for a recovery, which `walferry init` grants.
+-- needs SELECT for a repair, which `walferry init` grants.
 ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT SELECT, INSERT, DELETE ON TABLES TO shop;
