@@ -16,7 +16,7 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// BenchmarkOptions decodes and routes one row with each option, for the prices in docs/evidence/performance.md.
+// BenchmarkOptions decodes and routes one row with each option.
 func BenchmarkOptions(b *testing.B) {
 	registry := srfake.New()
 	defer registry.Close()

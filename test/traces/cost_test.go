@@ -11,7 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
-// TestCost compares the CPU time of `walferry run` for a backlog, without traces and with 1 % of them, in pairs whose order alternates. It is for docs/evidence/performance.md.
+// TestCost compares the CPU time of `walferry run` for a backlog, without traces and with 1 % of them, in pairs whose order alternates.
 func TestCost(t *testing.T) {
 	const rows, rounds = 400_000, 15 // a small backlog measures how the runtime starts
 	addr := servers.HeldAddr(t)

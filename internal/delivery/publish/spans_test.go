@@ -97,7 +97,7 @@ func TestAnEventThatIsNotSampledAllocatesNoMore(t *testing.T) {
 	}
 }
 
-// BenchmarkTraces reports the CPU time of the whole process, with the exporter and a collector that reads nothing, for docs/evidence/performance.md.
+// BenchmarkTraces reports the CPU time of the whole process, with the exporter and a collector that reads nothing.
 func BenchmarkTraces(b *testing.B) {
 	cpu := func() int64 {
 		var u syscall.Rusage
