@@ -140,6 +140,9 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 		return err
 	}
 	r.announce()
+	if err := r.warnOfLaterChanges(ctx, conn); err != nil {
+		return err
+	}
 	if err := r.saveState(ctx); err != nil {
 		return err
 	}

@@ -1,0 +1,72 @@
+package replay
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/lib/finding"
+)
+
+// laterChangesSQL describes what has happened to publication $1 and its tables $3 since transaction $2. A table that was created in the
+// transaction that added it has no earlier rows.
+const laterChangesSQL = `/* walferry:later-changes */
+	select 'the publication was created or altered' from pg_catalog.pg_publication
+	where pubname = $1 and age(xmin) between 1 and age($2::text::xid8::xid)
+	union all
+	select format('table %I.%I was added to the publication', nspname, relname)
+	from pg_catalog.pg_publication p
+	join pg_catalog.pg_publication_rel r on prpubid = p.oid
+	join pg_catalog.pg_class c on c.oid = prrelid
+	join pg_catalog.pg_namespace n on n.oid = relnamespace
+	join pg_catalog.pg_type t on t.oid = reltype
+	where pubname = $1 and nspname || '.' || relname = any($3) and age(r.xmin) between 1 and age($2::text::xid8::xid)
+		and r.xmin <> t.xmin and r.xmin <> p.xmin`
+
+// warnOfLaterChanges tells the user if the WAL may not yield all rows of the range. Postgres decodes each change with the publication of its
+// time, so it leaves out a row that was not published then, even if a repair has delivered it since.
+func (r *run) warnOfLaterChanges(ctx context.Context, conn *pgx.Conn) error {
+	xid := r.positions.nextXIDAt(r.span.From)
+	if xid == "" {
+		return nil
+	}
+	tables := slices.Collect(maps.Keys(r.positions.current.Membership))
+	rows, _ := conn.Query(ctx, laterChangesSQL, r.Database.Publication, xid, tables) // CollectRows returns the error
+	changes, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		return fmt.Errorf("look for changes of the publication: %w", err)
+	}
+	if len(changes) > 0 {
+		r.Note(fmt.Sprintf("warning: the replay may lack rows from before %s (hint: %s)", finding.Some(changes), fromTable))
+	}
+	return nil
+}
+
+// nextXIDAt returns the xmax of the snapshot of the last checkpoint up to lsn. If all checkpoints are later, it uses the
+// earliest. It returns "" if none has a snapshot.
+func (p *positions) nextXIDAt(lsn event.LSN) (xid string) {
+	known := checkpoint.Index(p.values, p.key)
+	for _, name := range checkpoint.SavedNames(p.values, p.key) {
+		if saved, err := checkpoint.Parse(p.values[checkpoint.SavedKey(p.key, name)]); err == nil {
+			known = append(known, saved.Entry())
+		}
+	}
+	slices.SortFunc(known, func(a, b checkpoint.Entry) int { return cmp.Compare(a.Pos, b.Pos) })
+	for _, e := range known {
+		bounds := strings.Split(e.Snapshot, ":") // xmin, xmax, and an empty list
+		if len(bounds) != 3 || e.SystemID != p.current.SystemID {
+			continue
+		}
+		if xid == "" || e.Pos <= lsn {
+			xid = bounds[1]
+		}
+	}
+	return xid
+}
