@@ -89,7 +89,7 @@ func dlqAddCommand() *cobra.Command {
 			printf(textOut(cmd), "%s: the dead letter will not have the payload, so do not delete the row with id %q: `walferry dlq retry` publishes it as it is then\n",
 				db.Name, n.ID)
 		case n.ID != "" && !n.Unproven: // otherwise the row may be correct
-			printf(textOut(cmd), "%s: if consumers need the event, INSERT a correct copy of the row with id %q. Then close the dead letter: %s\n",
+			printf(textOut(cmd), "%s: if consumers need the event, INSERT a corrected copy of row %q with a new id. Then close the dead letter: %s\n",
 				db.Name, n.ID, closeLetter)
 		default:
 			printf(textOut(cmd), "%s: consumers do not get the event until you correct the cause, and run `walferry dlq retry`\n", db.Name)

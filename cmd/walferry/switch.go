@@ -103,5 +103,8 @@ func printChanges(w io.Writer, o *switchover.Options, b *switchover.Border) {
 			printf(w, "Give table %s `order_column: %s`, unless it has that.\n", t.Table, t.OrderColumn)
 		}
 	}
+	if o.Store == nil { // as in the quick start
+		printf(w, "If you also replace `sink` with a broker, run `walferry repair --backfill`.\n")
+	}
 	printf(w, "Then start `walferry run`. Until then events wait, and Postgres keeps its WAL.\n")
 }

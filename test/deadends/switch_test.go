@@ -41,6 +41,7 @@ func TestFromTheQuickStartToTheWALAndKafka(t *testing.T) {
 			bridge := s.Run()
 			bridge.AwaitOutput("streaming")
 			s.awaitRows()
+			s.Do(0, "repair --yes", "no row is missing")
 			bridge.Stop()
 		},
 		"by the guide to brokers": func(s *shop) {
@@ -63,7 +64,7 @@ func TestFromTheQuickStartToTheWALAndKafka(t *testing.T) {
 			poller.AwaitOutput(`\"a1\"`)
 
 			s.Do(0, "switch-to-wal --dry-run")
-			s.Do(0, "switch-to-wal")
+			s.Do(0, "switch-to-wal", "--backfill")
 			poller.Wait()
 			s.write(1)
 			s.Source = switched

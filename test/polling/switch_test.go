@@ -75,7 +75,7 @@ func TestSwitchUnderLoad(t *testing.T) {
 			pollers[1].AwaitState("standby")
 		}
 		w.awaitMore()
-		w.Do(0, "switch-to-wal", "slot: walferry_shop", "no longer marked or deleted")
+		w.Do(0, "switch-to-wal", "slot: walferry_shop", "next: ")
 		for _, p := range pollers {
 			p.Exit(1, "polling has ended permanently")
 		}
@@ -254,7 +254,7 @@ func TestSwitchSaysWhatTheServerLacks(t *testing.T) {
 	w.Do(1, "switch-to-wal", "needs room for two slots")
 	w.Exec("SELECT pg_drop_replication_slot('standby')")
 	w.Do(1, "switch-to-wal --dry-run", "REPLICATION")
-	w.Do(0, "switch-to-wal --admin-dsn "+w.DSN, "the permission to replicate")
+	w.Do(0, "switch-to-wal --admin-dsn "+w.DSN, "granted permissions", "no longer marked or deleted")
 	w.Exec(insert(2))
 	w.toWAL()
 	w.run()

@@ -39,8 +39,7 @@ func (r *recovery) announce(ctx context.Context, d *deployment, p plan) error {
 	}
 	caveatf("cannot publish deleted rows%s, because only the WAL had them", messages)
 	if p.keepsSlot() {
-		r.note("keeps the slot, which is at " + d.slot.ConfirmedFlush.String() + ", and leaves to it the rows that it still has. " +
-			"Those that precede a row which it lacks are duplicated, to keep the order")
+		r.note("keeps the slot, which is at " + d.slot.ConfirmedFlush.String() + ". To keep the order, some rows that it still has may be sent twice")
 	}
 	r.detailf("%s", p.bound.describe(r.Broker))
 	caveatf("duplicates are possible: rows that were updated after they were published, and events that have expired from their topic and are not recorded as delivered")
