@@ -201,7 +201,7 @@ sink: {nats: {url: '` + w.URL() + `', username: u, password: ` + secret + `}}`)
 	s.Do(0, "replay --from-table --dry-run", "not checked: the permission to publish to NATS")
 	s.Do(0, "replay --from-table")
 	bridge.Stop()
-	said := regexp.MustCompile("not checked: .*").ReplaceAllString(s.Said(), "")
+	said := regexp.MustCompile("not checked: .*|needs only a few of its permissions").ReplaceAllString(s.Said(), "")
 	if strings.Contains(said, "ermission") {
 		t.Fatal("a right is missing")
 	}

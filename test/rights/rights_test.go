@@ -144,7 +144,7 @@ func uses() map[string]func(*shop) {
 		"recover": func(s *shop) {
 			s.Exec("SELECT pg_drop_replication_slot($1)", s.Name)
 			s.insert(3, "order")
-			s.rehearsed("recover", "found 1 row in no topic")
+			s.rehearsed("recover", "published 1 row")
 		},
 		"reconcile": func(s *shop) { s.withoutLetter(); s.streaming(); s.limited("reconcile") },
 		"reconcile --repair": func(s *shop) {

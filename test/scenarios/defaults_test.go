@@ -109,7 +109,7 @@ func TestANewConfigurationFitsAnOldTable(t *testing.T) {
 		c.Do(0, "doctor", "walferry_order is missing", "track_commit_timestamp")
 		c.dropSlots()
 		c.insert("outbox", uuid(1), "order", "a1")
-		c.Do(0, "recover", "by transaction ID")
+		c.Do(0, "recover --json", "by transaction ID")
 		c.Do(0, "replay --key a --in-place")
 		c.Expect("a1 a1")
 	})

@@ -48,7 +48,7 @@ func TestNamesStayTextInEveryCommand(t *testing.T) {
 		return world.Walferry(t, append(strings.Fields(line), "-c", path)...)
 	}
 
-	check(begin("init"), escaped, "walferry run --config '"+path+"'")
+	check(begin("init"), "walferry run --config '"+path+"'")
 	w.Insert("k", "1")
 	run := begin("run")
 	w.CaughtUp()

@@ -44,7 +44,7 @@ func TestFileNoticesAndRecoversAGap(t *testing.T) {
 			f.Insert("k", "2")
 			f.Exec(lose, f.Prefix)
 			f.ends("run", 67, "walferry repair")
-			f.ends("recover", 0, "schema walferry_state")
+			f.ends("recover --json", 0, "schema walferry_state")
 			f.Insert("k", "3")
 			f.catchUp()
 			fileHas(f.World, "1 2 3")
