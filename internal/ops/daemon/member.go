@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
@@ -45,9 +47,10 @@ const trial = time.Minute
 func (d *Daemon) newMember(cfg *config.Config, db config.Database, first bool) *member {
 	b := d.o.Bridge
 	b.CountDeadLetters = b.Until == 0
-	options := wiring.WithWatch(wiring.New(cfg, db, d.o.Bridge.Log))
+	options := wiring.WithWatch(shareOf(cfg, db, d.o.Bridge.Log))
 	b.Options = wiring.WithComparison(options)
-	b.AcceptGap, b.AdoptSlot, b.Databases = first && d.o.Bridge.AcceptGap, first && b.AdoptSlot, len(cfg.Databases)
+	b.AcceptGap = first && d.o.Bridge.AcceptGap
+	b.AdoptSlot = first && b.AdoptSlot
 	m := &member{cfg: cfg, db: db, bridge: bridge.New(b), stop: func() {}, ended: make(chan struct{})}
 	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.entries, d.pruneGauges, d.leftovers)
 	m.presence = d.newPresence(m, options)
@@ -66,7 +69,14 @@ func (d *Daemon) entries() (all []config.Database) {
 
 // open returns the member's database for the work of a command.
 func (d *Daemon) open(m *member) database.DB {
-	return wiring.Open(wiring.New(m.cfg, m.db, d.o.Bridge.Log.With().Str("database", m.db.Name).Logger()))
+	return wiring.Open(shareOf(m.cfg, m.db, d.o.Bridge.Log.With().Str("database", m.db.Name).Logger()))
+}
+
+// shareOf returns the options of db, with its share of the memory of the process.
+func shareOf(cfg *config.Config, db config.Database, log zerolog.Logger) wiring.Options {
+	options := wiring.New(cfg, db, log)
+	options.Databases = len(cfg.Databases)
+	return options
 }
 
 // start runs the member's bridge until ctx ends, or the member is stopped.
