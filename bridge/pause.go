@@ -56,7 +56,7 @@ func (b *Bridge) followStore(ctx context.Context) error {
 		return nil
 	}
 	src := b.out.DB.Source()
-	b.out.AwaitNotes(ctx, func(values state.Values) bool {
+	b.out.Follow(ctx, func(values state.Values) {
 		b.seeAudit(values)
 		passed, _ := src.Passed(values) // a session reports a checkpoint that cannot be read
 		stored := monitor.StoredOf(values, b.out.DB.CheckpointKey(), passed)
@@ -64,7 +64,6 @@ func (b *Bridge) followStore(ctx context.Context) error {
 		if p := b.out.SeePause(values); b.pause.set(p) && p == nil {
 			b.options.Log.Info().Msg("the pause has ended")
 		}
-		return false
 	})
 	return nil
 }

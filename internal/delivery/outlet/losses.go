@@ -76,16 +76,30 @@ func (s *Session) reportNotedTopics(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, lossCheckInterval)
 	defer cancel()
+
+	// With Kafka, a read fetches the whole checkpoint topic. So it only confirms what the followed values show, which may lack a recent repair.
+	if followed := s.followed.Load(); followed != nil {
+		suspected, err := s.unreportedDeletions(ctx, readable, *followed)
+		if len(suspected) == 0 {
+			return err
+		}
+	}
 	values, err := state.ReadAgain(ctx, s.DB.Store)
 	if err != nil {
 		return err
 	}
-	deleted, err := delivery.DeletedTopics(ctx, s.DB, values)
+	deleted, err := s.unreportedDeletions(ctx, readable, values)
 	for _, t := range deleted {
-		_, reported := s.deleted.Load(t)
-		if !reported && !slices.Contains(readable.Acknowledged(t.Name, s.Ends()[t.Name]), t) {
-			s.announceLoss(broker.Loss{What: delivery.Title(t) + " was deleted", Events: 1, Deleted: t}) // the number is not known
-		}
+		s.announceLoss(broker.Loss{What: delivery.Title(t) + " was deleted", Events: 1, Deleted: t}) // the number is not known
 	}
 	return err
+}
+
+// unreportedDeletions returns the deleted topics among values, except those that were reported, or that the sink reports.
+func (s *Session) unreportedDeletions(ctx context.Context, readable broker.Readable, values state.Values) ([]broker.Identity, error) {
+	deleted, err := delivery.DeletedTopics(ctx, s.DB, values)
+	return slices.DeleteFunc(deleted, func(t broker.Identity) bool {
+		_, reported := s.deleted.Load(t)
+		return reported || slices.Contains(readable.Acknowledged(t.Name, s.Ends()[t.Name]), t)
+	}), err
 }
