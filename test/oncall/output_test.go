@@ -26,6 +26,7 @@ func TestARepairPrintsItsChangesAndOneStep(t *testing.T) {
 		}
 	}
 	loseOneRow()
+	s.Do(64, "repair", "cannot publish deleted rows", "duplicates are possible", "add --yes") // the caveats precede the question
 	s.Do(0, "recover --json", `"found 1 row in no topic"`, `"wrote the checkpoint, at `)
 }
 
@@ -114,4 +115,20 @@ func TestAnErrorIsPrintedOnce(t *testing.T) {
 		o.Env = []string{"SITE_ADMIN=" + p.Admin}
 		o.checkOnce("connection refused")
 	})
+}
+
+func TestARepairAsksForNoChoiceIfTheBrokerHasAllRows(t *testing.T) {
+	t.Parallel()
+	o := newOutage(t, "state: {store: postgres}")
+	p := o.Run()
+	p.AwaitState("streaming")
+	o.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', 'k', 'placed', '1')")
+	o.Do(0, "reconcile --database shop")
+	p.Stop()
+	o.AwaitQuery("0", "SELECT count(*) FROM pg_replication_slots WHERE active")
+	o.Exec("SELECT pg_drop_replication_slot('shop')")
+	o.Exec("DROP SCHEMA walferry_state CASCADE")
+	o.Do(0, "repair --yes --database shop", "no row will be published")
+	o.Run().AwaitState("streaming")
+	o.Do(0, "reconcile --database shop")
 }

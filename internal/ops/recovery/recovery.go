@@ -50,8 +50,8 @@ type Options struct {
 	Note func(string)
 	// NoteDetail, if not nil, takes the place of Note for lines that only explain how the recovery works.
 	NoteDetail func(string)
-	// ReasonShown says that the caller has told the user why a recovery is needed.
-	ReasonShown bool
+	// Announced says that the caller tells the user why a recovery is needed, and of Unrecoverable and Duplicates.
+	Announced bool
 	// Progress, if not nil, is called about once per row with the progress of the current recovery stage.
 	Progress func(stage string, done, total int64)
 	// Sent, if not nil, is called for each published row once the broker has acknowledged it. The calls come from

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/ops/survey"
 )
@@ -33,6 +34,7 @@ func (r *restorer) ask(ctx context.Context, f forecast) (Choice, error) {
 		if f.twice > 0 {
 			r.Say(plural.Sprintf("the slot also sends the events that it still has, so up to %d of these rows may arrive twice", f.twice))
 		}
+		r.Say(recovery.Duplicates)
 		r.Say(survey.PresentContent)
 	}
 	if r.DryRun {
@@ -41,14 +43,15 @@ func (r *restorer) ask(ctx context.Context, f forecast) (Choice, error) {
 	return choice, r.Agree()
 }
 
-// choose asks only if a table without a record has rows. A choice that was given in advance also counts for tables with
-// a record.
+// choose asks only if a table without a record has rows, and some would be published. A choice that was given in
+// advance also counts for tables with a record.
 func (r *restorer) choose(ctx context.Context, f forecast) (Choice, error) {
 	if !f.unbounded {
 		return Undecided, nil
 	}
 	unrecorded, err := setup.WithRows(ctx, r.DB, f.unrecorded)
 	mayLackRows := f.amount != "" && !f.byBridge // polling needs no repair for a table that has a record
+	hasNothingToChoose := f.amount == "" && !r.Unattended
 	switch {
 	case err != nil:
 		return Undecided, r.explain(err)
@@ -56,6 +59,8 @@ func (r *restorer) choose(ctx context.Context, f forecast) (Choice, error) {
 		return Undecided, nil
 	case r.Choice != Undecided:
 		return r.Choice, nil
+	case hasNothingToChoose:
+		return Undecided, nil
 	case len(unrecorded) > 0:
 		return r.Choose(strings.Join(unrecorded, "; ") + ", and walferry has no record of which of them were delivered: " +
 			cmp.Or(f.amount, "no row") + " would be published")

@@ -56,7 +56,7 @@ type Restoration struct {
 // Agree are returned as they are, and others are *bridge.Error.
 func Restore(ctx context.Context, o Restoration, d *source.Damage) (rows int64, err error) {
 	o.Say("walferry cannot start: " + d.Cause.Error())
-	o.ReasonShown = true
+	o.Announced = true
 	r := &restorer{Restoration: o, damage: d}
 	if err := r.limited(ctx, r.checkSubscribers); err != nil {
 		return 0, err
@@ -134,6 +134,9 @@ func (r *restorer) restoreSlot(ctx context.Context) (int64, error) {
 	}
 	if r.damage.HasSlot && f.unbounded && !r.Unattended {
 		r.Say("if the slot has changes from before its publication was created, it is replaced. Logical messages and deleted rows from then on are lost")
+	}
+	if r.damage.Gap || !r.damage.Continues {
+		r.Say(recovery.Unrecoverable(r.Database))
 	}
 	choice, err := r.ask(ctx, f)
 	switch {
