@@ -272,6 +272,9 @@ func windowCommand() *cobra.Command {
 			return result.line(window{db.Database.Name, w})
 		}
 		printf(out, "%s: %s (slot %s)\n", db.Database.Name, w, w.Slot)
+		if w.Warning != "" {
+			printf(out, "  %s\n", w.Warning)
+		}
 		for _, s := range w.Interrupted {
 			printf(out, "  replay %s, from %s to %s, was interrupted at %s, %s. To continue it: `walferry replay --resume %s`\n",
 				s.ID, s.Range.From, s.Range.To, s.Reached, s.Time.Format(time.RFC3339), quote.Word(s.ID))

@@ -6,13 +6,14 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
+	"strconv"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // laterChangesSQL describes what has happened to publication $1 and its tables $3 since transaction $2. A table that was created in the
@@ -30,42 +31,37 @@ const laterChangesSQL = `/* walferry:later-changes */
 	where pubname = $1 and nspname || '.' || relname = any($3) and age(r.xmin) between 1 and age($2::text::xid8::xid)
 		and r.xmin <> t.xmin and r.xmin <> p.xmin`
 
-// warnOfLaterChanges tells the user if the WAL may not yield all rows of the range. Postgres decodes each change with the publication of its
+// warnOfLaterChanges calls warn if the WAL after from may not yield all rows. Postgres decodes each change with the publication of its
 // time, so it leaves out a row that was not published then, even if a repair has delivered it since.
-func (r *run) warnOfLaterChanges(ctx context.Context, conn *pgx.Conn) error {
-	xid := r.positions.nextXIDAt(r.span.From)
-	if xid == "" {
+func (p *positions) warnOfLaterChanges(ctx context.Context, conn *pgx.Conn, publication string, from event.LSN, warn func(string)) error {
+	xid := p.nextXIDAt(from)
+	if xid == 0 {
 		return nil
 	}
-	tables := slices.Collect(maps.Keys(r.positions.current.Membership))
-	rows, _ := conn.Query(ctx, laterChangesSQL, r.Database.Publication, xid, tables) // CollectRows returns the error
+	tables := slices.Collect(maps.Keys(p.current.Membership))
+	rows, _ := conn.Query(ctx, laterChangesSQL, publication, strconv.FormatUint(xid, 10), tables) // CollectRows returns the error
 	changes, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
 		return fmt.Errorf("look for changes of the publication: %w", err)
 	}
 	if len(changes) > 0 {
-		r.Note(fmt.Sprintf("warning: the replay may lack rows from before %s (hint: %s)", finding.Some(changes), fromTable))
+		warn(fmt.Sprintf("warning: the replay may lack rows from before %s (hint: %s)", finding.Some(changes), fromTable))
 	}
 	return nil
 }
 
 // nextXIDAt returns the xmax of the snapshot of the last checkpoint up to lsn. If all checkpoints are later, it uses the
-// earliest. It returns "" if none has a snapshot.
-func (p *positions) nextXIDAt(lsn event.LSN) (xid string) {
-	known := checkpoint.Index(p.values, p.key)
-	for _, name := range checkpoint.SavedNames(p.values, p.key) {
-		if saved, err := checkpoint.Parse(p.values[checkpoint.SavedKey(p.key, name)]); err == nil {
-			known = append(known, saved.Entry())
-		}
-	}
-	slices.SortFunc(known, func(a, b checkpoint.Entry) int { return cmp.Compare(a.Pos, b.Pos) })
-	for _, e := range known {
-		bounds := strings.Split(e.Snapshot, ":") // xmin, xmax, and an empty list
-		if len(bounds) != 3 || e.SystemID != p.current.SystemID {
+// earliest. It returns 0 if none has a snapshot.
+func (p *positions) nextXIDAt(lsn event.LSN) (xid uint64) {
+	known := p.checkpoints()
+	slices.SortFunc(known, func(a, b checkpoint.Checkpoint) int { return cmp.Compare(a.Pos, b.Pos) })
+	for _, c := range known {
+		_, xmax, ok := table.SnapshotLimits(c.Snapshot)
+		if !ok || c.SystemID != p.current.SystemID {
 			continue
 		}
-		if xid == "" || e.Pos <= lsn {
-			xid = bounds[1]
+		if xid == 0 || c.Pos <= lsn {
+			xid = xmax
 		}
 	}
 	return xid

@@ -140,7 +140,7 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 		return err
 	}
 	r.announce()
-	if err := r.warnOfLaterChanges(ctx, conn); err != nil {
+	if err := r.positions.warnOfLaterChanges(ctx, conn, r.Database.Publication, r.span.From, r.Note); err != nil {
 		return err
 	}
 	if err := r.saveState(ctx); err != nil {

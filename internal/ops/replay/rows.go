@@ -128,14 +128,8 @@ func (r *run) startOfRows(ctx context.Context, snapshot *table.Snapshot) (*check
 	if found.Timelines, err = replication.ReadTimelines(ctx, cfg, server); err != nil {
 		return nil, err
 	}
-	known := append(checkpoint.Index(p.values, r.CheckpointKey()), *p.current)
-	for _, name := range checkpoint.SavedNames(p.values, r.CheckpointKey()) {
-		if saved, err := ops.SavedCheckpoint(p.values, r.CheckpointKey(), name); err == nil { // without it, the start is only less exact
-			known = append(known, *saved)
-		}
-	}
 	_, next, _ := table.SnapshotLimits(snapshot.XIDs)
-	return closest(known, found, next, before), nil
+	return closest(p.checkpoints(), found, next, before), nil
 }
 
 // closest returns the checkpoint with the highest xmin among those that are before the start. next is the server's next transaction ID. After a

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
@@ -28,6 +29,8 @@ type Window struct {
 	ToTime   time.Time `json:"to_time,omitzero"`
 	// Interrupted are the replays that can be resumed, the oldest first.
 	Interrupted []*State `json:"interrupted,omitempty"`
+	// Warning says why a replay of the whole range may be incomplete. Only ReadWindow sets it.
+	Warning string `json:"-"`
 
 	entries []checkpoint.Entry // the past checkpoints between From and To, oldest first
 }
@@ -67,7 +70,10 @@ func ReadWindow(ctx context.Context, db database.DB) (w *Window, err error) {
 			return err
 		}
 		w, err = p.window(slot.ConfirmedFlush, checkpoint.ServerState{Slot: slot.Name, SystemID: server.SystemID, Timelines: timelines, WALEnd: slot.SnapshotLSN})
-		return err
+		if err != nil {
+			return err
+		}
+		return p.warnOfLaterChanges(ctx, conn, db.Database.Publication, w.From, func(text string) { w.Warning = text })
 	})
 	return w, bridge.Explain(db.Database.Name, replayError(&db, err))
 }
@@ -97,6 +103,17 @@ func read(ctx context.Context, db database.DB) (p *positions, err error) {
 		err = db.NoCheckpoint()
 	}
 	return p, err
+}
+
+// checkpoints returns the past, the current and the saved checkpoints. It leaves out a saved one that cannot be read.
+func (p *positions) checkpoints() []checkpoint.Checkpoint {
+	known := append(checkpoint.Index(p.values, p.key), *p.current)
+	for _, name := range checkpoint.SavedNames(p.values, p.key) {
+		if saved, err := ops.SavedCheckpoint(p.values, p.key, name); err == nil {
+			known = append(known, *saved)
+		}
+	}
+	return known
 }
 
 // window returns the WAL range that can be replayed. It begins at from, the LSN of the second slot that keeps WAL for replays.
