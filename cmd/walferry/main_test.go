@@ -341,7 +341,7 @@ func TestWithoutPostgres(t *testing.T) {
 	addr := servers.FreeAddr(t)
 	path := configFile(t, "", "shop@"+addr)
 	walferry(t, "init", "--timeout", "1s", "--config", path).exits(1, "walferry: database shop: connect to Postgres: ", addr, "connection refused")
-	s := walferry(t, "status", "--config", path).exits(1, "walferry: database shop: its source is lost or cannot be read")
+	s := walferry(t, "status", "--config", path).exits(1, "walferry: database shop: its source cannot be read")
 	s.says("shop: unknown: ", "connection refused", "admin.listen is empty")
 
 	s = walferry(t, "status", "--json", "--config", path).exits(1, "cannot be read")

@@ -71,7 +71,7 @@ func statusError(reports []status.Report, ignoreHalt bool) error {
 		case r.Progress.Lost():
 			all = append(all, fmt.Errorf("database %s: the slot is lost", r.Database))
 		case r.SlotUnusable():
-			all = append(all, fmt.Errorf("database %s: its source is lost or cannot be read", r.Database))
+			all = append(all, fmt.Errorf("database %s: its source cannot be read", r.Database))
 		case ignoreHalt:
 		case r.Progress.Is(guard.Stalled):
 			all = append(all, fmt.Errorf("database %s is %s", r.Database, r.Progress.Name()))

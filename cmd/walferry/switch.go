@@ -100,7 +100,7 @@ func printChanges(w io.Writer, o *switchover.Options, b *switchover.Border) {
 	printf(w, "\nRemove `poll` and each `progress`, if it has them.\n")
 	for _, t := range o.Database.Outbox {
 		if !t.Progress.Marks() && t.OrderColumn == config.SnapshotOrder {
-			printf(w, "Give table %s `order_column: %s`, unless it has that.\n", t.Table, t.OrderColumn)
+			printf(w, "In `outbox`, the entry of table %s needs `order_column: %s`.\n", t.Table, t.OrderColumn)
 		}
 	}
 	if o.Store == nil { // as in the quick start
