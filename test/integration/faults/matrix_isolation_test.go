@@ -58,9 +58,13 @@ func testIsolation(t *testing.T, delivery string, brokers []string) {
 	poisoned.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('not/a/topic', 'k', 'T', '1')")
 	dropDatabase(dropped)
 	awaitStates(t, addr, map[string]bridge.State{"well": bridge.Streaming, "poisoned": bridge.Failed, "healthy": bridge.Streaming})
-	world.Await(t, "the dropped database to be missed", func() error { // first its slot was gone
-		if s := statuses(t, addr)["dropped"]; s.State != bridge.Failed && s.State != bridge.InGap {
-			return fmt.Errorf("it is %s", s.State)
+	var droppedHasEnded bool // its bridge ends if it connects between the loss of the slot and that of the database
+	world.Await(t, "the dropped database to be missed", func() error {
+		s := statuses(t, addr)["dropped"]
+		awaitsDatabase := s.State == bridge.Waiting && strings.Contains(s.LastError, "3D000")
+		droppedHasEnded = s.State == bridge.Failed || s.State == bridge.InGap
+		if !awaitsDatabase && !droppedHasEnded {
+			return fmt.Errorf("it is %s: %s", s.State, s.LastError)
 		}
 		return nil
 	})
@@ -112,7 +116,11 @@ func testIsolation(t *testing.T, delivery string, brokers []string) {
 	if took := time.Since(stopped); took > 30*time.Second {
 		t.Errorf("the process took %s to stop, with a drain_timeout of 2s", took)
 	}
-	for _, part := range []string{"walferry: database poisoned: ", "\ndatabase dropped: "} {
+	lastWords := []string{"walferry: database poisoned: "}
+	if droppedHasEnded {
+		lastWords = append(lastWords, "\ndatabase dropped: ")
+	}
+	for _, part := range lastWords {
 		if !strings.Contains(stderr, part) {
 			t.Errorf("the last words do not say %q:\n%s", part, stderr)
 		}

@@ -23,7 +23,6 @@ func TestNamesStayTextInEveryCommand(t *testing.T) {
 	world.ReplaceInFile(t, path, "format: json", "format: pretty")
 	world.ReplaceInFile(t, path, "listen: ''", "listen: '"+world.FreeAddr(t)+"'")
 	const schema, escaped = "\"a\x1b[2J\nFORGED\u009b\"", `a\x1b[2J\nFORGED\u009b`
-	w.Exec("CREATE SCHEMA " + schema + "; SET search_path = " + schema)
 	w.Exec("CREATE TABLE outbox (id serial PRIMARY KEY, aggregatetype text, aggregateid text, type text, payload jsonb, at timestamptz DEFAULT now())")
 	colors := regexp.MustCompile("\x1b\\[[0-9]+m")
 	check := func(c *world.Command, parts ...string) string {
@@ -49,6 +48,9 @@ func TestNamesStayTextInEveryCommand(t *testing.T) {
 	}
 
 	check(begin("init"), "walferry run --config '"+path+"'")
+	w.Exec("CREATE SCHEMA " + schema + "; SET search_path = " + schema)
+	w.Exec("CREATE TABLE outbox (LIKE public.outbox INCLUDING ALL)")
+	check(begin("init"), escaped)
 	w.Insert("k", "1")
 	run := begin("run")
 	w.CaughtUp()
