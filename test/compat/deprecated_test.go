@@ -74,7 +74,7 @@ func TestFlagsForTheEarlierBehaviour(t *testing.T) {
 // The two releases contradict each other in some names. The file lists them, and all others must stay as the first release has them.
 func TestGoAPIOfTheFirstRelease(t *testing.T) {
 	t.Parallel()
-	const path = "test/compat/testdata/changed-since-4f91ac5.txt"
+	const path = "test/compat/testdata/changed-since-0.1.0.txt"
 	listed, found := lines(today.read(t, path)), facts{}
 	for _, message := range apiBreaks(t, first, today) {
 		name, how, _ := strings.Cut(message, ": ")
