@@ -93,8 +93,11 @@ func TestTemporaryCredentialsAreRenewedInTime(t *testing.T) {
 func FuzzRegionOf(f *testing.F) {
 	f.Add("b-1.shop.a1b2c3.c2.kafka.eu-west-1.amazonaws.com")
 	f.Add("shop.c9akciq32.EU-WEST-1.rds.amazonaws.com.")
+	f.Add("eu-west-1.queue.amazonaws.com")
 	f.Fuzz(func(t *testing.T, host string) {
-		if region := regionOf(host); region != "" && (!IsRegion(region) || !strings.Contains(strings.ToLower(host), "."+region+".")) {
+		region := regionOf(host)
+		isLabel := strings.Contains("."+strings.ToLower(host), "."+region+".")
+		if region != "" && (!IsRegion(region) || !isLabel) {
 			t.Errorf("got %q", region)
 		}
 	})
