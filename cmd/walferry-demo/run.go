@@ -158,6 +158,7 @@ func (r *run) prove(ctx context.Context) (demo.Proof, error) {
 // setUp does what `walferry init` does, and saves the position for the replay.
 func (r *run) setUp(ctx context.Context, db database.DB) error {
 	did := func(what string) { r.screen.say("bridge    %s", what) }
+	db.Detail = func(string) {}
 	if r.polls() {
 		return setup.Poll(ctx, db, false, did)
 	}
