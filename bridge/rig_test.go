@@ -370,6 +370,8 @@ func (r *rig) failProduce(after int, with *kerr.Error) {
 		if after--; after != -1 {
 			return nil, nil, false
 		}
+		// Let the walsender send the rest of the transaction. If it writes to a closed connection, it ends without the last status update.
+		<-time.After(time.Millisecond)
 		return refusal.Of(request.(*kmsg.ProduceRequest), with.Code, -1), nil, true
 	})
 }
