@@ -3,6 +3,9 @@ package compat
 import (
 	"strings"
 	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
 )
 
 // newPartitionedWorld has the same OIDs in each run, because the stored parts name them.
@@ -65,5 +68,45 @@ func TestRecordedPartsAndTopicsKeepTheirDoubts(t *testing.T) {
 		contains(t, doctor(), deleted)
 		w.run(today, "streaming")
 		contains(t, w.ok(today, "prune", "--keep", "7d"), deleted, "deleted 0 rows")
+	})
+}
+
+// newExcludingWorld has a version of Postgres whose publications can exclude a table without a trace.
+func newExcludingWorld(t *testing.T) *world {
+	pg := site.PostgresOf(t, "19", servers.PostgresOptions{Settings: map[string]string{"autovacuum": "off"}})
+	w := worldIn(t, pg.DSN("postgres"))
+	w.outbox = "time_column: written"
+	return w
+}
+
+// recordExcludable lets a release read a publication FOR ALL TABLES, and a person settle the early row.
+func recordExcludable(t *testing.T, old *version) stateRecording {
+	w := newExcludingWorld(t)
+	w.exec("create publication walferry for all tables with (publish = 'insert')")
+	w.ok(old, "init")
+	w.skipTo(earlyTransaction)
+	w.insert("a1")
+	bridge := w.run(old, "streaming")
+	w.ok(old, "settle", "--assume-delivered")
+	bridge.stop().exits(0)
+	return w.recordState()
+}
+
+// This publication lists its table, so only the recorded values keep the late row, and release the early one.
+func TestRecordedExcludableTableKeepsItsUnsettledRows(t *testing.T) {
+	eachOf(t, since(sixth), func(t *testing.T, old *version) {
+		r := recordingOf(t, old, "excludable", func() stateRecording { return recordExcludable(t, old) })
+		w := newExcludingWorld(t)
+		r = w.adoptState(r)
+		w.ok(today, "init")
+		w.skipTo(earlyTransaction)
+		w.insert("a1")
+		w.skipTo(lateTransaction)
+		w.insert("b1")
+		w.catchUp(today).exits(0)
+		w.storeAll(r.values(t, "/streak/1", "/parts/1", "/settled/1"))
+		w.continueCheckpoint(r)
+		w.run(today, "streaming")
+		contains(t, w.ok(today, "prune", "--keep", "7d"), "deleted 1 row", "FOR ALL TABLES")
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// A release has recorded no destination, and its slot has the name that `config new` once wrote.
+// No leader has recorded a destination, and the slot has the name that `config new` once wrote.
 func TestANewFileKeepsTheSlotOfARelease(t *testing.T) {
 	eachReleaseFrom(t, third, func(t *testing.T, old *version) {
 		w := newWorld(t)

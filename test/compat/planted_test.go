@@ -111,3 +111,10 @@ func contains(t *testing.T, got string, wants ...string) {
 		}
 	}
 }
+
+func lacks(t *testing.T, got, unwanted string) {
+	t.Helper()
+	if strings.Contains(got, unwanted) {
+		t.Errorf("want no %q in:\n%s", unwanted, got)
+	}
+}

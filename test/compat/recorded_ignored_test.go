@@ -31,7 +31,7 @@ func recordIgnoredTopics(t *testing.T, old *version) map[string]string {
 
 // Today's bridge ignores nothing, so only the recorded entries can put an event in doubt.
 func TestRecordedIgnoredTopicsKeepTheirEventsInDoubt(t *testing.T) {
-	eachOf(t, since(fifth), func(t *testing.T, old *version) {
+	eachOf(t, []*version{fifth}, func(t *testing.T, old *version) {
 		row := recordingOf(t, old, "ignored", func() map[string]string { return recordIgnoredTopics(t, old) })
 		w := newIgnoringWorld(t)
 		w.ok(today, "init")
@@ -46,5 +46,40 @@ func TestRecordedIgnoredTopicsKeepTheirEventsInDoubt(t *testing.T) {
 		w.catchUp(today).exits(0)
 		w.run(today, "streaming")
 		w.finds(map[string]string{"a1": "unknown", "b1": "delivered", "c1": "delivered", "d1": "unknown"})
+	})
+}
+
+// recordIgnoreRules is like recordIgnoredTopics. The rule that has ended covers two topics, and one of them was replayed.
+func recordIgnoreRules(t *testing.T, old *version) stateRecording {
+	w := newIgnoringWorld(t)
+	w.database = "ignore: {topics: [shop.noise*, shop.audit*]}"
+	w.ok(old, "init")
+	w.skipTo(earlyTransaction)
+	w.insertOfType("noise", "a1")
+	w.insertOfType("noise_replayed", "e1")
+	w.catchUp(old).exits(0)
+	w.database = "ignore: {topics: [shop.audit*]}"
+	w.run(old, "streaming").stop().exits(0)
+	w.ok(old, "replay", "--from-table", "--in-place", "--topic", "shop.noise_replayed")
+	return w.recordStateInPostgres()
+}
+
+func TestRecordedIgnoreRulesKeepTheirEventsInDoubt(t *testing.T) {
+	eachOf(t, since(sixth), func(t *testing.T, old *version) {
+		r := recordingOf(t, old, "ignore-rules", func() stateRecording { return recordIgnoreRules(t, old) })
+		w := newIgnoringWorld(t)
+		w.ok(today, "init")
+		w.skipTo(earlyTransaction)
+		w.insertOfType("noise", "a1")
+		w.insertOfType("noise_replayed", "e1")
+		w.insertOfType("order", "b1")
+		w.skipTo(lateTransaction)
+		w.insertOfType("noise", "c1")
+		w.insertOfType("auditlog", "d1")
+		w.storeInPostgres(r.values(t, "/ignored/2/"))
+
+		w.catchUp(today).exits(0)
+		w.run(today, "streaming")
+		w.finds(map[string]string{"a1": "unknown", "b1": "delivered", "c1": "delivered", "d1": "unknown", "e1": "delivered"})
 	})
 }

@@ -28,6 +28,15 @@ var parcelCases = []parcelCase{
 	{"deadline", leaveExpiredCommand, skipsTheCommand},
 }
 
+// answerCases have the members that came with the sixth release. They too end with the sagas that a tick must not find.
+var answerCases = []parcelCase{
+	{"accepts-given_up", leaveCommand, reportsGivingUp},
+	{"accepts-waiting", leaveQuestion, answersTheQuestion},
+	{"asked", leaveAnswer, endsTheDoubt},
+	{"given_up", leaveGivenUpReply, schedulesARepeat},
+	{"remaining_ns", leaveScheduledRepeat, repeatsWhenDue},
+}
+
 func leaveCommand(p parcels, id string) { p.do("start", id) }
 
 func leaveExpiredCommand(p parcels, id string) { p.do("start", id, "-timeout=1s") }
@@ -102,6 +111,49 @@ func leaveReplyOfStuckSaga(p parcels, id string) {
 	p.handleLast(id)
 }
 
+func leaveQuestion(p parcels, id string) {
+	leaveCommand(p, id)
+	p.failOver(id)
+}
+
+func leaveAnswer(p parcels, id string) {
+	leaveQuestion(p, id)
+	p.handleLast(id, "-not-yet")
+}
+
+func leaveGivenUpReply(p parcels, id string) {
+	leaveCommand(p, id)
+	p.handleLast(id, "-give-up")
+}
+
+func leaveScheduledRepeat(p parcels, id string) {
+	leaveGivenUpReply(p, id)
+	p.handleLast(id)
+}
+
+func reportsGivingUp(p parcels, id string) { p.hasType(p.handleLast(id, "-give-up"), "parcel.reply") }
+
+func answersTheQuestion(p parcels, id string) {
+	p.hasType(p.handleLast(id, "-not-yet"), "parcel.reply")
+	endsTheDoubt(p, id)
+}
+
+func endsTheDoubt(p parcels, id string) {
+	p.handleLast(id)
+	contains(p.T, p.do("cancel", id), "cancelled: true")
+}
+
+func schedulesARepeat(p parcels, id string) {
+	p.handleLast(id)
+	repeatsWhenDue(p, id)
+}
+
+// repeatsWhenDue requires the command, and not the notice of a timeout.
+func repeatsWhenDue(p parcels, id string) {
+	p.timeOut(id)
+	p.hasType(p.last(id), "parcel.pack.do")
+}
+
 func repeatsWithoutDelay(p parcels, id string) {
 	p.hasType(p.handleLast(id), "parcel.pack.do")
 	p.timeOut(id)
@@ -152,7 +204,7 @@ func resumesTheStep(p parcels, id string) {
 
 func skipsTheCommand(p parcels, id string) { p.hasType(p.handleLast(id), "parcel.pack.do") }
 
-// parcelRecording is what a release has left of all parcelCases.
+// parcelRecording is what a release has left of a list of cases.
 type parcelRecording struct {
 	Schema string
 	Time   time.Time
@@ -164,11 +216,11 @@ func (w *world) serverStart() time.Time {
 	return parseJSON[time.Time](w.T, w.text("select to_json(pg_postmaster_start_time())::text"))
 }
 
-func recordParcels(t *testing.T, old *version) parcelRecording {
+func recordParcels(t *testing.T, old *version, cases []parcelCase) parcelRecording {
 	w := newWorld(t)
 	schema := parcels{w, old}.do("schema", "")
 	p := newParcels(w, old, schema)
-	for _, c := range parcelCases {
+	for _, c := range cases {
 		c.leave(p, c.id)
 	}
 	return parcelRecording{
@@ -207,10 +259,18 @@ func (p parcels) restoreSaga(r parcelRecording, id string) {
 
 // Each saga is named after the members that decide its next move.
 func TestRecordedMembersOfSagasDecideTheirNextMove(t *testing.T) {
-	eachOf(t, since(fifth), func(t *testing.T, old *version) {
-		r := recordingOf(t, old, "saga-members", func() parcelRecording { return recordParcels(t, old) })
+	resumeRecordedSagas(t, fifth, "saga-members", parcelCases)
+}
+
+func TestRecordedAnswersOfSagasDecideTheirNextMove(t *testing.T) {
+	resumeRecordedSagas(t, sixth, "saga-answers", answerCases)
+}
+
+func resumeRecordedSagas(t *testing.T, oldest *version, subject string, cases []parcelCase) {
+	eachOf(t, since(oldest), func(t *testing.T, old *version) {
+		r := recordingOf(t, old, subject, func() parcelRecording { return recordParcels(t, old, cases) })
 		shared := newParcels(newWorld(t), today, r.Schema)
-		for _, c := range parcelCases {
+		for _, c := range cases {
 			t.Run(c.id, func(t *testing.T) {
 				w := *shared.world
 				w.T = t

@@ -21,6 +21,7 @@ func recordReaders(t *testing.T, old *version) stateRecording {
 	w := newSharedWorld(t)
 	w.ok(old, "init")
 	w.source = "slot: billing\n    publication: billing"
+	w.prefix += "billing." // in one store, a name has only one slot for a table
 	w.ok(old, "init")
 	w.insertEarlyRows()
 	w.catchUp(old).exits(0)

@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -29,9 +30,9 @@ const oddRows = `insert into outbox values
 const oddRowCount = 4
 
 // sendToSQS returns the messages that v sends for oddRows, by their event's id.
-func sendToSQS(t *testing.T, v *version, source string) map[string]sqsMessage {
+func sendToSQS(t *testing.T, v *version, source string, destination func(*world) *queues.Queue) map[string]sqsMessage {
 	w := newWorldOnNewServer(t) // the id of a polled row depends on its transaction and its file
-	queue := w.toQueue()
+	queue := destination(w)
 	w.outbox = "headers: {type: type}, allow_null_key: true"
 	w.exec("alter table outbox alter payload type bytea using null, alter aggregateid drop not null")
 	if source != "wal" {
@@ -101,21 +102,34 @@ func messageFacts(t *testing.T, messages map[string]sqsMessage, source string) f
 	return f
 }
 
-// Consumers and queues have the messages of a release, so today sends the same for the same rows.
-func TestRecordedSQSMessages(t *testing.T) {
-	eachOf(t, since(fifth), func(t *testing.T, old *version) {
-		for _, source := range []string{"wal", "status"} {
-			t.Run(source, func(t *testing.T) {
-				t.Parallel()
-				released := recordingOf(t, old, "sqs-"+source, func() map[string]sqsMessage { return sendToSQS(t, old, source) })
-				if len(released) != oddRowCount {
-					t.Fatalf("the recording has %d messages, want %d", len(released), oddRowCount)
-				}
-				sent := sendToSQS(t, today, source)
-				for _, missing := range messageFacts(t, released, source).missingIn(messageFacts(t, sent, source)) {
-					t.Errorf("broken since %s: %s", old.name, missing)
-				}
-			})
+func TestRecordedSQSMessagesFromTheWAL(t *testing.T) {
+	sendsRecordedMessages(t, fifth, "sqs", "wal", (*world).toQueue)
+}
+
+func TestRecordedSQSMessagesOfPolledRows(t *testing.T) {
+	sendsRecordedMessages(t, fifth, "sqs", "status", (*world).toQueue)
+}
+
+func TestRecordedMessagesOfAStandardQueue(t *testing.T) {
+	sendsRecordedMessages(t, sixth, "sqs-standard", "status", (*world).toStandardQueue)
+}
+
+func TestRecordedSNSMessages(t *testing.T) {
+	sendsRecordedMessages(t, sixth, "sns", "wal", (*world).toSNS)
+}
+
+// Consumers and queues have the messages of a release, so today sends the same for the same rows. It sends them once for all releases.
+func sendsRecordedMessages(t *testing.T, oldest *version, subject, source string, destination func(*world) *queues.Queue) {
+	var once sync.Once
+	var sent facts
+	eachOf(t, since(oldest), func(t *testing.T, old *version) {
+		released := recordingOf(t, old, subject+"-"+source, func() map[string]sqsMessage { return sendToSQS(t, old, source, destination) })
+		if len(released) != oddRowCount {
+			t.Fatalf("the recording has %d messages, want %d", len(released), oddRowCount)
+		}
+		once.Do(func() { sent = messageFacts(t, sendToSQS(t, today, source, destination), source) })
+		for _, missing := range messageFacts(t, released, source).missingIn(sent) {
+			t.Errorf("broken since %s: %s", old.name, missing)
 		}
 	})
 }

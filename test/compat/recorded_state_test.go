@@ -66,3 +66,19 @@ func (w *world) continueCheckpoint(r stateRecording) {
 	}
 	w.store("", string(must(json.Marshal(recorded))(w.T)))
 }
+
+// recordStateInPostgres is recordState for a world whose store is Postgres. It leaves out the records of instances.
+func (w *world) recordStateInPostgres() stateRecording {
+	values := w.text(`select json_object_agg(substr(key, length($1) + 1), convert_from(value, 'UTF8'))::text
+		from walferry_state.checkpoints where key not like '%/instance/%'`, w.stateKey())
+	return stateRecording{SystemID: w.systemID(), Prefix: w.prefix, State: parseJSON[map[string]string](w.T, values)}
+}
+
+// storeInPostgres adds values beside the checkpoint.
+func (w *world) storeInPostgres(values map[string]string) {
+	w.Helper()
+	for key, value := range values {
+		w.exec(`insert into walferry_state.checkpoints
+			select owner, key || $2, convert_to($3, 'UTF8') from walferry_state.checkpoints where key = $1`, w.stateKey(), key, value)
+	}
+}

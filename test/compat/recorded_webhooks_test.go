@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -101,6 +102,16 @@ func receives(t *testing.T, v *version, requests []request) {
 
 // Today sends the same ids, headers and bodies for the same rows, and each side can be upgraded first.
 func TestRecordedWebhooks(t *testing.T) {
+	var sending sync.Mutex
+	sentByKind := map[string][]request{}
+	sendOnce := func(t *testing.T, name string) []request { // for all releases
+		sending.Lock()
+		defer sending.Unlock()
+		if sentByKind[name] == nil {
+			sentByKind[name] = sendWebhooks(t, today, webhookKinds[name])
+		}
+		return sentByKind[name]
+	}
 	eachOf(t, since(fourth), func(t *testing.T, old *version) {
 		recorded := recordingOf(t, old, "webhooks", func() map[string][]request {
 			all := map[string][]request{}
@@ -116,7 +127,7 @@ func TestRecordedWebhooks(t *testing.T) {
 				if !slices.ContainsFunc(released, func(r request) bool { return r.Header.Get(kind.shows) != "" }) {
 					t.Fatalf("the recording has no request with the header %s", kind.shows)
 				}
-				sent := sendWebhooks(t, today, kind)
+				sent := sendOnce(t, name)
 				for _, missing := range requestFacts(t, released).missingIn(requestFacts(t, sent)) {
 					t.Errorf("broken since %s: %s", old.name, missing)
 				}

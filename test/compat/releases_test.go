@@ -19,7 +19,8 @@ var (
 	third    = release("9855163")
 	fourth   = release("5ef01bc9")
 	fifth    = release("360d06b3")
-	releases = []*version{first, second, third, fourth, fifth}
+	sixth    = release("0af8acb7")
+	releases = []*version{first, second, third, fourth, fifth, sixth}
 	latest   = releases[len(releases)-1]
 	today    = newVersion("today", func() (string, error) { return filepath.Abs("../..") })
 )

@@ -11,6 +11,7 @@ const (
 	keysOfThird  = keysOfSecond + `|/(streak|settled|left-out|letters|sources|poll|pause)/1`
 	keysOfFourth = keysOfThird + `|/(totals|corrections|audit|parts|reload)/1|/(totals|topic|instance)/1/.*`
 	keysOfFifth  = keysOfFourth + `|/ignored/1`
+	keysOfSixth  = keysOfFifth + `|/(destination|stop)/1|/ignored/2/.*`
 )
 
 // knownKeys matches the keys of the checkpoint topic that a release knows.
@@ -19,6 +20,7 @@ var knownKeys = map[*version]*regexp.Regexp{
 	third:  regexp.MustCompile(`^(` + keysOfThird + `)$`),
 	fourth: regexp.MustCompile(`^(` + keysOfFourth + `)$`),
 	fifth:  regexp.MustCompile(`^(` + keysOfFifth + `)$`),
+	sixth:  regexp.MustCompile(`^(` + keysOfSixth + `)$`),
 }
 
 // eachRollback runs a parallel subtest for each release that users may go back to, with each delivery.

@@ -2,6 +2,8 @@ package compat
 
 import (
 	"fmt"
+	"net/http/httptest"
+	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -20,9 +22,23 @@ var inventedLogin = []string{
 }
 
 // toQueue lets the world publish to a new FIFO queue.
-func (w *world) toQueue() *queues.Queue {
+func (w *world) toQueue() *queues.Queue { return w.toQueueWithSuffix(".fifo") }
+
+func (w *world) toStandardQueue() *queues.Queue { return w.toQueueWithSuffix("") }
+
+// toSNS lets the world publish to a FIFO topic on loopback, and returns the queue that subscribes to it.
+func (w *world) toSNS() *queues.Queue {
+	queue := w.toQueue()
+	front := httptest.NewServer(&queues.Proxy{Server: must(site.SharedElasticMQ())(w.T).URL()})
+	w.Cleanup(front.Close)
+	w.sink = fmt.Sprintf("sns: {arn: %q}", queues.ARNOf(path.Base(queue.URL)))
+	w.env = append([]string{"AWS_ENDPOINT_URL=" + front.URL}, inventedLogin...)
+	return queue
+}
+
+func (w *world) toQueueWithSuffix(suffix string) *queues.Queue {
 	server := must(site.SharedElasticMQ())(w.T)
-	queue := must(queues.Create(w.Context(), server.URL(), strings.TrimSuffix(w.prefix, ".")+".fifo"))(w.T)
+	queue := must(queues.Create(w.Context(), server.URL(), strings.TrimSuffix(w.prefix, ".")+suffix))(w.T)
 	w.prefix = "shop."
 	w.sink = fmt.Sprintf("sqs: {url: %q}", queue.URL)
 	w.env = inventedLogin

@@ -176,3 +176,40 @@ func TestRecordedTotalsGiveTheSameAudit(t *testing.T) {
 		}
 	})
 }
+
+// alterTimes moves all rows to another period. It has the same transaction in each run, because the audit notices a change by that.
+func (w *world) alterTimes() {
+	w.skipTo(earlyTransaction)
+	w.exec("alter table outbox alter written type timestamptz using written + interval '1 year'")
+}
+
+// recordAlteredColumn lets a release find one unsent row among three, whose time column was altered.
+func recordAlteredColumn(t *testing.T, old *version) stateRecording {
+	w := newAuditedWorld(t, "status")
+	w.ok(old, "init")
+	bridge := w.run(old, "streaming")
+	w.publishInYear(old, bridge, "a1", 2020, 1)
+	w.publishInYear(old, bridge, "a2", 2020, 2)
+	bridge.stop().exits(0)
+	w.exec(`insert into outbox (id, aggregatetype, aggregateid, type, written, status)
+		select 'b1', 'order', 'b', 'Placed', written, status from outbox limit 1`)
+	w.alterTimes()
+	bridge = w.run(old, "streaming")
+	bridge.await("the unsent row", func() bool { return len(w.audit(old).Unsent) == 1 })
+	bridge.stop().exits(0)
+	return w.recordState("outbox", "walferry_poll.pollers")
+}
+
+// Without the recorded flag, all three rows would be a surplus of their new period.
+func TestRecordedFlagOfAnAlteredColumnLimitsTheAlarm(t *testing.T) {
+	eachOf(t, since(sixth), func(t *testing.T, old *version) {
+		r := recordingOf(t, old, "altered", func() stateRecording { return recordAlteredColumn(t, old) })
+		w := newAuditedWorld(t, "status")
+		w.alterTimes()
+		w.restoreTotals(w.adoptState(r))
+		w.run(today, "streaming")
+		if got := w.audit(today); len(got.Unsent) != 1 || got.Unsent[0].Rows != 1 {
+			t.Errorf("got the audit %+v, want one unsent row", got)
+		}
+	})
+}

@@ -106,6 +106,14 @@ func (w *world) ok(v *version, args ...string) string {
 	return w.start(v, args...).exits(0).Stdout()
 }
 
+// says returns all that a command prints, whatever its exit code.
+func (w *world) says(v *version, args ...string) string {
+	w.Helper()
+	p := w.start(v, args...)
+	p.Wait()
+	return p.Output()
+}
+
 // catchUp starts a bridge that ends when it has published what is committed by now.
 func (w *world) catchUp(v *version, flags ...string) *process {
 	w.Helper()
