@@ -42,24 +42,44 @@ func TestAWrongEndpointBlocksAndMakesNoDeadLetters(t *testing.T) {
 	h.awaitLetters("")
 }
 
-func TestRetryAfterPausesAllKeys(t *testing.T) {
+// askToWait answers the events of these keys with 429 and the longest Retry-After. It returns the number of such answers so far.
+func (h hook) askToWait(keys string) *atomic.Int64 {
+	var answers atomic.Int64
+	h.SetJudge(func(w http.ResponseWriter, _ *http.Request, events []receiver.Event) int {
+		if !strings.Contains(keys, string(events[0].Key)) {
+			return http.StatusOK
+		}
+		answers.Add(1)
+		w.Header().Set("Retry-After", "300")
+		return http.StatusTooManyRequests
+	})
+	return &answers
+}
+
+func TestRetryAfterDelaysOnlyItsKey(t *testing.T) {
 	h := newHook(t, site.WAL)
 	h.SetUp()
-	var until atomic.Pointer[time.Time]
-	h.SetJudge(func(w http.ResponseWriter, _ *http.Request, _ []receiver.Event) int {
-		if until.CompareAndSwap(nil, new(time.Now().Add(6*time.Second))) {
-			w.Header().Set("Retry-After", "6")
-			return http.StatusTooManyRequests
-		}
-		if early := time.Until(*until.Load()); early > 0 {
-			t.Errorf("a request has come %s too early", early)
-		}
-		return http.StatusOK
-	})
-	h.Write("a1")
+	answers := h.askToWait("a")
+	h.Write("a1", "a2")
 	h.Run().AwaitOutput("answers 429")
-	h.Write("b1")
-	h.Expect("a1 b1")
+	h.Write("b1", "b2", "c1")
+	h.Expect("b1 b2 c1")
+	if got := answers.Load(); got != 1 {
+		t.Errorf("got %d requests for the key that waits, want 1", got)
+	}
+}
+
+func TestWidespreadRetryAfterPausesAllKeys(t *testing.T) {
+	h := newHook(t, site.WAL)
+	h.Options = ", concurrency: 1"
+	h.SetUp()
+	answers := h.askToWait("abcdef")
+	h.Write("a1", "b1", "c1", "d1", "e1", "f1")
+	h.Run().AwaitOutput("answers 429")
+	<-time.After(2 * time.Second) // longer than the first pauses without Retry-After
+	if got := answers.Load(); got > 3 {
+		t.Errorf("got %d requests, want a pause after 3", got)
+	}
 }
 
 func TestKeysGoInParallelUpToTheBound(t *testing.T) {

@@ -176,7 +176,7 @@ func (l *link[T]) judge(e *endpoint[T], failures []failure[T], a attempt) (react
 		}
 		impatient := l.retrying && !f.Throttled
 		if !impatient {
-			e.pace.slow(f.Outcome, a, f.alone && !r.blamed.IsZero(), e.blame.widespread())
+			e.pace.slow(f.Outcome, a, extent{blamed: f.alone && !r.blamed.IsZero(), repeated: r.failures > 1, widespread: e.blame.widespread()})
 		}
 		next := reaction{spent: impatient && f.m.Tries >= letterTries}
 		if next.spent {

@@ -33,11 +33,12 @@ func TestAnEventIsGivenUpWhereverItWaits(t *testing.T) {
 	later := Outcome{Meaning: Failed, Wait: time.Hour}
 	for name, test := range map[string]struct {
 		first, second           Outcome
-		other                   Outcome // of an event with another key
+		other                   Outcome // of each later event
+		moreKeys                int     // beside the two of the first three events
 		requests, letters, done int64
 	}{
 		"in its pause":            {first: later, other: accepted, requests: 1, letters: 1, done: 3},
-		"at a paused endpoint":    {first: blocked, other: Outcome{Meaning: Overloaded, Wait: time.Hour}, requests: 1, letters: 1, done: 1},
+		"at a paused endpoint":    {first: blocked, other: Outcome{Meaning: Overloaded, Wait: time.Hour}, moreKeys: 2, requests: 1, letters: 1, done: 1},
 		"in a request that fails": {first: blocked, second: later, other: accepted, requests: 2, letters: 1, done: 3},
 		"in a refused request":    {first: blocked, second: Outcome{Meaning: Refused}, other: accepted, requests: 2, letters: 1, done: 3},
 		"in an accepted request":  {first: blocked, second: accepted, other: accepted, requests: 2, done: 3},
@@ -56,7 +57,7 @@ func TestAnEventIsGivenUpWhereverItWaits(t *testing.T) {
 			})
 			var letters givenUp
 			r.Sink.(broker.Refuser).UseFallbacks(&letters)
-			r.publish(t, 3, func(i int) int { return i % 2 })
+			r.publish(t, 3+test.moreKeys, func(i int) int { return i % (2 + test.moreKeys) })
 			<-time.After(15 * time.Second)
 			failure := r.failing.Load()
 			for range 3 { // the last call comes after the event has ended

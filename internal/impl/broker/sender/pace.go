@@ -103,26 +103,40 @@ func (p *pace) adapt(a attempt) {
 	}
 }
 
-// slow notes that an event of a request has failed. It lowers the limit and pauses the endpoint, if the recent failures call for that. blamed
-// says that the event has failed while others passed, and widespread that several events fail.
-func (p *pace) slow(o Outcome, a attempt, blamed, widespread bool) {
-	takesNothing := !blamed && (o.Meaning == Overloaded || o.Meaning == Blocked)
+// extent is what a blame knows of the failure of an event.
+type extent struct {
+	blamed     bool // the event has failed while others passed
+	repeated   bool // the event has failed before
+	widespread bool // several events fail
+}
+
+// slow notes that an event of a request has failed. It lowers the limit and pauses the endpoint, if the recent failures call for that.
+func (p *pace) slow(o Outcome, a attempt, x extent) {
+	takesNothing := !x.blamed && (o.Meaning == Overloaded || o.Meaning == Blocked)
 	mayBeOverload := takesNothing || o.Meaning == TimedOut
-	if takesNothing {
-		p.pause(a.ended, o.Wait)
-	}
-	if mayBeOverload || !blamed {
+	if mayBeOverload || !x.blamed {
 		p.failures = min(p.failures+1/float64(a.events), few)
 	}
-	if p.failures < few || a.began.Before(p.slowed) {
+	if p.failures < few {
+		return
+	}
+	// Events that have waited for the same time return together, even if only their account has a limit. So they first get short pauses.
+	waitIsForAll := x.widespread && (!x.repeated || p.pauses >= few)
+	if takesNothing && waitIsForAll {
+		p.pause(a.ended, o.Wait)
+	}
+	if a.began.Before(p.slowed) {
 		return
 	}
 	if mayBeOverload && p.loaded(a) {
 		p.halve(o, a.ended)
 	}
+	if o.Wait > 0 && !x.widespread { // only the event waits
+		return
+	}
 	longest := maxPause
 	if !takesNothing {
-		if blamed || !widespread {
+		if x.blamed || !x.widespread {
 			return
 		}
 		longest = maxFailingPause // a good event may wait behind many bad ones, so the search for it stays quick

@@ -127,7 +127,7 @@ func simulate(p pace, r receiver, settle, measure time.Duration, seed uint64) (r
 			passed++
 			p.adapt(f.attempt)
 		} else {
-			p.slow(f.Outcome, f.attempt, false, false)
+			p.slow(f.Outcome, f.attempt, extent{})
 		}
 		if now.Sub(start) < settle {
 			passed, all = 0, 0
@@ -203,7 +203,7 @@ func TestOnlyRepeatedFailuresUnderLoadHalveTheLimit(t *testing.T) {
 		for i := range int64(len(test.want)) {
 			a := attempt{began: time.Unix(i, 0), ended: time.Unix(i+1, 0), parallel: test.parallel, events: test.events}
 			for range test.events {
-				p.slow(test.o, a, test.blamed, false)
+				p.slow(test.o, a, extent{blamed: test.blamed})
 			}
 			got = append(got, int(p.limit))
 		}

@@ -178,6 +178,68 @@ func TestAKeyThatAlwaysFailsDoesNotSlowTheOthers(t *testing.T) {
 	}
 }
 
+// A receiver limits each account, and the first events belong to one that is over its limit.
+func TestAWaitDelaysOnlyItsEvents(t *testing.T) {
+	for _, test := range []struct {
+		limited  int
+		interval time.Duration // between two events
+	}{{1, 50 * ms}, {1, 47 * time.Second}, {4, 700 * ms}} {
+		synctest.Test(t, func(t *testing.T) {
+			const events = 1000
+			start := time.Now()
+			var late atomic.Int64
+			r := newRig(t, 1, func(_ context.Context, batch []*message) []Outcome {
+				n := batch[0].Data.Own
+				if n%2 == 0 && n/2 < test.limited {
+					o := throttled
+					o.Wait = 10*time.Second - time.Since(start)%(10*time.Second)
+					return o.ForAll(1)
+				}
+				if time.Since(start) > time.Duration(n+1)*test.interval+time.Second {
+					late.Add(1)
+				}
+				return accepted.ForAll(1)
+			})
+			r.publish(t, events, func(i int) int {
+				<-time.After(test.interval)
+				return i
+			})
+			<-time.After((events + 2) * test.interval)
+			if got := int(r.acked.Load()); got != events-test.limited || late.Load() > 0 {
+				t.Errorf("%+v: got %d events, of which %d were late", test, got, late.Load())
+			}
+		})
+	}
+}
+
+func TestOneLimitForAllEventsPausesTheEndpoint(t *testing.T) {
+	const period, periods = time.Minute, 600
+	for _, batch := range []int{1, 10} {
+		for _, quota := range []int64{0, 1, 20} { // requests in a period
+			synctest.Test(t, func(t *testing.T) {
+				start := time.Now()
+				var requests [periods]atomic.Int64
+				r := newRig(t, batch, func(_ context.Context, batch []*message) []Outcome {
+					<-time.After(10 * ms)
+					o := accepted
+					if requests[time.Since(start)/period].Add(1) > quota {
+						o = throttled
+						o.Wait = period - time.Since(start)%period
+					}
+					return o.ForAll(len(batch))
+				})
+				r.publish(t, 1<<30, unique)
+				<-time.After(periods*period - time.Second)
+				for i := range requests {
+					if got := requests[i].Load(); got < quota || got > quota+32 {
+						t.Fatalf("batch %d, period %d: got %d requests, want %d and at most one round more", batch, i, got, quota)
+					}
+				}
+			})
+		}
+	}
+}
+
 // Some entries of a request fail, as with SQS. A drain begins at a random time, and must not keep any event from being sent.
 func TestRandomOutcomesKeepTheOrderOfEachKey(t *testing.T) {
 	for seed := range uint64(20) {
