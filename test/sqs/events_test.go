@@ -63,6 +63,42 @@ func TestABacklogGoesInFullBatchesOfDifferentKeys(t *testing.T) {
 	}
 }
 
+func TestOneKeyFillsBatchesWithoutFIFO(t *testing.T) {
+	t.Parallel()
+	for _, k := range []kind{standardQueue, standardTopic} {
+		t.Run(k.sink, func(t *testing.T) {
+			s := k.newShop(t, site.WAL)
+			s.SetUp(letters)
+			var requests atomic.Int64
+			s.SetScript(func(queues.Request) queues.Fault {
+				requests.Add(1)
+				return queues.Fault{}
+			})
+			s.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', 'a', 'placed', to_json(n) FROM generate_series(1, 600) n`)
+			s.Run()
+			for _, e := range s.awaitEvents(600) {
+				if string(e.Key) != "a" {
+					t.Fatalf("got the key %q, want a", e.Key)
+				}
+			}
+			t.Logf("%d requests for 600 events", requests.Load())
+			if requests.Load() > 150 {
+				t.Error("want mostly full batches")
+			}
+		})
+	}
+}
+
+func TestAStandardQueueStillParksKeys(t *testing.T) {
+	s := standardQueue.newShop(t, site.WAL)
+	s.SetUp(site.Keys{Table: "on_poison: dead_letter, park_keys: true, order_column: n"})
+	s.failEntries("InvalidMessageContents", "a2")
+	s.Write("a1", "a2", "a3", "a4", "b1")
+	s.Run()
+	s.awaitLetters("2 parked, 1 refused")
+	s.Expect("a1 b1")
+}
+
 func TestOnlyWhatACrashRepeatsIsDroppedAsADuplicate(t *testing.T) {
 	s := newShop(t, site.WAL)
 	s.SetUp()

@@ -81,8 +81,10 @@ func (b Broker) targets() (all []*target) {
 func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) {
 	ids := window.NewIDs(b.Database, cfg)
 	plain := map[int][]string{} // by source
+	parksKeys := map[int]bool{} // likewise
 	for i, source := range cfg.Sources {
 		plain[i] = config.AttributeHeaders(source)
+		parksKeys[i] = source.ParkKeys
 	}
 	targets := b.targets()
 	d := b.destination(targets)
@@ -93,6 +95,7 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 			if t.fifo {
 				e.setGroup(m.Key, string(ids.OfWrite(&m.Ref, ev)))
 			}
+			m.Unordered = !t.fifo && !parksKeys[ev.Source] // an event can be parked only before it is sent
 			err = t.fit(ctx, e)
 			return e.size, err
 		}

@@ -2,6 +2,7 @@
 // messages, and return an outcome for each. The sender does the rest:
 //
 //   - It fills batches with different keys, oldest first. A key has one unanswered message at each endpoint, which keeps its order.
+//     A message that Prepare marks as Unordered counts as one without a key.
 //   - It finds the number of parallel requests that an endpoint can handle, and pauses one that fails. See pace.go.
 //   - It tells the fault of an event from that of its endpoint, and makes dead letters only for the first. See blame.go.
 //   - While a session drains, it sends only what lets the progress move. See queue.go.
@@ -57,7 +58,7 @@ type Endpoint[T any] struct {
 	// Prepare, if not nil, replaces that of the Destination, for a layout that depends on the endpoint.
 	Prepare func(ctx context.Context, m *Message[T], ev *decode.Event) (size int, err error)
 	// Send sends one request, and returns the outcome of each message, in their order. ctx ends after Timeout. The messages have different
-	// keys. They are reused after it has returned.
+	// keys, unless they are Unordered. They are reused after it has returned.
 	Send func(ctx context.Context, batch []*Message[T]) []Outcome
 }
 

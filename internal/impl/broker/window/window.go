@@ -2,7 +2,7 @@
 //
 // Such a broker keeps the order of a key only if the key has one unanswered message at a time. So later messages of that key wait here, while
 // other keys are pipelined. The topic is no part of the key, because one stream or queue may get several topics. Messages without a key have
-// no order. A Link that is a Batcher gets several messages of a busy key at a time.
+// no order, nor have those that are Unordered. A Link that is a Batcher gets several messages of a busy key at a time.
 //
 // The package also has what such brokers share besides the order: dead letters after a refusal, and the ids by which duplicates are dropped.
 package window
@@ -60,6 +60,7 @@ type Message[T any] struct {
 
 	// Link.Prepare may set the following.
 	Lane      int  // only messages of one lane wait for each other
+	Unordered bool // it waits for no message of its key, and none waits for it
 	Refusable bool // it needs the dead letter that it may become; see Refuser
 	Trial     bool // Publish waits for the answer, and returns the error of Drop
 
@@ -128,7 +129,7 @@ type Sink[T any] struct {
 	oldest *Message[T]
 	// added is the number of the newest message.
 	added uint64
-	// ready has the messages that may be sent, in the order of their release. It has at most one of each key.
+	// ready has the messages that may be sent, in the order of their release. It has at most one of each key that has an order.
 	ready []*Message[T]
 	// last has the newest pending message of each key, by Message.key. The next message of that key is chained to it.
 	last map[uint64]*Message[T]
@@ -175,6 +176,7 @@ func (s *Sink[T]) Publish(ctx context.Context, ev *decode.Event, at time.Time, d
 	}
 	m.Ref, m.Tries, m.at, m.done = route.Ref(ev, m.Topic), 0, at, done
 	m.committed = ev.Committed
+	m.Unordered = false
 	m.Refusable = false
 	m.Trial = false
 	m.givenUp.Store(nil)
@@ -235,7 +237,7 @@ func (s *Sink[T]) add(m *Message[T]) (added bool, err error) {
 	s.added++
 	m.number = s.added
 	var before *Message[T]
-	if m.Key != nil {
+	if m.Key != nil && !m.Unordered {
 		before, s.last[m.key] = s.last[m.key], m
 	}
 	if before != nil {
