@@ -137,7 +137,7 @@ func TestARepairIsNotDroppedAsADuplicate(t *testing.T) {
 func TestAnEventGoesToTheFirstQueueThatTakesItsTopic(t *testing.T) {
 	s := newShop(t, site.WAL)
 	replays := brokers.NewQueue(t, s.Name+"-replays.fifo")
-	s.Broker = configured{s.Queue, fmt.Sprintf("[{url: '%s', topics: 'replay.*'}, {url: '%s', topics: '*.order'}]", replays.URL, s.URL)}
+	s.Broker = configured{s.Queue, fmt.Sprintf("sqs: [{url: '%s', topics: 'replay.*'}, {url: '%s', topics: '*.order'}]", replays.URL, s.URL)}
 	s.SetUp(letters)
 	s.Write("a1")
 	s.Run()
@@ -151,13 +151,13 @@ func TestAnEventGoesToTheFirstQueueThatTakesItsTopic(t *testing.T) {
 	s.awaitLetters("1 unroutable")
 }
 
-// configured is a broker with another section sink.sqs.
+// configured is a broker with another section sink.
 type configured struct {
 	site.Broker
 	yaml string
 }
 
-func (c configured) Keys() site.Keys { return site.Keys{Sink: "sqs: " + c.yaml} }
+func (c configured) Keys() site.Keys { return site.Keys{Sink: c.yaml} }
 
 func TestAnEventThatIsTooLargeOnlyInBase64BecomesAClaimCheck(t *testing.T) {
 	s := newShop(t, site.WAL)

@@ -129,3 +129,28 @@ func TestAPauseKeepsEventsForSeveralSubscriptionsOnMoto(t *testing.T) {
 	first.check(t, true)
 	second.check(t, true)
 }
+
+func TestIgnoringATopicWithoutSubscriptionsFreesTheOthersOnMoto(t *testing.T) {
+	t.Parallel()
+	s := site.New(t)
+	users := brokers.MotoTopic(s, s.Name+"-users")
+	orders := brokers.SNS(s)
+	sink := fmt.Sprintf("sns: [{arn: '%s', topics: '*.user'}, {arn: '%s'}]", users.ARN, orders.Address())
+	d := &site.Deployment{Site: s, Source: site.WAL, Broker: configured{orders, sink}}
+	d.SetUp()
+	s.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'user', n, 'registered', '1' FROM generate_series(1, 9000) n`)
+	d.Write("a1")
+	advice := []string{"other topics", "ignore.topics", "discards them", "rows be deleted"}
+	s.Do(1, "doctor", advice...)
+	s.Run()
+	s.AwaitDo(1, "status", advice...)
+	if got := d.Payloads(); len(got) > 0 {
+		t.Fatalf("got %q, want the order to wait behind the users", got)
+	}
+
+	d.Use(site.Keys{Database: "ignore: {topics: ['*.user']}"})
+	s.Do(0, "reload")
+	d.Expect("a1")
+	s.CaughtUp()
+	s.AwaitDo(0, "status")
+}

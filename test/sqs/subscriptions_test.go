@@ -58,3 +58,30 @@ func TestARoleThatMayOnlySendDoesNotFillANewTopic(t *testing.T) {
 	s.Do(0, "resume")
 	s.Expect("a1 a2")
 }
+
+// moto has no archives.
+func TestATopicWithAnArchiveNeedsNoSubscription(t *testing.T) {
+	const waits = "has no confirmed subscription"
+	s := fifoTopic.newShop(t, site.WAL)
+	s.Set(map[string]string{"SubscriptionsConfirmed": "0", "ArchivePolicy": "{}"})
+	s.SetUp()
+	s.Do(1, "doctor", waits)
+	s.Write("a1")
+	bridge := s.Run()
+	bridge.AwaitState("blocked", waits)
+	bridge.Kill()
+
+	s.Set(map[string]string{"ArchivePolicy": `{"MessageRetentionPeriod": "30"}`})
+	s.SetScript(func(r queues.Request) queues.Fault {
+		if r.Action == "GetTopicAttributes" {
+			return queues.Fault{Code: "AuthorizationError", Status: http.StatusForbidden}
+		}
+		return queues.Fault{}
+	})
+	s.Run().AwaitState("blocked", waits)
+
+	s.SetScript(nil)
+	s.Expect("a1")
+	s.Set(map[string]string{"ArchivePolicy": `{"MessageRetentionPeriod": 7}`})
+	s.AwaitDo(0, "doctor", "needs no subscription", "7-day")
+}

@@ -61,11 +61,15 @@ func (p *Proxy) Set(settings map[string]string) {
 	p.settings = changed
 }
 
-// number returns a setting, or its default.
-func (p *Proxy) number(name string, byDefault int) int {
+func (p *Proxy) setting(name string) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if n, err := strconv.Atoi(p.settings[name]); err == nil {
+	return p.settings[name]
+}
+
+// number returns a setting, or its default.
+func (p *Proxy) number(name string, byDefault int) int {
+	if n, err := strconv.Atoi(p.setting(name)); err == nil {
 		return n
 	}
 	return byDefault

@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// serveTopic answers a request to SNS. Each topic has one subscription with raw delivery: the queue with the same name.
+// serveTopic answers a request to SNS. Each topic has one subscription with raw delivery: the queue with the same name. With the setting
+// SubscriptionsConfirmed at 0, it is not listed.
 func (p *Proxy) serveTopic(w http.ResponseWriter, in *http.Request) {
 	arn := in.FormValue("TopicArn")
 	r := Request{
@@ -43,8 +44,14 @@ func (p *Proxy) topicResult(ctx context.Context, r Request, fault Fault) (string
 		if limit := p.number("MaximumMessageSize", 0); limit > 0 { // SNS does not report its default
 			entries += element("entry", element("key", "MaximumMessageSize")+element("value", limit))
 		}
+		if policy := p.setting("ArchivePolicy"); policy != "" {
+			entries += element("entry", element("key", "ArchivePolicy")+element("value", policy))
+		}
 		return element("Attributes", entries), nil
 	case "ListSubscriptionsByTopic":
+		if p.setting("SubscriptionsConfirmed") == "0" {
+			return element("Subscriptions", ""), nil
+		}
 		return element("Subscriptions", element("member", element("SubscriptionArn", ARNOf("topic:1")))), nil
 	}
 	_, answer, err := p.send(ctx, r, fault)

@@ -72,7 +72,7 @@ func (s *service) outcomeOfEntry(r receipt) sender.Outcome {
 // outcomeOfError judges a request that has failed as a whole.
 func (s *service) outcomeOfError(err error) sender.Outcome {
 	if errors.Is(err, errNoSubscription) {
-		return sender.Outcome{Meaning: sender.Blocked, General: true, What: err.Error(), Cure: subscribe}
+		return sender.Outcome{Meaning: sender.Blocked, General: true, What: err.Error(), Cure: whyUnsubscribed + "; " + subscribe}
 	}
 	if errors.Is(err, errWasMissing) {
 		return sender.Outcome{Meaning: sender.Blocked, General: true, What: err.Error(), Cure: s.create}

@@ -2,7 +2,9 @@ package amazon
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"strings"
 	"sync/atomic"
 
@@ -21,7 +23,7 @@ var (
 
 // topicState is what a session has seen of a topic. All clients of a target share it.
 type topicState struct {
-	subscribed atomic.Bool // a subscription was listed since the topic was last missing
+	subscribed atomic.Bool // a subscription or an archive was seen since the topic was last missing
 	unchecked  atomic.Bool // the role may not list the subscriptions
 	wasMissing atomic.Bool
 }
@@ -34,7 +36,31 @@ func (s *topicState) observe(err error) {
 	}
 }
 
-const subscribe = "subscribe its consumers; if there are several, `walferry pause` keeps the events until all are subscribed"
+const (
+	whyUnsubscribed = "its events wait, so Postgres keeps all later events, and the other topics soon stop too"
+	subscribe       = "subscribe its consumers; if there are several, `walferry pause` keeps the events until all are subscribed. " +
+		"If nobody needs these events, add their topics to ignore.topics, which discards them and lets their rows be deleted"
+)
+
+// archiveDays returns for how long a topic with these settings keeps its messages for later subscriptions, or 0. An archive that was turned
+// off has the policy {}.
+func archiveDays(settings map[string]string) int64 {
+	var policy struct{ MessageRetentionPeriod json.Number } // with or without quotes
+	if json.Unmarshal([]byte(settings["ArchivePolicy"]), &policy) != nil {
+		return 0
+	}
+	days, _ := policy.MessageRetentionPeriod.Int64() // 0 if it is absent
+	return days
+}
+
+// hasArchive is false if the settings cannot be read.
+func (t *snsClient) hasArchive(ctx context.Context) bool {
+	if !config.IsFIFO(t.arn) {
+		return false
+	}
+	settings, err := t.settings(ctx)
+	return err == nil && archiveDays(settings) > 0
+}
 
 // confirmedSubscriptions returns those of the first page that has any. A page has up to a hundred.
 func (t *snsClient) confirmedSubscriptions(ctx context.Context) (confirmed []types.Subscription, _ error) {
@@ -61,10 +87,13 @@ func (t *snsClient) checkSubscribed(ctx context.Context) error {
 	}
 	confirmed, err := t.confirmedSubscriptions(ctx)
 	mayOnlySend := err != nil && snsService.causeOfError(err) == denied
+	hasNone := err == nil && len(confirmed) == 0
+	mayHaveNone := mayOnlySend && t.wasMissing.Load() // the first request that succeeds would probably come before the first subscription
 	switch {
-	case err == nil && len(confirmed) == 0:
+	case (hasNone || mayHaveNone) && t.hasArchive(ctx):
+	case hasNone:
 		return errNoSubscription
-	case mayOnlySend && t.wasMissing.Load(): // the first request that succeeds would probably come before the first subscription
+	case mayHaveNone:
 		return errWasMissing
 	case mayOnlySend:
 		t.unchecked.Store(true)
@@ -77,9 +106,15 @@ func (t *snsClient) checkSubscribed(ctx context.Context) error {
 	return nil
 }
 
-func (t *snsClient) checkLosses(ctx context.Context, found *finding.List, _ map[string]string) {
+func (t *snsClient) checkLosses(ctx context.Context, found *finding.List, settings map[string]string) {
 	const check = "subscriptions"
 	confirmed, err := t.confirmedSubscriptions(ctx)
+	if days := archiveDays(settings); days > 0 && len(confirmed) == 0 {
+		found.Add(finding.Note, check, t.name+" needs no subscription, because it has an archive",
+			fmt.Sprintf("a message that no subscription has replayed within the archive's %d-day retention is lost; %s", days, whyLoss),
+			"give each later subscription a ReplayPolicy")
+		return
+	}
 	if err != nil {
 		found.Add(finding.Warning, check, t.name+" "+snsService.outcomeOfError(err).What, "if it has no subscription, it discards all messages",
 			snsService.allow("sns:ListSubscriptionsByTopic"))
@@ -87,7 +122,7 @@ func (t *snsClient) checkLosses(ctx context.Context, found *finding.List, _ map[
 	}
 	if len(confirmed) == 0 {
 		found.Add(finding.Warning, check, t.name+" "+errNoSubscription.Error(),
-			"its events wait, or are discarded if the running bridge has seen a subscription before", subscribe)
+			whyUnsubscribed+"; a running bridge that has seen a subscription sends on until it restarts, and SNS discards those events", subscribe)
 		return
 	}
 	for _, s := range confirmed {
