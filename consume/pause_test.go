@@ -63,7 +63,8 @@ func TestSkippedEventsEndNoOutage(t *testing.T) {
 			})
 			c := begin(t, Config{Concurrency: 10}, router.Handle)
 			c.reachKafka(t)
-			ready := 0
+			isOutage := every == 4 // otherwise only one key waits
+			wrong := 0
 			for second := range int64(60) {
 				all := records(second*40, second*40+40)
 				for _, r := range all {
@@ -72,13 +73,13 @@ func TestSkippedEventsEndNoOutage(t *testing.T) {
 					}
 				}
 				c.assigned.receive(orders, all)
-				if synctest.Wait(); second > 0 && c.Ready() == nil {
-					ready++
+				if synctest.Wait(); second > 0 && (c.Ready() != nil) != isOutage {
+					wrong++
 				}
 				<-time.After(time.Second)
 			}
-			if ready > 0 || calls.Load() > 40 {
-				t.Errorf("one event in %d: ready in %d seconds of the outage, with %d calls", every, ready, calls.Load())
+			if wrong > 0 || calls.Load() > 40 {
+				t.Errorf("one event in %d: Ready is wrong in %d seconds, with %d calls", every, wrong, calls.Load())
 			}
 			<-time.After(longestStall * 3 / 2)
 			if s, err := c.Status()[0], c.Ready(); s.Frontier != 2400 || err != nil {
@@ -101,6 +102,23 @@ func TestOneKeyPausesNoOther(t *testing.T) {
 		c.assigned.receive(orders, records(1, 10))
 		if synctest.Wait(); c.Status()[0].Unfinished != 1 {
 			t.Errorf("got %+v, want the other keys to be handled immediately", c.Status())
+		}
+		c.assigned.stop([]place{orders}, ErrRevoked, 0)
+	})
+}
+
+func TestAFewWaitingKeysLeaveTheConsumerReady(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var router Router
+		router.On("Refund", func(context.Context, event.Event) error { return Unavailable(errors.New("not settled yet")) })
+		c := begin(t, Config{Timeout: time.Minute}, router.Handle)
+		c.reachKafka(t)
+		for keys := int64(1); keys <= witnesses; keys++ {
+			c.assigned.receive(orders, typed("Refund", records(keys-1, keys)))
+			<-time.After(time.Minute)
+			if err := c.Ready(); (err != nil) != (keys == witnesses) {
+				t.Errorf("%d keys wait: got %v, want an error only with %d", keys, err, witnesses)
+			}
 		}
 		c.assigned.stop([]place{orders}, ErrRevoked, 0)
 	})

@@ -97,6 +97,8 @@ type Consumer interface {
 	// A consumer is not ready if the broker does not answer, a topic is missing, it has not joined its group, there is an outage, or no running
 	// handler has returned for 30 seconds. The reason is logged within ten seconds. If a service reads its own events, create their topic
 	// before you use Ready as its readiness probe.
+	//
+	// An outage begins when five keys in a row find something [Unavailable]. Single records that fail or wait do not count.
 	Ready() error
 
 	// Status returns the partitions that this instance has, ordered by name and number.

@@ -156,7 +156,7 @@ func (p *pause[R]) nextProbe() int {
 	return 0
 }
 
-// outage returns how many keys wait for something unavailable, and an error if a handler has not got further since. It also notices
+// outage returns how many keys wait for something unavailable, and the cause of a pause that is on, if there is one. It also notices
 // when calls need no passages any more.
 func (e *Engine[R]) outage() (keys int, cause error) {
 	e.mu.Lock()
@@ -169,6 +169,9 @@ func (e *Engine[R]) outage() (keys int, cause error) {
 		return 0, nil
 	}
 	for s, p := range e.pauses {
+		if !p.on {
+			continue
+		}
 		cause = p.cause
 		if s.route.Type != "" {
 			return keys, fmt.Errorf("events of type %q: %w", s.route.Type, cause)
