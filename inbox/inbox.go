@@ -52,8 +52,8 @@ type Beginner interface {
 // After a serialization failure or a deadlock Handle starts again, at most ten times. So fn may run more than once, and only its
 // last transaction has an effect. fn must not commit, and should not wait for other services, because a connection and locks wait with it.
 //
-// If the database is to blame for an error, the error has a method Unavailable() bool that returns true: fn was not reached, or the
-// connection broke and no other works. The test for that may take a second beyond the deadline of ctx.
+// If the database is to blame for an error, the error has a method Unavailable() bool that returns true: fn was not reached, the
+// database is full or read-only, or the connection broke and no other works. The test for that may take a second beyond the deadline of ctx.
 func (b Inbox) Handle(ctx context.Context, db Beginner, consumer, id string, fn func(tx pgx.Tx) error) (fresh bool, err error) {
 	return handle(ctx, b, pgxOpener(db), consumer, id, fn)
 }

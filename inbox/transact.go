@@ -92,9 +92,9 @@ func badID(err error) bool {
 	return errors.Is(err, errBadID) || strings.HasPrefix(sqlState(err), "22") || strings.HasPrefix(sqlState(err), "54")
 }
 
-// serverFault reports whether Postgres says that it shuts down, has crashed, is starting, or has no disk space or connections left.
+// serverFault reports whether Postgres says that it shuts down, has crashed, is starting, is read-only, or has no disk space or connections left.
 func serverFault(err error) bool {
-	return slices.Contains([]string{"57P01", "57P02", "57P03", "53100", "53300"}, sqlState(err))
+	return slices.Contains([]string{"57P01", "57P02", "57P03", "25006", "53100", "53300"}, sqlState(err))
 }
 
 // away confirms an outage. A broken connection alone is none, because a handler can break it each time, for example by taking too long.

@@ -143,7 +143,8 @@ func (c *Coordinator[T]) handleReply(ctx context.Context, e event.Event) error {
 		err = subscribe.Permanent(fmt.Errorf("%w: it has expired, or the database was restored", err))
 	}
 	if isDeadLetter(err) {
-		err = cmp.Or(c.reportDeadLetter(ctx, cmp.Or(string(e.Key), r.ID), err), err)
+		id := cmp.Or(string(e.Key), r.ID)
+		return c.engine.reportPermanent(ctx, err, func(ctx context.Context) error { return c.reportDeadLetter(ctx, id, err) })
 	}
 	return err
 }
@@ -199,25 +200,26 @@ func (c *Coordinator[T]) apply(row *sagaRow, r reply) error {
 
 // reportDeadLetter tells a saga that one of its replies has failed permanently.
 func (c *Coordinator[T]) reportDeadLetter(ctx context.Context, id string, cause error) error {
-	err := c.update(ctx, id, func(row *sagaRow) error {
-		row.receiveDeadLetter(clip(cause.Error()))
-		return nil
-	})
-	if errors.Is(err, ErrNotFound) || errors.Is(err, ErrInvalid) {
-		return nil // the message names no saga. If one waits for it, its time limit applies
-	}
-	return err
+	return c.tell(ctx, id, func(row *sagaRow) { row.receiveDeadLetter(clip(cause.Error())) })
 }
 
 // reportGivenUp tells a saga that a message has used up its attempts.
 func (c *Coordinator[T]) reportGivenUp(ctx context.Context, about subject, message, reason string) error {
-	err := c.update(ctx, about.ID, func(row *sagaRow) error {
+	return c.tell(ctx, about.ID, func(row *sagaRow) {
 		if s := row.step(about.Step); s != nil {
 			row.receiveGivenUp(s, about.Action, message, reason)
 		}
+	})
+}
+
+// tell stores a report about a message. It succeeds if there is no saga to tell, because the message would otherwise block its key forever.
+func (c *Coordinator[T]) tell(ctx context.Context, id string, report func(*sagaRow)) error {
+	err := c.update(ctx, id, func(row *sagaRow) error {
+		report(row)
 		return nil
 	})
-	if errors.Is(err, ErrNotFound) {
+	namesNoSaga := errors.Is(err, ErrNotFound) || errors.Is(err, ErrInvalid)
+	if namesNoSaga || errors.Is(err, errUnreadable) {
 		return nil
 	}
 	return err

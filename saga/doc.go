@@ -86,6 +86,12 @@
 // repeated after five seconds. The pause doubles with each failure, up to ten minutes. These repeats are no timeouts, and leave the time
 // limit as it is. A permanent error makes the saga stuck instead.
 //
+// The message becomes a dead letter only after that report is committed. Until then it blocks its key, and the consumer logs an error. No
+// report is needed if the saga is gone, if its row is unreadable, or if its coordinator is of a version that accepts none.
+//
+// A database that is away, full or read-only costs no attempts. After ALTER DATABASE has made it writable again, end the sessions that
+// began meanwhile, because they stay read-only.
+//
 // The saga is not told if the message has ended the process, if the router could not read it, or if the consumer is not one of the module
 // consume. Then the command is repeated at the next timeout.
 //

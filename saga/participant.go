@@ -105,7 +105,7 @@ func (b *Barrier[T]) handle(ctx context.Context, a action, e event.Event) error 
 		return nil
 	}
 	if isDeadLetter(err) {
-		err = cmp.Or(b.reportDeadLetter(ctx, c.subject, err), err)
+		return b.engine.reportPermanent(ctx, err, func(ctx context.Context) error { return b.reportDeadLetter(ctx, c.subject, err) })
 	}
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -60,6 +61,8 @@ func (r *sagaRow) parse() error {
 	return err
 }
 
+var errUnreadable = errors.New("the saga cannot be read")
+
 // load reads a saga. locking is a clause of SELECT, or "".
 func (e *Engine) load(ctx context.Context, db session, name, id, locking string) (*sagaRow, error) {
 	if err := errors.Join(checkName("the saga", name), checkID(id)); err != nil {
@@ -73,7 +76,10 @@ func (e *Engine) load(ctx context.Context, db session, name, id, locking string)
 	if err != nil {
 		return nil, err
 	}
-	return r, r.parse()
+	if err := r.parse(); err != nil {
+		return r, fmt.Errorf("%w: %w", errUnreadable, err)
+	}
+	return r, nil
 }
 
 // update locks a saga, changes it, and stores it with its next message.

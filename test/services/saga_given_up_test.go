@@ -193,16 +193,74 @@ func TestSagaIsToldOnlyWhatItsCommandAccepts(t *testing.T) {
 	equal(t, "replies", b.query("SELECT count(*)::text FROM outbox WHERE type = 'move.reply'"), "0")
 }
 
-// The outbox is refused as in an outage at first, and then permanently. Only the outage keeps the command from becoming a dead letter.
-func TestSagaCommandIsGivenUpIfItsCoordinatorCannotBeTold(t *testing.T) {
-	b := onOneCarrier(t, "a")
-	b.failIn("do a", errDeployment)
-	b.start("1", "")
+// refuseWrites lets the next five writes to a table fail.
+func (b *bank) refuseWrites(table string) {
 	b.exec(`CREATE SEQUENCE tries;
 		CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-			RAISE 'refused' USING ERRCODE = CASE WHEN nextval('tries') < 3 THEN 'disk_full' ELSE 'insufficient_privilege' END;
+			IF nextval('tries') <= 5 THEN RAISE insufficient_privilege; END IF;
+			RETURN NEW;
 		END $$;
-		CREATE TRIGGER refuse BEFORE INSERT ON outbox FOR EACH ROW EXECUTE FUNCTION refuse()`)
-	equal(t, "dead letters", b.consume(), 1)
-	equal(t, "tries to tell the coordinator", b.query("SELECT last_value::text FROM tries"), "3")
+		CREATE TRIGGER refuse BEFORE INSERT OR UPDATE ON ` + table + ` FOR EACH ROW EXECUTE FUNCTION refuse()`)
+}
+
+func TestSagaIsToldBeforeItsMessageIsGivenUp(t *testing.T) {
+	t.Parallel()
+	for event, c := range map[string]struct {
+		failing, table string
+		err            error
+	}{
+		"do given up":         {"do a", "outbox", errDeployment},
+		"failed":              {"do a", "outbox", subscribe.Permanent(errDeployment)},
+		"reply done given up": {"", "saga_instances", nil},
+		"dead letter":         {"", "saga_instances", nil},
+	} {
+		t.Run(event, func(t *testing.T) {
+			b := onOneCarrier(t, "a")
+			b.failIn(c.failing, c.err)
+			b.start("1", "")
+			var unreadable []outbox.Record
+			if event == "dead letter" {
+				unreadable = b.hop(1)
+				unreadable[0].Value = []byte("{}")
+			}
+			b.refuseWrites(c.table)
+			equal(t, "dead letters", b.consume(unreadable...), 1)
+			s, err := b.move.Get(t.Context(), "1")
+			must(t, err)
+			equal(t, "times in the history", timesInHistory(s, event), 1)
+		})
+	}
+}
+
+func TestSagaThatCannotBeToldBlocksNoKey(t *testing.T) {
+	b := onOneCarrier(t, "a")
+	for id, damage := range map[string]string{
+		"gone":       "DELETE FROM saga_instances",
+		"too new":    "UPDATE saga_instances SET version = 2",
+		"unreadable": "UPDATE saga_instances SET progress = '[]'",
+	} {
+		b.start(id, "")
+		reply := b.hop(1)[0]
+		broken := reply
+		broken.Value = []byte("{}")
+		b.exec(damage)
+		equal(t, id+": dead letters", b.consume(reply, broken), 2)
+	}
+}
+
+func TestSagaUsesNoAttemptsWhileItsDatabaseIsReadOnly(t *testing.T) {
+	b := parallelBank(t, "a")
+	setReadOnly := func(value string) {
+		b.exec("ALTER DATABASE " + b.query("SELECT quote_ident(current_database())") + " SET default_transaction_read_only = " + value)
+		b.pool.Reset()
+	}
+	b.start("1", "")
+	for _, name := range []string{"command", "reply"} {
+		messages := b.Take()
+		setReadOnly("on")
+		equal(t, "the "+name+" meets an outage", subscribe.IsUnavailable(b.Deliver(messages...)), true)
+		setReadOnly("off")
+		must(t, b.Deliver(messages...))
+	}
+	b.want("1", saga.Completed, "do a, completed")
 }

@@ -136,7 +136,7 @@ func (e *Engine[R]) failed(w *worker[R], items []*Item[R], before setback, way *
 func (e *Engine[R]) move(w *worker[R], it *Item[R], failures int, v *Verdict) {
 	ctx, source, dead := w.partition.ctx, w.partition.source, v.Topic == e.cfg.DeadLetters
 	at := source.Origin(it.Record)
-	err := e.notify(ctx, at, v)
+	err := e.notify(ctx, v)
 	if err == nil {
 		err = source.Forward(ctx, it.Record, v)
 	}
@@ -165,22 +165,16 @@ func (e *Engine[R]) move(w *worker[R], it *Item[R], failures int, v *Verdict) {
 	}
 }
 
-// notify tells a handler that its record is about to become a dead letter, if its error asks for that. In an outage the record keeps its
-// place. Other failures are only logged, because the record would block its key forever.
-func (e *Engine[R]) notify(ctx context.Context, at Origin, v *Verdict) error {
+// notify tells a handler that its record is about to become a dead letter, if its error asks for that. The record keeps its place until
+// that has succeeded.
+func (e *Engine[R]) notify(ctx context.Context, v *Verdict) error {
 	watched, isWatched := errors.AsType[watchedError](v.reason)
 	if !isWatched || v.notified || v.Topic != e.cfg.DeadLetters {
 		return nil
 	}
 	err := watched.GivenUp(ctx)
-	if err != nil && (subscribe.IsUnavailable(err) || ctx.Err() != nil) {
-		return err
-	}
-	v.notified = true
-	if err != nil {
-		e.Log.Event(ctx, slog.LevelError, "consume: a handler could not note that its record is given up", About(at, v.attempts, err)...)
-	}
-	return nil
+	v.notified = err == nil
+	return err
 }
 
 // About returns the attributes of a log line about a record.
