@@ -35,13 +35,13 @@ type queue struct {
 	condition string          // limits the rows to those that this engine can fire, with $1
 	names     func() []string // the value of $1
 
-	prepare func(context.Context) error // may be nil; runs before the due rows are fired
+	visitsFirst bool // on a new server, visitSagas runs before the due rows are fired
 }
 
 func (e *Engine) queues() []queue {
 	return []queue{
 		{engine: e, table: e.tables.Timers, columns: timerColumns, newRow: func() dueRow { return new(timerRow) }, size: fireBatch},
-		{engine: e, table: e.tables.Instances, columns: sagaColumns, newRow: func() dueRow { return new(sagaRow) }, size: fireBatch, prepare: e.visitSagas},
+		{engine: e, table: e.tables.Instances, columns: sagaColumns, newRow: func() dueRow { return new(sagaRow) }, size: fireBatch, visitsFirst: true},
 		{
 			engine: e, table: e.tables.Barriers, columns: barrierColumns, newRow: func() dueRow { return new(barrierRow) },
 			size:      1, // Release and Do lock rows of the service, and several in one transaction could deadlock with handlers
@@ -50,12 +50,15 @@ func (e *Engine) queues() []queue {
 	}
 }
 
-// work fires the due rows even if their preparation has failed.
-func (q queue) work(ctx context.Context) (err error) {
-	if q.prepare != nil {
-		err = q.prepare(ctx)
+// work fires the due rows, even if the visit before that has failed.
+func (q queue) work(ctx context.Context) error {
+	err := q.drain(ctx)
+	server, isNew := errors.AsType[newServerError](err)
+	if !isNew {
+		return err
 	}
-	return errors.Join(err, q.drain(ctx))
+	q.visitsFirst = false
+	return errors.Join(q.engine.visitSagas(ctx, server.started), q.drain(ctx))
 }
 
 // drain fires all rows that are due. If a batch fails, it tries its rows singly. A row that fails alone is postponed, so it keeps no
@@ -98,9 +101,14 @@ func (q queue) fire(ctx context.Context, size int) (taken []string, err error) {
 	}()
 	var due []dueRow
 	err = q.engine.transact(ctx, func(tx pgx.Tx) (err error) {
-		due, taken, err = q.lock(ctx, tx, size)
+		var server time.Time
+		due, taken, server, err = q.lock(ctx, tx, size)
 		if err != nil {
 			return err
+		}
+		if q.visitsFirst && q.engine.visitedServer.Load() != server.UnixMicro() {
+			taken = nil // no row is at fault
+			return newServerError{server}
 		}
 		return batched(ctx, tx, func(batch *pgx.Batch) error {
 			for _, row := range due {
@@ -122,24 +130,34 @@ func (q queue) fire(ctx context.Context, size int) (taken []string, err error) {
 	return taken, nil
 }
 
-func (q queue) lock(ctx context.Context, tx pgx.Tx, size int) (due []dueRow, ctids []string, err error) {
+// lock returns the earliest due rows, and when their server was started. The join yields that time even if no row is due.
+func (q queue) lock(ctx context.Context, tx pgx.Tx, size int) (due []dueRow, ctids []string, server time.Time, err error) {
 	var args []any
 	if q.names != nil {
 		args = append(args, q.names())
 	}
-	rows, err := tx.Query(ctx, fmt.Sprintf(`SELECT ctid::text, %s FROM %s WHERE due_at <= now() %s ORDER BY due_at LIMIT %d FOR UPDATE SKIP LOCKED`,
-		q.columns, q.table, q.condition, size), args...)
+	rows, err := tx.Query(ctx, fmt.Sprintf(`SELECT server, due.* FROM pg_postmaster_start_time() AS server LEFT JOIN (
+			SELECT due_at AS since, ctid::text, %s FROM %s WHERE due_at <= now() %s ORDER BY due_at LIMIT %d FOR UPDATE SKIP LOCKED
+		) AS due ON true ORDER BY due.since`, q.columns, q.table, q.condition, size), args...)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, server, err
 	}
-	due, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (dueRow, error) {
+	defer rows.Close()
+	for err == nil && rows.Next() {
 		var ctid string
 		r := q.newRow()
-		err := row.Scan(append([]any{&ctid}, r.fields()...)...)
-		ctids = append(ctids, ctid)
-		return r, err
-	})
-	return due, ctids, err
+		fields := append([]any{&server, nil, &ctid}, r.fields()...) // Scan skips a column for nil
+		isDue := rows.RawValues()[1] != nil
+		if !isDue {
+			clear(fields[1:])
+		}
+		err = rows.Scan(fields...)
+		if isDue {
+			due = append(due, r)
+			ctids = append(ctids, ctid)
+		}
+	}
+	return due, ctids, server, cmp.Or(err, rows.Err())
 }
 
 // postpone waits a second longer after each failure, up to a minute. If the row has changed meanwhile, it has another ctid and stays as it is.

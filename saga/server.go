@@ -46,15 +46,16 @@ func wasStandby(ctx context.Context, db session) (streamed bool, err error) {
 	return streamed, exec("RELEASE " + savepoint)
 }
 
+// newServerError ends the search for due sagas on a server where visitSagas has yet to run.
+type newServerError struct{ started time.Time }
+
+func (newServerError) Error() string { return "the sagas are on a new server" }
+
 // visitSagas updates each open saga once on a new server, so that it asks its participant after a failover. Otherwise a saga that waits
 // would notice the failover only at its next timeout.
-func (e *Engine) visitSagas(ctx context.Context) (err error) {
+func (e *Engine) visitSagas(ctx context.Context, server time.Time) (err error) {
 	defer func() { err = explain("look for a failover", err) }()
-	var server time.Time
-	err = e.transact(ctx, func(tx pgx.Tx) error { return tx.QueryRow(ctx, "SELECT pg_postmaster_start_time()").Scan(&server) })
-	if err != nil || e.visitedServer.Swap(server.UnixMicro()) == server.UnixMicro() {
-		return err
-	}
+	e.visitedServer.Store(server.UnixMicro())
 	unvisited, err := e.listUnvisited(ctx, server)
 	for _, key := range unvisited {
 		failure := e.commit(ctx, key.saga, key.id, nil, func(*sagaRow) error { return nil })
@@ -71,7 +72,7 @@ func (e *Engine) visitSagas(ctx context.Context) (err error) {
 	return err
 }
 
-// visitAgain lets the next call of visitSagas read the sagas, even if the server is the same.
+// visitAgain lets visitSagas run once more, even if the server is the same.
 func (e *Engine) visitAgain() { e.visitedServer.Store(0) }
 
 type sagaKey struct{ saga, id string }

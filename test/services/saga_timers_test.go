@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/walferry/walferry/outbox"
 	"github.com/walferry/walferry/saga"
@@ -139,4 +140,31 @@ func TestSagaFailuresStarveNoTimer(t *testing.T) {
 	equal(t, "events", b.query("SELECT count(*)::text FROM outbox WHERE type = 'Due'"), "111")
 	b.want("1", saga.Compensated, "do a, do b, release b, release a, compensated")
 	equal(t, "failing", b.metrics()["timers_failing"], 0)
+}
+
+// statementCounter is a pgx.QueryTracer.
+type statementCounter struct{ statements int }
+
+func (c *statementCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+	c.statements++
+	return ctx
+}
+
+func (*statementCounter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+func TestSagaEngineAsksEachTableOnceWhileIdle(t *testing.T) {
+	b := parallelBank(t, "a")
+	var counter statementCounter
+	traced := b.pool.Config()
+	traced.ConnConfig.Tracer = &counter
+	pool, err := pgxpool.NewWithConfig(t.Context(), traced)
+	must(t, err)
+	defer pool.Close()
+	b.cfg.DB = pool
+	engine, err := saga.NewEngine(b.cfg)
+	must(t, err)
+	must(t, engine.Tick(t.Context()))
+	counter.statements = 0
+	must(t, engine.Tick(t.Context()))
+	equal(t, "statements, with BEGIN and COMMIT", counter.statements, 3*3)
 }
