@@ -111,13 +111,13 @@ func servePayment(engine *saga.Engine, writer *outbox.Writer) (*saga.Barrier[Ord
 	await, awaitErr := saga.Serve(engine, saga.Participant[Order]{
 		Saga: "purchase", Step: "await",
 		Do: func(ctx context.Context, tx pgx.Tx, _ *Order) error {
-			var paid bool
-			err := tx.QueryRow(ctx, "SELECT paid FROM answers WHERE id = $1", saga.ID(ctx)).Scan(&paid)
+			var state string
+			err := tx.QueryRow(ctx, "SELECT state FROM payments WHERE id = $1 AND state > 'accepted'", saga.ID(ctx)).Scan(&state)
 			if errors.Is(err, pgx.ErrNoRows) {
 				return saga.NotYet(time.Hour)
 			}
-			if err == nil && !paid {
-				return saga.Reject("the card was declined")
+			if err == nil && state != "paid" {
+				return saga.Reject("payment " + state)
 			}
 			return err
 		},
@@ -126,19 +126,20 @@ func servePayment(engine *saga.Engine, writer *outbox.Writer) (*saga.Barrier[Ord
 	return await, errors.Join(requestErr, awaitErr)
 }
 
-// In the handler of the provider's webhook.
-func storeAnswer(ctx context.Context, tx pgx.Tx, await *saga.Barrier[Order], id string, paid bool) error {
+// For each definite answer of the provider, in a webhook or in a response.
+func storeAnswer(ctx context.Context, tx pgx.Tx, await *saga.Barrier[Order], id, state string) error {
 	if err := await.Wake(ctx, tx, id); err != nil {
 		return err
 	}
-	_, err := tx.Exec(ctx, "INSERT INTO answers (id, paid) VALUES ($1, $2) ON CONFLICT (id) DO NOTHING", id, paid)
+	_, err := tx.Exec(ctx, `INSERT INTO payments (id, state) VALUES ($1, $2)
+		ON CONFLICT (id) DO UPDATE SET state = greatest(payments.state, excluded.state)`, id, state)
 	return err
 }
 
 func TestSagaWithTheProviderOfTheManual(t *testing.T) {
 	t.Parallel()
 	ctx, db := t.Context(), newDatabase(t, newest, "")
-	db.exec("CREATE TABLE answers (id text PRIMARY KEY, paid bool)")
+	db.exec(sagaManual(t, "guides/sagas.md", "sql")[0])
 	pool, writer := db.newPool(), newWriter(t, outbox.Config{})
 	var router subscribe.Router
 	network := sagatest.New(t)
@@ -157,7 +158,8 @@ func TestSagaWithTheProviderOfTheManual(t *testing.T) {
 		asked[string(e.Key)] = true
 		return nil
 	})
-	paid, endings := true, map[string]bool{}
+	state := "paid"
+	endings := map[string]bool{}
 	scenario := sagatest.Scenario{
 		Seeds: 10,
 		Start: func(id string) error {
@@ -171,14 +173,16 @@ func TestSagaWithTheProviderOfTheManual(t *testing.T) {
 			if !asked[id] {
 				return nil
 			}
-			return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return storeAnswer(ctx, tx, await, id, paid) })
+			return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { // the response to the charge comes after the webhook
+				return errors.Join(storeAnswer(ctx, tx, await, id, state), storeAnswer(ctx, tx, await, id, "accepted"))
+			})
 		},
 		Check: func(id string) error {
 			s, err := purchase.Get(ctx, id)
 			requests := db.query("SELECT coalesce(string_agg(type, ' ' ORDER BY id), '') FROM outbox WHERE aggregatetype = 'provider' AND aggregateid = $1", id)
 			got := string(s.State) + ": " + requests
 			endings[s.Reason] = true
-			charged := got == "completed: Charge" && asked[id] && paid
+			charged := got == "completed: Charge" && asked[id] && state == "paid"
 			if !charged && got != "compensated: Charge CancelOrRefund" && got != "compensated: " {
 				return fmt.Errorf("got %s, want a paid order or a refund", got)
 			}
@@ -187,11 +191,11 @@ func TestSagaWithTheProviderOfTheManual(t *testing.T) {
 	}
 	must(t, network.Try(scenario, sagatest.Plan{0: sagatest.LateAnswer}))
 	equal(t, "after a late answer", fmt.Sprint(endings), "map[await timed out:true]")
-	paid = false
+	state = "declined"
 	must(t, network.Try(scenario, nil))
-	paid = true
+	state = "paid"
 	must(t, network.Explore(scenario))
-	equal(t, "reasons", fmt.Sprint(endings), "map[:true await rejected: the card was declined:true await timed out:true request timed out:true]")
+	equal(t, "reasons", fmt.Sprint(endings), "map[:true await rejected: payment declined:true await timed out:true request timed out:true]")
 }
 
 func serveInventory(engine *saga.Engine) error {
@@ -301,6 +305,9 @@ func TestSagaManualHasThisCode(t *testing.T) {
 	source, err := os.ReadFile("saga_manual_test.go")
 	must(t, err)
 	words := func(code string) string { return strings.Join(strings.Fields(code), " ") }
+	shop, err := os.ReadFile("../../examples/shop/topup/payment.go")
+	must(t, err)
+	equal(t, "the shop has the manual's table", strings.Contains(string(shop), sagaManual(t, "guides/sagas.md", "sql")[0]), true)
 	for _, block := range sagaManual(t, "guides/sagas.md", "go") {
 		block = strings.ReplaceAll(block, " kafka.", " onkafka.") // this package has a variable of that name
 		if !strings.Contains(words(string(source)), words(block)) {

@@ -80,4 +80,5 @@ type TopUp struct {
 type CardAnswer struct {
 	ID       string `json:"id"` // of the top-up
 	Approved bool   `json:"approved"`
+	Final    bool   `json:"final"` // false: the provider may try a declined card again
 }

@@ -16,11 +16,13 @@ import (
 type code string
 
 const (
-	accepted      code = "accepted"
-	refused       code = "refused"
-	unknownCharge code = "unknown_charge"
+	accepted       code = "accepted"
+	refused        code = "refused"
+	unknownCharge  code = "unknown_charge"
+	chargeDeclined code = "charge_declined"
 
-	// These say nothing about the payment, and are not stored.
+	// These are not stored, so a repeat may get another answer.
+	notSettled     code = "not_settled"
 	invalidRequest code = "invalid_request"
 	keyReused      code = "key_reused"
 	unavailable    code = "unavailable"
@@ -30,12 +32,14 @@ func (c code) status() int {
 	switch c {
 	case accepted:
 		return http.StatusOK
-	case refused:
+	case refused, chargeDeclined:
 		return http.StatusPaymentRequired
 	case unknownCharge:
 		return http.StatusNotFound
 	case invalidRequest:
 		return http.StatusBadRequest
+	case notSettled:
+		return http.StatusConflict
 	case keyReused:
 		return http.StatusUnprocessableEntity
 	}
@@ -87,7 +91,7 @@ func serve(s *service.Service, r *http.Request, do operation) (answer code, err 
 			return nil
 		}
 		answer, err = do(ctx, tx, payment, topUp)
-		if err == nil {
+		if err == nil && answer != notSettled {
 			_, err = tx.Exec(ctx, `UPDATE requests SET code = $2 WHERE key = $1`, key, answer)
 		}
 		return err

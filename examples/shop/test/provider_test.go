@@ -2,6 +2,7 @@ package test
 
 import (
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -40,6 +41,9 @@ func TestTheProviderIsStrict(t *testing.T) {
 		{"3", "/charge?payment=a", 50, "200 accepted"},
 		{"4", "/charge?payment=b", 0, "402 refused"},
 		{"", "/charge?payment=c", 50, "400 invalid_request"},
+		{"5", "/charge?payment=d", 50, "200 accepted"},
+		{"6", "/refund?payment=d", 50, "200 accepted"},
+		{"7", "/refund?payment=d", 50, "402 refused"},
 	} {
 		request := httptest.NewRequest(http.MethodPost, c.path, strings.NewReader(fmt.Sprintf(`{"card": "prompt", "cents": %d}`, c.cents)))
 		request.Header.Set("Idempotency-Key", c.key)
@@ -128,17 +132,68 @@ func TestAReplayBeforeTheOriginalsPreventsNoRefund(t *testing.T) {
 func TestAChargeIsNotRepeatedAfterItsKeyHasExpired(t *testing.T) {
 	s, charge, void := withdrawnTopUp(t)
 	s.Deliver(charge)
-	s.Exec(service.Payment, `UPDATE sent_charges SET code = '', first_sent = now() - interval '1 day'`)
+	s.Exec(service.Payment, `UPDATE payments SET state = 'sent', charge_unanswered_since = now() - interval '1 day'`)
 	s.Exec(service.Provider, `DELETE FROM requests`)
 	wantDeadLetter(t, s, charge)
 	wantDeadLetter(t, s, void)
 	wantCharged(s, topUpCents)
 
-	s.Exec(service.Payment, `UPDATE sent_charges SET code = 'accepted'`) // as the error says
+	s.Exec(service.Payment, `UPDATE payments SET state = 'paid', charge_unanswered_since = NULL`) // as the error says
 	charge.Headers[subscribe.HeaderGroup] = service.Payment
 	void.Headers[subscribe.HeaderGroup] = service.Payment
 	s.Deliver(charge, void)
 	s.Want(service.Provider, `SELECT string_agg(state, ' ') FROM charges`, "void")
+}
+
+func passADay(s *shoptest.Shop) {
+	s.Exec(service.Payment, `UPDATE payments SET charge_unanswered_since = charge_unanswered_since - interval '1 day',
+		refund_unanswered_since = refund_unanswered_since - interval '1 day'`)
+	s.Exec(service.Provider, `DELETE FROM requests`)
+}
+
+func wantWait(t *testing.T, s *shoptest.Shop, request event.Message) {
+	t.Helper()
+	if err := s.Services[service.Payment].Handle(t.Context(), request); !subscribe.IsUnavailable(err) {
+		t.Fatalf("%s: got %v, want an error that costs no attempt", request.Headers["type"], err)
+	}
+}
+
+func TestARefundIsNotRepeatedAfterItsKeyHasExpired(t *testing.T) {
+	for _, state := range []string{"paid", "refunded"} { // at the provider, after the request without an answer
+		t.Run(state, func(t *testing.T) {
+			s, charge, void := withdrawnTopUp(t)
+			s.Deliver(charge)
+			s.Hook(service.Provider, shoptest.Hooks{Commit: func(commit func() error) error {
+				if state == "refunded" {
+					return errors.Join(commit(), errors.New("the answer is lost"))
+				}
+				return failCommit(commit)
+			}})
+			wantWait(t, s, void)
+			s.Restart(service.Provider)
+			passADay(s)
+			wantDeadLetter(t, s, void)
+			s.Want(service.Provider, `SELECT count(*) FROM requests`, 0)
+
+			s.Exec(service.Payment, `UPDATE payments SET state = $1, refund_unanswered_since = NULL`, state) // as the error says
+			void.Headers[subscribe.HeaderGroup] = service.Payment
+			s.Deliver(void)
+			wantCharged(s, 0)
+		})
+	}
+}
+
+func TestARefundWaitsForDaysUntilItsChargeIsSettled(t *testing.T) {
+	s, charge, void := withdrawnTopUp(t)
+	s.Deliver(charge)
+	s.Exec(service.Provider, `UPDATE charges SET settled_at = 'infinity'`)
+	for range 2 {
+		passADay(s)
+		wantWait(t, s, void)
+	}
+	s.Exec(service.Provider, `UPDATE charges SET settled_at = now()`)
+	s.Deliver(void)
+	wantCharged(s, 0)
 }
 
 func TestAReplayRefunds(t *testing.T) {

@@ -77,13 +77,58 @@ func TestTheProviderDeclines(t *testing.T) {
 	s := startTopUp(t, provider.Declined)
 	s.Settle()
 	postAnswers(s)
-	wantTopUp(s, "compensated", "void", 0)
-	s.Want(service.Order, `SELECT reason FROM top_ups`, "await rejected: the card is declined")
+	wantTopUp(s, "compensated", "declined", 0)
+	s.Want(service.Provider, `SELECT count(*) FROM requests`, 1)
+	s.Want(service.Order, `SELECT reason FROM top_ups`, "await rejected: payment declined")
 	s.WantEnd(0)
 }
 
+func TestTheRefundOvertakesTheDecline(t *testing.T) {
+	s := startTopUp(t, provider.Declined)
+	s.Settle()
+	s.TimeOut()
+	s.WantEnd(0)
+	s.Want(service.Payment, `SELECT state FROM payments`, "declined")
+}
+
+func TestADeclineThatIsNotFinalIsCancelled(t *testing.T) {
+	s := startTopUp(t, provider.Retried)
+	s.Settle()
+	postAnswers(s)
+	wantTopUp(s, "compensated", "void", 0)
+	postAllAnswers(s)
+	s.Want(service.Payment, `SELECT state FROM payments`, "refunded")
+	s.WantEnd(0)
+}
+
+func TestARefusedChargeWakesItsSaga(t *testing.T) {
+	s := startTopUp(t, provider.Invalid)
+	s.Advance("topup.request.do", "topup.reply", "topup.await.do", message.ChargeCard)
+	postAnswers(s)
+	s.Want(service.Order, `SELECT state || ': ' || reason FROM top_ups`, "compensated: await rejected: payment refused")
+	s.Want(service.Provider, `SELECT count(*) FROM requests`, 1)
+	s.WantEnd(0)
+}
+
+func TestAnAnswerMovesNoPaymentBack(t *testing.T) {
+	s := newShop(t, "orchestration")
+	for answers, want := range map[string]string{
+		"failed failed":          "failed",
+		"failed paid failed":     "paid",
+		"failed declined failed": "declined",
+		"paid paid declined":     "paid",
+	} {
+		for state := range strings.FieldsSeq(answers) {
+			answer := message.CardAnswer{ID: answers, Approved: state == "paid", Final: state != "failed"}
+			_, err := s.Services[service.Provider].Call(t.Context(), service.Payment, "/card-answers", answer)
+			s.Must(err)
+		}
+		s.Want(service.Payment, `DELETE FROM payments RETURNING state`, want)
+	}
+}
+
 func TestTheProviderAnswersTooLateOrNever(t *testing.T) {
-	for card, answers := range map[string]int{provider.Late: 1, provider.Silent: 0} {
+	for _, card := range []string{provider.Late, provider.Silent} {
 		t.Run(card, func(t *testing.T) {
 			s := startTopUp(t, card)
 			s.Settle()
@@ -92,7 +137,7 @@ func TestTheProviderAnswersTooLateOrNever(t *testing.T) {
 			s.TimeOut()
 			s.Settle()
 			postAllAnswers(s)
-			s.Want(service.Payment, `SELECT count(*) FROM card_answers WHERE approved`, answers)
+			s.Want(service.Payment, `SELECT state FROM payments`, "refunded")
 			wantTopUp(s, "compensated", "void", 0)
 			s.WantEnd(0)
 		})

@@ -15,10 +15,16 @@ import (
 	"github.com/walferry/walferry/saga"
 )
 
-// PaymentSchema creates the tables of the payment service.
+// PaymentSchema creates the tables of the payment service. A payment moves through its states only in this order, and may skip some.
+// failed is a decline after which the provider may still charge, and declined is a final one.
 const PaymentSchema = `
-CREATE TABLE sent_charges (id text PRIMARY KEY, code text NOT NULL DEFAULT '', first_sent timestamptz NOT NULL DEFAULT now());
-CREATE TABLE card_answers (id text PRIMARY KEY, approved bool NOT NULL);
+CREATE TYPE payment_state AS ENUM ('sent', 'accepted', 'failed', 'refused', 'declined', 'paid', 'refunded');
+CREATE TABLE payments (
+	id                      text PRIMARY KEY,
+	state                   payment_state NOT NULL DEFAULT 'sent',
+	charge_unanswered_since timestamptz,
+	refund_unanswered_since timestamptz
+);
 CREATE TABLE credits (id text PRIMARY KEY, account text NOT NULL, cents bigint NOT NULL);`
 
 // Payment serves the three steps, calls the provider, and receives its answers.
@@ -29,27 +35,42 @@ func Payment(s *service.Service) error {
 	if err := errors.Join(requestErr, awaitErr, creditErr); err != nil {
 		return err
 	}
+	store := func(ctx context.Context, tx pgx.Tx, id, state string) error {
+		if err := awaiting.Wake(ctx, tx, id); err != nil {
+			return err
+		}
+		_, err := tx.Exec(ctx, `INSERT INTO payments (id, state) VALUES ($1, $2)
+			ON CONFLICT (id) DO UPDATE SET state = greatest(payments.state, excluded.state)`, id, state)
+		return err
+	}
 	client := service.NewClient()
 	for command, handle := range map[message.Type]func(Provider, context.Context, event.Event) error{
 		message.ChargeCard: Provider.Charge,
 		message.VoidCharge: Provider.CancelOrRefund,
 	} {
 		s.Handlers.On(string(command), func(ctx context.Context, e event.Event) error {
-			return handle(Provider{DB: s.DB, Client: client, URL: "http://" + s.Addrs[service.Provider]}, ctx, e)
+			return handle(Provider{DB: s.DB, Client: client, URL: "http://" + s.Addrs[service.Provider], Store: store}, ctx, e)
 		})
 	}
 	// A real service checks the provider's signature first.
 	service.Route(s, "/card-answers", func(ctx context.Context, tx service.Tx, answer message.CardAnswer) (string, error) {
-		err := awaiting.Wake(ctx, tx, answer.ID)
+		err := store(ctx, tx, answer.ID, stateAfter(answer))
 		if errors.Is(err, saga.ErrInvalid) {
 			return "", fmt.Errorf("%w: %w", service.ErrRejected, err)
-		}
-		if err == nil { // the first answer counts
-			_, err = tx.Exec(ctx, `INSERT INTO card_answers VALUES ($1, $2) ON CONFLICT DO NOTHING`, answer.ID, answer.Approved)
 		}
 		return "accepted", err
 	})
 	return nil
+}
+
+func stateAfter(answer message.CardAnswer) string {
+	switch {
+	case answer.Approved:
+		return "paid"
+	case answer.Final:
+		return "declined"
+	}
+	return "failed"
 }
 
 // Request commits the intent to charge the card. Its Undo voids the charge, whether or not the provider has answered.
@@ -78,13 +99,13 @@ func Await(s *service.Service) saga.Participant[message.TopUp] {
 	return saga.Participant[message.TopUp]{
 		Saga: service.TopUp, Step: "await",
 		Do: func(ctx context.Context, tx pgx.Tx, _ *message.TopUp) error {
-			var approved bool
-			err := tx.QueryRow(ctx, `SELECT approved FROM card_answers WHERE id = $1`, saga.ID(ctx)).Scan(&approved)
-			switch {
-			case errors.Is(err, pgx.ErrNoRows):
+			var state string
+			err := tx.QueryRow(ctx, "SELECT state FROM payments WHERE id = $1 AND state > 'accepted'", saga.ID(ctx)).Scan(&state)
+			if errors.Is(err, pgx.ErrNoRows) {
 				return saga.NotYet(s.CardTimeout()) // an answer wakes the step earlier
-			case err == nil && !approved:
-				return saga.Reject("the card is declined")
+			}
+			if err == nil && state != "paid" {
+				return saga.Reject("payment " + state)
 			}
 			return err
 		},

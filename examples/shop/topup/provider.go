@@ -4,6 +4,7 @@ package topup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -20,90 +21,122 @@ import (
 	"github.com/walferry/walferry/inbox"
 )
 
-// Provider handles the events that ask the payment provider. It needs this table:
-//
-//	CREATE TABLE sent_charges (id text PRIMARY KEY, code text NOT NULL DEFAULT '', first_sent timestamptz NOT NULL DEFAULT now())
+// Provider handles the events that ask the payment provider. It needs the table payments, which the guide shows.
 type Provider struct {
 	DB     inbox.Beginner
 	Client *http.Client // with a Timeout
 	URL    string
+
+	// Store moves the state of a payment forward, and wakes its saga. The handler of the provider's webhook calls it too.
+	Store func(ctx context.Context, tx pgx.Tx, id, state string) error
 }
 
 // keyLifetime is a little shorter than the time for which the provider remembers an idempotency key.
 const keyLifetime = 23 * time.Hour
 
-// Charge returns nil when the provider has accepted or refused the charge. Its webhook brings the outcome.
+// Charge returns nil when the provider has accepted or refused the charge. A replayed event begins no charge, because its saga may have
+// been compensated since.
 func (p Provider) Charge(ctx context.Context, e event.Event) error {
-	_, err := p.finishCharge(ctx, e)
-	return err
+	state, err := p.state(ctx, e)
+	if err != nil || state != "sent" {
+		return err
+	}
+	return p.request(ctx, "charge", e)
 }
 
 // CancelOrRefund first finishes the charge, so that no charge can follow its refund. Both events must have the same payload.
 func (p Provider) CancelOrRefund(ctx context.Context, e event.Event) error {
-	code, err := p.finishCharge(ctx, e)
-	if err != nil || code == "refused" {
+	if err := p.Charge(ctx, e); err != nil {
 		return err
 	}
-	if code != "accepted" {
-		return subscribe.Permanent(errors.New("sent_charges has no accepted charge for this refund: check the payment by hand"))
+	switch state, err := p.state(ctx, e); {
+	case err != nil, slices.Contains([]string{"refused", "declined", "refunded"}, state):
+		return err
+	case state == "":
+		return subscribe.Permanent(errors.New("payments has no row for this refund: check the payment by hand"))
 	}
-	code, err = p.post(ctx, "refund", e)
-	if err == nil && code != "accepted" {
-		return subscribe.Permanent(errors.New("the provider has not accepted the refund: check the payment by hand"))
-	}
-	return subscribe.Unavailable(err)
+	return p.request(ctx, "refund", e)
 }
 
-// finishCharge returns the provider's definite answer to the charge. A replayed event begins no charge, because its saga may have
-// been compensated since. The answer is then "".
-func (p Provider) finishCharge(ctx context.Context, e event.Event) (code string, err error) {
-	id := string(e.Key)
-	var keyExpired bool
-	err = inbox.Transact(ctx, p.DB, func(tx pgx.Tx) error {
+// state returns the state of the event's payment, or "". It creates the row, unless the event is replayed.
+func (p Provider) state(ctx context.Context, e event.Event) (state string, err error) {
+	err = p.transact(ctx, func(tx pgx.Tx) error {
 		if !subscribe.Replayed(ctx, e) {
-			if _, err := tx.Exec(ctx, "INSERT INTO sent_charges (id) VALUES ($1) ON CONFLICT DO NOTHING", id); err != nil {
+			if _, err := tx.Exec(ctx, "INSERT INTO payments (id) VALUES ($1) ON CONFLICT DO NOTHING", string(e.Key)); err != nil {
 				return err
 			}
 		}
-		const query = "SELECT code, now() - first_sent > $2 FROM sent_charges WHERE id = $1"
-		return tx.QueryRow(ctx, query, id, keyLifetime).Scan(&code, &keyExpired)
+		return tx.QueryRow(ctx, "SELECT coalesce((SELECT state::text FROM payments WHERE id = $1), '')", string(e.Key)).Scan(&state)
 	})
-	switch {
-	case errors.Is(err, pgx.ErrNoRows):
-		return "", nil
-	case err != nil || code != "":
-		return code, subscribe.Unavailable(err)
-	case keyExpired: // a repeat could charge again
-		return "", subscribe.Permanent(errors.New("look the charge up, set its code in sent_charges to accepted or refused, and replay"))
-	}
-	code, err = p.post(ctx, "charge", e)
-	if err != nil {
-		return "", subscribe.Unavailable(err)
-	}
-	return code, subscribe.Unavailable(inbox.Transact(ctx, p.DB, func(tx pgx.Tx) error {
-		_, err := tx.Exec(ctx, "UPDATE sent_charges SET code = $2 WHERE id = $1", id, code)
-		return err
-	}))
+	return state, err
 }
 
-// post returns the provider's definite answer. After an error, the request may or may not have taken effect.
-func (p Provider) post(ctx context.Context, action string, e event.Event) (code string, err error) {
+// request posts a charge or a refund, and stores the answer. It repeats an unanswered request only while the provider knows its key.
+func (p Provider) request(ctx context.Context, action string, e event.Event) error {
+	id := string(e.Key)
+	column := action + "_unanswered_since"
+	var keyExpired bool
+	err := p.transact(ctx, func(tx pgx.Tx) error {
+		query := fmt.Sprintf("UPDATE payments SET %[1]s = coalesce(%[1]s, now()) WHERE id = $1 RETURNING now() - %[1]s > $2", column)
+		return tx.QueryRow(ctx, query, id, keyLifetime).Scan(&keyExpired)
+	})
+	if err != nil {
+		return err
+	}
+	if keyExpired {
+		return subscribe.Permanent(fmt.Errorf("the %s may have taken effect: look it up, set state in payments, set %s to NULL, and replay", action, column))
+	}
+	answer, err := p.post(ctx, action, e)
+	if err != nil {
+		return subscribe.Unavailable(err)
+	}
+	err = p.transact(ctx, func(tx pgx.Tx) error {
+		if err := p.Store(ctx, tx, id, answer.state); err != nil {
+			return err
+		}
+		_, err := tx.Exec(ctx, "UPDATE payments SET "+column+" = NULL WHERE id = $1", id)
+		return err
+	})
+	return cmp.Or(err, answer.err)
+}
+
+// transact uses no attempts, because no saga would repeat a request that is given up.
+func (p Provider) transact(ctx context.Context, fn func(pgx.Tx) error) error {
+	return subscribe.Unavailable(inbox.Transact(ctx, p.DB, fn))
+}
+
+// answer is what a response of the provider means.
+type answer struct {
+	state string // the payment has come at least this far
+	err   error  // why the request has had no effect, and is still needed
+}
+
+// post returns the provider's answer. After an error, the request may or may not have taken effect.
+func (p Provider) post(ctx context.Context, action string, e event.Event) (answer, error) {
 	payment := url.QueryEscape(string(e.Key)) // the saga's ID
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, p.URL+"/"+action+"?payment="+payment, bytes.NewReader(e.Data))
 	if err != nil {
-		return "", errors.New("the provider's URL is invalid")
+		return answer{}, errors.New("the provider's URL is invalid")
 	}
 	request.Header.Set("Idempotency-Key", action+"/"+payment)
 	response, err := p.Client.Do(request)
 	if err != nil {
-		return "", fmt.Errorf("%s: %w", action, errors.Unwrap(err)) // without the URL, so that the log has no ID
+		return answer{}, fmt.Errorf("%s: %w", action, errors.Unwrap(err)) // without the URL, so that the log has no ID
 	}
 	defer response.Body.Close()
-	var answer struct{ Code string }
-	err = json.NewDecoder(response.Body).Decode(&answer)
-	definite := slices.Contains([]string{"accepted", "refused", "unknown_charge"}, answer.Code)
-	if err != nil || !definite {
-		return "", fmt.Errorf("%s: no definite answer, with the status %d", action, response.StatusCode)
+	var body struct{ Code string }
+	_ = json.NewDecoder(response.Body).Decode(&body) // an unreadable body has no code
+	switch action + " " + body.Code {
+	case "charge accepted", "charge refused":
+		return answer{state: body.Code}, nil
+	case "refund accepted":
+		return answer{state: "refunded"}, nil
+	case "refund charge_declined": // before its webhook has arrived
+		return answer{state: "declined"}, nil
+	case "refund not_settled":
+		return answer{"accepted", subscribe.Unavailable(errors.New("refund: the charge is not settled yet"))}, nil
+	case "refund refused", "refund unknown_charge":
+		return answer{"accepted", subscribe.Permanent(errors.New("the provider has not accepted the refund: check the payment by hand"))}, nil
 	}
-	return answer.Code, nil
+	return answer{}, fmt.Errorf("%s: no definite answer, with the status %d", action, response.StatusCode)
 }
