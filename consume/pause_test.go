@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	witnesses    = 5
+	outageKeys   = 5
 	longestStall = 5 * time.Second
 )
 
@@ -113,11 +113,11 @@ func TestAFewWaitingKeysLeaveTheConsumerReady(t *testing.T) {
 		router.On("Refund", func(context.Context, event.Event) error { return Unavailable(errors.New("not settled yet")) })
 		c := begin(t, Config{Timeout: time.Minute}, router.Handle)
 		c.reachKafka(t)
-		for keys := int64(1); keys <= witnesses; keys++ {
+		for keys := int64(1); keys <= outageKeys; keys++ {
 			c.assigned.receive(orders, typed("Refund", records(keys-1, keys)))
 			<-time.After(time.Minute)
-			if err := c.Ready(); (err != nil) != (keys == witnesses) {
-				t.Errorf("%d keys wait: got %v, want an error only with %d", keys, err, witnesses)
+			if err := c.Ready(); (err != nil) != (keys == outageKeys) {
+				t.Errorf("%d keys wait: got %v, want an error only with %d", keys, err, outageKeys)
 			}
 		}
 		c.assigned.stop([]place{orders}, ErrRevoked, 0)
@@ -165,7 +165,7 @@ func TestValuesOfTheRecordsContext(t *testing.T) {
 }
 
 // After many quick records, slow ones still get all workers.
-func TestASprintEnds(t *testing.T) {
+func TestSerialModeEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var slow atomic.Int64
 		c := begin(t, Config{Concurrency: 10}, func(ctx context.Context, r *kgo.Record) error {
@@ -177,9 +177,9 @@ func TestASprintEnds(t *testing.T) {
 		})
 		c.assigned.receive(orders, records(0, 5100))
 		synctest.Wait()
-		sprinted := c.engine.Sprints()
-		if <-time.After(2 * time.Millisecond); !sprinted || slow.Load() != 10 {
-			t.Errorf("got %d handlers, want 10; there was a sprint: %v", slow.Load(), sprinted)
+		wasSerial := c.engine.IsSerial()
+		if <-time.After(2 * time.Millisecond); !wasSerial || slow.Load() != 10 {
+			t.Errorf("got %d handlers, want 10; the engine was serial: %v", slow.Load(), wasSerial)
 		}
 		c.assigned.stop([]place{orders}, ErrRevoked, 0)
 	})
@@ -202,8 +202,8 @@ func TestEarlierCallEndsNoOutage(t *testing.T) {
 		synctest.Wait()
 		before := calls.Load()
 		close(late)
-		if synctest.Wait(); before != witnesses || calls.Load() != before {
-			t.Errorf("got %d calls, and then %d, want %d both times", before, calls.Load(), witnesses)
+		if synctest.Wait(); before != outageKeys || calls.Load() != before {
+			t.Errorf("got %d calls, and then %d, want %d both times", before, calls.Load(), outageKeys)
 		}
 		c.assigned.stop([]place{orders}, ErrRevoked, 0)
 	})

@@ -134,7 +134,7 @@ const slice = 2000
 func (c *Consumer) poll(ctx context.Context) error {
 	for {
 		most := slice
-		if c.engine.Sprints() { // the client fetches again only when it has given all away, so workers would run dry meanwhile
+		if c.engine.IsSerial() { // the client fetches again only when it has given all away, so workers would run dry meanwhile
 			most = 100 * slice
 		}
 		fetches := c.client.PollRecords(ctx, most)

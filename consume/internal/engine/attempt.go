@@ -88,18 +88,23 @@ func (e *Engine[R]) turn(w *worker[R]) {
 
 // failed decides what follows an error of the handler.
 func (e *Engine[R]) failed(w *worker[R], items []*Item[R], before setback, way *passage[R], err error) {
-	p, attempts := w.partition, before.failures+1
+	p := w.partition
+	attempts := before.failures + 1
 	if way == nil {
 		way = new(passage[R])
 	}
 	// A handler of batches that keeps asking for a delay is in an outage too. Splitting its batches further would only multiply the calls.
 	_, delayed := subscribe.Delay(err)
-	unavailable, cause := subscribe.IsUnavailable(err), err
-	if !unavailable && !(delayed && e.cfg.Batches) {
-		cause, w.reached = nil, true
+	delaysBatch := delayed && e.cfg.Batches
+	unavailable := subscribe.IsUnavailable(err)
+	cause := err
+	if !unavailable && !delaysBatch {
+		cause = nil
+		w.reached = true
 	}
 	if p.ctx.Err() == nil {
-		w.holder = e.learn(way, cause, before.stalls == 0 && (unavailable || len(items) > 1))
+		newKey := before.stalls == 0 && (unavailable || len(items) > 1)
+		w.holder = e.learn(way, cause, newKey)
 		if w.holder != nil {
 			return
 		}
@@ -114,7 +119,7 @@ func (e *Engine[R]) failed(w *worker[R], items []*Item[R], before setback, way *
 	switch topic := e.cfg.destination(p.tier, attempts, err); {
 	case len(items) > 1: // only a record that fails alone is to blame
 		for _, it := range items {
-			it.most = max(len(items)/8, 1)
+			it.maxBatch = max(len(items)/8, 1)
 		}
 		if !unavailable {
 			e.Log.Event(p.ctx, slog.LevelWarn, "consume: a batch failed, its records are tried in smaller ones",
@@ -134,7 +139,9 @@ func (e *Engine[R]) failed(w *worker[R], items []*Item[R], before setback, way *
 
 // move finishes an item by writing its record to the verdict's topic.
 func (e *Engine[R]) move(w *worker[R], it *Item[R], failures int, v *Verdict) {
-	ctx, source, dead := w.partition.ctx, w.partition.source, v.Topic == e.cfg.DeadLetters
+	ctx := w.partition.ctx
+	source := w.partition.source
+	dead := v.Topic == e.cfg.DeadLetters
 	at := source.Origin(it.Record)
 	err := e.notify(ctx, v)
 	if err == nil {

@@ -28,7 +28,7 @@ var outcomes = [...]subscribe.Outcome{scope.Nothing: subscribe.Handled, scope.Du
 func (e *Engine[R]) call(w *worker[R], items []*Item[R], before setback) {
 	p := w.partition
 	var way *passage[R]
-	if e.troubled.Load() {
+	if e.hasPauses.Load() {
 		way = new(passage[R])
 		if !e.enter(way, subject{}) {
 			w.holder = way.refuser
@@ -42,7 +42,8 @@ func (e *Engine[R]) call(w *worker[R], items []*Item[R], before setback) {
 		}
 	}
 	var s *scope.Scope
-	if way != nil || e.cfg.Batches || e.cfg.Timeout > 0 || len(e.cfg.Hooks) > 0 {
+	optionNeedsScope := e.cfg.Batches || e.cfg.Timeout > 0 || len(e.cfg.Hooks) > 0
+	if way != nil || optionNeedsScope {
 		s, way = e.scopeFor(len(items), way)
 	}
 	err := errExited
@@ -56,7 +57,7 @@ func (e *Engine[R]) call(w *worker[R], items []*Item[R], before setback) {
 			return
 		}
 		w.reached = true
-		if way != nil && e.troubled.Load() {
+		if way != nil && e.hasPauses.Load() {
 			e.learn(way, nil, false)
 		}
 		for i, it := range items {
@@ -67,7 +68,9 @@ func (e *Engine[R]) call(w *worker[R], items []*Item[R], before setback) {
 			}
 		}
 	}()
-	w.call.Ctx, w.call.Items, w.call.Scope = p.ctx, items, s
+	w.call.Ctx = p.ctx
+	w.call.Items = items
+	w.call.Scope = s
 	err = p.source.Call(&w.call)
 }
 

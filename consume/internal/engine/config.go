@@ -77,7 +77,8 @@ func (cfg *Config) delay(s *setback) time.Duration {
 	if s.stalls > 0 {
 		d = min(cfg.backoff(s.stalls), max(longestStall, cfg.MinBackoff))
 	}
-	least, most := d-d/4, d+min(d/4, cfg.MaxBackoff-d)
+	least := d - d/4
+	most := d + min(d/4, cfg.MaxBackoff-d)
 	return least + rand.N(most-least+1)
 }
 

@@ -54,7 +54,8 @@ func recoveryFrom(left string, turns int) recovery {
 	n.Crashes++
 	if calling := fields[1]; calling != "" {
 		if calling != n.Suspect {
-			n.Suspect, n.Attempts = calling, 0
+			n.Suspect = calling
+			n.Attempts = 0
 		}
 		n.Attempts++
 	}
@@ -69,7 +70,8 @@ func (r *recovery) pending() bool {
 	return r.turns > 0
 }
 
-func (r *recovery) careful() bool { return r.note.Crashes >= 2 && r.pending() }
+// isolates reports whether the next record must be handled alone.
+func (r *recovery) isolates() bool { return r.note.Crashes >= 2 && r.pending() }
 
 // begin counts a turn, and reports whether it is one of the first.
 func (r *recovery) begin() bool {
@@ -107,22 +109,24 @@ func (e *Engine[R]) CommitInterval() time.Duration {
 }
 
 // takeAlone reports whether a record that must be handled alone keeps workers from all others. If no handler runs, it gives that record to w.
+// The caller holds e.mu.
 func (e *Engine[R]) takeAlone(w *worker[R]) bool {
 	if e.alone != nil {
 		return true
 	}
 	running := 0
-	e.wary = false
+	e.mayIsolate = false
 	for p := range e.partitions {
 		running += p.running
-		e.wary = e.wary || p.recovery.careful()
+		e.mayIsolate = e.mayIsolate || p.recovery.isolates()
 	}
-	i := slices.IndexFunc(e.ready, func(p *Partition[R]) bool { return p.recovery.careful() && p.ready.first != nil && !p.stopping.Load() })
+	i := slices.IndexFunc(e.ready, func(p *Partition[R]) bool { return p.recovery.isolates() && p.ready.first != nil && !p.stopping.Load() })
 	if i >= 0 && running == 0 {
 		p := e.ready[i]
-		p.ready.first.first.most = 1
+		p.ready.first.first.maxBatch = 1
 		w.take(p, 1, 1)
-		e.alone, w.alone = w, true
+		e.alone = w
+		w.alone = true
 	}
 	return i >= 0
 }
@@ -131,16 +135,18 @@ func (e *Engine[R]) takeAlone(w *worker[R]) bool {
 func (e *Engine[R]) endRecovery(p *Partition[R]) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	p.recovery.turns, p.recovery.note.Calling = 0, ""
+	p.recovery.turns = 0
+	p.recovery.note.Calling = ""
 	if e.alone != nil && e.alone.partition == p {
 		e.alone = nil
 	}
-	e.hire()
+	e.startWorker()
 }
 
 // examine prepares the call for a record that is alone. It adds the crashes that the record has caused to before, and a verdict after too many.
 func (e *Engine[R]) examine(p *Partition[R], it *Item[R], before *setback) {
-	name, at := p.source.Name(it.Record), p.source.Origin(it.Record)
+	name := p.source.Name(it.Record)
+	at := p.source.Origin(it.Record)
 	e.mu.Lock()
 	n := p.recovery.note
 	e.mu.Unlock()

@@ -3,10 +3,28 @@
 // A broker's package begins an assignment with [Engine.Assign], brings records with [Partition.Receive], and ends it with [Engine.Stop] and
 // [Partition.Close]. The engine calls back through a [Source].
 //
+// Read worker.go first, which has the loop, and then call.go and attempt.go.
+//
+// # Terms
+//
+//   - An item is a record that the engine has received. A lane is the queue of the items of one key.
+//   - A worker is a goroutine that calls handlers. In one turn it takes lanes, handles their first items, and gives the lanes back.
+//   - A setback says why the first item of a lane must be tried again. A failure uses an attempt. A stall, after Unavailable, uses none.
+//   - A verdict is the decision to move a record to a retry topic or to the dead letters.
+//
+// # Modes
+//
+// Normally up to Config.Concurrency workers take the ready lanes of each partition in turn. Three modes restrict that:
+//
+//   - In an outage, a pause holds the lanes of one handler, and lets single calls through as probes. See pause.go.
+//   - After repeated crashes, records are isolated: each is handled while no other handler runs. See crash.go.
+//   - While handlers are very quick, the engine is serial: one worker does all the work. See serial.go.
+//
 // # Rules
 //
 //   - Each assignment has its own state. What a handler returns after its assignment has ended changes nothing.
-//   - A lane has the records of one key. It is in one place at a time: ready, with a worker, waiting for its timer, or held by a pause.
+//   - A lane is in one place at a time: ready, with a worker, waiting for its timer, or held by a pause.
+//   - One lock, Engine.mu, guards all partitions, lanes and pauses. A worker holds it between two turns, and never while a handler runs.
 //   - The engine calls a Source without its lock, except for Describe, Clone and Resume, which must not block or call the engine.
 package engine
 
@@ -59,23 +77,36 @@ type Origin struct {
 type Engine[R any] struct {
 	Log *Journal
 
-	cfg      Config
-	seed     maphash.Seed // for keys
-	seeking  atomic.Int32 // workers that are about to look for work
-	troubled atomic.Bool  // there are pauses, or were a moment ago
-	health   health
+	cfg    Config
+	seed   maphash.Seed // for the hashes of keys
+	health health       // has its own lock
 
-	mu            sync.Mutex
-	partitions    map[*Partition[R]]bool
-	ready         []*Partition[R] // those with ready lanes
-	served        int             // the index in ready that was served last
+	// seeking counts the workers that are about to take mu and look for work. While there is one, no other needs to be started.
+	seeking atomic.Int32
+	// hasPauses lets a call skip mu while pauses is empty. It is set with the first pause, and cleared by a later check of the health.
+	hasPauses atomic.Bool
+
+	// mu guards all following fields.
+	mu sync.Mutex
+	// partitions has each assignment from Assign until its Close.
+	partitions map[*Partition[R]]bool
+	// ready has each partition with ready lanes once. A worker removes one that has none left, or is stopping.
+	ready []*Partition[R]
+	// served is the index in ready from which the last turn was taken.
+	served int
+	// workers has all workers so far, at most Config.Concurrency. idle has those of them that have no goroutine now.
 	workers, idle []*worker[R]
-	pauses        map[subject]*pause[R]
-	wary          bool       // a partition may want its records handled alone
-	alone         *worker[R] // has such a record
-	sprinting     bool       // see pace
-	sprintEnd     *time.Timer
-	returns       uint64 // turns in which a handler got anywhere
+	// pauses has an entry for each subject that has found something unavailable, and has not got further since.
+	pauses map[subject]*pause[R]
+	// mayIsolate is false if no partition isolates its records, so that workers need not search for one.
+	mayIsolate bool
+	// alone is the worker that has an isolated record, or nil. No other turn begins meanwhile.
+	alone *worker[R]
+	// serial says that one worker is enough. The timer serialEnd clears it, and is nil until its first use.
+	serial    bool
+	serialEnd *time.Timer
+	// returns counts the turns that have finished an item, or have set worker.reached. If it stands still, the handlers may hang.
+	returns uint64
 }
 
 // New returns an Engine for a configuration that has passed [Config.Complete].
@@ -104,13 +135,15 @@ type Assignment[R any] struct {
 // Assign begins an assignment. Its handlers get the values of ctx.
 func (e *Engine[R]) Assign(ctx context.Context, a Assignment[R]) *Partition[R] {
 	p := &Partition[R]{engine: e, topic: a.Topic, number: a.Partition, source: a.Source, tier: a.Tier, admit: a.Admit, highest: -1}
-	p.index.buckets, p.idle, p.recovery = make([]*lane[R], 1), make(chan struct{}), recoveryFrom(a.Left, e.cfg.Concurrency)
+	p.index.buckets = make([]*lane[R], 1)
+	p.idle = make(chan struct{})
+	p.recovery = recoveryFrom(a.Left, e.cfg.Concurrency)
 	p.ctx, p.cancel = context.WithCancelCause(scope.WithSkipped(ctx, e.Log.skipped))
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.partitions[p] = true
-	if p.recovery.careful() {
-		e.wary = true
+	if p.recovery.isolates() {
+		e.mayIsolate = true
 		time.AfterFunc(recoveryTime, func() { e.endRecovery(p) })
 	}
 	return p
@@ -131,7 +164,7 @@ func (e *Engine[R]) Stop(stopping []*Partition[R], cause error, deadline <-chan 
 	e.mu.Lock()
 	for _, p := range stopping {
 		p.stopping.Store(true)
-		p.rest()
+		p.signalIdle()
 	}
 	e.mu.Unlock()
 

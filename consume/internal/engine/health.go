@@ -116,7 +116,8 @@ func (w *watcher[R]) handlers(ctx context.Context) error {
 			"handlers", v.slow, "topic", v.slowest.topic, "partition", v.slowest.number, "offset", v.offset, "for", v.age.Round(time.Second))
 	}
 	if v.returns != w.returns {
-		w.returns, w.lastReturn = v.returns, time.Now()
+		w.returns = v.returns
+		w.lastReturn = time.Now()
 	}
 	if silent := min(time.Since(w.lastReturn), v.age); silent > max(hangLimit, w.cfg.Timeout) {
 		return fmt.Errorf("no handler has returned for %v", silent.Round(time.Second))
@@ -141,7 +142,8 @@ func (e *Engine[R]) inspect() (v inspection[R]) {
 	defer e.mu.Unlock()
 	v.returns = e.returns
 	for p := range e.partitions {
-		if p.full && p.active.records == 0 && p.stalled == 0 && p.tier == 0 {
+		hasOnlyFailures := p.active.records == 0 && p.stalled == 0
+		if p.full && hasOnlyFailures && p.tier == 0 {
 			v.blocked = p
 		}
 	}
@@ -151,12 +153,15 @@ func (e *Engine[R]) inspect() (v inspection[R]) {
 			continue
 		}
 		if w.seen != w.items[i] {
-			w.seen, w.seenSince = w.items[i], time.Now()
+			w.seen = w.items[i]
+			w.seenSince = time.Now()
 		}
 		if age := time.Since(w.seenSince); age > tolerance {
 			v.slow++
 			if age > v.age {
-				v.slowest, v.offset, v.age = w.partition, w.seen.offset, age
+				v.slowest = w.partition
+				v.offset = w.seen.offset
+				v.age = age
 			}
 		}
 	}
@@ -168,7 +173,8 @@ func (e *Engine[R]) Leftovers() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for p := range e.partitions {
-		if p.active != (load{}) || p.waiting != (load{}) || p.stalled != 0 || p.index.lanes > 0 {
+		hasLoad := p.active != (load{}) || p.waiting != (load{})
+		if hasLoad || p.stalled != 0 || p.index.lanes > 0 {
 			return fmt.Errorf("%+v are active, %+v wait, %d are stalled, in %d lanes", p.active, p.waiting, p.stalled, p.index.lanes)
 		}
 	}

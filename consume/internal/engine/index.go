@@ -37,7 +37,8 @@ func (x *index[R]) add(l *lane[R]) {
 
 func (x *index[R]) link(l *lane[R]) {
 	first := x.bucket(l.hash)
-	l.chain, *first = *first, l
+	l.chain = *first
+	*first = l
 }
 
 func (x *index[R]) remove(l *lane[R]) {

@@ -38,7 +38,9 @@ func (j *Journal) Event(ctx context.Context, level slog.Level, message string, a
 	if write {
 		l.written++
 	} else {
-		l.omitted, l.level, l.args = l.omitted+1, level, args
+		l.omitted = l.omitted + 1
+		l.level = level
+		l.args = args
 	}
 	j.mu.Unlock()
 	if write {

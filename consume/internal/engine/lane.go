@@ -7,14 +7,14 @@ type Item[R any] struct {
 	Record R   // while it is taken, only its worker may touch it
 	Size   int // as it was fetched
 
-	lane   *lane[R] // nil when finished, like next
-	next   *Item[R] // of the same lane
-	offset int64
-	since  int64       // when it was received, in nanoseconds since 1970
-	most   int         // the largest batch that it may be part of
-	done   atomic.Bool // set by the worker, before it takes the engine's lock
-	taken  bool        // a worker has it
-	copied bool        // the record has memory of its own
+	lane     *lane[R] // nil when finished, like next
+	next     *Item[R] // of the same lane
+	offset   int64
+	since    int64       // when it was received, in nanoseconds since 1970
+	maxBatch int         // the largest batch that it may be part of
+	done     atomic.Bool // set by the worker, before it takes the engine's lock
+	taken    bool        // a worker has it
+	copied   bool        // the record has memory of its own
 }
 
 // lane has the records of one key, in order. At most one worker has it at a time.
@@ -51,7 +51,8 @@ func (q *queue[R]) push(l *lane[R]) {
 
 func (q *queue[R]) pop() *lane[R] {
 	l := q.first
-	q.first, l.next = l.next, nil
+	q.first = l.next
+	l.next = nil
 	return l
 }
 
@@ -84,8 +85,11 @@ func (p *Partition[R]) enqueue(it *Item[R], key []byte, hash uint64) {
 		if l == nil {
 			l = new(lane[R])
 		}
-		p.spare, l.next = l.next, nil
-		l.first, l.hash, l.keyed = it, hash, key != nil
+		p.spare = l.next
+		l.next = nil
+		l.first = it
+		l.hash = hash
+		l.keyed = key != nil
 		l.key = l.key[:0]
 		l.key = append(l.key, key...)
 		if l.keyed {
@@ -93,7 +97,8 @@ func (p *Partition[R]) enqueue(it *Item[R], key []byte, hash uint64) {
 		}
 		p.ready.push(l)
 	}
-	it.lane, l.last = l, it
+	it.lane = l
+	l.last = it
 	p.loadOf(l).add(it.Size, 1)
 }
 
@@ -103,7 +108,9 @@ func (p *Partition[R]) retire(l *lane[R]) {
 		p.index.remove(l)
 	}
 	if cap(l.key) <= 128 {
-		l.last, l.next, p.spare = nil, p.spare, l
+		l.last = nil
+		l.next = p.spare
+		p.spare = l
 	}
 }
 
@@ -113,15 +120,17 @@ func (p *Partition[R]) setBack(l *lane[R], s *setback, held bool) {
 		p.stalled--
 	}
 	from := p.loadOf(l)
-	l.setback, l.held = s, held
+	l.setback = s
+	l.held = held
 	if l.stalled() {
 		p.stalled++
 	}
-	for it, to := l.first, p.loadOf(l); it != nil && from != to; it = it.next {
+	to := p.loadOf(l)
+	for it := l.first; it != nil && from != to; it = it.next {
 		from.add(it.Size, -1)
 		to.add(it.Size, 1)
 	}
 }
 
 // stalled reports whether the lane waits for something unavailable.
-func (l *lane[R]) stalled() bool { return l.held || l.setback != nil && l.setback.stalls > 0 }
+func (l *lane[R]) stalled() bool { return l.held || (l.setback != nil && l.setback.stalls > 0) }

@@ -19,10 +19,13 @@ type Handlers struct {
 
 // CallWithMessages does the work of [Source.Call]. The handler gets copies of the messages.
 func CallWithMessages[R any](cfg *Config, h Handlers, call *Call[R], message func(R) event.Message) error {
-	ctx, messages := call.Ctx, make([]event.Message, len(call.Items))
+	ctx := call.Ctx
+	messages := make([]event.Message, len(call.Items))
 	for i, it := range call.Items {
 		m := message(it.Record)
-		m.Key, m.Value, m.Headers = bytes.Clone(m.Key), bytes.Clone(m.Value), maps.Clone(m.Headers)
+		m.Key = bytes.Clone(m.Key)
+		m.Value = bytes.Clone(m.Value)
+		m.Headers = maps.Clone(m.Headers)
 		messages[i] = m
 	}
 	if call.Scope != nil {

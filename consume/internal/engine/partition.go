@@ -13,42 +13,61 @@ import (
 
 // Partition is one assignment of a partition. If the partition comes back later, it gets a new one, so that late results of old handlers
 // change nothing. Exported methods take the engine's lock, and the others need it.
+//
+// A partition is open until Engine.Stop. It is then stopping: it takes no records and begins no calls, but running handlers may finish.
+// When the last has returned, it is idle. Close removes it from the engine in any of these states.
 type Partition[R any] struct {
+	// These fields are not replaced after Assign, and need no lock.
 	engine *Engine[R]
 	topic  string
 	number int32
 	source Source[R]
-	tier   int
-	admit  func(R) error
-	ctx    context.Context // of handlers
+	tier   int             // see Assignment
+	admit  func(R) error   // likewise
+	ctx    context.Context // of handlers; it ends at the deadline of Stop, or with Close
 	cancel context.CancelCauseFunc
-	saved  sync.Once // the note, before the first handler
+	saved  sync.Once // stores the note before the first handler runs
 
-	highest  int64      // the highest finished offset; -1: none
-	items    []*Item[R] // in the order of their offsets. Finished ones may be among them
-	blank    []Item[R]  // for the next records
+	// highest is the highest finished offset, or -1.
+	highest int64
+	// items has the records since the last Rewind, in the order of their offsets. Finished ones stay until prune removes them.
+	items []*Item[R]
+	// blank has allocated items for the next records.
+	blank []Item[R]
+	// recovery is zero unless the last assignment has ended in a crash.
 	recovery recovery
 
-	index   index[R]
-	spare   *lane[R] // empty lanes
-	ready   queue[R] // lanes that no worker has, with a record that can be handled
-	listed  bool     // in Engine.ready
-	stalled int      // lanes that wait for something unavailable
-	active  load     // records that can be handled now
-	waiting load     // records of keys that wait for another attempt
-	full    bool
-	volume  int   // bytes received since the last copyOld
-	aged    int64 // the offset after the last record, at the last copyOld
+	// index finds the lane of each key that has unfinished records.
+	index index[R]
+	// spare is a list of empty lanes for reuse, linked by lane.next.
+	spare *lane[R]
+	// ready has the lanes that wait only for a worker.
+	ready queue[R]
+	// listed says that the partition is in Engine.ready.
+	listed bool
+	// stalled counts the lanes that wait for something unavailable.
+	stalled int
+	// Each record in a lane counts in one of these: in waiting if the lane has a setback or is held by a pause, and otherwise in active.
+	active, waiting load
+	// full says that one of the two is at its limit, so the Source should bring no records until its Resume is called.
+	full bool
+	// received counts the bytes since the last copyOld. Records below the offset oldBefore were here at that time already.
+	received  int
+	oldBefore int64
 
-	running  int // workers that have lanes of it
+	// running counts the workers that are in a turn of this partition.
+	running int
+	// stopping is set with the lock, and never cleared. Workers read it without the lock before each call.
 	stopping atomic.Bool
-	idle     chan struct{} // closed when it is stopping and nothing is running
+	// idle is closed when the partition is stopping, and running is 0.
+	idle chan struct{}
 }
 
 // Receive takes records in the order of their offsets, and never blocks. It asks accept about each, unless that is nil, and takes none if
 // the partition is stopping. accept runs with the engine's lock.
 func (p *Partition[R]) Receive(records []R, accept func(R) bool) {
-	e, now := p.engine, time.Now().UnixNano()
+	e := p.engine
+	now := time.Now().UnixNano()
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if p.stopping.Load() {
@@ -69,24 +88,29 @@ func (p *Partition[R]) Receive(records []R, accept func(R) bool) {
 		it := &p.blank[len(p.blank)-1]
 		p.blank = p.blank[:len(p.blank)-1]
 		key, offset, size := p.source.Describe(r)
-		it.Record, it.Size, it.offset, it.since, it.most = r, size, offset, now, most
+		it.Record = r
+		it.Size = size
+		it.offset = offset
+		it.since = now
+		it.maxBatch = most
 		p.items = append(p.items, it)
 		p.enqueue(it, key, maphash.Bytes(e.seed, key))
-		p.volume += size
+		p.received += size
 	}
-	if p.volume >= e.cfg.MaxBytes/4 {
+	if p.received >= e.cfg.MaxBytes/4 {
 		p.copyOld()
 	}
-	p.measure(e.cfg.MaxRecords, e.cfg.MaxBytes)
+	p.updateFull(e.cfg.MaxRecords, e.cfg.MaxBytes)
 	e.list(p)
-	e.hire()
+	e.startWorker()
 }
 
 // Rewind says that offsets begin again at a lower one. The records so far are still handled, but [Partition.Open] forgets them.
 func (p *Partition[R]) Rewind() {
 	p.engine.mu.Lock()
 	defer p.engine.mu.Unlock()
-	p.items, p.highest = nil, -1
+	p.items = nil
+	p.highest = -1
 }
 
 // Open returns the offsets that are not finished, in rising order, and the highest one that is, or -1.
@@ -128,7 +152,7 @@ func (p *Partition[R]) Close() {
 	if e.alone != nil && e.alone.partition == p { // it may never return
 		e.alone = nil
 	}
-	e.hire()
+	e.startWorker()
 }
 
 // Status returns what the engine knows of the partition. Frontier and Lag are left to the caller, as -1.
@@ -149,13 +173,14 @@ func (p *Partition[R]) Status() subscribe.Status {
 		s.Blocking.Key = subscribe.KeyHash(it.lane.key)
 	}
 	if setback := it.lane.setback; setback != nil && it.lane.first == it {
-		s.Blocking.Failures, s.Blocking.Error = setback.failures, setback.err.Error()
+		s.Blocking.Failures = setback.failures
+		s.Blocking.Error = setback.err.Error()
 	}
 	return s
 }
 
-// rest closes idle when the last worker has left a partition that is stopping.
-func (p *Partition[R]) rest() {
+// signalIdle closes idle when the last worker has left a partition that is stopping.
+func (p *Partition[R]) signalIdle() {
 	if p.running == 0 {
 		select {
 		case <-p.idle:
@@ -168,16 +193,18 @@ func (p *Partition[R]) rest() {
 // copyOld gives records that have been here for a while memory of their own. A client may decode a batch into one piece of memory, so one
 // record would keep up to a megabyte of finished ones alive.
 func (p *Partition[R]) copyOld() {
-	p.volume = 0
+	p.received = 0
 	p.prune()
 	for _, it := range p.items {
-		if it.offset >= p.aged || it.taken || it.copied || it.done.Load() {
+		isQueued := !it.taken && !it.done.Load()
+		if it.offset >= p.oldBefore || it.copied || !isQueued {
 			continue
 		}
-		it.Record, it.copied = p.source.Clone(it.Record), true
+		it.Record = p.source.Clone(it.Record)
+		it.copied = true
 	}
 	if len(p.items) > 0 {
-		p.aged = p.items[len(p.items)-1].offset + 1
+		p.oldBefore = p.items[len(p.items)-1].offset + 1
 	}
 }
 
@@ -201,9 +228,9 @@ func (p *Partition[R]) prune() {
 	}
 }
 
-// measure sets full. Records that wait and records that can be handled have half of the room each, so that keys that fail do not take
+// updateFull sets full. Records that wait and records that can be handled have half of the room each, so that keys that fail do not take
 // what the others need, until their own half is full.
-func (p *Partition[R]) measure(records, bytes int) {
+func (p *Partition[R]) updateFull(records, bytes int) {
 	share := 2
 	if p.full {
 		share = 4 // it stays full until there is room for a fetch

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// witnesses is how many keys in a row must find something unavailable before others wait too. So one key cannot stop a handler.
-	witnesses = 5
+	// outageKeys is how many keys in a row must find something unavailable before others wait too. So one key cannot stop a handler.
+	outageKeys = 5
 	// longestStall limits how late the end of an outage is noticed.
 	longestStall = 5 * time.Second
 )
@@ -23,14 +23,20 @@ type subject struct {
 
 // pause keeps records from a subject during an outage, except for one probe after each backoff. It exists from the first error until a
 // later call gets further.
+//
+// A pause is in one of three states:
+//
+//   - It is not on, and only counts keys. All calls pass, and the consumer is ready.
+//   - It is on and closed, from outageKeys keys on. It refuses calls, and holds their lanes.
+//   - It is on, and its timer has allowed a probe. The next call passes, and closes it again.
 type pause[R any] struct {
 	subject subject
 	cause   error // the latest error
-	keys    int   // witnesses so far
+	keys    int   // that have met the outage; a batch counts as one
 	on      bool
-	probe   bool // one call may begin
-	probes  int
-	timer   *time.Timer
+	probe   bool          // one call may begin
+	probes  int           // how often it has closed, for the backoff
+	timer   *time.Timer   // allows the next probe; nil until the pause is on
 	held    []heldLane[R] // the oldest first
 }
 
@@ -46,7 +52,7 @@ func (p *pause[R]) closed() bool { return p.on && !p.probe }
 type passage[R any] struct {
 	subject subject     // how far it has come
 	passed  []*pause[R] // a call that began before an outage says nothing about its end
-	refuser *pause[R]
+	refuser *pause[R]   // the pause that has stopped the call, or nil
 }
 
 // enter reports whether a call may go on to a subject.
@@ -68,13 +74,15 @@ func (e *Engine[R]) enter(way *passage[R], to subject) bool {
 	return true
 }
 
-// learn begins or ends pauses, by the result of a call. cause is nil if the call has got further than an outage would let it. witness says
+// learn begins or ends pauses, by the result of a call. cause is nil if the call has got further than an outage would let it. newKey says
 // that its key, or its batch, had not met the outage before. learn returns the pause that has refused the call, if any.
-func (e *Engine[R]) learn(way *passage[R], cause error, witness bool) *pause[R] {
+func (e *Engine[R]) learn(way *passage[R], cause error, newKey bool) *pause[R] {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	gotThrough := cause == nil && way.refuser == nil
 	for _, p := range way.passed {
-		if p.subject != way.subject || cause == nil && way.refuser == nil {
+		gotBeyond := p.subject != way.subject // from the whole handler to one of its routes
+		if gotBeyond || gotThrough {
 			e.end(p)
 		}
 	}
@@ -85,18 +93,19 @@ func (e *Engine[R]) learn(way *passage[R], cause error, witness bool) *pause[R] 
 	if p == nil {
 		p = &pause[R]{subject: way.subject}
 		e.pauses[way.subject] = p
-		e.troubled.Store(true)
+		e.hasPauses.Store(true)
 	}
 	p.cause = cause
-	if witness {
+	if newKey {
 		p.keys++
 	}
-	if !p.on && p.keys >= witnesses {
+	if !p.on && p.keys >= outageKeys {
 		e.awaitProbe(p)
 	}
 	return nil
 }
 
+// end removes a pause, and releases its lanes. The caller holds e.mu.
 func (e *Engine[R]) end(p *pause[R]) {
 	if e.pauses[p.subject] != p {
 		return
@@ -108,23 +117,27 @@ func (e *Engine[R]) end(p *pause[R]) {
 	for _, h := range p.held {
 		e.release(h)
 	}
-	p.on, p.held = false, nil
+	p.on = false
+	p.held = nil
 }
 
+// release makes a held lane ready. The caller holds e.mu.
 func (e *Engine[R]) release(h heldLane[R]) {
 	h.partition.setBack(h.lane, h.lane.setback, false)
 	h.partition.ready.push(h.lane)
 	e.list(h.partition)
-	e.hire()
+	e.startWorker()
 }
 
-// awaitProbe pauses until the next probe. It does not wait for the last one, which may hang.
+// awaitProbe pauses until the next probe. It does not wait for the last one, which may hang. The caller holds e.mu.
 func (e *Engine[R]) awaitProbe(p *pause[R]) {
-	p.on, p.probe = true, false
+	p.on = true
+	p.probe = false
 	p.probes++
 	e.schedule(p)
 }
 
+// schedule sets the timer that allows a probe, and releases one lane for it. The caller holds e.mu.
 func (e *Engine[R]) schedule(p *pause[R]) {
 	if p.timer != nil {
 		p.timer.Stop()
@@ -165,7 +178,7 @@ func (e *Engine[R]) outage() (keys int, cause error) {
 		keys += p.stalled
 	}
 	if keys == 0 {
-		e.troubled.Store(len(e.pauses) > 0)
+		e.hasPauses.Store(len(e.pauses) > 0)
 		return 0, nil
 	}
 	for s, p := range e.pauses {

@@ -5,40 +5,54 @@ import (
 	"time"
 )
 
-// stride is how many records of a key a worker takes at a time, unless they are a batch.
-const stride = 16
+// turnRecords is how many records of a key a worker takes at a time, unless they are a batch.
+const turnRecords = 16
 
 // worker is a goroutine that calls handlers. In each turn it takes items of one partition: a batch, or the next ones of one lane.
+//
+// A worker is in one of three states:
+//
+//   - It is in Engine.idle, and has no goroutine.
+//   - It counts in Engine.seeking, and waits for the engine's lock to call next.
+//   - It is in a turn, which it runs without the lock.
 type worker[R any] struct {
+	// These fields describe the turn. They change only with the engine's lock, so the watcher may read them.
 	partition *Partition[R] // nil between turns
-	lanes     []*lane[R]
-	items     []*Item[R] // lane by lane
-	batch     bool
+	lanes     []*lane[R]    // several only with a batch
+	items     []*Item[R]    // lane by lane
+	batch     bool          // the handler gets all items in one call
+	before    *setback      // of the first item; nil unless that has failed in an earlier turn
+	early     bool          // the turn is one of the first after a crash
+	alone     bool          // no other handler runs during the turn
 
-	before  *setback  // of the first item
+	// These are the result of the turn, together with Item.done. The worker sets them without the lock, and endTurn applies them.
 	after   *setback  // of the first item that is not done, if it has failed in this turn
-	holder  *pause[R] // has kept the items from the handler
+	holder  *pause[R] // the pause that has kept the items from the handler, or nil
 	reached bool      // a handler has returned something else than Unavailable
-	early   bool      // the turn is one of the first after a crash
-	alone   bool      // no other handler runs during the turn
-	call    Call[R]
 
-	turns    int
-	lapBegan time.Time
+	call Call[R] // is reused for each call
 
-	seen      *Item[R] // what the watcher found it handling, and since when
+	// These belong to countTurn.
+	turns       int
+	sampleBegan time.Time
+
+	// These belong to inspect: the item that the worker was handling at the last inspection, and when it was first seen with that.
+	seen      *Item[R]
 	seenSince time.Time
 }
 
-// hire starts a worker if there is work, and all others are in handlers. Each worker hires the next, so that there are only as many as the
-// handlers need.
-func (e *Engine[R]) hire() {
-	if e.seeking.Load() > 0 || len(e.ready) == 0 || e.alone != nil || e.sprinting && len(e.idle) < len(e.workers) {
+// startWorker starts a worker if there is work, and all others are in handlers. Each worker starts the next, so that there are only as many
+// as the handlers need. The caller holds e.mu.
+func (e *Engine[R]) startWorker() {
+	workWaits := e.seeking.Load() == 0 && len(e.ready) > 0
+	hasSerialWorker := e.serial && len(e.idle) < len(e.workers)
+	if !workWaits || e.alone != nil || hasSerialWorker {
 		return
 	}
 	if len(e.idle) == 0 && len(e.workers) < e.cfg.Concurrency {
 		w := new(worker[R])
-		e.workers, e.idle = append(e.workers, w), append(e.idle, w)
+		e.workers = append(e.workers, w)
+		e.idle = append(e.idle, w)
 	}
 	if last := len(e.idle) - 1; last >= 0 {
 		e.seeking.Add(1)
@@ -47,6 +61,7 @@ func (e *Engine[R]) hire() {
 	}
 }
 
+// work is the goroutine of a worker. It ends when there is no turn to take.
 func (e *Engine[R]) work(w *worker[R]) {
 	exited := true
 	defer func() {
@@ -66,38 +81,43 @@ func (e *Engine[R]) work(w *worker[R]) {
 func (e *Engine[R]) next(w *worker[R]) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	surplus := e.seeking.Add(-1) > 0 && e.sprinting
+	surplus := e.seeking.Add(-1) > 0 && e.serial // another worker is about to take over
 	if w.partition != nil {
-		e.settle(w)
-		e.pace(w)
+		e.endTurn(w)
+		e.countTurn(w)
 	}
-	careful := e.wary && e.takeAlone(w)
-	for len(e.ready) > 0 && w.partition == nil && !surplus && !careful {
+	isolating := e.mayIsolate && e.takeAlone(w)
+	mayTake := !surplus && !isolating
+	for mayTake && len(e.ready) > 0 && w.partition == nil {
 		e.served++
 		if e.served >= len(e.ready) {
 			e.served = 0
 		}
 		p := e.ready[e.served]
 		if p.ready.first != nil && !p.stopping.Load() {
-			w.take(p, p.ready.first.first.most, stride)
+			w.take(p, p.ready.first.first.maxBatch, turnRecords)
 		}
 		if p.ready.first == nil || p.stopping.Load() {
-			e.ready, p.listed = slices.Delete(e.ready, e.served, e.served+1), false
+			e.ready = slices.Delete(e.ready, e.served, e.served+1)
+			p.listed = false
 			e.served--
 		}
 	}
 	if w.partition == nil {
-		e.idle, w.call = append(e.idle, w), Call[R]{} // its memory may keep a fetch alive
+		e.idle = append(e.idle, w)
+		w.call = Call[R]{} // its memory may keep a fetch alive
 		return false
 	}
-	e.hire()
+	e.startWorker()
 	return true
 }
 
 // take begins a turn, with a batch of up to most items. If that is 1, it takes up to single items of one lane instead. The items of a batch
-// have the same limit, so that those of a failed batch stay among themselves.
+// have the same limit, so that those of a failed batch stay among themselves. The caller holds the engine's lock.
 func (w *worker[R]) take(p *Partition[R], most, single int) {
-	w.partition, w.before, w.early = p, p.ready.first.setback, p.recovery.begin()
+	w.partition = p
+	w.before = p.ready.first.setback
+	w.early = p.recovery.begin()
 	p.running++
 	limit := most
 	if most == 1 {
@@ -106,20 +126,20 @@ func (w *worker[R]) take(p *Partition[R], most, single int) {
 	for {
 		l := p.ready.pop()
 		w.lanes = append(w.lanes, l)
-		for it := l.first; it != nil && it.most == most && len(w.items) < limit; it = it.next {
+		for it := l.first; it != nil && it.maxBatch == most && len(w.items) < limit; it = it.next {
 			it.taken = true
 			w.items = append(w.items, it)
 		}
 		l = p.ready.first
-		if len(w.items) >= most || l == nil || l.first.most != most {
+		if len(w.items) >= most || l == nil || l.first.maxBatch != most {
 			break
 		}
 	}
 	w.batch = most > 1 && len(w.items) > 1
 }
 
-// settle takes the lanes back from a worker.
-func (e *Engine[R]) settle(w *worker[R]) {
+// endTurn removes the finished items of a worker, and puts each of its lanes where it waits next. The caller holds e.mu.
+func (e *Engine[R]) endTurn(w *worker[R]) {
 	var none R
 	p := w.partition
 	if w.reached || w.items[0].done.Load() {
@@ -133,7 +153,9 @@ func (e *Engine[R]) settle(w *worker[R]) {
 		if it.done.Load() {
 			p.loadOf(it.lane).add(it.Size, -1)
 			it.lane.first = it.next
-			it.Record, it.lane, it.next = none, nil, nil
+			it.Record = none
+			it.lane = nil
+			it.next = nil
 			p.highest = max(p.highest, it.offset)
 		}
 	}
@@ -142,18 +164,19 @@ func (e *Engine[R]) settle(w *worker[R]) {
 		p.recovery.running--
 	}
 	if e.alone == w {
-		e.alone, p.recovery.note.Calling = nil, ""
+		e.alone = nil
+		p.recovery.note.Calling = ""
 	}
 	for i, l := range w.lanes {
 		switch {
 		case l.first == nil:
 			p.retire(l)
-		case p.stopping.Load():
+		case p.stopping.Load(): // the next assignment gets its records again
 		case w.holder != nil && w.holder.closed():
 			p.setBack(l, l.setback, true)
 			w.holder.held = append(w.holder.held, heldLane[R]{p, l})
 		case i == 0 && w.after != nil:
-			l.first.most = 1
+			l.first.maxBatch = 1
 			p.setBack(l, w.after, false)
 			time.AfterFunc(e.cfg.delay(w.after), func() { e.wake(p, l) })
 		default:
@@ -161,25 +184,31 @@ func (e *Engine[R]) settle(w *worker[R]) {
 		}
 	}
 	if p.stopping.Load() {
-		p.rest()
+		p.signalIdle()
 	} else {
 		e.list(p)
 	}
 	w.lanes = w.lanes[:0]
 	w.items = w.items[:0]
-	w.partition, w.after, w.holder, w.reached, w.alone, w.seen = nil, nil, nil, false, false, nil
+	w.partition = nil
+	w.after = nil
+	w.holder = nil
+	w.reached = false
+	w.alone = false
+	w.seen = nil
 	if p.full {
-		p.measure(e.cfg.MaxRecords, e.cfg.MaxBytes)
+		p.updateFull(e.cfg.MaxRecords, e.cfg.MaxBytes)
 		if !p.full {
 			p.source.Resume()
 		}
 	}
 }
 
-// list lets workers find the ready lanes of a partition.
+// list lets workers find the ready lanes of a partition. The caller holds e.mu.
 func (e *Engine[R]) list(p *Partition[R]) {
 	if !p.listed && p.ready.first != nil {
-		e.ready, p.listed = append(e.ready, p), true
+		e.ready = append(e.ready, p)
+		p.listed = true
 	}
 }
 
@@ -190,7 +219,7 @@ func (e *Engine[R]) wake(p *Partition[R], l *lane[R]) {
 	if !p.stopping.Load() {
 		p.ready.push(l)
 		e.list(p)
-		e.hire()
+		e.startWorker()
 	}
 }
 
