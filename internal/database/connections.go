@@ -35,7 +35,8 @@ func (db DB) Connections() (own, elsewhere Connections) {
 	if _, inPostgres := db.Store.(state.Tables); !inPostgres {
 		return own, elsewhere
 	}
-	// Each instance follows the store on one connection. The leader has another for checkpoints, and at times one for dead letters.
+	// Each instance follows the store on one connection, which also stores dead letters. The leader has another for checkpoints, and at times
+	// one that reads the dead letters.
 	store := Connections{Rest: 2, Peak: 3, Standby: 1}
 	if !db.State.Elsewhere() {
 		return own.Plus(store), elsewhere

@@ -3,12 +3,14 @@ package bounds
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/receiver"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -84,6 +86,39 @@ func TestTasksHoldNoConnectionBetweenTheirRuns(t *testing.T) {
 			return err
 		})
 	})
+}
+
+func TestADeadLetterNeedsNoNewConnection(t *testing.T) {
+	t.Parallel()
+	for _, source := range []site.Source{site.WAL, site.Polling} {
+		t.Run(source.Name, func(t *testing.T) {
+			t.Parallel()
+			g := newGuest(t, source, brokers.Webhook)
+			g.Broker.(*brokers.Endpoint).SetJudge(func(_ http.ResponseWriter, _ *http.Request, events []receiver.Event) int {
+				if string(events[0].Value) == `"refused"` {
+					return http.StatusUnprocessableEntity
+				}
+				return http.StatusNoContent
+			})
+			leader := g.Run()
+			g.deliver(leader, "a1")
+			g.Exec("ALTER ROLE guest CONNECTION LIMIT 0")
+
+			newShop(g.Site).writePoison("dead")
+			g.Write("refused", "a2")
+			site.Await(t, "both dead letters", func() error {
+				if state := leader.AwaitStatus()["state"]; state != "streaming" {
+					t.Fatalf("got the state %s, want streaming", state)
+				}
+				if n := g.Query("SELECT count(*) FROM walferry_state.dead_letters"); n != "2" {
+					return fmt.Errorf("got %s", n)
+				}
+				return nil
+			})
+			g.Write("a3")
+			g.Expect("a1 a2 a3")
+		})
+	}
 }
 
 // advisedLimit returns the statement with which doctor raises a limit on connections, or "".

@@ -68,7 +68,7 @@ func (s *shop) await(text string) {
 
 func (s *shop) write(text string) { s.Exec(site.InsertOutbox, "k", `"`+text+`"`) }
 
-// writePoison writes an event that has no valid topic.
+// writePoison writes an event that has no valid topic with any broker.
 func (s *shop) writePoison(text string) {
-	s.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('no topic!', 'p', 'placed', $1)", `"`+text+`"`)
+	s.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('no topic!' || chr(9), 'p', 'placed', $1)", `"`+text+`"`)
 }

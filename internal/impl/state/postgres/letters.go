@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/walferry/walferry/decode"
@@ -49,19 +50,19 @@ func (q Letters) PlaceID() string {
 	return state.InTable
 }
 
-// Writer implements state.Letters.
+// Writer implements state.Letters. It uses the connection on which a bridge follows the store, because Postgres may have no free one.
+// That of the checkpoints would not do: with polling it may be idle for weeks, and break unnoticed.
 func (q Letters) Writer() state.LetterWriter {
-	l := q.Store.link()
-	return letterWriter{link: l, idle: time.AfterFunc(writerIdle, l.disconnect)}
+	l, leave := q.Store.Watch.join(q.Store)
+	return letterWriter{link: l, leave: sync.OnceFunc(leave)}
 }
-
-// writerIdle is how long a letterWriter keeps its connection for the next letter.
-const writerIdle = 5 * time.Second
 
 type letterWriter struct {
 	*link
-	idle *time.Timer // closes the connection
+	leave func()
 }
+
+func (w letterWriter) Close() { w.leave() }
 
 // Add commits the letter before it returns. It waits for the sink first, so that done does not run at the same time as that of an event.
 func (w letterWriter) Add(ctx context.Context, beside sink.Sink, l *state.Letter, _ time.Time, done func(error)) error {
@@ -81,7 +82,6 @@ func (w letterWriter) Store(ctx context.Context, l *state.Letter) error {
 	if err != nil {
 		return fmt.Errorf("encode dead letter %s: %w", l.Position, err)
 	}
-	defer w.idle.Reset(writerIdle)
 	return w.query(ctx, `with added as (insert into walferry_state.dead_letters (owner, name, position, kind, source, id, reason, details, wal)
 		values ($1, $2, $3, $4, $5, $6, $7, $8, $9) on conflict (name) do nothing returning 1), `+countSQL+" select "+durably,
 		[]any{w.store.Key, w.store.nameOf(l), l.Position.String(), string(l.Kind), []byte(l.Where), []byte(l.ID), []byte(l.Reason), rest, l.WAL}, []any{nil}, nil)

@@ -183,11 +183,6 @@ func (l *link) checkVersion(ctx context.Context) error {
 // Close interrupts a statement in progress, and closes the connection. No statement can follow.
 func (l *link) Close() {
 	l.closeOnce.Do(func() { close(l.closed) })
-	l.disconnect()
-}
-
-// disconnect waits for a statement in progress, and closes the connection.
-func (l *link) disconnect() {
 	l.turn <- struct{}{}
 	defer func() { <-l.turn }()
 	if l.conn != nil {
