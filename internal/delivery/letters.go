@@ -142,17 +142,17 @@ type Census struct {
 // oldestKept limits Census.Oldest.
 const oldestKept = 10
 
-// Count reads the dead letters of a database.
+// Count reads the open dead letters of a database.
 //
 // A letter parks only the later events of its key: after a crash, earlier events may be sent again, and must not be
 // queued after the letter. If passed is true for the letter, no earlier event can come, so it parks all events of its
 // key. passed may be nil.
 func Count(ctx context.Context, db database.DB, passed func(*state.Letter) bool) (Census, error) {
-	return scanLetters(ctx, db, database.DB.Recall, passed, func(*Opener, *state.Letter) error { return nil })
+	return scanLetters(ctx, db, database.DB.Recall, passed, nil)
 }
 
-// scanLetters is Count, and calls each for every letter, open or closed. Before the first letter, recall adds to db
-// what is known of earlier sources.
+// scanLetters is Count, and calls each, unless it is nil, for every letter, open or closed. Before the first letter,
+// recall adds to db what is known of earlier sources.
 func scanLetters(ctx context.Context, db database.DB, recall func(database.DB, context.Context) (database.DB, error),
 	passed func(*state.Letter) bool, each func(*Opener, *state.Letter) error,
 ) (Census, error) {
@@ -161,8 +161,12 @@ func scanLetters(ctx context.Context, db database.DB, recall func(database.DB, c
 	if letters == nil {
 		return c, nil
 	}
+	scan := letters.Scan
+	if open, ok := letters.(state.OpenScanner); ok && each == nil {
+		scan = open.ScanOpen
+	}
 	var opener *Opener
-	err := letters.Scan(ctx, func(l *state.Letter) error {
+	err := scan(ctx, func(l *state.Letter) error {
 		if opener == nil {
 			recalled, err := recall(db, ctx)
 			if err != nil {
@@ -190,6 +194,9 @@ func scanLetters(ctx context.Context, db database.DB, recall func(database.DB, c
 				Reason:   l.Reason,
 				Time:     l.Time,
 			})
+		}
+		if each == nil {
+			return nil
 		}
 		return each(opener, l)
 	})

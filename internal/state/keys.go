@@ -49,8 +49,9 @@ func (k Key) In(values Values, base string) []byte { return values[k.Of(base)] }
 // Family is the beginning of keys that end with a name.
 type Family string
 
-// The values of which a database has many. Package checkpoint also keeps its index and saved checkpoints.
+// The values of which a database has many. Package checkpoint also keeps saved checkpoints.
 const (
+	Index            Family = "/t/"                  // by minute: see checkpoint.Index
 	Decisions        Family = "/dead/"               // by the position of the event that is to become a dead letter
 	Ends             Family = checkpoint.EndKey      // by topic: how far it has acknowledged events
 	Topics           Family = "/topic/1/"            // by the hash of a topic's identity, so that no writer replaces the note of another

@@ -119,6 +119,12 @@ type Retry interface {
 	Close(ctx context.Context)
 }
 
+// OpenScanner is implemented by Letters that can leave out the closed letters without fetching them.
+type OpenScanner interface {
+	// ScanOpen is Letters.Scan for the open letters.
+	ScanOpen(ctx context.Context, visit func(*Letter) error) error
+}
+
 // Expiring is implemented by Letters that their server may delete.
 type Expiring interface {
 	// Expired returns a number that is 0 until letters are deleted, and then changes whenever more are.

@@ -23,7 +23,7 @@ type Store interface {
 	Acquire(ctx context.Context, systemID string) (checkpoint.Store, error)
 	// Read returns all values. A store that was never prepared has none.
 	Read(ctx context.Context) (Values, error)
-	// Await reads the values again and again, until done is true for them.
+	// Await reads the values again and again, until done is true for them. It may leave out the Index.
 	Await(ctx context.Context, done func(Values) bool) error
 	// Notes returns a writer that does not fence.
 	Notes() (Notes, error)

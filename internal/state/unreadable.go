@@ -23,7 +23,7 @@ func Unreadable(values Values, key string) (keys []string) {
 		}
 		ok := json.Unmarshal(values[k], &fields) == nil
 		switch Family("/" + kind + "/") {
-		case "/t/":
+		case Index:
 			_, err := time.Parse("2006-01-02T15:04Z", name)
 			ok = err == nil && len(checkpoint.Index(Values{k: values[k]}, key)) > 0
 		case "/saved/":

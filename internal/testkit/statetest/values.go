@@ -64,6 +64,19 @@ func keepsValues(t *testing.T, p Place) {
 	must(t, state.Put(t.Context(), p.Store, odd, nil))
 	same(t, p.acquire(t, systemID).Values(), state.Values{p.Key: []byte("2"), gone: []byte("back")})
 	p.Neighbor.holds(t, theirs)
+
+	// Read has the index, and sees each change of it. The entries have one value, so that only their keys differ.
+	want = state.Values{p.Key: []byte("2"), gone: []byte("back")}
+	for _, minute := range []string{"2020-01-01T00:00Z", "2020-01-01T00:01Z", "2020-01-02T00:00Z", "2020-01-01T00:00Z"} {
+		key := state.Index.Key(minute).Of(p.Key)
+		if want[key] == nil {
+			want[key] = []byte("entry")
+		} else {
+			delete(want, key)
+		}
+		must(t, state.Put(t.Context(), p.Store, key, want[key]))
+		p.holds(t, want)
+	}
 }
 
 func fences(t *testing.T, p Place) {

@@ -15,7 +15,7 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// Letters implements state.Letters and state.Expiring. A dead letter is a row, which stays when it is closed.
+// Letters implements state.Letters, state.OpenScanner and state.Expiring. A dead letter is a row, which stays when it is closed.
 type Letters struct {
 	Store    Store
 	Broker   broker.Broker // gets the events of a Retry
@@ -96,8 +96,18 @@ func (q Letters) Version(ctx context.Context) (version string, err error) {
 	return version, unlessMissing(err)
 }
 
-// Scan implements state.Letters. It reads page by page, so that no transaction is open during a visit.
+// Scan implements state.Letters.
 func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) error {
+	return q.scan(ctx, true, visit)
+}
+
+// ScanOpen implements state.OpenScanner.
+func (q Letters) ScanOpen(ctx context.Context, visit func(*state.Letter) error) error {
+	return q.scan(ctx, false, visit)
+}
+
+// scan reads page by page, so that no transaction is open during a visit.
+func (q Letters) scan(ctx context.Context, withClosed bool, visit func(*state.Letter) error) error {
 	l := q.Store.link()
 	defer l.Close()
 	var at, last int64
@@ -110,7 +120,7 @@ func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) erro
 		return err
 	}
 	for {
-		page, err := q.page(ctx, l, &at, last)
+		page, err := q.page(ctx, l, &at, last, withClosed)
 		if err != nil || len(page) == 0 {
 			return err
 		}
@@ -123,21 +133,22 @@ func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) erro
 }
 
 // pageSQL selects up to 500 letters, and ends with the one that fills 1 MiB. Of an event above the limit $4, it selects the first $5 bytes.
+// It includes closed letters if $6 is true.
 const pageSQL = `select number, added, outcome, position, kind, source, id, reason, details,
 		case when oversized then substr(wal, 1, $5) else wal end, oversized from (
 		select *, (length(wal) > nullif($4::bigint, 0)) is true as oversized,
 			sum(length(id)::bigint + coalesce(length(wal), 0)) over (order by number rows between unbounded preceding and 1 preceding) as before
-		from walferry_state.dead_letters where owner = $1 and number > $2 and number <= $3 order by number limit 500
+		from walferry_state.dead_letters where owner = $1 and number > $2 and number <= $3 and ($6 or outcome = '') order by number limit 500
 	) page where coalesce(before, 0) < 1048576 order by number`
 
 // page returns some of the letters after the number at, and advances at. What cannot be read of a letter stays empty, and a retry then says
 // why the letter stays open.
-func (q Letters) page(ctx context.Context, from *link, at *int64, last int64) (page []*state.Letter, err error) {
+func (q Letters) page(ctx context.Context, from *link, at *int64, last int64, withClosed bool) (page []*state.Letter, err error) {
 	var row state.Letter
 	var position string
 	var where, id, reason, rest []byte
 	targets := []any{at, &row.Time, &row.Outcome, &position, &row.Kind, &where, &id, &reason, &rest, &row.WAL, &row.Oversized}
-	err = from.query(ctx, pageSQL, []any{q.Store.Key, *at, last, int64(q.Limit), state.HeadBytes}, targets, func() {
+	err = from.query(ctx, pageSQL, []any{q.Store.Key, *at, last, int64(q.Limit), state.HeadBytes, withClosed}, targets, func() {
 		l, d := row, details{}
 		_ = json.Unmarshal(rest, &d)
 		l.Position, _ = event.ParsePosition(position)

@@ -44,25 +44,6 @@ func (s Store) name(object string) string {
 	return object
 }
 
-// Read implements state.Store.
-func (s Store) Read(ctx context.Context) (state.Values, error) {
-	l := s.link()
-	defer l.Close()
-	return l.read(ctx)
-}
-
-func (l *link) read(ctx context.Context) (state.Values, error) { return l.readBy(ctx, l.query) }
-
-// readBy is read with query or peek.
-func (l *link) readBy(ctx context.Context, run func(context.Context, string, []any, []any, func()) error) (state.Values, error) {
-	var key string
-	var value []byte
-	values := state.Values{}
-	err := run(ctx, "select key, value from walferry_state.checkpoints where owner = $1", []any{l.store.Key}, []any{&key, &value},
-		func() { values[key] = value })
-	return values, unlessMissing(err)
-}
-
 // Notes implements state.Store.
 func (s Store) Notes() (state.Notes, error) {
 	l := s.link()

@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/walferry/walferry/internal/state"
@@ -13,8 +14,11 @@ import (
 // writer serve Await too.
 const awaitEvery = 1500 * time.Millisecond
 
-// Watch lets all that follow one Store share a connection, and each look for changes. The zero value is ready for use.
+// Watch lets all that follow one Store share a connection, each look for changes, and what was read. The zero value is ready for use.
 type Watch struct {
+	lastRead    atomic.Pointer[groups] // with the index
+	lastAwaited atomic.Pointer[groups] // without it
+
 	mu        sync.Mutex
 	followers int
 	link      *link         // nil without followers
@@ -99,7 +103,7 @@ func (s Store) ReadAgain(ctx context.Context) (state.Values, error) {
 	return l.read(ctx)
 }
 
-// Await implements state.Store. It fetches the values only if their signature has changed.
+// Await implements state.Store. It fetches the values only if their signature has changed, and leaves out the index.
 func (s Store) Await(ctx context.Context, done func(state.Values) bool) error {
 	l, leave := s.Watch.join(s)
 	defer leave()
@@ -112,7 +116,7 @@ func (s Store) Await(ctx context.Context, done func(state.Values) bool) error {
 		now, changed, due := s.Watch.latest()
 		if err == nil && now != known {
 			known = now
-			values, err = l.readBy(ctx, l.peek) // the look has found the primary
+			values, err = l.readBy(ctx, l.peek, &s.Watch.lastAwaited, false) // the look has found the primary
 		}
 		if err = unlessMissing(err); err != nil || done(values) {
 			return err
