@@ -228,8 +228,10 @@ func (b *Book) Added(table string) []string {
 func (b *Book) byXID(table string, relation uint32, xid uint64) State {
 	t := b.streak.Tables[table]
 	d := b.doubts[table]
-	covered := d != nil && t.XIDs.has(xid)
-	if !covered || d.mayBeUnsent(t, relation, xid) {
+	unproven := func(xid uint64) bool { return !t.XIDs.has(xid) || d.mayBeUnsent(t, relation, xid) }
+	// A repair publishes Unknown rows, so Facts.MayBeLeftOut keeps a left-out row instead.
+	wasUnknown := func(xid uint64) bool { return unproven(xid) && !b.LeftOutRows.hasXID(relation, xid, b.streak.SystemID) }
+	if d == nil || unproven(xid) || t.mayHaveWrapped(xid, wasUnknown) {
 		return Unknown
 	}
 	// An open range also contains the transactions that the bridge has yet to get.

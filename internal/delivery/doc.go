@@ -25,6 +25,7 @@
 //     So parts are stored.
 //   - An UPDATE gives a row a new transaction ID, and Postgres counts it late. So commands call Book.AwaitUpdates
 //     before they delete or settle.
+//   - A wraparound gives an old row the ID of a new one. So a doubt also holds in later epochs: see wraparound.go.
 //   - The totals count a dead letter, and an event that the broker loses later. So they prove nothing while
 //     Facts.MayBeLost is true.
 //   - The streak and the totals count an ignored event too. So FormerlyIgnored keeps its row once its topic is no

@@ -18,7 +18,7 @@ func (b *Book) Excludable(table string) bool {
 // mayBeExcluded is Excludable for the rows of one transaction.
 func (b *Book) mayBeExcluded(table string, xid uint64) bool {
 	d := b.doubts[table]
-	return d != nil && xid < d.excludable && xid >= b.assumed(table)
+	return d != nil && inAnyEpoch(xid, func(xid uint64) bool { return xid < d.excludable && xid >= b.assumed(table) })
 }
 
 // assumed returns the transaction ID below which a person has settled the rows of a table that the streak follows.

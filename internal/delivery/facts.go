@@ -150,7 +150,7 @@ func (b *Book) mayHaveLost(name string, xid uint64) bool {
 	if t == nil {
 		return false
 	}
-	inherited := xid < t.Inherited && xid >= t.Checked
+	inherited := inAnyEpoch(xid, func(xid uint64) bool { return xid < t.Inherited && xid >= t.Checked })
 	return inherited || t.owes()
 }
 
@@ -175,8 +175,13 @@ func (b *Book) attached(header RowHeader) bool {
 }
 
 // mayHideLeftOut reports whether a row may be a left-out row that b.LeftOutRows no longer recognizes. A list without
-// ids knows a row by its content or its xmin, which an UPDATE, a rewrite or a move to another cluster may change.
+// ids knows a row by its content or its xmin, which an UPDATE, a rewrite, a wraparound or a move to another cluster
+// may change.
 func (b *Book) mayHideLeftOut(header RowHeader) bool {
+	listed := func(xid uint64) bool { return b.LeftOutRows.hasXID(header.Relation, xid, b.streak.SystemID) }
+	if inEarlierEpoch(header.XID, listed) {
+		return true
+	}
 	if b.LeftOutRows.byID() {
 		return false
 	}
@@ -188,5 +193,5 @@ func (b *Book) mayHideLeftOut(header RowHeader) bool {
 		return true
 	}
 	p := d.parts[header.Relation]
-	return p.Updated || header.XID < p.Rewritten.Until
+	return p.Updated || inAnyEpoch(header.XID, func(xid uint64) bool { return xid < p.Rewritten.Until })
 }

@@ -125,17 +125,21 @@ func topicOf(source route.Source, ev *decode.Event) (topic string, named bool) {
 
 // SQL returns two result columns, which are the arguments of Has for a row. t must not be nil.
 //
-// An UPDATE, a rewrite or a move gives a row another transaction ID. So its age can also show that it is older than the
-// end of a rule.
+// An UPDATE, a rewrite, a wraparound or a move gives a row another transaction ID. So its age can also show that it is
+// older than the end of a rule.
 func (t *FormerTable) SQL() string {
 	var values, older []string
 	for _, i := range t.used {
 		values = append(values, table.TextSQL(replication.QuoteIdentifier(t.ev.Layout.Columns[i].Name)))
 	}
 	for _, rule := range t.of.rules {
+		xid := table.FullXID("xmin", "(select "+table.SnapshotXmax+")")
+		if rule.Ended.IsZero() { // nothing would reveal a wraparound, so the row may be of the first epoch
+			xid = "xmin::text::bigint"
+		}
 		condition := "true"
 		if rule.Until != 0 {
-			condition = fmt.Sprintf("%s < %d", table.FullXID("xmin", "(select "+table.SnapshotXmax+")"), rule.Until)
+			condition = fmt.Sprintf("%s < %d", xid, rule.Until)
 		}
 		if !rule.Ended.IsZero() {
 			condition += " or (" + database.AgeOf(t.outbox, rule.Ended).Old + ") is true"

@@ -165,14 +165,22 @@ func (l *LeftOutRows) has(row RowHeader, systemID string) bool {
 	if row.TooLarge && l.Holds() && l.hasID(row, systemID) {
 		return true
 	}
+	if l.hasXID(row.Relation, row.XID, systemID) {
+		return true
+	}
 	content := contentHash(row)
 	return slices.ContainsFunc(l.Tables, func(t *leftOutPart) bool {
 		samePart := t.OID == row.Relation && l.SystemID == systemID
-		if samePart && t.XIDs.has(row.XID) {
-			return true
-		}
 		return (samePart || t.Table == row.Table) && hasHash(t.Contents, content)
 	})
+}
+
+// hasXID reports whether the rows of a transaction in a table or partition are listed by that transaction.
+func (l *LeftOutRows) hasXID(relation uint32, xid uint64, systemID string) bool {
+	if l == nil || l.SystemID != systemID {
+		return false
+	}
+	return slices.ContainsFunc(l.Tables, func(t *leftOutPart) bool { return t.OID == relation && t.XIDs.has(xid) })
 }
 
 // hasID reports whether a left-out row had the id of a row. That may be the same row with another payload, or a later

@@ -94,7 +94,7 @@ func (b *Book) ByClass(name string, class byte, xid uint64) State {
 		return HeldBack
 	case class == table.ClassEarlier, class == table.ClassOther:
 		return LeftOut
-	case t == nil, b.lossDetected, !t.XIDs.has(xid):
+	case t == nil, b.lossDetected, t.lacks(xid):
 		return Unknown
 	case class == table.ClassDelivered:
 		return Delivered
@@ -124,5 +124,6 @@ func (b *Book) MayBeLost(table string, xid uint64) bool {
 	if t == nil || t.XIDs == nil {
 		return false
 	}
-	return xid < t.Checked && !t.XIDs.has(xid) // a Settlement owes it
+	owed := func(xid uint64) bool { return xid < t.Checked && !t.XIDs.has(xid) }
+	return owed(xid) || t.mayHaveWrapped(xid, owed)
 }

@@ -48,9 +48,30 @@ func (pg *PG) copyTemplate(template string) error {
 	})
 }
 
-// setIDInControlFile changes pg_control. It begins with the identifier, and its fields are followed by their CRC-32C. The length of the fields
-// depends on the version, so the place of the checksum is found by its value.
+// setIDInControlFile changes the identifier, with which pg_control begins.
 func setIDInControlFile(dataDir string, id uint64) error {
+	return editControlFile(dataDir, func(fields []byte) { binary.NativeEndian.PutUint64(fields, id) })
+}
+
+// WrapAround restarts the server as if 2^32 transactions had passed. Unlike pg_resetwal, it keeps the WAL of the slots. It needs
+// Postgres 15, which takes the next transaction ID from pg_control after a clean shutdown.
+func (pg *PG) WrapAround(ctx context.Context) error {
+	if err := pg.Stop("fast"); err != nil {
+		return err
+	}
+	err := editControlFile(pg.DataDir(), func(fields []byte) {
+		next := fields[64:] // checkPointCopy.nextXid
+		binary.NativeEndian.PutUint64(next, binary.NativeEndian.Uint64(next)+1<<32)
+	})
+	if err != nil {
+		return err
+	}
+	return pg.Start(ctx)
+}
+
+// editControlFile changes the fields of pg_control, which are followed by their CRC-32C. The length of the fields depends on the version,
+// so the place of the checksum is found by its value.
+func editControlFile(dataDir string, change func(fields []byte)) error {
 	path := filepath.Join(dataDir, "global", "pg_control")
 	control, err := os.ReadFile(path)
 	if err != nil {
@@ -60,7 +81,7 @@ func setIDInControlFile(dataDir string, id uint64) error {
 	for end := 8; end+4 <= len(control); end += 4 {
 		fields, checksum := control[:end], control[end:]
 		if crc32.Checksum(fields, castagnoli) == binary.NativeEndian.Uint32(checksum) {
-			binary.NativeEndian.PutUint64(fields, id)
+			change(fields)
 			binary.NativeEndian.PutUint32(checksum, crc32.Checksum(fields, castagnoli))
 			return os.WriteFile(path, control, 0o600)
 		}

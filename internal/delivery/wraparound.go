@@ -1,0 +1,35 @@
+package delivery
+
+// The xmin of a row has 32 bits, and table.FullXID gives it the newest possible epoch. So a row that stays for 2^32
+// transactions gets a new ID, as if it were updated. SQL cannot tell such a row from a new one with the same xmin. So
+// a doubt about an ID also holds for that ID in later epochs. A table without any doubt is not affected.
+
+// xidsPerEpoch is the number of transactions after which an xmin repeats.
+const xidsPerEpoch = 1 << 32
+
+// inEarlierEpoch reports whether doubted is true for an ID that a row may have had before a wraparound.
+func inEarlierEpoch(xid uint64, doubted func(uint64) bool) bool {
+	for xid >= xidsPerEpoch {
+		xid -= xidsPerEpoch
+		if doubted(xid) {
+			return true
+		}
+	}
+	return false
+}
+
+// inAnyEpoch is inEarlierEpoch, and also asks about xid itself.
+func inAnyEpoch(xid uint64, doubted func(uint64) bool) bool {
+	return doubted(xid) || inEarlierEpoch(xid, doubted)
+}
+
+// mayHaveWrapped is inEarlierEpoch, unless a command has looked at the row under its present ID.
+func (t *tableStreak) mayHaveWrapped(xid uint64, doubted func(uint64) bool) bool {
+	return xid >= t.Checked && inEarlierEpoch(xid, doubted)
+}
+
+// lacks reports whether the ranges lack the ID of a row, or one that it may have had.
+func (t *tableStreak) lacks(xid uint64) bool {
+	outside := func(xid uint64) bool { return !t.XIDs.has(xid) }
+	return outside(xid) || t.mayHaveWrapped(xid, outside)
+}

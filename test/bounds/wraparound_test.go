@@ -1,0 +1,132 @@
+package bounds
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+// wrapping is a deployment with a server of its own, whose transaction IDs can wrap around.
+type wrapping struct {
+	*site.Deployment
+	pg *servers.PG
+}
+
+func newWrapping(t *testing.T, source site.Source) wrapping {
+	t.Parallel()
+	pg := site.PostgresOf(t, "18", servers.PostgresOptions{})
+	s := site.On(t, pg)
+	return wrapping{&site.Deployment{Site: s, Source: source, Broker: brokers.Webhook(s)}, pg}
+}
+
+const outboxTable = `CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT uuidv7(), aggregatetype text NOT NULL, aggregateid text NOT NULL,
+	type text, payload jsonb)`
+
+func (w wrapping) insertOld(table string, rows int) {
+	w.Exec(`INSERT INTO `+table+` (id, aggregatetype, aggregateid, type, payload)
+		SELECT uuidv7(interval '-1 year'), 'order', 'o', 'old', '"old"' FROM generate_series(1, $1)`, rows)
+}
+
+// wrapAround lets the bridge publish a1, and a2 after a wraparound. The bridge keeps running.
+func (w wrapping) wrapAround() {
+	leader := w.Run()
+	w.Write("a1")
+	w.Expect("a1")
+	leader.Stop()
+	w.Exec("VACUUM FREEZE outbox")
+	w.Check(w.pg.WrapAround(w.T.Context()))
+	w.AwaitQuery("1", "SELECT pg_current_xact_id()::text::bigint >> 32")
+	w.Run()
+	w.Write("a2")
+	w.Expect("a1 a2")
+}
+
+// prune prunes until the new rows are gone, and checks how many old ones are left.
+func (w wrapping) prune(want int) {
+	w.T.Helper()
+	site.Await(w.T, "the new rows to be pruned", func() error {
+		said := w.Do(0, "prune --keep 1ms")
+		if n := w.Query("SELECT count(*) FROM outbox WHERE type <> 'old'"); n != "0" {
+			return fmt.Errorf("%s are left: %s", n, said)
+		}
+		return nil
+	})
+	if got := w.Query("SELECT count(*) FROM outbox"); got != fmt.Sprint(want) {
+		w.T.Fatalf("got %s old rows, want %d", got, want)
+	}
+}
+
+func TestAWraparoundDoesNotStopPruning(t *testing.T) {
+	t.Parallel()
+	for _, source := range []site.Source{site.WAL, site.Polling, site.Marking} {
+		t.Run(source.Name, func(t *testing.T) {
+			w := newWrapping(t, source)
+			w.SetUp()
+			w.wrapAround()
+			w.prune(0)
+		})
+	}
+}
+
+func TestAWraparoundReleasesNoLeftOutRow(t *testing.T) {
+	t.Parallel()
+	for name, way := range map[string]struct {
+		rows int
+		keys string
+	}{
+		"by content":                     {3, ""},
+		"by transaction":                 {20_100, ""},
+		"by transaction, with the audit": {20_100, "audit: true"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWrapping(t, site.WAL)
+			w.Exec(outboxTable)
+			w.insertOld("outbox", way.rows)
+			w.Use(site.Keys{Database: way.keys})
+			w.Do(0, "init --no-backfill")
+			w.wrapAround()
+			w.prune(way.rows)
+			w.Do(0, "repair --yes")
+			w.Expect("a1 a2")
+			w.prune(way.rows)
+			w.Do(0, "settle --assume-delivered")
+			w.prune(0)
+		})
+	}
+}
+
+func TestAWraparoundReleasesNoRowOfAnAttachedPartition(t *testing.T) {
+	w := newWrapping(t, site.WAL)
+	w.Exec(outboxTable + " PARTITION BY RANGE (id); CREATE TABLE recent PARTITION OF outbox FOR VALUES FROM (uuidv7(interval '-1 day')) TO (MAXVALUE)")
+	w.SetUp()
+	w.Exec("CREATE TABLE older (LIKE outbox)")
+	w.insertOld("older", 2)
+	w.Exec("ALTER TABLE outbox ATTACH PARTITION older DEFAULT")
+	w.wrapAround()
+	w.prune(2)
+	w.Do(0, "repair --yes")
+	w.Expect("a1 a2 old old")
+	w.prune(0)
+}
+
+// In such a cluster, a row from before the slot may have any xmin.
+func TestSettleEndsTheDoubtInAClusterThatHasWrappedBefore(t *testing.T) {
+	w := newWrapping(t, site.WAL)
+	w.Exec(outboxTable)
+	w.insertOld("outbox", 20_100)
+	w.Check(w.pg.WrapAround(t.Context()))
+	w.Use()
+	w.Do(0, "init --no-backfill")
+	w.Run()
+	w.Write("a1")
+	w.Expect("a1")
+	w.Do(0, "prune --keep 1ms", "walferry settle --assume-delivered")
+	w.AwaitQuery("20101", "SELECT count(*) FROM outbox")
+	w.Do(0, "settle --assume-delivered")
+	w.Write("a2")
+	w.Expect("a1 a2")
+	w.prune(0)
+}
