@@ -17,7 +17,7 @@ func TestIdleProgressIsNotPostponedWhileEventsWait(t *testing.T) {
 	now := time.Now()
 	for _, waiting := range []bool{false, true} {
 		k := &Keeper{
-			Store: unawaited{}, Interval: time.Second, asked: now, next: Checkpoint{Time: now},
+			Store: unawaited{}, Interval: time.Second, asked: now, wrote: now,
 			Progress: func() replication.Progress { return replication.Progress{Flushed: 100} }, Waiting: func() bool { return waiting },
 		}
 		if got := k.postpones(t.Context(), now); got == waiting {

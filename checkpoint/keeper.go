@@ -77,6 +77,7 @@ type Keeper struct {
 	next  Checkpoint           // template for the next checkpoint; its Time is that of the last one written
 	last  replication.Progress // the progress in the last checkpoint written
 	tried []byte               // the checkpoint last passed to Store.Write, even if the write failed; see Reopen
+	wrote time.Time            // next.Time with its monotonic reading, for intervals
 	asked time.Time            // when postpones last asked the Store
 }
 
@@ -160,7 +161,7 @@ func (k *Keeper) Run(ctx, writing context.Context) error {
 		select {
 		case <-ctx.Done():
 		case now := <-next:
-			due = k.Hurry() || now.Sub(k.next.Time) >= k.Interval && !k.postpones(writing, now)
+			due = k.Hurry() || now.Sub(k.wrote) >= k.Interval && !k.postpones(writing, now)
 		case <-k.Due:
 		}
 		if ctx.Err() != nil { // select may pick another case although ctx is done; Keeper.Last writes the final checkpoint
@@ -187,7 +188,7 @@ func (k *Keeper) writeProgress(ctx context.Context, wait time.Duration) error {
 	if k.doubted.Load() != 0 {
 		return nil
 	}
-	due := time.Since(k.next.Time) >= wait && k.addEnds(map[string][]byte{}) || k.Changed != nil && k.Changed()
+	due := time.Since(k.wrote) >= wait && k.addEnds(map[string][]byte{}) || k.Changed != nil && k.Changed()
 	p, err := k.cut(ctx, due)
 	if err != nil || p == k.last && !due {
 		return err
@@ -226,7 +227,8 @@ func (k *Keeper) write(ctx context.Context, p replication.Progress) error {
 		c.Membership = k.Membership()
 	}
 	c.setProgress(p)
-	c.Time = time.Now().UTC()
+	now := time.Now()
+	c.Time = now.UTC()
 	values := map[string][]byte{}
 	if k.Beside != nil {
 		for key, value := range k.Beside(&c) {
@@ -248,7 +250,9 @@ func (k *Keeper) write(ctx context.Context, p replication.Progress) error {
 	if err := k.Store.Write(ctx, values); err != nil {
 		return err
 	}
-	k.last, k.next.Time = p, c.Time
+	k.last = p
+	k.next.Time = c.Time
+	k.wrote = now
 	if k.Transaction != nil {
 		resume, err := k.Transaction.Pause(ctx)
 		if err != nil {

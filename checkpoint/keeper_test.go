@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -42,6 +43,27 @@ func TestEndsAreWrittenWhenTheyChange(t *testing.T) {
 			if got := string(store[checkpointKey+EndKey+"orders"]); got != step.stored || written != step.written {
 				t.Errorf("%s: %d checkpoints, end %s; want %d and %s", step.name, written, got, step.written, step.stored)
 			}
+		}
+	})
+}
+
+func TestCheckpointsContinueWhenTheClockIsSetBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		progress := replication.Progress{Flushed: 0x100}
+		k := &Keeper{
+			Store: memory{}, Key: checkpointKey, Interval: time.Second,
+			Hurry: func() bool { return false }, Progress: func() replication.Progress { return progress },
+		}
+		timelines, _ := replication.ParseTimelines(1, "")
+		if err := k.Begin(t.Context(), ServerState{SystemID: "7000", Timelines: timelines}, Resume{From: progress}, true); err != nil {
+			t.Fatal(err)
+		}
+		k.next.Time = k.next.Time.Add(time.Hour) // the wall clock was ahead at that checkpoint
+		progress.Flushed = 0x200
+		ctx, cancel := context.WithTimeout(t.Context(), 2*k.Interval)
+		defer cancel()
+		if err := k.Run(ctx, ctx); err != nil || k.Confirmable() != progress.Flushed {
+			t.Errorf("got %s and the error %v, want %s", k.Confirmable(), err, progress.Flushed)
 		}
 	})
 }

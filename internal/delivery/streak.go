@@ -111,7 +111,7 @@ type Streak struct {
 	unreadable []byte
 	// encoded caches the result of Beside. It is set to nil when the next checkpoint must store a change.
 	encoded state.Values
-	// encodedAt is the time of the checkpoint for which encoded was made.
+	// encodedAt is when encoded was made.
 	encodedAt time.Time
 	// changed is true if a change must be stored even though the bridge makes no progress.
 	changed bool
@@ -308,11 +308,11 @@ func (s *Streak) Beside(c *checkpoint.Checkpoint) state.Values {
 	defer s.mu.Unlock()
 	c.Streak = s.ID
 	s.changed = false
-	if s.encoded == nil || c.Time.Sub(s.encodedAt) >= time.Minute {
+	if s.encoded == nil || time.Since(s.encodedAt) >= time.Minute {
 		s.Reached = max(s.Reached, xminOf(c.Snapshot))
 		value, _ := json.Marshal(&s.streakRecord) // marshaling strings and numbers cannot fail
 		s.encoded = state.Values{state.StreakKey.Of(s.key): value}
-		s.encodedAt = c.Time
+		s.encodedAt = time.Now()
 		if len(s.parts) > 0 {
 			s.encoded[state.PartsKey.Of(s.key)], _ = json.Marshal(storedParts{
 				Version:  version,

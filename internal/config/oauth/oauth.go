@@ -78,8 +78,8 @@ func (s *Source) Token(ctx context.Context) (string, error) {
 	t, err := s.requestUnlessBusy(ctx)
 	switch {
 	case err == nil:
-		ends := expiry(t)
-		s.issued.Store(&issued{t.AccessToken, time.Now().Add(time.Until(ends) / 2), ends})
+		lifetime := time.Until(expiry(t))
+		s.issued.Store(&issued{t.AccessToken, time.Now().Add(lifetime / 2), time.Now().Add(lifetime)})
 		return t.AccessToken, nil
 	case old != nil && time.Now().Before(old.expiry):
 		return old.token, nil

@@ -46,6 +46,14 @@ func (m *IgnoredMessages) All() []IgnoredPrefix {
 	return m.Prefixes
 }
 
+// inUTC converts the times of m, which may be nil. That removes the monotonic readings that recent uses, so m must be a copy.
+func (m *IgnoredMessages) inUTC() *IgnoredMessages {
+	for i, p := range m.All() {
+		m.Prefixes[i].Last = p.Last.UTC()
+	}
+	return m
+}
+
 // recent returns a copy of m without the entries that have expired, or nil if none is left.
 func (m *IgnoredMessages) recent() *IgnoredMessages {
 	left := slices.DeleteFunc(slices.Clone(m.All()), func(p IgnoredPrefix) bool { return time.Since(p.Last) >= ignoredFor })
@@ -76,6 +84,6 @@ func (m *Monitor) Ignored(prefix string, cause IgnoreCause) {
 			Msg("ignored a logical message, because " + cause.Reason + ". Further ones are only counted, in walferry_messages_ignored_total")
 	}
 	entries[i].Messages++
-	entries[i].Last = time.Now().UTC()
+	entries[i].Last = time.Now()
 	m.status.Ignored = &IgnoredMessages{entries}
 }

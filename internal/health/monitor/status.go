@@ -161,7 +161,7 @@ func (m *Monitor) Status(catchUp func(leads bool) *CatchUp) Status {
 	}
 	s.BusyKey = m.BusyKey.Load()
 	s.Concurrency = m.Concurrency.Load()
-	s.Ignored = s.Ignored.recent()
+	s.Ignored = s.Ignored.recent().inUTC()
 	s.CatchUp = catchUp(s.Role == "leader")
 	report := m.Watcher.Report()
 	s.addGuard(report)

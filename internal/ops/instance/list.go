@@ -64,8 +64,9 @@ func parse(values state.Values, base string, felt pulses, now time.Time) (l List
 			continue
 		}
 		pulse, asked := felt[keyOf(id, base)]
-		i.Seen = cmp.Or(pulse, i.Written)
-		i.Silent = asked && pulse.IsZero() || now.Sub(i.Seen).Seconds() > missedBeats*i.Every
+		seen := cmp.Or(pulse, i.Written) // a pulse has a monotonic reading, which UTC removes
+		i.Seen = seen.UTC()
+		i.Silent = asked && pulse.IsZero() || now.Sub(seen).Seconds() > missedBeats*i.Every
 		i.advance(now)
 		l = append(l, i)
 	}

@@ -72,6 +72,7 @@ type Presence struct {
 	notes   state.Notes
 	stored  Record               // zero until a write was tried
 	counted Record               // at the last beat
+	beatAt  time.Time            // when that was
 	silent  map[string]time.Time // by ID: when an instance was first found silent
 	drift   string
 	warnAt  time.Time // when drift is to be logged; zero if it was
@@ -104,7 +105,7 @@ func (p *Presence) Roster() Roster {
 	case stored == nil:
 		r.Problem = Unreachable(p.DB, errors.New("it has not been read yet"))
 	default:
-		r.Instances = parse(stored.Instances, p.DB.CheckpointKey(), p.felt, own.Written)
+		r.Instances = parse(stored.Instances, p.DB.CheckpointKey(), p.felt, time.Now())
 	}
 	r.Instances = r.Instances.With(Instance{Record: own.bounded(), Seen: own.Written, Self: true}).withoutRestarted()
 	return r
@@ -166,7 +167,7 @@ func (p *Presence) keep(ctx, writing context.Context) {
 		if request := RequestIn(stored.Instances, p.DB.CheckpointKey()); slices.Contains(request.Instances, r.ID) {
 			p.Asked(request.ID)
 		}
-		beat := r.Written.Sub(p.counted.Written).Abs() >= p.every()
+		beat := time.Since(p.beatAt) >= p.every()
 		if beat {
 			p.count(&r)
 		}
@@ -186,9 +187,10 @@ func (p *Presence) keep(ctx, writing context.Context) {
 // count sets the rate of events since the last beat.
 func (p *Presence) count(r *Record) {
 	if p.counted.ID != "" {
-		r.Rate = float64(r.Status.Events-p.counted.Status.Events) / r.Written.Sub(p.counted.Written).Abs().Seconds()
+		r.Rate = float64(r.Status.Events-p.counted.Status.Events) / time.Since(p.beatAt).Seconds()
 	}
 	p.counted = *r
+	p.beatAt = time.Now()
 	p.update(func() { p.rate = r.Rate })
 }
 

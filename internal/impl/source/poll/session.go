@@ -180,7 +180,8 @@ func (s *session) follow(ctx context.Context) error {
 		notes := s.Notes() // before the status, so that CaughtUp is not about an earlier backlog than theirs
 		now, oldest := s.poller.Status(), int64(0)
 		if !now.Oldest.IsZero() {
-			oldest = now.Oldest.UnixMicro()
+			waited := time.Since(now.Oldest) // the wall clock may have been set since
+			oldest = time.Now().Add(-waited).UnixMicro()
 		}
 		s.Monitor.InFlight(now.Unacknowledged, oldest)
 		s.reportWait(now.Waits)

@@ -27,7 +27,7 @@ func (p *pulser) Pulse(ctx context.Context, key string) error {
 	})
 	if err == nil {
 		p.key = key
-		p.at = time.Now().UTC()
+		p.at = time.Now()
 	}
 	return err
 }
@@ -45,7 +45,7 @@ func (p *pulser) Pulses(ctx context.Context, keys []string) (map[string]time.Tim
 		[]any{keys}, []any{&key, &age}, func() {
 			found[key] = time.Time{}
 			if age != nil {
-				found[key] = time.Now().UTC().Add(-time.Duration(*age) * time.Second)
+				found[key] = time.Now().Add(-time.Duration(*age) * time.Second)
 			}
 		})
 	return found, err
