@@ -17,6 +17,8 @@ const (
 	version = 1
 	// kept limits each list of former sources. The oldest go first, but never those that leave together with the newest.
 	kept = 1000
+	// keptBytes limits the former periods in the same way, because each may name thousands of tables.
+	keptBytes = 256 << 10
 )
 
 // record is the stored form of a Memory.
@@ -150,7 +152,22 @@ func (m *Memory) usePeriods(walEnd event.LSN) {
 			ended = append(ended, p)
 		}
 	}
-	m.Periods = slices.Concat(newest(past), ended, current)
+	former := slices.Concat(newest(past), ended)
+	m.Periods = slices.Concat(newestThatFit(former), current)
+}
+
+// newestThatFit applies keptBytes to periods that have ended.
+func newestThatFit(periods []period) []period {
+	size := 0
+	for i, p := range slices.Backward(periods) {
+		encoded, _ := json.Marshal(p) // marshaling strings and numbers cannot fail
+		size += len(encoded)
+		endedLast := p.Until == periods[len(periods)-1].Until
+		if size > keptBytes && !endedLast {
+			return periods[i+1:]
+		}
+	}
+	return periods
 }
 
 // See notes which tables are sources now.

@@ -103,3 +103,27 @@ func FuzzLoad(f *testing.F) {
 		}
 	})
 }
+
+func TestYearsOfEditsOfManyTablesFitIntoOneRecord(t *testing.T) {
+	const edits = 20
+	var m *Memory
+	var values state.Values
+	for edit := range edits {
+		cfg := &Config{}
+		names := map[uint32]string{}
+		for oid := range uint32(3000) {
+			names[oid] = fmt.Sprintf("tenant_%d.outbox", oid)
+			cfg.Tables = append(cfg.Tables, outbox(names[oid], "payload", fmt.Sprint("c", edit)).Tables...)
+		}
+		m, values = session(values, cfg, "1", event.LSN(edit+1), names)
+	}
+	if got := len(state.SourcesKey.In(values, "k")); got > 1_000_000 {
+		t.Errorf("got %d bytes, want at most 1 MB", got)
+	}
+	for _, want := range []string{"c17", "c18"} {
+		row := decode.Relation{OID: 7, Schema: "tenant_7", Name: "outbox", Columns: []string{want}}
+		if got, _ := m.Column(decode.Table{Schema: row.Schema, Name: row.Name}, row, "c19"); got != want {
+			t.Errorf("got the former column %q, want %q", got, want)
+		}
+	}
+}
