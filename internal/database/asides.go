@@ -4,6 +4,6 @@ package database
 type Asides struct {
 	// Detail receives what needs no action: objects that exist already, intermediate steps, and explanations that `walferry doctor` has too.
 	Detail func(string)
-	// Granted receives a line for each permission that walferry's role is given.
+	// Granted receives a line for each permission on an object that walferry's role is given.
 	Granted func(string)
 }

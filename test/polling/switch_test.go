@@ -254,7 +254,7 @@ func TestSwitchSaysWhatTheServerLacks(t *testing.T) {
 	w.Do(1, "switch-to-wal", "needs room for two slots")
 	w.Exec("SELECT pg_drop_replication_slot('standby')")
 	w.Do(1, "switch-to-wal --dry-run", "REPLICATION")
-	w.Do(0, "switch-to-wal --admin-dsn "+w.DSN, "granted permissions", "no longer marked or deleted")
+	w.Do(0, "switch-to-wal --admin-dsn "+w.DSN, `changed role "ferry", which now has LOGIN, REPLICATION`, "no longer marked or deleted")
 	w.Exec(insert(2))
 	w.toWAL()
 	w.run()

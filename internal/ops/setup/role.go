@@ -9,6 +9,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -33,30 +34,41 @@ func (s *target) ensureRole(ctx context.Context, replicates bool) error {
 	}
 	database := replication.QuoteIdentifier(own.Database)
 	replicate := replication.GrantSQL(ctx, s.owner, own.User)
-	for _, right := range []struct{ missing, grant, did string }{
-		{"not exists(select from pg_catalog.pg_roles where rolname = $1)", create, "created role " + s.role},
+	toReplicate := []string{"LOGIN", "REPLICATION"}
+	if strings.HasPrefix(replicate, "GRANT") {
+		toReplicate = []string{"membership in rds_replication"}
+	}
+	var change roleChange
+	defer func() { s.reportRole(change) }() // also if a later statement fails
+	for _, right := range []struct {
+		missing, grant, did string
+		attributes          []string
+	}{
+		{"not exists(select from pg_catalog.pg_roles where rolname = $1)", create, "created role " + s.role, []string{"LOGIN"}},
 		{
 			fmt.Sprint(replicates) + ` and not exists(select from pg_catalog.pg_roles r where rolname = $1 and (rolsuper or rolreplication or exists(
 				select from pg_catalog.pg_auth_members m join pg_catalog.pg_roles g on g.oid = roleid where member = r.oid and g.rolname = 'rds_replication')))`,
-			replicate, "gave role " + s.role + " the permission to replicate",
+			replicate, "gave role " + s.role + " the permission to replicate", toReplicate,
 		},
 		{
 			fmt.Sprint(s.Database.AWSIAM, ` and not exists(select from pg_catalog.pg_roles where rolname = 'rds_iam' and pg_has_role($1, oid, 'MEMBER'))`),
-			"GRANT rds_iam TO " + s.role, "let role " + s.role + " log in by IAM",
+			"GRANT rds_iam TO " + s.role, "let role " + s.role + " log in by IAM", []string{"membership in rds_iam"},
 		},
 		{
 			"not has_database_privilege($1, current_database(), 'CONNECT')",
-			"GRANT CONNECT ON DATABASE " + database + " TO " + s.role, "let role " + s.role + " connect to database " + database,
+			"GRANT CONNECT ON DATABASE " + database + " TO " + s.role, "let role " + s.role + " connect to database " + database, nil,
 		},
 	} {
 		missing, err := s.ask(ctx, "role "+s.role, "/* walferry:role */ select "+right.missing, own.User)
 		if err == nil && missing {
 			report := s.granted
-			if right.grant == create {
-				report = s.did
+			if right.attributes != nil {
+				report = s.detail
 			}
 			if _, err = s.owner.Exec(ctx, right.grant); err == nil {
 				report(right.did)
+				change.created = change.created || right.grant == create
+				change.attributes = append(change.attributes, right.attributes...)
 			}
 		}
 		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && right.grant == create && own.Password != "" && refusesHash(refused) {
@@ -73,6 +85,22 @@ func (s *target) ensureRole(ctx context.Context, replicates bool) error {
 		}
 	}
 	return s.connectOwn(ctx)
+}
+
+// roleChange is what ensureRole has done to the role itself. That holds in all databases, and outlasts `walferry drop`.
+type roleChange struct {
+	created    bool
+	attributes []string // and memberships
+}
+
+func (s *target) reportRole(change roleChange) {
+	attributes := strings.Join(slices.Compact(change.attributes), ", ")
+	switch {
+	case change.created:
+		s.did("created role " + s.role + " with " + attributes)
+	case attributes != "":
+		s.did("changed role " + s.role + ", which now has " + attributes)
+	}
 }
 
 func (s *setup) ensureReplicationRole(ctx context.Context) error { return s.ensureRole(ctx, true) }

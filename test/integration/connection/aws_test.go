@@ -105,7 +105,7 @@ func TestInitPreparesARoleForIAM(t *testing.T) {
 	k.DSN = strings.Replace(k.DSN, "postgres@", role+"@", 1)
 	k.Env = append(k.Env, "PGPASSWORD="+world.SecretPassword)
 	k.Ends("init --print", 0, `GRANT rds_iam TO "`+role+`";`)
-	k.Ends("init --json --admin-dsn "+k.Admin, 0, "log in by IAM")
+	k.Ends("init --admin-dsn "+k.Admin, 0, "membership in rds_iam")
 	if got := k.Query("SELECT concat(pg_has_role(oid, 'rds_iam', 'MEMBER'), rolpassword) FROM pg_authid WHERE rolname = $1", role); got != "t" {
 		t.Errorf("membership and password of the role: got %q, want t and no password", got)
 	}

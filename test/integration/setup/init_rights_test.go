@@ -31,6 +31,9 @@ func TestInitWithAnAdministrator(t *testing.T) {
 		if strings.Count(text, "granted permissions") != 1 || strings.Contains(stdout, "granted permissions") {
 			t.Errorf("want one line for all permissions, and only in the text:\n%s%s", text, stdout)
 		}
+		if want := `created role "` + role + `" with LOGIN, REPLICATION`; !strings.Contains(text, want) {
+			t.Errorf("init does not say %q:\n%s", want, text)
+		}
 		for _, line := range []string{`created role "` + role + `"`, `gave role "` + role + `" the permission to replicate`, `created table "public"."outbox"`, "created slot " + w.Prefix} {
 			if !strings.Contains(stdout, strconv.Quote(line)) {
 				t.Errorf("init does not say %q:\n%s", line, stdout)
