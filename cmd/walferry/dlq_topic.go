@@ -126,7 +126,7 @@ func consumersBroker(cmd *cobra.Command) (none database.DB, _ error) {
 	if err != nil {
 		return none, err
 	}
-	if databases, err = need(needsConsumers).some(cfg, databases); err != nil {
+	if databases, err = need(needsConsumers).some(cmd, cfg, databases); err != nil {
 		return none, err
 	}
 	first := options(cfg, databases[0])

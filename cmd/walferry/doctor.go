@@ -30,7 +30,7 @@ func doctorCommand() *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		cfg, databases, err := chosen(cmd, needsNothing)
 		if err == nil {
-			_, err = needsProbeIf(*probe).some(cfg, databases)
+			_, err = needsProbeIf(*probe).some(cmd, cfg, databases)
 		}
 		if err != nil {
 			return err

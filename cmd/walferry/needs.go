@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/spf13/cobra"
+
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
@@ -33,11 +35,16 @@ func (needs need) check(cfg *config.Config, databases []config.Database) (able [
 	return able, first
 }
 
-// some returns the databases that the command can work with. It fails only if there is none.
-func (needs need) some(cfg *config.Config, databases []config.Database) ([]config.Database, error) {
+// some returns the databases that the command can work with, and names the others. It fails only if there is none.
+func (needs need) some(cmd *cobra.Command, cfg *config.Config, databases []config.Database) ([]config.Database, error) {
 	able, err := needs.check(cfg, databases)
 	if len(able) == 0 {
 		return nil, err
+	}
+	for _, db := range databases {
+		if err := needs(options(cfg, db)); err != nil {
+			printf(textErr(cmd), "left out: database %s: %v\n", db.Name, err)
+		}
 	}
 	return able, nil
 }
