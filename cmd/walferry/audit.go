@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/auditing"
 	"github.com/walferry/walferry/internal/proof/audit"
 )
@@ -54,7 +55,7 @@ func auditCommand() *cobra.Command {
 				o.Say("not audited: the audit is off")
 				return nil
 			}
-			if err := checkOwnFile(ctx, cfg, db, o.Timeout); err != nil {
+			if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnDeployment, delivers: o.Repair, timeout: o.Timeout}); err != nil {
 				return err
 			}
 			report, failed := auditing.Run(ctx, o)

@@ -11,7 +11,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
@@ -110,8 +109,8 @@ func checkpointSaveCommand() *cobra.Command {
 	replace := cmd.Flags().Bool("replace", false, "replace the checkpoint if the name exists")
 	out := jsonLinesFlag[namedCheckpoint](cmd, "database")
 	onCheckpoints(cmd, func(ctx context.Context, db database.DB, w io.Writer, name string) error {
-		if err := database.RefuseForeign(ctx, db); err != nil {
-			return bridge.Explain(db.Database.Name, err)
+		if err := checkFile(ctx, cmd, db.File, db.Database, fileUse{requires: database.OwnValuesIfKnown}); err != nil {
+			return err
 		}
 		c, err := replay.Save(ctx, db, name, *replace)
 		if err != nil {
@@ -141,8 +140,8 @@ func checkpointForgetCommand() *cobra.Command {
 	}
 	out := jsonLinesFlag[forgotten](cmd, "database")
 	onCheckpoints(cmd, func(ctx context.Context, db database.DB, w io.Writer, name string) error {
-		if err := database.RefuseForeign(ctx, db); err != nil {
-			return bridge.Explain(db.Database.Name, err)
+		if err := checkFile(ctx, cmd, db.File, db.Database, fileUse{requires: database.OwnValuesIfKnown}); err != nil {
+			return err
 		}
 		err := replay.Forget(ctx, db, name)
 		if err == nil {

@@ -68,8 +68,8 @@ func dlqAddCommand() *cobra.Command {
 			return err
 		}
 		scope.Until = end.CommitLSN
-		if err := database.RefuseForeign(ctx, options(cfg, db)); err != nil {
-			return bridge.Explain(db.Name, err)
+		if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnValuesIfKnown}); err != nil {
+			return err
 		}
 		decide := halt.StoreDecision
 		if *discard {
@@ -119,6 +119,9 @@ func dlqSkipCommand() *cobra.Command {
 	atPosition(cmd, func(ctx context.Context, cfg *config.Config, db config.Database, at event.Position) error {
 		if !hasLSNs(db) {
 			return &usageError{errors.New("dlq skip is for transactions in the WAL: with source: poll, correct the row or delete it, or use `walferry dlq add`")}
+		}
+		if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.AnyFile, delivers: true}); err != nil {
+			return err
 		}
 		progress := newProgress(db.Name)
 		o := recovery.Options{DB: progress.options(cfg, db), Say: progress.say(textOut(cmd))}

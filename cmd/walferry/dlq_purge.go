@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/deadletter"
 	"github.com/walferry/walferry/internal/lib/plural"
 )
@@ -39,6 +40,9 @@ func dlqPurgeCommand() *cobra.Command {
 		}
 		results := []purgeResult{}
 		err = forEach(cmd, databases, *timeout, func(ctx context.Context, db config.Database) error {
+			if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnValues}); err != nil {
+				return err
+			}
 			n, err := deadletter.Purge(ctx, options(cfg, db))
 			if err != nil {
 				return bridge.Explain(db.Name, err)

@@ -31,6 +31,7 @@ func dlqRetryCommand() *cobra.Command {
 		Args: noArgs,
 	}
 	f := newRetryFlags(cmd)
+	f.publishes = true
 	discard := cmd.Flags().StringSlice("discard", nil, "first discard these `events`, given by id or position")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		r, err := f.run(cmd, *discard, outlet.RetryDeadLetters)
@@ -77,13 +78,14 @@ type retryResult struct {
 
 // retryFlags are those that `walferry dlq retry` and `discard` share.
 type retryFlags struct {
-	timeout *time.Duration
-	json    *jsonOutput[retryResult]
+	timeout   *time.Duration
+	json      *jsonOutput[retryResult]
+	publishes bool
 }
 
 func newRetryFlags(cmd *cobra.Command) retryFlags {
 	choiceFlags(cmd)
-	return retryFlags{timeoutFlag(cmd, 10*time.Minute), jsonFlag[retryResult](cmd)}
+	return retryFlags{timeout: timeoutFlag(cmd, 10*time.Minute), json: jsonFlag[retryResult](cmd)}
 }
 
 type retryFunc func(ctx context.Context, db database.DB, discard []string) (deadletter.Result, error)
@@ -102,10 +104,11 @@ func (f retryFlags) run(cmd *cobra.Command, discard []string, do retryFunc) (r d
 	}
 	ctx, stop := within(cmd, *f.timeout)
 	defer stop()
-	o := options(cfg, db)
-	if err := database.CheckOwner(ctx, o); err != nil {
-		return r, bridge.Explain(db.Name, err)
+	delivers := f.publishes && !db.ParksKeys() // otherwise the bridge publishes, with its own file
+	if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnValues, delivers: delivers}); err != nil {
+		return r, err
 	}
+	o := options(cfg, db)
 	positions, err := dlq.Positions(ctx, o, names)
 	if err != nil {
 		return r, bridge.Explain(db.Name, err)

@@ -44,6 +44,9 @@ func pauseCommand() *cobra.Command {
 		}
 		var stored []config.Database
 		err = forEach(cmd, databases, *timeout, func(ctx context.Context, db config.Database) error {
+			if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnValuesIfKnown}); err != nil {
+				return t.end(db.Name, err)
+			}
 			err := pause.Begin(ctx, options(cfg, db), *reason)
 			if err == nil {
 				stored = append(stored, db)
@@ -93,6 +96,9 @@ func resumeCommand() *cobra.Command {
 		before := map[string]source.Hold{}
 		var resumed []config.Database
 		err = forEach(cmd, databases, time.Minute, func(ctx context.Context, db config.Database) error {
+			if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnValuesIfKnown}); err != nil {
+				return t.end(db.Name, err)
+			}
 			o := options(cfg, db)
 			before[db.Name] = pause.Hold(ctx, o)
 			ended, err := pause.End(ctx, o)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/prune"
 )
 
@@ -58,7 +59,7 @@ func pruneCommand() *cobra.Command {
 			o.Say = sayTo(textOut(cmd), db.Name)
 			r := pruneResult{Database: db.Name, DryRun: o.DryRun, Tables: []prune.Result{}}
 			o.Pruned = func(table prune.Result) { r.Tables = append(r.Tables, table) }
-			failed := checkOwnFile(ctx, cfg, db, o.Timeout)
+			failed := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnDeployment, timeout: o.Timeout})
 			if failed == nil {
 				failed = prune.Run(ctx, o)
 			}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 )
 
@@ -129,7 +130,7 @@ func (f *reconcileFlags) run(cmd *cobra.Command, _ []string) (err error) {
 	bad := &defectsError{}
 	failed := forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
 		success[db.Name] = 0
-		if err := checkOwnFile(ctx, cfg, db, f.timeout); err != nil {
+		if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnDeployment, delivers: f.repair, timeout: f.timeout}); err != nil {
 			return err
 		}
 		progress := newProgress(db.Name)

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops/recovery"
 )
@@ -53,7 +54,7 @@ func recoverCommand() *cobra.Command {
 			o.Detail = omit
 		}
 		r, err := recovering(progress, o, *report, func(o recovery.Options) (*recovery.Report, error) {
-			if err := checkOwnFile(ctx, cfg, db, *timeout); err != nil {
+			if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnDeployment, delivers: true, timeout: *timeout}); err != nil {
 				return nil, err
 			}
 			return recovery.Run(ctx, o)

@@ -69,6 +69,9 @@ func printReloads(cmd *cobra.Command, results []reload.Result, databases []datab
 	var errs shownErrors
 	for n, r := range results {
 		w := advisorOf(cmd).text(cmd.OutOrStdout(), r.Database)
+		for _, step := range r.Steps {
+			sayTo(advisorOf(cmd).text(cmd.ErrOrStderr(), r.Database), r.Database)(step)
+		}
 		own := config.Fingerprint(cfg, databases[n].Database)
 		for _, a := range r.Instances {
 			printf(w, "%s: %s: %s, configuration %s", r.Database, a.Name(), a.Outcome, a.Config)
@@ -79,9 +82,6 @@ func printReloads(cmd *cobra.Command, results []reload.Result, databases []datab
 				printf(w, ": its file differs from that of this command, %s", own)
 			}
 			printf(w, "\n")
-		}
-		for _, step := range r.Steps {
-			sayTo(w, r.Database)(step)
 		}
 		for _, e := range r.Errors {
 			printf(w, "%s: %s\n", r.Database, errs.once(strings.TrimPrefix(e, "database "+r.Database+": ")))

@@ -63,8 +63,12 @@ func repairCommand() *cobra.Command {
 		r.results = []*repair.Result{}
 
 		err = forEach(cmd, databases, noLimit, r.showing(r.restore))
-		if len(r.results) == 0 && !errors.Is(err, errInterrupted) { // after a restoration, the bridges of the other databases may not run either
-			err = errors.Join(err, forEach(cmd, r.intact, noLimit, r.showing(r.publish)))
+		next := r.publish
+		if len(r.results) > 0 {
+			next = r.leaveOut
+		}
+		if !errors.Is(err, errInterrupted) {
+			err = errors.Join(err, forEach(cmd, r.intact, noLimit, r.showing(next)))
 		}
 		if errors.Is(err, errInterrupted) {
 			return err
@@ -120,7 +124,8 @@ func (r *repairing) showing(step func(context.Context, database.DB) (*repair.Res
 
 // restore lets the bridge of a database start again.
 func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result, error) {
-	if err := checkOwnFile(ctx, r.cfg, db.Database, r.timeout); err != nil {
+	use := fileUse{requires: database.OwnDeployment, delivers: true, timeout: r.timeout}
+	if err := checkFile(ctx, r.cmd, r.cfg, db.Database, use); err != nil {
 		return nil, err
 	}
 	administrator, err := r.admin([]config.Database{db.Database})
@@ -144,6 +149,10 @@ func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result
 		cause := errors.Unwrap(err)
 		result.Restored = cause.Error()
 		err = repair.RestoreAccess(ctx, o, cause)
+		if err == nil && !r.dryRun {
+			use.requires = database.AnyFile // for the warnings that the role could not find before
+			err = checkFile(ctx, r.cmd, r.cfg, db.Database, use)
+		}
 		if err == nil && !r.dryRun {
 			damage, err = r.inspect(ctx, db)
 		}
@@ -192,6 +201,16 @@ func (r *repairing) publish(ctx context.Context, db database.DB) (*repair.Result
 		return nil, err
 	}
 	return repair.Run(ctx, o)
+}
+
+// leaveOut takes the place of publish after a restoration, when the bridges of the other databases may not run either.
+func (r *repairing) leaveOut(_ context.Context, db database.DB) (*repair.Result, error) {
+	step := "start walferry, and run `walferry repair`"
+	if db.Sink.File != "" {
+		step = "run `walferry repair` while walferry is stopped"
+	}
+	r.progress.say(textOut(r.cmd))("not checked for missing rows, because another database is restored first. After that, " + step)
+	return &repair.Result{Database: db.Database.Name, DryRun: r.dryRun, NotChecked: true}, nil
 }
 
 func (r *repairing) agree(ctx context.Context) error {

@@ -76,6 +76,11 @@ func replayCommand() *cobra.Command {
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
+		if f.to != "stdout" {
+			if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.AnyFile}); err != nil {
+				return err
+			}
+		}
 		return f.run(ctx, cmd, progress)
 	}
 	cmd.AddCommand(windowCommand())

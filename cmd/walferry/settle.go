@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/survey"
 )
 
@@ -33,7 +34,7 @@ func settleCommand() *cobra.Command {
 		}
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
-		if err := checkOwnFile(ctx, cfg, db, *timeout); err != nil {
+		if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnDeployment, timeout: *timeout}); err != nil {
 			return t.end(db.Name, err)
 		}
 		return t.end(db.Name, survey.Settle(ctx, survey.Options{DB: options(cfg, db), Timeout: *timeout, Say: t.say(db.Name)}))

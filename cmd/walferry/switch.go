@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops/switchover"
 )
@@ -73,6 +74,9 @@ func switchCommand() *cobra.Command {
 		o.DB = withAdmin(o.DB, administrator)
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
+		if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.AnyFile, delivers: true}); err != nil {
+			return err
+		}
 		border, err := switchover.Run(ctx, o)
 		if err == nil {
 			printChanges(out, &o, border)

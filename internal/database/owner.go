@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/edit"
@@ -27,30 +29,107 @@ func CheckSoleOwner(ctx context.Context, db DB, conn *pgx.Conn, values state.Val
 	return nil
 }
 
-// CheckOwner fails if the stored values are those of another database, or if Postgres cannot tell.
-func CheckOwner(ctx context.Context, db DB) error {
-	values, err := ReadValues(ctx, db)
-	if err != nil {
-		return err
-	}
-	return checkOwner(ctx, db, values)
+// Requirement is what must be true of its file before a command may continue.
+type Requirement int
+
+const (
+	// AnyFile refuses nothing.
+	AnyFile Requirement = iota
+	// OwnDeployment refuses a file that may be meant for another deployment, or that cannot be compared. It is for a command that deletes rows,
+	// or records them as delivered. The stored values may be those of a database that this one has replaced, which a repair corrects.
+	OwnDeployment
+	// OwnValues is for a command that changes stored values or dead letters. If there are values, it refuses the file of another deployment and
+	// the values of another database. It also fails if Postgres cannot tell whose they are.
+	OwnValues
+	// OwnValuesIfKnown is OwnValues for a command that must work while Postgres is down, and that loses no event.
+	OwnValuesIfKnown
+)
+
+// FileCheck is what CheckFile has found out.
+type FileCheck struct {
+	Differences edit.Differences
+	// Uncompared is the error of the comparison, or nil.
+	Uncompared error
+	// Elsewhere says that the file is known to have another destination than the last leader.
+	Elsewhere bool
+	// LikeLeader says that the file is known to publish to the same place as the last leader, and in the same way.
+	LikeLeader bool
 }
 
-// ownerTimeout is how long RefuseForeign waits for Postgres.
+// Warnings returns the lines that a command prints if it continues with the file.
+func (c FileCheck) Warnings() (lines []string) {
+	if c.Uncompared != nil {
+		return []string{"warning: this file was not compared with the deployment: " + finding.Line(c.Uncompared)}
+	}
+	for _, d := range c.Differences {
+		switch {
+		case d.Warns:
+			lines = append(lines, d.Sentence())
+		case d.Foreign: // its hint is for a person who wants to run a bridge with the file
+			lines = append(lines, "warning: "+d.Reason)
+		}
+	}
+	return lines
+}
+
+// ownerTimeout is how long a check may take if the command can do without its result.
 const ownerTimeout = 5 * time.Second
 
-// RefuseForeign is CheckOwner for a command that must work while Postgres is down, and that loses no event. It passes if Postgres cannot tell.
-func RefuseForeign(ctx context.Context, db DB) error {
-	values, err := ReadValues(ctx, db)
+// CheckFile compares a command's file with the deployment that exists, and fails unless it meets the requirement. It changes nothing.
+func CheckFile(ctx context.Context, db DB, required Requirement) (FileCheck, error) {
+	var values state.Values
+	if required == OwnValues || required == OwnValuesIfKnown {
+		var err error
+		if values, err = ReadValues(ctx, db); err != nil {
+			return FileCheck{Uncompared: err}, err
+		}
+		if state.Empty(values, db.CheckpointKey()) {
+			required = AnyFile
+		}
+	}
+	if required == AnyFile || required == OwnValuesIfKnown {
+		limited, cancel := withOwnerTimeout(ctx)
+		defer cancel()
+		ctx = limited
+	}
+	conn, err := db.ConnectSQL(ctx)
+	check := FileCheck{Uncompared: err}
+	if err == nil {
+		defer Disconnect(ctx, conn)
+		check = compareFile(ctx, db, conn)
+	}
+	switch refusal := check.Differences.Foreign(); {
+	case required == AnyFile:
+		return check, nil
+	case refusal != nil:
+		return check, refusal
+	case required == OwnDeployment:
+		return check, check.Uncompared
+	}
+	if err == nil {
+		err = checkOwner(ctx, db, conn, values)
+	}
+	if required == OwnValuesIfKnown && !errors.As(err, new(*source.ForeignError)) {
+		return check, nil
+	}
+	return check, explainOwner(db, err)
+}
+
+func compareFile(ctx context.Context, db DB, conn *pgx.Conn) FileCheck {
+	found, err := db.ReadDeployment(ctx, db, conn)
 	if err != nil {
-		return err
+		return FileCheck{Uncompared: err}
 	}
-	ctx, cancel := withOwnerTimeout(ctx)
-	defer cancel()
-	if err := checkOwner(ctx, db, values); errors.As(err, new(*source.ForeignError)) || errors.Is(err, edit.ErrRefused) {
-		return err
+	file := FileOf(db)
+	check := FileCheck{Differences: edit.Compare(file, found)}
+	if was := found.Recorded; was != nil {
+		// The other facts are left out, because they may cause warnings for the leader's own file.
+		edits := edit.Compare(file, edit.Deployment{InStore: true, Recorded: was})
+		isEdited := slices.ContainsFunc(edits, func(d edit.Difference) bool { return d.Effect != edit.Harmless })
+		check.Elsewhere = was.Kind != file.Record.Kind || was.Address != file.Record.Address
+		check.LikeLeader = !check.Elsewhere && !isEdited
 	}
-	return nil
+	return check
 }
 
 // withOwnerTimeout leaves at least half of the time of ctx to the command's own work.
@@ -70,24 +149,17 @@ func ReadValues(ctx context.Context, db DB) (state.Values, error) {
 	return nil, nil
 }
 
-func checkOwner(ctx context.Context, db DB, values state.Values) error {
-	if state.Empty(values, db.CheckpointKey()) {
-		return nil
+func checkOwner(ctx context.Context, db DB, conn *pgx.Conn, values state.Values) error {
+	if own, err := db.Source().Owns(ctx, conn, values); own || err != nil {
+		return err
 	}
-	err := db.WithSQL(ctx, func(conn *pgx.Conn) error {
-		differences, _ := CompareOn(ctx, db, conn) // Owns reports the cause of an error
-		if err := differences.Foreign(); err != nil {
-			return err
-		}
-		if own, err := db.Source().Owns(ctx, conn, values); own || err != nil {
-			return err
-		}
-		return CheckSoleOwner(ctx, db, conn, values)
-	})
+	return CheckSoleOwner(ctx, db, conn, values)
+}
+
+// explainOwner says what it means for a command that the stored values are not known to be this database's. err may be nil.
+func explainOwner(db DB, err error) error {
 	what := "the values of " + db.CheckpointKey() + " in " + db.Store.Place()
 	switch {
-	case errors.Is(err, edit.ErrRefused):
-		return err
 	case errors.As(err, new(*source.ForeignError)):
 		return &hint.Error{
 			Err: err, Reason: "nothing was changed, because " + what + " are not this database's: " + err.Error(),

@@ -8,11 +8,8 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// Purge deletes the events in the database's closed dead letters: `walferry dlq purge`.
+// Purge deletes the events in the database's closed dead letters: `walferry dlq purge`. The file must meet database.OwnValues.
 func Purge(ctx context.Context, db database.DB) (state.Purged, error) {
-	if err := database.CheckOwner(ctx, db); err != nil {
-		return state.Purged{}, err
-	}
 	db, err := db.RecallNow(ctx)
 	if err != nil {
 		return state.Purged{}, err

@@ -45,11 +45,7 @@ func End(ctx context.Context, db database.DB) (bool, error) {
 }
 
 // read returns the stored values. It fails if `walferry init` has not run with this configuration, because no bridge would look there.
-// It also fails if the values are those of another database.
 func read(ctx context.Context, db database.DB) (state.Values, error) {
-	if err := database.RefuseForeign(ctx, db); err != nil {
-		return nil, err
-	}
 	values, err := db.Store.Read(ctx)
 	if err != nil || !state.Empty(values, db.CheckpointKey()) {
 		return values, err

@@ -96,15 +96,18 @@ func (c *call) list(ctx context.Context) error {
 	if _, err := c.read(ctx); err != nil {
 		return err
 	}
-	differences := database.PeekDifferences(ctx, c.db)
-	if err := differences.Foreign(); err != nil { // the instances may be listed under another key
+	check, err := database.CheckFile(ctx, c.db, database.OwnValuesIfKnown)
+	if err != nil {
 		return err
 	}
-	for _, d := range differences.With(edit.NeedsStep) {
+	if err := check.Differences.Foreign(); err != nil { // also without stored values: the instances may be listed under another key
+		return err
+	}
+	if check.Uncompared != nil {
+		c.steps = check.Warnings()
+	}
+	for _, d := range check.Differences.With(edit.NeedsStep) {
 		c.steps = append(c.steps, d.Sentence())
-	}
-	if err := database.RefuseForeign(ctx, c.db); err != nil {
-		return err
 	}
 	for began := time.Now(); ; wait.For(ctx, lookEvery) {
 		hold := c.db.PeekHold(ctx)

@@ -35,6 +35,8 @@ type Result struct {
 	Restored  string `json:"restored,omitempty"` // why walferry could not start, if the repair has corrected that, or would
 	Published int64  `json:"published"`          // rows that the broker has acknowledged
 	Remaining int64  `json:"remaining"`          // at least so many rows are still unsent or in doubt, apart from open dead letters
+
+	NotChecked bool `json:"not_checked,omitempty"` // its rows were not counted, because another database had to be restored first
 }
 
 // memory is how many bytes the comparison with the broker sorts in memory. The command may run beside a bridge, within

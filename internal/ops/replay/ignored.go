@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/proof/table"
 )
@@ -15,7 +16,7 @@ type formerRows struct {
 	unreadable bool            // the topic of a row is not known
 }
 
-// followFormerRows returns nil unless there may be such rows, and the replay reads all rows and publishes to their own topics. Call it before
+// followFormerRows returns nil unless there may be such rows, and the replay reads all rows and publishes them like the leader. Call it before
 // taking the snapshot.
 func (r *run) followFormerRows(ctx context.Context) (*formerRows, error) {
 	publishes := r.Target.InPlace && !r.DryRun && r.Lines == nil
@@ -24,10 +25,15 @@ func (r *run) followFormerRows(ctx context.Context) (*formerRows, error) {
 		return nil, nil
 	}
 	rules, err := delivery.ReadFormerlyIgnored(ctx, r.DB)
-	if rules == nil {
+	if rules == nil || err != nil {
 		return nil, err
 	}
-	return &formerRows{rules: rules, incomplete: map[string]bool{}}, err
+	if check, err := database.CheckFile(ctx, r.DB, database.OwnDeployment); err != nil || !check.LikeLeader {
+		r.Note("the rows of topics that were once ignored stay, because this file is not known to have the destination and the settings of the " +
+			"last leader. A replay with the leader's file releases them")
+		return nil, nil
+	}
+	return &formerRows{rules: rules, incomplete: map[string]bool{}}, nil
 }
 
 // see notes the state that the replay has left a row in.

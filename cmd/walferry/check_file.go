@@ -1,0 +1,51 @@
+package main
+
+import (
+	"context"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/wiring"
+)
+
+// minCheckTime is how long checkFile may take even with a shorter --timeout, which is meant for the waits of a command.
+const minCheckTime = 30 * time.Second
+
+// fileUse says what a command does with its file.
+type fileUse struct {
+	requires database.Requirement
+	delivers bool          // the command may publish events, and then records them as delivered
+	timeout  time.Duration // limits the check for database.OwnDeployment
+}
+
+// checkFile fails if a command may not use an entry of its file, and otherwise prints the warnings about it. A command calls it before it asks
+// a question, publishes or changes anything.
+func checkFile(ctx context.Context, cmd *cobra.Command, cfg *config.Config, db config.Database, use fileUse) error {
+	mustCompare := use.requires == database.OwnDeployment
+	log := io.Writer(os.Stderr)
+	if mustCompare {
+		limited, cancel := context.WithTimeout(ctx, max(use.timeout, minCheckTime))
+		defer cancel()
+		ctx = limited
+		log = io.Discard
+	}
+	check, err := database.CheckFile(ctx, optionsLogging(log, cfg, db), use.requires)
+	excused := mustCompare && wiring.LacksAccess(err) // the command may be the one that restores the role or its rights
+	if err != nil && !excused {
+		return bridge.Explain(db.Name, err)
+	}
+	warn := sayTo(textErr(cmd), db.Name)
+	for _, line := range check.Warnings() {
+		warn(line)
+	}
+	if use.delivers && check.Elsewhere {
+		warn("warning: events that this command publishes go to the destination in this file, and then count as delivered")
+	}
+	return nil
+}
