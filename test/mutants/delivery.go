@@ -26,7 +26,7 @@ var ofDelivery = []mutant{
 	{
 		name:    "key-overtakes",
 		repeats: "a key has two unanswered messages, and the broker refuses the first",
-		edits:   []edit{{"internal/impl/broker/window/window.go", "if m.Key != nil {\n\t\tbefore,", "if false {\n\t\tbefore,"}},
+		edits:   []edit{{"internal/impl/broker/window/window.go", "if m.Key != nil && !m.Unordered {\n\t\tbefore,", "if false {\n\t\tbefore,"}},
 		checker: checker{"./internal/impl/broker/window", "TestRandomAnswersKeepTheOrderOfEachKey"},
 		says:    "is stored after",
 	},
