@@ -215,7 +215,7 @@ func TestAWaitDelaysOnlyItsEvents(t *testing.T) {
 func TestOneLimitForAllEventsPausesTheEndpoint(t *testing.T) {
 	const period, periods = time.Minute, 600
 	for _, batch := range []int{1, 10} {
-		for _, quota := range []int64{0, 1, 20} { // requests in a period
+		for _, quota := range []int64{0, 1, 4} { // requests in a period
 			synctest.Test(t, func(t *testing.T) {
 				start := time.Now()
 				var requests [periods]atomic.Int64
