@@ -60,7 +60,7 @@ func Main(styles []Style) int {
 	flags.BoolVar(&o.keep, "keep", false, "keep logs and traces after a successful run too")
 	flags.Uint64Var(&o.seed, "seed", rand.Uint64N(1e6), "chooses the orders and the kills")
 	flags.DurationVar(&o.deadline, "deadline", 10*time.Second, "a step that takes longer times out; without a coordinator, the whole order")
-	flags.DurationVar(&o.outage, "provider-outage", 0, "stop the payment provider for this long, and replay the dead letters at the end")
+	flags.DurationVar(&o.outage, "provider-outage", 0, "stop the payment provider for at least this long, and replay the dead letters at the end")
 	flags.StringVar(&o.walferry, "walferry", "bin/walferry", "the binary that 'make build' creates")
 	name := flags.String("serve", "", "run only this service, with service.Config as JSON in SHOP_CONFIG")
 	_ = flags.Parse(os.Args[1:]) // exits after an error

@@ -22,7 +22,7 @@ const (
 	topUpInterval = 100 * time.Millisecond
 )
 
-// interruptProvider stops the payment provider for the length of the outage. One more customer tops up all the time, so that the outage
+// interruptProvider stops the payment provider for at least the length of the outage. One more customer tops up all the time, so that the outage
 // meets both charges and refunds, however soon the orders are finished.
 func (r *run) interruptProvider(ctx context.Context) error {
 	if r.outage == 0 {
@@ -43,6 +43,13 @@ func (r *run) interruptProvider(ctx context.Context) error {
 	}
 	if err := r.topUpFor(ctx, client, user.ID, "during", r.outage); err != nil {
 		return err
+	}
+	// On a busy machine, timeout notices come back late, and do not count. So a short outage could end before it has cancelled a top-up.
+	err := Retry(ctx, func() error {
+		return r.pools[service.Order].QueryRow(ctx, `SELECT FROM top_ups WHERE id = 'topup-during-0' AND state = 'compensated'`).Scan()
+	})
+	if err != nil {
+		return fmt.Errorf("wait until the outage has cancelled its first top-up: %w", err)
 	}
 	if err := r.victims[service.Provider].Start(ctx); err != nil {
 		return fmt.Errorf("restart the provider: %w", err)
