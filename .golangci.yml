@@ -288,6 +288,7 @@ linters:
             - github.com/walferry/walferry/checkpoint$
             - github.com/walferry/walferry/internal/lib/hint # the error that says what to do
             - github.com/walferry/walferry/internal/lib/kafka
+            - github.com/walferry/walferry/internal/lib/wait
           deny:
             - pkg: github.com/twmb/franz-go/pkg/kfake
               desc: a fake broker is for tests only

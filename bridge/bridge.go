@@ -124,6 +124,8 @@ const (
 // Run runs replication sessions until ctx is done or the LSN in Options.Until is confirmed; then it drains and returns nil. It returns an *Error if
 // retrying cannot help, or if ctx ends while it waits for the operator's decision about an unpublishable event.
 func (b *Bridge) Run(ctx context.Context) error {
+	ctx, closeReaders := wiring.ShareReaders(ctx)
+	defer closeReaders()
 	stop, reached := context.WithCancel(ctx)
 	defer reached()
 	b.out.Finish = reached

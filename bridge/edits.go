@@ -7,6 +7,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/state"
 )
 
 // compareTimeout limits the comparison before a session.
@@ -15,13 +16,19 @@ const compareTimeout = 10 * time.Second
 // unlessRefused runs one session, unless the configuration is refused or the database is paused. If a server does not answer, the session starts
 // all the same, because it reports an outage better. It then repeats the comparison before it stores anything.
 func (b *Bridge) unlessRefused(stop context.Context) (confirmed bool, err error) {
-	ctx, cancel := context.WithTimeout(stop, compareTimeout)
-	refusal, _ := b.compare(ctx)
-	cancel()
-	if refusal != nil {
-		return false, refusal
+	for {
+		ctx, cancel := context.WithTimeout(stop, compareTimeout)
+		refusal, err := b.compare(ctx)
+		cancel()
+		if refusal != nil {
+			return false, refusal
+		}
+		if stop.Err() != nil || !match.Of[*state.StillReadingError](err) {
+			return b.unlessPaused(stop, b.source.Run)
+		}
+		// A session would keep the source from an instance that has read the store already.
+		b.options.Log.Warn().Err(err).Str("hint", "`walferry doctor` checks the settings of the topic").Msg("the start waits for the checkpoints")
 	}
-	return b.unlessPaused(stop, b.source.Run)
 }
 
 // checkFile is outlet.Outlet.CheckFile. It passes only over a missing right on a catalog, which earlier releases did not need.

@@ -1,7 +1,7 @@
 // Package kafkastore keeps checkpoints in a compacted Kafka topic. One transactional ID per slot ensures a single writer.
 //
 // The traps of Kafka, and of its client kgo:
-//   - All databases share one partition, and a read_committed consumer waits for any open transaction in it. So contents reads uncommitted, and
+//   - All databases share one partition, and a read_committed consumer waits for any open transaction in it. So package compacted reads uncommitted, and
 //     applies the markers itself. A marker ends all that its producer has open there, not only its last transaction.
 //   - Brokers may leave a transaction open in a partition, and the producer's next marker ends it, whatever that says. See kafka20734.go.
 //   - If a commit gets no answer, kgo repeats it without end, and refuses an abort. So a Store writes nothing after an error: the next one reads the result.

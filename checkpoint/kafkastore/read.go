@@ -1,207 +1,165 @@
 package kafkastore
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/walferry/walferry/internal/lib/kafka"
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/lib/kafka/compacted"
+	"github.com/walferry/walferry/internal/lib/wait"
+)
+
+const (
+	// awaitInterval is how often Await looks for new records.
+	awaitInterval = 2 * time.Second
+	// usualMarkerDelay is how long Read waits for a marker before it asks the brokers whether the transaction was committed.
+	usualMarkerDelay = 200 * time.Millisecond
+	// longMarkerDelay is how long it waits if they do not say.
+	longMarkerDelay = 2 * time.Second
 )
 
 // Read returns the slot's committed values from the checkpoint topic. Unlike Open, it does not fence the writer. A missing topic counts as empty.
 // With an empty Config.Key, it returns the current checkpoint of each slot.
+//
+// Kafka answers a commit before it writes the marker, and the writer then confirms its LSN. So Read waits for such a marker of its slot.
+// Otherwise a slot that was read earlier could seem to be ahead of its checkpoint.
 func Read(ctx context.Context, cfg Config) (values map[string][]byte, err error) {
-	alive, stop := context.WithCancel(ctx)
-	defer stop()
-	client, err := cfg.newClient(alive)
+	reader, release := cfg.Sharing.Reader(ctx, cfg.Topic)
+	defer release()
+	view, err := cfg.read(ctx, reader)
+	if err == nil && cfg.Key != "" {
+		view, err = cfg.awaitCommits(ctx, reader, view)
+	}
 	if err != nil {
 		return nil, err
 	}
-	defer client.Close()
-	var last int64
-	err = limited(ctx, stop, func(ctx context.Context) (err error) {
-		last, err = cfg.lastOffset(ctx, client)
-		return err
-	})
-	if err != nil || last < 0 {
-		return map[string][]byte{}, err
-	}
-	return cfg.read(ctx, client, stop, last, (*contents).complete)
+	return cfg.values(view), nil
 }
 
-// lastOffset returns the offset of the last record in the checkpoint topic, or -1 if there is none.
-func (cfg Config) lastOffset(ctx context.Context, client *kgo.Client) (int64, error) {
-	admin := kadm.NewClient(client)
-	ranges, err := kafka.Ranges(ctx, []string{cfg.Topic}, admin.ListStartOffsets, admin.ListEndOffsets)
-	if errors.Is(err, kerr.UnknownTopicOrPartition) {
-		return -1, nil
-	}
-	all := ranges[kafka.Partition{Topic: cfg.Topic}]
-	if err != nil || all.From == all.To {
-		return -1, err
-	}
-	return all.To - 1, nil
-}
-
-// Await tails the checkpoint topic until done returns true for the slot's committed values. It sends one fetch request per awaitInterval, or per
-// awaitBytes that other bridges write. It fails if ctx ends or the brokers return an error.
+// Await follows the checkpoint topic until done returns true for the slot's committed values. It looks for new records every two seconds.
+// It fails if ctx ends or the topic cannot be read.
 func Await(ctx context.Context, cfg Config, done func(values map[string][]byte) bool) error {
-	cfg.Client = append(slices.Clip(cfg.Client), kgo.FetchMaxWait(awaitInterval), kgo.FetchMinBytes(awaitBytes), kgo.FetchMaxPartitionBytes(awaitBytes))
-	client, err := cfg.newClient(ctx)
-	if err != nil {
-		return err
+	reader, release := cfg.Sharing.Reader(ctx, cfg.Topic)
+	defer release()
+	var seen *compacted.Position // nil until the topic was read
+	for {
+		view, err := cfg.read(ctx, reader)
+		switch {
+		case err == nil:
+			changed := seen == nil || *seen != view.Position
+			if changed && done(cfg.values(view)) {
+				return nil
+			}
+			seen = new(view.Position)
+		case seen == nil, ctx.Err() != nil, compacted.IsRefusal(err):
+			return err
+		} // any other error is an outage, which a follower outlasts
+		wait.Tick(ctx, awaitInterval) // all databases wake together, so they share their requests
 	}
-	defer client.Close()
-	last, err := cfg.lastOffset(ctx, client)
-	if err != nil {
-		return kafka.WithCause(ctx, err)
-	}
-	c := cfg.newContents(client, math.MaxInt64)
-	for c.at < last || !done(c.values()) {
-		if err := c.poll(ctx, client); err != nil {
-			return kafka.WithCause(ctx, err)
-		}
-	}
-	return nil
 }
 
-// awaitInterval is how long the brokers wait for more records before they answer a fetch request from Await.
-const awaitInterval = 2 * time.Second
-
-// awaitBytes is how much Await fetches at a time. It is small, because each database of a process tails the topic. The brokers answer at once only if
-// they have that much, so it is the minimum of a fetch too.
-const awaitBytes = 128 << 10
-
-// contents collects one slot's committed values from the checkpoint topic. It reads uncommitted and applies transaction markers itself. A
-// read_committed consumer would block at any slot's open transaction, whose producer may be dead. This is safe under compaction, because a marker
-// outlives the records of its transaction (Kafka's LogCleaner, CleanedTransactionMetadata).
-type contents struct {
-	cfg      Config
-	last, at int64                            // last is the offset to read up to; at is the offset read most recently
-	record   *kgo.Record                      // the Kafka record at offset last; nil until it is read
-	marker   *kgo.Record                      // the commit or abort marker for the record at offset last; nil until it is read
-	latest   map[string]*kgo.Record           // committed records by key, tombstones too
-	open     map[int64]map[string]*kgo.Record // records of open transactions, by producer and key
+// read returns the slot's records at the present end of the topic.
+func (cfg Config) read(ctx context.Context, reader *compacted.Reader) (compacted.View, error) {
+	view, err := reader.Read(ctx, compacted.Query{Client: cfg.Client, Key: cfg.Key, Names: cfg.Sharing.Names})
+	if err != nil {
+		return view, fmt.Errorf("read checkpoints of topic %q: %w", cfg.Topic, err)
+	}
+	return view, nil
 }
 
-// read reads the topic until done reports true, and returns the values up to the record at offset last, which must exist. stop ends client.
-func (cfg Config) read(ctx context.Context, client *kgo.Client, stop func(), last int64, done func(*contents) bool) (map[string][]byte, error) {
-	c := cfg.newContents(client, last)
-	for !c.complete() {
-		if err := limited(ctx, stop, func(ctx context.Context) error { return c.poll(ctx, client) }); err != nil {
-			return nil, err
+// readWhile replaces view with later ones as long as it lacks a marker, for at most openTimeout.
+func (cfg Config) readWhile(ctx context.Context, reader *compacted.Reader, view compacted.View, lacksMarker func(compacted.View) bool) (_ compacted.View, err error) {
+	ctx, cancel := context.WithTimeout(ctx, openTimeout)
+	defer cancel()
+	for pause := 2 * time.Millisecond; lacksMarker(view); pause = min(2*pause, usualMarkerDelay) {
+		wait.For(ctx, pause)
+		if view, err = cfg.read(ctx, reader); err != nil {
+			return view, fmt.Errorf("wait for the marker of a commit: %w", err)
 		}
 	}
-	if c.record == nil {
-		return nil, fmt.Errorf("read checkpoints of topic %q: the record at offset %d is not there", cfg.Topic, last)
+	return view, nil
+}
+
+// awaitCommits returns a view with each transaction that is open in first, and that the brokers may have reported as committed.
+func (cfg Config) awaitCommits(ctx context.Context, reader *compacted.Reader, first compacted.View) (compacted.View, error) {
+	// A marker may be written between a view and the brokers' answer, so one more view follows that answer.
+	expected := true
+	return cfg.readWhile(ctx, reader, first, func(view compacted.View) bool {
+		open := slices.DeleteFunc(slices.Clone(view.Open), func(r compacted.Uncommitted) bool { return r.Offset >= first.End })
+		if len(open) == 0 || !expected {
+			return false
+		}
+		transactions := slices.CompactFunc(open, func(a, b compacted.Uncommitted) bool { return a.Producer == b.Producer })
+		expected = slices.ContainsFunc(transactions, func(r compacted.Uncommitted) bool { return cfg.expectsMarker(ctx, r) })
+		return true
+	})
+}
+
+// expectsMarker reports whether to wait for the marker of r. The transaction of a writer that has crashed stays open for a minute.
+func (cfg Config) expectsMarker(ctx context.Context, r compacted.Uncommitted) bool {
+	if time.Since(r.Seen) < usualMarkerDelay {
+		return true
 	}
-	// The rest is one step, or else the records of other slots would prolong the wait for a marker that never comes.
-	err := limited(ctx, stop, func(ctx context.Context) (err error) {
-		for err == nil && !done(c) {
-			err = c.poll(ctx, client)
+	if state := cfg.transactionState(ctx, r.Producer); state != "" {
+		return state == "PrepareCommit"
+	}
+	return time.Since(r.Seen) < longMarkerDelay
+}
+
+// transactionState returns the state of a producer's transaction, or "" if no broker tells it, as before Kafka 3.0.
+func (cfg Config) transactionState(ctx context.Context, producer int64) (state string) {
+	ctx, cancel := context.WithTimeout(ctx, longMarkerDelay)
+	defer cancel()
+	_ = cfg.with(ctx, func(ctx context.Context, client *kgo.Client) error { // only the coordinator has to answer
+		listed, err := kadm.NewClient(client).ListTransactions(ctx, []int64{producer}, nil)
+		for _, t := range listed {
+			if t.ProducerID == producer {
+				state = t.State
+			}
 		}
 		return err
 	})
-	if err != nil {
+	return state
+}
+
+// readThrough reads through the commit marker of own, the record with which a Store has opened, and returns the slot's values.
+func (cfg Config) readThrough(ctx context.Context, own compacted.Record) (map[string][]byte, error) {
+	reader, release := cfg.Sharing.Reader(ctx, cfg.Topic)
+	defer release()
+	isOwn := func(r compacted.Record) bool { return r.Offset == own.Offset && r.Producer == own.Producer }
+	isLater := func(r compacted.Record) bool { return r.Key == own.Key && r.Offset > own.Offset }
+
+	view, err := cfg.read(ctx, reader)
+	if err == nil {
+		view, err = cfg.readWhile(ctx, reader, view, func(view compacted.View) bool {
+			open := slices.ContainsFunc(view.Open, func(r compacted.Uncommitted) bool { return isOwn(r.Record) })
+			return open || view.End <= own.Offset
+		})
+	}
+	switch {
+	case err != nil:
 		return nil, err
+	case slices.ContainsFunc(view.Committed, isLater): // its checkpoint would not fit what the caller knows of the slot
+		return nil, fmt.Errorf("read checkpoints of topic %q: %w", cfg.Topic, checkpoint.ErrFenced)
+	case !slices.ContainsFunc(view.Committed, isOwn):
+		return nil, fmt.Errorf("read checkpoints of topic %q: the record at offset %d is not there, or was aborted", cfg.Topic, own.Offset)
 	}
-	if c.marker != nil && !commits(c.marker) {
-		return nil, fmt.Errorf("read checkpoints of topic %q: the record at offset %d was aborted", cfg.Topic, last)
-	}
-	return c.values(), nil
+	return cfg.values(view), nil
 }
 
-// newContents makes client consume the checkpoint topic from the start, and returns an empty contents to collect the records up to offset last.
-func (cfg Config) newContents(client *kgo.Client, last int64) *contents {
-	client.AddConsumePartitions(map[string]map[int32]kgo.Offset{cfg.Topic: {0: kgo.NewOffset().AtStart()}})
-	return &contents{cfg: cfg, last: last, at: -1, latest: map[string]*kgo.Record{}, open: map[int64]map[string]*kgo.Record{}}
-}
-
-// poll fetches the next records from the checkpoint topic and applies them to c.
-func (c *contents) poll(ctx context.Context, client *kgo.Client) error {
-	fetches := client.PollFetches(ctx)
-	if err := fetches.Err(); err != nil {
-		return fmt.Errorf("read checkpoints of topic %q, at offset %d: %w", c.cfg.Topic, c.at, err)
-	}
-	fetches.EachRecord(c.add)
-	return nil
-}
-
-// values returns the latest committed value of each key.
-func (c *contents) values() map[string][]byte {
-	values := map[string][]byte{}
-	for key, r := range c.latest {
-		if r.Value != nil {
-			values[key] = r.Value
+// values returns the slot's committed values by key.
+func (cfg Config) values(view compacted.View) map[string][]byte {
+	values := make(map[string][]byte, len(view.Committed))
+	session := cfg.Key + sessionKey
+	for _, r := range view.Committed {
+		if r.Key != session {
+			values[r.Key] = r.Value
 		}
 	}
 	return values
-}
-
-// complete reports whether the topic has been read up to offset c.last.
-func (c *contents) complete() bool { return c.at >= c.last }
-
-// settled reports whether the commit or abort marker for the record at offset c.last has been read.
-func (c *contents) settled() bool { return c.marker != nil }
-
-// add applies the next record from the checkpoint topic to c.
-func (c *contents) add(r *kgo.Record) {
-	c.at = r.Offset
-	if c.at == c.last {
-		c.record = r
-	}
-	switch {
-	case c.at > c.last: // past the target offset, look only for its transaction marker; other records may be a partial transaction
-		if c.marker == nil && r.Attrs.IsControl() && c.record != nil && r.ProducerID == c.record.ProducerID {
-			c.marker = r
-			c.end(r) // also ends an earlier transaction that hung: see endHanging
-		}
-	case r.Attrs.IsControl():
-		c.end(r)
-	case !c.cfg.ours(string(r.Key)):
-	case r.Attrs.IsTransactional():
-		if c.open[r.ProducerID] == nil {
-			c.open[r.ProducerID] = map[string]*kgo.Record{}
-		}
-		c.open[r.ProducerID][string(r.Key)] = withoutBatch(r)
-	default:
-		c.commit(withoutBatch(r))
-	}
-}
-
-// end applies a transaction marker, which commits or aborts all pending records of its producer.
-func (c *contents) end(marker *kgo.Record) {
-	if commits(marker) {
-		for _, r := range c.open[marker.ProducerID] {
-			c.commit(r)
-		}
-	}
-	delete(c.open, marker.ProducerID)
-}
-
-// withoutBatch copies a record, so that it does not keep its whole batch in memory.
-func withoutBatch(r *kgo.Record) *kgo.Record {
-	return &kgo.Record{Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value), Offset: r.Offset}
-}
-
-// commit stores r as its key's latest value, unless a record with a higher offset is stored. As in compaction, commit order does not matter.
-func (c *contents) commit(r *kgo.Record) {
-	if before := c.latest[string(r.Key)]; before == nil || before.Offset < r.Offset {
-		c.latest[string(r.Key)] = r
-	}
-}
-
-// commits reports whether a transaction marker is a commit rather than an abort.
-func commits(marker *kgo.Record) bool {
-	var key kmsg.ControlRecordKey
-	return key.ReadFrom(marker.Key) == nil && key.Type == kmsg.ControlRecordKeyTypeCommit
 }

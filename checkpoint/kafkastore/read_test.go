@@ -5,64 +5,17 @@ import (
 	"errors"
 	"net"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/lib/kafka/compacted"
 )
-
-// A marker ends everything that its producer has open in the partition, including an earlier transaction that hung. Brokers and consumers
-// read it like that, so we must too.
-func TestAMarkerEndsWhatHungBeforeIt(t *testing.T) {
-	cfg := Config{Topic: checkpointTopic, Key: checkpointKey}
-	record := func(offset, producer int64, control bool, key, value string) *kgo.Record {
-		return &kgo.Record{
-			Offset: offset, ProducerID: producer, Key: []byte(key), Value: []byte(value),
-			Attrs: kgo.NewRecordAttrs(kgo.RecordAttrsOpts{Transactional: true, Control: control}),
-		}
-	}
-	commit, abort := "\x00\x00\x00\x01", "\x00\x00\x00\x00"
-	for _, c := range []struct{ name, marker, want string }{
-		{"that is committed with the writer's first record", commit, "hung"},
-		{"that is aborted with it", abort, "before"},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			read := &contents{cfg: cfg, last: 4, at: -1, latest: map[string]*kgo.Record{}, open: map[int64]map[string]*kgo.Record{}}
-			for _, r := range []*kgo.Record{
-				record(0, 7, false, checkpointKey, "before"),
-				record(1, 7, true, commit, ""),
-				record(2, 7, false, checkpointKey, "hung"), // and has no marker
-				record(3, 8, false, checkpointKey, "another's, open"),
-				record(4, 7, false, checkpointKey+sessionKey, "{}"),
-				record(5, 7, true, c.marker, ""),
-				record(6, 8, true, commit, ""), // later than all that counts
-			} {
-				read.add(r)
-			}
-			if got := string(read.latest[checkpointKey].Value); got != c.want || !read.settled() {
-				t.Errorf("the checkpoint is %q, settled %t; want %q", got, read.settled(), c.want)
-			}
-		})
-	}
-}
-
-// If two producers write one key, which should not happen, the record counts that compaction would keep.
-func TestTheLaterRecordCounts(t *testing.T) {
-	marker := func(offset, producer int64) *kgo.Record {
-		return &kgo.Record{Offset: offset, ProducerID: producer, Key: []byte{0, 0, 0, 1}, Attrs: kgo.NewRecordAttrs(kgo.RecordAttrsOpts{Control: true, Transactional: true})}
-	}
-	value := func(offset, producer int64, value string) *kgo.Record {
-		return &kgo.Record{Offset: offset, ProducerID: producer, Key: []byte(checkpointKey), Value: []byte(value), Attrs: kgo.NewRecordAttrs(kgo.RecordAttrsOpts{Transactional: true})}
-	}
-	c := &contents{cfg: Config{Key: checkpointKey}, last: 9, latest: map[string]*kgo.Record{}, open: map[int64]map[string]*kgo.Record{}}
-	for _, r := range []*kgo.Record{value(1, 1, "earlier"), value(2, 2, "later"), marker(3, 2), marker(4, 1)} {
-		c.add(r)
-	}
-	if got := string(c.latest[checkpointKey].Value); got != "later" {
-		t.Errorf("got %q", got)
-	}
-}
 
 // slowConn needs a second for each 50 kB that it reads.
 type slowConn struct{ net.Conn }
@@ -73,7 +26,7 @@ func (c slowConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Each attempt begins at the start of the topic, so a limit on the whole time would keep a bridge from ever starting.
+// A limit on the whole time would keep a command from ever reading such a topic.
 func TestALongTopicIsReadOverASlowNetwork(t *testing.T) {
 	onCheckpoints(t, func(t *testing.T, r *checkpointRig) {
 		t.Cleanup(func() { <-time.After(time.Minute) }) // a closed slowConn may still wait
@@ -120,4 +73,107 @@ func TestSilenceEndsTheReadingOfTheTopic(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The brokers answer a commit when the transaction's state is PrepareCommit, and write the marker later.
+func TestReadWaitsOnlyForTheMarkerOfACommit(t *testing.T) {
+	for _, c := range []struct {
+		state  string // "": the brokers do not tell
+		marker time.Duration
+		want   string
+	}{
+		{"PrepareCommit", 10 * time.Second, "2"},
+		{"Ongoing", time.Second, "1"},
+		{"", time.Second, "2"},
+		{"", 10 * time.Second, "1"},
+	} {
+		t.Run(c.state+" "+c.marker.String(), func(t *testing.T) {
+			onCheckpoints(t, func(t *testing.T, r *checkpointRig) {
+				writer := r.open()
+				r.write(writer, one("1"))
+				if err := writer.produce(t.Context(), one("2")); err != nil {
+					t.Fatal(err)
+				}
+				listed := kmsg.ListTransactionsResponseTransactionState{ProducerID: writer.last.Producer, TransactionState: c.state}
+				r.kafka.ControlKey(int16(kmsg.ListTransactions), func(request kmsg.Request) (kmsg.Response, error, bool) {
+					r.kafka.KeepControl()
+					response := request.ResponseKind().(*kmsg.ListTransactionsResponse)
+					if c.state != "" {
+						response.TransactionStates = append(response.TransactionStates, listed)
+					}
+					return response, nil, true
+				})
+				committed := make(chan error)
+				time.AfterFunc(c.marker, func() { committed <- writer.Client.EndTransaction(t.Context(), kgo.TryCommit) })
+
+				cfg, _ := r.config()
+				values, err := Read(t.Context(), cfg)
+				if got := string(values[checkpointKey]); err != nil || got != c.want {
+					t.Errorf("got the checkpoint %q and %v, want %q", got, err, c.want)
+				}
+				if err := <-committed; err != nil {
+					t.Fatal(err)
+				}
+			})
+		})
+	}
+}
+
+func TestOpenDoesNotTakeTheCheckpointOfItsSuccessor(t *testing.T) {
+	onCheckpoints(t, func(t *testing.T, r *checkpointRig) {
+		frozen := r.open()
+		r.write(r.open(), one("the successor's"))
+		if values, err := frozen.cfg.readThrough(t.Context(), frozen.last); !errors.Is(err, checkpoint.ErrFenced) {
+			t.Errorf("got %q and %v, want ErrFenced", values, err)
+		}
+	})
+}
+
+func TestOpenFailsIfAnotherRecordHasTheOffsetOfItsOwn(t *testing.T) {
+	onCheckpoints(t, func(t *testing.T, r *checkpointRig) {
+		writer := r.open()
+		lost := writer.last
+		lost.Producer++
+		if values, err := writer.cfg.readThrough(t.Context(), lost); err == nil || !strings.Contains(err.Error(), "is not there") {
+			t.Errorf("got %q and %v, want a missing record", values, err)
+		}
+	})
+}
+
+func TestFollowersShareTheirRequests(t *testing.T) {
+	onCheckpoints(t, func(t *testing.T, r *checkpointRig) {
+		const followers, writes = 50, 10
+		writer := r.open()
+		ctx, end := compacted.Share(t.Context())
+		defer end()
+		cfg, _ := r.config()
+		cfg.Sharing.Access = "the same"
+		var fetches atomic.Int64
+		r.kafka.ControlKey(int16(kmsg.Fetch), func(kmsg.Request) (kmsg.Response, error, bool) {
+			fetches.Add(1)
+			return nil, nil, false
+		})
+
+		go func() { // this one never returns for more
+			_ = Await(ctx, cfg, func(map[string][]byte) bool { <-ctx.Done(); return true })
+		}()
+		var following sync.WaitGroup
+		for range followers {
+			following.Go(func() {
+				err := Await(ctx, cfg, func(values map[string][]byte) bool { return len(values[checkpointKey]) == writes })
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		<-time.After(awaitInterval / 2)
+		for i := range writes {
+			r.write(writer, one(strings.Repeat("x", i+1)))
+			<-time.After(awaitInterval)
+		}
+		following.Wait()
+		if got := fetches.Load(); got != writes+1 {
+			t.Errorf("got %d fetches, want one at the start and one for each of %d writes", got, writes)
+		}
+	})
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/lib/kafka"
+	"github.com/walferry/walferry/internal/lib/kafka/compacted"
 )
 
 // Config says where the checkpoints of a slot are kept.
@@ -35,6 +36,8 @@ type Config struct {
 	// IsEvents, if not nil, reports whether earlier producers with this transactional ID may have published events to topic. In such topics, Open
 	// ends the transactions that KAFKA-20734 has left hanging.
 	IsEvents func(topic string) bool
+	// Sharing is set by walferry, so that a process reads the topic only once. Without it, each Open, Read and Await begins at the start.
+	Sharing compacted.Sharing
 }
 
 // Store implements checkpoint.Store on a compacted Kafka topic. It writes all of a slot's keys except those written through the Notes type.
@@ -49,7 +52,7 @@ type Store struct {
 	cfg        Config
 	stop       context.CancelFunc // cancels all of Client's requests
 	values     map[string][]byte  // the slot's latest values by key; nil until Open has read the topic
-	last       int64              // offset of the last record that was written
+	last       compacted.Record   // the last record that was written, without its value
 	producerID int64              // producer ID when the open transaction began; only with Config.Producer
 	epoch      int16              // producer epoch when the open transaction began
 	unfinished kadm.TopicsSet     // partitions with a hanging transaction that our next marker must end; see endHanging
@@ -57,7 +60,7 @@ type Store struct {
 }
 
 const (
-	// openTimeout limits each step of opening a Store or reading the checkpoint topic. Each fetch is a step, because the topic may be long.
+	// openTimeout limits each step of opening a Store, and the wait for a marker.
 	openTimeout = 30 * time.Second
 	// transactionTimeout is how long a transaction may be open before the brokers abort it.
 	transactionTimeout = 60 * time.Second
@@ -105,8 +108,7 @@ func (s *Store) open(ctx context.Context) (err error) {
 	if err := limited(ctx, s.stop, s.fence); err != nil {
 		return err
 	}
-	s.values, err = s.cfg.read(ctx, s.Client, s.stop, s.last, (*contents).settled)
-	s.Client.RemoveConsumePartitions(map[string][]int32{s.cfg.Topic: {0}})
+	s.values, err = s.cfg.readThrough(ctx, s.last)
 	if err != nil || s.cfg.Producer == nil {
 		return err
 	}
@@ -209,7 +211,8 @@ func (s *Store) produce(ctx context.Context, values map[string][]byte) error {
 	var failed error
 	for key, value := range values {
 		s.Client.Produce(ctx, &kgo.Record{Topic: s.cfg.Topic, Key: []byte(key), Value: value}, func(r *kgo.Record, err error) {
-			failed, s.last = cmp.Or(failed, err), r.Offset
+			failed = cmp.Or(failed, err)
+			s.last = compacted.Record{Key: key, Offset: r.Offset, Producer: r.ProducerID}
 		})
 	}
 	// Flush does not wait for a record that the client has refused because ctx had ended.
@@ -269,8 +272,8 @@ func (cfg Config) with(ctx context.Context, f func(context.Context, *kgo.Client)
 
 // newClient returns a Kafka client for the checkpoint topic. The client stops when ctx ends.
 func (cfg Config) newClient(ctx context.Context, opts ...kgo.Opt) (*kgo.Client, error) {
-	plain := []kgo.Opt{kgo.ProducerBatchCompression(kgo.NoCompression())}                                    // checkpoints are small, and some services refuse kgo's default, snappy
-	return kafka.NewClient(ctx, append(slices.Concat(plain, cfg.Client, opts), kgo.KeepControlRecords())...) // reads need transaction markers
+	plain := []kgo.Opt{kgo.ProducerBatchCompression(kgo.NoCompression())} // checkpoints are small, and some services refuse kgo's default, snappy
+	return kafka.NewClient(ctx, slices.Concat(plain, cfg.Client, opts)...)
 }
 
 // timeout returns how long a transaction may be open.
@@ -284,7 +287,7 @@ func (cfg Config) timeout() time.Duration {
 // ours reports whether a key belongs to the slot's checkpoints.
 func (cfg Config) ours(key string) bool {
 	if cfg.Key == "" {
-		return strings.Count(key, "/") == 1
+		return compacted.IsCheckpoint(key)
 	}
 	return key == cfg.Key || strings.HasPrefix(key, cfg.Key+"/") && key != cfg.Key+sessionKey
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/quote"
 )
 
@@ -98,7 +99,9 @@ func execute(args []string) int {
 	defer traceCommands(root)()
 	root.SetArgs(args)
 	a := &advisor{}
-	cmd, err := root.ExecuteContextC(withAdvisor(context.Background(), a))
+	ctx, closeReaders := wiring.ShareReaders(context.Background())
+	defer closeReaders()
+	cmd, err := root.ExecuteContextC(withAdvisor(ctx, a))
 	if _, ok := errors.AsType[*usageError](err); ok {
 		printRaw(os.Stderr, "walferry: "+a.errorText(err)+" (see "+cmd.CommandPath()+" --help)\n")
 	} else if _, logged := errors.AsType[*loggedError](err); err != nil && !logged {

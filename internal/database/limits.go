@@ -25,7 +25,6 @@ const (
 	processRecords = 16 << 10
 	processChunks  = 1 << 18
 	processBatch   = 100_000
-	processFetch   = 1 << 20
 )
 
 // recordsPerDatabase is how many of processRecords each further database displaces. Its clients and buffers take at least as much memory as these
@@ -38,7 +37,6 @@ const (
 	leastRecords = 256
 	leastChunks  = 4 << 10
 	leastBatch   = 1000
-	leastFetch   = 128 << 10
 )
 
 // Limits returns the limits of the database.
@@ -65,10 +63,4 @@ func LetterReadLimit(o Settings) state.ReadLimit { return state.ReadLimit(max(2*
 // LargeRows returns what is read of a row that no dead letter can hold. A value keeps as much as a record can have, and a bytea is sent in hex.
 func LargeRows(o Settings) table.Large {
 	return table.Large{Row: MaxLetter(o), Value: 2*int(o.Kafka.MaxRecord) + len(`\x`)}
-}
-
-// CheckpointFetch returns how many bytes of the checkpoint topic the database fetches at a time. All databases read it when the process starts, and
-// its small records take several times their size in memory.
-func (o Settings) CheckpointFetch() int32 {
-	return int32(max(processFetch/max(1, o.Databases), leastFetch))
 }

@@ -53,3 +53,9 @@ var ErrNone = &hint.Error{
 	Reason: "it needs checkpoints, and checkpoint.topic is empty",
 	Hint:   "set checkpoint.topic; with sink.file, or brokers without transactions or compaction, set state.store to postgres",
 }
+
+// StillReadingError is the error of a Read that has run out of time although the store answers. The next Read continues it.
+type StillReadingError struct{ Err error }
+
+func (e *StillReadingError) Error() string { return e.Err.Error() }
+func (e *StillReadingError) Unwrap() error { return e.Err }

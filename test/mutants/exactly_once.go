@@ -56,7 +56,7 @@ var ofTransactions = []mutant{
 			},
 			{
 				"checkpoint/kafkastore/store.go",
-				"s.values, err = s.cfg.read(ctx, s.Client, s.stop, s.last, (*contents).settled)",
+				"s.values, err = s.cfg.readThrough(ctx, s.last)",
 				"s.values = values",
 			},
 		},
@@ -67,11 +67,11 @@ var ofTransactions = []mutant{
 		name:    "marker-of-one-transaction",
 		repeats: "a marker is taken for that of the writer's own transaction alone, and one that the brokers have left open before it is not read",
 		edits: []edit{{
-			"checkpoint/kafkastore/read.go",
-			"c.end(r) // also ends",
-			"// also ends",
+			"internal/lib/kafka/compacted/contents.go",
+			"for _, r := range records {\n\t\tc.commit(",
+			"for _, r := range records[max(len(records)-1, 0):] {\n\t\tc.commit(",
 		}},
-		checker: checker{"./checkpoint/kafkastore", "TestAMarkerEndsWhatHungBeforeIt"},
+		checker: checker{"./internal/lib/kafka/compacted", "TestAMarkerEndsWhatHungBeforeIt"},
 		says:    "the checkpoint is",
 	},
 	{
@@ -102,7 +102,7 @@ var ofTransactions = []mutant{
 	{
 		name:    "behind-anybody's-transaction",
 		repeats: "a reader of what is committed waits behind the open transaction of somebody who is gone",
-		edits:   []edit{{"checkpoint/kafkastore/store.go", "kgo.KeepControlRecords())", "kgo.KeepControlRecords(), kgo.FetchIsolationLevel(kgo.ReadCommitted()))"}},
+		edits:   []edit{{"internal/lib/kafka/compacted/leader.go", "request.MinBytes = 1", "request.MinBytes = 1\n\trequest.IsolationLevel = 1"}},
 		checker: checker{"./checkpoint/kafkastore", "TestWhatIsNotSettledHoldsNobodyUp"},
 		says:    "context deadline exceeded", // of the reader, or of the writer that it waits for: both have 30 s
 	},

@@ -1,6 +1,9 @@
 package wiring
 
 import (
+	"context"
+
+	"github.com/walferry/walferry/internal/config"
 	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
 	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
@@ -15,9 +18,15 @@ func (o Options) kafka() kafkabroker.Broker {
 
 func (o Options) kafkaState() kafkastate.Store {
 	return kafkastate.Store{
-		Broker: o.kafka(), Topic: o.Checkpoint.Topic, Key: o.CheckpointKey(), ExactlyOnce: o.ExactlyOnce, Fetch: o.settings().CheckpointFetch(),
+		Broker: o.kafka(), Topic: o.Checkpoint.Topic, Key: o.CheckpointKey(), ExactlyOnce: o.ExactlyOnce, Names: config.Names(o.entries),
 		Events: o.settings().TopicPatterns,
 	}
+}
+
+// ShareReaders returns the context for all work of a process, in which each checkpoint topic is read only once. end closes the readers.
+// If ctx is already such a context, it changes nothing.
+func ShareReaders(ctx context.Context) (_ context.Context, end func()) {
+	return kafkastate.ShareReaders(ctx)
 }
 
 // Shared returns a copy of o whose Kafka clients share one logger and one dialer, which remembers the reachable broker addresses.

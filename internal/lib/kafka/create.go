@@ -94,11 +94,15 @@ func (t *NewTopic) findRefused(ctx context.Context, client *kgo.Client) (refused
 	return refused
 }
 
-// advised returns the settings that a person should give the topic.
-func (t *NewTopic) advised() TopicConfig {
-	configs := t.attempts()
-	if t.Replicas >= safeReplicas {
-		configs = configs[:len(configs)-1]
+// dropRefused removes the first alternatives as long as the brokers say that they would refuse them, so that Command works there.
+func (t *NewTopic) dropRefused(ctx context.Context, client *kgo.Client) {
+	for len(t.Configs) > 1 {
+		if _, err := t.request(ctx, client, t.Configs[0], true); !isRefusal(err) {
+			return
+		}
+		t.Configs = t.Configs[1:]
 	}
-	return configs[len(configs)-1]
 }
+
+// advised returns the settings that a person should give the topic: those that walferry tries first.
+func (t *NewTopic) advised() TopicConfig { return t.attempts()[0] }

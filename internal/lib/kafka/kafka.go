@@ -148,7 +148,7 @@ func EnsureTopic(ctx context.Context, client *kgo.Client, t NewTopic, how Creati
 
 // FindTopic returns a topic's metadata and the number of brokers. It bypasses the client's metadata cache, which would miss a new topic for seconds.
 // If the topic does not exist, the error wraps kerr.UnknownTopicOrPartition.
-func FindTopic(ctx context.Context, client *kgo.Client, name string) (topic kmsg.MetadataResponseTopic, brokers int, err error) {
+func FindTopic(ctx context.Context, client kmsg.Requestor, name string) (topic kmsg.MetadataResponseTopic, brokers int, err error) {
 	request := kmsg.NewPtrMetadataRequest()
 	request.AllowAutoTopicCreation = false
 	request.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
@@ -201,6 +201,7 @@ func (t *NewTopic) create(ctx context.Context, client *kgo.Client, how Creation)
 		t.Partitions = cmp.Or(int32(len(from.Partitions)), t.Partitions)
 	}
 	if !how.Allowed {
+		t.dropRefused(ctx, client)
 		return &MissingTopicError{Topic: *t}
 	}
 	for configs := t.attempts(); ; configs = configs[1:] {

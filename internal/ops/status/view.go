@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
@@ -104,9 +105,14 @@ func (v *View) readStore(ctx context.Context) {
 		v.Unlisted = instance.NoStore
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
-	defer cancel()
-	v.values, v.Instances, v.storeErr = instance.Read(ctx, v.DB)
+	for again := true; again; {
+		attempt, cancel := context.WithTimeout(ctx, serverTimeout)
+		v.values, v.Instances, v.storeErr = instance.Read(attempt, v.DB)
+		cancel()
+		deadline, limited := ctx.Deadline()
+		leavesTime := !limited || time.Until(deadline) > 3*serverTimeout // for the other servers
+		again = match.Of[*state.StillReadingError](v.storeErr) && leavesTime && ctx.Err() == nil
+	}
 	if v.storeErr != nil {
 		v.Unlisted = instance.Unreachable(v.DB, v.storeErr)
 		v.DB.Store = unreadable{v.DB.Store, v.storeErr}

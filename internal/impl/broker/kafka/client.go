@@ -2,7 +2,10 @@ package kafka
 
 import (
 	"context"
+	"crypto/sha256"
+	"fmt"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -14,6 +17,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/awsiam"
+	"github.com/walferry/walferry/internal/lib/kafka/compacted"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
@@ -86,6 +90,15 @@ func (b Broker) Client() (ClientOptions, error) {
 		return nil, &config.SecretsError{Err: err}
 	}
 	return append(opts, kgo.Dialer(c.dialer.dialer(b.Kafka.TLS.Load)), kgo.SASL(c.sasl...)), nil
+}
+
+// Sharing lets all who have the same brokers and the same login share a reader of the checkpoint topic. names are the databases of the process.
+func (b Broker) Sharing(names []string) compacted.Sharing {
+	k := b.Kafka
+	brokers := slices.Sorted(slices.Values(k.Brokers))
+	secrets := []string{k.SASL.Password.Reveal(), k.SASL.OAuth.ClientSecret.Reveal()}
+	access := sha256.Sum256(fmt.Appendf(nil, "%q %#v %#v %q", brokers, k.TLS, k.SASL, secrets))
+	return compacted.Sharing{Access: string(access[:]), Names: names}
 }
 
 func compression(name string) kgo.Opt {

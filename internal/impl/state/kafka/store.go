@@ -3,14 +3,13 @@ package kafka
 
 import (
 	"context"
-	"slices"
-
-	"github.com/twmb/franz-go/pkg/kgo"
+	"errors"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/broker"
 	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
+	"github.com/walferry/walferry/internal/lib/kafka/compacted"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/route"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
@@ -21,9 +20,12 @@ type Store struct {
 	Broker      kafkabroker.Broker
 	Topic, Key  string
 	ExactlyOnce bool
-	Fetch       int32           // bytes of the topic to fetch at a time; 0: the client's default
+	Names       []string        // of all databases of the process
 	Events      func() []string // returns patterns for the topics of events
 }
+
+// ShareReaders returns a context in which all stores read each checkpoint topic only once, until end is called.
+func ShareReaders(ctx context.Context) (_ context.Context, end func()) { return compacted.Share(ctx) }
 
 // Place implements state.Store.
 func (s Store) Place() string { return "topic " + s.Topic }
@@ -35,9 +37,7 @@ func (s Store) Config(systemID string) (kafkastore.Config, error) {
 	cfg := kafkastore.Config{
 		Client: client, Topic: s.Topic, Key: s.Key,
 		TransactionalID: "walferry/" + systemID + "/" + s.Key, Create: s.Broker.Creation(nil),
-	}
-	if s.Fetch > 0 {
-		cfg.Client = append(slices.Clip(cfg.Client), kgo.FetchMaxPartitionBytes(s.Fetch))
+		Sharing: s.Broker.Sharing(s.Names),
 	}
 	if s.ExactlyOnce {
 		patterns := append(s.Events(), s.Broker.Kafka.DeadLetterTopic)
@@ -72,6 +72,9 @@ func (s Store) Read(ctx context.Context) (values state.Values, err error) {
 		values, err = kafkastore.Read(ctx, cfg)
 		return err
 	})
+	if errors.Is(err, compacted.ErrStillReading) {
+		return nil, &state.StillReadingError{Err: err}
+	}
 	return values, err
 }
 
