@@ -15,7 +15,9 @@ import (
 )
 
 // NewTopic returns the settings for creating the checkpoint topic. It asks for small segments, because Kafka compacts only closed ones and every
-// start reads the whole topic. It includes fallbacks: managed clusters often reject segments under 50 MiB, and some reject any size setting.
+// process reads the whole topic once. It includes fallbacks: managed clusters often reject segments under 50 MiB, and some reject any size setting.
+//
+// It leaves delete.retention.ms alone: a replica that is away for longer can miss an abort marker, and then has that checkpoint as committed.
 func NewTopic(name string) kafka.NewTopic {
 	const compact, day = kafka.Compacted, "segment.ms=86400000"
 	return kafka.NewTopic{Name: name, Partitions: 1, Configs: []kafka.TopicConfig{

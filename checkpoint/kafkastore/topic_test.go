@@ -3,6 +3,7 @@ package kafkastore
 import (
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -157,4 +158,22 @@ func TestCheckpointTopicThatOneBrokerDoesNotKnowYet(t *testing.T) {
 			t.Errorf("asked %d times, want 3", asked)
 		}
 	})
+}
+
+func TestTheCommandAndTheGuideHaveTheSettingsOfCreation(t *testing.T) {
+	topic := NewTopic(checkpointTopic)
+	topic.Replicas = 3
+	for _, setting := range topic.Configs[0] {
+		if !strings.Contains(topic.Command(), "--config "+setting) {
+			t.Errorf("%s lacks %s", topic.Command(), setting)
+		}
+	}
+	guide, err := os.ReadFile("../../docs/guides/kafka.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	words := strings.Fields(strings.ReplaceAll(string(guide), "\\\n", ""))
+	if want := strings.Replace(topic.Command(), "<broker>", "HOST:9092", 1); !strings.Contains(strings.Join(words, " "), want) {
+		t.Errorf("the guide lacks %s", want)
+	}
 }

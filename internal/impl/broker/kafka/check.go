@@ -10,5 +10,6 @@ import (
 
 // Check implements broker.Checked.
 func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) finding.Broker {
-	return checks.Run(ctx, checks.Options{Config: cfg, Topics: topics, Client: b.Client, Create: b.Creation(nil)})
+	sharing := b.Sharing(config.Names(cfg.Databases))
+	return checks.Run(ctx, checks.Options{Config: cfg, Topics: topics, Client: b.Client, Create: b.Creation(nil), Sharing: sharing})
 }

@@ -16,15 +16,17 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/kafka"
+	"github.com/walferry/walferry/internal/lib/kafka/compacted"
 	"github.com/walferry/walferry/internal/lib/quote"
 )
 
 // Options say what to check.
 type Options struct {
-	Config *config.Config
-	Topics []string // patterns for the topics of events
-	Client func() ([]kgo.Opt, error)
-	Create kafka.Creation
+	Config  *config.Config
+	Topics  []string // patterns for the topics of events
+	Client  func() ([]kgo.Opt, error)
+	Create  kafka.Creation
+	Sharing compacted.Sharing
 }
 
 // Run runs all checks.
@@ -47,6 +49,8 @@ type brokers struct {
 	version int16   // the highest transaction.version feature level that a broker reported
 
 	lacksIdempotence bool // some broker gives producers no ID
+
+	checkpointConfig map[string]string // the settings of the checkpoint topic; nil if it is missing, or they cannot be read
 }
 
 const (
@@ -70,7 +74,7 @@ func (b *brokers) run(ctx context.Context) {
 	if b.checkSeeds(ctx); !b.Answered {
 		return
 	}
-	for _, check := range []func(context.Context) error{b.checkBrokers, b.checkFeatures, b.checkTopics, b.checkQuotas} {
+	for _, check := range []func(context.Context) error{b.checkBrokers, b.checkFeatures, b.checkTopics, b.checkQuotas, b.checkGrowth} {
 		if err := check(ctx); err != nil {
 			b.Fail("brokers", "not everything could be checked", err)
 		}

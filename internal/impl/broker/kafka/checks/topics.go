@@ -103,7 +103,8 @@ func (b *brokers) checkTopics(ctx context.Context) error {
 		} else {
 			closed += " " + name
 		}
-		if len(b.List) == problems {
+		grows := name == b.Config.Checkpoint.Topic && len(segmentCorrections(values)) > 0 // checkGrowth reports it
+		if len(b.List) == problems && !grows {
 			fine++
 		}
 	}
@@ -263,6 +264,7 @@ func (b *brokers) checkConfig(u use, config map[string]string) {
 	largest, _ := strconv.Atoi(config["max.message.bytes"])
 	switch need := int(b.kafka.MaxRecord) + kafkasink.BatchOverhead; u.name {
 	case "checkpoint topic":
+		b.checkpointConfig = config
 		if policy != "compact" {
 			b.setConfig(finding.Failure, u, config, "cleanup.policy", "compact", "Kafka would delete the checkpoint, and walferry does not start")
 		}
