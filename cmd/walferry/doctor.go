@@ -35,9 +35,9 @@ func doctorCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		ctx, stop := within(cmd, *timeout)
+		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
-		o := doctor.Options{Config: cfg, Databases: databases, Version: version, Probe: *probe, File: givenFile(cmd)}
+		o := doctor.Options{Config: cfg, Databases: databases, Version: version, Probe: *probe, File: givenFile(cmd), Timeout: *timeout}
 		checks := doctor.Run(ctx, o)
 		if out.on {
 			err = out.print(checks)

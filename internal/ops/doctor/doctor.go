@@ -70,6 +70,16 @@ type Options struct {
 	TransactionAge time.Duration
 	// Probe allows a test event, if the broker is a broker.Probed.
 	Probe bool
+	// Timeout limits the checks of each destination and of each database. Zero means no limit.
+	Timeout time.Duration
+}
+
+// withTimeout returns the context for the checks of one destination or database.
+func (o *Options) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if o.Timeout <= 0 {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(ctx, o.Timeout)
 }
 
 // Run checks each destination, and after it the databases that publish there.
@@ -116,6 +126,8 @@ func (o *Options) checkDestination(ctx context.Context, databases []config.Datab
 
 // checkBroker lets the broker, which the databases share, check itself.
 func (o *Options) checkBroker(ctx context.Context, databases []config.Database) finding.Broker {
+	ctx, cancel := o.withTimeout(ctx)
+	defer cancel()
 	b, ok := wiring.Open(wiring.New(o.Config, databases[0], zerolog.Nop())).Broker.(broker.Checked)
 	if !ok {
 		return finding.Broker{}

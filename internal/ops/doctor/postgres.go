@@ -31,6 +31,8 @@ type postgres struct {
 
 // checkDatabase returns all findings about one database. b is what the broker has found out about itself.
 func (o *Options) checkDatabase(ctx context.Context, db config.Database, b finding.Broker) finding.List {
+	ctx, cancel := o.withTimeout(ctx)
+	defer cancel()
 	opened := wiring.Open(wiring.New(o.Config, db, zerolog.Nop()))
 	view := status.Look(ctx, o.Config, opened, status.AskLocal(o.Config.Admin.Listen))
 	view.Broker = &b
