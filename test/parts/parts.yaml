@@ -151,10 +151,32 @@
 
 - name: cells
   level: regression
-  about: Each scenario with each source and each destination but SNS
+  about: Each scenario from the WAL to Kafka, JetStream and RabbitMQ
   needs: [servers, rabbitmq-server]
   runs:
-    - {in: test/scenarios, tags: rabbitmq, flags: -parallel 6}
+    - {in: test/scenarios, tags: rabbitmq, flags: -parallel 6 -cells ^wal-(kafka|nats|rabbitmq)$}
+
+- name: cells-others
+  level: regression
+  about: Each scenario from the WAL to the other destinations but SNS
+  needs: [servers, rabbitmq-server]
+  runs:
+    - {in: test/scenarios, tags: rabbitmq, flags: -parallel 6 -cells ^wal- -skip-cells -(kafka|nats|rabbitmq)$}
+
+- name: cells-polling
+  level: regression
+  about: Each scenario with polling, and each destination but SNS
+  needs: [servers, rabbitmq-server]
+  runs:
+    - {in: test/scenarios, tags: rabbitmq, flags: -parallel 6 -skip-cells ^wal-}
+
+- name: age
+  level: regression
+  about: What commands fetch from an old checkpoint topic, also with fifty databases, and the main scenarios with each store old and crowded
+  needs: [servers]
+  runs:
+    - {in: test/age}
+    - {in: test/scenarios, run: *main, flags: -parallel 4 -aged -cells ^wal-(kafka|nats|webhook)$|^poll-kafka$}
 
 - name: sns
   level: regression
@@ -445,5 +467,6 @@
     - {in: test/services, tags: speed rabbitmq, bench: ., flags: -benchtime 1x}
     - {in: examples/shop/test, bench: ., flags: -benchtime 1x}
     - {<<: *units, bench: ., flags: -benchmem}
+    - {in: test/age, tags: speed, run: TestTimes}
     - {in: test/traces, tags: speed, run: TestCost}
     - {in: test/webhook, tags: speed, run: TestPace, flags: -parallel 4}

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/walferry/walferry/internal/testkit/aged"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -36,7 +37,9 @@ var (
 )
 
 var (
-	cells = flag.String("cells", "", "run only the cells whose names match this `regexp`, such as poll-nats")
+	cells     = flag.String("cells", "", "run only the cells whose names match this `regexp`, such as poll-nats")
+	skipCells = flag.String("skip-cells", "^$", "leave out the cells whose names match this `regexp`")
+	old       = flag.Bool("aged", false, "fill each store with a year's state and with 49 other databases, right after init")
 
 	offeredCells, chosenCells atomic.Int64
 )
@@ -68,13 +71,16 @@ func inEachCell(t *testing.T, test func(*cell)) {
 func inCell(t *testing.T, source site.Source, b broker, test func(*cell)) {
 	name := source.Name + "-" + b.name
 	offeredCells.Add(1)
-	if !regexp.MustCompile(*cells).MatchString(name) {
+	if !regexp.MustCompile(*cells).MatchString(name) || regexp.MustCompile(*skipCells).MatchString(name) {
 		return
 	}
 	chosenCells.Add(1)
 	t.Run(name, func(t *testing.T) {
 		t.Parallel()
 		c := &cell{&site.Deployment{Site: site.New(t), Source: source}, b}
+		if *old {
+			c.AfterInit = func() { aged.Fill(c.Site, 49) }
+		}
 		test(c)
 		if strings.Contains(c.Said(), password) {
 			t.Error("walferry has printed the password of the database")

@@ -87,6 +87,10 @@ func (s *Site) Do(code int, line string, parts ...string) string {
 	s.T.Helper()
 	p := s.Start(strings.Fields(line)...)
 	p.Exit(code, parts...)
+	if after := s.AfterInit; after != nil && code == 0 && strings.HasPrefix(line, "init") {
+		s.AfterInit = nil
+		after()
+	}
 	return p.Stdout()
 }
 

@@ -34,6 +34,8 @@ type Site struct {
 	Env  []string // NAME=value, added to the environment of each command
 
 	Binary string // the path of another walferry than the usual one; see Build
+	// AfterInit, if not nil, is called when Do has run `walferry init` with success for the first time.
+	AfterInit func()
 
 	said, ran Transcript
 	queries   keptConn

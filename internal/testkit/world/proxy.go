@@ -13,17 +13,17 @@ import (
 
 // Proxy is a TCP proxy in front of one server, and the network's faults.
 type Proxy struct {
-	upstream string
 	Listener net.Listener
 	pumps    sync.WaitGroup
 
-	Mu      sync.Mutex // guards the following
-	links   map[*link]bool
-	latency time.Duration // of each chunk of bytes, either way
-	budget  int           // bytes from the server until a reset; negative: without end
-	hole    bool          // new connections are swallowed
-	hangsUp bool          // each request closes its connection
-	Carry   Carrier       // nil: at once and whole
+	Mu       sync.Mutex // guards the following
+	upstream string
+	links    map[*link]bool
+	latency  time.Duration // of each chunk of bytes, either way
+	budget   int           // bytes from the server until a reset; negative: without end
+	hole     bool          // new connections are swallowed
+	hangsUp  bool          // each request closes its connection
+	Carry    Carrier       // nil: at once and whole
 }
 
 // Carrier writes a chunk of bytes to one side of a connection in a way of its own.
@@ -52,6 +52,13 @@ func NewProxy(t *testing.T, upstream string) *Proxy {
 	return p
 }
 
+// SetUpstream is for a server that must know the proxy's address before it starts.
+func (p *Proxy) SetUpstream(addr string) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	p.upstream = addr
+}
+
 // Dial connects through the proxy, whatever the address.
 func (p *Proxy) Dial(ctx context.Context, network, _ string) (net.Conn, error) {
 	return (&net.Dialer{}).DialContext(ctx, network, p.Listener.Addr().String())
@@ -63,7 +70,10 @@ func (p *Proxy) accept() {
 		if err != nil {
 			return // closed at the end of the test
 		}
-		server, err := net.Dial("tcp", p.upstream)
+		p.Mu.Lock()
+		upstream := p.upstream
+		p.Mu.Unlock()
+		server, err := net.Dial("tcp", upstream)
 		if err != nil {
 			_ = client.Close()
 			continue
