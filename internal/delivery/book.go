@@ -229,7 +229,7 @@ func (b *Book) byXID(table string, relation uint32, xid uint64) State {
 	t := b.streak.Tables[table]
 	d := b.doubts[table]
 	unproven := func(xid uint64) bool { return !t.XIDs.has(xid) || d.mayBeUnsent(t, relation, xid) }
-	// A repair publishes Unknown rows, so Facts.MayBeLeftOut keeps a left-out row instead.
+	// A repair publishes Unknown rows, so a left-out row must not become one. factsOf keeps it.
 	wasUnknown := func(xid uint64) bool { return unproven(xid) && !b.LeftOutRows.hasXID(relation, xid, b.streak.SystemID) }
 	if d == nil || unproven(xid) || t.mayHaveWrapped(xid, wasUnknown) {
 		return Unknown

@@ -134,8 +134,13 @@ func (b *Book) factsOf(header RowHeader, state State, period audit.PeriodState) 
 		// tell. Without their answer, the row counts as left out.
 		totalsTell := period == audit.Verified || period.Holds()
 		mayBeUpdated := b.LeftOutRows.hasID(header, b.streak.SystemID) && !totalsTell
-		f.LeftOut = f.LeftOut || b.LeftOutRows.has(header, b.streak.SystemID) || mayBeUpdated
-		f.MayBeLeftOut = f.MayBeLeftOut || b.mayHideLeftOut(header)
+		// The same holds for a row with the xmin of a left-out row of an earlier epoch. But if the bridge may have
+		// missed it as a new event, a repair must publish it.
+		listed := func(xid uint64) bool { return b.LeftOutRows.hasXID(header.Relation, xid, b.streak.SystemID) }
+		sharesXmin := inEarlierEpoch(header.XID, listed)
+		mayBeWrapped := sharesXmin && state == Delivered && !totalsTell
+		f.LeftOut = f.LeftOut || b.LeftOutRows.has(header, b.streak.SystemID) || mayBeUpdated || mayBeWrapped
+		f.MayBeLeftOut = f.MayBeLeftOut || sharesXmin || b.mayHideLeftOut(header)
 	}
 	return f
 }
@@ -175,13 +180,8 @@ func (b *Book) attached(header RowHeader) bool {
 }
 
 // mayHideLeftOut reports whether a row may be a left-out row that b.LeftOutRows no longer recognizes. A list without
-// ids knows a row by its content or its xmin, which an UPDATE, a rewrite, a wraparound or a move to another cluster
-// may change.
+// ids knows a row by its content or its xmin, which an UPDATE, a rewrite or a move to another cluster may change.
 func (b *Book) mayHideLeftOut(header RowHeader) bool {
-	listed := func(xid uint64) bool { return b.LeftOutRows.hasXID(header.Relation, xid, b.streak.SystemID) }
-	if inEarlierEpoch(header.XID, listed) {
-		return true
-	}
 	if b.LeftOutRows.byID() {
 		return false
 	}

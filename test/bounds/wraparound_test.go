@@ -74,19 +74,23 @@ func TestAWraparoundDoesNotStopPruning(t *testing.T) {
 func TestAWraparoundReleasesNoLeftOutRow(t *testing.T) {
 	t.Parallel()
 	for name, way := range map[string]struct {
-		rows int
-		keys string
+		rows   int
+		keys   string
+		broker func(*site.Site) site.Broker
 	}{
-		"by content":                     {3, ""},
-		"by transaction":                 {20_100, ""},
-		"by transaction, with the audit": {20_100, "audit: true"},
+		"by content":                      {3, "", brokers.Webhook},
+		"by transaction":                  {20_100, "", brokers.Webhook},
+		"by transaction, with the audit":  {20_100, "audit: true", brokers.Webhook},
+		"with a broker that is read back": {20_100, "audit: true", brokers.JetStream},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWrapping(t, site.WAL)
+			w.Broker = way.broker(w.Site)
 			w.Exec(outboxTable)
 			w.insertOld("outbox", way.rows)
 			w.Use(site.Keys{Database: way.keys})
 			w.Do(0, "init --no-backfill")
+			w.Broker.Listen()
 			w.wrapAround()
 			w.prune(way.rows)
 			w.Do(0, "repair --yes")
