@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	natsstate "github.com/walferry/walferry/internal/impl/state/nats"
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -128,4 +129,31 @@ func TestDeletedLettersCountAsExpired(t *testing.T) {
 	changed("deleted")
 	add()
 	changed("created again")
+}
+
+func TestDoctorNamesABucketThatKeepsDeletedKeys(t *testing.T) {
+	t.Parallel()
+	w := shared(t)
+	store := natsstate.Store{Broker: w.broker()}
+	_, err := w.js.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: store.Broker.CheckpointBucket, History: 5})
+	must(t, err)
+	bucket, err := w.js.Stream(t.Context(), "KV_"+store.Broker.CheckpointBucket)
+	must(t, err)
+	for _, corrected := range []bool{false, true} {
+		if corrected {
+			cfg := bucket.CachedInfo().Config
+			cfg.AllowMsgTTL = true
+			cfg.MaxMsgsPerSubject = 1
+			_, err = w.js.UpdateStream(t.Context(), cfg)
+			must(t, err)
+		}
+		must(t, state.Put(t.Context(), store, "shop/slot/t/old", nil))
+		marker, err := bucket.GetLastMsgForSubject(t.Context(), "$KV."+store.Broker.CheckpointBucket+".v1.shop/slot.values.shop/slot/t/old")
+		must(t, err)
+		expires := marker.Header.Get(jetstream.MsgTTLHeader) != ""
+		found := fmt.Sprint(store.Check(t.Context(), "7000", finding.Broker{Answered: true}))
+		if expires != corrected || strings.Contains(found, "allow_msg_ttl") == corrected {
+			t.Errorf("corrected: %t; the marker expires: %t; got %s", corrected, expires, found)
+		}
+	}
 }

@@ -34,6 +34,10 @@ func (s Store) Check(ctx context.Context, _ string, broker finding.Broker) (foun
 			} else {
 				found.OK(kept.place, "is on disk, and deletes nothing by itself")
 				natsbroker.CheckRoom(&found.List, kept.place, info, "raise max_bytes or max_msgs with `nats stream edit "+kept.stream+"`")
+				if kept.stream == s.bucket() && !markersExpire(info) {
+					found.Add(finding.Note, kept.place, "keeps a message for each deleted key", "with a slot, it grows by one a minute, and each start reads them all",
+						"set allow_msg_ttl to true and max_msgs_per_subject to 1 with `nats stream edit "+kept.stream+"`")
+				}
 				if info.Config.Replicas < 3 && natsbroker.InCluster(info) {
 					c.CheckCopies(&found.List, kept.place, info)
 				}

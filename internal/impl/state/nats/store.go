@@ -244,13 +244,18 @@ func (n *notes) Close() {
 // markerLife is how long the mark of a deleted key stays. Without a limit, the index of checkpoints would leave one for each minute.
 const markerLife = "1h"
 
+// markersExpire reports whether markerLife can apply in a bucket. With a history, an older value would return.
+func markersExpire(bucket *jetstream.StreamInfo) bool {
+	return bucket.Config.AllowMsgTTL && bucket.Config.MaxMsgsPerSubject == 1
+}
+
 // headerFor returns the headers of a value; nil deletes its key.
 func headerFor(bucket *jetstream.StreamInfo, value []byte) nats.Header {
 	h := nats.Header{}
 	if value != nil {
 		return h
 	}
-	if h.Set(operation, "DEL"); bucket.Config.AllowMsgTTL && bucket.Config.MaxMsgsPerSubject == 1 { // with a history, an older value would return
+	if h.Set(operation, "DEL"); markersExpire(bucket) {
 		h.Set(jetstream.MsgTTLHeader, markerLife)
 	}
 	return h
