@@ -26,7 +26,7 @@ func Unreadable(values Values, key string) (keys []string) {
 		case Index:
 			_, err := time.Parse("2006-01-02T15:04Z", name)
 			ok = err == nil && len(checkpoint.Index(Values{k: values[k]}, key)) > 0
-		case "/saved/":
+		case Saved:
 			_, err := checkpoint.Parse(values[k])
 			ok = err == nil
 		case Replays:
