@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/source/existing"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/source/edit"
@@ -38,11 +37,13 @@ const namesakesSQL = `/* walferry:namesakes */ select wanted, nspname || '.' || 
 	order by 1, 2`
 
 // checkNamesakes fails before a table is created while the application may write to one of the same name in another schema, as it does with a
-// search_path. A table that another walferry reads is another service's, unless the new one would be in the default schema.
+// search_path. It checks only the default schema, because whoever names another one has chosen it.
 func (s *target) checkNamesakes(ctx context.Context) error {
 	wanted := []string{}
 	for _, t := range s.Database.Outbox {
-		wanted = append(wanted, t.Table)
+		if strings.HasPrefix(t.Table, "public.") {
+			wanted = append(wanted, t.Table)
+		}
 	}
 	rows, _ := s.owner.Query(ctx, namesakesSQL, wanted) // CollectRows returns the error
 	pairs, err := pgx.CollectRows(rows, pgx.RowToStructByPos[struct{ Missing, Namesake string }])
@@ -52,19 +53,13 @@ func (s *target) checkNamesakes(ctx context.Context) error {
 	if len(pairs) == 0 {
 		return nil
 	}
-	catalog, err := existing.ReadCatalog(ctx, s.DB, s.owner)
-	if err != nil {
-		return err
-	}
 	files := []*known.Config{s.Sources()}
 	for _, other := range s.Neighbours() {
 		files = append(files, database.Settings{Database: other}.Sources())
 	}
 	for _, p := range pairs {
 		inFile := slices.ContainsFunc(files, func(c *known.Config) bool { return !c.Unlisted(p.Namesake) })
-		isRead := slices.ContainsFunc(catalog.Readers, func(r edit.Reader) bool { return slices.Contains(r.Tables, p.Namesake) })
-		ofAnotherService := isRead && !strings.HasPrefix(p.Missing, "public.")
-		if inFile || ofAnotherService {
+		if inFile {
 			continue
 		}
 		return hint.Errorf("if that is the outbox, name it in outbox.table, or write a new file with "+quote.Command("--table %s. ", p.Namesake)+
