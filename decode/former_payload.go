@@ -42,7 +42,9 @@ func (d *Decoder) checkFormerPayload(rel *relation) error {
 	}
 	former := rel.names[rel.former.column]
 	err := d.contract(rel.layout.Columns[RolePayload].Name, fmt.Sprintf(
-		"is NULL, and the payload is in the former column %q: put the former outbox.columns.payload back to publish it", former))
+		"is NULL, and the payload is in the former column %q: put the former outbox.columns.payload back to publish it, "+
+			"but only if the services fill that column in every row, because a row without it becomes a tombstone. "+
+			"Otherwise insert the event again, and discard this one", former))
 	err.ID = string(d.change.Event.ID)
 	return err
 }

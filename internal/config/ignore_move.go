@@ -22,3 +22,16 @@ func MovedSources(from, to *Database, added, lifted []string) (moved []TopicNami
 	}
 	return moved
 }
+
+// NamingChanged reports whether db names the topics of some events of a source in another way than when r was stored.
+func (r IgnoreRule) NamingChanged(db *Database, source TopicNaming) bool {
+	present := TopicNamings(db)
+	for _, now := range present {
+		sameEvents := now.Messages == source.Messages && overlap(now.Name, source.Name)
+		differs := func(former TopicNaming) bool { return !former.sameNames(now) }
+		if sameEvents && slices.ContainsFunc(r.SourcesOf(now, present), differs) {
+			return true
+		}
+	}
+	return false
+}

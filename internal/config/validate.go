@@ -110,7 +110,7 @@ func (d *document) mustName(ok bool, name, path, rule string) {
 }
 
 func (d validator) database(path string, c *Config, db *Database) {
-	d.must(consistsOf(db.Name, lower+digits+"_-") && len(db.Name) <= maxIdentifier, path+".name", "be 1 to 63 of a-z, 0-9, _ and -")
+	d.must(IsEntryName(db.Name), path+".name", "be 1 to 63 of a-z, 0-9, _ and -")
 	d.source(path, c, db)
 	routingRules(d).outboxes(path+".outbox", c, db)
 	routingRules(d).messages(path, c, db)
@@ -304,6 +304,11 @@ func (d *document) unique(seen map[string]string, path, value, scope string) {
 
 func consistsOf(text, allowed string) bool {
 	return text != "" && strings.Trim(text, allowed) == ""
+}
+
+// IsEntryName reports whether text is a valid name for an entry of databases.
+func IsEntryName(text string) bool {
+	return consistsOf(text, lower+digits+"_-") && len(text) <= maxIdentifier
 }
 
 // IsName reports whether text is a valid name for a saved checkpoint: 1 to 63 characters from a-z, 0-9, _, . and -.

@@ -26,10 +26,11 @@ func Compare(f File, d Deployment) Differences {
 		compareDeleting(f, d),
 		compareReaders(f, d),
 		compareTables(f, d.Tables),
-		comparePayloads(d.EmptyPayloads),
+		comparePayloads(f, d),
 		compareMove(d.Move),
 		comparePolling(f, d.Polling),
 		compareKeys(f, d.Recorded),
+		listUncompared(f, d),
 	)
 }
 

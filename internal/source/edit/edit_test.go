@@ -45,12 +45,14 @@ func TestEditsOfKeys(t *testing.T) {
 	}{
 		{"first", "second", nil, ""},
 		{"MfKQ", "AAAA", nil, ""},
-		{"batch: 5", "batch: 6", []Effect{Harmless}, "sink.webhook.batch"},
+		{"batch: 5", "batch: 5, timeout: 5s", []Effect{Harmless}, "sink.webhook.timeout"},
+		{"batch: 5", "batch: 1", []Effect{NeedsStep}, "sink.webhook.batch"},
 		{"keep: 1h, ", "", []Effect{Harmless}, "keep"},
 		{"keep: 1h", "keep: 2h", []Effect{NeedsStep}, "changes keep"},
 		{"keep: 1h", "keep: 1h, messages: {prefix: m}", []Effect{NeedsStep}, "adds messages.prefix"},
 		{"{table: outbox}", "{table: outbox, columns: {payload: body}}", []Effect{NeedsStep}, "outbox.columns.payload"},
-		{"{table: outbox}", "{table: outbox}, {table: more, topic: more}", nil, ""},
+		{"{table: outbox}", "{table: outbox}, {table: more, topic: more}", []Effect{NeedsStep}, "not compared"},
+		{"sink: {", "sink: {schema_registry: {url: 'https://r.example'}, ", []Effect{NeedsStep}, "adds sink.schema_registry.url"},
 		{"a.example", "b.example", []Effect{NeedsStep}, "b.example"},
 		{"t0ken", "other", []Effect{NeedsStep}, "another path"},
 	} {
@@ -58,6 +60,19 @@ func TestEditsOfKeys(t *testing.T) {
 		if !slices.Equal(effects(got), c.want) || !strings.Contains(fmt.Sprint(got), c.says) {
 			t.Errorf("%s to %s: got %+v, want %v with %q", c.from, c.to, got, c.want, c.says)
 		}
+	}
+}
+
+func TestARecordWithoutDetailsShowsNoEdit(t *testing.T) {
+	f := fileOf(t, "{table: outbox}", "{table: outbox}, {table: more, topic: more}")
+	was := f.Record
+	was.Details = nil
+	got := Compare(f, Deployment{InStore: true, Recorded: &was})
+	if !slices.Equal(effects(got), []Effect{Harmless}) || !strings.Contains(got[0].Reason, "not compared") {
+		t.Errorf("got %+v, want only what was not compared", got)
+	}
+	if f.Record.Equal(&was) {
+		t.Error("a leader would not add the details")
 	}
 }
 
@@ -74,6 +89,8 @@ func TestWhoseDeployment(t *testing.T) {
 		"the state is in Kafka":   {found: Deployment{Readers: []Reader{{Slot: "s", StateIn: "kafka"}}}, refused: true},
 		"the state was in Kafka":  {found: Deployment{InStore: true, Readers: []Reader{{Slot: "s", StateIn: "kafka"}}}},
 		"another slot":            {found: Deployment{Readers: []Reader{{Slot: "old", Names: shop}}}, refused: true, adopt: true},
+		"a slot for the table":    {found: Deployment{Readers: []Reader{{Slot: "old", Names: shop, Publication: "q", Tables: []string{"*.outbox"}}}}, refused: true, adopt: true},
+		"a slot for other tables": {found: Deployment{Readers: []Reader{{Slot: "old", Names: shop, Publication: "q", Tables: []string{"a.outbox"}}}}},
 		"both slots are set up":   {found: Deployment{InStore: true, Readers: []Reader{{Slot: "old", Names: shop}, {Slot: "s"}}}},
 		"another entry has it":    {found: Deployment{Readers: []Reader{{Slot: "old", Names: shop, InFile: true}}}},
 		"it is still polled":      {found: Deployment{Readers: []Reader{{Names: shop}}}, refused: true, adopt: true},

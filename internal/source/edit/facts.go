@@ -29,14 +29,18 @@ type Deployment struct {
 	Recorded *Record
 	// Readers are the slots and the pollers of the Postgres database, including the file's own.
 	Readers []Reader
+	// Forbidden names the kinds of objects that the role may not list, such as "replication slots".
+	Forbidden []string
 	// PublicationMissing says that the file's publication does not exist.
 	PublicationMissing bool
 	// Tables says what has become of the tables that the deployment has published.
 	Tables known.Tables
-	// EmptyPayloads are the changes of a payload column for which a waiting row has a value only in the former column.
+	// EmptyPayloads are the changes of a payload column for which a row that may wait has a value only in the former column.
 	EmptyPayloads []known.PayloadChange
-	Polling       Polling
-	// Move is nil unless the file moves a topic to or from this entry whose events have no rows.
+	// DecodesBacklog says that those rows would come from the slot, and not from the table. It is known only if there are EmptyPayloads.
+	DecodesBacklog bool
+	Polling        Polling
+	// Move is nil unless the file may move a topic to or from this entry whose events have no rows.
 	Move *Move
 }
 
@@ -44,16 +48,20 @@ type Deployment struct {
 type Move struct {
 	From, To string // the names of the entries
 	Table    string // whose rows are deleted at once; "" for logical messages
+	// Uncertain says that an entry names its topics in another way now, so that its former patterns cannot be compared with the new ones.
+	Uncertain bool
 }
 
 // Reader is a slot that exists, or a poller that has not been switched to the WAL.
 type Reader struct {
-	Slot string // "" for a poller
-	Lost bool   // Postgres has invalidated the slot
+	Slot   string // "" for a poller
+	Active bool   // a process has the slot or the lease
+	Lost   bool   // Postgres has invalidated the slot
 	// Names has the name of a poller. For a slot it has those under which a store has its checkpoint; they are read only without InStore.
 	Names       []string
 	Publication string   // whose comment is about the slot; "" if none is
 	Tables      []string // names and patterns
+	Prefixes    []string // of logical messages
 	Deletes     []string // those of Tables whose rows a poller deletes when it has sent them
 	StateIn     string   // the kind of broker that kept the slot's checkpoint at the last `walferry init`, or ""
 	InFile      bool     // another entry of the file has the slot or the poller

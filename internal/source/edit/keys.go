@@ -38,18 +38,25 @@ func compareKeys(f File, was *Record) (all Differences) {
 	if was == nil || was.Kind != f.Record.Kind {
 		return nil
 	}
-	before := was.Keys
-	now := f.Record.Keys
+	withDetails := was.Details != nil
+	before := was.hashes(withDetails)
+	now := f.Record.hashes(withDetails)
+	lists := changedLists(*was, f.Record)
 	keys := slices.AppendSeq(slices.Collect(maps.Keys(before)), maps.Keys(now))
 	slices.Sort(keys)
 	rows := Rows()
 	var harmless []string
 	for _, key := range slices.Compact(keys) {
 		row := RowOf(rows, key) // a later version may have recorded a key that has none
-		if row == nil || row.ByFacts || !changed(before, now, key) {
+		inChangedList := slices.ContainsFunc(lists, func(l list) bool { return l.hasSetting(key) })
+		changed := before[key] != now[key] && !inChangedList
+		if row == nil || row.ByFacts || !changed {
 			continue
 		}
 		outcome, verb := row.outcome(before[key] != "", now[key] != "")
+		if shared, ok := strings.CutPrefix(key, "kafka."); ok && was.Kind != "kafka" && RowOf(rows, "sink."+shared) != nil {
+			key = "sink." + shared // the configuration keeps it under kafka for every destination
+		}
 		if outcome.Effect == Harmless {
 			harmless = append(harmless, key)
 			continue
@@ -62,16 +69,16 @@ func compareKeys(f File, was *Record) (all Differences) {
 	return all
 }
 
-// changed reports whether the hashes show an edit of a key. One hash covers all tables or prefixes, so it tells nothing if those have changed.
-func changed(before, now map[string]string, key string) bool {
-	for _, name := range []string{"outbox.table", "messages.prefix"} {
-		list, _, _ := strings.Cut(name, ".")
-		isOfEntry := key != name && strings.HasPrefix(key, list+".")
-		if isOfEntry && before[name] != now[name] {
-			return false
+// hashes returns one text for each key that is set.
+func (r Record) hashes(withDetails bool) map[string]string {
+	all := map[string]string{}
+	maps.Copy(all, r.Keys)
+	if withDetails {
+		for key, hash := range r.Details {
+			all[key] += hash
 		}
 	}
-	return before[key] != now[key]
+	return all
 }
 
 func (r *Row) outcome(wasSet, isSet bool) (_ Outcome, verb string) {

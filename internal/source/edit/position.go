@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
@@ -33,7 +34,7 @@ func compareSource(f File, d Deployment) Differences {
 	if f.Polls || d.InStore || !slices.ContainsFunc(d.Readers, isOwnPoller) {
 		return nil
 	}
-	return Differences{{Effect: Refused, Foreign: true, Reason: source.ErrStillPolled.Reason, Next: source.ErrStillPolled.Hint}}
+	return Differences{{Effect: Refused, Foreign: true, Reason: source.ErrStillPolled.Reason, Next: source.ErrStillPolled.Hint + ". For a second deployment, give this entry a name of its own"}}
 }
 
 func compareDestination(f File, d Deployment) Differences {
@@ -99,6 +100,12 @@ func compareNames(f File, d Deployment) (all Differences) {
 		sameSlot := r.Slot == f.Slot
 		sameName := slices.Contains(r.Names, f.Name)
 		switch {
+		case sameName && !sameSlot && !r.mayShareSource(f):
+			all = append(all, Difference{
+				Effect: NeedsStep, Warns: true,
+				Reason: fmt.Sprintf("the name %s also has slot %q, which reads other sources: this file does not publish the events that wait there", f.Name, r.Slot),
+				Next:   "if that slot is another service's, nothing is wrong. If this file replaces it, first publish its backlog with the former file",
+			})
 		case sameName && !sameSlot:
 			all = append(all, Difference{
 				Effect: Refused, Foreign: true,
@@ -110,11 +117,20 @@ func compareNames(f File, d Deployment) (all Differences) {
 				Effect: Refused, Foreign: true,
 				Reason: fmt.Sprintf("slot %q has its checkpoint and its dead letters under the name %s, and this file has the name %s",
 					r.Slot, strings.Join(r.Names, " or "), f.Name),
-				Next: fmt.Sprintf("set `name: %s`. A second destination needs a slot of its own. For a copy of the server, see docs/guides/moving.md", r.Names[0]),
+				Next: fmt.Sprintf("set `name: %s`. A second destination needs a slot of its own. For a copy of the server, see docs/guides/moving.md. "+
+					"To change the name, retry or discard the open dead letters with the former file, and start once with `walferry run --adopt-slot`", r.Names[0]),
 			})
 		}
 	}
 	return all
+}
+
+// mayShareSource reports whether the slot of r may have events of the file's tables or prefixes. Without a comment, its sources are not known.
+func (r Reader) mayShareSource(f File) bool {
+	sharesPrefix := slices.ContainsFunc(r.Prefixes, func(theirs string) bool {
+		return slices.ContainsFunc(f.Sources.Prefixes, func(ours string) bool { return decode.Match(ours, theirs) || decode.Match(theirs, ours) })
+	})
+	return r.Publication == "" || sharesPrefix || f.Sources.Shared(r.Tables) != ""
 }
 
 // comparePublication refuses a publication that would be newer than the slot. Postgres could not decode the backlog with it.
@@ -176,9 +192,18 @@ func compareMove(m *Move) Differences {
 	if m.Table != "" {
 		why = "table " + m.Table + " does not keep its rows"
 	}
+	inTwoSteps := fmt.Sprintf("first change only %s, so that both publish the topic. Ignore it in %s when that has published its backlog", m.To, m.From)
+	if m.Uncertain {
+		return Differences{{
+			Effect: NeedsStep, Warns: true,
+			Reason: fmt.Sprintf("this file changes how topics are named, so it is not known whether one moves from %s to %s. "+
+				"If one does, its waiting events are lost, because %s", m.From, m.To, why),
+			Next: "if each entry ignores the same events as before, nothing is wrong. Otherwise " + inTwoSteps,
+		}}
+	}
 	return Differences{{
 		Effect: Refused, Foreign: true,
 		Reason: fmt.Sprintf("this file moves a topic from %s to %s, and %s: its waiting events would reach neither", m.From, m.To, why),
-		Next:   fmt.Sprintf("first change only %s, so that both publish the topic. Ignore it in %s when that has published its backlog", m.To, m.From),
+		Next:   inTwoSteps,
 	}}
 }

@@ -20,12 +20,17 @@ type Record struct {
 	Address string `json:"address"`
 	// Keys is the result of config.KeyHashes.
 	Keys map[string]string `json:"keys"`
+	// Details is the result of config.DetailHashes. It is nil in a record of 0.6.0.
+	Details map[string]string `json:"details,omitzero"`
 }
 
 // NewRecord returns the record for a result of config.Alone.
 func NewRecord(c config.Config) Record {
 	hosts, address := config.Address(c)
-	return Record{Version: recordVersion, Kind: config.SinkKey(c.Sink), Hosts: hosts, Address: address, Keys: config.KeyHashes(c)}
+	return Record{
+		Version: recordVersion, Kind: config.SinkKey(c.Sink), Hosts: hosts, Address: address,
+		Keys: config.KeyHashes(c), Details: config.DetailHashes(c),
+	}
 }
 
 // RecordIn returns the record beside the checkpoint with the key base. It returns nil if there is none, if it cannot be read, or if it has
@@ -45,7 +50,8 @@ func (r Record) Equal(stored *Record) bool {
 		return false
 	}
 	sameDestination := r.Kind == stored.Kind && r.Address == stored.Address
-	return sameDestination && maps.Equal(r.Keys, stored.Keys)
+	sameDetails := stored.Details != nil && maps.Equal(r.Details, stored.Details)
+	return sameDestination && sameDetails && maps.Equal(r.Keys, stored.Keys)
 }
 
 // Encode returns the stored form of r for a cluster.

@@ -65,8 +65,9 @@ func destinationRows() []Row {
 			Change: step("the backlog goes only to the new address, with a warning. Another cluster of Kafka or NATS may also be another store"),
 		},
 		anyEdit("outbox.topic sink.rabbitmq.exchange sink.webhook.topics sink.sqs.topics sink.sns.topics",
-			step("the backlog is routed by the new value too. Prepare the consumers first; `walferry init` creates a missing stream or exchange")),
-		anyEdit("kafka.partitioner outbox.bytea_key outbox.columns.aggregateid outbox.columns.partition",
+			step("the backlog is routed by the new value too, and an event whose new topic is ignored is skipped. "+
+				"Prepare the consumers first; `walferry init` creates a missing stream or exchange")),
+		anyEdit("kafka.partitioner outbox.bytea_key outbox.columns.aggregateid outbox.columns.partition outbox.order_column",
 			step("events may overtake earlier ones of their key. Pause walferry until the consumers have read those")),
 		anyEdit("delivery", step("exactly_once holds only for consumers that read committed records, and only once all instances have it")),
 		{
@@ -106,15 +107,17 @@ func selectionRows() []Row {
 }
 
 func recordRows() []Row {
-	lacksHeader := step("the backlog gets the new headers too. If one goes away, first change the subscriptions and bindings that filter by it")
 	return []Row{
-		anyEdit("outbox.columns.id outbox.columns.aggregatetype outbox.columns.payload",
+		anyEdit("outbox.columns.id outbox.columns.aggregatetype outbox.columns.type outbox.columns.payload outbox.former_columns",
 			step("a renamed column is harmless. Another column is also used for the backlog, so first publish the rows that have no value in it. "+
-				"walferry refuses the file if it finds a row that would lose its payload")),
-		anyEdit("outbox.format outbox.tombstones outbox.cloudevents_source outbox.debezium "+
+				"If the topic uses the column, an event whose new topic is ignored is skipped")),
+		anyEdit("outbox.format outbox.tombstones outbox.cloudevents_source outbox.debezium outbox.content_type "+
+			"outbox.columns.timestamp outbox.columns.version sink.webhook.batch kafka.schema_registry.url sink.schema_registry.url "+
 			"outbox.schema.type outbox.schema.subject outbox.schema.version outbox.schema.message outbox.schema.framed",
 			step("the backlog gets the new form too. Publish it first, unless its payloads and the consumers fit both forms")),
-		{Keys: []string{"outbox.headers"}, Change: lacksHeader, Remove: lacksHeader},
+		anyEdit("outbox.headers outbox.type_header outbox.typed_headers outbox.properties outbox.columns.headers outbox.columns.tracecontext "+
+			"kafka.position_header sink.position_header sink.webhook.headers sink.webhook.header_files",
+			step("the backlog gets the new headers too. If one changes or goes away, first change the consumers, subscriptions and bindings that use it")),
 		{Keys: []string{"outbox.allow_null_key"}, Remove: step("a waiting row without a key is poison")},
 		{Keys: []string{"outbox.park_keys"}, Remove: step("later events overtake the open dead letters of their keys, so retry those first")},
 	}
@@ -132,24 +135,23 @@ func upkeepRows() []Row {
 	}
 }
 
-// harmlessKeys returns the keys whose edits neither skip nor divert an event. A wrong login or a low limit makes events wait, or makes them poison.
+// harmlessKeys returns the keys whose edits neither skip, divert nor change an event. A wrong login or a low limit makes events wait, or makes them poison.
 func harmlessKeys() []string {
 	const (
 		login        = "password password_file aws_iam aws_region"
 		certificates = " ca_file cert_file key_file"
 		tls          = "enabled server_name insecure_skip_verify" + certificates
 		oauth        = "token_file token_url client_id client_secret client_secret_file parameters ca_file extensions"
-		registry     = "url username password password_file token_file headers header_files" + certificates
-		limits       = "max_record max_buffered position_header"
+		registry     = "username password password_file token_file headers header_files" + certificates
+		limits       = "max_record max_buffered"
 	)
 	return slices.Concat(
 		under("", login),
 		under("", "slot_without_failover catch_up catch_up_readers catch_up_after audit drain_timeout shutdown_grace"),
 		under("", "checkpoint.interval admin.listen log.level log.format"),
 		under("poll", "interval batch notify lease"),
-		under("outbox", "external properties typed_headers type_header content_type on_poison on_poison_kind"),
-		under("outbox", "order_column time_column former_columns progress.sent_at"),
-		under("outbox.columns", "type timestamp headers tracecontext version"),
+		under("outbox", "external on_poison on_poison_kind"),
+		under("outbox", "time_column progress.sent_at"),
 		under("state", login),
 		under("kafka", limits),
 		under("kafka", "client_id compression linger max_request request_timeout topics.create topics.partitions topics.replication_factor"),
@@ -163,7 +165,7 @@ func harmlessKeys() []string {
 		under("sink.nats.tls", tls),
 		under("sink.nats.stream", "name max_age max_bytes duplicate_window"),
 		under("sink.rabbitmq", "on_unroutable confirm_timeout server_name"+certificates),
-		under("sink.webhook", "secret secret_file concurrency batch timeout give_up_after headers header_files"+certificates),
+		under("sink.webhook", "secret secret_file concurrency timeout give_up_after"+certificates),
 		under("sink.webhook.oauth", oauth),
 		under("sink.sqs", "concurrency aws_region"),
 		under("sink.sns", "concurrency"),

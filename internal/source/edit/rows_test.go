@@ -70,7 +70,8 @@ func TestReference(t *testing.T) {
 	var page strings.Builder
 	page.WriteString("# Edits of the configuration\n\nThis page says what an edit does while events are waiting. An edit that is not listed is harmless. " +
 		"The keys of `outbox` also stand for those of `messages`.\n`walferry doctor --config NEW` compares an edited file with the deployment, " +
-		"and changes nothing.\n\n| Keys | Edit | Result | What happens |\n|---|---|---|---|\n")
+		"and changes nothing. It says which settings it could not compare. It never compares secrets, such as the query of a URL or the values of " +
+		"a webhook's headers.\n\n| Keys | Edit | Result | What happens |\n|---|---|---|---|\n")
 	for _, row := range Rows() {
 		keys := "`" + strings.Join(row.Keys, "`, `") + "`"
 		outcomes := []Outcome{row.Add, row.Change, row.Remove}

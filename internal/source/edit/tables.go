@@ -57,13 +57,25 @@ func compareTables(f File, tables known.Tables) (all Differences) {
 	return all
 }
 
-// comparePayloads refuses a file with which events would be published without their payloads.
-func comparePayloads(empty []known.PayloadChange) (all Differences) {
-	for _, c := range empty {
+// comparePayloads finds rows that would be published without their payloads. For a slot it only warns: the table cannot show whether a recent
+// row still waits, and the decoder stops at one that does. Nothing stops at a row that polling or a repair reads from the table.
+func comparePayloads(f File, d Deployment) (all Differences) {
+	const goBack = "put the former outbox.columns.payload back only if the services fill that column in every row, because a row without it becomes a tombstone"
+	for _, c := range d.EmptyPayloads {
+		rows := fmt.Sprintf("rows of table %s that may still wait have a payload in column %q, and NULL in column %q", c.Table, c.Was, c.Column)
+		if d.DecodesBacklog {
+			all = append(all, Difference{
+				Effect: NeedsStep, OfTables: true, Warns: true,
+				Reason: rows + ": each one that waits is poison",
+				Next:   "if they are published, and the services fill the new column, nothing is wrong. Otherwise " + goBack,
+			})
+			continue
+		}
 		all = append(all, Difference{
 			Effect: Refused, OfTables: true,
-			Reason: fmt.Sprintf("rows of table %s that may still wait have a payload in column %q, and NULL in column %q: they would be published without it", c.Table, c.Was, c.Column),
-			Next:   "put the former outbox.columns.payload back, and let the services fill both columns. Change it a minute after the last such row is published",
+			Foreign: !f.Polls, // also stops the commands that restore a slot
+			Reason:  rows + ": they would be published without it",
+			Next:    "copy their payloads to the new column, or " + goBack,
 		})
 	}
 	return all

@@ -38,6 +38,8 @@ func Read(ctx context.Context, db database.DB, conn *pgx.Conn) (d edit.Deploymen
 	if err == nil {
 		d.EmptyPayloads, err = emptyPayloads(ctx, db, conn, values)
 	}
+	d.DecodesBacklog = d.EmptyPayloads != nil && decodesBacklog(ctx, db, conn)
+	d.Forbidden = catalog.Forbidden
 	return d, err
 }
 

@@ -2,7 +2,9 @@ package existing
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -19,6 +21,11 @@ type topicEdit struct {
 	entry  *config.Database
 	added  []string // the patterns of the topics that it stops publishing
 	lifted []string // and of those that it begins to publish
+	former []config.IgnoreRule
+}
+
+func (e topicEdit) changesNaming(source config.TopicNaming) bool {
+	return slices.ContainsFunc(e.former, func(r config.IgnoreRule) bool { return r.NamingChanged(e.entry, source) })
 }
 
 var allTopics = []string{"*"}
@@ -31,20 +38,36 @@ func topicEditOf(db database.DB, values state.Values) topicEdit {
 		e.lifted = allTopics
 	default: // its first rules were stored before its first checkpoint
 		e.added, e.lifted = delivery.IgnoreChanges(db.Settings, values)
+		e.former = rulesInEffect(db, values)
 	}
 	return e
 }
 
+// rulesInEffect returns the stored rules that have not ended.
+func rulesInEffect(db database.DB, values state.Values) (rules []config.IgnoreRule) {
+	for _, value := range state.IgnoreRules.In(values, db.CheckpointKey()) {
+		var stored struct {
+			config.IgnoreRule
+			Until uint64 `json:"until"`
+		}
+		if json.Unmarshal(value, &stored) == nil && stored.Until == 0 {
+			rules = append(rules, stored.IgnoreRule)
+		}
+	}
+	return rules
+}
+
 // findMove returns a move of topics between the slot of db and that of another entry, if their events have no rows. Otherwise it returns nil.
-// It reads the store of another entry only if that can decide, so that one destination does not depend on the others.
+// It prefers a certain move. It reads the store of another entry only if that can decide, so that one destination does not depend on the others.
 func findMove(ctx context.Context, db database.DB, conn *pgx.Conn, values state.Values) (*edit.Move, error) {
 	if db.OpenEntry == nil {
 		return nil, nil
 	}
 	own := topicEditOf(db, values)
+	var uncertain *edit.Move
 	for _, entry := range db.Neighbours() {
 		worstCase := topicEdit{entry: &entry, added: entry.Ignore.Topics, lifted: allTopics}
-		possible, err := moveBetween(ctx, conn, own, worstCase)
+		possible, err := movesBetween(ctx, conn, own, worstCase)
 		if err != nil {
 			return nil, err
 		}
@@ -56,11 +79,18 @@ func findMove(ctx context.Context, db database.DB, conn *pgx.Conn, values state.
 		if err != nil {
 			return nil, fmt.Errorf("ask the store of database %s whether a topic moves: %w", entry.Name, err)
 		}
-		if move, err := moveBetween(ctx, conn, own, topicEditOf(other, stored)); move != nil || err != nil {
-			return move, err
+		found, err := movesBetween(ctx, conn, own, topicEditOf(other, stored))
+		if err != nil {
+			return nil, err
+		}
+		if i := slices.IndexFunc(found, func(m edit.Move) bool { return !m.Uncertain }); i >= 0 {
+			return &found[i], nil
+		}
+		if found != nil {
+			uncertain = &found[0]
 		}
 	}
-	return nil, nil
+	return uncertain, nil
 }
 
 // emptiedSQL says whether the tables that match the pattern $1 have had rows deleted, and have none left. It needs no right on them.
@@ -71,13 +101,14 @@ const emptiedSQL = `/* walferry:emptied */ select coalesce(sum(n_tup_del) > 0 an
 
 var likePattern = strings.NewReplacer(`\`, `\\`, `_`, `\_`, `%`, `\%`, `*`, `%`)
 
-// moveBetween returns a move of events without rows in either direction, or nil.
-func moveBetween(ctx context.Context, conn *pgx.Conn, a, b topicEdit) (*edit.Move, error) {
+// movesBetween returns the moves of events without rows, in both directions.
+func movesBetween(ctx context.Context, conn *pgx.Conn, a, b topicEdit) (moves []edit.Move, _ error) {
 	for _, way := range []struct{ from, to topicEdit }{{a, b}, {b, a}} {
 		for _, source := range config.MovedSources(way.from.entry, way.to.entry, way.from.added, way.to.lifted) {
-			move := &edit.Move{From: way.from.entry.Name, To: way.to.entry.Name}
+			move := edit.Move{From: way.from.entry.Name, To: way.to.entry.Name, Uncertain: a.changesNaming(source) || b.changesNaming(source)}
 			if source.Messages {
-				return move, nil
+				moves = append(moves, move)
+				continue
 			}
 			var emptied bool
 			if err := conn.QueryRow(ctx, emptiedSQL, likePattern.Replace(source.Name)).Scan(&emptied); err != nil {
@@ -85,9 +116,9 @@ func moveBetween(ctx context.Context, conn *pgx.Conn, a, b topicEdit) (*edit.Mov
 			}
 			if emptied {
 				move.Table = source.Name
-				return move, nil
+				moves = append(moves, move)
 			}
 		}
 	}
-	return nil, nil
+	return moves, nil
 }

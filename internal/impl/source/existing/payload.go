@@ -17,7 +17,7 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// emptyPayloads returns the changes of a payload column for which a waiting row has a value only in the former column. It reads no table
+// emptyPayloads returns the changes of a payload column for which a row that may wait has a value only in the former column. It reads no table
 // unless that column has changed, and none that the role may not read. The decoder stops at the rows that it misses.
 func emptyPayloads(ctx context.Context, db database.DB, conn *pgx.Conn, values state.Values) (empty []known.PayloadChange, _ error) {
 	for _, change := range db.Remember(values).Memory().PayloadChanges() {
@@ -36,6 +36,15 @@ func emptyPayloads(ctx context.Context, db database.DB, conn *pgx.Conn, values s
 		}
 	}
 	return empty, nil
+}
+
+// decodesBacklog reports whether it is certain that the waiting rows come from a slot. After damage, a repair reads them from the table.
+func decodesBacklog(ctx context.Context, db database.DB, conn *pgx.Conn) bool {
+	if db.Database.Polls() {
+		return false
+	}
+	damage, err := db.Source().Inspect(ctx, conn)
+	return damage == nil && err == nil
 }
 
 func quoted(name string) string { return pgx.Identifier(strings.SplitN(name, ".", 2)).Sanitize() }
