@@ -24,10 +24,11 @@ func configNewCommand() *cobra.Command {
 			"If you already have an outbox table, pass --table: walferry inspects it and chooses the columns. " +
 			"The table is then external: your migrations create and index it, and walferry never does. If walferry's role does not exist yet, " +
 			"add --admin-dsn.\n\n" +
-			"If the database can be reached and has a deployment, a file for the same table and destination gets its name, slot and publication. " +
+			"In a script, pass --name. The file then continues the deployment with that name, also at another address, or begins a new one. " +
+			"Without --name, if the database can be reached and has a deployment, a file for the same table and destination gets its name, slot and publication. " +
 			"Any other file gets its own.\n\n" +
 			"WALFERRY_DSN, WALFERRY_BROKERS, WALFERRY_TABLE and WALFERRY_TOPIC are the defaults of the flags with those names.",
-		Example: "  walferry config new --dsn postgres://walferry@db/shop --brokers kafka:9092\n" +
+		Example: "  walferry config new --name shop --dsn postgres://walferry@db/shop --brokers kafka:9092\n" +
 			"  walferry config new --dsn \"$DSN\" --table public.events\n" +
 			"  walferry config new --dsn \"$DSN\" --sink nats --url nats://127.0.0.1:4222\n" +
 			"  walferry config new --dsn \"$DSN\" --sink file\n" +
@@ -36,6 +37,7 @@ func configNewCommand() *cobra.Command {
 		Args: noArgs,
 	}
 	path, admin := newFileFlag(cmd), adminFlags(cmd)
+	name := cmd.Flags().String("name", "", "`name` of the deployment to continue or to begin")
 	dsn := cmd.Flags().String("dsn", "", "`DSN` of the database, with walferry's own role")
 	table := cmd.Flags().String("table", "", "outbox `table` that exists, as schema.table")
 	topic := cmd.Flags().String("topic", "", "`topic` of the events, which may have columns such as {type}")
@@ -44,6 +46,9 @@ func configNewCommand() *cobra.Command {
 	url := cmd.Flags().String("url", "", "`URL` of the server, with --sink nats, rabbitmq or webhook; of the queue, with sqs; the ARN of the topic, with sns; with --sink file, a path or - (default events.ndjson)")
 	source, timeout := sourceFlags(cmd), timeoutFlag(cmd, time.Minute)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if cmd.Flags().Changed("name") && !config.IsEntryName(*name) {
+			return &usageError{errors.New("--name must be 1 to 63 of a-z, 0-9, _ and -")}
+		}
 		given := starter.Flags{DSN: *dsn, Brokers: *brokers, Table: *table, Topic: *topic, URL: *url}
 		if cmd.Flags().Changed("sink") {
 			given.Sink = *sink
@@ -67,6 +72,9 @@ func configNewCommand() *cobra.Command {
 		printChoices(cmd, starter.SinkNotes(cfg.Sink))
 		file.NameAfter(cfg.Databases[0])
 		file.Succeed(os.LookupEnv)
+		if *name != "" {
+			file.SetName(*name)
+		}
 		cfg.Databases[0].Name = file.Name
 		administrator, err := admin(cfg.Databases)
 		if err != nil {
@@ -88,8 +96,8 @@ func configNewCommand() *cobra.Command {
 		if err := writeNew(cmd, *path, file.YAML()); err != nil {
 			return err
 		}
-		for _, name := range referred {
-			printf(cmd.ErrOrStderr(), "keep %s set: the file refers to it, because it may have a password\n", name)
+		for _, variable := range referred {
+			printf(cmd.ErrOrStderr(), "keep %s set: the file refers to it, because it may have a password\n", variable)
 		}
 		if _, err := parseNew(*path, file); err != nil { // an invalid configuration is still written, so that the user can complete it
 			return err

@@ -16,6 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/existing"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
@@ -72,14 +73,34 @@ func (f *File) ChooseNames(ctx context.Context, db database.DB) []Line {
 		return err
 	})
 	if err != nil {
-		return []Line{{"note", "the database could not be inspected. If another walferry uses it, this file may take that one's events: " +
-			"write it again with --admin-dsn, or choose a name and a slot of its own"}}
+		return f.notInspected()
 	}
 	all := f.findDeployed(ctx, db, catalog)
+	var lines []Line
+	if catalog.Forbidden != nil {
+		lines = f.notInspected()
+	}
+	if f.named {
+		return append(lines, f.chooseByName(catalog, all)...)
+	}
+	return append(lines, f.chooseByDestination(db, catalog, all)...)
+}
+
+func (f *File) notInspected() []Line {
+	const reason = "the database could not be inspected. "
+	if f.named {
+		return []Line{{"note", reason + "If it has a deployment with this name, this file may lack that one's slot: write it again with --admin-dsn"}}
+	}
+	return []Line{{"note", reason + "If another walferry uses it, this file may take that one's events: " +
+		"write it again with --admin-dsn, or with a --name of its own"}}
+}
+
+// chooseByDestination continues the deployment that has the file's table and destination.
+func (f *File) chooseByDestination(db database.DB, catalog *existing.Catalog, all []deployed) []Line {
 	if len(all) == 0 {
 		return nil
 	}
-	closest := slices.MaxFunc(all, func(a, b deployed) int { return cmp.Compare(a.relation, b.relation) })
+	closest := closestOf(all)
 	own := f.ownNames(db, catalog, all, closest.relation)
 	sameSource := f.Polls == (closest.Slot == "")
 	switch {
@@ -88,8 +109,9 @@ func (f *File) ChooseNames(ctx context.Context, db database.DB) []Line {
 		return []Line{{"note", fmt.Sprintf("%s. This file is for another table, so it has its own %s", closest, own.keys())}}
 	case closest.relation == otherDestination:
 		f.take(own)
-		return []Line{{"note", fmt.Sprintf("%s. This file is for a second destination, so it has its own %s. To replace the first instead, set %s, "+
-			"and see docs/guides/brokers.md", closest, own.keys(), closest.keys())}}
+		note := fmt.Sprintf("%s. This file is for a second destination, so it has its own %s. To replace the first instead, write it with --name %s, "+
+			"and see docs/guides/brokers.md", closest, own.keys(), closest.nameFlag())
+		return append([]Line{{"note", note}}, warnOfStopped(all)...)
 	case !sameSource:
 		f.Name = closest.name
 		return []Line{{"warning", fmt.Sprintf("%s, and this file has another source. To switch, see docs/guides/polling.md. For a second deployment, set %s",
@@ -101,6 +123,21 @@ func (f *File) ChooseNames(ctx context.Context, db database.DB) []Line {
 	}
 	f.take(closest)
 	return []Line{{"note", fmt.Sprintf("%s. This file continues that deployment, with %s", closest, closest.keys())}}
+}
+
+func closestOf(all []deployed) deployed {
+	return slices.MaxFunc(all, func(a, b deployed) int { return cmp.Compare(a.relation, b.relation) })
+}
+
+// warnOfStopped is for a file that begins a new deployment. It may be meant to replace one that has the same table, and does not run.
+func warnOfStopped(all []deployed) (lines []Line) {
+	for _, d := range all {
+		if d.relation != otherService && !d.Active {
+			lines = append(lines, Line{"warning", fmt.Sprintf("%s, and is stopped: with this file, its waiting events stay unsent. "+
+				"To continue it instead, delete this file, and run `%s` with the same other flags", d, quote.Command("walferry config new --name %s", d.nameFlag()))})
+		}
+	}
+	return lines
 }
 
 // listUndecided names the first deployment whose destination is not known, and then any others.
@@ -131,7 +168,11 @@ func look(ctx context.Context, db database.DB, do func(context.Context, *pgx.Con
 
 // findDeployed returns the readers of the catalog that are walferry's.
 func (f *File) findDeployed(ctx context.Context, db database.DB, catalog *existing.Catalog) (all []deployed) {
-	if len(catalog.Readers) == 0 {
+	candidates := catalog.Readers
+	if f.named { // a new slot in the place of a lost one would hide the gap
+		candidates = slices.Concat(candidates, catalog.Missing)
+	}
+	if len(candidates) == 0 {
 		return nil
 	}
 	var stored state.Values
@@ -139,9 +180,13 @@ func (f *File) findDeployed(ctx context.Context, db database.DB, catalog *existi
 		stored, err = existing.ReadCheckpoints(ctx, db, conn)
 		return err
 	})
-	for _, r := range catalog.Readers {
+	for _, r := range candidates {
 		if r.Slot != "" {
 			r.Names = existing.NamesOf(r.Slot, stored, catalog.SystemID)
+		}
+		isMissing := r.Slot != "" && !slices.Contains(catalog.Slots, r.Slot)
+		if isMissing && !slices.Contains(r.Names, f.Name) {
+			continue
 		}
 		hasUsualName := r.Slot == f.slot || r.Slot == environmentSlot
 		if len(r.Names) == 0 && r.Publication == "" && !hasUsualName {

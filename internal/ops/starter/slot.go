@@ -17,6 +17,7 @@ func (f *File) NameAfter(db config.Database) {
 		return
 	}
 	database := cmp.Or(conn.Database, conn.User, f.Name)
+	f.database = database
 	label := regexp.MustCompile(`[^a-z0-9_-]+`).ReplaceAllString(strings.ToLower(database), "-")
 	f.Name = label[:min(len(label), maxName)]
 	f.slot = slotOf(database)
@@ -24,15 +25,16 @@ func (f *File) NameAfter(db config.Database) {
 
 const (
 	maxName         = 63
+	slotPrefix      = "walferry_"
 	retentionSuffix = "_retain"
 )
 
 // slotOf returns a slot name that no other database of the server gets, also not for its retention slot. It ends with a hash unless it can
 // have the database's name as it is.
 func slotOf(database string) string {
-	const prefix, maxSlot = "walferry_", maxName - len(retentionSuffix)
-	slot := prefix + regexp.MustCompile(`[^a-z0-9_]+`).ReplaceAllString(strings.ToLower(database), "_")
-	unchanged := slot == prefix+database
+	const maxSlot = maxName - len(retentionSuffix)
+	slot := slotPrefix + regexp.MustCompile(`[^a-z0-9_]+`).ReplaceAllString(strings.ToLower(database), "_")
+	unchanged := slot == slotPrefix+database
 	if unchanged && len(slot) <= maxSlot && !strings.HasSuffix(slot, retentionSuffix) {
 		return slot
 	}

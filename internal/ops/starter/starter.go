@@ -19,6 +19,8 @@ type File struct {
 	Polls                            bool                   // source: poll
 	Progress                         config.ProgressOptions // what the user has said of it; Fit adds the rest
 
+	database                string // in Postgres
+	named                   bool   // the user has chosen Name
 	slot, publication       string
 	sink, url               string // "" for Kafka; the url of a file is its path
 	secret                  string // signs requests
