@@ -28,7 +28,7 @@ func configNewCommand() *cobra.Command {
 			"Without --name, if the database can be reached and has a deployment, a file for the same table and destination gets its name, slot and publication. " +
 			"Any other file gets its own.\n\n" +
 			"WALFERRY_DSN, WALFERRY_BROKERS, WALFERRY_TABLE and WALFERRY_TOPIC are the defaults of the flags with those names.",
-		Example: "  walferry config new --name shop --dsn postgres://walferry@db/shop --brokers kafka:9092\n" +
+		Example: "  walferry config new --name shop --dsn \"$DSN\" --brokers kafka:9092\n" +
 			"  walferry config new --dsn \"$DSN\" --table public.events\n" +
 			"  walferry config new --dsn \"$DSN\" --sink nats --url nats://127.0.0.1:4222\n" +
 			"  walferry config new --dsn \"$DSN\" --sink file\n" +
