@@ -24,6 +24,10 @@ func lookUpPoison(err error) (_ classification, ok bool) {
 	case isBroken && contract.AllRows:
 		advice.Before = "correct outbox.columns and restart walferry. If some rows have the column under another name, give that in outbox.former_columns. " +
 			"If only a header needs it, remove it from outbox.headers (docs/guides/migrations.md). Otherwise "
+	case isBroken && contract.InFormerColumn:
+		advice.Before = "if the services still fill the former column in every row, put the former outbox.columns.payload back, and reload or restart walferry. " +
+			"A new row without a value in the configured column becomes a tombstone. If they fill only the new column, "
+		advice.After = "; then insert the event again, and discard the dead letter"
 	case isBroken:
 		advice.After = "; then correct the table, or what writes such events"
 	case !isRejected:

@@ -67,6 +67,9 @@ type ContractError struct {
 	ID       string // the event's id; empty if it cannot be read
 	AllRows  bool   // every row of the table has this error
 	TooLarge bool   // the message was not read because of its size
+
+	// InFormerColumn says that the row has its payload only in the column of an earlier configuration.
+	InFormerColumn bool
 }
 
 func (e *ContractError) Error() string {
