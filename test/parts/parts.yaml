@@ -84,7 +84,7 @@
     - {in: test/integration/outage, run: &outage Kill Restarts}
     - {in: test/audit}
     - {in: test/sequences}
-    - {in: test/edits, skip: &files ^TestLegitimate ^TestNamed ^TestPayloadColumn ^TestPreviewOf}
+    - {in: test/edits, skip: &files ^TestFileCheck ^TestLegitimate ^TestNamed ^TestPayloadColumn ^TestPreviewOf}
     - {in: test/integration/stream, run: Commit Bytes Contract}
     - {in: test/polling, run: &polling Kills Crash LateCommit Lost Rewrite}
     - {in: test/integration/recovery, run: &recovery Slot Gap}
