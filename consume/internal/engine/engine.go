@@ -80,6 +80,8 @@ type Engine[R any] struct {
 	cfg    Config
 	seed   maphash.Seed // for the hashes of keys
 	health health       // has its own lock
+	// created lets an item keep a reading of the monotonic clock in eight bytes.
+	created time.Time
 
 	// seeking counts the workers that are about to take mu and look for work. While there is one, no other needs to be started.
 	seeking atomic.Int32
@@ -113,7 +115,7 @@ type Engine[R any] struct {
 func New[R any](cfg Config) *Engine[R] {
 	return &Engine[R]{
 		Log: &Journal{log: cfg.Log.With("group", cfg.Group), lines: map[string]*line{}, types: map[string]bool{}},
-		cfg: cfg, seed: maphash.MakeSeed(), health: health{verdict: errNotRunning},
+		cfg: cfg, seed: maphash.MakeSeed(), health: health{verdict: errNotRunning}, created: time.Now(),
 		partitions: map[*Partition[R]]bool{}, pauses: map[subject]*pause[R]{},
 	}
 }

@@ -1,6 +1,9 @@
 package engine
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+	"time"
+)
 
 // Item is a record that has been received, until it is finished and the frontier has passed it.
 type Item[R any] struct {
@@ -10,11 +13,11 @@ type Item[R any] struct {
 	lane     *lane[R] // nil when finished, like next
 	next     *Item[R] // of the same lane
 	offset   int64
-	since    int64       // when it was received, in nanoseconds since 1970
-	maxBatch int         // the largest batch that it may be part of
-	done     atomic.Bool // set by the worker, before it takes the engine's lock
-	taken    bool        // a worker has it
-	copied   bool        // the record has memory of its own
+	since    time.Duration // when it was received, counted from Engine.created
+	maxBatch int           // the largest batch that it may be part of
+	done     atomic.Bool   // set by the worker, before it takes the engine's lock
+	taken    bool          // a worker has it
+	copied   bool          // the record has memory of its own
 }
 
 // lane has the records of one key, in order. At most one worker has it at a time.

@@ -67,7 +67,7 @@ type Partition[R any] struct {
 // the partition is stopping. accept runs with the engine's lock.
 func (p *Partition[R]) Receive(records []R, accept func(R) bool) {
 	e := p.engine
-	now := time.Now().UnixNano()
+	now := time.Since(e.created)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if p.stopping.Load() {
@@ -168,7 +168,7 @@ func (p *Partition[R]) Status() subscribe.Status {
 		return s
 	}
 	it := p.items[i]
-	s.Blocking = &subscribe.Blocking{Offset: it.offset, Since: time.Unix(0, it.since)}
+	s.Blocking = &subscribe.Blocking{Offset: it.offset, Since: p.engine.created.Add(it.since)}
 	if it.lane.keyed {
 		s.Blocking.Key = subscribe.KeyHash(it.lane.key)
 	}
