@@ -125,6 +125,16 @@ func IgnoreChanges(settings database.Settings, values state.Values) (added, lift
 	return added, slices.Compact(lifted)
 }
 
+// IgnoreRulesInEffect returns the stored rules that have not ended.
+func IgnoreRulesInEffect(settings database.Settings, values state.Values) (rules []config.IgnoreRule) {
+	for _, rule := range storedRules(settings, values) {
+		if rule.Until == 0 {
+			rules = append(rules, rule.IgnoreRule)
+		}
+	}
+	return rules
+}
+
 // FollowIgnoredTopics returns what a session must write before its first event: the rules that are new, and the end of
 // those that are lifted. The result is empty if nothing has changed.
 func FollowIgnoredTopics(ctx context.Context, db database.DB, values state.Values) (state.Values, error) {

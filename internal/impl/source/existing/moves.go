@@ -2,7 +2,6 @@ package existing
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -38,23 +37,9 @@ func topicEditOf(db database.DB, values state.Values) topicEdit {
 		e.lifted = allTopics
 	default: // its first rules were stored before its first checkpoint
 		e.added, e.lifted = delivery.IgnoreChanges(db.Settings, values)
-		e.former = rulesInEffect(db, values)
+		e.former = delivery.IgnoreRulesInEffect(db.Settings, values)
 	}
 	return e
-}
-
-// rulesInEffect returns the stored rules that have not ended.
-func rulesInEffect(db database.DB, values state.Values) (rules []config.IgnoreRule) {
-	for _, value := range state.IgnoreRules.In(values, db.CheckpointKey()) {
-		var stored struct {
-			config.IgnoreRule
-			Until uint64 `json:"until"`
-		}
-		if json.Unmarshal(value, &stored) == nil && stored.Until == 0 {
-			rules = append(rules, stored.IgnoreRule)
-		}
-	}
-	return rules
 }
 
 // findMove returns a move of topics between the slot of db and that of another entry, if their events have no rows. Otherwise it returns nil.
