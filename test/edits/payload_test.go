@@ -49,18 +49,18 @@ func TestPayloadColumnChangesWhileTheSlotHasARow(t *testing.T) {
 	})
 }
 
-func TestPayloadColumnGoesBackAfterADeadLetter(t *testing.T) {
+// The services still fill only the former column. After a dead letter for a2, a3 would be published as a tombstone.
+func TestPayloadColumnHaltsInSpiteOfThePolicy(t *testing.T) {
 	each(t, "wal-webhook", func(d *site.Deployment) {
 		d.Exec("ALTER TABLE outbox ADD body json")
 		d.Write("a2")
 		d.Use(inBody, site.Keys{Table: "on_poison: dead_letter"})
 		bridge := d.Run()
-		bridge.AwaitState("streaming")
-		d.CaughtUp()
+		bridge.AwaitOutput("insert the event again")
+		d.Write("a3")
 		d.Use()
 		bridge.Reload("applied")
-		d.Do(0, "dlq retry")
-		d.Expect("a1 a2")
+		d.Expect("a1 a2 a3")
 	})
 }
 

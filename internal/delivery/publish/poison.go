@@ -39,6 +39,13 @@ func Diverts(source *config.Routing, kind route.Kind) bool {
 	return kind == state.KindParked || (kind != "" && source.Policy(kind) == config.DeadLetter)
 }
 
+// needsDecision reports whether an event halts the bridge in spite of on_poison. A row with its payload only in the former column shows that
+// the services may not fill the new one, and their later rows would pass as tombstones.
+func needsDecision(err error) bool {
+	contract, broken := errors.AsType[*decode.ContractError](err)
+	return broken && contract.InFormerColumn
+}
+
 // UnsavedError wraps the error of an event that no dead letter can hold.
 type UnsavedError struct {
 	error

@@ -204,12 +204,13 @@ func (p *Publisher) reject(ctx context.Context, it *Item, cause error) (delivery
 	if kind == state.KindParked {
 		s = delivery.Parked
 	}
+	byPolicy := Diverts(p.sources[ev.Source], kind) && !needsDecision(cause)
 	switch {
 	case p.out.Failed() != nil:
 		return s, cause
 	case p.LeftOut != nil:
 		return p.leaveOut(ctx, it, cause)
-	case !Diverts(p.sources[ev.Source], kind) && !p.isDecided(cause, ev.Committed):
+	case !byPolicy && !p.isDecided(cause, ev.Committed):
 		if p.Oversized != nil && p.Oversized(ev.Position) {
 			return s, &UnsavedError{error: cause}
 		}

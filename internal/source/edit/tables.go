@@ -66,7 +66,7 @@ func comparePayloads(f File, d Deployment) (all Differences) {
 		if d.DecodesBacklog {
 			all = append(all, Difference{
 				Effect: NeedsStep, OfTables: true, Warns: true,
-				Reason: rows + ": each one that waits is poison, and later ones would become tombstones",
+				Reason: rows + ": each one that waits is poison and halts the bridge, and later ones would become tombstones",
 				Next:   "if they are published, and the services fill the new column, nothing is wrong. Otherwise " + goBack,
 			})
 			continue
