@@ -16,7 +16,7 @@ const (
 // It has no lock.
 type blame struct {
 	passed   time.Time // when the newest successful request began
-	failing  int       // events that have failed since the last success, without those that have a record.blamed
+	failing  int       // events that have failed since the last success, without those that have a record.blamed or wait for their own limit
 	refusals int       // events that were refused since the last success
 }
 
@@ -29,6 +29,11 @@ type record struct {
 	refused  bool      // the endpoint has refused it
 	// othersPassed says that a later request had passed when the present try began. So the endpoint was not at fault during that try.
 	othersPassed bool
+
+	waitBegan time.Time // of its last Outcome.Wait
+	waitEnds  time.Time
+	// ownLimit says that another request has passed during one of its waits. So these do not come from a limit for all events.
+	ownLimit bool
 }
 
 // pass notes that the endpoint has accepted a request.
@@ -56,8 +61,12 @@ func (b *blame) fail(r *record, o Outcome, a attempt) {
 	case r.blamed.IsZero() && b.passed.After(r.first):
 		r.blamed = a.ended
 	}
+	passedDuringWait := b.passed.After(r.waitBegan) && b.passed.Before(r.waitEnds)
+	r.ownLimit = o.Wait > 0 && (r.ownLimit || passedDuringWait)
+	r.waitBegan = a.ended
+	r.waitEnds = a.ended.Add(o.Wait)
 	failsAnew := r.failures == 0 || !r.counted.Equal(b.passed)
-	if r.blamed.IsZero() && failsAnew {
+	if r.blamed.IsZero() && !r.ownLimit && failsAnew {
 		b.failing++
 	}
 	r.failures++

@@ -212,6 +212,75 @@ func TestAWaitDelaysOnlyItsEvents(t *testing.T) {
 	}
 }
 
+// Other events pass between the first attempts of three limited keys, but later too rarely to come between their retries.
+func TestLimitedKeysDoNotPauseAQuietEndpoint(t *testing.T) {
+	for _, interval := range []time.Duration{13 * time.Second, 307 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			const limited, events = 3, 30
+			var published [events]time.Time
+			r := newRig(t, 1, func(_ context.Context, batch []*message) []Outcome {
+				n := batch[0].Data.Own
+				if n%2 == 0 && n/2 < limited {
+					o := throttled
+					o.Wait = 10 * time.Second
+					return o.ForAll(1)
+				}
+				if waited := time.Since(published[n]); waited > 0 {
+					t.Errorf("one event in %v: event %d has waited for %v", interval, n, waited)
+				}
+				return accepted.ForAll(1)
+			})
+			r.publish(t, events, func(i int) int {
+				if i < 2*limited {
+					<-time.After(600 * ms)
+				} else {
+					<-time.After(interval)
+				}
+				published[i] = time.Now()
+				return i
+			})
+			<-time.After(events * interval)
+			if got := r.acked.Load(); got != events-limited {
+				t.Errorf("got %d events, want %d", got, events-limited)
+			}
+		})
+	}
+}
+
+// A token bucket always names the same time, so some requests pass while others wait.
+func TestOneLimitWithAFixedWaitPausesTheEndpoint(t *testing.T) {
+	for _, rate := range []float64{1, 20, 100} { // requests in a second
+		synctest.Test(t, func(t *testing.T) {
+			const wait, waits = 10 * time.Second, 60
+			var mu sync.Mutex
+			var refused atomic.Int64
+			tokens := rate
+			filled := time.Now()
+			r := newRig(t, 1, func(_ context.Context, batch []*message) []Outcome {
+				<-time.After(time.Duration(10+batch[0].Data.Own%23) * ms)
+				mu.Lock()
+				defer mu.Unlock()
+				tokens = min(tokens+rate*time.Since(filled).Seconds(), rate)
+				filled = time.Now()
+				if tokens >= 1 {
+					tokens--
+					return accepted.ForAll(1)
+				}
+				refused.Add(1)
+				o := throttled
+				o.Wait = wait
+				return o.ForAll(1)
+			})
+			r.publish(t, 1<<30, unique)
+			<-time.After(waits * wait)
+			t.Logf("rate %v: %d accepted, %d refused", rate, r.acked.Load(), refused.Load())
+			if refused.Load() > waits*32 {
+				t.Error("want at most one round of refused requests for each wait")
+			}
+		})
+	}
+}
+
 func TestOneLimitForAllEventsPausesTheEndpoint(t *testing.T) {
 	const period, periods = time.Minute, 600
 	for _, batch := range []int{1, 10} {
