@@ -67,6 +67,16 @@ func MayPublish(c *Config, topic string) bool {
 	return false
 }
 
+// MayPublishAny reports whether an event of db may go to a topic that matches a pattern. In doubt it is true.
+func MayPublishAny(db *Database, pattern string) bool {
+	ignoresAll := func(topics string) bool { // route.Source.Patterns already leaves out what allOthers ignores
+		return slices.ContainsFunc(db.Ignore.Topics, func(entry string) bool { return entry != allOthers && decode.Match(entry, topics) })
+	}
+	reaches := func(given string) bool { return overlap(given, pattern) && !ignoresAll(given) }
+	gives := func(s route.Source) bool { return slices.ContainsFunc(s.Patterns(), reaches) }
+	return !ignoresAll(pattern) && slices.ContainsFunc(topicSources(db), gives)
+}
+
 // topicSources returns how the sources of db name their topics. It leaves out logical messages that are turned off.
 func topicSources(db *Database) (sources []route.Source) {
 	used := *db

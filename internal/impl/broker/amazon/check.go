@@ -61,7 +61,8 @@ func (t *target) errorOf(o *sender.Outcome) error {
 // Check implements broker.Checked. It sends no message.
 func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) finding.Broker {
 	targets := b.targets()
-	k := finding.Broker{Name: b.service().name, List: slices.Concat(askAll(ctx, targets, (*target).check)...)}
+	check := func(t *target, ctx context.Context) finding.List { return t.check(ctx, cfg) }
+	k := finding.Broker{Name: b.service().name, List: slices.Concat(askAll(ctx, targets, check)...)}
 	k.Answered = !slices.ContainsFunc(k.List, func(f finding.Finding) bool { return f.Err != nil })
 	b.destination(targets).CheckTopics(&k, topics)
 	if b.service().hasFilters {
@@ -70,7 +71,7 @@ func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) 
 	return k
 }
 
-func (t *target) check(ctx context.Context) (found finding.List) {
+func (t *target) check(ctx context.Context, cfg *config.Config) (found finding.List) {
 	noun := t.service.noun
 	whyFailure := "its events wait in Postgres, and soon those of the other " + noun + "s too"
 	c, err := t.connect(ctx)
@@ -98,7 +99,7 @@ func (t *target) check(ctx context.Context) (found finding.List) {
 	}
 	found.OK(noun, "%s exists; only an event can check the permission to send", t.name)
 	found.OK("message size", "%s takes messages of %d bytes; a larger event is poison", t.name, t.service.limitIn(settings))
-	c.checkLosses(ctx, &found, settings)
+	c.checkLosses(ctx, cfg, &found, settings)
 	return found
 }
 

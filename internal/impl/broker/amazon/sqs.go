@@ -113,7 +113,7 @@ func (q *sqsClient) settings(ctx context.Context) (map[string]string, error) {
 	return result.Attributes, nil
 }
 
-func (q *sqsClient) checkLosses(_ context.Context, found *finding.List, settings map[string]string) {
+func (q *sqsClient) checkLosses(_ context.Context, _ *config.Config, found *finding.List, settings map[string]string) {
 	if seconds, err := strconv.Atoi(settings["MessageRetentionPeriod"]); err == nil { // other servers with this API leave some settings out
 		q.checkRetention(found, time.Duration(seconds)*time.Second)
 	}

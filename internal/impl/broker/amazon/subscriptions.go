@@ -1,10 +1,12 @@
 package amazon
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -40,6 +42,7 @@ const (
 	whyUnsubscribed = "its events wait, so Postgres keeps all later events, and the other topics soon stop too"
 	subscribe       = "subscribe its consumers; if there are several, `walferry pause` keeps the events until all are subscribed. " +
 		"If nobody needs these events, add their topics to ignore.topics, which discards them and lets their rows be deleted"
+	ignoreAll = ". The warning then ends if this entry of sink.sns has `topics`, and each database that uses it ignores all of them"
 )
 
 // archiveDays returns for how long a topic with these settings keeps its messages for later subscriptions, or 0. An archive that was turned
@@ -106,7 +109,21 @@ func (t *snsClient) checkSubscribed(ctx context.Context) error {
 	return nil
 }
 
-func (t *snsClient) checkLosses(ctx context.Context, found *finding.List, settings map[string]string) {
+// mayGetEvents is false if cfg shows that no database publishes to the topic.
+func (t *snsClient) mayGetEvents(cfg *config.Config) bool {
+	for _, db := range cfg.Databases {
+		isPublished := func(pattern string) bool { return config.MayPublishAny(&db, pattern) }
+		for _, entry := range *cmp.Or(config.For(cfg, db).Sink.SNS, &config.SNSTopics{}) {
+			takesEvents := len(entry.Topics) == 0 || slices.ContainsFunc(entry.Topics, isPublished)
+			if entry.ARN == t.arn && takesEvents {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (t *snsClient) checkLosses(ctx context.Context, cfg *config.Config, found *finding.List, settings map[string]string) {
 	const check = "subscriptions"
 	confirmed, err := t.confirmedSubscriptions(ctx)
 	if days := archiveDays(settings); days > 0 && len(confirmed) == 0 {
@@ -120,9 +137,14 @@ func (t *snsClient) checkLosses(ctx context.Context, found *finding.List, settin
 			snsService.allow("sns:ListSubscriptionsByTopic"))
 		return
 	}
+	if len(confirmed) == 0 && !t.mayGetEvents(cfg) {
+		found.Add(finding.Note, check, t.name+" "+errNoSubscription.Error()+", and gets no events from the bridge",
+			"its topics are ignored, or no source has them", "subscribe its consumers before you publish or replay events to it")
+		return
+	}
 	if len(confirmed) == 0 {
 		found.Add(finding.Warning, check, t.name+" "+errNoSubscription.Error(),
-			whyUnsubscribed+"; a running bridge that has seen a subscription sends on until it restarts, and SNS discards those events", subscribe)
+			whyUnsubscribed+"; a running bridge that has seen a subscription sends on until it restarts, and SNS discards those events", subscribe+ignoreAll)
 		return
 	}
 	for _, s := range confirmed {

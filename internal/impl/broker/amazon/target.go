@@ -11,6 +11,7 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/smithy-go/logging"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/awsiam"
 	"github.com/walferry/walferry/internal/impl/broker/sender"
 	"github.com/walferry/walferry/internal/lib/finding"
@@ -29,7 +30,7 @@ type client interface {
 	// settings returns what AWS calls the attributes of the target.
 	settings(ctx context.Context) (map[string]string, error)
 	// checkLosses adds the findings on how the target can lose a message that it has acknowledged.
-	checkLosses(ctx context.Context, found *finding.List, settings map[string]string)
+	checkLosses(ctx context.Context, cfg *config.Config, found *finding.List, settings map[string]string)
 }
 
 // target is a queue of SQS, or a topic of SNS. It is safe for concurrent use.
