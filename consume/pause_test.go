@@ -124,6 +124,33 @@ func TestAFewWaitingKeysLeaveTheConsumerReady(t *testing.T) {
 	})
 }
 
+func TestADelayCountsForAPauseOnlyWithUnavailable(t *testing.T) {
+	unsettled := errors.New("not settled yet")
+	for cause, ready := range map[error]bool{unsettled: true, Unavailable(unsettled): false} {
+		synctest.Test(t, func(t *testing.T) {
+			const waiting = outageKeys + 1
+			c := begin(t, Config{}, func(_ context.Context, r *kgo.Record) error {
+				if r.Offset < waiting {
+					return RetryAfter(time.Second, cause)
+				}
+				return nil
+			})
+			c.reachKafka(t)
+			c.assigned.receive(orders, records(0, waiting))
+			<-time.After(time.Minute)
+			if err := c.Ready(); (err == nil) != ready {
+				t.Errorf("%T: got %v, want ready to be %v", cause, err, ready)
+			}
+			c.assigned.receive(orders, records(waiting, waiting+1))
+			<-time.After(time.Minute)
+			if err := c.Ready(); err != nil || c.Status()[0].Unfinished != waiting {
+				t.Errorf("%T: got %v and %+v after a success", cause, err, c.Status())
+			}
+			c.assigned.stop([]place{orders}, ErrRevoked, 0)
+		})
+	}
+}
+
 // After a long wait for its transaction, a handler has the whole timeout, and still learns of a rebalance.
 func TestTheTimeoutBeginsAgain(t *testing.T) {
 	for want, lasts := range map[error]time.Duration{ErrTimeout: 19 * time.Second, ErrRevoked: 15 * time.Second} {

@@ -45,6 +45,7 @@ type delayedError struct {
 func (e delayedError) Unwrap() error { return e.error }
 
 // RetryAfter sets how long the key waits before the next attempt in place, instead of the backoff. It is an error even if err is nil.
+// It uses one of [Config.Attempts], unless err is [Unavailable].
 func RetryAfter(after time.Duration, err error) error {
 	if err == nil {
 		err = errors.New("consume: the handler asks for another attempt")
