@@ -9,7 +9,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/edit"
@@ -58,8 +57,8 @@ type FileCheck struct {
 
 // Warnings returns the lines that a command prints if it continues with the file.
 func (c FileCheck) Warnings() (lines []string) {
-	if c.Uncompared != nil {
-		return []string{"warning: this file was not compared with the deployment: " + finding.Line(c.Uncompared)}
+	if c.Uncompared != nil { // without the cause, which is usually the command's own error too
+		return []string{"warning: this file was not compared with the deployment, because Postgres or the store could not be read"}
 	}
 	for _, d := range c.Differences {
 		switch {
