@@ -67,7 +67,7 @@ func compareDestination(f File, d Deployment) Differences {
 		}
 		return Differences{{
 			Effect: NeedsStep, Warns: true, Reason: reason,
-			Next: "waiting and later events go only to the new address. If the destination has moved, that is right. " + f.ifSecond(),
+			Next: "once a bridge runs with this file, waiting and later events go only to the new address. If the destination has moved, that is right. " + f.ifSecond(),
 		}}
 	}
 	return nil
