@@ -338,7 +338,9 @@ linters:
           allow:
             - $gostd
             - github.com/twmb/franz-go
+            - github.com/walferry/walferry/internal/lib/kafka$ # for its package compacted
             - github.com/walferry/walferry/internal/lib/quote
+            - github.com/walferry/walferry/internal/lib/wait
             - github.com/walferry/walferry/internal/lib/hint # the error that says what to do
         # Knows the options and their limits; opens nothing.
         config:

@@ -52,7 +52,8 @@ func (s *target) ensureRole(ctx context.Context, replicates bool) error {
 		},
 		{
 			fmt.Sprint(s.Database.AWSIAM, ` and not exists(select from pg_catalog.pg_roles where rolname = 'rds_iam' and pg_has_role($1, oid, 'MEMBER'))`),
-			"GRANT rds_iam TO " + s.role, "let role " + s.role + " log in by IAM", []string{"membership in rds_iam"},
+			"GRANT rds_iam TO " + s.role, "let role " + s.role + " log in by IAM",
+			[]string{"membership in rds_iam"},
 		},
 		{
 			"not has_database_privilege($1, current_database(), 'CONNECT')",

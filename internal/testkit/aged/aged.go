@@ -2,10 +2,10 @@
 package aged
 
 import (
-	"os"
 	"encoding/json"
 	"fmt"
 	"maps"
+	"os"
 	"time"
 
 	"github.com/rs/zerolog"
