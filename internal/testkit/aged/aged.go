@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -22,7 +23,8 @@ import (
 const week = 7 * 24 * time.Hour
 
 // Fill gives each database with a checkpoint what its store has after a year: a full index, the deletions of the last day, and a saved checkpoint
-// for each week. It also adds so many databases of another cluster, each with an index and saved checkpoints.
+// for each week. It also adds so many databases of another cluster, each with an index and saved checkpoints. JetStream takes
+// a round trip for each value, so there all but one of them have only a checkpoint.
 func Fill(s *site.Site, others int) {
 	s.T.Helper()
 	ctx, end := wiring.ShareReaders(s.T.Context())
@@ -55,7 +57,10 @@ func Fill(s *site.Site, others int) {
 		entry.Slot = entry.Name
 		db := open(cfg, entry)
 		c := checkpoint.Checkpoint{Version: 1, SystemID: "7000000000000000001", Timeline: 1, Pos: 1 << 40, Time: time.Now(), Snapshot: "900000000:900000000:"}
-		values := yearOf(s, db.CheckpointKey(), c)
+		values := state.Values{}
+		if slow := cfg.Sink.NATS.IsSet(); i == 0 || !slow {
+			values = yearOf(s, db.CheckpointKey(), c)
+		}
 		values[db.CheckpointKey()] = encode(s, c)
 		write(db, c.SystemID, values)
 	}
@@ -116,8 +121,14 @@ func Append(s *site.Site, n, batchBytes int, record func(i int) (key string, val
 func load(s *site.Site) *config.Config {
 	text, err := os.ReadFile(s.Path)
 	s.Check(err)
-	adminAddress := func(string) (string, bool) { return "127.0.0.1:1", true } // the only variable of a Site's file
-	cfg, err := config.Parse(s.Path, text, adminAddress)
+	cfg, err := config.Parse(s.Path, text, func(name string) (string, bool) {
+		for _, variable := range s.Env {
+			if value, ok := strings.CutPrefix(variable, name+"="); ok {
+				return value, true
+			}
+		}
+		return "127.0.0.1:1", true // the address of the admin server, which each process gets anew
+	})
 	s.Check(err)
 	return cfg
 }
