@@ -42,7 +42,7 @@ var ofReader = []mutant{
 		name:    "reader-after-a-suspension",
 		repeats: "the monotonic clock stood still while a tombstone expired",
 		edits:   []edit{{followerFile, "max(time.Since(m.monotonic), time.Since(m.wall))", "time.Since(m.monotonic)"}},
-		checker: checker{readerPackage, "TestAnAbsence"},
+		checker: checker{readerPackage, "TestAnAbsenceCountsByBothClocks"},
 		says:    "began again: false",
 	},
 	{

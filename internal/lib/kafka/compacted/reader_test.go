@@ -131,6 +131,7 @@ func TestATruncatedLogIsReadAgain(t *testing.T) {
 			r.check(r.kafka.DeleteTopic(topic))
 			r.create()
 			r.reader.follower.topicID = r.kafka.TopicInfo(topic).TopicID // kfake cannot cut the end of a log
+			<-time.After(2 * idleConnection)                             // and the present connection knows the former ID
 			r.write(log)
 			r.expect("a/s", "a/s=2")
 		})
