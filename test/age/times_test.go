@@ -15,8 +15,9 @@ import (
 )
 
 var (
-	base   = flag.String("base", "", "the `path` of another walferry, whose start is measured too")
-	rounds = flag.Int("rounds", 5, "how often to measure each")
+	base     = flag.String("base", "", "the `path` of another walferry, whose start is measured too")
+	perBatch = flag.Int("batch", 50, "checkpoints in each batch of the old topic; a bridge writes 1, but that takes long to prepare")
+	rounds   = flag.Int("rounds", 5, "how often to measure each")
 )
 
 // TestTimes measures how long a new event waits, with a new checkpoint topic and with one of 500 MB. It checks only that each event is published.
@@ -26,7 +27,7 @@ func TestTimes(t *testing.T) {
 	young := c.deploy(t, 1, world.AtLeastOnce)
 	old := c.deploy(t, 1, world.AtLeastOnce)
 	aged.Fill(old.Site, 0)
-	aged.Lengthen(old.Site, 500e6, 1)
+	aged.Lengthen(old.Site, 500e6, *perBatch)
 	t.Logf("the old topic has %d MB", old.topicBytes()/1e6)
 
 	samples := map[string][]float64{}
