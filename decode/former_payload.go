@@ -42,8 +42,7 @@ func (d *Decoder) checkFormerPayload(rel *relation) error {
 	}
 	former := rel.names[rel.former.column]
 	err := d.contract(rel.layout.Columns[RolePayload].Name, fmt.Sprintf(
-		"is NULL, and the payload is in the former column %q: put the former outbox.columns.payload back to publish it, "+
-			"but only if the services fill that column in every row", former))
+		"is NULL, and the payload is in the former column %q: put the former outbox.columns.payload back to publish it", former))
 	err.ID = string(d.change.Event.ID)
 	err.InFormerColumn = true
 	return err

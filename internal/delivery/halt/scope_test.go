@@ -20,10 +20,3 @@ func TestADecisionCoversARefusalByItsFormerReason(t *testing.T) {
 		t.Errorf("got %q, want %q", is, was)
 	}
 }
-
-func TestADecisionCoversAFormerPayloadColumnByItsFormerReason(t *testing.T) {
-	const was = `is NULL, and the payload is in the former column "payload": put the former outbox.columns.payload back to publish it`
-	if is := WithoutDetails(was + ", but only if the services fill that column in every row"); is != WithoutDetails(was) {
-		t.Errorf("got %q, want %q", is, was)
-	}
-}

@@ -27,9 +27,7 @@ func WithoutDetails(reason string) string {
 }
 
 // synonyms makes the reasons for illegal topics of all brokers equal to those of Kafka, which stored decisions may have with any broker.
-// It also removes the condition that decisions of 0.6.0 about a former payload column lack.
 var synonyms = strings.NewReplacer("' is not allowed", "' is none of a-z A-Z 0-9 . _ -", " bytes, the limit is", " characters, the limit is",
-	"name: it is empty, . or ..", "name: it is empty", "the endpoint '", "the endpoint'",
-	", but only if the services fill that column in every row", "")
+	"name: it is empty, . or ..", "name: it is empty", "the endpoint '", "the endpoint'")
 
 var details = regexp.MustCompile(`\d+|'\\?.[^']*'`)
