@@ -66,19 +66,48 @@ func (c *contents) want(name string) (complete bool) {
 	return g == nil || !g.onlyCheckpoints()
 }
 
-// add applies the next record of the topic.
-func (c *contents) add(r *kgo.Record, fetched time.Time) {
-	if r.Attrs.IsControl() {
-		c.end(r)
-		return
+// add applies the next records of the topic. It copies only the values that are live afterwards, because most are replaced at once.
+func (c *contents) add(records []*kgo.Record, fetched time.Time) {
+	keys := map[string]string{} // so that each key is allocated once
+	for _, r := range records {
+		if r.Attrs.IsControl() {
+			c.end(r)
+			continue
+		}
+		key, known := keys[string(r.Key)]
+		if !known {
+			key = string(r.Key)
+			keys[key] = key
+		}
+		record := Record{Key: key, Value: r.Value, Offset: r.Offset, Producer: r.ProducerID}
+		if r.Attrs.IsTransactional() {
+			c.open[r.ProducerID] = append(c.open[r.ProducerID], Uncommitted{record, fetched})
+		} else {
+			c.commit(record)
+		}
 	}
-	// The copy keeps a live value from holding its whole response in memory.
-	record := Record{Key: string(r.Key), Value: bytes.Clone(r.Value), Offset: r.Offset, Producer: r.ProducerID}
-	if r.Attrs.IsTransactional() {
-		c.open[r.ProducerID] = append(c.open[r.ProducerID], Uncommitted{record, fetched})
-		return
+	c.copyValues(keys)
+}
+
+// copyValues keeps the values of these keys from holding their whole response in memory.
+func (c *contents) copyValues(keys map[string]string) {
+	for key := range keys {
+		g := c.groups[NameOf(key)]
+		if g == nil {
+			continue
+		}
+		if r, live := g.latest[key]; live {
+			r.Value = bytes.Clone(r.Value)
+			g.latest[key] = r
+		}
 	}
-	c.commit(record)
+	for _, records := range c.open {
+		for i, r := range records {
+			if _, written := keys[r.Key]; written {
+				records[i].Value = bytes.Clone(r.Value)
+			}
+		}
+	}
 }
 
 // end applies a marker. It ends all that its producer has open, also an earlier transaction that the brokers have left hanging.

@@ -26,11 +26,17 @@ func marker(producer int64, kind byte) *kgo.Record {
 	return &kgo.Record{ProducerID: producer, Key: []byte{0, 0, 0, kind}, Attrs: kgo.NewRecordAttrs(kgo.RecordAttrsOpts{Transactional: true, Control: true})}
 }
 
+// contentsOf adds the log in responses of three records, and then overwrites each, so that a value that was not copied is noticed.
 func contentsOf(log ...*kgo.Record) *contents {
 	c := newContents(map[string]bool{"a": true})
 	for i, r := range log {
 		r.Offset = int64(i)
-		c.add(r, time.Time{})
+	}
+	for response := range slices.Chunk(log, 3) {
+		c.add(response, time.Time{})
+		for _, r := range response {
+			clear(r.Value)
+		}
 	}
 	return c
 }
@@ -80,7 +86,7 @@ func TestContentsEqualTheModel(t *testing.T) {
 			}
 			want = slices.DeleteFunc(want, func(w Record) bool { return w.Key == string(r.Key) })
 			if r.Value != nil {
-				want = append(want, Record{Key: string(r.Key), Value: r.Value})
+				want = append(want, Record{Key: string(r.Key), Value: slices.Clone(r.Value)})
 			}
 		}
 		if got, _ := contentsOf(log...).of("a/s"); text(got) != text(want) {

@@ -221,9 +221,7 @@ func (f *follower) readTo(ctx context.Context, end int64, progress func()) error
 }
 
 func (f *follower) apply(got fetched, asked moment) {
-	for _, r := range got.records {
-		f.contents.add(r, asked.monotonic)
-	}
+	f.contents.add(got.records, asked.monotonic)
 	if n := len(got.records); n > 0 {
 		f.last = new(identityOf(got.records[n-1]))
 	}
