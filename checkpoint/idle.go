@@ -22,7 +22,10 @@ const (
 // postpones reports whether the checkpoint that is due can wait.
 func (k *Keeper) postpones(ctx context.Context, now time.Time) bool {
 	store, ok := k.Store.(walStore)
-	if !ok || now.Sub(k.wrote) >= idleTime || k.Waiting != nil && k.Waiting() { // written later, it would hide for how long events have waited
+	if !ok || now.Sub(k.wrote) >= idleTime {
+		return false
+	}
+	if k.Waiting != nil && k.Waiting() { // written later, it would hide for how long events have waited
 		return false
 	}
 	p := Merge(k.resumed, k.Progress())

@@ -188,7 +188,8 @@ func (k *Keeper) writeProgress(ctx context.Context, wait time.Duration) error {
 	if k.doubted.Load() != 0 {
 		return nil
 	}
-	due := time.Since(k.wrote) >= wait && k.addEnds(map[string][]byte{}) || k.Changed != nil && k.Changed()
+	endsAreDue := time.Since(k.wrote) >= wait && k.addEnds(map[string][]byte{})
+	due := endsAreDue || k.Changed != nil && k.Changed()
 	p, err := k.cut(ctx, due)
 	if err != nil || p == k.last && !due {
 		return err

@@ -37,7 +37,7 @@ const namesakesSQL = `/* walferry:namesakes */ select wanted, nspname || '.' || 
 	order by 1, 2`
 
 // checkNamesakes fails before a table is created while the application may write to one of the same name in another schema, as it does with a
-// search_path. It checks only the default schema, because whoever names another one has chosen it.
+// search_path. It checks only the default schema, because a file that names another schema has chosen it.
 func (s *target) checkNamesakes(ctx context.Context) error {
 	wanted := []string{}
 	for _, t := range s.Database.Outbox {
