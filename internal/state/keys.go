@@ -38,6 +38,8 @@ const (
 	PauseKey Key = "/pause/1"
 	// LettersKey changes when a command has made dead letters, so that the bridge reads the parked keys again. It has one position.
 	LettersKey Key = "/letters/1"
+	// RepairedKey has the LSN at which a command last published missing rows. It has the fixed fields of a Repaired.
+	RepairedKey Key = "/repaired/1"
 	// HaltKey has the note about the event before which the bridge has halted: one error, halt.MaxID bytes of the id, and no payload.
 	HaltKey Key = "/poison"
 	// StopKey has the note about another error that has ended the bridge: one error and its hint.

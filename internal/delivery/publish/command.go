@@ -40,6 +40,8 @@ type Options struct {
 	Book *delivery.Book // if not nil, what it withholds is left out
 	// Doubted says that some rows were not sent although the Book takes them for delivered.
 	Doubted bool
+	// BeforeFirst, if not nil, is called before the first event or dead letter is sent.
+	BeforeFirst func(context.Context)
 	// Inflight, if not nil, learns of each event that is sent.
 	Inflight *replication.Inflight
 	// Fail ends the command's context: when an event fails, or when none is acknowledged for Timeout.

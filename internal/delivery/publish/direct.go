@@ -76,6 +76,10 @@ func (*direct) Ignore(context.Context, *decode.Event, time.Time) error { return 
 
 // track calls send with the callback for its acknowledgement.
 func (d *direct) track(ctx context.Context, at event.Position, send func(done func(error)) error) (err error) {
+	if d.BeforeFirst != nil {
+		d.BeforeFirst(ctx)
+		d.BeforeFirst = nil
+	}
 	done := func(err error) {
 		if err != nil {
 			d.Fail(err)

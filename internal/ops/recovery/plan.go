@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -49,6 +50,9 @@ type plan struct {
 	// publicationChanged says that the publication may have left out rows. Otherwise the rows that a kept slot lacks
 	// are all from before its position. After such a change, they may also be between or after its events.
 	publicationChanged bool
+
+	// slotStart is the start of the new slot, once that exists. It is 0 if the slot is kept.
+	slotStart event.LSN
 }
 
 func (p plan) keepsSlot() bool { return p.kept != nil }

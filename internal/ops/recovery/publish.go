@@ -60,6 +60,7 @@ func (r *recovery) publish(ctx context.Context, server replication.Server, c *ca
 	sender := survey.Sender{
 		DB:         r.DB,
 		Server:     server,
+		SlotStart:  c.plan.slotStart,
 		Book:       c.book,
 		LastValues: lastValues,
 		Sink:       func(fail func(error)) broker.Config { return r.sinkConfig(acked, total, fail) },

@@ -157,6 +157,7 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 	}
 	defer snapshot.Close(ctx)
 	p = r.widenIfAhead(p, snapshot)
+	p.slotStart = d.creator.Start
 	if err := r.checkFormer(ctx, pg, p, snapshot); err != nil {
 		return nil, err
 	}

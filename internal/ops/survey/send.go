@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
@@ -19,6 +20,9 @@ type Sender struct {
 
 	// Server is the server that the rows were read from. Dead letters need it.
 	Server replication.Server
+
+	// SlotStart is the start of the new slot whose snapshot has the rows. It is 0 for any other snapshot.
+	SlotStart event.LSN
 
 	// Book says which rows are withheld, and which keys are parked. It must not be nil.
 	Book *delivery.Book
@@ -59,6 +63,8 @@ func (s Sender) Send(ctx context.Context, read func(context.Context, *publish.Co
 		Open:    publish.To(s.DB.Broker, s.Sink(fail)),
 		Fail:    fail,
 		Timeout: s.Timeout,
+
+		BeforeFirst: s.noteRepair,
 	})
 	if err != nil {
 		return Sent{}, err
