@@ -75,6 +75,7 @@ func (b *Book) Facts(row *table.Row, found Findings) (Facts, error) {
 	}
 	f := b.factsOf(header, state, period)
 	f.WasIgnored = b.Former.Pattern(row) != ""
+	f.Settled = b.isSettled(header, state) && !f.WasIgnored
 	if period == audit.Surplus && !sharesIDWithLetter {
 		f.Row = found.Totals.OfRow(row, b.StreakDoubts(row))
 	}

@@ -10,7 +10,7 @@ import (
 // Rule returns the Ruling on a row whose topic may be compacted. A doubt is no reason to publish there: only the last
 // record of its key tells. lost says that the topic never had the event, although it is recorded as delivered.
 func (v *LastValues) Rule(ctx context.Context, r Ruling, ev *decode.Event, m *route.Message) (_ Ruling, lost bool, _ error) {
-	if r.State.Withheld() {
+	if r.State.Withheld() || r.Settled {
 		return r, false, nil
 	}
 	known := r.State

@@ -36,6 +36,9 @@ type Facts struct {
 	// OtherRelay is true if another relay has marked the row as sent. State is then Delivered, but the broker need not
 	// have a record that walferry recognizes.
 	OtherRelay bool
+	// Settled is true if a person has declared the row delivered, and no loss has put that in doubt since. Decide does
+	// not read it.
+	Settled bool
 
 	// Evidence is true if a topic is compacted, and an event of the same key may still be published by a repair or a
 	// retry. LastValues needs this row to tell whether that event is outdated. A Book leaves the field false; the
@@ -164,11 +167,16 @@ type Ruling struct {
 	State State
 	// InDoubt is Facts.MayBeMissing: the row is published even if retention could explain why no record is found.
 	InDoubt bool
+	// Settled says that the row needs no record, because a person has declared it delivered.
+	Settled bool
 }
+
+// Given is State.Given, but a settled row stays delivered.
+func (r Ruling) Given(absent bool) State { return r.State.Given(absent && !r.Settled) }
 
 // Publishes reports whether a row whose record was not found is published. absent is true if the topic would still have
 // the record, had the row been sent.
-func (r Ruling) Publishes(absent bool) bool { return r.InDoubt || r.State.Given(absent) == NeverSent }
+func (r Ruling) Publishes(absent bool) bool { return r.InDoubt || r.Given(absent) == NeverSent }
 
 // ForRepair returns the Ruling of a repair or a recovery.
 func (f Facts) ForRepair() Ruling {
@@ -191,9 +199,9 @@ func (f Facts) ForComparison() Ruling {
 	case f.LeftOut, f.OtherRelay: // no record is expected
 		return Ruling{State: LeftOut}
 	case f.State == Unknown && fate == Done: // the totals prove what the streak cannot
-		return Ruling{State: Delivered}
+		return Ruling{State: Delivered, Settled: f.Settled}
 	}
-	return Ruling{State: f.State}
+	return Ruling{State: f.State, Settled: f.Settled}
 }
 
 // OnlySettleReleases reports whether the row stays as left out until a person runs `walferry settle`. It disregards a

@@ -92,6 +92,7 @@ var repairRule = []struct {
 		func(f Facts) bool { return passed(f) && f.Period == audit.FormerSurplus && f.MayBeExcluded }, always,
 	},
 	{"Another relay has marked it.", func(f Facts) bool { return f.OtherRelay }, never},
+	{"You have settled it.", func(f Facts) bool { return f.Settled }, never},
 	{"Any other row.", func(Facts) bool { return true }, ifLost},
 }
 
@@ -126,9 +127,9 @@ func allFacts(visit func(Facts)) {
 	for state := Unknown; state <= Ignored; state++ {
 		for period := audit.Unknown; period <= audit.FormerSurplus; period++ {
 			for row := audit.Unknown; row <= audit.Surplus; row++ {
-				for bits := range 1 << 10 {
+				for bits := range 1 << 11 {
 					bit := func(i int) bool { return bits>>i&1 == 1 }
-					visit(Facts{state, period, row, bit(0), bit(1), bit(2), bit(3), bit(4), bit(5), bit(6), bit(7), bit(8), bit(9)})
+					visit(Facts{state, period, row, bit(0), bit(1), bit(2), bit(3), bit(4), bit(5), bit(6), bit(7), bit(8), bit(9), bit(10)})
 				}
 			}
 		}

@@ -196,6 +196,7 @@ func (b *Book) WhyLost() string {
 // does not prove. HandOver completes s, and returns the values to store for db.
 func (b *Book) HandOver(db database.DB, s *Settlement) state.Values {
 	s.Lost = slices.Concat(b.streak.Lost, b.lost)
+	s.Assumed = b.streak.Assumed
 	values := state.Values{}
 	for _, t := range b.topics {
 		key, value := topicNote(db.CheckpointKey(), t)

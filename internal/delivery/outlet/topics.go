@@ -107,6 +107,9 @@ func (s *Session) reportLoss(ctx context.Context, topics topicChecker, l *kafkas
 		hint += fmt.Sprintf("; `walferry replay --in-place --from-lsn %s --to-time %s` publishes all events since then once more, also those without a row",
 			after.CommitLSN, time.Now().UTC().Format(time.RFC3339))
 	}
+	if l.DeletedID != "" {
+		hint += "; if this cluster is a mirror of the former one, first read docs/guides/mirror.md"
+	}
 	s.feed.WithdrawTotals()
 	s.Monitor.Lost.Add(float64(l.To - l.From))
 	entry := s.DB.Log.Error().Str("topic", l.Topic).Int32("partition", l.Partition).Int64("from_offset", l.From).Int64("to_offset", l.To)

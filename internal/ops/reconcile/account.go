@@ -82,10 +82,18 @@ func (w *run) ruling(t *table.Row) (delivery.Ruling, delivery.Facts, error) {
 	return f.ForComparison(), f, err
 }
 
-// see is ruling for the first scan, and also tells both proofs of the row. For the totals, the row then counts as
-// accounted for, unless doubtUnless is called with the returned minute.
-func (w *run) see(t *table.Row) (delivery.Ruling, audit.Minute, error) {
-	r, f, err := w.ruling(t)
+// mayRepeat returns row.mayRepeat.
+func (w *run) mayRepeat(t *table.Row, f delivery.Facts) bool {
+	if f.Row == audit.Surplus { // the totals have identified the row as unsent
+		return false
+	}
+	countsAsDelivered := !f.MayBeMissing()
+	return countsAsDelivered || !w.evidence.book.KnowsAllTopics(t.Table())
+}
+
+// see tells both proofs of a row, in the first scan. For the totals, the row then counts as accounted for, unless
+// doubtUnless is called with the returned minute.
+func (w *run) see(t *table.Row, r delivery.Ruling, f delivery.Facts) audit.Minute {
 	// Polling has no list of the rows that it has left out. So the settlement must owe them, or it would release them.
 	leftOutByPolling := f.LeftOut && t.Class != 0
 	// The record of another relay cannot be recognized, so nothing shows whether it has survived a loss.
@@ -96,13 +104,13 @@ func (w *run) see(t *table.Row) (delivery.Ruling, audit.Minute, error) {
 	recordedAsLeftOut := f.LeftOut || f.State == delivery.LeftOut
 	if r.State == delivery.LeftOut && recordedAsLeftOut {
 		// The row is not accounted for, and is no reason for an alarm either.
-		return r, noDoubt, err
+		return noDoubt
 	}
 	minute := w.comparison.findings.See(t)
 	if f.Cleared() && !r.InDoubt { // the totals account for it, even if its record has expired
 		minute = noDoubt
 	}
-	return r, minute, err
+	return minute
 }
 
 // isOwed reports whether a row that has no record to look for must still be published, or made a dead letter.
@@ -110,7 +118,8 @@ func isOwed(r delivery.Ruling) bool { return r.InDoubt || r.State.Owed() }
 
 // ignore counts a row that today's configuration ignores. The row may have become a dead letter before it was ignored.
 func (w *run) ignore(t *table.Row) error {
-	r, minute, err := w.see(t)
+	r, f, err := w.ruling(t)
+	minute := w.see(t, r, f)
 	s := r.State
 	if !s.Withheld() {
 		s = delivery.Ignored
@@ -123,7 +132,8 @@ func (w *run) ignore(t *table.Row) error {
 
 // poison counts a row that cannot be published with today's configuration.
 func (w *run) poison(t *table.Row, broken *table.RowError) error {
-	r, minute, err := w.see(t)
+	r, f, err := w.ruling(t)
+	minute := w.see(t, r, f)
 	w.account.withoutTopic.Rows++
 	if !isOwed(r) {
 		w.comparison.doubtUnless(r.State, t.Event.Source, minute)

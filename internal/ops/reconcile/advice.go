@@ -21,6 +21,8 @@ func (w *run) advice(c *Counts) (hints []string) {
 		say(1, "all missing rows are older than the index of checkpoints. They may be older than the slot: `walferry init` publishes such rows only with --backfill")
 	}
 	say(c.Missing-c.Repaired, "`walferry repair` publishes the missing events, after the existing records and with the header walferry-source: table")
+	repeats := min(w.comparison.mayRepeat, c.Missing) // a repair may have made dead letters of some
+	say(repeats, "consumers may already have %d of the missing events, for example if a topic was replaced or mirrored (docs/guides/mirror.md)", repeats)
 	for _, part := range slices.Sorted(maps.Keys(w.comparison.differing)) {
 		say(1, "%d {record differs from its row|records differ from their rows} in: %s", w.comparison.differing[part], part)
 	}

@@ -78,7 +78,7 @@ type comparison struct {
 	// differing counts the different records by the name of the part that differs.
 	differing map[string]int64
 
-	// mayRepeat counts the missing rows that are only in doubt: they may have had a record that has expired.
+	// mayRepeat counts the missing rows that consumers may have got from a record that is gone.
 	mayRepeat int64
 
 	// newestMissing is the highest transaction ID of the missing rows, or 0 if no row is missing.
@@ -259,13 +259,13 @@ func (c *comparison) judgeSuspects(step func() error) error {
 // judgeAbsence decides whether a row without a record is missing, so that a repair publishes it. certain says that no
 // record of the row can have expired.
 func (c *comparison) judgeAbsence(r *row, certain bool) error {
-	ruling := delivery.Ruling{State: r.state, InDoubt: r.inDoubt}
-	known := r.state.Given(certain)
+	ruling := delivery.Ruling{State: r.state, InDoubt: r.inDoubt, Settled: r.settled}
+	known := ruling.Given(certain)
 	if !ruling.Publishes(certain) {
 		c.without(r, known)
 		return nil
 	}
-	if known != delivery.NeverSent {
+	if known != delivery.NeverSent || r.mayRepeat {
 		c.mayRepeat++
 	}
 	c.newestMissing = max(c.newestMissing, r.xid)

@@ -39,10 +39,14 @@ type row struct {
 	// microseconds. It is 0 if neither is known.
 	rank uint64
 
-	// state and inDoubt are the row's delivery.Ruling. state says what has become of the event if no record is found. A
-	// row in doubt is then published, even if its record may have expired.
+	// state, inDoubt and settled are the row's delivery.Ruling. state says what has become of the event if no record is
+	// found. A row in doubt is then published, even if its record may have expired.
 	state   delivery.State
 	inDoubt bool
+	settled bool
+
+	// mayRepeat says that consumers may have the event even if its topic certainly lacks it.
+	mayRepeat bool
 
 	// mayShareID says that the id is not a UUID, and that another table or database may use it in the same topic.
 	mayShareID bool
@@ -135,8 +139,8 @@ type defect struct {
 
 // The sizes, in bytes, of the fixed-width encodings that are sorted on disk.
 const (
-	entryWidth   = 16 + 1 + 4 + 8 + 4 + 8 + 8 + positionWidth + 6
-	suspectWidth = 4 + 4 + 8 + 1 + 8 + locationWidth + 8 + 8 + 2 + positionWidth + 5 + 4 + 1
+	entryWidth   = 16 + 1 + 4 + 8 + 4 + 8 + 8 + positionWidth + 8
+	suspectWidth = 4 + 4 + 8 + 1 + 8 + locationWidth + 8 + 8 + 2 + positionWidth + 5 + 4 + 3
 	defectWidth  = locationWidth + 1 + 4 + 4 + 8 + 4 + 8 + 8
 
 	locationWidth = 4 + 8 // the size of a row's tableoid and ctid
@@ -154,7 +158,7 @@ const (
 func (r *row) fields() []any {
 	return []any{
 		r.id[:], rowSide, &r.relation, &r.tuple, &r.topic, &r.content, &r.key, &r.xid, &r.partition, &r.rank, &r.source, (*uint8)(&r.state), &r.mayShareID,
-		(*int32)(&r.minute), &r.inDoubt, &r.changed, r.payload[:],
+		(*int32)(&r.minute), &r.inDoubt, &r.settled, &r.mayRepeat, &r.changed, r.payload[:],
 	}
 }
 
@@ -169,7 +173,7 @@ func (s *suspect) fields() []any {
 	return []any{
 		&s.row.topic, &s.row.partition, &s.row.key, &s.missing, &s.offset, &s.row.relation, &s.row.tuple, &s.row.xid, &s.row.rank, &s.row.source,
 		&s.at.system, &s.at.timeline, &s.at.commit, &s.at.index, &s.positioned, (*uint8)(&s.row.state), &s.command, &s.retried, &s.repeat,
-		(*int32)(&s.row.minute), &s.row.inDoubt,
+		(*int32)(&s.row.minute), &s.row.inDoubt, &s.row.settled, &s.row.mayRepeat,
 	}
 }
 

@@ -283,7 +283,7 @@ func (e *group) end() error {
 // ownsAmbiguous reports whether a record with the id of t and other content counts as t's. It does if the topic must
 // have a record of t. It also does if t may have been updated, so that a repair does not publish the update.
 func (e *group) ownsAmbiguous(t *groupRow) bool {
-	mustHaveRecord := t.state == delivery.Delivered && !t.inDoubt && e.topics[t.topic].complete()
+	mustHaveRecord := t.state == delivery.Delivered && !t.inDoubt && !t.settled && e.topics[t.topic].complete()
 	mayBeUpdated := t.state.Owed() && e.sources[t.source].undated
 	return len(e.ambiguous) > 0 && (mustHaveRecord || mayBeUpdated)
 }

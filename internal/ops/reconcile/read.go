@@ -141,10 +141,12 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Me
 			r.rank = uint64(t.Event.Committed.UnixMicro())
 		}
 	}
-	ruling, minute, err := w.see(t)
+	ruling, facts, err := w.ruling(t)
 	if err != nil {
 		return nil, err
 	}
+	r.minute = w.see(t, ruling, facts)
+	r.mayRepeat = w.mayRepeat(t, facts)
 	if err := w.noteChange(r, t, ruling.State); err != nil {
 		return nil, err
 	}
@@ -155,7 +157,7 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Me
 	}
 	r.state = ruling.State
 	r.inDoubt = ruling.InDoubt
-	r.minute = minute
+	r.settled = ruling.Settled
 	return r, err
 }
 

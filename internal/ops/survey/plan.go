@@ -21,8 +21,7 @@ type Plan struct {
 // PresentContent is the warning of a command that may repeat rows. It cannot always tell whether they were changed.
 const PresentContent = "a row that is sent again may have been changed or erased since: consumers then get its present content, or a null payload, under the same id"
 
-// MayRepeat reports whether consumers may have had one of the rows. Unlike Repeats, it includes the rows that the
-// broker has lost.
+// MayRepeat reports whether consumers may have had one of the rows. Unlike Repeats, it relies only on the totals.
 func (p Plan) MayRepeat() bool { return p.Rows > p.identified }
 
 // Empty reports whether the repair publishes nothing, and ends no alarm.
