@@ -91,6 +91,7 @@ func rootCommand() *cobra.Command {
 	root.CompletionOptions.SetDefaultShellCompDirective(cobra.ShellCompDirectiveNoFileComp)
 	completeFiles(root)
 	parseAsInFiles(root)
+	refuseSecondValues(root)
 	return root
 }
 

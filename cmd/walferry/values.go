@@ -75,6 +75,9 @@ func eventName(text string) (dlq.Name, error) {
 
 // flagError is the error for a flag that cannot be parsed. pflag's own repeats the word.
 func flagError(_ *cobra.Command, err error) error {
+	if second, ok := errors.AsType[*secondValueError](err); ok {
+		return &usageError{second}
+	}
 	if input.MaybeSecret(err.Error()) {
 		err = errors.New("an unknown flag, or one for another kind of value, has what may be a connection string")
 	}
