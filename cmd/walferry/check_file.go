@@ -27,6 +27,12 @@ type fileUse struct {
 // checkFile fails if a command may not use an entry of its file, and otherwise prints the warnings about it. A command calls it before it asks
 // a question, publishes or changes anything.
 func checkFile(ctx context.Context, cmd *cobra.Command, cfg *config.Config, db config.Database, use fileUse) error {
+	_, err := checkedFile(ctx, cmd, cfg, db, use)
+	return err
+}
+
+// checkedFile is checkFile, and also returns the comparison.
+func checkedFile(ctx context.Context, cmd *cobra.Command, cfg *config.Config, db config.Database, use fileUse) (*database.FileCheck, error) {
 	mustCompare := use.requires == database.OwnDeployment
 	log := io.Writer(os.Stderr)
 	if mustCompare {
@@ -38,7 +44,7 @@ func checkFile(ctx context.Context, cmd *cobra.Command, cfg *config.Config, db c
 	check, err := database.CheckFile(ctx, optionsLogging(log, cfg, db), use.requires)
 	excused := mustCompare && wiring.LacksAccess(err) // the command may be the one that restores the role or its rights
 	if err != nil && !excused {
-		return bridge.Explain(db.Name, err)
+		return nil, bridge.Explain(db.Name, err)
 	}
 	warn := sayTo(textErr(cmd), db.Name)
 	for _, line := range check.Warnings() {
@@ -47,5 +53,5 @@ func checkFile(ctx context.Context, cmd *cobra.Command, cfg *config.Config, db c
 	if use.delivers && check.Elsewhere {
 		warn("warning: events that this command publishes go to the destination in this file, and then count as delivered")
 	}
-	return nil
+	return &check, nil
 }

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
@@ -42,10 +43,13 @@ func replayCommand() *cobra.Command {
 			"The records get the header walferry-replay-id.\n\n" +
 			"A replay repeats events that were delivered. If events are missing, use `walferry repair`.\n\n" +
 			"With a start (--since, --from or --from-lsn), events are read from the WAL that the option retain keeps. `walferry replay window` shows " +
-			"how far back that reaches. Without an end, the replay stops at the last published event. If it is interrupted, --resume continues it.\n\n" +
+			"how far back that reaches. Without an end, the replay stops at the last published event. If it is interrupted, --resume continues it at the same rate.\n\n" +
 			"With --from-table, the rows that are still in the outbox tables are read instead. Deleted rows and logical messages are missing, and " +
-			"the start and the order may be approximate.\n\n" +
-			"--key, --id, --topic and --table select events; an event must match all of them. Without a start, they imply --from-table. The exit " +
+			"the order may be approximate. Where no checkpoint or commit time bounds the range, the age of a row does, from one hour before the " +
+			"start. If nothing bounds the start, --in-place is refused.\n\n" +
+			"--since and --until refer to when events were committed, not published. Before it publishes a range, the command says what may be " +
+			"missing or extra. --dry-run gives the same warnings.\n\n" +
+			"--key, --id, --topic and --table select events; an event must match all of them. Only --id and --topic take several values. Without a start, they imply --from-table. The exit " +
 			"code is 1 if nothing matches, or if an id is missing or occurs in several tables.",
 		Example: "  walferry replay --key 42 --topic outbox.event.order --in-place\n" +
 			"  walferry replay --since 45m --dry-run\n" +
@@ -77,7 +81,7 @@ func replayCommand() *cobra.Command {
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
 		if f.to != "stdout" {
-			if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.AnyFile}); err != nil {
+			if f.File, err = checkedFile(ctx, cmd, cfg, db, fileUse{requires: database.AnyFile}); err != nil {
 				return err
 			}
 		}
@@ -123,6 +127,7 @@ func (f *replayFlags) check(cmd *cobra.Command) error {
 	if f.to, _ = input.Choice(f.to, "broker", "kafka", "stdout"); f.to == "kafka" {
 		f.to = "broker"
 	}
+	f.RateGiven = count("rate") > 0
 	froms := count("from-lsn", "since", "from")
 	request, target, selection := &f.Request, &f.Target, &f.selection
 	if count("id", "key", "topic", "table") > 0 {
@@ -136,9 +141,10 @@ func (f *replayFlags) check(cmd *cobra.Command) error {
 			f.Resume != "" && (f.Selection != nil || froms+count("to-lsn", "until", "to", "topic-prefix", "in-place", "dry-run", "from-table") > 0),
 			"--resume uses the flags of the interrupted replay: it takes no range, selection or destination",
 		},
-		{f.table && count("to-lsn") > 0, "--from-table has no LSNs to end at: use --until, which needs track_commit_timestamp"},
+		{f.table && count("to-lsn") > 0, "--from-table has no LSNs to end at: use --until"},
 		{f.table && froms > 1, "give at most one of --from-lsn, --since and --from"},
 		{count("from") > 0 && request.FromName == "", "--from needs the name of a saved checkpoint"},
+		{count("since") > 0 && f.fromTime == "", "--since needs a time such as 45m"},
 		{count("from-lsn") > 0 && f.fromLSN == "", "--from-lsn needs an LSN such as 16/B374D848"},
 		{
 			f.Resume == "" && !f.table && froms != 1,
@@ -211,11 +217,29 @@ func (f *replayFlags) run(ctx context.Context, cmd *cobra.Command, progress *pro
 	if err == nil || report.Events > 0 {
 		f.summarize(messages, report, report.Complete)
 	}
-	result := replayResult{f.Database.Name, report.ID, f.DryRun, report.Complete, report.Events, report.Unpublished, report.Topics, details.flush()}
+	result := replayResult{
+		Database: f.Database.Name, ID: report.ID, DryRun: f.DryRun, Complete: report.Complete,
+		Events: report.Events, Skipped: report.Unpublished, Topics: report.Topics,
+		Notes:    slices.Concat(report.Bounds, details.flush()),
+		Warnings: slices.Concat(f.fileWarnings(), report.Warnings),
+	}
+	for _, text := range report.Warnings { // for programs that know only the notes
+		result.Notes = append(result.Notes, "warning: "+text)
+	}
 	if report.ID == "" { // it has not begun
 		return err
 	}
 	return cmp.Or(err, f.json.print(result))
+}
+
+func (f *replayFlags) fileWarnings() (texts []string) {
+	if f.File == nil {
+		return nil
+	}
+	for _, line := range f.File.Warnings() {
+		texts = append(texts, strings.TrimPrefix(line, "warning: "))
+	}
+	return texts
 }
 
 type replayResult struct {
@@ -227,6 +251,7 @@ type replayResult struct {
 	Skipped  int64            `json:"skipped"`
 	Topics   map[string]int64 `json:"topics"`
 	Notes    []string         `json:"notes,omitempty"`
+	Warnings []string         `json:"warnings,omitempty"` // what may be missing or extra, and other warnings
 }
 
 func (f *replayFlags) summarize(w io.Writer, r *replay.Report, complete bool) {
@@ -258,7 +283,8 @@ func windowCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "window",
 		Short: "Show what can be replayed or resumed",
-		Long:  "Show the range of LSNs and times that the retention slot of each database keeps, and list the interrupted replays.",
+		Long: "Show the range of LSNs and commit times that the retention slot of each database keeps, and the warnings that a replay of it would give. " +
+			"List the replays that are running or interrupted.",
 		Example: "  walferry replay window\n" +
 			"  walferry replay window --database shop --json",
 		Args: noArgs,
@@ -277,10 +303,14 @@ func windowCommand() *cobra.Command {
 			return result.line(window{db.Database.Name, w})
 		}
 		printf(out, "%s: %s (slot %s)\n", db.Database.Name, w, w.Slot)
-		if w.Warning != "" {
-			printf(out, "  %s\n", w.Warning)
+		for _, text := range w.Warnings {
+			printf(out, "  warning: %s\n", text)
 		}
 		for _, s := range w.Interrupted {
+			if s.Running {
+				printf(out, "  replay %s, from %s to %s, is running, and has reached %s\n", s.ID, s.Range.From, s.Range.To, s.Reached)
+				continue
+			}
 			printf(out, "  replay %s, from %s to %s, was interrupted at %s, %s. To continue it: `walferry replay --resume %s`\n",
 				s.ID, s.Range.From, s.Range.To, s.Reached, s.Time.Format(time.RFC3339), quote.Word(s.ID))
 		}

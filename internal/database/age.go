@@ -38,3 +38,13 @@ func AgeOf(outbox config.Outbox, cutoff time.Time) Age {
 	age.Expired = `bound like '________-%' and lower(bound)` + before
 	return age
 }
+
+// AgeOfUUID is AgeOf for a table without a time column, whose id has the type uuid. Its conditions do not convert each id to text.
+func AgeOfUUID(outbox config.Outbox, cutoff time.Time) Age {
+	age := AgeOf(outbox, cutoff)
+	column := replication.QuoteIdentifier(age.Column)
+	ms := max(cutoff.UnixMilli(), 0)
+	age.Dated = "get_byte(uuid_send(" + column + "), 6) >> 4 = 7"
+	age.Old = fmt.Sprintf("%s < uuid '%012x%020d' and %s", column, ms, 0, age.Dated)
+	return age
+}

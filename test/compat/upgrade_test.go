@@ -41,7 +41,7 @@ func TestUpgradeContinuesReplayAndRecovery(t *testing.T) {
 		w := newWorld(t)
 		replay, ids := w.interruptReplay(old)
 		hasValues(t, w.ok(today, "replay", "window", "--json"), ".interrupted[]", w.state()["/replay/"+replay])
-		w.ok(today, "replay", "--resume", replay)
+		w.ok(today, "replay", "--resume", replay, "--rate", "0")
 		var replayed []string
 		for _, r := range w.records(w.prefix + "events") {
 			if id := header(r, "id"); !slices.Contains(replayed, id) {

@@ -158,7 +158,7 @@ func selectiveReplay(c *cell) {
 	c.ExpectIn("replay."+c.Topic(), "b2 a1")
 	slow.Signal(syscall.SIGTERM)
 	slow.Exit(1, "--resume")
-	c.Do(0, "replay "+regexp.MustCompile(`--resume \w+`).FindString(c.Do(0, "replay window")))
+	c.Do(0, "replay --rate 0 "+regexp.MustCompile(`--resume \w+`).FindString(c.AwaitDo(0, "replay window", "--resume")))
 	var got []string
 	site.Await(c.T, "the rest of the replay", func() error {
 		got = nil

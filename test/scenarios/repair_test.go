@@ -46,7 +46,7 @@ func replayOfRows(c *cell) {
 	c.publishBeside(bridge, "replay --from-table --in-place", "replayed 3 rows")
 	c.Expect("a1 b1 a2 a1 b1 a2")
 	if c.Source.Polls { // with the WAL, checkpoints tell which rows are that new
-		c.Do(1, "replay --from-table --from-time 1m", "track_commit_timestamp is off")
+		c.Do(0, "replay --from-table --from-time 1m --in-place --dry-run", "the start is by the age of rows")
 	}
 }
 

@@ -1,7 +1,6 @@
 package publish
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -41,7 +40,8 @@ type direct struct {
 func (d *direct) Send(ctx context.Context, ev *decode.Event, at time.Time) error {
 	if d.limit != nil {
 		if err := d.limit.Wait(ctx); err != nil {
-			return cmp.Or(context.Cause(ctx), err)
+			<-ctx.Done() // Wait gives up early, with an error of its own, if the deadline precedes the event's turn
+			return context.Cause(ctx)
 		}
 	}
 	for {

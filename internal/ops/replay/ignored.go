@@ -28,12 +28,21 @@ func (r *run) followFormerRows(ctx context.Context) (*formerRows, error) {
 	if rules == nil || err != nil {
 		return nil, err
 	}
-	if check, err := database.CheckFile(ctx, r.DB, database.OwnDeployment); err != nil || !check.LikeLeader {
+	if !r.isLikeLeader(ctx) {
 		r.Note("the rows of topics that were once ignored stay, because this file is not known to have the destination and the settings of the " +
 			"last leader. A replay with the leader's file releases them")
 		return nil, nil
 	}
 	return &formerRows{rules: rules, incomplete: map[string]bool{}}, nil
+}
+
+// isLikeLeader reports whether the file is known to be of this deployment, and to publish like its last leader.
+func (r *run) isLikeLeader(ctx context.Context) bool {
+	if r.File != nil && r.File.Uncompared == nil { // the caller's comparison has a short timeout
+		return r.File.LikeLeader && r.File.Differences.Foreign() == nil
+	}
+	check, err := database.CheckFile(ctx, r.DB, database.OwnDeployment)
+	return err == nil && check.LikeLeader
 }
 
 // see notes the state that the replay has left a row in.

@@ -41,6 +41,8 @@ func (r *run) openOutput(ctx context.Context) error {
 			return err
 		}
 		o.Open, o.Timeout = publish.To(o.Broker, cfg), publish.Timeout
+	} else {
+		r.omitLetters(ctx, &o)
 	}
 	if r.DryRun {
 		r.writes.Prefix = cfg.Route.TopicPrefix
@@ -64,7 +66,7 @@ func (r *run) sinkConfig() (broker.Config, error) {
 		cfg.Route.Headers = append(cfg.Route.Headers, route.Header{Key: event.HeaderReplay, Value: []byte(r.report.ID)})
 	}
 	if r.Target.InPlace {
-		cfg = delivery.NotingIfPossible(r.DB, cfg, func(err error) { r.Say("warning: " + err.Error()) })
+		cfg = delivery.NotingIfPossible(r.DB, cfg, func(err error) { r.warn(err.Error()) })
 	} else {
 		if reason := config.IllegalTopic(r.Sink, r.Target.Prefix+"x"); reason != "" {
 			return cfg, hint.Errorf("choose another --topic-prefix", "%q cannot begin the name of a topic: %s", r.Target.Prefix, reason)
@@ -76,13 +78,37 @@ func (r *run) sinkConfig() (broker.Config, error) {
 	return cfg, nil
 }
 
+const lettersUnknown = "events that are dead letters are replayed too: "
+
+// lettersTimeout limits omitLetters, because events can be printed while the broker is down.
+const lettersTimeout = 15 * time.Second
+
+// omitLetters makes a replay that prints its events leave out dead letters, if those can be read.
+func (r *run) omitLetters(ctx context.Context, o *publish.Options) {
+	if r.Letters == nil || r.probing {
+		return
+	}
+	limit := lettersTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)/2)
+	}
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	book, err := delivery.Open(limited, o.DB, nil)
+	if err != nil && ctx.Err() == nil {
+		r.warn(lettersUnknown + err.Error())
+	}
+	r.book = book
+	o.Book = book
+}
+
 // protectConsumers makes the replay leave out dead letters and parked events, and in their own topics also values that are out of date.
 func (r *run) protectConsumers(ctx context.Context, o *publish.Options) (err error) {
 	if r.book, err = delivery.Open(ctx, o.DB, nil); err != nil {
 		if class, _, _ := wiring.ClassifySink(err); class != sink.Fatal || r.Target.InPlace {
 			return err
 		}
-		r.Say("warning: events that are dead letters are replayed too: " + err.Error())
+		r.warn(lettersUnknown + err.Error())
 		return nil
 	}
 	o.Book, o.Parked = r.book, r.book.Keys

@@ -14,6 +14,8 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
 )
 
 // laterChangesSQL describes what has happened to publication $1 and its tables $3 since transaction $2. A table that was created in the
@@ -45,9 +47,23 @@ func (p *positions) warnOfLaterChanges(ctx context.Context, conn *pgx.Conn, publ
 		return fmt.Errorf("look for changes of the publication: %w", err)
 	}
 	if len(changes) > 0 {
-		warn(fmt.Sprintf("warning: the replay may lack rows from before %s (hint: %s)", finding.Some(changes), fromTable))
+		warn(fmt.Sprintf("the replay may lack rows from before %s (hint: %s)", finding.Some(changes), fromTable))
 	}
 	return nil
+}
+
+// warnOfRepair calls warn if a command has published missing rows after from. It cannot know whether the WAL has them.
+func (p *positions) warnOfRepair(timelines replication.Timelines, from event.LSN, warn func(string)) {
+	repaired, ok := state.RepairedIn(p.values, p.key)
+	if !ok || repaired.SystemID != p.current.SystemID {
+		return
+	}
+	if _, end, shared := timelines.Bounds(repaired.Timeline); shared { // a promotion may have discarded the WAL after end
+		repaired.LSN = min(repaired.LSN, end)
+	}
+	if !replication.Reached(from, repaired.LSN) {
+		warn(fmt.Sprintf("the replay may lack rows that a repair or a backfill has published, most recently at %s (hint: %s)", repaired.LSN, fromTable))
+	}
 }
 
 // nextXIDAt returns the xmax of the snapshot of the last checkpoint up to lsn. If all checkpoints are later, it uses the

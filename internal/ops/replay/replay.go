@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"io"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -38,6 +39,10 @@ type Options struct {
 	Lines  io.Writer // if not nil, events are written here as JSON lines instead of to Kafka
 	DryRun bool      // count the events without publishing them
 	Rate   float64   // maximum events per second; 0 means unlimited
+	// RateGiven makes a Rate of 0 replace that of a resumed replay, as any other Rate does.
+	RateGiven bool
+	// File is the result of database.CheckFile, if the caller has one.
+	File *database.FileCheck
 	// Say is called with each line of text for the user.
 	Say func(string)
 	// Note, if not nil, takes the place of Say for details and caveats, which can wait until the result is known.
@@ -45,6 +50,8 @@ type Options struct {
 	// Progress, if not nil, is called frequently, always from the same goroutine. events is the number of events published so far. part
 	// is the fraction (0 to 1) of the WAL range or of the table's rows that has been read.
 	Progress func(events int64, part float64)
+
+	probing bool // see probe
 }
 
 // Target says where replayed events go: to their original topics, or to topics with a prefix before the original name.
@@ -67,13 +74,17 @@ type run struct {
 	inflight   *replication.Inflight
 	router     *route.Router // maps events to the replay's target topics
 	out        *publish.Command
-	book       *delivery.Book       // nil if the events are only printed
+	book       *delivery.Book       // nil if the dead letters are not known
 	lastValues *delivery.LastValues // nil unless they go to their own topics
 	selector   *selector            // nil without a Selection
 	writes     ops.Writes           // of a dry run
 	report     Report
 	fail       context.CancelCauseFunc
 	at         event.LSN // end LSN of the last transaction read, for progress reports; keepalives may run ahead of a large unsent transaction
+
+	warning   sync.Mutex         // guards report.Warnings
+	history   []checkpoint.Entry // see Window.historyFrom; nil for a resumed replay
+	wasBehind bool               // warnIfBehindAtStart has warned
 }
 
 // Run replays events from the WAL. If it fails, the report says how far it got. Its errors are *bridge.Error.
@@ -140,9 +151,11 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 		return err
 	}
 	r.announce()
-	if err := r.positions.warnOfLaterChanges(ctx, conn, r.Database.Publication, r.span.From, r.Note); err != nil {
+	if err := r.positions.warnOfLaterChanges(ctx, conn, r.Database.Publication, r.span.From, r.warn); err != nil {
 		return err
 	}
+	r.positions.warnOfRepair(r.stream.Timelines, r.span.From, r.warn)
+	r.warnIfCutShort()
 	if err := r.saveState(ctx); err != nil {
 		return err
 	}
@@ -179,9 +192,15 @@ func (r *run) prepare() error {
 	}
 	r.resumed, r.Selection = s, s.Selection
 	r.report.ID, r.started, r.span, r.Target = s.ID, s.Started, s.Range, s.Target
+	if r.Rate == 0 && !r.RateGiven {
+		r.Rate = s.Rate
+	}
 	r.from = replication.Progress{Flushed: s.Reached, Commit: s.OpenCommit, Index: s.OpenIndex, Last: replication.AnyTransaction}
 	return nil
 }
+
+// slotPrefix and the ID of a replay name its temporary slot.
+const slotPrefix = "walferry_replay_"
 
 // open makes a temporary copy of the slot that retains WAL for replays, and determines the LSN range to replay.
 func (r *run) open(ctx context.Context, conn *pgx.Conn) (err error) {
@@ -189,9 +208,9 @@ func (r *run) open(ctx context.Context, conn *pgx.Conn) (err error) {
 	cfg := o.Decoding(r.FormerMessages(r.positions.current))
 	cfg.Guard = &known.FormerSources{
 		Memory: o.Memory(), Passed: r.outside, Lenient: true,
-		Warn: func(source, why string) { r.Say("warning: " + source + ": " + why) },
+		Warn: func(source, why string) { r.warn(source + ": " + why) },
 	}
-	r.copy, err = wal.New(o, r.Database.RetentionSlot()).Copy(ctx, conn, "walferry_replay_"+r.report.ID, cfg)
+	r.copy, err = wal.New(o, r.Database.RetentionSlot()).Copy(ctx, conn, slotPrefix+r.report.ID, cfg)
 	if err != nil {
 		return err
 	}
@@ -223,6 +242,7 @@ func (r *run) locate() error {
 		return r.resumed.checkResumable(w, found)
 	}
 	r.span, err = r.Request.resolve(w, r.positions, found)
+	r.history = w.historyFrom(r.span.Since, r.positions.current)
 	return err
 }
 

@@ -17,6 +17,8 @@ type Report struct {
 	Unpublished  int64            // the number of events skipped because they can never be published, such as dead-lettered ones
 	First, Last  Place
 	Complete     bool // the replay reached the end of its range
+	// Warnings say what may be missing or extra, or has gone wrong. Bounds say how the rows of a range were chosen. Options.Say has got both.
+	Warnings, Bounds []string
 }
 
 // Place identifies a replayed event by its WAL position and commit time.
@@ -24,6 +26,22 @@ type Place struct {
 	Position  event.Position // zero if the event was read from a table instead of the WAL
 	Committed time.Time      // the commit time according to Postgres' clock; zero if unknown
 }
+
+// warn prints a warning at once, and adds it to the report. Any goroutine may call it.
+func (r *run) warn(text string) {
+	r.warning.Lock()
+	defer r.warning.Unlock()
+	r.report.Warnings = append(r.report.Warnings, text)
+	r.Say("warning: " + text)
+}
+
+// tell prints a line of Report.Bounds at once.
+func (r *run) tell(line string) {
+	r.report.Bounds = append(r.report.Bounds, line)
+	r.Say(line)
+}
+
+func printed(at time.Time) string { return at.UTC().Format(time.RFC3339) }
 
 // announce tells the user which range of LSNs and commit times will be replayed.
 func (r *run) announce() {
@@ -37,6 +55,9 @@ func (r *run) announce() {
 	}
 	if r.Resume != "" {
 		text += fmt.Sprintf("; it resumes at %s", r.from.Flushed)
+	}
+	if r.Resume != "" && r.Rate > 0 {
+		text += fmt.Sprint(", with --rate ", r.Rate)
 	}
 	r.Say(text)
 }

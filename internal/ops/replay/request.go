@@ -28,6 +28,8 @@ type Request struct {
 	ToTime   time.Time
 }
 
+func (q Request) hasStart() bool { return q.FromLSN != 0 || q.FromName != "" || !q.FromTime.IsZero() }
+
 // Range selects the transactions with From <= commit LSN < To and Since <= commit time <= Until, according to Postgres' clock. A zero
 // Since or Until leaves that side of the time range open.
 type Range struct {

@@ -3,7 +3,6 @@ package replay
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -17,105 +16,107 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// rowRange selects the rows of a replay from tables. It has every row of the requested range, and may have earlier ones.
-type rowRange struct {
-	since   uint64 // the lowest transaction ID, for table.Query.Since
-	times   Range  // for rows that have a commit time
-	untimed bool   // whether rows without a commit time belong to it
+// rowStart is what is known about the start of a replay from tables. It is zero without a start.
+type rowStart struct {
+	// time is what the age of a row is compared with. It is zero for an LSN that no checkpoint precedes.
+	time time.Time
+	// xid is for table.Query.Since: all lower transactions had ended before the start. It is the xmin of a checkpoint's snapshot, or 0.
+	xid uint64
+	// checkpoint is that checkpoint, if it is close enough to bound the range.
+	checkpoint *checkpoint.Checkpoint
+	// noCheckpoints is true if the deployment has none at all, as with polling.
+	noCheckpoints bool
+	// commitTimes is true if track_commit_timestamp is on.
+	commitTimes bool
+	// timed is true if a row has an earlier commit time, so that rows without one are earlier too. Otherwise commit times bound nothing:
+	// they may all be those of the restore of a dump.
+	timed bool
 }
 
-func (s rowRange) has(row *table.Row) bool {
-	if row.Event.Committed.IsZero() {
-		return s.untimed
-	}
-	return s.times.contains(row.Event.Committed)
-}
-
-const trackCommits = "To have commit times of later rows: ALTER SYSTEM SET track_commit_timestamp = on, and restart Postgres"
-
-// chooseRows translates the request into rows, and says how exact that is. Rows have no LSN, and mostly no commit time. But a checkpoint has a
-// snapshot: all transactions below its xmin had ended before the checkpoint's LSN and time. An end cannot be found that way, because an UPDATE
-// raises the transaction ID of a row.
-func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot) (rows rowRange, err error) {
+// startOfRows finds out what can bound the start of the request.
+func (r *run) startOfRows(ctx context.Context, snapshot *table.Snapshot, queries []table.Query) (start rowStart, err error) {
 	q := r.Request
-	rows = rowRange{times: Range{Since: q.FromTime, Until: q.ToTime}, untimed: true}
+	if !q.hasStart() {
+		return start, nil
+	}
+	if q.FromLSN > snapshot.LSN {
+		return start, hint.Errorf("`walferry checkpoint list` shows past LSNs", "LSN %s is after the end of this server's WAL, %s", q.FromLSN, snapshot.LSN)
+	}
+	start = rowStart{time: q.FromTime, commitTimes: snapshot.CommitTimes}
 	byTime := !q.FromTime.IsZero()
-	switch {
-	case !q.ToTime.IsZero() && !snapshot.CommitTimes:
-		return rows, hint.Errorf("leave out --until to replay up to the newest row. "+trackCommits,
-			"the commit times of rows are unknown, because track_commit_timestamp is off")
-	case !byTime && q.FromName == "" && q.FromLSN == 0:
-		return rows, nil
-	case q.FromLSN > snapshot.LSN:
-		return rows, hint.Errorf("`walferry checkpoint list` shows past LSNs", "LSN %s is after the end of this server's WAL, %s", q.FromLSN, snapshot.LSN)
-	case byTime && snapshot.CommitTimes && r.timedSince(ctx, q.FromTime):
-		r.Note("the start is exact: rows are chosen by their commit time, which for an updated row is that of the update")
-		rows.untimed = false
-		return rows, nil
-	}
-	start, err := r.startOfRows(ctx, snapshot)
-	if _, none := errors.AsType[*database.NoCheckpointError](err); none && byTime {
-		if err = nil; !snapshot.CommitTimes {
-			err = hint.Errorf("leave out --since to replay all rows. "+trackCommits,
-				"the commit times of rows are unknown, because track_commit_timestamp is off and there are no checkpoints")
+	if byTime && snapshot.CommitTimes {
+		if start.timed, err = anyCommittedBefore(ctx, snapshot, queries, q.FromTime); start.timed || err != nil {
+			return start, err
 		}
 	}
-	switch {
-	case err != nil:
-		return rows, err
-	case start == nil:
-		r.Note("the start is not exact: no checkpoint of this server says which rows are older. No row of the range is left out, " +
-			"but all earlier ones may be replayed too")
-	default:
-		rows.since, _, _ = table.SnapshotLimits(start.Snapshot)
-		r.Note(fmt.Sprintf("the start is not exact: it is transaction %d, by the checkpoint of %s at %s. No row of the range is left out. Rows from before "+
-			"that checkpoint are replayed too if they were written just before it, or while an older transaction was open, or were updated since",
-			rows.since, start.Time.UTC().Format(time.RFC3339), start.Pos))
+	err = r.findCheckpoint(ctx, snapshot, &start)
+	_, start.noCheckpoints = errors.AsType[*database.NoCheckpointError](err)
+	if byTime && (start.noCheckpoints || snapshot.CommitTimes) { // with commit times, a replay works even if the checkpoints cannot be read
+		return start, nil
 	}
-	return rows, nil
+	return start, err
 }
 
-// timedSince reports whether it is certain that all rows since a time have a commit time. Rows from before track_commit_timestamp was turned on have none.
-func (r *run) timedSince(ctx context.Context, since time.Time) bool {
-	all, earlier := true, false // all rows have a commit time; one has an earlier one
-	err := r.WithSQL(ctx, func(conn *pgx.Conn) error {
-		if _, err := conn.Exec(ctx, "begin; set local lock_timeout = '1s'"); err != nil {
-			return err
+// anyCommittedBefore reports whether a row of the tables has a commit time before since.
+func anyCommittedBefore(ctx context.Context, snapshot *table.Snapshot, queries []table.Query, since time.Time) (bool, error) {
+	for _, q := range queries {
+		earlier := table.Query{Table: q.Table, Where: commitTimeSQL(snapshot) + " < " + timeSQL(since)}
+		if n, err := snapshot.CountUpTo(ctx, earlier, 1); n > 0 || err != nil {
+			return n > 0, err
 		}
-		defer func() { _, _ = conn.Exec(ctx, "rollback") }() // or else a pooler closes its session
-		tables, _ := r.Tables()
-		for i := 0; i < len(tables) && !earlier; i++ {
-			err := conn.QueryRow(ctx, `/* walferry:timed */ select $1 and count(at) = count(*), min(at) < $2 is true
-				from (select pg_xact_commit_timestamp(xmin) from `+database.Published(tables[i]).String()+`) t(at)`, all, since).Scan(&all, &earlier)
-			if err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	return err == nil && (all || earlier) // if a table cannot be read, the replay says why
+	}
+	return false, nil
 }
 
-// startOfRows returns the checkpoint that is closest before the request's start, or nil if there is none.
-func (r *run) startOfRows(ctx context.Context, snapshot *table.Snapshot) (*checkpoint.Checkpoint, error) {
+// findCheckpoint completes start with the checkpoint that is closest before it, if there is one.
+func (r *run) findCheckpoint(ctx context.Context, snapshot *table.Snapshot, start *rowStart) error {
 	if r.Store == nil {
-		return nil, r.NoCheckpoint()
+		return r.NoCheckpoint()
 	}
 	p, err := read(ctx, r.DB)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	before := func(c *checkpoint.Checkpoint) bool { return c.Pos <= r.Request.FromLSN }
-	switch q := r.Request; {
+	q := r.Request
+	before := func(c *checkpoint.Checkpoint) bool { return c.Pos <= q.FromLSN }
+	switch {
 	case q.FromName != "":
 		saved, err := ops.SavedCheckpoint(p.values, r.CheckpointKey(), q.FromName)
 		if err != nil {
-			return nil, err
+			return err
 		}
+		start.time = timeOf(saved)
 		before = func(c *checkpoint.Checkpoint) bool { return c.Pos <= saved.Pos && !c.Time.After(saved.Time) }
 	case !q.FromTime.IsZero():
 		before = func(c *checkpoint.Checkpoint) bool { return !c.Time.After(q.FromTime.Add(-skew)) }
 	}
+	c, err := r.closestOnServer(ctx, snapshot, p, before)
+	if c == nil {
+		return err
+	}
+	start.xid, _, _ = table.SnapshotLimits(c.Snapshot)
+	if start.time.IsZero() {
+		start.time = timeOf(c)
+	}
+	// Before the index begins, the closest checkpoint is a saved one, which may be months too early.
+	beforeIndex := time.Since(q.FromTime) > checkpoint.IndexKept
+	distant := c.Time.Before(q.FromTime.Add(-ageMargin))
+	if !beforeIndex || !distant {
+		start.checkpoint = c
+	}
+	return nil
+}
+
+// timeOf returns the time from which the events after a checkpoint have committed. It prefers the last commit, because the bridge may have been behind.
+func timeOf(c *checkpoint.Checkpoint) time.Time {
+	if c.Last.LSN != 0 && c.Last.Time.Unix() > 0 {
+		return c.Last.Time
+	}
+	return c.Time
+}
+
+// closestOnServer is closest for the server of a snapshot.
+func (r *run) closestOnServer(ctx context.Context, snapshot *table.Snapshot, p *positions, before func(*checkpoint.Checkpoint) bool) (*checkpoint.Checkpoint, error) {
 	server, err := snapshot.Server(ctx)
 	if err != nil {
 		return nil, err

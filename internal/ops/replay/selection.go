@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/route"
@@ -32,6 +33,26 @@ func (s *Selection) SetKey(key []byte) { s.key, s.KeyHash = key, state.Hash(key)
 
 // splitsKeys reports whether s, which may be nil, can select an event without the others of its key and topic.
 func (s *Selection) splitsKeys() bool { return s != nil && (len(s.IDs) > 0 || s.Table != "") }
+
+// flags returns s, which may be nil, as the end of a command line. It has a placeholder for the key, which may be personal data.
+func (s *Selection) flags() (flags string) {
+	if s == nil {
+		return ""
+	}
+	for _, id := range s.IDs {
+		flags += quote.Command(" --id %s", id)
+	}
+	for _, topic := range s.Topics {
+		flags += quote.Command(" --topic %s", topic)
+	}
+	if s.Table != "" {
+		flags += quote.Command(" --table %s", s.Table)
+	}
+	if s.KeyHash != "" {
+		flags += " --key KEY"
+	}
+	return flags
+}
 
 // narrow lets Postgres leave out most rows that s, which may be nil, does not select.
 func (s *Selection) narrow(ctx context.Context, snapshot *table.Snapshot, all []table.Query) (queries []table.Query, _ error) {
@@ -141,6 +162,7 @@ func (o Options) mayBeAmbiguous() bool {
 // probe returns the options of a silent dry run.
 func (o Options) probe() Options {
 	o.DryRun, o.Lines, o.Rate, o.Say, o.Note, o.Progress = true, io.Discard, 0, func(string) {}, nil, nil
+	o.probing = true
 	return o
 }
 

@@ -21,6 +21,7 @@ type State struct {
 	Range     Range      `json:"range"`
 	Target    Target     `json:"target"`
 	Selection *Selection `json:"selection,omitempty"`
+	Rate      float64    `json:"rate,omitempty"` // the value of `--rate`
 	// SystemID and Timeline identify the Postgres cluster and timeline that the saved LSNs belong to.
 	SystemID string    `json:"system_id"`
 	Timeline uint32    `json:"timeline"`
@@ -31,6 +32,8 @@ type State struct {
 	Reached    event.LSN `json:"reached"`
 	OpenCommit event.LSN `json:"open_commit_lsn,omitzero"`
 	OpenIndex  uint64    `json:"open_index,omitempty"`
+	// Running is true if the replay has not ended. Only ReadWindow sets it, and it is not stored.
+	Running bool `json:"running,omitempty"`
 }
 
 // saveInterval is how often a replay saves its progress. If it is killed and resumed, events published since the last save are duplicated.
@@ -99,7 +102,7 @@ func (r *run) saveState(ctx context.Context) (err error) {
 	if !r.report.Complete {
 		p := checkpoint.Merge(r.from, r.inflight.Progress())
 		if value, err = json.Marshal(&State{
-			ID: id, Range: r.span, Target: r.Target, Selection: r.Selection, Started: r.started, Time: time.Now().UTC(),
+			ID: id, Range: r.span, Target: r.Target, Selection: r.Selection, Rate: r.Rate, Started: r.started, Time: time.Now().UTC(),
 			SystemID: r.stream.Server.SystemID, Timeline: r.stream.Server.Timeline,
 			Reached: p.Flushed, OpenCommit: p.Commit, OpenIndex: p.Index,
 		}); err != nil {

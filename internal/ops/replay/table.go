@@ -10,7 +10,7 @@ import (
 
 // FromTable publishes the rows that the outbox tables still hold; deleted rows and logical messages cannot be replayed this way. The
 // Kafka records have no position header, and the row order is reported through o.Say. It needs SELECT on the tables, but no slot.
-// chooseRows says how o.Request applies. Its errors are *bridge.Error.
+// bounds.go says how o.Request applies. Its errors are *bridge.Error.
 func FromTable(ctx context.Context, o Options) (report *Report, err error) {
 	err = table.Retry(func() (err error) { // all tables are locked before the first row is published
 		report, err = start(ctx, o, func(ctx context.Context, r *run) error { return r.fromTable(ctx) })
@@ -32,10 +32,6 @@ func (r *run) fromTable(ctx context.Context) error {
 		return err
 	}
 	defer snapshot.Close(ctx)
-	rows, err := r.chooseRows(ctx, snapshot)
-	if err != nil {
-		return err
-	}
 	defer r.closeOutput()
 	if err := r.openOutput(ctx); err != nil {
 		return err
@@ -44,7 +40,7 @@ func (r *run) fromTable(ctx context.Context) error {
 	if err := snapshot.CheckStorage(ctx, published); err != nil {
 		return err
 	}
-	if err = r.readTables(ctx, snapshot, rows, former); err == nil {
+	if err = r.readTables(ctx, snapshot, former); err == nil {
 		err = r.flush(ctx)
 	}
 	r.report.Complete = err == nil
@@ -54,29 +50,51 @@ func (r *run) fromTable(ctx context.Context) error {
 	return former.release(ctx)
 }
 
-func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, rows rowRange, former *formerRows) error {
-	queries, err := r.Selection.narrow(ctx, snapshot, r.book.Classify(r.Queries()))
+// chooseRows returns the queries for the selected rows of the range, and their number. It says how the range is bounded.
+func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot) (queries []table.Query, total int64, err error) {
+	queries = r.Queries()
+	if r.Lines == nil { // a row that polling holds back may be printed
+		queries = r.book.Classify(queries)
+	}
+	if queries, err = r.Selection.narrow(ctx, snapshot, queries); err != nil {
+		return nil, 0, err
+	}
+	start, err := r.startOfRows(ctx, snapshot, queries)
+	if err != nil {
+		return nil, 0, err
+	}
+	var counts rowCounts
+	var lines []string
+	for i := range queries {
+		q := &queries[i]
+		n, err := r.bound(ctx, snapshot, start, q, &counts)
+		if err != nil {
+			return nil, 0, err
+		}
+		total += n
+		lines = append(lines, plural.Sprintf("replay %s: read %d row{|s} of %s.%s, %s. Deleted rows and logical messages are missing",
+			r.report.ID, n, q.Table.Schema, q.Table.Name, snapshot.Order(*q)))
+	}
+	say := r.tell
+	if r.Request == (Request{}) {
+		say = r.Note
+	}
+	for _, line := range lines {
+		say(line)
+	}
+	r.announceRows(start, counts)
+	return queries, total, nil
+}
+
+func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, former *formerRows) error {
+	queries, total, err := r.chooseRows(ctx, snapshot)
 	if err != nil {
 		return err
 	}
-	var total, read int64
-	for i := range queries {
-		q := &queries[i]
-		q.Since = rows.since
-		n, err := snapshot.Count(ctx, *q)
-		if err != nil {
-			return err
-		}
-		total += n
-		r.Note(plural.Sprintf("replay %s: read %d row{|s} of %s.%s, %s. Deleted rows and logical messages are missing",
-			r.report.ID, n, q.Table.Schema, q.Table.Name, snapshot.Order(*q)))
-	}
+	var read int64
 	return snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
 		if read++; r.Progress != nil {
 			r.Progress(r.report.Events, float64(read)/float64(total))
-		}
-		if !rows.has(row) && !row.Unsent {
-			return nil
 		}
 		if selected, err := r.selectsRow(row); !selected {
 			former.see(row, delivery.Unknown)

@@ -60,6 +60,7 @@ func (h *inRange) Event(ctx context.Context, m *replication.Message, ev *decode.
 		h.inflight.EndChunk()
 	}
 	if h.outside(ev.Position) {
+		h.warnIfBehindAtStart(ev.Position.CommitLSN, ev.Committed)
 		return nil
 	}
 	if selected, err := h.selector.has(ev); !selected {

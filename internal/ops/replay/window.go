@@ -4,7 +4,9 @@ package replay
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -29,7 +31,9 @@ type Window struct {
 	ToTime   time.Time `json:"to_time,omitzero"`
 	// Interrupted are the replays that can be resumed, the oldest first.
 	Interrupted []*State `json:"interrupted,omitempty"`
-	// Warning says why a replay of the whole range may be incomplete. Only ReadWindow sets it.
+	// Warnings say why a replay of the whole range may be incomplete. Only ReadWindow sets them.
+	Warnings []string `json:"warnings,omitempty"`
+	// Warning has the Warnings as one line.
 	Warning string `json:"-"`
 
 	entries []checkpoint.Entry // the past checkpoints between From and To, oldest first
@@ -39,7 +43,7 @@ type Window struct {
 func (w *Window) String() string {
 	times := "the times of this range are not known yet: use --from-lsn"
 	if !w.FromTime.IsZero() {
-		times = fmt.Sprintf("published from %s to %s", w.FromTime.Format(time.RFC3339), w.ToTime.Format(time.RFC3339))
+		times = fmt.Sprintf("committed from %s to %s", w.FromTime.Format(time.RFC3339), w.ToTime.Format(time.RFC3339))
 	}
 	return fmt.Sprintf("from %s to %s, %s", w.From, w.To, times)
 }
@@ -73,9 +77,30 @@ func ReadWindow(ctx context.Context, db database.DB) (w *Window, err error) {
 		if err != nil {
 			return err
 		}
-		return p.warnOfLaterChanges(ctx, conn, db.Database.Publication, w.From, func(text string) { w.Warning = text })
+		if err := p.warnOfLaterChanges(ctx, conn, db.Database.Publication, w.From, w.warn); err != nil {
+			return err
+		}
+		p.warnOfRepair(timelines, w.From, w.warn)
+		return w.markRunning(ctx, conn)
 	})
 	return w, bridge.Explain(db.Database.Name, replayError(&db, err))
+}
+
+func (w *Window) warn(text string) {
+	w.Warnings = append(w.Warnings, text)
+	w.Warning = "warning: " + strings.Join(w.Warnings, "; ")
+}
+
+// markRunning finds the replays that still have their temporary slot.
+func (w *Window) markRunning(ctx context.Context, conn *pgx.Conn) error {
+	for _, s := range w.Interrupted {
+		_, err := replication.ReadSlot(ctx, conn, slotPrefix+s.ID)
+		if err != nil && !errors.Is(err, replication.ErrNoSlot) {
+			return err
+		}
+		s.Running = err == nil
+	}
+	return nil
 }
 
 // withConnection calls do with a connection to the database. It fails if no WAL is retained for replays.
@@ -134,8 +159,13 @@ func (p *positions) window(from event.LSN, found checkpoint.ServerState) (*Windo
 			w.entries = append(w.entries, e)
 		}
 	}
-	if len(w.entries) > 0 && w.entries[0].Time.Add(skew).Before(p.current.Time) {
-		w.FromTime, w.ToTime = w.entries[0].Time.Add(skew), p.current.Time
+	if len(w.entries) == 0 {
+		return w, nil
+	}
+	earliest := w.entries[0].Time.Add(skew + time.Second - 1).Truncate(time.Second) // rounded up, because it is printed in seconds
+	if earliest.Before(p.current.Time) {
+		w.FromTime = earliest
+		w.ToTime = p.current.Time
 	}
 	return w, nil
 }

@@ -112,7 +112,11 @@ func (cmds Commands) killReplay(prefix, from string, random *rand.Rand) replay.R
 	}
 	var err error
 	AwaitWithin(cmds.w.T, Patience, "the replay to be resumed", func() error { // Postgres may not have noticed yet that the other is gone
-		_, err = cmds.Replaying(func(o *replay.Options) { o.Resume, o.Request = interrupted.ID, replay.Request{} })
+		_, err = cmds.Replaying(func(o *replay.Options) {
+			o.Resume = interrupted.ID
+			o.Request = replay.Request{}
+			o.RateGiven = true
+		})
 		if err != nil && strings.Contains(err.Error(), "already exists") {
 			return err
 		}

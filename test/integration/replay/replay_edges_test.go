@@ -79,7 +79,10 @@ func TestReplayIsResumedWhereItWas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = w.Commands().Replaying(func(o *replay.Options) { o.Resume, o.Rate = s.ID, 0 })
+		_, err = w.Commands().Replaying(func(o *replay.Options) {
+			o.Resume = s.ID
+			o.RateGiven = true
+		})
 		return err
 	}
 	before := len(w.Kafka().Replayed())

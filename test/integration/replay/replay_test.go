@@ -356,7 +356,7 @@ func TestReplayIsKilledAndResumed(t *testing.T) {
 		t.Fatalf("to be resumed are %+v, want one inside of the transaction", interrupted)
 	}
 	killed := len(w.Kafka().Replayed())
-	stdout, _ := world.Walferry(t, "replay", "--config", file, "--resume", interrupted[0].ID).Exit(0) // also while the copy is still there
+	stdout, _ := world.Walferry(t, "replay", "--config", file, "--resume", interrupted[0].ID, "--rate", "0").Exit(0) // also while the copy is still there
 	world.Await(t, "the copies of the slot to be gone", func() error {
 		if n := w.Query("SELECT count(*)::text FROM pg_replication_slots WHERE slot_name LIKE 'walferry_replay_%'"); n != "0" {
 			return errors.New(n + " are there")
@@ -466,6 +466,7 @@ func TestReplayIsInterrupted(t *testing.T) {
 		t.Fatalf("%+v, %v; want to be told how to resume", report, err)
 	}
 	o.Resume, o.Rate, o.Request = report.ID, 0, replay.Request{}
+	o.RateGiven = true
 	if rest, err := replay.Run(t.Context(), o); err != nil || !rest.Complete || rest.Events+report.Events < 5000 {
 		t.Errorf("%+v, %v; want the rest behind %d", rest, err, report.Events)
 	}

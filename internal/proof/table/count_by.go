@@ -1,0 +1,51 @@
+package table
+
+import (
+	"context"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// Property is an SQL condition on a row t, and the variable that gets its value. NULL counts as false.
+type Property struct {
+	SQL   string
+	Holds *bool
+}
+
+// CountBy counts the rows of q for each combination of properties that occurs, in one scan. It sets their variables
+// before each call of visit.
+func (s *Snapshot) CountBy(ctx context.Context, q Query, properties []Property, visit func(rows int64)) error {
+	only, err := s.lock(ctx, q)
+	if err != nil {
+		return s.failed(ctx, q, err)
+	}
+	var n int64
+	var groups []string
+	sql := "select count(*)"
+	targets := []any{&n}
+	for _, p := range properties {
+		sql += ", " + enclosed(p.SQL) + " is true"
+		targets = append(targets, p.Holds)
+		groups = append(groups, strconv.Itoa(len(targets)))
+	}
+	rows, _ := s.conn.Query(ctx, sql+s.from(q, only)+" group by "+strings.Join(groups, ", ")) // ForEachRow returns the error
+	_, err = pgx.ForEachRow(rows, targets, func() error {
+		visit(n)
+		return nil
+	})
+	if err != nil {
+		return s.failed(ctx, q, err)
+	}
+	return nil
+}
+
+// And returns the query for those rows of q that also meet a condition.
+func (q Query) And(condition string) Query {
+	if q.Where != "" {
+		condition = enclosed(q.Where) + " and " + enclosed(condition)
+	}
+	q.Where = condition
+	return q
+}
