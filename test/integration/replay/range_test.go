@@ -96,7 +96,7 @@ func TestRowsWithoutACheckpointAreChosenByAge(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			d := toFile(t, c.source, c.commitTimes)
-			d.Exec("CREATE TABLE outbox (n bigserial, " + c.columns + ", " + eventColumns + ")")
+			d.Exec("CREATE TABLE outbox (n bigserial UNIQUE, " + c.columns + ", " + eventColumns + ")")
 			for text, age := range map[string]string{"old": "6 days", "margin": "1470 minutes", "today": "1 minute"} {
 				writeAs(d, text, c.column, fmt.Sprintf(c.ago, age))
 			}

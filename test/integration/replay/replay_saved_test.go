@@ -122,8 +122,8 @@ func TestReplayFromTableStartsAtACheckpoint(t *testing.T) {
 	mustReplayRows(w, replay.Request{FromName: "later"}, "", "by the checkpoint of")
 	mustReplayRows(w, replay.Request{FromLSN: saved.Pos + 1}, "open after", inexact)
 	mustReplayRows(w, replay.Request{FromTime: saved.Time.Add(time.Minute)}, "open after", inexact) // the clocks may differ by a minute
-	mustReplayRows(w, replay.Request{FromTime: saved.Time.Add(-time.Hour)}, "before open after", "replayed at any age")
-	for _, flag := range []string{"--from=mistyped", "--to-time=1s", "--from-lsn=FF/0"} {
+	mustReplayRows(w, replay.Request{FromTime: saved.Time.Add(-time.Hour)}, "before open after", "by the age of rows")
+	for _, flag := range []string{"--from=mistyped", "--from-lsn=FF/0"} {
 		if stdout, _ := world.Walferry(t, "replay", "--from-table", "--dry-run", flag, "-c", w.ConfigFile("")).Exit(1); stdout != "" {
 			t.Errorf("%s: got %q before the error", flag, stdout)
 		}
@@ -137,7 +137,7 @@ func TestReplayFromTableStartsAtACheckpoint(t *testing.T) {
 	w.Insert("key-timed", "1")
 	between := time.Now()
 	w.Insert("key-last", "1")
-	mustReplayRows(w, replay.Request{FromTime: between}, "last", "rows with a commit time before")
+	mustReplayRows(w, replay.Request{FromTime: between}, "last", "the start is exact")
 	mustReplayRows(w, replay.Request{FromName: "deploy", ToTime: between}, "open after timed", inexact)
-	mustReplayRows(w, replay.Request{FromTime: saved.Time.Add(-time.Hour)}, "before open after timed last", inexact)
+	mustReplayRows(w, replay.Request{FromTime: saved.Time.Add(-time.Hour)}, "before open after timed last", "by the age of rows")
 }

@@ -438,6 +438,7 @@ func TestReplayFromTable(t *testing.T) {
 			t.Errorf("a record has headers %v", r.Headers)
 		}
 	}
+	w.Exec("UPDATE outbox SET id = gen_random_uuid()") // now the rows have no date
 	o.Request.ToTime = time.Now()
 	if _, err := replay.FromTable(t.Context(), o); err == nil || !strings.Contains(err.Error(), "track_commit_timestamp") {
 		t.Errorf("with a time: %v, want track_commit_timestamp to be named", err)
