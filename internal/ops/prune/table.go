@@ -28,6 +28,7 @@ const (
 // pruner prunes one outbox table, with all of its partitions.
 type pruner struct {
 	conn       *pgx.Conn
+	connect    table.Connect
 	judge      *judge
 	outbox     config.Outbox
 	dryRun     bool
@@ -67,6 +68,7 @@ type pruner struct {
 func (p *pass) newPruner(outbox config.Outbox, list *readers.List) *pruner {
 	t := &pruner{
 		conn:       p.conn,
+		connect:    p.ConnectSQL,
 		judge:      p.judge,
 		outbox:     outbox,
 		dryRun:     p.DryRun,

@@ -5,6 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -21,5 +22,10 @@ func (t *pruner) transact(ctx context.Context, do func(pgx.Tx) error) error {
 	if t.audit.Compared() { // a crash must not bring back rows that are subtracted from the totals
 		begin += "select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'local'), true)"
 	}
-	return pgx.BeginTxFunc(ctx, t.conn, pgx.TxOptions{BeginQuery: begin}, do)
+	return pgx.BeginTxFunc(ctx, t.conn, pgx.TxOptions{BeginQuery: begin}, func(tx pgx.Tx) error {
+		if t.background {
+			return do(tx)
+		}
+		return table.GivingWay(ctx, t.conn, t.connect, func() error { return do(tx) })
+	})
 }

@@ -41,6 +41,7 @@ func (r *run) fromTable(ctx context.Context) error {
 		return err
 	}
 	if err = r.readTables(ctx, snapshot, former); err == nil {
+		snapshot.Close(ctx) // the wait for the broker needs no lock
 		err = r.flush(ctx)
 	}
 	r.report.Complete = err == nil

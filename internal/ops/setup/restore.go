@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
@@ -130,6 +131,15 @@ func CountRows(ctx context.Context, db database.DB) (total int64, err error) {
 	if _, err := s.owner.Exec(ctx, "begin read only; set local lock_timeout = '10s'; set local row_security = off"); err != nil {
 		return 0, err
 	}
+	connect := func(ctx context.Context) (*pgx.Conn, error) { return s.ConnectAs(ctx, s.owner.Config()) }
+	err = table.GivingWay(ctx, s.owner, connect, func() (err error) {
+		total, err = s.countRows(ctx)
+		return err
+	})
+	return total, err
+}
+
+func (s *setup) countRows(ctx context.Context) (total int64, _ error) {
 	for _, q := range s.Queries() {
 		t := database.Published(q.Table)
 		var n int64

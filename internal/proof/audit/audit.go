@@ -27,7 +27,7 @@ type Options struct {
 	Counts func(ctx context.Context, passed bool) (Counts, error)
 
 	Conn    *pgx.Conn                                // reads the tables
-	Connect func(context.Context) (*pgx.Conn, error) // for the lock
+	Connect func(context.Context) (*pgx.Conn, error) // for the lock, and for table.GivingWay
 	Pooled  bool                                     // connections may pass a pooler in transaction mode
 	Timeout time.Duration                            // limits the wait for the lock
 
@@ -131,10 +131,11 @@ func (a *Audit) load(ctx context.Context) error {
 		r := &Result{
 			key: KeyOf(t.String()),
 			scanner: scanner{
-				Table: t,
-				conn:  a.options.Conn,
-				paced: a.options.Background,
-				limit: 4 * periodsEach(len(a.options.Tables)),
+				Table:   t,
+				conn:    a.options.Conn,
+				connect: a.options.Connect,
+				paced:   a.options.Background,
+				limit:   4 * periodsEach(len(a.options.Tables)),
 			},
 		}
 		if r.catalog, err = t.describe(ctx, a.options.Conn); err != nil {

@@ -21,6 +21,7 @@ type scanner struct {
 	*Table
 	catalog catalog
 	conn    *pgx.Conn
+	connect table.Connect
 	paced   bool // if there is an index, it reads in short snapshots, and rests between them
 	limit   int  // of the periods in a result
 }
@@ -77,7 +78,12 @@ func (s *scanner) scan(ctx context.Context, ages Span, delivered string, sums *p
 		_, err := s.sum(ctx, s.begin()+"/* walferry:audit */ select "+s.selected(delivered)+s.from()+" where "+where+" and "+part, sums)
 		return err
 	}
-	if !s.paced || !s.catalog.Indexed {
+	if !s.paced {
+		return pgx.BeginTxFunc(ctx, s.conn, pgx.TxOptions{IsoLevel: pgx.RepeatableRead}, func(pgx.Tx) error {
+			return table.GivingWay(ctx, s.conn, s.connect, func() error { return read("true") })
+		})
+	}
+	if !s.catalog.Indexed {
 		return read("true")
 	}
 	if ages.From == undated {

@@ -24,6 +24,9 @@ func (q Query) Others() Query {
 func (s *Snapshot) CheckWhere(ctx context.Context, q Query) error {
 	for _, sql := range []string{s.from(q, false), " from " + tableName(q.Table) + " as t where " + q.Where} {
 		_, err := s.conn.PgConn().Prepare(ctx, "", "select"+sql, nil)
+		if s.Err() != nil {
+			return s.Err()
+		}
 		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code != "42501" && refused.Code != replication.LockNotAvailable {
 			return hint.Errorf("write it as after WHERE, with the columns of the table, such as status = 'pending'. It applies to each outbox table",
 				"the condition does not fit table %s: %s", tableName(q.Table), replication.Redact(refused).Message)

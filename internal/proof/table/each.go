@@ -52,7 +52,7 @@ func (s *Snapshot) ReadAll(ctx context.Context, queries []Query, visit func(row 
 	if !s.conn.IsClosed() {
 		_, _ = s.conn.Exec(ctx, "close walferry") // fails harmlessly if the transaction is aborted or the cursor was never declared
 	}
-	return err
+	return cmp.Or(s.Err(), err)
 }
 
 // prepare looks up the columns of q's table. So a missing column or privilege is reported for the right table.
@@ -121,6 +121,9 @@ func (r *reading) load(values [][]byte, cut *Cut) (*RowError, error) {
 }
 
 func (r *reading) show(broken *RowError) error {
+	if err := r.Err(); err != nil { // a slow reader may still have many rows in its buffer
+		return err
+	}
 	r.stopped = r.visit(r.last.row, broken)
 	return r.stopped
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -110,4 +111,52 @@ func RewrittenError(name string) error {
 		Reason: "table " + name + " was rewritten or replaced, or has lost a partition, just before it was read: rows may have been missed",
 		Hint:   "run the command again when the migration has ended",
 	}
+}
+
+// beforeLocks names a savepoint of each Snapshot. A rollback to it releases all locks, and keeps the snapshot.
+const beforeLocks = "walferry_before_locks"
+
+// Unlocked calls wait, such as a question, while the Snapshot holds no lock on any table. Later reads see the same
+// rows as before. If a table of the queries was rewritten meanwhile, or has other partitions, it returns ErrRewritten.
+func (s *Snapshot) Unlocked(ctx context.Context, queries []Query, wait func() error) error {
+	var before string
+	err := s.With(func(conn *pgx.Conn) (err error) {
+		if before, err = Files(ctx, conn, queries); err == nil {
+			_, err = conn.Exec(ctx, "rollback to savepoint "+beforeLocks)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if err := wait(); err != nil {
+		return err
+	}
+	for _, q := range queries {
+		if _, err := s.lock(ctx, q); err != nil {
+			return s.failed(ctx, q, err)
+		}
+	}
+	return s.With(func(conn *pgx.Conn) error {
+		after, err := Files(ctx, conn, queries)
+		if err == nil && after != before { // the snapshot may see rows of an attached partition
+			return &hint.Error{Err: ErrRewritten, Reason: "an outbox table has a new partition", Hint: "run the command again"}
+		}
+		return err
+	})
+}
+
+// Files returns a text that changes if one of the tables is rewritten or replaced, or gains or loses a partition. It
+// goes by the present catalog, whatever the transaction's snapshot sees.
+func Files(ctx context.Context, conn *pgx.Conn, queries []Query) (files string, _ error) {
+	var names []string
+	for _, q := range queries {
+		names = append(names, tableName(q.Table))
+	}
+	err := conn.QueryRow(ctx, `/* walferry:files */ select array(select pg_relation_filenode(coalesce(relid, to_regclass(name)))
+		from unnest($1::text[]) as name left join pg_partition_tree(to_regclass(name)) on true order by 1)::text`, names).Scan(&files)
+	if err != nil {
+		return "", fmt.Errorf("list the files of the outbox tables: %w", err)
+	}
+	return files, nil
 }

@@ -196,6 +196,8 @@ func (s *Snapshot) failed(ctx context.Context, q Query, err error) error {
 	name := tableName(q.Table)
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	switch {
+	case s.Err() != nil:
+		return s.Err()
 	case Rewritten(err):
 		return RewrittenError(name)
 	case ok && pgErr.Code == "42501" && pgErr.Routine == "check_enable_rls":

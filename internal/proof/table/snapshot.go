@@ -1,6 +1,7 @@
 package table
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -13,6 +14,9 @@ import (
 
 // Snapshot is a read-only REPEATABLE READ transaction on a connection of its own, so that each Read sees the same rows.
 // While it is open, Postgres cannot vacuum newer dead rows. It is not safe for concurrent use.
+//
+// It gives way once it has kept writers waiting behind DDL for three seconds: the transaction ends, and all reads fail.
+// It watches for that on a second connection, if it gets one.
 type Snapshot struct {
 	XIDs        string    // the result of pg_current_snapshot() in this transaction
 	LSN         event.LSN // pg_current_wal_insert_lsn(), read after taking the snapshot; all visible transactions committed before this LSN
@@ -20,6 +24,7 @@ type Snapshot struct {
 
 	conn     *pgx.Conn
 	abridger *Abridger // of conn
+	watch    *watch
 }
 
 // settings are the Postgres session settings for reading outbox tables. replication.ConnectToRead adds those that pin
@@ -33,29 +38,31 @@ var settings = map[string]string{
 // Open connects to Postgres and begins a read-only transaction. exported names a snapshot exported by another session;
 // "" takes a new snapshot.
 func Open(ctx context.Context, cfg *pgx.ConnConfig, exported string) (*Snapshot, error) {
-	abridger := &Abridger{}
-	conn, err := replication.ConnectToRead(ctx, abridger.Configure(cfg), settings)
-	if err != nil {
-		return nil, err
+	connect := func(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
+		return replication.ConnectToRead(ctx, cfg, settings)
 	}
-	return begin(ctx, conn, abridger, exported, "")
+	return open(ctx, connect, cfg, exported, "")
 }
 
 // OpenPooled is Open for a connection that may pass a pooler in transaction mode.
 func OpenPooled(ctx context.Context, cfg *pgx.ConnConfig, exported string) (*Snapshot, error) {
-	abridger := &Abridger{}
-	conn, err := replication.ConnectPooled(ctx, abridger.Configure(cfg))
-	if err != nil {
-		return nil, err
-	}
-	return begin(ctx, conn, abridger, exported, "; "+replication.LocalSettings(settings)+" set local lock_timeout = '10s'")
+	return open(ctx, replication.ConnectPooled, cfg, exported, "; "+replication.LocalSettings(settings)+" set local lock_timeout = '10s'")
 }
 
-// begin makes a Snapshot of conn. set is SQL that follows the beginning of its transaction.
-func begin(ctx context.Context, conn *pgx.Conn, abridger *Abridger, exported, set string) (*Snapshot, error) {
-	s := &Snapshot{conn: conn, abridger: abridger}
-	if err := s.begin(ctx, exported, set); err != nil {
-		s.Close(ctx)
+// open makes a Snapshot. set is SQL that follows the beginning of its transaction.
+func open(ctx context.Context, connect func(context.Context, *pgx.ConnConfig) (*pgx.Conn, error), cfg *pgx.ConnConfig,
+	exported, set string,
+) (_ *Snapshot, err error) {
+	cfg = cfg.Copy() // the watch uses it later
+	s := &Snapshot{abridger: &Abridger{}}
+	if s.conn, err = connect(ctx, s.abridger.Configure(cfg)); err != nil {
+		return nil, err
+	}
+	if err = s.begin(ctx, exported, set); err == nil {
+		s.watch, err = startWatch(ctx, s.conn, func(ctx context.Context) (*pgx.Conn, error) { return connect(ctx, cfg) })
+	}
+	if err != nil {
+		disconnect(ctx, s.conn)
 		return nil, err
 	}
 	return s, nil
@@ -66,7 +73,7 @@ func (s *Snapshot) begin(ctx context.Context, exported, set string) error {
 	if exported != "" {
 		sql += "; set transaction snapshot " + replication.QuoteLiteral(exported)
 	}
-	if _, err := s.conn.Exec(ctx, sql+set); err != nil {
+	if _, err := s.conn.Exec(ctx, sql+set+"; savepoint "+beforeLocks); err != nil {
 		return fmt.Errorf("begin a transaction that reads: %w", err)
 	}
 	var lsn string
@@ -116,22 +123,34 @@ func (s *Snapshot) awaitCommits(ctx context.Context) error {
 
 // Server returns a description of the Postgres server on which the snapshot was taken.
 func (s *Snapshot) Server(ctx context.Context) (replication.Server, error) {
-	return replication.ReadServer(ctx, s.conn)
+	server, err := replication.ReadServer(ctx, s.conn)
+	return server, cmp.Or(s.Err(), err)
 }
 
 // CheckStorage returns an error if Read cannot visit all rows of the tables, see replication.CheckStorage.
 func (s *Snapshot) CheckStorage(ctx context.Context, tables []replication.Table) error {
-	return replication.CheckStorage(ctx, s.conn, tables)
+	return s.With(func(conn *pgx.Conn) error { return replication.CheckStorage(ctx, conn, tables) })
 }
 
 // With calls do with the connection of the snapshot, for queries of the catalog.
-func (s *Snapshot) With(do func(*pgx.Conn) error) error { return do(s.conn) }
+func (s *Snapshot) With(do func(*pgx.Conn) error) error {
+	err := do(s.conn)
+	return cmp.Or(s.Err(), err)
+}
 
-// Close ends the transaction and its connection.
+// Err returns an error if the Snapshot has given way, also after Close. Check it before you record a proof.
+func (s *Snapshot) Err() error { return s.watch.err() }
+
+// Close ends the transaction and its connections. It may be called again.
 func (s *Snapshot) Close(ctx context.Context) {
+	s.watch.stop()
+	disconnect(ctx, s.conn)
+}
+
+func disconnect(ctx context.Context, conn *pgx.Conn) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	_ = s.conn.Close(ctx) // the transaction was read-only, so a close error loses nothing
+	_ = conn.Close(ctx) // the transaction was read-only, so a close error loses nothing
 }
 
 // SnapshotLimits parses xmin and xmax from a pg_snapshot string. Transactions below xmin had ended; those at or above
