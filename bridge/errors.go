@@ -146,7 +146,8 @@ var rules = []struct {
 		"only if this one is to stay: drop its slot, if there is one, and `walferry init --backfill --accept-gap` publishes every row that no topic has"},
 	{match.When(func(e *replication.GapError) bool { return e.SlotIntact }), Gap, "if a copy of this server is in use, " +
 		"first give the copy a `name` or a `checkpoint.topic` of its own. " +
-		"Then run `walferry run --accept-gap`: it publishes everything that the slot still has. Nothing is lost, and events that were published since are sent again"},
+		"Then run `walferry run --accept-gap`: it publishes everything that the slot still has. Nothing is lost, and events that were published since are sent again. " +
+		"After a restore, consumers may have events that the database has lost"},
 	{match.Of[*replication.GapError], Gap, "`walferry repair` publishes what the outbox tables still hold, and creates a new slot if that is needed. " +
 		"To continue without those events, and recover them later: `walferry run --accept-gap`, or, if the slot is gone, `walferry init --accept-gap`"},
 	{match.Is(replication.ErrNoSlot), Fatal, "`walferry init` creates it"},

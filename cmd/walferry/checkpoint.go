@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/replay"
+	"github.com/walferry/walferry/internal/source"
 )
 
 func checkpointCommand() *cobra.Command {
@@ -112,6 +113,9 @@ func checkpointSaveCommand() *cobra.Command {
 		if err := checkFile(ctx, cmd, db.File, db.Database, fileUse{requires: database.OwnValuesIfKnown}); err != nil {
 			return err
 		}
+		if source.IsGapName(name) {
+			return &usageError{fmt.Errorf("a name like %q marks an accepted gap, which stops pruning: choose another name", name)}
+		}
 		c, err := replay.Save(ctx, db, name, *replace)
 		if err != nil {
 			return err
@@ -146,6 +150,10 @@ func checkpointForgetCommand() *cobra.Command {
 		err := replay.Forget(ctx, db, name)
 		if err == nil {
 			printf(w, "%s: deleted checkpoint %s\n", db.Database.Name, name)
+			if source.IsGapName(name) {
+				printf(textErr(cmd), "%s: warning: it marked an open gap, whose events may never have been published. "+
+					"`walferry repair` publishes the rows that are still missing\n", db.Database.Name)
+			}
 			err = out.line(forgotten{db.Database.Name, name})
 		}
 		return err

@@ -49,7 +49,7 @@ func initCommand() *cobra.Command {
 	choiceFlags(cmd)
 	admin := adminFlags(cmd)
 	onlyPrint := cmd.Flags().Bool("print", false, "change nothing: print the SQL for role, tables and publication")
-	acceptGap := cmd.Flags().Bool("accept-gap", false, "replace a lost slot without publishing the events that it missed; recover --from can do that later")
+	acceptGap := cmd.Flags().Bool("accept-gap", false, "replace a lost slot without publishing the events that it missed; repair can do that later")
 	adoptSlot := cmd.Flags().Bool("adopt-slot", false, "prepare another kind of destination for the slot that exists; the next run needs this flag too")
 	backfill := cmd.Flags().Bool("backfill", false, "also publish the rows that the tables already have; the slot must not exist yet")
 	where := cmd.Flags().String("where", "", "with --backfill: publish only the rows that meet this SQL `condition`")

@@ -19,11 +19,11 @@ import (
 func recoverCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Publish the rows of an accepted gap; otherwise use repair",
+		Short: "Publish the rows since a saved checkpoint; otherwise use repair",
 		Long: "Use `walferry repair` unless you need --from or --report. It does the same, and also restores a missing publication or checkpoint.\n\n" +
 			"Recover from a slot that was invalidated, dropped, left behind by a failover, or moved ahead of its checkpoint. The command publishes " +
 			"the missing rows, and creates the slot and the retention slot again. Then start `walferry run`.\n\n" +
-			"Only rows that are still in an outbox table can be published. Deleted rows and logical messages are lost. Events with the same key are " +
+			"Only rows that are still in an outbox table can be published. For deleted rows and logical messages, it prints a replay if the retention slot has them. Events with the same key are " +
 			"sure to keep their order only with outbox.order_column or track_commit_timestamp.\n\n" +
 			"Stop `walferry run` first. The role needs SELECT on the outbox tables. If the command is interrupted, run it again.\n\n" +
 			"To recover a gap that was skipped with --accept-gap, pass its checkpoint to --from. `walferry checkpoint list` shows the name.",

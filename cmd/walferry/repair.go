@@ -31,7 +31,7 @@ func repairCommand() *cobra.Command {
 			"and JetStream, it reads the topics first, publishes only rows without a record, and also finds rows that the broker has lost. " +
 			"Dead letters and rows that you have left out are not published.\n\n" +
 			"The command says how many rows it will publish, and how many may be repeats. It then asks for confirmation. Afterwards the audit's alarm " +
-			"has ended, and `walferry prune` may delete the rows. If it is interrupted, run it again.\n\n" +
+			"has ended, an accepted gap is closed, and `walferry prune` may delete the rows. If it is interrupted, run it again.\n\n" +
 			"If walferry cannot start, because its slot, publication, table or stored state is missing or replaced, the command restores that instead. " +
 			"In that case too, it counts the rows first. If there is no record of which rows were delivered, " +
 			"it asks whether to publish them, or needs --backfill or --no-backfill.\n\n" +
@@ -140,6 +140,7 @@ func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result
 		Choice:  r.choiceOfFlags(),
 		Choose:  func(why string) (repair.Choice, error) { return r.choose(ctx, why) },
 		Agree:   func() error { return r.agree(ctx) },
+		Asks:    !r.yes,
 
 		SubscribersReady: *r.subscribersReady,
 	}
@@ -196,6 +197,7 @@ func (r *repairing) publish(ctx context.Context, db database.DB) (*repair.Result
 		Options: survey.Options{DB: db, Timeout: r.timeout, Say: say, Progress: r.progress.show},
 		DryRun:  r.dryRun,
 		Agree:   func() error { return r.agree(ctx) },
+		Asks:    !r.yes,
 	}
 	if err := repair.RestoreBroker(ctx, r.cfg, o); err != nil {
 		return nil, err

@@ -98,6 +98,8 @@ type Wait struct {
 	Progress func(done, total int64) // if not nil, it gets KiB of confirmed WAL
 	// WhileFree, if not nil, is called repeatedly while no bridge holds the source. Its error ends the wait.
 	WhileFree func() error
+	// DespiteGaps lets Source.AwaitProof succeed although an accepted gap is open. It is for the command that publishes its rows.
+	DespiteGaps bool
 }
 
 // remindAfter is how long a command waits silently for a running bridge.

@@ -155,6 +155,7 @@ func TestEverythingWorksAtTheLimitThatDoctorNames(t *testing.T) {
 		g.deliver(leader, "a1")
 		g.Do(0, "audit")
 		g.Do(0, "prune --keep 1h")
+		g.Do(0, "repair --yes")
 		leader.Stop()
 		g.deliver(standby, "a1", "a2")
 

@@ -129,6 +129,13 @@
     - {in: test/integration/recovery, skip: *recovery}
     - {in: test/integration/replay}
 
+- name: repair
+  level: regression
+  about: Each command that reads outbox rows beside a migration, and what a repair says about a gap
+  needs: [servers]
+  runs:
+    - {in: test/repair, flags: -parallel 4}
+
 - name: edits
   level: regression
   about: Each edit of the configuration that is not harmless, by a reload and by a restart, and the advice that it prints
@@ -385,6 +392,7 @@
   about: Polling through PgBouncer and Pgpool-II (needs micromamba and apt-get)
   needs: [servers, neighbours, pgpool]
   runs:
+    - {in: test/repair, tags: pooler, run: ThroughPgBouncer}
     - {in: test/polling, tags: pooler, run: ThroughPgBouncer ThroughPgpool HangsWhileItOpens}
 
 - name: receivers

@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
@@ -46,10 +45,8 @@ func (r *run) obstacle(ctx context.Context) string {
 
 // acceptedGap returns advice if a gap was accepted and is not known to be recovered, or else "".
 func (r *run) acceptedGap() string {
-	for _, name := range checkpoint.SavedNames(r.values, r.CheckpointKey()) {
-		if strings.HasPrefix(name, checkpoint.GapPrefix) {
-			return "a gap was accepted: `walferry recover --from " + name + "` publishes its rows"
-		}
+	if len(source.OpenGaps(r.values, r.CheckpointKey())) > 0 {
+		return "a gap was accepted: `walferry repair` publishes its rows"
 	}
 	return ""
 }

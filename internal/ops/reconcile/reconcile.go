@@ -247,10 +247,16 @@ func (w *run) reconcile(ctx context.Context, awaitedUpdates bool) (outcome, erro
 			return outcome{}, err
 		}
 	}
-	refused := w.approve()
+	refused, err := w.ask(ctx)
+	if err != nil {
+		return outcome{}, err
+	}
 	repairs := w.o.Repair && refused == nil
 	if err := w.reportDefects(ctx, repairs); err != nil {
 		return outcome{}, err
+	}
+	if w.readsAgain() && w.pg.snapshot.Err() != nil {
+		return outcome{}, w.pg.snapshot.Err()
 	}
 	if err := w.recordResult(ctx, repairs); err != nil {
 		return outcome{}, err

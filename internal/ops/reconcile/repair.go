@@ -12,6 +12,21 @@ import (
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
+// ask calls approve. A person may have to answer, so no outbox table is locked meanwhile.
+func (w *run) ask(ctx context.Context) (refused, err error) {
+	if !w.o.fullRepair() {
+		return w.approve(), nil
+	}
+	err = w.pg.snapshot.Unlocked(ctx, w.queries, func() error {
+		refused = w.approve()
+		return refused
+	})
+	if refused != nil {
+		return refused, nil
+	}
+	return nil, err
+}
+
 // approve returns why the missing rows must not be published, or nil.
 func (w *run) approve() error {
 	found := w.comparison.total()

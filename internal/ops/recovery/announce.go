@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/lib/plural"
 )
@@ -16,17 +15,8 @@ import (
 // Duplicates says which delivered rows a recovery may publish again.
 const Duplicates = "duplicates are possible: rows that were updated after they were published, and events that have expired from their topic and are not recorded as delivered"
 
-// Unrecoverable says which events of a gap no recovery can publish.
-func Unrecoverable(db config.Database) string {
-	messages := ""
-	if db.Messages[0].Prefix != "" || !db.PrefixGiven {
-		messages = " and logical messages"
-	}
-	return "cannot publish deleted rows" + messages + ", because only the WAL had them"
-}
-
 // announce tells the user what will be published, what cannot be recovered, and what a new slot has to wait for.
-func (r *recovery) announce(ctx context.Context, d *deployment, p plan) error {
+func (r *recovery) announce(ctx context.Context, d *deployment, p plan, losses Losses) error {
 	if p.reason != "" && !r.Announced {
 		r.Say(p.reason)
 	}
@@ -47,7 +37,9 @@ func (r *recovery) announce(ctx context.Context, d *deployment, p plan) error {
 		caveatf("selected %s. What was published cannot be read back, so the rows of the last seconds before the checkpoint are sent again", which)
 	}
 	if !r.Announced {
-		caveatf("%s", Unrecoverable(r.Database))
+		for _, line := range losses.Caveats(r.Database) {
+			caveatf("%s", line)
+		}
 	}
 	if p.keepsSlot() {
 		r.note("keeps the slot, which is at " + d.slot.ConfirmedFlush.String() + ". To keep the order, some rows that it still has may be sent twice")

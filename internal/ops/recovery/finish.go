@@ -50,6 +50,10 @@ func (r *recovery) writeCheckpoint(ctx context.Context, store checkpoint.Store, 
 	}
 	p.streak.Recovered(p.bound.since, snapshot.XIDs, !p.keepsSlot(), out.slot.lowestXID)
 
+	if err := snapshot.Err(); err != nil {
+		return 0, err
+	}
+
 	// The exceptions are stored before the checkpoint, which says that all older rows are accounted for.
 	if err := delivery.NoteIgnoredTopics(ctx, r.DB); err != nil {
 		return 0, err

@@ -31,6 +31,9 @@ type plan struct {
 	// stored is the value of the current checkpoint in the store, or nil if there is no checkpoint.
 	stored []byte
 
+	// from is the checkpoint before the gap, or nil if there is no checkpoint.
+	from *checkpoint.Checkpoint
+
 	// history has the past checkpoints of this server's cluster and timelines, oldest first. It is nil in a backfill.
 	history []checkpoint.Entry
 
@@ -66,7 +69,7 @@ func (r *recovery) plan(ctx context.Context, d *deployment) (plan, error) {
 	}
 	key := r.CheckpointKey()
 	r.DB = r.Remember(values)
-	p := plan{stored: values[key], streak: delivery.Resume(r.DB, values, d.state), gap: true}
+	p := plan{stored: values[key], from: current, streak: delivery.Resume(r.DB, values, d.state), gap: true}
 	if d.lost != nil {
 		p.reason = d.lost.Error()
 	}
@@ -88,6 +91,7 @@ func (r *recovery) plan(ctx context.Context, d *deployment) (plan, error) {
 			return plan{}, err
 		}
 	}
+	p.from = from
 	r.Memory().Align(from, d.publication)
 	r.Memory().Align(current, d.publication)
 	p.history = ofHistory(checkpoint.Index(values, key), d.state)

@@ -25,6 +25,8 @@ type Forecast struct {
 	Twice int64
 	// Unbounded says that there are rows, and that every row is a candidate. It may be true beside an error.
 	Unbounded bool
+	// Losses may also be set beside an error.
+	Losses Losses
 }
 
 // Preview is a dry run that also works while the publication or a table is missing, or the slot cannot be read. With
@@ -66,7 +68,11 @@ func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, e
 	case err != nil:
 		return Forecast{}, err
 	}
-	if err := r.announce(ctx, d, p); err != nil {
+	losses, err := r.losses(ctx, d, p)
+	if err != nil {
+		return Forecast{}, err
+	}
+	if err := r.announce(ctx, d, p, losses); err != nil {
 		return Forecast{}, err
 	}
 
@@ -87,6 +93,7 @@ func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, e
 		Rows:      out.report.Missing,
 		Twice:     out.slot.twice,
 		Unbounded: p.bound.selectsAll() && out.report.Candidates > 0,
+		Losses:    losses,
 	}
 	slotIsUnread := damage.HasSlot && d.lost == nil && !p.keepsSlot()
 	if slotIsUnread {

@@ -40,6 +40,8 @@ type Options struct {
 	// Bounded makes it an ErrUnbounded if there are rows, and the checkpoint does not tell which of them were
 	// published.
 	Bounded bool
+	// Counted, if not nil, is the number of rows that the user expects. If more are missing, the recovery says so first.
+	Counted *int64
 	// AckTimeout is how long the broker may acknowledge no row; 0 means publish.Timeout.
 	AckTimeout time.Duration
 	// DryRun only reports what would be done.
@@ -50,7 +52,7 @@ type Options struct {
 	Note func(string)
 	// NoteDetail, if not nil, takes the place of Note for lines that only explain how the recovery works.
 	NoteDetail func(string)
-	// Announced says that the caller tells the user why a recovery is needed, and of Unrecoverable and Duplicates.
+	// Announced says that the caller tells the user why a recovery is needed, and of Losses.Caveats and Duplicates.
 	Announced bool
 	// Progress, if not nil, is called about once per row with the progress of the current recovery stage.
 	Progress func(stage string, done, total int64)
@@ -140,7 +142,11 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 	if err := r.checkKeptSlot(ctx, p); err != nil {
 		return nil, err
 	}
-	if err := r.announce(ctx, d, p); err != nil {
+	losses, err := r.losses(ctx, d, p)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.announce(ctx, d, p, losses); err != nil {
 		return nil, err
 	}
 
@@ -178,6 +184,8 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 	if out.report.Start, err = r.writeCheckpoint(ctx, store, d, p, snapshot, out); err != nil {
 		return nil, err
 	}
+	snapshot.Close(ctx)
+	r.adviseReplay(losses, out.report.Start) // at once, because the next run would no longer know where the gap began
 	if !p.keepsSlot() {
 		if err := r.persistSlot(ctx, d); err != nil {
 			return nil, err

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -35,7 +36,7 @@ func RunBridge(ctx context.Context, b *bridge.Bridge, o Options) error {
 		case err == nil:
 			continue
 		}
-		if e, ok := errors.AsType[*bridge.Error](err); ok && e.Class != bridge.Retry && !table.Rewritten(err) {
+		if e, ok := errors.AsType[*bridge.Error](err); ok && e.Class != bridge.Retry && !o.RetriesAfterMigration(err) {
 			refused = err
 		}
 		select {
@@ -44,6 +45,16 @@ func RunBridge(ctx context.Context, b *bridge.Bridge, o Options) error {
 		case <-time.After(retryDelay):
 		}
 	}
+}
+
+// RetriesAfterMigration reports whether a migration has ended an unattended recovery, and then says so.
+func (o Options) RetriesAfterMigration(err error) bool {
+	cause, ok := errors.AsType[*hint.Error](err)
+	byMigration := table.Rewritten(err) || errors.Is(err, table.ErrGaveWay)
+	if ok && byMigration {
+		o.Say(cause.Reason + ". The recovery starts again")
+	}
+	return byMigration
 }
 
 // needsRecovery reports whether a bridge has ended because its slot cannot send all unpublished events.

@@ -5,11 +5,16 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"time"
 
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/ops/survey"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // ask says what will be published, and gets the choice, if one is needed, and the agreement. It precedes all changes,
@@ -72,3 +77,45 @@ func (r *restorer) choose(ctx context.Context, f forecast) (Choice, error) {
 
 // errNeedsPerson ends an unattended restoration that would publish rows.
 var errNeedsPerson = errors.New("a person must agree to the repair")
+
+const countedAgain = "an outbox table was changed during the question, so the rows were counted again"
+
+// errExceeds ends a repair whose second count is higher than the one that a person has agreed to.
+var errExceeds = hint.Errorf("run `walferry repair` again", "nothing was published, because the repair would now do more than you have agreed to")
+
+func exceeds(plan, agreed survey.Plan) bool {
+	return plan.Rows > agreed.Rows || plan.Repeats > agreed.Repeats || len(plan.Gone) > len(agreed.Gone)
+}
+
+// filesTimeout limits the wait for a locked table in files.
+const filesTimeout = 10 * time.Second
+
+// files returns table.Files of the outbox tables. It returns "" if nobody is asked, or if they cannot be read yet.
+func (r *restorer) files(ctx context.Context) (files string) {
+	if !r.Asks || r.DryRun {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, filesTimeout)
+	defer cancel()
+	db := r.DB
+	_ = db.WithSQL(ctx, func(conn *pgx.Conn) (err error) { // the count reports the cause
+		if err = db.ResolveAll(ctx, conn); err == nil {
+			files, err = table.Files(ctx, conn, db.Queries())
+		}
+		return err
+	})
+	return files
+}
+
+// countAgain fails if more rows would be published than agreed. A rewrite makes all rows of a table look new.
+func (r *restorer) countAgain(ctx context.Context, agreed forecast) error {
+	f, err := r.countForSlot(ctx)
+	if err != nil {
+		return err
+	}
+	r.Say(countedAgain + ": " + cmp.Or(f.amount, "no row"))
+	if f.rows > agreed.rows {
+		return r.explain(errExceeds)
+	}
+	return nil
+}

@@ -2,6 +2,7 @@ package repair
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -13,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 )
 
@@ -39,6 +41,9 @@ type forecast struct {
 
 	// unrecorded are the tables of whose deliveries there is no record. It is set only if unbounded is true.
 	unrecorded []config.Outbox
+
+	// losses is about the events that no row stands for.
+	losses recovery.Losses
 }
 
 // countForSlot counts the rows that the recovery would publish.
@@ -53,14 +58,17 @@ func (r *restorer) countForSlot(ctx context.Context) (f forecast, _ error) {
 	switch {
 	case err == nil:
 		f = forecast{rows: found.Rows, twice: found.Twice, amount: countIfAny("%d row{|s}", found.Rows)}
-	case ctx.Err() != nil, failsDryRun:
+	case ctx.Err() != nil, failsDryRun, errors.Is(err, table.ErrGaveWay):
 		return f, r.explain(err)
 	default: // the restoration may remove the cause, such as a missing right. If not, the recovery fails with it
-		f = r.countAll(ctx, err)
+		if f, err = r.countAll(ctx, err); err != nil {
+			return f, err
+		}
 		if d.HasSlot {
 			f.twice = f.rows
 		}
 	}
+	f.losses = found.Losses
 	f.unbounded = d.Unbounded || found.Unbounded
 	if f.unbounded {
 		f.unrecorded = r.withoutStreak(ctx)
@@ -88,7 +96,7 @@ func (r *restorer) withoutStreak(ctx context.Context) []config.Outbox {
 }
 
 // countForPolling counts the rows that the bridge publishes afterwards.
-func (r *restorer) countForPolling(ctx context.Context) forecast {
+func (r *restorer) countForPolling(ctx context.Context) (forecast, error) {
 	var (
 		pending  source.RowCount
 		recorded []string
@@ -100,7 +108,11 @@ func (r *restorer) countForPolling(ctx context.Context) forecast {
 	f := forecast{byBridge: true, unbounded: r.damage.Unbounded}
 	switch {
 	case err != nil:
-		f.amount = r.countAll(ctx, err).amount
+		all, err := r.countAll(ctx, err)
+		if err != nil {
+			return f, err
+		}
+		f.amount = all.amount
 	case pending > 0:
 		f.amount = plural.Sprintf("%s row{|s}", pending)
 	}
@@ -108,18 +120,21 @@ func (r *restorer) countForPolling(ctx context.Context) forecast {
 		hasRecord := func(t config.Outbox) bool { return t.Progress.Marks() || slices.Contains(recorded, t.Table) }
 		f.unrecorded = slices.DeleteFunc(slices.Clone(r.Database.Outbox), hasRecord)
 	}
-	return f
+	return f, nil
 }
 
 // countAll returns an upper limit. cause is why the rows cannot be counted exactly.
-func (r *restorer) countAll(ctx context.Context, cause error) forecast {
+func (r *restorer) countAll(ctx context.Context, cause error) (forecast, error) {
 	rows, err := setup.CountRows(ctx, r.DB)
+	if errors.Is(err, table.ErrGaveWay) {
+		return forecast{}, r.explain(err)
+	}
 	if err != nil {
 		r.Say("the rows cannot be counted yet: " + err.Error())
-		return forecast{amount: "an unknown number of rows"}
+		return forecast{amount: "an unknown number of rows"}, nil
 	}
 	if rows > 0 {
 		r.Say("the rows cannot be counted exactly yet: " + cause.Error())
 	}
-	return forecast{rows: rows, amount: countIfAny("at most %d row{|s}", rows)}
+	return forecast{rows: rows, amount: countIfAny("at most %d row{|s}", rows)}, nil
 }

@@ -25,6 +25,8 @@ type Options struct {
 	DryRun bool
 	// Agree is called after the plan was shown, unless the plan is empty. If it returns an error, nothing is published.
 	Agree func() error
+	// Asks says that Agree asks a person. It is then called only once, and no more is published than that plan had.
+	Asks bool
 }
 
 // Result is what a repair has planned and done.
@@ -49,12 +51,16 @@ var errDryRun = errors.New("this is a dry run")
 // and others are *bridge.Error.
 func Run(ctx context.Context, o Options) (*Result, error) {
 	o.Command = "repair"
+	o.DespiteGaps = true
 	r := &repair{Options: o, result: Result{Database: o.Database.Name, DryRun: o.DryRun}}
+	gaps, err := r.readGaps(ctx)
+	if err != nil {
+		return nil, bridge.Explain(o.Database.Name, err)
+	}
 	if len(o.Database.Outbox)+len(o.Database.Patterns) == 0 {
 		o.Say("no outbox table is configured, so there is nothing to repair")
-		return &r.result, nil
+		return &r.result, r.closeGaps(ctx, gaps)
 	}
-	var err error
 	if _, readable := o.Broker.(broker.Readable); readable {
 		err = r.readBack(ctx)
 	} else {
@@ -75,7 +81,7 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 		o.Say("the audit still has an alarm: " + report.Unsent[0].Alarm())
 		r.result.Remaining = max(r.result.Remaining, report.UnsentRows)
 	}
-	return &r.result, nil
+	return &r.result, r.closeGaps(ctx, gaps)
 }
 
 // repair is one call of Run.
@@ -88,19 +94,31 @@ type repair struct {
 	// refused is errDryRun or the error of Options.Agree, or nil if approve has not refused the plan. It is kept here
 	// because Run returns it unchanged, and the callers of approve wrap their errors.
 	refused error
+
+	// agreed is the plan that a person has agreed to, or nil. A migration during the question leads to a second plan.
+	agreed *survey.Plan
 }
 
 // approve says what the repair is about to do, and returns an error unless it may.
 func (r *repair) approve(plan survey.Plan) error {
 	r.result.Plan = plan
+	if r.agreed != nil {
+		r.Say(countedAgain)
+	}
 	for _, line := range plan.Lines() {
 		r.Say(line)
 	}
 	switch {
 	case r.DryRun:
 		r.refused = errDryRun
-	case !plan.Empty():
+	case plan.Empty():
+	case r.agreed == nil:
 		r.refused = r.Agree()
+		if r.Asks {
+			r.agreed = &plan
+		}
+	case exceeds(plan, *r.agreed):
+		r.refused = bridge.Explain(r.Database.Name, errExceeds)
 	}
 	return r.refused
 }
@@ -152,7 +170,7 @@ func (r *repair) sendDoubted(ctx context.Context) error {
 	if err := s.CheckFree(plan); err != nil {
 		return err
 	}
-	if err := r.approve(plan); err != nil {
+	if err := s.Unlocked(ctx, func() error { return r.approve(plan) }); err != nil {
 		return err
 	}
 	counts, err := s.Send(ctx, survey.All, plan)

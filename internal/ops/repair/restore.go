@@ -49,6 +49,8 @@ type Restoration struct {
 	Choose func(why string) (Choice, error)
 	// Agree is called before the first change. If it returns an error, nothing is changed.
 	Agree func() error
+	// Asks says that Agree asks a person.
+	Asks bool
 }
 
 // Restore creates what a deployment lacks, as `walferry init` does, and closes its gap, as `walferry recover` does. It
@@ -128,6 +130,7 @@ func (r *restorer) checkSubscribers(ctx context.Context) error {
 
 // restoreSlot returns how many rows it has published, or would.
 func (r *restorer) restoreSlot(ctx context.Context) (int64, error) {
+	files := r.files(ctx)
 	f, err := r.countForSlot(ctx)
 	if err != nil {
 		return 0, err
@@ -136,7 +139,9 @@ func (r *restorer) restoreSlot(ctx context.Context) (int64, error) {
 		r.Say("if the slot has changes from before its publication was created, it is replaced. Logical messages and deleted rows from then on are lost")
 	}
 	if r.damage.Gap || !r.damage.Continues {
-		r.Say(recovery.Unrecoverable(r.Database))
+		for _, line := range f.losses.Caveats(r.Database) {
+			r.Say(line)
+		}
 	}
 	choice, err := r.ask(ctx, f)
 	switch {
@@ -150,7 +155,13 @@ func (r *restorer) restoreSlot(ctx context.Context) (int64, error) {
 		}
 		return f.rows, nil
 	}
+	if choice != NoBackfill && r.files(ctx) != files {
+		if err := r.countAgain(ctx, f); err != nil {
+			return 0, err
+		}
+	}
 	o := r.Options
+	o.Counted = &f.rows
 	o.Bounded = !f.unbounded // the user has not agreed to a recovery of all rows unless the forecast said so
 	report, err := r.recoverSlot(ctx, o, choice)
 	if report == nil {
@@ -201,7 +212,14 @@ func (r *restorer) checkSlotIsReadable(ctx context.Context) error {
 
 // restorePolling creates what polling lacks, and accepts its gap. It publishes no row.
 func (r *restorer) restorePolling(ctx context.Context) error {
-	choice, err := r.ask(ctx, r.countForPolling(ctx))
+	if match.When((*poll.GapError).Restored)(r.damage.Cause) {
+		r.Say(recovery.IfRestored)
+	}
+	f, err := r.countForPolling(ctx)
+	if err != nil {
+		return err
+	}
+	choice, err := r.ask(ctx, f)
 	if err != nil || r.DryRun {
 		return err
 	}

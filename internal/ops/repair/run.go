@@ -59,7 +59,7 @@ func afterReset(ctx context.Context, o recovery.Options, ended *bridge.Error) er
 		},
 		Agree: func() error { return nil },
 	}, d)
-	if err == nil {
+	if err == nil || o.RetriesAfterMigration(err) {
 		return nil
 	}
 	if left, failed := Inspect(ctx, o.DB); left == nil && failed == nil { // another instance was faster

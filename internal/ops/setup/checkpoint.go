@@ -87,7 +87,7 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 		return err
 	}
 	if kept != "" {
-		s.did(fmt.Sprintf("kept the checkpoint before the gap as %s: `walferry recover --from %[1]s` publishes what the outbox tables still hold of the gap", kept))
+		s.did(fmt.Sprintf("kept the checkpoint before the gap as %s: once the bridge has started, `walferry repair` publishes what the outbox tables still hold of the gap", kept))
 	}
 	s.detail(fmt.Sprintf("wrote the first checkpoint, at %s, to %s", start, place.Place()))
 	if !s.Database.PrefixGiven && kept == "" {

@@ -47,7 +47,7 @@ func (s *setup) noteOldRows(ctx context.Context) error {
 		if s.leftOutRows, err = s.listOlder(ctx); err == nil && !s.leftOutRows.ByContent() {
 			next += ". They are known only by their transactions: settle or delete them before you update them, rewrite the table or move the database"
 		}
-	case s.Store != nil && s.AcceptGap && !s.firstSlot: // a repair is refused after an accepted gap, and another line names the command for it
+	case s.Store != nil && s.AcceptGap && !s.firstSlot: // another line names the command for an accepted gap
 	case s.Store != nil && s.Broker.Traits().OneWriter:
 		next = ". To publish them, run the bridge once, stop it, and run `walferry repair`. If consumers do not need them, run `walferry settle --assume-delivered`"
 	case s.Store != nil:

@@ -29,6 +29,9 @@ type Options struct {
 	Timeout  time.Duration                         // limits each wait for the bridge, the broker or another command
 	Say      func(string)                          // gets each line for the user that is not part of the result
 	Progress func(stage string, done, total int64) // may be nil
+
+	// DespiteGaps lets Open succeed although an accepted gap is open.
+	DespiteGaps bool
 }
 
 func (o *Options) wait() source.Wait {
@@ -147,7 +150,9 @@ func Alone(ctx context.Context, db database.DB, conn *pgx.Conn) (bool, error) {
 // prove returns the proof of delivery, after it has waited for a running bridge. It fails if the source has a gap.
 func (s *Survey) prove(ctx context.Context) (source.Proof, error) {
 	if !s.alone {
-		_, proof, err := s.o.Source().AwaitProof(ctx, s.conn, s.o.wait(), true)
+		w := s.o.wait()
+		w.DespiteGaps = s.o.DespiteGaps
+		_, proof, err := s.o.Source().AwaitProof(ctx, s.conn, w, true)
 		return proof, err
 	}
 	if _, _, err := s.o.Source().Verify(ctx, s.conn); err != nil {
@@ -169,6 +174,11 @@ func (s *Survey) readTotals(ctx context.Context, values state.Values) (Totals, e
 		return Totals{}, err
 	}
 	return totals, totals.Search(ctx, s.snapshot, s.queries, s.book)
+}
+
+// Unlocked calls ask while no outbox table is locked: see table.Snapshot.Unlocked.
+func (s *Survey) Unlocked(ctx context.Context, ask func() error) error {
+	return s.snapshot.Unlocked(ctx, s.queries, ask)
 }
 
 // Close releases the snapshot and the lock.
@@ -194,6 +204,9 @@ func (s *Survey) closeSnapshot(ctx context.Context) {
 
 // Record stores that the rows are accounted for. It returns the new result of the audit, or nil.
 func (s *Survey) Record(ctx context.Context) (*audit.Report, error) {
+	if err := s.snapshot.Err(); err != nil {
+		return nil, err
+	}
 	s.closeSnapshot(ctx)
 	p := Proved{Streak: s.streak, MustCount: true}
 	// A partial repair stores no settlement. The rows that it owes would count as lost, and the totals could no longer

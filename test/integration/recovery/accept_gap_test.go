@@ -41,7 +41,7 @@ func TestRecoverAnAcceptedGap(t *testing.T) {
 				t.Fatalf("saved checkpoints: %+v, %v, want the one before the gap", p, err)
 			}
 			kept := p.Saved[0].Name
-			if !strings.Contains(said, kept) || !strings.Contains(said, "recover --from") {
+			if !strings.Contains(said, kept) || !strings.Contains(said, "`walferry repair`") {
 				t.Errorf("it does not name %q and the command that uses it, but says:\n%s", kept, said)
 			}
 			_, err = w.Commands().Recovering(t.Context(), recovery.Run, nil)

@@ -28,8 +28,9 @@ type GapError struct {
 	// Configured says that a change of the configuration has caused the gap, and not damage to the database or the store.
 	Configured bool
 
-	doubts  bool // once it is accepted, no row is known to be delivered
-	foreign bool // as edit.Difference.Foreign
+	doubts   bool // once it is accepted, no row is known to be delivered
+	restored bool // the database may have lost commits
+	foreign  bool // as edit.Difference.Foreign
 }
 
 func (e *GapError) Error() string { return e.Reason }
@@ -39,6 +40,9 @@ func (e *GapError) Is(target error) bool { return e.foreign && target == edit.Er
 
 // Doubts reports whether no row is known to be delivered once the gap is accepted.
 func (e *GapError) Doubts() bool { return e.doubts }
+
+// Restored reports whether the database may have been restored to an earlier time.
+func (e *GapError) Restored() bool { return e.restored }
 
 // Class implements source.Classified.
 func (e *GapError) Class() (sink.Class, string) { return source.Gap, e.Hint }
@@ -152,6 +156,8 @@ func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
 			return &GapError{
 				Reason: "table " + t.SQLName() + " was restored, replaced or moved to another cluster since its progress was stored: its transaction IDs may mean something else",
 				Hint:   ifCopy + d.adviceForMoved() + " It needs UPDATE on the table, or --admin-dsn. Rows that were not copied are lost",
+
+				restored: true,
 			}
 		}
 	}
@@ -160,9 +166,9 @@ func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
 	switch w := d.progressCopy(values); {
 	case w.Record == "":
 	case w.Record != r.ID:
-		return &GapError{Hint: accept, Reason: d.Store.Place() + " knows another progress than this database has: it is another database, or schema walferry_poll was created again"}
+		return &GapError{restored: true, Hint: accept, Reason: d.Store.Place() + " knows another progress than this database has: it is another database, or schema walferry_poll was created again"}
 	case w.Writes > r.Writes:
-		return &GapError{Hint: accept, Reason: "the progress in Postgres is older than its witness in " + d.Store.Place() + ": the server was restored, is a clone, or has lost commits in a failover"}
+		return &GapError{restored: true, Hint: accept, Reason: "the progress in Postgres is older than its witness in " + d.Store.Place() + ": the server was restored, is a clone, or has lost commits in a failover"}
 	}
 	return nil
 }

@@ -98,7 +98,7 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 		}
 	case stored.OfCluster(s.Config.Slot, server.SystemID) != nil:
 		// Another server may be using the same checkpoint, unless that has come here inside a dump.
-		if !keepsStateInside(db) {
+		if !KeepsStateInside(db) {
 			return nil, stored.OfCluster(s.Config.Slot, server.SystemID)
 		}
 		d.Unbounded = true
@@ -153,8 +153,8 @@ func (s Slot) explained(ctx context.Context, conn *pgx.Conn, d *source.Damage) *
 	return database.NoteMigration(ctx, s.db, conn, d)
 }
 
-// keepsStateInside reports whether the store consists of tables in the database of the events.
-func keepsStateInside(db database.DB) bool {
+// KeepsStateInside reports whether the store consists of tables in the database of the events.
+func KeepsStateInside(db database.DB) bool {
 	tables, ok := db.Store.(state.Tables)
 	if !ok {
 		return false

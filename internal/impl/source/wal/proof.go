@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -36,7 +35,7 @@ func (s Slot) ProofAfter(_ context.Context, values state.Values, passed string) 
 
 // AwaitProof implements source.Source. The streak covers only what the bridge has passed, so it always waits for all rows.
 func (s Slot) AwaitProof(ctx context.Context, conn *pgx.Conn, w source.Wait, _ bool) (now source.Moment, p source.Proof, err error) {
-	if now, _, err = verifyComplete(ctx, s.db, conn); err != nil {
+	if now, _, err = verifyComplete(ctx, s.db, conn, w); err != nil {
 		return now, p, err
 	}
 	if now.Snapshot == "" {
@@ -45,7 +44,7 @@ func (s Slot) AwaitProof(ctx context.Context, conn *pgx.Conn, w source.Wait, _ b
 	if err := halt.AwaitBridge(ctx, s.db, conn, now, w); err != nil {
 		return now, p, err
 	}
-	_, values, err := verifyComplete(ctx, s.db, conn) // somebody other than the bridge may have advanced the slot
+	_, values, err := verifyComplete(ctx, s.db, conn, w) // somebody other than the bridge may have advanced the slot
 	if err == nil {
 		p, err = s.ProofAfter(ctx, values, now.Snapshot)
 	}
@@ -53,7 +52,7 @@ func (s Slot) AwaitProof(ctx context.Context, conn *pgx.Conn, w source.Wait, _ b
 }
 
 // verifyComplete is Verify. It also fails while an accepted gap is not recovered, or the bridge has another configuration.
-func verifyComplete(ctx context.Context, db database.DB, conn *pgx.Conn) (source.Moment, state.Values, error) {
+func verifyComplete(ctx context.Context, db database.DB, conn *pgx.Conn, w source.Wait) (source.Moment, state.Values, error) {
 	now, values, err := db.Source().Verify(ctx, conn)
 	if errors.Is(err, state.ErrNone) {
 		err = hint.Errorf("set checkpoint.topic, or delete old rows yourself", "without checkpoints it is not known whether the slot has skipped rows")
@@ -61,12 +60,10 @@ func verifyComplete(ctx context.Context, db database.DB, conn *pgx.Conn) (source
 	if err != nil {
 		return now, nil, err
 	}
-	for _, name := range checkpoint.SavedNames(values, db.CheckpointKey()) {
-		if strings.HasPrefix(name, checkpoint.GapPrefix) {
-			return now, nil, hint.Errorf(fmt.Sprintf("stop walferry, publish them with `walferry recover --from %s`, then run `walferry checkpoint forget %[1]s`. "+
-				"If you have checked that no event is missing, skip the first command, and end with `walferry settle --assume-delivered`", name),
-				"a gap was accepted, so the tables may hold rows that were never published")
-		}
+	if gaps := source.OpenGaps(values, db.CheckpointKey()); len(gaps) > 0 && !w.DespiteGaps {
+		return now, nil, hint.Errorf(fmt.Sprintf("`walferry repair` publishes them, and closes the gap. "+
+			"If you have checked that no event is missing, run `walferry checkpoint forget %s` instead, and then `walferry settle --assume-delivered`", gaps[0]),
+			"a gap was accepted, so the tables may hold rows that were never published")
 	}
 	c, err := checkpoint.Parse(values[db.CheckpointKey()])
 	for _, t := range db.Database.Outbox {

@@ -165,7 +165,7 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 			return r, false, err
 		}
 		s.outlet.DB.Log.Warn().Str("reason", gap.Reason).Stringer("from", gap.From).Stringer("to", gap.To).Str("checkpoint", name).
-			Msg("a gap is accepted: events in it may not have been published; `walferry recover --from <checkpoint>` publishes those that the outbox tables still hold")
+			Msg("a gap is accepted: events in it may not have been published; `walferry repair` publishes those that the outbox tables still hold")
 		return r, true, nil
 	}
 	if err == nil {

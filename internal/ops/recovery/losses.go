@@ -1,0 +1,171 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/replication"
+)
+
+const consumersAhead = "consumers may have events that the database has lost"
+
+// IfRestored is the warning for a database that may have been restored, if nothing tells to which time.
+const IfRestored = "warning: if the database was restored to an earlier time, " + consumersAhead
+
+// Losses describes the events of a gap that have no row, so that no repair can publish them.
+type Losses struct {
+	// restored warns that the database may have lost published transactions, or is "".
+	restored string
+
+	// retained is the part of the gap that can be replayed from the retention slot. It is zero if there is none.
+	retained checkpoint.Range
+
+	// whole says that retained is known to have all events of the gap.
+	whole bool
+}
+
+// Caveats returns what the user should know before rows are published.
+func (l Losses) Caveats(db config.Database) (lines []string) {
+	if l.restored != "" {
+		lines = append(lines, l.restored)
+	}
+	cannot := "cannot publish " + withoutRows(db)
+	switch {
+	case l.whole:
+		return append(lines, cannot+", but slot "+db.RetentionSlot()+" still has them for a replay")
+	case l.retained.From != 0:
+		return append(lines, cannot+", but slot "+db.RetentionSlot()+" may still have some of them for a replay")
+	}
+	return append(lines, cannot+", because only the WAL had them")
+}
+
+// Replay returns the advice to replay the gap, or "" if that is not possible.
+func (l Losses) Replay(db config.Database) string {
+	if l.retained.From == 0 {
+		return ""
+	}
+	return fmt.Sprintf("`walferry replay --from-lsn %s --to-lsn %s --in-place` also sends the %s, and repeats the other events of that range. "+
+		"Run it soon, because a running walferry releases that WAL at the limits of retain", l.retained.From, l.retained.To, withoutRows(db))
+}
+
+func withoutRows(db config.Database) string {
+	if db.Messages[0].Prefix != "" || !db.PrefixGiven {
+		return "deleted rows and logical messages"
+	}
+	return "deleted rows"
+}
+
+// losses returns the Losses of a plan. A new slot does not exist yet, so the gap then reaches to the end of the WAL.
+func (r *recovery) losses(ctx context.Context, d *deployment, p plan) (Losses, error) {
+	if r.isFirst(p) {
+		return Losses{}, nil
+	}
+	end := d.state.WALEnd
+	if p.keepsSlot() {
+		end = p.kept.From.Flushed
+	}
+	return readLosses(ctx, r.DB, d.pg.conn, d.state, p.from, end)
+}
+
+// adviseReplay prints the replay of a gap that ends at start, unless the user has left rows out: it would send those too.
+func (r *recovery) adviseReplay(l Losses, start event.LSN) {
+	l.retained.To = start
+	if advice := l.Replay(r.Database); advice != "" && r.Where == "" {
+		r.note(advice)
+	}
+}
+
+// AcceptedLosses returns the Losses of the gap that was accepted after checkpoint before. index has the past
+// checkpoints, oldest first. The end of the gap is not stored, so the first later checkpoint takes its place.
+func AcceptedLosses(ctx context.Context, db database.DB, conn *pgx.Conn, before, current *checkpoint.Checkpoint, index []checkpoint.Entry) (Losses, error) {
+	server, err := replication.ReadServer(ctx, conn)
+	if err != nil {
+		return Losses{}, err
+	}
+	found := checkpoint.ServerState{Slot: db.Database.Slot, SystemID: server.SystemID, Membership: current.Membership}
+	if found.Timelines, err = replication.ReadTimelines(ctx, conn.Config(), server); err != nil {
+		return Losses{}, err
+	}
+	if found.WALEnd, err = readWALEnd(ctx, conn); err != nil {
+		return Losses{}, err
+	}
+	end := current.Pos
+	for _, e := range ofHistory(index, found) {
+		isLater := e.Time.Sub(before.Time) >= time.Second // gaps of the same second share their saved checkpoint
+		if isLater && e.Pos > before.Pos {
+			end = min(end, e.Pos)
+		}
+	}
+	return readLosses(ctx, db, conn, found, before, end)
+}
+
+// readLosses returns the Losses of the gap from checkpoint c, which may be nil, to end.
+func readLosses(ctx context.Context, db database.DB, conn *pgx.Conn, server checkpoint.ServerState, c *checkpoint.Checkpoint, end event.LSN) (l Losses, _ error) {
+	var start event.LSN
+	if c != nil {
+		start, l.restored = startOfGap(db, c, server)
+	}
+	retained, hasPublication, err := readRetention(ctx, db, conn)
+	from := max(start, retained)
+	if err != nil || retained == 0 || from >= end {
+		return l, err
+	}
+	samePublication := start != 0 && len(server.Membership) > 0 && c.Membership.Changed(server.Membership) == ""
+	if samePublication || hasPublication {
+		l.retained = checkpoint.Range{From: from, To: end}
+		l.whole = samePublication && retained <= start
+	}
+	return l, nil
+}
+
+// startOfGap returns the LSN of this server up to which c covers all events, or 0. It also returns Losses.restored.
+func startOfGap(db database.DB, c *checkpoint.Checkpoint, server checkpoint.ServerState) (start event.LSN, restored string) {
+	shared, err := c.CommonHistory(server)
+	published := max(c.Pos, c.OpenCommit)
+	switch {
+	case err != nil, shared == 0:
+		return 0, IfRestored
+	case published > shared:
+		restored = fmt.Sprintf("warning: %s: a restore or a failover has discarded the WAL from %s to %s, which was published", consumersAhead, shared, published)
+	case c.Timeline != server.Timelines.Current() && wal.KeepsStateInside(db): // a restore has then set the checkpoint back too
+		restored = IfRestored
+	}
+	return min(c.Pos, shared), restored
+}
+
+// readRetention returns the LSN from which the retention slot can be replayed, or 0. hasPublication says that the
+// publication is older than all of that WAL, which cannot be decoded without it.
+func readRetention(ctx context.Context, db database.DB, conn *pgx.Conn) (from event.LSN, hasPublication bool, _ error) {
+	name := db.Database.RetentionSlot()
+	if name == "" {
+		return 0, false, nil
+	}
+	slot, err := replication.ReadSlot(ctx, conn, name)
+	if errors.Is(err, replication.ErrNoSlot) {
+		return 0, false, nil
+	}
+	if err != nil {
+		return 0, false, err
+	}
+	var databaseName string
+	err = conn.QueryRow(ctx, `/* walferry:retained */ select current_database()::text as name,
+		exists (select from pg_catalog.pg_publication p, pg_catalog.pg_replication_slots s
+			where pubname = $1 and slot_name = $2 and age(p.xmin) > age(s.catalog_xmin)) as has_publication`,
+		db.Database.Publication, name).Scan(&databaseName, &hasPublication)
+	if err != nil {
+		return 0, false, fmt.Errorf("compare slot %q with its publication: %w", name, err)
+	}
+	if slot.Check(databaseName) != nil {
+		return 0, false, nil
+	}
+	return slot.ConfirmedFlush, hasPublication, nil
+}
