@@ -263,6 +263,19 @@ redis-server:
 neighbours:
 	sh test/servers/neighbours.sh
 
+# MirrorMaker 2. Kafka's own jars have its dependencies.
+kafka_version = $(shell sed -n 's|.*<kafka.version>\(.*\)<.*|\1|p' test/servers/pom.xml)
+.PHONY: mirrormaker
+mirrormaker: .cache/mirrormaker/installed
+
+.cache/mirrormaker/installed: test/servers/pom.xml
+	rm -rf $(@D)
+	for name in connect-mirror connect-mirror-client; do \
+		mvn -q -B '-Dmaven.repo.local=$(CURDIR)/.cache/m2' org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy \
+			-Dartifact=org.apache.kafka:$$name:$(kafka_version) -DoutputDirectory='$(CURDIR)/$(@D)' || exit; \
+	done
+	touch $@
+
 .PHONY: prometheus
 prometheus:
 	sh test/servers/prometheus.sh

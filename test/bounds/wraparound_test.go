@@ -31,7 +31,7 @@ func (w wrapping) insertOld(table string, rows int) {
 }
 
 // wrapAround lets the bridge publish a1, and a2 after a wraparound. The bridge keeps running.
-func (w wrapping) wrapAround() {
+func (w wrapping) wrapAround() *site.Process {
 	leader := w.Run()
 	w.Write("a1")
 	w.Expect("a1")
@@ -39,9 +39,10 @@ func (w wrapping) wrapAround() {
 	w.Exec("VACUUM FREEZE outbox")
 	w.Check(w.pg.WrapAround(w.T.Context()))
 	w.AwaitQuery("1", "SELECT pg_current_xact_id()::text::bigint >> 32")
-	w.Run()
+	leader = w.Run()
 	w.Write("a2")
 	w.Expect("a1 a2")
+	return leader
 }
 
 // prune prunes until the new rows are gone, and checks how many old ones are left.
@@ -133,4 +134,77 @@ func TestSettleEndsTheDoubtInAClusterThatHasWrappedBefore(t *testing.T) {
 	w.Write("a2")
 	w.Expect("a1 a2")
 	w.prune(0)
+}
+
+// newLeftOut returns a deployment that can be read back, and whose left-out rows are listed by their transaction.
+func newLeftOut(t *testing.T, keys string) wrapping {
+	w := newWrapping(t, site.WAL)
+	w.Broker = brokers.JetStream(w.Site)
+	w.Exec(outboxTable)
+	w.insertOld("outbox", 20_100)
+	w.Use(site.Keys{Database: keys})
+	w.Do(0, "init --no-backfill")
+	w.Broker.Listen()
+	return w
+}
+
+// loseSlot stops the bridge, and drops its slot.
+func (w wrapping) loseSlot(leader *site.Process) {
+	w.CaughtUp()
+	leader.Stop()
+	w.AwaitQuery("false", "SELECT active FROM pg_replication_slots WHERE slot_name = $1", w.Name)
+	w.Exec("SELECT pg_drop_replication_slot($1)", w.Name)
+}
+
+func TestAWraparoundPublishesNoLeftOutRow(t *testing.T) {
+	t.Parallel()
+	for name, way := range map[string]struct{ keys, command string }{
+		"reconcile":                          {"", "reconcile"},
+		"reconcile --repair":                 {"", "reconcile --repair --max-repair 30000"},
+		"reconcile --repair, with the audit": {"audit: true", "reconcile --repair --max-repair 30000"},
+		"settle":                             {"", "settle --assume-delivered"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newLeftOut(t, way.keys)
+			w.wrapAround()
+			w.Do(0, way.command)
+			w.Do(0, "repair --yes")
+			w.Expect("a1 a2")
+			if name != "settle" {
+				w.prune(20_100)
+			}
+		})
+	}
+	t.Run("recovery", func(t *testing.T) {
+		w := newLeftOut(t, "")
+		w.loseSlot(w.wrapAround())
+		w.Write("a3")
+		w.Do(0, "repair --yes")
+		w.Expect("a1 a2 a3")
+		w.Run()
+		w.Do(0, "repair --yes")
+		w.Expect("a1 a2 a3")
+	})
+}
+
+// These rows cannot be told from new ones whose events are missing.
+func TestAWraparoundMakesLeftOutRowsPossibleRepeats(t *testing.T) {
+	t.Parallel()
+	t.Run("after settle", func(t *testing.T) {
+		w := newLeftOut(t, "")
+		leader := w.Run()
+		w.Do(0, "settle --assume-delivered")
+		leader.Stop()
+		w.wrapAround()
+		w.Do(0, "repair --dry-run", "20100 rows will be published, of which 20100 may be repeats")
+		w.Do(0, "settle --assume-delivered")
+		w.Do(0, "repair --dry-run", "no row is missing")
+	})
+	t.Run("in a gap", func(t *testing.T) {
+		w := newLeftOut(t, "")
+		w.loseSlot(w.Run())
+		w.Exec("VACUUM FREEZE outbox")
+		w.Check(w.pg.WrapAround(t.Context()))
+		w.Do(0, "repair --dry-run --json", `"repeats": 20100`)
+	})
 }

@@ -186,6 +186,13 @@
     - {in: test/age}
     - {in: test/scenarios, run: *main, flags: -parallel 4 -aged -cells ^wal-(kafka|nats|webhook)$|^poll-kafka$}
 
+- name: mirror
+  level: regression
+  about: The manual's move and failover to a copy of a Kafka cluster, with each place and age of the state
+  needs: [postgres-and-kafka]
+  runs:
+    - {in: test/mirror, flags: -parallel 4}
+
 - name: sns
   level: regression
   about: Each scenario with SNS, and kills before a topic with two subscriptions, on moto (needs Python 3.11+)
@@ -421,6 +428,13 @@
   verbose: true
   runs:
     - {in: bench, tags: debezium, run: TestRecordsEqual TestSwitchFromDebeziumAndBack}
+
+- name: mirrormaker
+  level: long
+  about: The manual's move and failover with MirrorMaker 2
+  needs: [postgres-and-kafka, mirrormaker]
+  runs:
+    - {in: test/mirror, tags: mirrormaker, run: MirrorMaker}
 
 - name: temporal
   level: long
