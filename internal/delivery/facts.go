@@ -47,8 +47,9 @@ type Findings struct {
 	Passed bool
 	// Gap is true if the bridge may never get the rows that it has not passed, so that a Waiting row counts as Unknown.
 	Gap bool
-	// ListedOnly makes a row count as left out only if Book.LeftOutRows lists that very row. A command that does not
-	// compare the totals cannot tell a new row with a reused id from an updated one, and must not take it for left out.
+	// ListedOnly makes a row count as left out only if Book.LeftOutRows lists that very row, or its xmin. A command
+	// that does not compare the totals cannot tell a new row with a reused id from an updated one, and
+	// must not take it for left out.
 	ListedOnly bool
 }
 
@@ -80,7 +81,7 @@ func (b *Book) Facts(row *table.Row, found Findings) (Facts, error) {
 		f.Row = found.Totals.OfRow(row, b.StreakDoubts(row))
 	}
 	if found.ListedOnly {
-		f.LeftOut = f.LeftOut && state == LeftOut
+		f.LeftOut = f.LeftOut && (state == LeftOut || b.sharesXminWithLeftOut(header))
 	}
 	return f, err
 }
@@ -137,8 +138,7 @@ func (b *Book) factsOf(header RowHeader, state State, period audit.PeriodState) 
 		mayBeUpdated := b.LeftOutRows.hasID(header, b.streak.SystemID) && !totalsTell
 		// The same holds for a row with the xmin of a left-out row of an earlier epoch. But if the bridge may have
 		// missed it as a new event, a repair must publish it.
-		listed := func(xid uint64) bool { return b.LeftOutRows.hasXID(header.Relation, xid, b.streak.SystemID) }
-		sharesXmin := inEarlierEpoch(header.XID, listed)
+		sharesXmin := b.sharesXminWithLeftOut(header)
 		mayBeWrapped := sharesXmin && state == Delivered && !totalsTell
 		f.LeftOut = f.LeftOut || b.LeftOutRows.has(header, b.streak.SystemID) || mayBeUpdated || mayBeWrapped
 		f.MayBeLeftOut = f.MayBeLeftOut || sharesXmin || b.mayHideLeftOut(header)
@@ -178,6 +178,12 @@ func (b *Book) attached(header RowHeader) bool {
 	}
 	p, known := d.parts[header.Relation]
 	return !known || p.Added.unchecked(t)
+}
+
+// sharesXminWithLeftOut reports whether a left-out row of an earlier epoch has the xmin of a row.
+func (b *Book) sharesXminWithLeftOut(header RowHeader) bool {
+	listed := func(xid uint64) bool { return b.LeftOutRows.hasXID(header.Relation, xid, b.streak.SystemID) }
+	return inEarlierEpoch(header.XID, listed)
 }
 
 // mayHideLeftOut reports whether a row may be a left-out row that b.LeftOutRows no longer recognizes. A list without

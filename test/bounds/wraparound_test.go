@@ -177,9 +177,10 @@ func TestAWraparoundPublishesNoLeftOutRow(t *testing.T) {
 	}
 	t.Run("recovery", func(t *testing.T) {
 		w := newLeftOut(t, "")
+		w.Do(0, "checkpoint save before")
 		w.loseSlot(w.wrapAround())
 		w.Write("a3")
-		w.Do(0, "repair --yes")
+		w.Do(0, "recover --from before")
 		w.Expect("a1 a2 a3")
 		w.Run()
 		w.Do(0, "repair --yes")
@@ -205,6 +206,6 @@ func TestAWraparoundMakesLeftOutRowsPossibleRepeats(t *testing.T) {
 		w.loseSlot(w.Run())
 		w.Exec("VACUUM FREEZE outbox")
 		w.Check(w.pg.WrapAround(t.Context()))
-		w.Do(0, "repair --dry-run --json", `"repeats": 20100`)
+		w.Do(0, "repair --dry-run --json", `"repeats": 20100`, "wraparound")
 	})
 }

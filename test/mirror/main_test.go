@@ -120,7 +120,7 @@ func (s *shop) copies(cluster *servers.Broker) map[string]int {
 	return counts
 }
 
-// await waits until a cluster has the last event of each key, and the slot has confirmed them.
+// await waits until a cluster has the last event of each key, and a checkpoint that covers them if it keeps those.
 func (s *shop) await(cluster *servers.Broker) {
 	s.T.Helper()
 	site.Await(s.T, "the last events", func() error {
@@ -132,7 +132,7 @@ func (s *shop) await(cluster *servers.Broker) {
 		}
 		return nil
 	})
-	if s.database != polled {
+	if s.database != polled && s.top != inPostgres {
 		s.CaughtUp()
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // Duplicates says which delivered rows a recovery may publish again.
-const Duplicates = "duplicates are possible: rows that were updated after they were published, and events that have expired from their topic and are not recorded as delivered"
+const Duplicates = "duplicates are possible: old rows that look new after an update or a wraparound, and delivered events that their topic no longer has"
 
 // announce tells the user what will be published, what cannot be recovered, and what a new slot has to wait for.
 func (r *recovery) announce(ctx context.Context, d *deployment, p plan, losses Losses) error {
