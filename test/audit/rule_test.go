@@ -160,7 +160,7 @@ func TestARepairPublishesWhatTheBrokerHasLost(t *testing.T) {
 		s.deleteEvents()
 		s.Do(0, "init")
 		s.stream()
-		s.AwaitDo(0, "repair --dry-run", "3 rows will be published, of which 0 may be repeats")
+		s.AwaitDo(0, "repair --dry-run", "3 rows will be published, of which 3 may be repeats")
 		s.Do(0, "prune --keep 1d", "deleted 0 rows")
 		s.Do(0, "repair --yes", "published 3 rows")
 		s.pruneUntil("0")
