@@ -46,9 +46,11 @@ type Book struct {
 	// lost are the topics that have acknowledged events, and have disappeared since the last Settlement.
 	lost []broker.Identity
 
-	// lossDetected is true if dead letters have expired or a topic is lost since the last Settlement. It is not known
-	// which rows that concerns, so neither the streak nor the totals prove the delivery of any row.
+	// lossDetected is true if dead letters have expired or a topic is lost since the last Settlement, and it is not
+	// known which rows that concerns. Neither the streak nor the totals then prove the delivery of any row.
 	lossDetected bool
+	// loss finds the rows that can have gone to the lost topics. It is nil if none is lost, or if lossDetected is true.
+	loss *topicLoss
 	// hasOrphanLetters is true if the database is polled, and an open dead letter names a table that is not. That table
 	// may have been renamed, so StateByID looks for the letter's id in every table.
 	hasOrphanLetters bool
@@ -93,8 +95,8 @@ func Open(ctx context.Context, db database.DB, streak *Streak) (*Book, error) {
 	return b, nil
 }
 
-// checkStreak finds out for which tables the streak still holds. It holds for no table if dead letters have expired or
-// a topic is lost, because the rows of those events would look delivered.
+// checkStreak finds out for which tables the streak still holds. It holds for no table if dead letters have expired, or
+// if the rows of a lost topic cannot be told from others, because the rows of those events would look delivered.
 func (b *Book) checkStreak(ctx context.Context, db database.DB) error {
 	expired, err := state.Expired(ctx, db.Letters)
 	if err != nil {
@@ -107,14 +109,26 @@ func (b *Book) checkStreak(ctx context.Context, db database.DB) error {
 	}
 	b.lost = without(gone, b.streak.Lost)
 	b.topics = present
-	b.lossDetected = expired != b.streak.Expired || len(b.lost) > 0
-	if b.lossDetected || b.streak.ByRows() {
+	b.lossDetected = expired != b.streak.Expired
+	if len(b.lost) > 0 && !b.lossDetected {
+		b.loss = explainLoss(db, b.streak, b.lost)
+		b.lossDetected = b.loss == nil
+	}
+	marksSuffice := b.streak.ByRows() && b.loss == nil
+	if b.lossDetected || marksSuffice {
 		return nil
 	}
-	return db.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
-		b.doubts, err = b.streak.inspect(ctx, conn)
-		return err
-	})
+	return db.WithSQL(ctx, func(conn *pgx.Conn) error { return b.inspect(ctx, conn) })
+}
+
+// inspect reads what the catalog says against the rows now.
+func (b *Book) inspect(ctx context.Context, conn *pgx.Conn) (err error) {
+	if !b.streak.ByRows() {
+		if b.doubts, err = b.streak.inspect(ctx, conn); err != nil {
+			return err
+		}
+	}
+	return b.loss.inspect(ctx, conn, b.streak)
 }
 
 // With returns a view of b in which the rows of l are left out. l must be complete.
@@ -131,7 +145,7 @@ func (b *Book) Close() { b.letters.Close() }
 // Row returns the state of a row that was read from its table.
 func (b *Book) Row(row *table.Row) (State, error) {
 	name := row.Table()
-	streamed := b.byStreak(row)
+	streamed := b.ByStreak(row)
 	if b.isLeftOut(row) {
 		streamed = LeftOut
 	}
@@ -143,24 +157,42 @@ func (b *Book) Row(row *table.Row) (State, error) {
 	if err == nil && !s.Withheld() && b.ignoring.Row(row) {
 		return Ignored, nil
 	}
+	if s == Delivered && b.mayBeInLostTopic(row) { // a retry has published its dead letter
+		return Unknown, err
+	}
 	return s, err
 }
 
-// byStreak returns the state of a row by the streak or the marks alone.
-func (b *Book) byStreak(row *table.Row) State {
-	if row.Class != 0 {
-		return b.ByClass(row.Table(), row.Class, row.XID)
+// mayBeInLostTopic reports whether a row can have gone to a lost topic, as far as that is known without the totals.
+func (b *Book) mayBeInLostTopic(row *table.Row) bool {
+	return len(b.lost) > 0 && (b.lossDetected || b.loss.mayHave(b.routedHeader(row), false))
+}
+
+// ByStreak returns the state of a row by the streak or the marks, without the dead letters.
+func (b *Book) ByStreak(row *table.Row) State { return b.byHeader(b.routedHeader(row)) }
+
+func (b *Book) byHeader(header RowHeader) State {
+	var s State
+	if header.Class != 0 {
+		s = b.ByClass(header.Table, header.Class, header.XID)
+	} else {
+		s = b.byXID(header.Table, header.Relation, header.XID)
 	}
-	return b.byXID(row.Table(), row.TableOID, row.XID)
+	streakMayLag := s == Waiting && header.Class == 0
+	mayBeSent := s == Delivered || streakMayLag
+	if mayBeSent && b.loss.mayHave(header, false) {
+		return Unknown
+	}
+	return s
 }
 
 // StreakDoubts reports whether neither the streak nor a mark says that the bridge has got a row, or will get it.
-func (b *Book) StreakDoubts(row *table.Row) bool { return b.byStreak(row) == Unknown }
+func (b *Book) StreakDoubts(row *table.Row) bool { return b.ByStreak(row) == Unknown }
 
 // HasRecordOf reports whether the streak can prove the delivery of any row of a table. It cannot if the table or the
-// server was replaced.
+// server was replaced, and may not if a lost topic concerns the table.
 func (b *Book) HasRecordOf(table string) bool {
-	return b.doubts[table] != nil && len(b.streak.Tables[table].XIDs) > 0
+	return b.doubts[table] != nil && len(b.streak.Tables[table].XIDs) > 0 && !b.loss.concerns(table)
 }
 
 // isLeftOut reports whether b.LeftOutRows lists a row.
@@ -180,7 +212,8 @@ func (b *Book) Event(ev *decode.Event) (State, error) {
 }
 
 // StateByID returns the state of a row from its id and xmin, without its content. It errs on the side of keeping the
-// row: any open dead letter with the id counts as the row's letter, and no closed letter does.
+// row: any open dead letter with the id counts as the row's letter, and no closed letter does. It does not know the
+// topic of the row, so only an open state is final.
 func (b *Book) StateByID(table string, relation uint32, xid uint64, id []byte) (State, error) {
 	if b.hasOrphanLetters {
 		if s, err := b.findLetter(byID(anyTable, state.Hash(id))); err != nil || s != Unknown {
@@ -212,7 +245,7 @@ func (b *Book) Whole(table string) bool { return b.unbroken(table) && !b.Excluda
 
 // unbroken is Whole, as far as the streak and the catalog can tell.
 func (b *Book) unbroken(table string) bool {
-	return b.doubts[table] != nil && b.streak.Tables[table].whole() && len(b.Added(table)) == 0
+	return b.doubts[table] != nil && b.streak.Tables[table].whole() && len(b.Added(table)) == 0 && !b.loss.concerns(table)
 }
 
 // Added returns the names of the parts of a table that may have got rows which the slot did not send, and that no

@@ -30,7 +30,8 @@
 //     Facts.MayBeLost is true.
 //   - The streak and the totals count an ignored event too. So FormerlyIgnored keeps its row once its topic is no
 //     longer ignored.
-//   - A topic that is deleted takes its acknowledged events with it. So Open compares the identities of topics.
+//   - A topic that is deleted takes its acknowledged events with it. So Open compares the identities of topics, and
+//     loss.go finds the rows that can have gone there.
 //   - After a promotion or a restore, transaction IDs are used again. So Resume cuts the ranges.
 //   - Compaction removes tombstones too, and a deleted key would come back. So recency compares with the rows of a key,
 //     not only with its last record.

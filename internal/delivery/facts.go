@@ -21,6 +21,8 @@ type RowHeader struct {
 	Payload []byte
 	// TooLarge is true if Payload was not read whole.
 	TooLarge bool
+	// TopicValues has the result of Book.TopicValuesSQL. Without it, the row may have gone to any topic of its table.
+	TopicValues [][]byte
 }
 
 func headerOf(row *table.Row) RowHeader {
@@ -33,6 +35,15 @@ func headerOf(row *table.Row) RowHeader {
 		Payload:  row.Event.Payload,
 		TooLarge: row.Abridged,
 	}
+}
+
+// routedHeader is headerOf with the TopicValues.
+func (b *Book) routedHeader(row *table.Row) RowHeader {
+	header := headerOf(row)
+	if !row.Unsent {
+		header.TopicValues = b.loss.valuesOf(header.Table, &row.Event)
+	}
+	return header
 }
 
 // NeedsPayload reports whether only the content of a table's rows tells which of them are left out.
@@ -65,7 +76,7 @@ func (b *Book) Facts(row *table.Row, found Findings) (Facts, error) {
 	case state == Waiting && found.Gap:
 		state = Unknown
 	}
-	header := headerOf(row)
+	header := b.routedHeader(row)
 	period := found.Totals.Of(row)
 	byID, err := b.StateByID(header.Table, header.Relation, header.XID, header.ID)
 	// The totals count dead letters too. If another event with this id is one, the totals may have counted the letter
@@ -90,8 +101,8 @@ func (b *Book) Facts(row *table.Row, found Findings) (Facts, error) {
 // id counts as the row's: see StateByID. The caller must set WasIgnored, Evidence and OtherReader.
 func (b *Book) FactsOfHeader(header RowHeader, period audit.PeriodState) (Facts, error) {
 	state, err := b.StateByID(header.Table, header.Relation, header.XID, header.ID)
-	if header.Class != 0 && !state.Open() {
-		state = b.ByClass(header.Table, header.Class, header.XID)
+	if !state.Open() {
+		state = b.byHeader(header)
 	}
 	return b.factsOf(header, state, period), err
 }
@@ -103,7 +114,8 @@ func (b *Book) WorstFacts(table string, period audit.PeriodState) Facts {
 	if b.streak.ByRows() {
 		proven = b.Class(table) != "" && !b.Doubts(table)
 	}
-	f := Facts{State: Unknown, Period: period, MayBeLost: b.mayHaveLost(table, 0), MayBeExcluded: b.Excludable(table)}
+	mayBeLost := b.mayHaveLost(table, 0) || b.loss.concerns(table)
+	f := Facts{State: Unknown, Period: period, MayBeLost: mayBeLost, MayBeExcluded: b.Excludable(table)}
 	if proven {
 		f.State = Delivered
 	}
@@ -115,7 +127,7 @@ func (b *Book) factsOf(header RowHeader, state State, period audit.PeriodState) 
 	f := Facts{
 		State:         state,
 		Period:        period,
-		MayBeLost:     b.mayHaveLost(header.Table, header.XID),
+		MayBeLost:     b.mayHaveLost(header.Table, header.XID) || b.loss.mayHave(header, period == audit.Verified),
 		Attached:      b.attached(header),
 		MayBeExcluded: b.mayBeExcluded(header.Table, header.XID),
 	}
@@ -157,7 +169,7 @@ func (b *Book) mayHaveLost(name string, xid uint64) bool {
 		return false
 	}
 	inherited := inAnyEpoch(xid, func(xid uint64) bool { return xid < t.Inherited && xid >= t.Checked })
-	return inherited || t.owes()
+	return inherited || t.owes() || t.OwesLost
 }
 
 // owes reports whether a command has looked at the rows, and has left some unaccounted for.

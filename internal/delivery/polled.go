@@ -85,7 +85,7 @@ func (b *Book) Classify(queries []table.Query) []table.Query {
 	return queries
 }
 
-// ByClass returns the state that a polled row has unless it is a dead letter.
+// ByClass returns the state that a polled row has unless it is a dead letter, or b.loss has it.
 func (b *Book) ByClass(name string, class byte, xid uint64) State {
 	switch t := b.streak.Tables[name]; {
 	case class == table.ClassPending:
@@ -104,8 +104,10 @@ func (b *Book) ByClass(name string, class byte, xid uint64) State {
 	return Unknown
 }
 
-// Doubts reports whether ByClass may return Unknown for a row of table.ClassDelivered.
-func (b *Book) Doubts(table string) bool { return b.lossDetected || !b.streak.Tables[table].whole() }
+// Doubts reports whether ByStreak may return Unknown for a row of table.ClassDelivered.
+func (b *Book) Doubts(table string) bool {
+	return b.lossDetected || b.loss.concerns(table) || !b.streak.Tables[table].whole()
+}
 
 // Unproven reports whether a row of table.ClassEarlier must stay. After a move, walferry's own marks look like those of
 // an earlier relay.
@@ -117,7 +119,7 @@ func (b *Book) Unproven(table string, xid uint64) bool {
 // MayBeLost reports whether the record or the dead letter of a row of table.ClassEarlier may be gone. The record cannot
 // be looked for, so only a person can settle the row.
 func (b *Book) MayBeLost(table string, xid uint64) bool {
-	if b.lossDetected {
+	if b.lossDetected || b.loss != nil { // the routing of another relay is not known
 		return true
 	}
 	t := b.streak.Tables[table]

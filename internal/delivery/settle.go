@@ -162,6 +162,7 @@ func (r *streakRecord) applySettlement(s *Settlement) {
 			t.XIDs.set(0, s.Checked, true)
 			t.XIDs.setAll(owed, false)
 			t.Checked = s.Checked
+			t.OwesLost = len(owed) > 0 && len(s.Lost) > 0
 		}
 	}
 }

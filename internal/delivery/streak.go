@@ -36,8 +36,8 @@ type streakRecord struct {
 	// Expired is the result of state.Expired at the last Settlement. Any other result means that dead letters have been
 	// deleted since, so that the exceptions are no longer known.
 	Expired int64 `json:"expired,omitempty"`
-	// Lost has the deleted topics that the last Settlement has taken into account. If any other topic is gone, it is
-	// not known which rows are delivered.
+	// Lost has the deleted topics that the last Settlement has taken into account. Any other topic that is gone casts
+	// doubt on the rows that can have gone to it.
 	Lost []broker.Identity `json:"lost,omitempty"`
 	// Reached is a transaction ID below which the bridge has passed all transactions. The stored value may lag, so Load
 	// raises it to the checkpoint's snapshot.
@@ -51,6 +51,8 @@ type streakRecord struct {
 	// RestartsTotals is true if the writer of the record begins new totals when the dead letters move. Releases up to
 	// 5ef01bc9 do not, and they drop the field.
 	RestartsTotals bool `json:"restarts_totals,omitempty"`
+	// Lineage is random, and stays when ID changes. Releases up to 0af8acb7 drop it, and so reveal that they have led.
+	Lineage string `json:"lineage,omitempty"`
 	// Tables has the ranges of each outbox table, by schema.table. No entry is nil. The streak proves nothing for a
 	// table without an entry.
 	Tables map[string]*tableStreak `json:"tables"`
@@ -70,6 +72,9 @@ type tableStreak struct {
 	// Inherited is where XIDs began when the streak was taken over from a release without RestartsTotals, or 0. Earlier
 	// rows may be dead letters in a former place, although the totals count them.
 	Inherited uint64 `json:"inherited,omitempty"`
+	// OwesLost is true if the last Settlement has left rows owed that a deleted topic may have had. The totals count
+	// them, and they need not be below Checked.
+	OwesLost bool `json:"owes_lost,omitempty"`
 }
 
 // Streak records, for each outbox table, the ranges of transactions that were streamed without a break, or whose rows a
@@ -187,6 +192,10 @@ func (r *streakRecord) valid() bool {
 // restore, transaction IDs are used again.
 func Resume(db database.DB, values state.Values, server checkpoint.ServerState) *Streak {
 	s := Load(db, values)
+	if s.Lineage == "" {
+		s.Lineage = rand.Text()[:13]
+		s.changed = true
+	}
 	s.SystemID = server.SystemID
 	s.Timeline = server.Timelines.Current()
 	s.parts = loadParts(state.PartsKey.In(values, s.key), s.SystemID)

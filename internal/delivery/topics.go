@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -18,8 +19,15 @@ import (
 // stored in two places: in the ends that the bridge writes with its progress, and in a note for each topic that has got
 // events in another way.
 
-func topicNote(key string, t broker.Identity) (string, []byte) {
-	value, _ := json.Marshal(t) // marshaling strings cannot fail
+// note is a value of state.Topics.
+type note struct {
+	broker.Identity
+	// Routing is the routingHash of the writer, or "" if that is not known.
+	Routing string `json:"routing,omitempty"`
+}
+
+func topicNote(key string, t broker.Identity, routing string) (string, []byte) {
+	value, _ := json.Marshal(note{Identity: t, Routing: routing}) // marshaling strings cannot fail
 	return state.Topics.Key(state.Hash(value)[:16]).Of(key), value
 }
 
@@ -30,6 +38,7 @@ func Noting(db database.DB, cfg broker.Config) broker.Config {
 	if store == nil {
 		return cfg
 	}
+	routing := routingHash(db)
 	var stored state.Values
 	noted := map[broker.Identity]bool{}
 	cfg.Using = func(ctx context.Context, t broker.Identity) (err error) {
@@ -39,7 +48,7 @@ func Noting(db database.DB, cfg broker.Config) broker.Config {
 		if stored == nil {
 			stored, err = store.Read(ctx)
 		}
-		if key, value := topicNote(db.CheckpointKey(), t); err == nil && stored[key] == nil {
+		if key, value := topicNote(db.CheckpointKey(), t, routing); err == nil && stored[key] == nil {
 			err = state.Put(ctx, store, key, value)
 		}
 		if err != nil {
@@ -76,15 +85,25 @@ func Title(t broker.Identity) string {
 	return "topic " + t.Name
 }
 
-// notedTopics returns the topics of which values has a note.
-func notedTopics(key string, values state.Values) (topics []broker.Identity) {
-	for _, value := range state.Topics.In(values, key) {
-		var t broker.Identity
-		if json.Unmarshal(value, &t) == nil && t.ID != "" {
-			topics = append(topics, t)
+// notesIn returns the notes among values, by their keys.
+func notesIn(key string, values state.Values) map[string]note {
+	notes := map[string]note{}
+	for name, value := range state.Topics.In(values, key) {
+		var n note
+		if json.Unmarshal(value, &n) == nil && n.ID != "" {
+			notes[state.Topics.Key(name).Of(key)] = n
 		}
 	}
-	return topics
+	return notes
+}
+
+// notedTopics returns the topics of which values has a note, each once.
+func notedTopics(key string, values state.Values) []broker.Identity {
+	topics := map[broker.Identity]bool{}
+	for _, n := range notesIn(key, values) {
+		topics[n.Identity] = true
+	}
+	return slices.Collect(maps.Keys(topics))
 }
 
 // usedTopics returns the topics that have acknowledged events according to values. It returns none if the broker cannot
@@ -179,10 +198,10 @@ func DeletedTopics(ctx context.Context, db database.DB, values state.Values) ([]
 }
 
 // WhyLost says that dead letters or the topic of delivered events are gone, or returns "". Until a command has settled
-// that, no row counts as delivered.
+// that, the rows of WhichLost do not count as delivered.
 func (b *Book) WhyLost() string {
 	switch {
-	case !b.lossDetected:
+	case !b.lossDetected && len(b.lost) == 0:
 		return ""
 	case len(b.lost) == 0:
 		return "dead letters were deleted or have expired"
@@ -192,6 +211,14 @@ func (b *Book) WhyLost() string {
 	return Title(b.lost[0]) + " was deleted after it had acknowledged events"
 }
 
+// WhichLost names the rows that the loss of WhyLost casts doubt on.
+func (b *Book) WhichLost() string {
+	if b.lossDetected {
+		return "all rows"
+	}
+	return "the rows that can have gone to such a topic"
+}
+
 // HandOver passes on what b knows of topics to db, which continues with another checkpoint. s must owe each row that b
 // does not prove. HandOver completes s, and returns the values to store for db.
 func (b *Book) HandOver(db database.DB, s *Settlement) state.Values {
@@ -199,7 +226,7 @@ func (b *Book) HandOver(db database.DB, s *Settlement) state.Values {
 	s.Assumed = b.streak.Assumed
 	values := state.Values{}
 	for _, t := range b.topics {
-		key, value := topicNote(db.CheckpointKey(), t)
+		key, value := topicNote(db.CheckpointKey(), t, "")
 		values[key] = value
 	}
 	return values

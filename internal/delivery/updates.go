@@ -49,11 +49,12 @@ const busySQL = `/* walferry:busy */ select array(select pid from pg_catalog.pg_
 		and pid not in (select active_pid from pg_catalog.pg_replication_slots where active))`
 
 // AwaitUpdates makes sure that no state rests on statistics that are not complete yet. Call it after taking the
-// snapshot of the rows, and before deleting or settling any. It waits only if a table has unknown rows, and reports
-// whether more rows are unknown afterwards.
+// snapshot of the rows, and before deleting or settling any. It waits only if a table has unknown rows or a topic is
+// lost, and reports whether more rows are unknown afterwards.
 func (b *Book) AwaitUpdates(ctx context.Context, db database.DB, say func(string)) (changed bool, err error) {
 	before := b.partsRelyingOnCounts()
-	if len(before) == 0 {
+	unchanged := b.loss.partsRelyingOnCounts()
+	if len(before)+len(unchanged) == 0 {
 		return false, nil
 	}
 	wait.For(ctx, reportDelay)
@@ -62,7 +63,7 @@ func (b *Book) AwaitUpdates(ctx context.Context, db database.DB, say func(string
 		if err != nil {
 			return fmt.Errorf("find out whether Postgres has counted all updates: %w", err)
 		}
-		if b.doubts, err = b.streak.inspect(ctx, conn); err != nil || len(busy) == 0 {
+		if err := b.inspect(ctx, conn); err != nil || len(busy) == 0 {
 			return err
 		}
 		say(fmt.Sprintf("process %d stays in a transaction, so Postgres may not have counted its updates. "+
@@ -70,7 +71,7 @@ func (b *Book) AwaitUpdates(ctx context.Context, db database.DB, say func(string
 		b.distrustCounts()
 		return nil
 	})
-	return !maps.Equal(before, b.partsRelyingOnCounts()), err
+	return !maps.Equal(before, b.partsRelyingOnCounts()) || !maps.Equal(unchanged, b.loss.partsRelyingOnCounts()), err
 }
 
 // partsRelyingOnCounts returns the parts, by OID, whose rows count as delivered only because no update was counted.
@@ -89,6 +90,9 @@ func (b *Book) partsRelyingOnCounts() map[uint32]part {
 
 // distrustCounts treats each part as updated. That affects only this Book, and is not stored.
 func (b *Book) distrustCounts() {
+	if b.loss != nil {
+		b.loss.parts = nil
+	}
 	for _, d := range b.doubts {
 		for oid, p := range d.parts {
 			p.Updated = true

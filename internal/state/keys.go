@@ -50,7 +50,8 @@ const (
 	RetriedKey Key = "/retried"
 	// ReloadKey asks instances to reload their configuration. It has the ID of each.
 	ReloadKey Key = "/reload/1"
-	// DestinationKey says where the last leader has published. It has the hosts, and a hash for each key of the configuration.
+	// DestinationKey says where the last leader has published. It has the hosts, a hash for each key of the configuration, and
+	// fixed fields about the routing.
 	DestinationKey Key = "/destination/1"
 
 	// TotalsKey has the audit's totals of a slot, and is written with checkpoints. Periods are merged, so that a table has at most 128,
@@ -91,8 +92,9 @@ const (
 	// Ends says how far a topic or stream has acknowledged events: an offset for each partition, and its former identities. There is one
 	// for each name that ever got events. It stays, because it reveals that the topic was deleted.
 	Ends Family = checkpoint.EndKey
-	// Topics has the name and ID of a topic, by their hash, so that no writer replaces the note of another. There is at most one for each
-	// topic that ever got events, and it stays for the same reason.
+	// Topics has the name and ID of a topic and the routing of its writer, by their hash, so that no writer replaces the note of another.
+	// Each topic that ever got events keeps one for the same reason. It has one more for each other routing that a command has used since
+	// the leader's routing last changed.
 	Topics Family = "/topic/1/"
 	// IgnoreRules has an entry of ignore.topics with the configured topics and at most 500 replayed ones, by hash. A former entry stays
 	// until its rows are gone, replayed or settled.

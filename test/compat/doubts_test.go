@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -108,5 +110,31 @@ func TestRecordedExcludableTableKeepsItsUnsettledRows(t *testing.T) {
 		w.continueCheckpoint(r)
 		w.run(today, "streaming")
 		contains(t, w.ok(today, "prune", "--keep", "7d"), "deleted 1 row", "FOR ALL TABLES")
+	})
+}
+
+// The release sends b1 to the topic of invoices, and the edit is taken back before the upgrade.
+func TestAnEditDuringARollbackKeepsItsRowsInDoubt(t *testing.T) {
+	eachOf(t, since(fifth), func(t *testing.T, old *version) {
+		w := newWorldOnNewServer(t)
+		byType := "topic: '" + w.prefix + "{aggregatetype}'"
+		w.outbox = "time_column: written"
+		w.routing = byType
+		w.ok(today, "init")
+		w.catchUp(today).exits(0)
+		w.routing = "topic: " + w.prefix + "invoice"
+		w.insert("b1")
+		w.catchUp(old).exits(0)
+		w.routing = byType
+		w.catchUp(old).exits(0)
+		bridge := w.run(today, "streaming")
+		w.insert("c1")
+		w.awaitConfirmed(bridge)
+		must(kadm.NewClient(must(kafkaClient())(t)).DeleteTopic(t.Context(), w.prefix+"invoice"))(t)
+		bridge.await("the deletion", func() bool { return strings.Contains(w.says(today, "doctor"), "invoice was deleted") })
+		w.ok(today, "prune", "--keep", "7d")
+		if got := w.text("select coalesce(string_agg(id, ' '), '') from outbox"); got != "b1" {
+			t.Errorf("prune has left %q, want b1", got)
+		}
 	})
 }

@@ -19,16 +19,21 @@ const dated = "time_column: created_at"
 // deleteTopic deletes the topic of orders. If again is true, it creates an empty one with the same name.
 func (d *desk) deleteTopic(again bool) {
 	d.T.Helper()
+	d.deleteNamed(d.topic(), again)
+}
+
+func (d *desk) deleteNamed(topic string, again bool) {
+	d.T.Helper()
 	client := d.client()
 	admin := kadm.NewClient(client)
-	_, err := admin.DeleteTopic(d.T.Context(), d.topic())
+	_, err := admin.DeleteTopic(d.T.Context(), topic)
 	d.Check(err)
 	site.Await(d.T, "the topic to be deleted", func() error {
 		if again {
-			_, err := admin.CreateTopic(d.T.Context(), 1, 1, nil, d.topic())
+			_, err := admin.CreateTopic(d.T.Context(), 1, 1, nil, topic)
 			return err
 		}
-		if _, _, err := kafka.FindTopic(d.T.Context(), client, d.topic()); !errors.Is(err, kerr.UnknownTopicOrPartition) {
+		if _, _, err := kafka.FindTopic(d.T.Context(), client, topic); !errors.Is(err, kerr.UnknownTopicOrPartition) {
 			return fmt.Errorf("its lookup returns %w", err)
 		}
 		return nil

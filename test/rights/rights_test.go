@@ -200,10 +200,8 @@ func (s *shop) doctor() {
 	}
 }
 
-func TestEachCommandWorksWithItsRights(t *testing.T) {
-	if len(needs) != len(uses()) {
-		t.Fatalf("got %d rows in needs, want %d", len(needs), len(uses()))
-	}
+// kafkaWithLogins starts a broker with a user for each row of needs, and returns it with the administrator's client.
+func kafkaWithLogins(t *testing.T) (*servers.Broker, *kgo.Client) {
 	logins := `org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="hunter2"`
 	for i := range needs {
 		logins += fmt.Sprintf(` user_u%d="hunter2"`, i)
@@ -224,6 +222,33 @@ func TestEachCommandWorksWithItsRights(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(client.Close)
+	return broker, client
+}
+
+func TestAHiddenTopicCastsDoubtOnlyOnItsRows(t *testing.T) {
+	broker, client := kafkaWithLogins(t)
+	s := &shop{Site: site.On(t, site.Postgres(t, servers.PostgresOptions{})), user: "u0", kafka: kadm.NewClient(client)}
+	s.Configure(configuration)
+	s.Env = []string{"DSN=" + s.DSN, "BROKERS=" + broker.ListenerAddr("LOGIN"), "KAFKA_USER=admin", "ALLOWED=*", "POISON=halt"}
+	s.Do(0, "init")
+	s.insert(1, "order")
+	s.insert(2, "invoice")
+	s.Do(0, s.until())
+	s.allow(s.kafka, kadm.NewACLs().Topics(s.Name+".event.order", s.Name+".checkpoints", s.Name+".dead").TransactionalIDs("walferry"), "ALL")
+	s.Env = append(s.Env, "KAFKA_USER="+s.user)
+	bridge := s.streaming()
+	s.Do(0, "prune --keep 1ms", "may not describe topic "+s.Name+".event.invoice", "deleted 1 row")
+	s.AwaitQuery("invoice", "SELECT aggregatetype FROM outbox")
+	if strings.Contains(bridge.Output(), "lost events") {
+		t.Errorf("the bridge has raised an alarm: %s", bridge.Output())
+	}
+}
+
+func TestEachCommandWorksWithItsRights(t *testing.T) {
+	if len(needs) != len(uses()) {
+		t.Fatalf("got %d rows in needs, want %d", len(needs), len(uses()))
+	}
+	broker, client := kafkaWithLogins(t)
 	pg := site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"max_replication_slots": "100", "max_wal_senders": "100", "max_connections": "300"}})
 	for i, row := range needs {
 		t.Run(row.command, func(t *testing.T) {

@@ -204,6 +204,7 @@ func (w *world) answerSQL() {
 	row("publication", func() []any { return []any{"16390/700", true, true, 180001, true} })
 	row("settings", func() []any { return []any{"statement_timeout", "0"} })
 	row("set", func() []any { return []any{""} })
+	row("routing", func() []any { return []any{1000, 1} })
 	row("follow", func() []any { return []any{"public.outbox", outbox.ID, true, 1000} })
 	row("tables", func() []any {
 		return []any{outbox.ID, "r", "p", walsender.JSON(`["id","aggregatetype","aggregateid","type","payload","created_at"]`), walsender.JSON(""), "16410/700", false, false, false}

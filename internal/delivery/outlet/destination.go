@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
 )
@@ -23,13 +24,19 @@ func (s *Session) RecordDestination(ctx context.Context, systemID string) error 
 	}
 	key := s.DB.CheckpointKey()
 	record := s.File().Record
-	if !record.Equal(edit.RecordIn(s.Store.Values(), key, systemID)) {
+	stored := edit.RecordIn(s.Store.Values(), key, systemID)
+	routing, notes, err := delivery.FollowRouting(ctx, s.DB, s.Store.Values(), stored)
+	if err != nil {
+		return err
+	}
+	record.Routing = routing
+	if !record.Equal(stored) {
 		if err := s.writeRecord(ctx, state.DestinationKey.Of(key), record.Encode(systemID)); err != nil {
 			return err
 		}
 	}
 	s.recorded = true
-	return nil
+	return notes.Write(ctx, s.Store)
 }
 
 func (s *Session) writeRecord(ctx context.Context, key string, value []byte) error {

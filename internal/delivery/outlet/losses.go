@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/health/monitor"
@@ -48,15 +49,20 @@ const repairHint = "`walferry repair` publishes what the outbox tables still hol
 func (s *Session) reportLost(ctx context.Context, l broker.Loss) {
 	ctx, cancel := context.WithTimeout(ctx, lossCheckInterval)
 	defer cancel()
-	if err := s.feed.Doubt(ctx, 0); err != nil {
-		s.DB.Log.Warn().Err(err).Msg("until walferry connects again, `walferry prune` keeps new rows unless `walferry repair` has seen them")
-	}
+	s.withdrawProof(ctx, 0)
 	s.announceLoss(l)
 }
 
-// announceLoss shows a loss in the log, the status and the metric, and withdraws the totals of the audit.
-func (s *Session) announceLoss(l broker.Loss) {
+// withdrawProof withdraws the totals, and the source's proof from an LSN on. A deleted topic does not need that: each command finds it by its ID.
+func (s *Session) withdrawProof(ctx context.Context, since event.LSN) {
+	if err := s.feed.Doubt(ctx, since); err != nil {
+		s.DB.Log.Warn().Err(err).Msg("until walferry connects again, `walferry prune` keeps new rows unless `walferry repair` has seen them")
+	}
 	s.feed.WithdrawTotals()
+}
+
+// announceLoss shows a loss in the log, the status and the metric.
+func (s *Session) announceLoss(l broker.Loss) {
 	what := s.DB.Sink.Name() + " has lost events that it had acknowledged"
 	if l.Unproven {
 		what = "it is unknown whether " + s.DB.Sink.Name() + " has kept the events that it had acknowledged"

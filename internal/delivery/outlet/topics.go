@@ -99,8 +99,8 @@ func (s *Session) reportLoss(ctx context.Context, topics topicChecker, l *kafkas
 		why = "the topic was deleted"
 		where = "deleted " + where
 		s.deleted.Store(broker.Identity{Name: l.Topic, ID: l.DeletedID}, true)
-	} else if err := s.feed.Doubt(ctx, after.CommitLSN); err != nil {
-		s.DB.Log.Warn().Err(err).Msg("until walferry connects again, `walferry prune` keeps new rows unless `walferry repair` has seen them")
+	} else {
+		s.withdrawProof(ctx, after.CommitLSN)
 	}
 	hint := repairHint
 	if after != (event.Position{}) && s.DB.Database.RetentionSlot() != "" {
@@ -110,7 +110,6 @@ func (s *Session) reportLoss(ctx context.Context, topics topicChecker, l *kafkas
 	if l.DeletedID != "" {
 		hint += "; if this cluster is a mirror of the former one, first read docs/guides/mirror.md"
 	}
-	s.feed.WithdrawTotals()
 	s.Monitor.Lost.Add(float64(l.To - l.From))
 	entry := s.DB.Log.Error().Str("topic", l.Topic).Int32("partition", l.Partition).Int64("from_offset", l.From).Int64("to_offset", l.To)
 	if after != (event.Position{}) {

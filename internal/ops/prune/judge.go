@@ -83,6 +83,9 @@ func (t *pruner) eachRow(ctx context.Context, from string, visit func(*row) erro
 	read(&class, cmp.Or(t.judge.Class(t.outbox.Table), "null::text"))
 	read(&r.period, t.audit.StateSQL())
 	read(&r.Payload, fmt.Sprintf("left(%s, %d)", payload, maxPayload))
+	if sql := t.judge.TopicValuesSQL(t.outbox.Table); sql != "" {
+		read(&r.TopicValues, sql)
+	}
 
 	// The former entries of ignore.topics need two more columns, which only former.Has interprets.
 	var values [][]byte

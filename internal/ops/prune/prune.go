@@ -114,7 +114,7 @@ func (o Options) begin(ctx context.Context, own *pgx.Conn) (_ *pass, err error) 
 		return nil, err
 	}
 	if why := book.WhyLost(); why != "" {
-		o.Say(why + ", so no row counts as delivered")
+		o.Say(why + ", which casts doubt on " + book.WhichLost())
 	}
 	conn, err := o.connect(ctx, server.Database)
 	if err != nil {

@@ -125,7 +125,7 @@ func (p *pass) release(ctx context.Context, tables []*pruner, list *readers.List
 		r := readers.Release{SystemID: p.systemID, Parts: oids, Passed: p.horizon}
 		failed := t.findNeeded(ctx, &r)
 		// A slot can publish a table that its role may not read. The rows are then released only if none can be needed.
-		allDelivered := t.allStreamed() && t.judge.Open == 0 && t.judge.WhyLost() == ""
+		allDelivered := t.allStreamed() && t.judge.Open == 0
 		releasesUnread := readers.LacksRight(failed) && allDelivered
 		if failed == nil || releasesUnread {
 			failed = list.Report(ctx, p.own, t.outbox.Table, r)

@@ -92,6 +92,9 @@ func (s *switchover) readExceptions(ctx context.Context, r *rows) (exceptions, e
 	if s.polled.Store == nil {
 		return exceptions{}, nil
 	}
+	if _, err := r.book.AwaitUpdates(ctx, s.DB, func(text string) { s.tell("%s", text) }); err != nil {
+		return exceptions{}, err
+	}
 	queries := r.book.Classify(s.wal.Queries())
 	var total int64
 	for i, q := range queries {
@@ -116,7 +119,7 @@ func (s *switchover) readExceptions(ctx context.Context, r *rows) (exceptions, e
 		s.tell("note: the %d row{|s} that polling has left alone {is|are} known only by their transactions: delete them before you update them, rewrite the table or move the database", total)
 	}
 	err := r.snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
-		switch r.book.ByClass(row.Table(), row.Class, row.XID) {
+		switch r.book.ByStreak(row) {
 		case delivery.LeftOut:
 			leftOut.Add(row)
 			markedByOtherRelay := row.Class == table.ClassEarlier

@@ -22,6 +22,20 @@ type Record struct {
 	Keys map[string]string `json:"keys"`
 	// Details is the result of config.DetailHashes. It is nil in a record of 0.6.0.
 	Details map[string]string `json:"details,omitzero"`
+	// Routing is zero in a record of 0.6.0, and for a destination whose topics have no IDs.
+	Routing Routing `json:"routing,omitzero"`
+}
+
+// Routing says since when the leaders have chosen the topics of rows in the same way. See docs/adr/0019.
+type Routing struct {
+	// Hash covers the keys that decide the topic of a row.
+	Hash string `json:"hash"`
+	// Since is above the transaction ID of each row that may have been published with another routing. It is 0 if there is none.
+	Since uint64 `json:"since,omitempty"`
+	// Lineage is that of the streak, or "" with polling. If the streak has another, an earlier release has led since.
+	Lineage string `json:"lineage,omitempty"`
+	// Counting is when Postgres had last reset its statistics, in microseconds since 1970. While it stays the same, they have each later update.
+	Counting int64 `json:"counting,omitempty"`
 }
 
 // NewRecord returns the record for a result of config.Alone.
@@ -51,7 +65,7 @@ func (r Record) Equal(stored *Record) bool {
 	}
 	sameDestination := r.Kind == stored.Kind && r.Address == stored.Address
 	sameDetails := stored.Details != nil && maps.Equal(r.Details, stored.Details)
-	return sameDestination && sameDetails && maps.Equal(r.Keys, stored.Keys)
+	return sameDestination && sameDetails && r.Routing == stored.Routing && maps.Equal(r.Keys, stored.Keys)
 }
 
 // Encode returns the stored form of r for a cluster.

@@ -220,12 +220,28 @@ func (m *Memory) Align(c *checkpoint.Checkpoint, p *replication.Publication) {
 	}
 }
 
-// note remembers a table that was a source under a name, unless it is known. The caller holds the lock.
+// note remembers a table that was a source under a name. The caller holds the lock.
 func (m *Memory) note(oid uint32, name string) {
+	if t := m.byOID[oid]; t != nil && !slices.Contains(t.Names, name) { // only the catalog tells which name is the latest
+		t.Names = newest(slices.Insert(t.Names, len(t.Names)-1, name))
+		m.encoded = nil
+		m.changed = true
+	}
 	if m.byOID[oid] == nil {
 		m.byOID[oid] = &table{OID: oid, Names: []string{name}}
 		m.Tables, m.encoded, m.changed = append(m.Tables, m.byOID[oid]), nil, true
 	}
+}
+
+// Names returns the names that each present or former table has had as a source, by its OID.
+func (m *Memory) Names() map[uint32][]string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	names := map[uint32][]string{}
+	for _, t := range m.Tables {
+		names[t.OID] = slices.Clone(t.Names)
+	}
+	return names
 }
 
 // Changed reports whether the memory must be written even if the bridge makes no progress.

@@ -1,0 +1,222 @@
+package delivery
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/route"
+)
+
+// topicLoss finds the rows that can have gone to a lost topic, by the rule of docs/adr/0019. A nil *topicLoss has no
+// rows.
+type topicLoss struct {
+	topics  map[string]bool
+	routing edit.Routing
+	// tables has the tables whose names are known, by schema.table. Any row of another table is in doubt.
+	tables map[string]*lossTable
+	// parts has the parts in which no UPDATE was counted, by OID. Any row of another part may have changed.
+	parts map[uint32]unchangedPart
+}
+
+// lossTable says how the rows of one table can have reached a lost topic.
+type lossTable struct {
+	// routes has one entry for each name under which the table can give a lost topic.
+	routes []*namedRoute
+	// columns are those that the routes read, in the order of RowHeader.TopicValues.
+	columns []string
+	// checked is tableStreak.Checked.
+	checked uint64
+}
+
+// explainLoss returns nil if any row may have gone to one of the lost topics.
+func explainLoss(db database.DB, streak *Streak, lost []broker.Identity) *topicLoss {
+	recorded := edit.RecordIn(streak.values, streak.key, streak.SystemID)
+	if !routingHolds(db, streak.values, recorded) {
+		return nil
+	}
+	l := &topicLoss{topics: map[string]bool{}, routing: recorded.Routing, tables: map[string]*lossTable{}}
+	for _, t := range lost {
+		l.topics[t.Name] = true
+	}
+	for _, n := range notesIn(streak.key, streak.values) {
+		isLost := func(t broker.Identity) bool { return t.Name == n.Name && t.ID == n.ID }
+		if n.Routing != l.routing.Hash && slices.ContainsFunc(lost, isLost) {
+			return nil
+		}
+	}
+
+	unexplained := maps.Clone(l.topics)
+	givesLost := func(r *namedRoute) (gives bool) {
+		for topic := range l.topics {
+			if decode.Match(r.pattern, topic) {
+				delete(unexplained, topic)
+				gives = true
+			}
+		}
+		return gives
+	}
+	// The entries that Resolve has added repeat their patterns.
+	db.Database.Outbox = db.Database.Outbox[:len(db.Database.Outbox)-db.Resolved]
+	db.Resolved = 0
+	entries := slices.Concat(db.Database.Outbox, db.Database.Patterns)
+	namings := db.TopicNamings()
+	for _, ofMessages := range namings[len(entries):] {
+		givesLost(newNamedRoute(ofMessages, decode.DefaultColumns(), ""))
+	}
+	names := db.Remember(streak.values).Memory().Names()
+	byOID := map[uint32]*lossTable{}
+	for oid := range names {
+		byOID[oid] = &lossTable{}
+		for _, name := range names[oid] {
+			for _, i := range entriesOf(entries, name) {
+				if r := newNamedRoute(namings[i], db.Table(entries[i]).Columns, name); givesLost(r) {
+					byOID[oid].add(r)
+				}
+			}
+		}
+	}
+	if len(unexplained) > 0 {
+		return nil
+	}
+	for name, t := range streak.Tables {
+		if slices.Contains(names[t.OID], name) {
+			l.tables[name] = byOID[t.OID]
+			l.tables[name].checked = t.Checked
+		}
+	}
+	return l
+}
+
+// entriesOf returns the indexes of the entries that may have routed a table under a name: the first that matches, or
+// else all.
+func entriesOf(entries []config.Outbox, name string) (indexes []int) {
+	for i := range entries {
+		if decode.Match(entries[i].Table, name) {
+			return []int{i}
+		}
+		indexes = append(indexes, i)
+	}
+	return indexes
+}
+
+func (t *lossTable) add(r *namedRoute) {
+	t.routes = append(t.routes, r)
+	for _, i := range r.used {
+		if name := r.ev.Layout.Columns[i].Name; !slices.Contains(t.columns, name) {
+			t.columns = append(t.columns, name)
+		}
+	}
+}
+
+// concerns reports whether a table can have a row for which mayHave is true.
+func (l *topicLoss) concerns(table string) bool {
+	if l == nil {
+		return false
+	}
+	t := l.tables[table]
+	return t == nil || len(t.routes) > 0 || l.routing.Since > 0
+}
+
+// mayHave reports whether a row can have gone to a lost topic. verified says that its period is audit.Verified.
+func (l *topicLoss) mayHave(row RowHeader, verified bool) bool {
+	if l == nil {
+		return false
+	}
+	t := l.tables[row.Table]
+	byOtherRelay := row.Class == table.ClassEarlier
+	if t == nil || byOtherRelay {
+		return true
+	}
+	mayBeBelow := func(limit uint64) bool { return inAnyEpoch(row.XID, func(xid uint64) bool { return xid < limit }) }
+	p, neverUpdated := l.parts[row.Relation]
+	sameXID := neverUpdated && !mayBeBelow(p.renumberedUntil)
+	mayBeOlder := mayBeBelow(l.routing.Since) || (l.routing.Since > 0 && !sameXID)
+	if mayBeOlder {
+		return true
+	}
+	sameByCatalog := sameXID && !mayBeBelow(p.alteredUntil)
+	sameByTotals := verified && !mayBeBelow(t.checked) // a command corrects the totals to the content that it finds
+	knowsValues := (sameByCatalog || sameByTotals) && len(row.TopicValues) == len(t.columns)
+	return slices.ContainsFunc(t.routes, func(r *namedRoute) bool {
+		if !knowsValues {
+			return true
+		}
+		topic, named := r.topic(func(column string) []byte { return row.TopicValues[slices.Index(t.columns, column)] })
+		return !named || route.IllegalTopic(topic) != "" || l.topics[topic]
+	})
+}
+
+func (l *topicLoss) columnsOf(table string) []string {
+	if l == nil || l.tables[table] == nil {
+		return nil
+	}
+	return l.tables[table].columns
+}
+
+// valuesOf returns RowHeader.TopicValues for the event of a row, or nil if it lacks one of the columns.
+func (l *topicLoss) valuesOf(table string, ev *decode.Event) (values [][]byte) {
+	for _, name := range l.columnsOf(table) {
+		i := ev.Layout.Columns.Index(name)
+		if i < 0 {
+			return nil
+		}
+		values = append(values, ev.Value(i))
+	}
+	return values
+}
+
+// TopicValuesSQL returns an SQL expression for RowHeader.TopicValues, or "" if the rows of a table need none.
+func (b *Book) TopicValuesSQL(name string) string {
+	var values []string
+	for _, column := range b.loss.columnsOf(name) {
+		values = append(values, table.TextSQL(replication.QuoteIdentifier(column)))
+	}
+	if values == nil {
+		return ""
+	}
+	return "array[" + strings.Join(values, ", ") + "]::text[]"
+}
+
+// namedRoute computes the topics that an entry of the configuration gives a table with one name.
+type namedRoute struct {
+	source  route.Source
+	pattern string       // for decode.Match; it matches each of these topics
+	used    []int        // the columns of ev that the topics are made of
+	ev      decode.Event // scratch space
+}
+
+func newNamedRoute(naming config.TopicNaming, columns decode.Columns, name string) *namedRoute {
+	columns = slices.Clone(columns)
+	for i := range columns {
+		columns[i].Optional = true // until the template needs it
+	}
+	r := &namedRoute{pattern: "*"}
+	r.source, _ = naming.Source(&columns) // the configuration is valid
+	for i := range columns {
+		if columns.Needed(i) {
+			r.used = append(r.used, i)
+		}
+	}
+	schema, name, _ := strings.Cut(name, ".")
+	r.ev.Layout = decode.NewLayout(decode.Table{Schema: schema, Name: name, Columns: columns}, &r.ev)
+	if pattern, named := r.topic(func(string) []byte { return []byte("*") }); named && r.source.Rename == nil {
+		r.pattern = pattern
+	}
+	return r
+}
+
+// topic is topicOf for a row with these values.
+func (r *namedRoute) topic(value func(column string) []byte) (topic string, named bool) {
+	for _, i := range r.used {
+		r.ev.Layout.Set(i, value(r.ev.Layout.Columns[i].Name))
+	}
+	return topicOf(r.source, &r.ev)
+}

@@ -1,0 +1,126 @@
+package main
+
+var lossChecker = checker{"./internal/delivery", "TestWhichRowsADeletedTopicCastsDoubtOn"}
+
+// ofLoss are the bugs to plant in the rule for the rows of a deleted topic.
+var ofLoss = []mutant{
+	{
+		name:    "loss-spares-its-rows",
+		repeats: "the rows of a deleted topic are pruned",
+		edits:   []edit{{"internal/delivery/loss.go", " || l.topics[topic]", ""}},
+		checker: lossChecker,
+		says:    "of the deleted topic",
+	},
+	{
+		name:    "loss-doubts-all",
+		repeats: "a deleted topic makes a repair repeat the other topics",
+		edits:   []edit{{"internal/delivery/loss.go", "if !knowsValues {", "if !knowsValues || true {"}},
+		checker: lossChecker,
+		says:    "of another topic",
+	},
+	{
+		name:    "loss-before-an-edit",
+		repeats: "a row from before an edit is judged by the present routing",
+		edits:   []edit{{"internal/delivery/loss.go", "mayBeBelow(l.routing.Since) || ", ""}},
+		checker: lossChecker,
+		says:    "from before an edit",
+	},
+	{
+		name:    "loss-renumbered",
+		repeats: "an update makes a row look newer than an edit",
+		edits:   []edit{{"internal/delivery/loss.go", " || (l.routing.Since > 0 && !sameXID)", ""}},
+		checker: lossChecker,
+		says:    "renumbered after an edit",
+	},
+	{
+		name:    "loss-wrapped",
+		repeats: "a wraparound makes a row look newer than an edit",
+		edits:   []edit{{"internal/delivery/loss.go", "inAnyEpoch(row.XID, func(xid uint64) bool { return xid < limit })", "row.XID < limit"}},
+		checker: lossChecker,
+		says:    "wrapped after an edit",
+	},
+	{
+		name:    "loss-updated",
+		repeats: "a row is judged by a column that was updated",
+		edits:   []edit{{"internal/delivery/loss_catalog.go", "row.Updated || ", ""}},
+		checker: lossChecker,
+		says:    "updated:",
+	},
+	{
+		name:    "loss-forgotten-update",
+		repeats: "an update is overlooked after a reset of the statistics",
+		edits:   []edit{{"internal/delivery/loss_catalog.go", " && row.Counting == l.routing.Counting", ""}},
+		checker: lossChecker,
+		says:    "statistics were reset",
+	},
+	{
+		name:    "loss-altered",
+		repeats: "a row is judged by a column that was replaced",
+		edits:   []edit{{"internal/delivery/loss.go", " && !mayBeBelow(p.alteredUntil)", ""}},
+		checker: lossChecker,
+		says:    "column was altered",
+	},
+	{
+		name:    "loss-corrected-totals",
+		repeats: "totals that a command has corrected prove that a row is unchanged",
+		edits:   []edit{{"internal/delivery/loss.go", " && !mayBeBelow(t.checked)", ""}},
+		checker: lossChecker,
+		says:    "verified after a repair",
+	},
+	{
+		name:    "loss-unexplained",
+		repeats: "a topic that no table can give casts no doubt",
+		edits:   []edit{{"internal/delivery/loss.go", "if len(unexplained) > 0 {", "if false {"}},
+		checker: lossChecker,
+		says:    "nothing explains",
+	},
+	{
+		name:    "loss-former-name",
+		repeats: "a row is judged only by the present name of its table",
+		edits:   []edit{{"internal/delivery/loss.go", "range names[oid] {", "range names[oid][len(names[oid])-1:] {"}},
+		checker: lossChecker,
+		says:    "name that a dropped table had too",
+	},
+	{
+		name:    "loss-other-command",
+		repeats: "a command has published with another routing",
+		edits:   []edit{{"internal/delivery/loss.go", "n.Routing != l.routing.Hash &&", "false &&"}},
+		checker: lossChecker,
+		says:    "command with another routing",
+	},
+	{
+		name:    "loss-other-file",
+		repeats: "prune judges by a routing that no leader has used",
+		edits:   []edit{{"internal/delivery/routing.go", "recorded.Routing.Hash == routingHash(db) && ", ""}},
+		checker: lossChecker,
+		says:    "leader with another routing",
+	},
+	{
+		name:    "loss-rollback",
+		repeats: "the record counts although an earlier release has led since",
+		edits:   []edit{{"internal/delivery/routing.go", " && recorded.Routing.Lineage == lineageIn(db, values)", ""}},
+		checker: lossChecker,
+		says:    "earlier release has led",
+	},
+	{
+		name:    "loss-totals-release",
+		repeats: "the totals release a row of a deleted topic",
+		edits:   []edit{{"internal/delivery/facts.go", " || b.loss.mayHave(header, period == audit.Verified)", ""}},
+		checker: lossChecker,
+		says:    "verified, of the deleted topic",
+	},
+	{
+		name:    "loss-table-unconcerned",
+		repeats: "a table with rows of a deleted topic counts as delivered",
+		edits:   []edit{{"internal/delivery/loss.go", "len(t.routes) > 0 || ", ""}},
+		checker: lossChecker,
+		says:    "the table reports no loss",
+	},
+	{
+		name:    "loss-owed-released",
+		repeats: "the totals release a row that a command has found missing",
+		edits:   []edit{{"internal/delivery/facts.go", " || t.OwesLost", ""}},
+		checker: lossChecker,
+		says:    "owed beside an open transaction",
+	},
+}
