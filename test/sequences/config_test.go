@@ -1,6 +1,7 @@
 package sequences
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -31,7 +32,8 @@ type configFile struct {
 	unordered   bool // a table was rewritten, so only order_column orders the rows of several tables
 	otherLimits bool // an edit has changed some limits
 
-	override object // replaces keys of the entry
+	onlyTopic string // an edit sends all rows there
+	override  object // replaces keys of the entry
 }
 
 func (c *configFile) write() { c.writeWithout(nil) }
@@ -101,13 +103,17 @@ func (c *configFile) outbox(table string) object {
 	o := c.options
 	losesOrder := o[updates] || c.unordered && len(c.db.tables) > 1
 	ordered := o[orderColumn] || c.marked || losesOrder && !c.db.polls()
+	var allowed []string
+	for _, topic := range []string{"a", ignorable, retired, remaining} {
+		allowed = append(allowed, c.name+".events."+topic)
+	}
 	return object{
 		"table":          table,
-		"topic":          c.name + ".events.{aggregatetype}",
+		"topic":          c.name + ".events." + cmp.Or(c.onlyTopic, "{aggregatetype}"),
 		"time_column":    "at",
 		"headers":        either(o[tenantHeader], object{"n": "n", "tenant": "tenant"}, object{"n": "n"}),
 		"columns":        object{"payload": c.db.payload, "timestamp": either(o[oldTimestamps], "at", "")},
-		"allowed_topics": either(o[onlyTopicA], []string{c.name + ".events.a", c.name + ".events." + ignorable}, []string{}),
+		"allowed_topics": either(o[onlyTopicA], allowed, []string{}),
 		"tombstones":     either(o[noTombstones], "never", "on_null"),
 		"order_column":   either(ordered, "n", ""),
 		"on_poison":      either(o[deadLetter], "dead_letter", "halt"),

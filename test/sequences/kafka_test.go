@@ -52,7 +52,7 @@ func kafkaBrokers(t *testing.T) func(*world) broker {
 		k := &kafka{w: w, server: server, client: client}
 		topics := []string{w.name + ".events.a", w.name + ".events.b", w.name + ".events." + ignorable}
 		w.cleanups = append(w.cleanups, func() {
-			_, err := kadm.NewClient(client).DeleteTopics(w.ctx, append(topics, w.name+".checkpoints", w.name+".dead-letters")...)
+			_, err := kadm.NewClient(client).DeleteTopics(w.ctx, append(topics, k.topic(retired), k.topic(remaining), w.name+".checkpoints", w.name+".dead-letters")...)
 			w.story.check(err)
 		})
 		k.createTopics(topics...)
@@ -77,13 +77,33 @@ func (k *kafka) createTopics(topics ...string) {
 }
 
 func (k *kafka) recreate() []string {
-	name := k.w.name + ".events.a"
+	k.replace("a")
+	return []string{"a"}
+}
+
+func (k *kafka) topic(short string) string { return k.w.name + ".events." + short }
+
+// expire removes the records of a topic as retention does. They must have been read.
+func (k *kafka) expire(short string) {
+	ends := kadm.Offsets{}
+	for _, p := range k.partitions {
+		if p.topic.Topic == k.topic(short) {
+			ends.Add(kadm.Offset{Topic: p.topic.Topic, Partition: p.number, At: p.next})
+		}
+	}
+	deleted, err := kadm.NewClient(k.client).DeleteRecords(k.w.ctx, ends)
+	k.w.story.check(err)
+	k.w.story.check(deleted.Error())
+}
+
+// replace deletes a topic, and creates an empty one with its name.
+func (k *kafka) replace(short string) {
+	name := k.topic(short)
 	_, err := kadm.NewClient(k.client).DeleteTopic(k.w.ctx, name)
 	k.w.story.check(err)
 	k.client.PurgeTopicsFromClient(name)
 	k.partitions = slices.DeleteFunc(k.partitions, func(p partition) bool { return p.topic.Topic == name })
 	k.createTopics(name)
-	return []string{"a"}
 }
 
 func (*kafka) supports(option) bool { return true }

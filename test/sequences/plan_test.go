@@ -127,6 +127,7 @@ func newPlan(seed uint64, brokers, sources []string, migrates, audits bool) plan
 	p.addOwnSteps()
 	p.addReaders()
 	p.addEdits()
+	p.addDeletions()
 	return p
 }
 

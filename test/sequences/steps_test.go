@@ -59,6 +59,7 @@ func do(w *world, s step) {
 		"rewrite-table":  func() { rewriteTable(w, t, s, variant) },
 		"attach":         func() { attach(w, t, s.rows, variant) },
 		"recreate-topic": func() { recreateTopic(w, t, variant == "running", s.pick) },
+		"delete-topic":   func() { deleteTopic(w, t, s, variant) },
 		"hold-back":      func() { holdBack(w, t, s, variant) },
 		"find":           func() { find(w, s.pick) },
 		"compact":        func() { compact(w) },

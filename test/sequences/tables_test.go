@@ -77,7 +77,7 @@ func (db *database) insert(t *table, rows []row, hidden bool) (events []int) {
 }
 
 func (db *database) insertAs(e model.Event, r row) {
-	alwaysAllowed := r.topic == "a" || r.topic == ignorable
+	alwaysAllowed := slices.Contains([]string{"a", ignorable, retired, remaining}, r.topic)
 	e.N, e.Topic, e.Key, e.Flawed = db.model.Next(), r.topic, r.key, !alwaysAllowed || r.kind != "" && r.kind != "null"
 	payload := new(fmt.Sprintf("value %d", e.N))
 	switch r.kind {

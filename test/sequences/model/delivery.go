@@ -61,6 +61,14 @@ func (m *Model) judgeCleaning(c Cleaning, o Observation) {
 	}
 }
 
+func (m *Model) judgeReleased(o Observation) {
+	for _, n := range o.Released {
+		if slices.Contains(o.Rows, n) {
+			m.violate(Overkept, "the row of %s stays, although nothing casts doubt on it", m.events[n-1])
+		}
+	}
+}
+
 // judgeDoubts holds the commands to the word of a repair.
 func (m *Model) judgeDoubts(o Observation) {
 	if !o.AfterRepair {

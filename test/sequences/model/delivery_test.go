@@ -46,6 +46,9 @@ func TestDeliveryRules(t *testing.T) {
 		{"keep deletes the old row", nothing, seen{{Rows: []int{2, 3}, Cleaning: &Cleaning{ByKeep: true}}}, nil},
 		{"keep is silent", nothing, seen{{Rows: all, Cleaning: &Cleaning{ByKeep: true}}}, []string{Unreported}},
 
+		{"proven row pruned", nothing, seen{{Rows: []int{2, 3}, Released: []int{1}}}, nil},
+		{"proven row kept", nothing, seen{{Rows: all, Released: []int{1}}}, []string{Overkept}},
+
 		{"agreement", nothing, seen{{Rows: all, AfterRepair: true}}, nil},
 		{"doubt after a repair", nothing, seen{{Rows: all, AfterRepair: true, Doubts: doubts}}, []string{Disputed}},
 		{"doubt without a repair", nothing, seen{{Rows: all, Doubts: doubts}}, nil},

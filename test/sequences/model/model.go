@@ -95,6 +95,7 @@ type Observation struct {
 	Repaired bool    // that has succeeded; without Repairs, `repair` or `reconcile --repair` has accounted for all rows
 
 	Copies      []int // the events that a second reader has sent
+	Released    []int // the events whose rows prune had no reason to keep
 	Cleaning    *Cleaning
 	Doubts      []Doubt
 	AfterRepair bool // a repair has succeeded, and nothing was written since
@@ -174,6 +175,17 @@ func (m *Model) Lose(topics []string) (events []int) {
 		}
 	}
 	return events
+}
+
+// Route notes that an edit or an update gives event n another topic. No topic may have the event.
+func (m *Model) Route(n int, topic string) { m.events[n-1].Topic = topic }
+
+// Expire notes that retention has removed the records of event n. A command may then repeat it, unless its delivery stays proven.
+func (m *Model) Expire(n int, proven bool) {
+	m.irregular = true
+	if !proven {
+		m.events[n-1].forms = nil
+	}
 }
 
 // Rewrite notes that ALTER TABLE has copied the rows of a table. If the source never had one of them, the delivery of none is recorded

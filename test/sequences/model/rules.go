@@ -16,7 +16,7 @@ const (
 	Withheld    = "withheld"    // an event was published that is discarded or ignored, is not due, or stays a dead letter
 	Unpaused    = "unpaused"    // the bridge published during a pause
 	Needless    = "needless"    // a good event became a dead letter, and nothing parks it
-	Repeated    = "repeated"    // a duplicate in spite of exactly_once, or from a command that could see the first record
+	Repeated    = "repeated"    // a duplicate in spite of exactly_once, or from a command that could see the first record or had proof of it
 	Dangling    = "dangling"    // an event first arrived as a reference to a row that is gone
 	Pruned      = "pruned"      // walferry deleted a row that somebody still waits for
 	Incomplete  = "incomplete"  // a replay of all rows left out a good one
@@ -31,6 +31,7 @@ const (
 
 	Unshared   = "unshared"   // walferry deleted a row that a second reader has not sent
 	Unreported = "unreported" // prune or keep left an old row, and did not say so
+	Overkept   = "overkept"   // prune kept a row whose delivery is proven
 	Disputed   = "disputed"   // audit, doctor, find or prune doubted a row after a repair had succeeded
 )
 
@@ -71,6 +72,7 @@ func (m *Model) Observe(o Observation) []Violation {
 	if o.Cleaning != nil {
 		m.judgeCleaning(*o.Cleaning, o)
 	}
+	m.judgeReleased(o)
 	m.judgeDoubts(o)
 	return m.violations
 }
