@@ -71,7 +71,7 @@ var ofPrune = []mutant{
 	{
 		name:    "proof-ignores-expiry",
 		repeats: "the row of a dead letter looks delivered once the letter has expired",
-		edits:   []edit{{delivery + "book.go", "expired != b.streak.Expired || ", "expired < 0 || "}},
+		edits:   []edit{{delivery + "book.go", "= expired != b.streak.Expired", "= expired < 0"}},
 		checker: checker{"./internal/delivery", "TestAnAcknowledgementCountsOnlyWhileItsTopicExists"},
 		says:    "a dead letter has expired",
 	},
