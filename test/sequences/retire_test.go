@@ -20,7 +20,12 @@ func (p *plan) addDeletions() {
 	if p.broker != "kafka" || !d.chance(80) {
 		return
 	}
-	at := either(d.chance(60), 3, max(p.place(d), 3)) // often early, when nothing else casts doubt on a row
+	firstAudit := slices.IndexFunc(p.steps, func(s step) bool { return s.verb == "audit" }) // it must find no disturbance
+	early := max(3, firstAudit+1)
+	if i := slices.IndexFunc(p.steps[:early], step.disturbs); i >= 2 {
+		early = i
+	}
+	at := either(d.chance(70), early, max(p.place(d), early)) // mostly while nothing else casts doubt on a row
 	p.insert(at, d.step(0, "delete-topic/"+oneOf(d, "unedited", "unedited", "edited", "edited", "updated")))
 }
 
