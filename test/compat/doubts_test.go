@@ -115,7 +115,7 @@ func TestRecordedExcludableTableKeepsItsUnsettledRows(t *testing.T) {
 
 // The release sends b1 to the topic of invoices, and the edit is taken back before the upgrade.
 func TestAnEditDuringARollbackKeepsItsRowsInDoubt(t *testing.T) {
-	eachOf(t, since(fifth), func(t *testing.T, old *version) {
+	eachReleaseFrom(t, fifth, func(t *testing.T, old *version) {
 		w := newWorldOnNewServer(t)
 		byType := "topic: '" + w.prefix + "{aggregatetype}'"
 		w.outbox = "time_column: written"
