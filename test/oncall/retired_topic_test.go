@@ -84,7 +84,8 @@ func TestADeletedTopicSparesTheOthers(t *testing.T) {
 	}
 }
 
-func TestADeletedTopicOfADroppedTenantSparesTheOthers(t *testing.T) {
+// twoTenants has the schemas a and b, each with its table and its topic.
+func twoTenants(t *testing.T) *desk {
 	d := deskApart(t, onKafka)
 	for _, tenant := range []string{"a", "b"} {
 		d.Exec("CREATE SCHEMA " + tenant + "; CREATE TABLE " + tenant + `.outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), aggregatetype text,
@@ -92,6 +93,42 @@ func TestADeletedTopicOfADroppedTenantSparesTheOthers(t *testing.T) {
 	}
 	d.configure(strings.NewReplacer("table: outbox", "table: '*.outbox'", "{aggregatetype}", "{table.schema}").Replace(d.entry("", dated)))
 	d.Do(0, "init")
+	return d
+}
+
+// Only the WAL shows that the tenants have exchanged their names for a while.
+func TestADeletedTopicKeepsTheRowsOfAFormerName(t *testing.T) {
+	d := twoTenants(t)
+	const exchange = "ALTER SCHEMA a RENAME TO c; ALTER SCHEMA b RENAME TO a; ALTER SCHEMA c RENAME TO b"
+	d.Exec(exchange)
+	d.Exec("INSERT INTO b.outbox (aggregatetype, payload) VALUES ('x', '1')")
+	d.Exec(exchange)
+	d.Run()
+	d.expectIn("b", "1")
+	d.CaughtUp()
+	d.deleteNamed(d.Name+".b", false)
+	d.pruneLeaves("a.outbox", "1")
+}
+
+func TestADeletedTopicKeepsItsRowsAcrossASwitchToTheWAL(t *testing.T) {
+	d := deskApart(t, polled)
+	d.setUp(dated)
+	bridge := d.Run()
+	d.write("legacy", "a", "1")
+	d.write("order", "a", "2")
+	d.Do(0, "reconcile")
+	bridge.Stop()
+	d.deleteNamed(d.Name+".legacy", false)
+	d.Do(0, "switch-to-wal")
+	d.database = "slot: walferry_$NAME, publication: walferry"
+	d.table = "order_column: seq"
+	d.configure(d.entry("", dated))
+	d.Run().AwaitState("streaming")
+	d.pruneLeaves("outbox", "1")
+}
+
+func TestADeletedTopicOfADroppedTenantSparesTheOthers(t *testing.T) {
+	d := twoTenants(t)
 	d.Run().AwaitState("streaming")
 	d.Exec("INSERT INTO a.outbox (aggregatetype, payload) VALUES ('x', '1'); INSERT INTO b.outbox (aggregatetype, payload) VALUES ('x', '2')")
 	d.Do(0, "reconcile")

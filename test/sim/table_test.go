@@ -254,6 +254,8 @@ func (t *table) execute(p *process, sql string) (result walsender.Result, wrote 
 	case begins("set ", "/* walferry:untime */", "select name from walferry_poll.pollers"):
 	case begins("select set_config("):
 		return t.configure(newParser(t, sql[len("select"):])), false
+	case begins("/* walferry:routing */"):
+		return walsender.Answer(int(t.nextXID), 1), false
 	case begins("/* walferry:locked */"):
 		return walsender.Answer("pid 1"), false
 	case begins("/* walferry:registry */"): // no reader is registered
