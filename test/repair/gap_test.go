@@ -31,6 +31,7 @@ func TestARepairPrintsTheReplayOfItsGap(t *testing.T) {
 		accepted              bool
 	}{
 		"dropped slot":        {drop, "repair --yes", all, false},
+		"kafka":               {drop, "repair --yes", all, false},
 		"recover":             {drop, "recover", all, false},
 		"advanced slot":       {advance, "repair --yes", all, false},
 		"accepted gap":        {advance, "repair --yes", all, true},
@@ -40,7 +41,11 @@ func TestARepairPrintsTheReplayOfItsGap(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newShop(t, brokers.Webhook)
+			broker := brokers.Webhook
+			if name == "kafka" {
+				broker = brokers.Kafka
+			}
+			s := newShop(t, broker)
 			s.keys.Database = "retain: {max_bytes: 1GiB}, messages: {prefix: outbox, topic: '$NAME.{aggregatetype}'}"
 			s.start()
 			s.stop()
@@ -54,6 +59,9 @@ func TestARepairPrintsTheReplayOfItsGap(t *testing.T) {
 			replay := printedReplay.FindStringSubmatch(s.Do(0, c.command, c.says))
 			if (replay == nil) != (c.says == none) {
 				t.Fatalf("got the replay %q", replay)
+			}
+			if strings.Contains(s.Said(), "the database has lost") {
+				t.Error("got a warning of a restore")
 			}
 			if replay == nil {
 				return

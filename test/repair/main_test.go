@@ -27,12 +27,17 @@ type shop struct {
 }
 
 func newShop(t *testing.T, broker func(*site.Site) site.Broker) *shop {
-	pg := site.Postgres(t, servers.PostgresOptions{InitArgs: []string{"--encoding=WIN1252"}}) // it can have a row that cannot be sent
+	return newShopOn(t, servers.NewestPostgres, broker)
+}
+
+func newShopOn(t *testing.T, version string, broker func(*site.Site) site.Broker) *shop {
+	pg := site.PostgresOf(t, version, servers.PostgresOptions{InitArgs: []string{"--encoding=WIN1252"}}) // it can have a row that cannot be sent
 	at := site.On(t, pg)
 	at.Exec(`CREATE ROLE guest LOGIN REPLICATION; ALTER DATABASE ` + at.Name + ` OWNER TO guest;
 		REVOKE EXECUTE ON FUNCTION pg_terminate_backend, pg_cancel_backend FROM PUBLIC;
 		SET ROLE guest;
-		CREATE TABLE outbox (id uuid NOT NULL DEFAULT uuidv7(interval '-1 day'), n bigserial PRIMARY KEY, aggregatetype text NOT NULL,
+		CREATE TABLE outbox (id uuid NOT NULL DEFAULT overlay(gen_random_uuid()::text PLACING '01900000-0000-7' FROM 1)::uuid, -- an old UUIDv7
+			n bigserial PRIMARY KEY, aggregatetype text NOT NULL,
 			aggregateid text NOT NULL, type text, payload json, status text NOT NULL DEFAULT 'pending') PARTITION BY RANGE (n);
 		CREATE TABLE part PARTITION OF outbox FOR VALUES FROM (0) TO (1000000)`)
 	return &shop{

@@ -15,6 +15,7 @@ import (
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/receiver"
+	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -305,7 +306,7 @@ func TestGivingWay(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newShop(t, brokers.Webhook)
+			s := newShopOn(t, servers.PostgresVersions()[0], brokers.Webhook)
 			s.configure()
 			s.Do(0, "init")
 			test(s)

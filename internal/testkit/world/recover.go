@@ -83,7 +83,10 @@ func (r Recovered) MustSend(t *testing.T, want []Content) {
 	if n := int64(len(ids)); r.Report.Sent != n || r.Missing != n || n > 0 && (r.First.ID != ids[0] || r.Last.ID != ids[n-1]) {
 		t.Errorf("the report says %+v, want %d", r.Report, n)
 	}
-	if said := strings.Join(r.Said, "\n"); strings.Contains(said, "warning: ") {
+	isNeedless := func(line string) bool { // a promotion or a move is a reason to warn of lost transactions
+		return strings.Contains(line, "warning: ") && !strings.Contains(line, "events that the database has lost")
+	}
+	if said := strings.Join(r.Said, "\n"); slices.ContainsFunc(r.Said, isNeedless) {
 		t.Errorf("it warned without need:\n%s", said)
 	}
 }
