@@ -42,7 +42,7 @@ func (i incident) recent() error {
 	return i.err
 }
 
-// OnBrokerConnect is a hook of the client. Polls do not return these errors.
+// OnBrokerConnect is a hook of the client. Polls return no network errors, and those of TLS and SASL only after kgo.MetadataMinAge.
 func (h *health) OnBrokerConnect(broker kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
 	if err == nil {
 		return

@@ -35,5 +35,5 @@ func TestAQuotaOfTheBrokersIsTold(t *testing.T) {
 		}
 		return nil
 	})
-	r.MustSayWhy("quota")
+	r.MustSayWhy("quotas of kafka.client_id and of its user")
 }

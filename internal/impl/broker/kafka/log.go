@@ -136,7 +136,8 @@ func (l *kafkaLogger) why(stalled bool) string {
 	defer l.mu.Unlock()
 	l.stalled.Store(stalled)
 	if wait := time.Until(l.throttled); wait > longThrottle || stalled && wait > 0 {
-		return "the brokers throttle kafka.client_id: see its quota (kafka-configs.sh --describe --entity-type clients)"
+		return "the brokers throttle walferry: see the quotas of kafka.client_id and of its user " +
+			"(kafka-configs.sh --describe with --entity-type clients, --entity-type users, or both)"
 	}
 	if !stalled {
 		l.reason = ""

@@ -34,8 +34,8 @@ func (b *bearer) Authenticate(ctx context.Context, host string) (sasl.Session, [
 	return b, first, err
 }
 
-// Challenge handles the broker's answer, which is empty if it accepts the token (RFC 7628, section 3.2). franz-go's own session would report
-// a rejection as "unexpected data", without the broker's reason and without an error code.
+// Challenge handles the broker's answer, which is empty if it accepts the token (RFC 7628, section 3.2). Unlike franz-go's own session, it
+// forgets a rejected token, so that the next connection gets a new one.
 func (b *bearer) Challenge(answer []byte) (done bool, reply []byte, err error) {
 	if len(answer) == 0 {
 		return true, nil, nil

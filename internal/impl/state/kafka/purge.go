@@ -27,8 +27,7 @@ import (
 // that number counts as expired.
 const headerDeleted = "deleted"
 
-// headerAdded is on each stub, and has the time of its letter. The stub's own timestamp must be recent: the client counts its timeout from that,
-// and a broker may refuse an old one.
+// headerAdded is on each stub, and has the time of its letter. The stub's own timestamp must be recent, because a broker may refuse an old one.
 const headerAdded = "added"
 
 func isStub(r *kgo.Record) bool {
