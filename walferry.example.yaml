@@ -287,7 +287,7 @@ kafka:
   # for one record. A request carries a quarter of a share, so raise it if the brokers are far away.
   max_buffered: 8MiB
 
-  # The limit for key, value and headers of one record, 1KiB to 64MiB. It must be a little below max.message.bytes of every topic.
+  # The limit for key, value and headers of one record, 1KiB to 64MiB. Keep it a little below max.message.bytes of every topic.
   max_record: 1020KiB
 
   # The limit for one request, for services that accept less than Kafka. It must be at least 64KiB above max_record. 0B sets no

@@ -42,13 +42,14 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 	switch {
 	case isAny(err, kerr.MessageTooLarge, kerr.RecordListTooLarge):
 		return sink.Poison, "raise max.message.bytes of the topic to kafka.max_record or above, " +
-			"or lower kafka.max_record so that such events are found before they are sent", true
+			"or lower kafka.max_record so that such events are found before they are sent. " +
+			"If the event is small, its batch was too large: walferry prevents that if it has DESCRIBE_CONFIGS on the topic", true
 	case isAny(err, kerr.InvalidRecord, kerr.InvalidTopicException):
 		return sink.Poison, "the brokers refuse this record: see the topic's configuration", true
 	case isAny(err, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID, // the next session checks whether the topic was deleted
 		kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, kerr.InvalidProducerEpoch, kerr.ProducerFenced, kerr.InvalidProducerIDMapping,
 		kerr.SaslAuthenticationFailed, // worth a retry, because the next session reloads the credentials
-		kgo.ErrRecordTimeout, kgo.ErrRecordRetries, errNotCreated, context.Canceled):
+		kgo.ErrRecordTimeout, kgo.ErrRecordRetries, errNotCreated, errAfterFailure, context.Canceled):
 		return sink.Retry, "", true
 	}
 	return "", "", false

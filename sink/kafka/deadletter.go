@@ -59,6 +59,7 @@ func (k *Sink) PublishDeadLetter(ctx context.Context, letter *kgo.Record, ev *de
 		}
 		r.topic, r.position, r.at, r.done = topic, ev.Position, at, acknowledge
 		r.isLetter = true
+		r.window = topic.window
 		if k.txn == nil || !k.txn.add(ctx, r) {
 			k.produce(ctx, r)
 		}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/internal/lib/kafka"
@@ -34,11 +35,12 @@ type topicFacts struct {
 	id         kadm.TopicID
 	partitions int
 	configs    map[string]string // nil if they are not known
+	denied     bool              // the client may not read configs
 	created    *kafka.NewTopic   // nil unless the sink has just created it
 }
 
 // listed returns a topic of the listing, or nil if the caller has to ask the brokers itself.
-func (k *Sink) listed(ctx context.Context, name string, withConfigs bool) *topicFacts {
+func (k *Sink) listed(ctx context.Context, name string) *topicFacts {
 	l := &k.listing
 	if time.Since(l.at) > listedFor {
 		*l = listing{}
@@ -51,15 +53,12 @@ func (k *Sink) listed(ctx context.Context, name string, withConfigs bool) *topic
 		l.at = time.Now()
 	}
 	found := l.topics[name]
-	if found == nil || !withConfigs {
-		return found
+	if found == nil {
+		return nil
 	}
 	if !l.described {
 		k.describeListed(ctx)
 		l.described, l.at = true, time.Now()
-	}
-	if found.configs == nil {
-		return nil
 	}
 	return found
 }
@@ -102,7 +101,11 @@ func (k *Sink) describeListed(ctx context.Context) {
 	}
 	for _, described := range response.Resources {
 		t := k.listing.topics[described.ResourceName]
-		if t == nil || described.ErrorCode != 0 {
+		if t == nil {
+			continue
+		}
+		t.denied = described.ErrorCode == kerr.TopicAuthorizationFailed.Code
+		if described.ErrorCode != 0 {
 			continue
 		}
 		t.configs = map[string]string{}
@@ -116,7 +119,7 @@ func (k *Sink) describeListed(ctx context.Context) {
 
 // topicConfigs is kafka.TopicConfigs, which the listing may answer.
 func (k *Sink) topicConfigs(ctx context.Context, name string) (map[string]string, error) {
-	if found := k.listed(ctx, name, true); found != nil {
+	if found := k.listed(ctx, name); found != nil && found.configs != nil {
 		return found.configs, nil
 	}
 	return kafka.TopicConfigs(ctx, k.client, name)

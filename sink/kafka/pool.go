@@ -21,6 +21,7 @@ type record struct {
 	headers   [3]kgo.RecordHeader // backing array for Record.Headers
 	bytes     []byte              // key, value and header values
 	topic     *topic
+	window    *window // nil unless the topic has one
 	position  event.Position
 	source    int
 	at        time.Time // when the event was received; Record.Timestamp cannot serve, because kgo rounds it

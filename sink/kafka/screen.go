@@ -23,6 +23,7 @@ type limits struct {
 	partitions int32
 	maxBatch   int32 // max.message.bytes; 0 if it is unknown
 	compacted  bool
+	screened   bool // Config.Screen is set; without it, the brokers judge the key and the size of a record
 }
 
 // limitsKnownFor is how long the sink rejects records without asking the brokers whether the topic has changed.
@@ -32,19 +33,20 @@ const limitsKnownFor = time.Second
 // sink, and open a new one.
 var ErrTopicChanged = broker.ErrReopen
 
-// readLimits returns the limits of a topic. Without Config.Screen, or without the right to read its configuration, only partitions is set.
+// readLimits returns the limits of a topic. Its configuration stays unknown without the right to read it and, unless Config.Screen is set, if
+// the brokers do not tell it for another reason.
 func (k *Sink) readLimits(ctx context.Context, name string, found topicFacts) (l limits, err error) {
-	if l.partitions = int32(found.partitions); !k.cfg.Screen {
-		return l, nil
-	}
+	l.partitions = int32(found.partitions)
+	l.screened = k.cfg.Screen
 	configs := found.configs
-	if configs == nil {
+	if configs == nil && !found.denied {
 		err = kafka.Retry(ctx, func() (err error) { // a new topic takes time to reach all brokers
 			configs, err = kafka.TopicConfigs(ctx, k.client, name)
 			return err
 		})
 	}
-	if err != nil && !errors.Is(err, kerr.TopicAuthorizationFailed) {
+	needed := k.cfg.Screen || ctx.Err() != nil // after a timeout, the next sink may get an answer
+	if err != nil && needed && !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		return l, fmt.Errorf("look up the configuration of topic %q: %w", name, err)
 	}
 	size, _ := strconv.ParseInt(configs["max.message.bytes"], 10, 32)
@@ -57,6 +59,7 @@ func (l *limits) rejects(r *kgo.Record) string {
 	switch {
 	case r.Partition >= l.partitions:
 		return fmt.Sprintf("it names partition %d, and its topic has %d partitions", r.Partition, l.partitions)
+	case !l.screened:
 	case l.compacted && r.Key == nil:
 		return "it has no key, and its topic is compacted"
 	case l.maxBatch > 0 && batchSize(r) > int(l.maxBatch):

@@ -56,7 +56,7 @@ type Sink struct {
 	next    route.Message     // scratch message from which Publish builds each Kafka record
 	topics  map[string]*topic // the topics that this sink has verified to exist, or has gathered
 	listing listing
-	batches sync.Map // max.message.bytes by topic, as int32, if it is known
+	batches sync.Map // max.message.bytes by topic, as int32, if it is known and Config.Screen is set
 
 	model     model
 	gathering atomic.Pointer[gathering] // nil unless topics wait for their creation
@@ -92,8 +92,7 @@ func Open(ctx context.Context, cfg Config) (*Sink, error) {
 		k.client.Close()
 		_ = k.client.Flush(context.WithoutCancel(ctx)) // Close fails all buffered records, but only Flush waits for their callbacks
 	}
-	// kgo's handshake ignores the request's context (broker.go, requestAPIVersions). A broker that accepts the connection but never responds would
-	// block Ping, so the timeout also stops the whole client.
+	// kgo's handshake outlasts the request's context (broker.go, requestAPIVersions), so the timeout also stops the whole client.
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, stop)()
@@ -124,8 +123,8 @@ func newSink(ctx context.Context, cfg Config) *Sink {
 	return k
 }
 
-// Publish implements sink.Sink. It blocks while MaxBuffered bytes are unacknowledged. It calls done(nil) once all in-sync replicas have the record
-// or, for a transactional sink, once the Kafka transaction is committed.
+// Publish implements sink.Sink. It blocks while MaxBuffered bytes are unacknowledged, or max.message.bytes of a topic where that is low.
+// It calls done(nil) once all in-sync replicas have the record or, for a transactional sink, once the Kafka transaction is committed.
 func (k *Sink) Publish(ctx context.Context, ev *decode.Event, at time.Time, done func(error)) error {
 	if err := k.failed.Load(); err != nil {
 		return err
@@ -138,6 +137,7 @@ func (k *Sink) Publish(ctx context.Context, ev *decode.Event, at time.Time, done
 	r.done, r.at, r.Timestamp = done, at, k.timestamp(ctx, r, k.next.Time, at)
 	r.committed = ev.Committed
 	r.isLetter = false
+	r.window = r.topic.window
 	if k.txn != nil && k.txn.add(ctx, r) {
 		return nil
 	}
@@ -159,6 +159,12 @@ func (k *Sink) produce(ctx context.Context, r *record) {
 // send hands r to the client. If ctx has ended, the client fails r without buffering it, and its Flush does not wait for such a record. So send
 // waits for the failure, or else Flush could report success, and a later record could overtake r.
 func (k *Sink) send(ctx context.Context, r *record) {
+	if r.window != nil {
+		if err := k.enterWindow(ctx, r); err != nil {
+			k.afterCallbacks(ctx, func() { k.finish(r, err) })
+			return
+		}
+	}
 	k.client.Produce(ctx, &r.Record, r.promise)
 	if ctx.Err() != nil {
 		k.afterCallbacks(ctx, func() {})
@@ -212,8 +218,10 @@ func (k *Sink) finish(r *record, err error) {
 			k.cfg.Topics.suspect(r.position)
 		}
 		r.done(failure)
+		r.leaveWindow()
 		return // do not return the record to the pool: a failed client may still reference it
 	}
+	r.leaveWindow()
 	k.cfg.Topics.acknowledged(r)
 	if k.cfg.Observe != nil {
 		k.cfg.Observe(r.Topic, len(r.bytes), k.LastAck().Sub(r.at))

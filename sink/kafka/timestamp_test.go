@@ -35,7 +35,10 @@ func TestTimeOfARecord(t *testing.T) {
 			c := cluster(t)
 			setRetention(t, c, test.retention)
 			if test.denied {
-				c.ControlKey(int16(kmsg.DescribeConfigs), func(request kmsg.Request) (kmsg.Response, error, bool) { return denied(request), nil, true })
+				c.ControlKey(int16(kmsg.DescribeConfigs), func(request kmsg.Request) (kmsg.Response, error, bool) {
+					c.KeepControl()
+					return denied(request), nil, true
+				})
 			}
 			k, ev := open(t, testConfig(c)), orderEvent()
 			ev.Committed = test.committed

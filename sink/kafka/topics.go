@@ -46,6 +46,7 @@ type topic struct {
 	maxAgeUntil time.Time // when the cached maxAge expires
 	limits      limits    // only the publishing goroutine uses it too
 	limitsRead  time.Time
+	window      *window // nil unless the topic refuses batches that the client may build
 
 	// The following fields track how far the topic is acknowledged, to detect data loss on the brokers: see Loss.
 	next []int64        // by partition: the offset after the last acknowledged event, 0 if there was none
@@ -146,9 +147,7 @@ func (k *Sink) use(ctx context.Context, name, id string) (*topic, error) {
 
 // remember makes t the topic of the next records with this name. read is when its limits were read.
 func (k *Sink) remember(name string, t *topic, l limits, read time.Time) {
-	if l.maxBatch > 0 {
-		k.batches.Store(name, l.maxBatch)
-	}
+	k.limitBatches(name, t, l.maxBatch)
 	k.topics[name] = t
 	t.limits = l
 	t.limitsRead = read
@@ -157,7 +156,7 @@ func (k *Sink) remember(name string, t *topic, l limits, read time.Time) {
 // findOrCreate returns what the brokers say of a topic, and when they said it. A topic that the sink knows already is looked up anew.
 func (k *Sink) findOrCreate(ctx context.Context, name string, mayCreate bool) (topicFacts, time.Time, error) {
 	if k.topics[name] == nil {
-		if found := k.listed(ctx, name, k.cfg.Screen); found != nil {
+		if found := k.listed(ctx, name); found != nil {
 			return *found, k.listing.at, nil
 		}
 	}

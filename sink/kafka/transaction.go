@@ -17,6 +17,8 @@ type transaction struct {
 	cut          bool          // a commit is in progress
 	events       int           // number of events being committed; their callbacks are done[:events]
 	held         []*record     // records published during a commit, held back for the next transaction
+	heldWindowed int64         // bytes of the held records that have a window
+	fillsWindow  bool          // with more held records, Committed would wait for one acknowledgement after another
 	bytes        int           // total size of keys, values and header values in the transaction that is being filled
 	acknowledged atomic.Int64  // number of events in the open Kafka transaction that the brokers have acknowledged
 }
@@ -28,6 +30,10 @@ func (t *transaction) add(ctx context.Context, r *record) (held bool) {
 	if t.cut {
 		r.Context = ctx
 		t.held = append(t.held, r)
+		if r.window != nil {
+			t.heldWindowed += int64(batchSize(&r.Record))
+			t.fillsWindow = t.fillsWindow || t.heldWindowed > r.window.limit.Load()/2
+		}
 	}
 	return t.cut
 }
@@ -44,13 +50,13 @@ func NewTransactional(ctx context.Context, cfg Config) (*Sink, []kgo.Opt) {
 func (k *Sink) Use(client *kgo.Client) { k.client = client }
 
 // Full reports whether the Kafka transaction being filled has reached the given number of events or bytes. While the previous transaction is being
-// committed, both limits are capped at half of the client's buffer.
+// committed, both limits are capped at half of the client's buffer, or of a low max.message.bytes.
 func (k *Sink) Full(events, bytes int) bool {
 	t := k.txn
 	if t.cut {
 		events, bytes = min(events, k.cfg.MaxBufferedRecords/2), min(bytes, k.cfg.MaxBuffered/2)
 	}
-	return len(t.done)-t.events >= events || t.bytes >= bytes
+	return len(t.done)-t.events >= events || t.bytes >= bytes || t.fillsWindow
 }
 
 // Cut begins a commit: events that are published from now on belong to the next transaction.
@@ -85,6 +91,8 @@ func (k *Sink) Committed() {
 	for _, r := range t.held {
 		k.produce(r.Context, r)
 	}
+	t.heldWindowed = 0
+	t.fillsWindow = false
 	clear(t.held)
 	t.held = t.held[:0]
 }

@@ -1,0 +1,70 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// errAfterFailure fails a record that has waited for room while an earlier one failed.
+var errAfterFailure = errors.New("an earlier event has failed")
+
+// window keeps the unacknowledged records of a topic within its max.message.bytes, so that no batch of them exceeds it. A larger record goes alone,
+// because it may fit when it is compressed. kgo's own limit for batches would refuse that record.
+type window struct {
+	limit atomic.Int64
+	used  atomic.Int64
+	freed chan struct{} // only one goroutine at a time sends to a topic
+}
+
+// limitBatches keeps the batches of a topic within limit, which is 0 if it is unknown. A topic that takes every batch gets no window.
+func (k *Sink) limitBatches(name string, t *topic, limit int32) {
+	if k.topics[name] == nil {
+		t.window = nil // that of an earlier sink
+	}
+	switch {
+	case limit <= 0:
+	case k.cfg.Screen: // no larger record gets to the client
+		k.batches.Store(name, limit)
+	case t.window != nil:
+		t.window.limit.Store(int64(limit))
+	case limit < k.maxBatch(name):
+		t.window = &window{freed: make(chan struct{}, 1)}
+		t.window.limit.Store(int64(limit))
+	}
+}
+
+// enterWindow waits until r fits into its window. r counts until leaveWindow, also after an error.
+func (k *Sink) enterWindow(ctx context.Context, r *record) error {
+	w := r.window
+	size := int64(batchSize(&r.Record))
+	w.used.Add(size)
+	for w.used.Load() > max(w.limit.Load(), size) {
+		_ = k.client.Flush(k.expired) // see sendDue
+		select {
+		case <-w.freed:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-k.client.Context().Done():
+			return kgo.ErrClientClosed
+		}
+	}
+	if k.Failed() != nil {
+		return errAfterFailure
+	}
+	return nil
+}
+
+// leaveWindow frees the room of r. If r has failed, the sink must know that already.
+func (r *record) leaveWindow() {
+	if r.window == nil {
+		return
+	}
+	r.window.used.Add(-int64(batchSize(&r.Record)))
+	select {
+	case r.window.freed <- struct{}{}:
+	default:
+	}
+}

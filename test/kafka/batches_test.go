@@ -1,0 +1,75 @@
+package kafka
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func (n tenant) limitTopic() {
+	_, err := n.admin.CreateTopic(n.T.Context(), 1, 1, map[string]*string{"max.message.bytes": new("65536")}, n.topic)
+	n.Check(err)
+}
+
+// insert writes the events from to to. Each payload has its number, and then the value of an SQL expression.
+func (n tenant) insert(from, to int, text string) {
+	n.Exec(fmt.Sprintf(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
+		SELECT 'order', 'k', 't', to_jsonb(n || ' ' || %s) FROM generate_series(%d, %d) n`, text, from, to))
+}
+
+func incompressible(bytes int) string {
+	return fmt.Sprintf("(SELECT string_agg(md5(n || '-' || i), '') FROM generate_series(1, %d) i)", bytes/32)
+}
+
+func (n tenant) expectInOrder(events int) {
+	n.T.Helper()
+	values := n.values()
+	if len(values) != events {
+		n.T.Fatalf("got %d events, want %d", len(values), events)
+	}
+	for i, value := range values {
+		if !strings.HasPrefix(value, fmt.Sprintf(`"%d `, i+1)) {
+			n.T.Fatalf("event %d is %.10s", i+1, value)
+		}
+	}
+}
+
+func TestABacklogFitsALowLimit(t *testing.T) {
+	eachDelivery(t, func(_ *testing.T, n tenant) {
+		n.limitTopic()
+		n.insert(1, 2500, incompressible(1000))
+		n.insert(2501, 2502, "repeat('fits only compressed', 20000)")
+		n.insert(2503, 5000, incompressible(1000))
+		n.runToEnd().Exit(0)
+		n.expectInOrder(5000)
+	})
+}
+
+func TestAReplayFitsALowLimit(t *testing.T) {
+	eachDelivery(t, func(t *testing.T, n tenant) {
+		n.insert(1, 2000, incompressible(1000))
+		n.runToEnd().Exit(0)
+		n.topic = "replay." + n.topic
+		n.limitTopic()
+		n.Do(0, "replay --from-table")
+		if got := len(n.values()); got != 2000 {
+			t.Errorf("got %d events, want 2000", got)
+		}
+	})
+}
+
+func TestOnlyTheEventAboveTheLimitIsPoison(t *testing.T) {
+	eachDelivery(t, func(t *testing.T, n tenant) {
+		n.limitTopic()
+		n.insert(1, 200, incompressible(1000))
+		n.insert(201, 201, incompressible(200_000))
+		n.insert(202, 400, incompressible(1000))
+		n.Run().AwaitOutput("MESSAGE_TOO_LARGE")
+		n.AwaitDo(0, "dlq show", n.Query("SELECT id::text FROM outbox WHERE length(payload::text) > 100000"))
+		for _, value := range n.values() {
+			if strings.HasPrefix(value, `"202 `) {
+				t.Error("the next event has overtaken it")
+			}
+		}
+	})
+}
