@@ -21,7 +21,6 @@ import (
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/retryafter"
 	"github.com/walferry/walferry/internal/lib/wait"
-	"github.com/walferry/walferry/sink"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
@@ -107,7 +106,7 @@ func New(o Options) *Bridge {
 	m.Update(func(r *monitor.Record) { r.Status = status })
 	b := &Bridge{options: o, monitor: m, out: outlet.New(db, m, topics), mustCompare: wiring.Compares(o.Options)}
 	b.out.Options = outlet.Options{Until: o.Until, RetainEvery: cmp.Or(o.RetainEvery, RetainEvery)}
-	b.out.Classify = func(err error) sink.Class { return sink.Class(classify(err).class) }
+	b.out.Classify = classForOutlet
 	b.out.Retries = func(err error) bool { return b.classify(err).class == Retry }
 	b.out.CheckFile = b.checkFile
 	b.source = wiring.Runner(b.out)
@@ -186,10 +185,11 @@ func (b *Bridge) classify(err error) classification {
 	return v
 }
 
-// waitsOut reports whether the bridge retries an error of Postgres that would be fatal at its start. Nothing else would restart it while the
-// process serves other databases. A run with Options.Until must end, because somebody waits for it.
+// waitsOut reports whether the bridge retries an error of Postgres, or a refused right on its state, that would be fatal at its start.
+// Nothing else would restart it while the process serves other databases. A run with Options.Until must end, because somebody waits for it.
 func (b *Bridge) waitsOut(err error) bool {
-	return b.hasWorked() && b.options.Until == 0 && lookUp(err).class == mayPass
+	mayEnd := lookUp(err).class == mayPass || wiring.IsStateDenied(err)
+	return b.hasWorked() && b.options.Until == 0 && mayEnd
 }
 
 // hasWorked reports whether Postgres has ever accepted the configuration.
@@ -202,7 +202,7 @@ func (b *Bridge) sessionFailed(v classification, err error) {
 	}
 	var refusal *guard.Refusal
 	if b.waitsOut(err) {
-		refusal = &guard.Refusal{Reason: err.Error(), Hint: v.hint}
+		refusal = &guard.Refusal{Reason: err.Error(), Hint: v.hint, ByBroker: wiring.IsStateDenied(err)}
 	}
 	n := b.out.NoteOf(err)
 	err = halt.Naming(n, err)

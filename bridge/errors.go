@@ -66,6 +66,14 @@ func classify(err error) classification {
 	return v
 }
 
+// classForOutlet returns the class by which the outlet blames an event. A refused transactional ID fails events too, but none is at fault.
+func classForOutlet(err error) sink.Class {
+	if match.Of[sink.EventError](err) && wiring.IsStateDenied(err) {
+		return sink.Retry
+	}
+	return sink.Class(classify(err).class)
+}
+
 // lookUp is classify, but keeps the class mayPass. Errors that bring their own hint are handled first. For other errors, the first matching
 // entry in rules decides. An unknown error that is not from Postgres is fatal: anything else would be a guess.
 func lookUp(err error) classification {

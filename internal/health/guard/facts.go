@@ -55,8 +55,11 @@ type Instance struct {
 	Session *Session
 }
 
-// Refusal is an error of Postgres that may pass, or may need a person.
-type Refusal struct{ Reason, Hint string }
+// Refusal is an error of a server that may pass, or may need a person.
+type Refusal struct {
+	Reason, Hint string
+	ByBroker     bool // else by Postgres
+}
 
 // Session is what the present session knows, or the last one.
 type Session struct {

@@ -107,7 +107,11 @@ func (f *Facts) byInstance(j *Judgement) *Judgement {
 	case i.Halt != nil:
 		return f.halted(i.Halt).since(j)
 	case i.Refusal != nil:
-		return stalled(Postgres, oneLine(i.Refusal.Reason), action(i.Refusal.Hint+"; walferry keeps trying")).since(j)
+		side := Postgres
+		if i.Refusal.ByBroker {
+			side = Broker
+		}
+		return stalled(side, oneLine(i.Refusal.Reason), action(i.Refusal.Hint+"; walferry keeps trying")).since(j)
 	case j.Is(Stalled) && j.Cause == hasHalted:
 		j = unknown("the halt has just ended")
 	case i.Paused && j.Is(Flowing):

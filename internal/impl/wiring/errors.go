@@ -31,3 +31,6 @@ func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
 
 // IsTransient reports whether a broker's client takes err for temporary.
 func IsTransient(err error) bool { return kafkabroker.IsTransient(err) }
+
+// IsStateDenied reports whether a broker has refused a right that walferry needs for its own state.
+func IsStateDenied(err error) bool { return kafkabroker.IsStateDenied(err) }

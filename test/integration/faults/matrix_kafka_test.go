@@ -351,7 +351,17 @@ func loseACL(f *faultRun) {
 			f.Fatal(err)
 		}
 		began := time.Now()
-		r.MustStop(bridge.Fatal, lost.error, lost.hint)
+		if lost.acls == idACLs { // only a new bridge stops for that
+			world.Await(f.T, "a retry", func() error {
+				if s := r.Bridge.Status(); s.State != bridge.Waiting || !strings.Contains(s.Reason, lost.error) {
+					return fmt.Errorf("%s: %s", s.State, s.Reason)
+				}
+				return nil
+			})
+			r.Drain()
+		} else {
+			r.MustStop(bridge.Fatal, lost.error, lost.hint)
+		}
 		f.note("%s: stopped after %s", lost.error, short(time.Since(began)))
 		w.Postgres().AwaitNoWalsender()
 		confirmed := w.Postgres().Confirmed()

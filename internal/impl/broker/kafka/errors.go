@@ -55,3 +55,9 @@ func IsTransient(err error) bool {
 
 // IsBadLogin reports whether the brokers have rejected a password or a token.
 func IsBadLogin(err error) bool { return errors.Is(err, kerr.SaslAuthenticationFailed) }
+
+// IsStateDenied reports whether the brokers have refused a right on the transactional ID, or on a topic for another purpose than to publish an event.
+func IsStateDenied(err error) bool {
+	_, aboutEvent := errors.AsType[sink.EventError](err)
+	return errors.Is(err, kerr.TransactionalIDAuthorizationFailed) || errors.Is(err, kerr.TopicAuthorizationFailed) && !aboutEvent
+}
