@@ -70,7 +70,7 @@ func (c *Consumer) connect(work context.Context, users adjuster) (*kgo.Client, c
 	if users != nil {
 		opts = append(opts, kgo.AdjustFetchOffsetsFn(ours))
 	}
-	client, err := kgo.NewClient(opts...)
+	client, err := kgo.NewClient(withDialer(alive, opts)...)
 	if err != nil {
 		kill()
 		return nil, nil, err

@@ -35,7 +35,8 @@ var rabbitSetups = map[string]func(*trial){
 	"several hosts": func(r *trial) {
 		q := r.onRabbitMQ()
 		url := strings.Replace(q.url, q.server.Addr(), q.server.Addr()+", "+q.server.Addr(), 1)
-		firstIsDown := strings.Replace(q.url, q.server.Addr(), servers.HeldAddr(r.t)+","+q.server.Addr(), 1)
+		hosts := []string{servers.HeldAddr(r.t), servers.DroppingAddr(r.t), servers.SilentAddr(r.t), q.server.Addr()}
+		firstIsDown := strings.Replace(q.url, q.server.Addr(), strings.Join(hosts, ","), 1)
 		r.connect(url, "", rabbitmq.Options{URL: firstIsDown})
 		r.init()
 		r.delivers()

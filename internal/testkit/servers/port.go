@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // A port is a TCP port of 127.0.0.1 that is kept for one server, also while the server is down.
@@ -94,4 +95,40 @@ func HeldAddr(t testing.TB) string {
 	}
 	t.Cleanup(func() { _ = held.release() })
 	return held.addr()
+}
+
+// SilentAddr returns host:port of 127.0.0.1 that accepts connections and never answers, like a frozen server.
+func SilentAddr(t testing.TB) string {
+	t.Helper()
+	return listenOnly(t, 4096)
+}
+
+// DroppingAddr returns host:port of 127.0.0.1 that drops packets, like a host that is down. It is a listener whose backlog is full.
+func DroppingAddr(t testing.TB) string {
+	t.Helper()
+	addr := listenOnly(t, 1)
+	for {
+		conn, err := net.DialTimeout("tcp", addr, 500*time.Millisecond)
+		if os.IsTimeout(err) {
+			return addr
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = conn.Close() })
+	}
+}
+
+func listenOnly(t testing.TB, backlog int) string {
+	t.Helper()
+	fd, err := bindLoopback(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = syscall.Close(fd) })
+	address, err := syscall.Getsockname(fd)
+	if err := errors.Join(err, syscall.Listen(fd, backlog)); err != nil {
+		t.Fatal(err)
+	}
+	return port{number: address.(*syscall.SockaddrInet4).Port}.addr()
 }

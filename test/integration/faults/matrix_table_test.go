@@ -52,6 +52,7 @@ func matrix() []matrixGroup {
 		{name: "kafka-leaders", rows: []matrixRow{
 			{20, "kafka/leaders", "kill -9 of partition leaders, rolling restart of 3 brokers", "C1-C4 C7 C9 C10", loseLeaders},
 			{23, "kafka/coordinator", "transaction coordinator kill -9, 3 times; SIGSTOP beyond the transaction's timeout", "C1-C4 C7 C9 C10", loseCoordinator},
+			{84, "kafka/first-silent", "SIGSTOP of the first of 3 brokers, in the metadata and out of it: a start, a takeover and status", "timer C1-C4 C7 C10", silenceFirstBroker},
 		}},
 		{name: "kafka-outages", rows: []matrixRow{
 			{21, "kafka/majority-down", "2 of 3 brokers down for 60 s", "C1-C4 C7 C9 C10 RSS", loseMajority},

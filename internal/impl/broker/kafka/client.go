@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/awsiam"
 	"github.com/walferry/walferry/internal/lib/kafka/compacted"
+	"github.com/walferry/walferry/internal/lib/kafka/seeds"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
@@ -73,7 +74,7 @@ func (b Broker) Client() (ClientOptions, error) {
 	if c == nil {
 		c = newCommandClients(b.Options)
 	}
-	opts := []kgo.Opt{kgo.SeedBrokers(b.Kafka.Brokers...), kgo.ClientID(b.Kafka.ClientID), kgo.WithLogger(c.log), kgo.WithHooks(c.log)}
+	opts := []kgo.Opt{kgo.ClientID(b.Kafka.ClientID), kgo.WithLogger(c.log), kgo.WithHooks(c.log)}
 	if c.command {
 		opts = append(opts, kgo.AlwaysRetryEOF(), kgo.RetryTimeoutFn(commandRetryTimeout))
 	}
@@ -89,7 +90,8 @@ func (b Broker) Client() (ClientOptions, error) {
 	if _, _, _, err := b.Kafka.SASL.Load(); err != nil {
 		return nil, &config.SecretsError{Err: err}
 	}
-	return append(opts, kgo.Dialer(c.dialer.dialer(b.Kafka.TLS.Load)), kgo.SASL(c.sasl...)), nil
+	opts = append(opts, seeds.Options(b.Kafka.Brokers, c.dialer.dialer(b.Kafka.TLS.Load))...)
+	return append(opts, kgo.SASL(c.sasl...)), nil
 }
 
 // Sharing lets all who have the same brokers and the same login share a reader of the checkpoint topic. names are the databases of the process.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -22,7 +21,7 @@ func (b Broker) mayWrite(ctx context.Context, topics []string) error {
 	if err != nil || len(topics) == 0 { // a request without topics would ask for all
 		return err
 	}
-	client, err := kgo.NewClient(options...)
+	client, err := kafka.NewClient(ctx, options...)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
 	"github.com/walferry/walferry/internal/lib/kafka/compacted"
+	"github.com/walferry/walferry/internal/lib/kafka/seeds"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/route"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
@@ -24,8 +25,15 @@ type Store struct {
 	Events      func() []string // returns patterns for the topics of events
 }
 
-// ShareReaders returns a context in which all stores read each checkpoint topic only once, until end is called.
-func ShareReaders(ctx context.Context) (_ context.Context, end func()) { return compacted.Share(ctx) }
+// ShareReaders returns a context in which all stores read each checkpoint topic only once, and all clients share their probes, until end is called.
+func ShareReaders(ctx context.Context) (_ context.Context, end func()) {
+	ctx, endProbes := seeds.Share(ctx)
+	ctx, endReaders := compacted.Share(ctx)
+	return ctx, func() {
+		endReaders()
+		endProbes()
+	}
+}
 
 // Place implements state.Store.
 func (s Store) Place() string { return "topic " + s.Topic }

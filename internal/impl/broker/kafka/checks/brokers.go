@@ -2,6 +2,7 @@
 package checks
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -45,6 +46,7 @@ type brokers struct {
 	kafka   config.Kafka
 	client  *kgo.Client
 	admin   *kadm.Client
+	reached string  // the first address of kafka.brokers that has answered
 	live    []int32 // ids of the brokers that the cluster has now
 	version int16   // the highest transaction.version feature level that a broker reported
 
@@ -105,10 +107,15 @@ func (b *brokers) ask(ctx context.Context, brokers []*kgo.Broker) []error {
 func (b *brokers) checkSeeds(ctx context.Context) {
 	var failed []error
 	errs := b.ask(ctx, b.client.SeedBrokers())
-	for _, err := range errs {
-		if err != nil {
-			failed = append(failed, err)
+	for i, err := range errs {
+		if err == nil {
+			b.reached = cmp.Or(b.reached, b.kafka.Brokers[i])
+			continue
 		}
+		if addr := b.kafka.Brokers[i]; !strings.Contains(err.Error(), addr) {
+			err = fmt.Errorf("%s: %w", addr, err)
+		}
+		failed = append(failed, err)
 	}
 	b.Answered = len(failed) < len(errs)
 	for _, err := range failed {
@@ -197,7 +204,7 @@ func (b *brokers) complete(command string) string {
 
 // bootstrap returns the flags that Kafka's command-line tools need to connect to this cluster.
 func (b *brokers) bootstrap() string {
-	options := "--bootstrap-server " + quote.Word(b.kafka.Brokers[0])
+	options := "--bootstrap-server " + quote.Word(cmp.Or(b.reached, b.kafka.Brokers[0]))
 	if b.kafka.TLS.Enabled || b.kafka.SASL.Mechanism != "" {
 		options += " --command-config client.properties"
 	}
