@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pghosts"
 )
 
 // ConnectPooled is ConnectSQL for a connection that may pass a pooler in transaction mode. It changes nothing in a session that others may get,
@@ -18,7 +19,7 @@ func ConnectPooled(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) 
 	cfg = forSQL(cfg)
 	tracked := map[string]string{"client_encoding": "UTF8", "standard_conforming_strings": "on"} // poolers keep these for each client
 	maps.Copy(cfg.RuntimeParams, tracked)
-	conn, err := pgx.ConnectConfig(ctx, cfg)
+	conn, err := pghosts.Connect(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("connect to Postgres: %w", &connectError{err})
 	}

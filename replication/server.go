@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pghosts"
 )
 
 // Server holds the identity and settings of a Postgres server.
@@ -122,12 +123,12 @@ func forSQL(cfg *pgx.ConnConfig) *pgx.ConnConfig {
 // connectSQL is ConnectSQL with more settings, to which it adds its own.
 func connectSQL(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]string) (*pgx.Conn, error) {
 	cfg = forSQL(cfg)
-	conn, err := pgx.ConnectConfig(ctx, cfg)
+	conn, err := pghosts.Connect(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("connect to Postgres: %w", &connectError{err})
 	}
 	settings["client_encoding"], settings["standard_conforming_strings"] = "UTF8", "on" // pgx's simple protocol requires both
-	if err = refusePooler(ctx, conn.PgConn(), &cfg.Config); err == nil {
+	if err = refusePooler(ctx, conn.PgConn(), &pghosts.Ordered(ctx, cfg).Config); err == nil {
 		err = applySettings(ctx, conn.PgConn(), settings)
 	}
 	if err != nil {
@@ -170,7 +171,7 @@ type walsenderConn struct {
 // connectWalsender opens a replication connection and reads the timeline history. It fails with ErrOtherServer unless it reaches the given server.
 // application is used as application_name, unless the DSN sets one.
 func connectWalsender(ctx context.Context, cfg *pgx.ConnConfig, application string, server Server) (w walsenderConn, err error) {
-	cfg = cfg.Copy()
+	cfg = pghosts.Ordered(ctx, cfg)
 	cfg.RuntimeParams["replication"] = "database"
 	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], application)
 	if w.conn, err = pgconn.ConnectConfig(ctx, &cfg.Config); err != nil {

@@ -146,14 +146,15 @@
 
 - name: brokers
   level: regression
-  about: What is special to JetStream, RabbitMQ, SQS, SNS and webhooks, and several destinations
+  about: What is special to Kafka, JetStream, RabbitMQ, SQS, SNS and webhooks, lists of addresses, and several destinations
   needs: [servers, rabbitmq-server]
   jobs: 3
   flags: -parallel 4
   runs:
     - {in: test/rabbitmq, tags: rabbitmq, skip: *conformance}
     - {in: test/nats test/sqs, skip: *conformance}
-    - {in: test/webhook test/destinations}
+    - {in: test/webhook test/destinations test/kafka}
+    - {in: test/addresses, tags: rabbitmq}
     - {in: test/compose, tags: rabbitmq}
     - {in: internal/testkit/servers, tags: rabbitmq}
 

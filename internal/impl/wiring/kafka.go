@@ -6,6 +6,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
 	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
+	"github.com/walferry/walferry/internal/lib/pghosts"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
@@ -23,10 +24,10 @@ func (o Options) kafkaState() kafkastate.Store {
 	}
 }
 
-// ShareReaders returns the context for all work of a process, in which each checkpoint topic is read only once. end closes the readers.
-// If ctx is already such a context, it changes nothing.
+// ShareReaders returns the context for all work of a process, in which each checkpoint topic is read only once, and connections
+// share what they know of silent addresses. end closes the readers. If ctx is already such a context, it changes nothing.
 func ShareReaders(ctx context.Context) (_ context.Context, end func()) {
-	return kafkastate.ShareReaders(ctx)
+	return kafkastate.ShareReaders(pghosts.Share(ctx))
 }
 
 // Shared returns a copy of o whose Kafka clients share one logger and one dialer, which remembers the reachable broker addresses.

@@ -74,11 +74,28 @@ func (p *postgres) checkSource(ctx context.Context) {
 		return
 	}
 	wiring.Diagnose(ctx, &p.Database)
+	p.checkHosts(ctx)
 	p.checkSuperuser()
 	p.checkStateConnections(ctx)
 	p.agreeWithVerdict(ctx)
 	if ctx.Err() == nil && !p.Conn.IsClosed() {
 		p.checkReaders(ctx)
+	}
+}
+
+// checkHosts names the hosts of the DSN that cannot be used. With the WAL, the check of the standbys has done that.
+func (p *postgres) checkHosts(ctx context.Context) {
+	hosts := config.EachHost(p.Config)
+	if len(hosts) < 2 || !p.DB.Database.Polls() {
+		return
+	}
+	for _, cfg := range hosts {
+		conn, err := p.DB.ConnectAs(ctx, cfg)
+		if err != nil {
+			p.Add(finding.Note, "connection", fmt.Sprintf("%s:%d: %v", cfg.Host, cfg.Port, err), "walferry cannot change to this host after a failover")
+			continue
+		}
+		_ = conn.Close(ctx)
 	}
 }
 

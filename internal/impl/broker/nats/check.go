@@ -32,6 +32,7 @@ func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) 
 	}
 	found.Answered = true
 	found.OK(name, "version %s at %s, with JetStream", c.Version(), c.nc.ConnectedUrlRedacted())
+	b.checkServers(ctx, &found.List)
 	largest := int(cfg.Kafka.MaxRecord) + headerRoom
 	checkSize(&found.List, name, "max_payload", c.MaxPayload(), largest)
 	var checked []string
@@ -207,5 +208,21 @@ func (c *Conn) CheckCopies(found *finding.List, name string, info *jetstream.Str
 	}
 	if info.Config.PersistMode == jetstream.AsyncPersistMode {
 		found.Add(finding.Warning, name, "has persist_mode: async", "it loses acknowledged messages even if only the server's process ends", "create it again without that")
+	}
+}
+
+// checkServers logs in to each server of a list.
+func (b Broker) checkServers(ctx context.Context, found *finding.List) {
+	login, err := b.Load()
+	if err != nil || len(login.Servers) < 2 { // Connect has just read the same files
+		return
+	}
+	for _, server := range login.Servers {
+		c, err := b.connectTo(ctx, login, server)
+		if err != nil {
+			found.Add(finding.Warning, "NATS", err.Error(), "walferry cannot change to this server if another fails", "start it, or correct sink.nats.url")
+			continue
+		}
+		c.Close()
 	}
 }

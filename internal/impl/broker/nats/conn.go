@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -46,13 +47,27 @@ func (b Broker) Connect(ctx context.Context) (*Conn, error) {
 	if err != nil {
 		return nil, &config.SecretsError{Err: err}
 	}
+	return broker.ConnectAny(ctx, login.Servers, func(ctx context.Context, server string) (*Conn, error) {
+		return b.connectTo(ctx, login, server)
+	}, (*Conn).Close)
+}
+
+// asksForTLS reports whether the scheme of a URL does. That applies to all servers of the list.
+func asksForTLS(url string) bool {
+	scheme, _, _ := strings.Cut(strings.ToLower(url), "://")
+	return scheme == "tls" || scheme == "wss"
+}
+
+func (b Broker) connectTo(ctx context.Context, login config.NATSLogin, server string) (_ *Conn, err error) {
 	o := nats.GetDefaultOptions()
 	if o.TLSConfig, err = b.LoadTLS(); err != nil {
 		return nil, &config.SecretsError{Err: err}
 	}
 	c := &Conn{socket: &socket{ctx: ctx, dial: b.Dial}, replicas: b.Replicas, domain: b.Domain}
 	c.alive, c.end = context.WithCancelCause(context.WithoutCancel(ctx))
-	o.Servers, o.Secure, o.Name = login.Servers, o.TLSConfig != nil, "walferry "+b.Database
+	o.Servers = []string{server}
+	o.Secure = o.TLSConfig != nil || slices.ContainsFunc(login.Servers, asksForTLS)
+	o.Name = "walferry " + b.Database
 	o.TLSHandshakeFirst, o.InboxPrefix = b.TLSHandshakeFirst, b.InboxPrefix
 	o.CustomDialer, o.SkipHostLookup, o.AllowReconnect = c.socket, true, false
 	o.Timeout, o.PingInterval, o.MaxPingsOut, o.FlusherTimeout = connectTimeout, pingEvery, int(silence/pingEvery), silence
@@ -73,7 +88,7 @@ func (b Broker) Connect(ctx context.Context) (*Conn, error) {
 	}
 	if err != nil {
 		c.Close()
-		return nil, fmt.Errorf("connect to NATS at %s: %w", strings.Join(login.Servers, ","), err)
+		return nil, fmt.Errorf("connect to NATS at %s: %w", server, err)
 	}
 	return c, nil
 }

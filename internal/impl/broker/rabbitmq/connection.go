@@ -6,9 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
-	"slices"
 	"strings"
 	"time"
 
@@ -36,8 +34,7 @@ type connection struct {
 	socket *socket
 }
 
-// connect logs in to one of the nodes, with freshly read secrets. It tries them in random order, so that a node which accepts logins but
-// cannot store messages does not get every session.
+// connect logs in to one of the nodes, with freshly read secrets.
 func connect(ctx context.Context, cfg config.RabbitMQ) (*connection, error) {
 	login, err := cfg.Load()
 	if err != nil {
@@ -47,28 +44,9 @@ func connect(ctx context.Context, cfg config.RabbitMQ) (*connection, error) {
 	if len(nodes) == 1 {
 		return connectNode(ctx, nodes[0], callLimit)
 	}
-	failures := make([]error, len(nodes))
-	for _, i := range rand.Perm(len(nodes)) {
-		c, err := connectNode(ctx, nodes[i], nodeLimit)
-		if err == nil || ctx.Err() != nil {
-			return c, err
-		}
-		failures[i] = err
-	}
-	return nil, noNode(failures)
-}
-
-// noNode joins the failures of all nodes. The result is fatal only if each of them is: a node that was just replaced knows no users yet.
-func noNode(failures []error) error {
-	decisive := max(0, slices.IndexFunc(failures, func(err error) bool {
-		class, _, _ := broker.Classify(err)
-		return class != sink.Fatal && !match.Of[*tls.CertificateVerificationError](err)
-	}))
-	all := failures[decisive]
-	for _, other := range slices.Delete(failures, decisive, decisive+1) {
-		all = fmt.Errorf("%w; %s", all, other.Error())
-	}
-	return all
+	return broker.ConnectAny(ctx, nodes, func(ctx context.Context, node config.RabbitLogin) (*connection, error) {
+		return connectNode(ctx, node, nodeLimit)
+	}, (*connection).close)
 }
 
 func connectNode(ctx context.Context, login config.RabbitLogin, limit time.Duration) (*connection, error) {

@@ -1,0 +1,155 @@
+// Package pghosts shortens the wait for silent hosts of a DSN.
+//
+// pgx waits for each of them in turn, at every connection. Here they use up their connect_timeout together, and a process remembers the host that
+// has answered. The hosts do not race: if two claim to be the primary, the earlier one must win, even if it is slower.
+package pghosts
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/internal/lib/wait"
+)
+
+const (
+	// probeAfter is how long a connection may take before the later hosts are probed.
+	probeAfter = 500 * time.Millisecond
+	// preferFor is how long a host is tried before those that were silent.
+	preferFor = time.Minute
+)
+
+var errLaterHost = errors.New("a later host has answered")
+
+type contextKey struct{}
+
+// preference is the host to try first. A sync.Map in the context has one for each listKey.
+type preference struct {
+	host  string
+	until time.Time
+}
+
+// Share returns a context whose connections share their preferred hosts. If those of ctx already do, it returns ctx.
+func Share(ctx context.Context) context.Context {
+	if ctx.Value(contextKey{}) != nil {
+		return ctx
+	}
+	return context.WithValue(ctx, contextKey{}, new(sync.Map))
+}
+
+// Connect is pgx.ConnectConfig.
+func Connect(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
+	if len(hosts(cfg)) < 2 || cfg.ConnectTimeout == 0 {
+		return pgx.ConnectConfig(ctx, cfg)
+	}
+	ctx = Share(ctx)
+	ordered := Ordered(ctx, cfg)
+	began := time.Now()
+	attempt, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		if host := laterHost(attempt, ordered); host != "" {
+			prefer(ctx, ordered, host)
+			cancel(errLaterHost)
+		}
+	}()
+	conn, err := pgx.ConnectConfig(attempt, ordered)
+	if err != nil && errors.Is(context.Cause(attempt), errLaterHost) {
+		return pgx.ConnectConfig(ctx, Ordered(ctx, cfg))
+	}
+	if err == nil && time.Since(began) >= cfg.ConnectTimeout {
+		reached := conn.PgConn().ConnectionInfo()
+		prefer(ctx, cfg, hostOf(&pgconn.FallbackConfig{Host: reached.Host, Port: reached.Port}))
+	}
+	return conn, err
+}
+
+// laterHost returns the first host after the second that accepts a connection, once the second has failed and the first has had its time.
+// It returns "" if there is none, or if ctx ends. pgx reaches the second host as soon by itself.
+func laterHost(ctx context.Context, cfg *pgx.ConnConfig) string {
+	firstExpires := time.Now().Add(cfg.ConnectTimeout)
+	later := hosts(cfg)[1:]
+	wait.For(ctx, probeAfter)
+	if len(later) < 2 || ctx.Err() != nil {
+		return ""
+	}
+	accepts := make([]bool, len(later))
+	var probes sync.WaitGroup
+	for i, host := range later {
+		probes.Go(func() { accepts[i] = probe(ctx, cfg, host) })
+	}
+	probes.Wait()
+	wait.For(ctx, time.Until(firstExpires))
+	if i := slices.Index(accepts, true); i > 0 && ctx.Err() == nil {
+		return later[i]
+	}
+	return ""
+}
+
+func probe(ctx context.Context, cfg *pgx.ConnConfig, host string) bool {
+	one := withFirst(cfg, host)
+	one.Fallbacks = slices.DeleteFunc(one.Fallbacks, func(way *pgconn.FallbackConfig) bool { return hostOf(way) != host })
+	conn, err := pgconn.ConnectConfig(ctx, &one.Config)
+	if err == nil {
+		_ = conn.Close(ctx)
+	}
+	return err == nil
+}
+
+func prefer(ctx context.Context, cfg *pgx.ConnConfig, host string) {
+	ctx.Value(contextKey{}).(*sync.Map).Store(listKey(cfg), preference{host, time.Now().Add(preferFor)})
+}
+
+// Ordered returns a copy of cfg that begins with the preferred host, if there is one.
+func Ordered(ctx context.Context, cfg *pgx.ConnConfig) *pgx.ConnConfig {
+	if all, shared := ctx.Value(contextKey{}).(*sync.Map); shared {
+		stored, _ := all.Load(listKey(cfg))
+		if p, found := stored.(preference); found && time.Now().Before(p.until) {
+			return withFirst(cfg, p.host)
+		}
+	}
+	return cfg.Copy()
+}
+
+func withFirst(cfg *pgx.ConnConfig, host string) *pgx.ConnConfig {
+	cfg = cfg.Copy() // pgx finds a client certificate by the pointer to its TLS settings, so all of these must come from the copy
+	var front, back []*pgconn.FallbackConfig
+	for _, way := range ways(cfg) {
+		if hostOf(way) == host {
+			front = append(front, way)
+		} else {
+			back = append(back, way)
+		}
+	}
+	all := slices.Concat(front, back)
+	cfg.Host = all[0].Host
+	cfg.Port = all[0].Port
+	cfg.TLSConfig = all[0].TLSConfig
+	cfg.Fallbacks = all[1:]
+	return cfg
+}
+
+// ways returns the attempts that pgx makes. A host may have one with TLS and one without.
+func ways(cfg *pgx.ConnConfig) []*pgconn.FallbackConfig {
+	return append([]*pgconn.FallbackConfig{{Host: cfg.Host, Port: cfg.Port, TLSConfig: cfg.TLSConfig}}, cfg.Fallbacks...)
+}
+
+func hostOf(way *pgconn.FallbackConfig) string { return fmt.Sprintf("%s:%d", way.Host, way.Port) }
+
+func hosts(cfg *pgx.ConnConfig) (all []string) {
+	for _, way := range ways(cfg) {
+		all = append(all, hostOf(way))
+	}
+	return slices.Compact(all)
+}
+
+func listKey(cfg *pgx.ConnConfig) string {
+	return strings.Join(slices.Sorted(slices.Values(hosts(cfg))), ",")
+}
