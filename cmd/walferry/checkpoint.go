@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/replay"
 	"github.com/walferry/walferry/internal/source"
 )
@@ -148,6 +150,10 @@ func checkpointForgetCommand() *cobra.Command {
 			return err
 		}
 		err := replay.Forget(ctx, db, name)
+		if errors.Is(err, ops.ErrNotSaved) && source.IsGapName(name) { // scripts forget a gap after its repair
+			printf(w, "%s: no gap is open as %s; a repair may have closed it\n", db.Database.Name, name)
+			return out.line(forgotten{db.Database.Name, name})
+		}
 		if err == nil {
 			printf(w, "%s: deleted checkpoint %s\n", db.Database.Name, name)
 			if source.IsGapName(name) {

@@ -3,6 +3,7 @@ package ops
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -14,12 +15,15 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
+// ErrNotSaved is in the error for a name that no checkpoint has.
+var ErrNotSaved = errors.New("no such checkpoint")
+
 // SavedCheckpoint returns the checkpoint that was saved under name. values holds the contents of the checkpoint topic by record key, and
 // key is the record key of the database's current checkpoint.
 func SavedCheckpoint(values map[string][]byte, key, name string) (*checkpoint.Checkpoint, error) {
 	value := values[checkpoint.SavedKey(key, name)]
 	if value == nil {
-		return nil, hint.Errorf("`walferry checkpoint list` shows those that are", "no checkpoint is saved as %q", name)
+		return nil, &hint.Error{Err: ErrNotSaved, Reason: fmt.Sprintf("no checkpoint is saved as %q", name), Hint: "`walferry checkpoint list` shows those that are"}
 	}
 	return checkpoint.Parse(value)
 }

@@ -131,12 +131,14 @@ func TestARepairClosesAnAcceptedGap(t *testing.T) {
 			}
 			s.Do(0, "repair --dry-run")
 			s.Do(64, "repair")
-			if s.openGap() == "" {
+			gap := s.openGap()
+			if gap == "" {
 				t.Fatal("the gap is closed, although nothing was published")
 			}
 			if said := s.Do(0, "repair --yes"); s.openGap() != "" || strings.Contains(said, "has lost") {
 				t.Fatalf("want a closed gap, and no warning of a restore:\n%s", said)
 			}
+			s.Do(0, "checkpoint forget "+gap, "no gap is open")
 			s.await("b1")
 			if s.bridge == nil {
 				s.stream()
