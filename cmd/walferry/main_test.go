@@ -166,7 +166,7 @@ func TestAWrongCommandLine(t *testing.T) {
 		{[]string{"replay", "--config", one, "--from-lsn", "nonsense"}, `--from-lsn: "nonsense" is not an LSN such as 16/B374D848`},
 		{[]string{"replay", "--config", one, "--from-time", "yesterday"}, `--from-time: "yesterday" is neither a time such as`},
 		{[]string{"replay", "--config", one, "--from-time", "5m", "--to-time", "6m"}, "--to-time is before --from-time"},
-		{[]string{"replay", "--config", one, "--from", "x", "--from-lsn", "0/1"}, "give one of --from-lsn"},
+		{[]string{"replay", "--config", one, "--from", "x", "--from-lsn", "0/1"}, "give at most one of --from-lsn"},
 		{[]string{"replay", "--config", one, "--from", "x", "--to", "nowhere"}, "--to must be broker or stdout"},
 		{[]string{"replay", "--config", one, "--from", "x", "--in-place", "--topic-prefix", "y"}, "--in-place and --topic-prefix exclude each other"},
 		{[]string{"replay", "--config", one, "--from", "x", "--topic-prefix", ""}, "--topic-prefix must not be empty"},

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/replication"
@@ -86,4 +87,20 @@ func lock(ctx context.Context, conn *pgx.Conn, function, slot string) error {
 		case <-time.After(lockEvery):
 		}
 	}
+}
+
+// SetBack returns the lowest LSN of the known checkpoints that were written after c on its timeline, but are before it in the WAL, or 0.
+// A restore from a copy of the server's files keeps the timeline, and leaves only this trace.
+func SetBack(c *checkpoint.Checkpoint, known []checkpoint.Checkpoint) event.LSN {
+	lowest := c.Pos
+	for _, other := range known {
+		sameTimeline := other.SystemID == c.SystemID && other.Timeline == c.Timeline
+		if sameTimeline && other.Time.After(c.Time) {
+			lowest = min(lowest, other.Pos)
+		}
+	}
+	if lowest == c.Pos {
+		return 0
+	}
+	return lowest
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/lib/quote"
@@ -47,6 +48,8 @@ type rowCounts struct {
 	maybeEarly  int64 // selected rows whose age does not confirm that they are after the start
 	maybeLate   int64 // selected rows whose commit time does not confirm that they are before the end
 	maybeMissed int64 // rows that are left out only because their xmin is after the end
+
+	withoutZone []string // the time columns that have no time zone
 }
 
 // add counts n rows. startHasTime is false if no age can be compared with the start.
@@ -82,6 +85,9 @@ func (r *run) bound(ctx context.Context, snapshot *table.Snapshot, start rowStar
 	if err != nil {
 		return 0, err
 	}
+	if d.lacksZone() {
+		total.withoutZone = append(total.withoutZone, q.Table.Schema+"."+q.Table.Name+"."+d.outbox.TimeColumn)
+	}
 	committed := commitTimeSQL(snapshot)
 	var row rowFacts
 	properties := []table.Property{{SQL: d.dated(), Holds: &row.dated}}
@@ -106,9 +112,9 @@ func (r *run) bound(ctx context.Context, snapshot *table.Snapshot, start rowStar
 		byAge := fmt.Sprintf("coalesce(%s and not %s, false) or %s is null", d.rewritten, ended, committed)
 		observe(&row.ended, ended)
 		observe(&row.endsByAge, byAge)
-		datedByEnd := d.before(until.Add(time.Millisecond)) // a UUIDv7 has only milliseconds
+		datedByEnd := d.maybeBefore(until.Add(time.Millisecond)) // a UUIDv7 has only milliseconds
 		selected += fmt.Sprintf(" and case when %s then true when %s then %s or (%s) is not true else %s end",
-			ended, byAge, datedByEnd, d.dated(), d.before(until))
+			ended, byAge, datedByEnd, d.dated(), d.maybeBefore(until))
 	}
 	observe(&row.selected, selected)
 	var own rowCounts
@@ -164,7 +170,11 @@ func (r *run) wholeTableAdvice() string {
 	if r.DryRun {
 		command += " --dry-run"
 	}
-	return "`" + command + "` replays from the whole table, without a range"
+	advice := "`" + command + "` replays from the whole table, without a range"
+	if r.Selection != nil && r.Selection.KeyHash != "" {
+		advice += " (replace KEY with your key)"
+	}
+	return advice
 }
 
 // announceRows says how the range is bounded, and what may be missing or extra.
@@ -175,11 +185,16 @@ func (r *run) announceRows(start rowStart, c rowCounts) {
 	if !r.Request.ToTime.IsZero() {
 		r.announceEnd(c)
 	}
+	if len(c.withoutZone) > 0 {
+		r.warn(fmt.Sprintf("rows may be extra, because the times in %s have no time zone. Where the age of a row decides, "+
+			"the start is another %.0f hours earlier, and the end %.0f hours later", finding.Some(c.withoutZone), maxBehindUTC.Hours(), maxAheadOfUTC.Hours()))
+	}
 }
 
 func (r *run) announceStart(start rowStart, c rowCounts) {
 	byTime := !r.Request.FromTime.IsZero()
 	byXmin := c.startsByAge == 0 && c.noStart == 0
+	canBeExact := byXmin && byTime && len(c.withoutZone) == 0
 	if start.checkpoint != nil {
 		r.tell(fmt.Sprintf("the start is transaction %d, by the checkpoint of %s at %s", start.xid, printed(start.checkpoint.Time), start.checkpoint.Pos))
 	}
@@ -198,7 +213,7 @@ func (r *run) announceStart(start rowStart, c rowCounts) {
 		r.warn("rows from before the start may be extra: those written shortly before it, or while an older transaction was open, or updated since")
 	case c.maybeEarly > 0:
 		r.warn(plural.Sprintf("%d row{|s} may be extra, because {it is|they are} dated before the start, or not at all", c.maybeEarly))
-	case byXmin && byTime && c.selected > 0:
+	case canBeExact && c.selected > 0:
 		r.tell("the start is exact: each row is dated at or after it")
 	}
 }

@@ -72,8 +72,30 @@ func (d dating) dated() string { return d.age(time.Time{}).Dated }
 // before is the condition that a row's age is before a time. It is never NULL.
 func (d dating) before(at time.Time) string { return "((" + d.age(at).Old + ") is true)" }
 
-// writtenBefore is like before, but allows for a date, which stands for any time of its day.
+// The largest offsets of time zones.
+const (
+	maxBehindUTC  = 12 * time.Hour
+	maxAheadOfUTC = 14 * time.Hour
+)
+
+// lacksZone reports whether the age is a local time. Each writer chooses its own time zone, so the server's setting does not tell which.
+func (d dating) lacksZone() bool {
+	return d.ageType == "timestamp without time zone" || d.ageType == "date"
+}
+
+// maybeBefore is like before, but also holds for a local time that is before at in some time zone.
+func (d dating) maybeBefore(at time.Time) string {
+	if d.lacksZone() {
+		at = at.Add(maxAheadOfUTC)
+	}
+	return d.before(at)
+}
+
+// writtenBefore is like before, but a local time must be before at in every time zone, and a date with its whole day.
 func (d dating) writtenBefore(at time.Time) string {
+	if d.lacksZone() {
+		at = at.Add(-maxBehindUTC)
+	}
 	if d.ageType == "date" {
 		at = at.Truncate(24 * time.Hour)
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // fromTable is the advice shown to the user when the requested events are no longer in the WAL.
-const fromTable = "`walferry replay --from-table` replays the rows that the outbox tables still hold"
+const fromTable = "add --from-table to the same replay command, to read its range from the rows that the outbox tables still hold"
 
 // outsideWindow returns an error saying that a requested LSN, time or checkpoint is outside w, the WAL range that can be replayed.
 func outsideWindow(w *Window, format string, args ...any) error {

@@ -155,6 +155,7 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 		return err
 	}
 	r.positions.warnOfRepair(r.stream.Timelines, r.span.From, r.warn)
+	r.warnIfSetBack()
 	r.warnIfCutShort()
 	if err := r.saveState(ctx); err != nil {
 		return err

@@ -97,6 +97,22 @@ func (q *Request) resolve(w *Window, p *positions, found checkpoint.ServerState)
 	return r, nil
 }
 
+// warnIfSetBack warns if the replay starts at a saved checkpoint that a restore may have discarded. It does not refuse: a restored slot may
+// be behind the end of the restored WAL, so that the bridge also goes back before valid checkpoints.
+func (r *run) warnIfSetBack() {
+	name := r.Request.FromName
+	saved, err := ops.SavedCheckpoint(r.positions.values, r.positions.key, name)
+	if err != nil { // the replay has another kind of start
+		return
+	}
+	lsn := ops.SetBack(saved, r.positions.checkpoints())
+	if lsn == 0 {
+		return
+	}
+	r.warn(fmt.Sprintf("events since checkpoint %q may be missing: it is at %s, but a later checkpoint is at %s, as after a restore from an older copy "+
+		"(hint: choose a start before that copy was made, or %s)", name, saved.Pos, lsn, fromTable))
+}
+
 // entryAt returns the newest past checkpoint in w that was written at or before the given time, or nil if there is none.
 func (w *Window) entryAt(at time.Time) (last *checkpoint.Entry) {
 	for i := range w.entries {

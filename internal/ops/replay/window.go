@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -106,7 +107,7 @@ func (w *Window) markRunning(ctx context.Context, conn *pgx.Conn) error {
 // withConnection calls do with a connection to the database. It fails if no WAL is retained for replays.
 func withConnection(ctx context.Context, db database.DB, do func(*pgx.Conn) error) error {
 	if db.Database.RetentionSlot() == "" {
-		return hint.Errorf(fromTable+", and takes the same --from, --from-lsn or --from-time. "+
+		return hint.Errorf(fromTable+". "+
 			"To keep the WAL of later events, set retain.max_bytes, run `walferry init` and restart `walferry run`",
 			"no WAL is kept for replays of database %q", db.Database.Name)
 	}
@@ -154,11 +155,17 @@ func (p *positions) window(from event.LSN, found checkpoint.ServerState) (*Windo
 			w.Interrupted = append(w.Interrupted, s)
 		}
 	}
-	for _, e := range checkpoint.Index(p.values, p.key) {
-		if e.On(found.SystemID, found.Timelines) && e.Pos >= from && e.Pos <= w.To {
+	end := w.To
+	for _, e := range slices.Backward(checkpoint.Index(p.values, p.key)) {
+		if !e.On(found.SystemID, found.Timelines) || e.Pos > end { // an entry beyond a later one is in WAL that a restore has discarded
+			continue
+		}
+		end = e.Pos
+		if e.Pos >= from {
 			w.entries = append(w.entries, e)
 		}
 	}
+	slices.Reverse(w.entries)
 	if len(w.entries) == 0 {
 		return w, nil
 	}

@@ -53,3 +53,25 @@ func TestWindow(t *testing.T) {
 		t.Errorf("it offers %d replays, want only the one that the window has not passed", len(w.Interrupted))
 	}
 }
+
+func TestATimeBeforeARestoreDoesNotStartInDiscardedWAL(t *testing.T) {
+	timelines, err := replication.ParseTimelines(1, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	first := time.Date(2026, 12, 17, 16, 0, 0, 0, time.UTC)
+	p := &positions{key: "k", values: map[string][]byte{}}
+	for i, lsn := range []event.LSN{400, 700, 500, 900} {
+		p.current = &checkpoint.Checkpoint{SystemID: "7", Timeline: 1, Pos: lsn, Time: first.Add(time.Duration(i) * time.Hour)}
+		if p.values["k/t/"+p.current.Time.Format("2006-01-02T15:04Z")], err = json.Marshal(p.current); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w, err := p.window(400, checkpoint.ServerState{SystemID: "7", Timelines: timelines, WALEnd: 1000})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := w.entryAt(first.Add(time.Hour)).Pos; got != 400 {
+		t.Errorf("the replay starts at %d, want 400", got)
+	}
+}

@@ -116,6 +116,30 @@ func TestRowsWithoutACheckpointAreChosenByAge(t *testing.T) {
 	}
 }
 
+func TestRowsWithLocalTimesAreNotMissed(t *testing.T) {
+	t.Parallel()
+	for _, columnType := range []string{"timestamp", "date"} {
+		t.Run(columnType, func(t *testing.T) {
+			t.Parallel()
+			const warning = "public.outbox.at have no time zone"
+			d := toFile(t, site.WAL, "on")
+			d.Exec("CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), at " + columnType + ", " + eventColumns + ")")
+			for text, offset := range map[string]string{"west": "-12 hours", "east": "14 hours", "old": "-3 days", "new": "3 days"} {
+				writeAs(d, text, "at", "timestamp '2020-06-15 11:00' + interval '"+offset+"'")
+			}
+			d.Use(site.Keys{Table: "time_column: at"})
+			d.Do(0, "init --backfill")
+			expectReplay(d, "--from-table --in-place --since 2020-06-15T10:59:00Z --until 2020-06-15T11:01:00Z", "east west", warning)
+
+			since := now()
+			writeAs(d, "ahead", "at", "now() + interval '2 days'")
+			if got := expectReplay(d, "--from-table --in-place --since "+since, "ahead", warning); got.exact() {
+				t.Errorf("got %q without a time zone", got.Notes)
+			}
+		})
+	}
+}
+
 func TestAStartThatNothingBoundsIsRefusedInPlace(t *testing.T) {
 	t.Parallel()
 	d := toFile(t, site.WAL, "off")
@@ -132,6 +156,9 @@ func TestAStartThatNothingBoundsIsRefusedInPlace(t *testing.T) {
 			t.Errorf("%s has published %v", flags, got)
 		}
 		advice := regexp.MustCompile("`walferry replay (.*?)`").FindStringSubmatch(refused.Stderr())[1]
+		if strings.Contains(advice, "KEY") != strings.Contains(refused.Stderr(), "replace KEY") {
+			t.Errorf("want KEY and its explanation, or neither: %s", refused.Stderr())
+		}
 		expectReplay(d, strings.Replace(advice, "KEY", "b", 1), want)
 	}
 	expectReplay(d, "--from-table --since 24h", "a1 b1", "replayed at any age")

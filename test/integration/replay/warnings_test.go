@@ -17,6 +17,7 @@ func ageTheIndex(d *site.Deployment) {
 	d.T.Helper()
 	drain(d)
 	at := time.Now().UTC().Add(-5 * time.Minute)
+	d.Exec("DELETE FROM walferry_state.checkpoints WHERE starts_with(key, owner || '/t/')") // later entries with lower LSNs would mean a restore
 	d.Exec(`INSERT INTO walferry_state.checkpoints
 		SELECT owner, key || '/t/' || $1, convert_to((convert_from(value, 'UTF8')::jsonb || jsonb_build_object('time', $2::text))::text, 'UTF8')
 		FROM walferry_state.checkpoints WHERE key = owner`, at.Format("2006-01-02T15:04Z"), at.Format(time.RFC3339Nano))
@@ -107,6 +108,10 @@ func TestAReplayCanStartAtTheTimeOfTheWindow(t *testing.T) {
 	d.Write("a1")
 	drain(d)
 	expectReplay(d, "--since "+regexp.MustCompile(`\S+Z`).FindString(d.Do(0, "replay window")), "a1")
+
+	writeAs(d, "old", "id", "uuidv7('-6 days')")
+	d.Do(1, "replay --since 24h", "add --from-table to the same")
+	expectReplay(d, "--since 24h --from-table", "a1", "the start is by the age")
 }
 
 func TestAResumedReplayKeepsItsRate(t *testing.T) {
@@ -169,6 +174,10 @@ func TestASecondSelectionIsRefused(t *testing.T) {
 		d.Do(64, line, "takes one value")
 	}
 	d.Do(64, "replay --from-table --in-place --since=", "--since needs a time")
+	d.Do(64, "replay --from-table --in-place --until=", "--until needs a time")
+	d.Do(64, "replay --from-table --in-place --to-time=", "--until needs a time")
+	d.Do(64, "replay --from a --to-lsn=", "--to-lsn needs an LSN")
+	d.Do(64, "replay --from a --since 1h", "give at most one of")
 	expectReplay(d, "--key a --key a", "a1")
 	expectReplay(d, "--id "+d.IDOf("a1")+" --id "+d.IDOf("b1"), "a1 b1")
 }
