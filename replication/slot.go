@@ -100,8 +100,11 @@ func (e *GapError) Error() string {
 		return fmt.Sprintf("slot %q: %s", e.Slot, e.Reason)
 	}
 	where := fmt.Sprintf("after %s", e.From)
-	if e.To != 0 {
+	switch {
+	case e.To > e.From:
 		where = fmt.Sprintf("between %s and %s", e.From, e.To)
+	case e.To != 0: // as after a restore: the server may have other events than those that were published up to From
+		where = fmt.Sprintf("after %s", e.To)
 	}
 	return fmt.Sprintf("slot %q: events %s may not have been published: %s", e.Slot, where, e.Reason)
 }

@@ -3,6 +3,7 @@ package repair
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -107,6 +108,75 @@ func TestARepairAfterARestoreWarnsOfLostTransactions(t *testing.T) {
 			s.Do(0, "repair --yes", "events that the database has lost")
 		})
 	}
+}
+
+func TestARestoreFromACopyOfTheFiles(t *testing.T) {
+	t.Parallel()
+	const filler = "SELECT pg_logical_emit_message(true, 'filler', repeat('x', 2000000))"
+	s := newShop(t, brokers.JetStream)
+	s.keys.Database = "retain: {max_bytes: 1GiB}"
+	whileStopped := func(script string) {
+		s.stop()
+		s.Check(s.pg.Stop("fast"))
+		s.Check(exec.CommandContext(t.Context(), "sh", "-c", script, "sh", s.pg.DataDir()).Run())
+		s.Check(s.pg.Start(t.Context()))
+	}
+	publish := func(text string) {
+		s.Exec(filler)
+		s.Write(text)
+		s.await(text)
+		s.CaughtUp()
+	}
+	s.start()
+	s.Do(0, "checkpoint save past")
+	publish("a2")
+	whileStopped(`cp -a "$1" "$1.copy"`)
+	s.stream()
+	publish("b1")
+	s.Do(0, "checkpoint save future")
+	whileStopped(`mv "$1" "$1.lost" && mv "$1.copy" "$1"`)
+	s.Write("c1")
+	s.Do(67, "repair --yes", "the server's WAL ends at", "run --accept-gap", "events after")
+	s.stream("--accept-gap")
+	s.await("c1")
+	early := s.Do(0, "repair --dry-run", "has discarded the WAL from")
+	publish("c2")
+	publish("c3") // the WAL is now longer than before the restore
+	late := s.Do(0, "repair --yes", "has discarded the WAL from", "closed gap-")
+	if replay := printedReplay.FindString(early + late); replay != "" {
+		t.Errorf("got the advice %s, although nothing was skipped", replay)
+	}
+
+	const warning = "as after a restore"
+	s.Do(0, "replay --in-place --dry-run --from future", warning)
+	s.Do(0, "replay --to stdout --from future --from-table", s.IDOf("c1"), s.IDOf("c2"), s.IDOf("c3"))
+	s.Do(0, "checkpoint save present")
+	for name, want := range map[string]string{"past": "4 events", "present": "0 events"} {
+		if said := s.Do(0, "replay --in-place --dry-run --from "+name, want); strings.Contains(said, warning) {
+			t.Errorf("got a warning for a valid checkpoint: %s", said)
+		}
+	}
+}
+
+func TestTheGapOfAnInvalidatedSlotCanBeAccepted(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, brokers.Webhook)
+	s.keys.Database = "retain: {max_bytes: 1GiB}"
+	s.start()
+	s.stop()
+	s.Check(s.pg.SetConf(t.Context(), map[string]string{"max_slot_wal_keep_size": "0"}))
+	for _, text := range []string{"b1", "b2", "b3"} {
+		s.Write(text)
+		s.Exec("SELECT pg_switch_wal()")
+		s.Exec("CHECKPOINT")
+	}
+	s.AwaitQuery("lost", "SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1", s.Name)
+	s.Check(s.pg.SetConf(t.Context(), map[string]string{"max_slot_wal_keep_size": "-1"}))
+	s.Do(66, "init --accept-gap")
+	s.Exec("SELECT pg_drop_replication_slot($1)", s.Name)
+	s.acceptGap()
+	s.Do(0, "repair --yes", "closed gap-")
+	s.await("b1 b2 b3")
 }
 
 func (s *shop) acceptGap() {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -13,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -31,6 +33,9 @@ type Losses struct {
 
 	// whole says that retained is known to have all events of the gap.
 	whole bool
+
+	// setBack says that the bridge has continued before the gap's checkpoint, so that no WAL is known to be skipped.
+	setBack bool
 }
 
 // Caveats returns what the user should know before rows are published.
@@ -40,6 +45,8 @@ func (l Losses) Caveats(db config.Database) (lines []string) {
 	}
 	cannot := "cannot publish " + withoutRows(db)
 	switch {
+	case l.setBack:
+		return append(lines, "if the slot was restored with the server, no event was skipped. If it was created again, the repair "+cannot)
 	case l.whole:
 		return append(lines, cannot+", but slot "+db.RetentionSlot()+" still has them for a replay")
 	case l.retained.From != 0:
@@ -87,6 +94,11 @@ func (r *recovery) adviseReplay(l Losses, start event.LSN) {
 // AcceptedLosses returns the Losses of the gap that was accepted after checkpoint before. index has the past
 // checkpoints, oldest first. The end of the gap is not stored, so the first later checkpoint takes its place.
 func AcceptedLosses(ctx context.Context, db database.DB, conn *pgx.Conn, before, current *checkpoint.Checkpoint, index []checkpoint.Entry) (Losses, error) {
+	if lsn := ops.SetBack(before, append(slices.Clone(index), *current)); lsn != 0 {
+		restored := fmt.Sprintf("warning: %s: a restore has discarded the WAL from about %s to %s, which was published",
+			consumersAhead, lsn, max(before.Pos, before.OpenCommit))
+		return Losses{restored: restored, setBack: true}, nil
+	}
 	server, err := replication.ReadServer(ctx, conn)
 	if err != nil {
 		return Losses{}, err
@@ -101,7 +113,7 @@ func AcceptedLosses(ctx context.Context, db database.DB, conn *pgx.Conn, before,
 	end := current.Pos
 	for _, e := range ofHistory(index, found) {
 		isLater := e.Time.Sub(before.Time) >= time.Second // gaps of the same second share their saved checkpoint
-		if isLater && e.Pos > before.Pos {
+		if isLater {
 			end = min(end, e.Pos)
 		}
 	}
