@@ -33,7 +33,7 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 		return sink.Fatal, "walferry needs this topic for itself, and Kafka takes . and _ for the same: delete the other topic, " +
 			"or choose another name in kafka.dead_letter_topic or checkpoint.topic", true
 	}
-	if errors.Is(err, ErrTopicChanged) {
+	if isAny(err, ErrTopicChanged, errLimitLowered) {
 		return sink.Retry, "", true
 	}
 	if _, is := errors.AsType[*sink.PublishError](err); !is {

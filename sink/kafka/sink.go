@@ -212,7 +212,7 @@ func SetRecord(r *kgo.Record, m *route.Message, room []kgo.RecordHeader) {
 // finish is the produce callback of every Kafka record. kgo calls it serially.
 func (k *Sink) finish(r *record, err error) {
 	if err != nil {
-		failure := &sink.PublishError{EventRef: r.ref(), Err: err}
+		failure := &sink.PublishError{EventRef: r.ref(), Err: k.blameLimit(r, err)}
 		k.failed.CompareAndSwap(nil, failure)
 		if class, _, _ := Classify(failure); class == sink.Poison && k.cfg.Screen {
 			k.cfg.Topics.suspect(r.position)

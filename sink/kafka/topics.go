@@ -47,6 +47,7 @@ type topic struct {
 	limits      limits    // only the publishing goroutine uses it too
 	limitsRead  time.Time
 	window      *window // nil unless the topic refuses batches that the client may build
+	trust       limitTrust
 
 	// The following fields track how far the topic is acknowledged, to detect data loss on the brokers: see Loss.
 	next []int64        // by partition: the offset after the last acknowledged event, 0 if there was none

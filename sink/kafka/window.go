@@ -3,13 +3,47 @@ package kafka
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // errAfterFailure fails a record that has waited for room while an earlier one failed.
 var errAfterFailure = errors.New("an earlier event has failed")
+
+// errLimitLowered fails a record that fits the limit that the sink has read. The next sink reads it again.
+var errLimitLowered = errors.New("max.message.bytes of its topic may have been lowered")
+
+// limitTrust lets a refused batch be retried once for each max.message.bytes of a topic. If the brokers tell the same limit again, they apply
+// another one, and a refused record is poison.
+type limitTrust struct {
+	trusted atomic.Int32 // 0 if the limit is unknown or wrong
+	refuted atomic.Int32 // the limit within which a batch was refused
+}
+
+func (l *limitTrust) read(limit int32) {
+	if limit == l.refuted.Load() {
+		l.trusted.Store(0)
+		return
+	}
+	l.refuted.Store(0)
+	l.trusted.Store(limit)
+}
+
+// blameLimit adds errLimitLowered to the error of r if that applies. With Config.Screen, the suspects are sent alone instead.
+func (k *Sink) blameLimit(r *record, err error) error {
+	if k.cfg.Screen || r.isLetter || !errors.Is(err, kerr.MessageTooLarge) {
+		return err
+	}
+	limit := r.topic.trust.trusted.Load()
+	if batchSize(&r.Record) > int(limit) {
+		return err
+	}
+	r.topic.trust.refuted.Store(limit)
+	return fmt.Errorf("%w: %w", errLimitLowered, err)
+}
 
 // window keeps the unacknowledged records of a topic within its max.message.bytes, so that no batch of them exceeds it. A larger record goes alone,
 // because it may fit when it is compressed. kgo's own limit for batches would refuse that record.
@@ -24,6 +58,7 @@ func (k *Sink) limitBatches(name string, t *topic, limit int32) {
 	if k.topics[name] == nil {
 		t.window = nil // that of an earlier sink
 	}
+	t.trust.read(limit)
 	switch {
 	case limit <= 0:
 	case k.cfg.Screen: // no larger record gets to the client

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
 )
 
 func (n tenant) limitTopic() {
@@ -42,6 +44,25 @@ func TestABacklogFitsALowLimit(t *testing.T) {
 		n.insert(2503, 5000, incompressible(1000))
 		n.runToEnd().Exit(0)
 		n.expectInOrder(5000)
+	})
+}
+
+func TestALimitThatIsLoweredMakesNoPoison(t *testing.T) {
+	eachDelivery(t, func(t *testing.T, n tenant) {
+		n.limitTopic()
+		bridge := n.Run()
+		n.insert(1, 1, incompressible(1000))
+		n.CaughtUp()
+		_, err := n.admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "max.message.bytes", Value: new("5000")}}, n.topic)
+		n.Check(err)
+		n.AwaitDo(1, "doctor", "5000")
+		n.insert(2, 300, incompressible(1000))
+		bridge.AwaitOutput("may have been lowered")
+		n.CaughtUp()
+		if strings.Contains(bridge.Output(), "dlq") {
+			t.Errorf("an event was taken for poison:\n%s", bridge.Output())
+		}
+		n.expectInOrder(300)
 	})
 }
 
