@@ -151,7 +151,14 @@ func TestInnocentsOfARejectedBatch(t *testing.T) {
 			w.Exec(emit, 1, 9, "k")
 			w.CaughtUp()
 			got := ""
-			w.EachRecord(func(r *kgo.Record) { got += world.Header(r, "id") })
+			w.EachRecord(func(r *kgo.Record) {
+				id := world.Header(r, "id")
+				// The events before the culprit may have had a batch of their own, which the next session sends again.
+				mayRepeat := delivery == world.AtLeastOnce && id < "5"
+				if !mayRepeat || !strings.Contains(got, id) {
+					got += id
+				}
+			})
 			if letters := w.Kafka().DeadLetters(); got != "012346789" || len(letters) != 1 || world.Header(letters[0], "walferry-id") != "5" {
 				t.Errorf("events %s, and %d dead letters", got, len(letters))
 			}
