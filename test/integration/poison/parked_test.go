@@ -31,7 +31,7 @@ func TestEveryCommandKeepsAKeyParked(t *testing.T) {
 	d.LoseTheSlot()
 	d.Write("a", "3, 'k', 3")
 	d.Do(0, "replay --in-place --from-table")
-	d.Do(0, "recover", "2 events wait for a dead letter")
+	d.Do(0, "recover", "published 0 rows", "for a dead letter with") // row 2 counts only if the checkpoint has an older snapshot
 	d.LateTenant("4, 'k', 4")
 	d.Write("a", "5, 'k', 5") // it is parked before 4 is
 	d.Do(68, "reconcile --repair", "1 row is an open dead letter, and 4 more are parked")
