@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -68,6 +69,9 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	}
 	switch {
 	case errors.Is(r.refused, errDryRun):
+		if err := r.checkWrites(ctx); err != nil {
+			return nil, bridge.Explain(o.Database.Name, err)
+		}
 		return &r.result, nil
 	case r.refused != nil:
 		return &r.result, r.refused
@@ -97,6 +101,27 @@ type repair struct {
 
 	// agreed is the plan that a person has agreed to, or nil. A migration during the question leads to a second plan.
 	agreed *survey.Plan
+
+	// compared is the result of the comparison with the broker, or nil.
+	compared *reconcile.Result
+}
+
+// checkWrites fails if Kafka would refuse the planned rows, or the store the result. It says what it does not check.
+func (r *repair) checkWrites(ctx context.Context) error {
+	if r.compared == nil || !r.Sink.IsKafka() {
+		r.Say("not checked: the permissions to publish, and to store the result")
+		return nil
+	}
+	if r.result.Rows > r.compared.Total.Missing {
+		r.Say("not checked: the permission to write dead letters")
+	}
+	writes := ops.Writes{Notes: true}
+	for i := range r.compared.Topics {
+		if t := &r.compared.Topics[i]; t.Missing > 0 {
+			writes.To(t.Topic)
+		}
+	}
+	return writes.Check(ctx, r.DB, r.Say)
 }
 
 // approve says what the repair is about to do, and returns an error unless it may.
@@ -134,6 +159,7 @@ func (r *repair) readBack(ctx context.Context) error {
 		Say:      r.Say,
 		Progress: r.Progress,
 	})
+	r.compared = found
 	if err != nil {
 		return err
 	}
