@@ -41,7 +41,7 @@ type Book struct {
 	// a letter, so a row is compared with the letters once for each shape. A table without letters has no entry.
 	shapes map[string][][]byte
 
-	// topics have acknowledged events, and may still exist.
+	// topics have acknowledged events, or have replaced a topic that has. They may still exist.
 	topics []broker.Identity
 	// lost are the topics that have acknowledged events, and have disappeared since the last Settlement.
 	lost []broker.Identity

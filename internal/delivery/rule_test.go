@@ -92,7 +92,7 @@ var repairRule = []struct {
 		func(f Facts) bool { return passed(f) && f.Period == audit.FormerSurplus && f.MayBeExcluded }, always,
 	},
 	{"Another relay has marked it.", func(f Facts) bool { return f.OtherRelay }, never},
-	{"You have settled it.", func(f Facts) bool { return f.Settled }, never},
+	{"You have settled it, and no later loss, such as a deleted topic, has put it in doubt.", func(f Facts) bool { return f.Settled }, never},
 	{"Any other row.", func(Facts) bool { return true }, ifLost},
 }
 

@@ -36,6 +36,9 @@ type Settlement struct {
 	// OIDs has the OID of each polled table, by schema.table. Polling's progress follows a renamed table, so the
 	// Settlement must too. OIDs is nil with a slot, and if an earlier release has stored the Settlement.
 	OIDs map[string]uint32 `json:"oids,omitempty"`
+
+	// successors have replaced topics of Lost. Save notes them first, so that their deletion is another loss.
+	successors []broker.Identity
 }
 
 // maxRanges is about how many ranges a Settlement has at most, so that it fits into one record.
@@ -48,6 +51,12 @@ func NewSettlement(db database.DB, snapshot string, expired int64) *Settlement {
 		s.Owed[t.Table] = nil
 	}
 	return s
+}
+
+// Cover says that the Settlement accounts for the rows of the lost topics.
+func (s *Settlement) Cover(topics TopicChanges) {
+	s.Lost = topics.lost
+	s.successors = topics.successors
 }
 
 // Owe notes that a row of a transaction is not accounted for.
@@ -73,6 +82,9 @@ func (s *Settlement) Save(ctx context.Context, db database.DB, streak *Streak) e
 	if streak.Changed() {
 		return hint.Errorf("start `walferry run` of this version, with this configuration, and run the command again",
 			"the bridge keeps no record of what it has delivered")
+	}
+	if err := noteSuccessors(ctx, db, streak.values, s.successors); err != nil {
+		return err
 	}
 	s.Streak = streak.ID
 	s.Assumed = max(s.Assumed, streak.Assumed) // s replaces the stored Settlement

@@ -123,7 +123,7 @@ func usedTopics(db database.DB, values state.Values) []broker.Identity {
 
 // lookUpTopics asks the broker about topics. present has the topics that may still exist, with their present IDs, and
 // gone has the topics that may be deleted. If the broker does not tell, a topic is in both lists, and is Hidden in
-// gone.
+// gone. present also has the Kafka topics that have replaced deleted ones.
 func lookUpTopics(ctx context.Context, db database.DB, values state.Values, topics []broker.Identity) (present, gone []broker.Identity, _ error) {
 	if len(topics) == 0 {
 		return nil, nil, nil
@@ -156,6 +156,9 @@ func lookUpTopics(ctx context.Context, db database.DB, values state.Values, topi
 		case id == "":
 			present = append(present, t)
 			gone = append(gone, broker.Identity{Name: t.Name, ID: t.ID, Hidden: true})
+		case id != broker.Deleted && db.Sink.IsKafka():
+			present = append(present, broker.Identity{Name: t.Name, ID: id})
+			gone = append(gone, t)
 		default:
 			gone = append(gone, t)
 		}
@@ -167,33 +170,79 @@ func without(topics, others []broker.Identity) []broker.Identity {
 	return slices.DeleteFunc(slices.Clone(topics), func(t broker.Identity) bool { return slices.Contains(others, t) })
 }
 
-// LostTopics returns the value for Settlement.Lost. Call it before the Settlement's snapshot is taken: these topics
+// TopicChanges says what has become of the topics that have acknowledged events.
+type TopicChanges struct {
+	lost []broker.Identity
+	// successors have the names of lost topics now. They may be copies, with events that walferry never sent to them.
+	successors []broker.Identity
+}
+
+// LostTopics returns the value for Settlement.Cover. Call it before the Settlement's snapshot is taken: the lost topics
 // then have no row that it does not see.
-func LostTopics(ctx context.Context, db database.DB) ([]broker.Identity, error) {
+func LostTopics(ctx context.Context, db database.DB) (TopicChanges, error) {
 	store := db.Store
 	if store == nil {
-		return nil, nil
+		return TopicChanges{}, nil
 	}
 	values, err := store.Read(ctx)
 	if err != nil {
-		return nil, err
+		return TopicChanges{}, err
 	}
-	_, gone, err := lookUpTopics(ctx, db, values, usedTopics(db, values))
-	return gone, err
+	present, gone, err := lookUpTopics(ctx, db, values, usedTopics(db, values))
+	settled := settledLosses(db.CheckpointKey(), values)
+	deleted := map[string]bool{}
+	for i, t := range gone {
+		deleted[t.Name] = !t.Hidden
+		t.Hidden = false
+		if slices.Contains(settled, t) { // its deletion was seen before the right to describe it was revoked
+			gone[i] = t
+		}
+	}
+	successors := slices.DeleteFunc(present, func(t broker.Identity) bool { return !deleted[t.Name] })
+	return TopicChanges{lost: gone, successors: slices.Compact(successors)}, err
+}
+
+// noteSuccessors notes topics that have replaced others. A copy has the events of all writers of its original, so it
+// also gets a note with the routing of each.
+func noteSuccessors(ctx context.Context, db database.DB, stored state.Values, successors []broker.Identity) error {
+	routings := map[string][]string{}
+	for _, n := range notesIn(db.CheckpointKey(), stored) {
+		routings[n.Name] = append(routings[n.Name], n.Routing)
+	}
+	own := routingHash(db)
+	for _, t := range successors {
+		all := append([]string{own}, routings[t.Name]...)
+		slices.Sort(all)
+		for _, routing := range slices.Compact(all) {
+			key, value := topicNote(db.CheckpointKey(), t, routing)
+			if stored[key] != nil {
+				continue
+			}
+			if err := state.Put(ctx, db.Store, key, value); err != nil {
+				return fmt.Errorf("note the identity of %s in %s: %w", Title(t), db.Store.Place(), err)
+			}
+		}
+	}
+	return nil
+}
+
+// settledLosses returns the lost topics that a Settlement has covered.
+func settledLosses(key string, values state.Values) []broker.Identity {
+	var (
+		r streakRecord
+		s Settlement
+	)
+	// A value that is missing or unreadable settles nothing.
+	_ = json.Unmarshal(state.StreakKey.In(values, key), &r)
+	_ = json.Unmarshal(state.SettledKey.In(values, key), &s)
+	return slices.Concat(r.Lost, s.Lost)
 }
 
 // DeletedTopics returns the topics with a note that are certainly deleted, and whose events are neither repaired nor
 // settled.
 func DeletedTopics(ctx context.Context, db database.DB, values state.Values) ([]broker.Identity, error) {
-	var (
-		r streakRecord
-		s Settlement
-	)
 	key := db.CheckpointKey()
-	// A value that is missing or unreadable settles nothing.
-	_ = json.Unmarshal(state.StreakKey.In(values, key), &r)
-	_ = json.Unmarshal(state.SettledKey.In(values, key), &s)
-	_, lost, err := lookUpTopics(ctx, db, values, without(notedTopics(key, values), slices.Concat(r.Lost, s.Lost)))
+	_, lost, err := lookUpTopics(ctx, db, values, without(notedTopics(key, values), settledLosses(key, values)))
 	return slices.DeleteFunc(lost, func(t broker.Identity) bool { return t.Hidden }), err
 }
 
@@ -217,6 +266,15 @@ func (b *Book) WhichLost() string {
 		return "all rows"
 	}
 	return "the rows that can have gone to such a topic"
+}
+
+// HowToSettle is the advice for the rows that b does not prove. A repair fails while it may not read their topic.
+func (b *Book) HowToSettle() string {
+	i := slices.IndexFunc(b.lost, func(t broker.Identity) bool { return t.Hidden })
+	if i < 0 {
+		return HowToSettle
+	}
+	return "first restore walferry's permissions on " + Title(b.lost[i]) + ", even if it was deleted. If rows are still kept then, " + HowToSettle
 }
 
 // HandOver passes on what b knows of topics to db, which continues with another checkpoint. s must owe each row that b

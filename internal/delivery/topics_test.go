@@ -70,7 +70,7 @@ func (d *desk) settle() {
 	expired, err := state.Expired(d.t.Context(), d.Letters)
 	d.must(err)
 	s := NewSettlement(d.DB, "500:500:", expired)
-	s.Lost = lost
+	s.Cover(lost)
 	d.must(s.Save(d.t.Context(), d.DB, d.streak()))
 }
 
@@ -99,6 +99,8 @@ func TestAnAcknowledgementCountsOnlyWhileItsTopicExists(t *testing.T) {
 		"known only by a stored end":     {steps{storeEnd, func(d *desk) { d.topics.IDs["invoices"] = "new" }}, Unknown, "topic invoices was deleted", 0},
 		"settled":                        {steps{set("second"), use, (*desk).settle}, Delivered, "", 0},
 		"deleted again":                  {steps{set("second"), use, (*desk).settle, set("third")}, Unknown, "topic orders was deleted", 1},
+		"its copy is deleted":            {steps{set("second"), (*desk).settle, set(broker.Deleted)}, Unknown, "topic orders was deleted", 1},
+		"retired, and hidden later":      {steps{set(broker.Deleted), (*desk).settle, hide, (*desk).settle, set(broker.Deleted)}, Delivered, "", 0},
 		"settled while hidden":           {steps{hide, (*desk).settle}, Delivered, "", 0},
 		"and then seen to be deleted":    {steps{hide, (*desk).settle, set("second")}, Unknown, "topic orders was deleted", 1},
 		"a dead letter has expired":      {steps{expire}, Unknown, "dead letters were deleted", 0},
@@ -116,6 +118,18 @@ func TestAnAcknowledgementCountsOnlyWhileItsTopicExists(t *testing.T) {
 		if got != c.want || !strings.Contains(why, c.why) || (why == "") != (c.why == "") || len(deleted) != c.deleted {
 			t.Errorf("%s: got %v, %q and the deleted topics %v; want %v, %q and %d", name, got, why, deleted, c.want, c.why, c.deleted)
 		}
+	}
+}
+
+func TestACopyInheritsTheRoutingOfItsOriginal(t *testing.T) {
+	d := newDesk(t, "topic: t")
+	key, value := topicNote(d.CheckpointKey(), orders, "other")
+	d.put(state.Values{key: value})
+	d.topics.IDs[orders.Name] = "copy"
+	d.settle()
+	want, _ := topicNote(d.CheckpointKey(), broker.Identity{Name: orders.Name, ID: "copy"}, "other")
+	if d.values()[want] == nil {
+		t.Errorf("got the notes %v, want one of the copy with the other routing", notesIn(d.CheckpointKey(), d.values()))
 	}
 }
 

@@ -84,6 +84,49 @@ func TestADeletedTopicSparesTheOthers(t *testing.T) {
 	}
 }
 
+// walferry never publishes to the copy, so only the command can record its ID.
+func TestADeletedTopicThatWasACopyKeepsItsRows(t *testing.T) {
+	t.Parallel()
+	for _, v := range []variant{onKafka, polled} {
+		for _, command := range []string{"settle --assume-delivered", "repair --yes"} {
+			t.Run(v.name+" "+command, func(t *testing.T) {
+				d := deskApart(t, v)
+				d.setUp(dated)
+				bridge := d.Run()
+				d.write("legacy", "a", "1")
+				d.write("order", "a", "2")
+				d.Do(0, "reconcile")
+				bridge.Stop()
+				topic := d.Name + ".legacy"
+				consumer := d.client()
+				consumer.AddConsumeTopics(topic)
+				fetched := consumer.PollFetches(t.Context())
+				d.Check(fetched.Err())
+				consumer.PurgeTopicsFromClient(topic)
+				d.deleteNamed(topic, true)
+				site.Await(t, "the copy", func() error { // the broker may still give a client the former ID
+					return d.client().ProduceSync(t.Context(), fetched.Records()...).FirstErr()
+				})
+
+				bridge = d.Run()
+				bridge.AwaitOutput("was deleted")
+				d.Do(0, command)
+				d.expectIn("legacy", "1")
+				d.Do(0, "prune --keep 1ms --dry-run", "would delete 2 rows")
+				bridge.Stop()
+
+				d.deleteNamed(topic, false)
+				bridge = d.Run()
+				d.Do(0, "prune --keep 1ms", topic+" was deleted", "deleted 1 row")
+				bridge.AwaitOutput(topic + " was deleted")
+				d.Start("doctor").AwaitOutput(topic + " was deleted after")
+				d.Do(0, "repair --yes", "published 1 row")
+				d.expectIn("legacy", "1")
+			})
+		}
+	}
+}
+
 // twoTenants has the schemas a and b, each with its table and its topic.
 func twoTenants(t *testing.T) *desk {
 	d := deskApart(t, onKafka)

@@ -97,7 +97,7 @@ func (s *shop) limited(line string, parts ...string) {
 }
 
 // rehearsed is limited, after dry runs. These must fail while any one of the rights to write is taken away, and succeed with all.
-func (s *shop) rehearsed(line string, parts ...string) {
+func (s *shop) rehearsed(line, plan string, parts ...string) {
 	s.T.Helper()
 	admin := s.Env
 	s.Env = append(slices.Clip(admin), "DSN="+s.DSNOf(s.Name), "KAFKA_USER="+s.user)
@@ -107,7 +107,7 @@ func (s *shop) rehearsed(line string, parts ...string) {
 		s.AwaitDo(1, line+" --dry-run", "uthoriz")
 		_, err = s.kafka.CreateACLs(s.T.Context(), acls)
 		s.Check(err)
-		s.AwaitDo(0, line+" --dry-run", "would")
+		s.AwaitDo(0, line+" --dry-run", plan)
 	}
 	s.Env = admin
 	s.limited(line, parts...)
@@ -139,12 +139,12 @@ func uses() map[string]func(*shop) {
 		"dlq list":            func(s *shop) { s.limited("dlq list", "allowed_topics") },
 		"dlq add":             func(s *shop) { p, at := s.halted(); s.limited("dlq add " + at); p.AwaitState("streaming") },
 		"dlq retry":           func(s *shop) { s.Env = append(s.Env, "ALLOWED=*"); s.limited("dlq retry") },
-		"replay":              func(s *shop) { s.rehearsed("replay --from start", "1 to replay.") },
-		"replay --from-table": func(s *shop) { s.rehearsed("replay --from-table", "1 to replay.") },
+		"replay":              func(s *shop) { s.rehearsed("replay --from start", "would", "1 to replay.") },
+		"replay --from-table": func(s *shop) { s.rehearsed("replay --from-table", "would", "1 to replay.") },
 		"recover": func(s *shop) {
 			s.Exec("SELECT pg_drop_replication_slot($1)", s.Name)
 			s.insert(3, "order")
-			s.rehearsed("recover", "published 1 row")
+			s.rehearsed("recover", "would", "published 1 row")
 		},
 		"reconcile": func(s *shop) { s.withoutLetter(); s.streaming(); s.limited("reconcile") },
 		"reconcile --repair": func(s *shop) {
@@ -161,7 +161,7 @@ func uses() map[string]func(*shop) {
 			s.insert(3, "order")
 			s.Do(0, "init --accept-gap")
 			s.streaming()
-			s.limited("repair --yes", "published 1 row")
+			s.rehearsed("repair --yes", "1 row will be published", "published 1 row")
 		},
 		"settle": func(s *shop) {
 			s.Do(0, "drop --yes")
@@ -242,6 +242,36 @@ func TestAHiddenTopicCastsDoubtOnlyOnItsRows(t *testing.T) {
 	if strings.Contains(bridge.Output(), "lost events") {
 		t.Errorf("the bridge has raised an alarm: %s", bridge.Output())
 	}
+
+	topic := s.Name + ".event.invoice"
+	advice := "first restore walferry's permissions on topic " + topic
+	s.Do(0, "prune --keep 1ms", advice)
+	s.Start("doctor").AwaitOutput(advice)
+	acls := kadm.NewACLs().Topics(topic)
+	grant := func() { s.allow(s.kafka, acls, "READ, WRITE, CONFIGS") }
+	revoke := func() {
+		_, err := s.kafka.DeleteACLs(t.Context(), acls)
+		s.Check(err)
+	}
+	grant()
+	s.Do(0, "prune --keep 1ms --dry-run", "would delete 1 row")
+
+	// A repair may not create the topic again.
+	_, err := s.kafka.DeleteTopic(t.Context(), topic)
+	s.Check(err)
+	s.AwaitDo(1, "repair --dry-run", "1 row will be published", "CREATE")
+
+	// The runbook's steps for a retired topic whose ACLs were removed too early.
+	revoke()
+	s.AwaitDo(1, "reconcile", "TOPIC_AUTHORIZATION_FAILED")
+	s.Do(0, "settle --assume-delivered")
+	grant()
+	s.Do(0, "settle --assume-delivered")
+	s.Do(0, "repair --yes", "no row is missing")
+	s.Do(0, "prune --keep 1ms", "deleted 1 row")
+	revoke()
+	s.Do(0, "repair --yes", "no row is missing")
+	s.Do(0, "reconcile")
 }
 
 func TestEachCommandWorksWithItsRights(t *testing.T) {

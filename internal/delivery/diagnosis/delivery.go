@@ -79,7 +79,7 @@ func (d *Database) checkBook(ctx context.Context, report *audit.Report) (ended m
 // nil. It returns true if there is no such table.
 func (d *Database) checkProof(book *delivery.Book, report *audit.Report) (allProven bool) {
 	if why := book.WhyLost(); why != "" {
-		d.Add(finding.Warning, "delivery", why, "consumers may not have these events, and `walferry prune` keeps "+book.WhichLost(), delivery.HowToSettle)
+		d.Add(finding.Warning, "delivery", why, "consumers may not have these events, and `walferry prune` keeps "+book.WhichLost(), book.HowToSettle())
 		return false
 	}
 	var unproven, added, excludable []string

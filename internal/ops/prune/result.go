@@ -76,7 +76,7 @@ func (t *pruner) explainFate(ctx context.Context, fate delivery.Fate) (which, hi
 	if worst.MayBeExcluded && !worst.MayBeMissing() { // a repair would send nothing
 		return "not known to be delivered", delivery.WhyExcludable + "; " + delivery.HowToProveExcludable
 	}
-	return "not known to be delivered", delivery.HowToSettle
+	return "not known to be delivered", t.judge.HowToSettle()
 }
 
 // describeBlockers names the readers that keep rows, and says how each releases them.

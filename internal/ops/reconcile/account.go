@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/publish"
@@ -41,10 +40,10 @@ type account struct {
 	unnoted error
 }
 
-func newAccount(db database.DB, snapshot string, expiredLetters int64, lostTopics []broker.Identity) *account {
+func newAccount(db database.DB, snapshot string, expiredLetters int64, lostTopics delivery.TopicChanges) *account {
 	settlement := func() *delivery.Settlement {
 		s := delivery.NewSettlement(db, snapshot, expiredLetters)
-		s.Lost = lostTopics
+		s.Cover(lostTopics)
 		return s
 	}
 	return &account{beforeRepair: settlement(), afterRepair: settlement()}

@@ -100,7 +100,7 @@ func Settle(ctx context.Context, o Options) error {
 			return err
 		}
 		p := Proved{Settlement: delivery.NewSettlement(o.DB, now.Snapshot, expired), Streak: delivery.StreakOf(o.DB, proof)}
-		p.Settlement.Lost = lost
+		p.Settlement.Cover(lost)
 		p.Settlement.Assumed = p.Settlement.Checked
 		if Audited(o.DB, proof.Values) {
 			p.Correct = func(ctx context.Context, a *audit.Audit) error { return a.Settle(ctx) }

@@ -115,7 +115,7 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 		return nil, err
 	}
 	s.settlement = delivery.NewSettlement(s.o.DB, s.snapshot.XIDs, expired)
-	s.settlement.Lost = lost
+	s.settlement.Cover(lost)
 	s.streak = delivery.StreakOf(s.o.DB, proof)
 	if s.book, err = delivery.Open(ctx, s.o.DB, s.streak); err != nil {
 		return nil, err
