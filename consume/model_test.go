@@ -22,15 +22,15 @@ import (
 )
 
 var (
-	seeds = flag.Int("seeds", 1000, "how many schedules TestModel runs")
-	first = flag.Uint64("first", 1, "the first seed of TestModel; 0: one that depends on the time")
+	schedules = flag.Int("seeds", 1000, "how many schedules TestModel runs")
+	first     = flag.Uint64("first", 1, "the first seed of TestModel; 0: one that depends on the time")
 )
 
 // TestModel runs the engine in fake time against a group that a random schedule moves, stops and kills. The model knows for each record
 // whether a handler has finished it, and checks each start of a handler and each commit against that.
 func TestModel(t *testing.T) {
 	start := cmp.Or(*first, uint64(time.Now().Unix()))
-	for seed := start; seed < start+uint64(*seeds); seed++ {
+	for seed := start; seed < start+uint64(*schedules); seed++ {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, seed)
 			w.run()
