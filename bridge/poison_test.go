@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -152,7 +153,7 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 				r.mustEnd(Poison, "dlq show")
 				refusals.Store(0)
 				if test.wal == nil {
-					refusals.Store(1) // the first is of the event again, the second of the dead letter
+					refusals.Store(2) // of the event, before and after the limit is read again; the dead letter passes
 				}
 				before := r.pg.Confirmed()
 
@@ -333,7 +334,7 @@ func TestOnlyWhatTheBrokersRefuseNowIsMoved(t *testing.T) {
 		r.bridge = New(r.options)
 		var refusals atomic.Int32
 		r.refuseEvents(&refusals)
-		refusals.Store(1)
+		refusals.Store(2) // the first makes it read the limit again
 		r.start()
 		at := first(r.commit(outboxRow(0), outboxRow(1), outboxRow(2)))
 		r.mustEnd(Poison, "max.message.bytes")
@@ -449,14 +450,12 @@ func TestAHaltIsNotedWhenKafkaIsSlow(t *testing.T) {
 			}
 			return nil, nil, false
 		})
-		var refusals atomic.Int32
 		r.start()
 		r.commit(outboxRow(0))
 		sleep(5 * time.Second)
-		r.refuseEvents(&refusals)
 		r.commit(outboxRow(1))
 		sleep(300 * time.Millisecond) // a checkpoint is on its way
-		refusals.Store(1)
+		r.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: "outbox.event.order", Partitions: []int32{0}, Err: kerr.RecordListTooLarge, Count: 1})
 		at := first(r.commit(outboxRow(2)))
 		r.mustEnd(Poison, "max.message.bytes")
 		if n := r.poisoned().Note; n == nil || n.Position != at.String() {

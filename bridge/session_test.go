@@ -147,7 +147,7 @@ func TestAFailedBatchEndsTheSessionAndLosesNothing(t *testing.T) {
 func TestARefusedRecordStopsTheBridge(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, time.Minute, nil)
-		r.failProduce(1, kerr.MessageTooLarge)
+		r.failProduce(1, kerr.RecordListTooLarge)
 		r.start()
 		first := r.commit(outboxRow(0))
 		if err := r.pg.WaitConfirmed(t.Context(), first.EndLSN); err != nil {
