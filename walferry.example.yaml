@@ -56,7 +56,7 @@ databases:
     # Outbox tables. Required unless logical messages are on.
     outbox:
       - # The table, as schema.table, with the case that the catalog has. A bare name is in public. * stands for any text, so
-        # `"*.outbox"` is the table outbox in every schema. See docs/guides/records.md. Required.
+        # `"*.outbox"` is the table outbox in every schema. See docs/guides/tenants.md. Required.
         table: public.outbox
 
         # The application's migrations own the table: walferry never creates or drops it, and adds no index. `walferry config new
