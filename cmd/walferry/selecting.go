@@ -9,7 +9,7 @@ import (
 // keep only the last.
 func refuseSecondValues(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	for _, name := range []string{"database", "from", "from-lsn", "group", "keep", "key", "resume", "since", "table", "to-lsn", "until", "until-lsn", "where"} {
+	for _, name := range []string{"database", "from", "from-lsn", "group", "key", "resume", "since", "table", "to-lsn", "until", "until-lsn", "where"} {
 		if f := flags.Lookup(name); f != nil {
 			f.Value = &singleValue{Value: f.Value, name: name}
 		}
