@@ -37,6 +37,9 @@ type Settlement struct {
 	// Settlement must too. OIDs is nil with a slot, and if an earlier release has stored the Settlement.
 	OIDs map[string]uint32 `json:"oids,omitempty"`
 
+	// Holders have the records of the rows that the command has not published itself. Save notes them first.
+	Holders Holders `json:"-"`
+
 	// successors have replaced topics of Lost. Save notes them first, so that their deletion is another loss.
 	successors []broker.Identity
 }
@@ -83,7 +86,10 @@ func (s *Settlement) Save(ctx context.Context, db database.DB, streak *Streak) e
 		return hint.Errorf("start `walferry run` of this version, with this configuration, and run the command again",
 			"the bridge keeps no record of what it has delivered")
 	}
-	if err := noteSuccessors(ctx, db, streak.values, s.successors); err != nil {
+	if err := noteCopies(ctx, db, streak.values, s.successors); err != nil {
+		return err
+	}
+	if err := s.Holders.Note(ctx, db); err != nil {
 		return err
 	}
 	s.Streak = streak.ID

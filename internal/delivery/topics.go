@@ -202,15 +202,15 @@ func LostTopics(ctx context.Context, db database.DB) (TopicChanges, error) {
 	return TopicChanges{lost: gone, successors: slices.Compact(successors)}, err
 }
 
-// noteSuccessors notes topics that have replaced others. A copy has the events of all writers of its original, so it
-// also gets a note with the routing of each.
-func noteSuccessors(ctx context.Context, db database.DB, stored state.Values, successors []broker.Identity) error {
+// noteCopies notes topics that may have events which walferry never sent to them. A copy has the events of all writers
+// of its original, so it also gets a note with the routing of each.
+func noteCopies(ctx context.Context, db database.DB, stored state.Values, copies []broker.Identity) error {
 	routings := map[string][]string{}
 	for _, n := range notesIn(db.CheckpointKey(), stored) {
 		routings[n.Name] = append(routings[n.Name], n.Routing)
 	}
 	own := routingHash(db)
-	for _, t := range successors {
+	for _, t := range copies {
 		all := append([]string{own}, routings[t.Name]...)
 		slices.Sort(all)
 		for _, routing := range slices.Compact(all) {

@@ -94,7 +94,7 @@ const (
 	Ends Family = checkpoint.EndKey
 	// Topics has the name and ID of a topic and the routing of its writer, by their hash, so that no writer replaces the note of another.
 	// Each topic that ever got events keeps one for the same reason. It has one more for each other routing that a command has used since
-	// the leader's routing last changed. A repair or settle gives the same notes to a topic that has replaced it.
+	// the leader's routing last changed. A repair or settle gives the same notes to a topic that has replaced it, and one to each topic of its rows.
 	Topics Family = "/topic/1/"
 	// IgnoreRules has an entry of ignore.topics with the configured topics and at most 500 replayed ones, by hash. A former entry stays
 	// until its rows are gone, replayed or settled.

@@ -124,3 +124,38 @@ func TestFailover(t *testing.T) {
 		})
 	}
 }
+
+// The new cluster has no state, and walferry never publishes to the copy. So only the command can record its ID.
+func TestADeletedCopyKeepsItsRows(t *testing.T) {
+	c := startClusters(t)
+	for name, way := range map[string]struct{ before, flags, after string }{
+		"settle":   {flags: "--adopt-slot", after: "settle --assume-delivered"},
+		"repair":   {flags: "--adopt-slot", after: "repair --yes"},
+		"recovery": {before: "repair --backfill --yes"},
+	} {
+		c.run(t, name, setup{fromWAL, ""}, func(s *shop) {
+			s.bridge.Stop()
+			s.Exec("DELETE FROM outbox WHERE payload::text::int <= 100") // their records have expired
+			s.copyEvents()
+			s.use(s.new)
+			if way.before != "" {
+				s.Do(0, way.before)
+			}
+			if !s.start("run " + way.flags) {
+				s.T.Fatal("the bridge has exited")
+			}
+			if way.after != "" {
+				s.Do(0, way.after)
+			}
+			s.expectOnce(101)
+			s.AwaitDo(0, "prune --keep 1ms --dry-run", "would delete 50 rows")
+
+			_, err := kadm.NewClient(s.client(s.new)).DeleteTopic(s.T.Context(), s.events())
+			s.Check(err)
+			s.AwaitDo(0, "prune --keep 1ms --dry-run", s.events()+" was deleted")
+			s.Do(0, "prune --keep 1ms")
+			s.repair("repair")
+			s.expectOnce(101)
+		})
+	}
+}

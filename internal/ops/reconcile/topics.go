@@ -6,6 +6,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/deadletter"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/tally"
@@ -45,6 +46,12 @@ func (w *run) readTopics(ctx context.Context) error {
 			names = append(names, t.name)
 		}
 	}
+	holders, err := delivery.FindHolders(ctx, w.o.DB, w.reader, names)
+	if err != nil {
+		return err
+	}
+	w.account.beforeRepair.Holders = holders
+	w.account.afterRepair.Holders = holders
 	if err := w.reader.Read(ctx, broker.Range{Topics: names, Progress: w.progress(StageTopics)}, w.record); err != nil {
 		return err
 	}

@@ -69,6 +69,9 @@ func (s *search) readTopics(ctx context.Context, names []string, from time.Time,
 		return nil
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return s.topics[name].Partitions == 0 })
+	if err := s.noteHolders(ctx, names); err != nil {
+		return err
+	}
 	what := broker.Range{
 		Topics:   names,
 		Since:    from,
@@ -83,4 +86,16 @@ func (s *search) readTopics(ctx context.Context, names []string, from time.Time,
 		}
 		return visit(s.namer.Identity(&k.Message), k)
 	})
+}
+
+// noteHolders notes topics before their records are accepted in place of rows.
+func (s *search) noteHolders(ctx context.Context, names []string) error {
+	if s.DryRun {
+		return nil
+	}
+	holders, err := delivery.FindHolders(ctx, s.DB, s.reader, names)
+	if err != nil {
+		return err
+	}
+	return holders.Note(ctx, s.DB)
 }

@@ -102,6 +102,9 @@ func Settle(ctx context.Context, o Options) error {
 		p := Proved{Settlement: delivery.NewSettlement(o.DB, now.Snapshot, expired), Streak: delivery.StreakOf(o.DB, proof)}
 		p.Settlement.Cover(lost)
 		p.Settlement.Assumed = p.Settlement.Checked
+		if p.Settlement.Holders, err = delivery.AssumedHolders(ctx, o.DB, p.Streak); err != nil {
+			return err
+		}
 		if Audited(o.DB, proof.Values) {
 			p.Correct = func(ctx context.Context, a *audit.Audit) error { return a.Settle(ctx) }
 		}
