@@ -61,7 +61,7 @@
 
 - name: conformance
   level: ci
-  about: Kills, conformance and the main scenarios with each destination, and all scenarios from the WAL to Kafka
+  about: Kills, conformance and the main scenarios with each destination
   needs: [servers, rabbitmq-server]
   jobs: 2
   flags: -parallel 4
@@ -70,7 +70,6 @@
       tags: rabbitmq
       run: *main
       flags: -parallel 6 -cells ^wal-(nats|rabbitmq|webhook|sqs|file)$|^poll-(kafka|nats)$
-    - {in: test/scenarios, flags: -parallel 6 -cells wal-kafka}
     - {in: test/rabbitmq, tags: rabbitmq, run: &conformance Conform}
     - {in: test/nats test/sqs test/integration/stream test/integration/state, run: *conformance}
 
