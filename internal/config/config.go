@@ -151,8 +151,9 @@ type Kafka struct {
 	Topics   Topics `yaml:"topics"`
 	// Compression is none, gzip, snappy, lz4 or zstd. Default lz4.
 	Compression string `yaml:"compression" default:"lz4" enum:"none|gzip|snappy|lz4|zstd"`
-	// Partitioner is the hash of a key that chooses its partition: murmur2, as in Kafka's Java client, or crc32, as in librdkafka. Default murmur2.
-	Partitioner string `yaml:"partitioner" default:"murmur2" enum:"murmur2|crc32"`
+	// Partitioner is the hash of a key that chooses its partition: murmur2, as in Kafka's Java client, crc32, as in librdkafka, or fnv1a,
+	// as in Sarama. Default murmur2.
+	Partitioner string `yaml:"partitioner" default:"murmur2" enum:"murmur2|crc32|fnv1a"`
 	// Linger is how long a Kafka record may wait for its batch to fill, at most 1m. It applies only in a backlog, to events older than eight times
 	// Linger. Fewer, larger requests save CPU time in walferry and on the brokers. Default 20ms.
 	Linger time.Duration `yaml:"linger" default:"20ms"`

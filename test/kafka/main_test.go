@@ -1,4 +1,4 @@
-// Package kafka tests the binary with limits and rights that Kafka's administrators set.
+// Package kafka tests the binary with limits and rights that Kafka's administrators set, and with the partitions of other producers.
 package kafka
 
 import (
@@ -40,6 +40,8 @@ type tenant struct {
 	addr  string
 	admin *kadm.Client
 	topic string
+	// configure writes the file, with more keys for kafka.
+	configure func(keys string)
 }
 
 // eachDelivery runs test after `walferry init`.
@@ -55,13 +57,16 @@ func eachDelivery(t *testing.T, test func(*testing.T, tenant)) {
 			s.Check(err)
 			t.Cleanup(admin.Close)
 			site.Await(t, "a coordinator", func() error { return admin.FindTxnCoordinators(t.Context(), s.Name)[s.Name].Err })
-			s.Configure(fmt.Sprintf(`
+			configure := func(keys string) {
+				s.Configure(fmt.Sprintf(`
 databases: [{name: $NAME, dsn: '$DSN', slot: $NAME, publication: p, outbox: [{table: outbox, topic: '$NAME.{aggregatetype}'}]}]
-kafka: {brokers: '%s', dead_letter_topic: $NAME-dead, sasl: {mechanism: PLAIN, username: team, password: secret}}
+kafka: {brokers: '%s', dead_letter_topic: $NAME-dead, sasl: {mechanism: PLAIN, username: team, password: secret}, %s}
 checkpoint: {topic: $NAME-state, interval: 100ms}
-delivery: %s`, server.ListenerAddr("USERS"), delivery))
+delivery: %s`, server.ListenerAddr("USERS"), keys, delivery))
+			}
+			configure("")
 			s.Do(0, "init")
-			test(t, tenant{s, server.Addr(), admin, s.Name + ".order"})
+			test(t, tenant{s, server.Addr(), admin, s.Name + ".order", configure})
 		})
 	}
 }

@@ -2,19 +2,30 @@ package kafka
 
 import (
 	"hash/crc32"
+	"hash/fnv"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // Partitioner sends a record to its Partition. If that is negative, the hash of the key chooses. hash is the option kafka.partitioner:
-// crc32 chooses as librdkafka does by default, anything else as Kafka's Java client does, with murmur2.
+// crc32 chooses as librdkafka does by default, fnv1a as Sarama's default and kafka-go's Hash do, and anything else as Kafka's Java client
+// does, with murmur2.
 //
 // An empty key is hashed like any other, so its events keep their order. librdkafka's default gives them random partitions.
 func Partitioner(hash string) kgo.Partitioner {
-	if hash == "crc32" {
+	switch hash {
+	case "crc32":
 		return partitioner{kgo.StickyKeyPartitioner(func(key []byte, n int) int { return int(crc32.ChecksumIEEE(key) % uint32(n)) })}
+	case "fnv1a": // kgo.SaramaHasher differs from Sarama for negative hashes
+		return partitioner{kgo.StickyKeyPartitioner(kgo.SaramaCompatHasher(fnv1a))}
 	}
 	return partitioner{kgo.StickyKeyPartitioner(nil)}
+}
+
+func fnv1a(key []byte) uint32 {
+	hash := fnv.New32a()
+	_, _ = hash.Write(key) // it never fails
+	return hash.Sum32()
 }
 
 type partitioner struct{ byKey kgo.Partitioner }

@@ -11,7 +11,17 @@ import (
 )
 
 func TestKeysGoWhereLibrdkafkaPutsThem(t *testing.T) {
-	table, err := os.ReadFile("testdata/librdkafka.txt")
+	comparePartitions(t, "testdata/librdkafka.txt", 444, map[string]string{"default": "crc32", "consistent": "crc32", "murmur2_random": "murmur2"})
+}
+
+func TestKeysGoWhereSaramaAndKafkaGoPutThem(t *testing.T) {
+	comparePartitions(t, "testdata/goclients.txt", 288, map[string]string{"sarama": "fnv1a", "kafka-go": "fnv1a"})
+}
+
+// comparePartitions checks a file with the partitions that other clients have chosen. hashes has our name for each of their partitioners.
+func comparePartitions(t *testing.T, file string, total int, hashes map[string]string) {
+	t.Helper()
+	table, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -19,7 +29,7 @@ func TestKeysGoWhereLibrdkafkaPutsThem(t *testing.T) {
 	counts, compared := strings.Fields(lines[1])[2:], 0
 	for _, line := range lines[2:] {
 		fields := strings.Fields(line)
-		hash := map[string]string{"default": "crc32", "consistent": "crc32", "murmur2_random": "murmur2"}[fields[0]]
+		hash := hashes[fields[0]]
 		key, _ := hex.DecodeString(fields[1][1:])
 		if fields[0] == "default" && len(key) == 0 {
 			continue // librdkafka chooses at random; walferry does what its partitioner "consistent" does
@@ -32,7 +42,7 @@ func TestKeysGoWhereLibrdkafkaPutsThem(t *testing.T) {
 			compared++
 		}
 	}
-	if compared != 444 {
-		t.Errorf("%d partitions were compared, want 444", compared)
+	if compared != total {
+		t.Errorf("%d partitions were compared, want %d", compared, total)
 	}
 }
