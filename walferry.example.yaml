@@ -79,9 +79,10 @@ databases:
           partition: ""
           # The record's time instead of the commit time: a timestamptz, a timestamp or date in UTC, or milliseconds since 1970.
           timestamp: ""
-          # A JSON object whose members become headers.
+          # A JSON object whose members become headers. An empty text or array adds none.
           headers: ""
-          # A JSON object, or Debezium's properties text, with traceparent, tracestate and baggage.
+          # A JSON object, or Debezium's properties text, with traceparent, tracestate and baggage. Without the block debezium, it
+          # may also be a bare traceparent.
           tracecontext: ""
           # The version of the payload's schema, for format and schema.
           version: ""
@@ -275,8 +276,8 @@ kafka:
   # none, gzip, snappy, lz4 or zstd.
   compression: lz4
 
-  # The hash that chooses the partition of a key: murmur2 as in the Java client and Debezium, or crc32 as in librdkafka. Unlike
-  # librdkafka, crc32 sends the empty key to partition 0.
+  # The hash that chooses the partition of a key: murmur2 as in the Java client and Debezium, crc32 as in librdkafka, or fnv1a as
+  # in Sarama and kafka-go's Hash. Unlike librdkafka, crc32 sends the empty key to partition 0.
   partitioner: murmur2
 
   # How long a record of a backlog may wait for others to fill its batch, at most 1m. An event belongs to a backlog if it is late by

@@ -23,6 +23,9 @@ func RoleSteps(columns decode.Columns, positionHeader string) (steps []Step) {
 		"timestamp":    setTime,
 		"tracecontext": addTrace,
 		"headers": func(m *Message, value []byte) string {
+			if jsonscan.IsEmptyMap(value) {
+				return ""
+			}
 			return addMembers(m, value, func(name string) bool { return name != positionHeader && !strings.HasPrefix(name, "walferry-") })
 		},
 	}

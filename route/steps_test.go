@@ -52,7 +52,7 @@ func TestValuesThatDoNotSuitTheirRole(t *testing.T) {
 }
 
 func TestValuesThatAddNoHeader(t *testing.T) {
-	for role, values := range map[string][]string{"headers": {"null", `{"at": "forged", "id": "forged"}`}, "tracecontext": {"", "{broken", "other=1"}} {
+	for role, values := range map[string][]string{"headers": {"null", "", " ", `""`, "[]", "[]\n", `{"at": "forged", "id": "forged"}`}, "tracecontext": {"", "{broken", "other=1"}} {
 		for _, value := range values {
 			if m, err := withRole(t, role, value); err != nil || fmt.Sprintf("%s", m.Headers) != "[{id id-1}]" {
 				t.Errorf("%s %s: %s, %v", role, value, m.Headers, err)

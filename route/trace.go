@@ -2,13 +2,27 @@ package route
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"slices"
 	"strings"
 	"unicode"
 
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/lib/jsonscan"
 )
+
+// BareTraceparent returns a Step that adds the header traceparent if the column with the role tracecontext has only the value of that
+// header, as text or as a JSON string. It is not among RoleSteps, because Debezium's format does not have this form.
+func BareTraceparent() Step {
+	role := decode.Role("tracecontext")
+	return func(_ context.Context, m *Message, ev *decode.Event) error {
+		if _, known := m.Header("traceparent"); !known {
+			addTraceHeader(m, "traceparent", string(bytes.Trim(ev.Value(role), `"`)))
+		}
+		return nil
+	}
+}
 
 // addTrace adds the headers of W3C Trace Context and W3C Baggage from a JSON object, or from lines that java.util.Properties.store has
 // written. It ignores what it cannot read, because a broken trace must not stop an event.

@@ -29,6 +29,8 @@ func (o Settings) columnsAndRoute(r *config.Routing) (decode.Columns, route.Sour
 	s.Topic, _ = route.ParseTemplate(r.Topic, &columns) // config.Parse has checked it
 	if d := r.DebeziumOptions; d != nil {
 		s.Rename, s.Steps = d.Rename, slices.Insert(s.Steps, 0, d.Step(&columns, o.describe, int(o.Kafka.MaxRecord)))
+	} else if r.Columns[decode.Role("tracecontext")] != "" {
+		s.Steps = append(s.Steps, route.BareTraceparent())
 	}
 	s.Steps = slices.Insert(s.Steps, 0, noLargeObjects)
 	switch r.Tombstones {

@@ -31,6 +31,15 @@ func Members(room []Member, object []byte) (members []Member, ok bool) {
 	return slices.CompactFunc(members, func(a, b Member) bool { return bytes.Equal(a.Name, b.Name) }), true
 }
 
+// IsEmptyMap reports whether value is what applications write in place of {}: an empty text, also as JSON, or an empty array, as PHP does.
+func IsEmptyMap(value []byte) bool {
+	switch string(bytes.TrimSpace(value)) {
+	case "", `""`, "[]":
+		return true
+	}
+	return false
+}
+
 // usual appends the members of an object, if there are a few and their names have no escapes.
 func usual(members []Member, b []byte) (_ []Member, ok bool) {
 	const few = 100 // repeated names take memory until they are sorted out

@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/jsonscan"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/ops/shape"
@@ -223,12 +224,26 @@ func (f *fitting) takeHeaders(ctx context.Context) column {
 	if c.Name == "" || c.Kind == "oid" {
 		return f.use(c)
 	}
-	other := func(value string) bool { return json.Unmarshal([]byte(value), new(map[string]json.RawMessage)) != nil }
-	if !slices.Contains([]string{"json", "jsonb", "text", "varchar"}, c.Kind) || slices.ContainsFunc(f.table.Sample(ctx, c), other) {
+	if !slices.Contains([]string{"json", "jsonb", "text", "varchar"}, c.Kind) || !areHeaders(f.table.Sample(ctx, c)) {
 		f.say("warning", "column %s does not become headers, because it does not hold JSON objects", c.Name)
 		return column{}
 	}
 	return f.use(c)
+}
+
+// areHeaders reports whether each value is a JSON object, or empty. Empty values alone do not show what the others will be.
+func areHeaders(values []string) bool {
+	objects := 0
+	for _, value := range values {
+		if jsonscan.IsEmptyMap([]byte(value)) {
+			continue
+		}
+		if json.Unmarshal([]byte(value), new(map[string]json.RawMessage)) != nil {
+			return false
+		}
+		objects++
+	}
+	return objects > 0 || len(values) == 0
 }
 
 // chooseTopic sets the topic, unless the user has. It reports whether the topic has the aggregate type.

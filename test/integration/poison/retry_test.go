@@ -20,7 +20,7 @@ import (
 // poisonedLoad writes the events $1 to $2 for $3 keys, as rows or, with $4, as arrays of ten. Every hundredth is poison, of six kinds in turn.
 const poisonedLoad = `WITH e AS (SELECT n, CASE kind WHEN 0 THEN 'no name' WHEN 1 THEN 'forbidden' ELSE 'order' END AS topic,
 		CASE WHEN kind <> 2 THEN (n % $3)::text END AS key, repeat('x', CASE kind WHEN 3 THEN 70000 WHEN 4 THEN 55000 ELSE 20 END) AS payload,
-		CASE kind WHEN 5 THEN '[]' END AS meta
+		CASE kind WHEN 5 THEN '[1]' END AS meta
 		FROM generate_series($1::int, $2::int) n, LATERAL (SELECT CASE WHEN n % 100 = 0 THEN n / 100 % 6 ELSE -1 END) k(kind)),
 	rows AS (INSERT INTO outbox SELECT * FROM e WHERE NOT $4 ORDER BY n)
 	SELECT pg_logical_emit_message(true, 'outbox', array_send(array_agg(ARRAY[n::text, topic, key, 'T', payload, 'meta', meta] ORDER BY n)))

@@ -98,6 +98,14 @@ func TestConfigNewForCommonTables(t *testing.T) {
 			table: "watermill_orders", columns: `"offset" bigserial, uuid varchar, payload json, metadata json, transaction_id xid8`,
 			row: `1, 'u', '2', '{"h":"v"}'`, record: "orders key= [h=v id=u] 2", says: "forwarder",
 		},
+		"empty headers among objects": {
+			table: "events", columns: "id int, headers text, payload text", before: `INSERT INTO events VALUES (1, '[]'), (2, ''), (3, '{"a":"b"}')`,
+			row: `4, '{"h":"v"}', 'p'`, record: "events key= [h=v id=4] p",
+		},
+		"empty headers alone": {
+			table: "events", columns: "id int, headers text, payload text", before: "INSERT INTO events VALUES (1, '[]')",
+			row: `2, '["h"]', 'p'`, record: "events key= [id=2] p", says: "does not hold JSON objects",
+		},
 		"rows that contradict the names": {
 			table: "events", columns: `"${No}" int PRIMARY KEY, type text, headers text, doc jsonb`, before: "INSERT INTO events VALUES (0, 'Shop.Placed, s3cret', 's3cret=1')",
 			row: "1, 'Shop.Placed, Shop', 'a=1', '2'", record: "events key= [eventType=Shop.Placed, Shop id=1] 2", says: "does not hold JSON objects",
