@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 )
@@ -61,4 +62,14 @@ func TestJSONThatIsTooDeepIsCalledSo(t *testing.T) {
 		sample := write(t, `{"id":"1","aggregatetype":"a","aggregateid":"k","type":"T",`+test[1]+"}")
 		walferry(t, "route", "-c", path, test[0], "--sample", sample).exits(1, "is too deep: the limit for JSON is 10000 levels")
 	}
+}
+
+func TestTheSizeOfASample(t *testing.T) {
+	path := write(t, fileSinkConfig+"  - {table: outbox}\n")
+	sample := write(t, `{"id":"1","aggregatetype":"a","aggregateid":"k","type":"T","payload":"`+strings.Repeat("x", 3<<20)+`"}`)
+	walferry(t, "route", "-c", path, "--sample", sample).exits(1, "poison of the kind too_large")
+	if err := os.Truncate(sample, 64<<20+1); err != nil {
+		t.Fatal(err)
+	}
+	walferry(t, "route", "-c", path, "--sample", sample).exits(exitUsage, "too large: the limit is 64MiB")
 }

@@ -3,11 +3,11 @@ package main
 import (
 	"errors"
 	"fmt"
-	"io"
 	"os"
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/ops/sample"
 )
@@ -44,6 +44,8 @@ func routeCommand() *cobra.Command {
 			schema, table, _ := input.Table(s.Table) // a pattern may match a name with a dot
 			s.Table = schema + "." + table
 		}
+		// A row is longer as JSON than as a record, and a sample may show what becomes of one that is too large.
+		limit := max(64<<20, 4*config.For(cfg, db).Kafka.MaxRecord)
 		switch *from {
 		case "":
 			err = errors.New("name a file, or - for standard input")
@@ -51,9 +53,9 @@ func routeCommand() *cobra.Command {
 			if cmd.Flag("config").Value.String() == fromStdin {
 				return &usageError{errors.New("standard input cannot have both the configuration and the sample")}
 			}
-			s.JSON, err = io.ReadAll(cmd.InOrStdin())
+			s.JSON, err = config.ReadAtMost("standard input", cmd.InOrStdin(), limit)
 		default:
-			s.JSON, err = os.ReadFile(*from)
+			s.JSON, err = readSample(*from, limit)
 		}
 		if err != nil {
 			return &usageError{fmt.Errorf("--sample: %w", err)}
@@ -61,4 +63,13 @@ func routeCommand() *cobra.Command {
 		return sample.Print(cmd.Context(), optionsLogging(cmd.ErrOrStderr(), cfg, db), s, cmd.OutOrStdout())
 	}
 	return cmd
+}
+
+func readSample(path string, limit config.Size) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = file.Close() }() // it was only read
+	return config.ReadAtMost(path, file, limit)
 }

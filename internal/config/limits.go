@@ -24,7 +24,7 @@ const (
 	maxErrors = 100
 )
 
-var errTooLarge = fmt.Errorf("too large: the limit is %s", maxFile)
+func tooLarge(limit Size) error { return fmt.Errorf("too large: the limit is %s", limit) }
 
 // ReadFile is os.ReadFile for a file with settings. It refuses one above the size limit without reading the rest, which may have no end.
 // The result has no byte order mark.
@@ -39,17 +39,23 @@ func ReadFile(path string) ([]byte, error) {
 
 // Read is ReadFile for a file that is open, such as standard input.
 func Read(path string, file io.Reader) ([]byte, error) {
-	data, err := io.ReadAll(io.LimitReader(file, int64(maxFile)+1))
-	if len(data) > int(maxFile) {
-		return nil, &os.PathError{Op: "read", Path: path, Err: errTooLarge}
-	}
+	data, err := ReadAtMost(path, file, maxFile)
 	return input.Decode(data), err
+}
+
+// ReadAtMost returns the bytes of a file unchanged. It refuses a file above the limit without reading the rest.
+func ReadAtMost(path string, file io.Reader, limit Size) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(file, int64(limit)+1))
+	if len(data) > int(limit) {
+		return nil, &os.PathError{Op: "read", Path: path, Err: tooLarge(limit)}
+	}
+	return data, err
 }
 
 // CheckSize returns an error if data is too large to be parsed as a configuration.
 func CheckSize(data []byte) error {
 	if len(data) > int(maxFile) {
-		return errTooLarge
+		return tooLarge(maxFile)
 	}
 	marks := 0
 	for _, c := range data {
