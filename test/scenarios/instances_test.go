@@ -149,6 +149,9 @@ func outage(c *cell) {
 	c.awaitDelivered("a1")
 	thaw := brokers.Freeze(c.Site, c.Broker)
 	c.Write("a2")
+	if !c.lettersInPostgres() {
+		c.checkOutageOfStore(leader, standby)
+	}
 	for _, said := range c.AwaitCause(" cannot be reached: ", leader, standby) {
 		if strings.Contains(said, "pg_terminate_backend") || strings.Contains(said, "flowing") {
 			c.T.Errorf("got advice against a healthy backend, or a second verdict:\n%s", said)
@@ -159,4 +162,30 @@ func outage(c *cell) {
 	}
 	thaw()
 	c.AwaitDo(0, "status", c.Name+": flowing\n", ": leader, admin", ": standby, admin")
+}
+
+// checkOutageOfStore checks that each answer begins with the outage of a broker that keeps the state. That has just begun, and a2 waits.
+func (c *cell) checkOutageOfStore(leader, standby *site.Process) {
+	c.T.Helper()
+	status := c.Start("status", "--admin-listen", leader.Admin) // the leader has not noticed it yet
+	code := status.Wait()
+	if verdict, _, _ := strings.Cut(status.Stdout(), "\n"); code != 1 || !strings.Contains(verdict, " cannot be reached: ") {
+		c.T.Errorf("status: got %q and the exit code %d, want the outage and 1", verdict, code)
+	}
+
+	const unavailable = `(topic|bucket) \S+ of [\w ]+ is not available`
+	if said := c.Do(1, "find --timeout 5s "+c.IDOf("a2")); !regexp.MustCompile(`why +` + unavailable).MatchString(said) {
+		c.T.Errorf("find does not begin with the outage:\n%s", said)
+	}
+
+	var page string
+	site.Await(c.T, "a stall on the standby's page", func() error {
+		if _, page = standby.Get("/"); !strings.Contains(page, "Stalled: events wait") {
+			return errors.New("it shows none")
+		}
+		return nil
+	})
+	if first := regexp.MustCompile(`class="reason">.*`).FindString(page); !regexp.MustCompile(unavailable).MatchString(first) {
+		c.T.Errorf("the standby's page does not begin with the outage: %s", first)
+	}
 }

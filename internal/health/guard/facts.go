@@ -69,6 +69,8 @@ type Session struct {
 	Blocked     string // why the broker does not take an event
 	WaitsFor    Side   // Standby or Postgres, if the session waits for one of them, or Broker, if that has acknowledged nothing for seconds
 	Why         string // if it waits for Standby or Postgres
+	// FailingStore names the store if the instance's last use of it has failed.
+	FailingStore string
 }
 
 // Halt is why a bridge has stopped, or would stop at its start.

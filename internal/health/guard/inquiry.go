@@ -20,16 +20,19 @@ func (f *Facts) byInquiry(told *Judgement) *Judgement {
 		return blamed.advising(next).since(j)
 	}
 	switch {
-	case q.Silent != nil && (j.Side == Other || j.Is(Flowing)):
+	case q.Silent != nil && j.Side == Other, q.holderIsOverdue() && j.Is(Flowing):
 		return blame(Other, "the instance that holds the source, "+q.Silent.Name+", is silent", "it hangs, or is cut off",
 			action("end that process. If its host is gone, another instance takes over after wal_sender_timeout, or with polling after poll.lease"))
 	case q.Broker != nil:
 		return blame(Broker, q.Broker.Name+" cannot be reached", q.Broker.Error, action(repairBroker))
+	case j.Is(Flowing): // the broker answers, so the store may refuse only this command
 	case q.Store != nil && j.Side != Broker:
 		return blame(Store, q.Store.Name+" cannot be read", q.Store.Error, f.run(" checks the store", "doctor"))
 	}
 	return j
 }
+
+func (q *Inquiry) holderIsOverdue() bool { return q.Silent != nil && q.Silent.Overdue }
 
 // NeedsBroker reports whether Inquiry.Broker can change the result of Judge. A broker that is down takes seconds to ask.
 func NeedsBroker(f Facts) bool {
@@ -80,8 +83,8 @@ func (f *Facts) mayHideOutage(j *Judgement) bool {
 	switch {
 	case j.Is(Paused):
 		return false
-	case j.Is(Flowing): // the source is more patient than the list of instances
-		return q.Waits && q.Silent != nil && q.Silent.Overdue
+	case j.Is(Flowing): // that verdict is patient, and may be older than what the command has seen
+		return q.Waits && (q.holderIsOverdue() || q.Store != nil)
 	case j.Is(Decoding): // without the checkpoint, only the leader can tell that from a stall
 		toldByLeader := f.Instance != nil && f.Instance.Leads
 		return q.Store != nil && !toldByLeader

@@ -128,6 +128,8 @@ func (f *Facts) bySession(j *Judgement, s *Session) *Judgement {
 	switch {
 	case s.Blocked != "":
 		return stalled(Broker, oneLine(s.Blocked), action("correct that; "+continues)).since(j)
+	case j.Is(Stalled) && j.Side == Other && s.FailingStore != "": // the leader needs the same store
+		return stalled(Store, s.FailingStore+" is not available, and events wait", f.run(" asks the store and the broker", "status")).since(j)
 	case j.Is(Stalled), j.Is(Decoding), j.Is(Paused) && s.PauseStored:
 		return j
 	case f.Instance.Paused:

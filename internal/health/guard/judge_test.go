@@ -162,6 +162,12 @@ func commandCases() map[string]judgeCase {
 		"a poller that stores nothing":  {ask(Inquiry{Look: Look{Polls: true, Holder: "b", Waits: true, Still: LookFor}}), "stalled by other_instance", "the log"},
 		"a holder that is silent":       {ask(Inquiry{Look: held, Silent: &Silent{"pid 9", true}}).after(flowing()), "unknown: events wait, and the instance", "end that"},
 		"one that has just been silent": {ask(Inquiry{Look: held, Silent: &Silent{"pid 9", false}}).after(flowing()), "flowing", ""},
+
+		"a flow that an outage has ended": {
+			ask(Inquiry{Look: held, Broker: down, Store: down}).after(flowing()), "unknown: events wait, and NATS cannot be reached", "repair the",
+		},
+		"an outage while nothing waits":  {ask(Inquiry{Look: Look{Holder: "pid 7"}, Broker: down, Store: down}).after(flowing()), "flowing", ""},
+		"a store that refuses a command": {ask(Inquiry{Look: held, Store: down}).after(flowing()), "flowing", ""},
 		"a stall that an outage explains": {
 			ask(Inquiry{Look: held, Broker: down, Store: down}).after(byBroker), "stalled by broker: events wait, and NATS cannot be reached", "repair the",
 		},

@@ -23,6 +23,8 @@ type Local struct {
 	ForeignFile bool
 	// SeesPostgres is true if the last look at the slot or the polled tables has succeeded, whatever its verdict.
 	SeesPostgres bool
+	// FailingStore is guard.Session.FailingStore. Only the status page sets it, because a command asks the store itself.
+	FailingStore string
 }
 
 // Stored is what a bridge has last read in its store.

@@ -41,7 +41,7 @@ func (s *Status) facts() guard.Facts {
 }
 
 func (s *Status) session() *guard.Session {
-	session := &guard.Session{PauseStored: s.Pause != nil, Why: s.Reason}
+	session := &guard.Session{PauseStored: s.Pause != nil, Why: s.Reason, FailingStore: s.Local.FailingStore}
 	switch {
 	case s.State == Blocked:
 		session.Blocked = s.Reason

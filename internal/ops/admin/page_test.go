@@ -76,7 +76,7 @@ func TestThePageShowsTheLastHour(t *testing.T) {
 			})
 		}
 		running := read(t, h)
-		mustShow(t, running, "Flowing: caught up", "<b>100</b>", "UTC: 100 events/s", "in the last 60 min, at most 42", "UTC: 42 s behind")
+		mustShow(t, running, "Flowing: caught up", "<b>100</b>", "UTC: 100 events/s", "in the last 60 min, peak 42", "UTC: 42 s behind")
 		if bars := strings.Count(running, "events/s</title>"); bars != 60 {
 			t.Errorf("%d bars of events, want 60", bars)
 		}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/state"
@@ -22,8 +23,12 @@ type view struct {
 }
 
 func newView(own bridge.Status, roster instance.Roster) view {
+	own.Local.FailingStore = roster.FailingStore
 	v := view{Status: own, Roster: roster, ownEvents: own.Events}
 	v.Progress = monitor.Verdict(&own)
+	if own.State == bridge.OnStandby && v.Progress.Is(guard.Stalled) { // its reason is that of the watch, which knows less
+		v.Reason = v.Progress.Reason
+	}
 	v.Retained = max(own.Local.Retained, cmp.Or(own.Retention, &bridge.RetentionStatus{}).WAL)
 	speaker := roster.Instances.Speaker(nil)
 	if speaker == nil || speaker.Self || own.State.Halted() || own.Progress.Lost() {

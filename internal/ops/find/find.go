@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/deadletter"
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
@@ -53,6 +54,7 @@ type run struct {
 	resolved   database.DB        // with the tables of its patterns
 	uncompared bool               // a comparison with the totals has failed
 	blind      bool               // an outbox table could not be read
+	storeFails bool               // the store could not be read
 }
 
 // Run finds an event. It fails only if ctx ends.
@@ -122,6 +124,7 @@ func (r *run) readState(ctx context.Context) error {
 	}
 	values, err := store.Read(ctx)
 	if err != nil {
+		r.storeFails = true
 		return err
 	}
 	r.values, r.DB = values, r.Remember(values)
@@ -213,6 +216,9 @@ func (r *run) judge(ctx context.Context, e *Event, found outcome) {
 		e.state, e.Reason = delivery.Unknown, "the broker has acknowledged it, but "+found.why+": `walferry repair` publishes it if the broker has lost it"
 	case e.state == delivery.Delivered:
 		e.Reason = "the broker has acknowledged it, but its place is unknown: " + found.why
+	case e.Table != "" && r.storeFails:
+		e.Reason = instance.StoreName(r.DB) + " is not available, so it is not known whether the bridge has passed its row, and " + found.why +
+			": `walferry status` says what the bridge does"
 	case e.Table != "":
 		e.Reason = "its row is in the table, but walferry has no record of passing it, and " + found.why
 		if gap := cmp.Or(r.obstacle(ctx), r.acceptedGap()); gap != "" {

@@ -49,6 +49,8 @@ type Roster struct {
 	Broker    string `json:"broker"`
 	Instances List   `json:"instances"`
 	Problem   string `json:"problem,omitempty"` // why other instances may be missing
+	// FailingStore names the store if its last use has failed.
+	FailingStore string `json:"-"`
 }
 
 // Presence keeps the record of this process for one database. Set the exported fields before the first call.
@@ -102,6 +104,7 @@ func (p *Presence) Roster() Roster {
 		r.Problem = NoStore
 	case p.failed != nil:
 		r.Problem = Unreachable(p.DB, p.failed)
+		r.FailingStore = StoreName(p.DB)
 	case stored == nil:
 		r.Problem = Unreachable(p.DB, errors.New("it has not been read yet"))
 	default:
@@ -113,11 +116,16 @@ func (p *Presence) Roster() Roster {
 
 // Unreachable says that the instances are not known, because of an error of db's store.
 func Unreachable(db database.DB, err error) string {
+	return "the list of instances is in " + StoreName(db) + ", which is not available: " + finding.Line(err)
+}
+
+// StoreName returns the place of db's store, with the name of the broker if that keeps it.
+func StoreName(db database.DB) string {
 	place := db.Store.Place()
 	if _, inPostgres := db.Store.(state.Tables); !inPostgres {
 		place += " of " + db.Sink.Name()
 	}
-	return "the list of instances is in " + place + ", which is not available: " + finding.Line(err)
+	return place
 }
 
 // ErrSucceeded is the cause with which to end Run if another Presence continues its record.
