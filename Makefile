@@ -116,7 +116,7 @@ bench: servers build ## Measure walferry beside other relays (QUICK=1: in minute
 	bin/bench $(if $(QUICK),--quick) $(if $(PEERS),--peers) $(if $(BASE),--base $(BASE)) $(BENCH)
 
 .PHONY: release
-release: $(RELEASE_TOOLS) ## Push the image of the tag that is checked out, and draft its release
+release: check-tags $(RELEASE_TOOLS) ## Push the image of the tag that is checked out, and draft its release
 	$(goreleaser) release --clean
 
 ### While you change the code
@@ -221,6 +221,35 @@ screenshots: servers build chromium
 .PHONY: release-check
 release-check: build
 	@$(run_parts) archives
+
+### The steps of a release
+
+# The modules that services import have the version of the chart and the binary.
+PUBLIC_MODULES := $(filter-out bench examples% test/%,$(MODULES))
+CHART := deploy/helm/walferry/Chart.yaml
+release_tag = v$(shell sed -n 's/^version: //p' $(CHART))
+release_tags = $(release_tag) $(addsuffix /$(release_tag),$(PUBLIC_MODULES))
+
+# Examples and tests get the version too, because Go refuses a go.mod that requires less than its dependencies do.
+.PHONY: set-version
+set-version:
+	@echo '$(TO)' | grep -Eqx '[0-9]+\.[0-9]+\.[0-9]+(-[0-9A-Za-z.]+)?' || { echo 'usage: make set-version TO=X.Y.Z' >&2; exit 1; }
+	for file in $(CHART) $$(git ls-files '*/go.mod'); do \
+		sed -E -e 's|^version: .*|version: $(TO)|' -e 's|(github.com/walferry/walferry/[a-z/]+) v[^ ]+|\1 v$(TO)|' $$file >$$file.new && \
+		mv $$file.new $$file || exit; \
+	done
+
+# It creates all tags or none, and pushes nothing.
+.PHONY: tags
+tags:
+	@git diff --quiet HEAD || { echo 'commit your changes first' >&2; exit 1; }
+	printf 'create refs/tags/%s HEAD\n' $(release_tags) | git update-ref --stdin
+
+.PHONY: check-tags
+check-tags:
+	@for tag in $(release_tags); do \
+		git tag --points-at HEAD | grep -Fqx $$tag || { echo "this commit lacks the tag $$tag: see Releases in CONTRIBUTING.md" >&2; exit 1; }; \
+	done
 
 ### Checks that parts call
 

@@ -3,7 +3,7 @@ module github.com/walferry/walferry/saga
 
 go 1.26.0
 
-// Users get the versions that are required below. Raise them when this module needs a newer name.
+// Users get the release that is required below, which `make set-version` writes.
 replace (
 	github.com/walferry/walferry/consume => ../consume
 	github.com/walferry/walferry/inbox => ../inbox
@@ -12,9 +12,9 @@ replace (
 
 require (
 	github.com/jackc/pgx/v5 v5.14.1
-	github.com/walferry/walferry/consume v0.0.0-20261231020322-b9ea9629beb6
-	github.com/walferry/walferry/inbox v0.0.0-20261227111849-8807c60dc240
-	github.com/walferry/walferry/outbox v0.0.0-20261227111849-8807c60dc240
+	github.com/walferry/walferry/consume v0.7.0
+	github.com/walferry/walferry/inbox v0.7.0
+	github.com/walferry/walferry/outbox v0.7.0
 )
 
 require (

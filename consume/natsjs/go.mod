@@ -3,12 +3,12 @@ module github.com/walferry/walferry/consume/natsjs
 
 go 1.26.0
 
-// Users get the version of consume that is required below. Raise it with each change of consume/internal that this module needs.
+// Users get the release that is required below, which `make set-version` writes.
 replace github.com/walferry/walferry/consume => ../
 
 require (
 	github.com/nats-io/nats.go v1.56.0
-	github.com/walferry/walferry/consume v0.0.0-20261227073940-11cfeff7c7c9
+	github.com/walferry/walferry/consume v0.7.0
 )
 
 require (

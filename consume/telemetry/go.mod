@@ -3,13 +3,13 @@ module github.com/walferry/walferry/consume/telemetry
 
 go 1.26.0
 
-// Users get the version of consume that is required below. Raise it when this module needs a newer name.
+// Users get the release that is required below, which `make set-version` writes.
 replace github.com/walferry/walferry/consume => ../
 
 require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/twmb/franz-go v1.22.5
-	github.com/walferry/walferry/consume v0.0.0-20261227044559-809712479835
+	github.com/walferry/walferry/consume v0.7.0
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/trace v1.48.0
 )

@@ -3,7 +3,7 @@ module github.com/walferry/walferry/saga/sagametrics
 
 go 1.26.0
 
-// Users get the versions that are required below. Raise them when this module needs a newer name.
+// Users get the release that is required below, which `make set-version` writes.
 replace (
 	github.com/walferry/walferry/consume => ../../consume
 	github.com/walferry/walferry/inbox => ../../inbox
@@ -13,7 +13,7 @@ replace (
 
 require (
 	github.com/prometheus/client_golang v1.25.0
-	github.com/walferry/walferry/saga v0.0.0-20261229212227-f127aea7f4ea
+	github.com/walferry/walferry/saga v0.7.0
 )
 
 require (
@@ -26,9 +26,9 @@ require (
 	github.com/prometheus/client_model v0.6.3 // indirect
 	github.com/prometheus/common v0.72.0 // indirect
 	github.com/prometheus/procfs v0.22.0 // indirect
-	github.com/walferry/walferry/consume v0.0.0-20261231020322-b9ea9629beb6 // indirect
-	github.com/walferry/walferry/inbox v0.0.0-20261227111849-8807c60dc240 // indirect
-	github.com/walferry/walferry/outbox v0.0.0-20261227111849-8807c60dc240 // indirect
+	github.com/walferry/walferry/consume v0.7.0 // indirect
+	github.com/walferry/walferry/inbox v0.7.0 // indirect
+	github.com/walferry/walferry/outbox v0.7.0 // indirect
 	golang.org/x/sys v0.48.0 // indirect
 	golang.org/x/text v0.42.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect

@@ -475,10 +475,11 @@
 
 - name: archives
   level: long
-  about: A release without images in dist/, its chart, and the quick start with its binary (needs micromamba)
+  about: A release without images in dist/, its chart, its Go modules, and the quick start with its binary (needs micromamba)
   needs: [servers, helm-tools, snapshot]
   runs:
     - {in: test/helm, tags: helm release, run: TestTheArchive}
+    - {in: test/compat, run: TestGoGet}
     - {in: test/integration/setup, run: TestQuickStart, env: WALFERRY_TEST_BINARY=$ROOT/dist/unpacked/walferry}
 
 - name: speed
