@@ -143,8 +143,10 @@ func (f *reconcileFlags) run(cmd *cobra.Command, _ []string) (err error) {
 			return ctx.Err()
 		}
 		if r != nil {
-			success[db.Name] = 1
 			results = append(results, r)
+		}
+		if r != nil && reconcile.Skipped(r) == nil {
+			success[db.Name] = 1
 		}
 		if r != nil && !r.Agree {
 			bad.databases = append(bad.databases, fmt.Sprintf("%s (%s)", db.Name, r.Verdict))

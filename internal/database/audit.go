@@ -22,6 +22,7 @@ func AuditTables(o Settings, entries []config.Outbox) (tables []*audit.Table) {
 			marks = []string{outbox.Progress.Column, outbox.Progress.SentAt}
 		}
 		t := audit.NewTable(o.Table(outbox), outbox.TimeColumn, marks, int(o.Kafka.MaxRecord))
+		t.Match = o.Matches[outbox.Table]
 		if outbox.Progress.By == config.ByDelete {
 			t.Obstacle = "polling deletes each row that it has sent"
 		}

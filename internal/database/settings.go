@@ -10,6 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
@@ -51,6 +52,10 @@ type Settings struct {
 	source.Traits
 	// Resolved is how many entries Resolve has appended to Database.Outbox.
 	Resolved int
+	// Matches describes those entries, by schema.table.
+	Matches map[string]table.Match
+	// ReadsRows makes Resolve also take a match for unfit if the role may not read its rows, or if it lacks the order column.
+	ReadsRows bool
 	// MissingOrder has the tables whose order_column Resolve has cleared, because they lack config.OwnOrder. The value is true if there is a sign
 	// that the column was dropped.
 	MissingOrder map[string]bool

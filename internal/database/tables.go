@@ -10,15 +10,13 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/replication"
 )
 
 // Queries returns a query for all rows of each outbox table. Call Resolve first.
 func (o Settings) Queries() (queries []table.Query) {
 	for i, t := range o.Database.Outbox {
-		queries = append(queries, table.Query{Table: o.Table(t), Source: i, OrderColumn: t.OrderColumn, Large: LargeRows(o)})
+		queries = append(queries, table.Query{Table: o.Table(t), Source: i, OrderColumn: t.OrderColumn, Large: LargeRows(o), Match: o.Matches[t.Table]})
 	}
 	return queries
 }
@@ -37,6 +35,7 @@ func (o *Settings) OpenTables(ctx context.Context) (*table.Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
+	o.ReadsRows = true
 	if err := snapshot.With(func(conn *pgx.Conn) error { return o.Resolve(ctx, conn) }); err != nil {
 		snapshot.Close(ctx)
 		return nil, err
@@ -96,32 +95,4 @@ func (o *Settings) resolveOrder(ctx context.Context, conn *pgx.Conn) error {
 	}
 	o.MissingOrder = missing
 	return nil
-}
-
-func (o *Settings) resolvePatterns(ctx context.Context, conn *pgx.Conn, all bool) error {
-	db, known := &o.Database, map[string]bool{}
-	var patterns []string
-	for _, p := range db.Patterns {
-		patterns = append(patterns, p.Table)
-	}
-	if patterns == nil {
-		return nil
-	}
-	matches, err := replication.MatchTables(ctx, conn, db.Publication, patterns)
-	db.Outbox = slices.Clone(db.Outbox) // copies of o share the array
-	for _, t := range db.Outbox {
-		known[t.Table] = true
-	}
-	for _, m := range matches {
-		t := db.Patterns[m.Pattern]
-		t.Table = m.Schema + "." + m.Name
-		if strings.Contains(m.Schema, ".") || strings.Contains(t.Table, "*") {
-			return hint.Errorf("rename it", "table %s matches a pattern, but walferry cannot read a table with * in its name, or with a dot in its schema's", t.Table)
-		}
-		if !known[t.Table] && (all || !m.Empty) {
-			db.Outbox = append(db.Outbox, t)
-			o.Resolved++
-		}
-	}
-	return err
 }

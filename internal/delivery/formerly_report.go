@@ -73,9 +73,17 @@ func (f *FormerlyIgnored) count(ctx context.Context, found *IgnoredEvents) error
 		return err
 	}
 	defer snapshot.Close(ctx)
-	for _, outbox := range db.Database.Outbox {
-		name := database.Published(db.Table(outbox))
-		err := snapshot.With(func(conn *pgx.Conn) error { return f.Table(outbox.Table).count(ctx, conn, name, found) })
+	for _, q := range db.Queries() {
+		skips, err := snapshot.Skips(ctx, q)
+		if err != nil {
+			return err
+		}
+		if skips {
+			continue
+		}
+		outbox := db.Database.Outbox[q.Source]
+		name := database.Published(q.Table)
+		err = snapshot.With(func(conn *pgx.Conn) error { return f.Table(outbox.Table).count(ctx, conn, name, found) })
 		if err != nil {
 			return fmt.Errorf("read table %s: %w", name, err)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -42,6 +43,8 @@ type Settlement struct {
 
 	// successors have replaced topics of Lost. Save notes them first, so that their deletion is another loss.
 	successors []broker.Identity
+	// xmax is that of the command's snapshot.
+	xmax uint64
 }
 
 // maxRanges is about how many ranges a Settlement has at most, so that it fits into one record.
@@ -50,6 +53,7 @@ const maxRanges = 4096
 // NewSettlement returns the Settlement for the rows that a snapshot sees of db's tables.
 func NewSettlement(db database.DB, snapshot string, expired int64) *Settlement {
 	s := &Settlement{Version: version, Checked: xminOf(snapshot), Expired: expired, Owed: map[string]ranges{}}
+	_, s.xmax, _ = table.SnapshotLimits(snapshot)
 	for _, t := range db.Database.Outbox {
 		s.Owed[t.Table] = nil
 	}
@@ -67,6 +71,20 @@ func (s *Settlement) Owe(table string, xid uint64) {
 	owed := s.Owed[table]
 	owed.add(xid, min(rangesEach, maxRanges/max(len(s.Owed), 1)+1))
 	s.Owed[table] = owed
+}
+
+// Skip notes that the command has not read a table that may have rows. The table usually keeps the proof that it has.
+// But a Settlement ends the doubt about a loss for all tables, and replaces what the stored one owes. In these cases it
+// owes all rows of the table.
+func (s *Settlement) Skip(name string, streak *Streak) {
+	var stored Settlement
+	_ = json.Unmarshal(state.SettledKey.In(streak.values, streak.key), &stored) // an unreadable one owes nothing
+	wasOwed := stored.Streak == streak.ID && len(stored.Owed[name]) > 0
+	coversLoss := s.Expired != streak.Expired || len(without(s.Lost, streak.Lost)) > 0
+	delete(s.Owed, name)
+	if wasOwed || coversLoss {
+		s.Owed[name] = ranges{0, s.xmax}
+	}
 }
 
 // Complete reports whether all rows are accounted for.
@@ -104,13 +122,17 @@ func (s *Settlement) Save(ctx context.Context, db database.DB, streak *Streak) e
 	return state.Put(ctx, store, state.SettledKey.Of(db.CheckpointKey()), value)
 }
 
-// CheckCounts fails unless a saved Settlement takes effect for all of its tables. now is the present streak.
-func (s *Settlement) CheckCounts(now *Streak) error {
+// CheckCounts fails unless a saved Settlement takes effect for all of its tables. now is the present streak. It
+// need not have each match: if the bridge follows others, that one is dropped, or is about to be found.
+func (s *Settlement) CheckCounts(db database.DB, now *Streak) error {
 	if now.ID != s.Streak {
 		return hint.Errorf("run the command again", "the bridge has found a new reason to doubt the rows meanwhile")
 	}
+	followsMatches := slices.ContainsFunc(slices.Collect(maps.Keys(db.Matches)), func(name string) bool { return now.Tables[name] != nil })
 	for _, name := range slices.Sorted(maps.Keys(s.Owed)) {
-		if now.Tables[name] == nil {
+		_, isMatch := db.Matches[name]
+		mayLack := isMatch && followsMatches
+		if now.Tables[name] == nil && !mayLack {
 			return hint.Errorf("reload `walferry run` with this configuration, or give it a few seconds to find the table. Then run the command again",
 				"the bridge does not publish table %s yet", name)
 		}

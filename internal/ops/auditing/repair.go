@@ -1,6 +1,7 @@
 package auditing
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -36,5 +37,6 @@ func (o *Options) repair(ctx context.Context) (*audit.Report, error) {
 	for _, line := range counts.Lines() {
 		o.Say(line)
 	}
-	return s.Record(ctx)
+	report, err := s.Record(ctx)
+	return report, cmp.Or(err, s.Skipped())
 }

@@ -97,6 +97,9 @@ func check(ctx context.Context, db database.DB) error {
 		if err := db.Resolve(ctx, conn); err != nil {
 			return err
 		}
+		if err := db.CheckFit(ctx, conn); err != nil {
+			return err
+		}
 		if _, _, err := db.Source().Verify(ctx, conn); !errors.Is(err, state.ErrNone) {
 			return err
 		}

@@ -47,8 +47,12 @@ func (r *run) readRows(ctx context.Context) error {
 	}
 	defer snapshot.Close(ctx)
 	r.resolved = o
+	if err := o.Skipped(); err != nil {
+		r.blind = true
+		r.note("a table cannot be read", err)
+	}
 	var queries []table.Query
-	for _, q := range book.Classify(o.Queries()) {
+	for _, q := range book.Classify(o.FitQueries()) {
 		q, possible, err := r.narrow(ctx, snapshot, q)
 		switch {
 		case errors.Is(err, table.ErrForbidden):

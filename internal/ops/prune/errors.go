@@ -11,8 +11,11 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// explain adds to an error of Postgres what the user can do about it.
+// explain adds to an error of Postgres what the user can do about it. It returns nil if the table is skipped.
 func (t *pruner) explain(ctx context.Context, err error) error {
+	if err == nil || t.skipped(ctx) {
+		return nil
+	}
 	refused, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok {
 		return err

@@ -186,8 +186,8 @@ func (j *judge) holdKeys(ctx context.Context, db database.DB, tables []*pruner) 
 				return j.held.Add(hashOf(r.key))
 			})
 		})
-		if err != nil {
-			return t.explain(ctx, err)
+		if err := t.explain(ctx, err); err != nil && !t.match.Empty(ctx, t.conn) {
+			return err
 		}
 	}
 	return nil

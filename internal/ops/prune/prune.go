@@ -185,6 +185,9 @@ func (p *pass) remove(ctx context.Context, tables []*pruner) (err error) {
 		return err
 	}
 	for _, t := range tables {
+		if t.skipped(ctx) { // another table may have its name now
+			continue
+		}
 		failed := t.prune(ctx)
 		rowsStay := t.kept != kept{} || t.notDeleted > 0
 		eventful := t.deleted > 0 || t.dropped > 0 || rowsStay

@@ -1,6 +1,7 @@
 package prune
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -119,7 +120,7 @@ func (p *pass) release(ctx context.Context, tables []*pruner, list *readers.List
 	}
 	for _, t := range tables {
 		oids, shared := parts[t.outbox.Table]
-		if !shared {
+		if !shared || t.skipped(ctx) {
 			continue
 		}
 		r := readers.Release{SystemID: p.systemID, Parts: oids, Passed: p.horizon}
@@ -137,7 +138,7 @@ func (p *pass) release(ctx context.Context, tables []*pruner, list *readers.List
 
 // findNeeded adds the transactions of the rows that this database would not delete to r.
 func (t *pruner) findNeeded(ctx context.Context, r *readers.Release) error {
-	if err := t.audit.Failure(); err != nil {
+	if err := cmp.Or(t.match.Unfit, t.audit.Failure()); err != nil {
 		return err
 	}
 	leaves, err := t.leaves(ctx)

@@ -1,6 +1,7 @@
 package prune
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -31,6 +32,7 @@ type pruner struct {
 	connect    table.Connect
 	judge      *judge
 	outbox     config.Outbox
+	match      table.Match
 	dryRun     bool
 	background bool
 
@@ -71,6 +73,7 @@ func (p *pass) newPruner(outbox config.Outbox, list *readers.List) *pruner {
 		connect:    p.ConnectSQL,
 		judge:      p.judge,
 		outbox:     outbox,
+		match:      p.Matches[outbox.Table],
 		dryRun:     p.DryRun,
 		background: p.Background,
 		name:       pgx.Identifier(strings.SplitN(outbox.Table, ".", 2)).Sanitize(),
@@ -123,8 +126,17 @@ func (t *pruner) leaves(ctx context.Context) (leaves []leaf, err error) {
 	return leaves, err
 }
 
+// skipped reports whether the table is a match that is not worth an error: it is dropped, or a running bridge finds it
+// unfit and empty, as during the migrations of a new tenant.
+func (t *pruner) skipped(ctx context.Context) bool {
+	if t.background && t.match.Unfit != nil {
+		return t.match.Empty(ctx, t.conn)
+	}
+	return t.match.Dropped(ctx, t.conn)
+}
+
 func (t *pruner) prune(ctx context.Context) error {
-	if err := t.audit.Failure(); err != nil {
+	if err := cmp.Or(t.match.Unfit, t.audit.Failure()); err != nil {
 		return err
 	}
 	leaves, err := t.leaves(ctx)

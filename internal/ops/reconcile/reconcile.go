@@ -8,6 +8,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -104,7 +105,8 @@ type run struct {
 }
 
 // Run compares one database's outbox tables with the broker. Mismatches are reported in the result, not as an error. If
-// too many rows are missing to repair, it returns both the result and an error. Its errors are *bridge.Error.
+// too many rows are missing to repair, or a match is unfit, it returns both the result and an error.
+// Its errors are *bridge.Error.
 func Run(ctx context.Context, o Options) (*Result, error) {
 	var out outcome
 	try := func(awaitFirst bool) error {
@@ -123,7 +125,7 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	if err != nil {
 		return nil, bridge.Explain(o.Database.Name, err)
 	}
-	return out.result, bridge.Explain(o.Database.Name, out.refused)
+	return out.result, bridge.Explain(o.Database.Name, cmp.Or(out.refused, out.result.skipped))
 }
 
 // outcome is the result of an attempt that has finished its comparison.
@@ -144,10 +146,11 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 			return out, err
 		}
 	}
+	o.ReadsRows = true
 	if err := o.WithSQL(ctx, func(conn *pgx.Conn) error { return o.Resolve(ctx, conn) }); err != nil {
 		return out, err
 	}
-	queries := o.Queries()
+	queries := o.FitQueries()
 	if len(queries) == 0 {
 		return out, hint.Errorf("see databases.outbox",
 			"no outbox table is configured, and logical messages have no rows to compare with topics")
@@ -261,7 +264,9 @@ func (w *run) reconcile(ctx context.Context, awaitedUpdates bool) (outcome, erro
 	if err := w.recordResult(ctx, repairs); err != nil {
 		return outcome{}, err
 	}
-	return outcome{result: w.result(), refused: refused}, nil
+	result := w.result()
+	result.skipped = w.o.Skipped()
+	return outcome{result: result, refused: refused}, nil
 }
 
 // readsAgain reports whether mismatches require a second scan of the outbox tables, to repair them or to list them in

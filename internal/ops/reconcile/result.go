@@ -28,6 +28,16 @@ type Result struct {
 	// Unresolved counts the rows of Topics that are not known to be delivered, and that a repair does not publish. Some
 	// may be Different.
 	Unresolved int64 `json:"-"`
+
+	skipped error
+}
+
+// Skipped returns the error that reports the unfit matches, which r does not cover, or nil. r may be nil.
+func Skipped(r *Result) error {
+	if r == nil {
+		return nil
+	}
+	return r.skipped
 }
 
 // Verdict sums up a Result.

@@ -116,8 +116,11 @@ func (r *recovery) readPublication(ctx context.Context, conn *pgx.Conn) (*replic
 	if err := r.Resolve(ctx, conn); err != nil {
 		return nil, err
 	}
+	if err := r.CheckFit(ctx, conn); err != nil {
+		return nil, err
+	}
 	_, published := r.Tables()
-	publication, err := replication.CheckPublication(ctx, conn, r.Database.Publication, published)
+	publication, err := r.CheckPublication(ctx, conn, published)
 	if err != nil {
 		return nil, r.explainMissing(err)
 	}

@@ -72,7 +72,7 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 		if err := r.checkWrites(ctx); err != nil {
 			return nil, bridge.Explain(o.Database.Name, err)
 		}
-		return &r.result, nil
+		return &r.result, bridge.Explain(o.Database.Name, r.skipped)
 	case r.refused != nil:
 		return &r.result, r.refused
 	case err != nil:
@@ -84,6 +84,9 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	if report := database.PeekAudit(ctx, o.DB); report.Alarming() {
 		o.Say("the audit still has an alarm: " + report.Unsent[0].Alarm())
 		r.result.Remaining = max(r.result.Remaining, report.UnsentRows)
+	}
+	if r.skipped != nil { // the gaps may have rows of those tables
+		return &r.result, bridge.Explain(o.Database.Name, r.skipped)
 	}
 	return &r.result, r.closeGaps(ctx, gaps)
 }
@@ -104,6 +107,9 @@ type repair struct {
 
 	// compared is the result of the comparison with the broker, or nil.
 	compared *reconcile.Result
+
+	// skipped reports the unfit matches, or is nil.
+	skipped error
 }
 
 // checkWrites fails if Kafka would refuse the planned rows, or the store the result. It says what it does not check.
@@ -160,7 +166,8 @@ func (r *repair) readBack(ctx context.Context) error {
 		Progress: r.Progress,
 	})
 	r.compared = found
-	if err != nil {
+	r.skipped = reconcile.Skipped(found)
+	if err != nil && !errors.Is(err, database.ErrSkipped) {
 		return err
 	}
 	c := &found.Total
@@ -189,6 +196,7 @@ func (r *repair) sendDoubted(ctx context.Context) error {
 		return err
 	}
 	defer s.Close(ctx)
+	r.skipped = s.Skipped()
 	plan, err := s.Plan(ctx, survey.All)
 	if err != nil {
 		return err

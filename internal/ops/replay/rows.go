@@ -60,7 +60,7 @@ func (r *run) startOfRows(ctx context.Context, snapshot *table.Snapshot, queries
 // anyCommittedBefore reports whether a row of the tables has a commit time before since.
 func anyCommittedBefore(ctx context.Context, snapshot *table.Snapshot, queries []table.Query, since time.Time) (bool, error) {
 	for _, q := range queries {
-		earlier := table.Query{Table: q.Table, Where: commitTimeSQL(snapshot) + " < " + timeSQL(since)}
+		earlier := table.Query{Table: q.Table, Match: q.Match, SkipsUnfit: q.SkipsUnfit, Where: commitTimeSQL(snapshot) + " < " + timeSQL(since)}
 		if n, err := snapshot.CountUpTo(ctx, earlier, 1); n > 0 || err != nil {
 			return n > 0, err
 		}

@@ -44,6 +44,9 @@ func (r *run) fromTable(ctx context.Context) error {
 		snapshot.Close(ctx) // the wait for the broker needs no lock
 		err = r.flush(ctx)
 	}
+	if err == nil {
+		err = r.skipped()
+	}
 	r.report.Complete = err == nil
 	if err != nil {
 		return err
@@ -51,9 +54,17 @@ func (r *run) fromTable(ctx context.Context) error {
 	return former.release(ctx)
 }
 
+// skipped returns the error that reports the unfit matches, unless the replay is for another table.
+func (r *run) skipped() error {
+	if r.Selection != nil && r.Selection.Table != "" {
+		return r.Matches[r.Selection.Table].Unfit
+	}
+	return r.Skipped()
+}
+
 // chooseRows returns the queries for the selected rows of the range, and their number. It says how the range is bounded.
 func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot) (queries []table.Query, total int64, err error) {
-	queries = r.Queries()
+	queries = r.FitQueries()
 	if r.Lines == nil { // a row that polling holds back may be printed
 		queries = r.book.Classify(queries)
 	}
@@ -68,6 +79,13 @@ func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot) (queries
 	var lines []string
 	for i := range queries {
 		q := &queries[i]
+		skips, err := snapshot.Skips(ctx, *q)
+		if err != nil {
+			return nil, 0, err
+		}
+		if skips {
+			continue
+		}
 		n, err := r.bound(ctx, snapshot, start, q, &counts)
 		if err != nil {
 			return nil, 0, err

@@ -43,8 +43,9 @@ var script = template.Must(template.New("").Funcs(template.FuncMap{
 {{end}}{{end}}
 DO {{.PublicationBlock}};
 {{range .Patterns}}
--- Add each table of {{.Table}} in the transaction that creates it:  ALTER PUBLICATION {{identifier $.Publication}} ADD TABLE ...;
--- Let walferry read it, for a recovery:  GRANT USAGE ON SCHEMA ... TO {{$role}}; GRANT SELECT ON ... TO {{$role}};
+-- Each table of {{.Table}} must be published before its first row, and walferry needs SELECT on it for a recovery.
+-- docs/guides/tenants.md has an event trigger that does both for future tables. For each table that it has not published, run:
+-- ALTER PUBLICATION {{identifier $.Publication}} ADD TABLE ...; GRANT USAGE ON SCHEMA ... TO {{$role}}; GRANT SELECT ON ... TO {{$role}};
 {{end}}{{with .Published}}
 -- The commands that read the tables need SELECT: repair, find, replay and init --backfill.
 {{range .}}{{optional (readSQL . $role)}}{{end}}

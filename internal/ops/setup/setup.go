@@ -147,11 +147,20 @@ func (s *setup) ensureTables(ctx context.Context) error {
 	if err := s.ensurePublication(ctx); err != nil {
 		return err
 	}
+	if len(s.Database.Patterns) > 0 && (s.slot == nil || len(s.added) > 0) {
+		s.did("note: a future table that matches a pattern must be published before its first row: docs/guides/tenants.md has an event trigger for that")
+	}
 	return s.checkPublication(ctx)
 }
 
 func (s *setup) checkPublication(ctx context.Context) (err error) {
-	s.publication, err = replication.CheckPublication(ctx, s.owner, s.Database.Publication, s.tables)
+	if err := s.CheckFit(ctx, s.owner); err != nil {
+		return err
+	}
+	for _, name := range s.Unfit() {
+		s.did("warning: " + s.Matches[name].Unfit.Error())
+	}
+	s.publication, err = s.CheckPublication(ctx, s.owner, s.tables)
 	return err
 }
 
@@ -161,7 +170,7 @@ func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.O
 	switch {
 	case err != nil:
 		return err
-	case exists:
+	case exists, s.Matches[outbox.Table].OID != 0: // a match that has just been dropped is not created again
 		s.detail("table " + name + " exists")
 		return nil
 	}

@@ -45,7 +45,7 @@ func (p Proved) Record(ctx context.Context, db database.DB, conn *pgx.Conn, w so
 		return nil, err
 	}
 	if p.Settlement != nil {
-		if failed := p.save(ctx, db); failed != nil {
+		if failed := p.save(ctx, db, conn); failed != nil {
 			err = fmt.Errorf("`walferry prune` does not learn of this result: %w", failed)
 		}
 	}
@@ -65,7 +65,16 @@ func (p Proved) Record(ctx context.Context, db database.DB, conn *pgx.Conn, w so
 	return report, err
 }
 
-func (p Proved) save(ctx context.Context, db database.DB) error {
+func (p Proved) save(ctx context.Context, db database.DB, conn *pgx.Conn) error {
+	for name, m := range db.Matches {
+		owesNothing := len(p.Settlement.Owed[name]) == 0
+		switch {
+		case m.Unfit != nil && !m.Empty(ctx, conn):
+			p.Settlement.Skip(name, p.Streak)
+		case m.Unfit != nil, owesNothing && m.Dropped(ctx, conn): // another table may take the name
+			delete(p.Settlement.Owed, name)
+		}
+	}
 	if err := p.Settlement.Save(ctx, db, p.Streak); err != nil {
 		return err
 	}
@@ -76,7 +85,7 @@ func (p Proved) save(ctx context.Context, db database.DB) error {
 	if err = cmp.Or(err, proof.Err()); err != nil {
 		return err
 	}
-	return p.Settlement.CheckCounts(delivery.StreakOf(db, proof))
+	return p.Settlement.CheckCounts(db, delivery.StreakOf(db, proof))
 }
 
 // Settle records a person's declaration that all rows so far were delivered, or need not be. Open dead letters stay
@@ -111,14 +120,19 @@ func Settle(ctx context.Context, o Options) error {
 		if _, err := p.Record(ctx, o.DB, conn, o.wait()); err != nil {
 			return err
 		}
+		settled := len(o.Database.Outbox) - len(o.Unfit())
+		done := plural.Sprintf("the rows of %d table{|s} count as delivered up to transaction %d, except for dead letters", settled, p.Settlement.Checked)
+		if skipped := o.Skipped(); skipped != nil { // the remaining steps would apply to all tables
+			o.Say(done + ", and for rows that were left out or ignored")
+			return skipped
+		}
 		if err := p.Streak.SettleLeftOutRows(ctx, o.DB); err != nil {
 			return err
 		}
 		if err := delivery.FormerlyIgnoredIn(o.DB, proof.Values).Settle(ctx); err != nil {
 			return err
 		}
-		o.Say(plural.Sprintf("the rows of %d table{|s} count as delivered up to transaction %d, except for dead letters",
-			len(p.Settlement.Owed), p.Settlement.Checked))
+		o.Say(done)
 		return nil
 	}))
 }

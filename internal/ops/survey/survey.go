@@ -121,7 +121,7 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 		return nil, err
 	}
 	WarnOfIgnored(ctx, s.book, o.Say)
-	s.queries = s.book.Classify(s.o.Queries())
+	s.queries = s.book.Classify(s.o.FitQueries())
 	if _, err := s.book.AwaitUpdates(ctx, s.o.DB, o.Say); err != nil {
 		return nil, err
 	}
@@ -175,6 +175,9 @@ func (s *Survey) readTotals(ctx context.Context, values state.Values) (Totals, e
 	}
 	return totals, totals.Search(ctx, s.snapshot, s.queries, s.book)
 }
+
+// Skipped returns the error that reports the unfit matches, which the Survey does not read, or nil.
+func (s *Survey) Skipped() error { return s.o.Skipped() }
 
 // Unlocked calls ask while no outbox table is locked: see table.Snapshot.Unlocked.
 func (s *Survey) Unlocked(ctx context.Context, ask func() error) error {

@@ -66,6 +66,8 @@ type Result struct {
 	Obstacle *Obstacle
 	// Err, if not nil, says why the comparison has failed. Another attempt may succeed.
 	Err error
+	// Dropped says that the table was a match, and is gone. Err is then set, but is no Failure.
+	Dropped bool
 
 	key Key
 	// corrections says which totals, Basis and age column the corrections belong to. It is never nil. Its periods are
@@ -211,7 +213,9 @@ func (a *Audit) allCorrections() map[Key]*Totals {
 	}
 	for _, r := range a.results {
 		c := *r.corrections
-		c.oid = r.catalog.OID
+		if !r.lostName() {
+			c.oid = r.catalog.OID
+		}
 		c.periods = r.checks.corrections()
 		for _, p := range r.removed {
 			c.periods.add(period{Span: p.Span, sum: sum{}.minus(p.sum)})

@@ -152,7 +152,7 @@ func (t *Table) obstacle(c *catalog, needsIndex bool) *Obstacle {
 	role := replication.QuoteIdentifier(c.Role)
 	for _, col := range c.Columns {
 		if col.Output == "" {
-			return because(fmt.Sprintf("it has no column %q", col.Name), "correct the configuration")
+			return because(fmt.Sprintf("it has no column %q", col.Name), "correct the configuration, or finish the table's migration")
 		}
 		if !col.Readable {
 			return because("role "+role+" may not read it",

@@ -138,12 +138,26 @@ func (a *Audit) attempt(ctx context.Context, ages Span, read func([]*comparison)
 		}
 		todo = slices.DeleteFunc(todo, func(r *Result) bool { return !errors.Is(r.Err, errChanged) })
 	}
+	for _, r := range a.results {
+		if !r.usable() && r.Match.Dropped(ctx, r.conn) {
+			r.Dropped = true
+			r.Obstacle = nil
+			r.Err = errChanged
+		}
+	}
 	a.ages = ages
 	return nil
 }
 
+// lostName reports whether the table is a match that has been dropped or renamed since it was found.
+func (r *Result) lostName() bool { return r.Match.OID != 0 && r.Match.OID != r.catalog.OID }
+
 // prepare returns the comparison of a table, or nil if there is an obstacle.
 func (a *Audit) prepare(r *Result, ages Span) *comparison {
+	if r.lostName() {
+		r.Err = errChanged
+		return nil
+	}
 	totals := a.counts.Totals[r.key]
 	if totals != nil && totals.id != r.corrections.id {
 		r.restart(totals, a.damaged != nil)

@@ -82,6 +82,9 @@ func (a *Audit) Correct(ctx context.Context, f *Findings) error {
 // have published all rows of the periods with an alarm. These, and the other periods that it has seen, become unknown.
 func (a *Audit) Excuse(ctx context.Context, f *Findings) error {
 	for _, r := range a.results {
+		if r.Match.Unfit != nil {
+			continue
+		}
 		for i := range r.checks {
 			p := &r.checks[i]
 			if p.unsent > 0 || f.of(r.key).seen.in(p.Span).rows > 0 {
@@ -117,7 +120,7 @@ func (a *Audit) correct(ctx context.Context, f *Findings, change func(*Result, *
 	}
 	var failed error
 	for _, r := range a.results {
-		if r.Err != nil {
+		if r.Err != nil || r.Match.Unfit != nil {
 			failed = errors.Join(failed, r.Failure())
 			continue
 		}

@@ -15,7 +15,7 @@ import (
 
 // Failure returns Err with the name of the table, or nil. r may be nil.
 func (r *Result) Failure() error {
-	if r == nil || r.Err == nil {
+	if r == nil || r.Err == nil || r.Dropped {
 		return nil
 	}
 	return fmt.Errorf("audit table %s: %w", r.relation(), r.Err)

@@ -57,6 +57,9 @@ func (a *Audit) Report() *Report {
 		r.Suspected = nil
 	}
 	for _, t := range a.results {
+		if t.Dropped {
+			continue
+		}
 		r.addUnsent(t)
 		if current {
 			r.addRows(t)

@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -18,6 +19,8 @@ type Table struct {
 	decode.Table
 	// Obstacle, if not "", says why the configuration does not allow an audit of the table.
 	Obstacle string
+	// Match is set if a pattern has found the table. No command corrects the totals of an unfit match.
+	Match table.Match
 
 	age     int   // index in Columns of the column that tells the age of a row
 	content []int // indexes in Columns of the other columns that are hashed, apart from the id

@@ -22,6 +22,9 @@ func (q Query) Others() Query {
 // CheckWhere fails unless q.Where is one condition on the rows of its table. Postgres parses it with and without
 // parentheses, as a single statement: so it cannot end the statements that it becomes a part of.
 func (s *Snapshot) CheckWhere(ctx context.Context, q Query) error {
+	if skips, err := s.Skips(ctx, q); skips || err != nil {
+		return err
+	}
 	for _, sql := range []string{s.from(q, false), " from " + tableName(q.Table) + " as t where " + q.Where} {
 		_, err := s.conn.PgConn().Prepare(ctx, "", "select"+sql, nil)
 		if s.Err() != nil {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -28,17 +27,12 @@ type reading struct {
 // ReadAll is Read for several tables, whose rows it sorts into one order: see mergeSQL. Query.Broken is not used. If a
 // row cannot become an event, visit gets the reason with it.
 func (s *Snapshot) ReadAll(ctx context.Context, queries []Query, visit func(row *Row, broken *RowError) error) error {
-	if len(queries) == 0 {
-		return nil
+	queries, err := s.prepareAll(ctx, queries)
+	if err != nil || len(queries) == 0 {
+		return err
 	}
-	r := &reading{Snapshot: s, queries: slices.Clone(queries), visit: visit}
-	for i := range r.queries {
-		r.last = &r.queries[i]
-		if err := s.prepare(ctx, r.last, i); err != nil {
-			return s.failed(ctx, *r.last, err)
-		}
-	}
-	_, err := s.conn.Exec(ctx, "savepoint walferry; declare walferry no scroll cursor for "+s.mergeSQL(r.queries, true))
+	r := &reading{Snapshot: s, queries: queries, visit: visit, last: &queries[len(queries)-1]}
+	_, err = s.conn.Exec(ctx, "savepoint walferry; declare walferry no scroll cursor for "+s.mergeSQL(r.queries, true))
 	done := 0
 	for n := fetched; err == nil && n == fetched; done += n {
 		n, err = r.run(ctx, fmt.Sprintf("fetch %d from walferry", fetched))
@@ -53,6 +47,19 @@ func (s *Snapshot) ReadAll(ctx context.Context, queries []Query, visit func(row 
 		_, _ = s.conn.Exec(ctx, "close walferry") // fails harmlessly if the transaction is aborted or the cursor was never declared
 	}
 	return cmp.Or(s.Err(), err)
+}
+
+// prepareAll returns a prepared copy of each query whose table is not skipped.
+func (s *Snapshot) prepareAll(ctx context.Context, queries []Query) (prepared []Query, _ error) {
+	for _, q := range queries {
+		err := s.prepare(ctx, &q, len(prepared))
+		if err == nil {
+			prepared = append(prepared, q)
+		} else if err := s.failed(ctx, q, err); err != nil {
+			return nil, err
+		}
+	}
+	return prepared, nil
 }
 
 // prepare looks up the columns of q's table. So a missing column or privilege is reported for the right table.

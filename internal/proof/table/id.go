@@ -19,6 +19,9 @@ import (
 // column has no such value. The Snapshot stays usable after a missing privilege.
 func (s *Snapshot) WithID(ctx context.Context, q Query, id string) (_ Query, possible bool, err error) {
 	q.Where = column(q.Table.Columns[decode.RoleID].Name) + " = " + replication.QuoteLiteral(id)
+	if skips, err := s.Skips(ctx, q); skips || err != nil {
+		return q, false, err
+	}
 	if _, err := s.conn.Exec(ctx, "savepoint walferry_id"); err != nil {
 		return q, false, s.failed(ctx, q, err)
 	}

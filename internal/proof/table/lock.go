@@ -77,9 +77,9 @@ func Retry(read func() error) (err error) {
 	return err
 }
 
-// lock runs the statement of Lock for the table of q. It reports whether to query that with FROM ONLY: see
+// lockTable runs the statement of Lock for the table of q. It reports whether to query that with FROM ONLY: see
 // Snapshot.only.
-func (s *Snapshot) lock(ctx context.Context, q Query) (only bool, err error) {
+func (s *Snapshot) lockTable(ctx context.Context, q Query) (only bool, err error) {
 	if only, err = s.only(ctx, q); err == nil {
 		_, err = s.conn.Exec(ctx, Lock(replication.Table{Schema: q.Table.Schema, Name: q.Table.Name}))
 	}
@@ -96,9 +96,9 @@ func (s *Snapshot) only(ctx context.Context, q Query) (only bool, err error) {
 	switch {
 	case err != nil:
 		return false, err
-	case !exists:
+	case !exists && q.Match.OID == 0:
 		return false, hint.Errorf("create it, or correct outbox.table", "it does not exist")
-	case kind == nil: // the name now belongs to a table that the snapshot does not see
+	case kind == nil: // a match has lost the name, or it now belongs to a table that the snapshot does not see
 		return false, ErrRewritten
 	}
 	return *kind != "p", nil
@@ -119,11 +119,12 @@ const beforeLocks = "walferry_before_locks"
 // Unlocked calls wait, such as a question, while the Snapshot holds no lock on any table. Later reads see the same
 // rows as before. If a table of the queries was rewritten meanwhile, or has other partitions, it returns ErrRewritten.
 func (s *Snapshot) Unlocked(ctx context.Context, queries []Query, wait func() error) error {
-	var before string
-	err := s.With(func(conn *pgx.Conn) (err error) {
-		if before, err = Files(ctx, conn, queries); err == nil {
-			_, err = conn.Exec(ctx, "rollback to savepoint "+beforeLocks)
-		}
+	before, err := s.lockFiles(ctx, queries)
+	if err != nil {
+		return err
+	}
+	err = s.With(func(conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, "rollback to savepoint "+beforeLocks)
 		return err
 	})
 	if err != nil {
@@ -132,18 +133,28 @@ func (s *Snapshot) Unlocked(ctx context.Context, queries []Query, wait func() er
 	if err := wait(); err != nil {
 		return err
 	}
-	for _, q := range queries {
-		if _, err := s.lock(ctx, q); err != nil {
-			return s.failed(ctx, q, err)
-		}
-	}
-	return s.With(func(conn *pgx.Conn) error {
-		after, err := Files(ctx, conn, queries)
-		if err == nil && after != before { // the snapshot may see rows of an attached partition
+	after, err := s.lockFiles(ctx, queries)
+	for i, files := range after {
+		if files != before[i] { // the snapshot may see rows of an attached partition
 			return &hint.Error{Err: ErrRewritten, Reason: "an outbox table has a new partition", Hint: "run the command again"}
 		}
-		return err
-	})
+	}
+	return err
+}
+
+// lockFiles locks the tables that are not skipped, and returns the result of Files for each, by the index of its query.
+func (s *Snapshot) lockFiles(ctx context.Context, queries []Query) (map[int]string, error) {
+	files := map[int]string{}
+	for i, q := range queries {
+		_, err := s.lock(ctx, q)
+		if err == nil {
+			files[i], err = Files(ctx, s.conn, []Query{q})
+		}
+		if err != nil && !errors.Is(err, errSkipped) {
+			return nil, s.failed(ctx, q, err)
+		}
+	}
+	return files, s.Err()
 }
 
 // Files returns a text that changes if one of the tables is rewritten or replaced, or gains or loses a partition. It

@@ -42,11 +42,9 @@ func (s *Snapshot) mergeSQL(queries []Query, values bool) string {
 
 // Comparable reports whether ReadAll sorts the rows of different tables by their order columns.
 func (s *Snapshot) Comparable(ctx context.Context, queries []Query) (bool, error) {
-	queries = slices.Clone(queries)
-	for i := range queries {
-		if err := s.prepare(ctx, &queries[i], i); err != nil {
-			return false, s.failed(ctx, queries[i], err)
-		}
+	queries, err := s.prepareAll(ctx, queries)
+	if err != nil {
+		return false, err
 	}
 	return sortAlike(queries), nil
 }

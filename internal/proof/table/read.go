@@ -31,6 +31,10 @@ type Query struct {
 	// Broken is called for each row that cannot become an event, instead of Read's visit callback. If Broken is nil,
 	// Read returns the *RowError.
 	Broken func(*RowError) error
+	// Match is set if a pattern has found the table. The query then selects no rows once the table is dropped.
+	Match Match
+	// SkipsUnfit makes the query select no rows of an unfit match. Otherwise it fails, unless that table is empty.
+	SkipsUnfit bool
 
 	at *place // if not nil, restricts the query to the row with this tableoid and ctid
 
@@ -172,6 +176,9 @@ func (s *Snapshot) Newest(ctx context.Context, q Query) (xid uint64, err error) 
 // resets the counters. Updates matter because the xmin of an updated row no longer identifies the transaction that
 // inserted it.
 func (s *Snapshot) Updates(ctx context.Context, q Query) (n int64, reset string, err error) {
+	if skips, err := s.Skips(ctx, q); skips || err != nil {
+		return 0, "", err
+	}
 	only, err := s.only(ctx, q)
 	if err == nil {
 		err = s.conn.QueryRow(ctx, `/* walferry:updates */ select coalesce(sum(pg_stat_get_tuples_updated(t.oid)), 0)::bigint
@@ -191,13 +198,15 @@ func (s *Snapshot) Updates(ctx context.Context, q Query) (n int64, reset string,
 var ErrForbidden = errors.New("the role may not read the table")
 
 // failed turns an error from reading q's table into one for the user, with a hint on how to fix it if the cause is
-// known.
+// known. It returns nil if the table is only skipped.
 func (s *Snapshot) failed(ctx context.Context, q Query, err error) error {
 	name := tableName(q.Table)
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	switch {
 	case s.Err() != nil:
 		return s.Err()
+	case errors.Is(err, errSkipped):
+		return nil
 	case Rewritten(err):
 		return RewrittenError(name)
 	case ok && pgErr.Code == "42501" && pgErr.Routine == "check_enable_rls":

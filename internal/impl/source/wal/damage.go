@@ -27,7 +27,7 @@ func IsMissing(err error) bool {
 func publicationBroke(ctx context.Context, db database.DB, conn *pgx.Conn, c *checkpoint.Checkpoint) (bool, error) {
 	_, tables := db.Tables()
 	isNew := func(t replication.Table) bool { return c.Membership[t.Schema+"."+t.Name] == "" }
-	p, err := replication.CheckPublication(ctx, conn, db.Database.Publication, slices.DeleteFunc(tables, isNew))
+	p, err := db.CheckPublication(ctx, conn, slices.DeleteFunc(tables, isNew))
 	if err != nil {
 		if IsMissing(err) {
 			return true, nil
@@ -126,7 +126,7 @@ func (s Slot) inspectWithoutStore(ctx context.Context, conn *pgx.Conn, d *source
 		return nil, err
 	}
 	_, tables := db.Tables()
-	_, err := replication.CheckPublication(ctx, conn, s.Config.Publication, tables)
+	_, err := db.CheckPublication(ctx, conn, tables)
 	if err != nil && !IsMissing(err) {
 		return nil, err
 	}

@@ -52,7 +52,7 @@ func (s Slot) Verify(ctx context.Context, conn *pgx.Conn) (m source.Moment, _ st
 	if err != nil {
 		return m, nil, err
 	}
-	publication, err := replication.CheckPublication(ctx, conn, s.Config.Publication, s.Config.Tables)
+	publication, err := s.db.CheckPublication(ctx, conn, s.Config.Tables)
 	if err != nil {
 		return m, nil, err
 	}
@@ -124,7 +124,7 @@ func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w sour
 	if err != nil {
 		return err
 	}
-	if _, err := replication.CheckPublication(ctx, conn, s.Config.Publication, s.Config.Tables); err != nil { // or else the slot would pass rows
+	if _, err := s.db.CheckPublication(ctx, conn, s.Config.Tables); err != nil { // or else the slot would pass rows
 		return err
 	}
 	defer state.Hurry(ctx, s.db.Store)()

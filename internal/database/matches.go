@@ -1,0 +1,187 @@
+package database
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/replication"
+)
+
+// matchRow is what the catalog says about a table that a pattern has found.
+type matchRow struct {
+	Table    string // schema.table
+	OID      uint32
+	Columns  []string
+	Readable []string // the columns that Role may read
+	Hidden   bool     // row-level security applies to Role
+	Role     string
+}
+
+const matchRowsSQL = `/* walferry:matches */ select schema || '.' || name, c.oid, columns, readable, row_security_active(c.oid), current_user::text
+	from unnest($1::name[], $2::name[]) as w(schema, name)
+	join pg_catalog.pg_namespace s on nspname = schema join pg_catalog.pg_class c on relnamespace = s.oid and relname = name,
+	lateral (select array_agg(attname::text) as columns,
+			array_agg(attname::text) filter (where (has_schema_privilege(s.oid, 'USAGE') and has_column_privilege(c.oid, attnum, 'SELECT')) is not false) as readable
+		from pg_catalog.pg_attribute where attrelid = c.oid and attnum > 0) a`
+
+// findMatches returns the tables that match Database.Patterns, and the matchRow of each by its name.
+func (o Settings) findMatches(ctx context.Context, conn *pgx.Conn) ([]replication.Match, map[string]matchRow, error) {
+	var patterns []string
+	for _, p := range o.Database.Patterns {
+		patterns = append(patterns, p.Table)
+	}
+	for {
+		matches, err := replication.MatchTables(ctx, conn, o.Database.Publication, patterns)
+		if err != nil || len(matches) == 0 {
+			return nil, nil, err
+		}
+		var schemas, names []string
+		for _, m := range matches {
+			schemas = append(schemas, m.Schema)
+			names = append(names, m.Name)
+		}
+		rows, _ := conn.Query(ctx, matchRowsSQL, schemas, names) // CollectRows returns the error
+		found, err := pgx.CollectRows(rows, pgx.RowToStructByPos[matchRow])
+		if err != nil {
+			return nil, nil, fmt.Errorf("look up the tables of %s: %w", strings.Join(patterns, ", "), err)
+		}
+		if len(found) < len(matches) { // one has just been dropped, or has another name now
+			continue
+		}
+		byName := map[string]matchRow{}
+		for _, row := range found {
+			byName[row.Table] = row
+		}
+		return matches, byName, nil
+	}
+}
+
+func (o *Settings) resolvePatterns(ctx context.Context, conn *pgx.Conn, all bool) error {
+	db := &o.Database
+	if len(db.Patterns) == 0 {
+		return nil
+	}
+	matches, catalog, err := o.findMatches(ctx, conn)
+	if err != nil {
+		return err
+	}
+	known := map[string]bool{}
+	for _, t := range db.Outbox {
+		known[t.Table] = true
+	}
+	db.Outbox = slices.Clone(db.Outbox) // copies of o share the array and the map
+	o.Matches = maps.Collect(maps.All(o.Matches))
+	for _, m := range matches {
+		t := db.Patterns[m.Pattern]
+		t.Table = m.Schema + "." + m.Name
+		if strings.Contains(m.Schema, ".") || strings.Contains(t.Table, "*") {
+			return hint.Errorf("rename it", "table %s matches a pattern, but walferry cannot read a table with * in its name, or with a dot in its schema's", t.Table)
+		}
+		isNew := !known[t.Table] && (all || !m.Empty)
+		if isNew {
+			db.Outbox = append(db.Outbox, t)
+			o.Resolved++
+		}
+		if _, matchedBefore := o.Matches[t.Table]; isNew || matchedBefore {
+			row := catalog[t.Table]
+			o.Matches[t.Table] = table.Match{OID: row.OID, Unfit: o.whyUnfit(t, row)}
+		}
+	}
+	return nil
+}
+
+// whyUnfit returns the value of table.Match.Unfit.
+func (o Settings) whyUnfit(outbox config.Outbox, row matchRow) error {
+	t := Published(o.Table(outbox))
+	needsOrder := outbox.OrderColumn != "" && outbox.OrderColumn != config.OwnOrder
+	if o.ReadsRows && needsOrder {
+		t.Columns = append(t.Columns, outbox.OrderColumn)
+	}
+	role := replication.QuoteIdentifier(row.Role)
+	for _, column := range t.Columns {
+		if !slices.Contains(row.Columns, column) {
+			return hint.Errorf("finish its migration, or correct its entry of outbox (docs/guides/migrations.md)", "table %s has no column %q", t, column)
+		}
+		if o.ReadsRows && !slices.Contains(row.Readable, column) {
+			grant := fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT ON %s TO %[2]s;", replication.QuoteIdentifier(t.Schema), role, t)
+			return hint.Errorf(grant, "walferry's role may not read table %s", t)
+		}
+	}
+	if o.ReadsRows && row.Hidden {
+		return hint.Errorf("ALTER ROLE "+role+" BYPASSRLS;", "row-level security would hide rows of table %s from walferry's role", t)
+	}
+	return nil
+}
+
+// Unfit returns the sorted names of the unfit matches.
+func (o Settings) Unfit() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(o.Matches)), func(name string) bool { return o.Matches[name].Unfit == nil })
+}
+
+// FitQueries is Queries for a command that continues without the unfit matches. It must report Skipped.
+func (o Settings) FitQueries() []table.Query {
+	queries := o.Queries()
+	for i := range queries {
+		queries[i].SkipsUnfit = true
+	}
+	return queries
+}
+
+// ErrSkipped is in the error of a command that has done its work, except for the unfit matches.
+var ErrSkipped = errors.New("a table was skipped")
+
+// Skipped returns the error that reports the unfit matches, or nil if there is none.
+func (o Settings) Skipped() error {
+	names := o.Unfit()
+	if len(names) == 0 {
+		return nil
+	}
+	first, _ := errors.AsType[*hint.Error](o.Matches[names[0]].Unfit) // whyUnfit returns no other type
+	return &hint.Error{Reason: "skipped " + finding.Some(names) + ": " + first.Reason, Hint: first.Hint, Err: ErrSkipped}
+}
+
+// CheckFit fails for an unfit match, unless that looks like a new tenant whose migrations are still running: it is
+// empty, and another match fits the configuration.
+func (o Settings) CheckFit(ctx context.Context, conn *pgx.Conn) error {
+	names := o.Unfit()
+	noneFits := len(names) == len(o.Matches)
+	for _, name := range names {
+		if m := o.Matches[name]; noneFits || !m.Empty(ctx, conn) {
+			return m.Unfit
+		}
+	}
+	return nil
+}
+
+// CheckPublication is replication.CheckPublication for tables among which are the matches of Resolve. Like the bridge,
+// it accepts a match that is unfit or dropped.
+func (o Settings) CheckPublication(ctx context.Context, conn *pgx.Conn, tables []replication.Table) (*replication.Publication, error) {
+	matchOf := func(t replication.Table) table.Match { return o.Matches[t.Schema+"."+t.Name] }
+	tables = slices.Clone(tables)
+	for i, t := range tables {
+		if matchOf(t).Unfit != nil {
+			tables[i].Columns = nil
+		}
+	}
+	for {
+		p, err := replication.CheckPublication(ctx, conn, o.Database.Publication, tables)
+		if err == nil {
+			return p, nil
+		}
+		before := len(tables)
+		tables = slices.DeleteFunc(tables, func(t replication.Table) bool { return matchOf(t).Dropped(ctx, conn) })
+		if len(tables) == before {
+			return p, err
+		}
+	}
+}
