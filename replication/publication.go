@@ -234,7 +234,7 @@ func (c *cataloged) check(p *publication, t Table) error {
 		return hint.Errorf(fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE %s;", name, t), "publication %q contains table %s only by its schema", p.name, t)
 	case c.rows == nil && t.matched:
 		return hint.Errorf("`walferry init` adds it. Then start walferry, and `walferry repair` publishes the rows that it has. "+
-			"Add new tables to the publication in the transaction that creates them (docs/guides/records.md)",
+			"An event trigger can publish future tables as they are created (docs/guides/tenants.md)",
 			"table %s matches a pattern of outbox and was written to, but publication %q does not contain it", t, p.name)
 	case c.rows == nil:
 		return &hint.Error{

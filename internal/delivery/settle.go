@@ -122,17 +122,13 @@ func (s *Settlement) Save(ctx context.Context, db database.DB, streak *Streak) e
 	return state.Put(ctx, store, state.SettledKey.Of(db.CheckpointKey()), value)
 }
 
-// CheckCounts fails unless a saved Settlement takes effect for all of its tables. now is the present streak. It
-// need not have each match: if the bridge follows others, that one is dropped, or is about to be found.
-func (s *Settlement) CheckCounts(db database.DB, now *Streak) error {
+// CheckCounts fails unless a saved Settlement takes effect for all of its tables. now is the present streak.
+func (s *Settlement) CheckCounts(now *Streak) error {
 	if now.ID != s.Streak {
 		return hint.Errorf("run the command again", "the bridge has found a new reason to doubt the rows meanwhile")
 	}
-	followsMatches := slices.ContainsFunc(slices.Collect(maps.Keys(db.Matches)), func(name string) bool { return now.Tables[name] != nil })
 	for _, name := range slices.Sorted(maps.Keys(s.Owed)) {
-		_, isMatch := db.Matches[name]
-		mayLack := isMatch && followsMatches
-		if now.Tables[name] == nil && !mayLack {
+		if now.Tables[name] == nil {
 			return hint.Errorf("reload `walferry run` with this configuration, or give it a few seconds to find the table. Then run the command again",
 				"the bridge does not publish table %s yet", name)
 		}

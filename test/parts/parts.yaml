@@ -135,6 +135,13 @@
   runs:
     - {in: test/repair, flags: -parallel 4}
 
+- name: tenants
+  level: regression
+  about: Tables that come and go under a pattern, and the SQL of the guide for tenants
+  needs: [servers]
+  runs:
+    - {in: test/tenants, flags: -parallel 4}
+
 - name: edits
   level: regression
   about: Each edit of the configuration that is not harmless, by a reload and by a restart, and the advice that it prints

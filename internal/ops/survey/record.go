@@ -85,7 +85,7 @@ func (p Proved) save(ctx context.Context, db database.DB, conn *pgx.Conn) error 
 	if err = cmp.Or(err, proof.Err()); err != nil {
 		return err
 	}
-	return p.Settlement.CheckCounts(db, delivery.StreakOf(db, proof))
+	return p.Settlement.CheckCounts(delivery.StreakOf(db, proof))
 }
 
 // Settle records a person's declaration that all rows so far were delivered, or need not be. Open dead letters stay

@@ -124,7 +124,9 @@ func (a *Audit) attempt(ctx context.Context, ages Span, read func([]*comparison)
 	for range attempts {
 		var list []*comparison
 		for _, r := range todo {
-			if c := a.prepare(r, ages); c != nil {
+			if r.lostName() {
+				r.Err = errChanged
+			} else if c := a.prepare(r, ages); c != nil {
 				list = append(list, c)
 			}
 		}
@@ -154,10 +156,6 @@ func (r *Result) lostName() bool { return r.Match.OID != 0 && r.Match.OID != r.c
 
 // prepare returns the comparison of a table, or nil if there is an obstacle.
 func (a *Audit) prepare(r *Result, ages Span) *comparison {
-	if r.lostName() {
-		r.Err = errChanged
-		return nil
-	}
 	totals := a.counts.Totals[r.key]
 	if totals != nil && totals.id != r.corrections.id {
 		r.restart(totals, a.damaged != nil)

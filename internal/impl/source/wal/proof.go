@@ -35,6 +35,9 @@ func (s Slot) ProofAfter(_ context.Context, values state.Values, passed string) 
 
 // AwaitProof implements source.Source. The streak covers only what the bridge has passed, so it always waits for all rows.
 func (s Slot) AwaitProof(ctx context.Context, conn *pgx.Conn, w source.Wait, _ bool) (now source.Moment, p source.Proof, err error) {
+	if err := s.awaitMatches(ctx, conn, w); err != nil {
+		return now, p, err
+	}
 	if now, _, err = verifyComplete(ctx, s.db, conn, w); err != nil {
 		return now, p, err
 	}
@@ -67,7 +70,7 @@ func verifyComplete(ctx context.Context, db database.DB, conn *pgx.Conn, w sourc
 	}
 	c, err := checkpoint.Parse(values[db.CheckpointKey()])
 	for _, t := range db.Database.Outbox {
-		if err == nil && c.Membership[t.Table] == "" {
+		if err == nil && c.Membership[t.Table] == "" && !db.Matches[t.Table].Dropped(ctx, conn) {
 			err = hint.Errorf("reload or restart `walferry run` with this configuration. If the table has older rows, `walferry repair` then publishes them", "the bridge does not publish table %s yet", t.Table)
 		}
 	}

@@ -132,8 +132,11 @@ func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w sour
 	remind := w.Reminder()
 	for {
 		slot, err := s.read(ctx, conn, server)
-		if err != nil || replication.Reached(slot.ConfirmedFlush, lsn) {
+		if err != nil {
 			return err
+		}
+		if replication.Reached(slot.ConfirmedFlush, lsn) {
+			return s.awaitMatches(ctx, conn, w)
 		}
 		if !slot.Active && w.WhileFree != nil {
 			if err := w.WhileFree(); err != nil {

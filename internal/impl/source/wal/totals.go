@@ -58,6 +58,8 @@ func (s Slot) Counts(ctx context.Context, conn *pgx.Conn, w source.Wait, passed 
 		if err != nil {
 			return audit.Counts{}, err
 		}
+	} else if err := s.awaitMatches(ctx, conn, w); err != nil {
+		return audit.Counts{}, err
 	}
 	for attempt := 1; ; attempt++ {
 		_, values, err := s.Verify(ctx, conn)
