@@ -5,10 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/natsclient"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -55,7 +53,7 @@ func TestCommandsContinueWithoutAnUnfitMatch(t *testing.T) {
 		s.stream()
 		s.as("app", "ALTER TABLE tenant_a.outbox ATTACH PARTITION tenant_a.part DEFAULT; ALTER TABLE tenant_b.outbox ATTACH PARTITION tenant_b.part DEFAULT")
 		s.Do(68, "audit", "2 unsent rows")
-		prune := "prune --keep 1ms --admin-dsn " + s.DSNOf("app")
+		prune := "prune --keep 1ms --admin-dsn " + s.DSNOf("dba")
 
 		s.as("app", "ALTER TABLE tenant_a.outbox RENAME payload TO body")
 		const report = `no column "payload"`
@@ -63,7 +61,7 @@ func TestCommandsContinueWithoutAnUnfitMatch(t *testing.T) {
 		s.Expect("b1")
 		s.Do(68, "audit", report, "1 unsent row")
 		if readable {
-			s.Do(1, "reconcile", report, "tenant_b.outbox")
+			s.Do(1, "reconcile", report, s.Topic(), "UNKNOWN")
 		}
 		s.Do(0, "find "+s.Query("SELECT id FROM tenant_b.outbox"), report, "tenant_b.outbox")
 		s.Do(1, "replay --from-table --in-place", report)
@@ -109,11 +107,7 @@ func TestASkippedMatchStaysInDoubtAfterALoss(t *testing.T) {
 	t.Parallel()
 	s := startSaaS(t, brokers.JetStream, "audit: true", "a", "b")
 	s.bridge.Stop()
-	conn, err := nats.Connect(s.Broker.Address(), nats.Timeout(site.Patience))
-	s.Check(err)
-	defer conn.Close()
-	js, err := jetstream.New(conn, jetstream.WithDefaultTimeout(site.Patience))
-	s.Check(err)
+	js := natsclient.Connect(t, s.Broker.Address())
 	stream, err := js.StreamNameBySubject(t.Context(), s.Topic())
 	s.Check(err)
 	s.Check(js.DeleteStream(t.Context(), stream))

@@ -264,9 +264,7 @@ func (w *run) reconcile(ctx context.Context, awaitedUpdates bool) (outcome, erro
 	if err := w.recordResult(ctx, repairs); err != nil {
 		return outcome{}, err
 	}
-	result := w.result()
-	result.skipped = w.o.Skipped()
-	return outcome{result: result, refused: refused}, nil
+	return outcome{result: w.result(), refused: refused}, nil
 }
 
 // readsAgain reports whether mismatches require a second scan of the outbox tables, to repair them or to list them in

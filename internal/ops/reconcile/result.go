@@ -207,6 +207,10 @@ func (w *run) result() *Result {
 	r.Total.add(&w.account.withoutTopic)
 	slices.SortFunc(r.Topics, func(a, b TopicResult) int { return cmp.Compare(a.Topic, b.Topic) })
 	r.Verdict = r.Total.verdict(w.o.ExactlyOnce)
+	r.skipped = w.o.Skipped()
+	if r.skipped != nil && r.Verdict == Agree {
+		r.Verdict = Unknown
+	}
 	r.Agree = r.Verdict == Agree
 	r.Hints = append(r.Hints, w.advice(&r.Total)...)
 	return r

@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/lib/match"
 )
 
 // Match describes a table that a pattern has found. Unlike a table that the configuration names, it may be dropped at
@@ -70,6 +72,9 @@ func (s *Snapshot) lock(ctx context.Context, q Query) (only bool, err error) {
 	_, _ = s.conn.Exec(ctx, "rollback to walferry_match; release walferry_match") // if it fails, Dropped is false
 	if s.seen(ctx, q).Dropped(ctx, s.conn) {
 		return false, errSkipped
+	}
+	if renamed := match.SQLState("42P01")(err); renamed { // undefined_table
+		return false, ErrRewritten
 	}
 	return false, err
 }

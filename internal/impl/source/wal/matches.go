@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
 )
 
 // matchPatience limits the wait for the bridge to find a table. It looks for new ones at each WatchInterval.
@@ -20,6 +21,10 @@ func (s Slot) awaitMatches(ctx context.Context, conn *pgx.Conn, w source.Wait) e
 	if len(s.db.Matches) == 0 || s.db.Store == nil {
 		return nil
 	}
+	if lacks, err := s.lacksMatch(ctx, conn); !lacks {
+		return err
+	}
+	defer state.Hurry(ctx, s.db.Store)()
 	for end := time.Now().Add(min(w.Timeout, matchPatience)); time.Now().Before(end); wait.For(ctx, waitEvery) {
 		if lacks, err := s.lacksMatch(ctx, conn); !lacks {
 			return err

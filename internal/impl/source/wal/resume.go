@@ -87,6 +87,9 @@ func (s *session) resume(ctx context.Context) error {
 	}
 	k.Beside = totals.Beside(memory.Beside(streak.Beside))
 	k.Changed = totals.Changed
+	if len(s.outlet.DB.Database.Patterns) > 0 { // a command may wait for a new match, and no WAL need follow
+		k.Changed = func() bool { return totals.Changed() || streak.Changed() }
+	}
 	k.UnknownMessages = s.asksPrefix
 	besideChanged := streak.Changed() || memory.Changed() || totals.Changed()
 	found.Start = s.stream.Confirmed // until the checkpoint is proven to be this server's, confirm only this LSN, even if streaming began later

@@ -127,16 +127,16 @@ func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w sour
 	if _, err := s.db.CheckPublication(ctx, conn, s.Config.Tables); err != nil { // or else the slot would pass rows
 		return err
 	}
+	if err := s.awaitMatches(ctx, conn, w); err != nil {
+		return err
+	}
 	defer state.Hurry(ctx, s.db.Store)()
 	lsn, first, over := m.LSN, event.LSN(0), time.After(w.Timeout)
 	remind := w.Reminder()
 	for {
 		slot, err := s.read(ctx, conn, server)
-		if err != nil {
+		if err != nil || replication.Reached(slot.ConfirmedFlush, lsn) {
 			return err
-		}
-		if replication.Reached(slot.ConfirmedFlush, lsn) {
-			return s.awaitMatches(ctx, conn, w)
 		}
 		if !slot.Active && w.WhileFree != nil {
 			if err := w.WhileFree(); err != nil {
