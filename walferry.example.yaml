@@ -60,7 +60,7 @@ databases:
         table: public.outbox
 
         # The application's migrations own the table: walferry never creates or drops it, and adds no index. `walferry config new
-        # --table` sets this. See docs/guides/schema.md.
+        # --table` and `walferry config from-debezium` set this. See docs/guides/schema.md.
         external: false
 
         # The column that has each role. Only id and payload are needed, and "" means none. One column may have several roles.

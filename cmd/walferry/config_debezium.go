@@ -16,12 +16,12 @@ func fromDebeziumCommand() *cobra.Command {
 		Use:   "from-debezium FILE",
 		Short: "Convert the configuration of a Debezium connector",
 		Long: "Write a configuration file that uses the slot and the topics of a Debezium connector, and produces the same records. An existing file " +
-			"is not replaced.\n\n" +
+			"is not replaced. The tables are external, so walferry never creates or drops them.\n\n" +
 			"FILE contains the connector as JSON, as properties or as a Strimzi resource, or the settings of Debezium Server. Use - for standard " +
 			"input.\n\n" +
 			"Settings without an equivalent are listed. If one of them may change the records, the file is still written, but the exit code is 78. " +
 			"Passwords are copied into the file, which only you can read.",
-		Example: "  walferry config from-debezium application.properties\n" +
+		Example: "  walferry config from-debezium application.properties --name orders\n" +
 			"  walferry config from-debezium connector.json --worker worker.properties\n" +
 			"  kubectl get kafkaconnect,kafkaconnector -o yaml |\n" +
 			"    walferry config from-debezium - --connector orders",
@@ -31,9 +31,13 @@ func fromDebeziumCommand() *cobra.Command {
 	var in importer.Input
 	path := newFileFlag(cmd)
 	worker := cmd.Flags().String("worker", "", "`file` of the Kafka Connect worker, for its brokers and converters: properties, variables, Compose or Strimzi")
+	cmd.Flags().StringVar(&in.Deployment, "name", "", "`name` of the deployment, unique among those that share a Kafka; default: that of the database")
 	cmd.Flags().StringVar(&in.Name, "connector", "", "`name` of the connector, if FILE has several")
 	cmd.Flags().StringVar(&in.Brokers, "brokers", "", "brokers of Kafka, as `host:port`, with commas between them")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if err := checkNameFlag(cmd, in.Deployment); err != nil {
+			return err
+		}
 		if args[0] == "-" && *worker == "-" {
 			return &usageError{errors.New("FILE and --worker must not both be standard input")}
 		}

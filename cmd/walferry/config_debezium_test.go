@@ -14,6 +14,7 @@ func TestConfigFromDebezium(t *testing.T) {
 	walferry(t, "config", "from-debezium", presets+"cloudevents.properties", "--config", path).exits(exitConfig, "has no equivalent")
 	walferry(t, "config", "from-debezium", presets+"route.properties", "--config", path).exits(0, "not used: debezium.source.offset.flush.interval.ms")
 	walferry(t, "config", "from-debezium", presets+"route.properties", "--config", path).exits(exitUsage, "exists already")
+	walferry(t, "config", "from-debezium", presets+"route.properties", "--name", "My Shop").exits(exitUsage, "--name must be")
 	walferry(t, "config", "validate", "--config", path).exits(0)
 	walferry(t, "shadow", "--config", path, "--events", "0").exits(exitUsage, "must be positive")
 

@@ -23,7 +23,7 @@ func configNewCommand() *cobra.Command {
 			"The file publishes the type of each event in the header eventType. It keeps 24 hours of WAL for replays, but at most about 1 GiB.\n\n" +
 			"If you already have an outbox table, pass --table: walferry inspects it and chooses the columns. " +
 			"The table is then external: your migrations create and index it, and walferry never does. If walferry's role does not exist yet, " +
-			"add --admin-dsn.\n\n" +
+			"add --admin-dsn. Without --table, an existing table outbox is external too, unless it has the columns and defaults that init creates.\n\n" +
 			"In a script, pass --name. The file then continues the deployment with that name, also at another address, or begins a new one. " +
 			"Without --name, if the database can be reached and has a deployment, a file for the same table and destination gets its name, slot and publication. " +
 			"Any other file gets its own.\n\n" +
@@ -46,8 +46,8 @@ func configNewCommand() *cobra.Command {
 	url := cmd.Flags().String("url", "", "`URL` of the server, with --sink nats, rabbitmq or webhook; of the queue, with sqs; the ARN of the topic, with sns; with --sink file, a path or - (default events.ndjson)")
 	source, timeout := sourceFlags(cmd), timeoutFlag(cmd, time.Minute)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if cmd.Flags().Changed("name") && !config.IsEntryName(*name) {
-			return &usageError{errors.New("--name must be 1 to 63 of a-z, 0-9, _ and -")}
+		if err := checkNameFlag(cmd, *name); err != nil {
+			return err
 		}
 		given := starter.Flags{DSN: *dsn, Brokers: *brokers, Table: *table, Topic: *topic, URL: *url}
 		if cmd.Flags().Changed("sink") {
@@ -92,6 +92,8 @@ func configNewCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+		} else if given.DSN != "" {
+			printChoices(cmd, file.ChooseExternal(ctx, o))
 		}
 		if err := writeNew(cmd, *path, file.YAML()); err != nil {
 			return err
@@ -106,6 +108,13 @@ func configNewCommand() *cobra.Command {
 		return nil
 	}
 	return cmd
+}
+
+func checkNameFlag(cmd *cobra.Command, name string) error {
+	if cmd.Flags().Changed("name") && !config.IsEntryName(name) {
+		return &usageError{errors.New("--name must be 1 to 63 of a-z, 0-9, _ and -")}
+	}
+	return nil
 }
 
 // printStepAfterNew names the command to run with a new configuration, unless that was only printed.

@@ -91,7 +91,7 @@ func (o *Settings) resolveOrder(ctx context.Context, conn *pgx.Conn) error {
 	for _, l := range lacking {
 		t := &o.Database.Outbox[l.Index]
 		t.OrderColumn = ""
-		missing[t.Table] = l.Dropped || t.External // `walferry config new --table` names only a column that it has seen
+		missing[t.Table] = l.Dropped
 	}
 	o.MissingOrder = missing
 	return nil

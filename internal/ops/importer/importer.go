@@ -21,6 +21,8 @@ type Input struct {
 	Worker    []byte // the Kafka Connect worker, in one of these forms; may be nil
 	Name      string // chooses one of several connectors; may be empty
 	Brokers   string // if not empty, it replaces the brokers of these files
+
+	Deployment string // if not empty, it replaces the name that is taken from the database
 }
 
 // Result is a valid configuration, and what the user must know about it. Only YAML may hold secrets.
@@ -60,7 +62,7 @@ func Import(in Input) (*Result, error) {
 	if im.server && im.take("sink.type") != "kafka" {
 		return nil, errors.New("debezium.sink.type is not kafka: walferry writes Debezium's records only to Kafka")
 	}
-	database, err := im.database()
+	database, err := im.database(in.Deployment)
 	if err != nil {
 		return nil, err
 	}
@@ -110,13 +112,27 @@ func (im *importer) differsf(format string, args ...any) {
 	im.Differences = append(im.Differences, fmt.Sprintf(format, args...))
 }
 
-func (im *importer) database() (db section, err error) {
+// name returns the name of the deployment. Its default must not change, because the checkpoint of an earlier import is stored under it.
+func (im *importer) name(chosen string) string {
+	if chosen != "" {
+		return chosen
+	}
+	database := im.take("database.dbname")
+	derived := regexp.MustCompile(`\$\{.*\}|[^a-z0-9_-]`).ReplaceAllString(strings.ToLower(database), "")
+	name := cmp.Or(derived, "outbox")
+	if derived == "" || strings.Contains(database, "${") {
+		im.notef("the name %s is only a fallback, because database.dbname gives none. Each deployment that shares a Kafka needs a unique name: "+
+			"choose one with --name before the first start", name)
+	}
+	return name
+}
+
+func (im *importer) database(name string) (db section, err error) {
 	block, messages, err := im.block()
 	if err != nil {
 		return nil, err
 	}
-	name := regexp.MustCompile(`\$\{.*\}|[^a-z0-9_-]`).ReplaceAllString(strings.ToLower(im.take("database.dbname")), "")
-	db.set("name", cmp.Or(name, "outbox"))
+	db.set("name", im.name(name))
 	db.set("dsn", im.dsn())
 	db.set("password", im.value("database.password", "x"))
 	slot, publication := im.slot()
@@ -124,7 +140,12 @@ func (im *importer) database() (db section, err error) {
 	db.set("publication", publication)
 	sources := func(key string, names []string) (all []yaml.MapSlice) {
 		for _, name := range names {
-			all = append(all, yaml.MapSlice{{Key: key, Value: name}, {Key: "debezium", Value: yaml.MapSlice(block)}})
+			source := section{{Key: key, Value: name}}
+			if key == "table" {
+				source.set("external", true)
+			}
+			source.set("debezium", yaml.MapSlice(block))
+			all = append(all, yaml.MapSlice(source))
 		}
 		return all
 	}

@@ -98,3 +98,24 @@ func TestImportOfJSONWithoutWorker(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestOnlyAFallbackNameGetsANote(t *testing.T) {
+	for _, c := range []struct {
+		database, chosen, want string
+		noted                  bool
+	}{
+		{"Shop", "", "shop", false},
+		{"${env:DB}", "", "outbox", true},
+		{"app_${env:SERVICE}", "", "app_", true},
+		{"${env:DB}", "orders", "orders", false},
+	} {
+		r, err := Import(Input{Connector: []byte(connector + "database.dbname=" + c.database), Worker: []byte(worker), Deployment: c.chosen})
+		if err != nil {
+			t.Fatal(err)
+		}
+		noted := strings.Contains(fmt.Sprint(r.Notes), "--name")
+		if !strings.Contains(r.YAML, "- name: "+c.want+"\n") || noted != c.noted {
+			t.Errorf("got %s with the notes %q, want %+v", r.YAML, r.Notes, c)
+		}
+	}
+}

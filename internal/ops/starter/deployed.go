@@ -73,6 +73,7 @@ func (f *File) ChooseNames(ctx context.Context, db database.DB) []Line {
 		return err
 	})
 	if err != nil {
+		f.unreachable = true
 		return f.notInspected()
 	}
 	all := f.findDeployed(ctx, db, catalog)

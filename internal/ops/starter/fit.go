@@ -78,6 +78,7 @@ func (f *fitting) run(ctx context.Context) ([]Line, error) {
 	if err := f.chooseRoles(ctx); err != nil {
 		return nil, err
 	}
+	f.external = true
 	f.fitted, f.orderColumn = true, all.Get(config.OwnOrder).Name
 	if all.StatusColumn().Name != "" { // rows that a relay has updated have lost their order
 		f.orderColumn = all.Where(func(c column) bool { return c.Counted }).First().Name

@@ -29,6 +29,8 @@ type File struct {
 	orderColumn, timeColumn string
 	nullKeys, byteaKey      bool
 	fitted                  bool   // the columns are those of a table that the application has created
+	external                bool   // the application has created the table
+	unreachable             bool   // ChooseNames could not inspect the database
 	fromEnvironment         bool   // it stands for WALFERRY_DSN and WALFERRY_BROKERS, whose meaning an upgrade must not change
 	noRetention             bool   // the server cannot keep WAL for replays
 	noAudit                 string // why the table cannot be audited
@@ -64,7 +66,7 @@ func (f *File) YAML() string {
 	line(4, "dsn", f.DSN)
 	b.WriteString(f.sourceYAML() + f.auditYAML() + "    outbox:\n")
 	line(6, "- table", f.Table)
-	if f.fitted {
+	if f.external {
 		b.WriteString("        external: true # your migrations own the table: walferry does not create it, or add an index\n")
 	}
 	heading := "        columns:\n"

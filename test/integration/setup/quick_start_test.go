@@ -54,6 +54,28 @@ func TestQuickStartOfTheREADME(t *testing.T) {
 	}
 }
 
+func TestTheCleanupOfTheREADMELeavesTheApplicationsTable(t *testing.T) {
+	t.Parallel()
+	s := site.New(t)
+	s.Exec(ownTable)
+	s.Exec(site.InsertOutbox, "a", "1")
+	r := &reader{T: t, dir: s.Dir, env: []string{"PATH=" + pathWithWalferry(t)}}
+	scripts := r.blocks(r.section(r.read(manual+"../README.md"), "Quick start"), "sh", 2)
+	commands := strings.Split(regexp.MustCompile(`postgres://\S+`).ReplaceAllLiteralString(scripts[0], "'"+s.DSN+"'"), "\n")
+	configNew := site.Launch(t, r.shell(commands[0]), io.Discard)
+	configNew.Exit(0)
+	initialize := site.Launch(t, r.shell(commands[1]), io.Discard)
+	initialize.Exit(1)
+	r.run(scripts[1])
+	s.Exec(site.InsertOutbox, "a", "2")
+	s.AwaitQuery("2", "SELECT count(*) FROM outbox WHERE sent_at IS NULL")
+
+	const flag = "--table public.outbox"
+	configNew.Exit(0, "external: true", flag)
+	initialize.Exit(1, "--table")
+	r.run("rm walferry.yaml\n" + commands[0] + " " + flag + "\n" + commands[1])
+}
+
 // The quick start has no store, so `walferry repair` is refused. Each command must name one that works.
 func TestAdviceAfterAResetWithoutAStore(t *testing.T) {
 	t.Parallel()
