@@ -36,7 +36,7 @@ const initLong = "Create whatever is missing: the outbox tables, the publication
 
 const initExample = "  walferry init --admin-dsn postgres://postgres@127.0.0.1/\n" +
 	"  walferry init --print > outbox.sql\n" +
-	"  walferry init --backfill --where \"status = 'pending'\""
+	"  walferry init --backfill --where \"status IS DISTINCT FROM 'sent'\""
 
 func initCommand() *cobra.Command {
 	cmd := &cobra.Command{
@@ -191,7 +191,7 @@ func checkInitFlags(cmd *cobra.Command, backfill, noBackfill bool, where string)
 	case backfill && noBackfill:
 		return &usageError{errors.New("choose one of --backfill and --no-backfill")}
 	case cmd.Flags().Changed("where") && (!backfill || strings.TrimSpace(where) == ""):
-		return &usageError{errors.New(`--where needs --backfill and a condition, as in --backfill --where "status = 'pending'"`)}
+		return &usageError{errors.New(`--where needs --backfill and a condition, as in --backfill --where "status IS DISTINCT FROM 'sent'"`)}
 	}
 	return nil
 }

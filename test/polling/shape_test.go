@@ -114,7 +114,9 @@ func TestTheAdvisedConditionSelectsTheRowsThatAreNotSent(t *testing.T) {
 		"text":           {"status text", "(1, 'sent', 'COMPLETED'), (2, 'unsent', 'NEW')"},
 		"enum":           {`"Status" step`, "(1, 'sent', 'COMPLETED'), (2, 'unsent', 'NEW')"},
 		"only sent":      {"status text", "(1, 'sent', 'done'), (2, 'unsent', NULL)"},
-		"number":         {"status int DEFAULT 1", "(1, 'sent', 2), (2, 'unsent', 1)"},
+		"number":         {"published smallint DEFAULT 0", "(1, 'sent', 1), (2, 'unsent', 0)"},
+		"failed":         {"status text DEFAULT 'pending'", "(1, 'sent', 'published'), (2, 'unsent', 'failed')"},
+		"claimed":        {"status text DEFAULT 'NEW'", "(1, 'sent', 'SENT'), (2, 'unsent', 'IN_PROGRESS')"},
 		"boolean":        {"published boolean", "(1, 'sent', true), (2, 'unsent', NULL)"},
 		"time of event":  {"published_at timestamptz DEFAULT now(), processed_at timestamptz", "(1, 'sent', now(), now()), (2, 'unsent', now(), NULL)"},
 		"given up a row": {"processed_at timestamptz, abandoned_at timestamptz", "(1, 'given up', NULL, now()), (2, 'unsent', NULL, NULL)"},
@@ -136,6 +138,22 @@ func TestTheAdvisedConditionSelectsTheRowsThatAreNotSent(t *testing.T) {
 func TestNoConditionIsAdvisedWithoutAValueFromTheTable(t *testing.T) {
 	w := withTable(t, "status text", "INSERT INTO events VALUES (1, '', 'A'), (2, '', 'B')")
 	mustNotSay(t, w.configNew("events", "", "a condition on that column", `"A" in 1 row, "B" in 1 row`), "pending")
+}
+
+func TestNoConditionIsAdvisedIfAValueIsUnclear(t *testing.T) {
+	for name, c := range map[string]struct{ column, rows string }{
+		"cancelled":       {"text DEFAULT 'pending'", "('sent'), ('pending'), ('cancelled')"},
+		"in a constraint": {"text DEFAULT 'pending' CHECK (status IN ('pending', 'sent', 'dead'))", "('sent'), ('pending')"},
+		"NULL":            {"text DEFAULT 'pending'", "('sent'), ('pending'), (NULL)"},
+		"none is sent":    {"text DEFAULT 'pending'", "('pending')"},
+		"numbers":         {"int DEFAULT 1", "(1), (2)"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := withTable(t, "status "+c.column, "INSERT INTO events (status) VALUES "+c.rows)
+			w.configNew("events", "", "a condition on that column")
+			w.Do(64, "init", "a condition on that column")
+		})
+	}
 }
 
 func TestInitShowsWhatAConditionLeavesOut(t *testing.T) {
@@ -193,7 +211,7 @@ func TestColumnsWithOtherNamesAreNotPassedOver(t *testing.T) {
 func TestAdviceNeedsNoRightOnTheTable(t *testing.T) {
 	w := withTable(t, heldColumns, heldRows)
 	w.Exec("CREATE ROLE " + w.Name + " LOGIN")
-	w.Do(0, "config new --table events --dsn "+w.DSNOf(w.Name), "no delayed delivery", "could not be counted", `status = '\''pending'\''`)
+	w.Do(0, "config new --table events --dsn "+w.DSNOf(w.Name), "no delayed delivery", "could not be counted", "a condition on that column")
 }
 
 func TestConfigNewNamesTheColumnsThatCouldHaveARole(t *testing.T) {

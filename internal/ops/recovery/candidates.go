@@ -143,6 +143,11 @@ func (r *recovery) queries(p plan) []table.Query {
 
 // count counts the candidates, and tells the user in which order they would be sent.
 func (r *recovery) count(ctx context.Context, snapshot *table.Snapshot, queries []table.Query) (total int64, _ error) {
+	isBackfill := r.backfill && !r.restart
+	caveatf := r.notef
+	if isBackfill { // a note would follow the result
+		caveatf = r.tell
+	}
 	for _, q := range queries {
 		n, err := snapshot.Count(ctx, q)
 		if err != nil {
@@ -152,9 +157,14 @@ func (r *recovery) count(ctx context.Context, snapshot *table.Snapshot, queries 
 		order := snapshot.Order(q)
 		report := r.detailf
 		if mayChangePlaces := order == table.ByXID && n > 0 && total > 1; mayChangePlaces {
-			report = r.notef
+			report = caveatf
 		}
 		report("checked %d row{|s} of %s.%s, ordered %s", n, q.Table.Schema, q.Table.Name, order)
+		if isBackfill && n > 1 {
+			if err := r.warnOfOrder(ctx, snapshot, q); err != nil {
+				return total, err
+			}
+		}
 	}
 	return total, nil
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
@@ -22,8 +23,9 @@ func (r *recovery) checkRelay(ctx context.Context, c *candidates, found searchRe
 		return nil
 	}
 	advice := ""
-	err := c.snapshot.With(func(conn *pgx.Conn) (err error) {
-		advice, err = RelayAdvice(ctx, conn, c.queries)
+	err := c.snapshot.With(func(conn *pgx.Conn) error {
+		first, _, err := firstRelayed(ctx, conn, c.queries)
+		advice = first.Text
 		return err
 	})
 	unnamed := plural.Sprintf("the topics have %d record{|s} without an id, which cannot be matched with rows", found.recordsWithoutID)
@@ -49,14 +51,48 @@ func shapes(ctx context.Context, conn *pgx.Conn, queries ...table.Query) ([]*sha
 	return shape.Read(ctx, conn, names...)
 }
 
-// RelayAdvice points to the condition of a backfill if one of the tables seems to be read by a polling relay. Otherwise
-// it returns "".
+// RelayAdvice points to the condition of a backfill if one of the tables seems to be read by a polling relay, and warns
+// if the order of that table's unsent rows is not known. Otherwise it returns "".
 func RelayAdvice(ctx context.Context, conn *pgx.Conn, queries []table.Query) (string, error) {
+	advice, q, err := firstRelayed(ctx, conn, queries)
+	if advice.Text == "" {
+		return "", err
+	}
+	q.Where = advice.NotSent
+	warning, err := orderWarning(ctx, conn, q)
+	if warning != "" {
+		advice.Text += ". But " + warning
+	}
+	return advice.Text, err
+}
+
+// firstRelayed returns the advice for the first table that a polling relay seems to read, and its query.
+func firstRelayed(ctx context.Context, conn *pgx.Conn, queries []table.Query) (shape.Advice, table.Query, error) {
 	tables, err := shapes(ctx, conn, queries...)
-	for _, t := range tables {
-		if advice, err := t.BackfillAdvice(ctx); advice != "" || err != nil {
-			return advice, err
+	for i, t := range tables {
+		if advice, err := t.BackfillAdvice(ctx); advice.Text != "" || err != nil {
+			return advice, queries[i], err
 		}
 	}
-	return "", err
+	return shape.Advice{}, table.Query{}, err
+}
+
+// orderWarning is shape.Table.OrderWarning for the rows of q.
+func orderWarning(ctx context.Context, conn *pgx.Conn, q table.Query) (string, error) {
+	tables, err := shapes(ctx, conn, q)
+	if err != nil {
+		return "", err
+	}
+	return tables[0].OrderWarning(ctx, q.Table.Columns[decode.RoleAggregateID].Name, q.OrderColumn, q.Where)
+}
+
+// warnOfOrder tells the user at once if updates may have changed the order of the rows of q.
+func (r *recovery) warnOfOrder(ctx context.Context, snapshot *table.Snapshot, q table.Query) error {
+	return snapshot.With(func(conn *pgx.Conn) error {
+		warning, err := orderWarning(ctx, conn, q)
+		if warning != "" {
+			r.Say("warning: " + warning)
+		}
+		return err
+	})
 }

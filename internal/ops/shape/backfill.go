@@ -3,53 +3,80 @@ package shape
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/replication"
 )
 
-// BackfillAdvice points to the condition of a backfill if a polling relay seems to read the table. Otherwise it returns "". The condition
-// has no value that the table does not have.
-func (t *Table) BackfillAdvice(ctx context.Context) (string, error) {
-	c := t.Columns.StatusColumn()
-	if c.Name == "" {
-		return "", nil
-	}
-	condition, rows, err := t.unsent(ctx, c)
-	if err != nil {
-		return "", err
-	}
-	advice := fmt.Sprintf("if a polling relay notes in column %q of %s.%s what it has sent, publish only the other rows", c.Name, t.Name.Schema, t.Name.Name)
-	if condition == "" {
-		advice += ", with `walferry init --backfill --where` and a condition on that column"
-	} else {
-		for _, h := range t.Columns.Holds() {
-			if h.Sure && h.Reason == GivenUp { // a row that is not due yet would be left out forever
-				condition += " AND " + h.Condition()
-			}
-		}
-		advice += quote.Command(", as in `walferry init --backfill --where %s`", condition)
-	}
-	if values := rows.String(); values != "" {
-		advice += ". Include each value that is not sent yet: it is " + values
-	}
-	return advice, nil
+// Advice says which rows of a relay's table a backfill should publish.
+type Advice struct {
+	Text    string
+	NotSent string // an SQL condition that at least all unsent rows meet; "" stands for all rows
 }
 
-// unsent returns an SQL condition for the rows that a status does not call sent, or "" if the table does not tell.
-func (t *Table) unsent(ctx context.Context, c Column) (condition string, rows Tally, err error) {
+// BackfillAdvice points to the condition of a backfill if a polling relay seems to read the table. Otherwise it returns the zero value. The
+// condition has no value that the table does not have.
+func (t *Table) BackfillAdvice(ctx context.Context) (Advice, error) {
+	c := t.Columns.StatusColumn()
+	if c.Name == "" {
+		return Advice{}, nil
+	}
+	u, err := t.unsent(ctx, c)
+	if err != nil {
+		return Advice{}, err
+	}
+	text := fmt.Sprintf("if a polling relay notes in column %q of %s.%s what it has sent, stop it, and publish only the other rows", c.Name, t.Name.Schema, t.Name.Name)
+	if u.exact {
+		for _, h := range t.Columns.Holds() {
+			if h.Sure && h.Reason == GivenUp { // a row that is not due yet would be left out forever
+				u.condition += " AND " + h.Condition()
+			}
+		}
+		text += quote.Command(", as in `walferry init --backfill --where %s`", u.condition)
+	} else {
+		text += ", with `walferry init --backfill --where` and a condition on that column. Include each value that is not sent yet, also that of failed rows"
+	}
+	if values := u.values.String(); values != "" {
+		text += ". The column is " + values
+	}
+	return Advice{Text: text, NotSent: u.condition}, nil
+}
+
+// unsentRows describes the rows that a status does not call sent.
+type unsentRows struct {
+	condition string // "" if the table does not tell
+	exact     bool   // all rows that meet the condition are still to be sent; otherwise some may be cancelled, for example
+	values    Tally
+}
+
+// unsent excludes the sent value instead of listing the others. The relay may still be running, and give a row a status that none has now.
+func (t *Table) unsent(ctx context.Context, c Column) (unsentRows, error) {
 	switch {
 	case c.IsBool():
-		return c.SQL + " IS NOT TRUE", rows, nil
+		return unsentRows{condition: c.SQL + " IS NOT TRUE", exact: true}, nil
 	case !c.isLabel():
-		return c.SQL + " IS NULL", rows, nil
+		return unsentRows{condition: c.SQL + " IS NULL", exact: true}, nil
 	}
 	v, err := t.Values(ctx, c)
-	switch {
-	case v.Pending() != "":
-		condition = c.SQL + " = " + replication.QuoteLiteral(v.Pending())
-	case v.Sent() != "":
-		condition = c.SQL + " IS DISTINCT FROM " + replication.QuoteLiteral(v.Sent())
+	u := unsentRows{values: v.Rows}
+	sent := v.Sent()
+	if c.isNumericFlag() && v.Default == "0" {
+		sent = "1"
 	}
-	return condition, v.Rows, err
+	if sent != "" {
+		u.condition = c.SQL + " IS DISTINCT FROM " + replication.QuoteLiteral(sent)
+		u.exact = v.allUnsentExcept(sent)
+	}
+	return u, err
+}
+
+// allUnsentExcept reports whether each other value is known to mean that a row is still to be sent.
+func (v Values) allUnsentExcept(sent string) bool {
+	hasUnclearValue := slices.ContainsFunc(v.Known, func(value string) bool {
+		return value != sent && value != v.Default && !isWord(pendingWords+" "+attemptedWords, Simplified(value))
+	})
+	hasNull := slices.ContainsFunc(v.Rows.values, func(row tallied) bool { return row.value == nil })
+	hasUnclearNull := hasNull && v.Pending() != "" // such rows may be older than the column
+	return !hasUnclearValue && !hasUnclearNull && !v.Rows.partial
 }

@@ -15,6 +15,8 @@ const (
 	stateNames   = "statename outboxstate messagestate eventstate deliverystate publishstate sendstate"
 	sentWords    = "sent published processed delivered dispatched completed done succeeded success"
 	pendingWords = "pending new unsent unpublished unprocessed init initial created ready waiting scheduled queued"
+
+	attemptedWords = "failed failure error errored retry retrying processing sending publishing dispatching inprogress inflight claimed locked"
 )
 
 // combined returns the names of columns that are made of one of the words and one of the suffixes, with or without "is" before them.
@@ -66,10 +68,15 @@ func (c Column) StartsSent() bool {
 	case c.IsBool():
 		return initial == "true"
 	case c.IsInteger():
-		return initial == "1" && len(Columns{c}.Named(combined(sentWords, ""))) > 0
+		return initial == "1" && c.isNumericFlag()
 	default:
 		return isWord(sentWords, initial)
 	}
+}
+
+// isNumericFlag reports whether the column is a number with a name such as published, in which 1 stands for true.
+func (c Column) isNumericFlag() bool {
+	return c.IsInteger() && len(Columns{c}.Named(combined(sentWords, ""))) > 0
 }
 
 // constant matches a constant as pg_get_expr prints it. Other defaults are not evaluated, because that would run the table's code as an administrator.

@@ -78,15 +78,12 @@ func (f *fitting) run(ctx context.Context) ([]Line, error) {
 	if err := f.chooseRoles(ctx); err != nil {
 		return nil, err
 	}
+	f.fitted = true
 	f.external = true
-	f.fitted, f.orderColumn = true, all.Get(config.OwnOrder).Name
-	if all.StatusColumn().Name != "" { // rows that a relay has updated have lost their order
-		f.orderColumn = all.Where(func(c column) bool { return c.Counted }).First().Name
-	}
 	if c := all.Named(shape.CreationNames).First(); c.IsTime() || c.Kind == "date" {
 		f.timeColumn = c.Name
 	}
-	choose := f.adviseBackfill
+	choose := f.prepareBackfill
 	if f.Polls {
 		choose = f.chooseProgress
 	}
@@ -152,13 +149,44 @@ func (f *fitting) warnOfRivals(chosen column, names, role, option string) {
 	}
 }
 
-// adviseBackfill says which older rows to publish, if a relay has sent some.
-func (f *fitting) adviseBackfill(ctx context.Context) error {
+// prepareBackfill chooses the order column for the WAL, and says which older rows to publish if a relay has sent some.
+func (f *fitting) prepareBackfill(ctx context.Context) error {
 	advice, err := f.table.BackfillAdvice(ctx)
-	if advice != "" {
-		f.say("note", "%s. With --source poll, walferry marks the rows as the relay does", advice)
+	if err != nil {
+		return err
+	}
+	if advice.Text != "" {
+		f.say("note", "%s. With --source poll, walferry marks the rows as the relay does", advice.Text)
+	}
+	if err := f.chooseWALOrder(ctx); err != nil || f.orderColumn == "" {
+		return err
+	}
+	warning, err := f.table.OrderWarning(ctx, f.columns[decode.RoleAggregateID], f.orderColumn, advice.NotSent)
+	if warning != "" {
+		f.say("warning", "%s", warning)
 	}
 	return err
+}
+
+// chooseWALOrder names the column by which a backfill or a repair sorts rows. It takes the creation time only if rows are updated, because
+// their transactions are otherwise more exact.
+func (f *fitting) chooseWALOrder(ctx context.Context) error {
+	f.orderColumn = f.table.Columns.InsertOrder().Name
+	if f.orderColumn != "" {
+		return nil
+	}
+	if updated, err := f.table.IsUpdated(ctx); !updated {
+		return err
+	}
+	f.orderColumn = f.table.Columns.CreationTime().Name
+	switch {
+	case f.columns[decode.RoleAggregateID] == "": // records without a key have no order
+	case f.orderColumn == "":
+		f.say("warning", "%s", f.table.NoOrderWarning())
+	default:
+		f.say("note", "a backfill or a repair sorts rows by column %s, which no sequence fills: events of a key keep their order only if its values rise", f.orderColumn)
+	}
+	return nil
 }
 
 // usage returns what the file does with the table.

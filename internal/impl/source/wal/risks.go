@@ -3,6 +3,7 @@ package wal
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -27,17 +28,26 @@ func Risks(ctx context.Context, db database.DB, conn *pgx.Conn) (found finding.L
 			"while walferry cannot publish, Postgres keeps all WAL, which can fill the disk",
 			"set it below the free disk space. A slot that exceeds the limit is lost, and so are unpublished events whose rows are deleted")
 	}
-	return append(found, orderRisks(db, commitTimes)...), nil
+	var unordered []string
+	for _, t := range db.Database.Outbox {
+		if t.OrderColumn == "" {
+			unordered = append(unordered, t.Table)
+		}
+	}
+	updated, err := database.UpdatedTables(ctx, conn, unordered...)
+	return append(found, orderRisks(db, commitTimes, updated)...), err
 }
 
 // orderRisks reports the tables without an order column. One that has lost its column is a warning, because no default explains it.
-func orderRisks(db database.DB, commitTimes bool) (found finding.List) {
+func orderRisks(db database.DB, commitTimes bool, updated []string) (found finding.List) {
 	const name, why = "row order", "after a lost slot, events with the same key may be published in the wrong order"
-	var unset, neverHad, dropped []string
+	var unset, neverHad, dropped, reordered []string
 	for _, t := range db.Database.Outbox {
 		switch wasDropped, missing := db.MissingOrder[t.Table]; {
 		case wasDropped:
 			dropped = append(dropped, t.Table)
+		case slices.Contains(updated, t.Table): // an updated row has the commit time of the UPDATE
+			reordered = append(reordered, t.Table)
 		case t.OrderColumn != "", commitTimes:
 		case missing:
 			neverHad = append(neverHad, t.Table)
@@ -48,6 +58,10 @@ func orderRisks(db database.DB, commitTimes bool) (found finding.List) {
 	if len(dropped) > 0 {
 		found.Add(finding.Warning, name, "column "+config.OwnOrder+", which outbox.order_column names, is missing in "+finding.Some(dropped), why,
 			"a schema tool may have dropped it: see docs/guides/schema.md. Remove the option, or add the column to each table:", addOrderSQL(dropped[0]))
+	}
+	if len(reordered) > 0 {
+		found.Add(finding.Note, name, "no column gives the order of the rows in "+finding.Some(reordered)+", and rows were updated", why,
+			"set outbox.order_column to an identity column, or else to the time at which a row was created")
 	}
 	if len(neverHad) > 0 {
 		found.Add(finding.Note, name, "no column gives the order of the rows in "+finding.Some(neverHad)+", because "+config.OwnOrder+" is missing", why,
