@@ -61,6 +61,6 @@ func (d routingRules) debeziumKeys(prefix string, block map[string]string) {
 		if name := nearest(key, names); name != "" {
 			hint = fmt.Sprintf("did you mean %q? ", name)
 		}
-		d.errorf(prefix+key, "is unknown: %sdocs/guides/debezium.md lists the options", hint)
+		d.errorf(prefix+key, "is unknown: %sdocs/reference/debezium.md lists the options", hint)
 	}
 }

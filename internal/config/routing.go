@@ -52,7 +52,7 @@ type Routing struct {
 	// ParkKeys makes dead letters of events whose key has a dead letter, so that `walferry dlq retry` can publish all in order. Default false.
 	ParkKeys bool `yaml:"park_keys" default:"false"`
 	// Debezium holds options of Debezium's outbox event router and its converters. If there are any, records are those that Debezium writes,
-	// and parsing sets Columns, Topic and AllowNullKey from them. docs/guides/debezium.md lists them.
+	// and parsing sets Columns, Topic and AllowNullKey from them. docs/reference/debezium.md lists them.
 	Debezium map[string]string `yaml:"debezium"`
 	// DebeziumOptions is the parsed form of Debezium, or nil.
 	DebeziumOptions *debezium.Options `json:"-"`
