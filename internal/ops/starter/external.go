@@ -38,6 +38,10 @@ func (f *File) ChooseExternal(ctx context.Context, db database.DB) []Line {
 		return nil
 	}
 	f.external = true
-	return []Line{{"note", fmt.Sprintf("table %s exists, and differs from the one that init creates. It gets external: true, so walferry never drops it. "+
-		"To fit the file to its columns, delete the file, and repeat this command with %s", outbox.Table, flag)}}
+	note := fmt.Sprintf("table %s exists, and differs from the one that init creates. It gets external: true, so walferry never drops it. "+
+		"To fit the file to its columns, delete the file, and repeat this command with %s", outbox.Table, flag)
+	if f.Polls {
+		note += ". Polling may then mark its rows as sent, so use an empty database for a trial"
+	}
+	return []Line{{"note", note}}
 }
