@@ -60,6 +60,16 @@ func (m Membership) Changed(now Membership) string {
 
 // CheckPublication verifies that every insert into the given tables is published, with all required columns and under the table's own name.
 func CheckPublication(ctx context.Context, conn *pgx.Conn, name string, tables []Table) (*Publication, error) {
+	p, err := checkPublication(ctx, conn, name, tables)
+	_, invalid := errors.AsType[*hint.Error](err)
+	hasPattern := slices.ContainsFunc(tables, func(t Table) bool { return strings.Contains(t.Schema+t.Name, "*") })
+	if invalid && hasPattern { // between two queries, an empty table that is not published yet may have replaced a match
+		return checkPublication(ctx, conn, name, tables)
+	}
+	return p, err
+}
+
+func checkPublication(ctx context.Context, conn *pgx.Conn, name string, tables []Table) (*Publication, error) {
 	tables, matches, err := expand(ctx, conn, name, tables)
 	if err != nil {
 		return nil, err

@@ -37,6 +37,8 @@ type Watch struct {
 	Connected func(bool)
 	// Matched is called when other tables match the patterns of Config.Tables than before. If it fails, the next poll calls it again.
 	Matched func(ctx context.Context, before, now *Publication) error
+	// Replaced, if not nil, is called before Matched. It updates was for each name that has passed to another table without a gap.
+	Replaced func(ctx context.Context, was Membership, now *Publication) error
 	// Verified, if not nil, is called after each successful check of the catalog, with the connection, for further queries of the catalog.
 	Verified func(context.Context, *pgx.Conn)
 	// Polled, if not nil, is like Verified, but is also called after a poll that has found the catalog unchanged.
@@ -53,6 +55,7 @@ var ErrServerShutdown = errors.New("the server is shutting down")
 
 const (
 	pollTimeout    = 5 * time.Second  // limits one poll of the slot and the publication
+	matchedTimeout = time.Minute      // limits Replaced and Matched, which may have to look at hundreds of tables
 	recheckAfter   = time.Minute      // the catalog is checked this often even without commits, because statistics arrive late
 	connectTimeout = 20 * time.Second // limits one connection attempt, across all hosts of the DSN
 )
@@ -86,7 +89,10 @@ func (w *Watch) check(ctx context.Context) error {
 	}
 	checksCatalog := err == nil && w.mayHaveChanged(slot)
 	if checksCatalog && w.Stream.cfg.Copy == "" { // a slot copy decodes old WAL with the catalog of that time, so today's publication is irrelevant
-		err = w.checkPublication(polling, slot)
+		var p *Publication
+		if p, err = CheckPublication(polling, w.Conn, w.Stream.cfg.Publication, w.Stream.cfg.Tables); err == nil {
+			err = w.compare(ctx, slot, p)
+		}
 	}
 	cancel()
 	_, invalid := errors.AsType[*hint.Error](err)
@@ -117,12 +123,10 @@ func (w *Watch) mayHaveChanged(slot *Slot) bool {
 	return slot.Snapshot == "" || slot.Snapshot != w.snapshot || time.Since(w.checked) >= recheckAfter
 }
 
-// checkPublication verifies that the publication is still valid and unchanged. It detects even a change that was reverted since the last poll.
-func (w *Watch) checkPublication(ctx context.Context, slot *Slot) error {
-	p, err := CheckPublication(ctx, w.Conn, w.Stream.cfg.Publication, w.Stream.cfg.Tables)
-	if err != nil {
-		return err
-	}
+// compare verifies that the publication p is unchanged. It detects even a change that was reverted since the last poll.
+func (w *Watch) compare(ctx context.Context, slot *Slot, p *Publication) error {
+	ctx, cancel := context.WithTimeout(ctx, matchedTimeout)
+	defer cancel()
 	before := cmp.Or(w.known, w.Stream.Publication)
 	was := maps.Clone(before.Membership)
 	for oid, name := range p.Names { // under a new name, a table may still match its pattern
@@ -130,10 +134,16 @@ func (w *Watch) checkPublication(ctx context.Context, slot *Slot) error {
 			was[name] = before.Membership[former]
 		}
 	}
+	sameTables := slices.Equal(before.Matches, p.Matches) && (len(p.Matches) == 0 || maps.Equal(before.Names, p.Names))
+	if !sameTables && w.Replaced != nil {
+		if err := w.Replaced(ctx, was, p); err != nil {
+			return err
+		}
+	}
 	if changed := was.Changed(p.Membership); changed != "" {
 		return &GapError{Slot: slot.Name, Reason: changed, From: slot.ConfirmedFlush}
 	}
-	if slices.Equal(before.Matches, p.Matches) {
+	if sameTables {
 		return nil
 	}
 	if !w.Stream.cfg.LocalOnly {

@@ -36,7 +36,11 @@ func NewTotals(db DB) *audit.Stream {
 	if !db.Database.Audit {
 		return nil
 	}
-	return audit.NewStream(AuditTables(db.Settings, slices.Concat(db.Database.Outbox, db.Database.Patterns)), db.CheckpointKey())
+	sources := AuditTables(db.Settings, slices.Concat(db.Database.Outbox, db.Database.Patterns))
+	for _, t := range sources[len(db.Database.Outbox)-db.Resolved:] {
+		t.ByOID = true
+	}
+	return audit.NewStream(sources, db.CheckpointKey())
 }
 
 // NewFindings returns empty findings for the rows of db.Queries, or nil if the audit is off.

@@ -77,11 +77,6 @@ func (db DB) Remember(values state.Values) DB {
 	return db
 }
 
-// Align is known.Memory.Align, by the memory among values.
-func (db DB) Align(values state.Values, c *checkpoint.Checkpoint, p *replication.Publication) {
-	db.Remember(values).memory.Align(c, p)
-}
-
 // Recall is Remember for a caller that has not read the store. It does nothing if db has a memory.
 func (db DB) Recall(ctx context.Context) (DB, error) {
 	store := db.Store

@@ -4,7 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
+	"maps"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -29,18 +30,18 @@ const nextSQL = `(select x::text::bigint + age(x::xid) from pg_snapshot_xmax(pg_
 // Follow opens a range for each published table that has none, and forgets other tables. Call it after the slot exists
 // and the publication was checked: then the slot sends the rows of all transactions that begin from now on. Of an empty
 // table, it sends all rows.
-func (s *Streak) Follow(ctx context.Context, db database.DB, published replication.Membership) error {
-	names := s.unfollowed(published)
-	if len(names) == 0 {
+func (s *Streak) Follow(ctx context.Context, db database.DB, p *replication.Publication) error {
+	oids := s.unfollowed(p)
+	if len(oids) == 0 {
 		return nil
 	}
 	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, catalogSettings)
 		if err == nil {
-			err = s.openRanges(ctx, conn, names, "sum(pg_relation_size(relid)) = 0 is true")
+			err = s.openRanges(ctx, conn, oids, "sum(pg_relation_size(relid)) = 0 is true")
 		}
 		if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == replication.LockNotAvailable {
-			err = s.openRanges(ctx, conn, names, "false") // the size of a locked table cannot be read
+			err = s.openRanges(ctx, conn, oids, "false") // the size of a locked table cannot be read
 		}
 		if err != nil {
 			return fmt.Errorf("find out from which transaction on the outbox tables are streamed: %w", err)
@@ -50,31 +51,32 @@ func (s *Streak) Follow(ctx context.Context, db database.DB, published replicati
 	})
 }
 
-// unfollowed forgets the tables that are not published, and returns the published ones without an open range.
-func (s *Streak) unfollowed(published replication.Membership) (names []string) {
+// unfollowed forgets the tables that are not published, and returns the OIDs of the published ones without an open
+// range, by name.
+func (s *Streak) unfollowed(p *replication.Publication) map[string]uint32 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name := range s.Tables {
-		if published[name] == "" {
+		if p.Membership[name] == "" {
 			delete(s.Tables, name)
 			s.encoded = nil
 			s.changed = true
 		}
 	}
-	for name := range published {
+	oids := map[string]uint32{}
+	for oid, name := range p.Names {
 		t := s.Tables[name]
-		isTable := strings.Contains(name, ".")
-		hasOpenRange := t != nil && t.XIDs.open()
-		if isTable && !hasOpenRange {
-			names = append(names, name)
+		hasOpenRange := t != nil && t.OID == oid && t.XIDs.open()
+		if !hasOpenRange {
+			oids[name] = oid
 		}
 	}
-	return names
+	return oids
 }
 
 // openRanges opens a range for each named table. isEmpty is an SQL condition that is true if the table certainly has no
 // row.
-func (s *Streak) openRanges(ctx context.Context, conn *pgx.Conn, names []string, isEmpty string) error {
+func (s *Streak) openRanges(ctx context.Context, conn *pgx.Conn, oids map[string]uint32, isEmpty string) error {
 	var (
 		name  string
 		oid   uint32
@@ -83,13 +85,16 @@ func (s *Streak) openRanges(ctx context.Context, conn *pgx.Conn, names []string,
 	)
 	sql := `/* walferry:follow */ ` + treesSQL + `select name, root, ` + isEmpty + ` as empty, ` + nextSQL + ` as next
 		from tree group by name, root`
-	rows, _ := conn.Query(ctx, sql, names) // ForEachRow returns the error
+	rows, _ := conn.Query(ctx, sql, slices.Sorted(maps.Keys(oids))) // ForEachRow returns the error
 	_, err := pgx.ForEachRow(rows, []any{&name, &oid, &empty, &next}, func() error {
 		s.forgetIfRestored(next)
+		if oid != oids[name] { // it has just replaced the table that was checked, and may not be published
+			return nil
+		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if t := s.Tables[name]; t == nil || t.OID != oid {
-			s.Tables[name] = &tableStreak{OID: oid}
+			s.Tables[name] = &tableStreak{OID: oid, Replaces: t != nil}
 		}
 		switch t := s.Tables[name]; {
 		case empty: // there is no earlier row that the slot could have missed

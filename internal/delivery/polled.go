@@ -42,7 +42,7 @@ func StreakOf(db database.DB, p source.Proof) *Streak {
 		s.Tables[name] = &tableStreak{OID: t.OID, XIDs: ranges{0}}
 	}
 	stored := state.SettledKey.In(p.Values, key)
-	settled := s.applyStoredSettlement(stored)
+	settled := s.applyStoredSettlement(stored, (*Settlement).followRenames)
 	lossUnsettled := p.Rows.Lost && settled == nil
 	s.lostEvents = lossUnsettled || owesAny(stored)
 	for _, t := range s.Tables {

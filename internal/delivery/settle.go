@@ -34,8 +34,8 @@ type Settlement struct {
 	// Owed has the transactions with rows that are not accounted for, by schema.table. It may contain more transactions
 	// than those, but never fewer. Each table that the command has read has an entry, even if nothing is owed.
 	Owed map[string]ranges `json:"owed"`
-	// OIDs has the OID of each polled table, by schema.table. Polling's progress follows a renamed table, so the
-	// Settlement must too. OIDs is nil with a slot, and if an earlier release has stored the Settlement.
+	// OIDs has the OID of each table, by schema.table. Polling's progress follows a renamed table, so the
+	// Settlement must too. OIDs may be nil if an earlier release has stored the Settlement.
 	OIDs map[string]uint32 `json:"oids,omitempty"`
 
 	// Holders have the records of the rows that the command has not published itself. Save notes them first.
@@ -112,11 +112,9 @@ func (s *Settlement) Save(ctx context.Context, db database.DB, streak *Streak) e
 	}
 	s.Streak = streak.ID
 	s.Assumed = max(s.Assumed, streak.Assumed) // s replaces the stored Settlement
-	if streak.ByRows() {
-		s.OIDs = map[string]uint32{}
-		for name, t := range streak.Tables {
-			s.OIDs[name] = t.OID
-		}
+	s.OIDs = map[string]uint32{}
+	for name, t := range streak.Tables {
+		s.OIDs[name] = t.OID
 	}
 	value, _ := json.Marshal(s) // marshaling strings and numbers cannot fail
 	return state.Put(ctx, store, state.SettledKey.Of(db.CheckpointKey()), value)
@@ -137,15 +135,25 @@ func (s *Settlement) CheckCounts(now *Streak) error {
 }
 
 // applyStoredSettlement applies a stored Settlement, and returns it. It does nothing and returns nil if the value is
-// missing, is unreadable, or belongs to another streak.
-func (r *streakRecord) applyStoredSettlement(value []byte) *Settlement {
+// missing, is unreadable, or belongs to another streak. adapt first fits it to the tables that have its names now.
+func (r *streakRecord) applyStoredSettlement(value []byte, adapt func(*Settlement, map[string]*tableStreak)) *Settlement {
 	var s Settlement
 	if json.Unmarshal(value, &s) != nil || s.Version != version || s.Streak != r.ID {
 		return nil
 	}
-	s.followRenames(r.Tables)
+	adapt(&s, r.Tables)
 	r.applySettlement(&s)
 	return &s
+}
+
+// leaveOutReplaced removes each name that has passed to another table, whose rows the command has not seen.
+func (s *Settlement) leaveOutReplaced(tables map[string]*tableStreak) {
+	for name, t := range tables {
+		oid, hasOID := s.OIDs[name]
+		if oid != t.OID && (hasOID || t.Replaces) {
+			delete(s.Owed, name)
+		}
+	}
 }
 
 // followRenames adds what each renamed table owes to its present name.

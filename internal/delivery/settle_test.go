@@ -48,3 +48,23 @@ func TestRowsOwedUnderAnotherNameStayUnknown(t *testing.T) {
 		}
 	}
 }
+
+func TestASettlementHoldsOnlyForItsTable(t *testing.T) {
+	for _, c := range []struct {
+		oids  string // an earlier release stores none
+		table tableStreak
+		want  bool
+	}{
+		{`{"a.outbox":1}`, tableStreak{OID: 1, Replaces: true}, true},
+		{`{"a.outbox":1}`, tableStreak{OID: 2}, false},
+		{`null`, tableStreak{OID: 1}, true},
+		{`null`, tableStreak{OID: 2, Replaces: true}, false},
+	} {
+		r := streakRecord{ID: "s", Tables: map[string]*tableStreak{"a.outbox": &c.table}}
+		stored := `{"version":1,"streak":"s","checked":500,"owed":{"a.outbox":null},"oids":` + c.oids + `}`
+		r.applyStoredSettlement([]byte(stored), (*Settlement).leaveOutReplaced)
+		if got := c.table.XIDs.has(200); got != c.want {
+			t.Errorf("table %d with the OIDs %s: got settled %t, want %t", c.table.OID, c.oids, got, c.want)
+		}
+	}
+}

@@ -62,6 +62,8 @@ type streakRecord struct {
 type tableStreak struct {
 	// OID identifies the table. The ranges do not hold for another table that takes its name.
 	OID uint32 `json:"oid"`
+	// Replaces is true if another table had the name before. A Settlement without OIDs may be about that one.
+	Replaces bool `json:"replaces,omitempty"`
 	// XIDs are the transactions whose rows are accounted for as soon as the bridge has passed them. While the table is
 	// streamed, the last range is open, and so contains future transactions too. The rows of all other transactions are
 	// Unknown.
@@ -133,7 +135,7 @@ func Load(db database.DB, values state.Values) *Streak {
 		s.streakRecord = streakRecord{Version: version, Tables: map[string]*tableStreak{}}
 		s.unreadable = stored
 	}
-	s.applyStoredSettlement(state.SettledKey.In(values, s.key))
+	s.applyStoredSettlement(state.SettledKey.In(values, s.key), (*Settlement).leaveOutReplaced)
 	s.inherit()
 	s.parts = loadParts(state.PartsKey.In(values, s.key), s.SystemID)
 	place := ""

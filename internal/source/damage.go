@@ -15,6 +15,8 @@ type Damage struct {
 	HasSlot   bool
 	Continues bool // there is a checkpoint that a recovery can continue
 	Gap       bool // events may be missing between the checkpoint and what the slot sends
+	// Unpublished are the tables whose rows may need a second repair, once they are in the publication and the bridge runs.
+	Unpublished []string
 }
 
 // Halt returns the facts for a verdict. d may be nil. hint is the advice of the error that has the reason.

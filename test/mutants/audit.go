@@ -6,6 +6,8 @@ var byCrashesOfTotals = checker{"./internal/proof/audit", "TestEachAcknowledgedR
 
 var bySearches = checker{"./internal/proof/audit", "TestTheSearchNeverClearsAnUnsentRow"}
 
+var byResets = checker{"./internal/proof/audit", "TestTotalsCountOnlyTheirOwnTable"}
+
 // ofAudit are the bugs to plant in the totals, and in the rules that judge by them.
 var ofAudit = []mutant{
 	{
@@ -21,6 +23,41 @@ var ofAudit = []mutant{
 		edits:   []edit{{audit + "stream.go", "!s.Last.before(row.at) || ", ""}},
 		checker: byCrashesOfTotals,
 		says:    "rows are counted",
+	},
+	{
+		name:    "totals-count-former-table",
+		repeats: "the backlog of a dropped table is counted for its namesake, and proves rows that were not sent",
+		edits:   []edit{{audit + "stream_tables.go", "if source.ByOID {", "if false {"}},
+		checker: byResets,
+		says:    "rows are counted",
+	},
+	{
+		name:    "totals-inherit-rows-in-flight",
+		repeats: "rows that are in flight while their table is replaced are counted for the new one",
+		edits:   []edit{{audit + "stream_tables.go", "s.redirect(key, keyOfOID(0))", ""}},
+		checker: byResets,
+		says:    "rows are counted",
+	},
+	{
+		name:    "wider-pattern-makes-tables-new",
+		repeats: "the history of a table that an edit has added is reported as unsent",
+		edits:   []edit{{"internal/source/known/pattern.go", "p.Until == 0 && matchesAny(p.Tables, name)", "true"}},
+		checker: checker{"./internal/source/known", "TestWhichTablesAreNew"},
+		says:    "got the new tables",
+	},
+	{
+		name:    "put-back-passes-for-reset",
+		repeats: "a table that has left the publication for a while is taken for a new one",
+		edits:   []edit{{"internal/source/known/pattern.go", `t.Published != "" && t.Published != now`, "false"}},
+		checker: checker{"./internal/source/known", "TestWhichTablesAreReplaced"},
+		says:    "put back",
+	},
+	{
+		name:    "settlement-follows-name",
+		repeats: "a settlement releases the rows of a table that has taken a settled name: ours",
+		edits:   []edit{{"internal/delivery/settle.go", "oid != t.OID && (hasOID || t.Replaces)", "oid != t.OID && hasOID && false"}},
+		checker: checker{"./internal/delivery", "TestASettlementHoldsOnlyForItsTable"},
+		says:    "got settled true",
 	},
 	{
 		name:    "audit-corrects-busy-period",

@@ -94,7 +94,7 @@ func (s *scene) startSession() {
 }
 
 func (s *scene) follow() {
-	s.must(s.streak.Follow(s.t.Context(), s.db, replication.Membership{outbox: "1"}))
+	s.must(s.streak.Follow(s.t.Context(), s.db, &replication.Publication{Membership: replication.Membership{outbox: "1"}, Names: map[uint32]string{root: outbox}}))
 }
 
 // publish passes all committed rows. A few become dead letters.

@@ -45,7 +45,7 @@ func (r *recovery) writeCheckpoint(ctx context.Context, store checkpoint.Store, 
 	case p.gap:
 		p.streak.Break()
 	}
-	if err := p.streak.Follow(ctx, r.DB, d.state.Membership); err != nil {
+	if err := p.streak.Follow(ctx, r.DB, d.publication); err != nil {
 		return 0, err
 	}
 	p.streak.Recovered(p.bound.since, snapshot.XIDs, !p.keepsSlot(), out.slot.lowestXID)

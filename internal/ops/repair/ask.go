@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops/recovery"
@@ -24,7 +25,12 @@ func (r *restorer) ask(ctx context.Context, f forecast) (Choice, error) {
 	if err != nil {
 		return choice, err
 	}
+	unpublished := r.damage.Unpublished
+	if len(unpublished) > 0 {
+		r.Say("the slot does not send the present rows of " + finding.Some(unpublished) + ": a second repair publishes those that are missing, once walferry runs")
+	}
 	switch {
+	case f.amount == "" && len(unpublished) > 0:
 	case f.amount == "":
 		r.Say("no row will be published")
 	case choice == NoBackfill && f.byBridge:

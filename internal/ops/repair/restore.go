@@ -254,6 +254,8 @@ func Summary(ctx context.Context, db database.DB, d *source.Damage, rows int64, 
 	switch {
 	case d != nil && match.When((*poll.GapError).Doubts)(d.Cause):
 		next += ". The older rows are in doubt, so then run `walferry repair` again"
+	case d != nil && len(d.Unpublished) > 0:
+		next += ". An added table has older rows, so then run `walferry repair` again"
 	case audit.StoredReport(values, db.CheckpointKey()).Alarming():
 		next += ". The audit has also found unsent rows, so then run `walferry repair` again"
 	}

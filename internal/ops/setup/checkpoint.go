@@ -68,7 +68,7 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	}
 	streak := delivery.Resume(s.DB, store.Values(), server)
 	streak.Break()
-	if err := streak.Follow(ctx, s.DB, server.Membership); err != nil {
+	if err := streak.Follow(ctx, s.DB, s.publication); err != nil {
 		return err
 	}
 	resume := checkpoint.Resume{From: replication.Progress{Flushed: start}, Snapshot: s.snapshot}

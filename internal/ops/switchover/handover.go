@@ -159,7 +159,7 @@ func (s *switchover) writeCheckpoint(ctx context.Context, h *handover) error {
 	// The new streak covers all transactions but those of the owed rows. Nothing of an earlier slot's streak counts.
 	streak := delivery.Resume(db, store.Values(), server)
 	streak.Forget(0)
-	if err := streak.Follow(ctx, db, server.Membership); err != nil {
+	if err := streak.Follow(ctx, db, h.publication); err != nil {
 		return err
 	}
 	streak.Recovered(0, snapshot.XIDs, true, 0)

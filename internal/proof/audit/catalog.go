@@ -128,6 +128,22 @@ func (t *Table) Check(ctx context.Context, conn *pgx.Conn) (*Obstacle, error) {
 	return t.obstacle(&c, true), nil
 }
 
+// ShowsUnsent reports whether a running bridge could raise an alarm for the rows of the table. That also needs their age.
+func (t *Table) ShowsUnsent(ctx context.Context, conn *pgx.Conn) (shows bool, _ error) {
+	if obstacle, err := t.Check(ctx, conn); obstacle != nil || err != nil {
+		return false, err
+	}
+	undated := replication.QuoteIdentifier(t.Columns[t.age].Name)
+	if t.hasTimeColumn() {
+		undated += " is null"
+	} else {
+		undated += "::text not like '________-____-7%'"
+	}
+	sql := fmt.Sprintf("/* walferry:undated */ select bool_or(undated) is not true from (select %s as undated from %s limit 10000) first", undated, t.relation())
+	err := conn.QueryRow(ctx, sql).Scan(&shows)
+	return shows, err
+}
+
 // Unfit is Check for an external table on which `walferry init` has yet to grant the rights.
 func (t *Table) Unfit(ctx context.Context, conn *pgx.Conn) (*Obstacle, error) {
 	c, err := t.describe(ctx, conn)

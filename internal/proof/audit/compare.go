@@ -157,6 +157,9 @@ func (r *Result) lostName() bool { return r.Match.OID != 0 && r.Match.OID != r.c
 // prepare returns the comparison of a table, or nil if there is an obstacle.
 func (a *Audit) prepare(r *Result, ages Span) *comparison {
 	totals := a.counts.Totals[r.key]
+	if totals != nil && !totals.belongTo(r.catalog.OID) { // the bridge has yet to notice that the table was replaced
+		totals = nil
+	}
 	if totals != nil && totals.id != r.corrections.id {
 		r.restart(totals, a.damaged != nil)
 	}

@@ -21,6 +21,8 @@ type Table struct {
 	Obstacle string
 	// Match is set if a pattern has found the table. No command corrects the totals of an unfit match.
 	Match table.Match
+	// ByOID is for a Stream. It says that the totals do not pass to another table with the same name.
+	ByOID bool
 
 	age     int   // index in Columns of the column that tells the age of a row
 	content []int // indexes in Columns of the other columns that are hashed, apart from the id

@@ -1,10 +1,8 @@
 package audit
 
 import (
-	"cmp"
 	"crypto/rand"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/walferry/walferry/checkpoint"
@@ -26,10 +24,10 @@ type Stream struct {
 	// recent has the rows that were counted since the complete record was last encoded. They are stored as a second,
 	// smaller value.
 	recent map[Key]*Totals
-	// followed has the tables of the last call of Follow. It is nil before the first call.
-	followed map[Key]bool
-	// names has the present schema.table of those tables, by OID.
+	// names has the schema.table of the tables of the last call of Follow, by OID.
 	names map[uint32]string
+	// unnamed has the totals that had no name at the last call of EndDropped.
+	unnamed []Key
 	// inflight has the rows that were sent and are not counted yet, in the order of the WAL.
 	inflight []inflightRow
 
@@ -76,60 +74,10 @@ func (s *Stream) Resume(values state.Values, server checkpoint.ServerState) {
 	}
 	s.record = *r
 	s.needsFullWrite = false
+	s.endReplaced(c.Membership, server.Membership)
 	if c.Timeline != server.Timelines.Current() { // a failover may have brought back rows that prune has subtracted
 		s.NoteUncounted()
 	}
-}
-
-// Follow begins totals for the tables of p that have none, and ends those of tables that have left it. bases may be
-// nil: see NewTotals.
-func (s *Stream) Follow(p *replication.Publication, bases map[Key]Basis) {
-	if s == nil {
-		return
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	present := map[Key]bool{}
-	for _, name := range p.Names {
-		present[KeyOf(name)] = true
-	}
-	for key := range s.tables {
-		if !present[key] && (s.followed == nil || s.followed[key]) { // otherwise the table is newer than p
-			delete(s.tables, key)
-			delete(s.recent, key)
-			s.needsFullWrite = true
-		}
-	}
-	for _, name := range p.Names {
-		if key := KeyOf(name); !s.followed[key] {
-			s.begin(key, s.sourceOf(name), bases[key])
-		}
-	}
-	s.followed = present
-	s.names = p.Names
-	s.layout = nil
-}
-
-// sourceOf returns the entry of the configuration for schema.table, or nil. Patterns come last in s.sources.
-func (s *Stream) sourceOf(name string) *Table {
-	schema, table, _ := strings.Cut(name, ".")
-	i := slices.IndexFunc(s.sources, func(t *Table) bool { return t.Matches(schema, table) })
-	if i < 0 {
-		return nil
-	}
-	return s.sources[i]
-}
-
-// begin gives a table new totals, unless it has some that fit.
-func (s *Stream) begin(key Key, t *Table, b Basis) {
-	old := s.tables[key]
-	noRoom := old == nil && len(s.tables) >= MaxTables
-	if t == nil || old.Fit(t) || noRoom {
-		return
-	}
-	s.tables[key] = NewTotals(t, b)
-	s.needsFullWrite = true
-	delete(s.recent, key)
 }
 
 // Send calls send, which hands ev or its dead letter to the sink. If that succeeds, the row is counted once it is
@@ -146,12 +94,8 @@ func (s *Stream) Send(ev *decode.Event, send func() error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if ev.Layout != s.layout {
-		name := cmp.Or(s.names[ev.Layout.OID], ev.Layout.Schema+"."+ev.Layout.Table) // the row may have been written under another name
 		s.layout = ev.Layout
-		s.layoutKey = KeyOf(name)
-		if s.tables[s.layoutKey] == nil {
-			s.begin(s.layoutKey, source, Basis{})
-		}
+		s.layoutKey = s.keyOf(ev.Layout, source)
 	}
 	row.table = s.layoutKey
 	s.inflight = append(s.inflight, row)

@@ -17,7 +17,7 @@ type Totals struct {
 	// method is the Table.method by which the rows were hashed. In corrections, it is the Table.ageColumnHash of their
 	// periods instead.
 	method uint32
-	// oid is set only in corrections, which use it to follow a renamed table.
+	// oid is 0 unless Table.ByOID is set. Corrections always have it, and use it to follow a renamed table.
 	oid uint32
 	// basis is the table's Basis when counting began. It is zero if rows may have been sent before that. In
 	// corrections, it is the Basis of the last audit.
@@ -38,6 +38,11 @@ type Basis struct {
 	content  uint32 // the other columns
 }
 
+// basisOfNewTable is the Basis of a table that a bridge counts from its first event on. A migration may have altered it
+// before the bridge could read the catalog. This value equals no real Basis, whose hashes are odd, so the first audit
+// allows for other hashes, but not for more rows.
+func basisOfNewTable() Basis { return Basis{identity: 2} }
+
 // NewTotals returns empty totals. If no row of the table was sent so far, pass its result of ReadBases: then every row
 // that is not counted is unsent. With the zero Basis, the rows that the first audit finds uncounted are unknown.
 func NewTotals(t *Table, b Basis) *Totals {
@@ -46,6 +51,9 @@ func NewTotals(t *Table, b Basis) *Totals {
 
 // Fit reports whether the totals, which may be nil, were counted with the columns of t.
 func (s *Totals) Fit(t *Table) bool { return s != nil && s.method == t.method() }
+
+// belongTo reports whether the totals hold for the table that has their name now.
+func (s *Totals) belongTo(oid uint32) bool { return s.oid == 0 || s.oid == oid }
 
 // Add counts a row, and keeps at most limit periods.
 func (s *Totals) Add(r Row, limit int) {
@@ -71,7 +79,7 @@ func (s *Totals) NoteUncounted(ages Span) {
 }
 
 // Withdraw forgets all that was counted, and with that its corrections.
-func (s *Totals) Withdraw() { *s = Totals{id: newID(), method: s.method} }
+func (s *Totals) Withdraw() { *s = Totals{id: newID(), method: s.method, oid: s.oid} }
 
 func newID() uint32 { return rand.Uint32() | 1 }
 

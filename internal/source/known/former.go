@@ -19,6 +19,8 @@ type FormerSources struct {
 	Warn func(source, why string)
 	// Joined, if not nil, fails if a later configuration has a table. It is asked before the first row of a table is skipped.
 	Joined func(table string, looksLikeOutbox bool, at event.Position) error
+	// New, if not nil, is called before the first event of a new table under a pattern, unless Memory.See has got that table.
+	New func(oid uint32, name string)
 	// Lenient turns each refusal into a warning. It is for a reader that confirms nothing.
 	Lenient bool
 
@@ -31,6 +33,9 @@ func (g *FormerSources) Watches(r decode.Relation, source bool) bool {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		if name := r.Schema + "." + r.Name; g.cfg.entry(name) != nil {
+			if g.New != nil && g.isNew(r.OID, name) {
+				g.New(r.OID, name)
+			}
 			g.note(r.OID, name) // it may be renamed before the catalog is read again
 		}
 		return false

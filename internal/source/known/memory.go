@@ -42,6 +42,8 @@ type table struct {
 	OID     uint32   `json:"oid"`
 	Names   []string `json:"names"` // that it had as a source; the last is the latest
 	Present bool     `json:"present,omitempty"`
+	// Published is its last value in a replication.Membership, if it is under a pattern. It tells which table a checkpoint means by a name.
+	Published string `json:"published,omitempty"`
 }
 
 func (t *table) name() string { return t.Names[len(t.Names)-1] }
@@ -80,6 +82,11 @@ func (m *Memory) Load(values state.Values) {
 		m.record, m.unreadable = record{Version: version}, value
 	}
 	m.index()
+	for _, t := range m.Tables {
+		if t.Present && t.Published == "" && m.stored != nil { // releases up to 0af8acb7 drop the field
+			m.notePublished(t, m.stored.Membership)
+		}
+	}
 }
 
 func (r *record) valid() bool {
@@ -177,6 +184,7 @@ func (m *Memory) See(p *replication.Publication) {
 		for _, oid := range slices.Sorted(maps.Keys(p.Names)) {
 			t := cmp.Or(m.byOID[oid], &table{OID: oid})
 			t.rename(p.Names[oid])
+			m.notePublished(t, p.Membership)
 			present = append(present, t)
 		}
 		var past, left []*table
@@ -230,6 +238,7 @@ func (m *Memory) note(oid uint32, name string) {
 	if m.byOID[oid] == nil {
 		m.byOID[oid] = &table{OID: oid, Names: []string{name}}
 		m.Tables, m.encoded, m.changed = append(m.Tables, m.byOID[oid]), nil, true
+		m.limitShortLived()
 	}
 }
 

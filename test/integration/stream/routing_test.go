@@ -92,8 +92,8 @@ func TestTenantsComeAndGoWithoutARestart(t *testing.T) {
 	})
 	want := []string{"t_gone 1 p id=1", "t_first 2 p id=2", "t_new 3 p id=3"}
 	w.Kafka().MustHaveRecords(want...)
-	if log := r.Log.String(); strings.Count(log, `"message":"streaming"`) != 1 || !strings.Contains(log, "the table is new to this slot") {
-		t.Error("more than one session, or no warning of rows that may be older than ADD TABLE")
+	if log := r.Log.String(); strings.Count(log, `"message":"streaming"`) != 1 || strings.Contains(log, "the table is new to this slot") {
+		t.Error("more than one session, or a warning of a table that was published before its first row")
 	}
 
 	// A table that Postgres does not send must not go unnoticed, and the hint must bring its rows.

@@ -17,15 +17,35 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
+var errNotResumed = errors.New("the tables that match the patterns of outbox have changed, and the checkpoint is not read yet")
+
+// replaced implements replication.Watch.Replaced. Its error also postpones matched, which needs the stored state too.
+func (c *coverage) replaced(ctx context.Context, was replication.Membership, now *replication.Publication) error {
+	if !c.resumed.Load() {
+		return errNotResumed
+	}
+	return c.DB.AcceptReplaced(ctx, was, now, c.totals.Load().BeganNew)
+}
+
 // matched takes note of tables that have begun or ceased to match a pattern. The decoder needs no notice: it matches names itself.
+//
+// A checkpoint may be written between any two steps. A table that the memory has is no longer new, so its totals must begin first.
 func (c *coverage) matched(ctx context.Context, before, now *replication.Publication) error {
 	if err := c.warnOfAdded(ctx, before.Membership, now); err != nil {
 		return err
 	}
-	c.publication.Store(now)
+	c.countNewTables(now)
 	c.DB.Memory().See(now)
+	c.publication.Store(now)
 	c.DB.Log.Info().Int("tables", len(now.Matches)).Msg("the tables that match the patterns of outbox have changed")
 	return c.followTables(ctx, false)
+}
+
+// countNewTables begins totals that show the rows which a new table had before it was published.
+func (c *coverage) countNewTables(p *replication.Publication) {
+	for oid, name := range c.DB.Memory().NewTables(p) {
+		c.totals.Load().BeginNew(oid, name)
+	}
 }
 
 // warnOfAdded warns about outbox tables that were added since the last checkpoint and already have rows. These rows may never be streamed: Postgres
@@ -37,18 +57,18 @@ func (c *coverage) warnOfAdded(ctx context.Context, known replication.Membership
 	}
 	renamed := map[string]bool{}
 	for name, published := range known {
-		renamed[published] = now.Membership[name] == ""
+		renamed[published] = now.Membership[name] != published
 	}
 	added := slices.DeleteFunc(tables, func(t replication.Table) bool {
 		name := t.Schema + "." + t.Name
-		return known[name] != "" || now.Membership[name] == "" || renamed[now.Membership[name]]
+		return now.Membership[name] == known[name] || now.Membership[name] == "" || renamed[now.Membership[name]]
 	})
 	if len(added) == 0 {
 		return nil
 	}
 	return c.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
 		var next uint64
-		_, err := conn.Exec(ctx, `/* walferry:set */ set lock_timeout = '1s'`)
+		_, err := conn.Exec(ctx, `/* walferry:set */ select set_config('lock_timeout', '1s', false), set_config('jit', 'off', false)`)
 		if err == nil {
 			err = conn.QueryRow(ctx, `/* walferry:next */ select `+table.SnapshotXmax).Scan(&next)
 		}
@@ -63,14 +83,26 @@ func (c *coverage) warnOfAdded(ctx context.Context, known replication.Membership
 			if !written {
 				continue
 			}
-			c.DB.Log.Warn().Stringer("table", t).Msg("the table is new to this slot, and rows that were written to it before may not be published: " +
-				"`walferry repair` publishes them as soon as the transactions that are open now have ended")
 			if c.skipsAdded {
 				c.staleUntil.Store(next)
 			}
+			if c.sendsAllRows(ctx, conn, t) {
+				continue
+			}
+			c.DB.Log.Warn().Stringer("table", t).Msg("the table is new to this slot, and rows that were written to it before may not be published: " +
+				"`walferry repair` publishes them as soon as the transactions that are open now have ended")
 		}
 		return nil
 	})
+}
+
+// sendsAllRows reports whether an added table needs no warning. If an edit has added it, an earlier session may have skipped its rows.
+func (c *coverage) sendsAllRows(ctx context.Context, conn *pgx.Conn, t replication.Table) bool {
+	if !c.DB.Memory().Expects(t.Schema + "." + t.Name) {
+		return false
+	}
+	followed, _ := table.FollowedPublication(ctx, conn, c.DB.Database.Publication, t) // in doubt, warn
+	return followed
 }
 
 // wasWritten reports whether a table was ever written to. It needs no privilege on the table or its schema. The size shows rows of open transactions, the

@@ -24,7 +24,7 @@ func IsMissing(err error) bool {
 }
 
 // publicationBroke reports whether the publication may have left out rows of the tables that a checkpoint covers.
-func publicationBroke(ctx context.Context, db database.DB, conn *pgx.Conn, c *checkpoint.Checkpoint) (bool, error) {
+func publicationBroke(ctx context.Context, db database.DB, conn *pgx.Conn, values state.Values, c *checkpoint.Checkpoint) (bool, error) {
 	_, tables := db.Tables()
 	isNew := func(t replication.Table) bool { return c.Membership[t.Schema+"."+t.Name] == "" }
 	p, err := db.CheckPublication(ctx, conn, slices.DeleteFunc(tables, isNew))
@@ -34,8 +34,27 @@ func publicationBroke(ctx context.Context, db database.DB, conn *pgx.Conn, c *ch
 		}
 		return false, err
 	}
-	db.Memory().Align(c, p)
-	return c.Membership.Changed(p.Membership) != "", nil
+	err = db.Align(ctx, values, c, p)
+	return c.Membership.Changed(p.Membership) != "", err
+}
+
+// unpublishedWithRows returns the outbox tables that were written to, and that the publication lacks.
+func unpublishedWithRows(ctx context.Context, db database.DB, conn *pgx.Conn) (names []string, _ error) {
+	_, tables := db.Tables()
+	missing, err := replication.Unpublished(ctx, conn, db.Database.Publication, tables)
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range missing {
+		written, err := wasWritten(ctx, conn, t)
+		if err != nil {
+			return nil, err
+		}
+		if written {
+			names = append(names, t.Schema+"."+t.Name)
+		}
+	}
+	return names, nil
 }
 
 // Inspect implements source.Source.
@@ -107,7 +126,10 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 		return nil, d.Cause
 	default:
 		d.Continues = true
-		d.Unbounded, err = publicationBroke(ctx, db, conn, stored)
+		d.Unbounded, err = publicationBroke(ctx, db, conn, values, stored)
+		if err == nil && !d.Unbounded && IsMissing(d.Cause) {
+			d.Unpublished, err = unpublishedWithRows(ctx, db, conn)
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -29,6 +29,7 @@ func (s *session) openDelivery(ctx context.Context) error {
 	if err := s.resume(ctx); err != nil {
 		return err
 	}
+	s.coverage.resumed.Store(true)
 	if err := s.output.RecordDestination(ctx, s.stream.Server.SystemID); err != nil {
 		return err
 	}

@@ -24,6 +24,7 @@ func (s *session) formerSources(ctx context.Context) *known.FormerSources {
 		Joined: func(table string, looksLikeOutbox bool, at event.Position) error {
 			return joined.check(ctx, table, looksLikeOutbox, at)
 		},
+		New:  func(oid uint32, name string) { s.coverage.totals.Load().BeginNew(oid, name) },
 		Warn: func(source, why string) { s.outlet.DB.Log.Warn().Str("source", source).Msg(why) },
 	}
 }

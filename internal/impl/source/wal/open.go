@@ -68,7 +68,7 @@ func (s *session) open(ctx context.Context) error {
 	s.watch = &replication.Watch{
 		Conn: sql, Stream: s.stream, Connect: s.outlet.DB.ConnectSQL, Interval: WatchInterval, Grace: s.outlet.DB.Database.ShutdownGrace,
 		Report: s.reportSlot, Checked: s.updateChecks, Connected: s.noteConnected, Matched: s.coverage.matched,
-		Verified: s.coverage.watchParts, Polled: retention{s.runner, s}.orphanWatch(),
+		Replaced: s.coverage.replaced, Verified: s.coverage.watchParts, Polled: retention{s.runner, s}.orphanWatch(),
 	}
 	return nil
 }

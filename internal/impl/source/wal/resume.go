@@ -62,7 +62,11 @@ func (s *session) resume(ctx context.Context) error {
 		s.txn().attach(k)
 	}
 	memory.Load(s.output.Store.Values())
-	r, rewrite, err := s.resumePoint(ctx, s.output.Store.Values()[key], found)
+	last, stored, err := s.lastCheckpoint(ctx)
+	if err != nil {
+		return err
+	}
+	r, rewrite, err := s.resumePoint(ctx, last, stored, found)
 	if err != nil {
 		return err
 	}
@@ -75,7 +79,7 @@ func (s *session) resume(ctx context.Context) error {
 	}
 	s.counter.totals = totals
 	s.coverage.totals.Store(totals)
-	streak, err := s.coverage.resumeStreak(ctx, s.output.Store.Values(), found, s.runner.trustsSlot)
+	streak, err := s.coverage.resumeStreak(ctx, s.output.Store.Values(), last, found, s.runner.trustsSlot)
 	if err != nil {
 		return err
 	}
@@ -120,9 +124,27 @@ func (s *session) acquire(ctx context.Context) (err error) {
 	return err
 }
 
-// resumePoint returns where the session starts according to the stored checkpoint, and whether a new checkpoint must be written first.
-func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoint.ServerState) (r checkpoint.Resume, rewrite bool, err error) {
+// lastCheckpoint returns the stored checkpoint, made comparable with the publication, or nil. stored is its original membership.
+func (s *session) lastCheckpoint(ctx context.Context) (c *checkpoint.Checkpoint, stored replication.Membership, err error) {
+	values := s.output.Store.Values()
+	value := values[s.outlet.DB.CheckpointKey()]
 	if value == nil {
+		return nil, nil, nil
+	}
+	if c, err = checkpoint.Parse(value); err != nil {
+		return nil, nil, err
+	}
+	stored = maps.Clone(c.Membership)
+	if err := s.outlet.DB.Align(ctx, values, c, s.stream.Publication); err != nil {
+		return nil, nil, source.Restart(err) // a migration may have locked the table
+	}
+	return c, stored, nil
+}
+
+// resumePoint returns where the session starts according to the stored checkpoint, and whether a new checkpoint must be written first.
+func (s *session) resumePoint(ctx context.Context, c *checkpoint.Checkpoint, stored replication.Membership, found checkpoint.ServerState,
+) (r checkpoint.Resume, rewrite bool, err error) {
+	if c == nil {
 		if !s.outlet.DB.AdoptSlot {
 			return r, false, s.outlet.DB.NoCheckpoint()
 		}
@@ -135,11 +157,6 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 		s.outlet.DB.Log.Warn().Stringer("confirmed_lsn", found.Start).Msg("adopted a slot without a checkpoint; what it skipped before is not known")
 		return checkpoint.Resume{From: replication.Progress{Flushed: found.Start}}, true, nil
 	}
-	c, err := checkpoint.Parse(value)
-	if err != nil {
-		return r, false, err
-	}
-	s.outlet.DB.Memory().Align(c, s.stream.Publication)
 	if s.txn() == nil && s.runner.sent.Timeline == c.Timeline { // with exactly-once, events that the checkpoint does not cover were aborted
 		found.Sent = s.runner.sent.CommitLSN
 	}
@@ -172,9 +189,9 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 		return r, true, nil
 	}
 	if err == nil {
-		err = s.coverage.warnOfAdded(ctx, c.Membership, s.stream.Publication)
+		err = s.coverage.warnOfAdded(ctx, stored, s.stream.Publication)
 	}
-	return r, rewrite || c.Timeline != found.Timelines.Current() || !maps.Equal(c.Membership, found.Membership), err
+	return r, rewrite || c.Timeline != found.Timelines.Current() || !maps.Equal(stored, found.Membership), err
 }
 
 // prove checks that the checkpoint came from this server and not from a disk clone, which has the same identifiers. It compares the checkpoint's last

@@ -2,7 +2,6 @@ package wal
 
 import (
 	"bytes"
-	"encoding/json"
 	"testing"
 	"time"
 
@@ -65,9 +64,8 @@ func TestANewTableIsWrittenDownAtOnce(t *testing.T) {
 		want bool
 	}{{before, false}, {after, true}} {
 		c := checkpoint.Checkpoint{Version: 1, SystemID: "7000", Timeline: 1, Pos: 100, Membership: before}
-		value, _ := json.Marshal(&c)
 		s.stream = &replication.Stream{Publication: &replication.Publication{Membership: test.now}}
-		_, rewrite, err := s.resumePoint(t.Context(), value, checkpoint.ServerState{SystemID: "7000", Timelines: timelines, Start: 100, WALEnd: 100, Membership: test.now})
+		_, rewrite, err := s.resumePoint(t.Context(), &c, before, checkpoint.ServerState{SystemID: "7000", Timelines: timelines, Start: 100, WALEnd: 100, Membership: test.now})
 		if err != nil || rewrite != test.want {
 			t.Errorf("%v: rewrite %t, want %t: %v", test.now, rewrite, test.want, err)
 		}
@@ -77,7 +75,7 @@ func TestANewTableIsWrittenDownAtOnce(t *testing.T) {
 // Exactly-once has aborted what was on its way when a primary died, and what was sent on another timeline says nothing.
 func TestLostWALEndsWhereSendingEnded(t *testing.T) {
 	timelines, _ := replication.ParseTimelines(2, "1\t0/1500000\tno recovery target specified\n")
-	value, _ := json.Marshal(&checkpoint.Checkpoint{Version: 1, SystemID: "7000", Timeline: 1, Pos: 0x14fff00})
+	c := &checkpoint.Checkpoint{Version: 1, SystemID: "7000", Timeline: 1, Pos: 0x14fff00}
 	for name, test := range map[string]struct {
 		timeline uint32
 		out      mode
@@ -90,7 +88,7 @@ func TestLostWALEndsWhereSendingEnded(t *testing.T) {
 		s := newSession(t)
 		s.runner.sent, s.mode = event.Position{Timeline: test.timeline, CommitLSN: 0x1500100}, test.out
 		s.stream = &replication.Stream{Publication: &replication.Publication{}}
-		got, _, err := s.resumePoint(t.Context(), value, checkpoint.ServerState{SystemID: "7000", Timelines: timelines, Start: 0x14fff00, WALEnd: 0x1500200})
+		got, _, err := s.resumePoint(t.Context(), c, nil, checkpoint.ServerState{SystemID: "7000", Timelines: timelines, Start: 0x14fff00, WALEnd: 0x1500200})
 		if err != nil || got.LostWAL != test.want {
 			t.Errorf("%s: lost %v, want %v: %v", name, got.LostWAL, test.want, err)
 		}

@@ -73,7 +73,9 @@ func (s Slot) Verify(ctx context.Context, conn *pgx.Conn) (m source.Moment, _ st
 	if err != nil {
 		return m, nil, err
 	}
-	s.db.Align(values, c, publication)
+	if err := s.db.Align(ctx, values, c, publication); err != nil {
+		return m, nil, err
+	}
 	_, err = c.Resume(checkpoint.ServerState{
 		Slot: slot.Name, SystemID: server.SystemID, Timelines: timelines,
 		Start: slot.ConfirmedFlush, WALEnd: now.SnapshotLSN, Membership: publication.Membership,

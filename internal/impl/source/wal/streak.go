@@ -24,21 +24,30 @@ type coverage struct {
 	publication atomic.Pointer[replication.Publication] // with the tables that match patterns now
 	streak      atomic.Pointer[delivery.Streak]         // nil without checkpoints
 	totals      atomic.Pointer[audit.Stream]            // nil if the audit is off
+	resumed     atomic.Bool                             // the stored state was read, and is up to date with the publication of the stream
 	staleUntil  atomic.Uint64                           // if not 0, reconnect once all transaction IDs below it are published; see replaceStaleWalsender
 }
 
-// resumeStreak continues the record of what was streamed. If a gap was accepted, the record has one too. foreign says that the checkpoint
-// is of another copy of the server.
-func (c *coverage) resumeStreak(ctx context.Context, values state.Values, found checkpoint.ServerState, foreign bool) (*delivery.Streak, error) {
+// resumeStreak continues the record of what was streamed. If a gap was accepted, the record has one too. last is the result of lastCheckpoint.
+// foreign says that it is of another copy of the server.
+func (c *coverage) resumeStreak(ctx context.Context, values state.Values, last *checkpoint.Checkpoint, found checkpoint.ServerState, foreign bool) (*delivery.Streak, error) {
 	streak := delivery.Resume(*c.DB, values, found)
-	if last, err := checkpoint.Parse(values[c.DB.CheckpointKey()]); err != nil || foreign {
+	switch {
+	case last == nil || foreign:
 		streak.Forget(0)
-	} else if _, gap := last.Resume(found); gap != nil {
+	case hasGap(last, found):
 		streak.Break()
+	default:
+		c.countNewTables(c.publication.Load())
 	}
 	c.resumeParts(ctx, streak)
 	c.streak.Store(streak)
 	return streak, c.followTables(ctx, true)
+}
+
+func hasGap(last *checkpoint.Checkpoint, found checkpoint.ServerState) bool {
+	_, err := last.Resume(found)
+	return err != nil
 }
 
 // resumeParts notes what has happened to the tables and their partitions since the last session.
@@ -61,6 +70,7 @@ func (c *coverage) watchParts(ctx context.Context, conn *pgx.Conn) {
 	if streak == nil {
 		return
 	}
+	c.totals.Load().EndDropped()
 	c.lookAtParts(ctx, conn, streak)
 	if until := streak.StaleUntil(); until > c.staleUntil.Load() {
 		c.staleUntil.Store(until)
@@ -88,7 +98,7 @@ func (c *coverage) followTables(ctx context.Context, fresh bool) error {
 	}
 	c.totals.Load().Follow(c.publication.Load(), nil)
 	c.staleUntil.Store(streak.Distrust(c.staleUntil.Load(), fresh))
-	return streak.Follow(ctx, *c.DB, c.publication.Load().Membership)
+	return streak.Follow(ctx, *c.DB, c.publication.Load())
 }
 
 // doubtSince withdraws the proof of delivery for all that was committed from an LSN on, because the brokers have lost some of it.

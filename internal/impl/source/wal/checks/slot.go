@@ -191,8 +191,10 @@ func (c *checker) checkCheckpoint(ctx context.Context, slot *replication.Slot, s
 	if err != nil {
 		return err
 	}
-	if o, err := c.DB.Recall(ctx); err == nil { // checkSources reports the error
-		o.Memory().Align(stored, c.publication)
+	if values, err := c.DB.Store.Read(ctx); err == nil { // checkSources reports the error
+		if err := c.DB.Align(ctx, values, stored, c.publication); err != nil {
+			return err
+		}
 	}
 	server := checkpoint.ServerState{
 		Slot: slot.Name, SystemID: c.server.SystemID, Timelines: c.timelines,
