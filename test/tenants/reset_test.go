@@ -154,3 +154,25 @@ func TestResetTellsWhetherRowsFollowedThePublication(t *testing.T) {
 		}
 	}
 }
+
+func TestResetOfAPartitionedTable(t *testing.T) {
+	t.Parallel()
+	s := newSchemas(site.New(t), true)
+	partitioned := dropA + strings.TrimSuffix(createSQL("t_a"), ";") + " PARTITION BY RANGE (at); CREATE TABLE t_a.rest PARTITION OF t_a.outbox DEFAULT;"
+	s.migrate(false, partitioned+publishSQL("t_a")+eventSQL("t_a", "a2"))
+	s.expectAudit(2, 0, 0)
+	s.migrate(false, partitioned+eventSQL("t_a", "x1")+publishSQL("t_a"))
+	s.expectAudit(1, 0, 1)
+}
+
+// A restore from a dump also creates the publication again.
+func TestResetOfTheWholeDatabaseMakesNoTableNew(t *testing.T) {
+	t.Parallel()
+	s := newSchemas(site.New(t), true)
+	s.bridge.Stop()
+	s.Exec("CREATE TABLE backup AS TABLE t_a.outbox; DROP SCHEMA t_a, t_b CASCADE;" + createSQL("t_a") + "INSERT INTO t_a.outbox TABLE backup")
+	s.Exec("DROP PUBLICATION p; CREATE PUBLICATION p FOR TABLE t_a.outbox WITH (publish = 'insert')")
+	s.Run().Exit(67, "the publication was recreated")
+	s.Run("--accept-gap").AwaitState("streaming")
+	s.expectAudit(0, 1, 0)
+}
