@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -27,20 +28,25 @@ const week = 7 * 24 * time.Hour
 // a round trip for each value, so there all but one of them have only a checkpoint.
 func Fill(s *site.Site, others int) {
 	s.T.Helper()
-	ctx, end := wiring.ShareReaders(s.T.Context())
+	FillFor(s.T, load(s), others)
+}
+
+// FillFor is Fill for the deployment of a configuration.
+func FillFor(t testing.TB, cfg *config.Config, others int) {
+	t.Helper()
+	ctx, end := wiring.ShareReaders(t.Context())
 	defer end()
 	write := func(db database.DB, systemID string, values state.Values) {
 		store, err := db.Store.Acquire(ctx, systemID)
-		s.Check(err)
+		check(t, err)
 		defer store.Close()
-		s.Check(store.Write(ctx, values))
+		check(t, store.Write(ctx, values))
 	}
 
-	cfg := load(s)
 	for _, entry := range cfg.Databases {
 		db := open(cfg, entry)
 		c, err := db.ReadCheckpoint(ctx)
-		s.Check(err)
+		check(t, err)
 		if c == nil { // it polls
 			continue
 		}
@@ -48,20 +54,20 @@ func Fill(s *site.Site, others int) {
 		for age := time.Minute; age < 24*time.Hour; age += time.Minute {
 			values[IndexKey(db.CheckpointKey(), c.Time.Add(-age))] = nil
 		}
-		maps.Copy(values, yearOf(s, db.CheckpointKey(), *c))
+		maps.Copy(values, yearOf(t, db.CheckpointKey(), *c))
 		write(db, c.SystemID, values)
 	}
 	for i := range others {
 		entry := cfg.Databases[0]
-		entry.Name = fmt.Sprintf("%s_other%d", s.Name, i)
+		entry.Name = fmt.Sprintf("%s_other%d", entry.Name, i)
 		entry.Slot = entry.Name
 		db := open(cfg, entry)
 		c := checkpoint.Checkpoint{Version: 1, SystemID: "7000000000000000001", Timeline: 1, Pos: 1 << 40, Time: time.Now(), Snapshot: "900000000:900000000:"}
 		values := state.Values{}
 		if slow := cfg.Sink.NATS.IsSet(); i == 0 || !slow {
-			values = yearOf(s, db.CheckpointKey(), c)
+			values = yearOf(t, db.CheckpointKey(), c)
 		}
-		values[db.CheckpointKey()] = encode(s, c)
+		values[db.CheckpointKey()] = encode(t, c)
 		write(db, c.SystemID, values)
 	}
 }
@@ -72,18 +78,18 @@ func IndexKey(base string, at time.Time) string {
 }
 
 // yearOf returns the index and the saved checkpoints of a database that has stood at c for a year.
-func yearOf(s *site.Site, base string, c checkpoint.Checkpoint) state.Values {
+func yearOf(t testing.TB, base string, c checkpoint.Checkpoint) state.Values {
 	values := state.Values{}
 	now := c.Time
 	for age := time.Minute; age < week; age += time.Minute {
 		c.Time = now.Add(-age)
 		if age <= 2*time.Hour || c.Time.Minute()%10 == 0 {
-			values[IndexKey(base, c.Time)] = encode(s, c.Entry())
+			values[IndexKey(base, c.Time)] = encode(t, c.Entry())
 		}
 	}
 	for age := week; age <= 52*week; age += week {
 		c.Time = now.Add(-age)
-		values[checkpoint.SavedKey(base, "deploy-"+c.Time.Format(time.DateOnly))] = encode(s, c)
+		values[checkpoint.SavedKey(base, "deploy-"+c.Time.Format(time.DateOnly))] = encode(t, c)
 	}
 	return values
 }
@@ -137,8 +143,15 @@ func open(cfg *config.Config, entry config.Database) database.DB {
 	return wiring.Open(wiring.New(cfg, entry, zerolog.Nop()))
 }
 
-func encode(s *site.Site, c checkpoint.Checkpoint) []byte {
+func encode(t testing.TB, c checkpoint.Checkpoint) []byte {
 	value, err := json.Marshal(c)
-	s.Check(err)
+	check(t, err)
 	return value
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/aged"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -110,6 +111,7 @@ func newSoak(f *faultRun) *soak {
 		senderTimeout(cfg, 4*time.Second)
 	})
 	setUpAudited(s.w)
+	aged.FillFor(f.T, s.w.Cfg, 49)
 	db := &s.w.Cfg.Databases[0]
 	db.DSN = config.Secret(strings.Replace(string(db.DSN), fmt.Sprint(":", s.pg.Port()), s.network.Listener.Addr().String()[len("127.0.0.1"):], 1))
 	s.l = f.load(s.w)
