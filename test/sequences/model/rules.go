@@ -81,6 +81,9 @@ func (m *Model) violate(rule, format string, args ...any) {
 	m.violations = append(m.violations, Violation{rule, fmt.Sprintf(format, args...)})
 }
 
+// drainNotice is how a recovery says that it streams the slot itself. Like any command, it publishes during a pause.
+const drainNotice = "so they are published first"
+
 func (m *Model) judgeRecord(r Record, o Observation) {
 	if r.N < 1 || r.N > len(m.events) {
 		m.violate(Invented, "the record with id %s in topic %s is of no committed event", r.ID, r.Topic)
@@ -100,7 +103,8 @@ func (m *Model) judgeRecord(r Record, o Observation) {
 	case e.open && slices.Contains(o.Letters, e.N):
 		m.violate(Withheld, "%s was published (%s), but stays a dead letter", e, r.Path)
 	}
-	if o.Paused && r.Path == Stream {
+	drained := strings.Contains(o.Output, drainNotice)
+	if o.Paused && r.Path == Stream && !drained {
 		m.violate(Unpaused, "%s was published during a pause", e)
 	}
 	// recover knows a record by its content. It may repeat a claim check as a payload, or the reverse, or with the table's new name, or with a changed payload.
@@ -169,7 +173,8 @@ func (m *Model) judgeState(e *Event, o Observation) {
 	wasOpen := e.open
 	e.open = slices.Contains(o.Letters, e.N)
 	parked := o.Parking && m.before(e, func(other *Event) bool { return other.open }) != nil
-	if o.Parking && (e.delivered && !m.Readable || e.lost) { // a duplicate that a command cannot recognize waits for any dead letter of its key
+	unrecognizable := e.delivered && (!m.Readable || len(e.changes) > 0)
+	if o.Parking && (unrecognizable || e.lost) { // a duplicate that a command cannot recognize waits for any dead letter of its key
 		parked = parked || slices.ContainsFunc(o.Letters, func(n int) bool { return n != e.N && m.events[n-1].Key == e.Key })
 	}
 	if e.open && !wasOpen && !e.Flawed && !parked {

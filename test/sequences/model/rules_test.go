@@ -44,6 +44,7 @@ func TestRules(t *testing.T) {
 		{"letter vanishes", plain, seen{letter, {}}, []string{Lost}},
 		{"letter discarded", plain, seen{letter, {Discard: 1, CaughtUp: true, Verdict: agree}, {Rows: second}}, nil},
 		{"in spite of a pause", plain, seen{{Records: records(Stream, 1), Paused: true}}, []string{Unpaused}},
+		{"drained during a pause", plain, seen{{Records: records(Stream, 1), Paused: true, Output: drainNotice}}, nil},
 		{"recovered during a pause", plain, seen{{Records: records(Table, 1), Paused: true}}, nil},
 		{"rolled back", plain, seen{{Records: records(Stream, 0)}}, []string{Invented}},
 		{"other value", plain, seen{{Records: changed(1, func(r *Record) { r.Value = new("w") })}}, []string{Invented}},
