@@ -2,6 +2,7 @@ package checkpoint
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -56,6 +57,10 @@ type Keeper struct {
 	// Ends, if not nil, returns the encoded end offsets of acknowledged events, by topic. Changed values are written with the next checkpoint, under
 	// Key + EndKey + topic.
 	Ends func() map[string][]byte
+	// EndIsUrgent, if not nil, reports whether a changed value of Ends must be written with the next checkpoint, however many others have changed.
+	EndIsUrgent func(topic string, stored, end []byte) bool
+	// AwaitEnds, if not nil, is called before Ends is read for a checkpoint. It waits for the acknowledgements that make a value urgent.
+	AwaitEnds func(context.Context) error
 	// Membership, if not nil, returns the current state of the publication. Tables that match a pattern come and go during a session.
 	Membership func() replication.Membership
 
@@ -105,7 +110,7 @@ const (
 	// the offsets of its last events, which are acknowledged only after it is encoded. Waiting for them would cost each Kafka transaction another
 	// round trip.
 	endsAfter = 10 * time.Second
-	// endsAtOnce limits the number of values written with one checkpoint. End offsets of further topics follow with later checkpoints.
+	// endsAtOnce limits the number of values written with one checkpoint. End offsets of further topics follow with later checkpoints, unless they are urgent.
 	endsAtOnce = 100
 )
 
@@ -219,6 +224,9 @@ func (k *Keeper) cut(ctx context.Context, due bool) (p replication.Progress, err
 
 // write stores progress p as a checkpoint. With exactly-once, this also commits the open Kafka transaction.
 func (k *Keeper) write(ctx context.Context, p replication.Progress) error {
+	if err := k.awaitEnds(ctx); err != nil {
+		return err
+	}
 	if seen := k.observed.Load(); seen != nil && seen.SnapshotLSN <= p.Flushed {
 		k.next.Snapshot = seen.Snapshot
 		k.observed.Store(nil)
@@ -269,14 +277,33 @@ func (k *Keeper) write(ctx context.Context, p replication.Progress) error {
 	return nil
 }
 
+func (k *Keeper) awaitEnds(ctx context.Context) error {
+	if k.AwaitEnds == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, pauseTimeout, fmt.Errorf("%w for %s", ErrUnanswered, pauseTimeout))
+	defer cancel()
+	if err := k.AwaitEnds(ctx); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return nil
+}
+
 // addEnds adds to values the topic end offsets that differ from the stored ones, and reports whether it added any.
 func (k *Keeper) addEnds(values map[string][]byte) (added bool) {
 	if k.Ends == nil {
 		return false
 	}
 	for topic, end := range k.Ends() {
-		if key := k.Key + EndKey + topic; len(values) < endsAtOnce && !bytes.Equal(end, k.Store.Values()[key]) {
-			values[key], added = end, true
+		key := k.Key + EndKey + topic
+		stored := k.Store.Values()[key]
+		if bytes.Equal(end, stored) {
+			continue
+		}
+		hasRoom := len(values) < endsAtOnce
+		if hasRoom || (k.EndIsUrgent != nil && k.EndIsUrgent(topic, stored, end)) {
+			values[key] = end
+			added = true
 		}
 	}
 	return added

@@ -45,6 +45,9 @@ func (t *Topics) acknowledged(r *record) {
 	}
 	ends.next[r.Partition] = r.Offset + 1
 	ends.last = r.position
+	if !ends.hasAcknowledged.Load() {
+		ends.hasAcknowledged.Store(true)
+	}
 }
 
 // lose records a range of lost offsets, rewinds the partition's expected end, and signals t.Found. The caller must hold t.mu.
@@ -69,6 +72,7 @@ func (t *Topics) replace(name string, ends *topic, id string) {
 		}
 	}
 	ends.id = id
+	ends.hasAcknowledged.Store(false)
 }
 
 // remember adds to the former IDs of the topic.

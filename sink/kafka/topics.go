@@ -53,6 +53,8 @@ type topic struct {
 	next []int64        // by partition: the offset after the last acknowledged event, 0 if there was none
 	last event.Position // position of the last acknowledged event
 
+	hasAcknowledged atomic.Bool // this process has got an acknowledgement from the topic with this ID
+
 	former []string // see kafka.SavedEnds; sorted
 }
 

@@ -21,12 +21,18 @@ type transaction struct {
 	fillsWindow  bool          // with more held records, Committed would wait for one acknowledgement after another
 	bytes        int           // total size of keys, values and header values in the transaction that is being filled
 	acknowledged atomic.Int64  // number of events in the open Kafka transaction that the brokers have acknowledged
+
+	// Whether the transaction that is being filled, and the one that is being committed, have a record for a topic that has acknowledged none.
+	fillsNewTopic, commitsNewTopic bool
 }
 
 // add registers r as uncommitted. If a commit is in progress, add holds r back for the next Kafka transaction and returns true.
 func (t *transaction) add(ctx context.Context, r *record) (held bool) {
 	t.done = append(t.done, r.done)
 	t.bytes += len(r.bytes)
+	if !r.topic.hasAcknowledged.Load() {
+		t.fillsNewTopic = true
+	}
 	if t.cut {
 		r.Context = ctx
 		t.held = append(t.held, r)
@@ -63,6 +69,20 @@ func (k *Sink) Full(events, bytes int) bool {
 func (k *Sink) Cut() {
 	t := k.txn
 	t.cut, t.events, t.bytes = true, len(t.done), 0
+	t.commitsNewTopic = t.commitsNewTopic || t.fillsNewTopic
+	t.fillsNewTopic = false
+}
+
+// AwaitNewTopics waits until Topics.Ends has the topic of each event that was published before Cut. It returns at once if all of these topics have
+// acknowledged earlier events. It leaves the failure of a record to Settle.
+func (k *Sink) AwaitNewTopics(ctx context.Context) error {
+	if !k.txn.commitsNewTopic {
+		return nil
+	}
+	if err := k.Flush(ctx); k.Failed() == nil {
+		return err
+	}
+	return nil
 }
 
 // Settle waits until the brokers have acknowledged every event that was published before Cut. Commit the Kafka transaction only if Settle returns
@@ -87,6 +107,7 @@ func (k *Sink) Committed() {
 	}
 	t.done = slices.Delete(t.done, 0, t.events)
 	t.cut, t.events = false, 0
+	t.commitsNewTopic = false
 	t.acknowledged.Store(0)
 	for _, r := range t.held {
 		k.produce(r.Context, r)

@@ -1,6 +1,7 @@
 package oncall
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -80,6 +81,41 @@ func TestADeletedTopicSparesTheOthers(t *testing.T) {
 				left = "1 2"
 			}
 			d.pruneLeaves("outbox", left)
+		})
+	}
+}
+
+// The bridge writes no further checkpoint, so the one that covers the rows must have the IDs of all their topics.
+func TestADeletedTopicIsNoticedAfterItsFirstCheckpoint(t *testing.T) {
+	t.Parallel()
+	rarely := variant{name: "many topics", database: onKafka.database, rest: strings.Replace(kafkaKeys, "200ms", "1m", 1)}
+	for v, topics := range map[variant]int{exactlyOnce: 3, rarely: 130} {
+		t.Run(v.name, func(t *testing.T) {
+			d := deskApart(t, v)
+			d.setUp(dated)
+			bridge := d.Run()
+			d.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
+				SELECT n, 'a', 'placed', '1' FROM generate_series(1, $1::int) n`, topics)
+			if v == exactlyOnce {
+				d.CaughtUp()
+				bridge.Kill()
+			} else {
+				d.expectIn(fmt.Sprint(topics), "1")
+				bridge.Stop()
+			}
+
+			var names []string
+			for n := 1; n < topics; n++ {
+				names = append(names, fmt.Sprint(d.Name, ".", n))
+			}
+			deleted, err := kadm.NewClient(d.client()).DeleteTopics(t.Context(), names...)
+			d.Check(err)
+			d.Check(deleted.Error())
+			d.deleteNamed(fmt.Sprint(d.Name, ".", topics), false)
+			d.rest = strings.Replace(d.rest, "interval: 1m", "interval: 200ms", 1)
+			d.configure(d.entry("", dated))
+			d.Run()
+			d.pruneLeaves("outbox", strings.TrimSpace(strings.Repeat("1 ", topics)))
 		})
 	}
 }

@@ -19,6 +19,13 @@ func (s *Session) WithLossWatch(ctx context.Context, cfg broker.Config) broker.C
 	return cfg
 }
 
+// NamesNewTopic implements checkpoint.Keeper.EndIsUrgent. A checkpoint proves the delivery of rows, so the deletion of their topic must be
+// noticeable from then on.
+func (s *Session) NamesNewTopic(name string, stored, end []byte) bool {
+	b, ok := s.DB.Broker.(broker.Readable)
+	return ok && !slices.Equal(b.Acknowledged(name, stored), b.Acknowledged(name, end))
+}
+
 // storedEnds returns the ends that are stored beside the checkpoint, by name.
 func (s *Session) storedEnds() map[string][]byte {
 	if s.Store == nil {

@@ -54,6 +54,7 @@ func (s *session) resume(ctx context.Context) error {
 	k := &checkpoint.Keeper{
 		Ends: s.output.Ends, Store: s.output.Store, Key: key, Interval: s.outlet.DB.Checkpoint.Interval,
 		Progress: s.inflight.Progress, Written: s.checkpointed, Kept: s.outlet.DB.IndexKept(), Hurry: s.hurries,
+		EndIsUrgent:        s.output.NamesNewTopic,
 		Waiting:            func() bool { return s.inflight.Pending() > 0 },
 		ConfiguredMessages: s.outlet.DB.Database.PrefixGiven,
 		Membership:         func() replication.Membership { return s.coverage.publication.Load().Membership },

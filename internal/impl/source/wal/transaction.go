@@ -81,6 +81,7 @@ func (s *session) txnFailed() bool { return s.txn() != nil && s.txn().kafka.Fail
 // attach makes k commit the events together with its checkpoints.
 func (d *exactlyOnce) attach(k *checkpoint.Keeper) {
 	k.Transaction, k.Due, k.Interval = d, d.due, min(k.Interval, maxTransactionTime)
+	k.AwaitEnds = d.kafka.AwaitNewTopics
 }
 
 func (d *exactlyOnce) receive(context.Context) (*replication.Message, error) {
