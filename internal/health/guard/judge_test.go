@@ -109,6 +109,12 @@ func instanceCases() map[string]judgeCase {
 
 		"a halt that has ended": {session(Session{}).after(&Judgement{Verdict: Stalled, Side: Bridge, Cause: hasHalted}), "unknown: the halt has just ended", ""},
 
+		"a standby without its store": {
+			session(Session{FailingStore: "Kafka"}).after(stalled(Other, "it is held", action(readLog))), "stalled by store: Kafka is not", "walferry status --database shop",
+		},
+		"instances that take turns without it": {
+			session(Session{FailingStore: "Kafka"}).after(stalled(Bridge, "none keeps it", action(readLog))), "stalled by store: Kafka is not", "walferry status --database shop",
+		},
 		"a session that works":   {session(Session{}), "flowing", ""},
 		"a broker that refuses":  {session(Session{Blocked: "no queue"}), "stalled by broker: no queue", "correct that;"},
 		"a broker that is quiet": {session(Session{WaitsFor: Broker}), "stalled by broker: the broker does not acknowledge", "repair the"},
