@@ -405,10 +405,7 @@ linters:
           files:
             - ${base-path}/internal/proof/audit/**
             - ${base-path}/internal/database/**
-            - ${base-path}/internal/delivery/deadletter/**
             - ${base-path}/internal/delivery/**
-            - ${base-path}/internal/delivery/diagnosis/**
-            - ${base-path}/internal/delivery/halt/**
             - ${base-path}/internal/health/monitor/**
             - ${base-path}/internal/ops/doctor/**
             - ${base-path}/internal/ops/find/**
@@ -416,8 +413,6 @@ linters:
             - ${base-path}/internal/ops/prune/**
             - ${base-path}/internal/ops/reconcile/**
             - ${base-path}/internal/ops/status/**
-            - ${base-path}/internal/delivery/outlet/**
-            - ${base-path}/internal/delivery/publish/**
             - "!$test"
           deny:
             - pkg: github.com/walferry/walferry/internal/impl/source/poll

@@ -147,13 +147,6 @@ cover:
 clean:
 	rm -rf bin dist cover.out
 
-# The core is what an event and an LSN pass through, without metrics.
-CORE = $(filter-out %_test.go bridge/metrics.go,$(wildcard $(addsuffix /*.go,bridge replication decode event route sink sink/kafka checkpoint checkpoint/kafkastore)))
-
-.PHONY: core
-core:
-	@grep -hvE '^[[:space:]]*(//.*)?$$' $(CORE) | wc -l
-
 ### Tests with variables of their own
 
 scenarios_with_rabbitmq = $(findstring rabbitmq,$(or $(CELLS),rabbitmq))

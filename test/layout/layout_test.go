@@ -1,4 +1,4 @@
-// Package layout checks the folders of internal against the file map in DESIGN.md.
+// Package layout checks the folders of internal against the file map in DESIGN.md, and those of test against its index.
 package layout
 
 import (
@@ -45,6 +45,22 @@ func TestTheFileMapHasOneRowForEachFolder(t *testing.T) {
 	got := slices.Sorted(slices.Values(mappedFolders(t)))
 	if !slices.Equal(got, want) {
 		t.Errorf("DESIGN.md has rows for %v, want %v", got, want)
+	}
+}
+
+func TestTheIndexOfTestsHasEachFolder(t *testing.T) {
+	index, err := os.ReadFile("../README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	entries, err := os.ReadDir("..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, entry := range entries {
+		if entry.IsDir() && !strings.Contains(string(index), "\n| `"+entry.Name()+"` |") {
+			t.Errorf("test/README.md has no row for %s", entry.Name())
+		}
 	}
 }
 
