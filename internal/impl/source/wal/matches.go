@@ -43,9 +43,10 @@ func (s Slot) lacksMatch(ctx context.Context, conn *pgx.Conn) (bool, error) {
 		return false, err
 	}
 	followed := delivery.Load(s.db, values).Tables
+	memory := s.db.Remember(values).Memory()
 	for name, m := range s.db.Matches {
 		found := c.Membership[name] != "" && followed[name] != nil && followed[name].OID == m.OID
-		if !found && !m.Dropped(ctx, conn) {
+		if !found && memory.Expects(name) && !m.Dropped(ctx, conn) {
 			return true, nil
 		}
 	}
