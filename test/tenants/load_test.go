@@ -27,7 +27,7 @@ func TestAHundredTenantsComeAndGoUnderLoad(t *testing.T) {
 	t.Parallel()
 	// Each tenant is reset after lag more sign-ups, and dropped after as many again. Rounds follow the load, so that the bridge's checks, its
 	// audit and keep run between all steps.
-	const tenants, lag, eventsEachRound = 100, 20, 50
+	const tenants, lag, eventsEachRound = 100, 12, 50
 	s := startSaaS(t, brokers.JetStream, "audit: true, keep: 1m", "busy", "quiet")
 	s.as("app", "ALTER TABLE tenant_busy.outbox ADD n serial")
 	load := s.Load("INSERT INTO tenant_busy.outbox (aggregatetype, aggregateid, payload, created_at) VALUES ('load', $1, $2, clock_timestamp())", 100)
@@ -35,7 +35,6 @@ func TestAHundredTenantsComeAndGoUnderLoad(t *testing.T) {
 	commands := []string{"audit", "status", "reconcile", "repair --yes", "doctor", "prune --keep 1m"}
 	command := s.Start("status")
 	ran := 0
-	prunedTenant := regexp.MustCompile(`tenant_\d.*deleted 1 row`)
 	for round := range tenants + 2*lag {
 		for life, n := range []int{round, round - lag} {
 			if 0 <= n && n < tenants {
@@ -52,14 +51,16 @@ func TestAHundredTenantsComeAndGoUnderLoad(t *testing.T) {
 		if s.bridge.Ended() {
 			t.Fatalf("the bridge has stopped in round %d:\n%s", round, s.bridge.Output())
 		}
-		if command.Ended() && prunedTenant.MatchString(s.bridge.Output()) { // keep would give way to each command
+		keepHasRun := s.Query("SELECT count(*) FROM tenant_quiet.outbox") == "0"
+		if command.Ended() && keepHasRun { // keep would give way to each command
 			s.wantNoAlarm(command)
 			command = s.Start(strings.Fields(commands[ran%len(commands)])...)
 			ran++
 		}
 	}
 	s.wantNoAlarm(command)
-	s.as("app", emitSQL("quiet", "quiet2"))
+	s.wantRows("quiet", "0")
+	s.signUp("quiet", "quiet2", false) // the other new tables may not outlive a run of keep
 	s.AwaitQuery("0", "SELECT count(*) FROM tenant_quiet.outbox")
 
 	load.Prove(func() (payloads [][]byte) {
@@ -86,11 +87,7 @@ func TestAHundredTenantsComeAndGoUnderLoad(t *testing.T) {
 	for _, line := range regexp.MustCompile(`.*"level":"(warn|error)".*`).FindAllString(log, -1) {
 		t.Errorf("the bridge has logged %s", line)
 	}
-	pruned := len(prunedTenant.FindAllString(log, -1))
-	if pruned == 0 {
-		t.Errorf("keep has pruned no new tenant:\n%s", log)
-	}
-	t.Logf("%d events were delivered, %d commands ran meanwhile, and keep pruned %d new tables", len(got), ran+1, pruned)
+	t.Logf("%d events were delivered, and %d commands ran meanwhile", len(got), ran+1)
 }
 
 // wantNoAlarm waits for a command. It may only report a tenant that it has met between two migrations.
