@@ -64,11 +64,19 @@ func AssumedHolders(ctx context.Context, db database.DB, streak *Streak) (Holder
 	defer snapshot.Close(ctx)
 	topics := map[string]bool{}
 	namings := config.TopicNamings(&db.Database)
-	for i, outbox := range db.Database.Outbox {
+	for _, q := range db.FitQueries() {
+		outbox := db.Database.Outbox[q.Source]
 		if t := streak.Tables[outbox.Table]; t == nil || t.whole() {
 			continue
 		}
-		r := newNamedRoute(namings[i], db.Table(outbox).Columns, outbox.Table)
+		skips, err := snapshot.Skips(ctx, q)
+		if err != nil {
+			return nil, err
+		}
+		if skips {
+			continue
+		}
+		r := newNamedRoute(namings[q.Source], db.Table(outbox).Columns, outbox.Table)
 		if err := addTopicsOfRows(ctx, db, snapshot, r, topics); err != nil {
 			return nil, fmt.Errorf("find the topics of table %s: %w", outbox.Table, err)
 		}
