@@ -42,7 +42,9 @@ func TestThePrintedBackfillKeepsARetriedRowInItsPlace(t *testing.T) {
 			condition := advisedCondition(t, w.configNew("events", ""))
 			w.Exec(failFirst + "; INSERT INTO events (payload) VALUES ('4')") // the relay is still running
 			w.Start("init", "--backfill", "--where", condition).Exit(0, "published 4 rows")
-			w.expect("1 2 3 4")
+			if got := strings.Join(w.values(), " "); got != "1 2 3 4" {
+				t.Errorf("got the events %s, want 1 2 3 4", got)
+			}
 			mustNotSay(t, w.Said(), unknownOrder)
 		})
 	}
