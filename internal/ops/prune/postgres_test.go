@@ -63,13 +63,16 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 		tag = match[1]
 	}
 	switch tag {
-	case "begin", "commit", "rollback", "select", "set", "lock", "do", "adopt", "explain", "untime":
+	case "begin", "commit", "rollback", "savepoint", "select", "set", "lock", "do", "adopt", "explain", "untime":
 	case "owner":
 		add(true)
 	case "settings":
 		add("statement_timeout", "0")
 	case "server":
 		add("7", 1, 180001, "logical", false, "UTF8", "shop", 0)
+	case "snapshot":
+		add(s.snapshot(), "0/1", false)
+	case "topics": // the scene notes its only topic itself
 	case "now":
 		add(walsender.JSON(`"2000-01-01T00:00:00+00:00"`))
 	case "busy":
