@@ -6,8 +6,7 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
-
-	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // Match describes a table that a pattern has found. Unlike a table that the configuration names, it may be dropped at
@@ -73,7 +72,7 @@ func (s *Snapshot) lock(ctx context.Context, q Query) (only bool, err error) {
 	if s.seen(ctx, q).Dropped(ctx, s.conn) {
 		return false, errSkipped
 	}
-	if renamed := match.SQLState("42P01")(err); renamed { // undefined_table
+	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == "42P01" { // undefined_table: it was renamed
 		return false, ErrRewritten
 	}
 	return false, err
