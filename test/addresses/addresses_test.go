@@ -19,16 +19,18 @@ func ofBroker(d *site.Deployment) string { return d.Broker.Address() }
 
 func ofPostgres(d *site.Deployment) string { return d.DSN }
 
-func TestKafka(t *testing.T) { tryList(t, site.WAL, brokers.Kafka, ofBroker, ",") }
+func TestKafka(t *testing.T) { tryList(t, site.WAL, brokers.Kafka, ofBroker, ",", 1) }
 
-func TestNATS(t *testing.T) { tryList(t, site.WAL, brokers.JetStream, ofBroker, ",nats://") }
+func TestNATS(t *testing.T) { tryList(t, site.WAL, brokers.JetStream, ofBroker, ",nats://", 0) }
 
-func TestPostgres(t *testing.T) { tryList(t, site.WAL, brokers.File, ofPostgres, ",") }
+func TestPostgres(t *testing.T) { tryList(t, site.WAL, brokers.File, ofPostgres, ",", 0) }
 
-func TestPostgresWithPolling(t *testing.T) { tryList(t, site.Polling, brokers.File, ofPostgres, ",") }
+func TestPostgresWithPolling(t *testing.T) {
+	tryList(t, site.Polling, brokers.File, ofPostgres, ",", 0)
+}
 
-// tryList puts two dead addresses before that of a server, and uses the deployment.
-func tryList(t *testing.T, source site.Source, broker func(*site.Site) site.Broker, url func(*site.Deployment) string, separator string) {
+// tryList puts two dead addresses before that of a server, and uses the deployment. doctorCode is 1 where releases have warned of a dead address.
+func tryList(t *testing.T, source site.Source, broker func(*site.Site) site.Broker, url func(*site.Deployment) string, separator string, doctorCode int) {
 	t.Parallel()
 	for name, dead := range map[string]func(testing.TB) string{"refusing": servers.HeldAddr, "dropping": servers.DroppingAddr, "silent": servers.SilentAddr} {
 		t.Run(name, func(t *testing.T) {
@@ -57,7 +59,7 @@ func tryList(t *testing.T, source site.Source, broker func(*site.Site) site.Brok
 			d.Write("a2")
 			d.Expect("a1 a2")
 			doctor := d.Start("doctor")
-			doctor.Wait() // a warning has the exit code of an error
+			doctor.Exit(doctorCode)
 			hasErrors := regexp.MustCompile(`(?m)^ +error `).MatchString(doctor.Stdout())
 			namesBoth := strings.Contains(doctor.Stdout(), list[0]) && strings.Contains(doctor.Stdout(), list[1])
 			if hasErrors || !namesBoth {

@@ -9,4 +9,4 @@ import (
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-func TestRabbitMQ(t *testing.T) { tryList(t, site.WAL, brokers.RabbitMQ, ofBroker, ",") }
+func TestRabbitMQ(t *testing.T) { tryList(t, site.WAL, brokers.RabbitMQ, ofBroker, ",", 1) }

@@ -39,3 +39,14 @@ func Wake(c chan<- struct{}) {
 	default:
 	}
 }
+
+// Each calls do for all items concurrently, and returns the results in the order of the items.
+func Each[T, R any](items []T, do func(T) R) []R {
+	results := make([]R, len(items))
+	var wg sync.WaitGroup
+	for i, item := range items {
+		wg.Go(func() { results[i] = do(item) })
+	}
+	wg.Wait()
+	return results
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/wait"
 )
 
 // headerRoom is what a message needs besides the bytes that sink.max_record counts: the names of its headers, its id and its position.
@@ -32,7 +33,7 @@ func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) 
 	}
 	found.Answered = true
 	found.OK(name, "version %s at %s, with JetStream", c.Version(), c.nc.ConnectedUrlRedacted())
-	b.checkServers(ctx, &found.List)
+	defer b.checkServers(ctx, &found.List) // last, because a silent server may use up the time
 	largest := int(cfg.Kafka.MaxRecord) + headerRoom
 	checkSize(&found.List, name, "max_payload", c.MaxPayload(), largest)
 	var checked []string
@@ -217,12 +218,16 @@ func (b Broker) checkServers(ctx context.Context, found *finding.List) {
 	if err != nil || len(login.Servers) < 2 { // Connect has just read the same files
 		return
 	}
-	for _, server := range login.Servers {
+	failures := wait.Each(login.Servers, func(server string) error {
 		c, err := b.connectTo(ctx, login, server)
-		if err != nil {
-			found.Add(finding.Warning, "NATS", err.Error(), "walferry cannot change to this server if another fails", "start it, or correct sink.nats.url")
-			continue
+		if err == nil {
+			c.Close()
 		}
-		c.Close()
+		return err
+	})
+	for _, err := range failures {
+		if err != nil { // a warning would fail scripts during a rolling restart
+			found.Add(finding.Note, "NATS", err.Error(), "walferry cannot change to this server if another fails", "start it, or correct sink.nats.url")
+		}
 	}
 }

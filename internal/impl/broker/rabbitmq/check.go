@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -11,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/internal/lib/wait"
 )
 
 // check is one call of Broker.Check.
@@ -48,18 +50,20 @@ func (k *check) otherNodes(ctx context.Context, cfg config.RabbitMQ) {
 		k.Fail("connection", "walferry reads the URL again at every connect", err)
 		return
 	}
-	for _, node := range login.Nodes() {
+	results := wait.Each(login.Nodes(), func(node config.RabbitLogin) (found finding.List) {
 		if node.Addr == k.login.Addr {
-			continue
+			return nil
 		}
 		c, err := connectNode(ctx, node, nodeLimit)
 		if err != nil {
-			k.Add(finding.Warning, "connection", err.Error(), "walferry cannot change to this node if another fails", "start it, or correct sink.rabbitmq.url")
-			continue
+			found.Add(finding.Warning, "connection", err.Error(), "walferry cannot change to this node if another fails", "start it, or correct sink.rabbitmq.url")
+			return found
 		}
-		k.OK("connection", "RabbitMQ %v at %s", c.Properties["version"], node.Addr)
-		c.close()
-	}
+		defer c.close()
+		found.OK("connection", "RabbitMQ %v at %s", c.Properties["version"], node.Addr)
+		return found
+	})
+	k.Take(slices.Concat(results...))
 }
 
 // queues says what AMQP does not show.

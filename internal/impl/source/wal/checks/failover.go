@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -11,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -40,24 +42,23 @@ func (c *checker) checkCopies(ctx context.Context, failover replication.Failover
 	if len(hosts) < 2 {
 		return 0
 	}
-	for _, cfg := range hosts {
+	results := wait.Each(hosts, func(cfg *pgx.ConnConfig) (found finding.List) {
 		host := fmt.Sprintf("%s:%d", cfg.Host, cfg.Port)
-		standby, lack, err := c.lackOn(ctx, cfg)
-		if standby || err != nil {
-			reported++
-		}
-		switch {
+		switch standby, lack, err := c.lackOn(ctx, cfg); {
 		case err != nil:
-			c.Add(finding.Note, "standby", fmt.Sprintf("%s is not checked: %v", host, err), "it may lack the slot")
+			found.Add(finding.Note, "standby", fmt.Sprintf("%s is not checked: %v", host, err), "it may lack the slot")
 		case lack != "":
-			c.Add(finding.Warning, "standby", host+" "+lack,
+			found.Add(finding.Warning, "standby", host+" "+lack,
 				"after its promotion walferry stops until `walferry repair` has run, and events whose rows are deleted are lost",
 				c.copyAdvice(failover)...)
 		case standby:
-			c.OK("standby", "%s has a copy of slot %s", host, c.DB.Database.Slot)
+			found.OK("standby", "%s has a copy of slot %s", host, c.DB.Database.Slot)
 		}
-	}
-	return reported
+		return found
+	})
+	all := slices.Concat(results...)
+	c.Take(all)
+	return len(all)
 }
 
 // standbysSQL counts the standbys of the server: one for each physical slot, and those that stream without a slot. A walsender that has a
