@@ -19,6 +19,7 @@ func doctorCommand() *cobra.Command {
 		Long: "Check everything that walferry needs of Postgres and the broker, before or after `walferry init`, and also while walferry\n" +
 			"runs. Nothing is changed. For each problem it prints why it matters and what to type: in psql, as an administrator\n" +
 			"of that database, or in a shell.\n\n" +
+			"A finding that three or more databases or tables share is printed once. --json lists each. Each database has the whole --timeout.\n\n" +
 			"The exit code is 1 if there is an error or a warning. Notes do not count.",
 		Example: "  walferry doctor --config walferry.yaml\n  walferry doctor --json",
 		Args:    noArgs,
@@ -42,14 +43,14 @@ func doctorCommand() *cobra.Command {
 		if out.on {
 			err = out.print(checks)
 		} else {
-			err = printChecks(cmd.OutOrStdout(), checks)
+			err = printChecks(cmd.OutOrStdout(), doctor.Fold(checks))
 		}
 		if err != nil {
 			return err
 		}
 		found := 0
 		for _, c := range checks {
-			if c.Status == doctor.Failure || c.Status == doctor.Warning {
+			if c.IsProblem() {
 				found++
 			}
 		}

@@ -26,6 +26,7 @@ type Database struct {
 
 	Broker         finding.Broker
 	Connections    int           // the limit that the role needs for the whole configuration
+	Slots          Slots         // that the whole configuration has on this server
 	TransactionAge time.Duration // older transactions are reported; zero means one hour
 	// Running returns the status of the instance that knows best whether events move, or nil.
 	Running func() *monitor.Status
@@ -36,6 +37,12 @@ type Database struct {
 
 	Grants   []string // the statements that let a repair read the outbox tables
 	Readable bool     // there is a store, and it can be read; see InspectStore
+}
+
+// Slots has the names of replication slots.
+type Slots struct {
+	Streamed  []string // each needs a walsender too
+	Retention []string
 }
 
 // InspectStore lets the store check itself, and sets Readable. The caller reports the findings that apply to its

@@ -11,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/diagnosis"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/replication"
@@ -18,30 +19,62 @@ import (
 
 const connectionLimit = "connection limit"
 
-// demand has the connections of a whole configuration that count against the limits of one login.
-type demand struct{ role, database, server database.Connections }
+// client is a DSN of the configuration, with what walferry needs of its server.
+type client struct {
+	login       *pgx.ConnConfig
+	connections database.Connections
+	slots       diagnosis.Slots
+}
 
-// demandOn adds up the DSNs of cfg that name the server of login. It leaves out one that cannot be read, which another check reports.
-func demandOn(cfg *config.Config, login *pgx.ConnConfig) (d demand) {
-	add := func(connConfig func() (*pgx.ConnConfig, error), c database.Connections) {
-		other, err := connConfig()
-		if err != nil || !strings.EqualFold(other.Host, login.Host) || other.Port != login.Port {
-			return
-		}
-		d.server = d.server.Plus(c)
-		if other.User == login.User {
-			d.role = d.role.Plus(c)
-		}
-		if cmp.Or(other.Database, other.User) == cmp.Or(login.Database, login.User) {
-			d.database = d.database.Plus(c)
-		}
-	}
+// clientsOf returns the DSNs of cfg. It leaves out one that cannot be read, which another check reports.
+func clientsOf(cfg *config.Config) (clients []client) {
 	for _, entry := range cfg.Databases {
 		db := wiring.Open(wiring.New(cfg, entry, zerolog.Nop()))
 		own, elsewhere := db.Connections()
-		add(db.ConnConfig, own)
-		if db.State.Elsewhere() {
-			add(db.State.ConnConfig, elsewhere)
+		if login, err := db.ConnConfig(); err == nil {
+			clients = append(clients, client{login: login, connections: own, slots: slotsOf(entry)})
+		}
+		if !db.State.Elsewhere() {
+			continue
+		}
+		if login, err := db.State.ConnConfig(); err == nil {
+			clients = append(clients, client{login: login, connections: elsewhere})
+		}
+	}
+	return clients
+}
+
+func slotsOf(entry config.Database) (slots diagnosis.Slots) {
+	if entry.Polls() {
+		return slots
+	}
+	slots.Streamed = []string{entry.Slot}
+	if name := entry.RetentionSlot(); name != "" {
+		slots.Retention = []string{name}
+	}
+	return slots
+}
+
+// demand is the part of a whole configuration that counts against the limits of one login.
+type demand struct {
+	role, database, server database.Connections
+	slots                  diagnosis.Slots
+}
+
+// demandOn adds up the clients that name the server of login.
+func demandOn(clients []client, login *pgx.ConnConfig) (d demand) {
+	for _, c := range clients {
+		if !strings.EqualFold(c.login.Host, login.Host) || c.login.Port != login.Port {
+			continue
+		}
+		d.slots.Streamed = append(d.slots.Streamed, c.slots.Streamed...)
+		d.slots.Retention = append(d.slots.Retention, c.slots.Retention...)
+		d.server = d.server.Plus(c.connections)
+		if c.login.User == login.User {
+			d.role = d.role.Plus(c.connections)
+		}
+		if cmp.Or(c.login.Database, c.login.User) == cmp.Or(login.Database, login.User) {
+			d.database = d.database.Plus(c.connections)
 		}
 	}
 	return d
@@ -92,10 +125,11 @@ func readLimits(ctx context.Context, conn *pgx.Conn, d demand) ([]limit, error) 
 	}, nil
 }
 
-// checkConnections compares the limits that apply to dsn with what the configuration needs. It sets p.Connections.
+// checkConnections compares the limits that apply to dsn with what the configuration needs. It sets p.Connections and p.Slots.
 func (p *postgres) checkConnections(ctx context.Context) {
-	d := demandOn(p.file, p.Config)
+	d := demandOn(p.clients, p.Config)
 	p.Connections = d.role.Limit()
+	p.Slots = d.slots
 	limits, err := readLimits(ctx, p.Conn, d)
 	p.reportLimits(limits, err)
 }
@@ -123,7 +157,7 @@ func (p *postgres) readStateLimits(ctx context.Context) ([]limit, error) {
 		return nil, err
 	}
 	defer database.Disconnect(ctx, conn)
-	return readLimits(ctx, conn, demandOn(p.file, login))
+	return readLimits(ctx, conn, demandOn(p.clients, login))
 }
 
 func (p *postgres) reportLimits(limits []limit, err error) {

@@ -20,7 +20,7 @@ func demandOf(t *testing.T, yaml string) demand {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return demandOn(cfg, login)
+	return demandOn(clientsOf(cfg), login)
 }
 
 func TestTheManualHasTheConnectionsThatDoctorCounts(t *testing.T) {
@@ -47,5 +47,8 @@ func TestEachLimitCountsTheEntriesThatItAppliesTo(t *testing.T) {
 	d := demandOf(t, yaml)
 	if got, want := [3]int{d.role.Rest, d.database.Rest, d.server.Rest}, [3]int{6, 4, 8}; got != want {
 		t.Errorf("role, database and server: got %v connections at rest, want %v", got, want)
+	}
+	if got, want := strings.Join(d.slots.Streamed, " "), "s0 s1 s2 s3"; got != want {
+		t.Errorf("got the slots %s, want %s", got, want)
 	}
 }

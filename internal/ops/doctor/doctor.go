@@ -40,7 +40,13 @@ type Check struct {
 	Found  string `json:"found"`
 	Why    string `json:"why,omitempty"` // why the finding matters
 	Cure   []Step `json:"cure,omitempty"`
+
+	database string // the name of the entry, or ""
+	table    string // the first outbox table that Found names, or ""
 }
+
+// IsProblem reports whether c makes `walferry doctor` fail.
+func (c Check) IsProblem() bool { return c.Status == Failure || c.Status == Warning }
 
 // Step is one command or instruction that helps to fix a problem found by a check.
 type Step struct {
@@ -72,6 +78,8 @@ type Options struct {
 	Probe bool
 	// Timeout limits the checks of each destination and of each database. Zero means no limit.
 	Timeout time.Duration
+
+	clients []client // of Config; Run sets it
 }
 
 // withTimeout returns the context for the checks of one destination or database.
@@ -84,6 +92,7 @@ func (o *Options) withTimeout(ctx context.Context) (context.Context, context.Can
 
 // Run checks each destination, and after it the databases that publish there.
 func Run(ctx context.Context, o Options) []Check {
+	o.clients = clientsOf(o.Config)
 	var own finding.List
 	for _, warning := range o.Config.Warnings() {
 		own.Add(Note, "settings", warning, "")
@@ -111,7 +120,7 @@ func (o *Options) checkDestination(ctx context.Context, databases []config.Datab
 		if len(o.Config.Databases) > 1 {
 			target.Database = db.Name
 		}
-		checks = append(checks, complete(report("database "+db.Name, o.checkDatabase(ctx, db, k)), target)...)
+		checks = append(checks, complete(o.checkDatabase(ctx, db, k), target)...)
 	}
 	if k.Complete == nil {
 		return checks
@@ -171,7 +180,7 @@ func report(on string, findings finding.List) (checks []Check) {
 		if f.Err != nil {
 			f.Found, f.Cure = finding.Line(f.Err), cureOf(f.Err, f.Cure)
 		}
-		checks = append(checks, Check{on, f.Name, f.Status, f.Found, f.Why, steps(slices.Concat(f.First, f.Cure))})
+		checks = append(checks, Check{On: on, Name: f.Name, Status: f.Status, Found: f.Found, Why: f.Why, Cure: steps(slices.Concat(f.First, f.Cure))})
 	}
 	return checks
 }

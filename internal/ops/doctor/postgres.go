@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/status"
 	"github.com/walferry/walferry/replication"
@@ -26,17 +27,17 @@ import (
 // postgres checks one database.
 type postgres struct {
 	diagnosis.Database
-	file *config.Config
+	clients []client
 }
 
 // checkDatabase returns all findings about one database. b is what the broker has found out about itself.
-func (o *Options) checkDatabase(ctx context.Context, db config.Database, b finding.Broker) finding.List {
+func (o *Options) checkDatabase(ctx context.Context, db config.Database, b finding.Broker) []Check {
 	ctx, cancel := o.withTimeout(ctx)
 	defer cancel()
 	opened := wiring.Open(wiring.New(o.Config, db, zerolog.Nop()))
 	view := status.Look(ctx, o.Config, opened, status.AskLocal(o.Config.Admin.Listen))
 	view.Broker = &b
-	p := &postgres{file: o.Config, Database: diagnosis.Database{
+	p := &postgres{clients: o.clients, Database: diagnosis.Database{
 		DB: opened, Broker: b, TransactionAge: o.TransactionAge,
 		InspectTables: ops.InspectTables,
 		Running:       func() *bridge.Status { return view.Running }, Assess: view.Assess,
@@ -46,7 +47,8 @@ func (o *Options) checkDatabase(ctx context.Context, db config.Database, b findi
 	p.checkPause(ctx)
 	p.checkMessages()
 	p.checkInstances(view, o.Version)
-	return p.List
+	p.checkHosts(ctx) // last, because a silent host may use up the time
+	return withSubjects(report("database "+db.Name, p.List), p.DB.Database)
 }
 
 // checkSource connects to Postgres, and lets the source check itself.
@@ -74,7 +76,6 @@ func (p *postgres) checkSource(ctx context.Context) {
 		return
 	}
 	wiring.Diagnose(ctx, &p.Database)
-	p.checkHosts(ctx)
 	p.checkSuperuser()
 	p.checkStateConnections(ctx)
 	p.agreeWithVerdict(ctx)
@@ -85,17 +86,25 @@ func (p *postgres) checkSource(ctx context.Context) {
 
 // checkHosts names the hosts of the DSN that cannot be used. With the WAL, the check of the standbys has done that.
 func (p *postgres) checkHosts(ctx context.Context) {
-	hosts := config.EachHost(p.Config)
-	if len(hosts) < 2 || !p.DB.Database.Polls() {
+	if p.Conn == nil || !p.DB.Database.Polls() {
 		return
 	}
-	for _, cfg := range hosts {
+	hosts := config.EachHost(p.Config)
+	if len(hosts) < 2 {
+		return
+	}
+	failures := wait.Each(hosts, func(cfg *pgx.ConnConfig) error {
 		conn, err := p.DB.ConnectAs(ctx, cfg)
 		if err != nil {
-			p.Add(finding.Note, "connection", fmt.Sprintf("%s:%d: %v", cfg.Host, cfg.Port, err), "walferry cannot change to this host after a failover")
-			continue
+			return fmt.Errorf("%s:%d: %w", cfg.Host, cfg.Port, err)
 		}
 		_ = conn.Close(ctx)
+		return nil
+	})
+	for _, err := range failures {
+		if err != nil {
+			p.Add(finding.Note, "connection", finding.Line(err), "walferry cannot change to this host after a failover")
+		}
 	}
 }
 

@@ -17,6 +17,9 @@ func (c *checker) checkCatchUp(ctx context.Context) error {
 	if !c.DB.Database.CatchesUp() {
 		return nil
 	}
+	if c.slots.tooLow() { // the advice below would set a lower limit than the configuration needs
+		return nil
+	}
 	const name = "catch-up"
 	settings := wal.CatchUpConfig(c.DB.Settings)
 	found, err := settings.Check(ctx, &c.server)

@@ -24,6 +24,8 @@ type checker struct {
 	store       finding.Store
 	server      replication.Server
 	settings    settings
+	slots       capacity
+	walsenders  capacity
 	publication *replication.Publication // nil if the publication does not exist
 	timelines   replication.Timelines    // the timeline history; nil if no replication connection could be opened
 }
@@ -62,26 +64,22 @@ func Diagnose(ctx context.Context, d *diagnosis.Database) {
 
 // settings holds the Postgres settings that the checks need, for the server and for walferry's role.
 type settings struct {
-	role                 string
-	connections          int // the role's CONNECTION LIMIT; -1 means unlimited
-	freeSlots, freeSends int // the numbers of unused replication slots and walsenders
-	slots, sends         int // max_replication_slots and max_wal_senders
-	synchronous          string
-	standbys             string // application names of the connected physical standbys, formatted for synchronous_standby_names
-	maxWAL               int64  // max_wal_size in bytes
-	encoding             string
+	role        string
+	connections int // the role's CONNECTION LIMIT; -1 means unlimited
+	synchronous string
+	standbys    string // application names of the connected physical standbys, formatted for synchronous_standby_names
+	maxWAL      int64  // max_wal_size in bytes
+	encoding    string
 }
 
 func (c *checker) readSettings(ctx context.Context) error {
 	s := &c.settings
 	err := c.Conn.QueryRow(ctx, `select current_user::text, (select rolconnlimit from pg_catalog.pg_roles where rolname = current_user),
-		current_setting('max_replication_slots')::int, current_setting('max_replication_slots')::int - (select count(*) from pg_catalog.pg_replication_slots),
-		current_setting('max_wal_senders')::int, current_setting('max_wal_senders')::int - (select count(*) from pg_catalog.pg_stat_replication),
 		current_setting('synchronous_standby_names'), (select coalesce(string_agg(distinct quote_ident(application_name), ', '), '')
 			from pg_catalog.pg_stat_replication r left join pg_catalog.pg_replication_slots on active_pid = r.pid
 			where coalesce(slot_type, 'physical') = 'physical'),
 		pg_size_bytes(current_setting('max_wal_size')), current_setting('server_encoding')`).
-		Scan(&s.role, &s.connections, &s.slots, &s.freeSlots, &s.sends, &s.freeSends, &s.synchronous, &s.standbys, &s.maxWAL, &s.encoding)
+		Scan(&s.role, &s.connections, &s.synchronous, &s.standbys, &s.maxWAL, &s.encoding)
 	if err != nil {
 		return fmt.Errorf("read the server's settings: %w", err)
 	}
@@ -114,24 +112,22 @@ func (c *checker) checkServer(good bool) {
 // checkReplication counts free slots and walsenders, and tries a stream.
 func (c *checker) checkReplication(ctx context.Context) (err error) {
 	const name = "replication connection"
+	if err := c.readCapacity(ctx); err != nil {
+		return err
+	}
 	slot, err := replication.ReadSlot(ctx, c.Conn, c.DB.Database.Slot)
-	if errors.Is(err, replication.ErrNoSlot) && c.settings.freeSlots < 1 {
-		c.Add(finding.Failure, "free slots", fmt.Sprintf("all %d replication slots are in use", c.settings.slots), "walferry needs one to read events",
-			fmt.Sprintf("ALTER SYSTEM SET max_replication_slots = %d; -- then restart Postgres", c.settings.slots+5))
-	}
 	active := err == nil && slot.Active // if the slot is active, walferry already has a walsender
-	if c.settings.freeSends < 1 && !active {
-		c.Add(finding.Failure, name, fmt.Sprintf("all %d walsenders are in use", c.settings.sends), "walferry needs one to read events",
-			fmt.Sprintf("ALTER SYSTEM SET max_wal_senders = %d; -- on standbys first; then restart Postgres", c.settings.sends+5))
-		return nil
-	}
-	if c.settings.freeSends < 1 {
-		c.OK(name, "in use")
+	c.reportCapacity("free slots", c.slots, errors.Is(err, replication.ErrNoSlot))
+	c.reportCapacity(name, c.walsenders, !active)
+	if c.walsenders.free() < 1 {
+		if active {
+			c.OK(name, "in use")
+		}
 		return nil
 	}
 	c.timelines, err = replication.ProbeStream(ctx, c.Config, c.server)
 	if err == nil {
-		c.OK(name, "works, %d of %d walsenders are free", c.settings.freeSends, c.settings.sends)
+		c.OK(name, "works, %d of %d walsenders are free", c.walsenders.free(), c.walsenders.limit)
 		if !c.timelines.Known() {
 			c.Add(finding.Note, "timeline history", fmt.Sprintf("the server does not tell the history of timeline %d", c.server.Timeline),
 				"after each failover or restore, walferry stops with a gap until `walferry repair` has run")
