@@ -25,6 +25,7 @@ const initLong = "Create whatever is missing: the outbox tables, the publication
 	"There are three ways to get the necessary permissions:\n\n" +
 	"  - Pass --admin-dsn. The administrator creates the tables, the publication,\n" +
 	"    and walferry's role, which gets REPLICATION and SELECT on the tables.\n" +
+	"    One DSN serves several databases if they have the same host and port.\n" +
 	"  - Run the SQL of --print in a migration, and then run init. If the migration\n" +
 	"    may not create walferry's role, it warns, and init needs --admin-dsn.\n" +
 	"  - Use one role that owns the tables and has REPLICATION, such as a superuser.\n\n" +
@@ -307,8 +308,11 @@ func adminFlags(cmd *cobra.Command) func([]config.Database) (*pgx.ConnConfig, er
 		if *dsn == "" && admin.DSNFile == "" {
 			return nil, nil
 		}
-		if others := config.Neighbours(databases, databases[0]); len(others) != len(databases)-1 {
-			return nil, &usageError{fmt.Errorf("an administrator's DSN is for one database, and the configuration has %d: choose one with --database", len(databases))}
+		for _, other := range databases[1:] {
+			if !config.SameServer(databases[0], other) {
+				return nil, &usageError{fmt.Errorf("an administrator's DSN is for one server, and databases %s and %s differ in host or port: choose one with --database",
+					databases[0].Name, other.Name)}
+			}
 		}
 		admin.DSN = config.Secret(*dsn)
 		cfg, err := admin.ConnConfig()

@@ -139,7 +139,7 @@ func TestAWrongCommandLine(t *testing.T) {
 		{[]string{"healthcheck", "shop"}, "`walferry healthcheck` takes no argument, but got \"shop\""},
 		{[]string{"version", "shop"}, "`walferry version` takes no argument, but got \"shop\""},
 		{[]string{"config", "validate", one}, "did you mean --config " + one + "?"},
-		{[]string{"init", "--config", two, "--admin-dsn", "postgres://a@127.0.0.1/"}, "an administrator's DSN is for one database, and the configuration has 2: choose one with --database"},
+		{[]string{"init", "--config", two, "--admin-dsn", "postgres://a@127.0.0.1/"}, "an administrator's DSN is for one server, and databases a and b differ in host or port: choose one with --database"},
 		{[]string{"init", "--config", one, "--admin-dsn", "postgres://a:" + secret + "@127.0.0.1:x/"}, "the administrator's DSN: dsn"},
 		{[]string{"init", "--backfill", "--no-backfill"}, "choose one of --backfill and --no-backfill"},
 		{[]string{"dlq", "nonsense"}, `unknown command "nonsense"`},
@@ -524,7 +524,7 @@ func TestReportsForPeople(t *testing.T) {
 	}
 	words := regexp.MustCompile(` +`).ReplaceAllString(b.String(), " ")
 	for _, want := range []string{
-		"2 databases: 1 halted (billing), 1 flowing (shop)\nshop: flowing\n behind 0.5 seconds\n",
+		"2 databases: 1 halted (billing), 1 flowing (shop)\nbilling: halted", "\nshop: flowing\n behind 0.5 seconds\n",
 		"slot walferry active true, wal_status reserved", "confirmed_flush_lsn 0/1500100 2.0 KiB behind", "restart_lsn 0/1500000 3.0 MiB of WAL kept",
 		"bridge streaming role leader, ready true", "in flight 7 events 2 sessions so far", "last event 3 minutes ago",
 		"replay from 0/1400000 4.0 MiB of WAL kept by slot keep\n problem nothing advances it\n",

@@ -30,7 +30,8 @@ func statusCommand() *cobra.Command {
 		Short: "Show whether events are published, the instances, and the lag",
 		Long: "Show whether the events of each database are being published. Then show its instances, the\n" +
 			"figures of the leader, and its slot or its waiting rows. This works\n" +
-			"wherever Postgres and the store can be reached, and changes nothing.\n\n" +
+			"wherever Postgres and the store can be reached, and changes nothing.\n" +
+			"Databases that need attention come first, except in JSON.\n\n" +
 			"The exit code is 1 if a database is halted or stalled, if events wait and the\n" +
 			"broker cannot be reached, if a slot cannot be read or keeps 80 % of its limit,\n" +
 			"or if the audit has found unsent rows.",
@@ -95,6 +96,20 @@ func danger(r status.Report) string {
 	return ""
 }
 
+// urgency is 2 for a database that makes the command fail, 1 for another that needs attention, and otherwise 0.
+func urgency(r status.Report) int {
+	hasLetters := r.Undelivered != nil && r.Undelivered.DeadLetters > 0
+	keepsRows := r.Running != nil && (r.Running.Pruned.Failed() || r.Running.Pruned.Remaining().Rows > 0)
+	hasWarnings := len(r.Warnings) > 0 || r.FormerlyIgnored != nil || r.Room.Tight()
+	switch {
+	case statusError([]status.Report{r}, false) != nil:
+		return 2
+	case !r.Progress.Is(guard.Flowing), hasLetters, keepsRows, hasWarnings:
+		return 1
+	}
+	return 0
+}
+
 // overall returns the verdicts of several databases in one line.
 func overall(reports []status.Report) string {
 	names := map[string][]string{}
@@ -152,7 +167,8 @@ func printReports(out io.Writer, a *advisor, reports []status.Report) error {
 	if len(reports) > 1 {
 		printf(table, "%s\n", overall(reports))
 	}
-	for _, r := range reports {
+	urgentFirst := func(a, b status.Report) int { return cmp.Compare(urgency(b), urgency(a)) }
+	for _, r := range slices.SortedStableFunc(slices.Values(reports), urgentFirst) {
 		w := a.text(table, r.Database)
 		errs := &shownErrors{} // for each database, so that its verdict can be read alone
 		printVerdict(w, r, errs)

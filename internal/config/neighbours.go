@@ -11,14 +11,30 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// location returns the server and the Postgres database that the DSN of db names, or "" if that cannot be read.
-func location(db Database) string {
+// locate returns the server and the Postgres database that the DSN of db names. Both are "" if that cannot be read.
+func locate(db Database) (server, database string) {
 	db.PasswordFile = "" // it may be out of reach: see ParseFor
 	config, _, err := db.connConfig()
 	if err != nil {
+		return "", ""
+	}
+	return fmt.Sprintf("%s:%d", strings.ToLower(config.Host), config.Port), cmp.Or(config.Database, config.User)
+}
+
+// location is locate as one text, or "".
+func location(db Database) string {
+	server, database := locate(db)
+	if server == "" {
 		return ""
 	}
-	return fmt.Sprintf("%s:%d/%s", strings.ToLower(config.Host), config.Port, cmp.Or(config.Database, config.User))
+	return server + "/" + database
+}
+
+// SameServer reports whether the DSNs of two entries have the same host and port.
+func SameServer(a, b Database) bool {
+	ours, _ := locate(a)
+	theirs, _ := locate(b)
+	return ours != "" && ours == theirs
 }
 
 func sameLocation(a, b Database) bool {

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"embed"
 	"fmt"
 	"html/template"
@@ -44,6 +45,17 @@ type card struct {
 	LastEventAgo string
 	Charts       []chart
 	Changes      []change
+}
+
+// urgency is higher for the cards that come first. It ignores lag, which would move cards while somebody reads them.
+func (c card) urgency() int {
+	switch {
+	case c.Mood == "bad":
+		return 2
+	case c.Pause != nil, len(c.ToDo) > 0, c.Pruned.Failed(), c.Pruned.Remaining().Rows > 0:
+		return 1
+	}
+	return 0
 }
 
 // chart is a bar chart of one metric over the time that there are samples for, at most an hour.
@@ -94,6 +106,7 @@ func servePage(views func() []view, past *histories, metrics prometheus.Gatherer
 				bad = append(bad, s.Database)
 			}
 		}
+		slices.SortStableFunc(cards, func(a, b card) int { return cmp.Compare(b.urgency(), a.urgency()) })
 		var out bytes.Buffer
 		if err := page.Execute(&out, map[string]any{"Version": version, "Cards": cards, "Bad": bad, "Self": self}); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)

@@ -3,7 +3,9 @@
 const every = 2000
 
 function update(old, fresh) {
-  if (old.nodeName !== fresh.nodeName || old.childNodes.length !== fresh.childNodes.length) {
+  // If the order changes, a selected command must not turn into that of another database.
+  const isOther = old.nodeName !== fresh.nodeName || old.id !== fresh.id
+  if (isOther || old.childNodes.length !== fresh.childNodes.length) {
     old.replaceWith(fresh.cloneNode(true))
     return
   }

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
@@ -39,7 +40,7 @@ func Drop(ctx context.Context, db database.DB, tables bool, agree func([]string)
 		})
 		return err
 	}
-	steps := []func(context.Context) error{d.connect, d.checkFile, findSource, d.findCheckpoints, d.findBorder, d.findReader, d.noteOthers}
+	steps := []func(context.Context) error{d.connectExisting, d.checkFile, findSource, d.findCheckpoints, d.findBorder, d.findReader, d.noteOthers}
 	if tables {
 		steps = append(steps, d.findTables, d.findStateTables)
 	}
@@ -62,6 +63,25 @@ func Drop(ctx context.Context, db database.DB, tables bool, agree func([]string)
 		return err
 	}
 	return bridge.Explain(db.Database.Name, d.drop(ctx))
+}
+
+// connectExisting is connect, with advice for a database that does not exist. Its stored values stay, because the DSN may be mistyped.
+func (d *dropping) connectExisting(ctx context.Context) error {
+	const invalidCatalogName = "3D000"
+	err := d.connect(ctx)
+	if !match.SQLState(invalidCatalogName)(err) {
+		return err
+	}
+	advice := "correct the dsn if it is mistyped. If the database was dropped, remove its entry from the configuration"
+	_, inPostgres := d.Store.(state.Tables)
+	inThatDatabase := inPostgres && !d.State.Elsewhere()
+	if d.Store != nil && !inThatDatabase {
+		advice += ". Its state stays in " + d.Store.Place() + ", so a later database needs an entry with another name"
+		if !d.Database.Polls() { // polling cannot tell the values of a dropped database from those of another deployment
+			advice += ". To reuse the name on this server, create the database, and run `walferry drop` before `walferry init`"
+		}
+	}
+	return &hint.Error{Reason: "nothing was dropped: " + err.Error(), Hint: advice, Err: err}
 }
 
 // drop carries out d.removals. It continues after a failure, unless that removal is essential.

@@ -32,7 +32,7 @@ func (s *target) ensureRole(ctx context.Context, replicates bool) error {
 	if own.Password != "" {
 		create += " PASSWORD " + replication.QuoteLiteral(scramSHA256(own.Password))
 	}
-	database := replication.QuoteIdentifier(own.Database)
+	database := replication.QuoteIdentifier(s.owner.Config().Database)
 	replicate := replication.GrantSQL(ctx, s.owner, own.User)
 	toReplicate := []string{"LOGIN", "REPLICATION"}
 	if strings.HasPrefix(replicate, "GRANT") {

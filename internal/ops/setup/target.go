@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,7 +71,7 @@ func (s *target) connectOwner(ctx context.Context) error {
 		s.owner = s.conn
 	} else {
 		admin := s.Admin.Copy()
-		admin.Database = own.Database
+		admin.Database = cmp.Or(own.Database, own.User) // Postgres' default is the name of the role
 		if s.owner, err = s.ConnectAs(ctx, admin); err != nil {
 			err = fmt.Errorf("as administrator %q: %w", admin.User, err)
 		}
