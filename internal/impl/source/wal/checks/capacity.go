@@ -10,11 +10,13 @@ import (
 
 // capacity compares a server's slots or walsenders with what all entries of the configuration need there.
 type capacity struct {
-	setting string
-	noun    string
-	limit   int
-	used    int // by anybody
-	lacking int // what the entries need, and do not have yet
+	setting  string
+	noun     string
+	limit    int
+	used     int // by anybody
+	lacking  int // what the entries need, and do not have yet
+	spare    int // what they need only at times
+	spareFor string
 }
 
 func (c capacity) free() int { return c.limit - c.used }
@@ -29,8 +31,11 @@ const capacitySQL = `/* walferry:capacity */ select current_setting('max_replica
 	from pg_catalog.pg_replication_slots`
 
 func (c *checker) readCapacity(ctx context.Context) error {
-	c.slots = capacity{setting: "max_replication_slots", noun: "replication slots"}
-	c.walsenders = capacity{setting: "max_wal_senders", noun: "walsenders"}
+	c.slots = capacity{setting: "max_replication_slots", noun: "replication slots", spare: 1, spareFor: "replay and repair need one while they run"}
+	c.walsenders = capacity{
+		setting: "max_wal_senders", noun: "walsenders", spare: len(c.Slots.Streamed) + 1,
+		spareFor: "a standby instance needs one for each database when it tries to take over, and a command needs one",
+	}
 	all := slices.Concat(c.Slots.Streamed, c.Slots.Retention)
 	var existing, active int
 	err := c.Conn.QueryRow(ctx, capacitySQL, all, c.Slots.Streamed).
@@ -45,11 +50,8 @@ func (c *checker) readCapacity(ctx context.Context) error {
 
 // reportCapacity reports a limit that is too low. That is only a note unless this entry is among those that still need one.
 func (c *checker) reportCapacity(name string, have capacity, needsOne bool) {
-	const (
-		forCommands   = 1
-		smallestRaise = 5 // each takes a restart
-	)
-	needed := have.used + have.lacking + forCommands
+	const smallestRaise = 5 // each takes a restart
+	needed := have.used + have.lacking + have.spare
 	if needed <= have.limit {
 		return
 	}
@@ -58,9 +60,9 @@ func (c *checker) reportCapacity(name string, have capacity, needsOne bool) {
 		inUse = fmt.Sprint("all ", have.limit)
 	}
 	status := finding.Note
-	why := "commands such as replay and repair need one while they run"
+	why := have.spareFor
 	if have.tooLow() {
-		why = fmt.Sprintf("the databases of this file need %d more, and %s", have.lacking, why)
+		why = fmt.Sprintf("the databases of this file need %d more. In addition, %s", have.lacking, why)
 		if needsOne {
 			status = finding.Failure
 		}
