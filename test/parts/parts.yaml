@@ -193,6 +193,13 @@
     - {in: test/age}
     - {in: test/scenarios, run: *main, flags: -parallel 4 -aged -cells ^wal-(kafka|nats|webhook)$|^poll-kafka$}
 
+- name: cluster
+  level: regression
+  about: init, doctor, status and drop with fifty databases or 500 tables, and the advice that they print
+  needs: [servers]
+  runs:
+    - {in: test/cluster}
+
 - name: mirror
   level: regression
   about: The manual's move and failover to a copy of a Kafka cluster, with each place and age of the state
@@ -230,7 +237,7 @@
   flags: -parallel 4
   runs:
     - {in: test/oncall, tags: prometheus browser, run: AlertRules Runbooks Dashboard Browser}
-    - {in: internal/ops/admin, tags: browser, run: Browser}
+    - {in: internal/ops/admin test/cluster, tags: browser, run: Browser}
     - {in: test/traces}
 
 # A part for each group of `make faults FAULT=list`. It runs each fault with each delivery.
@@ -499,5 +506,6 @@
     - {in: examples/shop/test, bench: ., flags: -benchtime 1x}
     - {<<: *units, bench: ., flags: -benchmem}
     - {in: test/age, tags: speed, run: TestTimes}
+    - {in: test/cluster, tags: speed, run: TestTimes}
     - {in: test/traces, tags: speed, run: TestCost}
     - {in: test/webhook, tags: speed, run: TestPace, flags: -parallel 4}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"syscall"
+	"time"
 )
 
 func setParentDeathSignal(attr *syscall.SysProcAttr, signal syscall.Signal) { attr.Pdeathsig = signal }
@@ -49,8 +50,12 @@ func alive(pid int) bool {
 
 // Work returns a number that rises while a process or its children compute: their CPU time in tenths of a second. Unlike the time on the clock, it
 // does not depend on how busy the machine is.
-func Work(pid int) (tenths int) {
-	const parent, firstTime, ticksInATenth = 1, 11, 10
+func Work(pid int) (tenths int) { return int(CPUTime(pid) / (time.Second / 10)) }
+
+// CPUTime returns how long a process and its children have computed.
+func CPUTime(pid int) time.Duration {
+	const parent, firstTime = 1, 11
+	const tick = 10 * time.Millisecond
 	dirs, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	id, ticks := strconv.Itoa(pid), 0
 	for _, dir := range dirs {
@@ -63,7 +68,7 @@ func Work(pid int) (tenths int) {
 			ticks += n
 		}
 	}
-	return ticks / ticksInATenth
+	return time.Duration(ticks) * tick
 }
 
 // stat returns the state letter of the process and its parent's pid. It is not ok when there is no such process.

@@ -5,6 +5,7 @@ package servers
 import (
 	"errors"
 	"syscall"
+	"time"
 )
 
 // The servers that test/servers/fetch.sh fetches run on Linux only. Elsewhere tests use running servers, and the demo
@@ -18,3 +19,6 @@ func alive(int) bool { return false }
 
 // Work returns 0: only Linux tells the CPU time of another process.
 func Work(int) int { return 0 }
+
+// CPUTime returns 0, like Work.
+func CPUTime(int) time.Duration { return 0 }
