@@ -44,8 +44,9 @@ func sameLocation(a, b Database) bool {
 
 // Neighbours returns the other entries among all whose DSN names the same Postgres database as that of db.
 func Neighbours(all []Database, db Database) (neighbours []Database) {
+	at := location(db)
 	for _, other := range all {
-		if other.Name != db.Name && sameLocation(db, other) {
+		if other.Name != db.Name && at != "" && at == location(other) {
 			neighbours = append(neighbours, other)
 		}
 	}

@@ -34,7 +34,7 @@ func (c *checker) readCapacity(ctx context.Context) error {
 	c.slots = capacity{setting: "max_replication_slots", noun: "replication slots", spare: 1, spareFor: "replay and repair need one while they run"}
 	c.walsenders = capacity{
 		setting: "max_wal_senders", noun: "walsenders", spare: len(c.Slots.Streamed) + 1,
-		spareFor: "a standby instance needs one for each database when it tries to take over, and a command needs one",
+		spareFor: "the audit and a standby instance briefly need another one for each database, and a command needs one",
 	}
 	all := slices.Concat(c.Slots.Streamed, c.Slots.Retention)
 	var existing, active int
