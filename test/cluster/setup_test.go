@@ -33,8 +33,9 @@ func TestOneAdministratorServesTheDatabasesOfAServer(t *testing.T) {
 				s.Exec(site.InsertOutbox, "a", `"a1"`)
 			}
 			d.Expect("a1 a1 a1")
-			leader.Stop()
 			d.Do(0, "prune --keep 1ms"+admin)
+			leader.Stop()
+			d.AwaitQuery("0", "SELECT count(*) FROM pg_stat_replication")
 			d.Do(0, "drop --tables --yes"+admin)
 			for _, s := range d.databases {
 				if s.Query("SELECT to_regclass('outbox')") != "" {
