@@ -96,6 +96,7 @@ func TestDropAfterTheDatabaseIsGone(t *testing.T) {
 			test.follow(d, drop.Output())
 			d.Do(0, "init")
 			publish("a3")
+			d.lead()
 			d.Do(0, "audit")
 			d.Do(0, "doctor")
 		})
