@@ -38,10 +38,7 @@ func TestOneRestartMakesRoomForFiftyDatabases(t *testing.T) {
 	d.Check(pg.Restart(t.Context()))
 
 	expectCount(t, d.Do(0, "init"), "warning", 0)
-	d.lead()
-	standby := d.Run()
-	awaitCount(standby, "/readyz", " ready role=standby", 50)
-	standby.Stop()
+	awaitCount(d.lead(), "/", "<caption>Audit", 50)
 	for _, s := range d.databases {
 		s.Exec(site.InsertOutbox, "a", `"a1"`)
 	}

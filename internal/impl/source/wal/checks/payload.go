@@ -2,7 +2,6 @@ package checks
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
@@ -12,36 +11,45 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// jsonbSQL returns a row if a column is jsonb, or a domain over it. The row has the name of the type, the objects that use the column in the
+// jsonbSQL returns a row for each column that is jsonb, or a domain over it. The row has the name of the type, the objects that use the column in the
 // table or its partitions, and whether a publication is among them. NOT NULL and the column's default are left out: ALTER TABLE keeps them.
-const jsonbSQL = `with recursive a as (select attrelid, atttypid from pg_catalog.pg_attribute
-			join pg_catalog.pg_class c on c.oid = attrelid join pg_catalog.pg_namespace s on s.oid = relnamespace
-			where nspname = $1 and relname = $2 and attname = $3),
-	types(oid) as (select atttypid from a union select typbasetype from types join pg_catalog.pg_type using (oid)),
-	users as (select classid, pg_catalog.pg_describe_object(classid, objid, objsubid) as name from pg_catalog.pg_attribute
-		join pg_catalog.pg_depend on refclassid = 'pg_class'::regclass and refobjid = attrelid and refobjsubid = attnum
-		where attname = $3 and attrelid in (select attrelid from a union select relid from a, pg_catalog.pg_partition_tree(a.attrelid))
-		and not exists (select from pg_catalog.pg_attrdef d where (d.tableoid, d.oid) = (classid, objid) and adnum = attnum)
-		and not exists (select from pg_catalog.pg_constraint n where (n.tableoid, n.oid) = (classid, objid) and contype = 'n'))
-	select atttypid::regtype::text, (select coalesce(string_agg(distinct name, '; '), '') from users),
-		exists (select from users where classid = 'pg_publication_rel'::regclass)
-	from a where 'jsonb'::regtype in (select oid from types)`
+const jsonbSQL = `with recursive types(oid) as (select 'jsonb'::regtype::oid union select t.oid from types join pg_catalog.pg_type t on typbasetype = types.oid)
+	select w.n::int - 1, atttypid::regtype::text, coalesce(users, ''), listed is true
+	from unnest($1::name[], $2::name[], $3::name[]) with ordinality as w(schema, name, payload, n)
+	join pg_catalog.pg_namespace s on nspname = schema join pg_catalog.pg_class c on relnamespace = s.oid and relname = name
+	join pg_catalog.pg_attribute on attrelid = c.oid and attname = payload,
+	lateral (select string_agg(distinct pg_catalog.pg_describe_object(classid, objid, objsubid), '; ') as users,
+			bool_or(classid = 'pg_publication_rel'::regclass) as listed
+		from pg_catalog.pg_attribute a
+		join pg_catalog.pg_depend on refclassid = 'pg_class'::regclass and refobjid = a.attrelid and refobjsubid = a.attnum
+		where a.attname = payload and a.attrelid = any(c.oid || array(select relid::oid from pg_catalog.pg_partition_tree(c.oid)))
+		and not exists (select from pg_catalog.pg_attrdef d where (d.tableoid, d.oid) = (classid, objid) and adnum = a.attnum)
+		and not exists (select from pg_catalog.pg_constraint k where (k.tableoid, k.oid) = (classid, objid) and contype = 'n')) used
+	where atttypid = any(array(select oid from types)) order by w.n`
 
 // checkPayloads adds a note for each outbox table with a jsonb payload, because json costs Postgres less CPU.
 func (c *checker) checkPayloads(ctx context.Context) error {
 	tables, _ := c.DB.Tables()
+	var schemas, names, payloads []string
 	for _, t := range tables {
-		column := jsonbColumn{table: replication.Table{Schema: t.Schema, Name: t.Name}, name: t.Columns[decode.RolePayload].Name}
-		err := c.Conn.QueryRow(ctx, jsonbSQL, t.Schema, t.Name, column.name).Scan(&column.typeName, &column.users, &column.listed)
-		if errors.Is(err, pgx.ErrNoRows) {
-			continue
-		}
-		if err != nil {
-			return fmt.Errorf("read the type of the payload of %s: %w", column.table, err)
-		}
+		schemas = append(schemas, t.Schema)
+		names = append(names, t.Name)
+		payloads = append(payloads, t.Columns[decode.RolePayload].Name)
+	}
+	var i int
+	var column jsonbColumn
+	rows, _ := c.Conn.Query(ctx, jsonbSQL, schemas, names, payloads) // ForEachRow returns the error
+	_, err := pgx.ForEachRow(rows, []any{&i, &column.typeName, &column.users, &column.listed}, func() error {
+		t := tables[i]
+		column.table = replication.Table{Schema: t.Schema, Name: t.Name}
+		column.name = payloads[i]
 		c.Add(finding.Note, "payload type", fmt.Sprintf("column %s of %s.%s holds jsonb", column.name, t.Schema, t.Name),
 			"json would save a tenth to a quarter of the walsender's CPU for each event. New payloads are then published as they were written: "+
 				"Postgres no longer normalizes spaces, key order and duplicate keys", column.stepsToJSON()...)
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("read the types of the payloads: %w", err)
 	}
 	return nil
 }
