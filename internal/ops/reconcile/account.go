@@ -168,6 +168,7 @@ func (w *run) recordResult(ctx context.Context, repaired bool) error {
 	if repaired {
 		settlement = w.account.afterRepair
 	}
+	settlement.Holders = w.holders
 	p := survey.Proved{
 		Settlement: settlement,
 		Streak:     w.evidence.streak,

@@ -100,6 +100,9 @@ type run struct {
 	// topicNumbers has the index in comparison.topics of each topic, or group of topics, that a row goes to.
 	topicNumbers map[string]uint32
 
+	// holders are the topics whose records were read.
+	holders delivery.Holders
+
 	// hints are the first lines of Result.Hints.
 	hints []string
 }

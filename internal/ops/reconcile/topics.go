@@ -50,8 +50,7 @@ func (w *run) readTopics(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	w.account.beforeRepair.Holders = holders
-	w.account.afterRepair.Holders = holders
+	w.holders = holders
 	if err := w.reader.Read(ctx, broker.Range{Topics: names, Progress: w.progress(StageTopics)}, w.record); err != nil {
 		return err
 	}
