@@ -46,7 +46,7 @@ const copySQL = "select lsn from pg_copy_logical_replication_slot(%s, %s, %t)"
 // Create creates a temporary slot. It blocks until all transactions that are currently open have ended, in any database of the server.
 // That is a wait for locks, so a lock_timeout would end it.
 func (s *SlotCreator) Create(ctx context.Context) error {
-	created, err := pglogrepl.CreateReplicationSlot(ctx, s.conn, s.name, "pgoutput", pglogrepl.CreateReplicationSlotOptions{
+	created, err := pglogrepl.CreateReplicationSlot(ctx, s.conn, QuoteIdentifier(s.name), "pgoutput", pglogrepl.CreateReplicationSlotOptions{
 		Temporary: true, Mode: pglogrepl.LogicalReplication, SnapshotAction: "EXPORT_SNAPSHOT",
 	})
 	if err != nil && ctx.Err() != nil {
@@ -71,7 +71,7 @@ func (s *SlotCreator) Drop(ctx context.Context) error {
 	if s.Start == 0 {
 		return nil
 	}
-	return pglogrepl.DropReplicationSlot(ctx, s.conn, s.name, pglogrepl.DropReplicationSlotOptions{})
+	return pglogrepl.DropReplicationSlot(ctx, s.conn, QuoteIdentifier(s.name), pglogrepl.DropReplicationSlotOptions{})
 }
 
 // Copy creates a permanent slot at the position of the slot from, and calls SetFailover. It does not wait for open transactions.

@@ -179,7 +179,7 @@ func (s *Stream) StartAt(ctx context.Context, from event.LSN) error {
 	now := time.Now()
 	s.updated.Store(&now) // the server expects the first status update within wal_sender_timeout from here
 	options := pglogrepl.StartReplicationOptions{Mode: pglogrepl.LogicalReplication, PluginArgs: args}
-	if err := pglogrepl.StartReplication(ctx, s.conn, s.cfg.Slot, pglogrepl.LSN(from), options); err != nil {
+	if err := pglogrepl.StartReplication(ctx, s.conn, QuoteIdentifier(s.cfg.Slot), pglogrepl.LSN(from), options); err != nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			err = fmt.Errorf("%w: %w", ErrNoStream, err)
 		}
