@@ -32,7 +32,7 @@ func statusCommand() *cobra.Command {
 			"figures of the leader, and its slot or its waiting rows. This works\n" +
 			"wherever Postgres and the store can be reached, and changes nothing.\n" +
 			"Databases that need attention come first, except in JSON.\n\n" +
-			"The exit code is 1 if a database is halted or stalled, if events wait and the\n" +
+			"The exit code is 1 if a database is halted or stalled, if events may wait and the\n" +
 			"broker cannot be reached, if a slot cannot be read or keeps 80 % of its limit,\n" +
 			"or if the audit has found unsent rows.",
 		Example: "  walferry status --config walferry.yaml\n  walferry status --json",

@@ -172,6 +172,9 @@ func (c *cell) checkOutageOfStore(leader, standby *site.Process) {
 	if verdict, _, _ := strings.Cut(status.Stdout(), "\n"); code != 1 || !strings.Contains(verdict, " cannot be reached: ") {
 		c.T.Errorf("status: got %q and the exit code %d, want the outage and 1", verdict, code)
 	}
+	if strings.Contains(status.Stdout(), "events wait, and") { // WAL that is not confirmed need not have any
+		c.T.Errorf("status claims that events wait:\n%s", status.Stdout())
+	}
 
 	unavailable := regexp.MustCompile(`why +(topic|bucket) \S+ of [\w ]+ is not available`)
 	if said := c.Do(1, "find --timeout 5s "+c.IDOf("a2")); !unavailable.MatchString(said) {

@@ -13,7 +13,7 @@ func (f *Facts) byInquiry(told *Judgement) *Judgement {
 	}
 	q := f.Inquiry
 	blame := func(side Side, cause, details string, next advice) *Judgement {
-		blamed := &Judgement{Verdict: Unknown, Side: side, Cause: cause, Reason: "events wait, and " + cause + ": " + details}
+		blamed := &Judgement{Verdict: Unknown, Side: side, Cause: cause, Reason: cause + ": " + details}
 		if j.Is(Stalled) {
 			blamed.Verdict = Stalled
 		}

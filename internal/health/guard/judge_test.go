@@ -162,20 +162,20 @@ func commandCases() map[string]judgeCase {
 
 		"a holder that moves":           {ask(Inquiry{Look: Look{Holder: "pid 7", Waits: true, Moves: true}}), "flowing", ""},
 		"a holder that may not move":    {ask(Inquiry{Look: held}), "unknown: WAL waits", ""},
-		"the same, without a broker":    {ask(Inquiry{Look: held, Broker: down}), "unknown: events wait, and NATS cannot be reached", "repair the"},
-		"the same, without the store":   {ask(Inquiry{Look: held, Store: down}), "unknown: events wait, and NATS cannot be read", doctor},
+		"the same, without a broker":    {ask(Inquiry{Look: held, Broker: down}), "unknown: NATS cannot be reached", "repair the"},
+		"the same, without the store":   {ask(Inquiry{Look: held, Store: down}), "unknown: NATS cannot be read", doctor},
 		"a slow poller":                 {ask(Inquiry{Look: polled}), "unknown: rows wait", "the log"},
 		"a poller that stores nothing":  {ask(Inquiry{Look: Look{Polls: true, Holder: "b", Waits: true, Still: LookFor}}), "stalled by other_instance", "the log"},
-		"a holder that is silent":       {ask(Inquiry{Look: held, Silent: &Silent{"pid 9", true}}).after(flowing()), "unknown: events wait, and the instance", "end that"},
+		"a holder that is silent":       {ask(Inquiry{Look: held, Silent: &Silent{"pid 9", true}}).after(flowing()), "unknown: the instance", "end that"},
 		"one that has just been silent": {ask(Inquiry{Look: held, Silent: &Silent{"pid 9", false}}).after(flowing()), "flowing", ""},
 
 		"a flow that an outage has ended": {
-			ask(Inquiry{Look: held, Broker: down, Store: down}).after(flowing()), "unknown: events wait, and NATS cannot be reached", "repair the",
+			ask(Inquiry{Look: held, Broker: down, Store: down}).after(flowing()), "unknown: NATS cannot be reached", "repair the",
 		},
 		"an outage while nothing waits":  {ask(Inquiry{Look: Look{Holder: "pid 7"}, Broker: down, Store: down}).after(flowing()), "flowing", ""},
 		"a store that refuses a command": {ask(Inquiry{Look: held, Store: down}).after(flowing()), "flowing", ""},
 		"a stall that an outage explains": {
-			ask(Inquiry{Look: held, Broker: down, Store: down}).after(byBroker), "stalled by broker: events wait, and NATS cannot be reached", "repair the",
+			ask(Inquiry{Look: held, Broker: down, Store: down}).after(byBroker), "stalled by broker: NATS cannot be reached", "repair the",
 		},
 		"one that it does not explain": {ask(Inquiry{Look: held, Broker: down}).after(byWalsender), "stalled by walsender", "SELECT pg_terminate_backend(7)"},
 	}
