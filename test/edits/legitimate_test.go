@@ -57,7 +57,7 @@ func TestLegitimateSecondSlotForTheSameSourceNeedsAName(t *testing.T) {
 		d.Exec(createBilling)
 		d.SetUp(site.Keys{Database: "messages: {prefix: m}"})
 		d.Do(1, "init"+edited(d, "slot: ", "slot: b_", "table: outbox", "table: billing.outbox"), "a name of its own")
-		d.Do(1, "init --no-backfill"+edited(d, "slot: ", "slot: b_"), "a name of its own")
+		d.Do(1, "init --no-backfill"+edited(d, "slot: ", "slot: b_"), "hint: for a second deployment, give this entry a name of its own")
 		file := edited(d, "slot: ", "slot: b_", "name: ", "name: b_")
 		d.Do(0, "init --no-backfill"+file)
 		publish(d, "a2", "a1 a2", strings.Fields(file)...)

@@ -110,7 +110,7 @@ func compareNames(f File, d Deployment) (all Differences) {
 			all = append(all, Difference{
 				Effect: Refused, Foreign: true,
 				Reason: fmt.Sprintf("the name %s has slot %q, and this file has slot %q: the events that wait in the first would never be published", f.Name, r.Slot, f.Slot),
-				Next:   fmt.Sprintf("set `slot: %s`. For a second destination, give this entry a name of its own", r.Slot),
+				Next:   fmt.Sprintf("for a second deployment, give this entry a name of its own with the key `name`. To continue the first, set `slot: %s`", r.Slot),
 			})
 		case sameSlot && !sameName && !f.AdoptSlot:
 			all = append(all, Difference{
