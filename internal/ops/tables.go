@@ -86,6 +86,7 @@ func reviewTables(ctx context.Context, db database.DB, conn *pgx.Conn) (found fi
 		if !outbox.KeyIsBytes() && outbox.DebeziumOptions == nil {
 			use.TextKey = outbox.Columns[decode.RoleAggregateID]
 		}
+		use.Tombstones = shape.TombstonesOf(outbox)
 		use.Order, use.Progress = source.RowUse(outbox)
 		more, err := t.Review(ctx, use)
 		if err != nil {

@@ -127,3 +127,26 @@ func TestCommitTimesDoNotOrderUpdatedRows(t *testing.T) {
 		w.expect("0 1 2 3")
 	}
 }
+
+func TestAVersionOrdersATransactionThatBeganEarlier(t *testing.T) {
+	t.Parallel()
+	for source, setUp := range map[string]string{"wal": "init --backfill", "poll": "init"} {
+		t.Run(source, func(t *testing.T) {
+			w := withEventsOfAKey(site.New(t), relayStatus+", aggregate_version int, "+creationTime)
+			early, err := w.Connect().Begin(t.Context())
+			w.Check(err)
+			w.Exec("UPDATE events SET aggregate_version = payload::int; INSERT INTO events (payload, aggregate_version) VALUES ('4', 4)")
+			_, err = early.Exec(t.Context(), "INSERT INTO events (payload, aggregate_version) VALUES ('5', 5)")
+			w.Check(err)
+			w.Check(early.Commit(t.Context()))
+
+			w.configNew("events", "--source "+source, "now() is the start of the transaction", "kafka.partitioner")
+			w.edit("order_column: created_at", "order_column: aggregate_version")
+			w.Do(0, setUp)
+			w.run()
+			w.expect("0 1 2 3 4 5")
+			w.Exec("INSERT INTO events (aggregate_id, payload, aggregate_version) VALUES ('other', '6', 0)")
+			w.expect("0 1 2 3 4 5 6")
+		})
+	}
+}

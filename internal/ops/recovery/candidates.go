@@ -160,6 +160,11 @@ func (r *recovery) count(ctx context.Context, snapshot *table.Snapshot, queries 
 			report = caveatf
 		}
 		report("checked %d row{|s} of %s.%s, ordered %s", n, q.Table.Schema, q.Table.Name, order)
+		if isBackfill && n > 0 {
+			if err := r.warnOfTombstones(ctx, snapshot, q); err != nil {
+				return total, err
+			}
+		}
 		if isBackfill && n > 1 {
 			if err := r.warnOfOrder(ctx, snapshot, q); err != nil {
 				return total, err

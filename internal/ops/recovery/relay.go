@@ -1,7 +1,9 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -51,19 +53,37 @@ func shapes(ctx context.Context, conn *pgx.Conn, queries ...table.Query) ([]*sha
 	return shape.Read(ctx, conn, names...)
 }
 
-// RelayAdvice points to the condition of a backfill if one of the tables seems to be read by a polling relay, and warns
-// if the order of that table's unsent rows is not known. Otherwise it returns "".
-func RelayAdvice(ctx context.Context, conn *pgx.Conn, queries []table.Query) (string, error) {
+// RelayAdvice points to the condition of a backfill if one of the tables seems to be read by a polling relay, and warns if that table's unsent
+// rows have no known order or no payload. Without such a table, it checks only the payloads of the first. db must have a table.
+func RelayAdvice(ctx context.Context, db database.DB, conn *pgx.Conn) (string, error) {
+	queries := db.Queries()
 	advice, q, err := firstRelayed(ctx, conn, queries)
-	if advice.Text == "" {
+	if err != nil {
 		return "", err
 	}
-	q.Where = advice.NotSent
-	warning, err := orderWarning(ctx, conn, q)
-	if warning != "" {
-		advice.Text += ". But " + warning
+	if advice.Text == "" {
+		q = queries[0]
 	}
-	return advice.Text, err
+	q.Where = advice.NotSent
+	tables, err := shapes(ctx, conn, q)
+	if err != nil {
+		return "", err
+	}
+	var parts []string
+	if advice.Text != "" {
+		warning, err := orderWarning(ctx, conn, q)
+		if err != nil {
+			return "", err
+		}
+		if warning != "" {
+			advice.Text += ". But " + warning
+		}
+		parts = append(parts, advice.Text)
+	}
+	for _, item := range tables[0].ReviewTombstones(ctx, shape.TombstonesOf(&db.Database.Outbox[q.Source]), q.Where) {
+		parts = append(parts, item.Sentence())
+	}
+	return strings.Join(parts, ". Also, "), nil
 }
 
 // firstRelayed returns the advice for the first table that a polling relay seems to read, and its query.
@@ -84,6 +104,29 @@ func orderWarning(ctx context.Context, conn *pgx.Conn, q table.Query) (string, e
 		return "", err
 	}
 	return tables[0].OrderWarning(ctx, q.Table.Columns[decode.RoleAggregateID].Name, q.OrderColumn, q.Where)
+}
+
+// warnOfTombstones tells the user at once how many rows of q have no payload.
+func (r *recovery) warnOfTombstones(ctx context.Context, snapshot *table.Snapshot, q table.Query) error {
+	var tables []*shape.Table
+	err := snapshot.With(func(conn *pgx.Conn) (err error) {
+		tables, err = shapes(ctx, conn, q)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	rule := shape.TombstonesOf(&r.Database.Outbox[q.Source])
+	condition := tables[0].TombstoneCondition(rule)
+	if condition == "" {
+		return nil
+	}
+	q.Where = condition + " and (" + cmp.Or(q.Where, "true") + "\n)" // the user's condition may end with a comment
+	n, err := snapshot.Count(ctx, q)
+	for _, item := range tables[0].DescribeTombstones(rule, n) {
+		r.Say("warning: " + item.Sentence())
+	}
+	return err
 }
 
 // warnOfOrder tells the user at once if updates may have changed the order of the rows of q.

@@ -24,7 +24,7 @@ func OlderRows(ctx context.Context, db database.DB) (found []string, advice stri
 		found, err = s.withRows(ctx, tables)
 	}
 	if len(found) > 0 {
-		advice, err = recovery.RelayAdvice(ctx, s.owner, s.Queries())
+		advice, err = recovery.RelayAdvice(ctx, s.DB, s.owner)
 	}
 	return found, advice, bridge.Explain(db.Database.Name, err)
 }

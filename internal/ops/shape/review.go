@@ -38,6 +38,8 @@ type Use struct {
 	Progress config.ProgressOptions // zero with the WAL
 	Kafka    bool
 	NoCounts bool // do not read rows
+
+	Tombstones Tombstones
 }
 
 // Unsent returns the SQL condition for rows that are not marked as sent, or "" if no row is marked. It does not have progress.where.
@@ -67,6 +69,9 @@ func (t *Table) Review(ctx context.Context, u Use) (found finding.List, err erro
 	if c := t.Columns.Get(u.TextKey); c.Kind == "bytea" {
 		found.Add(finding.Note, "key", fmt.Sprintf("column %s of %s is a bytea", c.SQL, t.Name), `keys are published as Postgres prints them, \x and hex digits`,
 			"for its bytes, set outbox.bytea_key: bytes before the first event. A later change moves keys to other partitions")
+	}
+	if p.Marks() && !u.NoCounts {
+		found = append(found, t.ReviewTombstones(ctx, u.Tombstones, u.Unsent())...)
 	}
 	open := t.Columns.Where(func(c Column) bool { return c.Name != p.Column && c.Name != p.SentAt && !c.In(p.Where) })
 	named := t.reviewHolds(ctx, &found, open.Holds(), u)

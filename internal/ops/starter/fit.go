@@ -90,6 +90,11 @@ func (f *fitting) run(ctx context.Context) ([]Line, error) {
 	if err := ops.Steps(ctx, choose, f.review, f.chooseAudit, f.reviewServer); err != nil {
 		return nil, err
 	}
+	hasRelay := all.StatusColumn().Name != "" || f.Progress.Marks()
+	hasKafkaKey := f.sink == "" && f.columns[decode.RoleAggregateID] != ""
+	if hasRelay && hasKafkaKey {
+		f.say("note", "if walferry replaces a relay, set kafka.partitioner to match its client, or keys may move to other partitions (docs/guides/kafka.md)")
+	}
 	return f.report(), nil
 }
 
@@ -158,6 +163,9 @@ func (f *fitting) prepareBackfill(ctx context.Context) error {
 	if advice.Text != "" {
 		f.say("note", "%s. With --source poll, walferry marks the rows as the relay does", advice.Text)
 	}
+	for _, item := range f.table.ReviewTombstones(ctx, f.usage().Tombstones, advice.NotSent) {
+		f.say(item.Label(), "%s", item.Sentence())
+	}
 	if err := f.chooseWALOrder(ctx); err != nil || f.orderColumn == "" {
 		return err
 	}
@@ -184,14 +192,25 @@ func (f *fitting) chooseWALOrder(ctx context.Context) error {
 	case f.orderColumn == "":
 		f.say("warning", "%s", f.table.NoOrderWarning())
 	default:
-		f.say("note", "a backfill or a repair sorts rows by column %s, which no sequence fills: events of a key keep their order only if its values rise", f.orderColumn)
+		f.say("note", "a backfill or a repair sorts rows by %s", f.describeOrder())
 	}
 	return nil
+}
+
+// describeOrder names an order column that no sequence fills, and its risk.
+func (f *fitting) describeOrder() string {
+	text := "column " + f.orderColumn + ", which no sequence fills: events of a key keep their order only if its values rise"
+	if c := f.table.Columns.Get(f.orderColumn); c.Key && c.IsInteger() {
+		return text
+	}
+	return text + ". now() is the start of the transaction, so one that began earlier sorts first even if it commits later. " +
+		"If the table has a version that rises with each event of a key, name that in order_column"
 }
 
 // usage returns what the file does with the table.
 func (f *fitting) usage() shape.Use {
 	u := shape.Use{Order: f.orderColumn, Progress: f.progress(), Kafka: f.sink == ""}
+	u.Tombstones.Payload = f.columns[decode.RolePayload]
 	for _, c := range f.table.Columns {
 		if !slices.Contains(f.unused, c) || f.inTopic(c) || c.Name == f.orderColumn || c.Name == f.timeColumn {
 			u.Read = append(u.Read, c.Name)

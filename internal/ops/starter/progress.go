@@ -124,7 +124,7 @@ func (f *fitting) chooseOrder() {
 	}
 	f.orderColumn = all.Where(func(c column) bool { return c.Key && c.IsInteger() }).First().Name
 	if f.orderColumn = cmp.Or(f.orderColumn, f.timeColumn, all.CreationTime().Name); f.orderColumn != "" {
-		f.say("warning", "rows are published in the order of column %s, which no sequence fills: events of a key keep their order only if its values rise", f.orderColumn)
+		f.say("warning", "rows are published in the order of %s", f.describeOrder())
 	}
 }
 
