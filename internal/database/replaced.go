@@ -67,16 +67,20 @@ func (db DB) leavesNoGap(ctx context.Context, conn *pgx.Conn, r known.Replacemen
 		return false, nil
 	}
 	schema, name, _ := strings.Cut(r.Name, ".")
+	successor := replication.Table{Schema: schema, Name: name}
 	if counted && db.Database.Audit && !db.Database.SkipReplicated {
 		patterns := db.Database.Patterns
 		entry := patterns[slices.IndexFunc(patterns, func(p config.Outbox) bool { return db.Table(p).Matches(schema, name) })]
 		entry.Table = r.Name
 		audited, err := AuditTables(db.Settings, []config.Outbox{entry})[0].ShowsUnsent(ctx, conn)
-		if audited || err != nil {
-			return audited, err
+		if err != nil {
+			return false, err
+		}
+		if audited { // the audit cannot see deleted rows
+			return table.KeepsEarlyRows(ctx, conn, db.Database.Publication, successor)
 		}
 	}
-	return table.FollowedPublication(ctx, conn, db.Database.Publication, replication.Table{Schema: schema, Name: name})
+	return table.FollowedPublication(ctx, conn, db.Database.Publication, successor)
 }
 
 func isDropped(ctx context.Context, conn *pgx.Conn, oid uint32) (dropped bool, err error) {

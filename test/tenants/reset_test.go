@@ -98,6 +98,78 @@ func TestResetWithoutEvidenceIsAGap(t *testing.T) {
 	}
 }
 
+func TestResetWithDeletedEarlyRowsIsAGap(t *testing.T) {
+	t.Parallel()
+	s := newSchemas(site.New(t), true)
+	s.migrate(true, dropA+signUpSQL("t_a", "a2"), "DELETE FROM t_a.outbox")
+	s.Expect("a1 a2 b1")
+	s.bridge.Stop()
+	for _, sql := range []string{dropA + createSQL("t_a"), eventSQL("t_a", "x1"), "DELETE FROM t_a.outbox", publishSQL("t_a")} {
+		s.Exec(sql)
+	}
+	s.Do(1, "doctor", "another table has replaced it")
+	s.Run().Exit(67, "t_a.outbox")
+	s.Do(0, "repair --yes --backfill", "cannot publish deleted rows")
+	s.start()
+}
+
+func TestResetTellsWhetherEarlyRowsRemain(t *testing.T) {
+	t.Parallel()
+	const (
+		remove   = "DELETE FROM t_a.outbox"
+		truncate = "TRUNCATE t_a.outbox"
+		vacuum   = "VACUUM t_a.outbox"
+		late     = "SET track_counts = off;" // the statistics of this session never arrive
+		alter    = "ALTER TABLE t_a.outbox ALTER id TYPE text; GRANT ALL ON t_a.outbox TO PUBLIC; REVOKE ALL ON t_a.outbox FROM PUBLIC"
+	)
+	create := createSQL("t_a")
+	publish := publishSQL("t_a")
+	events := eventSQL("t_a", "a1") + eventSQL("t_a", "a2")
+	partitioned := strings.TrimSuffix(create, ";") + " PARTITION BY RANGE (at); CREATE TABLE t_a.rest PARTITION OF t_a.outbox DEFAULT"
+	remain := map[string][]string{
+		"published at once": {create + publish, events, remove, truncate, alter},
+		"empty":             {create, publish},
+		"early rows":        {create, late + events, publish, "ALTER TABLE t_a.outbox ADD note text"},
+		"updated":           {create, events + "UPDATE t_a.outbox SET type = 'x'", publish},
+		"vacuumed":          {create, events, vacuum, publish},
+		"partitioned":       {partitioned, events, publish},
+	}
+	removed := map[string][]string{
+		"last row":             {create, events, remove + " WHERE payload = 'a2'", publish},
+		"late statistics":      {create, late + events + remove, publish},
+		"late, and later rows": {create, events, late + remove, late + publish + events},
+		"late, and vacuumed":   {create, late + events + remove, vacuum, publish},
+		"late, in a partition": {partitioned, late + events + remove, publish},
+		"truncated":            {create, events, truncate, publish, events},
+		"altered with ADD":     {create, events, remove, publish + alter},
+	}
+	for _, version := range []string{servers.PostgresVersions()[0], servers.NewestPostgres} {
+		pg, err := site.SharedPostgres(version)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := site.On(t, pg)
+		s.Exec("CREATE PUBLICATION p WITH (publish = 'insert', publish_via_partition_root)")
+		conn := s.Connect()
+		for want, cases := range map[bool]map[string][]string{true: remain, false: removed} {
+			for name, transactions := range cases {
+				s.Exec("DROP SCHEMA IF EXISTS t_a CASCADE")
+				for _, sql := range transactions {
+					s.Exec(sql)
+				}
+				site.Await(t, "the statistics", func() error {
+					got, err := table.KeepsEarlyRows(t.Context(), conn, "p", replication.Table{Schema: "t_a", Name: "outbox"})
+					s.Check(err)
+					if got != want {
+						return fmt.Errorf("version %s, %s: got %t, want %t", version, name, got, want)
+					}
+					return nil
+				})
+			}
+		}
+	}
+}
+
 func TestResetTellsWhetherRowsFollowedThePublication(t *testing.T) {
 	t.Parallel()
 	const trigger = `CREATE FUNCTION joins() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN

@@ -69,3 +69,39 @@ func FollowedPublication(ctx context.Context, conn *pgx.Conn, publication string
 	}
 	return !written || rowsTell && !hasEarlyRow, nil
 }
+
+// bornPublishedSQL says whether table $1 joined publication $2 in the transaction that created it. Unlike the table's row in pg_class, that of a
+// system column is not updated by ALTER TABLE, GRANT or TRUNCATE.
+const bornPublishedSQL = `/* walferry:born */ select exists (select from pg_catalog.pg_publication p where pubname = $2 and (puballtables or exists (
+	select from pg_catalog.pg_publication_rel r join pg_catalog.pg_attribute born on attrelid = prrelid and attnum = -1
+	where prpubid = p.oid and prrelid = $1::regclass and r.xmin = born.xmin)))`
+
+// removedSQL says whether a row may have been removed from table $1. TRUNCATE gives a table another file, as a rewrite does.
+//
+// The statistics show a DELETE only after a while. So the first row of each file must also be in its place. If an UPDATE may have moved it, or a
+// VACUUM may have freed its place, the table must have as many rows as were inserted.
+const removedSQL = `/* walferry:removed */ with
+	first_rows as materialized (select tableoid as part from %[1]s where ctid = '(0,1)'),
+	counts as materialized (select tableoid as part, count(*) as present from %[1]s group by tableoid)
+	select exists (select from pg_catalog.pg_class p,
+		lateral (select pg_relation_size(p.oid) > 0 and p.oid not in (select part from first_rows)) as file(lacks_first)
+		where p.oid = any(%[2]s) and relkind = 'r' and case
+			when relfilenode <> p.oid or pg_stat_get_tuples_deleted(p.oid) > 0 then true
+			when lacks_first and pg_stat_get_tuples_updated(p.oid) = 0 then true
+			when lacks_first or pg_stat_get_vacuum_count(p.oid) > 0
+				then pg_stat_get_tuples_inserted(p.oid) is distinct from (select present from counts where part = p.oid)
+		end)`
+
+// KeepsEarlyRows reports whether a published table still has the rows, if any, that were committed before it joined the publication. It needs
+// SELECT. Like FollowedPublication, it returns false in doubt, and its result must not release a row.
+func KeepsEarlyRows(ctx context.Context, conn *pgx.Conn, publication string, t replication.Table) (bool, error) {
+	var bornPublished, removed bool
+	err := conn.QueryRow(ctx, bornPublishedSQL, t.String(), publication).Scan(&bornPublished)
+	if err == nil && !bornPublished {
+		err = conn.QueryRow(ctx, fmt.Sprintf(removedSQL, t, Tree("$1::regclass")), t.String()).Scan(&removed)
+	}
+	if err != nil {
+		return false, fmt.Errorf("check whether rows of %s were removed: %w", t, err)
+	}
+	return !removed, nil
+}
