@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"syscall"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -180,6 +181,8 @@ var rules = []struct {
 		"correct it there, or remove it; slot and publication are fine"},
 	{match.SQLState("55006"), Standby, ""},
 	{match.SQLState("08P01"), Fatal, "is there a pooler in between? walferry needs a direct connection"},
+	{match.Is(hint.ErrTooFewSlots), Retry, "drop a slot that nobody needs, or raise max_replication_slots and restart Postgres"},
+	{noWalsender, Retry, "raise max_wal_senders and restart Postgres: the audit, keep and commands need a spare walsender. `walferry doctor` prints the value"},
 	// Connection exceptions, timeouts of idle sessions and transactions, rollbacks, locks, pg_cancel_backend and statement_timeout,
 	// shutdown and startup, and a lack of connections, memory or disk.
 	{match.SQLState("08", "25P03", "25P04", "57P05", "40", "55P03", "57014", "57P01", "57P02", "57P03", "53", "58030"), Retry, ""},
@@ -235,6 +238,10 @@ var (
 	// beforeBegin matches Postgres' failure to send a change when no BEGIN has arrived yet, so that the transaction is unknown. Since Postgres 15, a
 	// failing row filter causes this.
 	beforeBegin = match.When(func(e *replication.ServerError) bool { return e.Change != 0 && replication.CannotSend(e) })
+	// noWalsender goes by the name of the setting, which is not translated. Code and function are the same as for max_connections.
+	noWalsender = match.When(func(e *pgconn.PgError) bool {
+		return e.Code == "53300" && strings.Contains(e.Message, "max_wal_senders")
+	})
 	// tlsAlert matches an alert that the server has sent. crypto/tls does not export its type, but uses this Op for nothing else.
 	tlsAlert = match.When(func(e *net.OpError) bool { return e.Op == "remote error" })
 )

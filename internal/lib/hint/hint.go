@@ -62,3 +62,6 @@ func OlderSlot(format string, args ...any) error {
 
 // AllowPlugin is the advice for a server that forbids walferry's output plugin.
 const AllowPlugin = "add pgoutput to the plugins in the setting output_plugin_libraries, and reload Postgres' configuration"
+
+// ErrTooFewSlots is in the error of a recovery for which the server has no room. It is no *Error, because a temporary slot may be free again soon.
+var ErrTooFewSlots = errors.New("too few replication slots are free")

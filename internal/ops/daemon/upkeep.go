@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
@@ -157,7 +158,7 @@ func (u *upkeep) audit(ctx context.Context, ages audit.Span) error {
 		u.audited, u.recent.next = cmp.Or(report.VerifiedUpTo, report.Time), time.Now().Add(u.recent.every)
 		log.Debug().Stringer("result", report).Msg("audited")
 	case ctx.Err() == nil && !errors.Is(err, audit.ErrGaveWay):
-		log.Warn().Err(err).Msg("the audit has failed, and is repeated later")
+		withHint(log.Warn(), err).Msg("the audit has failed, and is repeated later")
 	}
 	return err
 }
@@ -200,7 +201,7 @@ func (u *upkeep) release(ctx context.Context) error {
 	err := prune.Release(ctx, prune.Options{DB: u.db, Timeout: upkeepTimeout, Say: say}, !u.registered)
 	u.registered = u.registered || err == nil || errors.Is(err, prune.ErrUnreleased)
 	if errors.Is(err, prune.ErrUnreleased) && ctx.Err() == nil && !errors.Is(err, audit.ErrGaveWay) {
-		log.Warn().Err(err).Msg("another walferry keeps rows that this one may have passed; that is repeated later")
+		withHint(log.Warn(), err).Msg("another walferry keeps rows that this one may have passed; that is repeated later")
 	}
 	return err
 }
@@ -227,7 +228,7 @@ func (u *upkeep) prune(ctx context.Context) error {
 		result.Kept = &kept
 	}
 	if err != nil {
-		log.Warn().Err(err).Msg("old rows could not all be deleted; that is repeated later")
+		withHint(log.Warn(), err).Msg("old rows could not all be deleted; that is repeated later")
 		result.Error = err.Error()
 	}
 	u.pruning.every = min(u.db.Database.Keep, time.Hour)
@@ -260,4 +261,12 @@ func (u *upkeep) forgetPruned() {
 		u.gauges.failed.DeleteLabelValues(u.db.Database.Name)
 		u.gauges.kept.DeletePartialMatch(prometheus.Labels{"database": u.db.Database.Name})
 	}
+}
+
+// withHint adds an error to a line of the log, together with its advice.
+func withHint(line *zerolog.Event, err error) *zerolog.Event {
+	if explained, ok := errors.AsType[*bridge.Error](err); ok && explained.Hint != "" {
+		line = line.Str("hint", explained.Hint)
+	}
+	return line.Err(err)
 }

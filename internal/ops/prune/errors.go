@@ -3,6 +3,7 @@ package prune
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -51,13 +52,25 @@ func (t *pruner) missingRight(ctx context.Context) string {
 	bypass := "ALTER ROLE " + replication.QuoteIdentifier(role) + " BYPASSRLS"
 	switch {
 	case err != nil && t.background:
-		return "GRANT SELECT, DELETE ON " + t.name + " to walferry's role, or let `walferry init --admin-dsn ADMIN_DSN` do that"
+		return t.grants(ctx) + " to walferry's role, or let `walferry init --admin-dsn ADMIN_DSN` do that"
 	case err != nil:
-		return "pass the table's owner with --admin-dsn. If it has no partitions, it is enough to GRANT SELECT, DELETE ON " + t.name + " to walferry's role"
+		return "pass the table's owner with --admin-dsn. If it has no partitions, it is enough to " + t.grants(ctx) + " to walferry's role"
 	case forced:
 		return "row-level security applies even to the owner of " + hidden + ": " + bypass + ", or ALTER TABLE " + hidden + " NO FORCE ROW LEVEL SECURITY and prune as its owner"
 	}
 	return "row-level security would hide rows of " + hidden + ": " + bypass + ", or pass the table's owner with --admin-dsn"
+}
+
+// grants names the privileges for deleting rows. It leaves out USAGE on the schema if the role is known to have it.
+func (t *pruner) grants(ctx context.Context) string {
+	onTable := "GRANT SELECT, DELETE ON " + t.name
+	schema, _, _ := strings.Cut(t.outbox.Table, ".")
+	var hasUsage bool
+	err := t.conn.QueryRow(ctx, `/* walferry:usage */ select has_schema_privilege($1::text, 'USAGE')`, schema).Scan(&hasUsage)
+	if err == nil && hasUsage {
+		return onTable
+	}
+	return "GRANT USAGE ON SCHEMA " + replication.QuoteIdentifier(schema) + " and " + onTable
 }
 
 // missingOwnership returns the statements that let the option keep drop partitions, or "" if the role owns them all.

@@ -163,6 +163,21 @@ func (r *recovery) inspectServer(ctx context.Context, pg *primary, slot *replica
 	return &deployment{pg: pg, slot: slot, lost: lost, publication: publication, state: server, creator: creator}, nil
 }
 
+// CheckFreeSlots fails unless the server has room for a temporary slot and for its permanent copy, which takes the place
+// of a lost slot of that name.
+func CheckFreeSlots(ctx context.Context, conn *pgx.Conn, slot string) error {
+	var free, needed int
+	err := conn.QueryRow(ctx, `/* walferry:free */ select current_setting('max_replication_slots')::int - count(*) as free,
+		2 - count(*) filter (where slot_name = $1) as needed from pg_catalog.pg_replication_slots`, slot).Scan(&free, &needed)
+	if err != nil {
+		return fmt.Errorf("count the free replication slots: %w", err)
+	}
+	if free < needed {
+		return fmt.Errorf("%w: creating slot %q from a temporary slot needs %d, and the server has %d", hint.ErrTooFewSlots, slot, needed, free)
+	}
+	return nil
+}
+
 func readWALEnd(ctx context.Context, conn *pgx.Conn) (event.LSN, error) {
 	var end string
 	if err := conn.QueryRow(ctx, `/* walferry:end */ select pg_current_wal_insert_lsn()::text`).Scan(&end); err != nil {

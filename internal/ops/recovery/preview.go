@@ -59,6 +59,11 @@ func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, e
 	if err != nil {
 		return Forecast{}, err
 	}
+	if !damage.HasSlot || d.lost != nil {
+		if err := CheckFreeSlots(ctx, pg.conn, r.Database.Slot); err != nil {
+			return Forecast{}, err
+		}
+	}
 	if damage.Unbounded {
 		p.bound = bound{}
 	}

@@ -139,7 +139,12 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := r.checkKeptSlot(ctx, p); err != nil {
+	if p.keepsSlot() {
+		err = r.checkKeptSlot(ctx, p)
+	} else {
+		err = CheckFreeSlots(ctx, pg.conn, r.Database.Slot)
+	}
+	if err != nil {
 		return nil, err
 	}
 	losses, err := r.losses(ctx, d, p)

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
@@ -58,7 +59,7 @@ func (r *restorer) countForSlot(ctx context.Context) (f forecast, _ error) {
 	switch {
 	case err == nil:
 		f = forecast{rows: found.Rows, twice: found.Twice, amount: countIfAny("%d row{|s}", found.Rows)}
-	case ctx.Err() != nil, failsDryRun, errors.Is(err, table.ErrGaveWay):
+	case ctx.Err() != nil, failsDryRun, errors.Is(err, table.ErrGaveWay), errors.Is(err, hint.ErrTooFewSlots):
 		return f, r.explain(err)
 	default: // the restoration may remove the cause, such as a missing right. If not, the recovery fails with it
 		if f, err = r.countAll(ctx, err); err != nil {

@@ -38,7 +38,7 @@ func CheckBeforeSlot(ctx context.Context, db database.DB) error {
 	err := s.tryPublication(ctx)
 	_, _ = s.owner.Exec(ctx, "rollback") // if it fails, closing the connection does the same
 	if err != nil {
-		return s.explainPublish(ctx, fmt.Errorf("set up publication %q: %w", s.Database.Publication, err))
+		return s.explainPublish(ctx, fmt.Errorf("set up publication %q: %w", s.Database.Publication, err), s.tables, s.grantCreateSQL())
 	}
 	return nil
 }

@@ -57,7 +57,7 @@ func (s *setup) ensurePublication(ctx context.Context) error {
 	if !exists {
 		sql := publicationSQL(name, s.tables) + "; COMMENT ON PUBLICATION " + quoted + " IS " + replication.QuoteLiteral(database.CreatedByInit)
 		if err := s.publish(ctx, sql, s.tables); err != nil {
-			return s.explainPublish(ctx, fmt.Errorf("create publication %q: %w", name, err))
+			return s.explainPublish(ctx, fmt.Errorf("create publication %q: %w", name, err), s.tables, s.grantCreateSQL())
 		}
 		s.did("created publication " + quoted)
 		s.added, s.newPublication = s.tables, true
@@ -73,7 +73,8 @@ func (s *setup) ensurePublication(ctx context.Context) error {
 	}
 	for _, t := range s.added { // a bridge with an older configuration must find the note at the table's first row
 		if err := s.publish(ctx, note+addSQL(name, t), []replication.Table{t}); err != nil {
-			return s.explainPublish(ctx, fmt.Errorf("add %s to publication %q: %w", t, name, err))
+			return s.explainPublish(ctx, fmt.Errorf("add %s to publication %q: %w", t, name, err), []replication.Table{t},
+				"only the owner of publication "+quoted+" can add a table to it")
 		}
 		s.did(fmt.Sprintf("added %s to publication %s", t, quoted))
 	}
@@ -86,14 +87,18 @@ func (s *setup) hasPublication(ctx context.Context) (bool, error) {
 		`/* walferry:exists */ select exists(select from pg_catalog.pg_publication where pubname = $1)`, name)
 }
 
-// explainPublish adds a hint to a permission error from CREATE or ALTER PUBLICATION: the role needs table ownership, or CREATE on the database.
-func (s *setup) explainPublish(ctx context.Context, err error) error {
-	for _, t := range s.tables {
+// explainPublish adds a hint to a permission error from CREATE or ALTER PUBLICATION. ifOwner is the hint for a role that owns the tables.
+func (s *setup) explainPublish(ctx context.Context, err error, tables []replication.Table, ifOwner string) error {
+	for _, t := range tables {
 		if owned, askErr := s.owns(ctx, t); askErr == nil && !owned {
 			return s.explain(err, "only the owner of "+t.String()+" can publish it: have the owner run what `walferry init --print` prints")
 		}
 	}
-	return s.explain(err, "GRANT CREATE ON DATABASE "+replication.QuoteIdentifier(s.server.Database)+" TO "+s.ownerRole())
+	return s.explain(err, ifOwner)
+}
+
+func (s *setup) grantCreateSQL() string {
+	return "GRANT CREATE ON DATABASE " + replication.QuoteIdentifier(s.server.Database) + " TO " + s.ownerRole()
 }
 
 // lockPause is the delay between attempts to lock the outbox tables. It lets the writers that the last attempt blocked proceed.

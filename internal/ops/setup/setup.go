@@ -63,7 +63,7 @@ func (s *setup) run(ctx context.Context) (err error) {
 	defer func() { err = s.failure(ctx, err) }()
 	defer s.close(ctx)
 	// Prepare the store before creating the slot: a slot retains WAL as soon as it exists, even if no bridge can start.
-	err = ops.Steps(ctx, s.connect, s.checkEdit, s.look, s.checkNotPolled, s.checkSources, s.checkNamesakes,
+	err = ops.Steps(ctx, s.connect, s.checkEdit, s.look, s.checkNotPolled, s.checkSources, s.checkNamesakes, s.checkFreeSlots,
 		s.ensureReplicationRole, s.checkStream, s.prepareState,
 		s.ensureTables, s.checkSlotAge, s.warnOfTables, s.grantSelect, s.prepareUpkeep)
 	if err != nil {
@@ -74,6 +74,13 @@ func (s *setup) run(ctx context.Context) (err error) {
 		return ops.Steps(ctx, s.backfill, s.endFailover, s.ensureRetention, s.prepareCatchUp, s.noteRisks)
 	}
 	return ops.Steps(ctx, s.createSlot, s.noteOldRows, s.firstCheckpoint, s.endFailover, s.ensureRetention, s.prepareCatchUp, s.noteRisks, s.noteSuperuser)
+}
+
+func (s *setup) checkFreeSlots(ctx context.Context) error {
+	if s.backfill == nil || s.slot != nil {
+		return nil
+	}
+	return recovery.CheckFreeSlots(ctx, s.owner, s.Database.Slot)
 }
 
 func (s *setup) prepareState(ctx context.Context) error {

@@ -192,7 +192,7 @@ func (r *Report) String() string {
 	case r.VerifiedRows == 0 && r.UnknownRows > 0:
 		return "unknown for " + rowsText(r.UnknownRows, "")
 	case r.VerifiedRows == 0 && r.NotAudited > 0:
-		return "not audited"
+		return plural.Sprintf("%d table{|s} not audited, and no other rows to verify at %s UTC", r.NotAudited, r.Time.Format(toTheMinute))
 	case r.VerifiedRows == 0:
 		return "no rows to verify at " + r.Time.Format(toTheMinute) + " UTC"
 	}
