@@ -80,8 +80,8 @@ func (s *setup) listByTransaction(ctx context.Context, bound uint64) (*delivery.
 	for _, q := range s.Queries() {
 		var relation uint32
 		t := database.Published(q.Table)
-		rows, _ := s.conn.Query(ctx, `/* walferry:stored */ select part from pg_catalog.pg_class c join pg_catalog.pg_namespace n on n.oid = relnamespace,
-			unnest(`+table.Tree("c.oid")+`) as part where nspname = $1 and relname = $2`, t.Schema, t.Name) // ForEachRow returns the error
+		rows, _ := s.conn.Query(ctx, `/* walferry:stored */ select part from pg_catalog.pg_class c,
+			unnest(`+table.Tree("c.oid")+`) as part where `+table.Named("$1", "$2"), t.Schema, t.Name) // ForEachRow returns the error
 		_, err := pgx.ForEachRow(rows, []any{&relation}, func() error {
 			m.AddOlder(t.Schema+"."+t.Name, relation, bound)
 			return nil

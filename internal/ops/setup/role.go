@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -145,7 +146,7 @@ func (s *setup) grantSelect(ctx context.Context) error {
 func (s *setup) mayRead(ctx context.Context, t replication.Table) (bool, error) {
 	return s.ask(ctx, "the permissions on table "+t.String(), `/* walferry:role */ select has_schema_privilege($3::name, n.oid, 'USAGE')
 		and has_table_privilege($3::name, c.oid, 'SELECT') from pg_catalog.pg_class c join pg_catalog.pg_namespace n on n.oid = relnamespace
-		where nspname = $1 and relname = $2`, t.Schema, t.Name, s.conn.Config().User)
+		where `+table.Named("$1", "$2"), t.Schema, t.Name, s.conn.Config().User)
 }
 
 // cannotLogIn reports whether the server rejects the role or its password.

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -73,9 +74,9 @@ func (s *setup) withRows(ctx context.Context, tables []replication.Table) (found
 			}
 			return yes
 		}
-		const table = `exists(select from pg_catalog.pg_class c join pg_catalog.pg_namespace n on n.oid = relnamespace where nspname = $1 and relname = $2 and `
-		stored := ask(table+"coalesce((select sum(pg_relation_size(relid)) from pg_partition_tree(c.oid)), pg_relation_size(c.oid)) > 0)", t.Schema, t.Name)
-		readable := stored && ask(table+"has_schema_privilege(n.oid, 'USAGE') and has_table_privilege(c.oid, 'SELECT') and not row_security_active(c.oid))", t.Schema, t.Name)
+		existsWith := `exists(select from pg_catalog.pg_class c join pg_catalog.pg_namespace n on n.oid = relnamespace where ` + table.Named("$1", "$2") + " and "
+		stored := ask(existsWith+"coalesce((select sum(pg_relation_size(relid)) from pg_partition_tree(c.oid)), pg_relation_size(c.oid)) > 0)", t.Schema, t.Name)
+		readable := stored && ask(existsWith+"has_schema_privilege(n.oid, 'USAGE') and has_table_privilege(c.oid, 'SELECT') and not row_security_active(c.oid))", t.Schema, t.Name)
 		switch {
 		case !stored:
 		case !readable:

@@ -56,7 +56,7 @@ var catalogSQL = `/* walferry:audited */ select json_build_object('OID', c.oid::
 		from unnest($3::name[]) with ordinality as w(name, n) left join pg_catalog.pg_attribute a on attrelid = c.oid and attname = name
 		left join pg_catalog.pg_type y on y.oid = atttypid))::text
 	from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace, lateral (select ` + table.Tree("c.oid") + ` as tree offset 0) parts
-	where nspname = $1 and relname = $2`
+	where ` + table.Named("$1", "$2")
 
 // describe returns the zero catalog if there is no such table. It takes no lock.
 func (t *Table) describe(ctx context.Context, conn *pgx.Conn) (c catalog, err error) {

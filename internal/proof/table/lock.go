@@ -25,8 +25,7 @@ const rewrittenState = "WF003"
 // The lock cannot simply be taken first, because the snapshot of a new slot exists before any transaction can use it.
 // It is taken by a query, because LOCK TABLE would refuse a role that may read only some columns.
 func Lock(t replication.Table) string {
-	seen := fmt.Sprintf(`(select c.oid from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace where nspname = %s and relname = %s)`,
-		replication.QuoteLiteral(t.Schema), replication.QuoteLiteral(t.Name))
+	seen := fmt.Sprintf(`(select c.oid from pg_catalog.pg_class c where %s)`, Named(replication.QuoteLiteral(t.Schema), replication.QuoteLiteral(t.Name)))
 	return "do " + replication.QuoteLiteral(fmt.Sprintf(`begin
 		perform from %s limit 0;
 		if exists (select from pg_catalog.pg_class where oid = %[2]s and relkind = 'r' and relfilenode = pg_relation_filenode(oid) and relname = %[5]s
@@ -42,6 +41,12 @@ func Lock(t replication.Table) string {
 		end if;
 	end`, t, replication.QuoteLiteral(t.String())+"::regclass", Tree(seen), rewrittenState,
 		replication.QuoteLiteral(t.Name), replication.QuoteLiteral(t.Schema))) + ";"
+}
+
+// Named returns a condition that row c of pg_class has a schema and a name, which are SQL. A join is much slower while the catalog is not
+// analyzed: Postgres then scans all schemas for each table of that name.
+func Named(schema, name string) string {
+	return "c.relname = " + name + " and c.relnamespace = (select oid from pg_catalog.pg_namespace where nspname = " + schema + ")"
 }
 
 // Tree returns an SQL expression for the sorted array of the OIDs of a table and of all its partitions, as the

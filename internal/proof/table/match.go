@@ -82,7 +82,7 @@ func (s *Snapshot) lock(ctx context.Context, q Query) (only bool, err error) {
 // between the snapshot and the search for matches.
 func (s *Snapshot) seen(ctx context.Context, q Query) (m Match) {
 	err := s.conn.QueryRow(ctx, `/* walferry:seen */ select c.oid from pg_catalog.pg_class c
-		join pg_catalog.pg_namespace s on s.oid = relnamespace where nspname = $1 and relname = $2`, q.Table.Schema, q.Table.Name).Scan(&m.OID)
+		where `+Named("$1", "$2"), q.Table.Schema, q.Table.Name).Scan(&m.OID)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return q.Match
 	}
