@@ -171,11 +171,13 @@ func TestExactlyOnceWhileOnlyEndsAreWritten(t *testing.T) {
 			r.kafka.SleepControl(func() { sleep(100 * time.Millisecond) })
 			return nil, nil, false
 		})
-		r.commit(outboxRow(0))
+		r.commit(outboxRow(0)) // the checkpoint of a topic's first event waits for its end
+		sleep(2 * time.Second)
+		r.commit(outboxRow(1))
 		sleep(5 * time.Second)
 		held, release := r.holdEnd()
 		<-held
-		r.commit(outboxRow(1))
+		r.commit(outboxRow(2))
 		sleep(time.Second)
 		close(release)
 		sleep(5 * time.Second)
@@ -183,7 +185,7 @@ func TestExactlyOnceWhileOnlyEndsAreWritten(t *testing.T) {
 			t.Errorf("%d sessions, want 1; the last error was %q", s.Sessions, s.LastError)
 		}
 		r.finishAfter(20 * time.Second)
-		r.mustHaveOnce(2)
+		r.mustHaveOnce(3)
 	})
 }
 
