@@ -125,11 +125,11 @@ func (f *Facts) byInstance(j *Judgement) *Judgement {
 
 // bySession returns what a session knows before its watch has run out of patience.
 func (f *Facts) bySession(j *Judgement, s *Session) *Judgement {
-	blamesAnInstance := j.Is(Stalled) && (j.Side == Other || j.Side == Bridge)
+	mayBeTheStore := j.Is(Stalled) && (j.Side == Other || j.Side == Bridge || j.Side == Store)
 	switch {
 	case s.Blocked != "":
 		return stalled(Broker, oneLine(s.Blocked), action("correct that; "+continues)).since(j)
-	case blamesAnInstance && s.FailingStore != "": // all instances need the same store
+	case mayBeTheStore && s.FailingStore != "": // all instances need the same store
 		return stalled(Store, s.FailingStore+" is not available, and events wait", f.run(" asks the store and the broker", "status")).since(j)
 	case j.Is(Stalled), j.Is(Decoding), j.Is(Paused) && s.PauseStored:
 		return j
