@@ -95,6 +95,9 @@ func Leftovers(ctx context.Context, conn *pgx.Conn, db *config.Database, entries
 	if err != nil {
 		return nil, fmt.Errorf("look for leftover slots: %w", err)
 	}
+	if !slices.ContainsFunc(slots, func(s serverSlot) bool { return !s.Active }) {
+		return nil, nil // without parsing the DSN of each entry
+	}
 	v := &inventory{
 		slots:   slots,
 		entries: map[string][]config.Database{},
