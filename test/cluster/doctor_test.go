@@ -38,7 +38,7 @@ func TestOneRestartMakesRoomForFiftyDatabases(t *testing.T) {
 	d.Check(pg.Restart(t.Context()))
 
 	expectCount(t, d.Do(0, "init"), "warning", 0)
-	awaitCount(d.lead(), "/", "<caption>Audit", 50)
+	d.awaitAudits(d.lead())
 	for _, s := range d.databases {
 		s.Exec(site.InsertOutbox, "a", `"a1"`)
 	}

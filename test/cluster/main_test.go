@@ -68,6 +68,13 @@ func (d deployment) lead() *site.Process {
 	return p
 }
 
+// awaitAudits waits until each database has finished its first audit, and its events flow.
+func (d deployment) awaitAudits(leader *site.Process) {
+	awaitCount(leader, "/", "<caption>Audit", len(d.databases))
+	awaitCount(leader, "/", "not audited yet", 0)
+	awaitCount(leader, "/", "Flowing: ", len(d.databases))
+}
+
 func awaitCount(p *site.Process, path, text string, want int) {
 	p.T.Helper()
 	site.Await(p.T, text, func() error {

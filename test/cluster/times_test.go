@@ -82,7 +82,7 @@ func measure(t *testing.T, pg *servers.PG, keys string, n int) figures {
 		d.databases[i%len(d.databases)].Exec(insert, "a", `"a1"`)
 	}
 	d.Expect(strings.Repeat("a1 ", n))
-	awaitCount(leader, "/", "<caption>Audit", len(d.databases))
+	d.awaitAudits(leader) // they would count in each measurement
 	f.command(d, "status", "--admin-listen", leader.Admin)
 	f.command(d, "doctor", "--admin-listen", leader.Admin)
 	f["Postgres, % of a core"] = unrelatedLoad(site.On(t, pg), pg)
