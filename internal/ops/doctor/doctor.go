@@ -19,6 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/internal/ops/status"
 )
 
 // Status is the severity of a check's result.
@@ -107,6 +108,9 @@ func Run(ctx context.Context, o Options) []Check {
 	return append(report("configuration", append(own, checkTemporary()...)), slices.Concat(results...)...)
 }
 
+// askLocalEvery limits the requests to a running walferry, because each answer has the status of all its databases.
+const askLocalEvery = 2 * time.Second
+
 // checkDestination checks databases that have one destination. several says that there are other destinations.
 func (o *Options) checkDestination(ctx context.Context, databases []config.Database, several bool) []Check {
 	k := o.checkBroker(ctx, databases)
@@ -115,12 +119,18 @@ func (o *Options) checkDestination(ctx context.Context, databases []config.Datab
 		title += " of " + finding.Some(config.Names(databases))
 	}
 	checks := complete(report(title, k.List), hint.Target{File: o.File})
+	var local status.Local
+	var asked time.Time
 	for _, db := range databases {
+		if time.Since(asked) > askLocalEvery {
+			local = status.AskLocal(o.Config.Admin.Listen)
+			asked = time.Now()
+		}
 		target := hint.Target{File: o.File}
 		if len(o.Config.Databases) > 1 {
 			target.Database = db.Name
 		}
-		checks = append(checks, complete(o.checkDatabase(ctx, db, k), target)...)
+		checks = append(checks, complete(o.checkDatabase(ctx, db, k, local), target)...)
 	}
 	if k.Complete == nil {
 		return checks

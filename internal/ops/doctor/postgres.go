@@ -31,11 +31,11 @@ type postgres struct {
 }
 
 // checkDatabase returns all findings about one database. b is what the broker has found out about itself.
-func (o *Options) checkDatabase(ctx context.Context, db config.Database, b finding.Broker) []Check {
+func (o *Options) checkDatabase(ctx context.Context, db config.Database, b finding.Broker, local status.Local) []Check {
 	ctx, cancel := o.withTimeout(ctx)
 	defer cancel()
 	opened := wiring.Open(wiring.New(o.Config, db, zerolog.Nop()))
-	view := status.Look(ctx, o.Config, opened, status.AskLocal(o.Config.Admin.Listen))
+	view := status.Look(ctx, o.Config, opened, local)
 	view.Broker = &b
 	p := &postgres{clients: o.clients, Database: diagnosis.Database{
 		DB: opened, Broker: b, TransactionAge: o.TransactionAge,
