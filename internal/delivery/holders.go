@@ -97,9 +97,12 @@ func addTopicsOfRows(ctx context.Context, db database.DB, snapshot *table.Snapsh
 		columns = append(columns, name)
 		texts = append(texts, table.TextSQL(replication.QuoteIdentifier(name)))
 	}
-	from := pgx.Identifier{r.ev.Layout.Schema, r.ev.Layout.Table}.Sanitize()
-	sql := "/* walferry:topics */ select distinct array[" + strings.Join(texts, ", ") + "]::text[] from " + from
+	from := replication.Table{Schema: r.ev.Layout.Schema, Name: r.ev.Layout.Table}
+	sql := "/* walferry:topics */ select distinct array[" + strings.Join(texts, ", ") + "]::text[] from " + from.String()
 	return snapshot.With(func(conn *pgx.Conn) error {
+		if _, err := conn.Exec(ctx, table.Lock(from)); err != nil { // a rewritten table would look empty
+			return err
+		}
 		var values [][]byte
 		rows, _ := conn.Query(ctx, sql) // ForEachRow returns the error
 		_, err := pgx.ForEachRow(rows, []any{&values}, func() error {
