@@ -150,7 +150,9 @@ func (r *streakRecord) applyStoredSettlement(value []byte, adapt func(*Settlemen
 func (s *Settlement) leaveOutReplaced(tables map[string]*tableStreak) {
 	for name, t := range tables {
 		oid, hasOID := s.OIDs[name]
-		if oid != t.OID && (hasOID || t.Replaces) {
+		sawOtherTable := hasOID && oid != t.OID
+		mayHaveSeenFormer := !hasOID && t.Replaces
+		if sawOtherTable || mayHaveSeenFormer {
 			delete(s.Owed, name)
 		}
 	}

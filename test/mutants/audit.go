@@ -55,7 +55,7 @@ var ofAudit = []mutant{
 	{
 		name:    "settlement-follows-name",
 		repeats: "a settlement releases the rows of a table that has taken a settled name: ours",
-		edits:   []edit{{"internal/delivery/settle.go", "oid != t.OID && (hasOID || t.Replaces)", "oid != t.OID && hasOID && false"}},
+		edits:   []edit{{"internal/delivery/settle.go", "sawOtherTable || mayHaveSeenFormer", "sawOtherTable && mayHaveSeenFormer"}},
 		checker: checker{"./internal/delivery", "TestASettlementHoldsOnlyForItsTable"},
 		says:    "got settled true",
 	},

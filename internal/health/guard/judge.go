@@ -125,7 +125,9 @@ func (f *Facts) byInstance(j *Judgement) *Judgement {
 
 // bySession returns what a session knows before its watch has run out of patience.
 func (f *Facts) bySession(j *Judgement, s *Session) *Judgement {
-	mayBeTheStore := j.Is(Stalled) && (j.Side == Other || j.Side == Bridge || j.Side == Store)
+	blamesAnInstance := j.Is(Stalled) && (j.Side == Other || j.Side == Bridge)
+	blamesTheStore := j.Is(Stalled) && j.Side == Store
+	mayBeTheStore := blamesAnInstance || blamesTheStore
 	switch {
 	case s.Blocked != "":
 		return stalled(Broker, oneLine(s.Blocked), action("correct that; "+continues)).since(j)
