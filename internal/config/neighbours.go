@@ -6,19 +6,37 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/route"
 )
 
+// place is the result of locate.
+type place struct{ server, database string }
+
+// places has the place of each DSN, until a configuration is read again. Each entry asks for the places of all others, and parsing a DSN
+// also loads its certificates.
+var places sync.Map
+
 // locate returns the server and the Postgres database that the DSN of db names. Both are "" if that cannot be read.
 func locate(db Database) (server, database string) {
-	db.PasswordFile = "" // it may be out of reach: see ParseFor
-	config, _, err := db.connConfig()
+	_, dsn, err := db.readDSN()
 	if err != nil {
 		return "", ""
 	}
-	return fmt.Sprintf("%s:%d", strings.ToLower(config.Host), config.Port), cmp.Or(config.Database, config.User)
+	cached, _ := places.Load(dsn)
+	if p, known := cached.(place); known {
+		return p.server, p.database
+	}
+	config, _, err := parseDSN(dsn)
+	if err != nil {
+		return "", ""
+	}
+	server = fmt.Sprintf("%s:%d", strings.ToLower(config.Host), config.Port)
+	database = cmp.Or(config.Database, config.User)
+	places.Store(dsn, place{server, database})
+	return server, database
 }
 
 // location is locate as one text, or "".
@@ -55,6 +73,7 @@ func Neighbours(all []Database, db Database) (neighbours []Database) {
 
 // connections checks the DSN of each entry, and that no two entries have the same name or the same slot. That keeps their stored keys apart.
 func (d validator) connections(c *Config) {
+	places.Clear() // a service file may have changed
 	names := map[string]string{}
 	slots := map[string]string{}
 	defer func() { d.unused = false }()
@@ -167,7 +186,7 @@ func (d validator) sharedKeep(c *Config) {
 func otherReader(c *Config, db Database, table string, meets func(Database) bool) *Database {
 	for i, other := range c.Databases {
 		isCandidate := other.Name != db.Name && meets(other) && readsTable(other, table)
-		if isCandidate && sameLocation(db, other) { // last, because it parses both DSNs
+		if isCandidate && sameLocation(db, other) {
 			return &c.Databases[i]
 		}
 	}

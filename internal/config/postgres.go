@@ -31,13 +31,9 @@ func (db *Database) ConnConfig() (*pgx.ConnConfig, error) {
 
 // connConfig returns the pgx connection settings of db, and a warning for each ignored DSN parameter. Its errors are of type *keyError.
 func (db *Database) connConfig() (config *pgx.ConnConfig, ignored []string, err error) {
-	key, dsn := "dsn", db.DSN.Reveal()
-	if db.DSNFile != "" {
-		key = "dsn_file"
-		if dsn, err = readSecret(key, db.DSNFile); err != nil {
-			return nil, nil, err
-		}
-		dsn = strings.TrimSpace(dsn)
+	key, dsn, err := db.readDSN()
+	if err != nil {
+		return nil, nil, err
 	}
 	if config, ignored, err = parseDSN(dsn); err != nil {
 		return nil, nil, &keyError{key, err}
@@ -58,6 +54,15 @@ func (db *Database) connConfig() (config *pgx.ConnConfig, ignored []string, err 
 		}
 	}
 	return config, ignored, nil
+}
+
+// readDSN returns the connection string, and the key that it is from.
+func (db *Database) readDSN() (key, dsn string, err error) {
+	if db.DSNFile == "" {
+		return "dsn", db.DSN.Reveal(), nil
+	}
+	dsn, err = readSecret("dsn_file", db.DSNFile)
+	return "dsn_file", strings.TrimSpace(dsn), err
 }
 
 // explain replaces pgconn's error for an invalid connection string with one that is safe to print. pgconn redacts the passwords it recognises, but
