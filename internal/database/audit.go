@@ -2,8 +2,8 @@ package database
 
 import (
 	"context"
+	"fmt"
 	"slices"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -61,18 +61,16 @@ func AuditOptions(db DB, conn *pgx.Conn, w source.Wait) audit.Options {
 	}
 }
 
-// PeekAudit returns the result of the latest audit. It returns nil if the audit is off, or if the store does not answer soon.
-func PeekAudit(ctx context.Context, db DB) *audit.Report {
+// ReadAudit returns the result of the latest audit, or nil if the audit is off.
+func ReadAudit(ctx context.Context, db DB) (*audit.Report, error) {
 	if !db.Database.Audit {
-		return nil
+		return nil, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
 	values, err := db.Store.Read(ctx)
 	if err != nil {
-		return nil
+		return nil, fmt.Errorf("read the result of the audit: %w", err)
 	}
-	return audit.StoredReport(values, db.CheckpointKey())
+	return audit.StoredReport(values, db.CheckpointKey()), nil
 }
 
 // FirstTotals is NewTotals for tables of which no row was sent so far, except for those that the caller adds. Call Resolve first.

@@ -38,7 +38,10 @@ func (d *Database) CheckDelivery(ctx context.Context, held bool, name string) er
 		d.Add(finding.Warning, "stored values", "cannot be read: "+strings.Join(keys, ", "), "they have no effect, so a decision among them does not count",
 			"find out who wrote them to "+d.DB.Store.Place()+"; walferry does not delete them")
 	}
-	report := database.PeekAudit(ctx, d.DB)
+	report, err := database.ReadAudit(ctx, d.DB)
+	if err != nil {
+		return err
+	}
 	ended := d.checkBook(ctx, report)
 	if err := d.checkAudit(ctx, report, ended); err != nil {
 		return err

@@ -81,7 +81,11 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	if r.result.Rows > 0 {
 		o.Say(plural.Sprintf("published %d row{|s}", r.result.Published))
 	}
-	if report := database.PeekAudit(ctx, o.DB); report.Alarming() {
+	report, err := database.ReadAudit(ctx, o.DB)
+	if err != nil {
+		return &r.result, bridge.Explain(o.Database.Name, err)
+	}
+	if report.Alarming() {
 		o.Say("the audit still has an alarm: " + report.Unsent[0].Alarm())
 		r.result.Remaining = max(r.result.Remaining, report.UnsentRows)
 	}

@@ -99,7 +99,9 @@ func (v *View) report(ctx context.Context, local Local, version string) Report {
 	r.compareFile(ctx, v)
 	r.IgnoredTopics = v.DB.Database.Ignore.Topics
 	r.FormerlyIgnored = delivery.FormerlyIgnoredIn(v.DB, v.values).Report(ctx)
-	r.Audit = database.PeekAudit(ctx, v.DB)
+	if v.DB.Database.Audit && v.storeErr == nil {
+		r.Audit = audit.StoredReport(v.values, v.DB.CheckpointKey())
+	}
 	if r.Audit == nil && r.Bridge != nil {
 		r.Audit = r.Bridge.Audit
 	}
