@@ -39,6 +39,10 @@ func TestOneRestartMakesRoomForFiftyDatabases(t *testing.T) {
 
 	expectCount(t, d.Do(0, "init"), "warning", 0)
 	d.awaitAudits(d.lead())
+	standby := d.Run()
+	awaitCount(standby, "/readyz", " ready role=standby", 50)
+	standby.Stop()
+	expectCount(t, standby.Output(), "SQLSTATE 53300", 0)
 	for _, s := range d.databases {
 		s.Exec(site.InsertOutbox, "a", `"a1"`)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/rs/zerolog"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
@@ -46,6 +47,7 @@ type Daemon struct {
 	closeAdmin  func()
 	running     sync.WaitGroup // the bridges, and the guards of those that have failed
 	scrapes     scrapes
+	readyChecks *semaphore.Weighted
 
 	process    instance.Process
 	asked      chan request
@@ -65,6 +67,7 @@ func Open(ctx context.Context, cfg *config.Config, o Options) (d *Daemon, err er
 	o.Bridge.Metrics = bridge.NewMetrics(registry, o.Version, o.Commit)
 	d = &Daemon{first: cfg, o: o, reloads: newReloadMetrics(registry), ended: make(chan struct{}, 1)}
 	d.process, d.asked, d.obeyed = instance.ThisProcess(o.Version, cfg.Admin.Listen), make(chan request), map[string]string{}
+	d.readyChecks = semaphore.NewWeighted(checksAtOnce)
 	d.pruneGauges = newPruneGauges(registry)
 	d.leftovers = newLeftoverGauge(registry)
 	for _, db := range cfg.Databases {

@@ -104,7 +104,7 @@ func (d *Daemon) runBridge(ctx context.Context, m *member) error {
 		defer wait.Background(ctx, func(error) {}, m.upkeep.run)()
 		log := d.o.Bridge.Log.With().Str("database", m.db.Name).Logger()
 		defer wait.Background(ctx, func(error) {}, func(ctx context.Context) error {
-			m.ready.prove(ctx, m.presence.DB, m.bridge.Status, log)
+			m.ready.prove(ctx, m.presence.DB, d.readyChecks, m.bridge.Status, log)
 			return nil
 		})()
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
@@ -34,7 +35,7 @@ type readiness struct {
 func onlyWaits(s *bridge.Status) bool { return s.State == bridge.OnStandby || s.State == bridge.Paused }
 
 // prove returns when ctx has ended, or when the broker was reached and the bridge has had a session or db has passed the check of a reload.
-func (r *readiness) prove(ctx context.Context, db database.DB, status func() bridge.Status, log zerolog.Logger) {
+func (r *readiness) prove(ctx context.Context, db database.DB, checks *semaphore.Weighted, status func() bridge.Status, log zerolog.Logger) {
 	r.reaching.Store(true)
 	for ctx.Err() == nil && r.reaching.Load() {
 		r.reaching.Store(!r.passes(ctx, db, broker.Reach(ctx, db.Broker), log))
@@ -44,9 +45,19 @@ func (r *readiness) prove(ctx context.Context, db database.DB, status func() bri
 		case s.Role == "leader":
 			r.proven.Store(true)
 		case onlyWaits(&s):
-			r.proven.Store(r.passes(ctx, db, check(ctx, db), log))
+			r.proven.Store(r.passes(ctx, db, checkInTurn(ctx, db, checks), log))
 		}
 	}
+}
+
+// checkInTurn is check, after it has waited for room among the checks of other databases. On a busy server, fifty checks at once would all
+// time out, and so would their repetitions.
+func checkInTurn(ctx context.Context, db database.DB, checks *semaphore.Weighted) error {
+	if err := checks.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer checks.Release(1)
+	return check(ctx, db)
 }
 
 // passes reports whether the result of a check is nil. Otherwise it notes the failure, and waits until the next check is due.
