@@ -149,8 +149,8 @@ func (s *saas) during(line, migration string) *site.Process {
 
 func TestCommandsSkipAMatchThatIsDroppedMeanwhile(t *testing.T) {
 	withBothRepairs(t, func(t *testing.T, broker func(*site.Site) site.Broker, readable bool) {
-		s := startSaaS(t, broker, "audit: true", "a", "b", "c", "d", "e", "f", "g", "z")
-		lines := []string{"audit", "repair --yes", "find " + s.Query("SELECT id FROM tenant_z.outbox"), "replay --from-table --in-place", "settle --assume-delivered"}
+		s := startSaaS(t, broker, "audit: true", "a", "b", "c", "d", "e", "f", "g", "h", "z")
+		lines := []string{"doctor", "audit", "repair --yes", "find " + s.Query("SELECT id FROM tenant_z.outbox"), "replay --from-table --in-place", "settle --assume-delivered"}
 		if readable {
 			lines = append(lines, "reconcile")
 		}

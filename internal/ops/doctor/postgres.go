@@ -42,13 +42,38 @@ func (o *Options) checkDatabase(ctx context.Context, db config.Database, b findi
 		InspectTables: ops.InspectTables,
 		Running:       func() *bridge.Status { return view.Running }, Assess: view.Assess,
 	}}
-	p.checkSource(ctx)
+	unchecked := *p
+	for attempt := 1; ; attempt++ {
+		p.checkSource(ctx)
+		if attempt == maxAttempts || !p.mayHaveFailedByDrop(ctx) {
+			break
+		}
+		*p = unchecked
+	}
 	p.checkSchemas(ctx)
 	p.checkPause(ctx)
 	p.checkMessages()
 	p.checkInstances(view, o.Version)
 	p.checkHosts(ctx) // last, because a silent host may use up the time
 	return withSubjects(report("database "+db.Name, p.List), p.DB.Database)
+}
+
+// maxAttempts is how often a source is checked while tables of its patterns are being dropped.
+const maxAttempts = 3
+
+// mayHaveFailedByDrop reports whether there is a problem, and a table of a pattern was dropped during the checks.
+func (p *postgres) mayHaveFailedByDrop(ctx context.Context) (dropped bool) {
+	isProblem := func(f finding.Finding) bool { return f.Status == Failure || f.Status == Warning }
+	if len(p.DB.Matches) == 0 || !slices.ContainsFunc(p.List, isProblem) {
+		return false
+	}
+	_ = p.DB.WithSQL(ctx, func(conn *pgx.Conn) error { // without a connection, the findings stand
+		for _, m := range p.DB.Matches {
+			dropped = dropped || m.Dropped(ctx, conn)
+		}
+		return nil
+	})
+	return dropped
 }
 
 // checkSource connects to Postgres, and lets the source check itself.
