@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -15,8 +16,10 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
 )
 
 // dropping holds the state of one `walferry drop` command.
@@ -193,6 +196,14 @@ func (d *dropping) findTables(ctx context.Context) error {
 			d.did("table " + t.String() + " stays, because outbox.external is set")
 			continue
 		}
+		missing, err := d.missingColumn(ctx, t, d.Database.Outbox[i].Progress.Column)
+		if err != nil {
+			return err
+		}
+		if missing != "" {
+			d.did(fmt.Sprintf("table %s stays, because it has no column %q, and so is not the table that init creates for this file", t, missing))
+			continue
+		}
 		switch owned, err := d.owns(ctx, t); {
 		case errors.Is(err, pgx.ErrNoRows):
 		case err != nil:
@@ -205,6 +216,21 @@ func (d *dropping) findTables(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// missingColumn returns a column that the configuration needs and the table lacks. It returns "" if there is none, or no such table.
+func (d *dropping) missingColumn(ctx context.Context, t replication.Table, progressColumn string) (name string, err error) {
+	needed := slices.Clone(t.Columns)
+	if progressColumn != "" {
+		needed = append(needed, progressColumn)
+	}
+	err = d.owner.QueryRow(ctx, `/* walferry:missing */ select coalesce(min(needed::text), '') from pg_catalog.pg_class c, unnest($3::name[]) needed
+		where `+table.Named("$1", "$2")+` and not exists (select from pg_catalog.pg_attribute where attrelid = c.oid and attname = needed)`,
+		t.Schema, t.Name, needed).Scan(&name)
+	if err != nil {
+		return "", fmt.Errorf("read the columns of table %s: %w", t, err)
+	}
+	return name, nil
 }
 
 // findStateTables schedules the dead letters for removal if they are rows of a table.

@@ -76,6 +76,18 @@ func TestTheCleanupOfTheREADMELeavesTheApplicationsTable(t *testing.T) {
 	r.run("rm walferry.yaml\n" + commands[0] + " " + flag + "\n" + commands[1])
 }
 
+// `config new` cannot mark a table as external if it does not reach the database.
+func TestDropLeavesATableThatInitHasRefused(t *testing.T) {
+	t.Parallel()
+	s := site.New(t)
+	s.Exec(ownTable)
+	s.Exec(site.InsertOutbox, "a", "1")
+	s.Configure("databases: [{name: $NAME, dsn: '$DSN', source: poll, outbox: [{table: outbox}]}]\nsink: {file: '-'}")
+	s.Do(1, "init")
+	s.Do(0, "drop --tables --yes", `stays, because it has no column "xid"`)
+	s.AwaitQuery("1", "SELECT count(*) FROM outbox")
+}
+
 // The quick start has no store, so `walferry repair` is refused. Each command must name one that works.
 func TestAdviceAfterAResetWithoutAStore(t *testing.T) {
 	t.Parallel()
