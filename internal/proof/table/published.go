@@ -13,10 +13,9 @@ import (
 // rewrite, an UPDATE or a DELETE.
 var writtenSQL = `/* walferry:original */ select c.oid, sum(pg_relation_size(p.oid) + pg_stat_get_tuples_inserted(p.oid)) > 0 is true,
 		bool_and(p.relfilenode in (0, p.oid) and pg_stat_get_tuples_updated(p.oid) + pg_stat_get_tuples_deleted(p.oid) = 0
-			and has_schema_privilege(s.oid, 'USAGE') and has_table_privilege(c.oid, 'SELECT') and not row_security_active(c.oid)) is true
-	from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = c.relnamespace
-	join pg_catalog.pg_class p on p.oid = any(` + Tree("c.oid") + `)
-	where nspname = $1 and c.relname = $2 group by c.oid`
+			and has_schema_privilege(c.relnamespace, 'USAGE') and has_table_privilege(c.oid, 'SELECT') and not row_security_active(c.oid)) is true
+	from pg_catalog.pg_class c join pg_catalog.pg_class p on p.oid = any(` + Tree("c.oid") + `)
+	where ` + Named("$1", "$2") + ` group by c.oid`
 
 // earlySQL looks for a row of the table with OID $1 that may be older than a step which the slot needs in order to send it. The steps are the
 // catalog rows that add the table to publication $2, that attach the row's partition, and that last named the table and its schema.

@@ -108,8 +108,7 @@ func (c *coverage) sendsAllRows(ctx context.Context, conn *pgx.Conn, t replicati
 // wasWritten reports whether a table was ever written to. It needs no privilege on the table or its schema. The size shows rows of open transactions, the
 // statistics show rows that were deleted.
 func wasWritten(ctx context.Context, conn *pgx.Conn, t replication.Table) (written bool, err error) {
-	err = conn.QueryRow(ctx, `/* walferry:written */ with recursive tree(relid) as (select c.oid from pg_catalog.pg_class c
-			join pg_catalog.pg_namespace n on n.oid = relnamespace where nspname = $1 and relname = $2
+	err = conn.QueryRow(ctx, `/* walferry:written */ with recursive tree(relid) as (select c.oid from pg_catalog.pg_class c where `+table.Named("$1", "$2")+`
 			union select i.inhrelid from pg_catalog.pg_inherits i join tree on i.inhparent = tree.relid)
 		select sum(pg_relation_size(relid) + pg_stat_get_tuples_inserted(relid)) > 0 is true from tree`, t.Schema, t.Name).Scan(&written)
 	if match.SQLState(replication.LockNotAvailable)(err) {
