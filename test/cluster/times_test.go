@@ -47,6 +47,7 @@ func TestTimes(t *testing.T) {
 			t.Run(kind.name, func(t *testing.T) {
 				few = measure(t, pg, kind.keys, kind.few)
 				many = measure(t, pg, kind.keys, 10*kind.few)
+				t.Log(few, many)
 			})
 			for name := range many {
 				prefix := kind.name + ": " + name
@@ -86,9 +87,17 @@ func measure(t *testing.T, pg *servers.PG, keys string, n int) figures {
 	f.command(d, "status", "--admin-listen", leader.Admin)
 	f.command(d, "doctor", "--admin-listen", leader.Admin)
 	f["Postgres, % of a core"] = unrelatedLoad(site.On(t, pg), pg)
-	d.configure("postgres", keys+", audit: true, drain_timeout: 11s") // each bridge must start again
+	edit := "drain_timeout: 11s" // each bridge must start again
+	if keys == byPolling {
+		edit = "poll: {interval: 1s}"
+	}
+	d.configure("postgres", keys+", audit: true, "+edit)
 	f.command(d, "reload")
 	awaitCount(leader, "/readyz", " ready role=leader", len(d.databases))
+	if keys == byPolling {
+		d.awaitAudits(leader)
+		f["Postgres with an interval of 1s, % of a core"] = unrelatedLoad(site.On(t, pg), pg)
+	}
 	f["run, peak MB"] = float64(world.HighWater(leader.PID())) / 1e6
 	leader.Stop()
 
