@@ -60,6 +60,7 @@ func newPruneGauges(registry prometheus.Registerer) pruneGauges {
 
 // schedule spaces the runs of a task. The first ones follow each other quickly, so that a new deployment soon has a result.
 type schedule struct {
+	first time.Duration // the pause after the first run; each later one is twice as long, up to every
 	every time.Duration // the usual pause
 	rest  time.Duration // a pause is at least this many times as long as the run before it, up to a day
 	pause time.Duration
@@ -89,18 +90,20 @@ func (s *schedule) run(task func() error) {
 	if err != nil { // it may only have waited
 		rest = min(rest, s.every)
 	}
-	s.pause = min(max(2*s.pause, firstPause), s.every)
+	s.pause = min(max(2*s.pause, s.first), s.every)
 	s.next = time.Now().Add(max(s.pause, rest))
 }
 
 func newUpkeep(db database.DB, status func() bridge.Status, entries func() []config.Database, gauges pruneGauges, leftovers *prometheus.GaugeVec) *upkeep {
+	// The early runs of many databases together load Postgres no more than those of two.
+	first := max(firstPause, time.Duration(db.Databases)*firstPause/2)
 	u := &upkeep{
 		status: status, entries: entries, gauges: gauges,
-		whole:     schedule{every: time.Hour, rest: 200},
-		recent:    schedule{every: recentEvery, pause: recentEvery, rest: 1},
-		pruning:   schedule{every: min(db.Database.Keep, time.Hour), rest: 4},
-		releasing: schedule{every: recentEvery, rest: 10},
-		searching: schedule{every: recentEvery},
+		whole:     schedule{first: first, every: time.Hour, rest: 200},
+		recent:    schedule{first: recentEvery, every: recentEvery, rest: 1},
+		pruning:   schedule{first: first, every: min(db.Database.Keep, time.Hour), rest: 4},
+		releasing: schedule{first: first, every: recentEvery, rest: 10},
+		searching: schedule{first: first, every: recentEvery},
 		leftovers: leftoverWatch{gauge: leftovers, database: db.Database.Name},
 	}
 	settings := db.Settings
