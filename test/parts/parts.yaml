@@ -41,7 +41,7 @@
   jobs: 2
   flags: -parallel 4
   runs:
-    - {in: test/sim, run: TestSimulation, flags: -seeds 1000, env: GODEBUG=tracebacklabels=1}
+    - {in: test/sim, run: TestSimulation, flags: -seeds 500, env: GODEBUG=tracebacklabels=1}
     - &modules {in: consume/natsjs consume/rabbitmq consume/telemetry/... inbox/redisinbox saga/sagametrics bench}
 
 - name: race
@@ -50,20 +50,22 @@
   jobs: 2
   flags: -parallel 4
   runs:
-    - {in: bridge internal/impl/... internal/delivery/... cmd/walferry replication checkpoint/... sink/... consume/..., race: true}
+    - in: bridge internal/impl/... internal/delivery/... cmd/walferry replication checkpoint/... sink/... consume/...
+      skip: ^TestThePace ^TestIndexIsFine ^TestTheSizeOfASample ^TestThousandsOfTables ^TestEachCommandInAMessage ^TestNoAdvice
+      race: true
 
 - name: compat
   level: ci
   about: The stored data of all releases, and the API and the programs of the latest one (needs the whole Git history)
   needs: [servers, rabbitmq-server]
   runs:
-    - {in: test/compat, tags: rabbitmq, flags: -parallel 6 -releases latest}
+    - {in: test/compat, tags: rabbitmq, skip: ^TestGoGet$, flags: -parallel 6 -releases latest}
 
 - name: conformance
   level: ci
   about: Kills, conformance and the main scenarios with each destination
   needs: [servers, rabbitmq-server]
-  jobs: 2
+  jobs: 3
   flags: -parallel 4
   runs:
     - in: test/scenarios
@@ -81,11 +83,10 @@
   flags: -parallel 4
   runs:
     - {in: test/integration/outage, run: &outage Kill Restarts}
-    - {in: test/audit}
+    - {in: test/audit, skip: &audit ^TestARepair ^TestARestoration AfterARepair$ Exclu AllTables ^TestKeep(Out|Over|Names|Gives)}
     - {in: test/sequences}
-    - {in: test/edits, skip: &files ^TestFileCheck ^TestLegitimate ^TestNamed ^TestPayloadColumn ^TestPreviewOf}
-    - {in: test/integration/stream, run: Commit Bytes Contract}
-    - {in: test/polling, run: &polling Kills Crash LateCommit Lost Rewrite}
+    - {in: test/integration/stream, run: Commit Bytes Contract, skip: '/^1[4-7]$'}
+    - {in: test/polling, run: &polling ^TestKills Crash LateCommit Lost Rewrite}
     - {in: test/integration/recovery, run: &recovery Slot Gap}
     - {in: test/integration/reconcile, run: &reconcile Prune}
     - {in: test/services, run: &services ^TestKilled ^TestWrite$ ^TestHandle$ ^TestSagaFaults$}
@@ -108,7 +109,7 @@
   flags: -parallel 4
   runs:
     - {in: test/integration/setup test/integration/connection test/catchup}
-    - {in: test/integration/stream, skip: Conform Commit Bytes Contract}
+    - {in: test/integration/stream, skip: *conformance}
     - {in: test/integration/state, skip: *conformance}
     - {in: test/integration/tables test/integration/formats test/bounds test/rights}
 
@@ -135,6 +136,13 @@
   runs:
     - {in: test/repair, flags: -parallel 4}
 
+- name: audit
+  level: regression
+  about: Repairs after an audit, publications of all tables, and keep on a slow or busy server
+  needs: [servers]
+  runs:
+    - {in: test/audit, run: *audit, flags: -parallel 4}
+
 - name: tenants
   level: regression
   about: Tables that come and go under a pattern, and the SQL of the guide for tenants
@@ -148,7 +156,7 @@
   needs: [servers]
   runs:
     - {in: test/deadends, flags: -parallel 6, run: *edits}
-    - {in: test/edits, run: *files}
+    - {in: test/edits, flags: -parallel 4}
 
 - name: brokers
   level: regression

@@ -79,7 +79,8 @@ func (j job) selects(test string) bool {
 		return isBenchmark && matchesAny(j.Bench, test)
 	}
 	chosen := j.Run == "" || matchesAny(j.Run, test)
-	return chosen && !matchesAny(j.Skip, test)
+	skipsWhole := func(pattern string) bool { return !strings.Contains(pattern, "/") && matchesAny(pattern, test) }
+	return chosen && !slices.ContainsFunc(strings.Fields(j.Skip), skipsWhole)
 }
 
 // matchesAny reports whether one of the patterns matches a top-level test. What follows a slash chooses subtests.
