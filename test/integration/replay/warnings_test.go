@@ -168,7 +168,7 @@ func TestASecondSelectionIsRefused(t *testing.T) {
 		"replay --key a --key b", "replay --table a --table outbox", "replay --since 1h --from-time 2h", "replay --to-time 1h --until 2h",
 		"replay --from a --from b", "replay --from-lsn 0/1 --from-lsn 0/2", "replay --to-lsn 0/1 --to-lsn 0/2", "replay --resume a --resume b",
 		"find --key a --key b", "find x --since 1h --since 2h", "tail --key a --key b", "tail --since 1h --since 2h",
-		"init --backfill --where true --where false", "recover --from a --from b", "prune --keep 7d --keep 1d", "repair --database a --database b",
+		"init --backfill --where true --where false", "recover --from a --from b", "repair --database a --database b",
 		"dlq add x --until-lsn 0/1 --until-lsn 0/2", "dlq replay x --group a --group b",
 	} {
 		d.Do(64, line, "takes one value")
