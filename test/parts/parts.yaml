@@ -115,7 +115,7 @@
 
 - name: commands
   level: regression
-  about: Dead letters, repairs, replays, outages, polling, and the printed advice
+  about: Dead letters, outages, polling, and the printed advice
   needs: [servers]
   jobs: 3
   flags: -parallel 4
@@ -125,6 +125,14 @@
     - {in: test/polling, skip: *polling}
     - {in: test/oncall}
     - {in: test/deadends, flags: -parallel 6, skip: &edits ^TestEachEdit}
+
+- name: resend
+  level: regression
+  about: reconcile, recover and replay
+  needs: [servers]
+  jobs: 3
+  flags: -parallel 4
+  runs:
     - {in: test/integration/reconcile, skip: *reconcile}
     - {in: test/integration/recovery, skip: *recovery}
     - {in: test/integration/replay}
