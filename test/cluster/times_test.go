@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"encoding/json"
 	"flag"
 	"fmt"
 	"maps"
@@ -92,10 +93,11 @@ func measure(t *testing.T, pg *servers.PG, keys string, n int) figures {
 		edit = "poll: {interval: 1s}"
 	}
 	d.configure("postgres", keys+", audit: true, "+edit)
+	reloaded := time.Now()
 	f.command(d, "reload")
 	awaitCount(leader, "/readyz", " ready role=leader", len(d.databases))
 	if keys == byPolling {
-		d.awaitAudits(leader)
+		awaitAuditsAfter(leader, reloaded)
 		f["Postgres with an interval of 1s, % of a core"] = unrelatedLoad(site.On(t, pg), pg)
 	}
 	f["run, peak MB"] = float64(world.HighWater(leader.PID())) / 1e6
@@ -108,6 +110,22 @@ func measure(t *testing.T, pg *servers.PG, keys string, n int) figures {
 		server.Exec("DROP DATABASE " + s.Name + " WITH (FORCE)")
 	}
 	return f
+}
+
+func awaitAuditsAfter(leader *site.Process, start time.Time) {
+	site.Await(leader.T, "a new audit of each database", func() error {
+		var statuses []struct{ Audit struct{ Time time.Time } }
+		_, body := leader.Get("/status")
+		if err := json.Unmarshal([]byte(body), &statuses); err != nil {
+			return err
+		}
+		for i, s := range statuses {
+			if s.Audit.Time.Before(start) {
+				return fmt.Errorf("database %d has none", i)
+			}
+		}
+		return nil
+	})
 }
 
 // command adds the time and the memory of a command. It asks while that runs, because Maxrss includes the memory of the test.
