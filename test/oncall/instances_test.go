@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -82,4 +83,38 @@ func TestReloadOfSeveralDatabases(t *testing.T) {
 	}
 	configure("c")
 	s.Do(1, "reload", "no instance is known to run")
+}
+
+// An instance is listed some time after it has read its file, so one that appears during a reload may have either version of it.
+func TestReloadAsksAnInstanceThatAppearsMeanwhile(t *testing.T) {
+	onEach(t, func(d *desk) {
+		runListed := func() *site.Process {
+			p := d.Run()
+			d.AwaitDo(0, "status", fmt.Sprintf("pid %d on", p.PID()))
+			return p
+		}
+		d.setUp("")
+		d.Do(0, "pause")
+		first := runListed()
+		first.Signal(syscall.SIGSTOP) // so that the command has to wait
+		reload := d.Start("reload")
+		d.AwaitQuery("1", "SELECT count(*) FROM walferry_state.checkpoints WHERE key LIKE $1", state.ReloadKey.Of("%"))
+		reload.Signal(syscall.SIGSTOP)
+
+		outdated := runListed()
+		d.configure(d.entry("drain_timeout: 59s", ""))
+		current := runListed()
+		reload.Signal(syscall.SIGCONT)
+		first.Signal(syscall.SIGCONT)
+		reload.Exit(0)
+
+		for p, want := range map[*site.Process]int{first: 1, outdated: 1, current: 0} {
+			if got := p.Metric(`walferry_config_reloads_total{result="applied"}`); got != "1" {
+				d.T.Errorf("pid %d: got %s reloads, want 1", p.PID(), got)
+			}
+			if got := strings.Count(p.Output(), "the bridge starts again"); got != want {
+				d.T.Errorf("pid %d: got %d restarts, want %d", p.PID(), got, want)
+			}
+		}
+	}, inFile)
 }

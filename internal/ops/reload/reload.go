@@ -86,7 +86,8 @@ type call struct {
 	db          database.DB
 	request     string
 	before, now instance.List
-	unlisted    string // the holder of the source, unless it is a live instance
+	asked       instance.List // those of before, and those that have appeared since
+	unlisted    string        // the holder of the source, unless it is a live instance
 	steps       []string
 	err         error
 }
@@ -137,36 +138,58 @@ func (c *call) read(ctx context.Context) (instance.Request, error) {
 
 // run asks and waits. anybody says that some database has a live instance, which may start to serve this one.
 func (c *call) run(ctx context.Context, anybody bool) Result {
-	if c.err == nil && len(c.before) > 0 {
-		c.err = c.ask(ctx)
+	if c.err == nil {
+		c.err = c.ask(ctx, c.before)
 	}
 	if c.err != nil {
 		return Result{Database: c.db.Database.Name, Instances: []Answer{}, Errors: []string{bridge.Explain(c.db.Database.Name, c.err).Error()}}
 	}
 	for began := time.Now(); ctx.Err() == nil && c.waits(time.Since(began), anybody); {
 		wait.For(ctx, lookEvery)
-		stored, err := c.read(ctx)
-		if ctx.Err() == nil {
+		if err := c.follow(ctx); ctx.Err() == nil {
 			c.err = err
-		}
-		if len(c.before) > 0 {
-			c.request = cmp.Or(stored.ID, c.request) // the answer to a later request will do
 		}
 	}
 	return c.result()
 }
 
-func (c *call) ask(ctx context.Context) error {
+// follow reads the answers, and asks the instances that have appeared. They may have read their file before it was changed.
+func (c *call) follow(ctx context.Context) error {
+	stored, err := c.read(ctx)
+	if err != nil {
+		return err
+	}
+	if len(c.asked) > 0 {
+		c.request = cmp.Or(stored.ID, c.request) // the answer to a later request will do
+	}
+	return c.ask(ctx, c.unasked())
+}
+
+// unasked returns the live instances that the request does not name.
+func (c *call) unasked() instance.List {
+	return slices.DeleteFunc(c.now.Live(), func(i instance.Instance) bool { return c.asked.Find(i.Is) != nil })
+}
+
+// ask stores the request with more instances. It keeps its ID, so that no instance reloads twice.
+func (c *call) ask(ctx context.Context, more instance.List) error {
+	if len(more) == 0 {
+		return nil
+	}
+	all := slices.Concat(c.asked, more)
 	request := instance.Request{ID: c.request}
-	for _, i := range c.before {
+	for _, i := range all {
 		request.Instances = append(request.Instances, i.ID)
 	}
 	value, _ := json.Marshal(request) // marshaling strings cannot fail
-	return state.Put(ctx, c.db.Store, state.ReloadKey.Of(c.db.CheckpointKey()), value)
+	if err := state.Put(ctx, c.db.Store, state.ReloadKey.Of(c.db.CheckpointKey()), value); err != nil {
+		return err
+	}
+	c.asked = all
+	return nil
 }
 
 func (c *call) waits(waited time.Duration, anybody bool) bool {
-	for _, was := range c.before {
+	for _, was := range c.asked {
 		i := c.now.Find(was.Is)
 		// An instance that was live may be silent for a moment, while the reload replaces its connections.
 		if i != nil && i.Reload.Request != c.request && (!was.Silent || !i.Silent || waited < grace) {
@@ -178,13 +201,11 @@ func (c *call) waits(waited time.Duration, anybody bool) bool {
 
 func (c *call) result() Result {
 	r := Result{Database: c.db.Database.Name, Instances: []Answer{}, Steps: c.steps}
-	for _, was := range c.before {
+	for _, was := range c.asked {
 		r.Instances = append(r.Instances, c.answerOf(was))
 	}
-	for _, i := range c.now.Live() {
-		if c.before.Find(i.Is) == nil {
-			r.Instances = append(r.Instances, Answer{i.Process, Applied, i.Config, "it has started to serve this database"})
-		}
+	for _, i := range c.unasked() {
+		r.Instances = append(r.Instances, Answer{i.Process, Unanswered, i.Config, "it could not be asked: run `walferry reload` again"})
 	}
 	switch {
 	case c.err != nil:
@@ -206,6 +227,9 @@ func (c *call) answerOf(was instance.Instance) Answer {
 	switch answered := i != nil && i.Reload.Request == c.request; {
 	case answered && i.Reload.Error != "":
 		a.Outcome, a.Reason = Failed, i.Reload.Error
+	case answered && c.before.Find(was.Is) == nil:
+		a.Outcome = Applied
+		a.Reason = "it has started to serve this database"
 	case answered && i.Config == was.Config && !i.Reload.Restarted:
 		a.Outcome = Unchanged
 	case answered && i.Config == was.Config:
