@@ -151,6 +151,13 @@
   runs:
     - {in: test/audit, run: *audit, flags: -parallel 4}
 
+- name: volume
+  level: regression
+  about: The rows that Postgres reads, and the temporary files that it writes, for the jobs on a large outbox
+  needs: [servers]
+  runs:
+    - {in: test/volume, flags: -parallel 4}
+
 - name: tenants
   level: regression
   about: Tables that come and go under a pattern, and the SQL of the guide for tenants
