@@ -97,6 +97,7 @@ func (s *Streak) openRanges(ctx context.Context, conn *pgx.Conn, oids map[string
 			s.Tables[name] = &tableStreak{OID: oid, Replaces: t != nil}
 		}
 		switch t := s.Tables[name]; {
+		case slices.Contains(s.suspended, oid):
 		case empty: // there is no earlier row that the slot could have missed
 			t.XIDs = ranges{0}
 		case s.Stale == 0:
@@ -132,6 +133,22 @@ func (s *Streak) Distrust(until uint64, fresh bool) uint64 {
 	s.Stale = max(s.Stale, until)
 	s.encoded = nil
 	return s.Stale
+}
+
+// Suspend ends the open range of a table where the bridge stands, and lets Follow open no other in this session. Call
+// it before the bridge passes a row that it may not publish. No command has then relied on the range for such a row,
+// so settlements stay valid.
+func (s *Streak) Suspend(oid uint32) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.suspended = append(s.suspended, oid)
+	for _, t := range s.Tables {
+		if t.OID == oid {
+			t.XIDs.set(max(s.Reached, t.Checked), forever, false)
+		}
+	}
+	s.encoded = nil
+	s.changed = true
 }
 
 // whole reports whether the ranges contain every transaction, past and future.

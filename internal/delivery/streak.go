@@ -114,6 +114,8 @@ type Streak struct {
 	// parts has each part as the catalog last showed it, by OID. The map is replaced and never changed, so a reader may
 	// keep it after releasing mu.
 	parts map[uint32]part
+	// suspended has the OIDs of the tables for which Follow opens no range. It is not stored.
+	suspended []uint32
 	// unreadable is a stored streak that could not be parsed, or nil. Beside saves it under another key.
 	unreadable []byte
 	// encoded caches the result of Beside. It is set to nil when the next checkpoint must store a change.

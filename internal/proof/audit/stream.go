@@ -28,6 +28,8 @@ type Stream struct {
 	names map[uint32]string
 	// unnamed has the totals that had no name at the last call of EndDropped.
 	unnamed []Key
+	// suspended has the OIDs of the tables that get no totals.
+	suspended []uint32
 	// inflight has the rows that were sent and are not counted yet, in the order of the WAL.
 	inflight []inflightRow
 

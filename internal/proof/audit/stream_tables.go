@@ -67,6 +67,21 @@ func (s *Stream) Follow(p *replication.Publication, bases map[Key]Basis) {
 	s.layout = nil
 }
 
+// Suspend ends the totals of a table under a pattern, and begins no others in this session.
+func (s *Stream) Suspend(oid uint32) {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.suspended = append(s.suspended, oid)
+	for key, t := range s.tables {
+		if t.oid == oid {
+			s.end(key)
+		}
+	}
+}
+
 // EndDropped ends the totals of tables that were dropped before Follow could name them. Call it after each check of
 // the catalog. It spares those that have begun since the last call, because the check may be older than their table.
 func (s *Stream) EndDropped() {
@@ -130,7 +145,7 @@ func (s *Stream) sourceOf(name string) *Table {
 func (s *Stream) begin(key Key, oid uint32, t *Table, b Basis) {
 	old := s.tables[key]
 	noRoom := old == nil && len(s.tables) >= MaxTables
-	if t == nil || noRoom {
+	if t == nil || noRoom || slices.Contains(s.suspended, oid) {
 		return
 	}
 	if !old.Fit(t) {

@@ -37,6 +37,9 @@ func (c *coverage) matched(ctx context.Context, before, now *replication.Publica
 	c.countNewTables(now)
 	c.DB.Memory().See(now)
 	c.publication.Store(now)
+	if c.schemas != nil {
+		c.schemas.catalogChanged(before, now)
+	}
 	c.DB.Log.Info().Int("tables", len(now.Matches)).Msg("the tables that match the patterns of outbox have changed")
 	return c.followTables(ctx, false)
 }

@@ -59,7 +59,7 @@ func (s *session) open(ctx context.Context) error {
 	if s.stream.Publication.Updates { // to notice one, the decoder hashes each row
 		s.runner.decode.Updated = s.runner.rowUpdated
 	}
-	s.runner.decode.Guard = s.formerSources(ctx)
+	s.runner.decode.Guard = s.coverage.watchSchemas(&s.stream.Server, s.formerSources(ctx))
 	s.decoder = NewDecoder(s.stream, s.runner.decode)
 	s.wire.decoder = s.decoder
 	s.inflight = replication.NewInflight(s.stream.Start, s.outlet.DB.Limits().Chunks, replication.Hooks{Failed: s.output.Fail, Finished: s.finished})

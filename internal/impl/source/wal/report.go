@@ -92,6 +92,9 @@ func (s *session) updateChecks(err error) {
 		s.lastCheck = time.Now()
 		s.checked.Store(new(s.slot))
 		s.observe()
+		if w := s.coverage.schemas; w != nil {
+			w.replaceWalsender(&s.slot)
+		}
 	}
 	overdue := time.Since(s.lastCheck) > ChecksOverdue
 	s.outlet.Monitor.Update(func(r *monitor.Record) {

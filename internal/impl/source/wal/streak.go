@@ -18,8 +18,9 @@ import (
 // coverage follows which rows of the published tables a session gets, and keeps the record of that.
 type coverage struct {
 	DB         *database.DB
-	fail       func(error) // ends the session
-	skipsAdded bool        // see replication.Server.SkipsAddedTables
+	fail       func(error)  // ends the session
+	skipsAdded bool         // see replication.Server.SkipsAddedTables
+	schemas    *schemaWatch // nil unless a renamed schema would keep its name in the stream
 
 	publication atomic.Pointer[replication.Publication] // with the tables that match patterns now
 	streak      atomic.Pointer[delivery.Streak]         // nil without checkpoints
