@@ -37,7 +37,7 @@ func NewTotals(db DB) *audit.Stream {
 		return nil
 	}
 	sources := AuditTables(db.Settings, slices.Concat(db.Database.Outbox, db.Database.Patterns))
-	for _, t := range sources[len(db.Database.Outbox)-db.Resolved:] {
+	for _, t := range sources[len(db.ConfiguredOutbox()):] {
 		t.ByOID = true
 	}
 	return audit.NewStream(sources, db.CheckpointKey())

@@ -13,7 +13,7 @@ import (
 // FileOf returns the configuration's side of edit.Compare.
 func FileOf(db DB) edit.File {
 	entry := db.Database
-	entry.Outbox = entry.Outbox[:len(entry.Outbox)-db.Resolved]
+	entry.Outbox = db.ConfiguredOutbox()
 	entry.OwnSections = config.OwnSections{}
 	alone := config.Config{Databases: []config.Database{entry}, Kafka: db.Kafka, Sink: db.Sink, State: db.State, Checkpoint: db.Checkpoint}
 	if db.ExactlyOnce {

@@ -38,7 +38,7 @@ func (o Settings) Ignoring() *Ignoring {
 
 // TopicNamings returns those of the configuration, without the tables that Resolve has added.
 func (o Settings) TopicNamings() []config.TopicNaming {
-	o.Database.Outbox = o.Database.Outbox[:len(o.Database.Outbox)-o.Resolved]
+	o.Database.Outbox = o.ConfiguredOutbox()
 	return config.TopicNamings(&o.Database)
 }
 

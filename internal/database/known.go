@@ -22,7 +22,7 @@ import (
 func (o Settings) Sources() *known.Config {
 	db := o.Database
 	cfg := &known.Config{IgnoredTables: db.Ignore.Tables, IgnoredPrefixes: db.Ignore.Prefixes}
-	for _, t := range slices.Concat(db.Outbox[:len(db.Outbox)-o.Resolved], db.Patterns) {
+	for _, t := range slices.Concat(o.ConfiguredOutbox(), db.Patterns) {
 		cfg.Tables = append(cfg.Tables, known.Entry{Table: t.Table, Uses: o.uses(&t.Routing), Former: t.FormerColumns})
 	}
 	for _, m := range db.Messages {

@@ -1,6 +1,7 @@
 package database
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -93,31 +94,40 @@ func (o *Settings) resolvePatterns(ctx context.Context, conn *pgx.Conn, all bool
 			o.Resolved++
 		}
 		if _, matchedBefore := o.Matches[t.Table]; isNew || matchedBefore {
-			row := catalog[t.Table]
-			o.Matches[t.Table] = table.Match{OID: row.OID, Unfit: o.whyUnfit(t, row)}
+			o.Matches[t.Table] = o.newMatch(t, catalog[t.Table])
 		}
 	}
 	return nil
 }
 
-// whyUnfit returns the value of table.Match.Unfit.
-func (o Settings) whyUnfit(outbox config.Outbox, row matchRow) error {
+// newMatch compares a table with its entry of the configuration.
+func (o Settings) newMatch(outbox config.Outbox, row matchRow) table.Match {
 	t := Published(o.Table(outbox))
-	needsOrder := outbox.OrderColumn != "" && outbox.OrderColumn != config.OwnOrder
-	if o.ReadsRows && needsOrder {
+	incomplete := row.checkColumns(t)
+	if outbox.OrderColumn != "" && outbox.OrderColumn != config.OwnOrder {
 		t.Columns = append(t.Columns, outbox.OrderColumn)
 	}
-	role := replication.QuoteIdentifier(row.Role)
+	return table.Match{OID: row.OID, Unfit: cmp.Or(row.checkColumns(t), row.checkRights(t)), Incomplete: incomplete}
+}
+
+func (row matchRow) checkColumns(t replication.Table) error {
 	for _, column := range t.Columns {
 		if !slices.Contains(row.Columns, column) {
 			return hint.Errorf("finish its migration, or correct its entry of outbox (docs/guides/migrations.md)", "table %s has no column %q", t, column)
 		}
-		if o.ReadsRows && !slices.Contains(row.Readable, column) {
+	}
+	return nil
+}
+
+func (row matchRow) checkRights(t replication.Table) error {
+	role := replication.QuoteIdentifier(row.Role)
+	for _, column := range t.Columns {
+		if !slices.Contains(row.Readable, column) {
 			grant := fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT ON %s TO %[2]s;", replication.QuoteIdentifier(t.Schema), role, t)
 			return hint.Errorf(grant, "walferry's role may not read table %s", t)
 		}
 	}
-	if o.ReadsRows && row.Hidden {
+	if row.Hidden {
 		return hint.Errorf("ALTER ROLE "+role+" BYPASSRLS;", "row-level security would hide rows of table %s from walferry's role", t)
 	}
 	return nil
@@ -126,6 +136,11 @@ func (o Settings) whyUnfit(outbox config.Outbox, row matchRow) error {
 // Unfit returns the sorted names of the unfit matches.
 func (o Settings) Unfit() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(o.Matches)), func(name string) bool { return o.Matches[name].Unfit == nil })
+}
+
+// Incomplete returns those names of Unfit that lack a column of the events.
+func (o Settings) Incomplete() []string {
+	return slices.DeleteFunc(o.Unfit(), func(name string) bool { return o.Matches[name].Incomplete == nil })
 }
 
 // FitQueries is Queries for a command that continues without the unfit matches. It must report Skipped.
@@ -146,30 +161,30 @@ func (o Settings) Skipped() error {
 	if len(names) == 0 {
 		return nil
 	}
-	first, _ := errors.AsType[*hint.Error](o.Matches[names[0]].Unfit) // whyUnfit returns no other type
+	first, _ := errors.AsType[*hint.Error](o.Matches[names[0]].Unfit) // newMatch gives no other type
 	return &hint.Error{Reason: "skipped " + finding.Some(names) + ": " + first.Reason, Hint: first.Hint, Err: ErrSkipped}
 }
 
-// CheckFit fails for an unfit match, unless that looks like a new tenant whose migrations are still running: it is
+// CheckFit fails for an incomplete match, unless that looks like a new tenant whose migrations are still running: it is
 // empty, and another match fits the configuration.
 func (o Settings) CheckFit(ctx context.Context, conn *pgx.Conn) error {
-	names := o.Unfit()
+	names := o.Incomplete()
 	noneFits := len(names) == len(o.Matches)
 	for _, name := range names {
 		if m := o.Matches[name]; noneFits || !m.Empty(ctx, conn) {
-			return m.Unfit
+			return m.Incomplete
 		}
 	}
 	return nil
 }
 
 // CheckPublication is replication.CheckPublication for tables among which are the matches of Resolve. Like the bridge,
-// it accepts a match that is unfit or dropped.
+// it accepts a match that is incomplete or dropped.
 func (o Settings) CheckPublication(ctx context.Context, conn *pgx.Conn, tables []replication.Table) (*replication.Publication, error) {
 	matchOf := func(t replication.Table) table.Match { return o.Matches[t.Schema+"."+t.Name] }
 	tables = slices.Clone(tables)
 	for i, t := range tables {
-		if matchOf(t).Unfit != nil {
+		if matchOf(t).Incomplete != nil {
 			tables[i].Columns = nil
 		}
 	}

@@ -54,8 +54,6 @@ type Settings struct {
 	Resolved int
 	// Matches describes those entries, by schema.table.
 	Matches map[string]table.Match
-	// ReadsRows makes Resolve also take a match for unfit if the role may not read its rows, or if it lacks the order column.
-	ReadsRows bool
 	// MissingOrder has the tables whose order_column Resolve has cleared, because they lack config.OwnOrder. The value is true if there is a sign
 	// that the column was dropped.
 	MissingOrder map[string]bool

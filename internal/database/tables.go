@@ -35,7 +35,6 @@ func (o *Settings) OpenTables(ctx context.Context) (*table.Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.ReadsRows = true
 	if err := snapshot.With(func(conn *pgx.Conn) error { return o.Resolve(ctx, conn) }); err != nil {
 		snapshot.Close(ctx)
 		return nil, err
@@ -47,6 +46,11 @@ func (o *Settings) OpenTables(ctx context.Context) (*table.Snapshot, error) {
 // bridge, it ignores a table that is neither published nor written to. It also clears config.OwnOrder for tables without that column.
 func (o *Settings) Resolve(ctx context.Context, conn *pgx.Conn) error {
 	return o.resolve(ctx, conn, false)
+}
+
+// ConfiguredOutbox returns Database.Outbox without the entries that Resolve has added.
+func (o Settings) ConfiguredOutbox() []config.Outbox {
+	return o.Database.Outbox[:len(o.Database.Outbox)-o.Resolved]
 }
 
 // ResolveAll is like Resolve, but ignores no table.

@@ -33,3 +33,13 @@ func (t *tableStreak) lacks(xid uint64) bool {
 	outside := func(xid uint64) bool { return !t.XIDs.has(xid) }
 	return outside(xid) || t.mayHaveWrapped(xid, outside)
 }
+
+// WhyWrapped explains a table for which Book.DoubtsNewRows is true.
+const WhyWrapped = "Until then its new rows stay too, because after a wraparound of transaction IDs they cannot be told from older ones. " +
+	"With `audit: true`, the rows of future tables are released without repeats"
+
+// DoubtsNewRows reports whether the rows that the bridge sends of a table now are Unknown only because of a wraparound.
+func (b *Book) DoubtsNewRows(table string) bool {
+	t := b.streak.Tables[table]
+	return t != nil && t.XIDs.has(b.streak.Reached) && t.lacks(b.streak.Reached)
+}

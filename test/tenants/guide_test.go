@@ -24,7 +24,11 @@ const saasColumns = `(id uuid PRIMARY KEY DEFAULT gen_random_uuid(), aggregatety
 
 // newSaaS creates the roles and the template. keys are those of the database in the configuration.
 func newSaaS(t *testing.T, version string, broker func(*site.Site) site.Broker, keys string) *saas {
-	at := site.On(t, site.PostgresOf(t, version, servers.PostgresOptions{}))
+	return saasOn(t, site.PostgresOf(t, version, servers.PostgresOptions{}), broker, keys)
+}
+
+func saasOn(t *testing.T, pg *servers.PG, broker func(*site.Site) site.Broker, keys string) *saas {
+	at := site.On(t, pg)
 	s := &saas{Deployment: &site.Deployment{Site: at, Broker: broker(at)}}
 	s.Exec(`CREATE ROLE app LOGIN; CREATE ROLE other LOGIN; CREATE ROLE walferry LOGIN REPLICATION; CREATE ROLE dba LOGIN REPLICATION IN ROLE app;
 		GRANT CREATE ON DATABASE ` + s.Name + ` TO app, other, dba`)

@@ -19,7 +19,7 @@ func (o Options) kafka() kafkabroker.Broker {
 
 func (o Options) kafkaState() kafkastate.Store {
 	return kafkastate.Store{
-		Broker: o.kafka(), Topic: o.Checkpoint.Topic, Key: o.CheckpointKey(), ExactlyOnce: o.ExactlyOnce, Names: config.Names(o.entries),
+		Broker: o.kafka(), Topic: o.Checkpoint.Topic, Key: o.CheckpointKey(), ExactlyOnce: o.ExactlyOnce, Names: config.Names(o.rest.Entries),
 		Events: o.settings().TopicPatterns,
 	}
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
 	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
-	"github.com/walferry/walferry/internal/proof/table"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
@@ -40,21 +39,13 @@ type Options struct {
 	Dial         func(ctx context.Context, network, addr string) (net.Conn, error)
 	DialPostgres pgconn.DialFunc
 
-	resolved     int                    // as database.Settings.Resolved
-	matches      map[string]table.Match // as database.Settings.Matches
-	readsRows    bool                   // as database.Settings.ReadsRows
-	missingOrder map[string]bool        // as database.Settings.MissingOrder
-	ignoresPause bool                   // as database.Settings.IgnoresPause
-	adoptsSlot   bool                   // as database.Settings.AdoptSlot
-	asides       database.Asides        // as database.Settings.Asides
-	compares     bool                   // set by WithComparison
-	others       bool                   // as database.Settings.Others
-	entries      []config.Database      // as database.Settings.Entries
-	file         *config.Config         // as database.Settings.File
-	watch        *pgstate.Watch         // set by WithWatch; if nil, each store gets its own
-	topics       *kafkasink.Topics      // set by WithTopics
-	clients      *kafkabroker.Clients   // set by Shared; if nil, each Kafka client gets its own logger and dialer
-	standIns     *standIns              // set by WithStandIns
+	rest database.Settings // the settings that have no field above; of the others, only the field above counts
+
+	compares bool                 // set by WithComparison
+	watch    *pgstate.Watch       // set by WithWatch; if nil, each store gets its own
+	topics   *kafkasink.Topics    // set by WithTopics
+	clients  *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
+	standIns *standIns            // set by WithStandIns
 }
 
 // New returns the options for one of the configuration's databases.
@@ -65,7 +56,7 @@ func New(cfg *config.Config, db config.Database, log zerolog.Logger) Options {
 	}
 	return Options{
 		Database: db, Kafka: own.Kafka, Sink: own.Sink, State: own.State, Checkpoint: own.Checkpoint, ExactlyOnce: own.ExactlyOnce(), Log: log,
-		others: slices.ContainsFunc(cfg.Databases, sharesBroker), entries: cfg.Databases, file: cfg,
+		rest: database.Settings{Others: slices.ContainsFunc(cfg.Databases, sharesBroker), Entries: cfg.Databases, File: cfg},
 	}
 }
 
@@ -84,16 +75,25 @@ func OptionsOf(s database.Settings) Options {
 	return Options{
 		Database: s.Database, Kafka: s.Kafka, Sink: s.Sink, State: s.State, Checkpoint: s.Checkpoint, Log: s.Log, Databases: s.Databases,
 		ExactlyOnce: s.ExactlyOnce, AcceptGap: s.AcceptGap, Offline: s.Offline, Admin: s.Admin, Dial: s.Dial, DialPostgres: s.DialPostgres,
-		resolved: s.Resolved, missingOrder: s.MissingOrder, others: s.Others, entries: s.Entries, ignoresPause: s.IgnoresPause, adoptsSlot: s.AdoptSlot,
-		file: s.File, asides: s.Asides, matches: s.Matches, readsRows: s.ReadsRows,
+		rest: s,
 	}
 }
 
 func (o Options) settings() database.Settings {
-	return database.Settings{
-		Database: o.Database, Kafka: o.Kafka, Sink: o.Sink, State: o.State, Checkpoint: o.Checkpoint, Log: o.Log, Databases: o.Databases,
-		ExactlyOnce: o.ExactlyOnce, AcceptGap: o.AcceptGap, Offline: o.Offline, Admin: o.Admin, Dial: o.Dial, DialPostgres: o.DialPostgres,
-		Resolved: o.resolved, MissingOrder: o.missingOrder, Others: o.others, Entries: o.entries, IgnoresPause: o.ignoresPause,
-		Traits: sourceOf(&o.Database).traits, AdoptSlot: o.adoptsSlot, File: o.file, Asides: o.asides, Matches: o.matches, ReadsRows: o.readsRows,
-	}
+	s := o.rest
+	s.Database = o.Database
+	s.Kafka = o.Kafka
+	s.Sink = o.Sink
+	s.State = o.State
+	s.Checkpoint = o.Checkpoint
+	s.Log = o.Log
+	s.Databases = o.Databases
+	s.ExactlyOnce = o.ExactlyOnce
+	s.AcceptGap = o.AcceptGap
+	s.Offline = o.Offline
+	s.Admin = o.Admin
+	s.Dial = o.Dial
+	s.DialPostgres = o.DialPostgres
+	s.Traits = sourceOf(&o.Database).traits
+	return s
 }

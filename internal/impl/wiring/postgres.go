@@ -19,7 +19,7 @@ func WithWatch(o Options) Options {
 func (o Options) postgresState() pgstate.Store {
 	s := pgstate.Store{
 		Config: o.ConnConfig, Admin: o.Admin, Key: o.CheckpointKey(), Log: o.Log, Pooled: o.settings().Pooled, Watch: cmp.Or(o.watch, &pgstate.Watch{}),
-		Granted: o.asides.Granted,
+		Granted: o.rest.Granted,
 		ForeignPublications: func(ctx context.Context, conn *pgx.Conn, schema string) ([]string, error) {
 			return database.ForeignPublications(ctx, o.settings(), conn, schema)
 		},

@@ -134,7 +134,8 @@ func (o Options) RouteConfig() route.Config {
 func (o *Options) Resolve(ctx context.Context, conn *pgx.Conn) error {
 	s := o.settings()
 	err := s.Resolve(ctx, conn)
-	o.Database, o.resolved = s.Database, s.Resolved
+	o.Database = s.Database
+	o.rest = s
 	return err
 }
 
@@ -142,6 +143,7 @@ func (o *Options) Resolve(ctx context.Context, conn *pgx.Conn) error {
 func (o *Options) ResolveAll(ctx context.Context, conn *pgx.Conn) error {
 	s := o.settings()
 	err := s.ResolveAll(ctx, conn)
-	o.Database, o.resolved = s.Database, s.Resolved
+	o.Database = s.Database
+	o.rest = s
 	return err
 }

@@ -33,8 +33,8 @@ func Open(o Options) database.DB {
 		db.Broker, db.Store, db.Letters = s.broker, s.store, s.letters
 	}
 	db.ReadDeployment = existing.Read
-	if o.file != nil {
-		db.OpenEntry = func(entry config.Database) database.DB { return Open(New(o.file, entry, o.Log)) }
+	if o.rest.File != nil {
+		db.OpenEntry = func(entry config.Database) database.DB { return Open(New(o.rest.File, entry, o.Log)) }
 	}
 	db.Owners = []source.Owner{wal.New(db, o.Database.StateName()), poll.NewSource(db)}
 	return db

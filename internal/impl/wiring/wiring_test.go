@@ -74,7 +74,7 @@ func TestOptionsAndSettingsHaveTheSameFields(t *testing.T) {
 		ExactlyOnce: true, AcceptGap: true, AdoptSlot: true, IgnoresPause: true, Offline: true, Admin: &pgx.ConnConfig{}, Dial: new(net.Dialer).DialContext,
 		DialPostgres: new(net.Dialer).DialContext, Traits: source.Traits{Pooled: true, ReadsTables: true}, Resolved: 1,
 		File: &config.Config{}, Entries: []config.Database{{Name: "partner"}}, MissingOrder: map[string]bool{"public.outbox": true},
-		Asides: database.Asides{Detail: func(string) {}}, Matches: map[string]table.Match{"a.outbox": {OID: 1}}, ReadsRows: true,
+		Asides: database.Asides{Detail: func(string) {}}, Matches: map[string]table.Match{"a.outbox": {OID: 1}},
 	}
 	before, after := reflect.ValueOf(want), reflect.ValueOf(OptionsOf(want).settings())
 	for i := range before.NumField() {

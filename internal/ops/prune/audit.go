@@ -40,7 +40,7 @@ func (p *pass) withTables(ctx context.Context, ages audit.Span, list *readers.Li
 		}
 		for i, result := range a.Results() {
 			tables[i].audit = result
-			if result.Obstacle != nil && p.Database.Audit && result.Match.Unfit == nil {
+			if result.Obstacle != nil && p.Database.Audit && result.Match.Incomplete == nil {
 				p.Say(result.Obstacle.String())
 			}
 		}

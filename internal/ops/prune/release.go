@@ -138,7 +138,7 @@ func (p *pass) release(ctx context.Context, tables []*pruner, list *readers.List
 
 // findNeeded adds the transactions of the rows that this database would not delete to r.
 func (t *pruner) findNeeded(ctx context.Context, r *readers.Release) error {
-	if err := cmp.Or(t.match.Unfit, t.audit.Failure()); err != nil {
+	if err := cmp.Or(t.match.Incomplete, t.audit.Failure()); err != nil {
 		return err
 	}
 	leaves, err := t.leaves(ctx)

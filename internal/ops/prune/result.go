@@ -76,6 +76,9 @@ func (t *pruner) explainFate(ctx context.Context, fate delivery.Fate) (which, hi
 	if worst.MayBeExcluded && !worst.MayBeMissing() { // a repair would send nothing
 		return "not known to be delivered", delivery.WhyExcludable + "; " + delivery.HowToProveExcludable
 	}
+	if t.audit == nil && t.judge.DoubtsNewRows(t.outbox.Table) {
+		return "not known to be delivered", t.judge.HowToSettle() + ". " + delivery.WhyWrapped
+	}
 	return "not known to be delivered", t.judge.HowToSettle()
 }
 

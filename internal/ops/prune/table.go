@@ -127,16 +127,16 @@ func (t *pruner) leaves(ctx context.Context) (leaves []leaf, err error) {
 }
 
 // skipped reports whether the table is a match that is not worth an error: it is dropped, or a running bridge finds it
-// unfit and empty, as during the migrations of a new tenant.
+// incomplete and empty, as during the migrations of a new tenant.
 func (t *pruner) skipped(ctx context.Context) bool {
-	if t.background && t.match.Unfit != nil {
+	if t.background && t.match.Incomplete != nil {
 		return t.match.Empty(ctx, t.conn)
 	}
 	return t.match.Dropped(ctx, t.conn)
 }
 
 func (t *pruner) prune(ctx context.Context) error {
-	if err := cmp.Or(t.match.Unfit, t.audit.Failure()); err != nil {
+	if err := cmp.Or(t.match.Incomplete, t.audit.Failure()); err != nil {
 		return err
 	}
 	leaves, err := t.leaves(ctx)

@@ -149,7 +149,6 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 			return out, err
 		}
 	}
-	o.ReadsRows = true
 	if err := o.WithSQL(ctx, func(conn *pgx.Conn) error { return o.Resolve(ctx, conn) }); err != nil {
 		return out, err
 	}

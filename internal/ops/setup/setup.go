@@ -164,8 +164,8 @@ func (s *setup) checkPublication(ctx context.Context) (err error) {
 	if err := s.CheckFit(ctx, s.owner); err != nil {
 		return err
 	}
-	for _, name := range s.Unfit() {
-		s.did("warning: " + s.Matches[name].Unfit.Error())
+	for _, name := range s.Incomplete() {
+		s.did("warning: " + s.Matches[name].Incomplete.Error())
 	}
 	s.publication, err = s.CheckPublication(ctx, s.owner, s.tables)
 	return err

@@ -13,8 +13,12 @@ import (
 // any time. A named table has the zero Match.
 type Match struct {
 	OID uint32
-	// Unfit, if not nil, says which column or privilege is missing.
+	// Unfit, if not nil, says why the role cannot read the rows as events: a column or a privilege is missing, or
+	// row-level security applies. No command may then account for them.
 	Unfit error
+	// Incomplete is Unfit if a column of the events is missing, and otherwise nil. Only this reason matters for work
+	// that needs no SELECT for walferry's role, such as setting up the stream, or pruning as an administrator.
+	Incomplete error
 }
 
 // Dropped reports whether the table no longer exists under any name. It goes by the present catalog, whatever a
