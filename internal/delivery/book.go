@@ -51,6 +51,8 @@ type Book struct {
 	lossDetected bool
 	// loss finds the rows that can have gone to the lost topics. It is nil if none is lost, or if lossDetected is true.
 	loss *topicLoss
+	// whyAllLost says why the rows of the lost topics cannot be told from others, or is "".
+	whyAllLost string
 	// hasOrphanLetters is true if the database is polled, and an open dead letter names a table that is not. That table
 	// may have been renamed, so StateByID looks for the letter's id in every table.
 	hasOrphanLetters bool
@@ -111,7 +113,7 @@ func (b *Book) checkStreak(ctx context.Context, db database.DB) error {
 	b.topics = present
 	b.lossDetected = expired != b.streak.Expired
 	if len(b.lost) > 0 && !b.lossDetected {
-		b.loss = explainLoss(db, b.streak, b.lost)
+		b.loss, b.whyAllLost = explainLoss(db, b.streak, b.lost)
 		b.lossDetected = b.loss == nil
 	}
 	marksSuffice := b.streak.ByRows() && b.loss == nil

@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/replication"
@@ -24,6 +25,8 @@ type topicLoss struct {
 	tables map[string]*lossTable
 	// parts has the parts in which no UPDATE was counted, by OID. Any row of another part may have changed.
 	parts map[uint32]unchangedPart
+	// changed has the tables in which rows may have changed since they were sent, for messages.
+	changed []string
 }
 
 // lossTable says how the rows of one table can have reached a lost topic.
@@ -36,11 +39,20 @@ type lossTable struct {
 	checked uint64
 }
 
-// explainLoss returns nil if any row may have gone to one of the lost topics.
-func explainLoss(db database.DB, streak *Streak, lost []broker.Identity) *topicLoss {
+// explainLoss returns nil if any row may have gone to one of the lost topics, and then says why.
+func explainLoss(db database.DB, streak *Streak, lost []broker.Identity) (_ *topicLoss, whyAll string) {
+	if !db.Sink.IsKafka() {
+		return nil, "only with Kafka can walferry tell which rows went there"
+	}
+	reserved := db.RouteConfig().Reserved
+	for _, t := range lost {
+		if slices.Contains(reserved, t.Name) { // a template may match its name, but rows get there as dead letters
+			return nil, "any row may have been a dead letter in " + Title(t)
+		}
+	}
 	recorded := edit.RecordIn(streak.values, streak.key, streak.SystemID)
 	if !routingHolds(db, streak.values, recorded) {
-		return nil
+		return nil, "the last leader has not recorded that it chooses topics as this file does"
 	}
 	l := &topicLoss{topics: map[string]bool{}, routing: recorded.Routing, tables: map[string]*lossTable{}}
 	for _, t := range lost {
@@ -49,7 +61,7 @@ func explainLoss(db database.DB, streak *Streak, lost []broker.Identity) *topicL
 	for _, n := range notesIn(streak.key, streak.values) {
 		isLost := func(t broker.Identity) bool { return t.Name == n.Name && t.ID == n.ID }
 		if n.Routing != l.routing.Hash && slices.ContainsFunc(lost, isLost) {
-			return nil
+			return nil, "a command that may have chosen topics differently has published to " + Title(n.Identity)
 		}
 	}
 
@@ -63,10 +75,7 @@ func explainLoss(db database.DB, streak *Streak, lost []broker.Identity) *topicL
 		}
 		return gives
 	}
-	// The entries that Resolve has added repeat their patterns.
-	db.Database.Outbox = db.Database.Outbox[:len(db.Database.Outbox)-db.Resolved]
-	db.Resolved = 0
-	entries := slices.Concat(db.Database.Outbox, db.Database.Patterns)
+	entries := slices.Concat(db.ConfiguredOutbox(), db.Database.Patterns)
 	namings := db.TopicNamings()
 	for _, ofMessages := range namings[len(entries):] {
 		givesLost(newNamedRoute(ofMessages, decode.DefaultColumns(), ""))
@@ -84,7 +93,7 @@ func explainLoss(db database.DB, streak *Streak, lost []broker.Identity) *topicL
 		}
 	}
 	if len(unexplained) > 0 {
-		return nil
+		return nil, "no entry of this file gives the name " + finding.Some(slices.Sorted(maps.Keys(unexplained)))
 	}
 	for name, t := range streak.Tables {
 		if slices.Contains(names[t.OID], name) {
@@ -92,7 +101,7 @@ func explainLoss(db database.DB, streak *Streak, lost []broker.Identity) *topicL
 			l.tables[name].checked = t.Checked
 		}
 	}
-	return l
+	return l, ""
 }
 
 // entriesOf returns the indexes of the entries that may have routed a table under a name: the first that matches, or

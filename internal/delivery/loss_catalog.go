@@ -3,6 +3,8 @@ package delivery
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -82,6 +84,7 @@ func (l *topicLoss) inspect(ctx context.Context, conn *pgx.Conn, s *Streak) erro
 // setParts compares the catalog with what is recorded. altered has the results of alteredSQL, by the table's OID.
 func (l *topicLoss) setParts(s *Streak, now []catalogRow, altered map[uint32]uint64) {
 	l.parts = map[uint32]unchangedPart{}
+	changed := map[string]bool{}
 	for i := range now {
 		row := &now[i]
 		followed, isFollowed := s.parts[row.OID] // polling follows none
@@ -89,6 +92,7 @@ func (l *topicLoss) setParts(s *Streak, now []catalogRow, altered map[uint32]uin
 		untouched := row.Original && row.Counting == l.routing.Counting
 		hasHistory := untouched || isFollowed
 		if updated || !hasHistory {
+			changed[row.Table] = true
 			continue
 		}
 		var p unchangedPart
@@ -98,8 +102,12 @@ func (l *topicLoss) setParts(s *Streak, now []catalogRow, altered map[uint32]uin
 		if by := altered[row.Root]; by != 0 {
 			p.alteredUntil = s.extendChange(change{}, by, row.Next).Until
 		}
+		if p != (unchangedPart{}) {
+			changed[row.Table] = true
+		}
 		l.parts[row.OID] = p
 	}
+	l.changed = slices.Sorted(maps.Keys(changed))
 }
 
 // partsRelyingOnCounts returns the parts, by OID, whose rows keep their proof only because no update was counted.

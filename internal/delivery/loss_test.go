@@ -75,7 +75,7 @@ func TestWhichRowsADeletedTopicCastsDoubtOn(t *testing.T) {
 		if c.settled != nil {
 			b.streak.Settle(c.settled)
 		}
-		b.loss = explainLoss(d.DB, b.streak, b.lost)
+		b.loss, _ = explainLoss(d.DB, b.streak, b.lost)
 		b.lossDetected = b.loss == nil
 		if b.loss != nil {
 			now := []catalogRow{{Table: outbox, Root: 1, OID: 1, Original: true, Updated: c.updated, Next: 500}}

@@ -246,37 +246,6 @@ func DeletedTopics(ctx context.Context, db database.DB, values state.Values) ([]
 	return slices.DeleteFunc(lost, func(t broker.Identity) bool { return t.Hidden }), err
 }
 
-// WhyLost says that dead letters or the topic of delivered events are gone, or returns "". Until a command has settled
-// that, the rows of WhichLost do not count as delivered.
-func (b *Book) WhyLost() string {
-	switch {
-	case !b.lossDetected && len(b.lost) == 0:
-		return ""
-	case len(b.lost) == 0:
-		return "dead letters were deleted or have expired"
-	case b.lost[0].Hidden:
-		return "walferry may not describe " + Title(b.lost[0]) + ", which may have been deleted after it had acknowledged events"
-	}
-	return Title(b.lost[0]) + " was deleted after it had acknowledged events"
-}
-
-// WhichLost names the rows that the loss of WhyLost casts doubt on.
-func (b *Book) WhichLost() string {
-	if b.lossDetected {
-		return "all rows"
-	}
-	return "the rows that can have gone to such a topic"
-}
-
-// HowToSettle is the advice for the rows that b does not prove. A repair fails while it may not read their topic.
-func (b *Book) HowToSettle() string {
-	i := slices.IndexFunc(b.lost, func(t broker.Identity) bool { return t.Hidden })
-	if i < 0 {
-		return HowToSettle
-	}
-	return "first restore walferry's permissions on " + Title(b.lost[i]) + ", even if it was deleted. If rows are still kept then, " + HowToSettle
-}
-
 // HandOver passes on what b knows of topics to db, which continues with another checkpoint. s must owe each row that b
 // does not prove. HandOver completes s, and returns the values to store for db.
 func (b *Book) HandOver(db database.DB, s *Settlement) state.Values {

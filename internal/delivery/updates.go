@@ -66,8 +66,11 @@ func (b *Book) AwaitUpdates(ctx context.Context, db database.DB, say func(string
 		if err := b.inspect(ctx, conn); err != nil || len(busy) == 0 {
 			return err
 		}
-		say(fmt.Sprintf("process %d stays in a transaction, so Postgres may not have counted its updates. "+
-			"Until it ends, no new row of a table that has unknown rows counts as delivered", busy[0]))
+		effect := "no new row of a table that has unknown rows counts as delivered"
+		if len(unchanged) > 0 {
+			effect = "the rows of a deleted topic cannot be told from others, so fewer rows may be in doubt if you wait"
+		}
+		say(fmt.Sprintf("process %d stays in a transaction, so Postgres may not have counted its updates. Until it ends, %s", busy[0], effect))
 		b.distrustCounts()
 		return nil
 	})

@@ -17,3 +17,12 @@ func IsGapName(name string) bool { return gapName.MatchString(name) }
 func OpenGaps(values state.Values, key string) []string {
 	return slices.DeleteFunc(checkpoint.SavedNames(values, key), func(name string) bool { return !IsGapName(name) })
 }
+
+// GapAccepted says what an open gap means.
+const GapAccepted = "a gap was accepted, so the tables may hold rows that were never published"
+
+// HowToCloseGap is the advice for the open gap with a name.
+func HowToCloseGap(name string) string {
+	return "`walferry repair` publishes them, and closes the gap. If you have checked that no event is missing, " +
+		"run `walferry checkpoint forget " + name + "` instead, and then `walferry settle --assume-delivered`"
+}

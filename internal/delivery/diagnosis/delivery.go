@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
@@ -38,6 +39,9 @@ func (d *Database) CheckDelivery(ctx context.Context, held bool, name string) er
 		d.Add(finding.Warning, "stored values", "cannot be read: "+strings.Join(keys, ", "), "they have no effect, so a decision among them does not count",
 			"find out who wrote them to "+d.DB.Store.Place()+"; walferry does not delete them")
 	}
+	if err := d.checkGaps(ctx); err != nil {
+		return err
+	}
 	report, err := database.ReadAudit(ctx, d.DB)
 	if err != nil {
 		return err
@@ -47,6 +51,18 @@ func (d *Database) CheckDelivery(ctx context.Context, held bool, name string) er
 		return err
 	}
 	return d.checkIDs(ctx)
+}
+
+// checkGaps reports the accepted gaps that are still open.
+func (d *Database) checkGaps(ctx context.Context) error {
+	if d.DB.Store == nil {
+		return nil
+	}
+	values, err := d.DB.Store.Read(ctx)
+	for _, name := range source.OpenGaps(values, d.DB.CheckpointKey()) {
+		d.Add(finding.Note, "delivery", source.GapAccepted, "no row is pruned while it is open", source.HowToCloseGap(name))
+	}
+	return err
 }
 
 // checkBook reports dead letters, and the rows that are left out, were ignored or are unproven. report is the latest

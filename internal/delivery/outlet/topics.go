@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/health/monitor"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
@@ -44,9 +45,11 @@ func (s *Session) watchTopics(ctx context.Context) error {
 		if err := s.reportNotedTopics(ctx); err != nil && ctx.Err() == nil {
 			s.DB.Log.Debug().Err(err).Msg("the identities of topics are not known")
 		}
+		reported := s.Monitor.Record().Lost
 		select {
 		case <-ctx.Done():
 		case <-time.After(lossCheckInterval):
+			s.clearSettledLoss(ctx, reported)
 		case <-s.topics.Found:
 		}
 	}
@@ -56,6 +59,21 @@ func (s *Session) watchTopics(ctx context.Context) error {
 		s.reportLosses(last, topics) // there may be no next session
 	}
 	return nil
+}
+
+// clearSettledLoss takes a loss out of the status once a command has accounted for its rows. reported is what the
+// status said a lossCheckInterval ago, so the withdrawal of the proof has been stored since.
+func (s *Session) clearSettledLoss(ctx context.Context, reported string) {
+	ctx, cancel := context.WithTimeout(ctx, lossCheckInterval)
+	defer cancel()
+	if reported == "" || !delivery.LossesSettled(ctx, s.DB) {
+		return
+	}
+	s.Monitor.Update(func(r *monitor.Record) {
+		if r.Lost == reported {
+			r.Lost = ""
+		}
+	})
 }
 
 func (s *Session) reportLosses(ctx context.Context, topics topicChecker) {

@@ -62,7 +62,7 @@ type Status struct {
 	Holder         string    `json:"holder,omitempty"`         // the client that holds the slot while this instance is on standby
 	WaitsFor       string    `json:"waits_for,omitempty"`      // what is holding up Postgres' stream: "standby" or "walsender"; with polling, "postgres"
 	UncheckedSince time.Time `json:"unchecked_since,omitzero"` // last successful check of slot and publication; zero unless overdue
-	Lost           string    `json:"lost,omitempty"`           // describes Kafka's latest loss of acknowledged events since startup
+	Lost           string    `json:"lost,omitempty"`           // describes the broker's latest loss of acknowledged events since startup, until it is repaired
 	WALStatus      string    `json:"wal_status,omitempty"`
 	RestartLag     int64     `json:"restart_lag_bytes"`
 	ConfirmedLag   int64     `json:"confirmed_lag_bytes"`

@@ -121,6 +121,10 @@ func (u *upkeep) run(ctx context.Context) error {
 	hasTables := len(u.db.Database.Outbox)+len(u.db.Database.Patterns) > 0
 	for ; ctx.Err() == nil; wait.Tick(ctx, time.Second) {
 		s := u.status()
+		if s.Lost == "" && u.lost != "" { // it is repaired, so the rows that were kept can go
+			u.lost = ""
+			u.pruning.next = time.Time{}
+		}
 		if s.Lost != u.lost { // the totals are withdrawn
 			u.lost, u.whole.pause, u.whole.next = s.Lost, 0, time.Now().Add(firstPause)
 		}
@@ -182,7 +186,8 @@ func (u *upkeep) watchDoubts(ctx context.Context) error {
 		if s.Audit != nil {
 			now.unsent = s.Audit.UnsentRows
 		}
-		isNew := now.lost != handled.lost || now.unsent > handled.unsent
+		newLoss := now.lost != "" && now.lost != handled.lost
+		isNew := newLoss || now.unsent > handled.unsent
 		if isNew && s.State != bridge.OnStandby && u.withdraw(ctx) != nil {
 			continue
 		}

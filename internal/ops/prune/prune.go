@@ -113,8 +113,8 @@ func (o Options) begin(ctx context.Context, own *pgx.Conn) (_ *pass, err error) 
 	if _, err := book.AwaitUpdates(ctx, o.DB, o.Say); err != nil {
 		return nil, err
 	}
-	if why := book.WhyLost(); why != "" {
-		o.Say(why + ", which casts doubt on " + book.WhichLost())
+	for _, line := range book.DescribeLoss() {
+		o.Say(line)
 	}
 	conn, err := o.connect(ctx, server.Database)
 	if err != nil {

@@ -1,12 +1,15 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -37,6 +40,7 @@ func (w *run) approve() error {
 			Repeats:   w.comparison.mayRepeat,
 			Differing: found.Different + found.Updated,
 			Gone:      w.totals.Gone(),
+			Details:   slices.Concat(w.missingByTopic(), w.evidence.book.DescribeLoss(), w.hints),
 		})
 	case !w.o.Repair || found.Missing <= w.o.MaxRepair:
 		return nil
@@ -44,6 +48,22 @@ func (w *run) approve() error {
 	return hint.Errorf("check them with --report first: if topics were copied or created again, or outbox.topic was changed, consumers may already have these events. "+
 		"To publish them all, raise --max-repair",
 		"%d {row is|rows are} missing, which is more than --max-repair %d: nothing was published", found.Missing, w.o.MaxRepair)
+}
+
+// missingByTopic returns a line that counts the missing rows of the topics that lack the most, or nil.
+func (w *run) missingByTopic() []string {
+	topics := slices.Clone(w.comparison.topics)
+	slices.SortStableFunc(topics, func(a, b *topic) int { return cmp.Compare(b.counts.Missing, a.counts.Missing) })
+	var counts []string
+	for _, t := range topics {
+		if t.counts.Missing > 0 {
+			counts = append(counts, fmt.Sprintf("%d to %s", t.counts.Missing, t.name))
+		}
+	}
+	if counts == nil {
+		return nil
+	}
+	return []string{"by topic: " + finding.Some(counts)}
 }
 
 // send calls read with a sink for the missing rows. It fails if the advisory lock was lost, or if a previously absent

@@ -43,7 +43,7 @@ type Report struct {
 	Behind    *float64      `json:"seconds_behind,omitempty"`
 	Instances instance.List `json:"instances,omitempty"`
 	Unlisted  string        `json:"instances_unknown,omitempty"` // why some may be missing
-	Warnings  []string      `json:"warnings,omitempty"`          // about the instances and their files
+	Warnings  []string      `json:"warnings,omitempty"`          // about the instances, their files, and open gaps
 
 	// Leftovers are the inactive slots of walferry's that the configuration does not have.
 	Leftovers []readers.Leftover `json:"leftover_slots,omitempty"`
@@ -94,6 +94,10 @@ func (v *View) report(ctx context.Context, local Local, version string) Report {
 	for _, f := range v.Findings(version) {
 		r.Warnings = append(r.Warnings, instance.Sentence(f))
 	}
+	if gaps := source.OpenGaps(v.values, v.DB.CheckpointKey()); len(gaps) > 0 {
+		r.Warnings = append(r.Warnings, fmt.Sprintf("%s (hint: %s)", source.GapAccepted, source.HowToCloseGap(gaps[0])))
+	}
+	r.omitSettledLoss(ctx, v)
 	r.judge(ctx, v)
 	r.findLeftovers(ctx, v)
 	r.compareFile(ctx, v)
@@ -109,6 +113,18 @@ func (v *View) report(ctx context.Context, local Local, version string) Report {
 		r.Errors = append(r.Errors, "no running walferry answers: "+local.err.Error())
 	}
 	return r
+}
+
+// omitSettledLoss removes the report of a loss that needs no repair any more. An instance finds that out later.
+func (r *Report) omitSettledLoss(ctx context.Context, v *View) {
+	reporting := slices.DeleteFunc([]*bridge.Status{r.Running, r.Bridge}, func(s *bridge.Status) bool { return s == nil || s.Lost == "" })
+	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
+	defer cancel()
+	if len(reporting) > 0 && delivery.LossesSettled(ctx, v.DB) {
+		for _, s := range reporting {
+			s.Lost = ""
+		}
+	}
 }
 
 // compareFile warns if events move, but not as the command's file says. If nothing moves, the verdict has the reason.

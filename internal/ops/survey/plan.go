@@ -14,6 +14,9 @@ type Plan struct {
 	Differing int64        `json:"differing"`      // records that differ from their rows, which are not published again
 	Gone      []audit.Rows `json:"gone,omitempty"` // the alarms whose rows were deleted; the repair ends them
 
+	// Details say where the rows go, and why they are in doubt, as far as that is known.
+	Details []string `json:"-"`
+
 	// identified is how many of Rows the totals have identified as unsent. These rows cannot be repeats.
 	identified int64
 }
@@ -34,6 +37,7 @@ func (p Plan) Lines() (lines []string) {
 	} else {
 		lines = append(lines,
 			plural.Sprintf("%d row{|s} will be published, of which %d may be {a repeat|repeats}: %s", p.Rows, p.Repeats, publish.Late))
+		lines = append(lines, p.Details...)
 	}
 	if p.Changed > 0 {
 		lines = append(lines, plural.Sprintf("%d of them may have been changed after {it was|they were} sent, and would be sent with the present content", p.Changed))

@@ -23,7 +23,7 @@ func InAlarm(f delivery.Facts) bool { return f.Period.Holds() }
 
 // Plan counts the rows that Send would publish, and notes the others that are not accounted for.
 func (s *Survey) Plan(ctx context.Context, chosen Selection) (Plan, error) {
-	plan := Plan{Gone: s.totals.Gone()}
+	plan := Plan{Gone: s.totals.Gone(), Details: s.book.DescribeLoss()}
 	unsent := s.totals.PeriodStates.Unsent() // at least so many of the published rows are no repeats
 	var read int64
 	err := s.each(ctx, func(row *table.Row, _ *table.RowError, f delivery.Facts) error {

@@ -3,7 +3,6 @@ package wal
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
@@ -64,9 +63,7 @@ func verifyComplete(ctx context.Context, db database.DB, conn *pgx.Conn, w sourc
 		return now, nil, err
 	}
 	if gaps := source.OpenGaps(values, db.CheckpointKey()); len(gaps) > 0 && !w.DespiteGaps {
-		return now, nil, hint.Errorf(fmt.Sprintf("`walferry repair` publishes them, and closes the gap. "+
-			"If you have checked that no event is missing, run `walferry checkpoint forget %s` instead, and then `walferry settle --assume-delivered`", gaps[0]),
-			"a gap was accepted, so the tables may hold rows that were never published")
+		return now, nil, hint.Errorf(source.HowToCloseGap(gaps[0]), source.GapAccepted)
 	}
 	c, err := checkpoint.Parse(values[db.CheckpointKey()])
 	for _, t := range db.Database.Outbox {

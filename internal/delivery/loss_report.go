@@ -1,0 +1,94 @@
+package delivery
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// What commands tell people about a loss. No proof rests on this file.
+
+// WhyLost says that dead letters or the topic of delivered events are gone, or returns "". Until a command has settled
+// that, the rows of WhichLost do not count as delivered.
+func (b *Book) WhyLost() string {
+	switch {
+	case !b.lossDetected && len(b.lost) == 0:
+		return ""
+	case len(b.lost) == 0:
+		return "dead letters were deleted or have expired"
+	case b.lost[0].Hidden:
+		return "walferry may not describe " + Title(b.lost[0]) + ", which may have been deleted after it had acknowledged events"
+	}
+	return Title(b.lost[0]) + " was deleted after it had acknowledged events"
+}
+
+// WhichLost names the rows that the loss of WhyLost casts doubt on.
+func (b *Book) WhichLost() string {
+	if b.lossDetected {
+		return "all rows"
+	}
+	return "the rows that can have gone to such a topic"
+}
+
+// HowToSettle is the advice for the rows that b does not prove. A repair fails while it may not read their topic.
+func (b *Book) HowToSettle() string {
+	i := slices.IndexFunc(b.lost, func(t broker.Identity) bool { return t.Hidden })
+	if i < 0 {
+		return HowToSettle
+	}
+	return "first restore walferry's permissions on " + Title(b.lost[i]) + ", even if it was deleted. If rows are still kept then, " + HowToSettle
+}
+
+// DescribeLoss says what is lost, and why more rows may be in doubt than went there. It returns nil without a loss.
+func (b *Book) DescribeLoss() []string {
+	why := b.WhyLost()
+	if why == "" {
+		return nil
+	}
+	summary := why + ", which casts doubt on " + b.WhichLost()
+	if b.whyAllLost != "" {
+		summary += ": " + b.whyAllLost
+	}
+	lines := []string{summary}
+	if b.loss == nil {
+		return lines
+	}
+	if b.loss.routing.Since > 0 {
+		lines = append(lines, "that includes all rows from before the present routing was recorded, "+
+			"as after an edit of a topic, a new table with another topic, an upgrade or a move")
+	}
+	if len(b.loss.changed) > 0 {
+		lines = append(lines, "it may include other rows of "+finding.Some(b.loss.changed)+
+			", because an UPDATE or an ALTER TABLE may have changed them since they were sent")
+	}
+	return lines
+}
+
+// LossesSettled reports whether a command has accounted for all rows since the broker last lost events. In doubt, and
+// after an error, it is false.
+func LossesSettled(ctx context.Context, db database.DB) bool {
+	proof, err := db.Source().Proof(ctx)
+	if err != nil {
+		return false
+	}
+	var s Settlement
+	if json.Unmarshal(state.SettledKey.In(proof.Values, db.CheckpointKey()), &s) != nil {
+		return false
+	}
+	streak := StreakOf(db, proof)
+	if s.Streak != streak.ID || !s.Complete() { // a loss within a topic changes the ID
+		return false
+	}
+	for name := range streak.Tables {
+		if _, wasRead := s.Owed[name]; !wasRead && s.OIDs[name] != 0 {
+			return false
+		}
+	}
+	_, gone, err := lookUpTopics(ctx, db, proof.Values, without(usedTopics(db, proof.Values), s.Lost))
+	return err == nil && len(without(gone, s.Lost)) == 0
+}
