@@ -13,7 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-var printedReplay = regexp.MustCompile("`walferry (replay --from-lsn \\S+ --to-lsn [^`]+)`")
+var printedReplay = regexp.MustCompile("if your services delete rows[a-z ]*: `walferry (replay --from-lsn \\S+ --to-lsn [^`]+)`")
 
 func (s *shop) openGap() string {
 	return regexp.MustCompile(`gap-\d+-\d+`).FindString(s.Do(0, "checkpoint list"))
@@ -279,5 +279,22 @@ func TestASavedCheckpointIsNoGap(t *testing.T) {
 	s.Do(0, "checkpoint forget gap-fix")
 	if strings.Contains(s.Said(), "open gap") {
 		t.Error("got a warning of an open gap")
+	}
+}
+
+func TestStatusShowsAnOpenGap(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, brokers.Webhook)
+	s.loseSlot()
+	s.Do(0, "init --accept-gap")
+	s.stream()
+	gap := s.openGap()
+	s.Do(0, "status", gap, "`walferry repair`")
+	doctor := s.Start("doctor")
+	doctor.AwaitOutput(gap)
+	s.Do(0, "repair --yes")
+	s.await("b1")
+	if got := s.Do(0, "status"); strings.Contains(got, gap) {
+		t.Errorf("status shows a closed gap: %s", got)
 	}
 }

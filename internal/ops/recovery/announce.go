@@ -54,6 +54,16 @@ func (r *recovery) announce(ctx context.Context, d *deployment, p plan, losses L
 	return r.nameOpenTransactions(ctx, d.pg.conn)
 }
 
+// warnOfRepeats says how many rows a backfill is about to publish although a bridge may have sent them. A backfill
+// relies on no earlier proof, so each row without a record counts. A repair has its own question.
+func (r *recovery) warnOfRepeats(p plan, missing int64) {
+	overCheckpoint := r.backfill && !r.restart && p.stored != nil
+	if overCheckpoint && missing > 0 {
+		r.tell("warning: %d row{|s} will be published, and may {be a repeat|all be repeats}, because there is a checkpoint already. "+
+			"An inbox may have forgotten old events (docs/guides/moving.md)", missing)
+	}
+}
+
 // isFirst reports whether this is the backfill that sets a deployment up.
 func (r *recovery) isFirst(p plan) bool { return r.backfill && !r.restart && p.stored == nil }
 

@@ -122,6 +122,7 @@ func (r *recovery) publishMissing(ctx context.Context, pg *primary, p plan, snap
 	if r.Counted != nil && out.report.Missing > *r.Counted {
 		r.tell("%d {row is|rows are} missing by now, including those that were written since the count", out.report.Missing)
 	}
+	r.warnOfRepeats(p, out.report.Missing)
 	acked, err := r.publish(ctx, pg.server, c, found, left, out.report.Missing)
 	out.report.Sent = acked.rows
 	out.report.Topics = acked.byTopic

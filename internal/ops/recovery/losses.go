@@ -60,12 +60,18 @@ func (l Losses) Replay(db config.Database) string {
 	if l.retained.From == 0 {
 		return ""
 	}
-	return fmt.Sprintf("`walferry replay --from-lsn %s --to-lsn %s --in-place` also sends the %s, and repeats the other events of that range. "+
-		"Run it soon, because a running walferry releases that WAL at the limits of retain", l.retained.From, l.retained.To, withoutRows(db))
+	condition := "if your services delete rows"
+	if hasMessages(db) {
+		condition += " or write logical messages"
+	}
+	return fmt.Sprintf("%s: `walferry replay --from-lsn %s --to-lsn %s --in-place` also sends the %s, and repeats the other events of that range. "+
+		"Run it soon, because a running walferry releases that WAL at the limits of retain", condition, l.retained.From, l.retained.To, withoutRows(db))
 }
 
+func hasMessages(db config.Database) bool { return db.Messages[0].Prefix != "" || !db.PrefixGiven }
+
 func withoutRows(db config.Database) string {
-	if db.Messages[0].Prefix != "" || !db.PrefixGiven {
+	if hasMessages(db) {
 		return "deleted rows and logical messages"
 	}
 	return "deleted rows"
