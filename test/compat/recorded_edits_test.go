@@ -55,3 +55,29 @@ func TestRecordedCommentOnAPublicationProtectsItsSlot(t *testing.T) {
 		contains(t, w.ok(today, "init"), `slot "walferry" reads table public.outbox`)
 	})
 }
+
+// The setting moves from one table to the other, which the hashes of the keys do not show.
+func TestRecordedDetailsRevealAMovedSetting(t *testing.T) {
+	const setting = "content_type: text/plain"
+	const secondTable = "}, {table: second, topic: shop.events, order_column: n, "
+	withTwoTables := func(t *testing.T) *world {
+		w := newFileWorld(t)
+		w.exec("create table second (like outbox including all)")
+		w.outbox = setting + secondTable
+		return w
+	}
+	eachOf(t, since(seventh), func(t *testing.T, old *version) {
+		r := recordingOf(t, old, "details", func() stateRecording {
+			w := withTwoTables(t)
+			w.ok(old, "init")
+			w.run(old, "streaming").stop().exits(0)
+			return w.recordStateInPostgres()
+		})
+		w := withTwoTables(t)
+		w.ok(today, "init")
+		w.storeInPostgres(replaced(t, r, r.SystemID, w.systemID()).values(t, "/destination/1"))
+		lacks(t, w.says(today, "doctor"), "outbox.content_type")
+		w.outbox = secondTable + setting
+		contains(t, w.says(today, "doctor"), "changes outbox.content_type")
+	})
+}

@@ -59,12 +59,18 @@ func (w *world) storeAll(values map[string]string) {
 // continueCheckpoint stores the recorded checkpoint with the position and the publication of this world's slot.
 func (w *world) continueCheckpoint(r stateRecording) {
 	w.Helper()
-	own := parseJSON[map[string]json.RawMessage](w.T, w.state()[""])
-	recorded := parseJSON[map[string]json.RawMessage](w.T, r.State[""])
-	for _, field := range []string{"pos", "membership"} {
-		recorded[field] = own[field]
+	w.store("", withFieldsOf(w.T, r.State[""], w.state()[""], "pos", "membership"))
+}
+
+// withFieldsOf returns a JSON object with some of its fields taken from another.
+func withFieldsOf(t *testing.T, object, other string, names ...string) string {
+	t.Helper()
+	members := parseJSON[map[string]json.RawMessage](t, object)
+	others := parseJSON[map[string]json.RawMessage](t, other)
+	for _, name := range names {
+		members[name] = others[name]
 	}
-	w.store("", string(must(json.Marshal(recorded))(w.T)))
+	return string(must(json.Marshal(members))(t))
 }
 
 // recordStateInPostgres is recordState for a world whose store is Postgres. It leaves out the records of instances.

@@ -20,7 +20,8 @@ var (
 	fourth   = release("5ef01bc9")
 	fifth    = release("360d06b3")
 	sixth    = release("0af8acb7")
-	releases = []*version{first, second, third, fourth, fifth, sixth}
+	seventh  = release("72e1db4f")
+	releases = []*version{first, second, third, fourth, fifth, sixth, seventh}
 	latest   = releases[len(releases)-1]
 	today    = newVersion("today", func() (string, error) { return filepath.Abs("../..") })
 )

@@ -7,20 +7,22 @@ import (
 )
 
 const (
-	keysOfSecond = `|/(poison|retry|retried|session|dlq/session)|/(saved|t|end|dead|replay)/.*`
-	keysOfThird  = keysOfSecond + `|/(streak|settled|left-out|letters|sources|poll|pause)/1`
-	keysOfFourth = keysOfThird + `|/(totals|corrections|audit|parts|reload)/1|/(totals|topic|instance)/1/.*`
-	keysOfFifth  = keysOfFourth + `|/ignored/1`
-	keysOfSixth  = keysOfFifth + `|/(destination|stop)/1|/ignored/2/.*`
+	keysOfSecond  = `|/(poison|retry|retried|session|dlq/session)|/(saved|t|end|dead|replay)/.*`
+	keysOfThird   = keysOfSecond + `|/(streak|settled|left-out|letters|sources|poll|pause)/1`
+	keysOfFourth  = keysOfThird + `|/(totals|corrections|audit|parts|reload)/1|/(totals|topic|instance)/1/.*`
+	keysOfFifth   = keysOfFourth + `|/ignored/1`
+	keysOfSixth   = keysOfFifth + `|/(destination|stop)/1|/ignored/2/.*`
+	keysOfSeventh = keysOfSixth + `|/repaired/1`
 )
 
 // knownKeys matches the keys of the checkpoint topic that a release knows.
 var knownKeys = map[*version]*regexp.Regexp{
-	second: regexp.MustCompile(`^(` + keysOfSecond + `)$`),
-	third:  regexp.MustCompile(`^(` + keysOfThird + `)$`),
-	fourth: regexp.MustCompile(`^(` + keysOfFourth + `)$`),
-	fifth:  regexp.MustCompile(`^(` + keysOfFifth + `)$`),
-	sixth:  regexp.MustCompile(`^(` + keysOfSixth + `)$`),
+	second:  regexp.MustCompile(`^(` + keysOfSecond + `)$`),
+	third:   regexp.MustCompile(`^(` + keysOfThird + `)$`),
+	fourth:  regexp.MustCompile(`^(` + keysOfFourth + `)$`),
+	fifth:   regexp.MustCompile(`^(` + keysOfFifth + `)$`),
+	sixth:   regexp.MustCompile(`^(` + keysOfSixth + `)$`),
+	seventh: regexp.MustCompile(`^(` + keysOfSeventh + `)$`),
 }
 
 // eachRollback runs a parallel subtest for each release that users may go back to, with each delivery.

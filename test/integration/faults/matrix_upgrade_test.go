@@ -34,7 +34,7 @@ func formerBinary(t *testing.T, former string) string {
 // chosenReleases returns the releases that RELEASES names, the oldest first.
 func chosenReleases(t *testing.T) []string {
 	t.Helper()
-	releases := []string{"4f91ac5", "53e50a4", "9855163", "5ef01bc9", "360d06b3", "0af8acb7"}
+	releases := []string{"4f91ac5", "53e50a4", "9855163", "5ef01bc9", "360d06b3", "0af8acb7", "72e1db4f"}
 	switch choice := os.Getenv("RELEASES"); choice {
 	case "", "all":
 		return releases
