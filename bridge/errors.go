@@ -88,6 +88,9 @@ func lookUp(err error) classification {
 		return classification{class: Class(class), hint: hint}
 	}
 	if e, ok := errors.AsType[*hint.Error](err); ok {
+		if errors.Is(err, context.DeadlineExceeded) { // a store adds a hint to its timeout
+			return classification{class: Retry, hint: e.Hint}
+		}
 		return classification{class: Fatal, hint: e.Hint}
 	}
 	if e, ok := errors.AsType[source.Classified](err); ok {

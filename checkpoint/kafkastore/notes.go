@@ -51,7 +51,8 @@ func (n *Notes) Put(ctx context.Context, key string, value []byte) (err error) {
 	n.Close()
 	failed := fmt.Errorf("write beside the checkpoint in topic %q", cfg.Topic)
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		failed = hint.Errorf("run it again when the brokers take records: `kafka-topics.sh --describe --under-min-isr-partitions` shows which partitions lack replicas", "%v", failed)
+		failed = hint.Errorf("run it again when the brokers take records: `kafka-topics.sh --describe --under-min-isr-partitions` shows which partitions lack replicas. "+
+			"A running bridge tries again by itself", "%v", failed)
 	}
 	return kafka.WithCause(ctx, fmt.Errorf("%w: %w", failed, err))
 }
