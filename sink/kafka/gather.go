@@ -57,10 +57,11 @@ type gathering struct {
 // firstUse returns the topic of r, which the sink does not know yet. That topic exists, or is gathered.
 func (k *Sink) firstUse(ctx context.Context, ev *decode.Event, r *kgo.Record) (*topic, error) {
 	mayGather := k.cfg.Create.Together && time.Since(k.model.at) < modelFor && k.model.limits.rejects(r) == ""
-	if mayGather {
+	_, hadEvents := k.cfg.Topics.history(r.Topic) // a deleted topic is judged and reported alone
+	if mayGather && !hadEvents {
 		t, err := k.ensureTopic(ctx, ev, r.Topic, false)
 		missing, isMissing := errors.AsType[*kafka.MissingTopicError](err)
-		if !isMissing || missing.Vanished {
+		if !isMissing {
 			return t, err
 		}
 		if missing.Topic.Replicas == k.model.Replicas && k.wouldCreate(ctx, r.Topic) {

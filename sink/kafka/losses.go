@@ -107,7 +107,8 @@ func (t *Topics) Ends() map[string][]byte {
 }
 
 // RestoreEnds loads a topic's acknowledged end offsets from a value that Ends returned, possibly in another process. It ignores a value that is
-// malformed, or not newer than the offsets in memory.
+// malformed, or not newer than the offsets in memory. The value must come from durable storage: a sink may create a
+// deleted topic again if the value has its ID.
 func (t *Topics) RestoreEnds(name string, value []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -119,9 +120,12 @@ func (t *Topics) RestoreEnds(name string, value []byte) {
 	known := t.byName[name]
 	if known == nil || known.isBefore(&saved, last) {
 		known = cmp.Or(known, &topic{})
-		t.byName[name] = &topic{id: saved.ID, used: known.used, next: saved.Next, last: last, former: known.former}
+		t.byName[name] = &topic{id: saved.ID, usage: known.usage, next: saved.Next, last: last, former: known.former}
 	}
-	t.byName[name].remember(saved.Former...)
+	known = t.byName[name]
+	known.remember(saved.Former...)
+	isPresent := saved.ID != "" && saved.ID == known.usedID && saved.HasEvents()
+	known.stored = isPresent || slices.Contains(saved.Former, known.usedID)
 }
 
 // isBefore reports whether saved, whose last event is at last, is newer than t.

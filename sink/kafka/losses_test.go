@@ -100,7 +100,7 @@ func TestTheNewerEndsCount(t *testing.T) {
 		if got := string(e.Ends()["orders"]); got != want {
 			t.Errorf("%s are newer: got %s, want %s", name, got, want)
 		}
-		if !e.used("orders") {
+		if !e.byName["orders"].used {
 			t.Errorf("%s are newer: the topic is not known as used any more", name)
 		}
 	}

@@ -208,7 +208,7 @@ func TestFlushLingerWaitsForTheRequestInFlight(t *testing.T) {
 	})
 }
 
-func TestTopicsAreCreatedOnceAndNeverRecreated(t *testing.T) {
+func TestATopicWithoutAStoredIDIsNotCreatedAgain(t *testing.T) {
 	c := cluster(t)
 	cfg := testConfig(c)
 	var created []string

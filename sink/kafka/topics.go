@@ -36,8 +36,8 @@ type Topics struct {
 
 // topic holds the ID, timestamp limit and acknowledged offsets of one Kafka topic.
 type topic struct {
-	id   string // Kafka's topic ID, which changes if the topic is recreated; "" with brokers before 2.8
-	used bool   // this process has sent events to the topic
+	id string // Kafka's topic ID, which changes if the topic is recreated; "" with brokers before 2.8
+	usage
 
 	awaits atomic.Pointer[gathering] // not nil while the topic's records are held back
 
@@ -58,6 +58,14 @@ type topic struct {
 	former []string // see kafka.SavedEnds; sorted
 }
 
+// usage is what this process knows of the topic that it has last sent events to under a name. It outlasts a deletion.
+type usage struct {
+	used      bool
+	usedID    string
+	stored    bool // the stored ends have usedID, so each command notices a deletion and keeps the rows
+	compacted bool
+}
+
 // NewTopics returns an empty Topics.
 func NewTopics() *Topics { return &Topics{Found: make(chan struct{}, 1), byName: map[string]*topic{}} }
 
@@ -70,12 +78,24 @@ func (t *Topics) Names() []string {
 	})
 }
 
-// used reports whether this process has sent events to a topic.
-func (t *Topics) used(name string) bool {
+// history returns how this process has used a topic, and whether any process is known to have sent events to it.
+func (t *Topics) history(name string) (_ usage, hadEvents bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	found := t.byName[name]
-	return found != nil && found.used
+	if found == nil {
+		return usage{}, false
+	}
+	return found.usage, found.used || len(found.next) > 0
+}
+
+// noteLimits remembers whether a topic is compacted, unless its settings could not be read.
+func (t *Topics) noteLimits(of *topic, l limits) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if described := l.maxBatch > 0 || l.compacted; described {
+		of.compacted = l.compacted
+	}
 }
 
 // track returns the state of a topic that may not exist yet.
@@ -94,7 +114,11 @@ func (t *Topics) use(name, id string) *topic {
 	if found.id != id && found.id != "" && id != "" {
 		t.replace(name, found, id)
 	}
-	t.byName[name], found.id, found.used = found, cmp.Or(id, found.id), true
+	t.byName[name] = found
+	found.id = cmp.Or(id, found.id)
+	if !found.used || found.usedID != id {
+		found.usage = usage{used: true, usedID: id}
+	}
 	return found
 }
 
@@ -152,6 +176,7 @@ func (k *Sink) use(ctx context.Context, name, id string) (*topic, error) {
 func (k *Sink) remember(name string, t *topic, l limits, read time.Time) {
 	k.limitBatches(name, t, l.maxBatch)
 	k.topics[name] = t
+	k.cfg.Topics.noteLimits(t, l)
 	t.limits = l
 	t.limitsRead = read
 }
@@ -164,24 +189,29 @@ func (k *Sink) findOrCreate(ctx context.Context, name string, mayCreate bool) (t
 		}
 	}
 	wanted := kafka.NewTopic{Name: name, Partitions: k.cfg.Create.Partitions}
-	if slices.Contains(k.cfg.Route.Reserved, name) { // the only reserved topic that the sink publishes to is the dead-letter topic
+	reserved := slices.Contains(k.cfg.Route.Reserved, name)
+	if reserved { // the only reserved topic that the sink publishes to is the dead-letter topic
 		wanted = DeadLetterTopic(name)
 	}
 	if k.cfg.PartitionsFrom != nil {
 		wanted.PartitionsFrom = k.cfg.PartitionsFrom(name)
 	}
-	create, vanished := k.cfg.Create, k.cfg.Topics.used(name)
-	create.Allowed = create.Allowed && mayCreate && !vanished
+	before, hadEvents := k.cfg.Topics.history(name)
+	// With the default settings, a compacted topic would lose its last values to retention.
+	replaceable := before.stored && !before.compacted && !reserved
+	create := k.cfg.Create
+	create.Allowed = create.Allowed && mayCreate && (!before.used || replaceable)
 	var created *kafka.NewTopic
 	create.Created = func(t kafka.NewTopic) {
-		created = &t
+		created = new(t)
+		t.WasDeleted = hadEvents && !reserved
 		if k.cfg.Create.Created != nil {
 			k.cfg.Create.Created(t)
 		}
 	}
 	found, err := kafka.EnsureTopic(ctx, k.client, wanted, create)
 	if missing, ok := errors.AsType[*kafka.MissingTopicError](err); ok {
-		missing.Vanished = vanished
+		missing.Vanished = before.used
 	}
 	return topicFacts{id: found.TopicID, partitions: len(found.Partitions), created: created}, time.Now(), err
 }

@@ -97,6 +97,8 @@ type NewTopic struct {
 	Configs []TopicConfig
 	// Refused are the settings that the brokers do not take, filled in by EnsureTopic if it fails. Command leaves them out.
 	Refused TopicConfig
+	// WasDeleted tells Creation.Created that an earlier topic with this name had events.
+	WasDeleted bool
 }
 
 // TopicConfig is the configuration of a topic, as key=value.

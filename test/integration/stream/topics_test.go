@@ -44,12 +44,12 @@ func TestTopicsThatMayNotBeCreated(t *testing.T) {
 	w.MustPublish("order", want)
 }
 
-// Who deletes a topic deletes events that were delivered: the bridge must not cover it up,
-// neither the session that has written to it nor one that follows.
+// Without checkpoints, nothing stores the ID of a topic. Creating it again would cover up the loss of its events.
 func TestDeletedTopicIsNotCreatedAgain(t *testing.T) {
 	for _, session := range []string{"same session", "next session"} {
 		t.Run(session, func(t *testing.T) {
 			w := world.New(t, world.Newest(t), nil)
+			w.Cfg.Checkpoint.Topic = ""
 			r := w.Run("")
 			r.AwaitState(bridge.Streaming)
 			w.Order("k", "1")

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/event"
@@ -87,10 +88,16 @@ func (b Broker) Creation(created func(topic string)) kafka.Creation {
 			created(t.String())
 			return
 		}
-		line := b.Log.Info().Str("topic", t.Name)
+		level := zerolog.InfoLevel
+		message := "created a missing topic"
+		if t.WasDeleted {
+			level = zerolog.WarnLevel
+			message = "created a deleted topic again, with default settings: check its partitions, retention and cleanup.policy"
+		}
+		line := b.Log.WithLevel(level).Str("topic", t.Name)
 		if t.Partitions > 0 { // else the brokers have not said what their default is
 			line.Int32("partitions", t.Partitions)
 		}
-		line.Int16("replicas", t.Replicas).Msg("created a missing topic")
+		line.Int16("replicas", t.Replicas).Msg(message)
 	}}
 }
