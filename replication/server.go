@@ -174,7 +174,8 @@ func connectWalsender(ctx context.Context, cfg *pgx.ConnConfig, application stri
 	cfg = pghosts.Ordered(ctx, cfg)
 	cfg.RuntimeParams["replication"] = "database"
 	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], application)
-	if w.conn, err = pgconn.ConnectConfig(ctx, &cfg.Config); err != nil {
+	connect := func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(ctx, &cfg.Config) }
+	if w.conn, err = pghosts.MakingRoom(ctx, cfg, connect); err != nil {
 		return w, fmt.Errorf("connect to Postgres for replication: %w", &connectError{err})
 	}
 	if err = applySettings(ctx, w.conn, textFormat); err == nil {

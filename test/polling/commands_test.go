@@ -157,7 +157,7 @@ const liveRows, indexEntries = "idx_tup_fetch", "(SELECT sum(idx_tup_read) FROM 
 
 // read returns how many rows of the outbox Postgres has scanned, plus what it has read through indexes. No walferry may run.
 func (w *world) read(indexed string) (n int) {
-	w.AwaitQuery("0", "SELECT count(*) FROM pg_stat_activity WHERE datname = $1 AND application_name = 'walferry'", w.Name) // each reports at its end
+	w.AwaitQuery("0", "SELECT count(*) FROM pg_stat_activity WHERE datname = $1 AND application_name LIKE 'walferry%'", w.Name) // each reports at its end
 	w.Check(json.Unmarshal([]byte(w.Query("SELECT seq_tup_read + "+indexed+" FROM pg_stat_user_tables t WHERE relname = 'outbox'")), &n))
 	return n
 }

@@ -24,7 +24,7 @@ const (
 	addColumn    = "ALTER TABLE outbox ADD x int"
 	addPartition = "SET ROLE guest; CREATE TABLE later PARTITION OF outbox FOR VALUES FROM (1000000) TO (2000000)"
 	smallBuffer  = "max_record: 64KiB, max_buffered: 1MiB"
-	gaveWay      = "so that writes can continue"
+	gaveWay      = "writes can continue"
 
 	outboxLocks = "SELECT count(*) FROM pg_locks WHERE relation IN ('outbox'::regclass, 'part'::regclass)"
 )

@@ -2,6 +2,8 @@
 //
 // pgx waits for each of them in turn, at every connection. Here they use up their connect_timeout together, and a process remembers the host that
 // has answered. The hosts do not race: if two claim to be the primary, the earlier one must win, even if it is slower.
+//
+// A process also gives up its optional connections to hosts that refuse a necessary one: see Optional.
 package pghosts
 
 import (
@@ -46,6 +48,10 @@ func Share(ctx context.Context) context.Context {
 
 // Connect is pgx.ConnectConfig.
 func Connect(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
+	return MakingRoom(ctx, cfg, func() (*pgx.Conn, error) { return connectOnce(ctx, cfg) })
+}
+
+func connectOnce(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 	if len(hosts(cfg)) < 2 || cfg.ConnectTimeout == 0 {
 		return pgx.ConnectConfig(ctx, cfg)
 	}

@@ -12,15 +12,16 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pghosts"
 	"github.com/walferry/walferry/replication"
 )
 
-// ErrGaveWay is the cause of an error if a read was ended because writers had to wait for it.
-var ErrGaveWay = errors.New("the read has given way to writers")
+// ErrGaveWay is the cause of an error if a read was ended because other sessions had to wait for it.
+var ErrGaveWay = errors.New("the read has given way to other sessions")
 
 const (
-	// maxWriterWait is how long writers may wait behind a statement that waits for a read.
-	maxWriterWait = 3 * time.Second
+	// maxWait is how long sessions may wait behind a statement that waits for a read.
+	maxWait = 3 * time.Second
 	// lookEvery is the time between two queries of pg_locks. A read that ends sooner needs no second connection.
 	lookEvery = 500 * time.Millisecond
 	// lookTimeout limits one such query, and an attempt to connect.
@@ -34,7 +35,7 @@ const (
 // Connect opens another connection to the server that is read. Any role will do.
 type Connect func(context.Context) (*pgx.Conn, error)
 
-// GivingWay calls read, which uses the open transaction of conn. If that keeps writers waiting, it closes conn and
+// GivingWay calls read, which uses the open transaction of conn. If that keeps others waiting, it closes conn and
 // returns ErrGaveWay, as a Snapshot does.
 func GivingWay(ctx context.Context, conn *pgx.Conn, connect Connect, read func() error) error {
 	w, err := startWatch(ctx, conn, connect)
@@ -46,11 +47,11 @@ func GivingWay(ctx context.Context, conn *pgx.Conn, connect Connect, read func()
 	return cmp.Or(w.err(), err)
 }
 
-// watch ends a transaction that keeps writers waiting. The lock of a read blocks no writer. But DDL waits for that
-// lock, and Postgres queues each later writer behind the DDL.
+// watch ends a transaction that keeps others waiting. The lock of a read blocks only DDL. But Postgres queues each
+// later reader and writer behind that DDL.
 //
 // It has its own goroutine and connection, because the reader may be in a long statement, or blocked by its output.
-// While it gets no connection, the read continues.
+// While it gets no connection, or the process needs that for something else, the read continues.
 type watch struct {
 	reader  *pgconn.PgConn
 	pid     int // of the reader's backend; a pooler invents the one that it tells its client
@@ -68,7 +69,7 @@ func startWatch(ctx context.Context, conn *pgx.Conn, connect Connect) (*watch, e
 		return nil, fmt.Errorf("read the process ID of the connection: %w", err)
 	}
 	ctx, w.cancel = context.WithCancel(context.WithoutCancel(ctx))
-	go w.run(ctx)
+	go w.run(ctx, conn.Config())
 	return w, nil
 }
 
@@ -85,18 +86,23 @@ func (w *watch) err() error {
 	return nil
 }
 
-func (w *watch) run(ctx context.Context) {
+func (w *watch) run(ctx context.Context, cfg *pgx.ConnConfig) {
 	defer close(w.done)
 	for pause := lookEvery; sleep(ctx, pause); pause = reconnectAfter {
-		if ddl, err := w.awaitWriters(ctx); err == nil {
+		var ddl int
+		err := pghosts.Optional(ctx, cfg, func(ctx context.Context) (err error) {
+			ddl, err = w.awaitBlocked(ctx)
+			return err
+		})
+		if err == nil {
 			w.giveWay(ctx, ddl)
 			return
 		}
 	}
 }
 
-// awaitWriters returns when writers have waited for too long, with the process ID of the statement before them.
-func (w *watch) awaitWriters(ctx context.Context) (ddl int, _ error) {
+// awaitBlocked returns when sessions have waited for too long, with the process ID of the statement before them.
+func (w *watch) awaitBlocked(ctx context.Context) (ddl int, _ error) {
 	connecting, cancel := context.WithTimeout(ctx, lookTimeout)
 	conn, err := w.connect(connecting)
 	cancel()
@@ -104,7 +110,7 @@ func (w *watch) awaitWriters(ctx context.Context) (ddl int, _ error) {
 		return 0, err
 	}
 	defer disconnect(ctx, conn)
-	// The time counts from the first writer, because each writer may reach a timeout of its own before our limit.
+	// The time counts from the first session, because each may reach a timeout of its own before our limit.
 	var since time.Time
 	for {
 		q, err := w.look(ctx, conn)
@@ -113,10 +119,10 @@ func (w *watch) awaitWriters(ctx context.Context) (ddl int, _ error) {
 			return 0, err
 		case q.ddl == 0:
 			since = time.Time{}
-		case q.writers > 0 && since.IsZero():
+		case q.blocked > 0 && since.IsZero():
 			since = time.Now().Add(-time.Duration(q.waitedMillis) * time.Millisecond)
 		}
-		if q.writers > 0 && time.Since(since) >= maxWriterWait {
+		if q.blocked > 0 && time.Since(since) >= maxWait {
 			return q.ddl, nil
 		}
 		if !sleep(ctx, lookEvery) {
@@ -128,25 +134,31 @@ func (w *watch) awaitWriters(ctx context.Context) (ddl int, _ error) {
 // queue describes the sessions that wait for the reader.
 type queue struct {
 	ddl          int   // the process ID of a session that waits directly, or 0
-	writers      int   // how many writers wait behind such sessions
-	waitedMillis int64 // the longest wait of these writers
+	blocked      int   // how many sessions that count wait behind such sessions
+	waitedMillis int64 // the longest wait of these
 }
 
-// queueSQL returns the queue of process $1, or no row on a standby. Unlike pg_stat_activity, pg_locks hides nothing
-// from an ordinary role.
+// queueSQL returns the queue of process $1, or no row on a standby. Any role sees the columns that it reads.
+// pg_blocking_pids is costly, so waits for rows alone do not cause a call.
 //
-// A writer holds or wants a lock for changing rows of any table. It may wait for another table that the migration has
-// locked, or only to read the parent of its partition. pg_blocking_pids is costly, so waits for rows alone do not
-// cause a call.
+// Each session behind the DDL counts, except autovacuum, and walferry's audit, keep and commands. These have the
+// application_name walferry, and a poller has another. But the poller and the services may share a name that the DSN
+// sets, or that a pooler leaves in a session: $2 is true without a pooler. A session with such a name counts if it
+// writes, or if the database may be polled.
 const queueSQL = `/* walferry:queue */ with recursive locks as materialized (select * from pg_catalog.pg_locks),
 	waiting as materialized (select pid, waitstart, pg_blocking_pids(pid) as blockers from locks
 		where not granted and exists (select from locks where not granted and locktype in ('relation', 'virtualxid'))),
 	ddl as (select pid from waiting where $1::int = any(blockers)),
 	behind as (select pid from ddl union select w.pid from waiting w join behind b on b.pid = any(w.blockers))
-	select coalesce((select min(pid) from ddl), 0) as ddl, count(*) as writers,
+	select coalesce((select min(pid) from ddl), 0) as ddl, count(*) as blocked,
 		coalesce(1000 * extract(epoch from clock_timestamp() - min(waitstart)), 0)::bigint as waited_millis
-	from waiting where pid in (select pid from behind except select pid from ddl)
-		and pid in (select pid from locks where mode in ('RowExclusiveLock', 'RowShareLock'))
+	from waiting join pg_catalog.pg_stat_activity using (pid)
+	where pid in (select pid from behind except select pid from ddl) and usesysid is not null and case
+		when application_name = 'walferry' and $2::boolean then false
+		when (usename, application_name) = (session_user, current_setting('application_name')) then
+			pid in (select pid from locks where mode in ('RowExclusiveLock', 'RowShareLock'))
+			or to_regnamespace('walferry_poll') is not null
+		else true end
 	having not pg_is_in_recovery()`
 
 // look reads the queue. It leaves a transaction open, so that a pooler keeps a session for the watch when waiting
@@ -157,8 +169,12 @@ func (w *watch) look(ctx context.Context, conn *pgx.Conn) (q queue, err error) {
 	if err := keepSession(ctx, conn); err != nil {
 		return q, err
 	}
-	err = conn.QueryRow(ctx, queueSQL, w.pid).Scan(&q.ddl, &q.writers, &q.waitedMillis)
-	if err != nil || q.ddl != 0 {
+	direct := uint32(w.pid) == w.reader.PID()
+	if err := conn.QueryRow(ctx, queueSQL, w.pid, direct).Scan(&q.ddl, &q.blocked, &q.waitedMillis); err != nil {
+		return q, err
+	}
+	if q.ddl != 0 { // a transaction would keep its first view of pg_stat_activity
+		_, err = conn.Exec(ctx, `/* walferry:queue-again */ select pg_stat_clear_snapshot()`)
 		return q, err
 	}
 	if _, err := conn.Exec(ctx, "commit"); err != nil {
@@ -184,8 +200,8 @@ func keepSession(ctx context.Context, conn *pgx.Conn) error {
 func (w *watch) giveWay(ctx context.Context, ddl int) {
 	w.gaveWay.Store(&hint.Error{
 		Err: ErrGaveWay,
-		Reason: fmt.Sprintf("stopped reading the outbox so that writes can continue: a statement of process %d, such as ALTER TABLE, "+
-			"was waiting for this read, and writers had waited behind it for %s", ddl, maxWriterWait),
+		Reason: fmt.Sprintf("stopped reading the outbox so that reads and writes can continue: a statement of process %d, such as ALTER TABLE, "+
+			"was waiting for this read, and other sessions had waited behind it for %s", ddl, maxWait),
 		Hint: "run the command again when the migration has ended. It may repeat what it has published so far",
 	})
 	cancelStatement := func() {

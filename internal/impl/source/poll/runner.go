@@ -53,6 +53,7 @@ func (r *Runner) session(stop context.Context) (published bool, err error) {
 	defer renew()
 	db, before := New(r.DB), r.Monitor.Acknowledged.Load()
 	db.File = r.File
+	db.ConnConfig = r.connConfig
 	conn, lease, err := r.takeLease(stop, db)
 	if err != nil {
 		return false, err
@@ -81,6 +82,16 @@ func (r *Runner) session(stop context.Context) (published bool, err error) {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.LastWriteTimeout(ctx, err))
 	defer cancel()
 	return r.Monitor.Acknowledged.Load() > before, s.NotePoison(last, err, s.poller.Status().Oldest)
+}
+
+// connConfig names the connections of a session apart from those of the audit and of commands, so that a command gives
+// way to them.
+func (r *Runner) connConfig() (*pgx.ConnConfig, error) {
+	cfg, err := r.DB.ConnConfig()
+	if err == nil && cfg.RuntimeParams["application_name"] == "" {
+		cfg.RuntimeParams["application_name"] = "walferry/poll"
+	}
+	return cfg, err
 }
 
 // takeLease connects, and waits as a standby until it has the lease.
