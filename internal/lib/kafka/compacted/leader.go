@@ -184,9 +184,17 @@ func (l *leader) fetch(ctx context.Context, from int64, limit int32) (fetched, e
 	}
 }
 
-// deleteRetention returns how long the topic keeps tombstones and markers, or 0 if the brokers do not say.
+// deleteRetention returns how long the topic keeps tombstones and markers, or 0 if its settings cannot be read. A topic
+// without a limit, as on Redpanda, counts as having Kafka's default.
 func (l *leader) deleteRetention(ctx context.Context) time.Duration {
-	configs, _ := kafka.TopicConfigs(ctx, l.client, l.topic)
-	ms, _ := strconv.ParseInt(configs["delete.retention.ms"], 10, 32) // a larger value counts as 24 days
+	configs, err := kafka.TopicConfigs(ctx, l.client, l.topic)
+	if err != nil {
+		return 0
+	}
+	text := configs["delete.retention.ms"]
+	ms, _ := strconv.ParseInt(text, 10, 32) // a larger value counts as 24 days
+	if text == "" || ms < 0 {
+		return 24 * time.Hour
+	}
 	return time.Duration(ms) * time.Millisecond
 }

@@ -176,6 +176,49 @@ func TestAnAbsenceCountsByBothClocks(t *testing.T) {
 	}
 }
 
+// Kafka refuses a negative retention and always reports the setting, so the answers are scripted.
+func TestNoLimitIsNotAShortRetention(t *testing.T) {
+	for _, c := range []struct {
+		retention string
+		absence   time.Duration
+		passes    int64
+	}{
+		{"-1", time.Minute, 1},
+		{"", time.Minute, 1},
+		{"-1", 13 * time.Hour, 2},
+		{"", 13 * time.Hour, 2},
+		{"0", time.Minute, 2},
+	} {
+		t.Run(fmt.Sprint(c), func(t *testing.T) {
+			onRig(t, func(r *rig) {
+				r.reportRetention(c.retention)
+				r.write("b/s=1 c/s=1")
+				r.expect("a/s", "")
+				r.write("a/s=1 a/s=2 d/s=1")
+				r.kafka.Compact()
+				left := time.Now().Add(-c.absence)
+				r.reader.follower.present = moment{left, left}
+				r.expect("a/s", "a/s=2")
+				r.expectPasses(c.passes)
+			})
+		})
+	}
+}
+
+// reportRetention lets the brokers describe the topic with this delete.retention.ms, or without one if it is "".
+func (r *rig) reportRetention(value string) {
+	r.kafka.ControlKey(int16(kmsg.DescribeConfigs), func(request kmsg.Request) (kmsg.Response, error, bool) {
+		r.kafka.KeepControl()
+		resource := kmsg.DescribeConfigsResponseResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic}
+		if value != "" {
+			resource.Configs = []kmsg.DescribeConfigsResponseResourceConfig{{Name: "delete.retention.ms", Value: &value}}
+		}
+		response := request.ResponseKind().(*kmsg.DescribeConfigsResponse)
+		response.Resources = append(response.Resources, resource)
+		return response, nil, true
+	})
+}
+
 func TestACancelledCallerLeavesItsProgress(t *testing.T) {
 	onRig(t, func(r *rig) {
 		r.write(strings.Repeat("a/s=1 ", 100) + "a/s=2")
