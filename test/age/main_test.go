@@ -28,17 +28,23 @@ type cluster struct {
 	sent     atomic.Int64 // the bytes that Kafka has sent through the proxy
 }
 
-// newCluster returns a cluster whose address is that of a proxy.
-func newCluster(t *testing.T) *cluster {
-	c := &cluster{}
-	proxy := world.NewProxy(t, "")
+// countingProxy adds the bytes that a server sends through it to sent.
+func countingProxy(t *testing.T, server string, sent *atomic.Int64) *world.Proxy {
+	proxy := world.NewProxy(t, server)
 	proxy.Carry = func(to net.Conn, chunk []byte, fromServer bool) error {
 		if fromServer {
-			c.sent.Add(int64(len(chunk)))
+			sent.Add(int64(len(chunk)))
 		}
 		_, err := to.Write(chunk)
 		return err
 	}
+	return proxy
+}
+
+// newCluster returns a cluster whose address is that of a proxy.
+func newCluster(t *testing.T) *cluster {
+	c := &cluster{}
+	proxy := countingProxy(t, "", &c.sent)
 	c.address = proxy.Listener.Addr().String()
 	var err error
 	c.kafka, err = servers.Kafka(t.Context(), servers.KafkaOptions{

@@ -90,6 +90,14 @@ func (s *Session) reportNotedTopics(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, lossCheckInterval)
 	defer cancel()
 
+	// With JetStream, a read fetches the whole bucket. So it only confirms what the followed values show, which may
+	// lack a recent repair.
+	if followed := s.followed.Load(); followed != nil {
+		suspected, err := s.unreportedDeletions(ctx, readable, *followed)
+		if len(suspected) == 0 {
+			return err
+		}
+	}
 	values, err := state.ReadAgain(ctx, s.DB.Store)
 	if err != nil {
 		return err

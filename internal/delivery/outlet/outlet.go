@@ -6,6 +6,7 @@ package outlet
 
 import (
 	"context"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -81,6 +82,9 @@ type Outlet struct {
 	letterLog zerolog.Logger
 	// topics has what Kafka has acknowledged to the sinks of all sessions.
 	topics *kafkasink.Topics
+
+	// followed has the values that Follow has seen last, or nil. Any goroutine may read them.
+	followed atomic.Pointer[state.Values]
 
 	// The following fields are what one session leaves to the next.
 
@@ -167,7 +171,9 @@ func (o *Outlet) SeePause(values state.Values) *state.Pause {
 
 // Follow calls see with the stored values, and again when they change, until ctx ends. It runs beside the sessions.
 func (o *Outlet) Follow(ctx context.Context, see func(state.Values)) {
+	defer o.followed.Store(nil)
 	o.AwaitNotes(ctx, func(values state.Values) bool {
+		o.followed.Store(new(maps.Clone(values)))
 		see(values)
 		return false
 	})

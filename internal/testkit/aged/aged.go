@@ -2,6 +2,7 @@
 package aged
 
 import (
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -70,6 +71,16 @@ func FillFor(t testing.TB, cfg *config.Config, others int) {
 		values[db.CheckpointKey()] = encode(t, c)
 		write(db, c.SystemID, values)
 	}
+}
+
+// Enlarge stores a random value of so many bytes beside the first checkpoint, which makes each whole read conspicuous.
+func Enlarge(s *site.Site, bytes int) {
+	s.T.Helper()
+	cfg := load(s)
+	db := open(cfg, cfg.Databases[0])
+	value := make([]byte, bytes)
+	_, _ = rand.Read(value) // it never fails
+	s.Check(state.Put(s.T.Context(), db.Store, state.AsideKey(value).Of(db.CheckpointKey()), value))
 }
 
 // IndexKey returns the key of an entry in the index of a checkpoint.
