@@ -95,3 +95,20 @@ func TestEventsNeedOnlyWrite(t *testing.T) {
 		n.expectInOrder(10)
 	})
 }
+
+func TestADryRunOfRepairNeedsOnlyRead(t *testing.T) {
+	eachDelivery(t, func(_ *testing.T, n tenant) {
+		n.Configure(fmt.Sprintf(`
+databases: [{name: $NAME, dsn: '$DSN', slot: $NAME, publication: p, outbox: [{table: outbox, topic: '$NAME.{aggregatetype}'}]}]
+kafka: {brokers: '%s', dead_letter_topic: $NAME-dead}
+checkpoint: {topic: $NAME-state, interval: 100ms}`, n.addr)) // the bridge is anonymous, and keeps its rights
+		topics := func() *kadm.ACLBuilder { return kadm.NewACLs().Topics(n.topic, n.Name+"-state") }
+		all := topics().ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpAll).Allow("User:ANONYMOUS").AllowHosts()
+		_, err := n.admin.CreateACLs(n.T.Context(), all)
+		n.Check(err)
+		n.allowOnly(topics(), kadm.OpRead)
+		n.working()
+		n.configure("")
+		n.Do(0, "repair --dry-run --json", `"dry_run": true`, "warning: a real repair may fail", "grant the client WRITE")
+	})
+}

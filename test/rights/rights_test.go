@@ -259,7 +259,7 @@ func TestAHiddenTopicCastsDoubtOnlyOnItsRows(t *testing.T) {
 	// A repair may not create the topic again.
 	_, err := s.kafka.DeleteTopic(t.Context(), topic)
 	s.Check(err)
-	s.AwaitDo(1, "repair --dry-run", "1 row will be published", "CREATE")
+	s.AwaitDo(0, "repair --dry-run", "1 row will be published", "warning: a real repair may fail", "CREATE")
 
 	// The runbook's steps for a retired topic whose ACLs were removed too early.
 	revoke()

@@ -69,8 +69,11 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	}
 	switch {
 	case errors.Is(r.refused, errDryRun):
-		if err := r.checkWrites(ctx); err != nil {
-			return nil, bridge.Explain(o.Database.Name, err)
+		if err := bridge.Explain(o.Database.Name, r.checkWrites(ctx)); err != nil {
+			if ctx.Err() != nil {
+				return nil, err
+			}
+			o.Say("warning: a real repair may fail: " + err.Error()) // the plan is right, also with read-only credentials
 		}
 		return &r.result, bridge.Explain(o.Database.Name, r.skipped)
 	case r.refused != nil:
