@@ -146,8 +146,6 @@ func (f *replayFlags) check(cmd *cobra.Command) error {
 		{count("from") > 0 && request.FromName == "", "--from needs the name of a saved checkpoint"},
 		{count("since") > 0 && f.fromTime == "", "--since needs a time such as 45m"},
 		{count("from-lsn") > 0 && f.fromLSN == "", "--from-lsn needs an LSN such as 16/B374D848"},
-		{count("until") > 0 && f.toTime == "", "--until needs a time such as 45m"},
-		{count("to-lsn") > 0 && f.toLSN == "", "--to-lsn needs an LSN such as 16/B374D848"},
 		{
 			f.Resume == "" && !f.table && froms == 0,
 			"give one of --from-lsn, --since, --from, --from-table and --resume, or select events with --key, --id or --topic",

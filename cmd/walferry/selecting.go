@@ -6,11 +6,13 @@ import (
 )
 
 // refuseSecondValues makes each flag that selects events by one value refuse a different one, in cmd and all its subcommands. pflag would
-// keep only the last.
+// keep only the last. That is right for the --since of find and tail, which publish nothing.
 func refuseSecondValues(cmd *cobra.Command) {
 	flags := cmd.Flags()
+	onlyReads := cmd.Name() == "find" || cmd.Name() == "tail"
 	for _, name := range []string{"database", "from", "from-lsn", "group", "key", "resume", "since", "table", "to-lsn", "until", "until-lsn", "where"} {
-		if f := flags.Lookup(name); f != nil {
+		lastCounts := onlyReads && name == "since"
+		if f := flags.Lookup(name); f != nil && !lastCounts {
 			f.Value = &singleValue{Value: f.Value, name: name}
 		}
 	}

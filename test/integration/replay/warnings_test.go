@@ -167,17 +167,26 @@ func TestASecondSelectionIsRefused(t *testing.T) {
 	for _, line := range []string{
 		"replay --key a --key b", "replay --table a --table outbox", "replay --since 1h --from-time 2h", "replay --to-time 1h --until 2h",
 		"replay --from a --from b", "replay --from-lsn 0/1 --from-lsn 0/2", "replay --to-lsn 0/1 --to-lsn 0/2", "replay --resume a --resume b",
-		"find --key a --key b", "find x --since 1h --since 2h", "tail --key a --key b", "tail --since 1h --since 2h",
+		"find --key a --key b", "tail --key a --key b",
 		"init --backfill --where true --where false", "recover --from a --from b", "repair --database a --database b",
 		"dlq add x --until-lsn 0/1 --until-lsn 0/2", "dlq replay x --group a --group b",
 	} {
 		d.Do(64, line, "takes one value")
 	}
 	d.Do(64, "replay --from-table --in-place --since=", "--since needs a time")
-	d.Do(64, "replay --from-table --in-place --until=", "--until needs a time")
-	d.Do(64, "replay --from-table --in-place --to-time=", "--until needs a time")
-	d.Do(64, "replay --from a --to-lsn=", "--to-lsn needs an LSN")
 	d.Do(64, "replay --from a --since 1h", "give at most one of")
 	expectReplay(d, "--key a --key a", "a1")
 	expectReplay(d, "--id "+d.IDOf("a1")+" --id "+d.IDOf("b1"), "a1 b1")
+}
+
+func TestAnEmptyEndMeansNone(t *testing.T) {
+	t.Parallel()
+	d := toFile(t, site.WAL, "off")
+	d.SetUp(retaining)
+	d.Do(0, "checkpoint save s")
+	d.Write("a1", "b1")
+	drain(d)
+	for _, flags := range []string{"--from s --to-lsn=", "--from s --until=", "--from-table --to-time="} {
+		d.Do(0, "replay --to stdout "+flags, d.IDOf("a1"), d.IDOf("b1"))
+	}
 }
