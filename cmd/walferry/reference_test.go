@@ -48,7 +48,7 @@ func commandsPage(t *testing.T) string {
 	}
 	b.WriteString("\n## Common flags\n\nA range of time is given with `--since` and `--until`. " +
 		"[Configuration syntax](values.md) describes how times and durations are written.\n\n" +
-		"A flag that selects events by one value, such as `--key`, `--since` or `--database`, refuses a second, different value.\n\n" +
+		"A flag that selects events by one value, such as `--key`, `--since` or `--database`, refuses a second, different value. `find` and `tail` use the last `--since`.\n\n" +
 		"Every command has `--config`, `--database`, [`--json`](json.md) and `--timeout`, with these exceptions:\n\n| command | lacks | because |\n|---|---|---|\n")
 	for _, cmd := range actions() {
 		for _, name := range slices.Sorted(maps.Keys(without)) {

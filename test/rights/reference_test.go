@@ -58,7 +58,7 @@ const additions = "\n## Further cases\n\n" +
 	"- To register as a reader of its tables, the role needs INSERT, UPDATE and DELETE on `walferry_readers.tables`. `init` grants that.\n" +
 	"- With the audit, `prune` should have WRITE on the checkpoints. Otherwise the periods in which it deletes rows become unknown.\n" +
 	"- `config validate`, `route` and `healthcheck` need no permissions.\n\n" +
-	"A command with `--dry-run` fails if the real run would lack a permission, and names what it cannot check.\n"
+	"A command with `--dry-run` fails if the real run would lack a permission, and names what it cannot check. `repair` only warns, unless it has to restore the deployment.\n"
 
 const ofSQS = "\n## Amazon SQS and SNS\n\n" +
 	"This IAM policy follows AWS's documentation, and has not been tested on AWS. Commands that publish need `sqs:SendMessage` or `sns:Publish`, which cover batches.\n" +
