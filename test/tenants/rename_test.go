@@ -88,7 +88,9 @@ func TestASchemaIsRenamedIntoThePattern(t *testing.T) {
 	for _, keys := range []string{"audit: false", "audit: true"} {
 		t.Run(keys, func(t *testing.T) {
 			s := startRouted(t, "15", keys)
-			s.as("app", strings.ReplaceAll(cloneSQL("c")+emitSQL("c", "c0"), "tenant_c", "staging"))
+			for _, sql := range []string{cloneSQL("c"), emitSQL("c", "c0")} { // the commit of DDL would renew the name
+				s.as("app", strings.ReplaceAll(sql, "tenant_c", "staging"))
+			}
 			s.CaughtUp()
 			s.as("app", "ALTER SCHEMA staging RENAME TO tenant_c;"+emitSQL("c", "c1"))
 			s.bridge.AwaitOutput("the patterns of outbox have changed")

@@ -66,6 +66,30 @@ func TestResetByRenames(t *testing.T) {
 	})
 }
 
+// In one step, each of these resets stops all tenants.
+func TestResetInTheTwoStepsOfTheGuide(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ remove, then string }{
+		"renamed aside": {remove: "ALTER SCHEMA t_a RENAME TO t_old"},
+		"archived":      {remove: "ALTER SCHEMA t_a RENAME TO archive"},
+		"rewritten":     {remove: dropA, then: "ALTER TABLE t_a.outbox ALTER id TYPE text"},
+		"rows deleted":  {remove: dropA, then: "DELETE FROM t_a.outbox"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSchemas(site.New(t), false)
+			s.Exec(c.remove)
+			s.bridge.AwaitOutput("the tables that match the patterns of outbox have changed")
+			s.Exec(signUpSQL("t_a", "a2") + c.then)
+			s.Do(0, "prune --keep 1d") // it waits until the bridge has found the table
+			s.Exec(eventSQL("t_a", "a3"))
+			s.Expect("a1 a2 a3 b1")
+			s.bridge.Stop()
+			s.start()
+		})
+	}
+}
+
 func TestResetWithoutEvidenceIsAGap(t *testing.T) {
 	t.Parallel()
 	seeded := dropA + createSQL("t_a") + eventSQL("t_a", "a2") + publishSQL("t_a")

@@ -4,6 +4,7 @@ package faults
 
 import (
 	"context"
+	"fmt"
 	"testing"
 
 	"github.com/walferry/walferry/internal/config"
@@ -13,17 +14,20 @@ import (
 
 // upgradePostgres follows docs/guides/moving.md with pg_upgrade, which copies slots from Postgres 17 on.
 func upgradePostgres(f *faultRun) {
-	for version, slots := range map[string]string{"15": "0", "17": "1"} {
-		f.Run(version, func(t *testing.T) {
+	for name, c := range map[string]struct {
+		version, slots string
+		backfills      bool
+	}{"15": {"15", "0", false}, "17": {"17", "1", false}, "17 with a backfill": {"17", "1", true}} {
+		f.Run(name, func(t *testing.T) {
 			checksums := []string{"--data-checksums"} // both clusters need the same
-			old := world.OwnPostgres(t, version, servers.PostgresOptions{Complete: true, InitArgs: checksums})
+			old := world.OwnPostgres(t, c.version, servers.PostgresOptions{Complete: true, InitArgs: checksums})
 			w := world.New(t, old.DSN("postgres"), world.RetainsAnHour)
 			file := w.ConfigFile(world.FreeAddr(t))
 			running := world.Walferry(t, "run", "--config", file)
 			running.AwaitStreaming()
 			want := w.Orders(50)
 
-			world.Walferry(t, "run", "--config", file, "--until-lsn", w.Query("select pg_current_wal_insert_lsn()::text")).Exit(0)
+			world.Walferry(t, "reconcile", "--config", file).Exit(0)
 			w.MustPublish("order", want)
 			w.Exec(recipe(w, "moving.md", "SELECT pg_drop_replication_slot("))
 			if err := old.Stop("fast"); err != nil {
@@ -38,13 +42,13 @@ func upgradePostgres(f *faultRun) {
 			w.Admin = upgraded.DSN("postgres")
 			w.Cfg.Databases[0].DSN = config.Secret(w.DSN())
 			w.Postgres().Reconnect()
-			if got := w.Query("SELECT count(*)::text FROM pg_replication_slots"); got != slots {
-				t.Errorf("pg_upgrade has copied %s slots, want %s", got, slots)
+			if got := w.Query("SELECT count(*)::text FROM pg_replication_slots"); got != c.slots {
+				t.Errorf("pg_upgrade has copied %s slots, want %s", got, c.slots)
 			}
 
 			file = w.ConfigFile("")
 			world.Walferry(t, "run", "--config", file).Exit(67)
-			world.Walferry(t, "init", "--config", file, "--backfill", "--accept-gap").Exit(0)
+			world.Walferry(t, "init", "--config", file, fmt.Sprint("--backfill=", c.backfills), "--accept-gap").Exit(0)
 			want = world.Concat(want, w.Order("k", `"upgraded"`))
 			w.DrainAll()
 			w.MustPublish("order", want)
