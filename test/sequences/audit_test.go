@@ -42,7 +42,7 @@ func (p *plan) addAudits(always bool) {
 // disturbs reports whether a step may make rows unknown to the audit.
 func (s step) disturbs() bool {
 	verb, _, _ := strings.Cut(s.verb, "/")
-	return slices.Contains(migrations, verb) || slices.Contains([]string{"delete", "update", "mark", "join-table", "delete-topic"}, verb) ||
+	return slices.Contains(migrations, verb) || slices.Contains([]string{"delete", "update", "mark", "join-table", "delete-topic", "delete-letters", "rename-schema"}, verb) ||
 		slices.Contains([]string{"rewrite", "rewrite-table", "attach", "add-tenant", "lose-slot", "unpublish", "switch-to-wal", "recreate-topic"}, verb)
 }
 

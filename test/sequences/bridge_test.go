@@ -70,6 +70,7 @@ func (b *bridge) settle() string {
 		switch {
 		case s.State == "paused" && b.db.paused:
 			state = paused
+		case s.State == "streaming" && p.awaitsWalsender():
 		case s.State == "streaming" && !b.db.paused && b.db.source.confirmed():
 			state = caughtUp
 		case s.State == "failed":

@@ -27,7 +27,7 @@ func backlog(w *world, s step) {
 	for i := range s.rows {
 		for range either(s.pick%3 == 0, 130, 20) / len(s.rows) {
 			pad()
-			w.db.exec("select pg_log_standby_snapshot()") // a restart point
+			w.db.exec(either(w.options[postgres15], "checkpoint", "select pg_log_standby_snapshot()")) // a restart point
 		}
 		w.db.transaction(func() {
 			w.db.insert(w.db.tables[(s.pick+i)%len(w.db.tables)], s.rows[i:i+1], false)

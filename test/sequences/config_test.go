@@ -40,7 +40,7 @@ func (c *configFile) write() { c.writeWithout(nil) }
 
 func (c *configFile) writeWithout(left *table) {
 	var outbox []object
-	for _, t := range either(c.options[pattern], []*table{{name: "*.outbox"}}, c.db.tables) {
+	for _, t := range either(c.options[pattern], []*table{{name: "t*.outbox"}}, c.db.tables) {
 		if t != left {
 			outbox = append(outbox, c.outbox(t.name))
 		}
@@ -107,9 +107,13 @@ func (c *configFile) outbox(table string) object {
 	for _, topic := range []string{"a", ignorable, retired, remaining} {
 		allowed = append(allowed, c.name+".events."+topic)
 	}
+	template := c.name + ".events." + cmp.Or(c.onlyTopic, "{aggregatetype}")
+	if o[topicByValue] && c.onlyTopic == "" {
+		template = "{aggregatetype}"
+	}
 	return object{
 		"table":          table,
-		"topic":          c.name + ".events." + cmp.Or(c.onlyTopic, "{aggregatetype}"),
+		"topic":          template,
 		"time_column":    "at",
 		"headers":        either(o[tenantHeader], object{"n": "n", "tenant": "tenant"}, object{"n": "n"}),
 		"columns":        object{"payload": c.db.payload, "timestamp": either(o[oldTimestamps], "at", "")},

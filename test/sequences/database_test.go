@@ -28,6 +28,8 @@ type database struct {
 	shuffled  bool   // a table with an attached partition was rewritten, so only order_column orders its rows
 	forgotten bool   // a table was renamed or partitioned, so walferry has forgotten what it knew of its rows
 
+	typePrefix string // begins each aggregatetype, if the template has nothing else
+
 	ages map[int]time.Duration // of the events that do not have the usual one
 
 	commits   []string // the LSN after each

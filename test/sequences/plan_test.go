@@ -36,6 +36,8 @@ const (
 	progressWhere option = "progress_where"
 	audited       option = "audit"
 	keep          option = "keep"
+	topicByValue  option = "topic_by_value" // the template is one column, and so matches every name
+	postgres15    option = "postgres_15"
 	updates       option = "updates" // the user updates rows, so the WAL needs order_column
 )
 
@@ -128,6 +130,7 @@ func newPlan(seed uint64, brokers, sources []string, migrates, audits bool) plan
 	p.addReaders()
 	p.addEdits()
 	p.addDeletions()
+	p.addNames()
 	return p
 }
 

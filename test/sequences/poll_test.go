@@ -97,7 +97,8 @@ func commitLate(w *world, t *table, rows []row) {
 	e := model.Event{N: n, Table: t.names[0], ID: strconv.Itoa(-1000 - n), Topic: "a", Key: fmt.Sprint("late", n), Value: new("late")}
 	tx, err := late.Begin(w.ctx)
 	w.story.check(err)
-	_, err = tx.Exec(w.ctx, "insert into "+t.name+" (id, n, aggregatetype, aggregateid, "+w.db.payload+") values ($1, $2, 'a', $3, 'late')", e.ID, n, e.Key)
+	_, err = tx.Exec(w.ctx, "insert into "+t.name+" (id, n, aggregatetype, aggregateid, "+w.db.payload+") values ($1, $2, $3, $4, 'late')",
+		e.ID, n, w.db.typePrefix+"a", e.Key)
 	w.story.check(err)
 	w.db.transaction(func() { w.db.insert(t, rows, false) })
 	w.bridge.settle()

@@ -20,13 +20,18 @@ func (p *plan) addDeletions() {
 	if p.broker != "kafka" || !d.chance(80) {
 		return
 	}
+	at := p.earlyPlace(d)
+	p.insert(at, d.step(0, "delete-topic/"+oneOf(d, "unedited", "unedited", "edited", "edited", "updated")))
+}
+
+// earlyPlace is place, but mostly chooses a time at which nothing else casts doubt on a row.
+func (p *plan) earlyPlace(d dice) int {
 	firstAudit := slices.IndexFunc(p.steps, func(s step) bool { return s.verb == "audit" }) // it must find no disturbance
 	early := max(3, firstAudit+1)
 	if i := slices.IndexFunc(p.steps[:early], step.disturbs); i >= 2 {
 		early = i
 	}
-	at := either(d.chance(70), early, max(p.place(d), early)) // mostly while nothing else casts doubt on a row
-	p.insert(at, d.step(0, "delete-topic/"+oneOf(d, "unedited", "unedited", "edited", "edited", "updated")))
+	return either(d.chance(70), early, max(p.place(d), early))
 }
 
 // deleteTopic checks both directions. The rows that went to the deleted topic must stay until a repair has sent them, even if an edit or an
@@ -56,7 +61,7 @@ func deleteTopic(w *world, t *table, s step, variant string) {
 	case variant == "updated" && !w.options[compacted]:
 		moved = write(retired)
 		w.bridge.settle()
-		w.db.exec("update "+t.name+" set aggregatetype = $2 where n = $1", moved, remaining)
+		w.db.exec("update "+t.name+" set aggregatetype = $2 where n = $1", moved, w.db.typePrefix+remaining)
 	}
 	write(retired)
 	spared := write(remaining)

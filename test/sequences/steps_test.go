@@ -60,6 +60,8 @@ func do(w *world, s step) {
 		"attach":         func() { attach(w, t, s.rows, variant) },
 		"recreate-topic": func() { recreateTopic(w, t, variant == "running", s.pick) },
 		"delete-topic":   func() { deleteTopic(w, t, s, variant) },
+		"delete-letters": func() { deleteLetters(w, t, s.pick) },
+		"rename-schema":  func() { renameSchema(w, s.pick) },
 		"hold-back":      func() { holdBack(w, t, s, variant) },
 		"find":           func() { find(w, s.pick) },
 		"compact":        func() { compact(w) },

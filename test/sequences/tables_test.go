@@ -98,7 +98,7 @@ func (db *database) insertAs(e model.Event, r row) {
 	e.At, e.Expires = time.Now().Add(-db.age(e.N)), db.options[keep] && db.age(e.N) > keepFor
 	t := db.table(e.Table)
 	db.exec("insert into "+cmp.Or(t.staging, t.name)+" (id, n, aggregatetype, aggregateid, "+db.payload+", at) values ($1, $2, $3, nullif($4, ''), $5, $6)",
-		e.ID, e.N, cmp.Or(e.Topic, "not\tlegal"), e.Key, payload, e.At)
+		e.ID, e.N, db.typePrefix+cmp.Or(e.Topic, "not\tlegal"), e.Key, payload, e.At)
 	db.model.Commit(e)
 	db.story.tell("%d=%s", e.N, r)
 }

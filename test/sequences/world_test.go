@@ -29,6 +29,7 @@ type worker struct {
 	sources     map[string]func(*world) source
 	admin       string // where its bridges listen
 	postgres    *servers.PG
+	version     string
 	commitTimes bool
 }
 
@@ -62,6 +63,7 @@ func (s *worker) newWorld(p plan) *world {
 	w.cli = &cli{ctx: w.ctx, story: w.story, configPath: w.config.path, dir: w.dir, admin: s.admin}
 	w.observer = &observer{story: w.story, model: w.model, options: w.options, db: w.db, cli: w.cli, positions: map[string]int{}}
 	w.bridge = &bridge{story: w.story, model: w.model, options: w.options, db: w.db, cli: w.cli, observer: w.observer, gaps: w.gaps}
+	w.db.typePrefix = either(w.options[topicByValue], w.name+".events.", "")
 	w.db.onCommit = w.observer.invalidate
 	return w
 }
@@ -109,12 +111,17 @@ func (s *worker) build(w *world, p plan) {
 }
 
 func (s *worker) createDatabase(w *world) {
-	if s.postgres == nil {
-		pg, err := servers.Postgres(w.ctx, slices.Max(servers.PostgresVersions()), servers.PostgresOptions{
+	if version := either(w.options[postgres15], "15", servers.NewestPostgres); version != s.version {
+		if s.postgres != nil {
+			w.story.check(s.postgres.Close())
+		}
+		pg, err := servers.Postgres(w.ctx, version, servers.PostgresOptions{
 			Settings: map[string]string{"shared_buffers": "16MB"},
 		})
 		w.story.check(err)
 		s.postgres = pg
+		s.version = version
+		s.commitTimes = false
 		s.t.Cleanup(func() { _ = pg.Close() })
 	}
 	if s.commitTimes != w.options[commitTimes] {

@@ -177,6 +177,23 @@ func (m *Model) Lose(topics []string) (events []int) {
 	return events
 }
 
+// LoseLetters is [Model.Lose] for the place of the dead letters.
+func (m *Model) LoseLetters() (events []int) {
+	m.Unrecorded = true
+	for _, e := range m.events {
+		if !e.open {
+			continue
+		}
+		e.open = false
+		e.lost = true
+		e.Hidden = true
+		if !e.gone {
+			events = append(events, e.N)
+		}
+	}
+	return events
+}
+
 // Route notes that an edit or an update gives event n another topic. No topic may have the event.
 func (m *Model) Route(n int, topic string) { m.events[n-1].Topic = topic }
 
