@@ -31,9 +31,12 @@ func (r *recovery) announce(ctx context.Context, d *deployment, p plan, losses L
 	if r.Where != "" {
 		which = "the rows of the outbox tables that meet the condition"
 	}
-	if _, readable := r.Broker.(broker.Readable); readable {
+	switch _, readable := r.Broker.(broker.Readable); {
+	case readable:
 		r.detailf("selected %s, except those that a topic already has", which)
-	} else {
+	case r.backfill:
+		caveatf("selected %s. What was published cannot be read back, so delivered rows are sent again", which)
+	default:
 		caveatf("selected %s. What was published cannot be read back, so the rows of the last seconds before the checkpoint are sent again", which)
 	}
 	if !r.Announced {
