@@ -96,6 +96,7 @@ func TestErrorsOfTheRooms(t *testing.T) {
 		{"fenced", fmt.Errorf("write: %w: %w", checkpoint.ErrFenced, kerr.ProducerFenced), Retry, ""},
 		{"a partition without a leader", &kafkastore.NoLeaderError{Topic: "t", Partition: 3}, Retry, "--topic t --partition 3"},
 		{"a missing topic", &kafka.MissingTopicError{Topic: kafka.NewTopic{Name: "orders"}}, Fatal, "--create --topic orders"},
+		{"a timeout with a hint", fmt.Errorf("%w: %w", hint.Errorf("run it again", "write"), context.DeadlineExceeded), Retry, "run it again"},
 		{"a topic that has vanished", &kafka.MissingTopicError{Topic: kafka.NewTopic{Name: "orders"}, Vanished: true}, Fatal, "find out who deleted it"},
 		{"anything else", errors.New("new to us"), Fatal, unknownHint},
 	})

@@ -19,6 +19,8 @@ databases: [{name: $NAME, dsn: '$DSN', source: poll, outbox: [{table: outbox, to
 kafka: {brokers: '` + seed.Listener.Addr().String() + `', dead_letter_topic: $NAME-dead}
 checkpoint: {topic: $NAME-state}`)
 	s.Do(0, "init")
+	_, err = world.AdminOf(t, server).CreateTopics(t.Context(), 1, 1, nil, s.Name+".first", s.Name+".second")
+	s.Check(err)
 	p := s.Run()
 	const pending = "SELECT count(*) FROM outbox WHERE status = 'pending'"
 	s.Exec(site.InsertOutbox, "first", "1")

@@ -175,8 +175,11 @@ func TestTheGapOfAnInvalidatedSlotCanBeAccepted(t *testing.T) {
 	s.Do(66, "init --accept-gap")
 	s.Exec("SELECT pg_drop_replication_slot($1)", s.Name)
 	s.acceptGap()
+	gap := s.openGap()
 	s.Do(0, "repair --yes", "closed gap-")
 	s.await("b1 b2 b3")
+	s.stop()
+	s.Do(1, "recover --from "+gap, gap) // the name might be mistyped
 }
 
 func (s *shop) acceptGap() {

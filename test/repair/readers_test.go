@@ -24,9 +24,9 @@ func eachName(t *testing.T, test func(*shop)) {
 	}
 }
 
-// slowReplay starts a replay that holds its lock for ten minutes.
+// slowReplay starts a replay that holds its lock for three minutes.
 func (s *shop) slowReplay() *site.Process {
-	s.fill(600)
+	s.fill(180)
 	p := s.Start("replay", "--from-table", "--to", "stdout", "--rate", "1")
 	p.AwaitOutput("f1")
 	return p
