@@ -229,6 +229,9 @@ func printUpkeep(w io.Writer, r status.Report) {
 		for _, line := range r.Audit.Details() {
 			printf(w, "  \t%s\n", line)
 		}
+		if line := r.Audit.LastPass(); line != "" {
+			printf(w, "  \t%s\n", line)
+		}
 	}
 	if r.Audit.Alarming() {
 		printf(w, "  next\t%s\n", audit.RepairHint)

@@ -64,6 +64,8 @@ const (
 	CorrectionsKey Key = "/corrections/1"
 	// AuditKey has the result of the latest audit, with at most 20 entries in each list.
 	AuditKey Key = "/audit/1"
+	// PassKey says how far the audit has compared each table, with a count for each period. It has the limits of the totals.
+	PassKey Key = "/pass/1"
 )
 
 // IsCheckpoint reports whether a key in a Store is that of a checkpoint, which is NAME/SLOT.

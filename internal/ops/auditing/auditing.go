@@ -19,11 +19,10 @@ import (
 type Options struct {
 	database.DB
 
-	Ages       audit.Span    // the rows to compare, if they all agree; otherwise the whole table is compared
-	Repair     bool          // publish the periods that have unsent rows
-	Background bool          // see audit.Options
-	Timeout    time.Duration // limits each wait for the bridge, the broker or another command
-	Say        func(string)  // gets each line for the user that is not part of the result
+	Ages    audit.Span    // the rows to compare, if they all agree; otherwise the whole table is compared
+	Repair  bool          // publish the periods that have unsent rows
+	Timeout time.Duration // limits each wait for the bridge, the broker or another command
+	Say     func(string)  // gets each line for the user that is not part of the result
 }
 
 func (o *Options) wait() source.Wait {
@@ -43,28 +42,55 @@ func Run(ctx context.Context, o Options) (*audit.Report, error) {
 
 // compare returns the result of a new audit. failed concerns only some tables.
 func (o Options) compare(ctx context.Context) (report *audit.Report, failed, err error) {
-	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err = o.with(ctx, false, func(ctx context.Context, a *audit.Audit) error {
+		// If only one process can publish, the bridge is stopped during a repair. That then goes by the latest audit.
+		if o.Repair && o.Broker.Traits().OneWriter && a.Report().Alarming() {
+			report = a.Report()
+			return nil
+		}
+		if err := a.Compare(ctx, o.Ages); err != nil {
+			return err
+		}
+		report = a.Report()
+		failed = failures(a)
+		return a.Save(ctx)
+	})
+	return report, failed, err
+}
+
+// Outcome is the result of RunJob. It is zero if nothing was compared.
+type Outcome struct {
+	Report *audit.Report
+	Next   audit.Next // zero unless the result was stored
+}
+
+// RunJob is Run for a running bridge, which reads slowly and gives way to commands. It ignores Ages and Repair.
+func RunJob(ctx context.Context, o Options, job audit.Job) (out Outcome, _ error) {
+	err := o.with(ctx, true, func(ctx context.Context, a *audit.Audit) error {
+		next, err := a.Do(ctx, job)
+		if err != nil {
+			return err
+		}
+		out.Report = a.Report()
+		if err := a.Save(ctx); err != nil {
+			return err
+		}
+		out.Next = next
+		return failures(a)
+	})
+	return out, bridge.Explain(o.Database.Name, err)
+}
+
+func (o Options) with(ctx context.Context, background bool, do func(context.Context, *audit.Audit) error) error {
+	return o.WithSQL(ctx, func(conn *pgx.Conn) error {
 		if err := o.Resolve(ctx, conn); err != nil {
 			return err
 		}
 		options := database.AuditOptions(o.DB, conn, o.wait())
-		options.Background = o.Background
-		options.NeedsIndex = o.Background
-		return audit.With(ctx, options, func(ctx context.Context, a *audit.Audit) error {
-			// If only one process can publish, the bridge is stopped during a repair. That then goes by the latest audit.
-			if o.Repair && o.Broker.Traits().OneWriter && a.Report().Alarming() {
-				report = a.Report()
-				return nil
-			}
-			if err := a.Compare(ctx, o.Ages); err != nil {
-				return err
-			}
-			report = a.Report()
-			failed = failures(a)
-			return a.Save(ctx)
-		})
+		options.Background = background
+		options.NeedsIndex = background
+		return audit.With(ctx, options, do)
 	})
-	return report, failed, err
 }
 
 func failures(a *audit.Audit) (err error) {

@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -20,7 +19,6 @@ import (
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/wait"
-	"github.com/walferry/walferry/internal/ops/auditing"
 	"github.com/walferry/walferry/internal/ops/prune"
 	"github.com/walferry/walferry/internal/proof/audit"
 )
@@ -39,10 +37,10 @@ type upkeep struct {
 	// withdrawn says that other readers wait for a new release.
 	withdrawn atomic.Bool
 
-	whole, recent, pruning, releasing schedule
-	audited                           time.Time // how far the last successful audit has come, by Postgres' clock
-	registered                        bool      // as a reader of its tables
-	lost                              string    // the last loss at the broker
+	audits             audits
+	pruning, releasing schedule
+	registered         bool   // as a reader of its tables
+	lost               string // the last loss at the broker
 }
 
 // pruneGauges are the metrics of the option keep.
@@ -76,8 +74,6 @@ const (
 	upkeepTimeout = 5 * time.Minute
 	// overhead is the part of a run that is taken for waiting, and not for work.
 	overhead = 5 * time.Second
-	// lateCommits is how far an audit of recent rows reaches back into the time that is verified.
-	lateCommits = time.Minute
 )
 
 func (s *schedule) due() bool { return !time.Now().Before(s.next) }
@@ -99,8 +95,6 @@ func newUpkeep(db database.DB, status func() bridge.Status, entries func() []con
 	first := max(firstPause, time.Duration(db.Databases)*firstPause/2)
 	u := &upkeep{
 		status: status, entries: entries, gauges: gauges,
-		whole:     schedule{first: first, every: time.Hour, rest: 200},
-		recent:    schedule{first: recentEvery, every: recentEvery, rest: 1},
 		pruning:   schedule{first: first, every: min(db.Database.Keep, time.Hour), rest: 4},
 		releasing: schedule{first: first, every: recentEvery, rest: 10},
 		searching: schedule{first: first, every: recentEvery},
@@ -109,6 +103,7 @@ func newUpkeep(db database.DB, status func() bridge.Status, entries func() []con
 	settings := db.Settings
 	settings.DialPostgres = u.dial
 	u.db = wiring.Open(wiring.OptionsOf(settings))
+	u.audits = newAudits(u.db, first)
 	return u
 }
 
@@ -126,7 +121,8 @@ func (u *upkeep) run(ctx context.Context) error {
 			u.pruning.next = time.Time{}
 		}
 		if s.Lost != u.lost { // the totals are withdrawn
-			u.lost, u.whole.pause, u.whole.next = s.Lost, 0, time.Now().Add(firstPause)
+			u.lost = s.Lost
+			u.audits.noteLoss()
 		}
 		switch {
 		case s.State == bridge.OnStandby:
@@ -141,33 +137,13 @@ func (u *upkeep) run(ctx context.Context) error {
 			u.searching.run(func() error { return u.leftovers.check(ctx, u.db, u.entries()) })
 		case hasTables && u.releasing.due():
 			u.releasing.run(func() error { return u.release(ctx) })
-		case prunes && u.pruning.due() && (!audits || u.pruning.next.Before(u.whole.next)):
+		case prunes && u.pruning.due() && (!audits || u.pruning.next.Before(u.audits.whole.next)):
 			u.pruning.run(func() error { return u.prune(ctx) })
-		case audits && u.whole.due():
-			u.whole.run(func() error { return u.audit(ctx, audit.Always()) })
-		case !u.audited.IsZero() && u.recent.due():
-			u.recent.run(func() error { return u.audit(ctx, audit.Since(u.audited.Add(-lateCommits))) })
+		case audits:
+			u.audits.runDue(ctx)
 		}
 	}
 	return nil
-}
-
-func (u *upkeep) audit(ctx context.Context, ages audit.Span) error {
-	log := u.db.Log
-	report, err := auditing.Run(ctx, auditing.Options{DB: u.db, Ages: ages, Background: true, Timeout: upkeepTimeout})
-	if report.Alarming() {
-		for _, p := range report.Unsent {
-			log.Error().Str("reason", p.Alarm()).Str("hint", audit.RepairHint).Msg("the audit has found unsent rows")
-		}
-	}
-	switch {
-	case err == nil:
-		u.audited, u.recent.next = cmp.Or(report.VerifiedUpTo, report.Time), time.Now().Add(u.recent.every)
-		log.Debug().Stringer("result", report).Msg("audited")
-	case ctx.Err() == nil && !errors.Is(err, audit.ErrGaveWay):
-		withHint(log.Warn(), err).Msg("the audit has failed, and is repeated later")
-	}
-	return err
 }
 
 // doubt is what casts doubt on rows that were released to other readers.

@@ -53,8 +53,11 @@ type Audit struct {
 	counts Counts
 	// now is when the Audit began, by Postgres' clock.
 	now time.Time
-	// ages is the Span that the last comparison was asked for. It is empty before the first comparison.
-	ages Span
+	// began is the same moment by the clock of this process.
+	began time.Time
+	// current is true if the last comparison was asked for the present of each table.
+	current bool
+	pass    pass
 	// results has an entry for each of Options.Tables, in that order.
 	results []*Result
 }
@@ -75,6 +78,10 @@ type Result struct {
 	corrections *Totals
 	// checks is the last successful comparison. Before that, it has the stored corrections, with no period scanned.
 	checks periodChecks
+	// scanned has the ages that this comparison has read. It is empty if there was none.
+	scanned Span
+	// scanning is how long the table was read.
+	scanning time.Duration
 	// removed has the rows that Subtract was given. Save takes them out of the corrections.
 	removed periods
 }
@@ -111,6 +118,9 @@ func With(ctx context.Context, o Options, do func(context.Context, *Audit) error
 // Results returns a Result for each of Options.Tables.
 func (a *Audit) Results() []*Result { return a.results }
 
+// clock returns the present by Postgres' clock.
+func (a *Audit) clock() time.Time { return a.now.Add(time.Since(a.began)) }
+
 func (a *Audit) load(ctx context.Context) error {
 	values, err := a.options.Store.Read(ctx)
 	if err != nil {
@@ -129,6 +139,8 @@ func (a *Audit) load(ctx context.Context) error {
 	if err := a.options.Conn.QueryRow(ctx, "/* walferry:now */ select to_json(now())").Scan(&a.now); err != nil {
 		return fmt.Errorf("read the server's clock: %w", err)
 	}
+	a.began = time.Now()
+	a.pass = parsePass(state.PassKey.In(a.values, a.options.Key))
 	for _, t := range a.options.Tables {
 		r := &Result{
 			key: KeyOf(t.String()),
@@ -173,7 +185,7 @@ func (a *Audit) assignCorrections() {
 	}
 }
 
-// Save stores the corrections and the Report.
+// Save stores the corrections, the Report, and the position of the pass.
 func (a *Audit) Save(ctx context.Context) error {
 	if err := a.lock.check(ctx); err != nil {
 		return err
@@ -196,6 +208,8 @@ func (a *Audit) Save(ctx context.Context) error {
 	corrections, _ := json.Marshal(stored) // marshaling bytes and numbers cannot fail
 	put(state.CorrectionsKey, corrections)
 	put(state.AuditKey, a.Report().encode())
+	a.noteCompared()
+	put(state.PassKey, a.pass.encode()) // last, so that a slice is repeated unless its alarms are stored
 	if err != nil {
 		return fmt.Errorf("store the result of the audit: %w", err)
 	}

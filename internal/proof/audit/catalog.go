@@ -39,11 +39,18 @@ type column struct {
 	Long     bool // its type does not limit the length of values
 }
 
+// IndexedSQL returns the SQL condition that an index sorts all rows of a table by a column. The arguments are
+// expressions for the OID and the name.
+func IndexedSQL(oid, column string) string {
+	return `exists (select from pg_catalog.pg_index join pg_catalog.pg_attribute on (attrelid, attnum) = (indrelid, indkey[0])
+		join pg_catalog.pg_opclass o on o.oid = indclass[0] join pg_catalog.pg_am m on m.oid = opcmethod
+		where indrelid = ` + oid + ` and attname = ` + column + `
+			and indisvalid and indpred is null and opcdefault and amname = 'btree' and indcollation[0] = attcollation)`
+}
+
 var catalogSQL = `/* walferry:audited */ select json_build_object('OID', c.oid::bigint, 'Role', current_user, 'Partitioned', relkind = 'p',
 	'Hidden', row_security_active(c.oid),
-	'Indexed', exists (select from pg_catalog.pg_index join pg_catalog.pg_attribute on (attrelid, attnum) = (indrelid, indkey[0])
-		join pg_catalog.pg_opclass o on o.oid = indclass[0] join pg_catalog.pg_am m on m.oid = opcmethod
-		where indrelid = c.oid and attname = $4 and indisvalid and indpred is null and opcdefault and amname = 'btree' and indcollation[0] = attcollation),
+	'Indexed', ` + IndexedSQL("c.oid", "$4") + `,
 	'Updated', not current_setting('track_counts')::bool or exists (select from unnest(tree) p where pg_stat_get_tuples_updated(p) > 0)
 		or relkind = 'p' and exists (select from unnest(tree) p where pg_stat_get_tuples_deleted(p) > 0), -- how a move to another partition is counted
 	'Parts', (select json_agg(json_build_object('OID', p.oid::bigint, 'File', p.relfilenode::bigint, 'Attached', i.xmin::text) order by p.oid)

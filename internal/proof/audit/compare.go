@@ -26,6 +26,8 @@ type comparison struct {
 	totals *Totals
 	// latest is the result of the latest compareOnce. It replaces Result.checks only if the whole attempt succeeds.
 	latest periodChecks
+	// latestAges are the ages that it has read.
+	latestAges Span
 }
 
 const (
@@ -43,17 +45,27 @@ var errChanged = &hint.Error{
 // Compare judges the periods that overlap the ages. If one differs, it judges the whole table, because rows may have
 // moved. An error that concerns one table is in its Result.
 func (a *Audit) Compare(ctx context.Context, ages Span) error {
+	return a.CompareEach(ctx, func(*Result) Span { return ages })
+}
+
+// CompareEach is Compare with other ages for each table. They must not be empty.
+func (a *Audit) CompareEach(ctx context.Context, ages func(*Result) Span) error {
 	read := func(list []*comparison) error { return a.findDifferences(ctx, list) }
-	judge := func(c *comparison) {
-		c.latest.followAlarms(c.alarmsOfOtherColumn())
-		c.latest.judge(circumstances{
-			now:        MinuteOf(a.now),
-			skips:      a.options.Skips,
-			timeColumn: c.hasTimeColumn(),
-			updated:    c.catalog.Updated,
-		})
+	if err := a.attempt(ctx, ages, read, a.judge); err != nil {
+		return err
 	}
-	return a.attempt(ctx, ages, read, judge)
+	a.advance(false)
+	return nil
+}
+
+func (a *Audit) judge(c *comparison) {
+	c.latest.followAlarms(c.alarmsOfOtherColumn())
+	c.latest.judge(circumstances{
+		now:        MinuteOf(a.now),
+		skips:      a.options.Skips,
+		timeColumn: c.hasTimeColumn(),
+		updated:    c.catalog.Updated,
+	})
 }
 
 // findDifferences reads a table up to three times: the requested ages, then the whole table if these ages differ, and
@@ -119,14 +131,17 @@ func (r *Result) alarmsOfOtherColumn() bool {
 
 // attempt calls read for the tables that can be compared, and then conclude for each that was not altered meanwhile. It
 // repeats that for the others.
-func (a *Audit) attempt(ctx context.Context, ages Span, read func([]*comparison) error, conclude func(*comparison)) error {
+func (a *Audit) attempt(ctx context.Context, ages func(*Result) Span, read func([]*comparison) error, conclude func(*comparison)) error {
 	todo := slices.Clone(a.results)
+	current := true
 	for range attempts {
 		var list []*comparison
 		for _, r := range todo {
+			asked := ages(r)
+			current = current && asked.contains(MinuteOf(a.now).span())
 			if r.lostName() {
 				r.Err = errChanged
-			} else if c := a.prepare(r, ages); c != nil {
+			} else if c := a.prepare(r, asked); c != nil {
 				list = append(list, c)
 			}
 		}
@@ -147,14 +162,14 @@ func (a *Audit) attempt(ctx context.Context, ages Span, read func([]*comparison)
 			r.Err = errChanged
 		}
 	}
-	a.ages = ages
+	a.current = current
 	return nil
 }
 
 // lostName reports whether the table is a match that has been dropped or renamed since it was found.
 func (r *Result) lostName() bool { return r.Match.OID != 0 && r.Match.OID != r.catalog.OID }
 
-// prepare returns the comparison of a table, or nil if there is an obstacle.
+// prepare returns the comparison of a table, or nil if there is an obstacle or the ages are empty.
 func (a *Audit) prepare(r *Result, ages Span) *comparison {
 	totals := a.counts.Totals[r.key]
 	if totals != nil && !totals.belongTo(r.catalog.OID) { // the bridge has yet to notice that the table was replaced
@@ -179,6 +194,7 @@ func (a *Audit) prepare(r *Result, ages Span) *comparison {
 			Reason: "the bridge keeps no totals for these columns",
 			Hint:   "`walferry run` needs this configuration with `audit: true`, and a few seconds to find a new table",
 		}
+	case ages == Span{}:
 	case r.needsWholeScan(totals):
 		return &comparison{Result: r, ages: Always()}
 	default:
@@ -226,7 +242,9 @@ func (a *Audit) compareOnce(ctx context.Context, list []*comparison) error {
 		}
 		found[i] = commonPeriods(before.Totals[c.key].periods, c.checks.corrections())
 		c.ages = found[i].in(c.ages).Span // only whole periods can be compared
+		began := time.Now()
 		scanErr := c.scan(ctx, c.ages, before.Delivered[c.key], &found[i])
+		c.scanning += time.Since(began)
 		if err := c.noteScanError(scanErr); err != nil {
 			return err
 		}
@@ -245,6 +263,7 @@ func (a *Audit) compareOnce(ctx context.Context, list []*comparison) error {
 			c.totals = after.Totals[c.key]
 			c.latest = newChecks(c.checks.corrections(), before.Totals[c.key].periods, c.totals.periods, found[i],
 				c.ages, c.findings.seen, c.findings.published)
+			c.latestAges = c.ages
 			c.flagChanges()
 		}
 	}
@@ -308,6 +327,7 @@ func (c *comparison) finish(ctx context.Context, conclude func(*comparison)) err
 	}
 	conclude(c)
 	c.checks = c.latest
+	c.scanned = c.latestAges
 	c.corrections.basis = c.basis(&now)
 	c.corrections.method = c.ageColumnHash()
 	if !slices.ContainsFunc(c.checks, func(p periodCheck) bool { return !p.scanned }) {

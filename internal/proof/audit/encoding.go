@@ -67,9 +67,14 @@ func parseTables(stored []byte) (map[Key]*Totals, error) {
 
 func (s *Totals) appendTo(b []byte) []byte {
 	b = appendHashes(b, s.id, s.method, s.basis.identity, s.basis.content)
-	b = appendNumbers(b, int64(s.oid), int64(s.edition), int64(s.uncounted.From), int64(s.uncounted.To), int64(len(s.periods)))
+	b = appendNumbers(b, int64(s.oid), int64(s.edition), int64(s.uncounted.From), int64(s.uncounted.To))
+	return s.periods.appendTo(b)
+}
+
+func (ps periods) appendTo(b []byte) []byte {
+	b = appendNumbers(b, int64(len(ps)))
 	end := undated
-	for _, p := range s.periods {
+	for _, p := range ps {
 		b = appendNumbers(b, int64(p.From-end), int64(p.To-p.From), p.rows, int64(p.flags), p.unsent, int64(p.suspected), int64(p.gone))
 		b = binary.BigEndian.AppendUint64(appendHashes(b, p.ids), p.content)
 		end = p.To
@@ -102,6 +107,11 @@ func (r *reader) totals() *Totals {
 	s.oid = uint32(r.number())
 	s.edition = uint32(r.number())
 	s.uncounted = Span{From: Minute(r.number()), To: Minute(r.number())}
+	s.periods = r.periods()
+	return s
+}
+
+func (r *reader) periods() (ps periods) {
 	end := undated
 	for n := r.number(); n > 0 && !r.failed; n-- {
 		gap := r.number()
@@ -122,10 +132,10 @@ func (r *reader) totals() *Totals {
 		}
 		p.ids = r.uint32()
 		p.content = r.uint64()
-		s.periods = append(s.periods, p)
+		ps = append(ps, p)
 		end = p.To
 	}
-	return s
+	return ps
 }
 
 func (r *reader) fail() {

@@ -115,7 +115,7 @@ func (a *Audit) correct(ctx context.Context, f *Findings, change func(*Result, *
 		return a.compareOnce(ctx, list)
 	}
 	followAlarms := func(c *comparison) { c.latest.followAlarms(c.alarmsOfOtherColumn()) }
-	if err := a.attempt(ctx, Always(), read, followAlarms); err != nil {
+	if err := a.attempt(ctx, func(*Result) Span { return Always() }, read, followAlarms); err != nil {
 		return err
 	}
 	var failed error

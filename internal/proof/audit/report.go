@@ -22,6 +22,10 @@ type Report struct {
 	UndatedRows  int64     `json:"undated_rows"` // those of the unknown rows that have no time
 	UnsentRows   int64     `json:"unsent_rows"`  // at least
 	ChangedRows  int64     `json:"changed_rows"` // at least so many rows were changed after they were sent
+	// UncomparedRows were sent, and wait for a pass to compare them for the first time.
+	UncomparedRows int64 `json:"uncompared_rows"`
+	// PassEnded is when the last comparison of all periods ended. It is zero if none is known.
+	PassEnded time.Time `json:"pass_ended,omitzero"`
 
 	Unsent     []Rows     `json:"unsent,omitempty"`    // the first maxListed
 	Suspected  []Rows     `json:"suspected,omitempty"` // the first maxListed periods that may have unsent rows
@@ -49,8 +53,8 @@ const RepairHint = "`walferry repair` publishes the rows that may be missing, an
 func (a *Audit) Report() *Report {
 	r := &Report{Time: a.now.UTC().Truncate(time.Second)}
 	r.VerifiedUpTo = r.Time
-	current := a.ages.contains(MinuteOf(a.now).span())
-	if !current {
+	r.PassEnded = a.pass.Ended.UTC().Truncate(time.Second)
+	if !a.current {
 		r = StoredReport(a.values, a.options.Key)
 		r.UnsentRows = 0
 		r.Unsent = nil
@@ -61,8 +65,8 @@ func (a *Audit) Report() *Report {
 			continue
 		}
 		r.addUnsent(t)
-		if current {
-			r.addRows(t)
+		if a.current {
+			r.addRows(t, a.position(t))
 		}
 	}
 	if r.VerifiedRows == 0 {
@@ -99,7 +103,7 @@ func appendListed(list []Rows, rows Rows) []Rows {
 	return append(list, rows)
 }
 
-func (r *Report) addRows(t *Result) {
+func (r *Report) addRows(t *Result, at tablePass) {
 	if !t.usable() {
 		obstacle := t.Obstacle
 		if obstacle == nil {
@@ -124,7 +128,12 @@ func (r *Report) addRows(t *Result) {
 			r.UnknownRows += rows
 			r.UndatedRows += rows
 		case p.agrees() && !p.has(unknown): // by this comparison, or by an earlier one
-			r.VerifiedRows += rows
+			uncompared := at.uncompared(p)
+			r.VerifiedRows += rows - uncompared
+			r.UncomparedRows += uncompared
+			if uncompared > 0 {
+				r.stopAt(p.From)
+			}
 		case p.stillFilling():
 			r.stopAt(p.From)
 		case rows > 0:
@@ -176,7 +185,7 @@ func (r *Report) VerifiesAll() bool {
 		return false
 	}
 	noneUnsent := !r.Alarming() && len(r.Suspected) == 0
-	allCompared := r.UnknownRows == 0 && r.NotAudited == 0
+	allCompared := r.UnknownRows == 0 && r.UncomparedRows == 0 && r.NotAudited == 0
 	return noneUnsent && allCompared
 }
 
@@ -189,6 +198,8 @@ func (r *Report) String() string {
 		return "at least " + rowsText(r.UnsentRows, "unsent ")
 	case r.Time.IsZero():
 		return "not audited yet"
+	case r.VerifiedRows == 0 && r.UncomparedRows > 0:
+		return rowsText(r.UncomparedRows, "") + " not compared yet"
 	case r.VerifiedRows == 0 && r.UnknownRows > 0:
 		return "unknown for " + rowsText(r.UnknownRows, "")
 	case r.VerifiedRows == 0 && r.NotAudited > 0:
@@ -200,7 +211,18 @@ func (r *Report) String() string {
 	if r.UnknownRows > 0 {
 		text += ", except for " + rowsText(r.UnknownRows, "unknown ")
 	}
+	if r.UncomparedRows > 0 {
+		text += "; " + rowsText(r.UncomparedRows, "") + " not compared yet"
+	}
 	return text
+}
+
+// LastPass says when all periods were last compared. It returns "" if that is not known.
+func (r *Report) LastPass() string {
+	if r.PassEnded.IsZero() {
+		return ""
+	}
+	return "the last pass over all rows ended at " + r.PassEnded.Format(toTheMinute) + " UTC"
 }
 
 // Details returns the lines that follow the state.

@@ -48,24 +48,33 @@ func (s *scanner) begin() string {
 func (s *scanner) within(ages Span) string {
 	age := s.column(s.age)
 	condition := age + " is not null"
-	bound := func(at Minute) string { return "timestamptz '" + at.Time().Format(time.RFC3339) + "'" }
 	if !s.hasTimeColumn() {
 		condition = age + "::text like '________-____-7___-____-____________'"
-		bound = func(at Minute) string {
-			ms := at.Time().UnixMilli()
-			return fmt.Sprintf("'%08x-%04x-0000-0000-000000000000'", ms>>16, ms&0xffff)
-		}
 		if s.catalog.OID == 0 || s.ageColumn(&s.catalog).Output != "uuid_out" {
 			age = "lower(" + age + `::text) collate "C"`
 		}
 	}
 	if ages.From > 0 {
-		condition += " and " + age + " >= " + bound(ages.From)
+		condition += " and " + age + " >= " + s.bound(ages.From)
 	}
 	if ages.To <= lastMinute {
-		condition += " and " + age + " < " + bound(ages.To)
+		condition += " and " + age + " < " + s.bound(ages.To)
 	}
 	return condition
+}
+
+// bound returns the lowest age of a minute, in SQL.
+func (s *scanner) bound(at Minute) string {
+	if s.hasTimeColumn() {
+		return "timestamptz '" + at.Time().Format(time.RFC3339) + "'"
+	}
+	ms := at.Time().UnixMilli()
+	return fmt.Sprintf("'%08x-%04x-0000-0000-000000000000'", ms>>16, ms&0xffff)
+}
+
+// hasRanges reports whether an index finds the rows of a Span. One on an id of type text does not.
+func (s *scanner) hasRanges() bool {
+	return s.catalog.Indexed && (s.hasTimeColumn() || s.ageColumn(&s.catalog).Output == "uuid_out")
 }
 
 // scan adds the rows of a Span to sums. delivered is that of Counts, or "".
@@ -74,8 +83,12 @@ func (s *scanner) scan(ctx context.Context, ages Span, delivered string, sums *p
 	if ages.From != undated {
 		where = s.within(ages)
 	}
+	begin := s.begin()
+	if ages.From != undated && s.hasRanges() { // the statistics may be missing, or from before the last prune
+		begin += "set local enable_seqscan = off;"
+	}
 	read := func(part string) error {
-		_, err := s.sum(ctx, s.begin()+"/* walferry:audit */ select "+s.selected(delivered)+s.from()+" where "+where+" and "+part, sums)
+		_, err := s.sum(ctx, begin+"/* walferry:audit */ select "+s.selected(delivered)+s.from()+" where "+where+" and "+part, sums)
 		return err
 	}
 	if !s.paced {
