@@ -15,6 +15,8 @@ type Age struct {
 	Column string // tells a row's age; it is not quoted
 	Dated  string // the row has an age
 	Old    string // the row is from before the time
+	// Limit is the value of the column at the time, which an index can search for. An id must have the type uuid for that.
+	Limit string
 	// Expired is a condition on the string `bound`, a partition's upper bound: the partition can only hold old rows.
 	Expired string
 }
@@ -25,6 +27,7 @@ func AgeOf(outbox config.Outbox, cutoff time.Time) Age {
 	column := replication.QuoteIdentifier(age.Column)
 	if outbox.TimeColumn != "" {
 		limit := "timestamptz " + replication.QuoteLiteral(cutoff.UTC().Format(time.RFC3339Nano))
+		age.Limit = limit
 		age.Dated = column + " is not null"
 		age.Old = column + " < " + limit
 		age.Expired = "bound::timestamptz <= " + limit
@@ -32,6 +35,7 @@ func AgeOf(outbox config.Outbox, cutoff time.Time) Age {
 	}
 	// A UUIDv7 begins with 48 bits of milliseconds, and then its version (RFC 9562, 5.7). Other UUIDs may begin with anything.
 	ms := max(cutoff.UnixMilli(), 0)
+	age.Limit = fmt.Sprintf("uuid '%012x%020d'", ms, 0)
 	before := fmt.Sprintf(` collate "C" < '%08x-%04x'`, ms>>16, ms&0xffff)
 	age.Dated = column + `::text like '________-____-7___-____-____________'`
 	age.Old = age.Dated + " and lower(" + column + "::text)" + before
@@ -43,8 +47,7 @@ func AgeOf(outbox config.Outbox, cutoff time.Time) Age {
 func AgeOfUUID(outbox config.Outbox, cutoff time.Time) Age {
 	age := AgeOf(outbox, cutoff)
 	column := replication.QuoteIdentifier(age.Column)
-	ms := max(cutoff.UnixMilli(), 0)
 	age.Dated = "get_byte(uuid_send(" + column + "), 6) >> 4 = 7"
-	age.Old = fmt.Sprintf("%s < uuid '%012x%020d' and %s", column, ms, 0, age.Dated)
+	age.Old = column + " < " + age.Limit + " and " + age.Dated
 	return age
 }

@@ -3,12 +3,12 @@ package prune
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
 )
@@ -20,14 +20,9 @@ func (o Options) wait(command string) source.Wait {
 	return source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say}
 }
 
-// withTables compares the rows of some ages with their totals, and calls use with a pruner for each outbox table.
-// Afterwards it stores the totals without the rows that use has removed. If list is nil, the pruners disregard other
-// readers, and must remove nothing.
-func (p *pass) withTables(ctx context.Context, ages audit.Span, list *readers.List, use func(context.Context, []*pruner) error) error {
-	var tables []*pruner
-	for _, outbox := range p.Database.Outbox {
-		tables = append(tables, p.newPruner(outbox, list))
-	}
+// withTables compares the rows of some ages with their totals, and calls use. tables is the result of newPruners.
+// Afterwards it stores the totals without the rows that use has removed.
+func (p *pass) withTables(ctx context.Context, tables []*pruner, ages func(*pruner) audit.Span, use func(context.Context, []*pruner) error) error {
 	if !p.audited || len(tables) == 0 {
 		return use(ctx, tables)
 	}
@@ -35,7 +30,8 @@ func (p *pass) withTables(ctx context.Context, ages audit.Span, list *readers.Li
 	options.Conn = p.conn
 	options.Background = p.Background
 	return audit.With(ctx, options, func(ctx context.Context, a *audit.Audit) error {
-		if err := a.Compare(ctx, ages); err != nil {
+		agesOf := func(r *audit.Result) audit.Span { return ages(tables[slices.Index(a.Results(), r)]) }
+		if err := a.CompareEach(ctx, agesOf); err != nil {
 			return err
 		}
 		for i, result := range a.Results() {

@@ -34,11 +34,19 @@ func (s *staying) add(more staying) {
 	s.notDeleted += more.notDeleted
 }
 
-// deleteRows deletes the old rows that delivery.Decide releases, in one transaction for each step of stepPages.
+// deleteRows deletes the old rows that delivery.Decide releases, in one transaction for each step.
 func (t *pruner) deleteRows(ctx context.Context, l leaf) error {
-	for page := int64(0); page < l.Pages; page += stepPages {
-		began := time.Now()
-		deleted, stay, err := t.commitStep(ctx, l, page)
+	if l.Pages == 0 {
+		return nil
+	}
+	if t.dryRun {
+		if err := t.checkRights(ctx, l); err != nil {
+			return err
+		}
+	}
+	began := time.Now()
+	return t.eachStep(ctx, l, func(from string) error {
+		deleted, stay, err := t.commitStep(ctx, l, from)
 		t.staying.add(stay)
 		if err != nil {
 			return err
@@ -48,17 +56,26 @@ func (t *pruner) deleteRows(ctx context.Context, l leaf) error {
 		if t.background { // it rests for as long as it has worked
 			wait.For(ctx, time.Since(began))
 		}
-	}
-	return nil
+		began = time.Now()
+		return nil
+	})
+}
+
+// checkRights fails if the role could not delete the rows of a leaf. EXPLAIN checks that, and runs nothing.
+func (t *pruner) checkRights(ctx context.Context, l leaf) error {
+	return t.transact(ctx, func(tx pgx.Tx) error {
+		_, err := tx.Exec(ctx, "explain delete "+l.fromStep(0)+" and "+t.age.Old+" and "+t.belowHorizon)
+		return err
+	})
 }
 
 // commitStep runs a step in a transaction, and repeats it if another reader has withdrawn its release meanwhile.
-func (t *pruner) commitStep(ctx context.Context, l leaf, page int64) (audit.Removal, staying, error) {
+func (t *pruner) commitStep(ctx context.Context, l leaf, from string) (audit.Removal, staying, error) {
 	for {
 		var deleted audit.Removal
 		var stay staying
 		err := t.transact(ctx, func(tx pgx.Tx) (err error) {
-			deleted, stay, err = t.step(ctx, l, page)
+			deleted, stay, err = t.step(ctx, l, from)
 			if err != nil || deleted.Rows == 0 {
 				return err
 			}
@@ -70,24 +87,18 @@ func (t *pruner) commitStep(ctx context.Context, l leaf, page int64) (audit.Remo
 	}
 }
 
-// step judges the old rows of stepPages pages, and deletes by ctid the rows that may be deleted. It must run in a
+// step judges the old rows of a FROM clause, and deletes by ctid the rows that may be deleted. It must run in a
 // transaction, whose table lock prevents a rewrite between the read and the DELETE.
-func (t *pruner) step(ctx context.Context, l leaf, page int64) (deleted audit.Removal, stay staying, err error) {
-	if t.dryRun && page == 0 { // EXPLAIN checks the rights of a statement, and does not run it
-		if _, err := t.conn.Exec(ctx, "explain delete from only "+l.Name+" where false"); err != nil {
-			return deleted, stay, err
-		}
-	}
-	pages := l.fromStep(page)
+func (t *pruner) step(ctx context.Context, l leaf, from string) (deleted audit.Removal, stay staying, err error) {
 	count := fmt.Sprintf(`/* walferry:left */ select count(*) filter (where (%s) is not true) as undated,
-		count(*) filter (where %s and not %s) as not_passed %s`, t.age.Dated, t.age.Old, t.passed(l), pages)
+		count(*) filter (where %s and not %s) as not_passed %s`, t.age.Dated, t.age.Old, t.passed(l), from)
 	if err := t.conn.QueryRow(ctx, count).Scan(&stay.undated, &stay.kept[delivery.IsNotPassed]); err != nil {
 		return deleted, staying{}, err
 	}
 
-	oldAndPassed := " and " + t.age.Old + " and " + t.passed(l)
+	oldAndPassed := " and " + asFilter(t.age.Old+" and "+t.passed(l))
 	var places []string
-	err = t.eachRow(ctx, pages+oldAndPassed, func(r *row) error {
+	err = t.eachRow(ctx, from+oldAndPassed, func(r *row) error {
 		fate, err := t.decide(r)
 		if fate == delivery.Done {
 			places = append(places, r.ctid)

@@ -96,8 +96,8 @@ func (t *pruner) isRemovable(ctx context.Context, l leaf) (removable bool, err e
 // checkOwner fails if the role may not drop a partition.
 func (t *pruner) checkOwner(ctx context.Context, l leaf) error {
 	var may bool
-	err := t.conn.QueryRow(ctx, `/* walferry:owner */ select pg_has_role(relowner, 'USAGE') and has_table_privilege($2::text, 'UPDATE, DELETE, TRUNCATE')
-		from pg_catalog.pg_class where oid = $1::regclass`, l.Name, l.Parent).Scan(&may)
+	err := t.conn.QueryRow(ctx, `/* walferry:owner */ select `+mayDropSQL("$2::text")+`
+		from pg_catalog.pg_class c where oid = $1::regclass`, l.Name, l.Parent).Scan(&may)
 	if err == nil && !may {
 		return hint.Errorf("pass the table's owner with --admin-dsn", "prune table %s: the role may not drop partition %s", t.name, l.Name)
 	}

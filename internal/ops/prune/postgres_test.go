@@ -91,9 +91,9 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 		add(map[bool]string{true: "{100,101,102}", false: "{}"}[len(s.rows) == 0])
 		result.OIDs[0] = bigints
 	case "leaves":
-		add(leafNames[expiredLeaf], "outbox", 1, true, expiredLeaf)
-		add(leafNames[presentLeaf], "outbox", 1, false, presentLeaf)
-		result.Columns = []string{"name", "parent", "pages", "expired", "file"}
+		add(leafNames[expiredLeaf], "outbox", 1, true, false, false, expiredLeaf)
+		add(leafNames[presentLeaf], "outbox", 1, false, false, false, presentLeaf)
+		result.Columns = []string{"name", "parent", "pages", "expired", "young", "indexed", "file"}
 	case "readers":
 		add(false, walsender.JSON("{}"), int(s.nextXID))
 	case "slots", "pollers": // there is no other reader

@@ -5,7 +5,8 @@
 // may have been committed a moment ago.
 //
 // With the audit, it then compares the old rows with their totals: see audit.go. judge.go collects the facts about each
-// row. partition.go drops a partition if all of its rows may be deleted, and delete.go deletes single rows.
+// row. partition.go drops a partition if all of its rows may be deleted, and delete.go deletes single rows, which
+// steps.go finds. In a running bridge, postpone.go first exempts a partition that can soon be dropped.
 //
 // release.go tells other readers of a table which transactions they may delete. Only a running bridge does that, at
 // intervals. The command does not.
@@ -39,7 +40,8 @@ type Options struct {
 	Timeout time.Duration // limits the wait for the bridge
 	Say     func(string)  // gets each line for the user
 	Pruned  func(Result)  // if not nil, gets the result of each table
-	// Background is for a running bridge: it rests between its steps, and gives way to writers and to commands.
+	// Background is for a running bridge: it rests between its steps, gives way to writers and to commands, and waits
+	// for a partition that expires soon.
 	Background bool
 }
 
@@ -176,7 +178,14 @@ func (p *pass) prune(ctx context.Context) error {
 		return err
 	}
 	list.Expect(p.Neighbours())
-	return p.withTables(ctx, audit.Until(p.cutoff), list, p.remove)
+	tables := p.newPruners(list)
+	if p.Background {
+		for _, t := range tables {
+			t.failure = t.postpone(ctx, p.Keep)
+		}
+	}
+	old := func(t *pruner) audit.Span { return audit.Until(t.cutoff) }
+	return p.withTables(ctx, tables, old, p.remove)
 }
 
 // remove prunes the tables. If a table fails, it continues with the others.

@@ -73,7 +73,8 @@ func (o Options) releaseShared(ctx context.Context, own *pgx.Conn, list *readers
 		return err
 	}
 	defer p.close(ctx)
-	return p.withTables(ctx, audit.Always(), nil, func(ctx context.Context, tables []*pruner) error {
+	all := func(*pruner) audit.Span { return audit.Always() }
+	return p.withTables(ctx, p.newPruners(nil), all, func(ctx context.Context, tables []*pruner) error {
 		return p.release(ctx, tables, list, parts)
 	})
 }
@@ -118,13 +119,17 @@ func (p *pass) release(ctx context.Context, tables []*pruner, list *readers.List
 	if err := p.judge.holdKeys(ctx, p.DB, tables); err != nil {
 		return err
 	}
+	needsNoRow := p.needsNoRow(tables)
 	for _, t := range tables {
 		oids, shared := parts[t.outbox.Table]
 		if !shared || t.skipped(ctx) {
 			continue
 		}
 		r := readers.Release{SystemID: p.systemID, Parts: oids, Passed: p.horizon}
-		failed := t.findNeeded(ctx, &r)
+		failed := t.match.Incomplete
+		if !needsNoRow {
+			failed = t.findNeeded(ctx, &r)
+		}
 		// A slot can publish a table that its role may not read. The rows are then released only if none can be needed.
 		allDelivered := t.allStreamed() && t.judge.Open == 0
 		releasesUnread := readers.LacksRight(failed) && allDelivered
@@ -134,6 +139,14 @@ func (p *pass) release(ctx context.Context, tables []*pruner, list *readers.List
 		err = errors.Join(err, t.explain(ctx, failed))
 	}
 	return err
+}
+
+// needsNoRow reports whether delivery.Decide releases each row that the bridge has passed, so that none has to be read.
+// It asks about all tables, because an unsent row of one may hold the rows of its key in another.
+func (p *pass) needsNoRow(tables []*pruner) bool {
+	allStreamed := !slices.ContainsFunc(tables, func(t *pruner) bool { return !t.allStreamed() })
+	noneWithheld := p.judge.Open == 0 && !p.judge.LeftOutRows.Holds()
+	return !p.audited && allStreamed && noneWithheld
 }
 
 // findNeeded adds the transactions of the rows that this database would not delete to r.

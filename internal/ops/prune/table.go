@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -18,8 +19,6 @@ import (
 )
 
 const (
-	// stepPages is how many pages one DELETE visits: 2 MiB of the table. Going by physical position needs no index.
-	stepPages = 256
 	// nextXID is an SQL expression for the first transaction ID that the statement does not see.
 	nextXID = `(select ` + table.SnapshotXmax + `)`
 	// shortWait limits the wait for a table lock. New writers queue up while we wait.
@@ -39,8 +38,16 @@ type pruner struct {
 	// name is the quoted name of the table, with its schema.
 	name string
 
-	// age has the SQL conditions that compare the time of a row or a partition with the cutoff.
-	age database.Age
+	// cutoff is the time before which a row is old: that of the pass, or an earlier one after postpone. The comparison
+	// with the totals reaches up to it. age has the SQL conditions that compare a row with it.
+	cutoff time.Time
+	age    database.Age
+
+	// expired is the database.Age.Expired of the pass, and present the database.Age.Limit of its beginning.
+	expired, present string
+
+	// failure is the error of postpone. The table is then not pruned.
+	failure error
 
 	// belowHorizon is an SQL condition that selects the rows of the transactions below pass.horizon.
 	belowHorizon string
@@ -53,6 +60,9 @@ type pruner struct {
 
 	// The remaining fields collect the result. No deletion depends on them.
 	staying
+
+	// moreUndated says that a search for undated rows has ended at its limit.
+	moreUndated bool
 
 	// deleted counts the rows that were deleted, apart from the rows of truncated partitions.
 	deleted int64
@@ -67,6 +77,15 @@ type pruner struct {
 	blockers []readers.Entry
 }
 
+// newPruners returns a pruner for each outbox table. If list is nil, they disregard other readers, and must remove
+// nothing.
+func (p *pass) newPruners(list *readers.List) (tables []*pruner) {
+	for _, outbox := range p.Database.Outbox {
+		tables = append(tables, p.newPruner(outbox, list))
+	}
+	return tables
+}
+
 func (p *pass) newPruner(outbox config.Outbox, list *readers.List) *pruner {
 	t := &pruner{
 		conn:       p.conn,
@@ -77,53 +96,22 @@ func (p *pass) newPruner(outbox config.Outbox, list *readers.List) *pruner {
 		dryRun:     p.DryRun,
 		background: p.Background,
 		name:       pgx.Identifier(strings.SplitN(outbox.Table, ".", 2)).Sanitize(),
-		age:        database.AgeOf(outbox, p.cutoff),
+		expired:    database.AgeOf(outbox, p.cutoff).Expired,
+		present:    database.AgeOf(outbox, p.cutoff.Add(p.Keep)).Limit,
 		// xmin has no epoch, so its distance from the next ID is known only modulo 2^32. A row may look younger than it
 		// is, but never older.
 		belowHorizon: fmt.Sprintf(`((%s - xmin::text::bigint) & 4294967295) > %[1]s - %d`, nextXID, p.horizon),
 	}
+	t.setCutoff(p.cutoff)
 	if list != nil {
 		t.others = newSharing(list, p.own, outbox.Table, p.systemID)
 	}
 	return t
 }
 
-// leaf is a table that stores rows: the outbox table itself, or one of its partitions.
-type leaf struct {
-	// Name and Parent are quoted. Parent is empty if the leaf is not a partition.
-	Name, Parent string
-
-	// Pages is the size of the leaf when it was listed. Later pages are not visited.
-	Pages int64
-
-	// Expired says that the leaf is a partition whose range can hold only old rows.
-	Expired bool
-
-	// File is the relfilenode, which changes when a rewrite gives the rows other places.
-	File uint32
-}
-
-// fromStep returns a FROM clause for the rows of the step that begins at a page.
-func (l leaf) fromStep(page int64) string {
-	return fmt.Sprintf("from only %s as t where ctid >= '(%d,0)' and ctid < '(%d,0)'", l.Name, page, page+stepPages)
-}
-
-func (t *pruner) leaves(ctx context.Context) (leaves []leaf, err error) {
-	sql := `/* walferry:leaves */ select c.oid::regclass::text as name,
-			coalesce(tree.parentrelid::text, '') as parent,
-			pg_relation_size(c.oid) / current_setting('block_size')::int as pages,
-			case when tree.level > 0 and pg_get_partkeydef(tree.parentrelid) = format('RANGE (%I)', $2::text)
-				then (` + t.age.Expired + `) is true else false end as expired,
-			c.relfilenode as file
-		from pg_catalog.pg_class c left join pg_partition_tree($1::regclass) tree on tree.relid = c.oid,
-			substring(pg_get_expr(c.relpartbound, c.oid), ' TO \(''(.*)''\)$') as bound
-		where c.relkind = 'r' and (tree.isleaf or c.oid = $1::regclass) order by name`
-	err = t.transact(ctx, func(tx pgx.Tx) (err error) {
-		rows, _ := tx.Query(ctx, sql, t.name, t.age.Column) // CollectRows returns the error
-		leaves, err = pgx.CollectRows(rows, pgx.RowToStructByName[leaf])
-		return err
-	})
-	return leaves, err
+func (t *pruner) setCutoff(cutoff time.Time) {
+	t.cutoff = cutoff
+	t.age = database.AgeOf(t.outbox, cutoff)
 }
 
 // skipped reports whether the table is a match that is not worth an error: it is dropped, or a running bridge finds it
@@ -136,7 +124,7 @@ func (t *pruner) skipped(ctx context.Context) bool {
 }
 
 func (t *pruner) prune(ctx context.Context) error {
-	if err := cmp.Or(t.match.Incomplete, t.audit.Failure()); err != nil {
+	if err := cmp.Or(t.match.Incomplete, t.failure, t.audit.Failure()); err != nil {
 		return err
 	}
 	leaves, err := t.leaves(ctx)
@@ -149,8 +137,13 @@ func (t *pruner) prune(ctx context.Context) error {
 		}
 	}
 	if t.undated > 0 {
+		atLeast := ""
+		if t.moreUndated {
+			atLeast = "at least "
+		}
 		return hint.Errorf("set outbox.time_column to a column that has the time of each row",
-			"%d row{|s} of table %s {was|were} kept, because column %q does not tell {its|their} age: it is NULL, or no UUIDv7", t.undated, t.name, t.age.Column)
+			"%s%d row{|s} of table %s {was|were} kept, because column %q does not tell {its|their} age: it is NULL, or no UUIDv7",
+			atLeast, t.undated, t.name, t.age.Column)
 	}
 	return nil
 }

@@ -1,0 +1,80 @@
+package prune
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/proof/audit"
+)
+
+// leaf is a table that stores rows: the outbox table itself, or one of its partitions.
+type leaf struct {
+	// Name and Parent are quoted. Parent is empty if the leaf is not a partition.
+	Name, Parent string
+
+	// Pages is the size of the leaf when it was listed.
+	Pages int64
+
+	// Expired says that the leaf is a partition whose range can hold only old rows, and Young that it can hold none.
+	Expired, Young bool
+
+	// Indexed says that an index finds the rows of a range of ages.
+	Indexed bool
+
+	// File is the relfilenode, which changes when a rewrite gives the rows other places.
+	File uint32
+}
+
+func (t *pruner) leaves(ctx context.Context) (leaves []leaf, err error) {
+	sql := `/* walferry:leaves */ select c.oid::regclass::text as name,
+			coalesce(tree.parentrelid::text, '') as parent,
+			pg_relation_size(c.oid) / current_setting('block_size')::int as pages,
+			case when by_age then ` + onBound(upperBound, t.expired) + ` is true else false end as expired,
+			case when by_age then ` + onBound(lowerBound, t.age.Expired) + ` is false else false end as young,
+			` + t.sortsByAge() + ` and ` + audit.IndexedSQL("c.oid", "$2::text") + ` as indexed,
+			c.relfilenode as file
+		from pg_catalog.pg_class c left join pg_partition_tree($1::regclass) tree on tree.relid = c.oid,
+			lateral (select tree.level > 0 and ` + rangeOfAge("tree.parentrelid") + ` as by_age) partitioning
+		where c.relkind = 'r' and (tree.isleaf or c.oid = $1::regclass) order by name`
+	err = t.transact(ctx, func(tx pgx.Tx) (err error) {
+		rows, _ := tx.Query(ctx, sql, t.name, t.age.Column) // CollectRows returns the error
+		leaves, err = pgx.CollectRows(rows, pgx.RowToStructByName[leaf])
+		return err
+	})
+	return leaves, err
+}
+
+// In the SQL below, c is the row of a leaf in pg_class, and $2 is the name of the column with the age.
+
+// The bounds of a partition's range, as text. They are NULL for MINVALUE, MAXVALUE and the default partition.
+const (
+	lowerBound = `substring(pg_get_expr(c.relpartbound, c.oid), ' FROM \(''(.*)''\) TO ')`
+	upperBound = `substring(pg_get_expr(c.relpartbound, c.oid), ' TO \(''(.*)''\)$')`
+)
+
+// onBound applies a database.Age.Expired to a bound, which tells whether the bound is before the time.
+func onBound(bound, expired string) string {
+	return "(select " + expired + " from " + bound + " as bound)"
+}
+
+// rangeOfAge returns the condition that a table is partitioned by ranges of the age.
+func rangeOfAge(parent string) string {
+	return "pg_get_partkeydef(" + parent + ") = format('RANGE (%I)', $2::text)"
+}
+
+// sortsByAge returns the condition that the type of the column sorts rows by their age. An id of type text does not,
+// because of its case and its collation.
+func (t *pruner) sortsByAge() string {
+	outputs := "'uuid_out'"
+	if t.outbox.TimeColumn != "" {
+		outputs = "'timestamptz_out', 'timestamp_out', 'date_out'"
+	}
+	return `exists (select from pg_catalog.pg_attribute join pg_catalog.pg_type y on y.oid = atttypid
+		where attrelid = c.oid and attname = $2::text and typoutput::text in (` + outputs + `))`
+}
+
+// mayDropSQL returns the condition that the role may drop a partition of a table.
+func mayDropSQL(parent string) string {
+	return "pg_has_role(c.relowner, 'USAGE') and has_table_privilege(" + parent + ", 'UPDATE, DELETE, TRUNCATE')"
+}
