@@ -50,7 +50,11 @@ func auditCommand() *cobra.Command {
 		}
 		results, audited := []auditResult{}, false
 		err = forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
-			o.DB, o.Say = options(cfg, db), func(line string) { printf(textErr(cmd), "%s: %s\n", db.Name, line) }
+			progress := newProgress(db.Name)
+			defer progress.end()
+			o.DB = progress.options(cfg, db)
+			o.Say = progress.say(textErr(cmd))
+			o.Progress = progress.show
 			if !db.Audit {
 				o.Say("not audited: the audit is off")
 				return nil
@@ -59,6 +63,7 @@ func auditCommand() *cobra.Command {
 				return err
 			}
 			report, failed := auditing.Run(ctx, o)
+			progress.end()
 			audited = true
 			if report != nil {
 				results = append(results, auditResult{db.Name, report})

@@ -55,8 +55,11 @@ func pruneCommand() *cobra.Command {
 		}
 		var results []pruneResult
 		err = forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
-			o.DB = withAdmin(options(cfg, db), administrator)
-			o.Say = sayTo(textOut(cmd), db.Name)
+			progress := newProgress(db.Name)
+			defer progress.end()
+			o.DB = withAdmin(progress.options(cfg, db), administrator)
+			o.Say = progress.say(textOut(cmd))
+			o.Progress = progress.show
 			r := pruneResult{Database: db.Name, DryRun: o.DryRun, Tables: []prune.Result{}}
 			o.Pruned = func(table prune.Result) { r.Tables = append(r.Tables, table) }
 			failed := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnDeployment, timeout: o.Timeout})

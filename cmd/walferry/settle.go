@@ -37,7 +37,11 @@ func settleCommand() *cobra.Command {
 		if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnDeployment, timeout: *timeout}); err != nil {
 			return t.end(db.Name, err)
 		}
-		return t.end(db.Name, survey.Settle(ctx, survey.Options{DB: options(cfg, db), Timeout: *timeout, Say: t.say(db.Name)}))
+		progress := newProgress(db.Name)
+		say := t.keep(db.Name, progress.say(textOut(cmd)))
+		err = survey.Settle(ctx, survey.Options{DB: progress.options(cfg, db), Timeout: *timeout, Say: say, Progress: progress.show})
+		progress.end()
+		return t.end(db.Name, err)
 	})
 	return cmd
 }

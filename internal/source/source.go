@@ -96,6 +96,8 @@ type Wait struct {
 	Timeout  time.Duration
 	Say      func(string)            // if not nil, it is told when no bridge runs, or when the bridge is slow
 	Progress func(done, total int64) // if not nil, it gets KiB of confirmed WAL
+	// Comparing, if not nil, gets the progress of a comparison with the totals: see audit.Options.Progress.
+	Comparing func(stage string, done, total int64)
 	// WhileFree, if not nil, is called repeatedly while no bridge holds the source. Its error ends the wait.
 	WhileFree func() error
 	// DespiteGaps lets Source.AwaitProof succeed although an accepted gap is open. It is for the command that publishes its rows.

@@ -23,10 +23,12 @@ type Options struct {
 	Repair  bool          // publish the periods that have unsent rows
 	Timeout time.Duration // limits each wait for the bridge, the broker or another command
 	Say     func(string)  // gets each line for the user that is not part of the result
+
+	Progress func(stage string, done, total int64) // may be nil
 }
 
 func (o *Options) wait() source.Wait {
-	return source.Wait{Command: "audit", Timeout: o.Timeout, Say: o.Say}
+	return source.Wait{Command: "audit", Timeout: o.Timeout, Say: o.Say, Comparing: o.Progress}
 }
 
 // Run compares the outbox tables with their totals, and stores the result. It may return a result and an error. Its errors are *bridge.Error.

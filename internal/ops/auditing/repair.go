@@ -13,7 +13,7 @@ import (
 
 // repair publishes the unsent rows, or their whole periods if the totals do not tell which rows those are.
 func (o *Options) repair(ctx context.Context) (*audit.Report, error) {
-	s, err := survey.Open(ctx, survey.Options{DB: o.DB, Command: "audit", Timeout: o.Timeout, Say: o.Say})
+	s, err := survey.Open(ctx, survey.Options{DB: o.DB, Command: "audit", Timeout: o.Timeout, Say: o.Say, Progress: o.Progress})
 	if err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ import (
 const saveTimeout = 10 * time.Second
 
 func (o Options) wait(command string) source.Wait {
-	return source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say}
+	return source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say, Comparing: o.Progress}
 }
 
 // withTables compares the rows of some ages with their totals, and calls use. tables is the result of newPruners.

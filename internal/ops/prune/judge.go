@@ -103,6 +103,7 @@ func (t *pruner) eachRow(ctx context.Context, from string, visit func(*row) erro
 		}
 		r.TooLarge = len(r.Payload) >= maxPayload
 		r.topic, r.wasIgnored = former.Has(values, older)
+		t.checked(1)
 		return visit(&r)
 	})
 	return err

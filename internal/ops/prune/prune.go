@@ -43,6 +43,8 @@ type Options struct {
 	// Background is for a running bridge: it rests between its steps, gives way to writers and to commands, and waits
 	// for a partition that expires soon.
 	Background bool
+	// Progress, if not nil, gets the number of rows that the present stage has read. The total is 0, for unknown.
+	Progress func(stage string, done, total int64)
 }
 
 // Run prunes the outbox tables of one database. If it is interrupted, it can be run again. Its errors are
@@ -89,6 +91,16 @@ type pass struct {
 	audited bool
 
 	judge *judge
+
+	// checked counts the rows that were read to decide their fate.
+	checked int64
+}
+
+func (p *pass) countChecked(rows int64) {
+	p.checked += rows
+	if p.Progress != nil {
+		p.Progress("rows checked for deletion", p.checked, 0)
+	}
 }
 
 // begin waits for the bridge, and collects what is recorded about the rows. Resolve the patterns of o first.
@@ -197,6 +209,7 @@ func (p *pass) remove(ctx context.Context, tables []*pruner) (err error) {
 		if t.skipped(ctx) { // another table may have its name now
 			continue
 		}
+		p.countChecked(0) // the comparison has ended
 		failed := t.prune(ctx)
 		rowsStay := t.kept != kept{} || t.notDeleted > 0
 		eventful := t.deleted > 0 || t.dropped > 0 || rowsStay

@@ -34,6 +34,7 @@ type pruner struct {
 	match      table.Match
 	dryRun     bool
 	background bool
+	checked    func(rows int64)
 
 	// name is the quoted name of the table, with its schema.
 	name string
@@ -95,6 +96,7 @@ func (p *pass) newPruner(outbox config.Outbox, list *readers.List) *pruner {
 		match:      p.Matches[outbox.Table],
 		dryRun:     p.DryRun,
 		background: p.Background,
+		checked:    p.countChecked,
 		name:       pgx.Identifier(strings.SplitN(outbox.Table, ".", 2)).Sanitize(),
 		expired:    database.AgeOf(outbox, p.cutoff).Expired,
 		present:    database.AgeOf(outbox, p.cutoff.Add(p.Keep)).Limit,

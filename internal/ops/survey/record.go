@@ -117,7 +117,9 @@ func Settle(ctx context.Context, o Options) error {
 		if Audited(o.DB, proof.Values) {
 			p.Correct = func(ctx context.Context, a *audit.Audit) error { return a.Settle(ctx) }
 		}
-		if _, err := p.Record(ctx, o.DB, conn, o.wait()); err != nil {
+		w := o.wait()
+		w.Comparing = o.Progress
+		if _, err := p.Record(ctx, o.DB, conn, w); err != nil {
 			return err
 		}
 		settled := len(o.Database.Outbox) - len(o.Unfit())

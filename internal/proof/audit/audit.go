@@ -35,6 +35,8 @@ type Options struct {
 	Background bool
 	// NeedsIndex leaves out a table that could only be read in one snapshot.
 	NeedsIndex bool
+	// Progress, if not nil, gets the number of rows that the comparisons have read. The total is 0, for unknown.
+	Progress func(stage string, done, total int64)
 }
 
 // Audit compares the tables of a database with their totals, and keeps the corrections. An advisory lock ensures that a
@@ -58,6 +60,8 @@ type Audit struct {
 	// current is true if the last comparison was asked for the present of each table.
 	current bool
 	pass    pass
+	// rowsRead counts the rows of all scans.
+	rowsRead int64
 	// results has an entry for each of Options.Tables, in that order.
 	results []*Result
 }
@@ -117,6 +121,13 @@ func With(ctx context.Context, o Options, do func(context.Context, *Audit) error
 
 // Results returns a Result for each of Options.Tables.
 func (a *Audit) Results() []*Result { return a.results }
+
+func (a *Audit) countRow() {
+	a.rowsRead++
+	if a.options.Progress != nil {
+		a.options.Progress("rows compared with their checksums", a.rowsRead, 0)
+	}
+}
 
 // clock returns the present by Postgres' clock.
 func (a *Audit) clock() time.Time { return a.now.Add(time.Since(a.began)) }

@@ -243,7 +243,7 @@ func (a *Audit) compareOnce(ctx context.Context, list []*comparison) error {
 		found[i] = commonPeriods(before.Totals[c.key].periods, c.checks.corrections())
 		c.ages = found[i].in(c.ages).Span // only whole periods can be compared
 		began := time.Now()
-		scanErr := c.scan(ctx, c.ages, before.Delivered[c.key], &found[i])
+		scanErr := c.scan(ctx, c.ages, before.Delivered[c.key], &found[i], a.countRow)
 		c.scanning += time.Since(began)
 		if err := c.noteScanError(scanErr); err != nil {
 			return err

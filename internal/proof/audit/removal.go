@@ -94,7 +94,7 @@ func (r *Result) Measure(ctx context.Context, statement func(columns string) str
 	for _, p := range r.checks { // so that no periods have to be merged
 		m.sums = append(m.sums, period{Span: p.Span})
 	}
-	m.Rows, err = r.sum(ctx, statement(r.selected("")), &m.sums)
+	m.Rows, err = r.sum(ctx, statement(r.selected("")), &m.sums, func() {})
 	return m, err
 }
 

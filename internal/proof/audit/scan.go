@@ -78,7 +78,7 @@ func (s *scanner) hasRanges() bool {
 }
 
 // scan adds the rows of a Span to sums. delivered is that of Counts, or "".
-func (s *scanner) scan(ctx context.Context, ages Span, delivered string, sums *periods) error {
+func (s *scanner) scan(ctx context.Context, ages Span, delivered string, sums *periods, onRow func()) error {
 	where := "true"
 	if ages.From != undated {
 		where = s.within(ages)
@@ -88,7 +88,7 @@ func (s *scanner) scan(ctx context.Context, ages Span, delivered string, sums *p
 		begin += "set local enable_seqscan = off;"
 	}
 	read := func(part string) error {
-		_, err := s.sum(ctx, begin+"/* walferry:audit */ select "+s.selected(delivered)+s.from()+" where "+where+" and "+part, sums)
+		_, err := s.sum(ctx, begin+"/* walferry:audit */ select "+s.selected(delivered)+s.from()+" where "+where+" and "+part, sums, onRow)
 		return err
 	}
 	if !s.paced {
@@ -156,7 +156,7 @@ func (s *scanner) selected(delivered string) string {
 
 // sum runs statements, of which one returns the columns of selected. It adds those rows to sums, and returns their
 // number.
-func (s *scanner) sum(ctx context.Context, sql string, sums *periods) (n int64, err error) {
+func (s *scanner) sum(ctx context.Context, sql string, sums *periods, onRow func()) (n int64, err error) {
 	var ev decode.Event
 	layout := decode.NewLayout(s.Table.Table, &ev)
 	read := s.readColumns()
@@ -168,6 +168,7 @@ func (s *scanner) sum(ctx context.Context, sql string, sums *periods) (n int64, 
 		wanted := len(fields) > 0 && fields[0].Name == deliveredField
 		for wanted && rows.NextRow() {
 			n++
+			onRow()
 			values := rows.Values()
 			s.load(layout, read, values[1:])
 			p := s.Row(&ev).period()
