@@ -154,7 +154,7 @@ func TestNoCommandStopsWriters(t *testing.T) {
 		{command: "audit --repair", prepare: audited, code: 68, want: "b1"},
 		{command: "audit", prepare: largeAndAudited, hold: `"f1 `},
 		{command: "settle --assume-delivered", prepare: largeAndAudited, hold: `"f1 `},
-		{command: "prune --keep 1h", prepare: (*shop).start, hold: "not_passed"},
+		{command: "prune --keep 1ms", prepare: (*shop).start, hold: "not_passed"},
 		{command: "switch-to-wal", prepare: polled, hold: `"b1"`, want: "b1"},
 		{command: "dlq skip POSITION", prepare: unsendable, want: "b1 b2"},
 		{command: "dlq add POSITION", prepare: oversized},

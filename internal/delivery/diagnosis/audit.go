@@ -23,7 +23,7 @@ func (d *Database) checkAudit(ctx context.Context, r *audit.Report, ended map[st
 	case r.Alarming():
 		d.Add(finding.Failure, name, strings.Join(r.Details(), "; "), "consumers do not have these events, and `walferry prune` keeps their periods",
 			"this says what it will publish, and asks first:", "walferry repair")
-	case r.UnknownRows > 0 || r.VerifiedRows == 0:
+	case r.UnknownRows > 0 || r.UncomparedRows > 0 || r.VerifiedRows == 0:
 		d.Add(finding.Note, name, r.String(), "")
 	default:
 		d.OK(name, "%s", r)
