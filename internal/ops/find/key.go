@@ -23,7 +23,8 @@ const keyBudget = 100_000
 // narrow restricts a query to the rows that are looked for. See table.Snapshot.WithID.
 func (r *run) narrow(ctx context.Context, s *table.Snapshot, q table.Query) (_ table.Query, possible bool, _ error) {
 	if r.byKey {
-		return table.WithKey(q, r.Key), true, nil
+		q, err := table.WithKey(ctx, s, q, r.Key)
+		return q, true, err
 	}
 	return s.WithID(ctx, q, r.ID)
 }

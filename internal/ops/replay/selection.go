@@ -76,7 +76,10 @@ func (s *Selection) narrow(ctx context.Context, snapshot *table.Snapshot, all []
 		if len(s.IDs) > 0 {
 			q.Where = strings.Join(conditions, " or ")
 		} else if s.key != nil {
-			q = table.WithKey(q, s.key)
+			var err error
+			if q, err = table.WithKey(ctx, snapshot, q, s.key); err != nil {
+				return nil, err
+			}
 		}
 		queries = append(queries, q)
 	}

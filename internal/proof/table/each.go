@@ -5,11 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
+	"slices"
 	"strconv"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -22,6 +25,19 @@ type reading struct {
 	last *Query
 	// stopped is the error that visit has returned, if any. It is passed on as it is, unlike an error of Postgres.
 	stopped error
+	// visited stands for the rows that visit has got.
+	visited rowSet
+}
+
+// rowSet is a checksum of the places of some rows. It does not depend on their order.
+type rowSet struct {
+	seed      maphash.Seed
+	rows, sum uint64
+}
+
+func (s *rowSet) add(row *Row) {
+	s.rows++
+	s.sum += maphash.Comparable(s.seed, place{tableOID: row.TableOID, ctid: row.CTID})
 }
 
 // ReadAll is Read for several tables, whose rows it sorts into one order: see mergeSQL. Query.Broken is not used. If a
@@ -32,13 +48,13 @@ func (s *Snapshot) ReadAll(ctx context.Context, queries []Query, visit func(row 
 		return err
 	}
 	r := &reading{Snapshot: s, queries: queries, visit: visit, last: &queries[len(queries)-1]}
-	_, err = s.conn.Exec(ctx, "savepoint walferry; declare walferry no scroll cursor for "+s.mergeSQL(r.queries, true))
-	done := 0
-	for n := fetched; err == nil && n == fetched; done += n {
+	r.visited.seed = maphash.MakeSeed()
+	_, err = s.conn.Exec(ctx, "savepoint walferry; "+r.declareSQL(true))
+	for n := fetched; err == nil && n == fetched; {
 		n, err = r.run(ctx, fmt.Sprintf("fetch %d from walferry", fetched))
 	}
 	if r.stopped == nil && replication.CannotSend(err) {
-		err = r.readEach(ctx, done)
+		err = r.readEach(ctx)
 	}
 	if r.stopped == nil && err != nil {
 		err = s.failed(ctx, *r.last, err)
@@ -47,6 +63,15 @@ func (s *Snapshot) ReadAll(ctx context.Context, queries []Query, visit func(row 
 		_, _ = s.conn.Exec(ctx, "close walferry") // fails harmlessly if the transaction is aborted or the cursor was never declared
 	}
 	return cmp.Or(s.Err(), err)
+}
+
+// declareSQL returns the statements that declare the cursor. It has the tables' own columns only if values is true.
+func (r *reading) declareSQL(values bool) string {
+	sql := "declare walferry no scroll cursor for " + r.mergeSQL(r.queries, values)
+	if slices.ContainsFunc(r.queries, func(q Query) bool { return q.ranges != "" }) {
+		return withRangeScans(sql)
+	}
+	return sql
 }
 
 // prepareAll returns a prepared copy of each query whose table is not skipped.
@@ -70,18 +95,27 @@ func (s *Snapshot) prepare(ctx context.Context, q *Query, number int) (err error
 	if q.only, err = s.lock(ctx, *q); err != nil {
 		return err
 	}
+	var orderType uint32
 	// Order columns can be compared if they have the same kind of type, collation and sequence. The values of two
 	// sequences say nothing about each other.
 	err = s.conn.QueryRow(ctx, `/* walferry:columns */ select array_agg(attname::text) as columns, coalesce(min(concat_ws(' ',
 			case when typcategory = 'N' then 0 else atttypid end, attcollation, case when attidentity <> '' then attrelid end,
-			substring(pg_get_expr(adbin, adrelid), 'nextval.*'))) filter (where attname = $2), '') as sorts
+			substring(pg_get_expr(adbin, adrelid), 'nextval.*'))) filter (where attname = $2), '') as sorts,
+			coalesce(min(coalesce(nullif(typbasetype, 0), atttypid)) filter (where attname = $2), 0) as order_type
 		from pg_catalog.pg_attribute join pg_catalog.pg_type t on t.oid = atttypid left join pg_catalog.pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
 		where attrelid = to_regclass($1) and attnum > 0 and has_column_privilege(attrelid, attnum, 'select')`,
-		tableName(q.Table), q.OrderColumn).Scan(&q.columns, &q.sorts)
+		tableName(q.Table), q.OrderColumn).Scan(&q.columns, &q.sorts, &orderType)
 	if err != nil {
 		return err
 	}
-	results := s.conn.PgConn().Exec(ctx, s.selectSQL(*q, true)+" limit 0")
+	if q.sorting == ranked {
+		if q.rank = s.rankSQL(*q, orderType); q.rank == "" {
+			q.sorting = sorted
+		}
+	}
+	probe := *q
+	probe.sorting = sorted // so that a wrong order column fails the first read, and not only the one that publishes
+	results := s.conn.PgConn().Exec(ctx, s.selectSQL(probe, true)+" limit 0")
 	for results.NextResult() {
 		for i, f := range results.ResultReader().FieldDescriptions() {
 			if i >= firstColumn && q.selects(i-firstColumn) {
@@ -96,6 +130,9 @@ func (s *Snapshot) prepare(ctx context.Context, q *Query, number int) (err error
 // run runs sql, visits each resulting row, and returns the number of rows.
 func (r *reading) run(ctx context.Context, sql string) (n int, err error) {
 	r.abridger.Large = r.queries[0].Large
+	if r.queries[0].sorting == ranked && r.abridger.Row > 0 { // each read must abridge the same rows
+		r.abridger.Row += rankDigits
+	}
 	defer func() { r.abridger.Large = Large{} }()
 	results := r.conn.PgConn().Exec(ctx, sql)
 	for results.NextResult() {
@@ -121,6 +158,9 @@ func (r *reading) load(values [][]byte, cut *Cut) (*RowError, error) {
 	}
 	r.last = &r.queries[i]
 	broken, err := r.last.read(values)
+	if err == nil {
+		r.last.row.rank, err = parseRank(values[rank], r.visited.rows+1)
+	}
 	if err == nil && cut != nil {
 		r.last.row.noteOmitted(cut.Omitted[firstColumn:])
 	}
@@ -131,6 +171,7 @@ func (r *reading) show(broken *RowError) error {
 	if err := r.Err(); err != nil { // a slow reader may still have many rows in its buffer
 		return err
 	}
+	r.visited.add(r.last.row)
 	r.stopped = r.visit(r.last.row, broken)
 	return r.stopped
 }
@@ -141,11 +182,13 @@ type place struct {
 	ctid     string
 }
 
-// readEach resumes with one SELECT per row; after is the number of rows already read. This way, a row that Postgres
+// readEach resumes with one SELECT per row, after the rows that were visited. This way, a row that Postgres
 // cannot send (an encoding error, for example) does not hide the remaining rows.
-func (r *reading) readEach(ctx context.Context, after int) error {
-	_, err := r.conn.Exec(ctx, fmt.Sprintf(
-		"rollback to savepoint walferry; declare walferry no scroll cursor for %s offset %d; savepoint walferry_row", r.mergeSQL(r.queries, false), after))
+func (r *reading) readEach(ctx context.Context) error {
+	_, err := r.conn.Exec(ctx, "rollback to savepoint walferry; "+r.declareSQL(false)+"; savepoint walferry_row")
+	if err == nil {
+		err = r.skipVisited(ctx)
+	}
 	for err == nil {
 		var results []*pgconn.Result
 		results, err = r.conn.PgConn().Exec(ctx, fmt.Sprintf("fetch %d from walferry", fetched)).ReadAll()
@@ -161,12 +204,39 @@ func (r *reading) readEach(ctx context.Context, after int) error {
 	return err
 }
 
+// skipVisited moves a new cursor past the rows that were visited. It fails unless the cursor begins with these rows,
+// which Postgres does not promise for an unsorted read.
+func (r *reading) skipVisited(ctx context.Context) error {
+	skipped := rowSet{seed: r.visited.seed}
+	for skipped.rows < r.visited.rows {
+		sql := fmt.Sprintf("fetch %d from walferry", min(fetched, r.visited.rows-skipped.rows))
+		results, err := r.conn.PgConn().Exec(ctx, sql).ReadAll()
+		if err != nil {
+			return err
+		}
+		if len(results[0].Rows) == 0 {
+			break
+		}
+		for _, values := range results[0].Rows {
+			if _, err := r.load(values, nil); err != nil {
+				return err
+			}
+			skipped.add(r.last.row)
+		}
+	}
+	if skipped != r.visited {
+		return hint.Errorf("run the command again", "the order of its rows has changed while they were read")
+	}
+	return nil
+}
+
 // readOne reads the row that values give the place of.
 func (r *reading) readOne(ctx context.Context, values [][]byte) error {
 	if _, err := r.load(values, nil); err != nil {
 		return err
 	}
 	q := *r.last
+	q.ranges = ""
 	q.at = &place{tableOID: q.row.TableOID, ctid: q.row.CTID}
 	_, err := r.run(ctx, r.selectSQL(q, true))
 	refused, ok := errors.AsType[*pgconn.PgError](err)

@@ -22,16 +22,8 @@ func (s *Snapshot) WithID(ctx context.Context, q Query, id string) (_ Query, pos
 	if skips, err := s.Skips(ctx, q); skips || err != nil {
 		return q, false, err
 	}
-	if _, err := s.conn.Exec(ctx, "savepoint walferry_id"); err != nil {
-		return q, false, s.failed(ctx, q, err)
-	}
-	_, err = s.conn.Exec(ctx, "select"+s.from(q, false)+" limit 0")
-	refused, ok := errors.AsType[*pgconn.PgError](err)
-	if ok {
-		_, _ = s.conn.Exec(ctx, "rollback to walferry_id") // if it fails, so does the next statement
-	}
-	switch {
-	case ok && strings.HasPrefix(refused.Code, "22"): // a data exception
+	switch code, err := s.try(ctx, q); {
+	case strings.HasPrefix(code, dataException):
 		return q, false, nil
 	case err != nil:
 		return q, false, s.failed(ctx, q, err)
@@ -39,15 +31,48 @@ func (s *Snapshot) WithID(ctx context.Context, q Query, id string) (_ Query, pos
 	return q, true, nil
 }
 
-// WithKey narrows q to the rows whose aggregate ID is key. If it is a bytea, key may have its bytes, so a few other
-// rows may be among them.
-func WithKey(q Query, key []byte) Query {
-	texts := replication.QuoteLiteral(fmt.Sprintf(`\x%x`, key))
-	if utf8.Valid(key) && bytes.IndexByte(key, 0) < 0 {
-		texts += ", " + replication.QuoteLiteral(string(key))
+// dataException is the class of the SQLSTATE for a text that is no value of a type.
+const dataException = "22"
+
+// try runs q without reading a row. If Postgres refuses it, try returns the SQLSTATE, and the Snapshot stays usable.
+func (s *Snapshot) try(ctx context.Context, q Query) (code string, _ error) {
+	if _, err := s.conn.Exec(ctx, "savepoint walferry_id"); err != nil {
+		return "", err
 	}
-	q.Where = "format('%s', " + column(q.Table.Columns[decode.RoleAggregateID].Name) + ") in (" + texts + ")"
-	return q
+	_, err := s.conn.Exec(ctx, "select"+s.from(q, false)+" limit 0")
+	if refused, ok := errors.AsType[*pgconn.PgError](err); ok {
+		_, _ = s.conn.Exec(ctx, "rollback to walferry_id") // if it fails, so does the next statement
+		return refused.Code, err
+	}
+	return "", err
+}
+
+// WithKey narrows q to the rows whose aggregate ID is key, in a way that can use an index. If it is a bytea, key may
+// have its bytes, so a few other rows may be among them. The Snapshot stays usable after a missing privilege.
+func WithKey(ctx context.Context, s *Snapshot, q Query, key []byte) (Query, error) {
+	texts := []string{replication.QuoteLiteral(fmt.Sprintf(`\x%x`, key))}
+	if utf8.Valid(key) && bytes.IndexByte(key, 0) < 0 {
+		texts = append(texts, replication.QuoteLiteral(string(key)))
+	}
+	aggregateID := column(q.Table.Columns[decode.RoleAggregateID].Name)
+	q.Where = "format('%s', " + aggregateID + ") in (" + strings.Join(texts, ", ") + ")"
+	if skips, err := s.Skips(ctx, q); skips || err != nil {
+		return q, err
+	}
+	equalities := []string{"false"}
+	for _, text := range texts {
+		equality := aggregateID + " = " + text
+		switch code, err := s.try(ctx, Query{Table: q.Table, Where: equality}); {
+		case err == nil:
+			equalities = append(equalities, equality)
+		case strings.HasPrefix(code, dataException): // no row has this text
+		case code == "", code == "42501", code == replication.LockNotAvailable: // 42501: a privilege is missing
+			return q, s.failed(ctx, q, err)
+		default: // a type such as json cannot be compared with a literal, so only its text is
+			return q, nil
+		}
+	}
+	return q.And(strings.Join(equalities, " or ")), nil
 }
 
 var uuid = regexp.MustCompile(`(?i)^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)

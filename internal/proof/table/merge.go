@@ -16,6 +16,7 @@ func (s *Snapshot) mergeSQL(queries []Query, values bool) string {
 		return s.selectSQL(queries[0], values)
 	}
 	width := 0
+	sorts := queries[0].sorting == sorted
 	byColumn := sortAlike(queries)
 	for _, q := range queries {
 		width = max(width, len(s.selected(q, values)))
@@ -33,8 +34,14 @@ func (s *Snapshot) mergeSQL(queries []Query, values bool) string {
 			// The tables may differ in their types. Unlike a cast, format prints each type as pgoutput does.
 			columns[i] = fmt.Sprintf("case when num_nulls(%s) = 0 then format('%%s', %[1]s) end collate \"C\"", columns[i])
 		}
+		if sorts {
+			columns = append(columns, s.sortKeys(q, byColumn))
+		}
 		// OFFSET keeps the planner from flattening the branches, which takes quadratic time.
-		branches = append(branches, "(select "+strings.Join(columns, ", ")+", "+s.sortKeys(q, byColumn)+s.from(q, q.only)+" offset 0)")
+		branches = append(branches, "(select "+strings.Join(columns, ", ")+s.from(q, q.only)+" offset 0)")
+	}
+	if !sorts {
+		return union(branches)
 	}
 	return fmt.Sprintf("select %s from %s as u(%[1]s, k1, k2) order by k1, k2, c%[3]d, c%d, c%d",
 		strings.Join(names, ", "), union(branches), number, tableOID, ctid)
@@ -56,7 +63,7 @@ func sortAlike(queries []Query) bool {
 
 // sortKeys returns two expressions by which the rows of q are sorted among those of other tables.
 func (s *Snapshot) sortKeys(q Query, byColumn bool) string {
-	xid := fullXID("t.xmin")
+	xid := s.xminSQL()
 	command := "t.cmin::text::bigint"
 	written := fmt.Sprintf("array[%s, %s]", xid, command)
 	if s.CommitTimes { // as in orderBy

@@ -36,7 +36,9 @@ type Query struct {
 	// SkipsUnfit makes the query select no rows of an unfit match. Otherwise it fails, unless that table is empty.
 	SkipsUnfit bool
 
-	at *place // if not nil, restricts the query to the row with this tableoid and ctid
+	at      *place // if not nil, restricts the query to the row with this tableoid and ctid
+	ranges  string // if not "", restricts the query to the rows in these ranges: see rangesSQL
+	sorting sorting
 
 	// Snapshot.prepare sets the following fields.
 	row     *Row           // is reused for all rows
@@ -44,6 +46,7 @@ type Query struct {
 	columns []string       // the columns that the table has
 	only    bool           // see Snapshot.only
 	sorts   string         // the same for tables whose order columns can be compared
+	rank    string         // the result of rankSQL, if sorting is ranked
 	number  int            // index among the queries of a read
 }
 
@@ -93,6 +96,7 @@ const (
 	tableOID
 	ctid
 	class
+	rank
 	firstColumn // index of the first of the outbox table's own columns (Table.Columns)
 )
 
@@ -164,7 +168,7 @@ func (s *Snapshot) Newest(ctx context.Context, q Query) (xid uint64, err error) 
 	if err == nil {
 		older := Query{Table: q.Table}
 		err = s.conn.QueryRow(ctx, fmt.Sprintf("select coalesce(max(%s), 0)%s and %[1]s between 3 and %[3]d",
-			fullXID("t.xmin"), s.from(older, only), q.Since-1)).Scan(&xid)
+			s.xminSQL(), s.from(older, only), q.Since-1)).Scan(&xid)
 	}
 	if err != nil {
 		return 0, s.failed(ctx, q, err)

@@ -26,6 +26,8 @@ type Row struct {
 	Unsent bool
 	// Abridged is true if Event has only the beginning of its long values: see Query.Large.
 	Abridged bool
+
+	rank Rank
 }
 
 // Table returns schema.table.

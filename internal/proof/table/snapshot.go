@@ -22,6 +22,7 @@ type Snapshot struct {
 	LSN         event.LSN // pg_current_wal_insert_lsn(), read after taking the snapshot; all visible transactions committed before this LSN
 	CommitTimes bool      // track_commit_timestamp is on
 
+	xmax     uint64 // the value of SnapshotXmax
 	conn     *pgx.Conn
 	abridger *Abridger // of conn
 	watch    *watch
@@ -33,6 +34,7 @@ var settings = map[string]string{
 	"row_security":          "off", // make a query fail if a row-level security policy would hide rows; see Snapshot.failed
 	"jit":                   "off", // compiling a statement for thousands of tables would take minutes
 	"cursor_tuple_fraction": "1",   // plan for reading all rows, not for the first ones
+	"synchronize_seqscans":  "off", // an unsorted read must begin with the same rows if it is repeated: see readEach
 }
 
 // Open connects to Postgres and begins a read-only transaction. exported names a snapshot exported by another session;
@@ -86,7 +88,9 @@ func (s *Snapshot) begin(ctx context.Context, exported, set string) error {
 	if err != nil {
 		return fmt.Errorf("read the transaction's snapshot: %w", err)
 	}
-	if xmin, xmax, _ := SnapshotLimits(s.XIDs); xmin > xmax { // see SnapshotXmax; Postgres would not accept that text as a snapshot
+	xmin, xmax, _ := SnapshotLimits(s.XIDs)
+	s.xmax = max(xmin, xmax)
+	if xmin > xmax { // see SnapshotXmax; Postgres would not accept that text as a snapshot
 		s.XIDs = fmt.Sprintf("%d:%[1]d:", xmin)
 	}
 	if exported != "" {

@@ -35,9 +35,13 @@ func RunningXID(xid, next string) string {
 	return fmt.Sprintf("%[2]s + (%[1]s - (%[2]s & 4294967295) + 6442450944) %% 4294967296 - 2147483648", xid+"::text::bigint", next)
 }
 
-// fullXID returns an SQL expression that extends a 32-bit xid to 64 bits. The query must have the nextXID subquery in
-// its FROM list.
-func fullXID(xid string) string { return FullXID(xid, "x.n") }
+// xminSQL has the results of FullXID for t.xmin, but casts no ordinary ID to text. age is signed, and counts from an ID
+// that stays the same during a transaction. So only the difference of two ages is used, modulo 2^32: that of ID 3 and
+// that of the row differ by xmin - 3.
+func (s *Snapshot) xminSQL() string {
+	return fmt.Sprintf(`case when t.xmin in ('0', '1', '2') then t.xmin::text::bigint
+		else %[1]d - ((%[1]d::bigint - 3 - age('3'::xid) + age(t.xmin)) & 4294967295) end`, s.xmax-1)
+}
 
 // TextSQL returns an SQL expression for a value as Postgres prints it, or NULL. A cast to text may give another text.
 func TextSQL(value string) string {
@@ -81,12 +85,21 @@ func (s *Snapshot) Order(q Query) Order {
 // selectSQL returns the SELECT statement for q. It does not cast the outbox columns, so their values have the same text
 // format as in pgoutput.
 func (s *Snapshot) selectSQL(q Query, values bool) string {
-	return "select " + strings.Join(s.selected(q, values), ", ") + s.from(q, q.only) + s.orderBy(q)
+	sql := "select " + strings.Join(s.selected(q, values), ", ") + s.from(q, q.only)
+	if q.sorting == sorted {
+		sql += s.orderBy(q)
+	}
+	return sql
 }
 
 // selected returns the result columns for q. The table's own columns are among them only if values is true.
 func (s *Snapshot) selected(q Query, values bool) []string {
-	columns := []string{strconv.Itoa(q.number), fullXID("t.xmin"), "null::bigint", "t.tableoid", "t.ctid", cmp.Or(q.Class, "null::text")}
+	columns := []string{
+		strconv.Itoa(q.number), s.xminSQL(), "null::bigint", "t.tableoid", "t.ctid", cmp.Or(q.Class, "null::text"), cmp.Or(q.rank, "null::text"),
+	}
+	if q.ranges != "" {
+		columns[class] = "t.walferry_class"
+	}
 	if s.CommitTimes {
 		columns[committed] = commitMicros
 	}
@@ -113,7 +126,7 @@ const (
 )
 
 func (s *Snapshot) orderBy(q Query) string {
-	order := []string{fullXID("t.xmin"), "t.cmin::text::bigint", "t.tableoid", "t.ctid"}
+	order := []string{s.xminSQL(), "t.cmin::text::bigint", "t.tableoid", "t.ctid"}
 	if s.CommitTimes {
 		// Rows without a commit timestamp were written before track_commit_timestamp was turned on, so they sort first.
 		// Rows with the same timestamp sort by cmin before xmin, because command IDs keep counting across
@@ -131,20 +144,18 @@ func (s *Snapshot) orderBy(q Query) string {
 func (s *Snapshot) countSQL(q Query, only bool) string { return "select count(*)" + s.from(q, only) }
 
 func (s *Snapshot) from(q Query, only bool) string {
-	sql := " from "
-	if only {
-		sql += "only "
-	}
-	sql += tableName(q.Table) + " as t, " + nextXID
+	rows := q.relation(only)
 	where := []string{"true"}
-	if q.Where != "" {
+	if q.ranges != "" {
+		rows = q.rowsInRanges(only)
+	} else if q.Where != "" {
 		where = append(where, enclosed(q.Where))
 	}
 	if q.MaxBytes > 0 {
 		where = append(where, q.bytesSQL()+" <= "+strconv.Itoa(q.MaxBytes))
 	}
 	if q.Since > 0 {
-		where = append(where, fullXID("t.xmin")+" >= "+strconv.FormatUint(q.Since, 10))
+		where = append(where, s.xminSQL()+" >= "+strconv.FormatUint(q.Since, 10))
 	}
 	switch {
 	case q.Of != nil && s.CommitTimes:
@@ -155,7 +166,15 @@ func (s *Snapshot) from(q Query, only bool) string {
 	if q.at != nil {
 		where = append(where, fmt.Sprintf("t.tableoid = %d and t.ctid = '%s'", q.at.tableOID, q.at.ctid))
 	}
-	return sql + " where " + strings.Join(where, " and ")
+	return " from " + rows + " where " + strings.Join(where, " and ")
+}
+
+// relation returns q's table for a FROM list, with the alias t.
+func (q *Query) relation(only bool) string {
+	if only {
+		return "only " + tableName(q.Table) + " as t"
+	}
+	return tableName(q.Table) + " as t"
 }
 
 // bytesSQL returns an SQL expression for the size of the values that q reads of a row.
