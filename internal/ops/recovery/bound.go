@@ -8,6 +8,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
@@ -36,9 +37,6 @@ func (b bound) describe(to broker.Broker) string {
 	}
 	return b.why + "; topics are read " + from
 }
-
-// clockSkew is how much the clocks of this host, the bridge's host, Postgres and the brokers may differ.
-const clockSkew = 10 * time.Minute
 
 // newBound returns a bound that selects the outbox rows that may still have been unpublished at checkpoint c. shared is
 // the LSN up to which this server has the same WAL as the server that c was written for.
@@ -100,7 +98,7 @@ func earliestRecord(xid uint64, entries []checkpoint.Entry) time.Time {
 		previous = e.Snapshot
 		distinct++
 		if distinct == 3 { // snapshots N, N-1 and N-2
-			return e.Time.Add(-clockSkew)
+			return e.Time.Add(-ops.ClockSkew)
 		}
 	}
 	return time.Time{}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -34,7 +35,7 @@ func TestBound(t *testing.T) {
 	for i := range foreign {
 		foreign[i].SystemID = "6000"
 	}
-	at := func(n int) time.Time { return noon.Add(time.Duration(n)*10*time.Minute - clockSkew) }
+	at := func(n int) time.Time { return noon.Add(time.Duration(n)*10*time.Minute - ops.ClockSkew) }
 	for _, test := range []struct {
 		name     string
 		timeline uint32

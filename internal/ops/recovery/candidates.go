@@ -19,6 +19,9 @@ type candidates struct {
 	queries []table.Query
 	count   int64
 
+	// tables has the result of the only scan of each outbox table. The queries come from there.
+	tables []table.Located
+
 	// book tells the state of a row by the streak and the dead letters.
 	book *delivery.Book
 
@@ -64,7 +67,12 @@ func (r *recovery) publishMissing(ctx context.Context, pg *primary, p plan, snap
 	if err != nil {
 		return out, err
 	}
-	if out.report.Candidates, err = r.count(ctx, snapshot, queries); err != nil {
+	tables, err := r.locate(ctx, snapshot, queries)
+	for i, t := range tables {
+		queries[i] = t.Query
+		out.report.Candidates += t.Rows
+	}
+	if err != nil {
 		return out, err
 	}
 	if r.Bounded && p.bound.selectsAll() && out.report.Candidates > 0 {
@@ -87,6 +95,7 @@ func (r *recovery) publishMissing(ctx context.Context, pg *primary, p plan, snap
 		snapshot: snapshot,
 		queries:  queries,
 		count:    out.report.Candidates,
+		tables:   tables,
 		book:     book,
 		leftOut:  out.leftOut,
 		findings: out.findings,
@@ -142,18 +151,21 @@ func (r *recovery) queries(p plan) []table.Query {
 	return queries
 }
 
-// count counts the candidates, and tells the user in which order they would be sent.
-func (r *recovery) count(ctx context.Context, snapshot *table.Snapshot, queries []table.Query) (total int64, _ error) {
+// locate finds and counts the candidates, and tells the user in which order they would be sent.
+func (r *recovery) locate(ctx context.Context, snapshot *table.Snapshot, queries []table.Query) (tables []table.Located, _ error) {
+	var total int64
 	isBackfill := r.backfill && !r.restart
 	caveatf := r.notef
 	if isBackfill { // a note would follow the result
 		caveatf = r.tell
 	}
 	for _, q := range queries {
-		n, err := snapshot.Count(ctx, q)
+		found, err := table.Locate(ctx, snapshot, q)
 		if err != nil {
-			return total, err
+			return tables, err
 		}
+		tables = append(tables, found)
+		n := found.Rows
 		total += n
 		order := snapshot.Order(q)
 		report := r.detailf
@@ -163,14 +175,14 @@ func (r *recovery) count(ctx context.Context, snapshot *table.Snapshot, queries 
 		report("checked %d row{|s} of %s.%s, ordered %s", n, q.Table.Schema, q.Table.Name, order)
 		if isBackfill && n > 0 {
 			if err := r.warnOfTombstones(ctx, snapshot, q); err != nil {
-				return total, err
+				return tables, err
 			}
 		}
 		if isBackfill && n > 1 {
 			if err := r.warnOfOrder(ctx, snapshot, q); err != nil {
-				return total, err
+				return tables, err
 			}
 		}
 	}
-	return total, nil
+	return tables, nil
 }

@@ -80,14 +80,10 @@ func (s *search) newestCovered(ctx context.Context) (covered coveredRow, err err
 		newest uint64
 		query  table.Query // selects the rows of transaction newest
 	)
-	for _, q := range s.rows.queries {
-		xid, err := s.rows.snapshot.Newest(ctx, q)
-		if err != nil {
-			return covered, err
-		}
-		if xid > newest {
-			newest = xid
-			query = table.Query{Table: q.Table, Source: q.Source, Large: q.Large, Of: &table.Transaction{XID: uint32(xid)}}
+	for _, t := range s.rows.tables {
+		if t.NewestOlderXID > newest {
+			newest = t.NewestOlderXID
+			query = t.NewestOlder
 		}
 	}
 	if newest == 0 {
@@ -109,7 +105,8 @@ func (s *search) newestCovered(ctx context.Context) (covered coveredRow, err err
 		}
 		return errFound
 	}
-	err = ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.Ignoring(), []table.Query{query}, visit)
+	// Any row of the transaction will do, and it may have written the whole table.
+	err = ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.Ignoring(), table.Unsorted([]table.Query{query}), visit)
 	if errors.Is(err, errFound) {
 		err = nil
 	}

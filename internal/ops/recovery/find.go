@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
@@ -22,6 +23,9 @@ type searchResult struct {
 	// places has placeOf of each missing row. It also has the rows of open dead letters. The publisher does not send
 	// those rows, but must meet them to park their keys at the right point.
 	places *spill.Table
+
+	// toRead has the same rows, so that Postgres sorts only these for the publisher.
+	toRead table.Places
 
 	// missing counts the rows that must be published or made dead letters.
 	missing int64
@@ -48,6 +52,12 @@ type searchResult struct {
 
 	// writes has the topics whose permissions a dry run checks.
 	writes ops.Writes
+}
+
+// add notes a row that the publisher must meet. place is a result of placeOf.
+func (r *searchResult) add(place []byte) error {
+	r.toRead.Add(binary.BigEndian.Uint32(place), binary.BigEndian.Uint64(place[4:]))
+	return r.places.Add(place)
 }
 
 // search is one call of find.
@@ -120,7 +130,7 @@ func (s *search) compare(ctx context.Context) error {
 		if needs == sendingCompacted {
 			s.result.inCompactedTopic = true
 		}
-		return s.result.places.Add(place)
+		return s.result.add(place)
 	})
 	if err != nil {
 		return err
@@ -171,7 +181,7 @@ func (s *search) readCandidates(ctx context.Context) (scan, error) {
 		switch {
 		case facts.State.Open():
 			book.Keys.Postpone(delivery.KeyOf(s.router, &row.Event), row.Event.XID)
-			return s.result.places.Add(placeOf(row)) // the publisher parks its key when it meets the row
+			return s.result.add(placeOf(row)) // the publisher parks its key when it meets the row
 		case facts.State == delivery.Ignored:
 			seen.ignored++
 			return nil
@@ -186,7 +196,7 @@ func (s *search) readCandidates(ctx context.Context) (scan, error) {
 		case !ruling.Publishes(false): // it is not in doubt
 		case publish.Diverts(sources[row.Event.Source], broken.Kind):
 			// No record has the zero digest, so the row reaches the publisher, which makes the dead letter.
-			return s.join.row(delivery.Digest{}, 0, placeOf(row), sending)
+			return s.join.row(delivery.Digest{}, table.Rank{}, placeOf(row), sending)
 		case s.rows.plan.transaction != nil:
 			s.result.lost++
 			if s.result.lost <= maxNamedRows {
@@ -199,7 +209,11 @@ func (s *search) readCandidates(ctx context.Context) (scan, error) {
 		}
 		return nil
 	}
-	if err := ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.Ignoring(), s.rows.queries, visit); err != nil {
+	queries := s.rows.queries
+	if book.Open == 0 { // Postpone must get the rows of dead letters in their order
+		queries = table.Ranked(queries)
+	}
+	if err := ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.Ignoring(), queries, visit); err != nil {
 		return seen, err
 	}
 	if morePoison > 0 {
@@ -218,7 +232,7 @@ func (s *search) addCandidate(ctx context.Context, seen *scan, row *table.Row, m
 	if err != nil {
 		return err
 	}
-	ordinal := uint64(seen.rows)
+	rank := table.RankOf(row)
 	needs := byte(sending)
 	switch {
 	case !ruling.Publishes(t.complete):
@@ -227,7 +241,7 @@ func (s *search) addCandidate(ctx context.Context, seen *scan, row *table.Row, m
 		// The row is recorded as delivered, perhaps in the format of another configuration. So it is sent again only if
 		// no record has its key and id, whatever the value is.
 		needs = nothing
-		if err := s.join.row(delivery.Named(m), ordinal, placeOf(row), sending); err != nil {
+		if err := s.join.row(delivery.Named(m), rank, placeOf(row), sending); err != nil {
 			return err
 		}
 		seen.byName = true
@@ -238,7 +252,7 @@ func (s *search) addCandidate(ctx context.Context, seen *scan, row *table.Row, m
 		s.result.writes.To(m.Topic)
 	}
 	seen.mayShareID = seen.mayShareID || !row.HasUUID()
-	return s.join.row(s.namer.Identity(m), ordinal, placeOf(row), needs)
+	return s.join.row(s.namer.Identity(m), rank, placeOf(row), needs)
 }
 
 // readOlderRows adds the rows from before the bound to the join. Such a row may have the id, key and value of a
@@ -257,9 +271,9 @@ func (s *search) readOlderRows(ctx context.Context) error {
 		if known, err := s.rows.book.Row(row); err != nil || known.Withheld() {
 			return err
 		}
-		return s.join.row(s.namer.Identity(m), 0, placeOf(row), nothing) // with ordinal 0, it is paired first
+		return s.join.row(s.namer.Identity(m), table.Rank{}, placeOf(row), nothing) // with the zero rank, it is paired first
 	}
-	return ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.Ignoring(), queries, visit)
+	return ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.Ignoring(), table.Unsorted(queries), visit)
 }
 
 // readRecords adds the records of the candidates' topics to the join.

@@ -13,13 +13,13 @@ import (
 // An entry of the join is a row or a record:
 //
 //	record: identity | original or replayed | hash of its write
-//	row:    identity | rowSide              | ordinal | place | what it needs
+//	row:    identity | rowSide              | rank | place | what it needs
 //
-// So the records of an event sort before its rows, and the rows sort in the order in which they were read.
+// So the records of an event sort before its rows, and the rows sort in the order of their tables.
 const (
 	identityBytes = len(delivery.Digest{})
 	placeBytes    = 4 + 8 // the size of a row's tableoid and ctid
-	entryBytes    = identityBytes + 1 + 8 + placeBytes + 1
+	entryBytes    = identityBytes + 1 + len(table.Rank{}) + placeBytes + 1
 	// sorterMemory is the memory budget, in bytes, of the external sort.
 	sorterMemory = 4 << 20
 )
@@ -44,13 +44,14 @@ type join struct{ *spill.Sorter }
 func (j join) record(id delivery.Digest, side byte, write string) error {
 	sum := sha256.Sum256([]byte(write))
 	entry := append(id[:], side)
-	entry = append(entry, sum[:entryBytes-len(entry)]...)
+	entry = append(entry, sum[:]...)
+	entry = append(entry, make([]byte, entryBytes-len(entry))...)
 	return j.Add(entry)
 }
 
-func (j join) row(id delivery.Digest, ordinal uint64, place []byte, needs byte) error {
+func (j join) row(id delivery.Digest, rank table.Rank, place []byte, needs byte) error {
 	entry := append(id[:], rowSide)
-	entry = binary.BigEndian.AppendUint64(entry, ordinal)
+	entry = append(entry, rank[:]...)
 	entry = append(entry, place...)
 	entry = append(entry, needs)
 	return j.Add(entry)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 func TestJoin(t *testing.T) {
@@ -37,7 +38,7 @@ func TestJoin(t *testing.T) {
 			c, id := cases[n%len(cases)], delivery.Digest{byte(n), byte(n >> 8)}
 			place := func(row int) []byte { return fmt.Appendf(nil, "%10d/%d", n, row) }
 			for i, needs := range c.rows {
-				err = errors.Join(err, j.row(id, uint64(i), place(i), needs))
+				err = errors.Join(err, j.row(id, table.Rank{byte(i)}, place(i), needs))
 			}
 			for _, r := range c.records {
 				err = errors.Join(err, j.record(id, r.side, r.write))

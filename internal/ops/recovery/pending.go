@@ -56,8 +56,12 @@ func (r *recovery) leaveToSlot(ctx context.Context, c *candidates, found searchR
 		return left, slotShare{twice: found.missing}, ctx.Err()
 	}
 
+	queries, err := c.missingOrInSlot(ctx, found, slot)
+	if err != nil {
+		return left, share, err
+	}
 	var candidatesInSlot int64
-	err = c.snapshot.ReadAll(ctx, c.queries, func(row *table.Row, _ *table.RowError) error {
+	err = c.snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
 		entry, findErr := found.places.First(placeOf(row))
 		known, bookErr := c.book.Row(row)
 		idInSlot, inSlot, slotErr := slot.has(row)
@@ -97,6 +101,24 @@ func (r *recovery) leaveToSlot(ctx context.Context, c *candidates, found searchR
 		r.tell("%d {row is|rows are} left to the slot, which still has {it|them}", share.rows)
 	}
 	return left, share, nil
+}
+
+// missingOrInSlot returns queries that select at least the candidates that are missing, or that the slot has. If every
+// row is a candidate, it looks for them first, so that Postgres need not sort the whole table.
+func (c *candidates) missingOrInSlot(ctx context.Context, found searchResult, slot *pending) ([]table.Query, error) {
+	if !c.plan.bound.selectsAll() || len(c.queries) > 1 {
+		return c.queries, nil
+	}
+	var places table.Places
+	err := c.snapshot.ReadAll(ctx, table.Unsorted(c.queries), func(row *table.Row, _ *table.RowError) error {
+		missing, findErr := found.places.First(placeOf(row))
+		_, inSlot, slotErr := slot.has(row)
+		if missing != nil || inSlot {
+			places.Add(row.TableOID, row.Tuple)
+		}
+		return cmp.Or(findErr, slotErr)
+	})
+	return places.Narrow(c.queries), err
 }
 
 // pending has the rows that a kept slot will send. It implements wal.Handler.

@@ -68,7 +68,7 @@ func (r *recovery) publish(ctx context.Context, server replication.Server, c *ca
 		Timeout:    cmp.Or(r.AckTimeout, publish.Timeout),
 	}
 	sent, err := sender.Send(ctx, func(ctx context.Context, out *publish.Command) error {
-		return c.snapshot.ReadAll(ctx, c.queries, func(row *table.Row, broken *table.RowError) error {
+		return c.snapshot.ReadAll(ctx, found.toRead.Narrow(c.queries), func(row *table.Row, broken *table.RowError) error {
 			if missing, err := found.places.First(placeOf(row)); missing == nil {
 				return err
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
@@ -45,7 +46,7 @@ func (r *recovery) publishTransaction(ctx context.Context, pg *primary, t decode
 	defer snapshot.Close(ctx)
 	p := plan{
 		transaction: &table.Transaction{XID: t.XID, Committed: t.Committed},
-		bound:       bound{from: r.byCommit(t.Committed.Add(-clockSkew))},
+		bound:       bound{from: r.byCommit(t.Committed.Add(-ops.ClockSkew))},
 	}
 	r.tell("transaction %d, committed %s, is skipped from event %s on", t.XID, t.Committed.UTC().Format(time.RFC3339), t.Next)
 	out, err := r.publishMissing(ctx, pg, p, snapshot)

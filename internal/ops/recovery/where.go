@@ -46,7 +46,7 @@ func (r *recovery) leaveOut(ctx context.Context, snapshot *table.Snapshot, queri
 	if !leftOut.ByContent() {
 		r.tell("more than %d rows are known only by their transactions: delete them before you update them, rewrite the table or move the database", delivery.MaxNamed)
 	}
-	err := snapshot.ReadAll(ctx, others, func(row *table.Row, _ *table.RowError) error {
+	err := snapshot.ReadAll(ctx, table.Unsorted(others), func(row *table.Row, _ *table.RowError) error {
 		leftOut.Add(row)
 		return nil
 	})

@@ -9,7 +9,9 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/replication"
 )
 
 // A row has no LSN. Two things tell when its event was committed:
@@ -81,16 +83,16 @@ func (r *run) bound(ctx context.Context, snapshot *table.Snapshot, start rowStar
 	if _, err := snapshot.CountUpTo(ctx, *q, 0); err != nil { // it locks the table, and explains why that cannot be read
 		return 0, err
 	}
-	d, err := readDating(ctx, snapshot, r.Database.Outbox[q.Source], *q)
+	d, err := ops.ReadDating(ctx, snapshot, r.Database.Outbox[q.Source], *q)
 	if err != nil {
 		return 0, err
 	}
-	if d.lacksZone() {
-		total.withoutZone = append(total.withoutZone, q.Table.Schema+"."+q.Table.Name+"."+d.outbox.TimeColumn)
+	if d.LacksZone() {
+		total.withoutZone = append(total.withoutZone, q.Table.Schema+"."+q.Table.Name+"."+r.Database.Outbox[q.Source].TimeColumn)
 	}
 	committed := commitTimeSQL(snapshot)
 	var row rowFacts
-	properties := []table.Property{{SQL: d.dated(), Holds: &row.dated}}
+	properties := []table.Property{{SQL: d.Dated(), Holds: &row.dated}}
 	observe := func(holds *bool, sql string) { properties = append(properties, table.Property{SQL: sql, Holds: holds}) }
 	selected := "true"
 	if r.Request.hasStart() {
@@ -98,23 +100,23 @@ func (r *run) bound(ctx context.Context, snapshot *table.Snapshot, start rowStar
 		byXmin := fmt.Sprint(start.checkpoint != nil)
 		if since := r.Request.FromTime; !since.IsZero() {
 			*q = q.And(fmt.Sprintf("coalesce(%s >= %s, %t)", committed, timeSQL(since), !start.timed))
-			byXmin = fmt.Sprintf("%s or %t or (%s is not null and (%s) is not true)", byXmin, start.timed, committed, d.dated())
-			observe(&row.datedEarlier, d.before(since))
+			byXmin = fmt.Sprintf("%s or %t or (%s is not null and (%s) is not true)", byXmin, start.timed, committed, d.Dated())
+			observe(&row.datedEarlier, d.Before(since))
 		}
-		byAge := fmt.Sprintf("(%s or not (%s))", d.rewritten, byXmin)
+		byAge := fmt.Sprintf("(%s or not (%s))", d.Rewritten, byXmin)
 		observe(&row.startsByAge, byAge)
 		if !start.time.IsZero() {
-			selected = fmt.Sprintf("not (%s and %s)", byAge, d.writtenBefore(start.time.Add(-ageMargin)))
+			selected = fmt.Sprintf("not (%s and %s)", byAge, d.WrittenBefore(start.time.Add(-ageMargin)))
 		}
 	}
 	if until := r.Request.ToTime; !until.IsZero() {
 		ended := committed + " <= " + timeSQL(until)
-		byAge := fmt.Sprintf("coalesce(%s and not %s, false) or %s is null", d.rewritten, ended, committed)
+		byAge := fmt.Sprintf("coalesce(%s and not %s, false) or %s is null", d.Rewritten, ended, committed)
 		observe(&row.ended, ended)
 		observe(&row.endsByAge, byAge)
-		datedByEnd := d.maybeBefore(until.Add(time.Millisecond)) // a UUIDv7 has only milliseconds
+		datedByEnd := d.MaybeBefore(until.Add(time.Millisecond)) // a UUIDv7 has only milliseconds
 		selected += fmt.Sprintf(" and case when %s then true when %s then %s or (%s) is not true else %s end",
-			ended, byAge, datedByEnd, d.dated(), d.maybeBefore(until))
+			ended, byAge, datedByEnd, d.Dated(), d.MaybeBefore(until))
 	}
 	observe(&row.selected, selected)
 	var own rowCounts
@@ -126,7 +128,7 @@ func (r *run) bound(ctx context.Context, snapshot *table.Snapshot, start rowStar
 		return 0, err
 	}
 	*q = q.And(selected)
-	return own.selected, r.checkBounded(ctx, snapshot, start, table.Query{Table: q.Table, Where: d.dated()}, own)
+	return own.selected, r.checkBounded(ctx, snapshot, start, table.Query{Table: q.Table, Where: d.Dated()}, own)
 }
 
 // checkBounded fails if nothing bounds the range in a table, and the replay must not read all of it. dated selects its rows that have an age.
@@ -187,7 +189,7 @@ func (r *run) announceRows(start rowStart, c rowCounts) {
 	}
 	if len(c.withoutZone) > 0 {
 		r.warn(fmt.Sprintf("rows may be extra, because the times in %s have no time zone. Where the age of a row decides, "+
-			"the start is another %.0f hours earlier, and the end %.0f hours later", finding.Some(c.withoutZone), maxBehindUTC.Hours(), maxAheadOfUTC.Hours()))
+			"the start is another %.0f hours earlier, and the end %.0f hours later", finding.Some(c.withoutZone), ops.MaxBehindUTC.Hours(), ops.MaxAheadOfUTC.Hours()))
 	}
 }
 
@@ -232,4 +234,16 @@ func (r *run) announceEnd(c rowCounts) {
 	if c.maybeMissed > 0 {
 		r.warn(plural.Sprintf("updated rows may be missing: %d row{|s} without a date {was|were} last written after the end, and {is|are} left out", c.maybeMissed))
 	}
+}
+
+// commitTimeSQL is the commit time of a row's xmin, or NULL.
+func commitTimeSQL(snapshot *table.Snapshot) string {
+	if !snapshot.CommitTimes {
+		return "null::timestamptz"
+	}
+	return "pg_xact_commit_timestamp(t.xmin)"
+}
+
+func timeSQL(at time.Time) string {
+	return "timestamptz " + replication.QuoteLiteral(at.UTC().Format(time.RFC3339Nano))
 }

@@ -26,7 +26,7 @@ func (s *Survey) Plan(ctx context.Context, chosen Selection) (Plan, error) {
 	plan := Plan{Gone: s.totals.Gone(), Details: s.book.DescribeLoss()}
 	unsent := s.totals.PeriodStates.Unsent() // at least so many of the published rows are no repeats
 	var read int64
-	err := s.each(ctx, func(row *table.Row, _ *table.RowError, f delivery.Facts) error {
+	err := s.each(ctx, table.Unsorted(s.queries), func(row *table.Row, _ *table.RowError, f delivery.Facts) error {
 		read++
 		s.progress("rows read", read, 0)
 		if f.State == delivery.Waiting && !f.NotSent { // the stopped bridge will send this row
@@ -34,6 +34,7 @@ func (s *Survey) Plan(ctx context.Context, chosen Selection) (Plan, error) {
 		}
 		if f.MayBeMissing() && chosen(f) {
 			plan.Rows++
+			s.planned.Add(row.TableOID, row.Tuple)
 			switch {
 			case f.Row == audit.Surplus:
 				plan.identified++
@@ -112,7 +113,7 @@ func (s *Survey) Send(ctx context.Context, chosen Selection, plan Plan) (publish
 	}
 	var done int64
 	sent, err := sender.Send(ctx, func(ctx context.Context, out *publish.Command) error {
-		return s.each(ctx, func(row *table.Row, broken *table.RowError, f delivery.Facts) error {
+		return s.each(ctx, s.planned.Narrow(s.queries), func(row *table.Row, broken *table.RowError, f delivery.Facts) error {
 			if !f.MayBeMissing() || !chosen(f) {
 				return nil
 			}
@@ -129,9 +130,9 @@ func (s *Survey) Send(ctx context.Context, chosen Selection, plan Plan) (publish
 	return sent.Counts, err
 }
 
-// each visits all rows with their facts.
-func (s *Survey) each(ctx context.Context, visit func(*table.Row, *table.RowError, delivery.Facts) error) error {
-	return s.snapshot.ReadAll(ctx, s.queries, func(row *table.Row, broken *table.RowError) error {
+// each visits the rows of the queries with their facts.
+func (s *Survey) each(ctx context.Context, queries []table.Query, visit func(*table.Row, *table.RowError, delivery.Facts) error) error {
+	return s.snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
 		facts, err := s.book.Facts(row, delivery.Findings{Totals: s.totals.PeriodStates, Passed: !s.alone})
 		if err != nil {
 			return err

@@ -53,6 +53,9 @@ type Survey struct {
 	// queries select all rows, with one query for each outbox table.
 	queries []table.Query
 
+	// planned has the rows that Plan has chosen for Send.
+	planned table.Places
+
 	// alone says that the bridge is stopped, because only one process can write to the destination. The snapshot may
 	// then have rows that the bridge has yet to send. Otherwise the bridge has passed all of its rows.
 	alone bool

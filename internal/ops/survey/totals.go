@@ -55,7 +55,7 @@ func (t Totals) Search(ctx context.Context, snapshot *table.Snapshot, queries []
 	if !t.PeriodStates.CanSearch() {
 		return nil
 	}
-	return snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
+	return snapshot.ReadAll(ctx, table.Unsorted(queries), func(row *table.Row, _ *table.RowError) error {
 		t.PeriodStates.Offer(row, book.StreakDoubts(row))
 		return nil
 	})

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/impl/source/poll"
@@ -117,8 +119,11 @@ func (s *switchover) readExceptions(ctx context.Context, r *rows) (exceptions, e
 	leftOut.Settled = true // these rows need no `walferry settle` if another relay has delivered all of them
 	if !leftOut.ByContent() {
 		s.tell("note: the %d row{|s} that polling has left alone {is|are} known only by their transactions: delete them before you update them, rewrite the table or move the database", total)
+		for i := range queries {
+			queries[i] = withoutPayload(queries[i])
+		}
 	}
-	err := r.snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
+	err := r.snapshot.ReadAll(ctx, table.Unsorted(queries), func(row *table.Row, _ *table.RowError) error {
 		switch r.book.ByStreak(row) {
 		case delivery.LeftOut:
 			leftOut.Add(row)
@@ -130,6 +135,13 @@ func (s *switchover) readExceptions(ctx context.Context, r *rows) (exceptions, e
 		return nil
 	})
 	return exceptions{leftOut: leftOut, owed: owed}, err
+}
+
+// withoutPayload returns a query whose rows have a NULL payload. The other columns still tell the topic of a row.
+func withoutPayload(q table.Query) table.Query {
+	q.Table.Columns = slices.Clone(q.Table.Columns)
+	q.Table.Columns[decode.RolePayload].Name = ""
+	return q
 }
 
 // publish publishes the pending rows in the order of polling, and waits for their acknowledgements.
