@@ -49,8 +49,13 @@ type Options struct {
 
 // Run compares the tables of one database with their topics.
 func Run(ctx context.Context, o Options) (*Result, error) {
+	progress := func(stage string, done, total int64) {
+		if hasCount := done >= 0; hasCount && o.Progress != nil { // released programs know only such stages
+			o.Progress(stage, done, total)
+		}
+	}
 	return reconcile.Run(ctx, reconcile.Options{
 		DB: wiring.Open(o.Options.Options), Repair: o.Repair, MaxRepair: o.MaxRepair, Report: o.Report, Memory: o.Memory, Dir: o.Dir,
-		Timeout: o.Timeout, Progress: o.Progress, Say: func(line string) { o.Log.Info().Msg(line) },
+		Timeout: o.Timeout, Progress: progress, Say: func(line string) { o.Log.Info().Msg(line) },
 	})
 }

@@ -90,6 +90,7 @@ func (p *progress) say(w io.Writer) func(string) {
 }
 
 // show records that done of total items are complete. stage labels the count, such as "rows read". A total of 0 means unknown.
+// If done is negative, the stage has no count, and is an activity such as "counting the rows".
 func (p *progress) show(stage string, done, total int64) {
 	part := 0.0
 	if total > 0 {
@@ -116,6 +117,9 @@ func (p *progress) text() string {
 		return ""
 	}
 	elapsed := time.Since(p.began)
+	if p.done < 0 {
+		return fmt.Sprintf("%s: %s, for %s", p.database, p.stage, elapsed.Truncate(time.Second))
+	}
 	text := fmt.Sprintf("%s: %s %s in %s", p.database, humanize.Comma(p.done), p.stage, elapsed.Truncate(time.Second))
 	if p.done == 0 || elapsed < time.Second {
 		return text

@@ -35,6 +35,9 @@ func TestProgressInATerminal(t *testing.T) {
 		p.showPart("events replayed", 7, 0.5) // the rest of a replay that was interrupted, inside a large transaction
 		sleep(showInTerminal)
 		must(erase + begin + "shop: 7 events replayed in 0s" + end)
+		p.show("counting the rows", -1, 0)
+		sleep(showInTerminal)
+		must(erase + begin + "shop: counting the rows, for 0s" + end)
 		p.end()
 		must(erase)
 		fmt.Fprintln(p.line.above(&terminal), "done")

@@ -41,14 +41,16 @@ func reconcileCommand() *cobra.Command {
 			"  different:     records whose key, value or headers differ from their row\n" +
 			"  out of order:  events that follow a later event of their key\n" +
 			"  unknown:       rows whose record may have expired or been compacted\n" +
-			"  without row:   records whose row is deleted, or newer than the snapshot\n\n" +
+			"  without row:   records whose row is deleted, too new, or before --since\n\n" +
 			"To publish the missing rows, use `walferry repair`.\n\n" +
+			"--since compares only the rows whose UUIDv7 id or time_column is from that time on. If one of them has no record, all rows are compared.\n\n" +
 			"walferry must be running. This needs SELECT on the tables, and permission to read the topics. While the tables are read, VACUUM cannot " +
 			"remove rows that were deleted since.\n\n" +
 			"The exit code is 68 if tables and topics differ, or if rows are unknown or open dead letters. Repaired rows and records without a row " +
 			"do not count, and duplicates count only with exactly_once. With the audit, a row that was updated after it was sent is only a warning. " +
 			"The exit code is 1 if the comparison failed.",
 		Example: "  walferry reconcile --report defects.ndjson\n" +
+			"  walferry reconcile --since 25h\n" +
 			"  walferry reconcile --json --metrics /var/lib/node_exporter/walferry.prom\n" +
 			"  walferry reconcile --database shop",
 		Args: noArgs,
@@ -58,6 +60,7 @@ func reconcileCommand() *cobra.Command {
 	flags := cmd.Flags()
 	flags.BoolVar(&f.repair, "repair", false, "publish missing events, without asking; prefer walferry repair")
 	flags.Uint32Var(&f.maxRepair, "max-repair", 1000, "if a database has more missing events than this `number`, publish none and fail")
+	flags.StringVar(&f.since, "since", "", "compare only the rows from this "+timeUsage)
 	f.json = jsonFlag[[]*reconcile.Result](cmd)
 	flags.StringVar(&f.report, "report", "", "write each defect as a line of JSON to this `file`: kind, id and place, without payload and key")
 	flags.StringVar(&f.metrics, "metrics", "", "write metrics to this `file` for node_exporter's textfile collector")
@@ -73,6 +76,7 @@ type reconcileFlags struct {
 	repair               bool
 	maxRepair            uint32
 	report, metrics, dir string
+	since                string
 	memory               byteSize
 	timeout              time.Duration
 }
@@ -101,8 +105,29 @@ const (
 	beside = 64 << 20
 )
 
+// parseSince returns the time of --since, or the zero time without that flag.
+func (f *reconcileFlags) parseSince(cmd *cobra.Command) (time.Time, error) {
+	now := time.Now()
+	since, err := timeFlag("--since", f.since, now)
+	switch {
+	case err != nil, !cmd.Flags().Changed("since"):
+		return time.Time{}, err
+	case f.since == "":
+		return since, errors.New("--since needs a time such as 25h")
+	case since.After(now):
+		return since, fmt.Errorf("--since: %s is in the future", f.since)
+	case f.repair:
+		return since, errors.New("--since does not go with --repair, because a repair must compare all rows")
+	}
+	return since.Truncate(time.Second), nil
+}
+
 // run compares the outbox tables with the Kafka topics, one database at a time.
 func (f *reconcileFlags) run(cmd *cobra.Command, _ []string) (err error) {
+	since, err := f.parseSince(cmd)
+	if err != nil {
+		return &usageError{err}
+	}
 	cfg, databases, err := chosen(cmd, needsTopics)
 	if err != nil {
 		return err
@@ -136,7 +161,7 @@ func (f *reconcileFlags) run(cmd *cobra.Command, _ []string) (err error) {
 		progress := newProgress(db.Name)
 		r, err := reconcile.Run(ctx, reconcile.Options{
 			DB: progress.options(cfg, db), Repair: f.repair, MaxRepair: int64(f.maxRepair), Report: report, Memory: int(f.memory), Dir: f.dir,
-			Timeout: f.timeout, Progress: progress.show, Say: progress.say(textErr(cmd)),
+			Since: since, Timeout: f.timeout, Progress: progress.show, Say: progress.say(textErr(cmd)),
 		})
 		progress.end()
 		if ctx.Err() != nil {
@@ -178,6 +203,9 @@ func printResult(out io.Writer, r *reconcile.Result) error {
 		reconcile.Agree: "tables and topics agree", reconcile.Differ: "TABLES AND TOPICS DO NOT AGREE",
 		reconcile.Undelivered: "SOME ROWS ARE NOT DELIVERED", reconcile.Unknown: "IT IS UNKNOWN WHETHER ALL ROWS WERE DELIVERED",
 	}[r.Verdict]
+	if !r.Since.IsZero() {
+		verdict += ", for the rows since " + r.Since.Format(time.RFC3339)
+	}
 	printf(out, "%s: %s, up to %s at %s, delivery %s, in %.1f s\n", r.Database, verdict, r.LSN, r.Time.Format(time.RFC3339), r.Delivery, r.Seconds)
 	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', tabwriter.AlignRight)
 	printf(w, "rows\trecords\tmissing\trepaired\tduplicated\tdifferent\tout of order\tunknown\twithout row\t  topic\n")

@@ -144,6 +144,8 @@ func (w *run) poison(t *table.Row, broken *table.RowError) error {
 	w.account.owe(t.Table(), t.XID, diverts)
 	if diverts {
 		w.account.divertible++
+		w.comparison.toReport.Add(t.TableOID, t.Tuple)
+		w.comparison.toRepair.Add(t.TableOID, t.Tuple)
 	} else {
 		w.comparison.doubtUnless(delivery.NeverSent, t.Event.Source, minute)
 	}
@@ -160,10 +162,12 @@ func (w *run) recordResult(ctx context.Context, repaired bool) error {
 	declined := w.o.fullRepair() && !repaired
 	mayWrite := w.o.Repair && !declined
 	writes := mayWrite || w.account.contradicted
-	if !writes || w.o.Store == nil {
+	sawAllRows := w.o.Since.IsZero()
+	if !writes || !sawAllRows || w.o.Store == nil {
 		return nil
 	}
 	w.pg.closeSnapshot(ctx)
+	w.o.beginStage(StageRecord)
 	settlement := w.account.beforeRepair
 	if repaired {
 		settlement = w.account.afterRepair
@@ -176,7 +180,10 @@ func (w *run) recordResult(ctx context.Context, repaired bool) error {
 		Refutes:    w.account.contradicted && !settlement.Complete(),
 	}
 	if findings := w.comparison.findings; findings != nil && repaired {
-		p.Correct = func(ctx context.Context, a *audit.Audit) error { return a.Correct(ctx, findings) }
+		p.Correct = func(ctx context.Context, a *audit.Audit) error {
+			w.o.beginStage(StageTotals)
+			return a.Correct(ctx, findings)
+		}
 	}
 	var unnoted error
 	if w.account.unnoted != nil {

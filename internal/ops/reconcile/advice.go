@@ -39,7 +39,9 @@ func (w *run) advice(c *Counts) (hints []string) {
 	say(c.Late, "%d event{|s} first arrived after a later one of {its|their} key, through a repair, recovery, retry or replay", c.Late)
 	say(c.DeadLetters+c.Parked, "%d {row is an open dead letter|rows are open dead letters}, and %d more {is|are} parked: "+
 		"`walferry dlq list`, then `walferry dlq retry`", c.DeadLetters, c.Parked)
-	if others := w.evidence.book.Open - c.DeadLetters - c.Parked; others > 0 {
+	if others := w.evidence.book.Open - c.DeadLetters - c.Parked; others > 0 && !w.o.Since.IsZero() {
+		say(1, "%d open dead {letter has|letters have} no row in this range: `walferry dlq list`", others)
+	} else if others > 0 {
 		say(1, "%d open dead {letter has|letters have} no row that waits for {it|them}: `walferry dlq list`", others)
 	}
 	say(c.Blocked, "%d row{|s} cannot be published, and {is not a dead letter|are no dead letters}: correct the configuration, or delete {it|them}. "+

@@ -18,11 +18,14 @@ import (
 
 // findChanges asks the audit which periods have updated rows. If the totals cannot be compared, the stored result
 // counts.
-func (o *Options) findChanges(ctx context.Context, conn *pgx.Conn, values state.Values, ofRepair survey.Totals) (*audit.PeriodStates, error) {
+func (o *Options) findChanges(ctx context.Context, conn *pgx.Conn, values state.Values, ofRepair survey.Totals,
+	ages audit.Span,
+) (*audit.PeriodStates, error) {
 	if o.Repair || !o.Database.Audit { // a repair has compared the totals already
 		return ofRepair.PeriodStates, nil
 	}
-	totals, err := survey.Compare(ctx, o.DB, conn, o.wait(), audit.Always())
+	o.beginStage(StageTotals)
+	totals, err := survey.Compare(ctx, o.DB, conn, o.wait(), ages)
 	if err != nil {
 		totals = survey.Stored(o.DB, values)
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // Kind classifies a defect, which is a mismatch between an outbox table and its topic.
@@ -56,6 +57,10 @@ type comparison struct {
 
 	// defects has the mismatches, sorted by the tableoid and ctid of their rows.
 	defects *spill.Sorter
+
+	// toReport has the rows with a mismatch, and toRepair the missing rows. Both also have the rows that a repair makes
+	// dead letters of.
+	toReport, toRepair table.Places
 
 	// buffer is reused for each entry that is encoded.
 	buffer []byte
@@ -210,6 +215,10 @@ func (c *comparison) defect(f *defect, r *row) error {
 	c.topics[f.topic].counts.count(f.kind)
 	f.relation = r.relation
 	f.tuple = r.tuple
+	c.toReport.Add(r.relation, r.tuple)
+	if f.kind == Missing {
+		c.toRepair.Add(r.relation, r.tuple)
+	}
 	return c.add(c.defects, defectWidth, f.fields())
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // identity is a hash of an event's topic and id. Two events have the same one with a probability of 2^-128.
@@ -35,9 +36,10 @@ type row struct {
 	// xid is the ID, with its epoch, of the transaction that wrote the row.
 	xid uint64
 
-	// rank is the row's expected place in the order: its ordinal by the order column, or its commit time in
-	// microseconds. It is 0 if neither is known.
-	rank uint64
+	// rank is the row's expected place in the order: the beginning of its table.Rank if there is an order column, or
+	// its commit time in microseconds. It is 0 if neither is known. tiebreak is the rest of that table.Rank.
+	rank     uint64
+	tiebreak [tiebreakWidth]byte
 
 	// state, inDoubt and settled are the row's delivery.Ruling. state says what has become of the event if no record is
 	// found. A row in doubt is then published, even if its record may have expired.
@@ -139,12 +141,13 @@ type defect struct {
 
 // The sizes, in bytes, of the fixed-width encodings that are sorted on disk.
 const (
-	entryWidth   = 16 + 1 + 4 + 8 + 4 + 8 + 8 + positionWidth + 8
-	suspectWidth = 4 + 4 + 8 + 1 + 8 + locationWidth + 8 + 8 + 2 + positionWidth + 5 + 4 + 3
+	entryWidth   = 16 + 1 + 4 + 8 + 4 + 8 + 8 + positionWidth + 8 + tiebreakWidth
+	suspectWidth = 4 + 4 + 8 + 1 + 8 + locationWidth + 8 + 8 + 2 + positionWidth + 5 + 4 + 3 + tiebreakWidth
 	defectWidth  = locationWidth + 1 + 4 + 4 + 8 + 4 + 8 + 8
 
 	locationWidth = 4 + 8 // the size of a row's tableoid and ctid
 	positionWidth = 8 + 4 + 8 + 8
+	tiebreakWidth = len(table.Rank{}) - 8
 )
 
 // These tags follow the event's hash in an encoded entry, so that an event's outbox rows sort before its records.
@@ -158,7 +161,7 @@ const (
 func (r *row) fields() []any {
 	return []any{
 		r.id[:], rowSide, &r.relation, &r.tuple, &r.topic, &r.content, &r.key, &r.xid, &r.partition, &r.rank, &r.source, (*uint8)(&r.state), &r.mayShareID,
-		(*int32)(&r.minute), &r.inDoubt, &r.settled, &r.mayRepeat, &r.changed, r.payload[:],
+		(*int32)(&r.minute), &r.inDoubt, &r.settled, &r.mayRepeat, &r.changed, r.payload[:], r.tiebreak[:],
 	}
 }
 
@@ -173,7 +176,7 @@ func (s *suspect) fields() []any {
 	return []any{
 		&s.row.topic, &s.row.partition, &s.row.key, &s.missing, &s.offset, &s.row.relation, &s.row.tuple, &s.row.xid, &s.row.rank, &s.row.source,
 		&s.at.system, &s.at.timeline, &s.at.commit, &s.at.index, &s.positioned, (*uint8)(&s.row.state), &s.command, &s.retried, &s.repeat,
-		(*int32)(&s.row.minute), &s.row.inDoubt, &s.row.settled, &s.row.mayRepeat,
+		(*int32)(&s.row.minute), &s.row.inDoubt, &s.row.settled, &s.row.mayRepeat, s.row.tiebreak[:],
 	}
 }
 

@@ -1,6 +1,9 @@
 package reconcile
 
-import "cmp"
+import (
+	"bytes"
+	"cmp"
+)
 
 // keyOrder checks that the events with one key appear in the right order in a partition. Only each event's first record
 // counts, because a bridge may redeliver part of the stream.
@@ -23,24 +26,23 @@ type keyOrder struct {
 	at         position
 	atOffset   int64
 
-	// rank is the highest rank so far, and rankOffset the offset of its record. Both are valid only if ranked is true,
-	// and can be compared only with rows of the table source.
+	// highest is the row with the highest rank so far, and rankOffset the offset of its record. Both are valid only if
+	// ranked is true, and can be compared only with rows of the same source.
 	ranked     bool
-	source     uint16
-	rank       uint64
+	highest    row
 	rankOffset int64
 }
 
 // check compares event s with the preceding events of the same key; a new key resets the state. before is the offset of
 // an earlier record that should have come after s, or -1. known is false if s has neither a WAL position nor a rank
-// (row ordinal or commit time). Rank differences of at most slack are ignored.
+// (order column or commit time). Rank differences of at most slack are ignored.
 func (l *keyOrder) check(s *suspect, slack uint64) (before int64, known bool) {
 	if l.topic != s.row.topic || l.partition != s.row.partition || l.key != s.row.key {
 		*l = keyOrder{topic: s.row.topic, partition: s.row.partition, key: s.row.key}
 	}
 	hasRank := s.row.rank != 0
 	positionsCompare := s.positioned && l.positioned && l.at.system == s.at.system
-	ranksCompare := l.ranked && l.source == s.row.source
+	ranksCompare := l.ranked && l.highest.source == s.row.source
 	before = -1
 	switch {
 	case positionsCompare && s.at.compare(&l.at) < 0:
@@ -49,17 +51,28 @@ func (l *keyOrder) check(s *suspect, slack uint64) (before int64, known bool) {
 		l.positioned = true
 		l.at = s.at
 		l.atOffset = s.offset
-	case ranksCompare && s.row.rank < l.rank && l.rank-s.row.rank > slack:
+	case ranksCompare && s.row.precedes(&l.highest, slack):
 		before = l.rankOffset
 	}
-	isHighest := !ranksCompare || s.row.rank > l.rank
+	isHighest := !ranksCompare || l.highest.precedes(&s.row, 0)
 	if hasRank && isHighest {
 		l.ranked = true
-		l.source = s.row.source
-		l.rank = s.row.rank
+		l.highest = s.row
 		l.rankOffset = s.offset
 	}
 	return before, s.positioned || hasRank
+}
+
+// precedes reports whether the ranks prove that r is before other. Without slack, ties are broken as table.Rank says.
+func (r *row) precedes(other *row, slack uint64) bool {
+	if r.rank != other.rank || slack > 0 {
+		return r.rank < other.rank && other.rank-r.rank > slack
+	}
+	return cmp.Or(
+		bytes.Compare(r.tiebreak[:], other.tiebreak[:]),
+		cmp.Compare(r.relation, other.relation),
+		cmp.Compare(r.tuple, other.tuple),
+	) < 0
 }
 
 func (p *position) compare(q *position) int {
@@ -81,7 +94,7 @@ func (o *orders) check(s *suspect, of ordering) (before int64, late, known bool)
 	overtaken := int64(-1)
 	if !s.repeat {
 		// Commands sort all tables into one order. So the ranks of different tables can be compared if they are of one
-		// kind, and the kind takes the place of the table: 0 for ordinals, 1 for commit times.
+		// kind, and the kind takes the place of the table: 0 for order columns, 1 for commit times.
 		first := *s
 		first.row.source = uint16(min(of.slack, 1))
 		overtaken, _ = o.all.check(&first, of.slack)

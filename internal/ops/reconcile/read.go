@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"slices"
 
@@ -53,7 +54,7 @@ func (w *run) readTables(ctx context.Context) error {
 	report := w.progress(StageTables)
 	oldest := slices.Repeat([]uint64{never}, len(w.queries))
 	former := delivery.FormerlyIgnoredIn(w.o.DB, w.evidence.values)
-	err := ops.ReadMessages(ctx, w.pg.snapshot, w.router, w.o.Ignoring(), w.queries, func(t *table.Row, m *route.Message, broken *table.RowError) error {
+	err := ops.ReadMessages(ctx, w.pg.snapshot, w.router, w.o.Ignoring(), table.Ranked(w.queries), func(t *table.Row, m *route.Message, broken *table.RowError) error {
 		if former.Pattern(t) != "" {
 			w.account.formerlyIgnored++
 		}
@@ -66,7 +67,7 @@ func (w *run) readTables(ctx context.Context) error {
 			return w.ignore(t)
 		}
 		oldest[t.Event.Source] = min(oldest[t.Event.Source], t.XID)
-		r, err := w.row(ctx, uint64(done), t, m)
+		r, err := w.row(ctx, t, m)
 		if err != nil {
 			return err
 		}
@@ -110,9 +111,8 @@ func (w *run) checkXIDs(ctx context.Context, source int, oldest uint64) error {
 	return nil
 }
 
-// row summarizes outbox row t, whose expected record is k, for the comparison. ordinal must increase with each row read
-// from the table.
-func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Message) (*row, error) {
+// row summarizes outbox row t, whose expected record is k, for the comparison.
+func (w *run) row(ctx context.Context, t *table.Row, k *route.Message) (*row, error) {
 	number, err := w.topicNumber(ctx, k.Topic)
 	if err != nil {
 		return nil, err
@@ -135,7 +135,9 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Me
 	}
 	switch w.pg.snapshot.Order(w.queries[t.Event.Source]) {
 	case table.ByColumn:
-		r.rank = ordinal
+		rank := table.RankOf(t)
+		r.rank = binary.BigEndian.Uint64(rank[:])
+		r.tiebreak = [tiebreakWidth]byte(rank[8:])
 	case table.ByCommit:
 		if !t.Event.Committed.IsZero() {
 			r.rank = uint64(t.Event.Committed.UnixMicro())

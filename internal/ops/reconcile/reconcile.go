@@ -38,6 +38,9 @@ type Options struct {
 	// and whose records may have expired. Approve takes the place of MaxRepair. If it returns an error, nothing is
 	// published, and Run returns that error with the result.
 	Approve func(survey.Plan) error
+	// Since, if not zero, limits the comparison to the rows from that time on, unless one of them lacks its record: see
+	// since.go. It must be zero with Repair.
+	Since time.Time
 	// Report, if not nil, receives one JSON line per mismatch, with its kind, the event id, and the topic, partition
 	// and offset.
 	Report io.Writer
@@ -51,7 +54,7 @@ type Options struct {
 	// Say, if not nil, is called with each line of text for the user that is not part of the result.
 	Say func(string)
 	// Progress, if not nil, is called about once per row or record, and at the end of each stage. total is 0 if it is
-	// unknown.
+	// unknown. done is -1 in a stage that has no count.
 	Progress func(stage string, done, total int64)
 }
 
@@ -68,6 +71,22 @@ const (
 	StageReport  = "rows read again for the report"
 )
 
+// The stages without a count.
+const (
+	StageEvidence = "reading checkpoints and dead letters"
+	StageTotals   = "comparing the rows with the audit's checksums"
+	StageUpdates  = "waiting for Postgres' statistics of updates"
+	StageCount    = "counting the rows"
+	StageRecord   = "storing the result"
+)
+
+// beginStage reports a stage that has no count.
+func (o *Options) beginStage(stage string) {
+	if o.Progress != nil {
+		o.Progress(stage, -1, 0)
+	}
+}
+
 // run compares the rows of one snapshot with their topics. attempt collects its inputs before any row is read.
 type run struct {
 	o       Options
@@ -76,7 +95,10 @@ type run struct {
 	router  *route.Router
 	content *contentHasher
 
-	// queries select all rows, and tables has their counts. Both have one element for each outbox table.
+	// since is the range of the rows and records that are read.
+	since timeRange
+
+	// queries select its rows, and tables has their counts. Both have one element for each outbox table.
 	queries []table.Query
 	tables  []TableResult
 
@@ -125,6 +147,9 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	if errors.Is(err, errUpdated) {
 		err = try(true)
 	}
+	if errors.Is(err, errNeedsWhole) {
+		return runWhole(ctx, o)
+	}
 	if err != nil {
 		return nil, bridge.Explain(o.Database.Name, err)
 	}
@@ -171,6 +196,10 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 		return out, err
 	}
 	defer pg.close(ctx)
+	since, err := o.selectSince(ctx, pg.snapshot, queries)
+	if err != nil {
+		return out, err
+	}
 	reader, err := o.openReader(ctx)
 	if err != nil {
 		return out, err
@@ -180,6 +209,7 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 		return out, err
 	}
 
+	o.beginStage(StageEvidence)
 	known, err := o.readEvidence(ctx, pg)
 	if err != nil {
 		return out, err
@@ -188,6 +218,7 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 	queries = known.book.Classify(queries)
 	var hints []string
 	if awaitFirst {
+		o.beginStage(StageUpdates)
 		if _, err := known.book.AwaitUpdates(ctx, o.DB, func(text string) { hints = append(hints, text) }); err != nil {
 			return out, err
 		}
@@ -196,10 +227,11 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 	if err != nil {
 		return out, err
 	}
-	changes, err := o.findChanges(ctx, pg.conn, known.values, totals)
+	changes, err := o.findChanges(ctx, pg.conn, known.values, totals, since.ages())
 	if err != nil {
 		return out, err
 	}
+	o.beginStage(StageCount)
 	tables, err := countRows(ctx, pg.snapshot, queries)
 	if err != nil {
 		return out, err
@@ -219,6 +251,7 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 		reader:       reader,
 		router:       route.New(routing),
 		content:      content,
+		since:        since,
 		queries:      queries,
 		tables:       tables,
 		sharesIDs:    o.SharesIDs(),
@@ -247,6 +280,9 @@ func (w *run) reconcile(ctx context.Context, awaitedUpdates bool) (outcome, erro
 	if err := w.compare(ctx); err != nil {
 		return outcome{}, err
 	}
+	if !w.o.Since.IsZero() && w.mayHaveMissingRows() {
+		return outcome{}, errNeedsWhole
+	}
 	if !awaitedUpdates {
 		if err := w.awaitUpdatesLate(ctx); err != nil {
 			return outcome{}, err
@@ -269,7 +305,7 @@ func (w *run) reconcile(ctx context.Context, awaitedUpdates bool) (outcome, erro
 	return outcome{result: w.result(), refused: refused}, nil
 }
 
-// readsAgain reports whether mismatches require a second scan of the outbox tables, to repair them or to list them in
+// readsAgain reports whether mismatches require a second read of their rows, to repair them or to list them in
 // the report.
 func (w *run) readsAgain() bool { return w.o.Repair || w.o.Report != nil }
 

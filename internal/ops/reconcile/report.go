@@ -36,7 +36,9 @@ type line struct {
 func (w *run) reportDefects(ctx context.Context, repairs bool) (err error) {
 	found := w.comparison.total()
 	mismatches := found.defects(true) + found.Updated // the report also lists the mismatches that are allowed
-	if !w.readsAgain() || mismatches+w.account.divertible == 0 {
+	reports := w.o.Report != nil && mismatches > 0
+	publishes := repairs && found.Missing+w.account.divertible > 0
+	if !reports && !publishes {
 		return nil
 	}
 	defects, err := w.comparison.defectIndex()
@@ -45,22 +47,25 @@ func (w *run) reportDefects(ctx context.Context, repairs bool) (err error) {
 	}
 	defer func() { err = errors.Join(err, defects.Close()) }()
 	read := func(ctx context.Context, to *publish.Command) error { return w.readDefective(ctx, defects, to) }
-	if repairs && found.Missing+w.account.divertible > 0 {
+	if publishes {
 		return w.send(ctx, read)
 	}
 	return read(ctx, nil)
 }
 
-// readDefective scans the outbox tables again, in the same snapshot, and reports each row's mismatches with the broker.
+// readDefective reads the rows with mismatches again, in the same snapshot and in order, and reports the mismatches.
 // It looks them up by tableoid and ctid, because a concurrent DELETE may change the order of the rows but not their
 // ctid.
 func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *publish.Command) error {
 	var done int64
-	total := w.totalRows()
+	places := &w.comparison.toRepair
+	if w.o.Report != nil {
+		places = &w.comparison.toReport
+	}
 	report := w.progress(StageReport)
-	return ops.ReadMessages(ctx, w.pg.snapshot, w.router, w.o.Ignoring(), w.queries, func(t *table.Row, m *route.Message, broken *table.RowError) error {
+	return ops.ReadMessages(ctx, w.pg.snapshot, w.router, w.o.Ignoring(), places.Narrow(w.queries), func(t *table.Row, m *route.Message, broken *table.RowError) error {
 		done++
-		report(done, total)
+		report(done, 0)
 		if broken != nil {
 			return w.divert(ctx, to, t, broken)
 		}

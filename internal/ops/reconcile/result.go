@@ -25,6 +25,10 @@ type Result struct {
 	Hints   []string      `json:"hints,omitempty"` // advice for the user: what the mismatches mean, and what to do
 	// Differs counts the different records by the part that differs.
 	Differs map[string]int64 `json:"differs,omitempty"`
+	// Since is the time from which rows were compared. It is left out if all rows were.
+	Since time.Time `json:"since,omitzero"`
+	// RecordsSince is the time from which records were read. It is left out if the topics were read whole.
+	RecordsSince time.Time `json:"records_since,omitzero"`
 	// Unresolved counts the rows of Topics that are not known to be delivered, and that a repair does not publish. Some
 	// may be Different.
 	Unresolved int64 `json:"-"`
@@ -94,7 +98,7 @@ type Counts struct {
 	Discarded     int64 `json:"discarded"`
 	Blocked       int64 `json:"blocked"` // not valid events, and neither delivered nor dead letters
 
-	Pruned   int64 `json:"pruned"`   // records whose row was deleted, is newer than the table snapshot, or is not from the compared tables
+	Pruned   int64 `json:"pruned"`   // records whose row was deleted, is newer than the table snapshot, or is not among the compared rows
 	Replayed int64 `json:"replayed"` // records written by `walferry replay`
 	Foreign  int64 `json:"foreign"`  // records without an event id header, which other producers wrote
 	Repaired int64 `json:"repaired"` // missing rows that --repair published
@@ -192,6 +196,9 @@ func (w *run) result() *Result {
 		Hints:      w.hints,
 		Differs:    w.comparison.differing,
 		Unresolved: w.account.unresolved,
+
+		Since:        w.o.Since.UTC(),
+		RecordsSince: w.since.records.UTC(),
 	}
 	if w.o.ExactlyOnce {
 		r.Delivery = "exactly_once"

@@ -51,7 +51,8 @@ func (w *run) readTopics(ctx context.Context) error {
 		return err
 	}
 	w.holders = holders
-	if err := w.reader.Read(ctx, broker.Range{Topics: names, Progress: w.progress(StageTopics)}, w.record); err != nil {
+	what := broker.Range{Topics: names, Since: w.since.records, Progress: w.progress(StageTopics)}
+	if err := w.reader.Read(ctx, what, w.record); err != nil {
 		return err
 	}
 	// The start offsets are fetched last, because the broker may have deleted records before they were read.

@@ -31,6 +31,7 @@ func (o *Options) compareTotals(ctx context.Context, pg *postgres, known *eviden
 	if !known.bridgePassed {
 		return stored, nil
 	}
+	o.beginStage(StageTotals)
 	totals, err := survey.Compare(ctx, o.DB, pg.conn, o.wait(), audit.Always())
 	switch {
 	case err != nil && o.fullRepair():

@@ -14,6 +14,7 @@ func (w *run) awaitUpdatesLate(ctx context.Context) error {
 	if w.account.withoutTopic.Recorded == 0 && w.comparison.total().Recorded == 0 {
 		return nil
 	}
+	w.o.beginStage(StageUpdates)
 	changed, err := w.evidence.book.AwaitUpdates(ctx, w.o.DB, func(string) {})
 	if err == nil && changed {
 		return errUpdated
