@@ -14,7 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/finding"
 )
 
-// Timeout is how long all checks of one database together may take.
+// Timeout is how long all checks of one database together may take, unless `walferry doctor` has a longer --timeout.
 const Timeout = 30 * time.Second
 
 // Database is a database that is being checked, with the findings so far.

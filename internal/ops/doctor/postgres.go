@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -44,7 +45,7 @@ func (o *Options) checkDatabase(ctx context.Context, db config.Database, b findi
 	}}
 	unchecked := *p
 	for attempt := 1; ; attempt++ {
-		p.checkSource(ctx)
+		p.checkSource(ctx, max(diagnosis.Timeout, o.Timeout/2)) // the later checks need time too
 		if attempt == maxAttempts || !p.mayHaveFailedByDrop(ctx) {
 			break
 		}
@@ -77,8 +78,8 @@ func (p *postgres) mayHaveFailedByDrop(ctx context.Context) (dropped bool) {
 }
 
 // checkSource connects to Postgres, and lets the source check itself.
-func (p *postgres) checkSource(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, diagnosis.Timeout)
+func (p *postgres) checkSource(ctx context.Context, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var err error
 	if p.Config, err = p.DB.ConnConfig(); err == nil {

@@ -113,6 +113,9 @@ func (t *Table) Tally(ctx context.Context, c Column, where string) (tally Tally)
 	return tally
 }
 
+// Complete reports whether all rows were counted.
+func (t Tally) Complete() bool { return !t.partial }
+
 // String lists the most frequent values with their numbers of rows, or returns "" if there are none.
 func (t Tally) String() string {
 	var parts []string

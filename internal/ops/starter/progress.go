@@ -146,6 +146,10 @@ func (f *fitting) chooseValues(ctx context.Context, c column) error {
 	if others := slices.DeleteFunc(f.notPending(v), func(value string) bool { return value == cmp.Or(p.Sent, v.Sent()) }); len(others) > 0 {
 		f.say("warning", "rows whose %s is %s are never published: if they are not sent yet, add the value to --pending", c.Name, shape.List(others))
 	}
+	if !v.Rows.Complete() {
+		f.say("warning", "not all rows could be counted, so some may have another %s, and are then never published. "+
+			"To see all values: SELECT %s, count(*) FROM %s GROUP BY 1;", c.Name, c.SQL, f.table.Name)
+	}
 	if rows := v.Rows.String(); rows != "" {
 		f.say("note", "%s is %s", c.Name, rows)
 	}

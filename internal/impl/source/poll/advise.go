@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/jackc/pgx/v5"
@@ -100,6 +101,19 @@ func (t *Table) indexed(ctx context.Context, conn *pgx.Conn) (bool, error) {
 // bloated is the number of dead rows from which on diagnoseTable warns, if they are also a fifth of the table.
 const bloated = 10_000
 
+// countingTime returns how long diagnoseTable may count the rows of one table. It leaves time for the other tables and
+// checks.
+func (d *Database) countingTime(ctx context.Context) time.Duration {
+	const usual = 3 * time.Second
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return usual
+	}
+	left := min(time.Until(deadline), 24*time.Hour) // statement_timeout has an upper limit
+	share := max(usual, left/time.Duration(len(d.Tables)+1))
+	return max(min(share, left/2), time.Millisecond) // 0 would mean no limit
+}
+
 // diagnoseTable is Advise with what takes longer, or passes.
 func (d *Database) diagnoseTable(ctx context.Context, conn *pgx.Conn, t *Table) finding.List {
 	found, name := d.Advise(ctx, conn, t), t.SQLName()
@@ -122,12 +136,15 @@ func (d *Database) diagnoseTable(ctx context.Context, conn *pgx.Conn, t *Table) 
 		found.OK("where", "progress.where holds back %s row{|s} of table %s", n, name)
 	}
 	if p := t.Progress; p.By == config.ByStatus || t.deletes() && p.Column != "" {
-		n, err := t.count(ctx, conn, "set local statement_timeout = '3s';", "("+t.At(Place{}).unsent()+" or "+t.At(Place{}).Delivered()+") is not true")
+		query := fmt.Sprintf("SELECT %s, count(*) FROM %s GROUP BY 1;", replication.QuoteIdentifier(p.Column), name)
+		timeout := fmt.Sprintf("set local statement_timeout = %d;", d.countingTime(ctx).Milliseconds())
+		n, err := t.count(ctx, conn, timeout, "("+t.At(Place{}).unsent()+" or "+t.At(Place{}).Delivered()+") is not true")
 		if err != nil {
-			found.Add(finding.Note, "status", "it is unknown whether table "+name+" has rows with another status", err.Error())
+			found.Add(finding.Note, "status", "it is unknown whether table "+name+" has rows with another status", err.Error(),
+				query, "or give `walferry doctor` a longer --timeout")
 		} else if n > 0 {
 			found.Add(finding.Warning, "status", plural.Sprintf("%s row{|s} of table %s {is|are} neither pending nor sent", n, name), "they are never published",
-				fmt.Sprintf("SELECT %s, count(*) FROM %s GROUP BY 1;", replication.QuoteIdentifier(p.Column), name),
+				query,
 				"if they are to be published, add their status to progress.pending, or set progress.null_is_pending")
 		}
 	}
