@@ -156,7 +156,7 @@ func TestOurRecipesTolerateTheTrigger(t *testing.T) {
 		s.configure("tenant_b.outbox", "audit: true")
 		s.as("app", s.Do(0, "init --print"))
 		s.as("app", "SET search_path = tenant_a;"+s.recipe("migrations.md", "Replace the table")[0])
-		s.as("app", "SET search_path = tenant_b;"+s.recipe("migrations.md", "Partition the table")[0])
+		s.as("app", "SET search_path = tenant_b;"+strings.Join(s.recipe("migrations.md", "Partition the table"), ""))
 		s.wantPublished("tenant_a.outbox tenant_a.outbox_before tenant_b.outbox tenant_b.outbox_before")
 
 		_, err := s.Connect().Exec(s.T.Context(), "SET ROLE app;"+cloneSQL("c")+"ALTER PUBLICATION walferry ADD TABLE tenant_c.outbox")

@@ -59,11 +59,11 @@ func TestTheStepsOfMigrations(t *testing.T) {
 	for _, section := range sections {
 		title, _, _ := strings.Cut(section, "\n")
 		block := func(language string) string {
-			found := regexp.MustCompile("(?s)```" + language + "\n(.*?)\n```").FindStringSubmatch(section)
-			if found == nil {
-				return ""
+			var blocks []string
+			for _, found := range regexp.MustCompile("(?s)```"+language+"\n(.*?)\n```").FindAllStringSubmatch(section, -1) {
+				blocks = append(blocks, found[1])
 			}
-			return found[1]
+			return strings.Join(blocks, "\n")
 		}
 		t.Run(title, func(t *testing.T) {
 			world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
