@@ -153,8 +153,8 @@ var rules = []struct {
 		"give this one a `name` or a `checkpoint.topic` of its own. " +
 		"Then run `walferry init`, or `walferry run --adopt-slot` if its slot was in use. " +
 		"If this server has replaced the other, follow docs/guides/moving.md: `walferry init --backfill --accept-gap` publishes every row that no topic has, " +
-		"also if its record has only expired. If you have verified on the old server that all rows were delivered, and no service has written since, " +
-		"`walferry init --accept-gap` publishes nothing"},
+		"also if its record has only expired. " +
+		"If you have verified on the old server that nothing is missing, and no service has written since, `walferry init --accept-gap` publishes nothing"},
 	{match.When(func(e *replication.GapError) bool { return e.OtherServer }), Gap, "if another server is the primary, " +
 		"shut this server down or take it out of the DSN, and start walferry again; " +
 		"only if this one is to stay: drop its slot, if there is one, and `walferry init --backfill --accept-gap` publishes every row that no topic has"},

@@ -15,7 +15,7 @@ import (
 // Snapshot is a read-only REPEATABLE READ transaction on a connection of its own, so that each Read sees the same rows.
 // While it is open, Postgres cannot vacuum newer dead rows. It is not safe for concurrent use.
 //
-// It gives way once it has kept writers waiting behind DDL for three seconds: the transaction ends, and all reads fail.
+// It gives way once it has kept others waiting behind DDL for three seconds: the transaction ends, and all reads fail.
 // It watches for that on a second connection, if it gets one.
 type Snapshot struct {
 	XIDs        string    // the result of pg_current_snapshot() in this transaction

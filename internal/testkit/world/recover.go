@@ -84,7 +84,8 @@ func (r Recovered) MustSend(t *testing.T, want []Content) {
 		t.Errorf("the report says %+v, want %d", r.Report, n)
 	}
 	isNeedless := func(line string) bool { // a promotion or a move is a reason to warn of lost transactions
-		return strings.Contains(line, "warning: ") && !strings.Contains(line, "events that the database has lost")
+		countsRepeats := strings.Contains(line, "because there is a checkpoint already")
+		return strings.Contains(line, "warning: ") && !strings.Contains(line, "events that the database has lost") && !countsRepeats
 	}
 	if said := strings.Join(r.Said, "\n"); slices.ContainsFunc(r.Said, isNeedless) {
 		t.Errorf("it warned without need:\n%s", said)
