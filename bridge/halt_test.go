@@ -82,7 +82,9 @@ func TestANoteThatCannotBeStoredIsWrittenLater(t *testing.T) {
 		var accepts atomic.Bool
 		r.kafka.ControlKey(int16(kmsg.Produce), func(request kmsg.Request) (kmsg.Response, error, bool) {
 			r.kafka.KeepControl()
-			if produce := request.(*kmsg.ProduceRequest); !accepts.Load() && bytes.Contains(produce.Topics[0].Partitions[0].Records, []byte(state.HaltKey)) {
+			produce := request.(*kmsg.ProduceRequest)
+			isNote := len(produce.Topics) > 0 && bytes.Contains(produce.Topics[0].Partitions[0].Records, []byte(state.HaltKey))
+			if isNote && !accepts.Load() {
 				return refusal.Of(produce, kerr.NotEnoughReplicas.Code, -1), nil, true
 			}
 			return nil, nil, false

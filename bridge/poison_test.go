@@ -98,7 +98,8 @@ func (r *rig) refuseEvents(requests *atomic.Int32) {
 	r.kafka.ControlKey(int16(kmsg.Produce), func(request kmsg.Request) (kmsg.Response, error, bool) {
 		r.kafka.KeepControl()
 		produce := request.(*kmsg.ProduceRequest)
-		if produce.Topics[0].TopicID == checkpoints || requests.Add(-1) < 0 {
+		isEmpty := len(produce.Topics) == 0 // kgo leaves out batches that have failed meanwhile
+		if isEmpty || produce.Topics[0].TopicID == checkpoints || requests.Add(-1) < 0 {
 			return nil, nil, false
 		}
 		return refusal.Of(produce, kerr.MessageTooLarge.Code, -1), nil, true
