@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -35,10 +33,9 @@ func TestTimes(t *testing.T) {
 	warmUp.Do(0, "init")
 	warmUp.Do(0, "drop --yes")
 
-	samples := map[string][]float64{}
-	add := func(name string, value float64) { samples[name] = append(samples[name], value) }
+	samples := site.Samples{}
 	for range *rounds {
-		add("without walferry: Postgres, % of a core", unrelatedLoad(site.On(t, pg), pg))
+		samples.Add("without walferry: Postgres, % of a core", unrelatedLoad(site.On(t, pg), pg))
 		for _, kind := range []struct {
 			name string
 			keys string
@@ -52,16 +49,13 @@ func TestTimes(t *testing.T) {
 			})
 			for name := range many {
 				prefix := kind.name + ": " + name
-				add(fmt.Sprint(prefix, " with ", kind.few), few[name])
-				add(fmt.Sprint(prefix, " with ", 10*kind.few), many[name])
-				add(prefix+", ratio", many[name]/few[name])
+				samples.Add(fmt.Sprint(prefix, " with ", kind.few), few[name])
+				samples.Add(fmt.Sprint(prefix, " with ", 10*kind.few), many[name])
+				samples.Add(prefix+", ratio", many[name]/few[name])
 			}
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(samples)) {
-		s := slices.Sorted(slices.Values(samples[name]))
-		t.Logf("%s: %.2f (%.2f–%.2f)", name, s[len(s)/2], s[0], s[len(s)-1])
-	}
+	samples.Log(t)
 }
 
 func measure(t *testing.T, pg *servers.PG, keys string, n int) figures {

@@ -6,8 +6,6 @@ import (
 	"flag"
 	"math/rand/v2"
 	"net/http"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -65,12 +63,7 @@ func buildUnpaced(t *testing.T) string {
 	if *unpacedBinary != "" {
 		return *unpacedBinary
 	}
-	dir := t.TempDir()
-	const script = `git -C ../.. archive "$1" | tar -x -C "$2"; go build -C "$2" -buildvcs=false -trimpath -o walferry ./cmd/walferry`
-	if output, err := exec.CommandContext(t.Context(), "sh", "-ec", script, "sh", unpaced, dir).CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v\n%s", unpaced, err, output)
-	}
-	return filepath.Join(dir, "walferry")
+	return site.Release(t, unpaced)
 }
 
 // rate returns how many events of a backlog r gets in a second, counted from the first request.

@@ -1,0 +1,52 @@
+//go:build speed
+
+package volume
+
+import (
+	"flag"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+var (
+	minutes         = flag.Int("minutes", 10, "how long keep runs under load")
+	plainRate       = flag.Int("plain-rate", 3000, "events a second into the table without partitions")
+	partitionedRate = flag.Int("partitioned-rate", 20_000, "events a second into the table with a partition for each minute")
+)
+
+// TestKeepUnderLoad shows whether the option keep deletes rows as fast as they arrive. If so, the age of the oldest row
+// stops growing.
+func TestKeepUnderLoad(t *testing.T) {
+	t.Run("plain", func(t *testing.T) { measureKeep(t, nil, *plainRate) })
+	t.Run("partitioned", func(t *testing.T) {
+		measureKeep(t, boundsOf(0, time.Duration(*minutes+5)*time.Minute, time.Minute), *partitionedRate)
+	})
+}
+
+func measureKeep(t *testing.T, bounds []time.Time, rate int) {
+	const oldest = `SELECT coalesce(extract(epoch FROM now() - (SELECT walferry_order FROM outbox ORDER BY id LIMIT 1)), 0)::int`
+	s := newBusyShop(t, bounds, site.Keys{Database: "keep: 1m"})
+	bridge := s.Run()
+	bridge.AwaitState("streaming")
+	stop := s.write(rate)
+	ticker := time.NewTicker(5 * time.Second)
+	defer ticker.Stop()
+	for minute := range *minutes {
+		var ages []int64
+		for range 12 {
+			<-ticker.C
+			ages = append(ages, number(s.Site, oldest))
+		}
+		t.Logf("minute %d: the oldest row's age in seconds is %v", minute+1, ages)
+	}
+	t.Logf("%.0f events a second; run has needed %.0f MB", stop(), peakMB(bridge))
+	bridge.AwaitState("streaming", "unsent_rows:0", "pruned:")
+	for line := range strings.Lines(bridge.Output()) {
+		if strings.Contains(line, "prune") {
+			t.Log(strings.TrimSpace(line))
+		}
+	}
+}
