@@ -199,8 +199,9 @@ func (k *Sink) findOrCreate(ctx context.Context, name string, mayCreate bool) (t
 	before, hadEvents := k.cfg.Topics.history(name)
 	// With the default settings, a compacted topic would lose its last values to retention.
 	replaceable := before.stored && !before.compacted && !reserved
+	defaultsAreSafe := !before.used || replaceable
 	create := k.cfg.Create
-	create.Allowed = create.Allowed && mayCreate && (!before.used || replaceable)
+	create.Allowed = create.Allowed && mayCreate && defaultsAreSafe
 	var created *kafka.NewTopic
 	create.Created = func(t kafka.NewTopic) {
 		created = new(t)

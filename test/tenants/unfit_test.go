@@ -10,7 +10,7 @@ import (
 
 func TestEachCommandSkipsEachKindOfUnfitMatch(t *testing.T) {
 	const alter = "ALTER TABLE tenant_b.outbox "
-	for name, c := range map[string]struct{ keys, spoil, mend string }{
+	for name, c := range map[string]struct{ keys, spoil, fix string }{
 		"column":       {"audit: true", alter + "RENAME payload TO body", alter + "RENAME body TO payload"},
 		"grant":        {"audit: true", "REVOKE SELECT ON tenant_b.outbox FROM walferry", "GRANT SELECT ON tenant_b.outbox TO walferry"},
 		"schema":       {"audit: false", "REVOKE USAGE ON SCHEMA tenant_b FROM walferry", "GRANT USAGE ON SCHEMA tenant_b TO walferry"},
@@ -30,7 +30,7 @@ func TestEachCommandSkipsEachKindOfUnfitMatch(t *testing.T) {
 			}
 			s.wantRows("a", "0")
 
-			s.Exec(c.mend)
+			s.Exec(c.fix)
 			s.wantKept("b", "b1")
 			s.Do(0, "repair --yes", "published 1 row")
 			s.Expect("a1 b1")

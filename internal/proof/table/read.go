@@ -163,6 +163,8 @@ func (s *Snapshot) CountUpTo(ctx context.Context, q Query, limit int) (n int64, 
 }
 
 // Newest returns the highest 64-bit xmin below q.Since among the table's rows, or 0 if there is none.
+//
+// Deprecated: it scans the whole table, and walferry no longer calls it.
 func (s *Snapshot) Newest(ctx context.Context, q Query) (xid uint64, err error) {
 	only, err := s.lock(ctx, q)
 	if err == nil {
