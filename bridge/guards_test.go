@@ -94,9 +94,11 @@ func TestAfterAnErrorTheSlotIsAdvancedOnceItIsFree(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, time.Minute, nil)
 		free := time.Now()
-		r.pg.Handle("slot", func(string) walsender.Result {
-			at, pid := r.pg.Confirmed(), r.pg.ActivePID()
-			return r.slotRow("pgoutput", "logical", "shop", pid != "" || time.Now().Before(free), pid, at, at, "reserved", -1, "", false, r.pg.WALEnd(), "100:100:", r.pg.WALEnd())
+		r.pg.Handle("active", func(string) walsender.Result {
+			if time.Now().Before(free) {
+				return walsender.Answer("1")
+			}
+			return walsender.Answer(r.pg.ActivePID())
 		})
 		advanced := ""
 		r.pg.Handle("advance", func(sql string) walsender.Result {

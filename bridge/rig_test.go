@@ -217,6 +217,7 @@ func (r *rig) membership() string { return fmt.Sprintf("16410/%d", 700+r.republi
 
 // slot has the server answer what it says of the slot, from now on.
 func (r *rig) slot(walStatus, invalidation string) {
+	r.pg.Handle("active", func(string) walsender.Result { return walsender.Answer(r.pg.ActivePID()) })
 	r.pg.Handle("slot", func(string) walsender.Result {
 		at := r.pg.Confirmed()
 		snapshot := fmt.Sprintf("%d:%[1]d:", 100+r.republished.Load()+r.migrations.Load())

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -204,10 +205,34 @@ func Reached(at, lsn event.LSN) bool {
 
 // AwaitFree waits until no session holds the slot, or ctx ends. It returns early if the slot cannot be read.
 func AwaitFree(ctx context.Context, conn *pgx.Conn, slot string) {
+	// A query may outlast ctx for a moment, because Postgres logs an error for one that is cancelled.
+	queries, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(time.Second, cancel) })()
 	poll(ctx, func() bool {
-		s, err := ReadSlot(ctx, conn, slot)
-		return err != nil || !s.Active
+		query, cancel := context.WithTimeout(queries, pollTimeout)
+		defer cancel()
+		pid, err := activePID(query, conn, slot)
+		return err != nil || pid == ""
 	})
+}
+
+// activePID returns only Slot.ActivePID, which costs Postgres much less than ReadSlot. It is "" for a missing slot.
+func activePID(ctx context.Context, conn *pgx.Conn, slot string) (pid string, err error) {
+	err = conn.QueryRow(ctx, `/* walferry:active */ select coalesce(active_pid::text, '') from pg_catalog.pg_replication_slots where slot_name = $1`, slot).Scan(&pid)
+	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
+		return "", fmt.Errorf("read slot %q: %w", slot, err)
+	}
+	return pid, nil
+}
+
+// checkFree fails as START_REPLICATION would if the slot is in use, but leaves no error in the server's log.
+func checkFree(ctx context.Context, conn *pgx.Conn, slot string) error {
+	pid, err := activePID(ctx, conn, slot)
+	if err != nil || pid == "" {
+		return err
+	}
+	return &pgconn.PgError{Severity: "ERROR", Code: "55006", Message: fmt.Sprintf("replication slot %q is active for PID %s", slot, pid)}
 }
 
 // poll calls done four times a second until it returns true or ctx ends.

@@ -71,7 +71,7 @@ var (
 )
 
 // Open checks the server, the publication and the slot over sql. Then it starts to stream, unless Config.Copy is set.
-// It fails with *hint.Error, *SlotLostError, ErrNoSlot, the server's *pgconn.PgError (55006: the slot is in use) or a network error.
+// It fails with *hint.Error, *SlotLostError, ErrNoSlot, a *pgconn.PgError (55006: the slot is in use) or a network error.
 func Open(ctx context.Context, cfg Config, sql *pgx.Conn) (*Stream, error) {
 	server, err := ReadServer(ctx, sql)
 	if err != nil {
@@ -138,6 +138,9 @@ func (s *Stream) dial(ctx context.Context, network, addr string) (net.Conn, erro
 
 // start starts to stream, and checks that this session holds the slot.
 func (s *Stream) start(ctx context.Context, sql *pgx.Conn) error {
+	if err := checkFree(ctx, sql, s.cfg.Slot); err != nil {
+		return err
+	}
 	from := s.cfg.Start
 	if s.cfg.Timeline != s.Timelines.Of(from) {
 		from = 0

@@ -214,6 +214,7 @@ func (w *world) answerSQL() {
 	w.pg.Handle("end", func(string) walsender.Result { return walsender.Answer("0/0") })
 	w.pg.Handle("noted", func(string) walsender.Result { return walsender.Answer("", false) })
 	w.pg.Handle("storage", func(string) walsender.Result { return walsender.Result{} })
+	row("active", func() []any { return []any{w.pg.ActivePID()} })
 	row("slot", func() []any {
 		restart, at := w.pg.RestartLSN(), w.pg.Confirmed()
 		if w.copies() == nil { // the load logs no restart points
