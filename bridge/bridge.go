@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
@@ -19,8 +20,10 @@ import (
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/retryafter"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/replication"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
@@ -132,7 +135,9 @@ func (b *Bridge) Run(ctx context.Context) error {
 	var drained event.Position // what was sent by the last session that ended in order
 	for backoff := backoffFirst; ; backoff = min(2*backoff, backoffLast) {
 		began := time.Now()
+		sessions := b.monitor.Record().Sessions
 		confirmed, err := b.unlessRefused(stop)
+		b.established = b.established || b.Status().State == OnStandby
 		if stop.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) {
 			break
 		}
@@ -140,10 +145,12 @@ func (b *Bridge) Run(ctx context.Context) error {
 			drained = b.source.Sent()
 			continue
 		}
-		b.established = b.established || b.Status().State == OnStandby
 		v := b.classify(err)
 		if v.class != Standby { // waiting for another instance to release the slot is not a restart
 			b.metrics.restarts.WithLabelValues(b.options.Database.Name, string(v.class)).Inc()
+		}
+		if b.monitor.Record().Sessions > sessions {
+			b.metrics.broken.WithLabelValues(b.options.Database.Name, string(v.class)).Inc()
 		}
 		if v.class != Retry && v.class != Standby {
 			ended := b.halt(stop, v, err)
@@ -178,11 +185,20 @@ func (b *Bridge) Run(ctx context.Context) error {
 // rotated. That error is retryable, because the next attempt may read the new secret.
 func (b *Bridge) classify(err error) classification {
 	v := classify(err)
-	rotated := b.out.Streamed && v.class == Fatal && badSecret(err)
-	if rotated || b.waitsOut(err) {
+	rotated := b.hasWorked() && badSecret(err)
+	refusedForNow := v.class == Fatal && (rotated || b.refusedAsStandby(err))
+	if refusedForNow || b.waitsOut(err) {
 		v.class = Retry
 	}
 	return v
+}
+
+// refusedAsStandby reports whether Postgres has refused a connection or a right to a standby. That does not end the leader, whose stream
+// is open, but a standby connects again and again.
+func (b *Bridge) refusedAsStandby(err error) bool {
+	refused := match.Of[*pgconn.ConnectError](err) || match.Of[*replication.RightsError](err)
+	sawLeader := b.monitor.Record().Holder != "" // its own session clears that
+	return refused && sawLeader && b.options.Until == 0
 }
 
 // waitsOut reports whether the bridge retries an error of Postgres, or a refused right on its state, that would be fatal at its start.

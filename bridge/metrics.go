@@ -13,7 +13,7 @@ import (
 type Metrics struct {
 	published, bytes            *prometheus.CounterVec
 	publishLatency, commitToAck *prometheus.HistogramVec
-	restarts                    *prometheus.CounterVec
+	restarts, broken            *prometheus.CounterVec
 	ignoredMessages, skipped    *prometheus.CounterVec
 	deadLetters, lost, updated  *prometheus.CounterVec
 	ignoredRows, changedRows    *prometheus.CounterVec
@@ -53,6 +53,7 @@ func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 		publishLatency:  histogram("publish_latency_seconds", "Time from handing an event to the broker's client until its acknowledgement."),
 		commitToAck:     histogram("commit_to_ack_seconds", "Time from the commit, by Postgres' clock, until the transaction's last event is acknowledged."),
 		restarts:        counter("session_restarts_total", "Sessions that ended with an error, by its class.", "database", "class"),
+		broken:          counter("sessions_broken_total", "Sessions that had begun to publish, and ended with an error. Failed attempts to connect do not count.", "database", "class"),
 		skipped:         counter("events_skipped_total", "Events that Postgres sent again although they were published. This is normal after a restart.", "database"),
 		deadLetters:     counter("dead_letters_total", "Events that became dead letters. After a crash, one may be counted again.", "database"),
 		lost:            counter("lost_offsets_total", "Offsets of partitions that the brokers had acknowledged and do not have any more.", "database"),
@@ -77,6 +78,7 @@ func (m *Metrics) add(b *Bridge) {
 	m.bridges[name], b.metrics = b, m
 	for _, class := range []Class{Retry, Poison, Fatal, Lost, Gap} {
 		m.restarts.WithLabelValues(name, string(class))
+		m.broken.WithLabelValues(name, string(class))
 	}
 	if b.options.Database.Polls() {
 		m.ignoredRows.WithLabelValues(name)
