@@ -203,6 +203,18 @@ groups:
             Start the standby, or find out why it lags (pg_stat_replication). If it is permanently gone, take its slot out of
             synchronized_standby_slots (a reload is enough): from then on a promotion may lose what was delivered.
 
+      - alert: WalferryFailoverUnsafe
+        # The range bridges a restart or a takeover. Postgres needs a few minutes to complete a new copy.
+        expr: max by (cluster, namespace, job, database, server) (last_over_time(walferry_failover_unsafe[2m])) == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.database }}: a failover to {{ $labels.server }} may lose the slot"
+          description: This standby server has no usable copy of the slot, or has slots from its time as the primary. Events are still published.
+          runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryfailoverunsafe
+          runbook: >-
+            `walferry doctor` names the cause, and prints the SQL for that server. Leave replicas that are never promoted out of the DSN.
+
       - alert: WalferrySynchronousStandby
         expr: walferry_synchronous_standby == 1
         for: 2m
@@ -406,7 +418,7 @@ groups:
             `walferry status` says why the rows remain, and what releases them.
 
       - alert: WalferryRestarts
-        expr: sum by (cluster, namespace, job, database, class) (increase(walferry_session_restarts_total[15m])) > 5
+        expr: sum by (cluster, namespace, job, database, class) (increase(walferry_sessions_broken_total[15m])) > 5
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.database }}: {{ $value | humanize }} session restarts in 15 minutes, class {{ $labels.class }}"

@@ -353,10 +353,23 @@ tests:
       - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferryKafkaLostEvents",alertstate="firing"})', exp_samples: []}
       - {eval_time: 1m15s, expr: 'count by (job) (ALERTS{alertname="WalferryKafkaLostEvents",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
 
+  - name: one standby server stays unsafe across a takeover, and another gets its copy
+    interval: 1m
+    input_series:
+      - {series: 'walferry_failover_unsafe{job="prod",instance="a",database="shop",server="db1:5432"}', values: 1x8 stale}
+      - {series: 'walferry_failover_unsafe{job="prod",instance="b",database="shop",server="db1:5432"}', values: _x10 1x10 0x5}
+      - {series: 'walferry_failover_unsafe{job="prod",instance="a",database="shop",server="db2:5432"}', values: 1x5 0x2 stale}
+    promql_expr_test:
+      - {eval_time: 14m, expr: 'count by (server) (ALERTS{alertname="WalferryFailoverUnsafe",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 16m, expr: 'count by (server) (ALERTS{alertname="WalferryFailoverUnsafe",alertstate="firing"})', exp_samples: [{labels: '{server="db1:5432"}', value: 1}]}
+      - {eval_time: 23m, expr: 'count by (server) (ALERTS{alertname="WalferryFailoverUnsafe",alertstate="firing"})', exp_samples: []}
+
   - name: sessions fail again and again
     interval: 1m
     input_series:
-      - {series: 'walferry_session_restarts_total{job="prod",instance="a",database="shop",class="retry"}', values: 0+1x20}
+      - {series: 'walferry_sessions_broken_total{job="prod",instance="a",database="shop",class="retry"}', values: 0+1x20}
+      - {series: 'walferry_sessions_broken_total{job="restarted",instance="a",database="shop",class="retry"}', values: 0 1x20}
+      - {series: 'walferry_session_restarts_total{job="restarted",instance="a",database="shop",class="retry"}', values: 0 9x20}
     promql_expr_test:
       - {eval_time: 3m, expr: 'count by (job) (ALERTS{alertname="WalferryRestarts",alertstate="firing"})', exp_samples: []}
       - {eval_time: 10m, expr: 'count by (job) (ALERTS{alertname="WalferryRestarts",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}

@@ -41,8 +41,7 @@ type Daemon struct {
 	first       *config.Config // the configuration of the start
 	o           Options
 	reloads     reloadMetrics
-	pruneGauges pruneGauges
-	leftovers   *prometheus.GaugeVec
+	gauges      upkeepGauges
 	ended       chan struct{} // signals that a bridge has ended
 	closeAdmin  func()
 	running     sync.WaitGroup // the bridges, and the guards of those that have failed
@@ -68,8 +67,7 @@ func Open(ctx context.Context, cfg *config.Config, o Options) (d *Daemon, err er
 	d = &Daemon{first: cfg, o: o, reloads: newReloadMetrics(registry), ended: make(chan struct{}, 1)}
 	d.process, d.asked, d.obeyed = instance.ThisProcess(o.Version, cfg.Admin.Listen), make(chan request), map[string]string{}
 	d.readyChecks = semaphore.NewWeighted(checksAtOnce)
-	d.pruneGauges = newPruneGauges(registry)
-	d.leftovers = newLeftoverGauge(registry)
+	d.gauges = newUpkeepGauges(registry)
 	for _, db := range cfg.Databases {
 		d.members = append(d.members, d.newMember(cfg, db, true))
 	}

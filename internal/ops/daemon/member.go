@@ -52,7 +52,7 @@ func (d *Daemon) newMember(cfg *config.Config, db config.Database, first bool) *
 	b.AcceptGap = first && d.o.Bridge.AcceptGap
 	b.AdoptSlot = first && b.AdoptSlot
 	m := &member{cfg: cfg, db: db, bridge: bridge.New(b), stop: func() {}, ended: make(chan struct{})}
-	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.entries, d.pruneGauges, d.leftovers)
+	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.entries, d.gauges)
 	m.presence = d.newPresence(m, options)
 	return m
 }

@@ -56,8 +56,7 @@ func TestReference(t *testing.T) {
 	var m metricRows
 	bridge.NewMetrics(&m, "", "")
 	newReloadMetrics(&m)
-	newPruneGauges(&m)
-	newLeftoverGauge(&m)
+	newUpkeepGauges(&m)
 	slices.Sort(m.rows)
 
 	var states []string

@@ -31,7 +31,8 @@ type upkeep struct {
 	entries func() []config.Database // of the process
 	gauges  pruneGauges
 	pruned  atomic.Pointer[monitor.Pruned]
-	// leftovers runs among the other tasks, so that it adds no connection to theirs.
+	// These checks run among the other tasks, so that they add no connection to theirs.
+	failover  failoverWatch
 	leftovers leftoverWatch
 	searching schedule
 	// withdrawn says that other readers wait for a new release.
@@ -41,6 +42,16 @@ type upkeep struct {
 	pruning, releasing schedule
 	registered         bool   // as a reader of its tables
 	lost               string // the last loss at the broker
+}
+
+// upkeepGauges are the metrics that the upkeep of all databases shares.
+type upkeepGauges struct {
+	prune               pruneGauges
+	leftovers, failover *prometheus.GaugeVec
+}
+
+func newUpkeepGauges(registry prometheus.Registerer) upkeepGauges {
+	return upkeepGauges{prune: newPruneGauges(registry), leftovers: newLeftoverGauge(registry), failover: newFailoverGauge(registry)}
 }
 
 // pruneGauges are the metrics of the option keep.
@@ -90,26 +101,28 @@ func (s *schedule) run(task func() error) {
 	s.next = time.Now().Add(max(s.pause, rest))
 }
 
-func newUpkeep(db database.DB, status func() bridge.Status, entries func() []config.Database, gauges pruneGauges, leftovers *prometheus.GaugeVec) *upkeep {
+func newUpkeep(db database.DB, status func() bridge.Status, entries func() []config.Database, gauges upkeepGauges) *upkeep {
 	// The early runs of many databases together load Postgres no more than those of two.
 	first := max(firstPause, time.Duration(db.Databases)*firstPause/2)
 	u := &upkeep{
-		status: status, entries: entries, gauges: gauges,
+		status: status, entries: entries, gauges: gauges.prune,
 		pruning:   schedule{first: first, every: min(db.Database.Keep, time.Hour), rest: 4},
 		releasing: schedule{first: first, every: recentEvery, rest: 10},
 		searching: schedule{first: first, every: recentEvery},
-		leftovers: leftoverWatch{gauge: leftovers, database: db.Database.Name},
+		leftovers: leftoverWatch{gauge: gauges.leftovers, database: db.Database.Name},
 	}
 	settings := db.Settings
 	settings.DialPostgres = u.dial
 	u.db = wiring.Open(wiring.OptionsOf(settings))
 	u.audits = newAudits(u.db, first)
+	u.failover = failoverWatch{schedule: schedule{first: first}, gauge: gauges.failover, db: u.db}
 	return u
 }
 
 // run works until ctx ends.
 func (u *upkeep) run(ctx context.Context) error {
 	audits, prunes := u.db.Database.Audit, u.db.Database.Keep > 0
+	defer u.failover.forget()
 	defer u.leftovers.forget()
 	defer u.forgetPruned()
 	defer wait.Background(ctx, func(error) {}, u.watchDoubts)()
@@ -124,20 +137,25 @@ func (u *upkeep) run(ctx context.Context) error {
 			u.lost = s.Lost
 			u.audits.noteLoss()
 		}
+		auditIsFirst := audits && !u.pruning.next.Before(u.audits.whole.next)
 		switch {
 		case s.State == bridge.OnStandby:
 			u.forgetPruned()
+			u.failover.forget()
 			u.leftovers.forget()
 			u.searching.next = time.Time{}
 		case s.State != bridge.Streaming:
+			u.failover.forget()
 		case u.withdrawn.Swap(false):
 			u.releasing.pause = 0
 			u.releasing.next = time.Time{}
+		case u.failover.dueIn(s.Sessions):
+			u.failover.check(ctx, s.Sessions)
 		case u.searching.due():
 			u.searching.run(func() error { return u.leftovers.check(ctx, u.db, u.entries()) })
 		case hasTables && u.releasing.due():
 			u.releasing.run(func() error { return u.release(ctx) })
-		case prunes && u.pruning.due() && (!audits || u.pruning.next.Before(u.audits.whole.next)):
+		case prunes && u.pruning.due() && !auditIsFirst:
 			u.pruning.run(func() error { return u.prune(ctx) })
 		case audits:
 			u.audits.runDue(ctx)

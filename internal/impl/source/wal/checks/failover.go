@@ -4,20 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"time"
+	"strings"
 
-	"github.com/jackc/pgx/v5"
-
-	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/plural"
-	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
 
-// standbyTimeout limits the check of one host, so that one which hangs leaves time for the other checks.
-const standbyTimeout = 3 * time.Second
+const failoverGuide = " (docs/guides/high-availability.md)"
 
 // checkFailover checks that the slot would outlive the promotion of each standby in the DSN.
 func (c *checker) checkFailover(ctx context.Context) error {
@@ -33,32 +27,53 @@ func (c *checker) checkFailover(ctx context.Context) error {
 		c.Add(finding.Warning, "failover", fmt.Sprintf("slot_without_failover is set, but slot %s has failover", db.Slot),
 			"Patroni does not copy such a slot to its standbys", "stop every walferry", "walferry init")
 	}
-	return c.noteOtherStandbys(ctx, c.checkCopies(ctx, failover))
+	reported := 0
+	for _, h := range readHosts(ctx, c.Config, &db) {
+		if h.err != nil || h.standby {
+			c.reportStandby(&h, failover)
+			reported++
+		}
+	}
+	return c.noteStandbys(ctx, failover, reported)
 }
 
-// checkCopies checks the copy of the slot on each standby in the DSN. It returns for how many hosts it has added a finding.
-func (c *checker) checkCopies(ctx context.Context, failover replication.Failover) (reported int) {
-	hosts := config.EachHost(c.Config)
-	if len(hosts) < 2 {
-		return 0
+// reportStandby adds the findings about a host that is not known to be the primary. failover is that of the primary's slot.
+func (c *checker) reportStandby(h *host, failover replication.Failover) {
+	const harm = "after its promotion walferry stops until `walferry repair` has run, and events whose rows are deleted are lost"
+	switch {
+	case h.err != nil:
+		c.Add(finding.Note, "standby", fmt.Sprintf("%s is not checked: %v", h.address, h.err), "it may lack the slot")
+	case len(h.leftovers()) > 0:
+		c.Add(finding.Warning, "standby", h.address+" "+h.risk(),
+			"such a slot keeps all WAL there, and prevents new copies. Without a usable copy, "+harm,
+			"run this on "+h.address+"; it does nothing on a primary:", dropLeftoversSQL(h.leftovers()))
+	case h.risk() != "":
+		c.Add(finding.Warning, "standby", h.address+" "+h.risk(), harm, c.copyAdvice(h, failover)...)
+	default:
+		c.OK("standby", "%s has a copy of slot %s", h.address, h.events.name)
+		c.noteRetentionCopy(h)
 	}
-	results := wait.Each(hosts, func(cfg *pgx.ConnConfig) (found finding.List) {
-		host := fmt.Sprintf("%s:%d", cfg.Host, cfg.Port)
-		switch standby, lack, err := c.lackOn(ctx, cfg); {
-		case err != nil:
-			found.Add(finding.Note, "standby", fmt.Sprintf("%s is not checked: %v", host, err), "it may lack the slot")
-		case lack != "":
-			found.Add(finding.Warning, "standby", host+" "+lack,
-				"after its promotion walferry stops until `walferry repair` has run, and events whose rows are deleted are lost",
-				c.copyAdvice(failover)...)
-		case standby:
-			found.OK("standby", "%s has a copy of slot %s", host, c.DB.Database.Slot)
-		}
-		return found
-	})
-	all := slices.Concat(results...)
-	c.Take(all)
-	return len(all)
+}
+
+// dropLeftoversSQL returns a statement that is safe on every server, although the live slots have the same names.
+func dropLeftoversSQL(names []string) string {
+	var literals []string
+	for _, name := range names {
+		literals = append(literals, replication.QuoteLiteral(name))
+	}
+	return "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name IN (" + strings.Join(literals, ", ") +
+		") AND pg_is_in_recovery() AND failover AND NOT synced;"
+}
+
+func (c *checker) noteRetentionCopy(h *host) {
+	if c.DB.Database.RetentionSlot() == "" || h.retention.lack == "" {
+		return
+	}
+	why := "its promotion would lose no event, but replays from the WAL would begin there"
+	if h.retention.Temporary {
+		why += `. Postgres completes the copy after retain has advanced the slot, and logs "could not synchronize replication slot" until then`
+	}
+	c.Add(finding.Note, "standby", h.address+" "+h.retention.lack, why+failoverGuide)
 }
 
 // standbysSQL counts the standbys of the server: one for each physical slot, and those that stream without a slot. A walsender that has a
@@ -67,65 +82,46 @@ const standbysSQL = `select (select count(*) from pg_catalog.pg_replication_slot
 	+ (select count(*) from pg_catalog.pg_stat_replication r join pg_catalog.pg_stat_activity a using (pid)
 		where a.datid is null and not exists (select from pg_catalog.pg_replication_slots where active_pid = r.pid))`
 
-// noteOtherStandbys adds a note if the server has more standbys than were reported, as when the DSN has one name that follows the primary.
-func (c *checker) noteOtherStandbys(ctx context.Context, reported int) error {
+// noteStandbys adds a note if the slot does not wait for the server's standbys. It adds another if there are more of them than were reported,
+// as when the DSN has one name that follows the primary.
+func (c *checker) noteStandbys(ctx context.Context, failover replication.Failover, reported int) error {
 	var standbys int
-	if err := c.Conn.QueryRow(ctx, standbysSQL).Scan(&standbys); err != nil {
+	var awaited string
+	err := c.Conn.QueryRow(ctx, standbysSQL+", coalesce(current_setting('synchronized_standby_slots', true), '')").Scan(&standbys, &awaited)
+	if err != nil {
 		return fmt.Errorf("count the standbys: %w", err)
+	}
+	if failover.On && standbys > 0 && awaited == "" {
+		c.Add(finding.Note, "synchronized_standby_slots", "is empty", "a promotion can lose transactions whose events are published",
+			"list the physical slots of the standby servers that may be promoted"+failoverGuide)
 	}
 	if others := standbys - reported; others > 0 {
 		c.Add(finding.Note, "standby", plural.Sprintf("%d standby server{|s} outside of the DSN {is|are} not checked", others),
 			"if a standby without the slot is promoted, walferry stops until its slot is replaced",
-			"run `walferry doctor` once with all hosts in the DSN (docs/guides/high-availability.md)")
+			"run `walferry doctor` once with all hosts in the DSN"+failoverGuide)
 	}
 	return nil
 }
 
-// lackOn reports whether a host is a standby, and if so, what is wrong with its copy of the slot, or "".
-func (c *checker) lackOn(ctx context.Context, cfg *pgx.ConnConfig) (standby bool, lack string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, standbyTimeout)
-	defer cancel()
-	conn, err := replication.ConnectSQL(ctx, cfg)
-	if err != nil {
-		return false, "", err
-	}
-	defer func() { _ = conn.Close(ctx) }() // it only read
-	if err := conn.QueryRow(ctx, "select pg_is_in_recovery()").Scan(&standby); err != nil || !standby {
-		return false, "", err
-	}
-	name := c.DB.Database.Slot
-	failover, err := replication.ReadFailover(ctx, conn, name)
-	switch {
-	case errors.Is(err, replication.ErrNoSlot):
-		return true, "lacks slot " + name, nil
-	case err != nil:
-		return true, "", err
-	case failover.Temporary:
-		return true, "has only a temporary copy of slot " + name + ", which stays so until walferry has read on", nil
-	case failover.On && !failover.Synced:
-		return true, "has a slot " + name + " from its time as the primary, which nobody advances: drop it there", nil
-	}
-	slot, err := replication.ReadSlot(ctx, conn, name)
-	if err != nil {
-		return true, "", err
-	}
-	if unusable := slot.Check(c.server.Database); unusable != nil {
-		lack = "has a useless copy: " + unusable.Error()
-	}
-	return true, lack, nil
-}
-
 // copyAdvice says how a standby gets a copy of a slot with this failover.
-func (c *checker) copyAdvice(failover replication.Failover) []string {
-	const page = " (docs/guides/high-availability.md)"
+func (c *checker) copyAdvice(h *host, failover replication.Failover) []string {
 	switch {
+	case h.events.Temporary:
+		return []string{
+			`Postgres logs "could not synchronize replication slot" until the slot has advanced, so keep walferry running. ` +
+				"If the server is idle, run this on the primary, and again after a minute:",
+			"SELECT pg_log_standby_snapshot();",
+		}
+	case failover.On && h.syncs:
+		return []string{"sync_replication_slots is on there, so wait a minute, and then read its log. " +
+			"It names a missing setting, or another slot from its time as the primary" + failoverGuide}
 	case failover.On:
 		return []string{
-			"without Patroni: give the standby sync_replication_slots = on, and the settings that go with it" + page,
+			"without Patroni: give the standby sync_replication_slots = on, and the settings that go with it" + failoverGuide,
 			"with Patroni, which does not copy a slot that has failover: set slot_without_failover, run `walferry init`, and name the slot in Patroni's slots",
 		}
 	case c.server.Version >= 170000:
-		return []string{"name the slot in Patroni's slots" + page + ". Postgres itself copies only slots that have failover, and this one has not"}
+		return []string{"name the slot in Patroni's slots" + failoverGuide + ". Postgres itself copies only slots that have failover, and this one has not"}
 	}
-	return []string{"name the slot in Patroni's slots" + page + ". Postgres itself copies slots only from version 17 on"}
+	return []string{"name the slot in Patroni's slots" + failoverGuide + ". Postgres itself copies slots only from version 17 on"}
 }
