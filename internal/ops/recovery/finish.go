@@ -11,8 +11,8 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
@@ -122,7 +122,7 @@ func (r *recovery) restoreRetention(ctx context.Context, d *deployment) {
 	}
 	err := d.creator.Drop(ctx) // the server may have no room for a third slot
 	if err == nil {
-		_, err = ops.EnsureRetention(ctx, r.DB, d.pg.conn, d.pg.server, r.note)
+		_, err = wal.EnsureRetention(ctx, r.DB, d.pg.conn, d.pg.server, r.note)
 	}
 	if err != nil {
 		r.notef("warning: no WAL is kept for replays until `walferry init` has created slot %s: %v", r.Database.RetentionSlot(), err)

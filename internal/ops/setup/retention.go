@@ -8,7 +8,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -19,8 +19,8 @@ func (s *setup) ensureRetention(ctx context.Context) error {
 	if name == "" {
 		return nil
 	}
-	switch created, err := ops.EnsureRetention(ctx, s.DB, s.conn, s.server, s.did); {
-	case errors.Is(err, ops.ErrNoSpareSlot):
+	switch created, err := wal.EnsureRetention(ctx, s.DB, s.conn, s.server, s.did); {
+	case errors.Is(err, wal.ErrNoSpareSlot):
 		s.did("warning: no WAL is kept for replays, because " + err.Error() + ". Then run `walferry init` again")
 		return nil
 	case err != nil:
@@ -28,7 +28,7 @@ func (s *setup) ensureRetention(ctx context.Context) error {
 	case !created:
 		s.detail("slot " + name + " exists")
 	case s.slot != nil && s.slot.Active:
-		s.did("restart `walferry run`: it does not advance slot " + name + " yet")
+		s.did("if retain is new in the configuration, run `walferry reload`: nothing advances slot " + name + " until then")
 	}
 	return s.describeRetention(ctx, name)
 }
@@ -56,7 +56,7 @@ func (s *setup) describeRetention(ctx context.Context, name string) error {
 	spare, err := s.ask(ctx, "spare slots", `/* walferry:spare */ select count(*) < current_setting('max_replication_slots')::int
 		from pg_catalog.pg_replication_slots where not temporary`)
 	if err == nil && !spare {
-		s.did("warning: there is no spare slot, which `walferry replay` and `walferry repair` need while they run. " + ops.MoreSlots)
+		s.did("warning: there is no spare slot, which `walferry replay` and `walferry repair` need while they run. " + wal.MoreSlots)
 	}
 	return err
 }

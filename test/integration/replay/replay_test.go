@@ -260,7 +260,7 @@ func TestRetentionSlotThatIsLeft(t *testing.T) {
 		}
 		return nil
 	})
-	if did := strings.Join(w.Commands().Init(), "\n"); !strings.Contains(did, "restart `walferry run`") {
+	if did := strings.Join(w.Commands().Init(), "\n"); !strings.Contains(did, "run `walferry reload`") {
 		t.Errorf("init does not say that the bridge must be restarted: %s", did)
 	}
 	awaitNoticed()

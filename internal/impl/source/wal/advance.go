@@ -31,6 +31,24 @@ func FreeBefore(ctx context.Context, conn *pgx.Conn, server *replication.Server,
 	return cmp.Or(twice(func() error { return slot.Advance(ctx, conn, to) }), undecodable)
 }
 
+// freesWAL reports whether Postgres may keep less WAL after the retention slot has advanced to an LSN. An open transaction holds the restart_lsn
+// of both slots, and each advance would read all WAL from there again.
+func freesWAL(retention, events *replication.Slot, to event.LSN) bool {
+	return to > retention.ConfirmedFlush && events.RestartLSN > retention.RestartLSN
+}
+
+// mayIdleOut reports whether a slot must be advanced only to keep it from idle_replication_slot_timeout. Usually the guard's Watcher has used it
+// before that, by a peek that reads almost no WAL.
+func mayIdleOut(ctx context.Context, conn *pgx.Conn, slot *replication.Slot) bool {
+	if slot.IdleLimit == 0 {
+		return false
+	}
+	var idleSeconds float64
+	err := conn.QueryRow(ctx, `/* walferry:unused */ select coalesce(extract(epoch from clock_timestamp() - inactive_since), 0)::float8
+		from pg_catalog.pg_replication_slots where slot_name = $1`, slot.Name).Scan(&idleSeconds)
+	return err != nil || idleSeconds >= slot.IdleLimit.Seconds()/2
+}
+
 // twice advances a slot twice to the same LSN. The first call moves restart_lsn only to the first restart point after the former position.
 func twice(advance func() error) error {
 	if err := advance(); err != nil {

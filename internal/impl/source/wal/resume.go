@@ -71,6 +71,10 @@ func (s *session) resume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	laterTimeline := last != nil && last.Timeline < found.Timelines.Current()
+	if laterTimeline && s.outlet.DB.Database.RetentionSlot() != "" {
+		s.runner.promoted.Store(true)
+	}
 	if err := s.checkSources(s.output.Store.Values()[key]); err != nil {
 		return err
 	}

@@ -123,7 +123,7 @@ func (r *Runner) advanceToSize(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	to := min(sizeLimit(r.outlet.DB.Database.Retain, slot.ServerLSN), events.ConfirmedFlush)
-	if err := cmp.Or(events.Check(server.Database), slot.Check(server.Database)); err != nil || to <= slot.ConfirmedFlush {
+	if err := cmp.Or(events.Check(server.Database), slot.Check(server.Database)); err != nil || !freesWAL(slot, events, to) {
 		return err
 	}
 	return FreeBefore(ctx, conn, &server, slot, r.outlet.DB.Database.Publication, to)
@@ -142,7 +142,7 @@ func (s retention) reportRetention(status *monitor.RetentionStatus) {
 
 // advanceRetention advances the retention slot as far as retain.max_bytes and max_age require, but never past unpublished events.
 func (s retention) advanceRetention(ctx context.Context, conn *pgx.Conn, status *monitor.RetentionStatus) error {
-	slot, err := replication.ReadSlot(ctx, conn, status.Slot)
+	slot, err := s.readOrCreate(ctx, conn)
 	if errors.Is(err, replication.ErrNoSlot) {
 		return fmt.Errorf("%w: run `walferry init` to create it; until then no WAL is kept for `walferry replay`", err)
 	}
@@ -152,9 +152,12 @@ func (s retention) advanceRetention(ctx context.Context, conn *pgx.Conn, status 
 	if err := slot.Check(s.of.stream.Server.Database); err != nil {
 		return fmt.Errorf("%w; run `walferry init` to create a new one; earlier events cannot be replayed", err)
 	}
+	events, err := replication.ReadSlot(ctx, conn, s.outlet.DB.Database.Slot)
+	if err != nil {
+		return err
+	}
 	to := s.retainFrom(time.Now(), slot.ServerLSN)
-	// If idle_replication_slot_timeout is set, call Advance even without progress, or Postgres would invalidate the slot as idle.
-	if to > slot.ConfirmedFlush || slot.IdleLimit > 0 {
+	if freesWAL(slot, events, to) || mayIdleOut(ctx, conn, slot) {
 		err = FreeBefore(ctx, conn, &s.of.stream.Server, slot, s.outlet.DB.Database.Publication, to)
 		if advanced, readErr := replication.ReadSlot(ctx, conn, status.Slot); readErr == nil { // for its restart_lsn
 			slot = advanced

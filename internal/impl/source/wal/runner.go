@@ -36,6 +36,7 @@ type Runner struct {
 	walsender  string          // PID of the last session's walsender, which may briefly still hold the slot
 	named      bool            // the patterns without a table have been logged
 	sawUpdate  bool            // so has the warning about updated rows
+	promoted   atomic.Bool     // a session has begun on a later timeline than its checkpoint, and the retention slot was not seen since
 	lastCommit atomic.Int64    // commit time (Unix microseconds) of the last acknowledged transaction; session.tick resets it to 0
 }
 
@@ -114,6 +115,7 @@ func (r *Runner) Succeed(earlier outlet.Runner) {
 		r.latest.Store(&tenure{pid: last.pid})
 	}
 	r.walsender = was.walsender
+	r.promoted.Store(was.promoted.Load())
 }
 
 // awaitFreeSlot waits until no instance holds the slot, or ctx ends. It polls on one connection: each attempt to open the stream would

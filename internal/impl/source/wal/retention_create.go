@@ -1,4 +1,4 @@
-package ops
+package wal
 
 import (
 	"context"
@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -29,7 +28,7 @@ func EnsureRetention(ctx context.Context, db database.DB, conn *pgx.Conn, server
 	}
 	switch _, lost := errors.AsType[*replication.SlotLostError](err); {
 	case lost:
-		if err := wal.DropSlot(ctx, conn, name); err != nil {
+		if err := DropSlot(ctx, conn, name); err != nil {
 			return false, fmt.Errorf("drop slot %q, which is lost: %w", name, err)
 		}
 		did("dropped slot " + name + ", which was lost")
@@ -54,4 +53,25 @@ func EnsureRetention(ctx context.Context, db database.DB, conn *pgx.Conn, server
 		did("created slot " + name)
 	}
 	return err == nil, err
+}
+
+// readOrCreate reads the retention slot. It creates a missing one only after a promotion, which drops a pending copy.
+// At other times a person has dropped it, as pg_upgrade requires.
+func (s retention) readOrCreate(ctx context.Context, conn *pgx.Conn) (*replication.Slot, error) {
+	db := s.outlet.DB
+	name := db.Database.RetentionSlot()
+	slot, err := replication.ReadSlot(ctx, conn, name)
+	if errors.Is(err, replication.ErrNoSlot) && s.promoted.Load() {
+		if _, err := EnsureRetention(ctx, db, conn, s.of.stream.Server, func(string) {}); err != nil {
+			return nil, err
+		}
+		if slot, err = replication.ReadSlot(ctx, conn, name); err == nil {
+			db.Log.Warn().Str("retention_slot", name).Stringer("replays_from", slot.ConfirmedFlush).
+				Msg("created the retention slot, which the new primary did not have; earlier events can be replayed only from the table")
+		}
+	}
+	if err == nil {
+		s.promoted.Store(false)
+	}
+	return slot, err
 }
