@@ -48,6 +48,7 @@ func TestDrills(t *testing.T) {
 		"dead-letter": deadLetter, "frozen-walsender": frozenWalsender, "filling-slot": fillingSlot, "killed": killed, "polling": stalledPolling,
 		"frozen-leader": frozenLeader, "idle": idle, "busy": busy, "large-transaction-14": largeTransaction("14"), "large-transaction-18": largeTransaction("18"),
 	}
+	drills["maintenance"] = func(t *testing.T, _ func(options) *drill) { maintenance(t, m) }
 	for name, start := range drilled {
 		drills["broker-"+name] = func(t *testing.T, deploy func(options) *drill) {
 			b := start(t)

@@ -140,14 +140,6 @@ func cures() map[string]cure {
 	}
 }
 
-// edit changes the configuration file.
-func (s *scene) edit(before, after string) {
-	s.T.Helper()
-	text, err := os.ReadFile(s.Path)
-	s.Check(err)
-	s.Check(os.WriteFile(s.Path, []byte(strings.Replace(string(text), before, after, 1)), 0o600))
-}
-
 func TestRunbooks(t *testing.T) {
 	t.Parallel()
 	names, cures := alertNames(t), cures()

@@ -3,6 +3,7 @@ package oncall
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -81,6 +82,14 @@ databases:
 		}
 	})
 	return s
+}
+
+// edit changes the configuration file.
+func (s *scene) edit(before, after string) {
+	s.T.Helper()
+	text, err := os.ReadFile(s.Path)
+	s.Check(err)
+	s.Check(os.WriteFile(s.Path, []byte(strings.Replace(string(text), before, after, 1)), 0o600))
 }
 
 // lead starts the instance that publishes.

@@ -393,7 +393,7 @@
 
 - name: drills
   level: long
-  about: Stalls and losses on real servers, and the time until their alerts fire (needs apt-get)
+  about: Stalls, losses and planned maintenance on real servers, and the time until their alerts fire (needs apt-get)
   needs: [servers, rabbitmq-server, prometheus]
   verbose: true
   runs:
@@ -530,5 +530,7 @@
     - {<<: *units, bench: ., flags: -benchmem}
     - {in: test/age, tags: speed, run: TestTimes}
     - {in: test/cluster, tags: speed, run: TestTimes}
+    - {in: test/volume, tags: speed, run: TestTimes TestKeepUnderLoad}
+    - {in: test/oncall, tags: speed, run: TestCost}
     - {in: test/traces, tags: speed, run: TestCost}
     - {in: test/webhook, tags: speed, run: TestPace, flags: -parallel 4}

@@ -97,7 +97,7 @@ func (s shop) seconds(args []string, says ...string) float64 {
 	<-p.Done
 	took := time.Since(began).Seconds()
 	p.Exit(0, says...)
-	s.T.Logf("%v took %.1f s", args, took)
+	s.T.Logf("%v took %.1f s:\n%s", args, took, p.Output())
 	return took
 }
 

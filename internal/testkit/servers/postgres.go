@@ -206,6 +206,9 @@ func (pg *PG) Keep() (restart string, err error) {
 // Log returns the end of the server's log, at most 8 KiB, for the output of a test that fails.
 func (pg *PG) Log() string { return pg.scratch.logTail() }
 
+// LogFile returns the path of the server's whole log.
+func (pg *PG) LogFile() string { return pg.scratch.path("server.log") }
+
 // Start starts the server on its data directory and port and returns when it accepts connections, after crash
 // recovery if need be. It fails if the server is running.
 func (pg *PG) Start(ctx context.Context) error {

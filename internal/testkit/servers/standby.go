@@ -71,10 +71,38 @@ func (pg *PG) cloneTo(ctx context.Context, standby *PG, opts StandbyOptions) err
 	if err != nil {
 		return err
 	}
-	for name, content := range map[string]string{"backup_label": label, "standby.signal": ""} {
-		if err := os.WriteFile(filepath.Join(standby.DataDir(), name), []byte(content), 0o600); err != nil {
-			return err
-		}
+	if err := os.WriteFile(filepath.Join(standby.DataDir(), "backup_label"), []byte(label), 0o600); err != nil {
+		return err
+	}
+	return pg.configureStandby(standby, opts)
+}
+
+// SwitchOver stops the server, promotes its standby, and starts the server again as the standby of that. It drops its
+// physical slots, and keeps the logical ones. Both servers need a wal_keep_size.
+func (pg *PG) SwitchOver(ctx context.Context, standby *PG, opts StandbyOptions) error {
+	if err := pg.Stop("fast"); err != nil {
+		return err
+	}
+	if err := standby.Promote(ctx); err != nil {
+		return err
+	}
+	if _, err := standby.queryValue(ctx, "SELECT pg_create_physical_replication_slot('"+opts.Slot+"', true)::text"); err != nil {
+		return err
+	}
+	if err := standby.configureStandby(pg, opts); err != nil {
+		return err
+	}
+	if err := pg.Start(ctx); err != nil {
+		return err
+	}
+	_, err := pg.queryValue(ctx, "SELECT count(pg_drop_replication_slot(slot_name))::text FROM pg_replication_slots WHERE slot_type = 'physical'")
+	return err
+}
+
+// configureStandby makes a stopped server stream from this one at its next start.
+func (pg *PG) configureStandby(standby *PG, opts StandbyOptions) error {
+	if err := os.WriteFile(filepath.Join(standby.DataDir(), "standby.signal"), nil, 0o600); err != nil {
+		return err
 	}
 	settings := map[string]string{
 		"port":                        fmt.Sprint(standby.Port()),

@@ -1,0 +1,97 @@
+package oncall
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
+)
+
+const (
+	retains         = "retain: {max_bytes: 1GiB, max_age: 24h}"
+	retentionExists = "SELECT count(*) FROM pg_replication_slots WHERE slot_name LIKE '%retain' AND failover"
+)
+
+func TestTheSecondSwitchoverIsAsSafeAsTheFirst(t *testing.T) {
+	t.Parallel()
+	for _, version := range []string{"17", servers.NewestPostgres} {
+		t.Run(version, func(t *testing.T) {
+			t.Parallel()
+			p := withStandby(newScene(t, options{pg: primaryOf(t, version), database: retains}))
+			bridge := p.lead()
+			p.awaitCopy()
+			p.switchOver()
+			p.write("order")
+			awaitText(t, bridge, "/metrics", p.unsafe(1))
+			p.AwaitQuery("1", retentionExists)
+			p.Do(1, "doctor", "has 2 slots from its time as the primary", "synchronized_standby_slots", "is empty")
+
+			p.onStandby().Exec("SELECT pg_drop_replication_slot($1)", p.Name) // the other one is enough to end the copying
+			p.dropLeftovers()
+			p.synchronize()
+			p.awaitCopy()
+			awaitText(t, bridge, "/metrics", p.unsafe(0))
+
+			p.switchOver()
+			p.write("order")
+			p.CaughtUp()
+			p.Do(0, "reconcile")
+		})
+	}
+}
+
+func TestOnlyAPromotionBringsTheRetentionSlotBack(t *testing.T) {
+	t.Parallel()
+	p := withStandby(newScene(t, options{pg: primaryOf(t, "18"), database: retains}))
+	p.Do(0, "checkpoint save before")
+	bridge := p.lead()
+	p.awaitCopy()
+	said := p.Do(0, "doctor")
+	p.switchOver()
+	p.AwaitQuery("1", retentionExists)
+	bridge.AwaitOutput("replays_from")
+	if want := "pending copy of slot " + p.Name + "_retain"; !strings.Contains(said, want) {
+		t.Errorf("before the switchover, doctor did not say %q:\n%s", want, said)
+	}
+	p.CaughtUp()
+	p.Do(0, "checkpoint save after")
+	p.write("order")
+	p.CaughtUp()
+	p.Do(0, "replay --from after --dry-run", "1 to replay.")
+	p.Do(1, "replay --from before --dry-run")
+
+	p.Exec("SELECT pg_drop_replication_slot($1)", p.Name+"_retain")
+	p.Exec("SELECT pg_terminate_backend($1)", p.walsender())
+	bridge.AwaitOutput("the retention slot needs attention")
+	p.AwaitQuery("0", retentionExists)
+}
+
+func TestOnlyAServerThatShouldHaveACopyIsUnsafe(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		version, keys string
+		down, unsafe  bool
+	}{
+		"no copy":     {version: "18", unsafe: true},
+		"down":        {version: "18", down: true},
+		"Patroni":     {version: "18", keys: "slot_without_failover: true"},
+		"Postgres 16": {version: "16"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newScene(t, options{pg: primaryOf(t, c.version), database: "keep: 1h, " + c.keys})
+			standby, err := s.pg.Standby(t.Context(), servers.StandbyOptions{Slot: "standby1"})
+			s.Check(err)
+			t.Cleanup(func() { _ = standby.Close() })
+			s.edit(addressOf(s.pg), addressOf(s.pg)+","+addressOf(standby))
+			if c.down {
+				s.Check(standby.Stop("fast"))
+			}
+			bridge := s.lead()
+			bridge.AwaitState("streaming", "pruned:") // which follows the check
+			_, metrics := bridge.Get("/metrics")
+			if got := strings.Contains(metrics, "walferry_failover_unsafe"); got != c.unsafe {
+				t.Errorf("the gauge exists: %t, want %t", got, c.unsafe)
+			}
+		})
+	}
+}
