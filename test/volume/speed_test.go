@@ -4,6 +4,7 @@ package volume
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"testing"
@@ -23,6 +24,9 @@ var (
 	pairs     = flag.Int("pairs", 3, "how often each binary repairs a lost slot")
 	base      = flag.String("base", "72e1db4f", "the commit to compare with; none if empty")
 )
+
+// steadyRate is the number of events a second beside the jobs.
+const steadyRate = 1000
 
 // newBusyShop is a deployment with the audit, on a server with the default work_mem and autovacuum.
 // With bounds, its table has a partition between each two of them.
@@ -112,7 +116,7 @@ func TestTimes(t *testing.T) {
 			s.Exec("INSERT INTO outbox (aggregatetype, aggregateid, payload) SELECT 'rare', i, '1' FROM generate_series(1, 100) i")
 			samples := site.Samples{}
 			defer samples.Log(t)
-			stop := s.write(1000)
+			stop := s.write(steadyRate)
 			s.measureJobs(samples)
 			s.measureLostSlots(samples)
 			samples.Add("events a second beside them", stop())
@@ -129,10 +133,7 @@ func (s shop) measureJobs(samples site.Samples) {
 	samples.Add("audit, seconds", s.seconds([]string{"audit"}))
 	samples.Add("reconcile, seconds", s.seconds([]string{"reconcile"}))
 
-	client, err := kgo.NewClient(kgo.SeedBrokers(site.Kafka(s.T)...))
-	s.Check(err)
-	defer client.Close()
-	_, err = kadm.NewClient(client).DeleteTopic(s.T.Context(), s.Name+".rare")
+	_, err := s.kafkaAdmin().DeleteTopic(s.T.Context(), s.Name+".rare")
 	s.Check(err)
 	samples.Add("repair of a deleted topic with 100 rows, seconds", s.seconds([]string{"repair", "--yes"}, "published 100 rows"))
 
@@ -141,12 +142,35 @@ func (s shop) measureJobs(samples site.Samples) {
 	samples.Add("temporary files of Postgres, MB", float64(number(s.Site, "SELECT sum(temp_bytes) FROM pg_stat_database"))/1e6)
 }
 
+func (s shop) kafkaAdmin() *kadm.Client {
+	client, err := kgo.NewClient(kgo.SeedBrokers(site.Kafka(s.T)...))
+	s.Check(err)
+	s.T.Cleanup(client.Close)
+	return kadm.NewClient(client)
+}
+
+// keepRecentRecords deletes the records that the repair of a lost slot would skip by their time. It reads those of
+// about the last twelve minutes, but here all records are that young.
+func (s shop) keepRecentRecords() {
+	const recent = 12 * 60 * steadyRate
+	admin := s.kafkaAdmin()
+	ends, err := admin.ListEndOffsets(s.T.Context(), s.Topic())
+	s.Check(err)
+	partitions := int64(len(ends[s.Topic()]))
+	var starts kadm.Offsets
+	ends.Each(func(end kadm.ListedOffset) {
+		starts.AddOffset(end.Topic, end.Partition, max(0, end.Offset-recent/partitions), -1)
+	})
+	deleted, err := admin.DeleteRecords(s.T.Context(), starts)
+	s.Check(errors.Join(err, deleted.Error()))
+}
+
 func (s shop) measureLostSlots(samples site.Samples) {
 	today := site.Binary(s.T)
 	repair := func(binary, tempFileLimit string) float64 {
 		s.Exec("ALTER ROLE postgres SET temp_file_limit = '" + tempFileLimit + "'")
 		s.Binary = binary
-		s.streaming(func() {})
+		s.streaming(s.keepRecentRecords)
 		s.Exec("SELECT pg_drop_replication_slot($1)", s.Name)
 		return s.seconds([]string{"repair", "--yes"}, "published")
 	}

@@ -27,6 +27,21 @@ type coveredRow struct {
 
 	// recorded says that the row is recorded as delivered.
 	recorded bool
+
+	// found says that its record was seen.
+	found bool
+}
+
+// see notes whether a record is that of the row. The value is not compared, because an earlier configuration may have
+// had another format.
+func (c *coveredRow) see(k *broker.Stored) {
+	same := k.Topic == c.topic && bytes.Equal(k.Key, c.key) && bytes.Equal(k.ID(), c.idHeader)
+	if !same {
+		return
+	}
+	if replay, _ := k.Header(event.HeaderReplay); !bytes.HasSuffix(replay, []byte(ops.Selective)) {
+		c.found = true
+	}
 }
 
 // errFound is returned by a callback to stop reading a topic or table at the first match.
@@ -37,14 +52,9 @@ var errFound = errors.New("found")
 // reused transaction IDs, so recovery skips rows that were never published. Without a slot, nothing else reveals this.
 //
 // refuted is true if that row is also recorded as delivered, and its topic is not known to be compacted.
-func (s *search) checkCovered(ctx context.Context) (refuted bool, _ error) {
-	// With skip_replicated, rows that have a replication origin are never published.
-	if s.rows.plan.bound.selectsAll() || s.reader == nil || s.Database.SkipReplicated {
+func (s *search) checkCovered(ctx context.Context, covered *coveredRow) (refuted bool, _ error) {
+	if covered.xid == 0 || covered.found {
 		return false, nil
-	}
-	covered, err := s.newestCovered(ctx)
-	if err != nil || covered.xid == 0 {
-		return false, err
 	}
 	t, err := s.topic(ctx, covered.topic)
 	if err != nil {
@@ -52,11 +62,8 @@ func (s *search) checkCovered(ctx context.Context) (refuted bool, _ error) {
 	}
 	from := s.byCommit(earliestRecord(covered.xid, s.rows.plan.history))
 	err = s.readTopics(ctx, []string{t.name}, from, func(_ delivery.Digest, k *broker.Stored) error {
-		if replay, _ := k.Header(event.HeaderReplay); bytes.HasSuffix(replay, []byte(ops.Selective)) {
-			return nil
-		}
-		// The value is not compared, because an earlier configuration may have had another format.
-		if k.Topic == covered.topic && bytes.Equal(k.Key, covered.key) && bytes.Equal(k.ID(), covered.idHeader) {
+		covered.see(k)
+		if covered.found {
 			return errFound
 		}
 		return nil
@@ -76,6 +83,10 @@ func (s *search) checkCovered(ctx context.Context) (refuted bool, _ error) {
 
 // newestCovered finds the newest outbox row that the checkpoint claims is published. It ignores dead-lettered rows.
 func (s *search) newestCovered(ctx context.Context) (covered coveredRow, err error) {
+	// With skip_replicated, rows that have a replication origin are never published.
+	if s.rows.plan.bound.selectsAll() || s.reader == nil || s.Database.SkipReplicated {
+		return covered, nil
+	}
 	var (
 		newest uint64
 		query  table.Query // selects the rows of transaction newest

@@ -90,7 +90,7 @@ func (r *recovery) find(ctx context.Context, rows *candidates) (searchResult, er
 	s := &search{
 		recovery: r,
 		rows:     rows,
-		join:     join{Sorter: spill.New("", entryBytes, sorterMemory)},
+		join:     newJoin(spill.New("", entryBytes, sorterMemory)),
 		namer:    delivery.NewNamer(r.DB),
 		router:   route.New(r.RouteConfig()),
 		reader:   reader,
@@ -116,10 +116,14 @@ func (s *search) compare(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := s.readRecords(ctx, seen); err != nil {
+	covered, err := s.newestCovered(ctx)
+	if err != nil {
 		return err
 	}
-	if s.result.streakRefuted, err = s.checkCovered(ctx); err != nil {
+	if err := s.readRecords(ctx, seen, &covered); err != nil {
+		return err
+	}
+	if s.result.streakRefuted, err = s.checkCovered(ctx, &covered); err != nil {
 		return err
 	}
 	if seen.ignored > 0 {
@@ -276,13 +280,14 @@ func (s *search) readOlderRows(ctx context.Context) error {
 	return ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.Ignoring(), table.Unsorted(queries), visit)
 }
 
-// readRecords adds the records of the candidates' topics to the join.
-func (s *search) readRecords(ctx context.Context, seen scan) error {
+// readRecords adds the records of the candidates' topics to the join. It also shows them to covered.
+func (s *search) readRecords(ctx context.Context, seen scan, covered *coveredRow) error {
 	from := s.rows.plan.bound.from
 	if seen.rewritten {
 		from = time.Time{}
 	}
 	return s.readTopics(ctx, slices.Sorted(maps.Keys(s.topics)), from, func(id delivery.Digest, k *broker.Stored) error {
+		covered.see(k)
 		side, write := s.writeOf(k)
 		if err := s.join.record(id, side, write); err != nil {
 			return err

@@ -38,10 +38,27 @@ const (
 	sendingCompacted
 )
 
-// join pairs rows with records in bounded memory.
-type join struct{ *spill.Sorter }
+// join pairs rows with records in bounded memory. Add all rows before the first record.
+type join struct {
+	*spill.Sorter
+	// hasRow has a bit for the first three bytes of each row's identity. A record without that bit matches no row, so
+	// it is not sorted.
+	hasRow []byte
+}
+
+func newJoin(sorter *spill.Sorter) join {
+	return join{Sorter: sorter, hasRow: make([]byte, 1<<24/8)}
+}
+
+func bitOf(id delivery.Digest) (index uint32, mask byte) {
+	bit := binary.BigEndian.Uint32(id[:]) >> 8
+	return bit / 8, 1 << (bit % 8)
+}
 
 func (j join) record(id delivery.Digest, side byte, write string) error {
+	if index, mask := bitOf(id); j.hasRow[index]&mask == 0 {
+		return nil
+	}
 	sum := sha256.Sum256([]byte(write))
 	entry := append(id[:], side)
 	entry = append(entry, sum[:]...)
@@ -50,6 +67,8 @@ func (j join) record(id delivery.Digest, side byte, write string) error {
 }
 
 func (j join) row(id delivery.Digest, rank table.Rank, place []byte, needs byte) error {
+	index, mask := bitOf(id)
+	j.hasRow[index] |= mask
 	entry := append(id[:], rowSide)
 	entry = append(entry, rank[:]...)
 	entry = append(entry, place...)

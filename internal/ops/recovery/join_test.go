@@ -31,7 +31,7 @@ func TestJoin(t *testing.T) {
 		{[]record{{original, "a"}, {original, "a"}, {replayed, ""}}, []byte{nothing, sending, sending}, []int{1, 2}},
 	}
 	for _, memory := range []int{1 << 20, 1} {
-		j := join{spill.New(t.TempDir(), entryBytes, memory)}
+		j := newJoin(spill.New(t.TempDir(), entryBytes, memory))
 		var got, want []string
 		var err error
 		for n := range 5000 {
