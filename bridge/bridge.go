@@ -196,9 +196,12 @@ func (b *Bridge) classify(err error) classification {
 // refusedAsStandby reports whether Postgres has refused a connection or a right to a standby. That does not end the leader, whose stream
 // is open, but a standby connects again and again.
 func (b *Bridge) refusedAsStandby(err error) bool {
+	if !b.established || b.options.Until != 0 {
+		return false
+	}
 	refused := match.Of[*pgconn.ConnectError](err) || match.Of[*replication.RightsError](err)
 	sawLeader := b.monitor.Record().Holder != "" // its own session clears that
-	return refused && sawLeader && b.options.Until == 0
+	return refused && sawLeader
 }
 
 // waitsOut reports whether the bridge retries an error of Postgres, or a refused right on its state, that would be fatal at its start.

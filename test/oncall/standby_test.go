@@ -25,10 +25,10 @@ func TestAStandbySurvivesWhatItsLeaderSurvives(t *testing.T) {
 		change, says string
 		polls        bool
 	}{
-		"a new password":          {"PASSWORD 'two'", "28P01", false},
-		"a new password, polling": {"PASSWORD 'two'", "28P01", true},
-		"no login":                {"NOLOGIN", "28000", false},
-		"no replication":          {"NOREPLICATION", "42501", false},
+		"a new password":        {"PASSWORD 'two'", "28P01", false},
+		"the same with polling": {"PASSWORD 'two'", "28P01", true},
+		"no login":              {"NOLOGIN", "28000", false},
+		"no replication":        {"NOREPLICATION", "42501", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScene(t, options{polls: c.polls})

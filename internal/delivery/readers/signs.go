@@ -52,7 +52,7 @@ func (l *List) signs(ctx context.Context, conn *pgx.Conn, db *config.Database) (
 		return nil, err
 	}
 	// A poller may read the names of all pollers. Other roles may see only the view.
-	if len(signs) == 0 && !db.Polls() {
+	if len(signs) == 0 && !db.Polls() && mayReadPolling(ctx, conn, "tables") {
 		var polled bool
 		err := conn.QueryRow(ctx, polledSQL, slices.DeleteFunc(slices.Collect(maps.Keys(l.own)), l.Polled)).Scan(&polled)
 		if err != nil && !isMissingOrForbidden(err) {

@@ -37,10 +37,15 @@ const pollersSQL = `/* walferry:pollers */ select name, json_agg(key)::text as t
 // pollers if the role may not read their progress. conn must not be in a transaction.
 func (l *List) Unlisted(ctx context.Context, conn *pgx.Conn) ([]string, error) {
 	var unlisted []string
-	for _, kind := range []struct {
+	type readerKind struct {
 		sql  string
 		name func(string) string
-	}{{sql: slotsSQL(), name: slotName}, {sql: pollersSQL, name: pollerName}} {
+	}
+	kinds := []readerKind{{sql: slotsSQL(), name: slotName}}
+	if mayReadPolling(ctx, conn, "pollers") {
+		kinds = append(kinds, readerKind{sql: pollersSQL, name: pollerName})
+	}
+	for _, kind := range kinds {
 		var name, tables string
 		rows, _ := conn.Query(ctx, kind.sql) // ForEachRow returns the error
 		_, err := pgx.ForEachRow(rows, []any{&name, &tables}, func() error {
@@ -67,10 +72,11 @@ func slotReadersSQL() string {
 // A copy has such readers. conn must not be in a transaction.
 func (l *List) Absent(ctx context.Context, conn *pgx.Conn) (absent []Entry, _ error) {
 	var present []string
-	for _, sql := range []string{
-		slotReadersSQL(),
-		`select array_agg('` + pollerName("") + `' || name) from walferry_poll.pollers where expires > now()`,
-	} {
+	queries := []string{slotReadersSQL()}
+	if mayReadPolling(ctx, conn, "pollers") {
+		queries = append(queries, `select array_agg('`+pollerName("")+`' || name) from walferry_poll.pollers where expires > now()`)
+	}
+	for _, sql := range queries {
 		var names []string
 		err := conn.QueryRow(ctx, "/* walferry:present */ "+sql).Scan(&names)
 		if err != nil && !isMissingOrForbidden(err) {
@@ -100,6 +106,15 @@ func (l *List) sharesAny(array string) bool {
 		}
 	}
 	return false
+}
+
+// mayReadPolling is false if a relation of the schema walferry_poll is missing or forbidden. A query of it would then
+// leave an error in the server's log.
+func mayReadPolling(ctx context.Context, conn *pgx.Conn, relation string) (may bool) {
+	err := conn.QueryRow(ctx, `/* walferry:readable */ select exists (select from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace
+		where nspname = 'walferry_poll' and relname = $1 and has_schema_privilege(s.oid, 'USAGE') and has_any_column_privilege(c.oid, 'SELECT'))`,
+		relation).Scan(&may)
+	return may || err != nil
 }
 
 // isMissingOrForbidden reports whether a query has failed because its table does not exist, or may not be read.
