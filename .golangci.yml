@@ -184,6 +184,7 @@ linters:
             - github.com/walferry/walferry/event
             - github.com/walferry/walferry/internal/lib/hint # the error that says what to do
             - github.com/walferry/walferry/internal/lib/pghosts
+            - github.com/walferry/walferry/internal/lib/prepared
             - github.com/walferry/walferry/replication
         # Turns events into messages; knows no broker.
         route:

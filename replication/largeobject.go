@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/prepared"
 )
 
 // largeObjectsSQL finds the columns of type oid. A domain, such as lo, has the output function of its base type.
@@ -21,7 +22,7 @@ func inspectLargeObjects(ctx context.Context, conn *pgx.Conn, tables []Table) (p
 	var i int
 	var column string
 	schemas, names := split(tables)
-	rows, _ := conn.Query(ctx, largeObjectsSQL, schemas, names) // ForEachRow returns any query error
+	rows, _ := prepared.Query(ctx, conn, largeObjectsSQL, schemas, names) // ForEachRow returns any query error
 	_, err = pgx.ForEachRow(rows, []any{&i, &column}, func() error {
 		if slices.Contains(tables[i].Columns, column) {
 			problems = append(problems, LargeObjectError(tables[i], column))

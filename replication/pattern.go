@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/lib/prepared"
 )
 
 // Match is a table whose name matches a pattern.
@@ -40,7 +42,7 @@ func MatchTables(ctx context.Context, conn *pgx.Conn, publication string, patter
 		schema, name, _ := strings.Cut(like.Replace(pattern), ".")
 		schemas, names = append(schemas, schema), append(names, name)
 	}
-	rows, _ := conn.Query(ctx, matchSQL, publication, schemas, names) // CollectRows returns any query error
+	rows, _ := prepared.Query(ctx, conn, matchSQL, publication, schemas, names) // CollectRows returns any query error
 	matches, err := pgx.CollectRows(rows, pgx.RowToStructByPos[Match])
 	if err != nil {
 		return nil, fmt.Errorf("find the tables of %s: %w", strings.Join(patterns, ", "), err)

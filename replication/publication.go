@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/prepared"
 )
 
 // The queries in this file avoid pg_publication_tables and pg_partition_tree, which open tables and so wait for table locks. With FOR ALL TABLES, a
@@ -182,7 +183,7 @@ const tablesSQL = `/* walferry:tables */ with p as (select *, to_jsonb(p)->>'pub
 // readPublication reads a publication and the given tables from the catalog. It keeps the order of the tables.
 func readPublication(ctx context.Context, conn *pgx.Conn, name string, tables []Table) (*publication, error) {
 	p := &publication{name: name}
-	err := conn.QueryRow(ctx, `/* walferry:publication */ select concat_ws('/', oid, xmin), pubinsert, pubviaroot,
+	err := prepared.QueryRow(ctx, conn, `/* walferry:publication */ select concat_ws('/', oid, xmin), pubinsert, pubviaroot,
 		current_setting('server_version_num')::int, pubupdate from pg_catalog.pg_publication where pubname = $1`, name).
 		Scan(&p.row, &p.inserts, &p.viaRoot, &p.version, &p.updates)
 	if err == nil && len(tables) > 0 {
@@ -191,7 +192,7 @@ func readPublication(ctx context.Context, conn *pgx.Conn, name string, tables []
 			sql = strings.Replace(sql, "with p as", "with pg_publication_namespace(pnnspid, pnpubid) as (select 0::oid, 0::oid where false), p as", 1)
 		}
 		schemas, names := split(tables)
-		rows, _ := conn.Query(ctx, sql, name, schemas, names) // CollectRows returns any query error
+		rows, _ := prepared.Query(ctx, conn, sql, name, schemas, names) // CollectRows returns any query error
 		p.tables, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (t cataloged, err error) {
 			return t, row.Scan(&t.oid, &t.kind, &t.persistence, &t.columns, &t.unsent, &t.rows, &t.filtered, &t.bySchema, &t.underRoot)
 		})
@@ -309,7 +310,7 @@ func InspectStorage(ctx context.Context, conn *pgx.Conn, tables []Table) (proble
 	var root, part Table
 	var partition, foreign bool
 	schemas, names := split(tables)
-	rows, _ := conn.Query(ctx, storageSQL, schemas, names) // ForEachRow returns any query error
+	rows, _ := prepared.Query(ctx, conn, storageSQL, schemas, names) // ForEachRow returns any query error
 	_, err = pgx.ForEachRow(rows, []any{&root.Schema, &root.Name, &part.Schema, &part.Name, &partition, &foreign}, func() error {
 		problems = append(problems, storageError(root, part, partition, foreign))
 		return nil

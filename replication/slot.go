@@ -14,6 +14,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/prepared"
 )
 
 // Slot is a row of pg_replication_slots.
@@ -116,7 +117,7 @@ func ReadSlot(ctx context.Context, conn *pgx.Conn, name string) (*Slot, error) {
 	var application, standbys string
 	// to_jsonb tolerates missing columns: conflicting is new in Postgres 16, invalidation_reason in 17. pg_stat_replication has more walsender
 	// details than pg_stat_activity, but without pg_read_all_stats a role sees only the pid there, even for its own walsender.
-	err := conn.QueryRow(ctx, `/* walferry:slot */ select coalesce(plugin::text, ''), slot_type, coalesce(database::text, ''),
+	err := prepared.QueryRow(ctx, conn, `/* walferry:slot */ select coalesce(plugin::text, ''), slot_type, coalesce(database::text, ''),
 		active, coalesce(active_pid::text, ''), coalesce(restart_lsn, '0/0'), coalesce(confirmed_flush_lsn, '0/0'),
 		coalesce(wal_status, ''), coalesce(safe_wal_size, -1),
 		coalesce(to_jsonb(s)->>'invalidation_reason', case when to_jsonb(s)->>'conflicting' = 'true' then 'conflict' else '' end),

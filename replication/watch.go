@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/prepared"
 )
 
 // Watch polls a Stream's slot, walsender and publication over an ordinary SQL connection. For a temporary slot copy, it skips the publication.
@@ -82,6 +83,7 @@ func (w *Watch) Run(ctx context.Context) error {
 // only for an invalid or altered publication; the next poll retries after other errors.
 func (w *Watch) check(ctx context.Context) error {
 	polling, cancel := context.WithTimeout(ctx, pollTimeout) // on timeout, pgx closes the connection
+	prepared.Enable(polling, w.Conn, nil)
 	slot, err := ReadSlot(polling, w.Conn, w.Stream.cfg.Slot)
 	if err == nil {
 		w.Stream.slot.Store(slot)

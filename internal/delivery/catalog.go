@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/walferry/walferry/internal/lib/prepared"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -123,14 +124,14 @@ func (s *Streak) look(ctx context.Context, conn *pgx.Conn) (now []catalogRow, ad
 	s.looking.Lock() // otherwise an older result could replace a newer one
 	defer s.looking.Unlock()
 	s.mu.Lock()
-	names := slices.Collect(maps.Keys(s.Tables))
+	names := slices.Sorted(maps.Keys(s.Tables))
 	known := s.parts
 	s.mu.Unlock()
 	if len(names) == 0 {
 		return nil, nil, nil
 	}
 	if _, err = conn.Exec(ctx, catalogSettings); err == nil {
-		rows, _ := conn.Query(ctx, partsSQL(), names, s.publication) // CollectRows returns the error
+		rows, _ := prepared.Query(ctx, conn, partsSQL(), names, s.publication) // CollectRows returns the error
 		now, err = pgx.CollectRows(rows, pgx.RowToStructByName[catalogRow])
 	}
 	differ := compareParts(known, now)
