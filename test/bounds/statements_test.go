@@ -16,7 +16,7 @@ const (
 	polls   = "source: poll, audit: true, keep: 1h"
 )
 
-// counted is a shop whose statements are counted. It has a server of its own, on which nothing else commits.
+// counted is a shop whose statements are counted. It has a server of its own.
 type counted struct {
 	*shop
 	admin *site.Site // another database, so that the test's own statements do not count
@@ -103,6 +103,8 @@ func TestAnIdleBridgeIsNearlyFree(t *testing.T) {
 			c.Run()
 			c.write("first")
 			c.await("first")
+			c.admin.Exec("CREATE TABLE unrelated (key text, value text)")
+			c.admin.Load("INSERT INTO unrelated VALUES ($1, $2)", 200)
 			const statements = "SELECT sum(calls)" + ofDatabase
 			// After a start, the pauses between audits double, so a later window has none.
 			const window, mostWindows = 30 * time.Second, 8

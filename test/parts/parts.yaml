@@ -531,6 +531,6 @@
     - {in: test/age, tags: speed, run: TestTimes}
     - {in: test/cluster, tags: speed, run: TestTimes}
     - {in: test/volume, tags: speed, run: TestTimes TestKeepUnderLoad}
-    - {in: test/oncall, tags: speed, run: TestCost}
+    - {in: test/oncall test/polling test/bounds, tags: speed, run: TestCost}
     - {in: test/traces, tags: speed, run: TestCost}
     - {in: test/webhook, tags: speed, run: TestPace, flags: -parallel 4}

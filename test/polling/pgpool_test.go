@@ -92,3 +92,20 @@ func TestStateThroughPgpool(t *testing.T) {
 		t.Errorf("dlq list does not have the dead letter: %s", said)
 	}
 }
+
+// Pgpool-II passes the primary's process ID on, so the reader prepares its statements. An outdated standby would answer each question with no.
+func TestQuestionsThroughPgpool(t *testing.T) {
+	each(t, []way{bySnapshot, byStatus}, func(t *testing.T, way way) {
+		b := newBalanced(t)
+		w := toFile(b.Site).setUp(way.keys)
+		b.pauseStandby()
+		w.dsn = b.through
+		p := w.configure(way.keys).run()
+		w.awaitQuestion()
+		w.Exec(insert(1))
+		w.expect("1")
+		w.awaitQuestion()
+		b.standby.AwaitQuery("0", "SELECT count(*) FROM pg_stat_activity WHERE query ~ '(prepare|execute) walferry'")
+		expectOneSession(p)
+	})
+}

@@ -45,6 +45,7 @@ func TestThroughPgBouncer(t *testing.T) {
 		for range 4 {
 			var left string
 			w.Check(service.QueryRow(t.Context(), `SELECT concat((SELECT string_agg(name, ' ') FROM pg_settings WHERE source = 'session' AND name !~* 'application_name|encoding|conforming|^transaction_'),
+				(SELECT min(name) FROM pg_prepared_statements),
 				(SELECT string_agg(c, ' ') FROM pg_listening_channels() c), (SELECT min(mode) FROM pg_locks WHERE locktype = 'advisory'))`).Scan(&left))
 			if left != "" {
 				t.Errorf("walferry has left in a session: %s", left)

@@ -179,6 +179,8 @@ func (t *table) relation(name string) (rows []tuple) {
 		return []tuple{t.record}
 	case "walferry_poll.running":
 		return t.lease
+	case "pg_catalog.pg_class":
+		return []tuple{{"oid": int64(tableOID), "relfilenode": int64(tableOID)}}
 	case "public.outbox":
 		t.lock()
 		for _, r := range slices.Backward(t.rows) { // a query without ORDER BY gets no useful order
@@ -247,11 +249,13 @@ const description = `{"SystemID": "7000", "OID": 16400, "Kind": "r", "Parts": ` 
 
 // execute runs a statement of a process, and reports whether it has written.
 func (t *table) execute(p *process, sql string) (result walsender.Result, wrote bool) {
+	sql = strings.TrimPrefix(sql, "/* walferry:question */ ")
 	begins := func(prefixes ...string) bool {
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(sql, prefix) })
 	}
 	switch {
 	case begins("set ", "/* walferry:untime */", "select name from walferry_poll.pollers"):
+	case strings.Contains(sql, "/* walferry:own */"): // as behind a pooler
 	case begins("select set_config("):
 		return t.configure(newParser(t, sql[len("select"):])), false
 	case begins("/* walferry:routing */"):

@@ -26,6 +26,7 @@ const rewrittenState = "WF003"
 // It is taken by a query, because LOCK TABLE would refuse a role that may read only some columns.
 func Lock(t replication.Table) string {
 	seen := fmt.Sprintf(`(select c.oid from pg_catalog.pg_class c where %s)`, Named(replication.QuoteLiteral(t.Schema), replication.QuoteLiteral(t.Name)))
+	present := replication.QuoteLiteral(t.String()) + "::regclass"
 	return "do " + replication.QuoteLiteral(fmt.Sprintf(`begin
 		perform from %s limit 0;
 		if exists (select from pg_catalog.pg_class where oid = %[2]s and relkind = 'r' and relfilenode = pg_relation_filenode(oid) and relname = %[5]s
@@ -33,14 +34,29 @@ func Lock(t replication.Table) string {
 		then
 			return; -- the test below is costly to plan, and says the same of a table without partitions
 		end if;
-		if (select bool_and(relfilenode = coalesce(pg_relation_filenode(oid), 0)
-				and (oid = %[2]s or %[2]s in (select relid from pg_partition_ancestors(oid))))
-			from pg_catalog.pg_class where oid = any(%[3]s)) is not true
-		then
+		if %[3]s is not true then
 			raise 'the table was rewritten after the snapshot of walferry' using errcode = '%[4]s';
 		end if;
-	end`, t, replication.QuoteLiteral(t.String())+"::regclass", Tree(seen), rewrittenState,
+	end`, t, present, sameFiles(present, Tree(seen)), rewrittenState,
 		replication.QuoteLiteral(t.Name), replication.QuoteLiteral(t.Schema))) + ";"
+}
+
+// sameFiles returns an SQL expression that is true if each relation in the array seen still has its file, and is the
+// table root or one of its partitions.
+func sameFiles(root, seen string) string {
+	return fmt.Sprintf(`(select bool_and(relfilenode = coalesce(pg_relation_filenode(oid), 0)
+			and (oid = %s or %[1]s in (select relid from pg_partition_ancestors(oid))))
+		from pg_catalog.pg_class where oid = any(%[2]s))`, root, seen)
+}
+
+// Intact returns the check of Lock as an SQL expression, which can be prepared. The transaction must have locked the
+// table, and must make sure that its name still has this OID.
+func Intact(oid uint32, partitioned bool) string {
+	root := fmt.Sprintf("%d::oid", oid)
+	if partitioned {
+		return sameFiles(root, Tree(root))
+	}
+	return "exists (select from pg_catalog.pg_class where oid = " + root + " and relfilenode = pg_relation_filenode(oid))"
 }
 
 // Named returns a condition that row c of pg_class has a schema and a name, which are SQL. A join is much slower while the catalog is not

@@ -10,7 +10,7 @@ import (
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
-// rereadAfter limits for how long a table is not read because no transaction has ended.
+// rereadAfter limits for how long a table is not read because it seems to have no new row.
 const rereadAfter = 15 * time.Second
 
 // commits finds out whether anything may have changed, by a statement that touches no table. A new row and a migration both need a commit, and
@@ -23,26 +23,30 @@ type commits struct {
 }
 
 func (c *commits) look(ctx context.Context, conn *pgx.Conn) error {
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
 	rows, err := run(ctx, conn, "select pg_current_snapshot()")
 	if err != nil {
 		return err
 	}
-	now := string(rows[0][0])
+	c.note(string(rows[0][0]))
+	return nil
+}
+
+// note takes the server's present snapshot.
+func (c *commits) note(now string) {
 	if differ(c.snapshot, now, c.renewal.Load()) {
 		c.changes.Add(1)
 	}
 	c.snapshot = now
 	c.looked.Store(new(time.Now()))
-	return nil
+}
+
+func (c *commits) lookedSince(t time.Time) bool {
+	at := c.looked.Load()
+	return at != nil && !at.Before(t)
 }
 
 // current reports whether changes is up to date. The reader does not look while it finds rows.
-func (c *commits) current() bool {
-	at := c.looked.Load()
-	return at != nil && time.Since(*at) < time.Second
-}
+func (c *commits) current() bool { return c.lookedSince(time.Now().Add(-time.Second)) }
 
 // differ reports whether two snapshots differ in more than the transaction own.
 func differ(before, now string, own uint64) bool {
@@ -62,5 +66,7 @@ type quiet struct {
 
 // lasts reports whether the query would still find nothing.
 func (q quiet) lasts(c *commits) bool {
-	return q.changes == c.changes.Load() && time.Since(q.at) < rereadAfter
+	return q.changes == c.changes.Load() && q.recent()
 }
+
+func (q quiet) recent() bool { return time.Since(q.at) < rereadAfter }

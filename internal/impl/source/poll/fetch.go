@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/prepared"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -32,6 +33,24 @@ type fetched struct {
 	parts    Parts // nil unless the selection asks for them
 }
 
+// The columns of guardSQL after the first.
+const (
+	guardIntact = iota + 1
+	guardSnapshot
+	guardParts
+)
+
+// guardSQL returns the statement between the table's lock and the read. It divides by zero if the lease has ended, or if the name is now that
+// of another table.
+func (r *reader) guardSQL(c *cursor, withParts bool) string {
+	parts := "null"
+	if withParts {
+		parts = c.partsSQL()
+	}
+	return fmt.Sprintf("select 1 / (%s and %s::regclass::oid = %d)::int as guard, %s, pg_current_snapshot(), %s",
+		r.held, literal(c.SQLName()), c.OID, table.Intact(c.OID, c.partitioned()), parts)
+}
+
 // fetch runs a query for up to c.limit rows, and copies as many as fit into b.
 func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, s selection) (got fetched, err error) {
 	columns := c.Query.Table.Columns
@@ -44,14 +63,11 @@ func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, s selection) (g
 		}
 	}
 	b.values, v.types = v, make([]decode.Type, len(columns))
-	parts := "null"
-	if s.withParts {
-		parts = c.partsSQL()
-	}
+	guardSQL, _ := prepared.Statement(ctx, r.conn, r.guardSQL(c, s.withParts))
 	r.rows = table.Abridger{Large: r.Large, Heads: heads}
 	defer func() { r.rows.Large = table.Large{} }()
-	results := r.conn.PgConn().Exec(ctx, c.reading(s.plan)+fmt.Sprintf("select 1 / (%s and %s::regclass::oid = %d)::int as guard, pg_current_snapshot(), %s; select %s%s limit %d",
-		r.held, literal(c.SQLName()), c.OID, parts, selected, s.rest, c.limit))
+	lock := "select from " + c.from() + " limit 0;"
+	results := r.conn.PgConn().Exec(ctx, reading+s.plan+lock+guardSQL+fmt.Sprintf("; select %s%s limit %d", selected, s.rest, c.limit))
 	var guard [][]byte
 	sent := 0
 	for results.NextResult() {
@@ -67,6 +83,8 @@ func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, s selection) (g
 		}
 	}
 	switch err := results.Close(); {
+	case guard != nil && !isTrue(guard[guardIntact]):
+		return fetched{}, table.ErrRewritten
 	case err == nil:
 		got.more = sent == c.limit || sent > len(b.rows)
 	case guard == nil && match.SQLState("22012")(err):
@@ -78,9 +96,9 @@ func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, s selection) (g
 	default: // the next query begins with the row that has failed
 		got.more = true
 	}
-	got.snapshot = string(guard[1])
+	got.snapshot = string(guard[guardSnapshot])
 	if s.withParts {
-		if got.parts, err = parseParts(guard[2]); err != nil {
+		if got.parts, err = parseParts(guard[guardParts]); err != nil {
 			return fetched{}, err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/prepared"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
@@ -46,7 +47,8 @@ func (r *reader) awaitFlush(ctx context.Context, rows []rowID, snapshot string) 
 func (r *reader) flushedByOthers(ctx context.Context) (bool, error) {
 	var written event.LSN
 	for wait := flushWait; !r.withoutLSNs; wait = 0 {
-		rows, err := run(ctx, r.conn, "select "+r.held+", pg_current_wal_insert_lsn(), pg_current_wal_flush_lsn()")
+		sql, _ := prepared.Statement(ctx, r.conn, "select "+r.held+", pg_current_wal_insert_lsn(), pg_current_wal_flush_lsn()")
+		rows, err := run(ctx, r.conn, sql)
 		if match.Of[*pgconn.PgError](err) { // the keeper's commit flushes instead, and reports a cause that lasts
 			r.withoutLSNs = isRefusal(err)
 			break

@@ -16,6 +16,8 @@ const (
 	// writeTimeout limits a write. Without its synchronous standby, a commit would never end.
 	writeTimeout = 30 * time.Second
 	renewals     = 5 // in each Poll.Lease
+	// markWithin is how long a mark waits for others. A write costs Postgres much more than another row in it.
+	markWithin = 250 * time.Millisecond
 )
 
 // keeper stores what the broker has acknowledged, and renews the lease. It makes all writes of a Poller.
@@ -24,6 +26,7 @@ type keeper struct {
 	conn    *pgx.Conn
 	written time.Time   // when the last successful write began
 	dirty   bool        // rows were acknowledged since
+	acked   time.Time   // when the first of them was
 	noticed bool        // a Notice has changed since
 	final   *batch      // the last final batch that it has taken, or nil
 	markAt  []time.Time // by table: when a mark that has failed is tried again
@@ -61,8 +64,17 @@ func (k *keeper) step(ctx context.Context, now bool) (next time.Duration, err er
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	rows, final := k.queue.take(k.db.Tables, k.lease.Places)
-	k.dirty = k.dirty || rows > 0
+	if rows > 0 && !k.dirty {
+		k.dirty = true
+		k.acked = time.Now()
+	}
 	k.final = cmp.Or(final, k.final)
+	flush := k.wantsFlush.Swap(false)
+	writtenBefore := k.written
+	var postponed time.Duration
+	if !now && !flush {
+		postponed = k.marksMayWait()
+	}
 	next, left := watchEvery, false
 	looksForRemovals := !now && time.Since(k.sawRemovals) >= removalsEvery
 	if looksForRemovals {
@@ -72,18 +84,22 @@ func (k *keeper) step(ctx context.Context, now bool) (next time.Duration, err er
 		if looksForRemovals {
 			k.watchRemovals(ctx, i)
 		}
-		if err := k.mark(ctx, i, now); err != nil {
-			return 0, err
+		if postponed == 0 {
+			if err := k.mark(ctx, i, now); err != nil {
+				return 0, err
+			}
 		}
 		if len(k.queue.toMark(i)) > 0 {
-			next, left = markAgain, true
+			next = cmp.Or(postponed, markAgain)
+			left = true
 		}
 		if !now && time.Now().After(k.watches[i].due) {
 			k.notice(i, &ignoredRows, k.look(ctx, k.conn, i))
 		}
 	}
-	flush := k.wantsFlush.Swap(false)
-	if time.Since(k.written) >= k.period() || now && k.dirty || k.noticed || flush {
+	isDue := time.Since(k.written) >= k.period() || now && k.dirty
+	unflushed := flush && k.written.Equal(writtenBefore)
+	if isDue || unflushed || k.noticed {
 		if _, err := k.write(ctx, ""); err != nil {
 			return 0, k.db.Entry.explain(k.conn, err)
 		}
@@ -95,6 +111,21 @@ func (k *keeper) step(ctx context.Context, now bool) (next time.Duration, err er
 		k.caughtUp.Store(k.final.backlog + 1)
 	}
 	return min(next, k.period()-time.Since(k.written)), nil
+}
+
+// marksMayWait returns how much longer the acknowledged rows may stay unmarked, or 0.
+func (k *keeper) marksMayWait() time.Duration {
+	endsBacklog := k.final != nil && k.caughtUp.Load() <= k.final.backlog
+	if !k.dirty || endsBacklog {
+		return 0
+	}
+	for i := range k.db.Tables {
+		if k.queue.rowsOf(i) >= k.db.Batch { // the reader will soon need room
+			return 0
+		}
+	}
+	untilNextWrite := k.period() - time.Since(k.written)
+	return max(0, min(markWithin-time.Since(k.acked), untilNextWrite))
 }
 
 // period returns the time between two writes that mark no row.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/walferry/walferry/internal/proof/table"
@@ -78,5 +79,43 @@ func TestAWriteWithoutTheLeaseRenewsNothing(t *testing.T) {
 	}
 	if k.renewedAt.Load() != before || k.writes.Load() != 10 {
 		t.Errorf("the lease counts as renewed, or the witness would get %d writes instead of 10", k.writes.Load())
+	}
+}
+
+func TestAMarkWaitsOnlyIfNothingElseDoes(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*keeper)
+		now    bool
+		marks  int
+	}{
+		"a steady load":           {change: func(*keeper) {}},
+		"a stop or a dead letter": {change: func(*keeper) {}, now: true, marks: 1},
+		"the end of a backlog":    {change: func(k *keeper) { k.caughtUp.Store(0) }, marks: 1},
+		"a full batch":            {change: func(k *keeper) { k.db.Batch = 3 }, marks: 1},
+		"a flush":                 {change: func(k *keeper) { k.wantsFlush.Store(true) }, marks: 1},
+		"a renewal":               {change: func(k *keeper) { k.written = time.Time{} }, marks: 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, k := newKeeper(t)
+			r.on(aMark, walsender.Answer(`{}`))
+			k.SaveEvery = time.Second
+			k.written = time.Now().Add(-time.Millisecond)
+			k.sawRemovals = time.Now()
+			k.watches[0].due = time.Now().Add(time.Hour)
+			k.caughtUp.Store(1)
+			c.change(k)
+			next, err := k.step(t.Context(), c.now)
+			if got := r.count(aMark); err != nil || got != c.marks {
+				t.Errorf("%s: got %d marks and %v, want %d", name, got, err, c.marks)
+			}
+			if c.marks == 0 && next != markWithin {
+				t.Errorf("%s: the next step follows after %s, want %s", name, next, markWithin)
+			}
+			<-time.After(markWithin)
+			_, err = k.step(t.Context(), false)
+			if got := r.count("update walferry_poll.pollers"); err != nil || got != 1 || r.count(aMark) != 1 {
+				t.Errorf("%s: got %d writes and %v, want one, with the mark", name, got, err)
+			}
+		})
 	}
 }

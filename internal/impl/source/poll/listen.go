@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"golang.org/x/time/rate"
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/outlet"
@@ -58,4 +59,28 @@ func (p *Poller) listen(ctx context.Context) {
 			p.Log.Warn().Err(err).Msg("poll.notify has no effect for now: events wait for poll.interval")
 		}
 	}
+}
+
+// Notifications cause notifyBurst polls at once, and then one in each notifyEvery.
+const (
+	notifyEvery = 25 * time.Millisecond
+	notifyBurst = 4
+)
+
+// notifyPace limits the rate of the polls that notifications cause.
+type notifyPace struct {
+	limiter *rate.Limiter
+	planned time.Time // of the last such poll
+}
+
+func newNotifyPace() *notifyPace {
+	return &notifyPace{limiter: rate.NewLimiter(rate.Every(notifyEvery), notifyBurst)}
+}
+
+// next returns when to poll for a notification. Those that arrive until then share that poll.
+func (p *notifyPace) next(now time.Time) time.Time {
+	if now.After(p.planned) {
+		p.planned = now.Add(p.limiter.ReserveN(now, 1).DelayFrom(now))
+	}
+	return p.planned
 }

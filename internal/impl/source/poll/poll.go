@@ -6,11 +6,11 @@
 //   - Transaction IDs are not in the order of a key's events. So a window is sorted by the order column.
 //   - A cursor over pending rows would pass a late row, and then send a later one of its key. So each query starts at the first pending row, and
 //     leaves out those in flight.
-//   - A snapshot from before a rewrite finds the table empty, which would end a window. So each read begins with table.Lock.
-//   - An idle poller asks only whether a transaction has ended, without that lock. So that answer must advance nothing: see commits.
+//   - A snapshot from before a rewrite finds the table empty, which would end a window. So each read first locks the table and checks its files.
+//   - An idle poller asks only whether there is a row, without that check. So that answer must advance nothing: see question.go.
 //   - An attached partition has rows with old transaction IDs: see Parts.
 //   - With synchronous_commit = off, a crash may take back a row that was read. So a row is published only when its WAL is flushed.
-//   - A pooler gives each transaction another session. So there is no session state, and a lease instead of a lock.
+//   - A pooler gives each transaction another session. So nothing depends on session state, and there is a lease instead of a lock.
 //   - A pooler hides a crash of Postgres, which may then use transaction IDs again. So each transaction looks for its lease in an unlogged
 //     table, which a crash empties. The next session starts from stored progress, whose commit is later than all IDs that it covers.
 //   - A frozen process must hold no lock. So each transaction is one message, which Postgres commits without waiting for the client.
@@ -71,9 +71,10 @@ func (d *Database) connect(ctx context.Context, rows *table.Abridger) (*pgx.Conn
 
 // The beginnings of transactions. Statistics do not know which rows are new or pending, so the plans are not left to them.
 var (
-	reading = "set transaction isolation level repeatable read, read only;" + replication.LocalSettings(map[string]string{
+	readSettings = map[string]string{
 		"row_security": "off", "jit": "off", "enable_seqscan": "off", "max_parallel_workers_per_gather": "0", "lock_timeout": "1s", "work_mem": "16MB",
-	})
+	}
+	reading = "set transaction isolation level repeatable read, read only;" + replication.LocalSettings(readSettings)
 	// Providers turn default_transaction_read_only on when the disk is nearly full. Pending rows are still delivered then.
 	writing = "set transaction isolation level read committed, read write;" + also(
 		replication.LocalSettings(map[string]string{"row_security": "off", "jit": "off"}),

@@ -42,14 +42,9 @@ const (
 func (q *queue) awaitRoom(ctx context.Context, table, size int, marks bool) error {
 	for {
 		q.mu.Lock()
-		batches, rows := len(q.batches), len(q.unmarked[table])
-		for _, b := range q.batches {
-			if b.table == table {
-				rows += len(b.rows) - b.passed
-			}
-		}
+		batches := len(q.batches)
 		q.mu.Unlock()
-		if batches < maxBatches && (!marks || rows < markedAhead*size) {
+		if batches < maxBatches && (!marks || q.rowsOf(table) < markedAhead*size) {
 			return nil
 		}
 		select {
@@ -58,6 +53,19 @@ func (q *queue) awaitRoom(ctx context.Context, table, size int, marks bool) erro
 			return context.Cause(ctx)
 		}
 	}
+}
+
+// rowsOf counts the rows that inFlight would return.
+func (q *queue) rowsOf(table int) int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	rows := len(q.unmarked[table])
+	for _, b := range q.batches {
+		if b.table == table {
+			rows += len(b.rows) - b.passed
+		}
+	}
+	return rows
 }
 
 // inFlight returns the rows of a table that a query may still find pending.

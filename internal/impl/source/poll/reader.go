@@ -42,26 +42,30 @@ type cursor struct {
 	limit     int // the number of rows that fit a batch
 	due       time.Time
 	inspected time.Time
-	explained time.Time // when walks was found out
+	explained time.Time // when hasIndex was found out
 	since     time.Time // zero unless more rows are known to wait
 	emptied   time.Time // the rows that are not read yet were committed after it; zero if that is not known
-	walks     bool      // an index has the pending rows in their order
+	hasIndex  bool      // an index has the pending rows; if they are marked, in their order
 	ended     bool      // a query has found the end of the table
 	quiet     quiet     // of the last read
 
 	// With progress by snapshot:
 	place   Place
-	parts   Parts // those that adopt has seen last
-	resumed bool  // the open window is that of an earlier session or backlog
-	rows    int64 // how many rows the open window has; 0 if none is open, or it is not measured yet
-	small   bool  // no window is open, and the last one has ended with less than a batch
+	asked   string // the snapshot of the last read or question that has found no row
+	parts   Parts  // those that adopt has seen last
+	resumed bool   // the open window is that of an earlier session or backlog
+	rows    int64  // how many rows the open window has; 0 if none is open, or it is not measured yet
+	small   bool   // no window is open, and the last one has ended with less than a batch
 	// first and last are the values of the order column between which the rest of the open window lies.
 	first, last int64
 }
 
-// notify makes the table due, because a row has just been committed.
-func (c *cursor) notify() {
-	c.due = time.Time{}
+// notify has the table read by a time, because a row has just been committed.
+func (c *cursor) notify(by time.Time) {
+	c.quiet = quiet{}
+	if by.Before(c.due) {
+		c.due = by
+	}
 	if c.since.IsZero() {
 		c.emptied = time.Now()
 	}
@@ -75,6 +79,8 @@ func (c *cursor) forgetEnd() {
 }
 
 func (r *reader) run(ctx context.Context) error {
+	r.ownSession(ctx)
+	notifications := newNotifyPace()
 	var backlog int64
 	for final := false; ; {
 		if latest := r.backlog.Load(); latest != backlog {
@@ -104,31 +110,27 @@ func (r *reader) run(ctx context.Context) error {
 			return context.Cause(ctx)
 		case <-time.After(time.Until(next)):
 		case <-r.notified:
+			by := notifications.next(time.Now())
 			for i := range r.cursors {
-				r.cursors[i].notify()
+				r.cursors[i].notify(by)
 			}
 		}
 	}
 }
 
-// pollDue polls the tables that are due. It leaves out those whose last read has found nothing, unless a transaction has ended since.
+// pollDue polls the tables that are due.
 func (r *reader) pollDue(ctx context.Context) error {
-	began, looked := time.Now(), false
+	began := time.Now()
 	for i := range r.cursors {
 		c := &r.cursors[i]
 		if began.Before(c.due) {
 			continue
 		}
-		if !looked && c.quiet.lasts(&r.commits) {
-			r.querying.begin("Postgres does not answer a poll")
-			err := r.commits.look(ctx, r.conn)
-			r.querying.end()
-			if err != nil {
-				return c.explain(r.conn, err)
-			}
-			looked = true
+		reads, err := r.mustRead(ctx, c, began)
+		if err != nil {
+			return c.explain(r.conn, err)
 		}
-		if c.quiet.lasts(&r.commits) {
+		if !reads {
 			c.due = began.Add(r.db.Interval)
 			c.emptied = began
 		} else if err := r.poll(ctx, c); err != nil {
@@ -175,6 +177,7 @@ func (r *reader) poll(ctx context.Context, c *cursor) error {
 	}
 	if dependsOnRowsAlone := c.Progress.Where == ""; dependsOnRowsAlone && !more && len(b.rows) == 0 {
 		c.quiet = quiet{changes: r.commits.changes.Load(), at: began}
+		c.asked = c.place.Done
 	}
 	b.acked = make([]atomic.Bool, len(b.rows))
 	if r.queue.counters[c.index] != nil {
@@ -204,8 +207,8 @@ func (r *reader) read(ctx context.Context, c *cursor, b *batch) (more bool, err 
 		}
 		c.inspected = time.Now()
 	}
-	if c.Progress.Marks() && time.Since(c.explained) > explainEvery {
-		if c.walks, err = c.indexed(ctx, r.conn); err != nil {
+	if time.Since(c.explained) > explainEvery {
+		if c.hasIndex, err = c.indexed(ctx, r.conn); err != nil {
 			return false, err
 		}
 		c.explained = time.Now()
@@ -226,7 +229,7 @@ func (r *reader) readUnmarked(ctx context.Context, c *cursor, b *batch) (more bo
 			fmt.Sprintf("(select * from unnest('%s'::text[], '%s'::tid[], '%s'::oid[]))", xmins, places, files)
 	}
 	plan := ""
-	if c.walks {
+	if c.hasIndex {
 		plan = alongIndex
 	}
 	plan, rest = c.inLocalZone(plan, rest+c.orderBy())

@@ -89,13 +89,12 @@ func (r Rows) inWindow(next string) string {
 // With one condition for both kinds of rows, Postgres would expect an early match, and read the whole index.
 func (r Rows) anyPending() string {
 	t, p := r.table, r.place.simplified(r.table.Parts)
-	exists := func(condition string) string { return "exists (select from " + t.from() + " where " + condition + ")" }
 	if t.Progress.Marks() || p.Done == "" || p.Parts != nil {
-		return exists(t.At(p).Pending())
+		return t.exists(t.At(p).Pending())
 	}
 	xmax, running := limits(p.Done)
 	pending := " and " + t.At(p).Pending() + " is true" // which uses no index
-	return exists(column(t.Progress.Column)+" >= "+xmax+pending) + " or " + exists(t.xid().endedBy(running, "pg_current_snapshot()")+pending)
+	return t.exists(column(t.Progress.Column)+" >= "+xmax+pending) + " or " + t.exists(t.xid().endedBy(running, "pg_current_snapshot()")+pending)
 }
 
 // Waiting counts the rows that are not delivered.

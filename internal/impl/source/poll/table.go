@@ -32,6 +32,11 @@ func (t *Table) SQLName() string {
 // from returns the table with the alias t.
 func (t *Table) from() string { return t.SQLName() + " as t" }
 
+// exists returns an SQL expression that is true if a row meets a condition.
+func (t *Table) exists(condition string) string {
+	return "exists (select from " + t.from() + " where " + condition + ")"
+}
+
 func (t *Table) deletes() bool { return t.Progress.By == config.ByDelete }
 
 // order returns the name of the column that sorts the rows.
