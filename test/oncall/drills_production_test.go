@@ -74,7 +74,7 @@ func newProduction(t *testing.T, m *servers.Monitor) *production {
 	dsn := strings.Replace(p.DSNOf("walferry"), "sslmode=disable", "sslmode=verify-full&sslrootcert="+ca.File(), 1)
 	p.Do(0, "config new --name shop --dsn "+dsn+" --brokers "+p.kafka.ListenerAddr("LOGIN"))
 	p.edit("slot: ", "password_file: "+p.passwordFile+"\n    keep: 7d\n    slot: "+p.Name+" # ")
-	p.edit("kafka:\n", fmt.Sprintf("kafka:\n  tls: {ca_file: %s}\n  sasl: {mechanism: SCRAM-SHA-512, username: walferry, password_file: %s}\n",
+	p.edit("kafka:\n", fmt.Sprintf("kafka:\n  tls: {enabled: true, ca_file: %s}\n  sasl: {mechanism: SCRAM-SHA-512, username: walferry, password_file: %s}\n",
 		ca.File(), p.passwordFile))
 	p.edit("127.0.0.1:9400", "${SITE_ADMIN}")
 	p.Do(0, "init --admin-dsn "+p.DSN)

@@ -128,10 +128,9 @@ func (s shop) measureJobs(samples site.Samples) {
 	s.Exec("ALTER ROLE postgres SET temp_file_limit = '100MB'")
 	bridge := s.Run()
 	s.CaughtUp()
-	bridge.AwaitState("streaming", "pass_ended", "pruned:")
+	samples.Add("reconcile, seconds", s.seconds([]string{"reconcile"})) // beside the bridge's first pass
 	samples.Add("prune without an old row, seconds", s.seconds([]string{"prune", "--keep", "8d"}))
 	samples.Add("audit, seconds", s.seconds([]string{"audit"}))
-	samples.Add("reconcile, seconds", s.seconds([]string{"reconcile"}))
 
 	_, err := s.kafkaAdmin().DeleteTopic(s.T.Context(), s.Name+".rare")
 	s.Check(err)

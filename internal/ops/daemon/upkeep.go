@@ -67,15 +67,6 @@ func newPruneGauges(registry prometheus.Registerer) pruneGauges {
 	}
 }
 
-// schedule spaces the runs of a task. The first ones follow each other quickly, so that a new deployment soon has a result.
-type schedule struct {
-	first time.Duration // the pause after the first run; each later one is twice as long, up to every
-	every time.Duration // the usual pause
-	rest  time.Duration // a pause is at least this many times as long as the run before it, up to a day
-	pause time.Duration
-	next  time.Time
-}
-
 const (
 	firstPause  = 2 * time.Second
 	recentEvery = 5 * time.Minute
@@ -83,23 +74,7 @@ const (
 	keptEvery = 10 * time.Minute
 	// upkeepTimeout limits each wait for the bridge or for Postgres.
 	upkeepTimeout = 5 * time.Minute
-	// overhead is the part of a run that is taken for waiting, and not for work.
-	overhead = 5 * time.Second
 )
-
-func (s *schedule) due() bool { return !time.Now().Before(s.next) }
-
-// run runs the task, and plans its next run.
-func (s *schedule) run(task func() error) {
-	began := time.Now()
-	err := task()
-	rest := min(s.rest*(time.Since(began)-overhead), 24*time.Hour)
-	if err != nil { // it may only have waited
-		rest = min(rest, s.every)
-	}
-	s.pause = min(max(2*s.pause, s.first), s.every)
-	s.next = time.Now().Add(max(s.pause, rest))
-}
 
 func newUpkeep(db database.DB, status func() bridge.Status, entries func() []config.Database, gauges upkeepGauges) *upkeep {
 	// The early runs of many databases together load Postgres no more than those of two.
@@ -156,7 +131,7 @@ func (u *upkeep) run(ctx context.Context) error {
 		case hasTables && u.releasing.due():
 			u.releasing.run(func() error { return u.release(ctx) })
 		case prunes && u.pruning.due() && !auditIsFirst:
-			u.pruning.run(func() error { return u.prune(ctx) })
+			u.pruning.runWithRests(ctx, u.prune)
 		case audits:
 			u.audits.runDue(ctx)
 		}

@@ -54,7 +54,7 @@ func (t *pruner) deleteRows(ctx context.Context, l leaf) error {
 		t.deleted += deleted.Rows
 		t.audit.Subtract(deleted)
 		if t.background { // it rests for as long as it has worked
-			wait.For(ctx, time.Since(began))
+			wait.Rest(ctx, time.Since(began))
 		}
 		began = time.Now()
 		return nil

@@ -132,7 +132,7 @@ func (s *scanner) inSteps(ctx context.Context, where string, read func(condition
 		}
 		rest = age + " > " + last
 		firstXID = string(found[0][2])
-		wait.For(ctx, steps.after(time.Since(began), isRecent))
+		wait.Rest(ctx, steps.after(time.Since(began), isRecent))
 	}
 }
 
