@@ -31,6 +31,8 @@ func TestTheSecondSwitchoverIsAsSafeAsTheFirst(t *testing.T) {
 			p.synchronize()
 			p.awaitCopy()
 			awaitText(t, bridge, "/metrics", p.unsafe(0))
+			p.Check(p.standby.SetConf(t.Context(), map[string]string{"sync_replication_slots": "off"}))
+			p.Do(0, "doctor", "has sync_replication_slots = off")
 
 			p.switchOver()
 			p.write("order")

@@ -51,6 +51,10 @@ func (c *checker) reportStandby(h *host, failover replication.Failover) {
 		c.Add(finding.Warning, "standby", h.address+" "+h.risk(), harm, c.copyAdvice(h, failover)...)
 	default:
 		c.OK("standby", "%s has a copy of slot %s", h.address, h.events.name)
+		if h.events.Synced && !h.syncs {
+			c.Add(finding.Note, "standby", h.address+" has sync_replication_slots = off",
+				"unless something calls pg_sync_replication_slots() there, its copy keeps all WAL", "turn that setting on"+failoverGuide)
+		}
 		c.noteRetentionCopy(h)
 	}
 }
