@@ -77,6 +77,30 @@ func TestTwoInstancesCauseNoErrorInPostgres(t *testing.T) {
 	}
 }
 
+func TestAnAuditBesideACommandCausesNoErrorInPostgres(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, options{database: "audit: true"})
+	command := s.Connect()
+	_, err := command.Exec(t.Context(), "SELECT pg_advisory_lock(hashtextextended('walferry audit shop/' || $1, 0))", s.Name)
+	s.Check(err)
+	s.Exec("ALTER ROLE " + s.Name + " SET log_statement = 'all'")
+	expectNoError := s.watchLogs(s.pg)
+	bridge := s.lead()
+	site.Await(t, "two attempts to take the lock", func() error {
+		log, err := os.ReadFile(s.pg.LogFile())
+		if strings.Count(string(log), "'walferry audit ") < 2 {
+			return errors.New("there are fewer")
+		}
+		return err
+	})
+	if report := statusOf(bridge).Audit; report != nil && !report.Time.IsZero() {
+		t.Errorf("got the audit %v while a command has the lock", report)
+	}
+	s.Check(command.Close(t.Context()))
+	bridge.AwaitState("streaming", "verified_rows:1")
+	expectNoError()
+}
+
 func TestARestartOfPostgresBreaksOneSession(t *testing.T) {
 	t.Parallel()
 	s := newScene(t, options{})

@@ -36,19 +36,15 @@ func takeLock(ctx context.Context, o Options) (*lock, context.Context, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	timeout := max(o.Timeout, time.Second)
-	if o.Background {
-		timeout = time.Millisecond
+	refusals, err := conn.Exec(ctx, lockSQL(o))
+	if err != nil {
+		err = explainLock(o, err)
+	} else if o.Background && refusals.RowsAffected() > 0 {
+		err = ErrGaveWay
 	}
-	sql := "set idle_session_timeout = %d; set lock_timeout = %d; select pg_advisory_lock(hashtextextended(%s, 0))"
-	if o.Pooled { // a transaction keeps its session. Between its statements it has no snapshot, so it does not hold VACUUM back
-		sql = `begin isolation level read committed; set local idle_in_transaction_session_timeout = %d; set local lock_timeout = %d;
-			set local statement_timeout = 0; select pg_advisory_xact_lock(hashtextextended(%s, 0))`
-	}
-	_, err = conn.Exec(ctx, fmt.Sprintf(sql, lockExpiry.Milliseconds(), min(timeout, 24*time.Hour).Milliseconds(), replication.QuoteLiteral("walferry audit "+o.Key)))
 	if err != nil {
 		_ = conn.Close(ctx) // it has written nothing
-		return nil, nil, explainLock(o, err)
+		return nil, nil, err
 	}
 	l := &lock{conn: conn}
 	held, end := context.WithCancelCause(ctx)
@@ -60,12 +56,28 @@ func takeLock(ctx context.Context, o Options) (*lock, context.Context, error) {
 	return l, held, nil
 }
 
+// lockSQL takes the lock. In the background it does not wait, and returns a row if another session has the lock. A
+// timeout would leave an error in the server's log.
+func lockSQL(o Options) string {
+	settings := "set idle_session_timeout = %d; set lock_timeout = %d;"
+	function := "advisory_lock"
+	if o.Pooled { // a transaction keeps its session. Between its statements it has no snapshot, so it does not hold VACUUM back
+		settings = `begin isolation level read committed; set local idle_in_transaction_session_timeout = %d; set local lock_timeout = %d;
+			set local statement_timeout = 0;`
+		function = "advisory_xact_lock"
+	}
+	timeout := min(max(o.Timeout, time.Second), 24*time.Hour)
+	settings = fmt.Sprintf(settings, lockExpiry.Milliseconds(), timeout.Milliseconds())
+	call := function + "(hashtextextended(" + replication.QuoteLiteral("walferry audit "+o.Key) + ", 0))"
+	if o.Background {
+		return settings + " select where not pg_try_" + call
+	}
+	return settings + " select pg_" + call
+}
+
 func explainLock(o Options, err error) error {
-	switch {
-	case !match.SQLState(replication.LockNotAvailable)(err):
+	if !match.SQLState(replication.LockNotAvailable)(err) {
 		return fmt.Errorf("take the lock of the audit: %w", err)
-	case o.Background:
-		return ErrGaveWay
 	}
 	return hint.Errorf("wait for it, or raise --timeout", "another command, such as `walferry prune`, has used the totals of the audit for %s", o.Timeout)
 }
