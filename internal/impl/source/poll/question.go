@@ -16,7 +16,7 @@ import (
 func (r *reader) ownSession(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	settings := map[string]string{"default_transaction_isolation": "repeatable read", "default_transaction_read_only": "on", "statement_timeout": "0"}
+	settings := map[string]string{"default_transaction_isolation": "repeatable read", "statement_timeout": "0"}
 	maps.Copy(settings, readSettings)
 	prepared.Enable(ctx, r.conn, settings)
 }
