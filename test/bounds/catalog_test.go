@@ -26,16 +26,9 @@ func TestReplayAfterTheCatalogIsVacuumed(t *testing.T) {
 	_, err = older.Exec(t.Context(), "GRANT SELECT ON outbox TO PUBLIC; COMMIT")
 	s.Check(err)
 	s.Exec("CHECKPOINT")
-
-	for range 2 { // each session advances the retention slot as it begins
-		end := s.Query("SELECT pg_current_wal_insert_lsn()")
-		s.Exec("SELECT pg_logical_emit_message(true, 'filler', repeat('x', 17 << 20))")
-		s.Start("run", "--until-lsn", s.Query("SELECT pg_current_wal_lsn()")).Exit(0)
-		bridge := s.Run()
-		s.AwaitQuery("true", "SELECT (confirmed_flush_lsn > $2)::text FROM pg_replication_slots WHERE slot_name = $1", "walferry_"+s.name+"_retain", end)
-		bridge.Stop()
-		s.Exec("CHECKPOINT")
-	}
+	s.Exec("CHECKPOINT") // each of the two calls of an advance needs a restart point
+	inside := s.Query("SELECT pg_current_wal_insert_lsn()")
+	s.Exec("SELECT pg_logical_emit_message(true, 'filler', repeat('x', 17 << 20))")
 	from, xid := s.Query("SELECT pg_current_wal_lsn()"), s.Query("SELECT pg_current_xact_id()")
 	_, err = writer.Exec(t.Context(), "COMMIT")
 	s.Check(err)
@@ -49,6 +42,9 @@ func TestReplayAfterTheCatalogIsVacuumed(t *testing.T) {
 		}
 		return nil
 	})
+	bridge.Stop()
+	bridge = s.Run() // each session advances the retention slot as it begins
+	s.AwaitQuery("true", "SELECT (confirmed_flush_lsn > $2 AND NOT active)::text FROM pg_replication_slots WHERE slot_name = $1", "walferry_"+s.name+"_retain", inside)
 	s.Exec("REVOKE SELECT ON outbox FROM PUBLIC") // or else VACUUM freezes the newer row of the catalog, which then stands in for the removed one
 	s.Exec("VACUUM pg_class")
 	s.Do(0, "replay --to stdout --from-lsn "+from, "open")

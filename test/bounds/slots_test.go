@@ -117,6 +117,14 @@ func TestRetentionSlotStaysWithinItsSize(t *testing.T) {
 		})
 	}
 	fill(48)
+	end := s.Query("SELECT pg_current_wal_lsn()")
+	site.Await(t, "the slot of the events to free that WAL", func() error { // the retention slot waits for it
+		s.Exec("SELECT pg_log_standby_snapshot()")
+		if s.slot("", "(restart_lsn >= '"+end+"')::text") != "true" {
+			return fmt.Errorf("its restart_lsn is %s", s.slot("", "restart_lsn"))
+		}
+		return nil
+	})
 	s.Do(0, "pause")
 	fill(12)
 	if s.slot("_retain", "(confirmed_flush_lsn <= '"+s.slot("", "confirmed_flush_lsn")+"')::text") != "true" {

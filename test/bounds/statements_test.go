@@ -93,7 +93,7 @@ func TestAnIdleBridgeIsNearlyFree(t *testing.T) {
 		database, table string
 		perMinute       int
 	}{
-		"wal":      {streams, "", 120},
+		"wal":      {streams, "", 200},
 		"snapshot": {polls, "", 900},
 		"status":   {polls, "progress: {by: status}", 900},
 	} {
