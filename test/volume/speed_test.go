@@ -20,9 +20,10 @@ import (
 )
 
 var (
-	tableRows = flag.Int("rows", 2_000_000, "the rows of the large table")
-	pairs     = flag.Int("pairs", 3, "how often each binary repairs a lost slot")
-	base      = flag.String("base", "72e1db4f", "the commit to compare with; none if empty")
+	tableRows    = flag.Int("rows", 2_000_000, "the rows of the large table")
+	pairs        = flag.Int("pairs", 3, "how often each binary repairs a lost slot")
+	deletesTopic = flag.Bool("deleted-topic", true, "also repair a deleted topic, which takes longer than reconcile")
+	base         = flag.String("base", "72e1db4f", "the commit to compare with; none if empty")
 )
 
 // steadyRate is the number of events a second beside the jobs.
@@ -124,17 +125,28 @@ func TestTimes(t *testing.T) {
 	}
 }
 
+// awaitEvents waits in steps, because a backlog may take longer than site.Await allows.
+func (s shop) awaitEvents(bridge *site.Process, want int) {
+	for bridge.AwaitStatus()["events"].(float64) < float64(want) {
+		site.AwaitMore(bridge)
+		<-time.After(time.Second)
+	}
+}
+
 func (s shop) measureJobs(samples site.Samples) {
 	s.Exec("ALTER ROLE postgres SET temp_file_limit = '100MB'")
 	bridge := s.Run()
+	s.awaitEvents(bridge, *tableRows)
 	s.CaughtUp()
 	samples.Add("reconcile, seconds", s.seconds([]string{"reconcile"})) // beside the bridge's first pass
 	samples.Add("prune without an old row, seconds", s.seconds([]string{"prune", "--keep", "8d"}))
 	samples.Add("audit, seconds", s.seconds([]string{"audit"}))
 
-	_, err := s.kafkaAdmin().DeleteTopic(s.T.Context(), s.Name+".rare")
-	s.Check(err)
-	samples.Add("repair of a deleted topic with 100 rows, seconds", s.seconds([]string{"repair", "--yes"}, "published 100 rows"))
+	if *deletesTopic {
+		_, err := s.kafkaAdmin().DeleteTopic(s.T.Context(), s.Name+".rare")
+		s.Check(err)
+		samples.Add("repair of a deleted topic with 100 rows, seconds", s.seconds([]string{"repair", "--yes"}, "published 100 rows"))
+	}
 
 	samples.Add("run, peak MB", peakMB(bridge))
 	bridge.Stop()
