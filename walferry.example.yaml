@@ -42,7 +42,7 @@ databases:
       # The maximum number of rows in one query, 1 to 10000. A batch also ends at 512 KiB.
       batch: 1000
       # A NOTIFY on this channel starts a poll at once, or within 25 ms under load. `walferry init` adds a trigger to a new table, and
-      # `walferry doctor` prints one for others. It slows each commit, and does not work through a pooler.
+      # `walferry doctor` prints one for others. It slows each commit, and does not work through a pooler in transaction mode.
       notify: ""
       # How long standbys wait for a leader that has crashed or is frozen, 1s to 5m.
       lease: 10s

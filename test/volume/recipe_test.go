@@ -90,6 +90,12 @@ func TestPartitioningFailsNoInsertAndScansUnderNoLock(t *testing.T) {
 	}
 	s.AwaitQuery("4 1", "SELECT count(DISTINCT tableoid) || ' ' || (SELECT count(*) FROM outbox_default) FROM outbox")
 	s.streaming(func() { s.Do(0, "reconcile") })
+
+	// The row in the default partition must not keep the job from creating the partitions of other days.
+	s.Exec("DROP EVENT TRIGGER refuse_scans")
+	s.migrate(strings.Replace(blocks[len(blocks)-1][1], "(1, 14)", "(1, 32)", 1))
+	s.fill(1, "-31 days")
+	s.AwaitQuery("1", "SELECT count(*) FROM outbox_default")
 }
 
 func TestPartitioningRefusesRandomIDs(t *testing.T) {

@@ -15,7 +15,7 @@ func newFailoverGauge(registry prometheus.Registerer) *prometheus.GaugeVec {
 	return promauto.With(registry).NewGaugeVec(prometheus.GaugeOpts{
 		Namespace: "walferry",
 		Name:      "failover_unsafe",
-		Help: "1 if a standby server in the DSN has no usable copy of a slot with failover, or has slots from its time as the primary. " +
+		Help: "1 if a standby server in the DSN has no usable copy of the slot, or still has walferry's slots from its time as the primary. " +
 			"The leader checks every 5 minutes, and every minute while it is 1.",
 	}, []string{"database", "server"})
 }
