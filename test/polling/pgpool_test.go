@@ -93,7 +93,7 @@ func TestStateThroughPgpool(t *testing.T) {
 	}
 }
 
-// Pgpool-II passes the primary's process ID on, so the reader prepares its statements. An outdated standby would answer each question with no.
+// An outdated standby would answer each question with no.
 func TestQuestionsThroughPgpool(t *testing.T) {
 	each(t, []way{bySnapshot, byStatus}, func(t *testing.T, way way) {
 		b := newBalanced(t)
@@ -101,11 +101,11 @@ func TestQuestionsThroughPgpool(t *testing.T) {
 		b.pauseStandby()
 		w.dsn = b.through
 		p := w.configure(way.keys).run()
-		w.awaitQuestion()
+		w.awaitStatement("walferry:question")
 		w.Exec(insert(1))
 		w.expect("1")
-		w.awaitQuestion()
-		b.standby.AwaitQuery("0", "SELECT count(*) FROM pg_stat_activity WHERE query ~ '(prepare|execute) walferry'")
+		w.awaitStatement("walferry:question")
+		b.standby.AwaitQuery("0", "SELECT count(*) FROM pg_stat_activity WHERE query ~ 'walferry:[q]uestion'")
 		expectOneSession(p)
 	})
 }

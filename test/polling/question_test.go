@@ -12,8 +12,14 @@ import (
 // awaitQuestion waits until the reader has asked a prepared question, and has not read after it.
 func (w *world) awaitQuestion() {
 	w.T.Helper()
+	w.awaitStatement("walferry:question */ execute")
+}
+
+// awaitStatement waits until a session's last statement is new, and has this text.
+func (w *world) awaitStatement(text string) {
+	w.T.Helper()
 	w.AwaitQuery("1", `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle'
-		AND query LIKE '%walferry:question */ execute%' AND query_start > $1`, w.Query("SELECT clock_timestamp()"))
+		AND strpos(query, $1) > 0 AND query_start > $2`, text, w.Query("SELECT clock_timestamp()"))
 }
 
 func expectOneSession(p *site.Process) {
