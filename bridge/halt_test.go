@@ -257,7 +257,11 @@ func TestSeveralCulpritsThatOnlyTheBrokersKnow(t *testing.T) {
 			committed := kgo.FetchIsolationLevel(kgo.ReadCommitted())
 			var got []string
 			for _, record := range r.records("outbox.event.order", committed) {
-				got = append(got, string(record.Headers[0].Value))
+				id := string(record.Headers[0].Value)
+				// If the client divides the transaction into batches, the next session repeats those before the refused one.
+				if exactlyOnce || !slices.Contains(got, id) {
+					got = append(got, id)
+				}
 			}
 			if letters := len(r.records(deadLetterTopic, committed)); !slices.Equal(got, ids(0, 3)) || letters != 2 {
 				t.Errorf("exactly once %t: delivered %v, and %d dead letters", exactlyOnce, got, letters)
