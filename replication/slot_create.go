@@ -79,7 +79,12 @@ func (s *SlotCreator) Copy(ctx context.Context, from, slot string) error {
 	if _, err := s.conn.Exec(ctx, fmt.Sprintf(copySQL, QuoteLiteral(from), QuoteLiteral(slot), false)).ReadAll(); err != nil {
 		return fmt.Errorf("create slot %q as a copy of %q: %w", slot, from, err)
 	}
-	return s.SetFailover(ctx, slot)
+	const undefinedObject = "42704"
+	err := s.SetFailover(ctx, slot)
+	if sqlState(err) == undefinedObject { // as if the slot were dropped a moment later: its next reader reports that
+		return nil
+	}
+	return err
 }
 
 // Close closes the connection, which drops the temporary slot. If slot creation was interrupted, Close waits for pgconn to send its cancel request.
