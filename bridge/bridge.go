@@ -185,7 +185,8 @@ func (b *Bridge) Run(ctx context.Context) error {
 // rotated. That error is retryable, because the next attempt may read the new secret.
 func (b *Bridge) classify(err error) classification {
 	v := classify(err)
-	rotated := b.hasWorked() && badSecret(err)
+	waitsForSecret := b.out.Streamed || (b.established && b.options.Until == 0)
+	rotated := waitsForSecret && badSecret(err)
 	refusedForNow := v.class == Fatal && (rotated || b.refusedAsStandby(err))
 	if refusedForNow || b.waitsOut(err) {
 		v.class = Retry
