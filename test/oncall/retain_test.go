@@ -52,3 +52,22 @@ func TestRetainDoesNotRereadWALBehindATransaction(t *testing.T) {
 		})
 	}
 }
+
+func TestAReloadAdvancesANewRetentionSlot(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, options{database: "audit: false"})
+	s.lead()
+	s.edit("audit: false", "retain: {max_bytes: 4MiB}")
+	s.Do(0, "init", "run `walferry reload`")
+	s.Do(0, "reload")
+	const position = "SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name LIKE '%retain'"
+	created := s.Query(position)
+	site.Await(t, "the retention slot to advance", func() error {
+		s.Exec("SELECT pg_logical_emit_message(true, 'filler', repeat('x', 1000000)), pg_log_standby_snapshot()")
+		s.CaughtUp()
+		if s.Query(position) == created {
+			return fmt.Errorf("it is still at %s", created)
+		}
+		return nil
+	})
+}

@@ -59,6 +59,24 @@ func TestAStandbySurvivesWhatItsLeaderSurvives(t *testing.T) {
 	}
 }
 
+func TestAReloadWithAWrongPasswordKeepsBothInstances(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, options{})
+	s.requirePasswords("host")
+	leader := s.lead()
+	standby := s.Run()
+	standby.AwaitState("standby")
+	s.edit("password: "+secret, "password: wrong")
+	for _, p := range []*site.Process{leader, standby} {
+		p.Reload("failed")
+		p.AwaitOutput("28P01")
+	}
+	s.write("order")
+	s.CaughtUp()
+	leader.Stop()
+	standby.AwaitState("streaming")
+}
+
 func TestTwoInstancesCauseNoErrorInPostgres(t *testing.T) {
 	t.Parallel()
 	for name, o := range map[string]options{"wal": {}, "polling": {polls: true}, "state in Postgres": {stateInPostgres: true}} {

@@ -1,6 +1,7 @@
 package oncall
 
 import (
+	"os"
 	"strings"
 	"testing"
 
@@ -40,6 +41,27 @@ func TestTheSecondSwitchoverIsAsSafeAsTheFirst(t *testing.T) {
 			p.Do(0, "reconcile")
 		})
 	}
+}
+
+func TestDoctorLeadsToTheSettingThatACopyLacks(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, options{pg: primaryOf(t, "18")})
+	incomplete := copiesSlots
+	incomplete.Settings = map[string]string{"hot_standby_feedback": "off"}
+	standby, err := s.pg.Standby(t.Context(), incomplete)
+	s.Check(err)
+	t.Cleanup(func() { _ = standby.Close() })
+	s.edit(addressOf(s.pg), addressOf(s.pg)+","+addressOf(standby))
+	s.lead()
+
+	s.Do(1, "doctor", "lacks slot", "read its log")
+	log, err := os.ReadFile(standby.LogFile())
+	s.Check(err)
+	if !strings.Contains(string(log), `requires "hot_standby_feedback"`) {
+		t.Fatalf("the log does not name the setting:\n%s", log)
+	}
+	s.Check(standby.SetConf(t.Context(), map[string]string{"hot_standby_feedback": "on"}))
+	(&pair{s, standby}).awaitCopy()
 }
 
 func TestOnlyAPromotionBringsTheRetentionSlotBack(t *testing.T) {

@@ -98,6 +98,41 @@ func TestPartitioningFailsNoInsertAndScansUnderNoLock(t *testing.T) {
 	s.AwaitQuery("1", "SELECT count(*) FROM outbox_default")
 }
 
+func TestKeepAndTheDailyJobWorkWithTheRoleOfInit(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, brokers.Kafka)
+	s.Source.Keys.Database = "slot: $NAME, publication: walferry"
+	s.Exec(shopTable)
+	admin := s.DSN
+	s.DSN = s.DSNOf(s.Name)
+	s.Use(withAudit, site.Keys{Database: "keep: 7d", Table: "order_column: walferry_order"})
+	s.DSN = admin
+	s.Do(0, "init --admin-dsn "+admin)
+	s.fill(10, "8 days")
+	s.fill(10, "1 day")
+
+	blocks := partitioningRecipe(s.Site)
+	dailyJob := blocks[len(blocks)-1][1]
+	var said string
+	for _, block := range blocks[:len(blocks)-1] {
+		if block[0] == "sql" {
+			s.migrate(block[1])
+		} else {
+			said = s.Do(0, strings.TrimPrefix(block[1], "walferry "), "OWNER TO")
+		}
+	}
+	s.Exec(regexp.MustCompile(`ALTER TABLE .* OWNER TO \S+;`).FindString(said))
+	s.Exec("GRANT CREATE ON SCHEMA public TO " + s.Name)
+	s.migrate("SET ROLE " + s.Name + ";" + dailyJob)
+
+	s.fill(1, "-13 days")
+	s.streaming(func() {
+		s.AwaitQuery("11", "SELECT count(*) FROM outbox")
+		s.AwaitDo(0, "status")
+	})
+	s.AwaitQuery("0", "SELECT count(*) FROM outbox_default")
+}
+
 func TestPartitioningRefusesRandomIDs(t *testing.T) {
 	t.Parallel()
 	s := site.New(t)

@@ -16,7 +16,7 @@ func Release(t *testing.T, commit string) string {
 	const script = `git -C "$(git rev-parse --show-toplevel)" archive "$1" | tar -x -C "$2"
 		CGO_ENABLED=0 go build -C "$2" -buildvcs=false -trimpath -o walferry ./cmd/walferry`
 	if output, err := exec.CommandContext(t.Context(), "sh", "-ec", script, "sh", commit, dir).CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v\n%s", commit, err, output)
+		t.Fatalf("build %s, which needs a clone with its history (git fetch --unshallow): %v\n%s", commit, err, output)
 	}
 	return filepath.Join(dir, "walferry")
 }

@@ -5,31 +5,11 @@ package faults
 import (
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
-
-// formerBinary builds a release from the repository's history.
-func formerBinary(t *testing.T, former string) string {
-	t.Helper()
-	dir := t.TempDir()
-	path := filepath.Join(dir, "walferry")
-	build := exec.Command("sh", "-c", `git -C "$ROOT" archive --format=tar `+former+` | tar -x && go build -buildvcs=false -trimpath -o "$BINARY" ./cmd/walferry`)
-	root, err := filepath.Abs("../../..")
-	if err != nil {
-		t.Fatal(err)
-	}
-	build.Dir = t.TempDir()
-	build.Env = append(os.Environ(), "CGO_ENABLED=0", "ROOT="+root, "BINARY="+path)
-	if output, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build %s, which needs a clone with its history (git fetch --unshallow): %v\n%s", former, err, output)
-	}
-	return path
-}
 
 // chosenReleases returns the releases that RELEASES names, the oldest first.
 func chosenReleases(t *testing.T) []string {
@@ -50,7 +30,7 @@ func chosenReleases(t *testing.T) []string {
 func upgrade(f *faultRun) {
 	for _, release := range chosenReleases(f.T) {
 		f.Logf("from %s", release)
-		upgradeFrom(f, formerBinary(f.T, release))
+		upgradeFrom(f, site.Release(f.T, release))
 	}
 }
 
