@@ -62,15 +62,19 @@ func (w *world) restartTable(crashed bool) {
 	}
 }
 
-// planHiddenCrash breaks no connection. Before it, a poll may see transactions that leave nothing on disk, and whose IDs are used again.
 func planHiddenCrash(w *world, r *rand.Rand, f *fault) {
+	crashUnnoticed(w, f, func() { <-time.After(upTo(r, 3*w.profile.polling.interval)) })
+}
+
+// crashUnnoticed breaks no connection. During wait, a poll may see transactions that leave nothing on disk, and whose IDs are used again.
+func crashUnnoticed(w *world, f *fault, wait func()) {
 	t := w.table
 	t.mu.Lock()
 	for range 20 {
 		t.abort(t.begin())
 	}
 	t.mu.Unlock()
-	<-time.After(upTo(r, 3*w.profile.polling.interval))
+	wait()
 	w.struck(f)
 	w.restartTable(true)
 	for range 3 {
@@ -165,7 +169,20 @@ func strikeSnapshots(w *world, r *rand.Rand, long *transaction) {
 	strike(w, r, []*fault{pick(r, &sigterm, &messageFailed)})
 	covered(w, "after the end of a session")
 	if r.IntN(2) == 0 { // a crash ends the long transaction, which the other seeds still need
-		strike(w, r, []*fault{&hiddenCrash})
+		crashUnnoticed(w, &hiddenCrash, w.table.awaitRead)
+	}
+}
+
+// awaitRead waits for the next full read. Only that advances the snapshot of an idle session.
+func (t *table) awaitRead() {
+	reads := func() int {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		return t.reads
+	}
+	before := reads()
+	for deadline := time.Now().Add(settleWithin); reads() == before && time.Now().Before(deadline); {
+		<-time.After(50 * time.Millisecond)
 	}
 }
 

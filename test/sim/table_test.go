@@ -29,6 +29,7 @@ type table struct {
 	commits   int64 // stands for the end of the WAL
 	started   int64 // pg_postmaster_start_time
 	locked    int   // how many transactions have locked the table
+	reads     int   // how many polls have read rows, and not only asked for them
 	record    tuple // walferry_poll.pollers
 	lease     []tuple
 	settings  map[string]string // of the present transaction
@@ -273,6 +274,9 @@ func (t *table) execute(p *process, sql string) (result walsender.Result, wrote 
 	case begins("select to_jsonb(p)"):
 		return t.recordJSON(), false
 	case begins("select "):
+		if strings.Contains(sql, " as guard, ") {
+			t.reads++
+		}
 		parser := newParser(t, sql[len("select"):])
 		q := parser.query()
 		if len(parser.tokens) > 0 {
