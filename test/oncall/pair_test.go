@@ -23,14 +23,18 @@ func primaryOf(t *testing.T, version string) *servers.PG {
 	return site.PostgresOf(t, version, servers.PostgresOptions{Settings: map[string]string{"wal_keep_size": "128MB", "max_slot_wal_keep_size": "50GB"}})
 }
 
-// withStandby adds a standby server to the scene's Postgres, and to the DSN in its file.
-func withStandby(s *scene) *pair {
-	s.Exec("SELECT pg_current_xact_id(), pg_switch_wal()") // the slots are older than the standby server
-	standby, err := s.pg.Standby(s.T.Context(), copiesSlots)
+// addStandbyServer adds a standby server to the scene's Postgres, and to the DSN in its file.
+func (s *scene) addStandbyServer(o servers.StandbyOptions) *servers.PG {
+	standby, err := s.pg.Standby(s.T.Context(), o)
 	s.Check(err)
 	s.T.Cleanup(func() { _ = standby.Close() })
 	s.edit(addressOf(s.pg), addressOf(s.pg)+","+addressOf(standby))
-	p := &pair{s, standby}
+	return standby
+}
+
+func withStandby(s *scene) *pair {
+	s.Exec("SELECT pg_current_xact_id(), pg_switch_wal()") // the slots are older than the standby server
+	p := &pair{s, s.addStandbyServer(copiesSlots)}
 	p.synchronize()
 	return p
 }

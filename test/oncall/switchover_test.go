@@ -48,10 +48,7 @@ func TestDoctorLeadsToTheSettingThatACopyLacks(t *testing.T) {
 	s := newScene(t, options{pg: primaryOf(t, "18")})
 	incomplete := copiesSlots
 	incomplete.Settings = map[string]string{"hot_standby_feedback": "off"}
-	standby, err := s.pg.Standby(t.Context(), incomplete)
-	s.Check(err)
-	t.Cleanup(func() { _ = standby.Close() })
-	s.edit(addressOf(s.pg), addressOf(s.pg)+","+addressOf(standby))
+	standby := s.addStandbyServer(incomplete)
 	s.lead()
 
 	s.Do(1, "doctor", "lacks slot", "read its log")
@@ -103,10 +100,7 @@ func TestOnlyAServerThatShouldHaveACopyIsUnsafe(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScene(t, options{pg: primaryOf(t, c.version), database: "keep: 1h, " + c.keys})
-			standby, err := s.pg.Standby(t.Context(), servers.StandbyOptions{Slot: "standby1"})
-			s.Check(err)
-			t.Cleanup(func() { _ = standby.Close() })
-			s.edit(addressOf(s.pg), addressOf(s.pg)+","+addressOf(standby))
+			standby := s.addStandbyServer(servers.StandbyOptions{Slot: "standby1"})
 			if c.down {
 				s.Check(standby.Stop("fast"))
 			}
