@@ -35,6 +35,10 @@ func (im *importer) advices() []advice {
 			"quarkus:*converter* quarkus:*transforms* quarkus:debezium.topic.* quarkus:topic.*", "", true,
 			"Debezium Server ignores it, because it is not below debezium.source, .format or .transforms; so does walferry",
 		},
+		{
+			"ignored:producer.*", "", false,
+			"Kafka Connect ignores it in a connector, because it is not below producer.override; so does walferry. Give the worker's settings with --worker",
+		},
 		// These change nothing in what the router writes, or are reported with the setting that uses them.
 		{"tombstones.on.delete message.key.columns predicates predicates.* topic.cache.size *.schemas.cache.size *.plugin.version " +
 			"*.converter.converter.type *.delegate.converter.type.* *tracing.operation.name", ".*", false, ""},

@@ -110,3 +110,16 @@ func TestTablesAndSlots(t *testing.T) {
 		"plugin.name=PGOUTPUT":                "slot: debezium\n|differences []",
 	})
 }
+
+func TestOnlyOverridesOfAConnectorChangeTheProducer(t *testing.T) {
+	const ignored = ": Kafka Connect ignores"
+	expectAll(t, connector, worker+"producer.security.protocol=SSL\n", map[string]string{
+		"producer.bootstrap.servers=c:3":       "brokers [a:1 b:2]|producer.bootstrap.servers" + ignored,
+		"producer.security.protocol=PLAINTEXT": "enabled: true|producer.security.protocol" + ignored,
+		"producer.partitioner.class=Own":       "differences []|producer.partitioner.class" + ignored,
+		"producer.sasl.jaas.config=hunter2":    "producer.sasl.jaas.config" + ignored,
+
+		"producer.override.bootstrap.servers=c:3":       "brokers [c:3]",
+		"producer.override.security.protocol=PLAINTEXT": "enabled: false",
+	})
+}

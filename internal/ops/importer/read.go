@@ -47,14 +47,20 @@ func read(in Input) (*importer, error) {
 		im.addServer(connector)
 		return im, nil
 	}
-	const codec = "producer.compression.type"
-	if _, given := connector[codec]; given {
-		im.notef("%s: Kafka Connect ignores it in a connector, where it is named producer.override.compression.type; so does walferry", codec)
-		delete(connector, codec)
-	}
-	im.add("", connector)
-	im.add("producer.", im.cut("producer.override."))
+	im.addConnector(connector)
 	return im, nil
+}
+
+// addConnector adds the settings of a connector of Kafka Connect. Only those below producer.override replace the worker's for the producer.
+func (im *importer) addConnector(connector settings) {
+	const override = "producer.override."
+	for key, s := range connector {
+		if strings.HasPrefix(key, "producer.") && !strings.HasPrefix(key, override) {
+			key = "ignored:" + key
+		}
+		im.add("", settings{key: s})
+	}
+	im.add("producer.", im.cut(override))
 }
 
 func readWorker(data []byte) (settings, error) {
