@@ -50,7 +50,7 @@ func TestASlotThatAnUninstallHasLeftCanBeDropped(t *testing.T) {
 	u.createSecrets(u.postgres)
 	u.deploy("")
 	u.run("helm uninstall shop --cascade=foreground --wait")
-	u.AwaitQuery("false", "SELECT active FROM pg_replication_slots")
+	u.AwaitQuery("false", "SELECT bool_or(active) FROM pg_replication_slots")
 
 	u.deploy("--set replicas=0,init.enabled=false")
 	u.run(u.manual("kubectl create job"))

@@ -40,7 +40,8 @@ func TestANewPasswordNeedsNoRollout(t *testing.T) {
 		u.Exec("ALTER ROLE walferry PASSWORD 'rotated'")
 		u.Exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'walferry'")
 		u.run(fmt.Sprintf(`kubectl patch secret walferry -p '{"stringData": {"dsn": "postgres://walferry:rotated@%s/%s"}}'`, u.postgres, u.Name))
-		u.AwaitQuery("true", "SELECT confirmed_flush_lsn >= $1::text::pg_lsn FROM pg_replication_slots", u.Query("SELECT pg_current_wal_lsn()"))
+		u.AwaitQuery("true", "SELECT confirmed_flush_lsn >= $1::text::pg_lsn FROM pg_replication_slots WHERE slot_name = 'walferry'",
+			u.Query("SELECT pg_current_wal_lsn()"))
 		u.awaitRollout()
 	})
 	orders.Prove(u.payloads("order"))
