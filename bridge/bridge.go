@@ -20,6 +20,7 @@ import (
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/keepalive"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/retryafter"
 	"github.com/walferry/walferry/internal/lib/wait"
@@ -126,7 +127,7 @@ const (
 // Run runs replication sessions until ctx is done or the LSN in Options.Until is confirmed; then it drains and returns nil. It returns an *Error if
 // retrying cannot help, or if ctx ends while it waits for the operator's decision about an unpublishable event.
 func (b *Bridge) Run(ctx context.Context) error {
-	ctx, closeReaders := wiring.ShareReaders(ctx)
+	ctx, closeReaders := wiring.ShareReaders(keepalive.Disable(ctx))
 	defer closeReaders()
 	stop, reached := context.WithCancel(ctx)
 	defer reached()

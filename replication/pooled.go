@@ -16,7 +16,7 @@ import (
 // ConnectPooled is ConnectSQL for a connection that may pass a pooler in transaction mode. It changes nothing in a session that others may get,
 // and the caller may change nothing in any: each transaction begins with LocalSettings.
 func ConnectPooled(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	cfg = forSQL(cfg)
+	cfg = forSQL(ctx, cfg)
 	tracked := map[string]string{"client_encoding": "UTF8", "standard_conforming_strings": "on"} // poolers keep these for each client
 	maps.Copy(cfg.RuntimeParams, tracked)
 	conn, err := pghosts.Connect(ctx, cfg)

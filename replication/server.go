@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/keepalive"
 	"github.com/walferry/walferry/internal/lib/pghosts"
 )
 
@@ -111,8 +112,9 @@ func ConnectSQL(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 const cachedStatements = 32
 
 // forSQL returns a copy of cfg for an SQL connection.
-func forSQL(cfg *pgx.ConnConfig) *pgx.ConnConfig {
+func forSQL(ctx context.Context, cfg *pgx.ConnConfig) *pgx.ConnConfig {
 	cfg = cfg.Copy()
+	keepalive.Configure(ctx, &cfg.Config)
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
 	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], "walferry")
 	cfg.StatementCacheCapacity = min(cfg.StatementCacheCapacity, cachedStatements)
@@ -122,7 +124,7 @@ func forSQL(cfg *pgx.ConnConfig) *pgx.ConnConfig {
 
 // connectSQL is ConnectSQL with more settings, to which it adds its own.
 func connectSQL(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]string) (*pgx.Conn, error) {
-	cfg = forSQL(cfg)
+	cfg = forSQL(ctx, cfg)
 	conn, err := pghosts.Connect(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("connect to Postgres: %w", &connectError{err})

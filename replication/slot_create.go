@@ -11,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/keepalive"
 )
 
 // SlotCreator creates the initial replication slot, or the replacement for a lost one. The slot is temporary until Persist, so a
@@ -33,6 +34,9 @@ type SlotCreator struct {
 
 // NewSlotCreator opens a replication connection. It fails with ErrOtherServer unless it reaches the given server.
 func NewSlotCreator(ctx context.Context, cfg *pgx.ConnConfig, server Server) (*SlotCreator, error) {
+	cfg = cfg.Copy()
+	// While a walsender creates a slot, it accepts only the messages of a stream. This status update confirms nothing.
+	keepalive.ConfigureWith(ctx, &cfg.Config, appendUpdate(nil, 0, 0, time.Now(), false))
 	w, err := connectWalsender(ctx, cfg, "walferry", server)
 	if err != nil {
 		return nil, err
@@ -46,6 +50,10 @@ const copySQL = "select lsn from pg_copy_logical_replication_slot(%s, %s, %t)"
 // Create creates a temporary slot. It blocks until all transactions that are currently open have ended, in any database of the server.
 // That is a wait for locks, so a lock_timeout would end it.
 func (s *SlotCreator) Create(ctx context.Context) error {
+	// A status update would start this timeout.
+	if err := applySettings(ctx, s.conn, map[string]string{"wal_sender_timeout": "0"}); err != nil {
+		return err
+	}
 	created, err := pglogrepl.CreateReplicationSlot(ctx, s.conn, QuoteIdentifier(s.name), "pgoutput", pglogrepl.CreateReplicationSlotOptions{
 		Temporary: true, Mode: pglogrepl.LogicalReplication, SnapshotAction: "EXPORT_SNAPSHOT",
 	})

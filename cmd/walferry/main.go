@@ -20,6 +20,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/keepalive"
 	"github.com/walferry/walferry/internal/lib/quote"
 )
 
@@ -100,7 +101,7 @@ func execute(args []string) int {
 	defer traceCommands(root)()
 	root.SetArgs(args)
 	a := &advisor{}
-	ctx, closeReaders := wiring.ShareReaders(context.Background())
+	ctx, closeReaders := wiring.ShareReaders(keepalive.Enable(context.Background()))
 	defer closeReaders()
 	cmd, err := root.ExecuteContextC(withAdvisor(ctx, a))
 	if _, ok := errors.AsType[*usageError](err); ok {
