@@ -135,6 +135,7 @@ var (
 	synchronousGauge   = gauge("synchronous_standby", "1 while synchronous_standby_names matches walferry, so that a COMMIT may wait for the broker.")
 	openLettersGauge   = gauge("dead_letters_open", "Dead letters that are neither published nor discarded, including parked events.")
 	parkedKeysGauge    = gauge("parked_keys", "Keys whose events wait for a dead letter.")
+	lostWALGauge       = gauge("lost_wal_ranges", "Ranges of WAL with published events that a promotion has discarded. Each counts for a day after it was found.")
 	checkpointGauge    = gauge("checkpoint_timestamp_seconds", "When the last checkpoint was written, Unix time.")
 	retentionGauge     = gauge("retention_slot_up", "1 if the retention slot is healthy, 0 if it needs attention.")
 	retentionWALGauge  = gauge("retention_slot_wal_bytes", "WAL that Postgres keeps on disk for replays.")
@@ -186,6 +187,9 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 		if u := s.Undelivered; u != nil {
 			set(openLettersGauge, float64(u.DeadLetters))
 			set(parkedKeysGauge, float64(u.ParkedKeys))
+		}
+		if stored := s.Local.Stored; stored != nil && !s.Polls {
+			set(lostWALGauge, float64(len(stored.LostWAL.Recent())))
 		}
 		if at := b.monitor.Record().Checkpointed; !at.IsZero() {
 			set(checkpointGauge, float64(at.Unix()))

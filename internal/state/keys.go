@@ -40,6 +40,8 @@ const (
 	LettersKey Key = "/letters/1"
 	// RepairedKey has the LSN at which a command last published missing rows. It has the fixed fields of a Repaired.
 	RepairedKey Key = "/repaired/1"
+	// LostWALKey has the published WAL that promotions have discarded: the fixed fields of a LostWAL for each of the last ten.
+	LostWALKey Key = "/lost-wal/1"
 	// HaltKey has the note about the event before which the bridge has halted: one error, halt.MaxID bytes of the id, and no payload.
 	HaltKey Key = "/poison"
 	// StopKey has the note about another error that has ended the bridge: one error and its hint.

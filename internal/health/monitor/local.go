@@ -32,6 +32,7 @@ type Stored struct {
 	SetUp     bool         // the source may be set up, as far as the store tells
 	Moved     time.Time    // the earliest time since which events are known not to have moved, or zero
 	Instances state.Values // see state.OfInstances
+	LostWAL   state.LostRanges
 	// Acknowledged is the number of events in the latest record of a leader, if that says that they flow.
 	Acknowledged int64
 }
@@ -40,6 +41,7 @@ type Stored struct {
 func StoredOf(values state.Values, base string, passed *checkpoint.Checkpoint) *Stored {
 	s := &Stored{SetUp: passed != nil, Instances: state.OfInstances(values, base)}
 	s.Acknowledged = acknowledgedByLeader(values, base)
+	s.LostWAL = state.LostRangesIn(values, base)
 	var times []time.Time
 	if passed != nil {
 		times = append(times, passed.Time)

@@ -49,8 +49,11 @@ func (v view) Letters() []state.Letter { return *cmp.Or(v.Local.Letters, new([]s
 // warning is a sentence in two parts, because only the hint has commands.
 type warning struct{ Reason, Hint string }
 
-// Warnings returns the failed reloads, and what differs between the instances.
+// Warnings returns the lost WAL, the failed reloads, and what differs between the instances.
 func (v view) Warnings() (all []warning) {
+	for _, lost := range cmp.Or(v.Local.Stored, &monitor.Stored{}).LostWAL.Recent() {
+		all = append(all, warning{Reason: lost.String(), Hint: " (hint: " + state.LostWALHint + ")"})
+	}
 	for _, f := range v.Instances.Findings() {
 		whole := instance.Sentence(f)
 		f.Cure = nil

@@ -22,6 +22,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/status"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -55,6 +56,9 @@ func (o *Options) checkDatabase(ctx context.Context, db config.Database, b findi
 	p.checkPause(ctx)
 	p.checkMessages()
 	p.checkInstances(view, o.Version)
+	for _, lost := range view.LostWAL() {
+		p.Add(Note, "promotion", lost.String(), "publishing continues", state.LostWALHint)
+	}
 	p.checkHosts(ctx) // last, because a silent host may use up the time
 	return withSubjects(report("database "+db.Name, p.List), p.DB.Database)
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
 )
 
 // Report is what `walferry status` prints for a database.
@@ -43,8 +44,10 @@ type Report struct {
 	Behind    *float64      `json:"seconds_behind,omitempty"`
 	Instances instance.List `json:"instances,omitempty"`
 	Unlisted  string        `json:"instances_unknown,omitempty"` // why some may be missing
-	Warnings  []string      `json:"warnings,omitempty"`          // about the instances, their files, and open gaps
+	Warnings  []string      `json:"warnings,omitempty"`          // about the instances, their files, open gaps and lost WAL
 
+	// LostWAL has the ranges with published events that a promotion has discarded, for a day after they were found.
+	LostWAL []state.LostWAL `json:"lost_wal,omitempty"`
 	// Leftovers are the inactive slots of walferry's that the configuration does not have.
 	Leftovers []readers.Leftover `json:"leftover_slots,omitempty"`
 	// IgnoredTopics is ignore.topics of the command's configuration.
@@ -96,6 +99,10 @@ func (v *View) report(ctx context.Context, local Local, version string) Report {
 	}
 	if gaps := source.OpenGaps(v.values, v.DB.CheckpointKey()); len(gaps) > 0 {
 		r.Warnings = append(r.Warnings, fmt.Sprintf("%s (hint: %s)", source.GapAccepted, source.HowToCloseGap(gaps[0])))
+	}
+	r.LostWAL = v.LostWAL()
+	for _, lost := range r.LostWAL {
+		r.Warnings = append(r.Warnings, fmt.Sprintf("%s (hint: %s)", lost, state.LostWALHint))
 	}
 	r.omitSettledLoss(ctx, v)
 	r.judge(ctx, v)

@@ -140,6 +140,11 @@ func (v *View) Findings(version string) finding.List {
 	return found
 }
 
+// LostWAL returns the published WAL that promotions have discarded recently.
+func (v *View) LostWAL() state.LostRanges {
+	return state.LostRangesIn(v.values, v.DB.CheckpointKey()).Recent()
+}
+
 // behind returns for how many seconds events have waited, or nil if that is not known. note is that of a halt which no instance reports, or nil.
 func (v *View) behind(p *guard.Judgement, waits bool, note *halt.PoisonNote) *float64 {
 	leads, seconds := v.Running != nil && v.Running.Role == "leader", 0.0

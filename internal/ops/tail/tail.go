@@ -110,6 +110,9 @@ func (r *run) followTopics(ctx context.Context, at *place) error {
 			deleted, _ := r.forgetDeleted(ctx, reader, at, nil) // err says more
 			return unless(deleted && !errors.Is(err, errEnough), err)
 		}
+		if !at.since.IsZero() {
+			r.Say("all earlier events are shown; waiting for new ones")
+		}
 		at.since = time.Time{}
 		select {
 		case <-ctx.Done():

@@ -48,6 +48,9 @@ func (s *session) open(ctx context.Context) error {
 			}
 			s.runner.walsender = "" // if the slot is still held at the next attempt, report the holder even if it is our old walsender
 		}
+		if failed := s.runner.reportSentAndLost(ctx, sql, err); failed != nil && ctx.Err() == nil {
+			s.outlet.DB.Log.Warn().Err(failed).Msg("it is not known whether a promotion has lost the events that this instance sent last")
+		}
 		_ = sql.Close(ctx) // it only read
 		return err
 	}

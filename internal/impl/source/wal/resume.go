@@ -72,6 +72,12 @@ func (s *session) resume(ctx context.Context) error {
 		return err
 	}
 	laterTimeline := last != nil && last.Timeline < found.Timelines.Current()
+	if laterTimeline {
+		found.Sent = s.sentOn(last.Timeline)
+		if err := RecordLostWAL(ctx, s.outlet.DB, s.output.Store, found); err != nil {
+			return err
+		}
+	}
 	if laterTimeline && s.outlet.DB.Database.RetentionSlot() != "" {
 		s.runner.promoted.Store(true)
 	}
@@ -162,9 +168,7 @@ func (s *session) resumePoint(ctx context.Context, c *checkpoint.Checkpoint, sto
 		s.outlet.DB.Log.Warn().Stringer("confirmed_lsn", found.Start).Msg("adopted a slot without a checkpoint; what it skipped before is not known")
 		return checkpoint.Resume{From: replication.Progress{Flushed: found.Start}}, true, nil
 	}
-	if s.txn() == nil && s.runner.sent.Timeline == c.Timeline { // with exactly-once, events that the checkpoint does not cover were aborted
-		found.Sent = s.runner.sent.CommitLSN
-	}
+	found.Sent = s.sentOn(c.Timeline)
 	r, err = state.Resume(s.outlet.DB.Store, c, found)
 	if err == nil && s.runner.trustsSlot {
 		return checkpoint.Resume{From: replication.Progress{Flushed: found.Start}}, true, nil
@@ -179,9 +183,8 @@ func (s *session) resumePoint(ctx context.Context, c *checkpoint.Checkpoint, sto
 			return r, false, err
 		}
 	}
-	if p := r.LostWAL; p != (checkpoint.Range{}) {
-		s.outlet.DB.Log.Warn().Stringer("from", p.From).Stringer("to", p.To).Uint32("timeline", found.Timelines.Current()).
-			Msg("events in this LSN range were published, but the new primary does not have their WAL: they may not exist in the database")
+	if r.LostWAL != (checkpoint.Range{}) {
+		logLostWAL(s.outlet.DB, r.LostWAL, found.Timelines.Current())
 		rewrite = true
 	}
 	if ok && s.outlet.AcceptsGap {
