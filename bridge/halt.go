@@ -35,6 +35,9 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 	if n != nil {
 		b.addEvent(facts, n, v.wayOut)
 	}
+	if v.class == Lost || v.class == Gap {
+		facts.OtherLeader = wiring.OtherLeader(ctx, b.options.Options)
+	}
 	verdict := guard.JudgeHalt(database.DeploymentOf(b.out.DB), facts)
 
 	logged := classification{class: v.class, hint: facts.Hint} // the verdict may have the id of the event, which is user data

@@ -47,6 +47,9 @@ const (
 	lockFor   = 5 * time.Second
 )
 
+// ErrLocked is in the error of Lock if another process keeps the lock.
+var ErrLocked = errors.New("the lock is taken")
+
 // Lock takes an advisory lock so that only one recovery or repair at a time publishes outbox rows for the slot. Postgres releases the
 // lock when the connection ends. That takes a moment if the holder was killed, so Lock retries briefly.
 func Lock(ctx context.Context, conn *pgx.Conn, slot string) error {
@@ -79,7 +82,11 @@ func lock(ctx context.Context, conn *pgx.Conn, function, slot string) error {
 		case mine:
 			return nil
 		case time.Since(began) > lockFor:
-			return hint.Errorf("wait for it, or end it: SELECT pid FROM pg_locks WHERE locktype = 'advisory'", "another walferry recovers slot %q, or repairs its topics", slot)
+			return &hint.Error{
+				Reason: fmt.Sprintf("another walferry recovers slot %q, or repairs its topics", slot),
+				Hint:   "wait for it, or end it: SELECT pid FROM pg_locks WHERE locktype = 'advisory'",
+				Err:    ErrLocked,
+			}
 		}
 		select {
 		case <-ctx.Done():

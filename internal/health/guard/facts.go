@@ -81,6 +81,8 @@ type Halt struct {
 	// NeedsMigration says that an outbox table is missing, and that the application may have to create it.
 	NeedsMigration bool
 	Event          *Event // nil unless one event is at fault
+	// OtherLeader names an instance that says that it leads although this server cannot be streamed, or is "".
+	OtherLeader string
 }
 
 // Damage says how a deployment differs from one that `walferry init` has completed.
@@ -120,6 +122,8 @@ type Inquiry struct {
 	Refused string
 	// Unchecked is any other error that has ended these checks, and that may be that of the command alone.
 	Unchecked string
+	// Leader names a live instance that says that it leads, or is "".
+	Leader string
 	// Silent is not nil if the instance that holds the source gives no sign of life.
 	Silent *Silent
 	// Store and Broker are nil unless they do not answer the command. The broker need only be asked if NeedsBroker says so.

@@ -8,10 +8,13 @@ import (
 // byInquiry returns the verdict of a command. told is that of the instance which knows best, or nil.
 func (f *Facts) byInquiry(told *Judgement) *Judgement {
 	j, suspect := f.beforeOutages(told)
+	q := f.Inquiry
+	if q.cannotStream() {
+		j = j.unlessCopy(q.Leader)
+	}
 	if !suspect {
 		return j
 	}
-	q := f.Inquiry
 	blame := func(side Side, cause, details string, next advice) *Judgement {
 		blamed := &Judgement{Verdict: Unknown, Side: side, Cause: cause, Reason: cause + ": " + details}
 		if j.Is(Stalled) {

@@ -65,7 +65,7 @@ func (f *Facts) lost(invalidated bool) *Judgement {
 func (f *Facts) halted(h *Halt) *Judgement {
 	j := stalled(Bridge, oneLine(h.Reason), f.afterHalt(h))
 	j.Halted = true
-	return j
+	return j.unlessCopy(h.OtherLeader)
 }
 
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }

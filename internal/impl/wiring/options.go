@@ -46,6 +46,8 @@ type Options struct {
 	topics   *kafkasink.Topics    // set by WithTopics
 	clients  *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
 	standIns *standIns            // set by WithStandIns
+
+	otherLeader func(context.Context) string // set by WithOtherLeader
 }
 
 // New returns the options for one of the configuration's databases.
@@ -69,6 +71,20 @@ func WithComparison(o Options) Options {
 
 // Compares reports whether o comes from WithComparison.
 func Compares(o Options) bool { return o.compares }
+
+// WithOtherLeader returns options whose OtherLeader calls find.
+func WithOtherLeader(o Options, find func(context.Context) string) Options {
+	o.otherLeader = find
+	return o
+}
+
+// OtherLeader names another instance that says that it leads, or returns "".
+func OtherLeader(ctx context.Context, o Options) string {
+	if o.otherLeader == nil {
+		return ""
+	}
+	return o.otherLeader(ctx)
+}
 
 // OptionsOf returns the options with which Open returns a database with the settings s.
 func OptionsOf(s database.Settings) Options {

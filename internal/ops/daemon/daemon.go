@@ -42,6 +42,7 @@ type Daemon struct {
 	o           Options
 	reloads     reloadMetrics
 	gauges      upkeepGauges
+	recoveries  recoveryGauges
 	ended       chan struct{} // signals that a bridge has ended
 	closeAdmin  func()
 	running     sync.WaitGroup // the bridges, and the guards of those that have failed
@@ -68,6 +69,7 @@ func Open(ctx context.Context, cfg *config.Config, o Options) (d *Daemon, err er
 	d.process, d.asked, d.obeyed = instance.ThisProcess(o.Version, cfg.Admin.Listen), make(chan request), map[string]string{}
 	d.readyChecks = semaphore.NewWeighted(checksAtOnce)
 	d.gauges = newUpkeepGauges(registry)
+	d.recoveries = newRecoveryGauges(registry)
 	for _, db := range cfg.Databases {
 		d.members = append(d.members, d.newMember(cfg, db, true))
 	}

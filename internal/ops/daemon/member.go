@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -14,8 +15,6 @@ import (
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/instance"
-	"github.com/walferry/walferry/internal/ops/recovery"
-	"github.com/walferry/walferry/internal/ops/repair"
 	"github.com/walferry/walferry/internal/source/edit"
 )
 
@@ -26,6 +25,8 @@ type member struct {
 	bridge *bridge.Bridge
 	upkeep *upkeep
 	ready  readiness
+	// recovers is true while a lost slot needs no person.
+	recovers atomic.Bool
 
 	presence *instance.Presence
 	withdraw func(cause error) // ends the presence; nil until that runs
@@ -48,10 +49,11 @@ func (d *Daemon) newMember(cfg *config.Config, db config.Database, first bool) *
 	b := d.o.Bridge
 	b.CountDeadLetters = b.Until == 0
 	options := wiring.WithWatch(shareOf(cfg, db, d.o.Bridge.Log))
-	b.Options = wiring.WithComparison(options)
+	m := &member{cfg: cfg, db: db, stop: func() {}, ended: make(chan struct{})}
+	b.Options = wiring.WithOtherLeader(wiring.WithComparison(options), m.otherLeader)
 	b.AcceptGap = first && d.o.Bridge.AcceptGap
 	b.AdoptSlot = first && b.AdoptSlot
-	m := &member{cfg: cfg, db: db, bridge: bridge.New(b), stop: func() {}, ended: make(chan struct{})}
+	m.bridge = bridge.New(b)
 	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.entries, d.gauges)
 	m.presence = d.newPresence(m, options)
 	return m
@@ -108,18 +110,16 @@ func (d *Daemon) runBridge(ctx context.Context, m *member) error {
 			return nil
 		})()
 	}
-	if !d.o.Recover {
-		return m.bridge.Run(ctx)
-	}
-	o := recovery.Options{DB: d.open(m)}
-	o.Say = func(line string) { o.Log.Info().Msg(line) }
-	return repair.RunBridge(ctx, m.bridge, o)
+	return d.runAndRecover(ctx, m)
 }
 
 func (m *member) status() bridge.Status {
 	s := m.bridge.Status()
 	s.Pruned = m.upkeep.pruned.Load()
 	m.ready.correct(&s)
+	if m.recovers.Load() {
+		adviseWaiting(&s)
+	}
 	return s
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/keepalive"
 	"github.com/walferry/walferry/internal/ops/instance"
 )
 
@@ -60,12 +61,27 @@ func (d *Daemon) Roster(name string) instance.Roster {
 	return instance.Roster{}
 }
 
+// otherLeader names another instance that says that it leads. It returns "" if there is none, or if the store does not tell.
+func (m *member) otherLeader(ctx context.Context) string {
+	db := m.presence.DB
+	if db.Store == nil || db.Database.Polls() {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
+	defer cancel()
+	claims := instance.Claims{Own: m.presence.Process.ID}
+	if leader, _ := claims.Read(ctx, db); leader != nil {
+		return leader.Name()
+	}
+	return ""
+}
+
 // announce keeps the member's record in the store, also after its bridge has failed. A run with an end is no instance of the deployment.
 func (d *Daemon) announce(ctx context.Context, m *member) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var running sync.WaitGroup
 	if d.o.Bridge.Until == 0 {
-		running.Go(func() { m.presence.Run(ctx) })
+		running.Go(func() { m.presence.Run(keepalive.Disable(ctx)) })
 	}
 	m.withdraw = func(cause error) {
 		cancel(cause)

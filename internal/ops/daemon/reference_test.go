@@ -57,6 +57,7 @@ func TestReference(t *testing.T) {
 	bridge.NewMetrics(&m, "", "")
 	newReloadMetrics(&m)
 	newUpkeepGauges(&m)
+	newRecoveryGauges(&m)
 	slices.Sort(m.rows)
 
 	var states []string

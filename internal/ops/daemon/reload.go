@@ -135,6 +135,7 @@ func (d *Daemon) apply(ctx context.Context, cfg *config.Config, steps []step) (s
 	for _, m := range d.members {
 		if !slices.ContainsFunc(steps, func(s step) bool { return s.old == m }) {
 			d.o.Bridge.Metrics.Remove(m.db.Name)
+			d.recoveries.remove(m.db.Name)
 			log.Warn().Str("database", m.db.Name).Msg("the database has left the configuration: if it has a slot, Postgres keeps WAL for it until it is dropped")
 		}
 	}

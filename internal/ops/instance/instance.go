@@ -93,6 +93,8 @@ type Instance struct {
 	// Silent says that it was killed, hangs, or does not reach the store. Its record is then out of date.
 	Silent bool `json:"silent,omitempty"`
 	Self   bool `json:"self,omitempty"` // it has answered itself, and not through the store
+
+	disconnected bool // the store has pulses, and none of this instance
 }
 
 func (i Instance) String() string {

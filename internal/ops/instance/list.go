@@ -26,6 +26,11 @@ type pulses = map[string]time.Time
 
 // Read returns the values of db's store, and the instances among them.
 func Read(ctx context.Context, db database.DB) (state.Values, List, error) {
+	values, all, err := readAll(ctx, db)
+	return values, all.withoutRestarted(), err
+}
+
+func readAll(ctx context.Context, db database.DB) (state.Values, List, error) {
 	values, err := db.Store.Read(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -39,7 +44,7 @@ func Read(ctx context.Context, db database.DB) (state.Values, List, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return values, parse(values, db.CheckpointKey(), felt, time.Now()).withoutRestarted(), nil
+	return values, parse(values, db.CheckpointKey(), felt, time.Now()), nil
 }
 
 // readPulses returns nil if the store has no pulses.
@@ -66,7 +71,8 @@ func parse(values state.Values, base string, felt pulses, now time.Time) (l List
 		pulse, asked := felt[keyOf(id, base)]
 		seen := cmp.Or(pulse, i.Written) // a pulse has a monotonic reading, which UTC removes
 		i.Seen = seen.UTC()
-		i.Silent = asked && pulse.IsZero() || now.Sub(seen).Seconds() > missedBeats*i.Every
+		i.disconnected = asked && pulse.IsZero()
+		i.Silent = i.disconnected || now.Sub(seen).Seconds() > missedBeats*i.Every
 		i.advance(now)
 		l = append(l, i)
 	}

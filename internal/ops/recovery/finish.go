@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
@@ -107,7 +108,11 @@ func (r *recovery) persistSlot(ctx context.Context, d *deployment) error {
 	if err := r.dropLostSlot(ctx, d); err != nil {
 		return err
 	}
-	if err := d.creator.Persist(ctx, r.Database.Slot); err != nil {
+	err := d.creator.Persist(ctx, r.Database.Slot)
+	if duplicateObject := match.SQLState("42710"); duplicateObject(err) {
+		return slotChanged("find out who created it, and try again", "slot %q was created again meanwhile", r.Database.Slot)
+	}
+	if err != nil {
 		return err
 	}
 	r.notef("created slot %s", r.Database.Slot)
@@ -129,6 +134,13 @@ func (r *recovery) restoreRetention(ctx context.Context, d *deployment) {
 	}
 }
 
+// errSlotChanged says that another instance, or Patroni, has used or created the slot during the recovery.
+var errSlotChanged = errors.New("the slot has changed")
+
+func slotChanged(advice, format string, args ...any) error {
+	return &hint.Error{Reason: fmt.Sprintf(format, args...), Hint: advice, Err: errSlotChanged}
+}
+
 // checkSlotUnmoved fails if another process is using the existing slot, or has advanced it during the recovery.
 func (r *recovery) checkSlotUnmoved(ctx context.Context, d *deployment) error {
 	now, err := replication.ReadSlot(ctx, d.pg.conn, r.Database.Slot)
@@ -136,7 +148,7 @@ func (r *recovery) checkSlotUnmoved(ctx context.Context, d *deployment) error {
 	case err != nil:
 		return err
 	case now.Active || now.ConfirmedFlush != d.slot.ConfirmedFlush:
-		return hint.Errorf("stop the process that reads it, and try again",
+		return slotChanged("stop the process that reads it, and try again",
 			"slot %q was used meanwhile: it is at %s, and was at %s", r.Database.Slot, now.ConfirmedFlush, d.slot.ConfirmedFlush)
 	}
 	return nil
@@ -152,7 +164,7 @@ func (r *recovery) dropLostSlot(ctx context.Context, d *deployment) error {
 		return err
 	}
 	if _, ok := errors.AsType[*replication.SlotLostError](now.Check(d.creator.Server.Database)); !ok {
-		return hint.Errorf("find out who created it, and try again",
+		return slotChanged("find out who created it, and try again",
 			"slot %q was created again meanwhile, and is not lost", r.Database.Slot)
 	}
 	if _, err := d.pg.conn.Exec(ctx, `/* walferry:drop */ select pg_drop_replication_slot($1)`, r.Database.Slot); err != nil {

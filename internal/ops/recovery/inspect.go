@@ -102,8 +102,11 @@ func (r *recovery) readSlot(ctx context.Context, pg *primary) (*replication.Slot
 	err = slot.Check(pg.server.Database)
 	unsuitable := match.Of[*hint.Error](err) // stopping the reader of such a slot would not help
 	if slot.Active && !unsuitable {
-		return nil, nil, hint.Errorf("stop that process, and whatever restarts it",
-			"slot %q is in use by %s", r.Database.Slot, slot.Holder)
+		return nil, nil, &hint.Error{
+			Reason: fmt.Sprintf("slot %q is in use by %s", r.Database.Slot, slot.Holder),
+			Hint:   "stop that process, and whatever restarts it",
+			Err:    errSlotInUse,
+		}
 	}
 	if lost, ok := errors.AsType[*replication.SlotLostError](err); ok {
 		return slot, lost, nil

@@ -129,8 +129,11 @@ func (r *recovery) keepSlot(p plan, server checkpoint.ServerState, from, current
 	case r.From != "":
 		p.reason = fmt.Sprintf("events after %s may not have been published, says checkpoint %s", from.Pos, r.From)
 	default:
-		return plan{}, hint.Errorf("start `walferry run`. To recover an accepted gap: `walferry checkpoint list` shows the checkpoint before it, gap-…, for `walferry recover --from NAME`",
-			"slot %q is intact and agrees with its checkpoint: there is nothing to recover", r.Database.Slot)
+		return plan{}, &hint.Error{
+			Reason: fmt.Sprintf("slot %q is intact and agrees with its checkpoint: there is nothing to recover", r.Database.Slot),
+			Hint:   "start `walferry run`. To recover an accepted gap: `walferry checkpoint list` shows the checkpoint before it, gap-…, for `walferry recover --from NAME`",
+			Err:    errNothingToRecover,
+		}
 	}
 	p.kept = &resume
 	p.gap = hasGap

@@ -21,6 +21,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -44,6 +45,10 @@ type Options struct {
 	Counted *int64
 	// AckTimeout is how long the broker may acknowledge no row; 0 means publish.Timeout.
 	AckTimeout time.Duration
+	// Instance is the ID of this process among the instances, or "" in a command.
+	Instance string
+	// Recovered, if not nil, is called after each recovery that has succeeded.
+	Recovered func()
 	// DryRun only reports what would be done.
 	DryRun bool
 	// Say is called with each line of text for the user.
@@ -118,8 +123,8 @@ type recovery struct {
 //   - The permanent slot is created last. Next to an older checkpoint, it would look as if another process had advanced it.
 //   - Until then a temporary slot retains the WAL. Postgres drops that slot when its connection ends.
 //
-// No bridge publishes during a recovery, because it cannot stream without a slot. Earlier checkpoint writers are fenced
-// before the topics are read, which also aborts their open Kafka transactions.
+// No bridge publishes during a recovery: on this server it cannot stream without a slot, and one on another server is
+// awaited. Earlier checkpoint writers are fenced before the topics are read, which also aborts their open Kafka transactions.
 func (r *recovery) run(ctx context.Context) (*Report, error) {
 	if r.Store == nil {
 		return nil, state.ErrNone
@@ -129,6 +134,9 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 		return nil, err
 	}
 	defer pg.close(ctx)
+	if err := AwaitNoOtherLeader(ctx, r.Options, pg.conn); err != nil {
+		return nil, err
+	}
 	d, err := r.inspect(ctx, pg)
 	if err != nil {
 		return nil, err
@@ -161,6 +169,9 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 			return nil, err
 		}
 		defer store.Close()
+		if err := wal.RecordLostWAL(ctx, r.DB, store, d.state); err != nil {
+			return nil, err
+		}
 	}
 	snapshot, err := r.openSnapshot(ctx, d.creator, p)
 	if err != nil {
@@ -197,6 +208,9 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 		}
 	}
 	r.restoreRetention(ctx, d)
+	if r.Recovered != nil {
+		r.Recovered()
+	}
 	return &out.report, nil
 }
 

@@ -5,56 +5,108 @@ import (
 	"errors"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 
-// retryDelay is the pause after a failed recovery. Meanwhile another walferry instance may hold the advisory lock and
-// recover the slot.
-const retryDelay = 5 * time.Second
+// The pause after a failed recovery doubles, because each attempt may scan the tables and repeat their rows.
+const (
+	firstPause   = 5 * time.Second
+	longestPause = 5 * time.Minute
+)
+
+// A recovery ends with one of these errors if another instance was faster.
+var (
+	errSlotInUse        = errors.New("the slot is in use")
+	errNothingToRecover = errors.New("there is nothing to recover")
+)
 
 // RunBridge runs a bridge. If its slot is lost, it recovers the slot and runs the bridge again immediately, because
 // Patroni drops slots that nobody reads.
 func RunBridge(ctx context.Context, b *bridge.Bridge, o Options) error {
-	// refused is an error of a recovery that a retry cannot correct. It is returned only after one more attempt to run
-	// the bridge, because another instance may have recovered the slot by then.
-	var refused error
-	for {
+	var (
+		// halted is when the bridge has found the present loss. The next two variables hold for that loss only.
+		halted  time.Time
+		retries Retries
+		// refused is an error that a retry cannot correct. It is returned only after one more attempt to run the bridge,
+		// because another instance may have recovered the slot by then.
+		refused error
+	)
+	for ctx.Err() == nil { // after a stop, the next start recovers the slot
 		err := b.Run(ctx)
 		if !needsRecovery(err) {
 			return err
+		}
+		if since := b.Status().Since; !since.Equal(halted) {
+			halted = since
+			retries.Reset()
+			refused = nil
 		}
 		if refused != nil {
 			return refused
 		}
 		_, err = Run(ctx, o)
 		switch {
-		case ctx.Err() != nil:
-			return nil // shutting down; walferry recovers the slot the next time it starts
-		case err == nil:
-			continue
-		}
-		if e, ok := errors.AsType[*bridge.Error](err); ok && e.Class != bridge.Retry && !o.RetriesAfterMigration(err) {
+		case err == nil, ctx.Err() != nil:
+		case errors.Is(err, ops.ErrLocked):
+			awaitOtherRecovery(ctx, o)
+		case errors.Is(err, errSlotInUse):
+			wait.For(ctx, time.Second)
+		case errors.Is(err, errNothingToRecover):
 			refused = err
+		case retries.After(ctx, o.Log, err):
+		case match.Of[*OriginalRunsError](err):
+			return err
+		default:
+			refused = err
+			wait.For(ctx, firstPause)
 		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(retryDelay):
+	}
+	return nil
+}
+
+// awaitOtherRecovery waits for the advisory lock. A bridge must not run meanwhile: if the slot is kept, it would fence
+// the other recovery.
+func awaitOtherRecovery(ctx context.Context, o Options) {
+	o.Say("another walferry recovers the slot: waiting for it")
+	for {
+		pg, err := (&recovery{Options: o}).connect(ctx)
+		if err == nil {
+			pg.close(ctx)
+		}
+		if !errors.Is(err, ops.ErrLocked) { // the bridge reports any other error
+			return
 		}
 	}
 }
 
-// RetriesAfterMigration reports whether a migration has ended an unattended recovery, and then says so.
-func (o Options) RetriesAfterMigration(err error) bool {
-	cause, ok := errors.AsType[*hint.Error](err)
-	byMigration := table.Rewritten(err) || errors.Is(err, table.ErrGaveWay)
-	if ok && byMigration {
-		o.Say(cause.Reason + ". The recovery starts again")
+// Retries paces the attempts of an unattended recovery. The zero value is ready for use.
+type Retries struct{ pause time.Duration }
+
+// Reset makes the next pause the shortest.
+func (r *Retries) Reset() { r.pause = 0 }
+
+// After logs the error of an attempt. If another one may succeed without a person, it pauses, and returns true.
+func (r *Retries) After(ctx context.Context, log zerolog.Logger, err error) (again bool) {
+	disturbed := table.Rewritten(err) || errors.Is(err, table.ErrGaveWay) || errors.Is(err, errSlotChanged)
+	explained, ok := errors.AsType[*bridge.Error](err)
+	if mayPass := ok && (disturbed || explained.Class == bridge.Retry); !mayPass {
+		log.Error().Err(err).Msg("the recovery has failed")
+		return false
 	}
-	return byMigration
+	if disturbed { // its hint is for a person who has run a command
+		err = explained.Err
+	}
+	r.pause = min(max(firstPause, 2*r.pause), longestPause)
+	log.Warn().Err(err).Stringer("pause", r.pause).Msg("the recovery has failed, and starts again after a pause")
+	wait.For(ctx, r.pause)
+	return true
 }
 
 // needsRecovery reports whether a bridge has ended because its slot cannot send all unpublished events.

@@ -66,6 +66,10 @@ func Restore(ctx context.Context, o Restoration, d *source.Damage) (rows int64, 
 	if o.Database.Polls() {
 		return 0, r.restorePolling(ctx)
 	}
+	err = o.WithSQL(ctx, func(conn *pgx.Conn) error { return recovery.AwaitNoOtherLeader(ctx, o.Options, conn) })
+	if err != nil {
+		return 0, r.explain(err)
+	}
 	rows, err = r.restoreSlot(ctx)
 	if errors.Is(err, recovery.ErrUnbounded) { // the count has missed this, so the user must be asked again
 		d.Unbounded = true

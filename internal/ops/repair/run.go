@@ -7,6 +7,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
@@ -28,13 +29,14 @@ const (
 // RunBridge is `walferry run --recover`. It recovers from gaps as recovery.RunBridge does. It also survives a reset of
 // the database, but only if no row is to be published: otherwise a person must choose what becomes of the rows.
 func RunBridge(ctx context.Context, b *bridge.Bridge, o recovery.Options) error {
+	var retries recovery.Retries
 	for {
 		err := recovery.RunBridge(ctx, b, o)
 		ended, ok := errors.AsType[*bridge.Error](err)
-		if !ok || ended.Class == bridge.Poison {
+		if !ok || ended.Class == bridge.Poison || match.Of[*recovery.OriginalRunsError](err) {
 			return err
 		}
-		err = afterReset(ctx, o, ended)
+		err = afterReset(ctx, o, ended, &retries)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -45,7 +47,7 @@ func RunBridge(ctx context.Context, b *bridge.Bridge, o recovery.Options) error 
 }
 
 // afterReset restores the deployment of a bridge that has ended. It returns nil if the bridge may run again.
-func afterReset(ctx context.Context, o recovery.Options, ended *bridge.Error) error {
+func afterReset(ctx context.Context, o recovery.Options, ended *bridge.Error, retries *recovery.Retries) error {
 	d, err := awaitTables(ctx, o)
 	if d == nil || err != nil || !d.Unbounded {
 		return ended
@@ -59,7 +61,8 @@ func afterReset(ctx context.Context, o recovery.Options, ended *bridge.Error) er
 		},
 		Agree: func() error { return nil },
 	}, d)
-	if err == nil || o.RetriesAfterMigration(err) {
+	if err == nil || ctx.Err() != nil {
+		retries.Reset()
 		return nil
 	}
 	if left, failed := Inspect(ctx, o.DB); left == nil && failed == nil { // another instance was faster
@@ -67,6 +70,9 @@ func afterReset(ctx context.Context, o recovery.Options, ended *bridge.Error) er
 	}
 	if errors.Is(err, errNeedsPerson) {
 		return ended
+	}
+	if retries.After(ctx, o.Log, err) {
+		return nil
 	}
 	return err
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -55,6 +57,9 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	defer store.Close()
 	kept := ""
 	if store.Values()[key] != nil {
+		if err := s.recordLostWAL(ctx, store, slot); err != nil {
+			return err
+		}
 		if kept, err = checkpoint.SaveGap(ctx, store, key); err != nil {
 			return err
 		}
@@ -94,4 +99,22 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 		s.did("logical messages are not published, because messages.prefix is not set")
 	}
 	return nil
+}
+
+// recordLostWAL is wal.RecordLostWAL for a gap that is accepted.
+func (s *setup) recordLostWAL(ctx context.Context, store checkpoint.Store, slot *replication.Slot) error {
+	timelines, err := replication.ReadTimelines(ctx, s.conn.Config(), s.server)
+	if err != nil {
+		return err
+	}
+	server := checkpoint.ServerState{Slot: slot.Name, SystemID: s.server.SystemID, Timelines: timelines, WALEnd: slot.SnapshotLSN}
+	return wal.RecordLostWAL(ctx, s.DB, store, server)
+}
+
+// awaitNoOtherLeader keeps --accept-gap on a copy from replacing the checkpoint of the running original.
+func (s *setup) awaitNoOtherLeader(ctx context.Context) error {
+	if replacesCheckpoint := s.needsCheckpoint && !s.firstSlot; !replacesCheckpoint {
+		return nil
+	}
+	return recovery.AwaitNoOtherLeader(ctx, recovery.Options{DB: s.DB, Say: s.did}, s.owner)
 }

@@ -64,7 +64,7 @@ func (s *setup) run(ctx context.Context) (err error) {
 	defer s.close(ctx)
 	// Prepare the store before creating the slot: a slot retains WAL as soon as it exists, even if no bridge can start.
 	err = ops.Steps(ctx, s.connect, s.checkEdit, s.look, s.checkNotPolled, s.checkSources, s.checkNamesakes, s.checkFreeSlots,
-		s.ensureReplicationRole, s.checkStream, s.prepareState,
+		s.awaitNoOtherLeader, s.ensureReplicationRole, s.checkStream, s.prepareState,
 		s.ensureTables, s.checkSlotAge, s.warnOfTables, s.grantSelect, s.prepareUpkeep)
 	if err != nil {
 		return err

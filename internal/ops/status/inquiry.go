@@ -44,6 +44,9 @@ func (v *View) inquire(ctx context.Context) *inquiry {
 		found.source.Look.Waits = true
 	}
 	q := &guard.Inquiry{Look: found.source.Look, Paused: v.Pause != nil, Silent: v.silentHolder()}
+	if leader := v.Instances.Live().Find(instance.Instance.Leads); leader != nil {
+		q.Leader = leader.Name()
+	}
 	if v.storeErr != nil {
 		q.Store = &guard.Outage{Name: v.DB.Store.Place(), Error: finding.Line(v.storeErr)}
 	}

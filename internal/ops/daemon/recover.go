@@ -1,0 +1,70 @@
+package daemon
+
+import (
+	"context"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/ops/repair"
+)
+
+// recoveryGauges are the metrics of --recover.
+type recoveryGauges struct{ enabled, succeeded *prometheus.GaugeVec }
+
+func newRecoveryGauges(registry prometheus.Registerer) recoveryGauges {
+	gauge := func(name, help string) *prometheus.GaugeVec {
+		return promauto.With(registry).NewGaugeVec(prometheus.GaugeOpts{Namespace: "walferry", Name: name, Help: help}, []string{"database"})
+	}
+	return recoveryGauges{
+		enabled:   gauge("recovery_enabled", "1 if the instance recovers a lost slot by itself. 0 without --recover, and after it has given up."),
+		succeeded: gauge("recovery_timestamp_seconds", "When the instance last recovered a lost slot or a gap, Unix time."),
+	}
+}
+
+func (g recoveryGauges) remove(database string) {
+	g.enabled.DeleteLabelValues(database)
+	g.succeeded.DeleteLabelValues(database)
+}
+
+// runAndRecover runs the member's bridge, and recovers its slot if Options.Recover is set.
+func (d *Daemon) runAndRecover(ctx context.Context, m *member) error {
+	enabled := d.recoveries.enabled.WithLabelValues(m.db.Name)
+	if !d.o.Recover {
+		return m.bridge.Run(ctx)
+	}
+	o := recovery.Options{DB: d.open(m), Instance: d.process.ID}
+	o.Recovered = func() { d.recoveries.succeeded.WithLabelValues(m.db.Name).SetToCurrentTime() }
+	o.Say = func(line string) {
+		if strings.HasPrefix(line, "warning: ") {
+			o.Log.Warn().Msg(line)
+		} else {
+			o.Log.Info().Msg(line)
+		}
+	}
+	enabled.Set(1)
+	m.recovers.Store(true)
+	defer m.recovers.Store(false)
+	err := repair.RunBridge(ctx, m.bridge, o)
+	if err != nil {
+		enabled.Set(0)
+	}
+	return err
+}
+
+// adviseWaiting replaces the advice to repair in the status of an instance that does so itself.
+func adviseWaiting(s *bridge.Status) {
+	if lost := s.State == bridge.SlotLost || s.State == bridge.InGap; !lost || s.Local.Halt == nil {
+		return
+	}
+	s.Local.Halt = &guard.Halt{
+		Reason:      s.Local.Halt.Reason,
+		Hint:        "wait, and delete no rows: this instance has --recover, and its log shows each attempt",
+		OtherLeader: s.Local.Halt.OtherLeader,
+	}
+	s.Hint = guard.JudgeHalt(s.Local.Deployment, s.Local.Halt).Cure
+}

@@ -1,0 +1,87 @@
+package promotion
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/brokers"
+)
+
+const dropSlot = "SELECT pg_drop_replication_slot($1)"
+
+// holdBackNewSlots opens a transaction, for which a recovery must wait.
+func (c *cluster) holdBackNewSlots() (release func()) {
+	conn := c.Connect()
+	_, err := conn.Exec(c.T.Context(), "BEGIN; SELECT pg_current_xact_id()")
+	c.Check(err)
+	return func() { c.Check(conn.Close(c.T.Context())) }
+}
+
+func TestBothInstancesSurviveALongRecoveryAndTheNext(t *testing.T) {
+	c := newCluster(t, brokers.Kafka)
+	c.Exec(dropSlot, c.Name)
+	c.Write("a1")
+	release := c.holdBackNewSlots()
+	first := c.Run("--recover")
+	first.AwaitOutput("creating a slot")
+	second := c.Run("--recover")
+	second.AwaitOutput("another walferry recovers the slot: waiting")
+	c.AwaitDo(1, "status", "this instance has --recover")
+	awaitGauge(c.Site, first, "recovery_enabled", "1")
+	awaitGauge(c.Site, first, "recovery_timestamp_seconds", "")
+
+	release()
+	c.Expect("a1")
+	c.AwaitDo(0, "status", ": leader", ": standby")
+	if gauge(c.Site, first, "recovery_timestamp_seconds") == "" || strings.Contains(second.Output(), "has failed") {
+		t.Error("want a success of the first instance, and no failure of the second")
+	}
+
+	first.Stop()
+	c.awaitReplay()
+	c.failOver()
+	c.Write("a2")
+	c.Expect("a1 a2")
+	second.AwaitState("streaming")
+}
+
+func TestFailedRecoveriesAreLoggedAndSlowDown(t *testing.T) {
+	c := newCluster(t, brokers.Kafka)
+	c.Exec(dropSlot, c.Name)
+	c.Write("a1")
+	release := c.holdBackNewSlots()
+	p := c.Run("--recover")
+	for _, pause := range []string{"5s", "10s"} {
+		c.AwaitQuery("true", "SELECT pg_terminate_backend(active_pid, 10000) FROM pg_replication_slots WHERE temporary")
+		p.AwaitOutput(`"pause":"` + pause + `"`)
+	}
+	release()
+	c.Expect("a1")
+	if got := strings.Count(p.Output(), "57P01"); got != 2 {
+		t.Errorf("the log has %d causes, want 2", got)
+	}
+}
+
+func TestARecoveryThatGivesUpIsScraped(t *testing.T) {
+	c := newCluster(t, brokers.Kafka)
+	c.Exec(dropSlot, c.Name)
+	c.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('no topic', 'k', 'placed', '1')")
+	release := c.holdBackNewSlots()
+	p := c.Run("--recover")
+	p.AwaitOutput("creating a slot")
+	scrape := func() {
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+p.Admin+"/metrics", nil)
+		c.Check(err)
+		request.Header.Set("X-Prometheus-Scrape-Timeout-Seconds", "10")
+		answer, err := http.DefaultClient.Do(request)
+		c.Check(err)
+		c.Check(answer.Body.Close())
+	}
+	scrape()
+	release()
+	p.AwaitOutput("ends after the next scrape")
+	awaitGauge(c.Site, p, "recovery_enabled", "0")
+	scrape()
+	p.Exit(65, "the recovery has failed")
+}
