@@ -280,10 +280,15 @@ groups:
 
       - alert: WalferrySlotLost
         # The process ends after one scrape, so the alert keeps itself firing: until the database streams again, or for a day.
+        # An instance with --recover has five minutes, unless it gives up.
         expr: >-
           (
-            max by (cluster, namespace, job, database) (walferry_slot_wal_status{status="lost"}) == 1
-            or max by (cluster, namespace, job, database) (max_over_time(walferry_state{state=~"slot_lost|gap"}[5m])) == 1
+            max by (cluster, namespace, job, database) (
+              (walferry_slot_wal_status{status="lost"} == 1 or max_over_time(walferry_state{state=~"slot_lost|gap"}[5m]) == 1)
+                unless ignoring (state, status) last_over_time(walferry_recovery_enabled[5m]) == 1
+              or min_over_time(walferry_state{state=~"slot_lost|gap"}[5m]) == 1 and walferry_state offset 5m
+              or min_over_time(walferry_slot_wal_status{status="lost"}[5m]) == 1 and walferry_slot_wal_status offset 5m and walferry_slot_wal_status
+            )
             or max by (cluster, namespace, job, database) (ALERTS{alertname="WalferrySlotLost"})
               and max by (cluster, namespace, job, database) (present_over_time(walferry_state{state="streaming"}[1d]))
           )
@@ -291,13 +296,35 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.database }}: the slot is lost, or is not the one that it was"
-          description: Events may be missing, so walferry does not continue by itself. Its log says why, and from which LSN on.
+          description: Events may be missing, and none is published. With --recover, the recovery has failed or takes long. The log says why.
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryslotlost
           runbook: >-
+            If the log shows that a recovery is still working, let it finish.
             In state gap find out who recreated or altered slot or publication. If the slot was invalidated, read invalidation_reason in pg_replication_slots. Then run
             `walferry repair --dry-run`, which says how many rows of the outbox tables were never published, and `walferry repair`, which publishes
             them and makes a new slot if there is none. Then start walferry again, and raise max_slot_wal_keep_size or idle_replication_slot_timeout.
             Delete no rows of the outbox tables before that: they are the record of what is missing.
+
+      - alert: WalferryRecovered
+        expr: time() - max by (cluster, namespace, job, database) (max_over_time(walferry_recovery_timestamp_seconds[1d])) < 24 * 3600
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.database }}: walferry recovered a lost slot or a gap {{ $value | humanizeDuration }} ago"
+          description: It has published the missing rows of the outbox tables. It could not publish deleted rows or logical messages.
+          runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryrecovered
+          runbook: >-
+            The log says why the slot was lost, and `walferry doctor` whether that can happen again. The alert ends after a day.
+
+      - alert: WalferryPromotionLostEvents
+        # The range bridges a restart.
+        expr: max by (cluster, namespace, job, database) (last_over_time(walferry_lost_wal_ranges[2m])) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.database }}: a promotion has lost transactions whose events were published"
+          description: Consumers may have events that the database does not have. New events are still published.
+          runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferrypromotionlostevents
+          runbook: >-
+            `walferry status` has the range of WAL. List the ids of its events, and tell their consumers. The alert ends after a day.
 
       - alert: WalferryDeadLetters
         # The last part is for dead letters from before a new instance's first scrape.

@@ -273,6 +273,60 @@ tests:
       - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: []}
       - {eval_time: 20m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
 
+  - name: a recovery succeeds, and then the instance is stopped
+    interval: 15s
+    input_series:
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="gap"}', values: 1x12 0x4 stale}
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="streaming"}', values: 0x12 1x4 stale}
+      - {series: 'walferry_recovery_enabled{job="prod",instance="a",database="shop"}', values: 1x17 stale}
+      - {series: 'walferry_recovery_timestamp_seconds{job="prod",instance="a",database="shop"}', values: _x13 190x4 stale}
+    promql_expr_test:
+      - {eval_time: 3m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 6m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 3m, expr: 'count by (job) (ALERTS{alertname="WalferryRecovered",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 23h, expr: 'count by (job) (ALERTS{alertname="WalferryRecovered",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+      - {eval_time: 24h4m, expr: 'count by (job) (ALERTS{alertname="WalferryRecovered",alertstate="firing"})', exp_samples: []}
+
+  - name: a recovery gives up
+    interval: 15s
+    input_series:
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="gap"}', values: 0x4 1x4 stale}
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="streaming"}', values: 1x4 0x4 stale}
+      - {series: 'walferry_recovery_enabled{job="prod",instance="a",database="shop"}', values: 1x8 0 stale}
+    promql_expr_test:
+      - {eval_time: 2m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 2m15s, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+      - {eval_time: 20m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: a recovery takes long
+    interval: 15s
+    input_series:
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="gap"}', values: 0x4 1x40 0x4}
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="streaming"}', values: 1x4 0x40 1x4}
+      - {series: 'walferry_recovery_enabled{job="prod",instance="a",database="shop"}', values: 1x50}
+    promql_expr_test:
+      - {eval_time: 5m45s, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 6m30s, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+      - {eval_time: 12m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: []}
+
+  - name: a pause keeps a lost slot from being recovered
+    interval: 15s
+    input_series:
+      - {series: 'walferry_slot_wal_status{job="prod",instance="a",database="shop",status="lost"}', values: 0x4 1x40}
+      - {series: 'walferry_recovery_enabled{job="prod",instance="a",database="shop"}', values: 1x45}
+    promql_expr_test:
+      - {eval_time: 5m45s, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 6m30s, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: a promotion has lost events, and the instance restarts
+    interval: 15s
+    input_series:
+      - {series: 'walferry_lost_wal_ranges{job="prod",instance="a",database="shop"}', values: 0x4 1x4 stale _x3 1x4 0x4}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferryPromotionLostEvents",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 3m, expr: 'count by (job) (ALERTS{alertname="WalferryPromotionLostEvents",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+      - {eval_time: 5m, expr: 'count by (job) (ALERTS{alertname="WalferryPromotionLostEvents",alertstate="firing"})', exp_samples: []}
+
   - name: a dead letter is open
     interval: 15s
     input_series:

@@ -162,7 +162,8 @@ func TestRunbooks(t *testing.T) {
 			if !strings.Contains(read(t, rulesFile), "/docs/runbooks.md#"+strings.ToLower(alert)+"\n") {
 				t.Errorf("%s has no link to its runbook", alert)
 			}
-			if _, cured := cures[alert]; !cured {
+			needsPromotion := alert == "WalferryPromotionLostEvents" // test/promotion follows it
+			if _, cured := cures[alert]; !cured && !needsPromotion {
 				s.follow(alert, p)
 			}
 		}
