@@ -1,5 +1,6 @@
 // Package instance lets the processes of a deployment see each other, and lets commands see them. Each `walferry run` keeps one [Record] beside the
-// checkpoint of each of its databases. Records only inform: they decide nothing about who publishes, and are written without fencing.
+// checkpoint of each of its databases. Records are written without fencing, and never allow anybody to publish. They can only hold a recovery
+// back: see [Claims].
 //
 // Traps:
 //   - A killed process leaves its record, and a frozen one keeps its connections. So an instance counts only while it gives signs of life.

@@ -95,8 +95,9 @@ func (r *Retries) Reset() { r.pause = 0 }
 // After logs the error of an attempt. If another one may succeed without a person, it pauses, and returns true.
 func (r *Retries) After(ctx context.Context, log zerolog.Logger, err error) (again bool) {
 	disturbed := table.Rewritten(err) || errors.Is(err, table.ErrGaveWay) || errors.Is(err, errSlotChanged)
+	byPooler := match.SQLState("08P01")(err) // PgBouncer's answer while Postgres restarts
 	explained, ok := errors.AsType[*bridge.Error](err)
-	if mayPass := ok && (disturbed || explained.Class == bridge.Retry); !mayPass {
+	if mayPass := ok && (disturbed || byPooler || explained.Class == bridge.Retry); !mayPass {
 		log.Error().Err(err).Msg("the recovery has failed")
 		return false
 	}
