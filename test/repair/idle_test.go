@@ -143,6 +143,7 @@ func TestCommandsOutlastAnIdleTimeout(t *testing.T) {
 			s.expectOnce(rows)
 		},
 		"a repair beside the bridge": func(s *shop) {
+			s.keys.Database = "audit: true" // the repair corrects the totals at its end
 			s.behindHAProxy()
 			s.start()
 			s.Exec("SET ROLE guest; CREATE TABLE late (LIKE outbox INCLUDING ALL);" + insertRows("late", rows, 0) + "; UPDATE late SET n = n + 1000000")
