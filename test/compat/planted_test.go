@@ -20,7 +20,7 @@ var planted = newVersion("planted", func() (string, error) {
 		{"bridge/*.go", "NewMetrics(reg prometheus.Registerer, version, commit string", "NewMetrics(reg prometheus.Registerer, version, commit string, _ ...int"},
 		{"internal/impl/wiring/options.go", "\tDialPostgres pgconn", "\tdialPostgres pgconn"},
 		{"internal/impl/wiring/options.go", "DialPostgres: s.DialPostgres", "dialPostgres: s.DialPostgres"},
-		{"internal/impl/wiring/options.go", "DialPostgres: o.DialPostgres", "DialPostgres: o.dialPostgres"},
+		{"internal/impl/wiring/options.go", "= o.DialPostgres", "= o.dialPostgres"},
 		{"internal/testkit/world/world.go", ", o.DialPostgres = ", ", _ = "},
 		{"inbox/*.go", "Beginner", "Starter"},
 		{"saga/*.go", "inbox.Beginner", "inbox.Starter"},

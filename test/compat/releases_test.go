@@ -21,7 +21,8 @@ var (
 	fifth    = release("360d06b3")
 	sixth    = release("0af8acb7")
 	seventh  = release("72e1db4f")
-	releases = []*version{first, second, third, fourth, fifth, sixth, seventh}
+	eighth   = release("143742aa")
+	releases = []*version{first, second, third, fourth, fifth, sixth, seventh, eighth}
 	latest   = releases[len(releases)-1]
 	today    = newVersion("today", func() (string, error) { return filepath.Abs("../..") })
 )

@@ -13,6 +13,7 @@ const (
 	keysOfFifth   = keysOfFourth + `|/ignored/1`
 	keysOfSixth   = keysOfFifth + `|/(destination|stop)/1|/ignored/2/.*`
 	keysOfSeventh = keysOfSixth + `|/repaired/1`
+	keysOfEighth  = keysOfSeventh + `|/pass/1`
 )
 
 // knownKeys matches the keys of the checkpoint topic that a release knows.
@@ -23,6 +24,7 @@ var knownKeys = map[*version]*regexp.Regexp{
 	fifth:   regexp.MustCompile(`^(` + keysOfFifth + `)$`),
 	sixth:   regexp.MustCompile(`^(` + keysOfSixth + `)$`),
 	seventh: regexp.MustCompile(`^(` + keysOfSeventh + `)$`),
+	eighth:  regexp.MustCompile(`^(` + keysOfEighth + `)$`),
 }
 
 // eachRollback runs a parallel subtest for each release that users may go back to, with each delivery.
