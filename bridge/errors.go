@@ -185,7 +185,8 @@ var rules = []struct {
 	{match.When(func(e *pgconn.PgError) bool { return e.File == "guc.c" }), Fatal, "the server rejects a setting that the DSN, its service file or PGOPTIONS asks for: " +
 		"correct it there, or remove it; slot and publication are fine"},
 	{match.SQLState("55006"), Standby, ""},
-	{match.SQLState("08P01"), Fatal, "is there a pooler in between? walferry needs a direct connection"},
+	// PgBouncer gives this code to all of its own errors, also while Postgres restarts.
+	{match.SQLState("08P01"), mayPass, "is there a pooler in between? Unless Postgres is down, give walferry a direct connection"},
 	{match.Is(hint.ErrTooFewSlots), Retry, "drop a slot that nobody needs, or raise max_replication_slots and restart Postgres"},
 	{noWalsender, Retry, "raise max_wal_senders and restart Postgres: the audit, keep and commands need a spare walsender. `walferry doctor` prints the value"},
 	// Connection exceptions, timeouts of idle sessions and transactions, rollbacks, locks, pg_cancel_backend and statement_timeout,

@@ -428,6 +428,8 @@ func TestOnlyABridgeThatHasWorkedWaitsOutAnError(t *testing.T) {
 		"a missing file":         {&Bridge{out: streamed}, "58P01", Retry},
 		"an internal error":      {&Bridge{out: streamed}, "XX000", Retry},
 		"an error with a repair": {&Bridge{out: streamed}, "42704", Fatal},
+		"a pooler's error":       {&Bridge{out: streamed}, "08P01", Retry},
+		"a pooler at the start":  {&Bridge{out: &outlet.Outlet{}}, "08P01", Fatal},
 		"at the start":           {&Bridge{out: &outlet.Outlet{}}, "58P01", Fatal},
 		"with --until-lsn":       {&Bridge{out: streamed, options: Options{Until: 1}}, "58P01", Fatal},
 	} {

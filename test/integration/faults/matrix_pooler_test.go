@@ -35,6 +35,7 @@ func throughPgBouncer(f *faultRun) {
 	} {
 		f.Run(strings.Join(settings, ", "), func(t *testing.T) { ownSessionsWork(newPooled(t, pg, settings...)) })
 	}
+	f.Run("restart", func(t *testing.T) { restartEndsNoInstance(t, pg) })
 }
 
 // pooled is a world whose database has timeouts for its application, and a pool of two sessions.
@@ -47,7 +48,7 @@ func newPooled(t *testing.T, pg *servers.PG, settings ...string) pooled {
 	t.Helper()
 	w := world.Bare(t, pg.DSN("postgres"), "", nil)
 	w.Exec("ALTER DATABASE " + w.Prefix + " SET statement_timeout = '30s'")
-	pooler, err := servers.PgBouncer(context.Background(), pg, append(settings, "default_pool_size = 2")...)
+	pooler, err := servers.PgBouncer(context.Background(), pg, append([]string{"default_pool_size = 2"}, settings...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,8 +143,7 @@ func ownSessionsWork(p pooled) {
 	_, err := p.Commands().TryInit(true)
 	slots := p.Query("SELECT count(*)::text FROM pg_replication_slots WHERE database = current_database()")
 	switch {
-	case err == nil: // PgBouncer passes replication connections on since 1.23
-		p.DrainAll()
+	case err == nil: // PgBouncer passes replication connections on since 1.23. A bridge needs a larger pool: see restartEndsNoInstance
 	case slots != "0" || !strings.Contains(err.Error(), "pooler"):
 		p.T.Errorf("init has left %s slots, and said %v; want none, and the pooler named", slots, err)
 	}
