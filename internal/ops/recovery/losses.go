@@ -182,7 +182,7 @@ func readRetention(ctx context.Context, db database.DB, conn *pgx.Conn) (from ev
 	if err != nil {
 		return 0, false, fmt.Errorf("compare slot %q with its publication: %w", name, err)
 	}
-	if slot.Check(databaseName) != nil {
+	if slot.Check(databaseName) != nil || wal.IsLost(wal.CheckWAL(ctx, conn, name)) {
 		return 0, false, nil
 	}
 	return slot.ConfirmedFlush, hasPublication, nil

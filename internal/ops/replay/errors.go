@@ -22,8 +22,8 @@ func replayError(db *database.DB, err error) error {
 	if wal.IsOlderSlot(err) { // the usual advice is for the slot of the bridge
 		return hint.Errorf("this part of the WAL cannot be replayed: "+fromTable, "%v", err)
 	}
-	if lost, ok := errors.AsType[*replication.SlotLostError](err); ok {
-		return hint.Errorf("run `walferry init` to create a new one, and set retain.max_bytes to less than max_slot_wal_keep_size. For earlier events, "+fromTable,
+	if lost, ok := errors.AsType[*replication.SlotLostError](wal.LostIfRemoved(db.Database.RetentionSlot(), err)); ok {
+		return hint.Errorf("a walferry that streams replaces it, and so does `walferry init`. For earlier events, "+fromTable,
 			"retention slot %q is lost (%s)", lost.Slot, lost.Reason)
 	}
 	if errors.Is(err, replication.ErrNoSlot) {

@@ -16,6 +16,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/state"
@@ -69,6 +70,9 @@ func ReadWindow(ctx context.Context, db database.DB) (w *Window, err error) {
 			return err
 		}
 		if err := slot.Check(server.Database); err != nil {
+			return err
+		}
+		if err := wal.CheckWAL(ctx, conn, slot.Name); wal.IsLost(err) {
 			return err
 		}
 		timelines, err := replication.ReadTimelines(ctx, conn.Config(), server)

@@ -129,8 +129,8 @@ func TestReplay(t *testing.T) {
 	})
 }
 
-// The server throws the retention slot away alone: the bridge publishes on, names the setting before and says afterwards what
-// to do. A slot that only moves when its bounds demand it is no idle one.
+// The server throws the retention slot away alone: the bridge publishes on, names the setting before and replaces the slot
+// afterwards. A slot that only moves when its bounds demand it is no idle one.
 func TestRetentionSlotDiesAlone(t *testing.T) {
 	problem := func(t *testing.T, r *world.Running, parts ...string) {
 		t.Helper()
@@ -158,7 +158,7 @@ func TestRetentionSlotDiesAlone(t *testing.T) {
 		r.AwaitState(bridge.Streaming)
 		return w, r
 	}
-	for _, version := range []string{"14", "18"} {
+	for _, version := range []string{"14", "15", "18"} {
 		t.Run("max_slot_wal_keep_size of "+version, func(t *testing.T) {
 			w, r := begin(t, world.OwnPostgres(t, version, servers.PostgresOptions{
 				InitArgs: []string{"--wal-segsize=1"},
@@ -168,21 +168,19 @@ func TestRetentionSlotDiesAlone(t *testing.T) {
 			want := w.Order("k", `"kept"`)
 			kept := w.Query("SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1", w.Prefix+"_retain")
 			problem(t, r, "max_slot_wal_keep_size is 8.0 MiB", "retain.max_bytes is not less")
-			world.Await(t, "the retention slot to be lost", func() error {
+			world.Await(t, "the retention slot to be lost and replaced", func() error {
 				w.Exec("INSERT INTO filler SELECT repeat('x', 500) FROM generate_series(1, 2000)")
 				w.Exec("CHECKPOINT") // lets the other slot go on
 				w.AwaitCaughtUp()
-				if status := w.Query("SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1", w.Prefix+"_retain"); status != "lost" {
-					return fmt.Errorf("wal_status is %s", status)
+				if !strings.Contains(r.Log.String(), "replaced the retention slot") {
+					return errors.New("the log does not say so")
 				}
 				return nil
 			})
-			problem(t, r, "is lost", "run `walferry init` to create a new one")
-			want = world.Concat(want, w.Order("k", `"without it"`))
+			want = world.Concat(want, w.Order("k", `"with the new one"`))
 			w.AwaitCaughtUp()
 			w.MustPublish("order", want)
-			w.Commands().MustRefuse(replay.Request{FromLSN: world.LSNOf(t, kept)}, "is lost", "walferry init")
-			w.Setup()
+			w.Commands().MustRefuse(replay.Request{FromLSN: world.LSNOf(t, kept)}, "outside of what can be replayed")
 			problem(t, r, "max_slot_wal_keep_size is 8.0 MiB")
 			if s := r.Bridge.Status(); s.Sessions != 1 {
 				t.Errorf("%d sessions, want 1", s.Sessions)

@@ -37,8 +37,8 @@ func freesWAL(retention, events *replication.Slot, to event.LSN) bool {
 	return to > retention.ConfirmedFlush && events.RestartLSN > retention.RestartLSN
 }
 
-// mayIdleOut reports whether a slot must be advanced only to keep it from idle_replication_slot_timeout. Usually the guard's Watcher has used it
-// before that, by a peek that reads almost no WAL.
+// mayIdleOut reports whether a slot must be advanced only to keep it from idle_replication_slot_timeout. That is needed only if Postgres
+// refuses the peek of readRetention, which reads almost no WAL.
 func mayIdleOut(ctx context.Context, conn *pgx.Conn, slot *replication.Slot) bool {
 	if slot.IdleLimit == 0 {
 		return false

@@ -33,10 +33,11 @@ func (s retention) run(ctx context.Context) error {
 	if s.outlet.DB.Database.RetentionSlot() == "" {
 		return nil
 	}
+	var replaced replacements
 	for ; ctx.Err() == nil; s.awaitAdvance(ctx) {
 		status := &monitor.RetentionStatus{Slot: s.outlet.DB.Database.RetentionName()}
 		checking, cancel := context.WithTimeout(ctx, advanceTimeout)
-		err := s.outlet.DB.WithSQL(checking, func(conn *pgx.Conn) error { return s.advanceRetention(checking, conn, status) })
+		err := s.outlet.DB.WithSQL(checking, func(conn *pgx.Conn) error { return s.advanceOrReplace(checking, conn, status, &replaced) })
 		cancel()
 		if ctx.Err() != nil {
 			return nil
@@ -91,6 +92,8 @@ func (r *Runner) awaitAdvance(ctx context.Context) {
 
 // Maintain implements outlet.Runner. It applies retain.max_bytes while no session streams, until ctx ends. Otherwise a pause,
 // a halt or an outage would add its backlog to the WAL that is kept for replays.
+//
+// It leaves a lost slot to the next session, because no instance leads now. The slot of the events stands still, so its copy begins no later then.
 func (r *Runner) Maintain(ctx context.Context) error {
 	if r.outlet.DB.Database.RetentionSlot() == "" || r.outlet.DB.Database.Retain.MaxBytes == 0 {
 		return nil
@@ -140,18 +143,32 @@ func (s retention) reportRetention(status *monitor.RetentionStatus) {
 	})
 }
 
-// advanceRetention advances the retention slot as far as retain.max_bytes and max_age require, but never past unpublished events.
-func (s retention) advanceRetention(ctx context.Context, conn *pgx.Conn, status *monitor.RetentionStatus) error {
-	slot, err := s.readOrCreate(ctx, conn)
+// advanceOrReplace advances the retention slot, and replaces it if it turns out to be lost.
+func (s retention) advanceOrReplace(ctx context.Context, conn *pgx.Conn, status *monitor.RetentionStatus, replaced *replacements) error {
+	err := s.advanceRetention(ctx, conn, status)
+	if s.needsNewSlot(err) {
+		if err := s.replace(ctx, conn, err); err != nil {
+			return err
+		}
+		if IsLost(err) {
+			replaced.add(time.Now())
+		}
+		err = s.advanceRetention(ctx, conn, status)
+	}
 	if errors.Is(err, replication.ErrNoSlot) {
 		return fmt.Errorf("%w: run `walferry init` to create it; until then no WAL is kept for `walferry replay`", err)
 	}
+	return cmp.Or(err, replaced.check(time.Now()))
+}
+
+// advanceRetention advances the retention slot as far as retain.max_bytes and max_age require, but never past unpublished events.
+func (s retention) advanceRetention(ctx context.Context, conn *pgx.Conn, status *monitor.RetentionStatus) error {
+	slot, err := readRetention(ctx, conn, status.Slot, s.of.stream.Server.Database)
 	if err != nil {
 		return err
 	}
-	if err := slot.Check(s.of.stream.Server.Database); err != nil {
-		return fmt.Errorf("%w; run `walferry init` to create a new one; earlier events cannot be replayed", err)
-	}
+	s.promoted.Store(false)
+	s.replacing.Store(false)
 	events, err := replication.ReadSlot(ctx, conn, s.outlet.DB.Database.Slot)
 	if err != nil {
 		return err
@@ -159,6 +176,9 @@ func (s retention) advanceRetention(ctx context.Context, conn *pgx.Conn, status 
 	to := s.retainFrom(time.Now(), slot.ServerLSN)
 	if freesWAL(slot, events, to) || mayIdleOut(ctx, conn, slot) {
 		err = FreeBefore(ctx, conn, &s.of.stream.Server, slot, s.outlet.DB.Database.Publication, to)
+		if lost := LostIfRemoved(slot.Name, err); IsLost(lost) {
+			return lost
+		}
 		if advanced, readErr := replication.ReadSlot(ctx, conn, status.Slot); readErr == nil { // for its restart_lsn
 			slot = advanced
 		}

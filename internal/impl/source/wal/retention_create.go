@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/replication"
@@ -18,23 +18,34 @@ const MoreSlots = "Drop a slot that nobody needs, or raise max_replication_slots
 // ErrNoSpareSlot reports that the server has no room for the retention slot.
 var ErrNoSpareSlot = errors.New("there is no spare slot")
 
-// EnsureRetention creates the slot that keeps WAL for replays, if it is missing or lost. It copies the slot of the events, which is never after the
-// checkpoint. A new slot would begin at the end of WAL, and a checkpoint that is saved now could not be replayed.
+// EnsureRetention creates the slot that keeps WAL for replays, if it is missing or lost.
 func EnsureRetention(ctx context.Context, db database.DB, conn *pgx.Conn, server replication.Server, did func(string)) (created bool, err error) {
 	name := db.Database.RetentionSlot()
-	slot, err := replication.ReadSlot(ctx, conn, name)
-	if err == nil {
-		err = slot.Check(server.Database)
-	}
-	switch _, lost := errors.AsType[*replication.SlotLostError](err); {
-	case lost:
-		if err := DropSlot(ctx, conn, name); err != nil {
-			return false, fmt.Errorf("drop slot %q, which is lost: %w", name, err)
-		}
-		did("dropped slot " + name + ", which was lost")
-	case !errors.Is(err, replication.ErrNoSlot):
+	_, err = readRetention(ctx, conn, name, server.Database)
+	lost := IsLost(err)
+	if !lost && !errors.Is(err, replication.ErrNoSlot) {
 		return false, err
 	}
+	dropped, err := createRetention(ctx, db, conn, server, lost)
+	if dropped {
+		did("dropped slot " + name + ", which was lost")
+	}
+	if err != nil {
+		return false, err
+	}
+	did("created slot " + name)
+	return true, nil
+}
+
+// createTimeout limits the drop and the copy, which a stop does not interrupt.
+const createTimeout = 10 * time.Second
+
+// createRetention creates the retention slot, and first drops it if it is lost. It copies the slot of the events, which is never after the
+// checkpoint. A new slot would begin at the end of WAL, and a checkpoint that is saved now could not be replayed.
+//
+// To another process, a missing slot looks as if a person had dropped it. So the drop comes as late as possible.
+func createRetention(ctx context.Context, db database.DB, conn *pgx.Conn, server replication.Server, lost bool) (dropped bool, _ error) {
+	name := db.Database.RetentionSlot()
 	cfg, err := db.ConnConfig()
 	if err != nil {
 		return false, err
@@ -45,33 +56,63 @@ func EnsureRetention(ctx context.Context, db database.DB, conn *pgx.Conn, server
 	}
 	defer creator.Close(ctx)
 	creator.WithoutFailover = db.Database.SlotWithoutFailover
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), createTimeout)
+	defer cancel()
+	if lost {
+		if err := DropSlot(ctx, conn, name); err != nil {
+			return false, fmt.Errorf("drop slot %q, which is lost: %w", name, err)
+		}
+	}
 	err = creator.Copy(ctx, db.Database.Slot, name)
-	if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == "53400" { // configuration_limit_exceeded
-		return false, fmt.Errorf("%w for %s. %s", ErrNoSpareSlot, name, MoreSlots)
+	if noRoom(err) {
+		err = fmt.Errorf("%w for %s. %s", ErrNoSpareSlot, name, MoreSlots)
 	}
-	if err == nil {
-		did("created slot " + name)
-	}
-	return err == nil, err
+	return lost, err
 }
 
-// readOrCreate reads the retention slot. It creates a missing one only after a promotion, which drops a pending copy.
-// At other times a person has dropped it, as pg_upgrade requires.
-func (s retention) readOrCreate(ctx context.Context, conn *pgx.Conn) (*replication.Slot, error) {
+// needsNewSlot reports whether the leader creates the retention slot after this error. It creates a missing one only after a promotion, which
+// drops a pending copy, or after its own drop. At other times a person has dropped it, as pg_upgrade requires.
+func (s retention) needsNewSlot(err error) bool {
+	explained := s.promoted.Load() || s.replacing.Load()
+	return IsLost(err) || (explained && errors.Is(err, replication.ErrNoSlot))
+}
+
+// replace creates the retention slot, which is lost or missing as cause says, and logs where replays now begin.
+func (s retention) replace(ctx context.Context, conn *pgx.Conn, cause error) error {
 	db := s.outlet.DB
-	name := db.Database.RetentionSlot()
-	slot, err := replication.ReadSlot(ctx, conn, name)
-	if errors.Is(err, replication.ErrNoSlot) && s.promoted.Load() {
-		if _, err := EnsureRetention(ctx, db, conn, s.of.stream.Server, func(string) {}); err != nil {
-			return nil, err
-		}
-		if slot, err = replication.ReadSlot(ctx, conn, name); err == nil {
-			db.Log.Warn().Str("retention_slot", name).Stringer("replays_from", slot.ConfirmedFlush).
-				Msg("created the retention slot, which the new primary did not have; earlier events can be replayed only from the table")
-		}
+	dropped, err := createRetention(ctx, db, conn, s.of.stream.Server, IsLost(cause))
+	if dropped {
+		s.replacing.Store(true)
 	}
-	if err == nil {
-		s.promoted.Store(false)
+	if err != nil {
+		return fmt.Errorf("%w, and a new one could not be created yet: %w", cause, err)
 	}
-	return slot, err
+	slot, err := replication.ReadSlot(ctx, conn, db.Database.RetentionSlot())
+	if err != nil {
+		return err
+	}
+	did := "created the retention slot, which the new primary did not have"
+	if s.replacing.Load() {
+		did = "replaced the retention slot, which was lost"
+	}
+	db.Log.Warn().Str("retention_slot", slot.Name).AnErr("reason", cause).Stringer("replays_from", slot.ConfirmedFlush).
+		Msg(did + "; earlier events can be replayed only from the table")
+	return nil
+}
+
+// replacements has the times at which a session has last replaced a lost retention slot.
+type replacements struct{ previous, last time.Time }
+
+func (r *replacements) add(now time.Time) {
+	r.previous = r.last
+	r.last = now
+}
+
+// check returns an error while two are less than an hour old. Otherwise no alert would report a slot that never lasts.
+func (r *replacements) check(now time.Time) error {
+	if now.Sub(r.previous) >= time.Hour {
+		return nil
+	}
+	return errors.New("the retention slot was lost and replaced more than once in the last hour: " +
+		"lower retain.max_bytes or raise max_slot_wal_keep_size, and let only Postgres delete files from pg_wal")
 }

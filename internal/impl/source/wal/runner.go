@@ -37,6 +37,7 @@ type Runner struct {
 	named      bool            // the patterns without a table have been logged
 	sawUpdate  bool            // so has the warning about updated rows
 	promoted   atomic.Bool     // a session has begun on a later timeline than its checkpoint, and the retention slot was not seen since
+	replacing  atomic.Bool     // a session has dropped a lost retention slot, and a new one was not seen since
 	lastCommit atomic.Int64    // commit time (Unix microseconds) of the last acknowledged transaction; session.tick resets it to 0
 }
 
@@ -116,6 +117,7 @@ func (r *Runner) Succeed(earlier outlet.Runner) {
 	}
 	r.walsender = was.walsender
 	r.promoted.Store(was.promoted.Load())
+	r.replacing.Store(was.replacing.Load())
 }
 
 // awaitFreeSlot waits until no instance holds the slot, or ctx ends. It polls on one connection: each attempt to open the stream would

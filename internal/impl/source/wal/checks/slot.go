@@ -1,6 +1,7 @@
 package checks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -213,17 +214,24 @@ func (c *checker) checkCheckpoint(ctx context.Context, slot *replication.Slot, s
 
 // checkRetention checks the slot that keeps WAL for replays.
 func (c *checker) checkRetention(ctx context.Context) error {
+	const why = "`walferry replay` needs the WAL that it keeps"
 	name, wanted := c.DB.Database.RetentionName(), c.DB.Database.RetentionSlot() != ""
 	slot, err := replication.ReadSlot(ctx, c.Conn, name)
 	missing := errors.Is(err, replication.ErrNoSlot)
 	if err == nil {
 		err = slot.Check(c.server.Database)
 	}
-	_, lost := errors.AsType[*replication.SlotLostError](err)
+	var unreadable error
+	if wanted && err == nil {
+		unreadable = wal.CheckWAL(ctx, c.Conn, name)
+	}
+	loss, lost := errors.AsType[*replication.SlotLostError](cmp.Or(err, unreadable))
 	switch {
-	case wanted && (missing || lost):
-		c.Add(finding.Warning, "retention slot", fmt.Sprintf("slot %s does not exist, or is lost", name),
-			"`walferry replay` needs the WAL that it keeps", "walferry init")
+	case wanted && missing:
+		c.Add(finding.Warning, "retention slot", fmt.Sprintf("slot %s does not exist", name), why, "walferry init")
+	case wanted && lost:
+		c.Add(finding.Warning, "retention slot", fmt.Sprintf("slot %s is lost (%s)", name, loss.Reason),
+			why+". A walferry that streams replaces it by itself", "walferry init")
 	case wanted && err != nil:
 		return err
 	case missing:
@@ -235,7 +243,11 @@ func (c *checker) checkRetention(ctx context.Context) error {
 			fmt.Sprintf("SELECT pg_drop_replication_slot(%s); -- its events are published", replication.QuoteLiteral(name)))
 	default:
 		if err := wal.RetentionRisk(slot, c.DB.Database.Retain, wal.RetainEvery); err != nil {
-			c.Add(finding.Warning, "retention slot", err.Error(), "`walferry replay` needs the WAL that it keeps")
+			c.Add(finding.Warning, "retention slot", err.Error(), why)
+			return nil
+		}
+		if unreadable != nil {
+			c.Add(finding.Note, "retention slot", fmt.Sprintf("the WAL of slot %s was not checked: %s", name, finding.Line(unreadable)), why)
 			return nil
 		}
 		cost := ""
