@@ -188,7 +188,7 @@ groups:
           description: Events are still published. What walferry replay can go back to may be gone, or will be.
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryretention
           runbook: >-
-            /status has the problem of the retention slot: it is missing or lost (walferry init makes a new one, nothing before can be replayed),
+            /status has the problem of the retention slot: it is missing (walferry init makes a new one, nothing before can be replayed), it is lost again and again,
             or a setting of the server will lose it (max_slot_wal_keep_size, idle_replication_slot_timeout).
 
       - alert: WalferryWaitsForStandby

@@ -111,7 +111,7 @@ func (s *setup) recordLostWAL(ctx context.Context, store checkpoint.Store, slot 
 	return wal.RecordLostWAL(ctx, s.DB, store, server)
 }
 
-// awaitNoOtherLeader keeps --accept-gap on a copy from replacing the checkpoint of the running original.
+// awaitNoOtherLeader keeps a setup on a copy from replacing the checkpoint of the running original.
 func (s *setup) awaitNoOtherLeader(ctx context.Context) error {
 	if replacesCheckpoint := s.needsCheckpoint && !s.firstSlot; !replacesCheckpoint {
 		return nil
