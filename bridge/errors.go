@@ -21,6 +21,7 @@ import (
 	"github.com/walferry/walferry/internal/config/awsiam"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/format/schema"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
@@ -205,6 +206,9 @@ var rules = []struct {
 	{match.SQLState("42704"), Fatal, "slot or publication is missing, now or when this WAL was written. " + hint.ReplaceOlderSlot},
 	{match.SQLState("55000"), Fatal, "the server cannot stream from this slot: see its log"},
 	{match.SQLState("25006"), Fatal, "the database is read-only. To change it all the same, add options=-cdefault_transaction_read_only%3Doff to the URL of this connection"},
+	// The slot stays, because the file may come back with events that no row has.
+	{wal.IsRemoved, mayPass, "copy that file from the WAL archive or a standby server into pg_wal. If it is gone, stop all instances, " +
+		"and drop the slot with pg_drop_replication_slot. Then " + recoverLost},
 	{match.SQLState("22021"), Fatal, "the WAL holds bytes that are not valid in the database's encoding"},
 	// Neon's proxy gives this code to its own errors, also if it cannot reach the server for a moment.
 	{match.When(func(e *pgconn.ConnectError) bool { return match.SQLState("XX000")(e) }), Retry, ""},

@@ -25,7 +25,7 @@ func TestACopyDoesNotTakeTheDeployment(t *testing.T) {
 			copied := c.onStandby()
 			copied.Write("x1")
 
-			for line, code := range map[string]int{"run": 67, "status": 1, "doctor": 1, "repair --dry-run": 0, "init --accept-gap --timeout 10s": 1} {
+			for line, code := range map[string]int{"run": 67, "init": 67, "status": 1, "doctor": 1, "repair --dry-run": 0, "init --accept-gap --timeout 10s": 1} {
 				copied.Do(code, line, nameOf(original), guide)
 			}
 			var attempts []*site.Process

@@ -2,6 +2,8 @@ package promotion
 
 import (
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -84,4 +86,32 @@ func TestARecoveryThatGivesUpIsScraped(t *testing.T) {
 	awaitGauge(c.Site, p, "recovery_enabled", "0")
 	scrape()
 	p.Exit(65, "the recovery has failed")
+}
+
+func TestARemovedSegmentLeavesTheSlotAndHasAWayOut(t *testing.T) {
+	t.Parallel()
+	for _, way := range []string{"into pg_wal", "pg_drop_replication_slot"} {
+		t.Run(way, func(t *testing.T) {
+			c := newCluster(t, brokers.Kafka)
+			c.Exec("SELECT pg_switch_wal()")
+			c.Write("a1")
+			segment := filepath.Join(c.primary.DataDir(), "pg_wal", c.Query("SELECT pg_walfile_name(pg_switch_wal())"))
+			c.Exec("CHECKPOINT")
+			c.Check(os.Rename(segment, segment+".away"))
+			p := c.Run("--recover")
+			p.AwaitOutput(way)
+			p.Kill()
+			c.AwaitQuery("false", "SELECT active FROM pg_replication_slots WHERE slot_name = $1", c.Name)
+
+			if way == "into pg_wal" {
+				c.Check(os.Rename(segment+".away", segment))
+			} else {
+				c.Exec(dropSlot, c.Name)
+				c.Do(0, "repair --yes")
+			}
+			c.Run()
+			c.Write("a2")
+			c.Expect("a1 a2")
+		})
+	}
 }

@@ -140,6 +140,7 @@ func TestCommandsOutlastAnIdleTimeout(t *testing.T) {
 			s.Exec(insertRows("outbox", rows, 0))
 			s.slowDown()
 			s.stream("--recover")
+			s.bridge.AwaitOutput("recovering: rows published")
 			s.expectOnce(rows)
 		},
 		"a repair beside the bridge": func(s *shop) {

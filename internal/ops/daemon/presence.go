@@ -61,19 +61,8 @@ func (d *Daemon) Roster(name string) instance.Roster {
 	return instance.Roster{}
 }
 
-// otherLeader names another instance that says that it leads. It returns "" if there is none, or if the store does not tell.
 func (m *member) otherLeader(ctx context.Context) string {
-	db := m.presence.DB
-	if db.Store == nil || db.Database.Polls() {
-		return ""
-	}
-	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
-	defer cancel()
-	claims := instance.Claims{Own: m.presence.Process.ID}
-	if leader, _ := claims.Read(ctx, db); leader != nil {
-		return leader.Name()
-	}
-	return ""
+	return instance.OtherLeader(ctx, m.presence.DB, m.presence.Process.ID)
 }
 
 // announce keeps the member's record in the store, also after its bridge has failed. A run with an end is no instance of the deployment.

@@ -3,9 +3,11 @@ package daemon
 import (
 	"context"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+	"golang.org/x/time/rate"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/health/guard"
@@ -45,6 +47,10 @@ func (d *Daemon) runAndRecover(ctx context.Context, m *member) error {
 		} else {
 			o.Log.Info().Msg(line)
 		}
+	}
+	progress := rate.Sometimes{Interval: 30 * time.Second}
+	o.Progress = func(stage string, done, total int64) {
+		progress.Do(func() { o.Log.Info().Int64("done", done).Int64("total", total).Msg("recovering: " + stage) })
 	}
 	enabled.Set(1)
 	m.recovers.Store(true)

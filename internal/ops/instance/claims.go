@@ -67,3 +67,18 @@ func (c *Claims) update(all List, now time.Time) (latest *Claim) {
 	c.read = now
 	return latest
 }
+
+// OtherLeader names an instance that says that it leads, for a hint about a slot. It returns "" if there is none, or if
+// the store does not tell soon. own is Claims.Own.
+func OtherLeader(ctx context.Context, db database.DB, own string) string {
+	if db.Store == nil || db.Database.Polls() {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	claims := Claims{Own: own}
+	if leader, _ := claims.Read(ctx, db); leader != nil {
+		return leader.Name()
+	}
+	return ""
+}

@@ -51,6 +51,7 @@ func RunBridge(ctx context.Context, b *bridge.Bridge, o Options) error {
 		if refused != nil {
 			return refused
 		}
+		o.Say("this instance has --recover, so it starts a recovery by itself")
 		_, err = Run(ctx, o)
 		switch {
 		case err == nil, ctx.Err() != nil:

@@ -23,7 +23,8 @@ func replayError(db *database.DB, err error) error {
 		return hint.Errorf("this part of the WAL cannot be replayed: "+fromTable, "%v", err)
 	}
 	if lost, ok := errors.AsType[*replication.SlotLostError](wal.LostIfRemoved(db.Database.RetentionSlot(), err)); ok {
-		return hint.Errorf("a walferry that streams replaces it, and so does `walferry init`. For earlier events, "+fromTable,
+		return hint.Errorf("a walferry that streams replaces it, and so does `walferry init`. If they keep it, drop it first with pg_drop_replication_slot. "+
+			"For earlier events, "+fromTable,
 			"retention slot %q is lost (%s)", lost.Slot, lost.Reason)
 	}
 	if errors.Is(err, replication.ErrNoSlot) {

@@ -10,7 +10,10 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -60,6 +63,11 @@ func (s *setup) failure(ctx context.Context, err error) error {
 	explained, ok := errors.AsType[*bridge.Error](err)
 	if !ok {
 		explained, _ = errors.AsType[*bridge.Error](bridge.Explain(s.Database.Name, err))
+	}
+	if match.Of[*replication.GapError](err) {
+		if leader := instance.OtherLeader(ctx, s.DB, ""); leader != "" {
+			explained.Hint = guard.IfCopy(leader) + ". Otherwise: " + explained.Hint
+		}
 	}
 	if left := s.slotLeft(ctx); left != "" {
 		if explained.Hint != "" {

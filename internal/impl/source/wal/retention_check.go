@@ -54,15 +54,17 @@ func peek(ctx context.Context, conn *pgx.Conn, query, slot string) (decoded bool
 	return len(results[len(results)-1].Rows) > 0, nil
 }
 
-// LostIfRemoved returns a *replication.SlotLostError if err says that a WAL segment of the slot does not exist, and otherwise err. Any
-// missing file has the same SQLSTATE, so the server's function decides.
-func LostIfRemoved(slot string, err error) error {
+// IsRemoved reports whether err says that a WAL segment does not exist. Any missing file has the same SQLSTATE, so the server's function decides.
+func IsRemoved(err error) bool {
 	const undefinedFile = "58P01"
 	e, ok := errors.AsType[*pgconn.PgError](err)
-	if !ok || e.Code != undefinedFile {
-		return err
-	}
-	if e.Routine != "wal_segment_open" && e.Routine != "WalSndSegmentOpen" {
+	opensSegment := ok && (e.Routine == "wal_segment_open" || e.Routine == "WalSndSegmentOpen")
+	return opensSegment && e.Code == undefinedFile
+}
+
+// LostIfRemoved returns a *replication.SlotLostError if IsRemoved holds, and otherwise err.
+func LostIfRemoved(slot string, err error) error {
+	if !IsRemoved(err) {
 		return err
 	}
 	return &replication.SlotLostError{Slot: slot, Reason: "wal_removed"}
