@@ -210,7 +210,8 @@ databases:
       # delivered ones. `"*"` stands for all except allowed_topics. See docs/guides/tables.md.
       topics: []
 
-    # Creates the slots without the property failover. Patroni needs this to copy them on Postgres 17 and later.
+    # Says that a tool such as Patroni copies the slot, so the leader checks its copies on every version of Postgres. Slots are then created
+    # without the property failover, which would keep Patroni from copying them. With Patroni, do not combine it with retain.
     slot_without_failover: false
 
     # Leaves out rows with a replication origin, such as those that a subscription writes. It needs Postgres 16 or later.

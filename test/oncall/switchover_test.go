@@ -93,10 +93,11 @@ func TestOnlyAServerThatShouldHaveACopyIsUnsafe(t *testing.T) {
 		version, keys string
 		down, unsafe  bool
 	}{
-		"no copy":     {version: "18", unsafe: true},
-		"down":        {version: "18", down: true},
-		"Patroni":     {version: "18", keys: "slot_without_failover: true"},
-		"Postgres 16": {version: "16"},
+		"no copy":       {version: "18", unsafe: true},
+		"down":          {version: "18", down: true},
+		"Patroni":       {version: "18", keys: "slot_without_failover: true", unsafe: true},
+		"Patroni on 16": {version: "16", keys: "slot_without_failover: true", unsafe: true},
+		"Postgres 16":   {version: "16"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScene(t, options{pg: primaryOf(t, c.version), database: "keep: 1h, " + c.keys})
@@ -108,7 +109,10 @@ func TestOnlyAServerThatShouldHaveACopyIsUnsafe(t *testing.T) {
 			bridge.AwaitState("streaming", "pruned:") // which follows the check
 			_, metrics := bridge.Get("/metrics")
 			if got := strings.Contains(metrics, "walferry_failover_unsafe"); got != c.unsafe {
-				t.Errorf("the gauge exists: %t, want %t", got, c.unsafe)
+				t.Fatalf("the gauge exists: %t, want %t", got, c.unsafe)
+			}
+			if c.unsafe {
+				awaitText(t, bridge, "/metrics", (&pair{s, standby}).unsafe(1))
 			}
 		})
 	}

@@ -23,13 +23,23 @@ func newFailoverGauge(registry prometheus.Registerer) *prometheus.GaugeVec {
 // unsafeEvery is the pause between two checks while a failover is unsafe, so that the alert ends soon after the fix.
 const unsafeEvery = time.Minute
 
+// unsafeFor is how long a server still counts as unsafe while it cannot be checked. An address for replicas may lead to the primary or
+// nowhere at times, and each gap in the gauge would restart the alert's wait.
+const unsafeFor = 5 * time.Minute
+
+// standbyCheck is the latest result for a standby server.
+type standbyCheck struct {
+	risk string // "" if its promotion is safe
+	time time.Time
+}
+
 // failoverWatch shows in a gauge and in the log which standby servers cannot be promoted safely.
 type failoverWatch struct {
 	schedule
 	gauge   *prometheus.GaugeVec
 	db      database.DB
-	risks   map[string]string // by server, at the previous check
-	session int               // of the previous check
+	servers map[string]standbyCheck
+	session int // of the previous check
 }
 
 // dueIn reports whether a check is due. It is in each new session, which may follow a switchover.
@@ -39,6 +49,7 @@ func (w *failoverWatch) check(ctx context.Context, session int) {
 	if session != w.session {
 		w.session = session
 		w.pause = 0
+		w.forget() // a standby server may be the primary now
 	}
 	w.run(func() error {
 		risks, err := checks.FailoverRisks(ctx, w.db)
@@ -47,29 +58,41 @@ func (w *failoverWatch) check(ctx context.Context, session int) {
 	})
 }
 
-// show sets the gauge. A server that was not checked has no value.
+// show sets the gauge. A server that was not checked has no value, unless it was unsafe recently.
 func (w *failoverWatch) show(risks map[string]string) {
-	for server := range w.risks {
-		if _, checked := risks[server]; !checked {
-			w.gauge.DeleteLabelValues(w.db.Database.Name, server)
-		}
+	if w.servers == nil {
+		w.servers = map[string]standbyCheck{}
 	}
-	w.every = recentEvery
 	for server, risk := range risks {
-		gauge := w.gauge.WithLabelValues(w.db.Database.Name, server)
-		if risk == "" {
-			gauge.Set(0)
-			continue
-		}
-		gauge.Set(1)
-		w.every = unsafeEvery
-		if risk != w.risks[server] {
+		if risk != "" && risk != w.servers[server].risk {
 			w.db.Log.Warn().Str("server", server).Str("reason", "it "+risk).Str("hint", "`walferry doctor` says what to do").
 				Msg("a failover to this standby server may lose the slot")
 		}
+		w.servers[server] = standbyCheck{risk: risk, time: time.Now()}
 	}
-	w.risks = risks
+	w.every = recentEvery
+	for server, latest := range w.servers {
+		_, checked := risks[server]
+		switch {
+		case latest.risk != "" && time.Since(latest.time) < unsafeFor:
+			w.gauge.WithLabelValues(w.db.Database.Name, server).Set(1)
+			w.every = unsafeEvery
+		case checked:
+			w.gauge.WithLabelValues(w.db.Database.Name, server).Set(0)
+		default:
+			w.remove(server)
+		}
+	}
 }
 
-// forget removes the values of an instance that no longer checks.
-func (w *failoverWatch) forget() { w.show(nil) }
+func (w *failoverWatch) remove(server string) {
+	w.gauge.DeleteLabelValues(w.db.Database.Name, server)
+	delete(w.servers, server)
+}
+
+// forget removes the values of all servers.
+func (w *failoverWatch) forget() {
+	for server := range w.servers {
+		w.remove(server)
+	}
+}

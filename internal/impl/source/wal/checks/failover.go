@@ -27,6 +27,11 @@ func (c *checker) checkFailover(ctx context.Context) error {
 		c.Add(finding.Warning, "failover", fmt.Sprintf("slot_without_failover is set, but slot %s has failover", db.Slot),
 			"Patroni does not copy such a slot to its standbys", "stop every walferry", "walferry init")
 	}
+	if db.SlotWithoutFailover && db.RetentionSlot() != "" {
+		c.Add(finding.Note, "retain", "is set beside slot_without_failover",
+			"if Patroni copies the retention slot, it restarts a new standby server again and again. If not, that slot keeps all WAL on a former primary",
+			"with Patroni, remove retain and the entries for "+db.RetentionSlot()+", and drop that slot on every server (docs/guides/upgrade.md)")
+	}
 	reported := 0
 	for _, h := range readHosts(ctx, c.Config, &db) {
 		if h.err != nil || h.standby {
@@ -55,7 +60,13 @@ func (c *checker) reportStandby(h *host, failover replication.Failover) {
 			c.Add(finding.Note, "standby", h.address+" has sync_replication_slots = off",
 				"unless something calls pg_sync_replication_slots() there, its copy keeps all WAL", "turn that setting on"+failoverGuide)
 		}
-		c.noteRetentionCopy(h)
+		if !failover.On && !c.DB.Database.SlotWithoutFailover {
+			c.Add(finding.Note, "standby", "the leader does not check the copy on "+h.address,
+				"no alert fires if that copy is lost", "set slot_without_failover, which says that a tool copies the slot"+failoverGuide)
+		}
+		if failover.On {
+			c.noteRetentionCopy(h)
+		}
 	}
 }
 
@@ -97,12 +108,13 @@ func (c *checker) noteStandbys(ctx context.Context, failover replication.Failove
 	}
 	if failover.On && standbys > 0 && awaited == "" {
 		c.Add(finding.Note, "synchronized_standby_slots", "is empty", "a promotion can lose transactions whose events are published",
-			"list the physical slots of the standby servers that may be promoted"+failoverGuide)
+			"without Patroni, list the physical slots of the standby servers that may be promoted"+failoverGuide)
 	}
 	if others := standbys - reported; others > 0 {
 		c.Add(finding.Note, "standby", plural.Sprintf("%d standby server{|s} outside of the DSN {is|are} not checked", others),
 			"if a standby without the slot is promoted, walferry stops until its slot is replaced",
-			"run `walferry doctor` once with all hosts in the DSN"+failoverGuide)
+			"if you copy the slot, add the standby server's address to the DSN as a second host, or that of each one if there are several. "+
+				"An address that leads to the primary checks nothing"+failoverGuide)
 	}
 	return nil
 }
@@ -116,14 +128,13 @@ func (c *checker) copyAdvice(h *host, failover replication.Failover) []string {
 				"If the server is idle, run this on the primary, and again after a minute:",
 			"SELECT pg_log_standby_snapshot();",
 		}
+	case failover.On && c.DB.Database.SlotWithoutFailover:
+		return []string{"stop every walferry, run `walferry init`, and name the slot in Patroni's slots" + failoverGuide}
 	case failover.On && h.syncs:
 		return []string{"sync_replication_slots is on there, so wait a minute, and then read its log. " +
 			"It names a missing setting, or another slot from its time as the primary" + failoverGuide}
 	case failover.On:
-		return []string{
-			"without Patroni: give the standby sync_replication_slots = on, and the settings that go with it" + failoverGuide,
-			"with Patroni, which does not copy a slot that has failover: set slot_without_failover, run `walferry init`, and name the slot in Patroni's slots",
-		}
+		return []string{"give the standby sync_replication_slots = on, and the settings that go with it" + failoverGuide}
 	case c.server.Version >= 170000:
 		return []string{"name the slot in Patroni's slots" + failoverGuide + ". Postgres itself copies only slots that have failover, and this one has not"}
 	}

@@ -37,10 +37,12 @@ type slotCopy struct {
 	lack string // why the server could not stream from it after a promotion, or ""
 }
 
-// FailoverRisks checks the standby servers in the DSN of a database whose slot has failover. For the host:port of each
+// FailoverRisks checks the standby servers in the DSN of a database whose slot should have copies. For the host:port of each
 // one that answers, it returns why its promotion would be unsafe, or "".
+//
+// Postgres copies a slot that has failover. On every version, slot_without_failover says that a tool copies it instead.
 func FailoverRisks(ctx context.Context, db database.DB) (map[string]string, error) {
-	if db.Database.Polls() || db.Database.SlotWithoutFailover {
+	if db.Database.Polls() {
 		return nil, nil
 	}
 	cfg, err := db.ConnConfig()
@@ -48,17 +50,17 @@ func FailoverRisks(ctx context.Context, db database.DB) (map[string]string, erro
 		return nil, err
 	}
 	risks := map[string]string{}
-	hasFailover := false
+	expectsCopies := db.Database.SlotWithoutFailover
 	for _, h := range readHosts(ctx, cfg, &db.Database) {
 		switch {
 		case h.err != nil:
 		case h.standby:
 			risks[h.address] = h.risk()
 		case h.events.On:
-			hasFailover = true
+			expectsCopies = true
 		}
 	}
-	if !hasFailover {
+	if !expectsCopies {
 		return nil, nil
 	}
 	return risks, nil
