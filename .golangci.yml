@@ -3,7 +3,7 @@
 version: "2"
 
 run:
-  build-tags: [browser, capture, debezium, engine, faults, helm, interop, kubernetes, memory, mirrormaker, moto, pooler, profile, prometheus, python, rabbitmq, redis, release, snippets, speed, webhook]
+  build-tags: [browser, capture, debezium, engine, faults, helm, interop, kubernetes, memory, mirrormaker, moto, patroni, pooler, profile, prometheus, python, rabbitmq, redis, release, snippets, speed, webhook]
 
 linters:
   default: none

@@ -415,6 +415,14 @@
     - {in: test/oncall, tags: prometheus rabbitmq, run: TestDrills}
     - {in: test/scenarios, tags: rabbitmq, run: TestAnOutageHasOneCause, flags: -outages kafka|nats|rabbitmq}
 
+- name: patroni
+  level: long
+  about: The manual's recipes and upgrade steps for Patroni, behind HAProxy, with failovers that nobody attends (needs micromamba and apt-get)
+  needs: [postgres-and-kafka, neighbours, haproxy, prometheus]
+  verbose: true
+  runs:
+    - {in: test/patroni, tags: patroni, flags: -parallel 2}
+
 - name: race-everywhere
   level: long
   about: The unit tests and the tests on real servers under the race detector (needs a C compiler and apt-get)

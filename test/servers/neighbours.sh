@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs what runs beside Postgres in some rows of `make faults` into <repo root>/.cache/neighbours:
+# Installs what runs beside Postgres in some long tests into <repo root>/.cache/neighbours:
 #   postgres-<major>/bin   all programs of Postgres, with pg_upgrade and pg_basebackup (conda-forge)
 #   patroni/bin            Patroni (PyPI), with its Python and etcd (conda-forge)
 #   pgbouncer              PgBouncer and its libraries (Debian or Ubuntu)

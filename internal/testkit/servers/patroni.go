@@ -5,16 +5,21 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
+	"time"
 )
 
-// PatroniCluster is two Postgres servers, each under a Patroni, and their etcd. The nodes are named node0 and node1.
+// PatroniCluster is two Postgres servers, each under a Patroni, their etcd, and an HAProxy. The nodes are named node0 and node1.
 type PatroniCluster struct {
-	bin   string // of Patroni and etcd
-	etcd  *daemon
-	nodes []*daemon // their ports are those of Postgres and of the REST API
+	bin         string // of Patroni and etcd
+	postgresBin string
+	etcd        *daemon
+	proxy       *daemon   // its ports lead to the primary and to the standby
+	nodes       []*daemon // their ports are those of Postgres and of the REST API
 }
 
 // Patroni starts a cluster of a major version, and returns when node0 is the primary and node1 its standby. The caller must call Close.
@@ -40,6 +45,7 @@ func (c *PatroniCluster) start(ctx context.Context, version string) error {
 		return err
 	}
 	c.bin = filepath.Join(patroni, "bin")
+	c.postgresBin = filepath.Join(postgres, "bin")
 	clients, peers := "http://"+c.etcd.ports[0].addr(), "http://"+c.etcd.ports[1].addr()
 	err = c.etcd.start(ctx, c.etcd.command(filepath.Join(c.bin, "etcd"), "--listen-client-urls="+clients, "--advertise-client-urls="+clients,
 		"--listen-peer-urls="+peers, "--initial-advertise-peer-urls="+peers, "--initial-cluster=default="+peers), answering(clients+"/health"))
@@ -52,35 +58,50 @@ func (c *PatroniCluster) start(ctx context.Context, version string) error {
 			return err
 		}
 		c.nodes = append(c.nodes, node)
-		settings := fmt.Sprintf(patroniYAML, i, c.etcd.ports[0].addr(), node.ports[0].addr(), node.ports[1].addr(), node.path("data"), filepath.Join(postgres, "bin"))
+		settings := fmt.Sprintf(patroniYAML, i, c.etcd.ports[0].addr(), node.ports[0].addr(), node.ports[1].addr(), node.path("data"), c.postgresBin)
 		if err := node.write("patroni.yaml", settings); err != nil {
 			return err
 		}
-		if err := node.start(ctx, node.command(filepath.Join(c.bin, "patroni"), "patroni.yaml"), answering("http://"+node.ports[1].addr()+role)); err != nil {
+		if err := c.startNode(ctx, i, role); err != nil {
 			return err
 		}
 	}
-	return nil
+	return c.startProxy(ctx)
 }
 
+// startNode returns when the REST API confirms the role. In a callback, psql reaches the node's own server.
+func (c *PatroniCluster) startNode(ctx context.Context, i int, role string) error {
+	node := c.nodes[i]
+	cmd := node.command(filepath.Join(c.bin, "patroni"), "patroni.yaml")
+	cmd.Env = append(cmd.Env, "PATH="+c.postgresBin+":/usr/bin:/bin", "PGHOST=127.0.0.1", fmt.Sprint("PGPORT=", node.ports[0].number), "PGUSER=postgres")
+	return node.start(ctx, cmd, func(ctx context.Context) error {
+		<-time.After(200 * time.Millisecond) // each request costs Patroni a query
+		return answering("http://" + node.ports[1].addr() + role)(ctx)
+	})
+}
+
+// patroniYAML has the lowest ttl that Patroni allows, and small segments of WAL.
 const patroniYAML = `scope: test
 name: node%[1]d
 etcd3: {host: "%[2]s"}
 restapi: {listen: "%[4]s", connect_address: "%[4]s"}
 watchdog: {mode: "off"}
 bootstrap:
-  initdb: [{encoding: UTF8}, {locale: C}, no-sync]
+  initdb: [{encoding: UTF8}, {locale: C}, {wal-segsize: "1"}, no-sync]
   dcs:
-    loop_wait: 1
+    ttl: 20
+    loop_wait: 2
+    retry_timeout: 9
     postgresql:
-      parameters: {wal_level: logical, fsync: "off", dynamic_shared_memory_type: mmap}
+      use_pg_rewind: true
+      parameters: {wal_level: logical, fsync: "off", dynamic_shared_memory_type: mmap, wal_keep_size: 32MB, max_wal_size: 1GB}
       pg_hba: [host all all 127.0.0.1/32 trust, host replication all 127.0.0.1/32 trust]
 postgresql:
   listen: "%[3]s"
   connect_address: "%[3]s"
   data_dir: %[5]q
   bin_dir: %[6]q
-  authentication: {superuser: {username: postgres}, replication: {username: replicator}}
+  authentication: {superuser: {username: postgres}, replication: {username: replicator}, rewind: {username: rewinder}}
   parameters: {unix_socket_directories: ""}
   basebackup: [{checkpoint: fast}, no-sync]
 `
@@ -106,9 +127,40 @@ func answering(url string) func(context.Context) error {
 // Addr returns the host and port of a node's Postgres.
 func (c *PatroniCluster) Addr(node int) string { return c.nodes[node].ports[0].addr() }
 
-// DSN returns the connection string of the maintenance database on the primary, whichever node that is.
-func (c *PatroniCluster) DSN() string {
-	return fmt.Sprintf("postgres://postgres@%s,%s/postgres?sslmode=disable&target_session_attrs=read-write", c.Addr(0), c.Addr(1))
+// InstallScript saves a program that all nodes can run, and returns its path.
+func (c *PatroniCluster) InstallScript(name, text string) (string, error) {
+	path := c.etcd.path(name)
+	return path, errors.Join(c.etcd.write(name, text), os.Chmod(path, 0o700))
+}
+
+// Crash kills a node's Patroni and Postgres.
+func (c *PatroniCluster) Crash(node int) error {
+	return errors.Join(c.nodes[node].process.kill(), c.CrashPostgres(node))
+}
+
+// CrashPostgres kills only a node's Postgres, which is not a child of its Patroni.
+func (c *PatroniCluster) CrashPostgres(node int) error {
+	text, err := os.ReadFile(c.nodes[node].path("data/postmaster.pid"))
+	if err != nil {
+		return err
+	}
+	var postmaster int
+	if _, err := fmt.Sscan(string(text), &postmaster); err != nil {
+		return err
+	}
+	if err := syscall.Kill(postmaster, syscall.SIGSTOP); err != nil {
+		return err
+	}
+	children, err := childrenOf(postmaster)
+	for _, pid := range append(children, postmaster) {
+		err = errors.Join(err, syscall.Kill(pid, syscall.SIGKILL))
+	}
+	return err
+}
+
+// Rejoin starts a node that has crashed, and returns when it is a standby.
+func (c *PatroniCluster) Rejoin(ctx context.Context, node int) error {
+	return c.startNode(ctx, node, "/replica")
 }
 
 // Control runs patronictl with --force, and gives it the input.
@@ -125,11 +177,17 @@ func (c *PatroniCluster) Control(ctx context.Context, input string, args ...stri
 	return nil
 }
 
-// NodeLog returns the end of the log of a node's Patroni and Postgres.
-func (c *PatroniCluster) NodeLog(node int) string { return c.nodes[node].Log() }
+// NodeLog returns the whole log of a node's Patroni and Postgres.
+func (c *PatroniCluster) NodeLog(node int) (string, error) {
+	text, err := os.ReadFile(c.nodes[node].scratch.path("server.log"))
+	return string(text), err
+}
 
 // Close ends all servers, and removes everything that they have written.
 func (c *PatroniCluster) Close() (err error) {
+	if c.proxy != nil {
+		err = c.proxy.Close()
+	}
 	for _, node := range c.nodes {
 		err = errors.Join(err, node.Close())
 	}

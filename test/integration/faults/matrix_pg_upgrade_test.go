@@ -5,12 +5,29 @@ package faults
 import (
 	"context"
 	"fmt"
+	"os"
+	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
+
+// recipe returns the block of code in a page of the docs that begins with these words, for the world's slot and database.
+func recipe(w *world.World, page, begins string) string {
+	w.T.Helper()
+	text, err := os.ReadFile("../../../docs/guides/" + page)
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	block := regexp.MustCompile("(?s)```\\w+\n( *" + regexp.QuoteMeta(begins) + ".*?)```").FindSubmatch(text)
+	if block == nil {
+		w.T.Fatalf("docs/guides/%s has no block that begins with %q", page, begins)
+	}
+	return strings.NewReplacer("walferry_shop", w.Prefix, "shop", w.Prefix).Replace(string(block[1]))
+}
 
 // upgradePostgres follows docs/guides/moving.md with pg_upgrade, which copies slots from Postgres 17 on.
 func upgradePostgres(f *faultRun) {

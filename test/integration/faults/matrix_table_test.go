@@ -106,8 +106,6 @@ func matrix() []matrixGroup {
 		}},
 		{name: "neighbours", rows: []matrixRow{
 			{80, "neighbours/pgbouncer", "PgBouncer as dsn, state.dsn and --admin-dsn, in each of its modes; Postgres restarts behind it", "exit code, nothing stays", throughPgBouncer},
-			{81, "neighbours/patroni", "Patroni with permanent slots, switchovers under load, Postgres 15 and 17", "C1-C4 C7 doctor", patroniSwitchesOver},
-			{82, "neighbours/patroni-ignores-slots", "Patroni with ignore_slots: a restart, and a switchover without the slot, Postgres 15", "C1 exit code", patroniIgnoresSlots},
 			{83, "neighbours/pg-upgrade", "pg_upgrade from Postgres 15 and 17 to 18, with retain", "C1 C2 C4", upgradePostgres},
 		}},
 	}
