@@ -1,13 +1,25 @@
 package oncall
 
 import (
+	"fmt"
 	"os/exec"
 	"strings"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
+
+func awaitUnsafe(bridge *site.Process, server, want string) {
+	bridge.T.Helper()
+	site.Await(bridge.T, "the gauge of "+server, func() error {
+		if got := bridge.Metric(fmt.Sprintf(`walferry_failover_unsafe{database="shop",server=%q}`, server)); got != want {
+			return fmt.Errorf("got %q, want %s", got, want)
+		}
+		return nil
+	})
+}
 
 func TestDoctorNotesRetainBesideSlotWithoutFailover(t *testing.T) {
 	t.Parallel()
@@ -51,7 +63,7 @@ func TestTheAddressForReplicasAsASecondHost(t *testing.T) {
 
 	replicas.SetUpstream(addressOf(standby))
 	s.Do(1, "doctor", address+" lacks slot")
-	awaitText(t, bridge, "/metrics", `walferry_failover_unsafe{database="shop",server="`+address+`"} 1`)
+	awaitUnsafe(bridge, address, "1")
 }
 
 func TestDoctorNotesACopyThatNoAlertCovers(t *testing.T) {
@@ -67,5 +79,5 @@ func TestDoctorNotesACopyThatNoAlertCovers(t *testing.T) {
 
 	s.edit("slot_without_failover: false", "slot_without_failover: true")
 	bridge.Reload("applied")
-	awaitText(t, bridge, "/metrics", p.unsafe(0))
+	awaitUnsafe(bridge, addressOf(p.standby), "0")
 }

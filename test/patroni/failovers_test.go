@@ -26,9 +26,9 @@ type step struct {
 }
 
 var steps = []step{
+	{name: "etcd", run: loseEtcd, breaks: 2},
 	{name: "switchover", run: switchOverAndBack, breaks: 4},
 	{name: "reinit", run: reinitAfterMuchWAL, newCopy: true},
-	{name: "restart", run: crashWithoutFailover, breaks: 2},
 	{name: "crash", run: crashWithLag, newCopy: true, breaks: 2, ticket: "WalferryPromotionLostEvents"},
 	{name: "no-copy", run: promoteWithoutCopy, newCopy: true, breaks: 3, ticket: "WalferryRecovered"},
 	{
@@ -141,9 +141,19 @@ func reinitAfterMuchWAL(s *stack) {
 	s.reinit()
 }
 
-// crashWithoutFailover lets Patroni start the primary again, first as a standby. The guide's script must not drop its slots.
-func crashWithoutFailover(s *stack) {
-	s.Check(s.cluster.CrashPostgres(s.primary))
+// loseEtcd makes Patroni demote the primary without a successor. The guide's script must not drop its slots.
+func loseEtcd(s *stack) {
+	s.Check(s.cluster.SignalEtcd(syscall.SIGSTOP))
+	demoted := s.on(s.primary)
+	s.awaitTrue(demoted, "pg_is_in_recovery() AND now() - pg_postmaster_start_time() > '5s'")
+	if demoted.Query("SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1", s.Name) != "1" {
+		s.T.Error("the slot is gone from a server that may be promoted again")
+	}
+	s.Check(s.cluster.SignalEtcd(syscall.SIGCONT))
+	s.await("either node to be promoted", func() error {
+		s.primary = s.standby()
+		return s.cluster.LeadsOnlyTo("primary", s.primary)
+	})
 	s.awaitPrimary(s.primary)
 }
 

@@ -133,13 +133,16 @@ func (c *PatroniCluster) InstallScript(name, text string) (string, error) {
 	return path, errors.Join(c.etcd.write(name, text), os.Chmod(path, 0o700))
 }
 
-// Crash kills a node's Patroni and Postgres.
-func (c *PatroniCluster) Crash(node int) error {
-	return errors.Join(c.nodes[node].process.kill(), c.CrashPostgres(node))
+// SignalEtcd sends etcd a signal.
+func (c *PatroniCluster) SignalEtcd(signal syscall.Signal) error {
+	return c.etcd.process.signal(signal)
 }
 
-// CrashPostgres kills only a node's Postgres, which is not a child of its Patroni.
-func (c *PatroniCluster) CrashPostgres(node int) error {
+// Crash kills a node's Patroni, and its Postgres, which is not a child of that.
+func (c *PatroniCluster) Crash(node int) error {
+	if err := c.nodes[node].process.kill(); err != nil {
+		return err
+	}
 	text, err := os.ReadFile(c.nodes[node].path("data/postmaster.pid"))
 	if err != nil {
 		return err
