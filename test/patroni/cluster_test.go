@@ -48,7 +48,32 @@ func (s *stack) logOf(node int) string {
 // restarted is what Postgres logs when a standby server starts after a clean stop.
 const restarted = "database system was shut down in recovery"
 
-func (s *stack) standbyRestarts() int { return strings.Count(s.logOf(0)+s.logOf(1), restarted) }
+// history counts what has happened to standby servers so far.
+type history struct{ restarts, rewinds int }
+
+func (s *stack) history() history {
+	logs := s.logOf(0) + s.logOf(1)
+	return history{restarts: strings.Count(logs, restarted), rewinds: strings.Count(logs, "pg_rewind exit code=0")}
+}
+
+// expectRestarts allows one restart of a standby server for each copy that Patroni has to make. pg_rewind removes all slots, and
+// Patroni may also run it after a switchover.
+func (s *stack) expectRestarts(before history, newCopy bool) {
+	s.T.Helper()
+	now := s.history()
+	allowed := now.rewinds - before.rewinds
+	if newCopy {
+		allowed++
+	}
+	if !s.patroniCopies {
+		allowed = 0
+	}
+	got := now.restarts - before.restarts
+	s.T.Logf("restarts of the standby server: %d", got)
+	if got > allowed {
+		s.T.Errorf("got %d restarts, want at most %d", got, allowed)
+	}
+}
 
 // editConfig merges YAML into Patroni's dynamic configuration. A setting goes with it, which shows when a node has read both.
 func (s *stack) editConfig(yaml string, flags ...string) {

@@ -19,7 +19,7 @@ import (
 type step struct {
 	name    string
 	run     func(*stack)
-	newCopy bool     // the standby server needs a new copy of the slot
+	newCopy bool     // the standby server needs a new copy of the slot, even without pg_rewind
 	breaks  int      // sessions at most. After a promotion, HAProxy also ends one that has come through the port for replicas
 	ticket  string   // must fire, and outlasts the test
 	mayFire []string // during the step
@@ -29,11 +29,11 @@ var steps = []step{
 	{name: "etcd", run: loseEtcd, breaks: 2},
 	{name: "switchover", run: switchOverAndBack, breaks: 4},
 	{name: "reinit", run: reinitAfterMuchWAL, newCopy: true},
-	{name: "crash", run: crashWithLag, newCopy: true, breaks: 2, ticket: "WalferryPromotionLostEvents"},
-	{name: "no-copy", run: promoteWithoutCopy, newCopy: true, breaks: 3, ticket: "WalferryRecovered"},
+	{name: "crash", run: crashWithLag, breaks: 2, ticket: "WalferryPromotionLostEvents"},
+	{name: "no-copy", run: promoteWithoutCopy, breaks: 3, ticket: "WalferryRecovered"},
 	{
 		name: "outage", run: outageBeyondTheLimit, newCopy: true, breaks: 2, ticket: "WalferryRecovered",
-		mayFire: []string{"WalferryStalled", "WalferrySlotFilling", "WalferrySlotLost"},
+		mayFire: []string{"WalferryStalled", "WalferrySlotFilling"},
 	},
 }
 
@@ -47,7 +47,7 @@ func TestFailovers(t *testing.T) {
 		}
 		s.startMonitor()
 		s.awaitCopy()
-		s.expectRestarts(0, true)
+		s.expectRestarts(history{}, true)
 
 		var tickets []string
 		for _, step := range steps {
@@ -91,14 +91,14 @@ func (s *stack) subtest(name string, run func()) {
 
 func (s *stack) runStep(step step, tickets []string) {
 	began := time.Now()
-	restarts := s.standbyRestarts()
+	before := s.history()
 	broken := s.brokenSessions()
 	reportPauses := s.measurePauses()
 	step.run(s)
 	s.awaitDelivery()
 	reportPauses()
 	s.awaitCopy()
-	s.expectRestarts(restarts, step.newCopy)
+	s.expectRestarts(before, step.newCopy)
 	if !s.patroniCopies {
 		s.awaitTrue(s.Site, "failover AND wal_status <> 'lost' FROM pg_replication_slots WHERE slot_name = $1", s.Name+"_retain")
 	}
@@ -110,19 +110,6 @@ func (s *stack) runStep(step step, tickets []string) {
 	}
 	s.awaitSeries(fmt.Sprintf("absent(ALERTS{alertname=~%q})", strings.Join(step.mayFire, "|")))
 	s.expectAlerts(began, slices.Concat(tickets, step.mayFire))
-}
-
-func (s *stack) expectRestarts(before int, newCopy bool) {
-	s.T.Helper()
-	allowed := 0
-	if newCopy && s.patroniCopies {
-		allowed = 1
-	}
-	got := s.standbyRestarts() - before
-	s.T.Logf("restarts of the standby server: %d", got)
-	if got > allowed {
-		s.T.Errorf("got %d restarts, want at most %d", got, allowed)
-	}
 }
 
 func switchOverAndBack(s *stack) {
@@ -215,6 +202,6 @@ func outageBeyondTheLimit(s *stack) {
 	s.writeWAL(limitMiB + 32)
 	s.on(s.standby()).Exec("CHECKPOINT")
 	s.awaitTrue(s.Site, "wal_status = 'lost' FROM pg_replication_slots WHERE slot_name = $1", s.Name)
-	s.awaitSeries(`ALERTS{alertstate="firing", alertname=~"WalferryStalled|WalferrySlotLost"}`)
+	s.awaitSeries(`ALERTS{alertstate="firing", alertname="WalferryStalled"}`)
 	thaw()
 }

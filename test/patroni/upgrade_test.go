@@ -29,10 +29,10 @@ func TestUpgrade(t *testing.T) {
 		s.awaitTrue(s.on(s.standby()), "count(*) = 2 FROM pg_replication_slots WHERE slot_type = 'logical'")
 		s.Do(0, "doctor", "is set beside slot_without_failover")
 
-		restarts := s.standbyRestarts()
+		before := s.history()
 		s.followUpgradeGuide()
 		s.awaitCopy()
-		s.expectRestarts(restarts, false)
+		s.expectRestarts(before, false)
 		if said := s.Do(0, "doctor", "has a copy"); strings.Contains(said, "_retain") {
 			s.T.Errorf("doctor still names the retention slot:\n%s", said)
 		}
@@ -42,7 +42,7 @@ func TestUpgrade(t *testing.T) {
 		s.switchOver()
 		s.awaitDelivery()
 		s.awaitCopy()
-		s.expectRestarts(restarts, true)
+		s.expectRestarts(before, true)
 		for node := range 2 {
 			s.on(node).AwaitQuery(s.Name, "SELECT string_agg(slot_name, ' ') FROM pg_replication_slots WHERE slot_type = 'logical'")
 		}
