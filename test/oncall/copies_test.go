@@ -69,15 +69,15 @@ func TestTheAddressForReplicasAsASecondHost(t *testing.T) {
 func TestDoctorNotesACopyThatNoAlertCovers(t *testing.T) {
 	t.Parallel()
 	s := newScene(t, options{pg: primaryOf(t, "15"), database: "slot_without_failover: false"})
-	p := &pair{s, s.addStandbyServer(servers.StandbyOptions{Slot: "standby1"})}
-	s.Check(p.standby.Stop("fast"))
+	standby := s.addStandbyServer(servers.StandbyOptions{Slot: "standby1"})
+	s.Check(standby.Stop("fast"))
 	slot := "/pg_replslot/" + s.Name
-	s.Check(exec.CommandContext(t.Context(), "cp", "-Rp", s.pg.DataDir()+slot, p.standby.DataDir()+slot).Run()) // as Patroni does
-	s.Check(p.standby.Start(t.Context()))
+	s.Check(exec.CommandContext(t.Context(), "cp", "-Rp", s.pg.DataDir()+slot, standby.DataDir()+slot).Run()) // as Patroni does
+	s.Check(standby.Start(t.Context()))
 	bridge := s.lead()
 	s.Do(0, "doctor", "has a copy", "set slot_without_failover")
 
 	s.edit("slot_without_failover: false", "slot_without_failover: true")
 	bridge.Reload("applied")
-	awaitUnsafe(bridge, addressOf(p.standby), "0")
+	awaitUnsafe(bridge, addressOf(standby), "0")
 }

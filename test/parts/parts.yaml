@@ -421,7 +421,7 @@
   needs: [postgres-and-kafka, neighbours, haproxy, prometheus]
   verbose: true
   runs:
-    - {in: test/patroni, tags: patroni, flags: -parallel 2}
+    - {in: test/patroni, tags: patroni, flags: -parallel 4}
 
 - name: race-everywhere
   level: long

@@ -63,7 +63,7 @@ func TestFailovers(t *testing.T) {
 		s.prove()
 		s.await("keep to delete all rows", func() error {
 			if rows := s.Query("SELECT count(*) FROM outbox"); rows != "0" {
-				return fmt.Errorf("%s remain after the prune %v", rows, s.instances[0].Status()["pruned"])
+				return fmt.Errorf("%s remain", rows)
 			}
 			return nil
 		})

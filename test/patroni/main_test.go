@@ -37,6 +37,7 @@ type stack struct {
 
 // onEachVersion runs a test with a cluster that knows nothing of walferry yet.
 func onEachVersion(t *testing.T, test func(s *stack, version string)) {
+	t.Parallel()
 	for _, version := range []string{"15", "18"} {
 		t.Run(version, func(t *testing.T) {
 			t.Parallel()
