@@ -68,7 +68,8 @@ func TestFailovers(t *testing.T) {
 			return nil
 		})
 		s.awaitSeries("max(walferry_failover_unsafe) == 0")
-		s.awaitSeries(`absent(ALERTS{alertstate="pending"})`) // many alerts wait for longer than the test runs
+		// Many alerts wait for longer than the test runs. Events that a failover has delayed count as slow for ten minutes.
+		s.awaitSeries(`absent(ALERTS{alertstate="pending", alertname!="WalferrySlowToPublish"})`)
 		s.expectAlerts(calm, tickets)
 	})
 }
