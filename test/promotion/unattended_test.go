@@ -115,3 +115,31 @@ func TestARemovedSegmentLeavesTheSlotAndHasAWayOut(t *testing.T) {
 		})
 	}
 }
+
+// A commit that waits for a synchronous standby server is in the WAL, but in no snapshot.
+func TestARowThatNeitherTheSlotNorTheRecoverySeesIsKept(t *testing.T) {
+	c := newCluster(t, brokers.Kafka)
+	c.lead().Stop()
+	c.Check(c.primary.SetConf(t.Context(), map[string]string{"synchronous_standby_names": "absent", "synchronous_commit": "local"}))
+	c.AwaitQuery("absent", "SELECT current_setting('synchronous_standby_names')")
+	c.Exec("CHECKPOINT") // the checkpointer tells the other processes of that setting
+	writer := c.Connect()
+	committed := make(chan error)
+	go func() {
+		_, err := writer.Exec(t.Context(), `SET synchronous_commit = on;
+			INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', 'b', 'placed', '"b1"')`)
+		committed <- err
+	}()
+	c.AwaitQuery("1", "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+	c.AwaitQuery("1", "SELECT count(pg_replication_slot_advance(slot_name, pg_current_wal_lsn())) FROM pg_replication_slots WHERE slot_name = $1 AND NOT active", c.Name)
+	c.Run("--recover").AwaitState("streaming")
+	c.Exec("SELECT pg_cancel_backend($1)", writer.PgConn().PID())
+	c.Check(<-committed)
+
+	c.Do(0, "prune --keep 1s", "not known to be delivered")
+	if left := c.Query("SELECT string_agg(aggregateid, '') FROM outbox"); !strings.Contains(left, "b") {
+		t.Fatalf("prune has left %q, want b as a row in doubt", left)
+	}
+	c.Do(0, "repair --yes")
+	c.Expect("a1 b1")
+}

@@ -40,14 +40,10 @@ func (r *recovery) writeCheckpoint(ctx context.Context, store checkpoint.Store, 
 		first.Resume = checkpoint.Resume{From: replication.Progress{Flushed: d.creator.Start}, Snapshot: snapshot.XIDs}
 	}
 
-	// A kept slot sends each transaction that the snapshot does not see, and the recovery has accounted for the others.
-	// So the open ranges still hold, unless the publication may have left out rows of a transaction that is still open.
-	fromCurrent := !r.backfill && r.From == ""
-	gapIsClosed := fromCurrent && p.keepsSlot() && !p.publicationChanged
 	switch {
 	case out.streakRefuted:
 		p.streak.Forget(0)
-	case p.gap && !gapIsClosed:
+	case p.gap && !p.slotHasTheRest:
 		p.streak.Break()
 	}
 	if err := p.streak.Follow(ctx, r.DB, d.publication); err != nil {

@@ -54,6 +54,10 @@ type plan struct {
 	// are all from before its position. After such a change, they may also be between or after its events.
 	publicationChanged bool
 
+	// slotHasTheRest says that the slot is kept, and sends each transaction that the snapshot does not see. The recovery
+	// accounts for the others, so the streak has no break.
+	slotHasTheRest bool
+
 	// slotStart is the start of the new slot, once that exists. It is 0 if the slot is kept.
 	slotStart event.LSN
 }

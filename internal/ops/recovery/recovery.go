@@ -173,6 +173,9 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 			return nil, err
 		}
 	}
+	if p.slotHasTheRest, err = r.awaitOlderTransactions(ctx, pg.conn, p); err != nil {
+		return nil, err
+	}
 	snapshot, err := r.openSnapshot(ctx, d.creator, p)
 	if err != nil {
 		return nil, err
