@@ -46,7 +46,7 @@ func TestACopyDoesNotTakeTheDeployment(t *testing.T) {
 			copied.Do(0, "init --no-backfill")
 			copied.Run()
 			copied.Write("x2")
-			copied.AwaitDo(0, "find --key x", c.Name+"staging.order")
+			copied.Do(0, "tail --since 1h --count 1", c.Name+"staging.order", `"x2"`)
 			c.Expect("a1 a2 a3")
 		})
 	}

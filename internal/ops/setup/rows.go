@@ -7,7 +7,6 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/recovery"
@@ -27,7 +26,7 @@ func OlderRows(ctx context.Context, db database.DB) (found []string, advice stri
 	if len(found) > 0 {
 		advice, err = recovery.RelayAdvice(ctx, s.DB, s.owner)
 	}
-	return found, advice, bridge.Explain(db.Database.Name, err)
+	return found, advice, s.failure(ctx, err)
 }
 
 // noteOldRows tells the user which outbox tables have rows that are too old for the slot to send. It runs after the slot is created,
