@@ -38,7 +38,7 @@ with_binary = export WALFERRY_TEST_BINARY='$(CURDIR)/bin/walferry'
 MODULES := $(patsubst %/go.mod,%,$(wildcard */go.mod */*/go.mod))
 
 # What test/servers/debian.sh has installed comes after the machine's own programs.
-with_installed = for dir in chromium haproxy nginx pgpool redis-server; do PATH="$$PATH:$(CURDIR)/.cache/neighbours/$$dir/start"; done
+with_installed = for dir in chromium haproxy jq nginx pgpool redis-server; do PATH="$$PATH:$(CURDIR)/.cache/neighbours/$$dir/start"; done
 
 # The servers of a run write 6 GB, most of it databases of a few rows: it goes to memory if there is room for twice as much.
 in_memory = room=$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 {print $$4}'); \
@@ -310,6 +310,10 @@ chromium:
 .PHONY: haproxy
 haproxy:
 	sh test/servers/debian.sh haproxy usr/sbin/haproxy haproxy
+
+.PHONY: jq
+jq:
+	sh test/servers/debian.sh jq usr/bin/jq jq
 
 .PHONY: pgpool
 pgpool:

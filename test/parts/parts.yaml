@@ -159,6 +159,13 @@
   runs:
     - {in: test/repair, flags: -parallel 4}
 
+- name: promotion
+  level: regression
+  about: Events that a promotion has lost, a copy beside its original, and recoveries that nobody attends
+  needs: [servers]
+  runs:
+    - {in: test/promotion, flags: -parallel 6}
+
 - name: audit
   level: regression
   about: Repairs after an audit, publications of all tables, and keep on a slow or busy server
@@ -270,13 +277,14 @@
 - name: monitoring
   level: regression
   about: Alerts and runbooks with Prometheus, the status page in Chromium, and traces (needs apt-get)
-  needs: [servers, prometheus, chromium]
+  needs: [servers, prometheus, chromium, jq]
   jobs: 3
   flags: -parallel 4
   runs:
     - {in: test/oncall, tags: prometheus browser, run: AlertRules Runbooks Dashboard Browser}
     - {in: internal/ops/admin test/cluster, tags: browser, run: Browser}
     - {in: test/traces}
+    - {in: test/promotion, tags: prometheus, run: Runbook}
 
 # A part for each group of `make faults FAULT=list`. It runs each fault with each delivery.
 - &faults
@@ -456,10 +464,10 @@
 
 - name: poolers
   level: long
-  about: Polling through PgBouncer and Pgpool-II (needs micromamba and apt-get)
-  needs: [servers, neighbours, pgpool]
+  about: Polling through PgBouncer and Pgpool-II, and long commands through HAProxy (needs micromamba and apt-get)
+  needs: [servers, neighbours, pgpool, haproxy]
   runs:
-    - {in: test/repair, tags: pooler, run: ThroughPgBouncer}
+    - {in: test/repair, tags: pooler, run: ThroughPgBouncer IdleTimeout, flags: -parallel 4}
     - {in: test/polling, tags: pooler, run: ThroughPgBouncer ThroughPgpool HangsWhileItOpens}
 
 - name: receivers
