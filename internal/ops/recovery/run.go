@@ -95,20 +95,32 @@ func (r *Retries) Reset() { r.pause = 0 }
 
 // After logs the error of an attempt. If another one may succeed without a person, it pauses, and returns true.
 func (r *Retries) After(ctx context.Context, log zerolog.Logger, err error) (again bool) {
-	disturbed := table.Rewritten(err) || errors.Is(err, table.ErrGaveWay) || errors.Is(err, errSlotChanged)
-	byPooler := match.SQLState("08P01")(err) // PgBouncer's answer while Postgres restarts
 	explained, ok := errors.AsType[*bridge.Error](err)
-	if mayPass := ok && (disturbed || byPooler || explained.Class == bridge.Retry); !mayPass {
+	if !ok || !isTemporary(explained.Class, err) {
 		log.Error().Err(err).Msg("the recovery has failed")
 		return false
 	}
-	if disturbed { // its hint is for a person who has run a command
+	if metConcurrentChange(err) { // its hint is for a person who has run a command
 		err = explained.Err
 	}
 	r.pause = min(max(firstPause, 2*r.pause), longestPause)
 	log.Warn().Err(err).Stringer("pause", r.pause).Msg("the recovery has failed, and starts again after a pause")
 	wait.For(ctx, r.pause)
 	return true
+}
+
+// isTemporary reports whether the cause of a failed recovery may end without a person.
+func isTemporary(class bridge.Class, err error) bool {
+	bridgeWouldRetry := class == bridge.Retry
+	poolerHasNoServer := match.SQLState("08P01")(err) // PgBouncer's answer while Postgres restarts
+	return bridgeWouldRetry || poolerHasNoServer || metConcurrentChange(err)
+}
+
+// metConcurrentChange reports whether a migration or a change of the slot has ended a recovery.
+func metConcurrentChange(err error) bool {
+	migrationRan := table.Rewritten(err) || errors.Is(err, table.ErrGaveWay)
+	slotChanged := errors.Is(err, errSlotChanged)
+	return migrationRan || slotChanged
 }
 
 // needsRecovery reports whether a bridge has ended because its slot cannot send all unpublished events.

@@ -13,7 +13,6 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -45,7 +44,9 @@ func lastPublished(db database.DB, values state.Values, c *checkpoint.Checkpoint
 			last = max(last, copied.Progress().Last.Commit)
 		}
 	}
-	if repaired, ok := state.RepairedIn(values, db.CheckpointKey()); ok && repaired.SystemID == c.SystemID && repaired.Timeline == c.Timeline {
+	repaired, ok := state.RepairedIn(values, db.CheckpointKey())
+	repairedOnTimeline := ok && repaired.SystemID == c.SystemID && repaired.Timeline == c.Timeline
+	if repairedOnTimeline {
 		last = max(last, repaired.LSN)
 	}
 	return last
@@ -85,7 +86,7 @@ func (s *session) sentOn(timeline uint32) event.LSN {
 // after the last checkpoint. If the state is in the same database, the promotion has set that checkpoint back too.
 func (r *Runner) reportSentAndLost(ctx context.Context, conn *pgx.Conn, openErr error) error {
 	db := r.outlet.DB
-	slotIsGone := errors.Is(openErr, replication.ErrNoSlot) || match.Of[*replication.SlotLostError](openErr)
+	slotIsGone := errors.Is(openErr, replication.ErrNoSlot) || IsLost(openErr)
 	lacksSlot := slotIsGone || r.outlet.Classify(openErr) == source.Standby
 	mayKnowMore := r.sent.CommitLSN != 0 && !db.ExactlyOnce && db.Store != nil
 	if !lacksSlot || !mayKnowMore {

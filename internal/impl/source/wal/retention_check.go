@@ -17,10 +17,13 @@ import (
 // Postgres invalidates a slot only when it removes the slot's WAL itself. A slot that was copied to a server which never had that WAL
 // looks healthy in pg_replication_slots. Only an attempt to decode it tells, and one record is enough.
 
-// These queries decode the record at a slot's restart_lsn. They return no row if that is not possible now.
+// peekOldestSQL is a subquery that decodes the record at a slot's restart_lsn.
+const peekOldestSQL = `(select count(*) from pg_catalog.pg_logical_slot_peek_binary_changes(slot_name, restart_lsn, 1, 'proto_version', '1', 'publication_names', 'unused'))`
+
+// These queries return no row if the slot cannot be decoded now.
 const (
 	// peekSlotSQL holds the slot for a moment, and resets its idle time. It may wait for synchronized_standby_slots.
-	peekSlotSQL = `select (select count(*) from pg_catalog.pg_logical_slot_peek_binary_changes(slot_name, restart_lsn, 1, 'proto_version', '1', 'publication_names', 'unused'))
+	peekSlotSQL = `select ` + peekOldestSQL + `
 		from pg_catalog.pg_replication_slots where slot_name = %s and not active`
 	// peekCopySQL does neither, but needs a spare slot for a moment. After an error, Postgres drops the copy itself.
 	peekCopySQL = `with copied as materialized (
@@ -28,7 +31,7 @@ const (
 			from pg_catalog.pg_replication_slots
 			where slot_name = %s and (select count(*) from pg_catalog.pg_replication_slots) < current_setting('max_replication_slots')::int)
 		select pg_drop_replication_slot(slot_name) from copied
-		where (select count(*) from pg_catalog.pg_logical_slot_peek_binary_changes(slot_name, restart_lsn, 1, 'proto_version', '1', 'publication_names', 'unused')) >= 0`
+		where ` + peekOldestSQL + ` >= 0`
 )
 
 // CheckWAL returns nil if Postgres can read the oldest WAL of a slot that has passed Slot.Check, and a *replication.SlotLostError if that WAL
