@@ -245,6 +245,16 @@ func (b *Book) Rewritten(row *table.Row) bool { return b.doubts[row.Table()].rew
 // Whole reports whether every row of a table was, or will be, delivered or made a dead letter.
 func (b *Book) Whole(table string) bool { return b.unbroken(table) && !b.Excludable(table) }
 
+// HasInspected reports whether a relation was a part of a table when b read the catalog. Whole is only about such parts.
+func (b *Book) HasInspected(table string, relation uint32) bool {
+	d := b.doubts[table]
+	if d == nil {
+		return false
+	}
+	_, known := d.parts[relation]
+	return known
+}
+
 // unbroken is Whole, as far as the streak and the catalog can tell.
 func (b *Book) unbroken(table string) bool {
 	return b.doubts[table] != nil && b.streak.Tables[table].whole() && len(b.Added(table)) == 0 && !b.loss.concerns(table)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -76,12 +77,6 @@ func (d Dating) Dated() string { return d.age(time.Time{}).Dated }
 // Before is the condition that a row's age is before a time. It is never NULL.
 func (d Dating) Before(at time.Time) string { return "((" + d.age(at).Old + ") is true)" }
 
-// The largest offsets of time zones.
-const (
-	MaxBehindUTC  = 12 * time.Hour
-	MaxAheadOfUTC = 14 * time.Hour
-)
-
 // LacksZone reports whether the age is a local time. Each writer chooses its own time zone, so the server's setting does not tell which.
 func (d Dating) LacksZone() bool {
 	return d.ageType == "timestamp without time zone" || d.ageType == "date"
@@ -90,7 +85,7 @@ func (d Dating) LacksZone() bool {
 // MaybeBefore is like Before, but also holds for a local time that is before at in some time zone.
 func (d Dating) MaybeBefore(at time.Time) string {
 	if d.LacksZone() {
-		at = at.Add(MaxAheadOfUTC)
+		at = at.Add(audit.MaxAheadOfUTC)
 	}
 	return d.Before(at)
 }
@@ -101,7 +96,7 @@ func (d Dating) WrittenBefore(at time.Time) string { return d.Before(d.LowestAge
 // LowestAge returns the lowest age, read as UTC, of a row that is written at a time.
 func (d Dating) LowestAge(at time.Time) time.Time {
 	if d.LacksZone() {
-		at = at.Add(-MaxBehindUTC)
+		at = at.Add(-audit.MaxBehindUTC)
 	}
 	if d.ageType == "date" {
 		at = at.Truncate(24 * time.Hour)

@@ -129,3 +129,33 @@ func TestBackdatedRowsAreNotVerifiedBeforeTheyAreCompared(t *testing.T) {
 		o.Do(0, "audit --json", `"uncompared_rows": 0`, `"verified_rows": 110010`)
 	})
 }
+
+func TestTheAuditOfRecentRowsFollowsLocalTimes(t *testing.T) {
+	t.Parallel()
+	for zone, behindUTC := range map[string]time.Duration{"New York": 5 * time.Hour, "UTC": 0, "Tokyo": -9 * time.Hour} {
+		t.Run(zone, func(t *testing.T) {
+			t.Parallel()
+			o := newAgedOutbox(t, servers.NewestPostgres, "at")
+			o.Exec(`CREATE TABLE outbox (id uuid, at timestamp, aggregatetype text DEFAULT 'order', aggregateid text DEFAULT 'k', payload json DEFAULT '1')
+				PARTITION BY RANGE (at); CREATE TABLE outbox_rest PARTITION OF outbox DEFAULT; CREATE INDEX ON outbox (at);
+				ALTER DATABASE ` + o.Name + ` SET timezone = 'UTC'`)
+			o.configure(withAudit)
+			o.insert(102_000, behindUTC+8*time.Hour+10*time.Minute, 8*time.Hour/102_000)
+			o.sendAndAudit()
+
+			o.insert(100, behindUTC+5*time.Minute, time.Millisecond)
+			o.withBlindBridge(func() {})
+			got := costOf(o.Site, func() {
+				o.withBridge(func(bridge *site.Process) { bridge.AwaitState("streaming", "verified_rows:102100") })
+			})
+			if got.rows > 10_000 {
+				t.Errorf("got %+v, want at most 10,000 rows", got)
+			}
+
+			o.Exec("ALTER TABLE outbox DETACH PARTITION outbox_rest")
+			o.Exec("INSERT INTO outbox_rest (id, at) VALUES (gen_random_uuid(), now() - $1::interval)", behindUTC)
+			o.Exec("ALTER TABLE outbox ATTACH PARTITION outbox_rest DEFAULT")
+			o.withBridge(func(bridge *site.Process) { bridge.AwaitState("streaming", "unsent_rows:1") })
+		})
+	}
+}

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
@@ -62,19 +60,13 @@ func (t *pruner) passed(l leaf) string {
 	return "(" + t.belowHorizon + " and " + t.audit.ComparedSQL(l.Name) + ")"
 }
 
-// measure returns the rows that dropping a partition removes from the totals. It reads them before the partition is
-// locked. A row that is written later has not passed, and so prevents the drop.
-func (t *pruner) measure(ctx context.Context, l leaf) (m audit.Removal, err error) {
+// measure returns the rows that dropping a partition removes from the totals. It reads them in the open transaction,
+// before writers are locked out. A row that is written later has not passed, and so prevents the drop.
+func (t *pruner) measure(ctx context.Context, l leaf) (audit.Removal, error) {
 	if !t.audit.Compared() || t.dryRun {
-		return m, nil
+		return audit.Removal{}, nil
 	}
-	err = t.transact(ctx, func(pgx.Tx) (err error) {
-		m, err = t.audit.Measure(ctx, func(columns string) string {
-			return "select " + columns + " from only " + l.Name + " as t where " + t.passed(l)
-		})
-		return err
-	})
-	return m, err
+	return t.audit.Measure(ctx, func(columns string) string { return "select " + columns + " " + l.from(t.passed(l)) })
 }
 
 // delete runs a DELETE statement in the open transaction, and returns what must be subtracted from the totals.

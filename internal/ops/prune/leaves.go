@@ -13,14 +13,21 @@ type leaf struct {
 	// Name and Parent are quoted. Parent is empty if the leaf is not a partition.
 	Name, Parent string
 
+	// OID identifies the leaf. Link is the xmin of its row in pg_inherits, which changes when it is attached again.
+	OID, Link uint32
+
 	// Pages is the size of the leaf when it was listed.
 	Pages int64
 
 	// Expired says that the leaf is a partition whose range can hold only old rows, and Young that it can hold none.
 	Expired, Young bool
 
-	// Indexed says that an index finds the rows of a range of ages.
-	Indexed bool
+	// Overdue says that the partition has been expired for as long as its rows may wait for a drop.
+	Overdue bool
+
+	// SortsByAge says that the type of the column sorts rows by their age, and Index how an index sorts that column.
+	SortsByAge bool
+	Index      audit.IndexOrder
 
 	// File is the relfilenode, which changes when a rewrite gives the rows other places.
 	File uint32
@@ -29,10 +36,14 @@ type leaf struct {
 func (t *pruner) leaves(ctx context.Context) (leaves []leaf, err error) {
 	sql := `/* walferry:leaves */ select c.oid::regclass::text as name,
 			coalesce(tree.parentrelid::text, '') as parent,
-			pg_relation_size(c.oid) / current_setting('block_size')::int as pages,
+			c.oid,
+			` + linkSQL + ` as link,
+			` + pagesSQL + ` as pages,
 			case when by_age then ` + onBound(upperBound, t.expired) + ` is true else false end as expired,
 			case when by_age then ` + onBound(lowerBound, t.age.Expired) + ` is false else false end as young,
-			` + t.sortsByAge() + ` and ` + audit.IndexedSQL("c.oid", "$2::text") + ` as indexed,
+			case when by_age then ` + onBound(upperBound, t.overdue) + ` is true else false end as overdue,
+			` + t.sortsByAge() + ` as sorts_by_age,
+			` + indexOrderSQL() + ` as index,
 			c.relfilenode as file
 		from pg_catalog.pg_class c left join pg_partition_tree($1::regclass) tree on tree.relid = c.oid,
 			lateral (select tree.level > 0 and ` + rangeOfAge("tree.parentrelid") + ` as by_age) partitioning
@@ -46,6 +57,14 @@ func (t *pruner) leaves(ctx context.Context) (leaves []leaf, err error) {
 }
 
 // In the SQL below, c is the row of a leaf in pg_class, and $2 is the name of the column with the age.
+
+// The values of leaf.Link and leaf.Pages.
+const (
+	linkSQL  = `coalesce((select xmin::text::bigint from pg_catalog.pg_inherits where inhrelid = c.oid and c.relispartition), 0)`
+	pagesSQL = `pg_relation_size(c.oid) / current_setting('block_size')::int`
+)
+
+func indexOrderSQL() string { return audit.IndexOrderSQL("array[c.oid]", "$2::text") }
 
 // The bounds of a partition's range, as text. They are NULL for MINVALUE, MAXVALUE and the default partition.
 const (

@@ -6,91 +6,100 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/replication"
 )
 
-// pruneLeaf drops a partition if all of its rows may go. Otherwise it deletes rows.
-//
-// DROP TABLE blocks all writers of the parent, so no rows are read under its lock. The partition is first checked and
-// truncated, which locks only the partition itself. If TRUNCATE waited for its stronger lock, it could deadlock with an
-// application.
+// These are the reasons why an expired partition is not dropped.
+var (
+	errRowsStay = errors.New("the partition has a row that must stay")
+	errAwaited  = errors.New("another session waits for the partition")
+	errAltered  = errors.New("the partition was replaced, rewritten or detached")
+)
+
+// pruneLeaf drops a partition if all of its rows may go. Otherwise it deletes rows, unless a later run may drop them.
 func (t *pruner) pruneLeaf(ctx context.Context, l leaf) error {
 	if !l.Expired {
 		return t.deleteRows(ctx, l)
 	}
-	rows, err := t.measure(ctx, l)
+	err := t.removePartition(ctx, l)
+	isBusy := errors.Is(err, errAwaited) || match.SQLState(replication.LockNotAvailable)(err)
+	switch {
+	case err == nil:
+		t.dropped++
+		return nil
+	case errors.Is(err, errAltered), isBusy && !l.Overdue:
+		t.busy++
+		return nil
+	case isBusy:
+		t.busy++
+		return t.deleteRows(ctx, l)
+	case errors.Is(err, errRowsStay), errors.Is(err, errWithdrawn): // deleteRows judges the rows anew
+		return t.deleteRows(ctx, l)
+	}
+	return err
+}
+
+// removePartition judges the rows of a partition while writers continue, and then drops it. A dry run takes no lock
+// that blocks them, and returns nil if it would drop the partition.
+func (t *pruner) removePartition(ctx context.Context, l leaf) error {
+	var rows audit.Removal
+	err := t.transact(ctx, func(pgx.Tx) (err error) {
+		if err := t.checkRows(ctx, l); err != nil {
+			return err
+		}
+		rows, err = t.measure(ctx, l)
+		return err
+	})
 	if err != nil {
 		return err
 	}
-	truncate := "lock table " + l.Name + " nowait; truncate " + l.Name
-	done, err := t.ifRemovable(ctx, l, l.Name+" in share row exclusive mode", truncate)
-	if done && !t.dryRun {
-		t.audit.Subtract(rows)
-		if err := t.others.announce(ctx, readers.Removed{Partitions: 1}); err != nil {
-			return err
-		}
-		done, err = t.ifRemovable(ctx, l, "only "+l.Parent+", "+l.Name, "drop table "+l.Name)
+	if t.dryRun {
+		return t.checkOwner(ctx, l)
 	}
-	refused, byPostgres := errors.AsType[*pgconn.PgError](err)
-	switch {
-	case done:
-		t.dropped++
-		return nil
-	case byPostgres && refused.Code == replication.LockNotAvailable:
-		t.busy++
-	case errors.Is(err, errWithdrawn): // deleteRows judges the rows anew
-	case err != nil:
+	if err := t.truncate(ctx, l); err != nil {
 		return err
 	}
-	return t.deleteRows(ctx, l)
+	t.audit.Subtract(rows)
+	if err := t.others.announce(ctx, readers.Removed{Partitions: 1}); err != nil {
+		return err
+	}
+	return t.dropIfEmpty(ctx, l)
 }
 
-// ifRemovable takes a lock, and runs a statement if all rows of the partition may be deleted. It reports whether it has
-// committed the statement. A dry run takes no lock, and reports whether it would run the statement.
-func (t *pruner) ifRemovable(ctx context.Context, l leaf, lock, statement string) (removable bool, err error) {
-	if t.dryRun {
-		err = t.transact(ctx, func(pgx.Tx) (err error) {
-			removable, err = t.isRemovable(ctx, l)
+// checkRows returns errRowsStay unless each row of a partition is old, has been passed, and is released by
+// delivery.Decide. It must run in a transaction.
+func (t *pruner) checkRows(ctx context.Context, l leaf) error {
+	if _, err := t.lock(ctx, l, "lock table "+l.Name+" in access share mode"); err != nil {
+		return err
+	}
+	var removable bool
+	sql := fmt.Sprintf(`/* walferry:removable */ select not exists (select from only %s as t where (%s and %s) is not true)`,
+		l.Name, t.age.Old, t.passed(l))
+	err := t.conn.QueryRow(ctx, sql).Scan(&removable)
+	if err == nil && removable && !t.releasesAll(l) {
+		err = t.eachRow(ctx, "from only "+l.Name+" as t", func(r *row) error {
+			fate, err := t.decide(r)
+			removable = removable && fate == delivery.Done
 			return err
 		})
-		if removable && err == nil {
-			err = t.checkOwner(ctx, l)
-		}
-		return removable && err == nil, err
 	}
-	err = t.transact(ctx, func(tx pgx.Tx) (err error) {
-		if _, err := tx.Exec(ctx, shortWait+"lock table "+lock); err != nil {
-			return err
-		}
-		if removable, err = t.isRemovable(ctx, l); err != nil || !removable {
-			return err
-		}
-		if _, err := tx.Exec(ctx, statement); err != nil {
-			return err
-		}
-		return t.others.checkReleases(ctx, tx)
-	})
-	return removable && err == nil, err
+	if err == nil && !removable {
+		return errRowsStay
+	}
+	return err
 }
 
-// isRemovable reports whether each row of a partition is old, has been passed, and is released by delivery.Decide.
-func (t *pruner) isRemovable(ctx context.Context, l leaf) (removable bool, err error) {
-	sql := fmt.Sprintf(`/* walferry:removable */ select not exists (select from %s where (%s and %s) is not true)`,
-		l.Name, t.age.Old, t.passed(l))
-	if err := t.conn.QueryRow(ctx, sql).Scan(&removable); err != nil || !removable {
-		return false, err
-	}
-	err = t.eachRow(ctx, "from only "+l.Name+" as t", func(r *row) error {
-		fate, err := t.decide(r)
-		removable = removable && fate == delivery.Done
-		return err
-	})
-	return removable, err
+// releasesAll reports whether delivery.Decide releases each row of a leaf that the bridge has passed. The Book knows
+// nothing of a partition that was attached after it was opened.
+func (t *pruner) releasesAll(l leaf) bool {
+	hasOtherReader := len(t.others.entries) > 0
+	return t.allDelivered && !hasOtherReader && t.judge.HasInspected(t.outbox.Table, l.OID)
 }
 
 // checkOwner fails if the role may not drop a partition.

@@ -5,8 +5,8 @@
 // may have been committed a moment ago.
 //
 // With the audit, it then compares the old rows with their totals: see audit.go. judge.go collects the facts about each
-// row. partition.go drops a partition if all of its rows may be deleted, and delete.go deletes single rows, which
-// steps.go finds. In a running bridge, postpone.go first exempts a partition that can soon be dropped.
+// row. partition.go finds the partitions whose rows may all be deleted, and drop.go drops them. delete.go deletes single
+// rows, which steps.go finds. In a running bridge, postpone.go first exempts a partition that can soon be dropped.
 //
 // release.go tells other readers of a table which transactions they may delete. Only a running bridge does that, at
 // intervals. The command does not.
@@ -191,10 +191,8 @@ func (p *pass) prune(ctx context.Context) error {
 	}
 	list.Expect(p.Neighbours())
 	tables := p.newPruners(list)
-	if p.Background {
-		for _, t := range tables {
-			t.failure = t.postpone(ctx, p.Keep)
-		}
+	for _, t := range tables {
+		t.failure = t.postpone(ctx, p.partitionWait(t.outbox))
 	}
 	old := func(t *pruner) audit.Span { return audit.Until(t.cutoff) }
 	return p.withTables(ctx, tables, old, p.remove)
@@ -205,13 +203,15 @@ func (p *pass) remove(ctx context.Context, tables []*pruner) (err error) {
 	if err := p.judge.holdKeys(ctx, p.DB, tables); err != nil {
 		return err
 	}
+	allDelivered := p.allDelivered(tables)
 	for _, t := range tables {
 		if t.skipped(ctx) { // another table may have its name now
 			continue
 		}
 		p.countChecked(0) // the comparison has ended
+		t.allDelivered = allDelivered
 		failed := t.prune(ctx)
-		rowsStay := t.kept != kept{} || t.notDeleted > 0
+		rowsStay := t.kept != kept{} || t.notDeleted > 0 || t.busy > 0
 		eventful := t.deleted > 0 || t.dropped > 0 || rowsStay
 		commandSucceeded := failed == nil && !p.Background
 		if eventful || commandSucceeded {

@@ -119,7 +119,7 @@ func (p *pass) release(ctx context.Context, tables []*pruner, list *readers.List
 	if err := p.judge.holdKeys(ctx, p.DB, tables); err != nil {
 		return err
 	}
-	needsNoRow := p.needsNoRow(tables)
+	needsNoRow := !p.audited && p.allDelivered(tables)
 	for _, t := range tables {
 		oids, shared := parts[t.outbox.Table]
 		if !shared || t.skipped(ctx) {
@@ -139,14 +139,6 @@ func (p *pass) release(ctx context.Context, tables []*pruner, list *readers.List
 		err = errors.Join(err, t.explain(ctx, failed))
 	}
 	return err
-}
-
-// needsNoRow reports whether delivery.Decide releases each row that the bridge has passed, so that none has to be read.
-// It asks about all tables, because an unsent row of one may hold the rows of its key in another.
-func (p *pass) needsNoRow(tables []*pruner) bool {
-	allStreamed := !slices.ContainsFunc(tables, func(t *pruner) bool { return !t.allStreamed() })
-	noneWithheld := p.judge.Open == 0 && !p.judge.LeftOutRows.Holds()
-	return !p.audited && allStreamed && noneWithheld
 }
 
 // findNeeded adds the transactions of the rows that this database would not delete to r.

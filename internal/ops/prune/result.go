@@ -127,7 +127,7 @@ func (t *pruner) summary(r Result) string {
 		text = plural.Sprintf("table %s: would delete %d row{|s} and drop %d partition{|s}", t.name, t.deleted, t.dropped)
 	}
 	if t.busy > 0 {
-		text += plural.Sprintf("; %d {partition stays|partitions stay} until the next run, because other transactions hold locks", t.busy)
+		text += plural.Sprintf("; %d {partition stays|partitions stay} until the next run, because other transactions use {it|them}", t.busy)
 	}
 	for _, rows := range r.Reasons {
 		text += "; kept " + rows.String() + ": " + rows.Hint

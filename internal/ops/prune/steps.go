@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -26,8 +27,10 @@ func (l leaf) from(condition string) string {
 }
 
 // fromStep returns the step that begins at a page.
-func (l leaf) fromStep(page int64) string {
-	return l.from(fmt.Sprintf("ctid >= '(%d,0)' and ctid < '(%d,0)'", page, page+stepPages))
+func (l leaf) fromStep(page int64) string { return l.fromPages(page, stepPages) }
+
+func (l leaf) fromPages(first, pages int64) string {
+	return l.from(fmt.Sprintf("ctid >= '(%d,0)' and ctid < '(%d,0)'", first, first+pages))
 }
 
 // asFilter returns a condition for which Postgres uses no index. With outdated statistics, it might otherwise read all
@@ -39,7 +42,7 @@ func (t *pruner) eachStep(ctx context.Context, l leaf, visit func(from string) e
 	switch {
 	case l.Young && t.outbox.TimeColumn != "": // a range has no NULL, but it may have UUIDs of other versions
 		return nil
-	case l.Indexed:
+	case l.SortsByAge && l.Index != audit.NoIndex:
 		if err := t.probeUndated(ctx, l); err != nil {
 			return err
 		}
@@ -58,15 +61,16 @@ func (t *pruner) eachStep(ctx context.Context, l leaf, visit func(from string) e
 func (t *pruner) eachStepByAge(ctx context.Context, l leaf, visit func(from string) error) error {
 	age := t.ageColumn()
 	var newest string
-	if err := t.probe(ctx, "select "+t.ageSQL(l, age+" < "+t.age.Limit, "desc"), &newest); err != nil || newest == "" {
+	if err := t.probe(ctx, "select "+t.ageSQL(l, age+" < "+t.age.Limit, l.Index.Descending()), &newest); err != nil || newest == "" {
 		return err
 	}
 	is := func(operator, value string) string {
 		return age + " " + operator + " " + replication.QuoteLiteral(value)
 	}
+	order := l.Index.Ascending()
 	for rest := "true"; ; {
 		remaining := rest + " and " + is("<=", newest)
-		sql := "select " + t.ageSQL(l, remaining, "") + ", " + t.ageSQL(l, remaining, fmt.Sprint("offset ", stepRows))
+		sql := "select " + t.ageSQL(l, remaining, order) + ", " + t.ageSQL(l, remaining, fmt.Sprint(order, " offset ", stepRows))
 		var first, next string // the ages at which this step and the following one begin
 		err := t.probe(ctx, sql, &first, &next)
 		switch {
@@ -109,7 +113,7 @@ func (t *pruner) probeUndated(ctx context.Context, l leaf) error {
 	age := t.ageColumn()
 	ranges := []string{age + " is null"}
 	if t.outbox.TimeColumn == "" {
-		ranges = append(ranges, age+" >= "+t.present+" order by 1 desc")
+		ranges = append(ranges, age+" >= "+t.present+" "+l.Index.Descending())
 	}
 	for _, rows := range ranges {
 		var undated int64
@@ -127,9 +131,9 @@ func (t *pruner) probeUndated(ctx context.Context, l leaf) error {
 func (t *pruner) ageColumn() string { return "t." + replication.QuoteIdentifier(t.age.Column) }
 
 // ageSQL returns an SQL expression for the age of the first row that meets a condition, as text. It is empty if there
-// is no such row. order continues the ORDER BY clause.
+// is no such row. order has the clauses ORDER BY and OFFSET.
 func (t *pruner) ageSQL(l leaf, condition, order string) string {
-	return fmt.Sprintf("coalesce((select %s %s order by 1 %s limit 1)::text, '')", t.ageColumn(), l.from(condition), order)
+	return fmt.Sprintf("coalesce((select %s %s %s limit 1)::text, '')", t.ageColumn(), l.from(condition), order)
 }
 
 // probe reads the only row of a query that must use the index on the age, whatever the statistics say.

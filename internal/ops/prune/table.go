@@ -18,12 +18,8 @@ import (
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
-const (
-	// nextXID is an SQL expression for the first transaction ID that the statement does not see.
-	nextXID = `(select ` + table.SnapshotXmax + `)`
-	// shortWait limits the wait for a table lock. New writers queue up while we wait.
-	shortWait = `set local lock_timeout = '100ms'; `
-)
+// nextXID is an SQL expression for the first transaction ID that the statement does not see.
+const nextXID = `(select ` + table.SnapshotXmax + `)`
 
 // pruner prunes one outbox table, with all of its partitions.
 type pruner struct {
@@ -47,6 +43,12 @@ type pruner struct {
 	// expired is the database.Age.Expired of the pass, and present the database.Age.Limit of its beginning.
 	expired, present string
 
+	// overdue is like expired, for a time that is earlier by pass.partitionWait.
+	overdue string
+
+	// allDelivered is the result of pass.allDelivered.
+	allDelivered bool
+
 	// failure is the error of postpone. The table is then not pruned.
 	failure error
 
@@ -68,7 +70,7 @@ type pruner struct {
 	// deleted counts the rows that were deleted, apart from the rows of truncated partitions.
 	deleted int64
 
-	// dropped counts the partitions that were dropped, and busy the partitions that could not be locked for a drop.
+	// dropped counts the partitions that were dropped, and busy the partitions that other sessions have kept from a drop.
 	dropped, busy int
 
 	// wasIgnored names the topics of the old rows that an earlier entry of ignore.topics may have left out.
@@ -99,6 +101,7 @@ func (p *pass) newPruner(outbox config.Outbox, list *readers.List) *pruner {
 		checked:    p.countChecked,
 		name:       pgx.Identifier(strings.SplitN(outbox.Table, ".", 2)).Sanitize(),
 		expired:    database.AgeOf(outbox, p.cutoff).Expired,
+		overdue:    database.AgeOf(outbox, p.cutoff.Add(-p.partitionWait(outbox))).Expired,
 		present:    database.AgeOf(outbox, p.cutoff.Add(p.Keep)).Limit,
 		// xmin has no epoch, so its distance from the next ID is known only modulo 2^32. A row may look younger than it
 		// is, but never older.
@@ -132,6 +135,10 @@ func (t *pruner) prune(ctx context.Context) error {
 	leaves, err := t.leaves(ctx)
 	if err != nil {
 		return err
+	}
+	hasUUIDs := t.outbox.TimeColumn == "" && len(leaves) > 0 && leaves[0].SortsByAge
+	if hasUUIDs {
+		t.age = database.AgeOfUUID(t.outbox, t.cutoff)
 	}
 	for _, l := range leaves {
 		if err := t.pruneLeaf(ctx, l); err != nil {

@@ -54,7 +54,7 @@ func (o *Options) selectSince(ctx context.Context, snapshot *table.Snapshot, que
 		queries[i] = q.And(dating.NotBefore(age))
 		written := age
 		if dating.LacksZone() {
-			written = age.Add(-ops.MaxAheadOfUTC)
+			written = age.Add(-audit.MaxAheadOfUTC)
 		}
 		r.rows = earlier(r.rows, age)
 		r.records = earlier(r.records, written)

@@ -10,6 +10,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -189,7 +190,7 @@ func (r *run) announceRows(start rowStart, c rowCounts) {
 	}
 	if len(c.withoutZone) > 0 {
 		r.warn(fmt.Sprintf("rows may be extra, because the times in %s have no time zone. Where the age of a row decides, "+
-			"the start is another %.0f hours earlier, and the end %.0f hours later", finding.Some(c.withoutZone), ops.MaxBehindUTC.Hours(), ops.MaxAheadOfUTC.Hours()))
+			"the start is another %.0f hours earlier, and the end %.0f hours later", finding.Some(c.withoutZone), audit.MaxBehindUTC.Hours(), audit.MaxAheadOfUTC.Hours()))
 	}
 }
 

@@ -19,11 +19,12 @@ type catalog struct {
 	OID         uint32
 	Role        string
 	Partitioned bool
-	Hidden      bool     // row-level security applies to the role
-	Indexed     bool     // an index sorts all rows by their age
-	Updated     bool     // the statistics have an UPDATE, or are off
-	Parts       []part   // the table and its partitions
-	Columns     []column // in the order of Table.readColumns
+	Hidden      bool       // row-level security applies to the role
+	Index       IndexOrder // of the table's index on the age
+	Order       IndexOrder // that all partitions have; their indexes may differ from their parent's
+	Updated     bool       // the statistics have an UPDATE, or are off
+	Parts       []part     // the table and its partitions
+	Columns     []column   // in the order of Table.readColumns
 }
 
 type part struct {
@@ -39,18 +40,13 @@ type column struct {
 	Long     bool // its type does not limit the length of values
 }
 
-// IndexedSQL returns the SQL condition that an index sorts all rows of a table by a column. The arguments are
-// expressions for the OID and the name.
-func IndexedSQL(oid, column string) string {
-	return `exists (select from pg_catalog.pg_index join pg_catalog.pg_attribute on (attrelid, attnum) = (indrelid, indkey[0])
-		join pg_catalog.pg_opclass o on o.oid = indclass[0] join pg_catalog.pg_am m on m.oid = opcmethod
-		where indrelid = ` + oid + ` and attname = ` + column + `
-			and indisvalid and indpred is null and opcdefault and amname = 'btree' and indcollation[0] = attcollation)`
-}
+// leavesSQL is the array of those parts in catalogSQL that store rows.
+const leavesSQL = `array(select p.oid from pg_catalog.pg_class p where p.oid = any(tree) and p.relkind = 'r')`
 
 var catalogSQL = `/* walferry:audited */ select json_build_object('OID', c.oid::bigint, 'Role', current_user, 'Partitioned', relkind = 'p',
 	'Hidden', row_security_active(c.oid),
-	'Indexed', ` + IndexedSQL("c.oid", "$4") + `,
+	'Index', ` + IndexOrderSQL("array[c.oid]", "$4") + `,
+	'Order', ` + IndexOrderSQL(leavesSQL, "$4") + `,
 	'Updated', not current_setting('track_counts')::bool or exists (select from unnest(tree) p where pg_stat_get_tuples_updated(p) > 0)
 		or relkind = 'p' and exists (select from unnest(tree) p where pg_stat_get_tuples_deleted(p) > 0), -- how a move to another partition is counted
 	'Parts', (select json_agg(json_build_object('OID', p.oid::bigint, 'File', p.relfilenode::bigint, 'Attached', i.xmin::text) order by p.oid)
@@ -192,7 +188,7 @@ func (t *Table) obstacle(c *catalog, needsIndex bool) *Obstacle {
 		return because("row-level security would hide rows from role "+role, "ALTER ROLE "+role+" BYPASSRLS;")
 	case !slices.Contains(ageOutputs, age.Output):
 		return because(fmt.Sprintf("column %q does not tell the age of a row", age.Name), SetTimeColumn)
-	case needsIndex && !c.Indexed:
+	case needsIndex && c.Index == NoIndex:
 		how := "CONCURRENTLY "
 		if c.Partitioned {
 			how = "" // Postgres cannot do that

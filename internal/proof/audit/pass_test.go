@@ -15,7 +15,7 @@ func passScene(tables int) *Audit {
 			totals.periods.add(period{Span: at.span(), sum: sum{rows: sliceRows}})
 		}
 		a.counts.Totals[key] = totals
-		indexed := scanner{Table: &Table{age: 5}, catalog: catalog{Indexed: true}}
+		indexed := scanner{Table: &Table{age: 5}, catalog: catalog{Index: nullHighest}}
 		a.results = append(a.results, &Result{scanner: indexed, key: key, corrections: &Totals{id: totals.id}})
 	}
 	a.pass.begin(a.now, false)

@@ -74,7 +74,7 @@ func (s *scanner) bound(at Minute) string {
 
 // hasRanges reports whether an index finds the rows of a Span. One on an id of type text does not.
 func (s *scanner) hasRanges() bool {
-	return s.catalog.Indexed && (s.hasTimeColumn() || s.ageColumn(&s.catalog).Output == "uuid_out")
+	return s.catalog.Index != NoIndex && (s.hasTimeColumn() || s.ageColumn(&s.catalog).Output == "uuid_out")
 }
 
 // scan adds the rows of a Span to sums. delivered is that of Counts, or "".
@@ -96,7 +96,7 @@ func (s *scanner) scan(ctx context.Context, ages Span, delivered string, sums *p
 			return table.GivingWay(ctx, s.conn, s.connect, func() error { return read("true") })
 		})
 	}
-	if !s.catalog.Indexed {
+	if s.catalog.Order == NoIndex {
 		return read("true")
 	}
 	if ages.From == undated {
@@ -114,7 +114,7 @@ func (s *scanner) inSteps(ctx context.Context, where string, read func(condition
 	firstXID := table.SnapshotXmax // of the transactions that write during the scan; the first step finds its value
 	for rest := age + " is not null"; ; {
 		began := time.Now()
-		end := fmt.Sprintf("select %s as age%s where %s and %s order by 1 offset %d limit 1", age, s.from(), where, rest, steps.rows)
+		end := fmt.Sprintf("select %s as age%s where %s and %s %s offset %d limit 1", age, s.from(), where, rest, s.catalog.Order.Ascending(), steps.rows)
 		recent := fmt.Sprintf("select %s >= %s%s where %s = step.age limit 1", table.FullXID("t.xmin", table.SnapshotXmax), firstXID, s.from(), age)
 		sql := fmt.Sprintf("select age, (%s) as recent, %s as first_xid from (%s) step", recent, firstXID, end)
 		results, err := s.conn.PgConn().Exec(ctx, s.begin()+sql).ReadAll()

@@ -23,14 +23,8 @@ const (
 	AfterLoss             // the first slice of a new pass
 )
 
-const (
-	// sliceRows is the number of rows after which a slice takes no further period.
-	sliceRows = 100_000
-	// lateCommits is how far an audit of recent rows always reaches back into the time that is verified.
-	lateCommits = time.Minute
-	// lateRows is how far it reaches back for rows that the bridge has counted since. Older ones wait for a pass.
-	lateRows = time.Hour
-)
+// sliceRows is the number of rows after which a slice takes no further period.
+const sliceRows = 100_000
 
 // Next says when a running bridge should ask for a Slice.
 type Next struct {
@@ -88,27 +82,6 @@ func (a *Audit) expected(r *Result) periodChecks {
 		corrections = r.checks.corrections()
 	}
 	return newChecks(corrections, totals.periods, totals.periods, nil, Span{})
-}
-
-func (a *Audit) compareRecent(ctx context.Context) error {
-	reached := a.pass.Recent
-	if verified := StoredReport(a.values, a.options.Key).VerifiedUpTo; verified.After(reached) { // by an earlier release
-		reached = verified
-	}
-	if reached.IsZero() || reached.After(a.now) {
-		reached = a.now
-	}
-	late := Since(reached.Add(-lateRows))
-	hasHadPass := !a.pass.Ended.IsZero()
-	return a.CompareEach(ctx, func(r *Result) Span {
-		ages := Since(reached.Add(-lateCommits))
-		for _, p := range a.expected(r) {
-			if hasHadPass && late.contains(p.Span) && a.position(r).uncompared(p) > 0 {
-				ages = ages.With(p.Span)
-			}
-		}
-		return ages
-	})
 }
 
 // compareSlice takes at least one period of each table that the pass has not finished, so that a table whose comparison

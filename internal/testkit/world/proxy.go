@@ -1,6 +1,7 @@
 package world
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"net"
@@ -223,4 +224,24 @@ func (w *World) ThroughProxies() (postgres, kafka *Proxy) {
 	kafka = NewProxy(w.T, w.Cfg.Kafka.Brokers[0])
 	w.DialPostgres, w.DialKafka = postgres.Dial, kafka.Dial
 	return postgres, kafka
+}
+
+// HoldAt delays the requests that contain a text, until release is called. held is closed when the first has arrived.
+func (p *Proxy) HoldAt(text string) (held <-chan struct{}, release func()) {
+	arrived := make(chan struct{})
+	released := make(chan struct{})
+	wait := sync.OnceFunc(func() {
+		close(arrived)
+		<-released
+	})
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	p.Carry = func(to net.Conn, chunk []byte, fromServer bool) error {
+		if !fromServer && bytes.Contains(chunk, []byte(text)) {
+			wait()
+		}
+		_, err := to.Write(chunk)
+		return err
+	}
+	return arrived, func() { close(released) }
 }

@@ -1,0 +1,103 @@
+package prune
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// This file has the two transactions that keep writers waiting. DROP TABLE blocks all writers of the parent, so no rows
+// are read under its lock. The partition is truncated first, which locks only the partition itself.
+
+const (
+	// shortWait limits the wait for a table lock. New writers queue up while we wait.
+	shortWait = `set local lock_timeout = '100ms'; `
+	// lockedPages is how much of a locked partition is read between two looks for waiting sessions: 16 MiB.
+	lockedPages = 2048
+)
+
+// truncate removes the rows that checkRows has judged, unless the partition has got others since.
+func (t *pruner) truncate(ctx context.Context, l leaf) error {
+	return t.transact(ctx, func(tx pgx.Tx) error {
+		now, err := t.lock(ctx, l, shortWait+"lock table "+l.Name+" in share row exclusive mode")
+		if err != nil {
+			return err
+		}
+		if now.file != l.File {
+			return errAltered
+		}
+		if err := t.checkNoNewRow(ctx, l, now.pages); err != nil {
+			return err
+		}
+		// If TRUNCATE waited for its stronger lock, it could deadlock with an application.
+		if _, err := tx.Exec(ctx, "lock table "+l.Name+" nowait; truncate "+l.Name); err != nil {
+			return err
+		}
+		return t.others.checkReleases(ctx, tx)
+	})
+}
+
+// checkNoNewRow returns errRowsStay if a row was written since the pass began, because such a row has not been passed.
+// It gives way to any session that waits for the lock.
+func (t *pruner) checkNoNewRow(ctx context.Context, l leaf, pages int64) error {
+	waiters := fmt.Sprintf(`select from pg_catalog.pg_locks where relation = %d and not granted
+		and database = (select oid from pg_catalog.pg_database where datname = current_database())`, l.OID)
+	for page := int64(0); page < pages; page += lockedPages {
+		sql := fmt.Sprintf(`/* walferry:new */ select count(*) as new_rows, exists (%s) as awaited %s and (%s) is not true`,
+			waiters, l.fromPages(page, lockedPages), t.passed(l))
+		var newRows int64
+		var awaited bool
+		err := t.conn.QueryRow(ctx, sql).Scan(&newRows, &awaited)
+		isLast := page+lockedPages >= pages
+		switch {
+		case err != nil:
+			return err
+		case newRows > 0:
+			return errRowsStay
+		case awaited && !isLast:
+			return errAwaited
+		}
+	}
+	return nil
+}
+
+// dropIfEmpty drops a partition, unless a row was written since it was truncated.
+func (t *pruner) dropIfEmpty(ctx context.Context, l leaf) error {
+	return t.transact(ctx, func(tx pgx.Tx) error {
+		now, err := t.lock(ctx, l, shortWait+"lock table only "+l.Parent+", "+l.Name)
+		if err != nil {
+			return err
+		}
+		if now.pages > 0 {
+			return errRowsStay
+		}
+		if _, err := tx.Exec(ctx, "drop table "+l.Name); err != nil {
+			return err
+		}
+		return t.others.checkReleases(ctx, tx)
+	})
+}
+
+// storage has the present values of leaf.File and leaf.Pages.
+type storage struct {
+	file  uint32
+	pages int64
+}
+
+// lock runs a statement that locks a partition by its name. It returns errAltered if the name has passed to another
+// table, or if the partition has been detached since it was listed.
+func (t *pruner) lock(ctx context.Context, l leaf, statement string) (now storage, _ error) {
+	if _, err := t.conn.Exec(ctx, statement); err != nil {
+		return now, err
+	}
+	sql := fmt.Sprintf(`/* walferry:locked */ select relfilenode as file, %s as pages from pg_catalog.pg_class c
+		where c.oid = %d and c.oid = $1::regclass and %s = %d
+			and $2::regclass in (select relid from pg_partition_ancestors(c.oid))`, pagesSQL, l.OID, linkSQL, l.Link)
+	err := t.conn.QueryRow(ctx, sql, l.Name, t.name).Scan(&now.file, &now.pages)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return now, errAltered
+	}
+	return now, err
+}
