@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"encoding/json"
+	"maps"
 	"time"
 
 	"github.com/walferry/walferry/internal/proof/table"
@@ -50,7 +51,7 @@ type part struct {
 // row.
 type change struct {
 	// By is a transaction that ended with the change, or after it. A command whose snapshot has a higher xmin has seen
-	// all affected rows.
+	// all affected rows. Once one has, noteAddedChecked may lower it.
 	By uint64 `json:"by"`
 	// Until is above the xmin of each affected row. It is forever while the walsender may skip the part, because new
 	// rows are then affected too.
@@ -66,6 +67,23 @@ func (c change) unchecked(t *tableStreak) bool {
 		return true
 	}
 	return c.By >= t.Checked
+}
+
+// noteAddedChecked ends the doubt about the rows that transactions below seen have added to parts, after a recovery has
+// accounted for all rows of a snapshot with that xmin.
+//
+// tableStreak.Checked cannot say so if an older row still waits in the slot, because that row would then count as
+// delivered. So the change is dated back to before checked. Its doubt returns if Checked is lowered. The caller holds s.mu.
+func (s *Streak) noteAddedChecked(checked, seen uint64) {
+	s.parts = maps.Clone(s.parts)
+	for oid, p := range s.parts {
+		wasSeen := p.Added.By < seen && p.Added.Until != forever
+		if wasSeen && p.Added.By >= checked {
+			p.Added.By = checked - 1
+			s.parts[oid] = p
+			s.encoded = nil
+		}
+	}
 }
 
 // mayBeUnsent reports whether the slot may never have sent a row of the part, although the ranges of t contain its

@@ -51,3 +51,29 @@ func TestABackfillCoversAPartitionOfPostgres14(t *testing.T) {
 		t.Errorf("after a backfill, the part is %+v", p)
 	}
 }
+
+func TestARecoveryEndsOnlyTheDoubtsThatItHasSeen(t *testing.T) {
+	const waiting = 600
+	for name, c := range map[string]struct {
+		added   change
+		since   uint64
+		remains bool
+	}{
+		"attached after a waiting row": {added: change{700, 750}},
+		"attached after the snapshot":  {added: change{800, 850}, remains: true},
+		"the walsender may skip it":    {added: change{700, forever}, remains: true},
+		"only recent rows were read":   {added: change{700, 750}, since: 500, remains: true},
+	} {
+		s := Load(options(t, "topic: t"), stored())
+		s.parts = map[uint32]part{2: {Added: c.added}}
+		s.Recovered(c.since, "800:800:", false, waiting)
+		table := s.Tables["public.outbox"]
+		if got := s.parts[2].Added.unchecked(table); got != c.remains || table.Checked > waiting {
+			t.Errorf("%s: the doubt remains: %t, and Checked is %d", name, got, table.Checked)
+		}
+		s.Forget(waiting - 1)
+		if !s.parts[2].Added.unchecked(table) {
+			t.Errorf("%s: the doubt does not return after a loss", name)
+		}
+	}
+}

@@ -306,6 +306,9 @@ func (s *Streak) Recovered(since uint64, snapshot string, seamless bool, waiting
 	if _, xmax, ok := table.SnapshotLimits(snapshot); ok && seamless { // the slot is new, and so is its walsender
 		s.endSkipping(xminOf(snapshot), func(c change) change { return change{By: c.By, Until: xmax} })
 	}
+	if since == 0 {
+		s.noteAddedChecked(done, xminOf(snapshot))
+	}
 }
 
 // Changed reports whether the streak must be written even if the bridge makes no progress.

@@ -25,7 +25,7 @@ func (r *recovery) announce(ctx context.Context, d *deployment, p plan, losses L
 		caveatf = r.detailf
 	}
 	which := "the rows of the outbox tables that the slot has not sent"
-	if r.backfill {
+	if p.bound.selectsAll() {
 		which = "all rows of the outbox tables"
 	}
 	if r.Where != "" {
@@ -34,7 +34,7 @@ func (r *recovery) announce(ctx context.Context, d *deployment, p plan, losses L
 	switch _, readable := r.Broker.(broker.Readable); {
 	case readable:
 		r.detailf("selected %s, except those that a topic already has", which)
-	case r.backfill:
+	case p.bound.selectsAll():
 		caveatf("selected %s. What was published cannot be read back, so delivered rows are sent again", which)
 	default:
 		caveatf("selected %s. What was published cannot be read back, so the rows of the last seconds before the checkpoint are sent again", which)
