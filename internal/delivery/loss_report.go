@@ -35,6 +35,27 @@ func (b *Book) WhichLost() string {
 	return "the rows that can have gone to such a topic"
 }
 
+// OwesRows reports whether a command has left rows unaccounted for, or whether acknowledged events may be lost.
+func (b *Book) OwesRows() bool {
+	for _, t := range b.streak.Tables {
+		if t.owes() || t.OwesLost {
+			return true
+		}
+	}
+	return b.streak.lostEvents
+}
+
+// WasInterrupted reports whether the streak of a table has ended and begun again. A loss within a topic leaves no other
+// record. A streak that only begins late, as with an adopted slot, does not count.
+func (b *Book) WasInterrupted() bool {
+	for _, t := range b.streak.Tables {
+		if t.XIDs.hasSeveral() {
+			return true
+		}
+	}
+	return false
+}
+
 // HowToSettle is the advice for the rows that b does not prove. A repair fails while it may not read their topic.
 func (b *Book) HowToSettle() string {
 	i := slices.IndexFunc(b.lost, func(t broker.Identity) bool { return t.Hidden })

@@ -19,11 +19,12 @@ func (r ranges) has(xid uint64) bool { return r.upTo(xid)%2 == 1 }
 
 func (r ranges) open() bool { return len(r)%2 == 1 }
 
+func (r ranges) hasSeveral() bool { return len(r) > 2 }
+
 // beginsAfterGap reports whether any range begins after an ID that is not in the set.
 func (r ranges) beginsAfterGap() bool {
-	hasSeveral := len(r) > 2
 	beginsLate := len(r) > 0 && r[0] > 0
-	return hasSeveral || beginsLate
+	return r.hasSeveral() || beginsLate
 }
 
 // upTo returns how many bounds are at most xid.

@@ -8,6 +8,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/proof/audit"
 )
 
 // advice returns hints that tell the user what the mismatches counted in c mean, and what to do about them.
@@ -22,7 +23,8 @@ func (w *run) advice(c *Counts) (hints []string) {
 	}
 	say(c.Missing-c.Repaired, "`walferry repair` publishes the missing events, after the existing records and with the header walferry-source: table")
 	repeats := min(w.comparison.mayRepeat, c.Missing) // a repair may have made dead letters of some
-	say(repeats, "consumers may already have %d of the missing events, for example if a topic was replaced or mirrored (docs/guides/mirror.md)", repeats)
+	say(repeats, "consumers may already have %d of the missing events, for example if a topic was replaced or mirrored (docs/guides/mirror.md), "+
+		"or if `topic` was changed (docs/guides/migrations.md)", repeats)
 	for _, part := range slices.Sorted(maps.Keys(w.comparison.differing)) {
 		say(1, "%d {record differs from its row|records differ from their rows} in: %s", w.comparison.differing[part], part)
 	}
@@ -63,5 +65,8 @@ func (w *run) advice(c *Counts) (hints []string) {
 	say(c.BeforeHeader, "%d {record is|records are} older than the first use of %s, which is not a defect",
 		c.BeforeHeader, strings.Join(w.comparison.partNames(w.comparison.added), ", "))
 	say(c.OrderUnknown, "the order of %d record{|s} cannot be checked: {it has|they have} no position, or earlier copies may have expired", c.OrderUnknown)
+	if report := audit.StoredReport(w.evidence.values, w.o.CheckpointKey()); report.Alarming() && !w.o.Repair {
+		say(1, "the audit still has an alarm: %s. %s", report.Unsent[0].Alarm(), audit.RepairHint)
+	}
 	return hints
 }

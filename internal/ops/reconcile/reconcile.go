@@ -38,7 +38,7 @@ type Options struct {
 	// and whose records may have expired. Approve takes the place of MaxRepair. If it returns an error, nothing is
 	// published, and Run returns that error with the result.
 	Approve func(survey.Plan) error
-	// Since, if not zero, limits the comparison to the rows from that time on, unless one of them lacks its record: see
+	// Since, if not zero, limits the comparison to the rows from that time on, unless a row may be missing: see
 	// since.go. It must be zero with Repair.
 	Since time.Time
 	// Report, if not nil, receives one JSON line per mismatch, with its kind, the event id, and the topic, partition
@@ -147,8 +147,8 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	if errors.Is(err, errUpdated) {
 		err = try(true)
 	}
-	if errors.Is(err, errNeedsWhole) {
-		return runWhole(ctx, o)
+	if whole, ok := errors.AsType[*needsWholeError](err); ok {
+		return runWhole(ctx, o, whole.why)
 	}
 	if err != nil {
 		return nil, bridge.Explain(o.Database.Name, err)
@@ -215,6 +215,9 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 		return out, err
 	}
 	defer known.close()
+	if err := o.checkNoRecordedLoss(known); err != nil {
+		return out, err
+	}
 	queries = known.book.Classify(queries)
 	var hints []string
 	if awaitFirst {
@@ -281,7 +284,8 @@ func (w *run) reconcile(ctx context.Context, awaitedUpdates bool) (outcome, erro
 		return outcome{}, err
 	}
 	if !w.o.Since.IsZero() && w.mayHaveMissingRows() {
-		return outcome{}, errNeedsWhole
+		since := w.o.Since.UTC().Format(time.RFC3339)
+		return outcome{}, &needsWholeError{"a row since " + since + ", or one without an age, has no record from that time"}
 	}
 	if !awaitedUpdates {
 		if err := w.awaitUpdatesLate(ctx); err != nil {

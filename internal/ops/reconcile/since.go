@@ -2,8 +2,6 @@ package reconcile
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -12,14 +10,36 @@ import (
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/source"
 )
 
 // With Options.Since, only a part of the rows and of the records is read. That can show that a row has a record, but
 // not that it has none. And a settlement speaks for all rows of a snapshot. So such a comparison calls no row missing,
 // and stores nothing: it leaves both to a whole comparison.
 
-// errNeedsWhole ends a comparison with Options.Since that has found no record for a row.
-var errNeedsWhole = errors.New("a row has no record in the range")
+// needsWholeError ends a comparison with Options.Since, and says why all rows must be compared.
+type needsWholeError struct{ why string }
+
+func (e *needsWholeError) Error() string { return e.why }
+
+// checkNoRecordedLoss returns a needsWholeError if rows may be missing by what is recorded. They may be of any age, so
+// the result for a range would hide them.
+func (o *Options) checkNoRecordedLoss(known *evidence) error {
+	report := audit.StoredReport(known.values, o.CheckpointKey())
+	switch {
+	case o.Since.IsZero():
+		return nil
+	case known.book.WhyLost() != "":
+		return &needsWholeError{known.book.WhyLost()}
+	case report.Alarming():
+		return &needsWholeError{"the audit has an alarm"}
+	case len(source.OpenGaps(known.values, o.CheckpointKey())) > 0:
+		return &needsWholeError{"an accepted gap is open"}
+	case known.book.OwesRows(), known.book.WasInterrupted() && !report.VerifiesAll():
+		return &needsWholeError{"earlier rows may be missing, and have been neither repaired nor settled"}
+	}
+	return nil
+}
 
 // timeRange says which rows and records are compared. The zero timeRange has all of them.
 type timeRange struct {
@@ -116,9 +136,8 @@ func (w *run) mayHaveMissingRows() bool {
 	return w.account.contradicted
 }
 
-// runWhole is Run after errNeedsWhole.
-func runWhole(ctx context.Context, o Options) (*Result, error) {
-	why := fmt.Sprintf("a row since %s, or one without an age, has no record from that time", o.Since.UTC().Format(time.RFC3339))
+// runWhole is Run after a needsWholeError.
+func runWhole(ctx context.Context, o Options, why string) (*Result, error) {
 	if o.Say != nil {
 		o.Say(why + ": comparing all rows")
 	}
