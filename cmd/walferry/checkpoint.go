@@ -172,7 +172,8 @@ func checkpointForgetCommand() *cobra.Command {
 			printf(w, "%s: deleted checkpoint %s\n", db.Database.Name, name)
 			if source.IsGapName(name) {
 				printf(textErr(cmd), "%s: warning: it marked an open gap, whose events may never have been published. "+
-					"`walferry repair` publishes the rows that are still missing\n", db.Database.Name)
+					"If you have verified that none is missing, run `walferry settle --assume-delivered`. "+
+					"Otherwise `walferry repair` publishes the rows that may be missing\n", db.Database.Name)
 			}
 			err = out.line(forgotten{db.Database.Name, name})
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/ops/repair"
 	"github.com/walferry/walferry/internal/ops/survey"
 )
 
@@ -17,12 +18,14 @@ func settleCommand() *cobra.Command {
 		Long: "Record that all current outbox rows count as delivered, except for dead letters. Afterwards `walferry prune` deletes them, and " +
 			"the audit's alarm has ended. Nothing is published or checked.\n\n" +
 			"If consumers may lack events, run `walferry repair` instead. Use settle for rows that consumers already have, and for those that you do not " +
-			"want published. walferry must be running.",
+			"want published. walferry must be running.\n\n" +
+			"While an accepted gap is open, settle refuses unless --gap names it. It then closes the gap too.",
 		Example: "  walferry settle --assume-delivered --database shop",
 		Args:    noArgs,
 	}
 	choiceFlags(cmd)
 	assume := cmd.Flags().Bool("assume-delivered", false, "accept that a row which was never sent may be deleted; required")
+	gaps := cmd.Flags().StringArray("gap", nil, "also close the accepted gap with this `name`; repeat it for each open gap")
 	timeout := cmd.Flags().Duration("timeout", 5*time.Minute, "maximum `duration` of the wait for the running walferry")
 	runWithTranscript(cmd, func(t *transcript, _ []string) error {
 		if !*assume {
@@ -39,7 +42,12 @@ func settleCommand() *cobra.Command {
 		}
 		progress := newProgress(db.Name)
 		say := t.keep(db.Name, progress.say(textOut(cmd)))
-		err = survey.Settle(ctx, survey.Options{DB: progress.options(cfg, db), Timeout: *timeout, Say: say, Progress: progress.show})
+		o := survey.Options{DB: progress.options(cfg, db), Timeout: *timeout, Say: say, Progress: progress.show}
+		if len(*gaps) > 0 {
+			err = repair.SettleGaps(ctx, o, *gaps)
+		} else {
+			err = survey.Settle(ctx, o)
+		}
 		progress.end()
 		return t.end(db.Name, err)
 	})

@@ -3,8 +3,10 @@ package source
 import (
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -21,8 +23,18 @@ func OpenGaps(values state.Values, key string) []string {
 // GapAccepted says what an open gap means.
 const GapAccepted = "a gap was accepted, so the tables may hold rows that were never published"
 
-// HowToCloseGap is the advice for the open gap with a name.
-func HowToCloseGap(name string) string {
-	return "`walferry repair` publishes them, and closes the gap. If you have checked that no event is missing, " +
-		"run `walferry checkpoint forget " + name + "` instead, and then `walferry settle --assume-delivered`"
+// HowToCloseGaps is the advice for the open gaps with these names.
+func HowToCloseGaps(names []string) string {
+	return "if you have verified that no event is missing, as before a planned move, run " +
+		"`walferry settle --assume-delivered --gap " + strings.Join(names, " --gap ") + "`. " +
+		"Otherwise `walferry repair` publishes the rows that may be missing. Either closes the gap once the bridge has started"
+}
+
+// CheckGaps fails if a gap is open whose name is not among except.
+func CheckGaps(values state.Values, key string, except ...string) error {
+	open := OpenGaps(values, key)
+	if slices.ContainsFunc(open, func(name string) bool { return !slices.Contains(except, name) }) {
+		return hint.Errorf(HowToCloseGaps(open), GapAccepted)
+	}
+	return nil
 }

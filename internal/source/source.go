@@ -100,7 +100,7 @@ type Wait struct {
 	Comparing func(stage string, done, total int64)
 	// WhileFree, if not nil, is called repeatedly while no bridge holds the source. Its error ends the wait.
 	WhileFree func() error
-	// DespiteGaps lets Source.AwaitProof succeed although an accepted gap is open. It is for the command that publishes its rows.
+	// DespiteGaps lets Source.AwaitProof succeed although an accepted gap is open. It is for the commands that close it.
 	DespiteGaps bool
 }
 

@@ -244,6 +244,7 @@ func TestAGapStaysOpen(t *testing.T) {
 			s.acceptGap()
 			s.configure()
 			s.Do(0, "repair --yes", "stays open", "public.other")
+			s.Do(1, "settle --assume-delivered --gap "+s.openGap(), "stays open", "public.other")
 		},
 	} {
 		for kind, broker := range map[string]func(*site.Site) site.Broker{"nats": brokers.JetStream, "webhook": brokers.Webhook} {

@@ -68,7 +68,7 @@ func TestAMoveAfterACompleteDrainPublishesNothing(t *testing.T) {
 			s.start()
 			s.expire()
 			s.Write("b1")
-			steps := s.guideCommands("Move to another server", 6)
+			steps := s.guideCommands("Move to another server", 4)
 			s.Do(0, steps[0])
 			s.Do(0, steps[1], "no row is missing")
 			s.stop()
@@ -77,9 +77,9 @@ func TestAMoveAfterACompleteDrainPublishesNothing(t *testing.T) {
 			s.Do(0, steps[2])
 			s.stream()
 			s.Write("c1")
-			s.Do(0, steps[3], s.openGap())
-			s.Do(0, strings.Replace(steps[4], "GAP", s.openGap(), 1))
-			s.Do(0, steps[5])
+			// Scripts may still have these two commands in place of the last step.
+			s.Do(0, "checkpoint forget "+s.openGap())
+			s.Do(0, "settle --assume-delivered")
 
 			s.Do(0, "repair --yes", "no row is missing")
 			s.Do(0, "reconcile")
@@ -97,7 +97,7 @@ func TestAMoveAfterAnIncompleteDrainLosesNothing(t *testing.T) {
 	s.Write("b2")
 	s.await("b2")
 	s.expire()
-	steps := s.guideCommands("Move to another server", 6)
+	steps := s.guideCommands("Move to another server", 4)
 	if p := s.Start(strings.Fields(steps[0])...); p.Wait() == 0 {
 		t.Fatalf("the check has passed: %s", p.Output())
 	}

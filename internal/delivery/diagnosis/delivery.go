@@ -59,8 +59,8 @@ func (d *Database) checkGaps(ctx context.Context) error {
 		return nil
 	}
 	values, err := d.DB.Store.Read(ctx)
-	for _, name := range source.OpenGaps(values, d.DB.CheckpointKey()) {
-		d.Add(finding.Note, "delivery", source.GapAccepted, "no row is pruned while it is open", source.HowToCloseGap(name))
+	if gaps := source.OpenGaps(values, d.DB.CheckpointKey()); len(gaps) > 0 {
+		d.Add(finding.Note, "delivery", source.GapAccepted, "no row is pruned while it is open", source.HowToCloseGaps(gaps))
 	}
 	return err
 }

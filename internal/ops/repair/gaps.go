@@ -11,24 +11,29 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/source"
 )
 
-// acceptedGap is a gap that was open before the repair took its snapshot, which therefore sees all rows of the gap.
+// acceptedGap is a gap that was open before the command took its snapshot, which therefore sees all rows of the gap.
 type acceptedGap struct {
 	// name is that of the checkpoint before the gap.
 	name string
 
-	// skipped are the tables that may have rows in the gap, and that the repair does not read.
+	// skipped are the tables that may have rows in the gap, and that the command does not read.
 	skipped []string
+
+	// description says where the gap is, and which of its events a repair cannot publish.
+	description []string
 }
 
-// readGaps returns the open gaps, and says which of their events the repair cannot publish.
-func (r *repair) readGaps(ctx context.Context) (gaps []acceptedGap, _ error) {
-	db := r.DB
+// readGaps returns the open gaps.
+func readGaps(ctx context.Context, db database.DB) (gaps []acceptedGap, _ error) {
 	if db.Store == nil || db.Database.Polls() {
 		return nil, nil
 	}
@@ -55,14 +60,12 @@ func (r *repair) readGaps(ctx context.Context) (gaps []acceptedGap, _ error) {
 			if err != nil {
 				return err
 			}
-			r.Say(fmt.Sprintf("%s is an accepted gap after %s", name, before.Pos))
-			for _, line := range losses.Caveats(db.Database) {
-				r.Say(line)
-			}
+			lines := []string{fmt.Sprintf("%s is an accepted gap after %s", name, before.Pos)}
+			lines = append(lines, losses.Caveats(db.Database)...)
 			if advice := losses.Replay(db.Database); advice != "" {
-				r.Say(advice)
+				lines = append(lines, advice)
 			}
-			gaps = append(gaps, acceptedGap{name: name, skipped: skippedTables(read, before, current)})
+			gaps = append(gaps, acceptedGap{name: name, skipped: skippedTables(read, before, current), description: lines})
 		}
 		return nil
 	})
@@ -84,21 +87,41 @@ func skippedTables(read map[string]bool, checkpoints ...*checkpoint.Checkpoint) 
 
 // closeGaps closes the gaps whose rows are all accounted for. Call it after the result of the repair is recorded.
 func (r *repair) closeGaps(ctx context.Context, gaps []acceptedGap) error {
+	if r.DryRun {
+		return nil
+	}
 	for _, gap := range gaps {
-		giveUp := "If consumers do not need those rows: `walferry checkpoint forget " + gap.name + "`"
-		switch {
-		case r.DryRun:
-		case len(gap.skipped) > 0:
-			r.Say(gap.name + " stays open, because the rows of " + finding.Some(gap.skipped) + " were not read. " +
-				"Repair with a file that has all tables. " + giveUp)
-		case r.result.Remaining > 0:
-			r.Say(gap.name + " stays open, because rows remain in doubt. " + giveUp)
-		default:
-			if err := recovery.ForgetGap(ctx, recovery.Options{DB: r.DB}, gap.name); err != nil {
-				return bridge.Explain(r.Database.Name, fmt.Errorf("close %s: %w", gap.name, err))
-			}
-			r.Say("closed " + gap.name)
+		if why := gap.obstacle(r.result.Remaining > 0); why != nil {
+			r.Say(why.Reason + ": " + why.Hint)
+		} else if err := gap.close(ctx, r.Options.Options); err != nil {
+			return bridge.Explain(r.Database.Name, err)
 		}
 	}
+	return nil
+}
+
+// obstacle returns why the gap must stay open, or nil.
+func (gap acceptedGap) obstacle(rowsRemain bool) *hint.Error {
+	forget := "`walferry checkpoint forget " + gap.name + "`"
+	switch {
+	case len(gap.skipped) > 0:
+		return &hint.Error{
+			Reason: gap.name + " stays open, because the rows of " + finding.Some(gap.skipped) + " were not read",
+			Hint:   "use a file that has all tables. If consumers do not need those rows, run " + forget,
+		}
+	case rowsRemain:
+		return &hint.Error{
+			Reason: gap.name + " stays open, because rows remain in doubt",
+			Hint:   "if consumers do not need those rows, run " + forget,
+		}
+	}
+	return nil
+}
+
+func (gap acceptedGap) close(ctx context.Context, o survey.Options) error {
+	if err := recovery.ForgetGap(ctx, recovery.Options{DB: o.DB}, gap.name); err != nil {
+		return fmt.Errorf("close %s: %w", gap.name, err)
+	}
+	o.Say("closed " + gap.name)
 	return nil
 }

@@ -54,9 +54,14 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	o.Command = "repair"
 	o.DespiteGaps = true
 	r := &repair{Options: o, result: Result{Database: o.Database.Name, DryRun: o.DryRun}}
-	gaps, err := r.readGaps(ctx)
+	gaps, err := readGaps(ctx, o.DB)
 	if err != nil {
 		return nil, bridge.Explain(o.Database.Name, err)
+	}
+	for _, gap := range gaps {
+		for _, line := range gap.description {
+			o.Say(line)
+		}
 	}
 	if len(o.Database.Outbox)+len(o.Database.Patterns) == 0 {
 		o.Say("no outbox table is configured, so there is nothing to repair")

@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -92,7 +93,7 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 		return err
 	}
 	if kept != "" {
-		s.did(fmt.Sprintf("kept the checkpoint before the gap as %s: once the bridge has started, `walferry repair` publishes what the outbox tables still hold of the gap", kept))
+		s.did(fmt.Sprintf("kept the checkpoint before the gap as %s: %s", kept, source.HowToCloseGaps([]string{kept})))
 	}
 	s.detail(fmt.Sprintf("wrote the first checkpoint, at %s, to %s", start, place.Place()))
 	if !s.Database.PrefixGiven && kept == "" {

@@ -98,7 +98,7 @@ func (v *View) report(ctx context.Context, local Local, version string) Report {
 		r.Warnings = append(r.Warnings, instance.Sentence(f))
 	}
 	if gaps := source.OpenGaps(v.values, v.DB.CheckpointKey()); len(gaps) > 0 {
-		r.Warnings = append(r.Warnings, fmt.Sprintf("%s (hint: %s)", source.GapAccepted, source.HowToCloseGap(gaps[0])))
+		r.Warnings = append(r.Warnings, fmt.Sprintf("%s (hint: %s)", source.GapAccepted, source.HowToCloseGaps(gaps)))
 	}
 	r.LostWAL = v.LostWAL()
 	for _, lost := range r.LostWAL {

@@ -89,8 +89,9 @@ func (p Proved) save(ctx context.Context, db database.DB, conn *pgx.Conn) error 
 }
 
 // Settle records a person's declaration that all rows so far were delivered, or need not be. Open dead letters stay
-// open. Its errors are *bridge.Error.
-func Settle(ctx context.Context, o Options) error {
+// open. It fails if a gap is open that the person has not named, because a repair would no longer find its rows. Its
+// errors are *bridge.Error.
+func Settle(ctx context.Context, o Options, gaps ...string) error {
 	o.Command = "settle"
 	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(conn *pgx.Conn) error {
 		lost, err := delivery.LostTopics(ctx, o.DB)
@@ -100,8 +101,10 @@ func Settle(ctx context.Context, o Options) error {
 		if err := o.Resolve(ctx, conn); err != nil {
 			return err
 		}
-		now, proof, err := o.Source().AwaitProof(ctx, conn, o.wait(), true)
-		if err = cmp.Or(err, proof.Err()); err != nil {
+		w := o.wait()
+		w.DespiteGaps = len(gaps) > 0
+		now, proof, err := o.Source().AwaitProof(ctx, conn, w, true)
+		if err = cmp.Or(err, proof.Err(), source.CheckGaps(proof.Values, o.CheckpointKey(), gaps...)); err != nil {
 			return err
 		}
 		expired, err := state.Expired(ctx, o.Letters)
@@ -109,6 +112,7 @@ func Settle(ctx context.Context, o Options) error {
 			return err
 		}
 		p := Proved{Settlement: delivery.NewSettlement(o.DB, now.Snapshot, expired), Streak: delivery.StreakOf(o.DB, proof)}
+		p.MustCount = len(gaps) > 0
 		p.Settlement.Cover(lost)
 		p.Settlement.Assumed = p.Settlement.Checked
 		if p.Settlement.Holders, err = delivery.AssumedHolders(ctx, o.DB, p.Streak); err != nil {
@@ -117,7 +121,6 @@ func Settle(ctx context.Context, o Options) error {
 		if Audited(o.DB, proof.Values) {
 			p.Correct = func(ctx context.Context, a *audit.Audit) error { return a.Settle(ctx) }
 		}
-		w := o.wait()
 		w.Comparing = o.Progress
 		if _, err := p.Record(ctx, o.DB, conn, w); err != nil {
 			return err

@@ -61,12 +61,25 @@ func compareKeys(f File, was *Record) (all Differences) {
 			harmless = append(harmless, key)
 			continue
 		}
-		all = append(all, Difference{Effect: outcome.Effect, Reason: "this file " + verb + " " + key, Next: outcome.Text})
+		all = append(all, Difference{Effect: outcome.Effect, Reason: "this file " + verb + " " + key, Next: outcome.Text + routingAdvice(key, was.Kind)})
 	}
 	if harmless != nil {
 		all = append(all, Difference{Effect: Harmless, Reason: "these changes are harmless: " + strings.Join(harmless, ", ")})
 	}
 	return all
+}
+
+// routingAdvice continues the text for a key that chooses the topics of rows. It is "" unless `walferry reconcile` can
+// read the kind of destination, and so would look for the earlier records in the new topics.
+func routingAdvice(key, kind string) string {
+	choosesTopic := key == "outbox.topic" || key == "outbox.columns.aggregatetype"
+	isReadBack := kind == "kafka" || kind == "nats"
+	if !choosesTopic || !isReadBack {
+		return ""
+	}
+	return ". Rows that went to a former topic will count as missing. If a whole `walferry reconcile` exited with 0 just before the edit, " +
+		"and `walferry status` shows no alarm, run `walferry settle --assume-delivered` once the bridge has this file. " +
+		"That also releases the rows that init has left out, and those of formerly ignored topics"
 }
 
 // hashes returns one text for each key that is set.

@@ -131,7 +131,7 @@ func TestPruneKeepsTheRowsOfAGap(t *testing.T) {
 	w.Exec("SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())", w.Prefix)
 	world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.Commands().PruneOptions())), bridge.Gap, "walferry repair")
 	w.Commands().Accept(false)
-	world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.Commands().PruneOptions())), bridge.Fatal, "walferry repair", "checkpoint forget gap-")
+	world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.Commands().PruneOptions())), bridge.Fatal, "walferry repair", "--gap gap-")
 	world.WithoutCheckpoints(w.Cfg)
 	world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.Commands().PruneOptions())), bridge.Fatal, "without checkpoints")
 	if got := w.Postgres().OutboxContent(); got != "missing/" {

@@ -62,8 +62,8 @@ func verifyComplete(ctx context.Context, db database.DB, conn *pgx.Conn, w sourc
 	if err != nil {
 		return now, nil, err
 	}
-	if gaps := source.OpenGaps(values, db.CheckpointKey()); len(gaps) > 0 && !w.DespiteGaps {
-		return now, nil, hint.Errorf(source.HowToCloseGap(gaps[0]), source.GapAccepted)
+	if err := source.CheckGaps(values, db.CheckpointKey()); err != nil && !w.DespiteGaps {
+		return now, nil, err
 	}
 	c, err := checkpoint.Parse(values[db.CheckpointKey()])
 	for _, t := range db.Database.Outbox {

@@ -193,7 +193,7 @@ func (s *session) resumePoint(ctx context.Context, c *checkpoint.Checkpoint, sto
 			return r, false, err
 		}
 		s.outlet.DB.Log.Warn().Str("reason", gap.Reason).Stringer("from", gap.From).Stringer("to", gap.To).Str("checkpoint", name).
-			Msg("a gap is accepted: events in it may not have been published; `walferry repair` publishes those that the outbox tables still hold")
+			Str("hint", source.HowToCloseGaps([]string{name})).Msg("a gap is accepted: events in it may not have been published")
 		return r, true, nil
 	}
 	if err == nil {
