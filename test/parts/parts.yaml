@@ -561,7 +561,7 @@
     - {<<: *units, bench: ., flags: -benchmem}
     - {in: test/age, tags: speed, run: TestTimes}
     - {in: test/cluster, tags: speed, run: TestTimes}
-    - {in: test/volume, tags: speed, run: TestTimes TestKeepUnderLoad}
+    - {in: test/volume, tags: speed, run: TestTimes TestKeepUnderLoad TestCost}
     - {in: test/oncall test/polling test/bounds, tags: speed, run: TestCost}
     - {in: test/traces, tags: speed, run: TestCost}
     - {in: test/webhook, tags: speed, run: TestPace, flags: -parallel 4}

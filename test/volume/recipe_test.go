@@ -13,16 +13,69 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// partitioningRecipe returns the blocks of the guide, each with its language first.
-func partitioningRecipe(s *site.Site) (blocks [][]string) {
-	page, err := os.ReadFile("../../docs/guides/migrations.md")
+// guide returns the blocks under a heading of a guide, each with its language first.
+func guide(s *site.Site, name, heading string) (blocks [][]string) {
+	page, err := os.ReadFile("../../docs/guides/" + name)
 	s.Check(err)
-	_, section, _ := strings.Cut(string(page), "# Partition the table\n")
+	_, section, _ := strings.Cut(string(page), "# "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n#")
 	for _, found := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(section, -1) {
 		blocks = append(blocks, found[1:])
 	}
 	return blocks
+}
+
+// commands returns the commands under a heading of a guide, without `walferry`.
+func (s shop) commands(name, heading string, want int) (lines []string) {
+	for _, block := range guide(s.Site, name, heading) {
+		for _, found := range regexp.MustCompile(`(?m)^ *walferry ([^#\n]+)`).FindAllStringSubmatch(block[1], -1) {
+			lines = append(lines, found[1])
+		}
+	}
+	if len(lines) != want {
+		s.T.Fatalf("got the commands %q under %q, want %d", lines, heading, want)
+	}
+	return lines
+}
+
+// recipe has the steps of the guide for partitioning.
+type recipe struct{ limit, validate, check, replace, start, closeGap, dailyJob string }
+
+func partitioningRecipe(s *site.Site) (r recipe) {
+	steps := []*string{&r.limit, &r.validate, &r.check, &r.replace, &r.start, &r.closeGap, &r.dailyJob}
+	blocks := guide(s, "migrations.md", "Partition the table")
+	if len(blocks) != len(steps) {
+		s.T.Fatalf("got %d blocks, want %d", len(blocks), len(steps))
+	}
+	for i, block := range blocks {
+		*steps[i] = strings.TrimPrefix(block[1], "walferry ")
+	}
+	return r
+}
+
+// replace follows a recipe until the table is replaced. Services write the events b1 and b2 before that, and b3 after it.
+func (s shop) replace(r recipe) {
+	s.migrate(r.limit)
+	s.migrate(r.validate)
+	s.streaming(func() { s.AwaitDo(0, r.check) })
+	s.Write("b1", "b2")
+	s.migrate(r.replace)
+	s.Write("b3")
+}
+
+// partition follows a recipe, except for its daily job.
+func (s shop) partition(r recipe) {
+	s.replace(r)
+	bridge := s.Run(strings.Fields(r.start)[1:]...)
+	bridge.AwaitState("streaming")
+	bridge.Stop()
+	s.streaming(func() { s.closeGap(r.closeGap) })
+}
+
+// closeGap runs a command in which GAP stands for the open gap.
+func (s shop) closeGap(command string) {
+	gap := regexp.MustCompile(`gap-\d+-\d+`).FindString(s.Do(0, "checkpoint list"))
+	s.Do(0, strings.Replace(command, "GAP", gap, 1), "closed "+gap)
 }
 
 // migrate runs a block of the guide, again after a lock timeout.
@@ -72,15 +125,10 @@ func TestPartitioningFailsNoInsertAndScansUnderNoLock(t *testing.T) {
 		}
 		failed <- err
 	}()
-	blocks := partitioningRecipe(s.Site)
-	for _, block := range blocks {
-		if block[0] == "sql" {
-			s.migrate(block[1])
-		} else {
-			s.Do(0, strings.TrimPrefix(block[1], "walferry "))
-		}
-	}
-	s.migrate(blocks[len(blocks)-1][1]) // the daily job
+	r := partitioningRecipe(s.Site)
+	s.partition(r)
+	s.migrate(r.dailyJob)
+	s.migrate(r.dailyJob)
 	stop()
 	s.Check(<-failed)
 
@@ -93,7 +141,7 @@ func TestPartitioningFailsNoInsertAndScansUnderNoLock(t *testing.T) {
 
 	// The row in the default partition must not keep the job from creating the partitions of other days.
 	s.Exec("DROP EVENT TRIGGER refuse_scans")
-	s.migrate(strings.Replace(blocks[len(blocks)-1][1], "(1, 14)", "(1, 32)", 1))
+	s.migrate(strings.Replace(r.dailyJob, "(1, 14)", "(1, 32)", 1))
 	s.fill(1, "-31 days")
 	s.AwaitQuery("1", "SELECT count(*) FROM outbox_default")
 }
@@ -108,26 +156,20 @@ func TestKeepAndTheDailyJobWorkWithTheRoleOfInit(t *testing.T) {
 	s.Use(withAudit, site.Keys{Database: "keep: 7d", Table: "order_column: walferry_order"})
 	s.DSN = admin
 	s.Do(0, "init --admin-dsn "+admin)
-	s.fill(10, "8 days")
 	s.fill(10, "1 day")
 
-	blocks := partitioningRecipe(s.Site)
-	dailyJob := blocks[len(blocks)-1][1]
-	var said string
-	for _, block := range blocks[:len(blocks)-1] {
-		if block[0] == "sql" {
-			s.migrate(block[1])
-		} else {
-			said = s.Do(0, strings.TrimPrefix(block[1], "walferry "), "OWNER TO")
-		}
-	}
-	s.Exec(regexp.MustCompile(`ALTER TABLE .* OWNER TO \S+;`).FindString(said))
+	r := partitioningRecipe(s.Site)
+	s.partition(r)
+	doctor := s.Start("doctor")
+	doctor.Wait()
+	s.Exec(strings.Join(regexp.MustCompile(`ALTER TABLE \S+ OWNER TO \S+;`).FindAllString(doctor.Output(), -1), ""))
+	s.fill(10, "8 days")
 	s.Exec("GRANT CREATE ON SCHEMA public TO " + s.Name)
-	s.migrate("SET ROLE " + s.Name + ";" + dailyJob)
+	s.migrate("SET ROLE " + s.Name + ";" + r.dailyJob)
 
 	s.fill(1, "-13 days")
 	s.streaming(func() {
-		s.AwaitQuery("11", "SELECT count(*) FROM outbox")
+		s.AwaitQuery("14", "SELECT count(*) FROM outbox")
 		s.AwaitDo(0, "status")
 	})
 	s.AwaitQuery("0", "SELECT count(*) FROM outbox_default")
@@ -137,7 +179,7 @@ func TestPartitioningRefusesRandomIDs(t *testing.T) {
 	t.Parallel()
 	s := site.New(t)
 	s.Exec("CREATE TABLE outbox (id uuid PRIMARY KEY); INSERT INTO outbox SELECT gen_random_uuid() FROM generate_series(1, 100)")
-	if _, err := s.Connect().Exec(t.Context(), partitioningRecipe(s)[0][1]); err == nil || !strings.Contains(err.Error(), "UUIDv7") {
+	if _, err := s.Connect().Exec(t.Context(), partitioningRecipe(s).limit); err == nil || !strings.Contains(err.Error(), "UUIDv7") {
 		t.Errorf("got %v, want a refusal, because the constraint would reject new rows", err)
 	}
 }

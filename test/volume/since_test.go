@@ -2,7 +2,6 @@ package volume
 
 import (
 	"encoding/json"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -103,11 +102,7 @@ func TestReconcileSinceReadsOnlyRecentRecords(t *testing.T) {
 		s.Do(0, "reconcile --since 1960-01-01T00:00:00Z", "for the rows since 1960-01-01T00:00:00Z")
 
 		// Once records have expired, the range cannot tell whether a row is missing.
-		var ends kadm.Offsets
-		ends.AddOffset(s.Topic(), 0, 4, -1)
-		deleted, err := kadm.NewClient(client).DeleteRecords(t.Context(), ends)
-		s.Check(err)
-		s.Check(deleted.Error())
+		s.expire()
 		if got := s.reconcileSince(0, "1h"); !got.Since.IsZero() || got.Total.Recorded != 1 {
 			t.Errorf("got %+v, want a whole comparison", got)
 		}
@@ -123,9 +118,7 @@ func TestReconcileSinceComparesAllRowsIfOneIsMissing(t *testing.T) {
 	s.fill(5, "3 days")
 	s.fill(2, "2 hours")
 	s.deliver()
-	yaml, err := os.ReadFile(s.Path)
-	s.Check(err)
-	s.Check(os.WriteFile(s.Path, []byte(strings.Replace(string(yaml), s.Name+".", s.Name+".new.", 1)), 0o600))
+	s.edit(s.Name+".", s.Name+".new.")
 	s.Write("a1")
 	s.streaming(func() {
 		if got := s.reconcileSince(0, "1h"); got.Total.Rows != 1 || s.settlements() > 0 {
@@ -134,9 +127,68 @@ func TestReconcileSinceComparesAllRowsIfOneIsMissing(t *testing.T) {
 		if got := s.reconcileSince(68, "25h"); got.Total.Missing != 7 || !got.Since.IsZero() || s.settlements() != 1 {
 			t.Errorf("got %+v, want the stored result of a whole comparison, with 7 missing rows", got)
 		}
-		s.reconcileSince(0, "1h") // this must not release the missing rows
+		s.reconcileSince(68, "1h")
 		s.Do(0, "prune --keep 1h --json", `"kept_rows": 7`)
+		s.Do(0, "settle --assume-delivered")
+		s.expectOnlyRecentRows()
 	})
+}
+
+func (s shop) expectOnlyRecentRows() {
+	s.T.Helper()
+	if got := s.reconcileSince(0, "1h"); got.Since.IsZero() {
+		s.T.Errorf("got %+v, want only the range", got)
+	}
+}
+
+func TestReconcileSinceForgetsNoLoss(t *testing.T) {
+	t.Parallel()
+	const unsent = `ALTER TABLE outbox DETACH PARTITION outbox_0;
+		INSERT INTO outbox_0 (id, aggregateid, payload) VALUES (uuidv7('-20 hours'), 'm', '1');
+		ALTER TABLE outbox ATTACH PARTITION outbox_0 DEFAULT`
+	skipRow := func(s shop) {
+		s.Exec("SELECT pg_drop_replication_slot($1)", s.Name)
+		s.fill(1, "20 hours")
+		s.Do(0, "init --accept-gap")
+	}
+	for says, lose := range map[string]func(shop){
+		"was deleted": func(s shop) {
+			_, err := kadm.NewClient(s.kafka()).DeleteTopic(s.T.Context(), s.Topic())
+			s.Check(err)
+		},
+		"still has an alarm": func(s shop) {
+			s.Exec(unsent)
+			s.streaming(func() { s.AwaitDo(68, "audit") })
+		},
+		"gap is open": skipRow,
+	} {
+		t.Run(says, func(t *testing.T) {
+			t.Parallel()
+			s := newShop(t, brokers.Kafka)
+			s.Exec(shopTable + " PARTITION BY RANGE (id); CREATE TABLE outbox_0 PARTITION OF outbox DEFAULT")
+			s.SetUp(withAudit)
+			s.fill(30, "20 hours")
+			s.deliver()
+			lose(s)
+			s.streaming(func() {
+				s.Do(68, "reconcile --json --since 25h")
+				s.Do(68, "reconcile --json --since 10h", says)
+				s.Do(0, "repair --yes")
+				s.expectOnlyRecentRows()
+			})
+		})
+	}
+}
+
+func TestReconcileSinceStaysCheapWithRowsFromBeforeTheSlot(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, brokers.Kafka)
+	s.Exec(shopTable)
+	s.fill(30, "20 hours")
+	s.Use()
+	s.Do(0, "init --no-backfill")
+	s.Write("a1")
+	s.streaming(s.expectOnlyRecentRows)
 }
 
 func TestReconcileSinceNeedsAnAge(t *testing.T) {

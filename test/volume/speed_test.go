@@ -21,9 +21,9 @@ import (
 
 var (
 	tableRows    = flag.Int("rows", 2_000_000, "the rows of the large table")
-	pairs        = flag.Int("pairs", 3, "how often each binary repairs a lost slot")
+	pairs        = flag.Int("pairs", 3, "how often each binary does a job")
 	deletesTopic = flag.Bool("deleted-topic", true, "also repair a deleted topic, which takes longer than reconcile")
-	base         = flag.String("base", "72e1db4f", "the commit to compare with; none if empty")
+	base         = flag.String("base", "143742aa", "the commit to compare with; none if empty")
 )
 
 // steadyRate is the number of events a second beside the jobs.
@@ -32,7 +32,11 @@ const steadyRate = 1000
 // newBusyShop is a deployment with the audit, on a server with the default work_mem and autovacuum.
 // With bounds, its table has a partition between each two of them.
 func newBusyShop(t *testing.T, bounds []time.Time, keys site.Keys) shop {
-	on := site.On(t, site.PostgresOf(t, "18", servers.PostgresOptions{}))
+	return newBusyShopOn(t, site.PostgresOf(t, "18", servers.PostgresOptions{}), bounds, keys)
+}
+
+func newBusyShopOn(t *testing.T, pg *servers.PG, bounds []time.Time, keys site.Keys) shop {
+	on := site.On(t, pg)
 	s := shop{&site.Deployment{Site: on, Source: site.WAL, Broker: brokers.Kafka(on)}}
 	sql := shopTable
 	if len(bounds) > 0 {

@@ -57,6 +57,7 @@ func TestTheStepsOfMigrations(t *testing.T) {
 		t.Fatalf("found %d sections, want 7", len(sections))
 	}
 	for _, section := range sections {
+		section, _, _ = strings.Cut(section, "\n## ")
 		title, _, _ := strings.Cut(section, "\n")
 		block := func(language string) string {
 			var blocks []string
@@ -75,9 +76,14 @@ func TestTheStepsOfMigrations(t *testing.T) {
 				entry := d.Cfg.Databases[0].Outbox[0]
 				d.Exec("ALTER TABLE " + entry.Table + " ADD IF NOT EXISTS type text")
 				eventIn(d, entry.Table, entry.Columns[decode.RolePayload], "3")
-				if command, ok := strings.CutPrefix(block("sh"), "walferry "); ok {
+				if commands := block("sh"); commands != "" {
 					d.Drain(67, "replaced", "walferry repair")
-					d.Do(0, command)
+					if strings.Contains(commands, "run --accept-gap") { // test/volume follows the other steps
+						d.Do(0, "run --accept-gap --until-lsn "+d.Postgres().WALEnd())
+						d.Postgres().AwaitNoWalsender()
+					} else {
+						d.Do(0, strings.TrimPrefix(commands, "walferry "))
+					}
 				}
 				d.Drain(0)
 				d.MustHave("1 2 3")
