@@ -26,6 +26,7 @@ func TestRowsAndMessagesInCommitOrder(t *testing.T) {
 		w.Insert("k", `{"n": 99}`)
 		w.Exec("ROLLBACK")
 		w.Insert("k", `{"n": 5}`)
+		written := world.LSNOf(t, w.Query("SELECT pg_current_wal_flush_lsn()::text"))
 		w.DrainAll()
 
 		want := []string{`{"n": 0}`, `{"n": 1}`, `{"n":   2}`, `{"n": 3}`, `text with "quotes"`, `{"n": 5}`}
@@ -46,8 +47,8 @@ func TestRowsAndMessagesInCommitOrder(t *testing.T) {
 		if len(positions) != len(want) {
 			t.Errorf("positions are not unique: %v", positions)
 		}
-		if got, want := w.Query("SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1", w.Prefix), w.Query("SELECT pg_current_wal_flush_lsn()::text"); got == "" || want == "" {
-			t.Errorf("confirmed %s of %s", got, want)
+		if got := w.Postgres().Confirmed(); got < written {
+			t.Errorf("confirmed %s, want at least %s", got, written)
 		}
 	})
 }
