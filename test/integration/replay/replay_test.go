@@ -225,7 +225,7 @@ func TestRetentionSlotThatIsLeft(t *testing.T) {
 		t.Helper()
 		world.Await(t, "the slot to be noticed", func() error {
 			s := r.Bridge.Status().Retention
-			if s == nil || !strings.Contains(s.Problem, "restart `walferry run`") ||
+			if s == nil || !strings.Contains(s.Problem, "run `walferry reload`") ||
 				!strings.Contains(s.Problem, "pg_drop_replication_slot('"+w.Prefix+"_retain')") || s.WAL == 0 {
 				return fmt.Errorf("the status is %+v", s)
 			}
@@ -259,7 +259,7 @@ func TestRetentionSlotThatIsLeft(t *testing.T) {
 		return nil
 	})
 	if did := strings.Join(w.Commands().Init(), "\n"); !strings.Contains(did, "run `walferry reload`") {
-		t.Errorf("init does not say that the bridge must be restarted: %s", did)
+		t.Errorf("init does not say that the bridge must be reloaded: %s", did)
 	}
 	awaitNoticed()
 	r.Drain()

@@ -198,8 +198,8 @@ func (s retention) checkOrphan(ctx context.Context, conn *pgx.Conn, status *moni
 		return replication.ErrNoSlot
 	}
 	describe(status, slot)
-	return fmt.Errorf("nothing advances slot %[1]q, because this process started without retain: Postgres keeps all WAL after it, until the disk is full. "+
-		"If the configuration has retain now, restart `walferry run`. If not, and nothing else reads the slot: SELECT pg_drop_replication_slot('%[1]s')", slot.Name)
+	return fmt.Errorf("nothing advances slot %[1]q, because this process runs without retain: Postgres keeps all WAL after it, until the disk is full. "+
+		"If the configuration has retain now, run `walferry reload`. If not, and nothing else reads the slot: SELECT pg_drop_replication_slot('%[1]s')", slot.Name)
 }
 
 func describe(r *monitor.RetentionStatus, slot *replication.Slot) {
