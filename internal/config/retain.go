@@ -9,7 +9,7 @@ import (
 // MainSlot is the inverse of Database.RetentionName. It returns other names as they are.
 func MainSlot(name string) string { return strings.TrimSuffix(name, retentionSuffix) }
 
-// RetainSlack returns after how many bytes of new WAL the retention slot is advanced, at the latest.
+// RetainSlack returns after how many bytes of new WAL MaxBytes advances the retention slot again.
 func RetainSlack(r Retain) int64 { return int64(r.MaxBytes) / 8 }
 
 // RetainCost says how much WAL the retention slot keeps at most, if r has MaxBytes. A running bridge looks at the end of WAL every 5 seconds, and

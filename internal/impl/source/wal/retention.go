@@ -34,7 +34,7 @@ func (s retention) run(ctx context.Context) error {
 		return nil
 	}
 	var replaced replacements
-	for ; ctx.Err() == nil; s.awaitAdvance(ctx) {
+	for step := s.watchedStep(); ctx.Err() == nil; step = s.awaitAdvance(ctx, step) {
 		status := &monitor.RetentionStatus{Slot: s.outlet.DB.Database.RetentionName()}
 		checking, cancel := context.WithTimeout(ctx, advanceTimeout)
 		err := s.outlet.DB.WithSQL(checking, func(conn *pgx.Conn) error { return s.advanceOrReplace(checking, conn, status, &replaced) })
@@ -75,19 +75,21 @@ func (s retention) orphanWatch() func(context.Context, *pgx.Conn) {
 	}
 }
 
-// awaitAdvance waits until the retention slot is due again: after Options.RetainEvery, or sooner if much WAL is written.
-func (r *Runner) awaitAdvance(ctx context.Context) {
-	slack := event.LSN(config.RetainSlack(r.outlet.DB.Database.Retain))
-	if slack == 0 {
-		wait.For(ctx, r.outlet.RetainEvery)
-		return
-	}
+// awaitAdvance waits until the retention slot is due again: after Options.RetainEvery, or as soon as the WAL has left a step. It returns the
+// step for the next call. So sizeLimit is applied whenever it moves, and its steps need no further disk space.
+func (r *Runner) awaitAdvance(ctx context.Context, step event.LSN) event.LSN {
 	ctx, cancel := context.WithTimeout(ctx, r.outlet.RetainEvery)
 	defer cancel()
-	end := func() event.LSN { return cmp.Or(r.outlet.Monitor.Watcher.Report(), &guard.Report{}).ServerLSN }
-	for due := end() + slack; ctx.Err() == nil && end() < due; {
+	for ctx.Err() == nil && r.watchedStep() <= step {
 		wait.Tick(ctx, time.Second)
 	}
+	return r.watchedStep()
+}
+
+// watchedStep returns the step of the end of WAL that the Watcher has seen last.
+func (r *Runner) watchedStep() event.LSN {
+	end := cmp.Or(r.outlet.Monitor.Watcher.Report(), &guard.Report{}).ServerLSN
+	return stepOf(r.outlet.DB.Database.Retain, end)
 }
 
 // Maintain implements outlet.Runner. It applies retain.max_bytes while no session streams, until ctx ends. Otherwise a pause,
@@ -98,7 +100,7 @@ func (r *Runner) Maintain(ctx context.Context) error {
 	if r.outlet.DB.Database.RetentionSlot() == "" || r.outlet.DB.Database.Retain.MaxBytes == 0 {
 		return nil
 	}
-	for r.awaitAdvance(ctx); ctx.Err() == nil; r.awaitAdvance(ctx) {
+	for step := r.awaitAdvance(ctx, r.watchedStep()); ctx.Err() == nil; step = r.awaitAdvance(ctx, step) {
 		if state := r.outlet.Monitor.Record().State; state == monitor.Streaming || state == monitor.Draining || state == monitor.OnStandby {
 			continue
 		}
@@ -216,12 +218,23 @@ func (s retention) retainFrom(now time.Time, end event.LSN) (from event.LSN) {
 	return min(from, s.of.confirmable())
 }
 
-// sizeLimit returns the LSN that is retain.max_bytes before the end of WAL, or 0.
+// sizeLimit returns an LSN that is at least retain.max_bytes before the end of WAL, or 0. It moves only in steps: while it is inside a
+// transaction, even one that has ended, each advance reads all WAL from the start of that transaction, and frees none.
 func sizeLimit(limits config.Retain, end event.LSN) event.LSN {
-	if size := event.LSN(limits.MaxBytes); size > 0 && end > size {
-		return end - size // need not be a WAL record boundary, because nothing streams from the retention slot
+	size := event.LSN(limits.MaxBytes)
+	if step := stepOf(limits, end); step > size {
+		return step - size // need not be a WAL record boundary, because nothing streams from the retention slot
 	}
 	return 0
+}
+
+// stepOf rounds an LSN down to a multiple of config.RetainSlack. It returns 0 without retain.max_bytes.
+func stepOf(limits config.Retain, lsn event.LSN) event.LSN {
+	if limits.MaxBytes == 0 {
+		return 0
+	}
+	slack := event.LSN(max(config.RetainSlack(limits), 1))
+	return lsn - lsn%slack
 }
 
 // RetainEvery is the default of outlet.Options.RetainEvery.
