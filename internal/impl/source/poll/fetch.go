@@ -47,8 +47,8 @@ func (r *reader) guardSQL(c *cursor, withParts bool) string {
 	if withParts {
 		parts = c.partsSQL()
 	}
-	return fmt.Sprintf("select 1 / (%s and %s::regclass::oid = %d)::int as guard, %s, pg_current_snapshot(), %s",
-		r.held, literal(c.SQLName()), c.OID, table.Intact(c.OID, c.partitioned()), parts)
+	return fmt.Sprintf("select 1 / (%s and %s)::int as guard, %s, pg_current_snapshot(), %s",
+		r.held, c.keepsName(), table.Intact(c.OID, c.partitioned()), parts)
 }
 
 // fetch runs a query for up to c.limit rows, and copies as many as fit into b.

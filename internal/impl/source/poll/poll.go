@@ -7,7 +7,7 @@
 //   - A cursor over pending rows would pass a late row, and then send a later one of its key. So each query starts at the first pending row, and
 //     leaves out those in flight.
 //   - A snapshot from before a rewrite finds the table empty, which would end a window. So each read first locks the table and checks its files.
-//   - An idle poller asks only whether there is a row, without that check. So that answer must advance nothing: see question.go.
+//   - An idle poller asks only whether there is a row, without checking its lease. So that answer must advance nothing: see question.go.
 //   - An attached partition has rows with old transaction IDs: see Parts.
 //   - With synchronous_commit = off, a crash may take back a row that was read. So a row is published only when its WAL is flushed.
 //   - A pooler gives each transaction another session. So nothing depends on session state, and there is a lease instead of a lock.

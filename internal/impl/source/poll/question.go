@@ -7,10 +7,11 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/lib/prepared"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
-// After a read that has found nothing, a poll first asks whether there is anything to read. That question checks neither the lease nor for a
-// rewrite, so its answer advances nothing. A wrong "no" only delays rows, by at most rereadAfter.
+// After a read that has found nothing, a poll first asks whether there is anything to read. That question does not check the lease,
+// so its answer advances nothing. A wrong "no" only delays rows, by at most rereadAfter.
 
 // ownSession gives the reader's session the settings of reading, unless it may be shared. A question is then a single statement.
 func (r *reader) ownSession(ctx context.Context) {
@@ -58,13 +59,36 @@ func (r *reader) ask(ctx context.Context, c *cursor) (anyRow bool, _ error) {
 	if r.conn.IsClosed() {
 		return true, err
 	}
-	if err != nil || isTrue(rows[0][1]) {
+	if err != nil || !c.saysNo(rows[0]) {
 		return true, nil
 	}
-	c.asked = string(rows[0][0])
+	c.asked = string(rows[0][answerSnapshot])
 	r.commits.note(c.asked)
 	c.quiet.changes = r.commits.changes.Load()
 	return false, nil
+}
+
+// The columns of questionSQL. Only progress by snapshot has the last two.
+const (
+	answerSnapshot = iota
+	answerAnyRow
+	answerIntact
+	answerParts
+)
+
+// saysNo reports whether an answer spares the read. With progress by snapshot, it must be about the table that the last read saw: an attached
+// partition has old transaction IDs, and no later question looks at the transactions that a rewrite has hidden from this one.
+// With marks, each question looks at all pending rows.
+func (c *cursor) saysNo(answer [][]byte) bool {
+	if isTrue(answer[answerAnyRow]) {
+		return false
+	}
+	if c.Progress.Marks() {
+		return true
+	}
+	parts, err := parseParts(answer[answerParts])
+	sameParts := err == nil && maps.Equal(parts, c.parts)
+	return sameParts && isTrue(answer[answerIntact])
 }
 
 // questionSQL selects the present snapshot, and whether a row is pending. With progress by snapshot, it looks only at the transactions that have
@@ -76,5 +100,7 @@ func (t *Table) questionSQL(xmax, running string) string {
 		return begin + t.exists(t.unmarked("t."))
 	}
 	later := fmt.Sprintf("%s >= %s and %[1]s < pg_snapshot_xmax(%[3]s)", t.xid(), xmax, now)
-	return begin + t.exists(later) + " or " + t.exists(t.xid().endedBy(running, now))
+	anyRow := t.exists(later) + " or " + t.exists(t.xid().endedBy(running, now))
+	intact := t.keepsName() + " and " + table.Intact(t.OID, t.partitioned())
+	return begin + anyRow + ", " + intact + ", " + t.partsSQL()
 }

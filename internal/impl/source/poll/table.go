@@ -37,6 +37,11 @@ func (t *Table) exists(condition string) string {
 	return "exists (select from " + t.from() + " where " + condition + ")"
 }
 
+// keepsName returns an SQL expression that is true unless the name is now that of another table.
+func (t *Table) keepsName() string {
+	return fmt.Sprintf("%s::regclass::oid = %d", literal(t.SQLName()), t.OID)
+}
+
 func (t *Table) deletes() bool { return t.Progress.By == config.ByDelete }
 
 // order returns the name of the column that sorts the rows.

@@ -112,8 +112,8 @@ func (r *reader) openWindow(ctx context.Context, c *cursor) (opened bool, err er
 	} else {
 		p.NextParts = c.parts
 	}
-	rows, err := c.query(ctx, r.conn, "", fmt.Sprintf("select %s, %s::regclass::oid = %d, %s, %s, count(*), min(%s), max(%[6]s) from %s where %s%s",
-		r.held, literal(c.SQLName()), c.OID, c.partsSQL(), next, order, c.from(), c.At(p).inWindow(next), after))
+	rows, err := c.query(ctx, r.conn, "", fmt.Sprintf("select %s, %s, %s, %s, count(*), min(%s), max(%[5]s) from %s where %s%s",
+		r.held, c.keepsName(), c.partsSQL(), next, order, c.from(), c.At(p).inWindow(next), after))
 	switch {
 	case err != nil:
 		return false, err
