@@ -4,23 +4,17 @@ import (
 	"bytes"
 	"errors"
 	"net"
-	"net/url"
 	"sync"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/site"
-	network "github.com/walferry/walferry/internal/testkit/world"
 )
 
 // The connection that renews the lease still works, so no standby would take over.
 func TestSessionEndsIfItsReaderCannotLogIn(t *testing.T) {
 	t.Parallel()
 	w := toJetStream(site.New(t))
-	dsn, err := url.Parse(w.dsn)
-	w.Check(err)
-	proxy := network.NewProxy(t, dsn.Host)
-	dsn.Host = proxy.Listener.Addr().String()
-	w.dsn = dsn.String()
+	proxy := w.throughProxy()
 	w.setUp(bySnapshot.keys).Exec(insert(1))
 
 	swallow := sync.OnceFunc(proxy.SwallowNew)

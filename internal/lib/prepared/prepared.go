@@ -9,6 +9,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net"
 	"regexp"
 	"slices"
 	"time"
@@ -36,7 +37,11 @@ type statement struct {
 }
 
 // Enable allows prepared statements if conn is known to have a session of its own, and gives that session the settings.
-// A pooler that shares sessions makes up the process ID that it tells a client. Later calls do nothing.
+// Later calls do nothing.
+//
+// Most poolers that share sessions make up the process ID that they tell a client, but pgagroal passes on a real one. So
+// with settings, which would break the queries of other clients, Postgres must also see the TCP port of conn. That
+// excludes proxies, Unix sockets, and NAT that changes ports. Pass no settings only for a DSN that also serves replication.
 func Enable(ctx context.Context, conn *pgx.Conn, settings map[string]string) {
 	data := conn.PgConn().CustomData()
 	if _, decided := data[dataKey]; decided {
@@ -48,13 +53,24 @@ func Enable(ctx context.Context, conn *pgx.Conn, settings map[string]string) {
 		names = append(names, name)
 		values = append(values, settings[name])
 	}
+	anyPort := len(settings) == 0
 	set, err := conn.Exec(ctx, onPrimary+`/* walferry:own */ select set_config(name, value, false)
-		from unnest($1::text[], $2::text[]) as wanted(name, value) where pg_backend_pid() = $3::bigint`, names, values, conn.PgConn().PID())
+		from unnest($1::text[], $2::text[]) as wanted(name, value)
+		where pg_backend_pid() = $3::bigint and ($4::boolean or inet_client_port() = $5::int)`,
+		names, values, conn.PgConn().PID(), anyPort, localPort(conn))
 	var known statements
 	if err == nil && set.RowsAffected() > 0 {
 		known = statements{}
 	}
 	data[dataKey] = known
+}
+
+// localPort returns 0 unless conn uses TCP.
+func localPort(conn *pgx.Conn) int {
+	if addr, ok := conn.PgConn().Conn().LocalAddr().(*net.TCPAddr); ok {
+		return addr.Port
+	}
+	return 0
 }
 
 // Statement returns SQL that runs sql. If ok is true, that is an EXECUTE, and the values for any parameters must follow
