@@ -117,6 +117,7 @@ func (d *Database) countingTime(ctx context.Context) time.Duration {
 // diagnoseTable is Advise with what takes longer, or passes.
 func (d *Database) diagnoseTable(ctx context.Context, conn *pgx.Conn, t *Table) finding.List {
 	found, name := d.Advise(ctx, conn, t), t.SQLName()
+	found.Take(t.diagnoseUnique(ctx, conn))
 	var dead, live int64
 	err := conn.QueryRow(ctx, `select coalesce(sum(n_dead_tup), 0)::bigint, coalesce(sum(n_live_tup), 0)::bigint from pg_stat_all_tables
 		where relid = $1 or relid in (select relid from pg_partition_tree($1::oid))`, t.OID).Scan(&dead, &live)
