@@ -81,12 +81,16 @@ const insertNow = `INSERT INTO outbox (aggregatetype, aggregateid, type, payload
 
 // deploy sets up a database with the default intervals, whose connections have a name.
 func (b bench) deploy(t *testing.T, binary, name string, way way, poll string) *world {
+	return b.newWorld(t, binary, name, poll).setUp(way.keys)
+}
+
+func (b bench) newWorld(t *testing.T, binary, name, poll string) *world {
 	w := toKafka(site.On(t, b.pg))
 	w.Binary = b.binaries[binary]
 	w.Env = []string{"PGAPPNAME=" + name}
 	w.sink = strings.Replace(w.sink, ", interval: 100ms", "", 1)
 	w.poll = poll
-	return w.setUp(way.keys)
+	return w
 }
 
 // limit does the least that a poller can: a prepared read of a partial index every 100 ms, and a prepared mark.
@@ -167,6 +171,52 @@ func TestCost(t *testing.T) {
 			samples.Log(t)
 		})
 	}
+}
+
+// TestCostOfAQuestion is TestCost at rest, with a TCP proxy and with partitions.
+func TestCostOfAQuestion(t *testing.T) {
+	b := newBench(t)
+	b.limit(t, 0)
+	cases := []struct {
+		name       string
+		way        way
+		proxy      bool
+		partitions int
+	}{
+		{"snapshot", bySnapshot, false, 0},
+		{"snapshot, proxy", bySnapshot, true, 0},
+		{"status", byStatus, false, 0},
+		{"status, proxy", byStatus, true, 0},
+		{"30 partitions", bySnapshot, false, 30},
+		{"30 partitions, proxy", bySnapshot, true, 30},
+	}
+	for _, c := range cases {
+		for binary := range b.binaries {
+			w := b.newWorld(t, binary, c.name+" "+binary, "")
+			if c.proxy {
+				w.throughProxy()
+			}
+			if c.partitions > 0 {
+				w.Exec(partitionedSQL)
+			}
+			for n := 2; n < c.partitions; n++ {
+				w.Exec(fmt.Sprintf("CREATE TABLE p%d PARTITION OF outbox FOR VALUES FROM (%[1]d000) TO (%d000)", n, n+1))
+			}
+			w.setUp(c.way.keys).run()
+		}
+	}
+	samples := site.Samples{}
+	for range *rounds {
+		cost := b.measure()
+		for name, millis := range cost {
+			samples.Add(name+", ms a second", millis)
+		}
+		for _, c := range cases {
+			samples.Add(c.name+" × the limit", cost[c.name+" today"]/cost["limit"])
+			samples.Add(c.name+" × the base", cost[c.name+" today"]/cost[c.name+" base"])
+		}
+	}
+	samples.Log(t)
 }
 
 func TestCostOfFiftyIdleDatabases(t *testing.T) {
