@@ -240,13 +240,13 @@ func TestValueErrors(t *testing.T) {
 		{"tls is off", inKafka("tls: {ca_file: x}"), "w.yaml:10:8: kafka.tls.enabled must be true for the other keys of kafka.tls to have an effect"},
 		{
 			"no ca", inKafka("tls: {enabled: true, ca_file: /nowhere/ca}"),
-			"w.yaml:10:33: kafka.tls.ca_file cannot be read: open /nowhere/ca: no such file or directory",
+			"w.yaml:10:33: kafka.tls.ca_file names a file that cannot be read: no such file or directory",
 		},
 		{"no key", inKafka("tls: {enabled: true, cert_file: x}"), "w.yaml:10:8: kafka.tls.key_file is required with cert_file"},
 		{"no certificate", inKafka("tls: {enabled: true, key_file: x}"), "w.yaml:10:8: kafka.tls.cert_file is required with key_file"},
 		{
 			"no pair", inKafka("tls: {enabled: true, cert_file: /nowhere/x, key_file: /nowhere/y}"),
-			"w.yaml:10:35: kafka.tls.cert_file and key_file cannot be used: open /nowhere/x: no such file or directory",
+			"w.yaml:10:35: kafka.tls.cert_file names a file that cannot be read: no such file or directory",
 		},
 		{"mechanism", inKafka("sasl: {mechanism: GSSAPI}"), `w.yaml:10:21: kafka.sasl.mechanism must be one of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER, AWS_MSK_IAM, not "GSSAPI"`},
 		{"no mechanism", inKafka("sasl: {username: u}"), "w.yaml:10:9: kafka.sasl.mechanism is required for the other keys of kafka.sasl to have an effect"},

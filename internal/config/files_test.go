@@ -194,7 +194,26 @@ func TestFilesInTheConfiguration(t *testing.T) {
 		t.Errorf("got warnings %q", config.Warnings())
 	}
 	text = strings.Replace(text, certFile, filepath.Join(t.TempDir(), "absent"), 1)
-	if got := errorsOf(t, text); !strings.HasPrefix(got, "w.yaml:10:33: kafka.tls.ca_file cannot be read: ") {
+	if got := errorsOf(t, text); !strings.HasPrefix(got, "w.yaml:10:33: kafka.tls.ca_file names a file that cannot be read: ") {
 		t.Errorf("got %s", got)
+	}
+}
+
+func TestAKeyInPlaceOfItsFileIsNotRepeated(t *testing.T) {
+	certFile, keyFile := keyPair(t)
+	data, err := os.ReadFile(keyFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pem := string(data)
+	for key, settings := range map[string]TLS{
+		"ca_file":   {Enabled: true, CAFile: pem},
+		"cert_file": {Enabled: true, CertFile: pem, KeyFile: keyFile},
+		"key_file":  {Enabled: true, CertFile: certFile, KeyFile: pem},
+	} {
+		_, err := settings.Load()
+		if got := fmt.Sprint(err); !strings.HasPrefix(got, "kafka.tls."+key) || strings.Contains(got, strings.Split(pem, "\n")[1]) {
+			t.Errorf("got %q, want the name of %s without its value", got, key)
+		}
 	}
 }

@@ -27,7 +27,7 @@ func TestErrorsOfFormatsAndTokens(t *testing.T) {
 		{"", "schema_registry: {url: 'https://u:hunter2@r'}", "without user and password"},
 		{"", registry + ", password: hunter2}", "username is required"},
 		{"", registry + ", username: u, password_file: hunter2}", "schema_registry.password_file names a file that cannot"},
-		{"", registry + ", ca_file: /nowhere}", "schema_registry.ca_file cannot be read"},
+		{"", registry + ", ca_file: /nowhere}", "schema_registry.ca_file names a file that cannot be read"},
 		{"", oauth + "}}", "token_file is required, unless token_url"},
 		{"", oauth + token + ", client_id: a}}", "must not be set together"},
 		{"", oauth + token + ", extensions: {auth: hunter2}}}", "extensions.auth must have a name"},

@@ -5,10 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"os"
 	"time"
-
-	"github.com/walferry/walferry/internal/config/input"
 )
 
 // Load returns a new tls.Config that requires at least TLS 1.2, or nil if TLS is off. It reads the certificate and key files on every call. An empty
@@ -24,12 +21,12 @@ func (t *TLS) Load() (*tls.Config, error) {
 func (t *TLS) load(path string) (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: t.ServerName, InsecureSkipVerify: t.InsecureSkipVerify}
 	if t.CAFile != "" {
-		pem, err := os.ReadFile(t.CAFile)
+		pem, err := ReadSecretFile(t.CAFile)
 		if err != nil {
-			return nil, &keyError{path + ".ca_file", fmt.Errorf("cannot be read: %w", err)}
+			return nil, &keyError{path + ".ca_file", err}
 		}
 		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(input.Decode(pem)) {
+		if !config.RootCAs.AppendCertsFromPEM(pem) {
 			return nil, &keyError{path + ".ca_file", errors.New("holds no PEM certificate")}
 		}
 	}
@@ -41,25 +38,28 @@ func (t *TLS) load(path string) (*tls.Config, error) {
 	case t.CertFile == "":
 		return nil, &keyError{path + ".cert_file", errors.New("is required with key_file")}
 	}
-	certificate, err := loadKeyPair(t.CertFile, t.KeyFile)
+	certificate, err := LoadKeyPair(path, t.CertFile, t.KeyFile)
 	if err != nil {
-		return nil, &keyError{path + ".cert_file", fmt.Errorf("and key_file cannot be used: %w", err)}
+		return nil, err
 	}
 	config.Certificates = []tls.Certificate{certificate}
 	return config, nil
 }
 
-// loadKeyPair is tls.LoadX509KeyPair for files that may have a byte order mark, which hides their first PEM block.
-func loadKeyPair(certFile, keyFile string) (tls.Certificate, error) {
-	certificate, err := ReadFile(certFile)
+// LoadKeyPair is tls.LoadX509KeyPair with ReadSecretFile. Its errors name the keys of a section of the configuration.
+func LoadKeyPair(section, certFile, keyFile string) (pair tls.Certificate, _ error) {
+	certificate, err := ReadSecretFile(certFile)
 	if err != nil {
-		return tls.Certificate{}, err
+		return pair, &keyError{section + ".cert_file", err}
 	}
-	key, err := ReadFile(keyFile)
+	key, err := ReadSecretFile(keyFile)
 	if err != nil {
-		return tls.Certificate{}, err
+		return pair, &keyError{section + ".key_file", err}
 	}
-	return tls.X509KeyPair(certificate, key)
+	if pair, err = tls.X509KeyPair(certificate, key); err != nil {
+		return pair, &keyError{section + ".cert_file", fmt.Errorf("and key_file cannot be used: %w", err)}
+	}
+	return pair, nil
 }
 
 const (

@@ -38,15 +38,24 @@ type keyError struct {
 func (e *keyError) Error() string { return e.key + " " + e.err.Error() }
 func (e *keyError) Unwrap() error { return e.err }
 
-// readSecret returns the content of the file at path, without the line breaks at its end. Its errors are of type *keyError and name the configuration key.
-// They omit the path, because users sometimes put the secret itself there by mistake.
-func readSecret(key, path string) (string, error) {
+// ReadSecretFile is ReadFile for a file that may hold a secret. Its errors omit the path, because users sometimes put
+// the secret itself there by mistake.
+func ReadSecretFile(path string) ([]byte, error) {
 	data, err := ReadFile(path)
 	if pathError, ok := errors.AsType[*fs.PathError](err); ok {
 		err = pathError.Err
 	}
 	if err != nil {
-		return "", &keyError{key, fmt.Errorf("names a file that cannot be read: %w", err)}
+		return nil, fmt.Errorf("names a file that cannot be read: %w", err)
+	}
+	return data, nil
+}
+
+// readSecret returns the content of the file at path, without the line breaks at its end. Its errors are of type *keyError and name the configuration key.
+func readSecret(key, path string) (string, error) {
+	data, err := ReadSecretFile(path)
+	if err != nil {
+		return "", &keyError{key, err}
 	}
 	text := input.Line(string(data))
 	if text == "" {

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"github.com/walferry/walferry/internal/config"
 )
 
 // Settings say which spans go where.
@@ -205,14 +207,14 @@ func (e *environment) tls() *tls.Config {
 	cfg := &tls.Config{}
 	if name := e.otlp("CERTIFICATE"); e.get(name) != "" {
 		cfg.RootCAs = x509.NewCertPool()
-		if pem, err := os.ReadFile(e.get(name)); err != nil || !cfg.RootCAs.AppendCertsFromPEM(pem) {
+		if pem, err := config.ReadSecretFile(e.get(name)); err != nil || !cfg.RootCAs.AppendCertsFromPEM(pem) {
 			e.wrong(name, "must name a readable file with certificates in PEM")
 		}
 	}
 	if certificate, key := e.otlp("CLIENT_CERTIFICATE"), e.otlp("CLIENT_KEY"); e.get(certificate)+e.get(key) != "" {
 		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { // read each time: they may have been rotated
-			pair, err := tls.LoadX509KeyPair(e.get(certificate), e.get(key))
-			if err != nil { // it would repeat a key that was given in place of its file
+			pair, err := config.LoadKeyPair("", e.get(certificate), e.get(key))
+			if err != nil { // it names keys of the file, not these variables
 				return nil, fmt.Errorf("%s and %s must name readable files with a certificate and its key in PEM", certificate, key)
 			}
 			return &pair, nil
