@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
 
@@ -291,34 +290,5 @@ func confirm(ctx context.Context, cmd *cobra.Command, question string) (bool, er
 		if err != nil {
 			return false, fmt.Errorf("read the answer: %w", err)
 		}
-	}
-}
-
-// adminFlags adds --admin-dsn and --admin-dsn-file to cmd. The returned function parses the administrator's DSN from these flags or from
-// WALFERRY_ADMIN_DSN. If none of them is set, it returns nil.
-func adminFlags(cmd *cobra.Command) func([]config.Database) (*pgx.ConnConfig, error) {
-	const variable = "WALFERRY_ADMIN_DSN"
-	var admin config.Database
-	dsn := cmd.Flags().String("admin-dsn", "", "`DSN` of an administrator, for steps that need more permissions; to hide its password, set "+variable)
-	cmd.Flags().StringVar(&admin.DSNFile, "admin-dsn-file", "", "`file` that contains the administrator's DSN")
-	return func(databases []config.Database) (*pgx.ConnConfig, error) {
-		if *dsn == "" && admin.DSNFile == "" {
-			*dsn = os.Getenv(variable)
-		}
-		if *dsn == "" && admin.DSNFile == "" {
-			return nil, nil
-		}
-		for _, other := range databases[1:] {
-			if !config.SameServer(databases[0], other) {
-				return nil, &usageError{fmt.Errorf("an administrator's DSN is for one server, and databases %s and %s differ in host or port: choose one with --database",
-					databases[0].Name, other.Name)}
-			}
-		}
-		admin.DSN = config.Secret(*dsn)
-		cfg, err := admin.ConnConfig()
-		if err != nil {
-			return nil, &usageError{fmt.Errorf("the administrator's DSN: %w", errors.Unwrap(err))} // Unwrap drops the `database "":` prefix
-		}
-		return cfg, nil
 	}
 }

@@ -56,6 +56,22 @@ func (db *Database) connConfig() (config *pgx.ConnConfig, ignored []string, err 
 	return config, ignored, nil
 }
 
+// checkedConnConfig is connConfig with all warnings about the DSN.
+func (db *Database) checkedConnConfig() (config *pgx.ConnConfig, warnings []string, err error) {
+	config, warnings, err = db.connConfig()
+	if err == nil && plaintextPossible(config) {
+		warnings = append(warnings, "may connect to another host without TLS: sslmode is disable, allow or prefer, which is the default; "+
+			"use verify-full, or at least require")
+	}
+	return config, warnings, err
+}
+
+// ParseAdminDSN returns the settings for a DSN, or for the file that has it. It makes the checks of a DSN in the
+// configuration. Each warning continues a sentence whose subject is the DSN.
+func ParseAdminDSN(dsn Secret, file string) (config *pgx.ConnConfig, warnings []string, err error) {
+	return (&Database{DSN: dsn, DSNFile: file}).checkedConnConfig()
+}
+
 // readDSN returns the connection string, and the key that it is from.
 func (db *Database) readDSN() (key, dsn string, err error) {
 	if db.DSNFile == "" {

@@ -128,7 +128,7 @@ func (d validator) connection(path string, db *Database) string {
 	if db.Password != "" && db.PasswordFile != "" {
 		d.errorf(path+".password_file", "must not be set together with password")
 	}
-	config, ignored, err := db.connConfig()
+	config, warnings, err := db.checkedConnConfig()
 	if e, ok := errors.AsType[*keyError](err); ok {
 		if e.key != "password_file" || !d.excuses(e) {
 			d.errorf(path+"."+e.key, "%v", e.err)
@@ -139,12 +139,8 @@ func (d validator) connection(path string, db *Database) string {
 	if db.DSNFile != "" {
 		key = ".dsn_file"
 	}
-	for _, text := range ignored {
+	for _, text := range warnings {
 		d.warnf(path+key, "%s", text)
-	}
-	if plaintextPossible(config) {
-		d.warnf(path+key, "may connect to another host without TLS: sslmode is disable, allow or prefer, which is the default; "+
-			"use verify-full, or at least require")
 	}
 	return fmt.Sprintf("%s:%d", strings.ToLower(config.Host), config.Port)
 }

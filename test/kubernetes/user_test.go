@@ -84,9 +84,9 @@ func (u *user) configure(more string) {
 	u.Check(os.WriteFile(filepath.Join(u.Dir, "deploy/helm/example.yaml"), []byte(text+more), 0o600))
 }
 
-// createSecrets follows the manual, with an address of Postgres.
+// createSecrets follows the manual, with the address of a Postgres that has no certificate.
 func (u *user) createSecrets(address string) {
-	u.run(strings.ReplaceAll(u.manual("kubectl create secret"), "postgres:5432/shop", address+"/"+u.Name))
+	u.run(strings.ReplaceAll(u.manual("kubectl create secret"), "postgres:5432/shop?sslmode=verify-full", address+"/"+u.Name))
 }
 
 // helm runs the manual's command that installs and upgrades, with more flags.
