@@ -17,8 +17,10 @@ type Drop struct {
 	ConnectRole func(context.Context) (*pgx.Conn, error)
 	// CheckOwner fails with a *ForeignError if the stored values and the dead letters may be those of another database.
 	CheckOwner func(context.Context) error
-	// Say tells the user of something that stays.
-	Say func(string)
+	// HasNoState says that the store was read, and has no value of this deployment.
+	HasNoState bool
+	// Say tells the user of something that stays. SayLast does so after all other lines.
+	Say, SayLast func(string)
 }
 
 // Removal is one thing that `walferry drop` removes.

@@ -37,9 +37,17 @@ type dropping struct {
 func Drop(ctx context.Context, db database.DB, tables bool, agree func([]string) (bool, error), say func(string)) error {
 	d := &dropping{target: target{DB: db, did: say}}
 	defer d.close(ctx)
+	var lastLine string
+	defer func() {
+		if lastLine != "" {
+			say(lastLine)
+		}
+	}()
 	findSource := func(ctx context.Context) (err error) {
 		d.removals, err = db.Source().Removals(ctx, source.Drop{
 			Conn: d.owner, Server: d.server, Tables: tables, ConnectRole: d.connectRole, CheckOwner: d.checkOwner, Say: say,
+			HasNoState: d.read && d.notOwned == nil && !d.stored,
+			SayLast:    func(line string) { lastLine = line },
 		})
 		return err
 	}

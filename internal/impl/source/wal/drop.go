@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/dustin/go-humanize"
 	"github.com/jackc/pgx/v5"
@@ -20,26 +21,33 @@ func (s Slot) Removals(ctx context.Context, d source.Drop) ([]source.Removal, er
 	if err != nil {
 		return nil, err
 	}
-	slots, err := s.slotRemovals(ctx, conn, d.Server.Database)
+	publication, createdByInit, err := s.publicationRemovals(ctx, d)
 	if err != nil {
 		return nil, err
 	}
-	publication, err := s.publicationRemovals(ctx, d)
+	// An imported file names Debezium's slot, which may have the only copy of events whose rows are deleted.
+	neverAdopted := d.HasNoState && !createdByInit && !strings.HasPrefix(s.Config.Slot, "walferry")
+	slots, err := s.slotRemovals(ctx, conn, d, neverAdopted)
 	return append(slots, publication...), err
 }
 
-// slotRemovals returns those of the slot and of the retention slot.
-func (s Slot) slotRemovals(ctx context.Context, conn *pgx.Conn, database string) (removals []source.Removal, _ error) {
+// slotRemovals returns those of the retention slot, and of the slot unless it was never adopted.
+func (s Slot) slotRemovals(ctx context.Context, conn *pgx.Conn, d source.Drop, neverAdopted bool) (removals []source.Removal, _ error) {
 	for _, name := range []string{s.Config.Slot, s.db.Database.RetentionName()} {
 		slot, err := replication.ReadSlot(ctx, conn, name)
 		if errors.Is(err, replication.ErrNoSlot) {
 			continue
 		}
 		if err == nil {
-			err = slot.Check(database)
+			err = slot.Check(d.Server.Database)
 		}
 		if _, lost := errors.AsType[*replication.SlotLostError](err); err != nil && !lost {
 			return nil, err
+		}
+		if name == s.Config.Slot && neverAdopted {
+			d.SayLast(fmt.Sprintf("slot %s stays, because nothing shows that walferry has used it. It keeps WAL until it is read or dropped. "+
+				"If no other program needs it: SELECT pg_catalog.pg_drop_replication_slot(%s);", name, replication.QuoteLiteral(name)))
+			continue
 		}
 		if slot.Active {
 			return nil, hint.Errorf("stop `walferry run` first, every instance of it", "slot %q is in use by %s", name, slot.Holder)
@@ -58,9 +66,9 @@ func (s Slot) slotRemovals(ctx context.Context, conn *pgx.Conn, database string)
 }
 
 // publicationRemovals has the publication if `walferry init` created it, the connected role owns it, and no other slot may need it.
-func (s Slot) publicationRemovals(ctx context.Context, d source.Drop) ([]source.Removal, error) {
+func (s Slot) publicationRemovals(ctx context.Context, d source.Drop) (_ []source.Removal, created bool, _ error) {
 	name := "publication " + replication.QuoteIdentifier(s.Config.Publication)
-	var created, owned, shared bool
+	var owned, shared bool
 	err := d.Conn.QueryRow(ctx, `/* walferry:drop */ select coalesce(split_part(obj_description(oid, 'pg_publication'), chr(10), 1) = $2, false), pg_has_role(pubowner, 'USAGE'),
 		exists(select from pg_catalog.pg_replication_slots where database = current_database() and slot_name not in ($3, $4))
 		from pg_catalog.pg_publication where pubname = $1`,
@@ -68,7 +76,7 @@ func (s Slot) publicationRemovals(ctx context.Context, d source.Drop) ([]source.
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 	case err != nil:
-		return nil, fmt.Errorf("read %s: %w", name, err)
+		return nil, false, fmt.Errorf("read %s: %w", name, err)
 	case !created:
 		d.Say(name + " stays: `walferry init` did not create it")
 	case shared:
@@ -76,9 +84,9 @@ func (s Slot) publicationRemovals(ctx context.Context, d source.Drop) ([]source.
 	case !owned:
 		d.Say(name + " stays: it belongs to another role. With the --admin-dsn of `walferry init` it is dropped too")
 	default:
-		return []source.Removal{source.DropObject(d.Conn, name, "")}, nil
+		return []source.Removal{source.DropObject(d.Conn, name, "")}, created, nil
 	}
-	return nil, nil
+	return nil, created, nil
 }
 
 // DropSlot drops a replication slot. It fails if the slot is in use.
