@@ -26,7 +26,8 @@ func dlqPurgeCommand() *cobra.Command {
 		Short: "Delete the payloads of closed dead letters",
 		Long: "Delete the key, the payload and the other columns of each dead letter that was published, discarded or superseded. Its id, reason and " +
 			"outcome are kept. Open dead letters are not changed.\n\n" +
-			"Kafka can delete only the oldest records of a topic, so it keeps everything after the first open dead letter.",
+			"Kafka can delete only the oldest records of a topic, so it keeps everything after the first open dead letter, and after " +
+			"the first one of another deployment that has not been purged.",
 		Example: "  walferry dlq purge\n" +
 			"  walferry dlq purge --database shop",
 		Args: noArgs,
@@ -53,6 +54,8 @@ func dlqPurgeCommand() *cobra.Command {
 			if n.Held > 0 {
 				say(plural.Sprintf("%d more follow{s|} a record that is still needed: an open dead letter, one of a consumer, "+
 					"or one of a database that is not purged yet", n.Held))
+				say("retry or discard the open dead letters that `walferry dlq list` shows. Then run `walferry dlq purge` with the file of each " +
+					"deployment that has used this topic, including dropped ones (docs/guides/security.md)")
 			}
 			return nil
 		})

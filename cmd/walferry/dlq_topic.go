@@ -69,7 +69,7 @@ func dlqListCommand() *cobra.Command {
 			return nil
 		})
 		if len(places) > 0 {
-			printf(textErr(cmd), "dead letters in %s: %d\n", strings.Join(places, " and "), n)
+			printf(textErr(cmd), "open dead letters in %s: %d\n", strings.Join(places, " and "), n)
 			noteDeleted(cmd, places[0], deleted)
 		}
 		return failures

@@ -1,0 +1,84 @@
+package rights
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+func TestDropLeavesOnlyASlotThatWasNeverAdopted(t *testing.T) {
+	t.Parallel()
+	const slots = "SELECT coalesce(string_agg(slot_name, ' '), 'none') FROM pg_replication_slots"
+	nothing := func(*site.Site) {}
+	for name, c := range map[string]struct {
+		slot    string
+		broker  func(*site.Site) site.Broker
+		prepare func(*site.Site)
+		stays   bool
+	}{
+		"imported":                  {"debezium", brokers.Kafka, nothing, true},
+		"with the state in a table": {"debezium", brokers.Webhook, nothing, true},
+		"named after walferry":      {"walferry_shop", brokers.Kafka, nothing, false},
+		"adopted": {"debezium", brokers.Kafka, func(s *site.Site) {
+			bridge := s.Run("--adopt-slot")
+			bridge.AwaitState("streaming")
+			bridge.Stop()
+			s.AwaitQuery("0", "SELECT count(*) FROM pg_replication_slots WHERE active")
+		}, false},
+		"its state is lost": {"events", brokers.Webhook, func(s *site.Site) {
+			s.Exec("SELECT pg_drop_replication_slot('events'); DROP PUBLICATION p")
+			s.Do(0, "init")
+			s.Exec("DROP SCHEMA walferry_state CASCADE")
+		}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := site.On(t, site.Postgres(t, servers.PostgresOptions{}))
+			s.Exec("CREATE TABLE outbox (id uuid PRIMARY KEY, aggregatetype text, aggregateid text, payload json); CREATE PUBLICATION p FOR TABLE outbox")
+			s.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", c.slot)
+			(&site.Deployment{Site: s, Broker: c.broker(s)}).Use(site.Keys{Database: "publication: p, slot: " + c.slot, Table: "external: true"})
+			c.prepare(s)
+			s.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", c.slot+"_retain")
+			lines := strings.Split(strings.TrimSpace(s.Do(0, "drop --tables --yes")), "\n")
+			if c.stays {
+				_, sql, advised := strings.Cut(lines[len(lines)-1], "If no other program needs it: ")
+				if got := s.Query(slots); got != c.slot || !advised {
+					t.Fatalf("got the slots %s, want %s and its SQL in the last line", got, c.slot)
+				}
+				s.Exec(sql)
+			}
+			if got := s.Query(slots); got != "none" {
+				t.Errorf("got the slots %s, want none", got)
+			}
+		})
+	}
+}
+
+func TestAPurgeThatADroppedDeploymentBlocksSaysHowToContinue(t *testing.T) {
+	t.Parallel()
+	first := site.New(t)
+	second := site.New(t)
+	for _, s := range []*site.Site{first, second} {
+		d := &site.Deployment{Site: s, Source: site.WAL, Broker: brokers.Kafka(s)}
+		d.Use(site.Keys{Table: "on_poison: dead_letter", Sink: "max_record: 1KiB"})
+		file, err := os.ReadFile(s.Path)
+		s.Check(err)
+		s.Configure(strings.Replace(string(file), s.Name+"-dead", first.Name+"-dead", 1))
+		s.Do(0, "init")
+		d.Write("a1!")
+		bridge := s.Run()
+		s.AwaitDo(0, "dlq list", "open dead letters in topic "+first.Name+"-dead: 1")
+		s.Do(0, "dlq discard "+d.IDOf("a1!"))
+		bridge.Stop()
+	}
+	first.AwaitDo(0, "drop --yes")
+	second.Do(0, "dlq purge", "1 more follows", "including dropped ones")
+	first.Do(0, "dlq purge", "1 closed dead letter")
+	if said := second.Do(0, "dlq purge"); strings.Contains(said, "follow") {
+		t.Errorf("the purge is still blocked: %s", said)
+	}
+}
