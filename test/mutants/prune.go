@@ -34,6 +34,13 @@ var ofPrune = []mutant{
 		says:    "is deleted, and",
 	},
 	{
+		name:    "prune-drops-unread",
+		repeats: "a partition is dropped without a look at its rows, although one is an open dead letter",
+		edits:   []edit{{prune + "judge.go", "noneWithheld := p.judge.Open == 0 && ", "noneWithheld := "}},
+		checker: bySlotsModel,
+		says:    "is deleted, and",
+	},
+	{
 		name:    "prune-dry-run-deletes",
 		repeats: "--dry-run deletes rows",
 		edits:   []edit{{prune + "delete.go", "err != nil || t.dryRun || len(places) == 0", "err != nil || len(places) == 0"}},

@@ -115,3 +115,16 @@ func TestKeepLeavesABusyPartitionForItsNextRun(t *testing.T) {
 		o.sendAndAudit()
 	})
 }
+
+func TestARowWithoutAnAgePreventsTheDrop(t *testing.T) {
+	t.Parallel()
+	for _, keys := range []site.Keys{withAudit, {}} {
+		o := newAgedOutbox(t, servers.NewestPostgres, "id")
+		o.create(10*day, 8*day)
+		o.configure(keys)
+		o.insert(10, 9*day, time.Second)
+		o.Exec("INSERT INTO outbox (id) SELECT overlay(id::text PLACING '4' FROM 15)::uuid FROM outbox LIMIT 1")
+		o.prune(1, "deleted 10 rows, dropped 0 partitions")
+		o.expectRows("outbox_1", 1)
+	}
+}

@@ -60,13 +60,16 @@ func (t *pruner) passed(l leaf) string {
 	return "(" + t.belowHorizon + " and " + t.audit.ComparedSQL(l.Name) + ")"
 }
 
-// measure returns the rows that dropping a partition removes from the totals. It reads them in the open transaction,
-// before writers are locked out. A row that is written later has not passed, and so prevents the drop.
-func (t *pruner) measure(ctx context.Context, l leaf) (audit.Removal, error) {
-	if !t.audit.Compared() || t.dryRun {
-		return audit.Removal{}, nil
+// measure reports whether each row of a partition is old and has been passed. If so, it also returns what dropping the
+// partition removes from the totals. It reads the rows once, in the open transaction.
+func (t *pruner) measure(ctx context.Context, l leaf) (rows audit.Removal, removable bool, err error) {
+	oldAndPassed := t.age.Old + " and " + t.passed(l)
+	if t.audit.Compared() && !t.dryRun {
+		return t.audit.MeasureAll(ctx, l.from("true"), oldAndPassed)
 	}
-	return t.audit.Measure(ctx, func(columns string) string { return "select " + columns + " " + l.from(t.passed(l)) })
+	sql := `/* walferry:removable */ select not exists (select ` + l.from("("+oldAndPassed+") is not true") + `)`
+	err = t.conn.QueryRow(ctx, sql).Scan(&removable)
+	return rows, removable, err
 }
 
 // delete runs a DELETE statement in the open transaction, and returns what must be subtracted from the totals.

@@ -3,7 +3,6 @@ package prune
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
@@ -50,10 +49,7 @@ func (t *pruner) pruneLeaf(ctx context.Context, l leaf) error {
 func (t *pruner) removePartition(ctx context.Context, l leaf) error {
 	var rows audit.Removal
 	err := t.transact(ctx, func(pgx.Tx) (err error) {
-		if err := t.checkRows(ctx, l); err != nil {
-			return err
-		}
-		rows, err = t.measure(ctx, l)
+		rows, err = t.checkRows(ctx, l)
 		return err
 	})
 	if err != nil {
@@ -73,15 +69,12 @@ func (t *pruner) removePartition(ctx context.Context, l leaf) error {
 }
 
 // checkRows returns errRowsStay unless each row of a partition is old, has been passed, and is released by
-// delivery.Decide. It must run in a transaction.
-func (t *pruner) checkRows(ctx context.Context, l leaf) error {
+// delivery.Decide. It must run in a transaction, and returns the result of measure.
+func (t *pruner) checkRows(ctx context.Context, l leaf) (audit.Removal, error) {
 	if _, err := t.lock(ctx, l, "lock table "+l.Name+" in access share mode"); err != nil {
-		return err
+		return audit.Removal{}, err
 	}
-	var removable bool
-	sql := fmt.Sprintf(`/* walferry:removable */ select not exists (select from only %s as t where (%s and %s) is not true)`,
-		l.Name, t.age.Old, t.passed(l))
-	err := t.conn.QueryRow(ctx, sql).Scan(&removable)
+	rows, removable, err := t.measure(ctx, l)
 	if err == nil && removable && !t.releasesAll(l) {
 		err = t.eachRow(ctx, "from only "+l.Name+" as t", func(r *row) error {
 			fate, err := t.decide(r)
@@ -90,9 +83,9 @@ func (t *pruner) checkRows(ctx context.Context, l leaf) error {
 		})
 	}
 	if err == nil && !removable {
-		return errRowsStay
+		return rows, errRowsStay
 	}
-	return err
+	return rows, err
 }
 
 // releasesAll reports whether delivery.Decide releases each row of a leaf that the bridge has passed. The Book knows

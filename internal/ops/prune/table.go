@@ -91,27 +91,35 @@ func (p *pass) newPruners(list *readers.List) (tables []*pruner) {
 
 func (p *pass) newPruner(outbox config.Outbox, list *readers.List) *pruner {
 	t := &pruner{
-		conn:       p.conn,
-		connect:    p.ConnectSQL,
-		judge:      p.judge,
-		outbox:     outbox,
-		match:      p.Matches[outbox.Table],
-		dryRun:     p.DryRun,
-		background: p.Background,
-		checked:    p.countChecked,
-		name:       pgx.Identifier(strings.SplitN(outbox.Table, ".", 2)).Sanitize(),
-		expired:    database.AgeOf(outbox, p.cutoff).Expired,
-		overdue:    database.AgeOf(outbox, p.cutoff.Add(-p.partitionWait(outbox))).Expired,
-		present:    database.AgeOf(outbox, p.cutoff.Add(p.Keep)).Limit,
-		// xmin has no epoch, so its distance from the next ID is known only modulo 2^32. A row may look younger than it
-		// is, but never older.
-		belowHorizon: fmt.Sprintf(`((%s - xmin::text::bigint) & 4294967295) > %[1]s - %d`, nextXID, p.horizon),
+		conn:         p.conn,
+		connect:      p.ConnectSQL,
+		judge:        p.judge,
+		outbox:       outbox,
+		match:        p.Matches[outbox.Table],
+		dryRun:       p.DryRun,
+		background:   p.Background,
+		checked:      p.countChecked,
+		name:         pgx.Identifier(strings.SplitN(outbox.Table, ".", 2)).Sanitize(),
+		expired:      database.AgeOf(outbox, p.cutoff).Expired,
+		overdue:      database.AgeOf(outbox, p.cutoff.Add(-p.partitionWait(outbox))).Expired,
+		present:      database.AgeOf(outbox, p.cutoff.Add(p.Keep)).Limit,
+		belowHorizon: belowSQL(p.horizon),
 	}
 	t.setCutoff(p.cutoff)
 	if list != nil {
 		t.others = newSharing(list, p.own, outbox.Table, p.systemID)
 	}
 	return t
+}
+
+// belowSQL returns the condition that a row was written by a transaction below a recent one.
+//
+// xmin has no epoch, so its distance from the next ID is known only modulo 2^32. A row may look younger than it is, but
+// never older. age is much cheaper than the cast to text, but is negative for a row that is older than 2^31.
+func belowSQL(xid uint64) string {
+	byAge := fmt.Sprintf(`age(xmin) > (select a from age('%d'::xid) a where a >= 0)`, uint32(xid))
+	byDistance := fmt.Sprintf(`((%s - xmin::text::bigint) & 4294967295) > %[1]s - %d`, nextXID, xid)
+	return "((" + byAge + ") is true or " + byDistance + ")"
 }
 
 func (t *pruner) setCutoff(cutoff time.Time) {

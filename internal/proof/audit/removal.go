@@ -90,11 +90,21 @@ type Removal struct {
 
 // Measure runs a statement in the open transaction of Options.Conn, and returns its rows. statement gets the columns to
 // select or return.
-func (r *Result) Measure(ctx context.Context, statement func(columns string) string) (m Removal, err error) {
+func (r *Result) Measure(ctx context.Context, statement func(columns string) string) (Removal, error) {
+	return r.measure(ctx, statement(r.selected("")))
+}
+
+// MeasureAll is Measure for the rows of a FROM clause. The Removal is valid only if all of them meet a condition.
+func (r *Result) MeasureAll(ctx context.Context, from, condition string) (m Removal, allMeet bool, err error) {
+	m, err = r.measure(ctx, "select "+r.selected(condition)+" "+from)
+	return m, !m.sums.in(Always()).has(undelivered), err
+}
+
+func (r *Result) measure(ctx context.Context, sql string) (m Removal, err error) {
 	for _, p := range r.checks { // so that no periods have to be merged
 		m.sums = append(m.sums, period{Span: p.Span})
 	}
-	m.Rows, err = r.sum(ctx, statement(r.selected("")), &m.sums, func() {})
+	m.Rows, err = r.sum(ctx, sql, &m.sums, func() {})
 	return m, err
 }
 

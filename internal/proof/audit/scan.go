@@ -49,8 +49,9 @@ func (s *scanner) within(ages Span) string {
 	age := s.column(s.age)
 	condition := age + " is not null"
 	if !s.hasTimeColumn() {
-		condition = age + "::text like '________-____-7___-____-____________'"
+		condition = "get_byte(uuid_send(" + age + "), 6) >> 4 = 7"
 		if s.catalog.OID == 0 || s.ageColumn(&s.catalog).Output != "uuid_out" {
+			condition = age + "::text like '________-____-7___-____-____________'"
 			age = "lower(" + age + `::text) collate "C"`
 		}
 	}
