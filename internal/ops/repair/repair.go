@@ -9,15 +9,19 @@ import (
 	"context"
 	"errors"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/source"
 )
 
 // Options say what is repaired, and who agrees to it.
@@ -67,6 +71,9 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 		o.Say("no outbox table is configured, so there is nothing to repair")
 		return &r.result, r.closeGaps(ctx, gaps)
 	}
+	if err := o.awaitNewTables(ctx); err != nil {
+		return nil, bridge.Explain(o.Database.Name, err)
+	}
 	if _, readable := o.Broker.(broker.Readable); readable {
 		err = r.readBack(ctx)
 	} else {
@@ -101,6 +108,20 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 		return &r.result, bridge.Explain(o.Database.Name, r.skipped)
 	}
 	return &r.result, r.closeGaps(ctx, gaps)
+}
+
+// awaitNewTables lets the bridge find the tables that match a pattern before the repair takes its snapshot. The streak of
+// such a table begins only then, so the transactions since an earlier snapshot would remain in doubt.
+func (o Options) awaitNewTables(ctx context.Context) error {
+	if len(o.Database.Patterns) == 0 {
+		return nil
+	}
+	return o.WithSQL(ctx, func(conn *pgx.Conn) error {
+		if err := o.Resolve(ctx, conn); err != nil {
+			return err
+		}
+		return wal.New(o.DB, o.Database.Slot).AwaitMatches(ctx, conn, source.Wait{Timeout: o.Timeout})
+	})
 }
 
 // repair is one call of Run.

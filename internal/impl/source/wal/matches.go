@@ -15,9 +15,9 @@ import (
 // matchPatience limits the wait for the bridge to find a table. It looks for new ones at each WatchInterval.
 const matchPatience = time.Minute
 
-// awaitMatches gives a running bridge time to find the new matches of a command, so that they have a streak and totals. It is no error if the
+// AwaitMatches gives a running bridge time to find the new matches of a command, so that they have a streak and totals. It is no error if the
 // bridge does not find one: the command then has no proof for that table.
-func (s Slot) awaitMatches(ctx context.Context, conn *pgx.Conn, w source.Wait) error {
+func (s Slot) AwaitMatches(ctx context.Context, conn *pgx.Conn, w source.Wait) error {
 	if len(s.db.Matches) == 0 || s.db.Store == nil {
 		return nil
 	}

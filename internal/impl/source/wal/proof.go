@@ -34,7 +34,7 @@ func (s Slot) ProofAfter(_ context.Context, values state.Values, passed string) 
 
 // AwaitProof implements source.Source. The streak covers only what the bridge has passed, so it always waits for all rows.
 func (s Slot) AwaitProof(ctx context.Context, conn *pgx.Conn, w source.Wait, _ bool) (now source.Moment, p source.Proof, err error) {
-	if err := s.awaitMatches(ctx, conn, w); err != nil {
+	if err := s.AwaitMatches(ctx, conn, w); err != nil {
 		return now, p, err
 	}
 	if now, _, err = verifyComplete(ctx, s.db, conn, w); err != nil {

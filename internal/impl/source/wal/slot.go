@@ -129,7 +129,7 @@ func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w sour
 	if _, err := s.db.CheckPublication(ctx, conn, s.Config.Tables); err != nil { // or else the slot would pass rows
 		return err
 	}
-	if err := s.awaitMatches(ctx, conn, w); err != nil {
+	if err := s.AwaitMatches(ctx, conn, w); err != nil {
 		return err
 	}
 	defer state.Hurry(ctx, s.db.Store)()

@@ -58,7 +58,7 @@ func (s Slot) Counts(ctx context.Context, conn *pgx.Conn, w source.Wait, passed 
 		if err != nil {
 			return audit.Counts{}, err
 		}
-	} else if err := s.awaitMatches(ctx, conn, w); err != nil {
+	} else if err := s.AwaitMatches(ctx, conn, w); err != nil {
 		return audit.Counts{}, err
 	}
 	for attempt := 1; ; attempt++ {
