@@ -182,6 +182,19 @@ func TestPlannedChangesRepeatNothing(t *testing.T) {
 	}
 }
 
+// The new table does not inherit the settlement, so the guide has the rows settled again.
+func TestPartitioningAfterAChangedTopicRepeatsNothing(t *testing.T) {
+	t.Parallel()
+	s := newPlanned(t, true, true)
+	s.edit(s.Name+".", s.Name+".new.")
+	s.streaming(func() { s.Do(0, "settle --assume-delivered") })
+	r := partitioningRecipe(s.Site)
+	r.check, _, r.closeGap = s.moveSteps()
+	s.partition(r)
+	s.expectAllPruned()
+	s.expectOnce("b1 b2 b3")
+}
+
 func TestPartitioningFindsARowThatMissedThePublication(t *testing.T) {
 	t.Parallel()
 	for _, isKafka := range []bool{true, false} {

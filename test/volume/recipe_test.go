@@ -48,7 +48,7 @@ func partitioningRecipe(s *site.Site) (r recipe) {
 		s.T.Fatalf("got %d blocks, want %d", len(blocks), len(steps))
 	}
 	for i, block := range blocks {
-		*steps[i] = strings.TrimPrefix(block[1], "walferry ")
+		*steps[i], _, _ = strings.Cut(strings.TrimPrefix(block[1], "walferry "), " # ")
 	}
 	return r
 }
