@@ -323,6 +323,7 @@ linters:
             - github.com/rs/zerolog
             - google.golang.org/protobuf/encoding/protowire
             - github.com/walferry/walferry/event
+            - github.com/walferry/walferry/internal/config/input
             - github.com/walferry/walferry/internal/lib/retryafter
         # Knows bytes and files.
         spill:

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/walferry/walferry/internal/config/input"
 )
 
 // Load returns a new tls.Config that requires at least TLS 1.2, or nil if TLS is off. It reads the certificate and key files on every call. An empty
@@ -21,7 +23,7 @@ func (t *TLS) Load() (*tls.Config, error) {
 func (t *TLS) load(path string) (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: t.ServerName, InsecureSkipVerify: t.InsecureSkipVerify}
 	if t.CAFile != "" {
-		pem, err := ReadSecretFile(t.CAFile)
+		pem, err := input.ReadSecretFile(t.CAFile)
 		if err != nil {
 			return nil, &keyError{path + ".ca_file", err}
 		}
@@ -38,7 +40,7 @@ func (t *TLS) load(path string) (*tls.Config, error) {
 	case t.CertFile == "":
 		return nil, &keyError{path + ".cert_file", errors.New("is required with key_file")}
 	}
-	certificate, err := LoadKeyPair(path, t.CertFile, t.KeyFile)
+	certificate, err := loadKeyPair(path, t.CertFile, t.KeyFile)
 	if err != nil {
 		return nil, err
 	}
@@ -46,13 +48,13 @@ func (t *TLS) load(path string) (*tls.Config, error) {
 	return config, nil
 }
 
-// LoadKeyPair is tls.LoadX509KeyPair with ReadSecretFile. Its errors name the keys of a section of the configuration.
-func LoadKeyPair(section, certFile, keyFile string) (pair tls.Certificate, _ error) {
-	certificate, err := ReadSecretFile(certFile)
+// loadKeyPair is tls.LoadX509KeyPair with input.ReadSecretFile. Its errors name the keys of a section of the configuration.
+func loadKeyPair(section, certFile, keyFile string) (pair tls.Certificate, _ error) {
+	certificate, err := input.ReadSecretFile(certFile)
 	if err != nil {
 		return pair, &keyError{section + ".cert_file", err}
 	}
-	key, err := ReadSecretFile(keyFile)
+	key, err := input.ReadSecretFile(keyFile)
 	if err != nil {
 		return pair, &keyError{section + ".key_file", err}
 	}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 
 	"github.com/walferry/walferry/internal/config/input"
 )
@@ -38,22 +37,9 @@ type keyError struct {
 func (e *keyError) Error() string { return e.key + " " + e.err.Error() }
 func (e *keyError) Unwrap() error { return e.err }
 
-// ReadSecretFile is ReadFile for a file that may hold a secret. Its errors omit the path, because users sometimes put
-// the secret itself there by mistake.
-func ReadSecretFile(path string) ([]byte, error) {
-	data, err := ReadFile(path)
-	if pathError, ok := errors.AsType[*fs.PathError](err); ok {
-		err = pathError.Err
-	}
-	if err != nil {
-		return nil, fmt.Errorf("names a file that cannot be read: %w", err)
-	}
-	return data, nil
-}
-
 // readSecret returns the content of the file at path, without the line breaks at its end. Its errors are of type *keyError and name the configuration key.
 func readSecret(key, path string) (string, error) {
-	data, err := ReadSecretFile(path)
+	data, err := input.ReadSecretFile(path)
 	if err != nil {
 		return "", &keyError{key, err}
 	}

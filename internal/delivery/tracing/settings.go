@@ -16,7 +16,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/config/input"
 )
 
 // Settings say which spans go where.
@@ -207,14 +207,16 @@ func (e *environment) tls() *tls.Config {
 	cfg := &tls.Config{}
 	if name := e.otlp("CERTIFICATE"); e.get(name) != "" {
 		cfg.RootCAs = x509.NewCertPool()
-		if pem, err := config.ReadSecretFile(e.get(name)); err != nil || !cfg.RootCAs.AppendCertsFromPEM(pem) {
+		if pem, err := input.ReadSecretFile(e.get(name)); err != nil || !cfg.RootCAs.AppendCertsFromPEM(pem) {
 			e.wrong(name, "must name a readable file with certificates in PEM")
 		}
 	}
 	if certificate, key := e.otlp("CLIENT_CERTIFICATE"), e.otlp("CLIENT_KEY"); e.get(certificate)+e.get(key) != "" {
 		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { // read each time: they may have been rotated
-			pair, err := config.LoadKeyPair("", e.get(certificate), e.get(key))
-			if err != nil { // it names keys of the file, not these variables
+			certificatePEM, certificateErr := input.ReadSecretFile(e.get(certificate))
+			keyPEM, keyErr := input.ReadSecretFile(e.get(key))
+			pair, err := tls.X509KeyPair(certificatePEM, keyPEM)
+			if cmp.Or(certificateErr, keyErr, err) != nil {
 				return nil, fmt.Errorf("%s and %s must name readable files with a certificate and its key in PEM", certificate, key)
 			}
 			return &pair, nil
