@@ -44,13 +44,13 @@ func (s Slot) slotRemovals(ctx context.Context, conn *pgx.Conn, d source.Drop, n
 		if _, lost := errors.AsType[*replication.SlotLostError](err); err != nil && !lost {
 			return nil, err
 		}
+		if slot.Active {
+			return nil, hint.Errorf("stop `walferry run` first, every instance of it", "slot %q is in use by %s", name, slot.Holder)
+		}
 		if name == s.Config.Slot && neverAdopted {
 			d.SayLast(fmt.Sprintf("slot %s stays, because nothing shows that walferry has used it. It keeps WAL until it is read or dropped. "+
 				"If no other program needs it: SELECT pg_catalog.pg_drop_replication_slot(%s);", name, replication.QuoteLiteral(name)))
 			continue
-		}
-		if slot.Active {
-			return nil, hint.Errorf("stop `walferry run` first, every instance of it", "slot %q is in use by %s", name, slot.Holder)
 		}
 		lost := fmt.Sprintf("events in the last %s of WAL may not be published yet, and will never be", humanize.IBytes(uint64(slot.ConfirmedLag())))
 		if slot.ConfirmedLag() == 0 {
