@@ -5,6 +5,8 @@ version: 2
 before:
   hooks:
     - sh deploy/release.sh ghcr.io/walferry/walferry {{ .Version }} bin/release
+    - rm -rf bin/release/licenses
+    - sh deploy/licenses.sh ./cmd/walferry bin/release/licenses
 
 builds:
   - main: ./cmd/walferry
@@ -19,6 +21,7 @@ archives:
   - formats: [tar.gz]
     files: # the manual, and the files that it tells you to install
       - LICENSE
+      - {src: bin/release/licenses, dst: licenses}
       - "*.md"
       - walferry.example.yaml
       - docs/**.md
@@ -45,6 +48,7 @@ dockers_v2:
     tags: ["{{ .Version }}"]
     platforms: [linux/amd64, linux/arm64]
     dockerfile: deploy/release.Dockerfile
+    extra_files: [bin/release/licenses]
     sbom: true
 
 changelog:

@@ -8,6 +8,7 @@ SEEDS ?= 10000
 GOLANGCI_LINT_VERSION := v2.15.0
 GORELEASER_VERSION := v2.17.0
 CYCLONEDX_VERSION := v1.10.0
+GOVULNCHECK_VERSION := v1.11.0
 ZENSICAL_VERSION := 0.1.6
 
 # Without a usable home directory every cache moves under .cache: Go's, the
@@ -202,6 +203,14 @@ fuzz:
 		echo "$(GO) test -fuzz $$name $$(dirname "$$file")"; \
 		$(GO) test -C "$$(dirname "$$file")" -run '^$$' -vet=off -fuzz "^$$name\$$" -fuzztime $(TIME) -fuzzminimizetime 1s . </dev/null || exit 1; \
 	done
+
+# It checks the binary and the modules for services, and needs access to Go's database of vulnerabilities.
+govulncheck = $(GO) run golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
+
+.PHONY: govulncheck
+govulncheck:
+	status=0; $(govulncheck) ./cmd/walferry || status=1; \
+	for module in $(PUBLIC_MODULES); do $(govulncheck) -C $$module ./... || status=1; done; exit $$status
 
 .PHONY: compose
 compose:

@@ -2,6 +2,7 @@
 FROM gcr.io/distroless/static-debian13:nonroot AS walferry
 ARG TARGETPLATFORM
 COPY $TARGETPLATFORM/walferry /walferry
+COPY bin/release/licenses /licenses
 EXPOSE 9400
 # For `docker exec CONTAINER walferry status`. WALFERRY_CONFIG would require the file, and rule out a configuration from the environment.
 ENV PATH=$PATH:/ WALFERRY_DEFAULT_CONFIG=/etc/walferry/walferry.yaml

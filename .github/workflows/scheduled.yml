@@ -1,4 +1,4 @@
-# One job for each long part of test/parts/parts.yaml, once a week.
+# One job for each long part of test/parts/parts.yaml, and one for known vulnerabilities, once a week.
 name: scheduled
 
 on:
@@ -46,3 +46,14 @@ jobs:
       - if: matrix.part == 'kubernetes'
         run: chmod o+x "$HOME" # under root, the servers run as another user, who must reach .cache
       - run: make test-all PART=${{ matrix.part }} SUDO=sudo
+
+  govulncheck:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with:
+          go-version: '1.26'
+          check-latest: true
+      - run: make govulncheck

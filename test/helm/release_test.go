@@ -3,8 +3,10 @@
 package helm_test
 
 import (
+	"debug/buildinfo"
 	"encoding/json"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -54,5 +56,21 @@ func TestTheArchiveNamesItsImage(t *testing.T) {
 	said, err := exec.CommandContext(t.Context(), unpacked+"walferry", "version").CombinedOutput()
 	if err != nil || !strings.Contains(string(said), "v"+version) {
 		t.Errorf("walferry version: got %v and %s, want v%s", err, said, version)
+	}
+}
+
+func TestTheArchiveHasTheLicencesOfItsBinary(t *testing.T) {
+	info, err := buildinfo.ReadFile(unpacked + "walferry")
+	if err != nil {
+		t.Fatal(err)
+	}
+	patterns := []string{"go/LICENSE", "github.com/aws/aws-sdk-go-v2/NOTICE*", "github.com/klauspost/compress/s2/LICENSE"}
+	for _, module := range info.Deps {
+		patterns = append(patterns, module.Path+"/L[Ii][Cc]*")
+	}
+	for _, pattern := range patterns {
+		if found, _ := filepath.Glob(unpacked + "licenses/" + pattern); len(found) == 0 {
+			t.Errorf("the archive lacks licenses/%s", pattern)
+		}
 	}
 }
