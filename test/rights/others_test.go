@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -56,6 +59,21 @@ func TestDropLeavesOnlyASlotThatWasNeverAdopted(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestDropRefusesWhileAnotherProgramReadsTheSlot(t *testing.T) {
+	t.Parallel()
+	s := site.New(t)
+	s.Exec("CREATE TABLE outbox (id uuid PRIMARY KEY, aggregatetype text, aggregateid text, payload json); CREATE PUBLICATION p FOR TABLE outbox")
+	s.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", s.Name)
+	reader, err := pgconn.Connect(t.Context(), s.DSN+"&replication=database")
+	s.Check(err)
+	defer reader.Close(t.Context())
+	options := pglogrepl.StartReplicationOptions{PluginArgs: []string{"proto_version '1'", "publication_names 'p'"}}
+	s.Check(pglogrepl.StartReplication(t.Context(), reader, s.Name, 0, options))
+	(&site.Deployment{Site: s, Source: site.WAL, Broker: brokers.Webhook(s)}).Use()
+	s.Do(1, "drop --tables --yes", "is in use")
+	s.AwaitQuery("0", "SELECT count(*) FROM outbox")
 }
 
 func TestAPurgeThatADroppedDeploymentBlocksSaysHowToContinue(t *testing.T) {
