@@ -309,6 +309,7 @@ linters:
             - github.com/walferry/walferry/event
             - github.com/walferry/walferry/internal/lib/hint # the error that says what to do
             - github.com/walferry/walferry/internal/lib/pghosts # the watch's connection is optional
+            - github.com/walferry/walferry/internal/lib/searchpath
             - github.com/walferry/walferry/replication
             - github.com/walferry/walferry/route$ # the kinds of poison
             - github.com/walferry/walferry/internal/proof/table

@@ -34,10 +34,10 @@ func TestOutboxSQLIsWhatInitPrints(t *testing.T) {
 }
 
 // statements splits SQL and takes away what makes no difference: comments, case,
-// quotes around names, white space, IF NOT EXISTS.
+// quotes around names, white space, IF NOT EXISTS, pg_catalog.
 func statements(sql string) []string {
 	sql = regexp.MustCompile(`--.*`).ReplaceAllString(sql, "")
-	sql = strings.NewReplacer(`"`, "", "if not exists ", "").Replace(strings.ToLower(sql))
+	sql = strings.NewReplacer(`"`, "", "if not exists ", "", "operator(pg_catalog.*)", "*", "pg_catalog.", "").Replace(strings.ToLower(sql))
 	sql = regexp.MustCompile(`\s*([(),=])\s*`).ReplaceAllString(sql, "$1")
 	var found []string
 	for statement := range strings.SplitSeq(sql, ";") {

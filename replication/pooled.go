@@ -38,8 +38,9 @@ func ConnectPooled(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) 
 
 // untimeSQL turns off the timeouts that LocalSettings does not cover, if the session has the process ID $1. A pooler that shares sessions
 // makes up the ID that it tells a client.
-const untimeSQL = `/* walferry:untime */ select set_config(name, '0', false) from unnest(array['idle_session_timeout', 'transaction_timeout']) as name
-	where pg_backend_pid() = $1::bigint and current_setting(name, true) <> '0'`
+const untimeSQL = `/* walferry:untime */ select pg_catalog.set_config(name, '0', false)
+	from (values ('idle_session_timeout'), ('transaction_timeout')) as timeouts(name)
+	where pg_catalog.pg_backend_pid() operator(pg_catalog.=) $1::bigint and pg_catalog.current_setting(name, true) operator(pg_catalog.<>) '0'`
 
 // LocalSettings returns one statement, with its semicolon. Until the end of its transaction, values are printed as in the replication stream, the
 // timeouts of the role are off, and the given settings apply. It takes the transaction's snapshot.
@@ -49,7 +50,7 @@ func LocalSettings(settings map[string]string) string {
 	maps.Copy(all, settings)
 	var calls []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		calls = append(calls, fmt.Sprintf("set_config(%s, %s, true)", escapeLiteral(name), escapeLiteral(all[name])))
+		calls = append(calls, fmt.Sprintf("pg_catalog.set_config(%s, %s, true)", escapeLiteral(name), escapeLiteral(all[name])))
 	}
 	return "select " + strings.Join(calls, ", ") + ";"
 }

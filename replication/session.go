@@ -32,12 +32,12 @@ func applySettings(ctx context.Context, conn *pgconn.PgConn, settings map[string
 		optional := untimed[name] != ""
 		list = append(list, fmt.Sprintf("(%s, %s, %t)", escapeLiteral(name), escapeLiteral(wanted[name]), optional))
 	}
-	from := " from (values " + strings.Join(list, ", ") + ") wanted(name, value, optional) where not optional or current_setting(name, true) is not null"
-	set, err := queryRows(ctx, conn, "/* walferry:settings */ select name, set_config(name, value, false)"+from)
+	from := " from (values " + strings.Join(list, ", ") + ") wanted(name, value, optional) where not optional or pg_catalog.current_setting(name, true) is not null"
+	set, err := queryRows(ctx, conn, "/* walferry:settings */ select name, pg_catalog.set_config(name, value, false)"+from)
 	if err != nil {
 		return fmt.Errorf("apply the session's settings: %w", err)
 	}
-	kept, err := queryRows(ctx, conn, "/* walferry:settings */ select name, current_setting(name)"+from)
+	kept, err := queryRows(ctx, conn, "/* walferry:settings */ select name, pg_catalog.current_setting(name)"+from)
 	if err != nil {
 		return fmt.Errorf("read the session's settings back: %w", err)
 	}
@@ -72,7 +72,7 @@ func queryRows(ctx context.Context, conn *pgconn.PgConn, sql string) ([][][]byte
 
 // backendPID asks for the ID of the server's process. conn.PID is only what to cancel queries with: a proxy makes up its own.
 func backendPID(ctx context.Context, conn *pgconn.PgConn) (string, error) {
-	rows, err := queryRows(ctx, conn, "/* walferry:pid */ select pg_backend_pid()")
+	rows, err := queryRows(ctx, conn, "/* walferry:pid */ select pg_catalog.pg_backend_pid()")
 	if err != nil {
 		return "", fmt.Errorf("ask for the session's process ID: %w", err)
 	}

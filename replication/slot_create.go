@@ -45,7 +45,7 @@ func NewSlotCreator(ctx context.Context, cfg *pgx.ConnConfig, server Server) (*S
 }
 
 // copySQL copies a logical slot. Its arguments are the source name, the new name, and whether the copy is temporary.
-const copySQL = "select lsn from pg_copy_logical_replication_slot(%s, %s, %t)"
+const copySQL = "select lsn from pg_catalog.pg_copy_logical_replication_slot(%s, %s, %t)"
 
 // Create creates a temporary slot. It blocks until all transactions that are currently open have ended, in any database of the server.
 // That is a wait for locks, so a lock_timeout would end it.
@@ -121,7 +121,7 @@ func (s *Stream) copySlot(ctx context.Context) error {
 	})
 	switch {
 	case sqlState(err) == "42710":
-		return hint.Errorf("end it, or wait until the server notices that it is gone, which takes wal_sender_timeout: SELECT pid FROM pg_stat_replication",
+		return hint.Errorf("end it, or wait until the server notices that it is gone, which takes wal_sender_timeout: SELECT pid FROM pg_catalog.pg_stat_replication",
 			"another process holds the copy %q of slot %q", name, slot)
 	case sqlState(err) == "53400":
 		return hint.Errorf("raise max_replication_slots and restart Postgres, or drop a slot that nobody needs",

@@ -14,7 +14,7 @@ import (
 // WALFERRY_ADMIN_DSN. If none of them is set, it returns nil.
 func adminFlags(cmd *cobra.Command) func([]config.Database) (*pgx.ConnConfig, error) {
 	const variable = "WALFERRY_ADMIN_DSN"
-	dsn := cmd.Flags().String("admin-dsn", "", "`DSN` of an administrator, for steps that need more permissions; to hide its password, set "+variable)
+	dsn := cmd.Flags().String("admin-dsn", "", "`DSN` of an administrator, without a pooler, for steps that need more permissions; to hide its password, set "+variable)
 	file := cmd.Flags().String("admin-dsn-file", "", "`file` that contains the administrator's DSN")
 	hasWarned := false
 	return func(databases []config.Database) (*pgx.ConnConfig, error) {

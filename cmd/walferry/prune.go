@@ -29,13 +29,16 @@ func pruneCommand() *cobra.Command {
 			"row comes from its id, if that is a UUIDv7, or from outbox.time_column.\n\n" +
 			"Rows of open dead letters are kept, and so are rows that are not known to be delivered. The output says what to do about them. After a " +
 			"gap, nothing is deleted.\n\n" +
-			"walferry must be running. The role needs SELECT and DELETE on the tables, and must own partitioned tables. Otherwise, pass --admin-dsn.",
+			"walferry must be running. The role needs SELECT and DELETE on the tables, and must own partitioned tables. " +
+			"Otherwise, pass the DSN of the tables' owner as --admin-dsn. Do not use a superuser, because the triggers of the tables run with that role.",
 		Example: "  walferry prune --keep 7d --dry-run\n" +
 			"  walferry prune --keep 7d",
 		Args: noArgs,
 	}
 	choiceFlags(cmd)
 	admin := adminFlags(cmd)
+	cmd.Flag("admin-dsn").Usage = "`DSN` of the tables' owner, if walferry's role may not delete; to hide its password, set WALFERRY_ADMIN_DSN"
+	cmd.Flag("admin-dsn-file").Usage = "`file` that contains the owner's DSN"
 	var o prune.Options
 	keep := cmd.Flags().String("keep", "", "keep rows that are younger than this `duration`, such as 7d or 12h; required")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "change nothing: check the permissions, and count what would be deleted")

@@ -47,7 +47,7 @@ func AgeOf(outbox config.Outbox, cutoff time.Time) Age {
 func AgeOfUUID(outbox config.Outbox, cutoff time.Time) Age {
 	age := AgeOf(outbox, cutoff)
 	column := replication.QuoteIdentifier(age.Column)
-	age.Dated = "get_byte(uuid_send(" + column + "), 6) >> 4 = 7"
+	age.Dated = "get_byte(pg_catalog.uuid_send(" + column + "), 6) >> 4 = 7"
 	age.Old = column + " < " + age.Limit + " and " + age.Dated
 	return age
 }

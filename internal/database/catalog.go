@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/route/debezium"
 )
 
@@ -23,7 +24,7 @@ with recursive wanted(name, type, modifier, n, is_array, depth) as (
 )
 select distinct on (n) coalesce(t.typname::text, ''), modifier, is_array,
 	array(select enumlabel::text from pg_enum where enumtypid = type order by enumsortorder),
-	a.attnotnull or declared.typnotnull, coalesce(pg_get_expr(adbin, 0), '')
+	a.attnotnull or declared.typnotnull, coalesce(pg_catalog.pg_get_expr(adbin, 0), '')
 from wanted
 left join pg_type t on t.oid = type
 left join pg_attribute a on attname = name and attrelid = (
@@ -56,8 +57,9 @@ func (o Settings) describe(ctx context.Context, l *decode.Layout) ([]debezium.Co
 		var c debezium.Column
 		var notNull *bool
 		i := 0
-		rows, _ := conn.Query(ctx, describeSQL, l.Schema, l.Table, names, types, modifiers) // ForEachRow returns the error
-		_, err := pgx.ForEachRow(rows, []any{&c.Type, &c.Modifier, &c.Array, &c.Labels, &notNull, &c.Default}, func() error {
+		args := []any{l.Schema, l.Table, names, types, modifiers}
+		targets := []any{&c.Type, &c.Modifier, &c.Array, &c.Labels, &notNull, &c.Default}
+		_, err := searchpath.ForEachRow(ctx, conn, describeSQL, args, targets, func() error {
 			c.NotNull = columns[i].NotNull
 			if notNull != nil {
 				c.NotNull = *notNull

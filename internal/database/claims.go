@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -39,7 +40,7 @@ func (c *claims) gone(ctx context.Context, ev *decode.Event) (gone bool, err err
 		pg_visible_in_snapshot(greatest(3, %s)::text::xid8, pg_current_snapshot()) or pg_current_wal_insert_lsn() < $3::pg_lsn or $2::bigint = 0
 		from (select %s) as x(n)`, t, id, table.RunningXID("$2", "x.n"), table.SnapshotXmax)
 	for visible := false; ; {
-		err = c.conn.QueryRow(ctx, sql, pgx.QueryExecModeSimpleProtocol, string(ev.ID), int64(ev.XID), ev.Position.CommitLSN.String()).Scan(&gone, &visible)
+		err = searchpath.QueryRow(ctx, c.conn, sql, string(ev.ID), int64(ev.XID), ev.Position.CommitLSN.String()).Scan(&gone, &visible)
 		if err != nil {
 			return c.explain(t, id, err)
 		}
@@ -79,7 +80,7 @@ func (c *claims) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if c.conn, err = replication.ConnectToRead(ctx, cfg, map[string]string{"row_security": "off", "standard_conforming_strings": "on"}); err != nil {
+	if c.conn, err = searchpath.ConnectToRead(ctx, cfg, map[string]string{"row_security": "off", "standard_conforming_strings": "on"}); err != nil {
 		return err
 	}
 	time.AfterFunc(claimsOpen, func() {

@@ -10,9 +10,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/replication"
 )
 
 // Settings are what the configuration says about one database. With them alone, only Postgres can be reached.
@@ -92,10 +92,13 @@ func Disconnect(ctx context.Context, conn *pgx.Conn) {
 
 // ConnectAs is ConnectSQL with another connection config, such as Admin.
 func (o Settings) ConnectAs(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	if o.Pooled {
-		return replication.ConnectPooled(ctx, cfg)
+	switch {
+	case !o.Pooled:
+		return searchpath.ConnectSQL(ctx, cfg)
+	case o.Admin != nil:
+		return searchpath.ConnectAdmin(ctx, cfg)
 	}
-	return replication.ConnectSQL(ctx, cfg)
+	return searchpath.ConnectPooled(ctx, cfg)
 }
 
 // WithSQL opens a regular (non-replication) connection, calls do, and closes the connection. It is meant for autocommit statements.

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -92,7 +93,7 @@ func (f *FormerlyIgnored) count(ctx context.Context, found *IgnoredEvents) error
 }
 
 func (t *FormerTable) count(ctx context.Context, conn *pgx.Conn, name replication.Table, found *IgnoredEvents) error {
-	if _, err := conn.Exec(ctx, table.Lock(name)); err != nil {
+	if err := searchpath.Exec(ctx, conn, table.Lock(name)); err != nil {
 		return err
 	}
 	var (
@@ -101,8 +102,7 @@ func (t *FormerTable) count(ctx context.Context, conn *pgx.Conn, name replicatio
 		n      int64
 	)
 	sql := "/* walferry:formerly */ select " + t.SQL() + ", count(*) from " + name.String() + " group by 1, 2"
-	rows, _ := conn.Query(ctx, sql) // ForEachRow returns the error
-	_, err := pgx.ForEachRow(rows, []any{&values, &older, &n}, func() error {
+	_, err := searchpath.ForEachRow(ctx, conn, sql, nil, []any{&values, &older, &n}, func() error {
 		if topic, has := t.Has(values, older); has {
 			t.of.Add(found, topic, n)
 		}

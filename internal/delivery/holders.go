@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -100,12 +101,11 @@ func addTopicsOfRows(ctx context.Context, db database.DB, snapshot *table.Snapsh
 	from := replication.Table{Schema: r.ev.Layout.Schema, Name: r.ev.Layout.Table}
 	sql := "/* walferry:topics */ select distinct array[" + strings.Join(texts, ", ") + "]::text[] from " + from.String()
 	return snapshot.With(func(conn *pgx.Conn) error {
-		if _, err := conn.Exec(ctx, table.Lock(from)); err != nil { // a rewritten table would look empty
+		if err := searchpath.Exec(ctx, conn, table.Lock(from)); err != nil { // a rewritten table would look empty
 			return err
 		}
 		var values [][]byte
-		rows, _ := conn.Query(ctx, sql) // ForEachRow returns the error
-		_, err := pgx.ForEachRow(rows, []any{&values}, func() error {
+		_, err := searchpath.ForEachRow(ctx, conn, sql, nil, []any{&values}, func() error {
 			topic, named := r.topic(func(column string) []byte { return values[slices.Index(columns, column)] })
 			if named && !config.IgnoresTopic(&db.Database, topic) {
 				topics[topic] = true

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -66,7 +67,7 @@ func LockApart(ctx context.Context, db database.DB) (*pgx.Conn, error) {
 	if !db.Pooled {
 		return conn, Lock(ctx, conn, db.Database.Slot)
 	}
-	if _, err := conn.Exec(ctx, "begin isolation level read committed; "+replication.LocalSettings(nil)); err != nil {
+	if _, err := conn.Exec(ctx, "begin isolation level read committed; "+searchpath.Fixed+replication.LocalSettings(nil)); err != nil {
 		return conn, err
 	}
 	return conn, lock(ctx, conn, "pg_try_advisory_xact_lock", db.Database.StateName())
@@ -84,7 +85,7 @@ func lock(ctx context.Context, conn *pgx.Conn, function, slot string) error {
 		case time.Since(began) > lockFor:
 			return &hint.Error{
 				Reason: fmt.Sprintf("another walferry recovers slot %q, or repairs its topics", slot),
-				Hint:   "wait for it, or end it: SELECT pid FROM pg_locks WHERE locktype = 'advisory'",
+				Hint:   "wait for it, or end it: SELECT pid FROM pg_catalog.pg_locks WHERE locktype = 'advisory'",
 				Err:    ErrLocked,
 			}
 		}

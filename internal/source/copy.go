@@ -10,7 +10,7 @@ import (
 
 // ForgetPollerSQL deletes the progress of a poller, unless it is running.
 func ForgetPollerSQL(name string) string {
-	return "DELETE FROM walferry_poll.pollers WHERE name = " + quote.SQL(replication.QuoteLiteral(name)) + " AND expires < now()"
+	return "DELETE FROM walferry_poll.pollers WHERE name = " + quote.SQL(replication.QuoteLiteral(name)) + " AND expires < pg_catalog.now()"
 }
 
 // AdviceOnRival is for a configuration that would take rows from the poller with that name.

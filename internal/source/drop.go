@@ -5,6 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -35,7 +36,6 @@ type Removal struct {
 // DropObject returns a Removal that runs DROP. what is the object's type and quoted name, such as `table "outbox"`.
 func DropObject(conn *pgx.Conn, what, lost string) Removal {
 	return Removal{What: what, Lost: lost, Do: func(ctx context.Context) error {
-		_, err := conn.Exec(ctx, "DROP "+what)
-		return err
+		return searchpath.Exec(ctx, conn, "DROP "+what)
 	}}
 }

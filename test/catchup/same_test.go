@@ -3,6 +3,7 @@ package catchup
 import (
 	"errors"
 	"fmt"
+	"os"
 	"regexp"
 	"strconv"
 	"strings"
@@ -206,4 +207,27 @@ func TestReplay(t *testing.T) {
 		t.Errorf("the replay has used the stream:\n%s", l.pg.Log())
 	}
 	l.AwaitQuery("0", copies)
+}
+
+func TestARegclassIsPrintedAsInTheStream(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, "15", nil, small, toFile)
+	l.Exec("ALTER TABLE outbox ALTER aggregateid TYPE regclass USING aggregateid::regclass")
+	const transactions, rows = 40, 50
+	for range transactions {
+		l.Exec("INSERT INTO outbox SELECT gen_random_uuid(), 'order', 'business', 't', to_json(repeat('x', 1000)) FROM generate_series(1, $1::int)", rows)
+		l.Exec("CHECKPOINT")
+	}
+	p := l.Run()
+	l.CaughtUp()
+	p.AwaitOutput("caught up")
+	if read, _ := catchUpOf(p, "read_bytes").(float64); read == 0 {
+		t.Error("the readers have read nothing")
+	}
+	p.Stop()
+	lines, err := os.ReadFile(l.file)
+	l.Check(err)
+	if got := strings.Count(string(lines), `"business"`); got != transactions*rows {
+		t.Errorf("got %d keys without a schema, want %d", got, transactions*rows)
+	}
 }

@@ -45,7 +45,7 @@ func largeTransaction(version string) script {
 		if waits := d.Query("SELECT wait_event FROM pg_stat_activity WHERE pid = $1", pid); strings.HasPrefix(waits, "WalSender") {
 			t.Fatalf("the walsender is through with the transaction: %s", waits)
 		}
-		cure := fmt.Sprintf("SELECT pg_terminate_backend(%d)", pid)
+		cure := fmt.Sprintf("SELECT pg_catalog.pg_terminate_backend(%d)", pid)
 		d.names(all[0], "the walsender", `class="bad"`, fmt.Sprintf("the walsender, pid %d, sends nothing", pid), cure)
 		d.names(all[1], "the stall, on the standby", "Stalled: events wait", cure)
 		d.agree(all, fmt.Sprintf("the walsender, pid %d, sends nothing", pid), pid)

@@ -226,7 +226,7 @@ func frozenWalsender(t *testing.T, deploy func(options) *drill) {
 	pid := d.walsender()
 	d.freeze(pid)
 	d.write("order")
-	cure := fmt.Sprintf("SELECT pg_terminate_backend(%d)", pid)
+	cure := fmt.Sprintf("SELECT pg_catalog.pg_terminate_backend(%d)", pid)
 	d.names(all[0], "the walsender", `class="bad"`, "sends nothing", cure)
 	d.names(all[1], "the stall, on the standby", `class="bad"`, cure)
 	d.Do(1, "status", "stalled by", cure) // as on a host without walferry

@@ -58,7 +58,7 @@ func TestAFrozenWalsenderInABrowser(t *testing.T) {
 	s.write("order")
 	written := time.Now()
 	awaitText(t, leader, "/status", `"side":"old_walsender"`, `"state":"standby"`)
-	cure := fmt.Sprintf("<code>SELECT pg_terminate_backend(%d)</code>", pid)
+	cure := fmt.Sprintf("<code>SELECT pg_catalog.pg_terminate_backend(%d)</code>", pid)
 	browse(t, leader, "own-walsender", "Stalled: events wait", "session that has ended", cure)
 	awaitText(t, standby, "/", "session that has ended")
 	browse(t, standby, "standby", "Stalled: events wait", fmt.Sprint("figures are those of pid ", leader.PID()), cure)
@@ -77,7 +77,7 @@ func TestAFillingSlotInABrowser(t *testing.T) {
 	s.fill(57)
 	awaitText(t, p, "/status", `"held_back_by"`, `"left_seconds"`)
 	browse(t, p, "filling", "The slot is close to its limit", "89 % of the limit of 64 MiB", "at this rate", `<line class="limit"`, "57 MiB kept",
-		"<code>SELECT pg_terminate_backend("+pid+")</code>", "<td>"+s.Name+".order</td><td>1</td>", "0 open")
+		"<code>SELECT pg_catalog.pg_terminate_backend("+pid+")</code>", "<td>"+s.Name+".order</td><td>1</td>", "0 open")
 }
 
 // With -images, this test takes the pictures of the README.

@@ -61,7 +61,7 @@ func (p *pair) unsafe(value int) string {
 }
 
 var (
-	dropsLeftovers = regexp.MustCompile(`SELECT pg_drop_replication_slot\(slot_name\)[^;]*;`)
+	dropsLeftovers = regexp.MustCompile(`SELECT pg_catalog.pg_drop_replication_slot\(slot_name\)[^;]*;`)
 	advancesSlot   = regexp.MustCompile(`SELECT [^;\n]*pg_log_standby_snapshot[^;]*;`)
 )
 

@@ -21,7 +21,7 @@ func TestAFillingSlotAndItsTransactionAreNamed(t *testing.T) {
 	grant := "GRANT pg_read_all_stats TO " + s.Name
 	s.Do(1, "status", "keeps 89 % of its limit", named, grant, "pg_terminate_backend("+pid+")", "close to its limit")
 	s.Do(0, "status --ignore-halt")
-	s.Do(1, "doctor", named, grant, "SELECT pg_terminate_backend("+pid+");")
+	s.Do(1, "doctor", named, grant, "SELECT pg_catalog.pg_terminate_backend("+pid+");")
 	p.AwaitOutput("the slot keeps 8") // logged once from 80 % on, which the guard may see while the slot fills
 	awaitText(t, p, "/metrics", `walferry_slot_limit_bytes{database="shop"} 6.7108864e+07`, `walferry_slot_room_bytes{database="shop"} 7.`)
 	p.AwaitOutput("held back by the transaction of pid " + pid)

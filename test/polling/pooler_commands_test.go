@@ -24,6 +24,7 @@ func TestCommandsThroughPgBouncer(t *testing.T) {
 		w.dsn = "postgres://postgres@" + pooler.Addr() + "/" + w.Name + "?sslmode=disable"
 		commandsWork(w, way)
 		w.Do(0, "config new --source poll --table outbox -c - --dsn "+w.dsn, "by: "+way.name)
+		w.Do(0, "init --admin-dsn "+w.dsn, "seems to pass a pooler")
 		w.Do(1, "switch-to-wal", "a slot needs a direct connection", "PgBouncer")
 
 		service, err := pgx.Connect(t.Context(), w.dsn+"&default_query_exec_mode=simple_protocol")

@@ -40,7 +40,7 @@ init:
   enabled: true
   # More flags, such as --backfill or --no-backfill if the table has rows. Those two apply only to a database that is not set up yet.
   installArgs: []
-  # {name: SECRET, key: KEY} of an administrator's DSN, to create role, table and publication. The job for commands gets it too.
+  # {name: SECRET, key: KEY} of an administrator's DSN without a pooler, to create role, table and publication. The job for commands gets it too.
   adminDSN: {}
   # A backfill may need more. Give helm a --timeout to match.
   activeDeadlineSeconds: 240
@@ -61,7 +61,7 @@ prune:
   schedule: "17 3 * * *"
   keep: 7d
   args: []
-  # As in init, if walferry's role may not delete.
+  # {name: SECRET, key: KEY} of a DSN of the tables' owner, if walferry's role may not delete. Use no administrator: the tables' triggers run with this role.
   adminDSN: {}
   activeDeadlineSeconds: 21600
   resources:

@@ -238,7 +238,7 @@ func describe(slots []serverSlot, caution string) Leftover {
 func (l Leftover) withDrop() Leftover {
 	var calls []string
 	for _, slot := range l.Slots {
-		calls = append(calls, "pg_drop_replication_slot("+replication.QuoteLiteral(slot)+")")
+		calls = append(calls, "pg_catalog.pg_drop_replication_slot("+replication.QuoteLiteral(slot)+")")
 	}
 	l.Remove = []string{"SELECT " + strings.Join(calls, ", ") + ";"}
 	return l

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -20,14 +21,15 @@ const tableName = "walferry_readers.tables"
 // respect the others. It has a primary key, because a publication FOR ALL TABLES would otherwise forbid updates.
 const SchemaSQL = `DO $walferry$ BEGIN
   PERFORM pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('walferry_readers', 0));
-  IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = 'walferry_readers') THEN
+  IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname OPERATOR(pg_catalog.=) 'walferry_readers') THEN
     CREATE SCHEMA walferry_readers;
   END IF;
-  IF NOT EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname = 'walferry_readers' AND tablename = 'tables') THEN
+  IF NOT EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname OPERATOR(pg_catalog.=) 'walferry_readers'
+      AND tablename OPERATOR(pg_catalog.=) 'tables') THEN
     CREATE TABLE walferry_readers.tables (
-      reader text, outbox text, relation regclass, polls boolean NOT NULL, version integer NOT NULL DEFAULT 1,
-      system_id text NOT NULL DEFAULT '', parts bigint[] NOT NULL DEFAULT '{}',
-      passed bigint NOT NULL DEFAULT 0, held bigint[] NOT NULL DEFAULT '{}', why text NOT NULL DEFAULT '', withdrawals bigint NOT NULL DEFAULT 0,
+      reader pg_catalog.text, outbox pg_catalog.text, relation pg_catalog.regclass, polls boolean NOT NULL, version integer NOT NULL DEFAULT 1,
+      system_id pg_catalog.text NOT NULL DEFAULT '', parts bigint[] NOT NULL DEFAULT '{}',
+      passed bigint NOT NULL DEFAULT 0, held bigint[] NOT NULL DEFAULT '{}', why pg_catalog.text NOT NULL DEFAULT '', withdrawals bigint NOT NULL DEFAULT 0,
       deleted_rows bigint NOT NULL DEFAULT 0, dropped_partitions bigint NOT NULL DEFAULT 0, PRIMARY KEY (reader, outbox)
     );
     GRANT USAGE ON SCHEMA walferry_readers TO PUBLIC;
@@ -226,7 +228,7 @@ func AnnouncedSQL(poller string, relation uint32) string {
 
 // Remove deletes the entries of a database. It drops the table with the last entry, if the role owns it.
 func Remove(ctx context.Context, conn *pgx.Conn, db *config.Database) error {
-	_, err := conn.Exec(ctx, "DO "+replication.QuoteLiteral(fmt.Sprintf(`BEGIN
+	return searchpath.Exec(ctx, conn, "DO "+replication.QuoteLiteral(fmt.Sprintf(`BEGIN
 		PERFORM pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('walferry_readers', 0));
 		LOCK %s IN SHARE ROW EXCLUSIVE MODE;
 		DELETE FROM %[1]s WHERE reader = %s;
@@ -238,5 +240,4 @@ func Remove(ctx context.Context, conn *pgx.Conn, db *config.Database) error {
 			END;
 		END IF;
 	END`, tableName, replication.QuoteLiteral(NameOf(db)))))
-	return err
 }

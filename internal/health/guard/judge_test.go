@@ -82,7 +82,7 @@ func instanceCases() map[string]judgeCase {
 		"a dropped slot":            {Facts{Watch: &Watch{Dropped: true}}, "halted: the slot is lost", repair},
 		"the same, without a store": {
 			ask(Inquiry{Look: Look{Invalidated: true}}).withSlot().withoutStore(),
-			"halted: the slot is lost", "SELECT pg_drop_replication_slot('s'); walferry init --no-backfill --database shop",
+			"halted: the slot is lost", "SELECT pg_catalog.pg_drop_replication_slot('s'); walferry init --no-backfill --database shop",
 		},
 		"the same, during a halt":    {halt(Halt{Hint: "correct it"}).after(dropped), "halted: the slot is lost", repair},
 		"the same, after its repair": {session(Session{}).after(dropped), "unknown: the new slot", ""},
@@ -177,7 +177,7 @@ func commandCases() map[string]judgeCase {
 		"a stall that an outage explains": {
 			ask(Inquiry{Look: held, Broker: down, Store: down}).after(byBroker), "stalled by broker: NATS cannot be reached", "repair the",
 		},
-		"one that it does not explain": {ask(Inquiry{Look: held, Broker: down}).after(byWalsender), "stalled by walsender", "SELECT pg_terminate_backend(7)"},
+		"one that it does not explain": {ask(Inquiry{Look: held, Broker: down}).after(byWalsender), "stalled by walsender", "SELECT pg_catalog.pg_terminate_backend(7)"},
 	}
 }
 

@@ -78,7 +78,7 @@ func (r *Room) String() string {
 
 // Cure returns how to gain time.
 func (r *Room) Cure() string {
-	return fmt.Sprintf("if the disk of Postgres has the space, gain time with `ALTER SYSTEM SET max_slot_wal_keep_size = '%dMB'` and `SELECT pg_reload_conf()`",
+	return fmt.Sprintf("if the disk of Postgres has the space, gain time with `ALTER SYSTEM SET max_slot_wal_keep_size = '%dMB'` and `SELECT pg_catalog.pg_reload_conf()`",
 		int64(2*max(1, r.Used)*float64(r.Limit))>>20+1)
 }
 

@@ -80,7 +80,7 @@ const (
 func action(text string) advice { return advice{Step{Action: text}, text} }
 
 func terminate(pid string) advice {
-	statement := "SELECT pg_terminate_backend(" + pid + ")"
+	statement := "SELECT pg_catalog.pg_terminate_backend(" + pid + ")"
 	text := fmt.Sprintf("`%s`; if the process is stopped, also `kill -CONT %s` on the host of Postgres. No event is lost", statement, pid)
 	return advice{Step{SQL: statement}, text}
 }
@@ -118,7 +118,7 @@ func (d Deployment) acceptGap() advice {
 		return advice{Step{Command: d.command("init", "--accept-gap")}, missing + "`walferry init --accept-gap`" + effect}
 	}
 	next := d.run(effect, "init", "--no-backfill")
-	next.SQL = "SELECT pg_drop_replication_slot(" + replication.QuoteLiteral(d.Slot) + ")"
+	next.SQL = "SELECT pg_catalog.pg_drop_replication_slot(" + replication.QuoteLiteral(d.Slot) + ")"
 	next.text = missing + "After `" + next.SQL + "`, " + next.text
 	return next
 }

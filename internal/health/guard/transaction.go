@@ -110,7 +110,7 @@ func (t *Transaction) End() string {
 	if t.PID == 0 {
 		return quote.SQL("ROLLBACK PREPARED " + replication.QuoteLiteral(t.GID))
 	}
-	return fmt.Sprintf("SELECT pg_terminate_backend(%d)", t.PID)
+	return fmt.Sprintf("SELECT pg_catalog.pg_terminate_backend(%d)", t.PID)
 }
 
 // Cure returns how to end t.

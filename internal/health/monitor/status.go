@@ -107,7 +107,7 @@ const stalledAfter = 30 * time.Second
 
 // SynchronousStandby is the warning shown when Postgres treats walferry as a synchronous standby.
 const SynchronousStandby = "synchronous_standby_names takes walferry for a standby: " + SynchronousHarm + "; " +
-	"name the standbys instead of *: ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby1)'; SELECT pg_reload_conf()"
+	"name the standbys instead of *: ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby1)'; SELECT pg_catalog.pg_reload_conf()"
 
 // SynchronousHarm describes the consequences when Postgres treats walferry as a synchronous standby.
 const SynchronousHarm = "a COMMIT in any database may wait for Kafka, or return before a real standby has it"

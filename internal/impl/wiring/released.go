@@ -55,14 +55,27 @@ func (o Options) ConnConfig() (*pgx.ConnConfig, error) {
 	return o.settings().ConnConfig()
 }
 
-// ConnectSQL opens a regular (non-replication) connection to the database.
+// ConnectSQL opens a regular (non-replication) connection to the database. It has the search path of the role.
 func (o Options) ConnectSQL(ctx context.Context) (*pgx.Conn, error) {
-	return o.settings().ConnectSQL(ctx)
+	settings := o.settings()
+	cfg, err := settings.ConnConfig()
+	switch {
+	case err != nil:
+		return nil, err
+	case settings.Pooled:
+		return replication.ConnectPooled(ctx, cfg)
+	}
+	return replication.ConnectSQL(ctx, cfg)
 }
 
 // WithSQL opens a regular (non-replication) connection, calls do, and closes the connection.
 func (o Options) WithSQL(ctx context.Context, do func(*pgx.Conn) error) error {
-	return o.settings().WithSQL(ctx, do)
+	conn, err := o.ConnectSQL(ctx)
+	if err != nil {
+		return err
+	}
+	defer database.Disconnect(ctx, conn)
+	return do(conn)
 }
 
 // Limits returns the limits of the database.

@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -158,4 +159,12 @@ func hosts(cfg *pgx.ConnConfig) (all []string) {
 
 func listKey(cfg *pgx.ConnConfig) string {
 	return strings.Join(slices.Sorted(slices.Values(hosts(cfg))), ",")
+}
+
+// LocalPort returns the port of the client's end of conn, or 0 unless it uses TCP.
+func LocalPort(conn *pgx.Conn) int {
+	if addr, ok := conn.PgConn().Conn().LocalAddr().(*net.TCPAddr); ok {
+		return addr.Port
+	}
+	return 0
 }

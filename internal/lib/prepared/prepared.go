@@ -9,12 +9,13 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net"
 	"regexp"
 	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/lib/pghosts"
 )
 
 // replanAfter limits the age of a plan. Postgres keeps it while its tables grow, until they are analyzed.
@@ -54,23 +55,16 @@ func Enable(ctx context.Context, conn *pgx.Conn, settings map[string]string) {
 		values = append(values, settings[name])
 	}
 	anyPort := len(settings) == 0
-	set, err := conn.Exec(ctx, onPrimary+`/* walferry:own */ select set_config(name, value, false)
-		from unnest($1::text[], $2::text[]) as wanted(name, value)
-		where pg_backend_pid() = $3::bigint and ($4::boolean or inet_client_port() = $5::int)`,
-		names, values, conn.PgConn().PID(), anyPort, localPort(conn))
+	set, err := conn.Exec(ctx, onPrimary+`/* walferry:own */ select pg_catalog.set_config(name, value, false)
+		from unnest($1::pg_catalog.text[], $2::pg_catalog.text[]) as wanted(name, value)
+		where pg_catalog.pg_backend_pid() operator(pg_catalog.=) $3::bigint
+			and ($4::boolean or pg_catalog.inet_client_port() operator(pg_catalog.=) $5::int)`,
+		names, values, conn.PgConn().PID(), anyPort, pghosts.LocalPort(conn))
 	var known statements
 	if err == nil && set.RowsAffected() > 0 {
 		known = statements{}
 	}
 	data[dataKey] = known
-}
-
-// localPort returns 0 unless conn uses TCP.
-func localPort(conn *pgx.Conn) int {
-	if addr, ok := conn.PgConn().Conn().LocalAddr().(*net.TCPAddr); ok {
-		return addr.Port
-	}
-	return 0
 }
 
 // Statement returns SQL that runs sql. If ok is true, that is an EXECUTE, and the values for any parameters must follow

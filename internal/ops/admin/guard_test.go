@@ -14,7 +14,7 @@ import (
 )
 
 func TestThePageIsGreenOnlyWithEvidence(t *testing.T) {
-	stalled := &guard.Judgement{Verdict: guard.Stalled, Side: guard.Other, Reason: "it does not move", Cure: "`SELECT pg_terminate_backend(7)`"}
+	stalled := &guard.Judgement{Verdict: guard.Stalled, Side: guard.Other, Reason: "it does not move", Cure: "`SELECT pg_catalog.pg_terminate_backend(7)`"}
 	for name, test := range map[string]struct {
 		edit func(*bridge.Status)
 		want []string
@@ -22,7 +22,7 @@ func TestThePageIsGreenOnlyWithEvidence(t *testing.T) {
 		"flowing": {func(*bridge.Status) {}, []string{`class="good"`, "Flowing: caught up", "no limit: watch the disk"}},
 		"a standby whose leader stalls": {
 			func(s *bridge.Status) { s.State, s.Role, s.Progress = bridge.OnStandby, "standby", stalled },
-			[]string{`class="bad"`, "Stalled: events wait", "it does not move", "What to do: <code>SELECT pg_terminate_backend(7)</code>"},
+			[]string{`class="bad"`, "Stalled: events wait", "it does not move", "What to do: <code>SELECT pg_catalog.pg_terminate_backend(7)</code>"},
 		},
 		"blind": {
 			func(s *bridge.Status) {
@@ -40,7 +40,7 @@ func TestThePageIsGreenOnlyWithEvidence(t *testing.T) {
 				s.State, s.Room = bridge.Paused, &guard.Room{Limit: 512 << 20, Left: 57 << 20, Used: 0.89}
 				s.HeldBackBy = &guard.Transaction{PID: 4711, Application: "report", Seconds: 300}
 			},
-			[]string{`class="bad"`, "89 % of the limit of 512 MiB", `class="limit"`, "pid 4711", "5 min", "<code>SELECT pg_terminate_backend(4711)</code>", "max_slot_wal_keep_size"},
+			[]string{`class="bad"`, "89 % of the limit of 512 MiB", `class="limit"`, "pid 4711", "5 min", "<code>SELECT pg_catalog.pg_terminate_backend(4711)</code>", "max_slot_wal_keep_size"},
 		},
 		"catching up, between two batches": {
 			func(s *bridge.Status) { s.CatchUp = &monitor.CatchUp{Active: true, Left: 3 << 30, Seconds: 89.5} },

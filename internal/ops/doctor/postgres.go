@@ -95,7 +95,7 @@ func (p *postgres) checkSource(ctx context.Context, timeout time.Duration) {
 			p.ReplaceCure("close other connections, or raise the limit that the message names (docs/guides/providers.md#connections)")
 		}
 		if line := missingHBA(err, p.Config); line != "" {
-			p.ReplaceCure("add a line to pg_hba.conf, above those that reject: "+line, "SELECT pg_reload_conf();")
+			p.ReplaceCure("add a line to pg_hba.conf, above those that reject: "+line, "SELECT pg_catalog.pg_reload_conf();")
 		}
 		return
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
 )
@@ -68,7 +69,7 @@ func (t *pruner) measure(ctx context.Context, l leaf) (rows audit.Removal, remov
 		return t.audit.MeasureAll(ctx, l.from("true"), oldAndPassed)
 	}
 	sql := `/* walferry:removable */ select not exists (select ` + l.from("("+oldAndPassed+") is not true") + `)`
-	err = t.conn.QueryRow(ctx, sql).Scan(&removable)
+	err = searchpath.QueryRow(ctx, t.conn, sql).Scan(&removable)
 	return rows, removable, err
 }
 
@@ -77,6 +78,6 @@ func (t *pruner) delete(ctx context.Context, sql string) (audit.Removal, error) 
 	if t.audit.Compared() {
 		return t.audit.Measure(ctx, func(columns string) string { return sql + " returning " + columns })
 	}
-	done, err := t.conn.Exec(ctx, sql)
+	done, err := searchpath.ForEachRow(ctx, t.conn, sql, nil, nil, nil)
 	return audit.Removal{Rows: done.RowsAffected()}, err
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/proof/audit"
 )
@@ -63,9 +64,8 @@ func (t *pruner) deleteRows(ctx context.Context, l leaf) error {
 
 // checkRights fails if the role could not delete the rows of a leaf. EXPLAIN checks that, and runs nothing.
 func (t *pruner) checkRights(ctx context.Context, l leaf) error {
-	return t.transact(ctx, func(tx pgx.Tx) error {
-		_, err := tx.Exec(ctx, "explain delete "+l.fromStep(0)+" and "+t.age.Old+" and "+t.belowHorizon)
-		return err
+	return t.transact(ctx, func(pgx.Tx) error {
+		return searchpath.Exec(ctx, t.conn, "explain delete "+l.fromStep(0)+" and "+t.age.Old+" and "+t.belowHorizon)
 	})
 }
 
@@ -92,7 +92,7 @@ func (t *pruner) commitStep(ctx context.Context, l leaf, from string) (audit.Rem
 func (t *pruner) step(ctx context.Context, l leaf, from string) (deleted audit.Removal, stay staying, err error) {
 	count := fmt.Sprintf(`/* walferry:left */ select count(*) filter (where (%s) is not true) as undated,
 		count(*) filter (where %s and not %s) as not_passed %s`, t.age.Dated, t.age.Old, t.passed(l), from)
-	if err := t.conn.QueryRow(ctx, count).Scan(&stay.undated, &stay.kept[delivery.IsNotPassed]); err != nil {
+	if err := searchpath.QueryRow(ctx, t.conn, count).Scan(&stay.undated, &stay.kept[delivery.IsNotPassed]); err != nil {
 		return deleted, staying{}, err
 	}
 

@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/lib/searchpath"
 )
 
 // This file has the two transactions that keep writers waiting. DROP TABLE blocks all writers of the parent, so no rows
@@ -32,7 +34,7 @@ func (t *pruner) truncate(ctx context.Context, l leaf) error {
 			return err
 		}
 		// If TRUNCATE waited for its stronger lock, it could deadlock with an application.
-		if _, err := tx.Exec(ctx, "lock table "+l.Name+" nowait; truncate "+l.Name); err != nil {
+		if err := searchpath.Exec(ctx, t.conn, "lock table "+l.Name+" nowait; truncate "+l.Name); err != nil {
 			return err
 		}
 		return t.others.checkReleases(ctx, tx)
@@ -42,14 +44,14 @@ func (t *pruner) truncate(ctx context.Context, l leaf) error {
 // checkNoNewRow returns errRowsStay if a row was written since the pass began, because such a row has not been passed.
 // It gives way to any session that waits for the lock.
 func (t *pruner) checkNoNewRow(ctx context.Context, l leaf, pages int64) error {
-	waiters := fmt.Sprintf(`select from pg_catalog.pg_locks where relation = %d and not granted
+	waiters := fmt.Sprintf(`select from pg_catalog.pg_locks where relation = %d::oid and not granted
 		and database = (select oid from pg_catalog.pg_database where datname = current_database())`, l.OID)
 	for page := int64(0); page < pages; page += lockedPages {
 		sql := fmt.Sprintf(`/* walferry:new */ select count(*) as new_rows, exists (%s) as awaited %s and (%s) is not true`,
 			waiters, l.fromPages(page, lockedPages), t.passed(l))
 		var newRows int64
 		var awaited bool
-		err := t.conn.QueryRow(ctx, sql).Scan(&newRows, &awaited)
+		err := searchpath.QueryRow(ctx, t.conn, sql).Scan(&newRows, &awaited)
 		isLast := page+lockedPages >= pages
 		switch {
 		case err != nil:
@@ -73,7 +75,7 @@ func (t *pruner) dropIfEmpty(ctx context.Context, l leaf) error {
 		if now.pages > 0 {
 			return errRowsStay
 		}
-		if _, err := tx.Exec(ctx, "drop table "+l.Name); err != nil {
+		if err := searchpath.Exec(ctx, t.conn, "drop table "+l.Name); err != nil {
 			return err
 		}
 		return t.others.checkReleases(ctx, tx)

@@ -16,6 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -95,8 +96,8 @@ func (t *pruner) eachRow(ctx context.Context, from string, visit func(*row) erro
 		columns = append(columns, former.SQL())
 		into = append(into, &values, &older)
 	}
-	rows, _ := t.conn.Query(ctx, "/* walferry:rows */ select "+strings.Join(columns, ", ")+" "+from) // ForEachRow returns the error
-	_, err := pgx.ForEachRow(rows, into, func() error {
+	sql := "/* walferry:rows */ select " + strings.Join(columns, ", ") + " " + from
+	_, err := searchpath.ForEachRow(ctx, t.conn, sql, nil, into, func() error {
 		r.Class = 0
 		if len(class) > 0 {
 			r.Class = class[0]

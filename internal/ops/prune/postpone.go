@@ -73,9 +73,9 @@ func (t *pruner) expiringPartition(ctx context.Context, within time.Duration) (s
 func (t *pruner) afterNewestRow(ctx context.Context, bound string, index audit.IndexOrder) (time.Time, error) {
 	millis := `('x' || replace(left(age::text, 13), '-', ''))::bit(48)::bigint`
 	if t.outbox.TimeColumn != "" {
-		millis = `floor(extract(epoch from age::timestamptz) * 1000)`
+		millis = `floor(extract(epoch from age::timestamptz) * 1000::numeric)`
 	}
-	sql := fmt.Sprintf(`select greatest(%s + 1, 0)::bigint
+	sql := fmt.Sprintf(`select greatest(%s, -1)::bigint + 1
 		from (select (select %s from %s as t where %[2]s < %[4]s %s limit 1) as age) newest`,
 		millis, t.ageColumn(), t.name, replication.QuoteLiteral(bound), index.Descending())
 	var end int64

@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/replication"
 )
@@ -144,6 +145,6 @@ func (t *pruner) probe(ctx context.Context, sql string, into ...any) error {
 		if _, err := tx.Exec(ctx, byIndex); err != nil {
 			return err
 		}
-		return tx.QueryRow(ctx, "/* walferry:probe */ "+sql).Scan(into...)
+		return searchpath.QueryRow(ctx, t.conn, "/* walferry:probe */ "+sql).Scan(into...)
 	})
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -18,11 +19,12 @@ func (t *pruner) transact(ctx context.Context, do func(pgx.Tx) error) error {
 		// This is below the default of deadlock_timeout, so that a service's transaction never fails because of ours.
 		settings["lock_timeout"] = "100ms"
 	}
-	begin := "begin isolation level read committed; " + replication.LocalSettings(settings)
+	begin := "begin isolation level read committed; " + searchpath.Fixed + replication.LocalSettings(settings)
 	if t.audit.Compared() { // a crash must not bring back rows that are subtracted from the totals
 		begin += "select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'local'), true)"
 	}
-	return pgx.BeginTxFunc(ctx, t.conn, pgx.TxOptions{BeginQuery: begin}, func(tx pgx.Tx) error {
+	commit := searchpath.OfRole(t.conn) + "commit" // it runs the deferred triggers
+	return pgx.BeginTxFunc(ctx, t.conn, pgx.TxOptions{BeginQuery: begin, CommitQuery: commit}, func(tx pgx.Tx) error {
 		if t.background {
 			return do(tx)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/replication"
 )
@@ -36,7 +37,7 @@ func (r *recovery) connect(ctx context.Context) (*primary, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn, err := replication.ConnectSQL(ctx, cfg)
+	conn, err := searchpath.ConnectSQL(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/catchup"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 )
 
 // prepareCatchUp lets the role bound its readers, if there is an administrator. It tells the user what a catch-up still lacks: without it,
@@ -21,7 +22,7 @@ func (s *setup) prepareCatchUp(ctx context.Context) error {
 			return err
 		}
 		if missing {
-			if _, err := s.owner.Exec(ctx, catchup.GrantSQL(role)); err == nil { // or else the note has the statement
+			if err := searchpath.Exec(ctx, s.owner, catchup.GrantSQL(role)); err == nil { // or else the note has the statement
 				s.granted("let role " + s.role + " set temp_file_limit, to catch up")
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/impl/source/existing"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
@@ -23,7 +24,7 @@ func (s *setup) noteSources(ctx context.Context) error {
 	if err != nil || sql == "" {
 		return err
 	}
-	if _, err := s.owner.Exec(ctx, sql); err != nil {
+	if err := searchpath.Exec(ctx, s.owner, sql); err != nil {
 		return fmt.Errorf("note the sources of events in the comment of publication %q: %w", s.Database.Publication, err)
 	}
 	return nil
@@ -91,8 +92,9 @@ func printedNoteSQL(db config.Database) string {
 		lines = append(lines, literal(line))
 	}
 	statement := literal("COMMENT ON PUBLICATION " + replication.QuoteIdentifier(db.Publication) + " IS ")
-	return fmt.Sprintf(`EXECUTE %s || quote_literal(concat_ws(chr(10), (SELECT string_agg(line, chr(10))
-      FROM pg_catalog.pg_publication p, regexp_split_to_table(obj_description(p.oid, 'pg_publication'), chr(10)) line
-      WHERE pubname = %s AND NOT starts_with(line, %s)), %s))`,
+	return fmt.Sprintf(`EXECUTE pg_catalog.concat(%s, pg_catalog.quote_literal(pg_catalog.concat_ws(pg_catalog.chr(10),
+      (SELECT pg_catalog.string_agg(line, pg_catalog.chr(10))
+      FROM pg_catalog.pg_publication p, pg_catalog.regexp_split_to_table(pg_catalog.obj_description(p.oid, 'pg_publication'), pg_catalog.chr(10)) line
+      WHERE pubname OPERATOR(pg_catalog.=) %s AND NOT pg_catalog.starts_with(line, %s)), %s)))`,
 		statement, literal(db.Publication), literal(readers.NoteLabel(db.Slot)), strings.Join(lines, ", "))
 }

@@ -29,6 +29,6 @@ func (s *setup) checkSlotAge(ctx context.Context) error {
 	if !s.needsCheckpoint {
 		return err
 	}
-	return hint.Errorf(fmt.Sprintf("SELECT pg_drop_replication_slot(%s); -- if nobody else needs it. Then run `walferry init` again. "+
+	return hint.Errorf(fmt.Sprintf("SELECT pg_catalog.pg_drop_replication_slot(%s); -- if nobody else needs it. Then run `walferry init` again. "+
 		"If Patroni creates the slot again meanwhile, `walferry repair` publishes the older rows", replication.QuoteLiteral(s.slot.Name)), "%v", err)
 }

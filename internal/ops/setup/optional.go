@@ -21,8 +21,10 @@ func roleSQL(db config.Database, user string) string {
 	if db.Slot != "" {
 		create += " REPLICATION"
 	}
-	sql := optional("IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = " + replication.QuoteLiteral(user) + ") THEN\n  " + create + ";\nEND IF;")
-	sql += optional("EXECUTE 'GRANT CONNECT ON DATABASE ' || quote_ident(current_database()) || " + replication.QuoteLiteral(" TO "+role) + ";")
+	sql := optional("IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname OPERATOR(pg_catalog.=) " +
+		replication.QuoteLiteral(user) + ") THEN\n  " + create + ";\nEND IF;")
+	sql += optional("EXECUTE pg_catalog.concat('GRANT CONNECT ON DATABASE ', pg_catalog.quote_ident(pg_catalog.current_database()), " +
+		replication.QuoteLiteral(" TO "+role) + ");")
 	if db.AWSIAM {
 		sql += optional("GRANT rds_iam TO " + role + ";")
 	}

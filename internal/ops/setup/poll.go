@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
@@ -70,7 +71,7 @@ func (s *pollSetup) ensureSchema(ctx context.Context) error {
 	if s.Admin != nil {
 		sql += poll.GrantSQL(s.conn.Config().User)
 	}
-	if _, err := s.owner.Exec(ctx, sql); err != nil {
+	if err := searchpath.Exec(ctx, s.owner, sql); err != nil {
 		return s.explain(fmt.Errorf("create schema walferry_poll: %w", err), "GRANT CREATE ON DATABASE "+replication.QuoteIdentifier(s.server.Database)+" TO "+s.ownerRole())
 	}
 	created, err := s.db.Entry.Register(ctx, s.conn)
@@ -93,7 +94,7 @@ func (s *pollSetup) ensurePolledTables(ctx context.Context) error {
 func (s *pollSetup) ensurePolledTable(ctx context.Context, t *poll.Table, outbox config.Outbox) error {
 	name := t.SQLName()
 	run := func(report func(string), line, sql, right string) error {
-		if _, err := s.owner.Exec(ctx, "select pg_advisory_xact_lock(hashtextextended('walferry init', 0)); set local lock_timeout = '10s';"+sql); err != nil {
+		if err := searchpath.Exec(ctx, s.owner, lockInitSQL+"set local lock_timeout = '10s';"+sql); err != nil {
 			return s.explain(fmt.Errorf("set up table %s: %w", name, err), right)
 		}
 		report(line)
@@ -215,7 +216,7 @@ func polledTableSQL(t *poll.Table, outbox config.Outbox, version int) string {
 			create += ",\n  " + replication.QuoteIdentifier(name) + " " + cmp.Or(columns[name], "timestamptz")
 		}
 	}
-	return do(fmt.Sprintf("IF to_regclass(%s) IS NULL THEN\n%s\n);\n%s%s\nEND IF;", replication.QuoteLiteral(t.SQLName()), create, indexes, t.DDL().IndexSQL("")))
+	return do(fmt.Sprintf("IF pg_catalog.to_regclass(%s) IS NULL THEN\n%s\n);\n%s%s\nEND IF;", replication.QuoteLiteral(t.SQLName()), create, indexes, t.DDL().IndexSQL("")))
 }
 
 // do returns a DO statement with that body.

@@ -8,6 +8,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
@@ -51,12 +52,11 @@ func (s *setup) tryPublication(ctx context.Context) error {
 		return err
 	}
 	if !exists {
-		_, err = s.owner.Exec(ctx, publicationSQL(name, s.tables))
-		return err
+		return searchpath.Exec(ctx, s.owner, publicationSQL(name, s.tables))
 	}
 	missing, err := replication.Unpublished(ctx, s.owner, name, s.tables)
 	for i := 0; i < len(missing) && err == nil; i++ {
-		_, err = s.owner.Exec(ctx, addSQL(name, missing[i]))
+		err = searchpath.Exec(ctx, s.owner, addSQL(name, missing[i]))
 	}
 	return err
 }

@@ -62,20 +62,21 @@ DO {{.PublicationBlock}};
 // publicationBlock is the part of script that creates or extends the publication.
 var publicationBlock = template.Must(script.New("publication").Parse(`
 DECLARE
-  lock_timeout_before text := current_setting('lock_timeout');
+  lock_timeout_before pg_catalog.text := pg_catalog.current_setting('lock_timeout');
 BEGIN
 {{with .Published}}  -- Rows that open transactions have written to a table before it is published would be lost: the lock waits for them.
   -- If it fails with a lock timeout, run all of this again. Others can write to the tables again after the COMMIT.
   {{lockSQL .}};
-  PERFORM set_config('lock_timeout', lock_timeout_before, true);
-{{end}}  IF NOT EXISTS (SELECT FROM pg_catalog.pg_publication WHERE pubname = {{literal .Publication}}) THEN
+  PERFORM pg_catalog.set_config('lock_timeout', lock_timeout_before, true);
+{{end}}  IF NOT EXISTS (SELECT FROM pg_catalog.pg_publication WHERE pubname OPERATOR(pg_catalog.=) {{literal .Publication}}) THEN
     {{publicationSQL .Publication .Published}};
   END IF;
-{{range .Published}}  IF NOT EXISTS (SELECT FROM pg_catalog.pg_publication_tables WHERE pubname = {{literal $.Publication}} AND schemaname = {{literal .Schema}} AND tablename = {{literal .Name}}) THEN
+{{range .Published}}  IF NOT EXISTS (SELECT FROM pg_catalog.pg_publication_tables WHERE pubname OPERATOR(pg_catalog.=) {{literal $.Publication}}
+      AND schemaname OPERATOR(pg_catalog.=) {{literal .Schema}} AND tablename OPERATOR(pg_catalog.=) {{literal .Name}}) THEN
     {{addSQL $.Publication .}};
   END IF;
 {{end}}  -- This note makes a walferry with an older configuration wait at the first row of an added table.
-  IF (SELECT pg_has_role(pubowner, 'USAGE') FROM pg_catalog.pg_publication WHERE pubname = {{literal .Publication}}) THEN
+  IF (SELECT pg_catalog.pg_has_role(pubowner, 'USAGE') FROM pg_catalog.pg_publication WHERE pubname OPERATOR(pg_catalog.=) {{literal .Publication}}) THEN
     {{noteSQL .Database}};
   END IF;
 END `))
@@ -152,7 +153,8 @@ func readersSQL(db config.Database, conn *pgx.ConnConfig, guard scriptGuard) str
 	if !hasTables(db) {
 		return ""
 	}
-	register := "IF current_database() = " + replication.QuoteLiteral(conn.Database) + " THEN\n" + readers.RegisterSQL(&db) + "END IF;"
+	register := "IF pg_catalog.current_database() OPERATOR(pg_catalog.=) " + replication.QuoteLiteral(conn.Database) +
+		" THEN\n" + readers.RegisterSQL(&db) + "END IF;"
 	return "-- The readers of each outbox table. A row is deleted only when all of them have passed it.\n" +
 		guard.wrap(db, listTables, "WARNING", readers.SchemaSQL+optional(readers.GrantSQL(conn.User))+optional(register)) + "\n"
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -118,8 +119,7 @@ func (s *setup) publish(ctx context.Context, sql string, tables []replication.Ta
 					return err
 				}
 			}
-			_, err := tx.Exec(ctx, sql)
-			return err
+			return searchpath.Exec(ctx, s.owner, sql)
 		})
 		refused, ok := errors.AsType[*pgconn.PgError](err)
 		busy := ok && slices.Contains([]string{replication.LockNotAvailable, "40P01"}, refused.Code) // 40P01 is deadlock_detected

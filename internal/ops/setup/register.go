@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 )
 
 // Register lists a database that is set up as a reader of its tables, so that no other walferry deletes rows before it has passed them.
@@ -59,7 +60,7 @@ func (s *target) register(ctx context.Context, subscribersReady bool) error {
 	if s.Admin != nil {
 		sql += readers.GrantSQL(own.User)
 	}
-	if _, err := s.owner.Exec(ctx, sql); err != nil {
+	if err := searchpath.Exec(ctx, s.owner, sql); err != nil {
 		return fmt.Errorf("create schema walferry_readers: %w", err)
 	}
 	list, err := readers.Read(ctx, s.owner, &s.Database)

@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
@@ -79,7 +80,7 @@ func (s *target) grantPolling(ctx context.Context) error {
 		}
 	}
 	for _, sql := range grants {
-		if _, err := s.owner.Exec(ctx, sql); err != nil {
+		if err := searchpath.Exec(ctx, s.owner, sql); err != nil {
 			return s.explain(fmt.Errorf("let role %s poll: %w", s.role, err), "as the owner: "+sql)
 		}
 	}
@@ -128,7 +129,7 @@ func CountRows(ctx context.Context, db database.DB) (total int64, err error) {
 	if err := s.ResolveAll(ctx, s.owner); err != nil {
 		return 0, err
 	}
-	if _, err := s.owner.Exec(ctx, "begin read only; set local lock_timeout = '10s'; set local row_security = off"); err != nil {
+	if _, err := s.owner.Exec(ctx, "begin read only; set local lock_timeout = '10s'; set local row_security = off;"+searchpath.Fixed); err != nil {
 		return 0, err
 	}
 	connect := func(ctx context.Context) (*pgx.Conn, error) { return s.ConnectAs(ctx, s.owner.Config()) }
@@ -145,7 +146,7 @@ func (s *setup) countRows(ctx context.Context) (total int64, _ error) {
 		var n int64
 		exists, err := s.hasTable(ctx, t)
 		if exists {
-			err = s.owner.QueryRow(ctx, "/* walferry:count */ select count(*) from "+t.String()).Scan(&n)
+			err = searchpath.QueryRow(ctx, s.owner, "/* walferry:count */ select count(*) from "+t.String()).Scan(&n)
 		}
 		if err != nil {
 			return 0, fmt.Errorf("count the rows of table %s: %w", t, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -67,7 +68,7 @@ func (s *target) ensureRole(ctx context.Context, replicates bool) error {
 			if right.attributes != nil {
 				report = s.detail
 			}
-			if _, err = s.owner.Exec(ctx, right.grant); err == nil {
+			if err = searchpath.Exec(ctx, s.owner, right.grant); err == nil {
 				report(right.did)
 				change.created = change.created || right.grant == create
 				change.attributes = append(change.attributes, right.attributes...)
@@ -130,7 +131,7 @@ func (s *setup) grantSelect(ctx context.Context) error {
 			continue
 		}
 		sql := grantSQL("SELECT", t, s.role)
-		_, _ = s.owner.Exec(ctx, sql) // only the catalog tells: without a grant option, Postgres may just warn
+		_ = searchpath.Exec(ctx, s.owner, sql) // only the catalog tells: without a grant option, Postgres may just warn
 		switch granted, err := s.mayRead(ctx, t); {
 		case err != nil:
 			return err

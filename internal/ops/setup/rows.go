@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -80,8 +81,14 @@ func (s *setup) withRows(ctx context.Context, tables []replication.Table) (found
 		case !stored:
 		case !readable:
 			found = append(found, fmt.Sprintf("%s may have rows, which role %s cannot read", name, s.ownerRole()))
-		case ask("exists(select from " + name + ")"):
-			found = append(found, name+" has rows")
+		default:
+			var hasRows bool
+			err = searchpath.QueryRow(ctx, s.owner, "/* walferry:rows */ select exists(select from "+name+")").Scan(&hasRows)
+			if err != nil {
+				err = fmt.Errorf("look up rows of table %s: %w", name, err)
+			} else if hasRows {
+				found = append(found, name+" has rows")
+			}
 		}
 		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == replication.LockNotAvailable {
 			return nil, replication.LockedError(ctx, s.owner, name)

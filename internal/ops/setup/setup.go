@@ -10,6 +10,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/replication"
@@ -187,7 +188,7 @@ func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.O
 	if err := s.checkNewTable(ctx, database.Published(t)); err != nil {
 		return err
 	}
-	if _, err := s.owner.Exec(ctx, tableSQL(t, outbox, s.server.Version)); err != nil {
+	if err := searchpath.Exec(ctx, s.owner, tableSQL(t, outbox, s.server.Version)); err != nil {
 		schema := replication.QuoteIdentifier(t.Schema)
 		return s.explain(fmt.Errorf("create table %s: %w", name, err), "GRANT USAGE, CREATE ON SCHEMA "+schema+" TO "+s.ownerRole())
 	}

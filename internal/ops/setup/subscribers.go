@@ -190,8 +190,8 @@ func (g scriptGuard) wrap(db config.Database, t ownTables, level, sql string) st
 	for _, name := range database.OwnPublications(database.Settings{Database: db, Entries: g.entries}) {
 		own = append(own, literal(name))
 	}
-	return do(fmt.Sprintf(`IF EXISTS (SELECT FROM pg_catalog.pg_publication WHERE puballtables AND pubname NOT IN (%s))
-  AND NOT EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname = '%s' AND tablename = '%s') THEN
+	return do(fmt.Sprintf(`IF EXISTS (SELECT FROM pg_catalog.pg_publication WHERE puballtables AND pubname OPERATOR(pg_catalog.<>) ALL (ARRAY[%s]::pg_catalog.name[]))
+  AND NOT EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname OPERATOR(pg_catalog.=) '%s' AND tablename OPERATOR(pg_catalog.=) '%s') THEN
   RAISE %s 'schema %[2]s is not created, because its tables would stop the subscribers of a publication FOR ALL TABLES'
     USING HINT = 'Create them at each subscriber, without rows. Then print this script with --subscribers-ready.';
   RETURN;

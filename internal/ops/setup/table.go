@@ -16,12 +16,13 @@ import (
 
 // uuidv7 is an SQL expression that emulates uuidv7() of Postgres 18. It overwrites the first 6 bytes of a random UUID with the Unix time in
 // milliseconds, and changes the version from 4 to 7. Time-ordered IDs are inserted at the end of the primary key index, which stays in memory.
-const uuidv7 = `encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
-    PLACING substring(int8send((extract(epoch FROM clock_timestamp()) * 1000)::bigint) FROM 3) FROM 1 FOR 6), 52, 1), 53, 1), 'hex')::uuid`
+const uuidv7 = `pg_catalog.encode(pg_catalog.set_bit(pg_catalog.set_bit(overlay(pg_catalog.uuid_send(pg_catalog.gen_random_uuid())
+    PLACING substring(pg_catalog.int8send((extract(epoch FROM pg_catalog.clock_timestamp()) OPERATOR(pg_catalog.*) 1000)::bigint) FROM 3)
+    FROM 1 FOR 6), 52, 1), 53, 1), 'hex')::pg_catalog.uuid`
 
 // ownOrderSQL defines config.OwnOrder. A sequence would silently begin again in a table that is made with LIKE, or after a move by logical
 // replication, and the sequences of two tables cannot be compared.
-const ownOrderSQL = "timestamptz DEFAULT clock_timestamp()"
+const ownOrderSQL = "timestamptz DEFAULT pg_catalog.clock_timestamp()"
 
 // tableSQL returns the statement that creates an outbox table, for the given server_version_num.
 //

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -53,10 +54,13 @@ func (s *target) connect(ctx context.Context) error {
 	}
 	_, err = s.owner.Exec(ctx, `/* walferry:lock */ select pg_advisory_lock(hashtextextended('walferry init', 0))`)
 	if err != nil && ctx.Err() != nil {
-		return hint.Errorf("wait for it, or end it: SELECT pid FROM pg_locks WHERE locktype = 'advisory'", "another init or drop runs in this database")
+		return hint.Errorf("wait for it, or end it: SELECT pid FROM pg_catalog.pg_locks WHERE locktype = 'advisory'", "another init or drop runs in this database")
 	}
 	return err
 }
+
+// lockInitSQL keeps another init or drop out until the end of the transaction.
+const lockInitSQL = "select pg_advisory_xact_lock(pg_catalog.hashtextextended('walferry init', 0));"
 
 // connectOwner opens the connection that runs DDL. It logs in as the administrator if --admin-dsn is given, and otherwise as walferry's role.
 func (s *target) connectOwner(ctx context.Context) error {
@@ -74,7 +78,10 @@ func (s *target) connectOwner(ctx context.Context) error {
 		admin := s.Admin.Copy()
 		admin.Database = cmp.Or(own.Database, own.User) // Postgres' default is the name of the role
 		if s.owner, err = s.ConnectAs(ctx, admin); err != nil {
-			err = fmt.Errorf("as administrator %q: %w", admin.User, err)
+			return fmt.Errorf("as administrator %q: %w", admin.User, err)
+		}
+		if !searchpath.IsFixed(s.owner) && s.did != nil {
+			s.did("note: the administrator's DSN seems to pass a pooler, so functions of the application could run with its rights. Use the address of Postgres itself")
 		}
 	}
 	return err

@@ -7,6 +7,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -32,10 +33,11 @@ func ageIndexSQL(db config.Database, outbox config.Outbox, t replication.Table) 
 	if !db.Audit || outbox.TimeColumn == "" || outbox.External {
 		return ""
 	}
-	return do(fmt.Sprintf(`IF EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute ON attrelid = c.oid
-  WHERE c.oid = %s::regclass AND attname = %s AND pg_has_role(relowner, 'USAGE')
-    AND coalesce((SELECT sum(pg_relation_size(relid)) FROM pg_partition_tree(c.oid)), pg_relation_size(c.oid)) = 0
-    AND NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indkey[0] = attnum AND indpred IS NULL)) THEN
+	return do(fmt.Sprintf(`IF EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute ON attrelid OPERATOR(pg_catalog.=) c.oid
+  WHERE c.oid OPERATOR(pg_catalog.=) %s::pg_catalog.regclass AND attname OPERATOR(pg_catalog.=) %s AND pg_catalog.pg_has_role(relowner, 'USAGE')
+    AND coalesce((SELECT pg_catalog.sum(pg_catalog.pg_relation_size(relid)) FROM pg_catalog.pg_partition_tree(c.oid)),
+      pg_catalog.pg_relation_size(c.oid)) OPERATOR(pg_catalog.=) 0
+    AND NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid OPERATOR(pg_catalog.=) c.oid AND indkey[0] OPERATOR(pg_catalog.=) attnum AND indpred IS NULL)) THEN
   CREATE INDEX ON %s (%s);
 END IF;`, replication.QuoteLiteral(t.String()), replication.QuoteLiteral(outbox.TimeColumn), t, replication.QuoteIdentifier(outbox.TimeColumn)))
 }
@@ -72,7 +74,7 @@ func (s *target) prepareUpkeep(ctx context.Context) error {
 		if sql == "" {
 			continue
 		}
-		_, err := s.owner.Exec(ctx, "select pg_advisory_xact_lock(hashtextextended('walferry init', 0)); set local lock_timeout = '1s';"+sql)
+		err := searchpath.Exec(ctx, s.owner, lockInitSQL+"set local lock_timeout = '1s';"+sql)
 		switch {
 		case err != nil: // events can flow without it
 			s.did(fmt.Sprintf("warning: table %s is not prepared for the options audit and keep: %v", t, err))

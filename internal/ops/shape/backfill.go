@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -31,6 +32,7 @@ func (t *Table) BackfillAdvice(ctx context.Context) (Advice, error) {
 		for _, h := range t.Columns.Holds() {
 			if h.Sure && h.Reason == GivenUp { // a row that is not due yet would be left out forever
 				u.condition += " AND " + h.Condition()
+				u.qualified += " and " + h.Condition()
 			}
 		}
 		text += quote.Command(", as in `walferry init --backfill --where %s`", u.condition)
@@ -40,23 +42,28 @@ func (t *Table) BackfillAdvice(ctx context.Context) (Advice, error) {
 	if values := u.values.String(); values != "" {
 		text += ". The column is " + values
 	}
-	return Advice{Text: text, NotSent: u.condition}, nil
+	return Advice{Text: text, NotSent: u.qualified}, nil
 }
 
 // unsentRows describes the rows that a status does not call sent.
 type unsentRows struct {
 	condition string // "" if the table does not tell
+	qualified string // the condition for walferry's own queries
 	exact     bool   // all rows that meet the condition are still to be sent; otherwise some may be cancelled, for example
 	values    Tally
+}
+
+func exactly(condition string) unsentRows {
+	return unsentRows{condition: condition, qualified: condition, exact: true}
 }
 
 // unsent excludes the sent value instead of listing the others. The relay may still be running, and give a row a status that none has now.
 func (t *Table) unsent(ctx context.Context, c Column) (unsentRows, error) {
 	switch {
 	case c.IsBool():
-		return unsentRows{condition: c.SQL + " IS NOT TRUE", exact: true}, nil
+		return exactly(c.SQL + " IS NOT TRUE"), nil
 	case !c.isLabel():
-		return unsentRows{condition: c.SQL + " IS NULL", exact: true}, nil
+		return exactly(c.SQL + " IS NULL"), nil
 	}
 	v, err := t.Values(ctx, c)
 	u := unsentRows{values: v.Rows}
@@ -66,6 +73,7 @@ func (t *Table) unsent(ctx context.Context, c Column) (unsentRows, error) {
 	}
 	if sent != "" {
 		u.condition = c.SQL + " IS DISTINCT FROM " + replication.QuoteLiteral(sent)
+		u.qualified = "(" + c.SQL + searchpath.Equals(c.Kind) + replication.QuoteLiteral(sent) + ") is not true"
 		u.exact = v.allUnsentExcept(sent)
 	}
 	return u, err

@@ -43,12 +43,14 @@ type Use struct {
 }
 
 // Unsent returns the SQL condition for rows that are not marked as sent, or "" if no row is marked. It does not have progress.where.
-func (u Use) Unsent() string {
+func (t *Table) Unsent(u Use) string {
 	if !u.Progress.Marks() {
 		return ""
 	}
 	u.Progress.Where = ""
-	return (&poll.Table{Progress: u.Progress}).At(poll.Place{}).Pending()
+	polled := &poll.Table{Progress: u.Progress}
+	polled.Columns = map[string]poll.Column{u.Progress.Column: {Kind: t.Columns.Get(u.Progress.Column).Kind}}
+	return polled.At(poll.Place{}).Pending()
 }
 
 // Rows describes a number of rows that meet Unsent.
@@ -71,7 +73,7 @@ func (t *Table) Review(ctx context.Context, u Use) (found finding.List, err erro
 			"for its bytes, set outbox.bytea_key: bytes before the first event. A later change moves keys to other partitions")
 	}
 	if p.Marks() && !u.NoCounts {
-		found = append(found, t.ReviewTombstones(ctx, u.Tombstones, u.Unsent())...)
+		found = append(found, t.ReviewTombstones(ctx, u.Tombstones, t.Unsent(u))...)
 	}
 	open := t.Columns.Where(func(c Column) bool { return c.Name != p.Column && c.Name != p.SentAt && !c.In(p.Where) })
 	named := t.reviewHolds(ctx, &found, open.Holds(), u)
@@ -145,7 +147,7 @@ func (t *Table) reviewHolds(ctx context.Context, found *finding.List, holds []Ho
 	}
 	var counts []int64
 	if len(holds) > 0 && !u.NoCounts {
-		counts = t.Count(ctx, u.Unsent(), conditions...)
+		counts = t.Count(ctx, t.Unsent(u), conditions...)
 	}
 	for i, h := range holds {
 		if !h.Sure && (counts == nil || counts[i] == 0) {

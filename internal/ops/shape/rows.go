@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/dustin/go-humanize"
+
+	"github.com/walferry/walferry/internal/lib/searchpath"
 )
 
 // query returns the result of a SELECT on the table's rows. ok is false if the role may not read all of them, or if that takes too long.
@@ -17,7 +19,7 @@ func (t *Table) query(ctx context.Context, sql string) (rows [][][]byte, ok bool
 		begin, end = "savepoint walferry_shape;", "rollback to walferry_shape; release walferry_shape"
 	}
 	const settings = "set local row_security = off; set local jit = off; set local statement_timeout = '3s';"
-	results, err := t.conn.PgConn().Exec(ctx, "/* walferry:sample */ "+begin+settings+sql).ReadAll()
+	results, err := t.conn.PgConn().Exec(ctx, "/* walferry:sample */ "+begin+settings+searchpath.OfRole(t.conn)+sql).ReadAll()
 	_, _ = t.conn.Exec(ctx, end) // if it fails, so does the next statement
 	if err != nil {
 		return nil, false

@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -103,11 +104,13 @@ type Table struct {
 	partitioned bool
 }
 
-// columnsSQL leaves out generated columns, which Postgres does not publish by default.
-const columnsSQL = `/* walferry:columns */ select n::int - 1, c.oid, relkind = 'p', attname::text, quote_ident(attname),
-		regexp_replace(typoutput::text, '_?out$', ''), coalesce(pg_get_expr(adbin, adrelid), pg_get_expr(typdefaultbin, 0), ''), not (attnotnull or typnotnull),
-		attidentity <> '' or pg_get_expr(adbin, adrelid) like 'nextval(%' is true,
-		conkey = array[attnum] is true, (attnum = any(conkey) and cardinality(conkey) > 1) is true
+// columnsSQL leaves out generated columns, which Postgres does not publish by default. It needs the role's search path, so that the
+// names of extensions have no schema, as in uuid_generate_v4().
+const columnsSQL = `/* walferry:columns */ select n::int - 1, c.oid, relkind = 'p', attname::text, pg_catalog.quote_ident(attname),
+		regexp_replace(typoutput::text, '_?out$', ''),
+		coalesce(pg_catalog.pg_get_expr(adbin, adrelid), pg_catalog.pg_get_expr(typdefaultbin, 0), ''), not (attnotnull or typnotnull),
+		attidentity <> '' or pg_catalog.pg_get_expr(adbin, adrelid) like 'nextval(%' is true,
+		(conkey operator(pg_catalog.=) array[attnum]) is true, (attnum = any(conkey) and pg_catalog.cardinality(conkey) > 1) is true
 	from unnest($1::name[], $2::name[]) with ordinality as w(schema, name, n)
 	join pg_catalog.pg_namespace s on nspname = schema join pg_catalog.pg_class c on relnamespace = s.oid and relname = name and relkind in ('r', 'p')
 	join pg_catalog.pg_attribute on attrelid = c.oid and attnum > 0 and attgenerated = '' join pg_catalog.pg_type t on t.oid = atttypid
@@ -127,9 +130,8 @@ func Read(ctx context.Context, conn *pgx.Conn, names ...replication.Table) ([]*T
 	for _, name := range names {
 		tables, schemas, entries = append(tables, &Table{Name: name, conn: conn}), append(schemas, name.Schema), append(entries, name.Name)
 	}
-	rows, _ := conn.Query(ctx, columnsSQL, schemas, entries) // ForEachRow returns the error
 	targets := []any{&i, &oid, &partitioned, &c.Name, &c.SQL, &c.Kind, &c.Default, &c.Nullable, &c.Counted, &c.Key, &c.KeyPart}
-	_, err := pgx.ForEachRow(rows, targets, func() error {
+	_, err := searchpath.ForEachRow(ctx, conn, columnsSQL, []any{schemas, entries}, targets, func() error {
 		if strings.HasPrefix(c.Default, "NULL::") { // Postgres stores DEFAULT NULL if the type has a length
 			c.Default = ""
 		}

@@ -105,7 +105,7 @@ func (f *fitting) chooseCondition(ctx context.Context) {
 		}
 		conditions = append(conditions, h.Condition())
 		text := fmt.Sprintf("column %s seems to say %s, so progress.where publishes only rows with %s", f.use(h.Column).SQL, h.Meaning(), h.Condition())
-		if n := f.table.Count(ctx, u.Unsent(), h.Held()); n != nil {
+		if n := f.table.Count(ctx, f.table.Unsent(u), h.Held()); n != nil {
 			text += "; " + h.Extent(u.Rows(n[0]))
 		}
 		if h.Reason == shape.NotDue && h.Kind != "timestamptz" {

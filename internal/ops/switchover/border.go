@@ -58,7 +58,7 @@ func (s *switchover) finished(ctx context.Context, p *progress) (*Border, error)
 	case slot == nil && !p.fenced():
 		return nil, nil
 	case !p.fenced():
-		return nil, hint.Errorf(fmt.Sprintf("if nobody needs it: SELECT pg_drop_replication_slot(%s)", replication.QuoteLiteral(name)),
+		return nil, hint.Errorf(fmt.Sprintf("if nobody needs it: SELECT pg_catalog.pg_drop_replication_slot(%s)", replication.QuoteLiteral(name)),
 			"slot %q exists already, and does not begin where polling ends", name)
 	}
 	b, err := parseBorder(p.record.Switched)

@@ -28,6 +28,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/state"
@@ -135,7 +136,7 @@ func open(ctx context.Context, o Options) (*switchover, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn, err := replication.ConnectSQL(ctx, cfg) // unlike polling, the switch does not work through a pooler
+	conn, err := searchpath.ConnectSQL(ctx, cfg) // unlike polling, the switch does not work through a pooler
 	if pooler, ok := errors.AsType[*hint.Error](err); ok {
 		return nil, hint.Errorf("in dsn, "+pooler.Hint+". A running walferry need not be restarted for that",
 			"a slot needs a direct connection: %s", pooler.Reason)

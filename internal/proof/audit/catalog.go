@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -143,7 +144,7 @@ func (t *Table) ShowsUnsent(ctx context.Context, conn *pgx.Conn) (shows bool, _ 
 		undated += "::text not like '________-____-7%'"
 	}
 	sql := fmt.Sprintf("/* walferry:undated */ select bool_or(undated) is not true from (select %s as undated from %s limit 10000) first", undated, t.relation())
-	err := conn.QueryRow(ctx, sql).Scan(&shows)
+	err := searchpath.QueryRow(ctx, conn, sql).Scan(&shows)
 	return shows, err
 }
 

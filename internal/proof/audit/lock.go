@@ -11,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
@@ -63,7 +64,7 @@ func lockSQL(o Options) string {
 	function := "advisory_lock"
 	if o.Pooled { // a transaction keeps its session. Between its statements it has no snapshot, so it does not hold VACUUM back
 		settings = `begin isolation level read committed; set local idle_in_transaction_session_timeout = %d; set local lock_timeout = %d;
-			set local statement_timeout = 0;`
+			set local statement_timeout = 0;` + searchpath.Fixed
 		function = "advisory_xact_lock"
 	}
 	timeout := min(max(o.Timeout, time.Second), 24*time.Hour)

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
@@ -41,7 +42,7 @@ func (s *scanner) begin() string {
 	if s.paced { // without statistics, Postgres might sort all remaining rows in each step
 		maps.Copy(settings, map[string]string{"enable_seqscan": "off", "enable_bitmapscan": "off", "enable_sort": "off", "lock_timeout": "1s"})
 	}
-	return "set transaction isolation level repeatable read, read only;" + replication.LocalSettings(settings) + table.Lock(s.relation())
+	return "set transaction isolation level repeatable read, read only;" + searchpath.OfRole(s.conn) + replication.LocalSettings(settings) + table.Lock(s.relation())
 }
 
 // within returns an SQL condition that selects the rows of a Span, and none without a time.
@@ -49,7 +50,7 @@ func (s *scanner) within(ages Span) string {
 	age := s.column(s.age)
 	condition := age + " is not null"
 	if !s.hasTimeColumn() {
-		condition = "get_byte(uuid_send(" + age + "), 6) >> 4 = 7"
+		condition = "get_byte(pg_catalog.uuid_send(" + age + "), 6) >> 4 = 7"
 		if s.catalog.OID == 0 || s.ageColumn(&s.catalog).Output != "uuid_out" {
 			condition = age + "::text like '________-____-7___-____-____________'"
 			age = "lower(" + age + `::text) collate "C"`
@@ -93,7 +94,7 @@ func (s *scanner) scan(ctx context.Context, ages Span, delivered string, sums *p
 		return err
 	}
 	if !s.paced {
-		return pgx.BeginTxFunc(ctx, s.conn, pgx.TxOptions{IsoLevel: pgx.RepeatableRead}, func(pgx.Tx) error {
+		return pgx.BeginTxFunc(ctx, s.conn, pgx.TxOptions{BeginQuery: "begin isolation level repeatable read;" + searchpath.Fixed}, func(pgx.Tx) error {
 			return table.GivingWay(ctx, s.conn, s.connect, func() error { return read("true") })
 		})
 	}
@@ -149,8 +150,8 @@ func (s *scanner) selected(delivered string) string {
 			list = append(list, s.column(i))
 			continue
 		}
-		list = append(list, fmt.Sprintf("case when pg_column_size(%[1]s) < 8192 then %[1]s end, "+
-			"case when pg_column_size(%[1]s) >= 8192 then left(format('%%s', %[1]s), %[2]d) end", s.column(i), s.hashed))
+		list = append(list, fmt.Sprintf("case when pg_catalog.pg_column_size(%[1]s) < 8192 then %[1]s end, "+
+			"case when pg_catalog.pg_column_size(%[1]s) >= 8192 then left(pg_catalog.format('%%s', %[1]s), %[2]d) end", s.column(i), s.hashed))
 	}
 	return strings.Join(list, ", ")
 }
@@ -162,7 +163,7 @@ func (s *scanner) sum(ctx context.Context, sql string, sums *periods, onRow func
 	layout := decode.NewLayout(s.Table.Table, &ev)
 	read := s.readColumns()
 	ev.Layout = layout
-	results := s.conn.PgConn().Exec(ctx, sql)
+	results := s.conn.PgConn().Exec(ctx, searchpath.WithRole(s.conn, sql))
 	for results.NextResult() {
 		rows := results.ResultReader()
 		fields := rows.FieldDescriptions()

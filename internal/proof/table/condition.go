@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -25,6 +26,10 @@ func (s *Snapshot) CheckWhere(ctx context.Context, q Query) error {
 	if skips, err := s.Skips(ctx, q); skips || err != nil {
 		return err
 	}
+	if _, err := s.conn.Exec(ctx, searchpath.OfRole(s.conn)); err != nil {
+		return s.failed(ctx, q, err)
+	}
+	defer func() { _, _ = s.conn.Exec(ctx, searchpath.Fixed) }() // if it fails, so does the next statement
 	for _, sql := range []string{s.from(q, false), " from " + tableName(q.Table) + " as t where " + q.Where} {
 		_, err := s.conn.PgConn().Prepare(ctx, "", "select"+sql, nil)
 		if s.Err() != nil {

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/jackc/pgx/v5"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 )
 
 // Property is an SQL condition on a row t, and the variable that gets its value. NULL counts as false.
@@ -30,8 +30,8 @@ func (s *Snapshot) CountBy(ctx context.Context, q Query, properties []Property, 
 		targets = append(targets, p.Holds)
 		groups = append(groups, strconv.Itoa(len(targets)))
 	}
-	rows, _ := s.conn.Query(ctx, sql+s.from(q, only)+" group by "+strings.Join(groups, ", ")) // ForEachRow returns the error
-	_, err = pgx.ForEachRow(rows, targets, func() error {
+	sql += s.from(q, only) + " group by " + strings.Join(groups, ", ")
+	_, err = searchpath.ForEachRow(ctx, s.conn, sql, nil, targets, func() error {
 		visit(n)
 		return nil
 	})

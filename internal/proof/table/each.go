@@ -13,6 +13,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -67,7 +68,7 @@ func (s *Snapshot) ReadAll(ctx context.Context, queries []Query, visit func(row 
 
 // declareSQL returns the statements that declare the cursor. It has the tables' own columns only if values is true.
 func (r *reading) declareSQL(values bool) string {
-	sql := "declare walferry no scroll cursor for " + r.mergeSQL(r.queries, values)
+	sql := searchpath.WithRole(r.conn, "declare walferry no scroll cursor for "+r.mergeSQL(r.queries, values))
 	if slices.ContainsFunc(r.queries, func(q Query) bool { return q.ranges != "" }) {
 		return withRangeScans(sql)
 	}
@@ -115,7 +116,7 @@ func (s *Snapshot) prepare(ctx context.Context, q *Query, number int) (err error
 	}
 	probe := *q
 	probe.sorting = sorted // so that a wrong order column fails the first read, and not only the one that publishes
-	results := s.conn.PgConn().Exec(ctx, s.selectSQL(probe, true)+" limit 0")
+	results := s.conn.PgConn().Exec(ctx, searchpath.WithRole(s.conn, s.selectSQL(probe, true)+" limit 0"))
 	for results.NextResult() {
 		for i, f := range results.ResultReader().FieldDescriptions() {
 			if i >= firstColumn && q.selects(i-firstColumn) {
@@ -134,7 +135,7 @@ func (r *reading) run(ctx context.Context, sql string) (n int, err error) {
 		r.abridger.Row += rankDigits
 	}
 	defer func() { r.abridger.Large = Large{} }()
-	results := r.conn.PgConn().Exec(ctx, sql)
+	results := r.conn.PgConn().Exec(ctx, searchpath.WithRole(r.conn, sql))
 	for results.NextResult() {
 		for rows := results.ResultReader(); rows.NextRow(); {
 			n++
@@ -190,12 +191,12 @@ func (r *reading) readEach(ctx context.Context) error {
 		err = r.skipVisited(ctx)
 	}
 	for err == nil {
-		var results []*pgconn.Result
-		results, err = r.conn.PgConn().Exec(ctx, fmt.Sprintf("fetch %d from walferry", fetched)).ReadAll()
-		if err != nil || len(results[0].Rows) == 0 {
+		var rows [][][]byte
+		rows, err = r.fetch(ctx, fetched)
+		if err != nil || len(rows) == 0 {
 			break
 		}
-		for _, values := range results[0].Rows {
+		for _, values := range rows {
 			if err := r.readOne(ctx, values); err != nil {
 				return err
 			}
@@ -204,20 +205,29 @@ func (r *reading) readEach(ctx context.Context) error {
 	return err
 }
 
+// fetch returns the next n rows of the cursor.
+func (r *reading) fetch(ctx context.Context, n uint64) ([][][]byte, error) {
+	results, err := r.conn.PgConn().Exec(ctx, searchpath.WithRole(r.conn, fmt.Sprintf("fetch %d from walferry", n))).ReadAll()
+	if err != nil {
+		return nil, err
+	}
+	const afterSet = 1
+	return results[afterSet].Rows, nil
+}
+
 // skipVisited moves a new cursor past the rows that were visited. It fails unless the cursor begins with these rows,
 // which Postgres does not promise for an unsorted read.
 func (r *reading) skipVisited(ctx context.Context) error {
 	skipped := rowSet{seed: r.visited.seed}
 	for skipped.rows < r.visited.rows {
-		sql := fmt.Sprintf("fetch %d from walferry", min(fetched, r.visited.rows-skipped.rows))
-		results, err := r.conn.PgConn().Exec(ctx, sql).ReadAll()
+		rows, err := r.fetch(ctx, min(fetched, r.visited.rows-skipped.rows))
 		if err != nil {
 			return err
 		}
-		if len(results[0].Rows) == 0 {
+		if len(rows) == 0 {
 			break
 		}
-		for _, values := range results[0].Rows {
+		for _, values := range rows {
 			if _, err := r.load(values, nil); err != nil {
 				return err
 			}

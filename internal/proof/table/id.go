@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -39,7 +40,7 @@ func (s *Snapshot) try(ctx context.Context, q Query) (code string, _ error) {
 	if _, err := s.conn.Exec(ctx, "savepoint walferry_id"); err != nil {
 		return "", err
 	}
-	_, err := s.conn.Exec(ctx, "select"+s.from(q, false)+" limit 0")
+	err := searchpath.Exec(ctx, s.conn, "select"+s.from(q, false)+" limit 0")
 	if refused, ok := errors.AsType[*pgconn.PgError](err); ok {
 		_, _ = s.conn.Exec(ctx, "rollback to walferry_id") // if it fails, so does the next statement
 		return refused.Code, err
@@ -55,7 +56,7 @@ func WithKey(ctx context.Context, s *Snapshot, q Query, key []byte) (Query, erro
 		texts = append(texts, replication.QuoteLiteral(string(key)))
 	}
 	aggregateID := column(q.Table.Columns[decode.RoleAggregateID].Name)
-	q.Where = "format('%s', " + aggregateID + ") in (" + strings.Join(texts, ", ") + ")"
+	q.Where = "pg_catalog.format('%s', " + aggregateID + ") in (" + strings.Join(texts, ", ") + ")"
 	if skips, err := s.Skips(ctx, q); skips || err != nil {
 		return q, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -26,10 +27,10 @@ const rewrittenState = "WF003"
 // It is taken by a query, because LOCK TABLE would refuse a role that may read only some columns.
 func Lock(t replication.Table) string {
 	seen := fmt.Sprintf(`(select c.oid from pg_catalog.pg_class c where %s)`, Named(replication.QuoteLiteral(t.Schema), replication.QuoteLiteral(t.Name)))
-	present := replication.QuoteLiteral(t.String()) + "::regclass"
+	present := replication.QuoteLiteral(t.String()) + "::regclass::oid"
 	return "do " + replication.QuoteLiteral(fmt.Sprintf(`begin
 		perform from %s limit 0;
-		if exists (select from pg_catalog.pg_class where oid = %[2]s and relkind = 'r' and relfilenode = pg_relation_filenode(oid) and relname = %[5]s
+		if exists (select from pg_catalog.pg_class where oid = %[2]s and relkind = 'r' and relfilenode = pg_catalog.pg_relation_filenode(oid) and relname = %[5]s
 			and (select nspname from pg_catalog.pg_namespace s where s.oid = relnamespace) = %[6]s)
 		then
 			return; -- the test below is costly to plan, and says the same of a table without partitions
@@ -44,8 +45,8 @@ func Lock(t replication.Table) string {
 // sameFiles returns an SQL expression that is true if each relation in the array seen still has its file, and is the
 // table root or one of its partitions.
 func sameFiles(root, seen string) string {
-	return fmt.Sprintf(`(select bool_and(relfilenode = coalesce(pg_relation_filenode(oid), 0)
-			and (oid = %s or %[1]s in (select relid from pg_partition_ancestors(oid))))
+	return fmt.Sprintf(`(select bool_and(relfilenode = coalesce(pg_catalog.pg_relation_filenode(oid), 0)
+			and (oid = %s or %[1]s in (select relid::oid from pg_catalog.pg_partition_ancestors(oid))))
 		from pg_catalog.pg_class where oid = any(%[2]s))`, root, seen)
 }
 
@@ -56,7 +57,7 @@ func Intact(oid uint32, partitioned bool) string {
 	if partitioned {
 		return sameFiles(root, Tree(root))
 	}
-	return "exists (select from pg_catalog.pg_class where oid = " + root + " and relfilenode = pg_relation_filenode(oid))"
+	return "exists (select from pg_catalog.pg_class where oid = " + root + " and relfilenode = pg_catalog.pg_relation_filenode(oid))"
 }
 
 // Named returns a condition that row c of pg_class has a schema and a name, which are SQL. A join is much slower while the catalog is not
@@ -70,7 +71,7 @@ func Named(schema, name string) string {
 // catalog.
 func Tree(oid string) string {
 	return fmt.Sprintf(`array(with recursive tree(oid) as (select %s::oid union all
-		select unnest(array(select inhrelid from pg_catalog.pg_inherits where inhparent = tree.oid and not inhdetachpending
+		select pg_catalog.unnest(array(select inhrelid from pg_catalog.pg_inherits where inhparent = tree.oid and not inhdetachpending
 			and (select relispartition from pg_catalog.pg_class part where part.oid = inhrelid))) from tree) select oid from tree order by oid)`, oid)
 }
 
@@ -102,7 +103,7 @@ func Retry(read func() error) (err error) {
 // Snapshot.only.
 func (s *Snapshot) lockTable(ctx context.Context, q Query) (only bool, err error) {
 	if only, err = s.only(ctx, q); err == nil {
-		_, err = s.conn.Exec(ctx, Lock(replication.Table{Schema: q.Table.Schema, Name: q.Table.Name}))
+		err = searchpath.Exec(ctx, s.conn, Lock(replication.Table{Schema: q.Table.Schema, Name: q.Table.Name}))
 	}
 	return only, err
 }

@@ -32,7 +32,7 @@ func (s *Snapshot) mergeSQL(queries []Query, values bool) string {
 				columns = append(columns, "null")
 			}
 			// The tables may differ in their types. Unlike a cast, format prints each type as pgoutput does.
-			columns[i] = fmt.Sprintf("case when num_nulls(%s) = 0 then format('%%s', %[1]s) end collate \"C\"", columns[i])
+			columns[i] = TextSQL(columns[i]) + ` collate "C"`
 		}
 		if sorts {
 			columns = append(columns, s.sortKeys(q, byColumn))
@@ -75,7 +75,7 @@ func (s *Snapshot) sortKeys(q Query, byColumn bool) string {
 	case q.OrderColumn == "":
 		return written + ", 0::bigint"
 	}
-	return fmt.Sprintf("max(%s) over (%s), row_number() over (%[2]s)", written, s.orderBy(q)) // no row overtakes one before it in its table
+	return fmt.Sprintf("pg_catalog.max(%s) over (%s), row_number() over (%[2]s)", written, s.orderBy(q)) // no row overtakes one before it in its table
 }
 
 // union returns the UNION ALL of statements as a balanced tree. A list of thousands would exceed Postgres' stack.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -28,22 +29,22 @@ var writtenSQL = `/* walferry:original */ select c.oid, sum(pg_relation_size(p.o
 const earlySQL = `/* walferry:early */ with
 	born as materialized (select attrelid as part, xmin as xid, cmin::text::bigint as command from pg_catalog.pg_attribute
 		where attrelid = any(%[2]s) and attnum = -1),
-	root as (select * from born where part = $1),
+	root as (select * from born where part = $1::oid),
 	ddl as materialized (select own.cid::text::bigint + later as command from root join pg_catalog.pg_class c on c.oid = part, lateral (
-		select xmin, cmin, 0 from pg_catalog.pg_depend where refclassid = 'pg_catalog.pg_class'::regclass and refobjid = c.oid
-			and classid <> 'pg_catalog.pg_publication_rel'::regclass
+		select xmin, cmin, 0 from pg_catalog.pg_depend where refclassid = 'pg_catalog.pg_class'::regclass::oid and refobjid = c.oid
+			and classid <> 'pg_catalog.pg_publication_rel'::regclass::oid
 		union all select xmin, cmin, 0 from pg_catalog.pg_attribute where attrelid = reltoastrelid and attnum = -1
 		union all select xmin, cmin, generate_series(0, 1) -- the next command builds the index
 			from pg_catalog.pg_index where indrelid in (c.oid, reltoastrelid)) own(xid, cid, later) where own.xid = root.xid),
 	step(part, xid, cid, publishes) as materialized (
 		select prrelid, r.xmin, r.cmin, true from pg_catalog.pg_publication_rel r join pg_catalog.pg_publication p on p.oid = prpubid
-			where prrelid = $1 and pubname = $2
-		union all select part, i.xmin, i.cmin, false from born, pg_partition_ancestors(part) a join pg_catalog.pg_inherits i on inhrelid = a.relid
+			where prrelid = $1::oid and pubname = $2
+		union all select part, i.xmin, i.cmin, false from born, pg_catalog.pg_partition_ancestors(part) a join pg_catalog.pg_inherits i on inhrelid = a.relid::oid
 		union all select c.oid, named.xmin, named.cmin, false from root join pg_catalog.pg_class c on c.oid = part, lateral (
 			select xmin, cmin from pg_catalog.pg_type where oid = reltype
 			union all select xmin, cmin from pg_catalog.pg_namespace where oid = relnamespace) named
 			where age(named.xmin) between 0 and age(root.xid))
-	select exists (select from %[1]s t join step on step.part in ($1, t.tableoid) join born on born.part = t.tableoid,
+	select exists (select from %[1]s t join step on step.part in ($1::oid, t.tableoid) join born on born.part = t.tableoid,
 		lateral (select t.cmin::text::bigint, step.cid::text::bigint) as commands(of_row, of_step)
 		where t.ctid < '(1000,0)' and case
 			when t.xmin = step.xid then of_row <= of_step
@@ -61,7 +62,7 @@ func FollowedPublication(ctx context.Context, conn *pgx.Conn, publication string
 	var written, rowsTell, hasEarlyRow bool
 	err := conn.QueryRow(ctx, writtenSQL, t.Schema, t.Name).Scan(&oid, &written, &rowsTell)
 	if err == nil && written && rowsTell {
-		err = conn.QueryRow(ctx, fmt.Sprintf(earlySQL, t, Tree("$1")), oid, publication).Scan(&hasEarlyRow)
+		err = searchpath.QueryRow(ctx, conn, fmt.Sprintf(earlySQL, t, Tree("$1")), oid, publication).Scan(&hasEarlyRow)
 	}
 	if err != nil {
 		return false, fmt.Errorf("look for rows of %s from before it was published: %w", t, err)
@@ -83,7 +84,7 @@ const removedSQL = `/* walferry:removed */ with
 	first_rows as materialized (select tableoid as part from %[1]s where ctid = '(0,1)'),
 	counts as materialized (select tableoid as part, count(*) as present from %[1]s group by tableoid)
 	select exists (select from pg_catalog.pg_class p,
-		lateral (select pg_relation_size(p.oid) > 0 and p.oid not in (select part from first_rows)) as file(lacks_first)
+		lateral (select pg_catalog.pg_relation_size(p.oid) > 0 and p.oid not in (select part from first_rows)) as file(lacks_first)
 		where p.oid = any(%[2]s) and relkind = 'r' and case
 			when relfilenode <> p.oid or pg_stat_get_tuples_deleted(p.oid) > 0 then true
 			when lacks_first and pg_stat_get_tuples_updated(p.oid) = 0 then true
@@ -97,7 +98,7 @@ func KeepsEarlyRows(ctx context.Context, conn *pgx.Conn, publication string, t r
 	var bornPublished, removed bool
 	err := conn.QueryRow(ctx, bornPublishedSQL, t.String(), publication).Scan(&bornPublished)
 	if err == nil && !bornPublished {
-		err = conn.QueryRow(ctx, fmt.Sprintf(removedSQL, t, Tree("$1::regclass")), t.String()).Scan(&removed)
+		err = searchpath.QueryRow(ctx, conn, fmt.Sprintf(removedSQL, t, Tree("$1::regclass")), t.String()).Scan(&removed)
 	}
 	if err != nil {
 		return false, fmt.Errorf("check whether rows of %s were removed: %w", t, err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
@@ -142,7 +143,7 @@ func (q *Query) read(values [][]byte) (broken *RowError, err error) {
 func (s *Snapshot) Count(ctx context.Context, q Query) (n int64, err error) {
 	only, err := s.lock(ctx, q)
 	if err == nil {
-		err = s.conn.QueryRow(ctx, s.countSQL(q, only)).Scan(&n)
+		err = searchpath.QueryRow(ctx, s.conn, s.countSQL(q, only)).Scan(&n)
 	}
 	if err != nil {
 		return 0, s.failed(ctx, q, err)
@@ -154,7 +155,7 @@ func (s *Snapshot) Count(ctx context.Context, q Query) (n int64, err error) {
 func (s *Snapshot) CountUpTo(ctx context.Context, q Query, limit int) (n int64, err error) {
 	only, err := s.lock(ctx, q)
 	if err == nil {
-		err = s.conn.QueryRow(ctx, fmt.Sprintf("select count(*) from (select%s limit %d) found", s.from(q, only), limit)).Scan(&n)
+		err = searchpath.QueryRow(ctx, s.conn, fmt.Sprintf("select count(*) from (select%s limit %d) found", s.from(q, only), limit)).Scan(&n)
 	}
 	if err != nil {
 		return 0, s.failed(ctx, q, err)
@@ -169,7 +170,7 @@ func (s *Snapshot) Newest(ctx context.Context, q Query) (xid uint64, err error) 
 	only, err := s.lock(ctx, q)
 	if err == nil {
 		older := Query{Table: q.Table}
-		err = s.conn.QueryRow(ctx, fmt.Sprintf("select coalesce(max(%s), 0)%s and %[1]s between 3 and %[3]d",
+		err = searchpath.QueryRow(ctx, s.conn, fmt.Sprintf("select coalesce(max(%s), 0)%s and %[1]s between 3 and %[3]d",
 			s.xminSQL(), s.from(older, only), q.Since-1)).Scan(&xid)
 	}
 	if err != nil {
@@ -195,9 +196,9 @@ func (s *Snapshot) Updates(ctx context.Context, q Query) (n int64, reset string,
 	}
 	name := replication.QuoteLiteral(tableName(q.Table))
 	if only {
-		return n, fmt.Sprintf("SELECT pg_stat_reset_single_table_counters(%s::regclass)", name), nil
+		return n, fmt.Sprintf("SELECT pg_catalog.pg_stat_reset_single_table_counters(%s::regclass)", name), nil
 	}
-	return n, fmt.Sprintf("SELECT pg_stat_reset_single_table_counters(relid) FROM pg_partition_tree(%s)", name), nil
+	return n, fmt.Sprintf("SELECT pg_catalog.pg_stat_reset_single_table_counters(relid) FROM pg_catalog.pg_partition_tree(%s)", name), nil
 }
 
 // ErrForbidden is the cause of an error if the role may not read all rows of a table.

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -41,14 +42,14 @@ var settings = map[string]string{
 // "" takes a new snapshot.
 func Open(ctx context.Context, cfg *pgx.ConnConfig, exported string) (*Snapshot, error) {
 	connect := func(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-		return replication.ConnectToRead(ctx, cfg, settings)
+		return searchpath.ConnectToRead(ctx, cfg, settings)
 	}
 	return open(ctx, connect, cfg, exported, "")
 }
 
 // OpenPooled is Open for a connection that may pass a pooler in transaction mode.
 func OpenPooled(ctx context.Context, cfg *pgx.ConnConfig, exported string) (*Snapshot, error) {
-	return open(ctx, replication.ConnectPooled, cfg, exported, "; "+replication.LocalSettings(settings)+" set local lock_timeout = '10s'")
+	return open(ctx, searchpath.ConnectPooled, cfg, exported, "; "+searchpath.Fixed+replication.LocalSettings(settings)+" set local lock_timeout = '10s'")
 }
 
 // open makes a Snapshot. set is SQL that follows the beginning of its transaction.

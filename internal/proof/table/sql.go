@@ -45,7 +45,7 @@ func (s *Snapshot) xminSQL() string {
 
 // TextSQL returns an SQL expression for a value as Postgres prints it, or NULL. A cast to text may give another text.
 func TextSQL(value string) string {
-	return fmt.Sprintf("case when num_nulls(%s) = 0 then format('%%s', %[1]s) end", value)
+	return fmt.Sprintf("case when pg_catalog.num_nulls(%s) = 0 then pg_catalog.format('%%s', %[1]s) end", value)
 }
 
 // Order is the sort order in which outbox rows are read.
@@ -122,7 +122,7 @@ func (q *Query) selects(i int) bool {
 
 const (
 	commitTime   = "pg_xact_commit_timestamp(t.xmin)"
-	commitMicros = "(extract(epoch from " + commitTime + ") * 1000000)::bigint"
+	commitMicros = "(extract(epoch from " + commitTime + ") * 1000000::numeric)::bigint"
 )
 
 func (s *Snapshot) orderBy(q Query) string {
@@ -164,7 +164,7 @@ func (s *Snapshot) from(q Query, only bool) string {
 		where = append(where, fmt.Sprintf("t.xmin = '%d'", q.Of.XID))
 	}
 	if q.at != nil {
-		where = append(where, fmt.Sprintf("t.tableoid = %d and t.ctid = '%s'", q.at.tableOID, q.at.ctid))
+		where = append(where, fmt.Sprintf("t.tableoid = %d::oid and t.ctid = '%s'", q.at.tableOID, q.at.ctid))
 	}
 	return " from " + rows + " where " + strings.Join(where, " and ")
 }

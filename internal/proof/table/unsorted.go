@@ -59,11 +59,11 @@ func (s *Snapshot) rankSQL(q Query, orderType uint32) string {
 	case 0, pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID: // 0: there is no order column, so that the value is NULL
 		value = "int8send(" + value + "::bigint)"
 	case pgtype.TimestamptzOID:
-		value = "timestamptz_send(" + value + ")"
+		value = "pg_catalog.timestamptz_send(" + value + ")"
 	case pgtype.TimestampOID:
-		value = "timestamp_send(" + value + ")"
+		value = "pg_catalog.timestamp_send(" + value + ")"
 	case pgtype.DateOID:
-		value = "date_send(" + value + ") || int4send(0)"
+		value = "pg_catalog.date_send(" + value + ") || int4send(0)"
 	default:
 		return ""
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -189,7 +190,7 @@ func keepSession(ctx context.Context, conn *pgx.Conn) error {
 	if conn.PgConn().TxStatus() != idle {
 		return nil
 	}
-	_, err := conn.Exec(ctx, "begin isolation level read committed; "+replication.LocalSettings(map[string]string{"jit": "off"}))
+	_, err := conn.Exec(ctx, "begin isolation level read committed; "+searchpath.Fixed+replication.LocalSettings(map[string]string{"jit": "off"}))
 	return err
 }
 

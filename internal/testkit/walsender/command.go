@@ -157,7 +157,7 @@ func (c *Session) query(sql string) {
 	if len(list) == 0 {
 		c.Send(&pgproto3.EmptyQueryResponse{})
 	}
-	for result := range c.results(list) {
+	for result := range c.withoutPath(list) {
 		if result.stream {
 			return
 		}

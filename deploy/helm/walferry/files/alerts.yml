@@ -224,7 +224,7 @@ groups:
           description: synchronous_standby_names takes walferry for a standby, in most cases because it is *. That concerns all databases of the server.
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferrysynchronousstandby
           runbook: >-
-            Name the standbys: ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby1)'; SELECT pg_reload_conf().
+            Name the standbys: ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby1)'; SELECT pg_catalog.pg_reload_conf().
             Their names are in pg_stat_replication (application_name).
 
       - alert: WalferryStuck

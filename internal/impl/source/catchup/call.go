@@ -31,7 +31,7 @@ func timeToRead(from, to event.LSN) time.Duration {
 func (c *conn) late(limit time.Duration) error {
 	return &hint.Error{
 		Err: errLate, Reason: fmt.Sprintf("a process of the catch-up, pid %d, has not answered within %s", c.pid, limit),
-		Hint: fmt.Sprintf("if it still exists, its copy of the slot keeps WAL: `SELECT pg_terminate_backend(%d)`; "+
+		Hint: fmt.Sprintf("if it still exists, its copy of the slot keeps WAL: `SELECT pg_catalog.pg_terminate_backend(%d)`; "+
 			"if it is stopped, also `kill -CONT %[1]d` on the host of Postgres", c.pid),
 	}
 }

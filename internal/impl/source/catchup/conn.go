@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -61,7 +62,7 @@ func connect(ctx context.Context, config func() (*pgx.ConnConfig, error)) (*conn
 	patience := strconv.FormatInt(serverPatience.Milliseconds(), 10)
 	connecting, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
-	c.Conn, err = replication.ConnectToRead(connecting, cfg, map[string]string{"work_mem": "4MB", "tcp_user_timeout": patience, "idle_session_timeout": patience})
+	c.Conn, err = searchpath.ConnectToRead(connecting, cfg, map[string]string{"work_mem": "4MB", "tcp_user_timeout": patience, "idle_session_timeout": patience})
 	if err != nil {
 		return nil, err
 	}

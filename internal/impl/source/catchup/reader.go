@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -64,7 +65,10 @@ func (l *Leg) start(ctx context.Context, reader *conn, to event.LSN, done func()
 
 // changes decodes the copy up to an LSN. options are the names and values for pgoutput.
 func (c *conn) changes(ctx context.Context, to event.LSN, options [][2]string) *pgconn.ResultReader {
-	sql, args := `/* walferry:changes */ select data from pg_logical_slot_get_binary_changes($1, $2::pg_lsn, null`, [][]byte{[]byte(c.slot), []byte(to.String())}
+	// pgoutput prints a regclass by the search path. So an argument restores the role's path, after the statement has been parsed.
+	sql := `/* walferry:changes */ select data from pg_logical_slot_get_binary_changes(
+		case when ` + searchpath.OfRoleCall(c.Conn) + ` is not null then $1::name end, $2::pg_lsn, null`
+	args := [][]byte{[]byte(c.slot), []byte(to.String())}
 	for _, option := range options {
 		args = append(args, []byte(option[0]), []byte(option[1]))
 		sql += fmt.Sprintf(", $%d::text, $%d::text", len(args)-1, len(args))

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source/known"
 	"github.com/walferry/walferry/internal/state"
@@ -26,7 +27,7 @@ func emptyPayloads(ctx context.Context, db database.DB, conn *pgx.Conn, values s
 			return nil, err
 		}
 		var found bool
-		err = conn.QueryRow(ctx, fmt.Sprintf("/* walferry:payloads */ select exists (select from %s t where t.%s is null and t.%s is not null and (%s))",
+		err = searchpath.QueryRow(ctx, conn, fmt.Sprintf("/* walferry:payloads */ select exists (select from %s t where t.%s is null and t.%s is not null and (%s))",
 			quoted(change.Table), replication.QuoteIdentifier(change.Column), replication.QuoteIdentifier(change.Was), waits)).Scan(&found)
 		if renamedOrForbidden := match.SQLState("42"); err != nil && !renamedOrForbidden(err) {
 			return nil, fmt.Errorf("look for rows of table %s without a value in the new payload column: %w", change.Table, err)
@@ -61,6 +62,6 @@ func waitingSQL(ctx context.Context, db database.DB, conn *pgx.Conn, values stat
 	oldest, _, _ := table.SnapshotLimits(c.Snapshot)
 	// In the WAL, a row that is older than the new column lacks it, and is published from the former one.
 	return fmt.Sprintf(`age(t.xmin) between 0 and least(age('%d'::xid8::xid),
-		(select age(a.xmin) from pg_catalog.pg_attribute a where attrelid = %s::regclass and attname = %s))`,
+		(select age(a.xmin) from pg_catalog.pg_attribute a where attrelid = %s::regclass::oid and attname = %s))`,
 		oldest, replication.QuoteLiteral(quoted(change.Table)), replication.QuoteLiteral(change.Column)), nil
 }

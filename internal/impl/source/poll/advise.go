@@ -75,7 +75,7 @@ func (d *Database) Advise(ctx context.Context, conn *pgx.Conn, t *Table) (found 
 // indexed asks the planner whether it can find the pending rows without reading others, and sort them without reading all.
 func (t *Table) indexed(ctx context.Context, conn *pgx.Conn) (bool, error) {
 	plan := func(rest string) (string, error) {
-		rows, err := run(ctx, conn, reading+alongIndex+"explain (format yaml) select t.xmin from "+t.from()+rest)
+		rows, err := runWithRolePath(ctx, conn, reading+alongIndex+"explain (format yaml) select t.xmin from "+t.from()+rest)
 		if err != nil {
 			return "", err
 		}
@@ -127,7 +127,7 @@ func (d *Database) diagnoseTable(ctx context.Context, conn *pgx.Conn, t *Table) 
 	case dead >= bloated && dead > live/5:
 		found.Add(finding.Warning, "bloat", fmt.Sprintf("table %s has about %s dead rows, and %s live ones", name, humanize.Comma(dead), humanize.Comma(live)),
 			"polls step over them until VACUUM removes them, which it cannot do while an older transaction or slot exists",
-			"SELECT pid, xact_start FROM pg_stat_activity WHERE backend_xmin IS NOT NULL ORDER BY age(backend_xmin) DESC LIMIT 3;", "VACUUM "+name+";")
+			"SELECT pid, xact_start FROM pg_catalog.pg_stat_activity WHERE backend_xmin IS NOT NULL ORDER BY pg_catalog.age(backend_xmin) DESC LIMIT 3;", "VACUUM "+name+";")
 	default:
 		found.OK("bloat", "table %s has about %s dead rows", name, humanize.Comma(dead))
 	}

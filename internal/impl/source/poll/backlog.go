@@ -24,7 +24,7 @@ func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits
 		}
 		d.follow(r.Places)
 		// It advances nothing, so it needs no table.Lock: after a rewrite, the next look finds the rows.
-		rows, err := run(ctx, conn, also(reading, toLocalZone)+"select "+t.At(r.Places[t.Name()]).anyPending())
+		rows, err := runWithRolePath(ctx, conn, also(reading, toLocalZone)+"select "+t.At(r.Places[t.Name()]).anyPending())
 		if err != nil {
 			return r, false, t.explainRead(ctx, conn, err)
 		}

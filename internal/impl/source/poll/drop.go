@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
@@ -96,16 +97,15 @@ func (s Source) doubtedMarks(ctx context.Context, conn *pgx.Conn) (*Table, error
 
 // DropTable drops an outbox table. It also drops the functions of polling's triggers on it, unless another table uses them or another role owns them.
 func DropTable(ctx context.Context, conn *pgx.Conn, t replication.Table) error {
-	_, err := conn.Exec(ctx, "do "+literal(fmt.Sprintf(`declare functions oid[]; unused regprocedure;
+	return searchpath.Exec(ctx, conn, "do "+literal(fmt.Sprintf(`declare functions oid[]; unused regprocedure;
 	begin
-		select array_agg(tgfoid) into functions from pg_catalog.pg_trigger join pg_catalog.pg_proc p on p.oid = tgfoid
-			where tgrelid = %s::regclass and tgname in (%s, %s) and starts_with(proname, tgname);
+		select pg_catalog.array_agg(tgfoid) into functions from pg_catalog.pg_trigger join pg_catalog.pg_proc p on p.oid = tgfoid
+			where tgrelid = %s::regclass::oid and tgname in (%s, %s) and pg_catalog.starts_with(proname, tgname);
 		drop table %s;
 		for unused in select oid from pg_catalog.pg_proc p where oid = any(functions) and pg_has_role(proowner, 'usage')
 			and not exists (select from pg_catalog.pg_trigger where tgfoid = p.oid)
 		loop
-			execute 'drop function ' || unused;
+			execute 'drop function ' || unused::text;
 		end loop;
 	end`, literal(t.String()), literal(stampTrigger), literal(notifyTrigger), t)))
-	return err
 }

@@ -17,15 +17,15 @@ type Entry struct{ Name string }
 
 // Read returns the Record. It fails with ErrNotSetUp if there is none.
 func (e Entry) Read(ctx context.Context, conn *pgx.Conn) (Record, error) {
-	rows, err := conn.PgConn().Exec(ctx, `select to_jsonb(p) || jsonb_build_object('held', expires > clock_timestamp())
-		from walferry_poll.pollers p where name = `+literal(e.Name)).ReadAll()
+	rows, err := run(ctx, conn, `select to_jsonb(p) || jsonb_build_object('held', expires > clock_timestamp())
+		from walferry_poll.pollers p where name = `+literal(e.Name))
 	switch {
 	case err != nil:
 		return Record{}, e.explain(conn, err)
-	case len(rows[0].Rows) == 0:
+	case len(rows) == 0:
 		return Record{}, e.notSetUp()
 	}
-	return parseRecord(rows[0].Rows[0][0])
+	return parseRecord(rows[0][0])
 }
 
 // Find is Read, but returns nil if the database is not polled under the name.
@@ -49,7 +49,7 @@ func (e Entry) Register(ctx context.Context, conn *pgx.Conn) (created bool, err 
 
 // Remove deletes the Record, which stops its pollers. If that was the last, and the role owns the schema, it drops the schema.
 func (e Entry) Remove(ctx context.Context, conn *pgx.Conn) error {
-	_, err := run(ctx, conn, writing+fmt.Sprintf(`set local lock_timeout = '5s';
+	_, err := runWithRolePath(ctx, conn, writing+fmt.Sprintf(`set local lock_timeout = '5s';
 		delete from walferry_poll.pollers where name = %s; delete from walferry_poll.running where name = %[1]s;
 		do $$ begin
 			lock walferry_poll.pollers;

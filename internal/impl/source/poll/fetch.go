@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/prepared"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -67,7 +68,8 @@ func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, s selection) (g
 	r.rows = table.Abridger{Large: r.Large, Heads: heads}
 	defer func() { r.rows.Large = table.Large{} }()
 	lock := "select from " + c.from() + " limit 0;"
-	results := r.conn.PgConn().Exec(ctx, reading+s.plan+lock+guardSQL+fmt.Sprintf("; select %s%s limit %d", selected, s.rest, c.limit))
+	read := fmt.Sprintf("; select %s%s limit %d", selected, s.rest, c.limit)
+	results := r.conn.PgConn().Exec(ctx, searchpath.OfRole(r.conn)+reading+s.plan+lock+guardSQL+read)
 	var guard [][]byte
 	sent := 0
 	for results.NextResult() {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
@@ -64,9 +65,9 @@ func (l *Lease) Pass(ctx context.Context, conn *pgx.Conn, s *table.Snapshot) err
 				continue
 			}
 			p := l.Places[t.Name()]
-			sql := fmt.Sprintf("select greatest(max(%s), %d), %s from %s", column(t.order()), p.High, t.partsSQL(), t.from())
+			sql := fmt.Sprintf("select greatest(pg_catalog.max(%s), %d), %s from %s", column(t.order()), p.High, t.partsSQL(), t.from())
 			p.Next, p.NextParts = s.XIDs, nil
-			if err := seen.QueryRow(ctx, sql).Scan(&p.High, &p.NextParts); err != nil {
+			if err := searchpath.QueryRow(ctx, seen, sql).Scan(&p.High, &p.NextParts); err != nil {
 				return t.explain(seen, err)
 			}
 			p.closeWindow()
@@ -103,7 +104,7 @@ func (l *Lease) markSeen(ctx context.Context, conn, seen *pgx.Conn, t *Table) (u
 	if err := l.noteFirstMark(ctx, conn, t); err != nil {
 		return 0, err
 	}
-	_, err = run(ctx, seen, "declare pending no scroll cursor for select t.xmin, t.ctid, pg_relation_filenode(t.tableoid) from "+t.from()+" where "+t.unmarked("t."))
+	err = searchpath.Exec(ctx, seen, "declare pending no scroll cursor for select "+versionColumns+" from "+t.from()+" where "+t.unmarked("t."))
 	for err == nil {
 		var rows [][][]byte
 		rows, err = run(ctx, seen, fmt.Sprintf("fetch %d from pending", l.db.Batch))
@@ -115,7 +116,7 @@ func (l *Lease) markSeen(ctx context.Context, conn, seen *pgx.Conn, t *Table) (u
 		for _, row := range rows {
 			ids = append(ids, parseRowID(row))
 		}
-		if rows, err = run(ctx, conn, writing+l.saving(l.Places, l.Writes)+marker{t}.markSQL(ids, "")); err == nil {
+		if rows, err = run(ctx, conn, writing+l.saving(l.Places, l.Writes)+marker{t}.markSQL(conn, ids, "")); err == nil {
 			var m marked
 			m, err = parseMarked(rows)
 			unmarked += len(m.Locked)

@@ -41,6 +41,7 @@ type Catalog struct {
 type Column struct {
 	Number   int    // attnum
 	Type     string // of a domain: its own name
+	Kind     string // for searchpath.Equals
 	Category string // typcategory
 	NotNull  bool
 	Unique   bool // by an index of its own, for all rows
@@ -57,7 +58,8 @@ var catalogSQL = `select json_build_object('SystemID', (select system_identifier
 		and not exists (select from pg_inherits i join pg_attribute born on born.attrelid = inhrelid and born.attnum = -1 where inhrelid = m.oid and i.xmin = born.xmin))),
 	'StampsAll', exists (select from pg_trigger where tgrelid = c.oid and tgname = '` + stampTrigger + `' and tgenabled = 'A'),
 	'Notifies', exists (select from pg_trigger where tgrelid = c.oid and tgname = '` + notifyTrigger + `' and tgenabled in ('O', 'A')),
-	'Columns', (select json_object_agg(attname, json_build_object('Number', attnum, 'Type', typname, 'Category', typcategory, 'NotNull', attnotnull, 'Unique', exists (
+	'Columns', (select json_object_agg(attname, json_build_object('Number', attnum, 'Type', typname,
+			'Kind', regexp_replace(typoutput::text, '_?out$', ''), 'Category', typcategory, 'NotNull', attnotnull, 'Unique', exists (
 			select from pg_index where indrelid = c.oid and indisunique and indisvalid and indnkeyatts = 1 and indkey[0] = attnum and indpred is null),
 			'Indexed', typcategory <> 'A' and exists (select from pg_index join pg_class i on i.oid = indexrelid join pg_am m on m.oid = i.relam
 				where indrelid = c.oid and indisvalid and indkey[0] = attnum and indpred is null and amname = 'btree'),

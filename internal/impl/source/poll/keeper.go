@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/state"
 )
@@ -152,7 +153,7 @@ func (k *keeper) writeMark(ctx context.Context, marking *counter, sql string) ([
 	}
 	k.saving.begin("Postgres does not commit the progress: is a synchronous standby missing?")
 	begin := also(writing, k.lease.passUpdate(k.lease.progress(k.lease.Places, writes)), k.db.Entry.askedSQL(), "pg_current_xact_id()")
-	results, err := runAll(ctx, k.conn, begin+runUpdate+sql)
+	results, err := runAll(ctx, k.conn, searchpath.Fixed, begin+runUpdate+sql)
 	k.saving.end()
 	if err != nil {
 		return nil, err

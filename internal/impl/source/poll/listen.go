@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
@@ -24,7 +25,7 @@ func (d *Database) Listen(ctx context.Context) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn, err := replication.ConnectSQL(ctx, cfg)
+	conn, err := searchpath.ConnectSQL(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}

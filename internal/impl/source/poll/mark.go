@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -59,9 +60,9 @@ func (m marker) set() string {
 // markSQL marks the versions of rows that were read. If a trigger or a rule leaves one of them pending, also as a new version or as a new row with
 // the same id, the transaction fails with noEffectState. So no query ever finds such a version, which would be published again.
 // then is SQL that follows the mark.
-func (m marker) markSQL(rows []rowID, then string) string {
+func (m marker) markSQL(conn *pgx.Conn, rows []rowID, then string) string {
 	t := m.table
-	const same = "t.ctid = g.place and t.xmin = g.writer and pg_relation_filenode(t.tableoid) = g.file"
+	const same = "t.ctid = g.place and t.xmin = g.writer and pg_catalog.pg_relation_filenode(t.tableoid) = g.file"
 	lock, change, pending := "no key update", "update "+t.from()+" set "+m.set()+" from", t.unmarked("t.")
 	if t.deletes() {
 		lock, change, pending = "update", "delete from "+t.from()+" using", "false"
@@ -69,7 +70,7 @@ func (m marker) markSQL(rows []rowID, then string) string {
 	// The rows are looked for again by an index of their ids, or else among the pending ones. "is true" uses no index.
 	id, unmarked := column(t.id()), "("+t.unmarked("t.")+") is true"
 	if c := t.Columns[t.id()]; !c.Indexed || !c.NotNull {
-		id, unmarked = "format('%s', "+id+")", t.unmarked("t.")
+		id, unmarked = "pg_catalog.format('%s', "+id+")", t.unmarked("t.")
 	}
 	body := strings.NewReplacer("$table", t.from(), "$tree", t.tree(), "$same", same, "$lock", lock, "$change", change,
 		"$pending", pending, "$unmarked", unmarked, "$id", id, "$hash", t.idHash(), "$state", noEffectState).Replace(`#variable_conflict use_column
@@ -80,10 +81,12 @@ func (m marker) markSQL(rows []rowID, then string) string {
 		locked as materialized (select g.*, t.tableoid as relation, $id as id, $hash as hash from given g join $table on $same for $lock of t skip locked),
 		marked as ($change locked g where $same returning $pending as pending),
 		rest as materialized (select n, file, exists (select from $table where $same offset 0) as present from given g where n not in (select n from locked))
-		select array_agg(id) as ids, array_agg((relation, place)::text) as places, (select bool_or(pending) from marked) as pending,
-			set_config('walferry.marked', json_build_object('IDs', array_agg(hash), 'Locked', array(select n - 1 from rest where present order by n),
+		select pg_catalog.array_agg(id) as ids, pg_catalog.array_agg((relation, place)::text) as places,
+			(select bool_or(pending) from marked) as pending,
+			set_config('walferry.marked', pg_catalog.json_build_object('IDs', pg_catalog.array_agg(hash),
+				'Locked', array(select n - 1 from rest where present order by n),
 				'Rest', array(select n - 1 from rest),
-				'Changed', (select count(*) from rest where not present and file in (select pg_relation_filenode(relid) from $tree)))::text, true)
+				'Changed', (select count(*) from rest where not present and file in (select pg_catalog.pg_relation_filenode(relid) from $tree)))::text, true)
 		into walferry_mark from locked;
 		set constraints all immediate; -- runs the deferred triggers
 		if walferry_mark.pending is not true and exists (select from pg_catalog.pg_class
@@ -97,7 +100,7 @@ func (m marker) markSQL(rows []rowID, then string) string {
 	end`)
 	xmins, places, files := arrays(rows)
 	return also(markSettings, setLocal("walferry.xmins", xmins), setLocal("walferry.places", places), setLocal("walferry.files", files)) +
-		"do " + literal(body) + ";" + then + " select current_setting('walferry.marked')"
+		searchpath.WithRole(conn, "do "+literal(body)) + then + " select current_setting('walferry.marked')"
 }
 
 // markSettings precede a mark. lock_timeout is below the default of deadlock_timeout, so that a trigger's lock gives way to a service.
@@ -115,7 +118,7 @@ func (k *keeper) mark(ctx context.Context, table int, now bool) error {
 	}
 	k.expectMarks(t, len(rows))
 	counter := k.queue.counters[table]
-	result, err := k.writeMark(ctx, counter, marker{t}.markSQL(rows, counter.unmarkedSQL(k.db.Entry)))
+	result, err := k.writeMark(ctx, counter, marker{t}.markSQL(k.conn, rows, counter.unmarkedSQL(k.db.Entry)))
 	if err != nil {
 		return k.markFailed(ctx, table, err)
 	}

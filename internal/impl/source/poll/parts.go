@@ -24,8 +24,8 @@ type Parts map[uint32]uint32
 
 // partsSQL returns an SQL expression for the Parts of the relations in an array, as JSON.
 func partsSQL(oids string) string {
-	return `(select json_object_agg(part.oid, coalesce((select g.xmin::text::bigint from pg_catalog.pg_trigger g
-		where tgrelid = part.oid and tgname = '` + stampTrigger + `' and tgenabled in ('O', 'A')), 0)) from unnest(` + oids + `) part(oid))`
+	return `(select pg_catalog.json_object_agg(part.oid, coalesce((select g.xmin::text::bigint from pg_catalog.pg_trigger g
+		where tgrelid = part.oid and tgname = '` + stampTrigger + `' and tgenabled in ('O', 'A')), 0)) from pg_catalog.unnest(` + oids + `) part(oid))`
 }
 
 // partsSQL returns an SQL expression for the Parts that the transaction's snapshot sees. Call Describe first.

@@ -33,6 +33,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
@@ -66,7 +67,7 @@ func (d *Database) connect(ctx context.Context, rows *table.Abridger) (*pgx.Conn
 	if rows != nil {
 		cfg = rows.Configure(cfg)
 	}
-	return replication.ConnectPooled(ctx, cfg)
+	return searchpath.ConnectPooled(ctx, cfg)
 }
 
 // The beginnings of transactions. Statistics do not know which rows are new or pending, so the plans are not left to them.
@@ -94,20 +95,31 @@ func setLocal(name, value string) string {
 
 // run sends statements as one message, which makes them one transaction, and returns the rows of the last.
 func run(ctx context.Context, conn *pgx.Conn, sql string) ([][][]byte, error) {
-	results, err := runAll(ctx, conn, sql)
+	return lastRows(runAll(ctx, conn, searchpath.Fixed, sql))
+}
+
+// runWithRolePath is run with the role's search path, for the rows of an outbox table, and for DDL.
+func runWithRolePath(ctx context.Context, conn *pgx.Conn, sql string) ([][][]byte, error) {
+	return lastRows(runAll(ctx, conn, searchpath.OfRole(conn), sql))
+}
+
+func lastRows(results []*pgconn.Result, err error) ([][][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
 	return results[len(results)-1].Rows, nil
 }
 
-// runAll is run, but returns the result of each statement.
-func runAll(ctx context.Context, conn *pgx.Conn, sql string) ([]*pgconn.Result, error) {
-	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
-	if match.ReadWriteRefused(err) {
+// runAll sets a search path, runs statements in the same message, and returns the result of each.
+func runAll(ctx context.Context, conn *pgx.Conn, path, sql string) ([]*pgconn.Result, error) {
+	results, err := conn.PgConn().Exec(ctx, path+sql).ReadAll()
+	switch {
+	case match.ReadWriteRefused(err):
 		return nil, replication.ErrInRecovery
+	case err != nil:
+		return nil, err
 	}
-	return results, err
+	return results[1:], nil
 }
 
 // reading returns the beginning of a transaction that reads the table's rows. settings is SQL that precedes its lock.
@@ -118,7 +130,7 @@ func (t *Table) reading(settings string) string {
 // query runs statements that read the table's rows, as one transaction. It returns the rows of the last.
 func (t *Table) query(ctx context.Context, conn *pgx.Conn, settings, sql string) (rows [][][]byte, err error) {
 	err = table.Retry(func() (err error) {
-		rows, err = run(ctx, conn, t.reading(settings)+sql)
+		rows, err = runWithRolePath(ctx, conn, t.reading(settings)+sql)
 		return err
 	})
 	return rows, err

@@ -55,7 +55,7 @@ func (r *reader) ask(ctx context.Context, c *cursor) (anyRow bool, _ error) {
 	case !c.Progress.Marks():
 		sql += "(" + xmax + ", " + running + ")"
 	}
-	rows, err := run(ctx, r.conn, sql)
+	rows, err := runWithRolePath(ctx, r.conn, sql)
 	if r.conn.IsClosed() {
 		return true, err
 	}

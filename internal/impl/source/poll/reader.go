@@ -219,13 +219,15 @@ func (r *reader) read(ctx context.Context, c *cursor, b *batch) (more bool, err 
 	return r.readWindow(ctx, c, b)
 }
 
+// versionColumns identify a version of a row that is to be marked.
+const versionColumns = "t.xmin, t.ctid, pg_catalog.pg_relation_filenode(t.tableoid)"
+
 // readUnmarked reads the first pending rows that are not in flight.
 func (r *reader) readUnmarked(ctx context.Context, c *cursor, b *batch) (more bool, err error) {
-	const head = "t.xmin, t.ctid, pg_relation_filenode(t.tableoid)"
 	rest := " from " + c.from() + " where " + c.At(c.place).Pending()
 	if flying := r.queue.inFlight(c.index); len(flying) > 0 {
 		xmins, places, files := arrays(flying)
-		rest += " and (t.xmin::text, t.ctid, pg_relation_filenode(t.tableoid)) not in " + // xid has no order
+		rest += " and (t.xmin::text, t.ctid, pg_catalog.pg_relation_filenode(t.tableoid)) not in " + // xid has no order
 			fmt.Sprintf("(select * from unnest('%s'::text[], '%s'::tid[], '%s'::oid[]))", xmins, places, files)
 	}
 	plan := ""
@@ -233,7 +235,7 @@ func (r *reader) readUnmarked(ctx context.Context, c *cursor, b *batch) (more bo
 		plan = alongIndex
 	}
 	plan, rest = c.inLocalZone(plan, rest+c.orderBy())
-	got, err := r.fetch(ctx, c, b, selection{plan: plan, head: head, rest: rest})
+	got, err := r.fetch(ctx, c, b, selection{plan: plan, head: versionColumns, rest: rest})
 	return got.more, err
 }
 

@@ -255,11 +255,12 @@ func (l *Lease) restamp(ctx context.Context, conn *pgx.Conn, t *Table) error {
 	p := l.Places[t.Name()]
 	pending := t.pendingAfterMove(p)
 	const before = "current_setting('walferry.before')"
-	_, err := run(ctx, conn, writing+fmt.Sprintf(`set local lock_timeout = '10s'; lock %s in exclusive mode;
+	_, err := runWithRolePath(ctx, conn, writing+fmt.Sprintf(`set local lock_timeout = '10s'; lock %s in exclusive mode;
 		select set_config('walferry.before', pg_current_snapshot()::text, true);
 		update %s set %s = case when %s then pg_current_xact_id() else '1' end where %[4]s or not %s;`,
 		t.SQLName(), t.from(), replication.QuoteIdentifier(t.Progress.Column), pending, t.xid().visible(before+"::pg_snapshot"))+
-		l.update(fmt.Sprintf("progress = progress || jsonb_build_object(%s, jsonb_build_object('system_id', %s, 'oid', %d, 'done', %s, 'skipped', %d, 'high', %s))",
+		l.update(fmt.Sprintf("progress = progress || pg_catalog.jsonb_build_object(%s, "+
+			"pg_catalog.jsonb_build_object('system_id', %s, 'oid', %d, 'done', %s, 'skipped', %d, 'high', %s))",
 			literal(t.Name()), literal(t.SystemID), t.OID, before, p.Skipped, fmt.Sprintf("least(%d, (select max(%s) from %s))", p.High, column(t.order()), t.from()))))
 	if match.SQLState(insufficientPrivilege)(err) {
 		return hint.Errorf("run `walferry init` with the same flags and --admin-dsn", "the role may not update table %s, whose rows need this cluster's transaction IDs", t.SQLName())

@@ -47,7 +47,7 @@ func (r Rows) unsent() string {
 func (r Rows) Delivered() string {
 	switch r.table.Progress.By {
 	case config.ByStatus:
-		return column(r.table.Progress.Column) + " = " + literal(r.table.Progress.Sent)
+		return column(r.table.Progress.Column) + r.table.equals(r.table.Progress.Column) + literal(r.table.Progress.Sent)
 	case config.ByDelete:
 		return "false"
 	}

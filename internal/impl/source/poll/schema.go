@@ -16,20 +16,21 @@ const version = 1
 // forbid updates.
 const SchemaSQL = `DO $walferry$ BEGIN
   PERFORM pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('walferry_poll', 0));
-  IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = 'walferry_poll') THEN
+  IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname OPERATOR(pg_catalog.=) 'walferry_poll') THEN
     CREATE SCHEMA walferry_poll;
   END IF;
-  IF NOT EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname = 'walferry_poll' AND tablename = 'pollers') THEN
+  IF NOT EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname OPERATOR(pg_catalog.=) 'walferry_poll'
+      AND tablename OPERATOR(pg_catalog.=) 'pollers') THEN
     CREATE TABLE walferry_poll.pollers (
-      name text PRIMARY KEY, version integer NOT NULL DEFAULT 1, id uuid NOT NULL DEFAULT gen_random_uuid(),
-      epoch bigint NOT NULL DEFAULT 0, holder text NOT NULL DEFAULT '', expires timestamptz NOT NULL DEFAULT now(),
-      writes bigint NOT NULL DEFAULT 0, progress jsonb NOT NULL DEFAULT '{}', switched text,
-      letters text NOT NULL DEFAULT '', witnessed boolean NOT NULL DEFAULT false, doubt text NOT NULL DEFAULT ''
+      name pg_catalog.text PRIMARY KEY, version integer NOT NULL DEFAULT 1, id pg_catalog.uuid NOT NULL DEFAULT pg_catalog.gen_random_uuid(),
+      epoch bigint NOT NULL DEFAULT 0, holder pg_catalog.text NOT NULL DEFAULT '', expires pg_catalog.timestamptz NOT NULL DEFAULT pg_catalog.now(),
+      writes bigint NOT NULL DEFAULT 0, progress pg_catalog.jsonb NOT NULL DEFAULT '{}', switched pg_catalog.text,
+      letters pg_catalog.text NOT NULL DEFAULT '', witnessed boolean NOT NULL DEFAULT false, doubt pg_catalog.text NOT NULL DEFAULT ''
     );
-    CREATE UNLOGGED TABLE walferry_poll.running (name text PRIMARY KEY, epoch bigint NOT NULL, server_started timestamptz NOT NULL);
+    CREATE UNLOGGED TABLE walferry_poll.running (name pg_catalog.text PRIMARY KEY, epoch bigint NOT NULL, server_started pg_catalog.timestamptz NOT NULL);
     -- Writer.Check of the Go package outbox reads this, with the role of a service.
     CREATE VIEW walferry_poll.tables AS SELECT key AS outbox, switched IS NOT NULL AS switched
-      FROM walferry_poll.pollers, pg_catalog.jsonb_each(progress) WHERE value @> '{"polled": true}';
+      FROM walferry_poll.pollers, pg_catalog.jsonb_each(progress) WHERE value OPERATOR(pg_catalog.@>) '{"polled": true}';
     GRANT USAGE ON SCHEMA walferry_poll TO PUBLIC;
     GRANT SELECT ON walferry_poll.tables TO PUBLIC;
   END IF;
@@ -43,7 +44,7 @@ func GrantSQL(role string) string {
 }
 
 // XIDColumnSQL is the type of the column that progress by snapshot needs. The function returns the top-level transaction, also after a savepoint.
-const XIDColumnSQL = "xid8 NOT NULL DEFAULT pg_current_xact_id()"
+const XIDColumnSQL = "xid8 NOT NULL DEFAULT pg_catalog.pg_current_xact_id()"
 
 // The names of the triggers, and of their functions.
 const stampTrigger, notifyTrigger = "walferry_xid", "walferry_notify"
@@ -64,8 +65,9 @@ func (d DDL) StampSQL() string {
 	column := replication.QuoteIdentifier(t.Progress.Column)
 	function := pgx.Identifier{t.Query.Table.Schema, stampTrigger + "_" + t.Progress.Column}.Sanitize()
 	return fmt.Sprintf("CREATE OR REPLACE FUNCTION %s() RETURNS trigger LANGUAGE plpgsql AS %s;\n"+
-		"CREATE OR REPLACE TRIGGER %s BEFORE INSERT ON %s FOR EACH ROW WHEN (NEW.%s IS DISTINCT FROM pg_current_xact_id() "+
-		"AND (current_setting('session_replication_role') <> 'replica' OR current_query() IS NOT NULL)) EXECUTE FUNCTION %[1]s();\n"+
+		"CREATE OR REPLACE TRIGGER %s BEFORE INSERT ON %s FOR EACH ROW WHEN ((NEW.%s OPERATOR(pg_catalog.=) pg_catalog.pg_current_xact_id()) IS NOT TRUE "+
+		"AND (pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.<>) 'replica' "+
+		"OR pg_catalog.current_query() IS NOT NULL)) EXECUTE FUNCTION %[1]s();\n"+
 		"ALTER TABLE %[4]s ENABLE ALWAYS TRIGGER %[3]s;",
 		function, literal("BEGIN NEW."+column+" := pg_catalog.pg_current_xact_id(); RETURN NEW; END"), stampTrigger, t.SQLName(), column)
 }

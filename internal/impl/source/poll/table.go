@@ -7,6 +7,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -39,7 +40,7 @@ func (t *Table) exists(condition string) string {
 
 // keepsName returns an SQL expression that is true unless the name is now that of another table.
 func (t *Table) keepsName() string {
-	return fmt.Sprintf("%s::regclass::oid = %d", literal(t.SQLName()), t.OID)
+	return fmt.Sprintf("%s::regclass::oid = %d::oid", literal(t.SQLName()), t.OID)
 }
 
 func (t *Table) deletes() bool { return t.Progress.By == config.ByDelete }
@@ -52,14 +53,19 @@ func (t *Table) order() string {
 func (t *Table) id() string { return t.Query.Table.Columns[decode.RoleID].Name }
 
 // idHash is an SQL expression for the row with the alias t.
-func (t *Table) idHash() string { return "hashtextextended(format('%s', " + column(t.id()) + "), 0)" }
+func (t *Table) idHash() string {
+	return "pg_catalog.hashtextextended(pg_catalog.format('%s', " + column(t.id()) + "), 0)"
+}
 
 // tree is an item for FROM. Its column relid has the table and its partitions.
 func (t *Table) tree() string {
-	return fmt.Sprintf("(select %d::oid as relid union select relid from pg_partition_tree(%[1]d::oid)) tree", t.OID)
+	return fmt.Sprintf("(select %d::oid as relid union select relid::oid from pg_catalog.pg_partition_tree(%[1]d::oid)) tree", t.OID)
 }
 
 func column(name string) string { return "t." + replication.QuoteIdentifier(name) }
+
+// equals returns the operator that compares a column with a value.
+func (t *Table) equals(name string) string { return searchpath.Equals(t.Columns[name].Kind) }
 
 // unmarked is unsent for a table whose rows are marked or deleted. It has the form that people give their partial indexes.
 func (t *Table) unmarked(alias string) string {
@@ -75,9 +81,13 @@ func (t *Table) unmarked(alias string) string {
 	case p.By == config.ByBoolean:
 		return name + " IS NOT TRUE"
 	}
+	equals := " = "
+	if isQuery := alias != ""; isQuery {
+		equals = t.equals(p.Column)
+	}
 	var either []string
 	for _, value := range p.Pending {
-		either = append(either, name+" = "+literal(value))
+		either = append(either, name+equals+literal(value))
 	}
 	if p.NullIsPending {
 		either = append(either, name+" IS NULL")

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
@@ -54,6 +55,7 @@ func (t *Table) checkWhere(ctx context.Context, conn *pgx.Conn) error {
 	}
 	var batch pgconn.Batch // it is one transaction
 	for _, sql := range []string{
+		"select " + searchpath.OfRoleCall(conn),
 		"select set_config('transaction_read_only', 'on', true), set_config('lock_timeout', '10s', true), set_config('jit', 'off', true)",
 		"select set_config('enable_seqscan', 'off', true)",
 		"explain select from " + t.from() + " where " + t.Progress.Where,
@@ -92,6 +94,6 @@ func (t *Table) HeldBack(ctx context.Context, conn *pgx.Conn) (source.RowCount, 
 
 // holdsBack reports whether progress.where holds a row back now.
 func (t *Table) holdsBack(ctx context.Context, conn *pgx.Conn, row *table.Row) (bool, error) {
-	n, err := t.count(ctx, conn, "", fmt.Sprintf("t.tableoid = %d and t.ctid = %s and %s", row.TableOID, literal(row.CTID), t.heldBack()))
+	n, err := t.count(ctx, conn, "", fmt.Sprintf("t.tableoid = %d::oid and t.ctid = %s and %s", row.TableOID, literal(row.CTID), t.heldBack()))
 	return n > 0, err
 }

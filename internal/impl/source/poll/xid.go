@@ -34,7 +34,7 @@ func (x xidColumn) unseen(snapshot string) string {
 
 // visible selects the rows that a snapshot sees, and uses no index. next is an SQL expression.
 func (x xidColumn) visible(next string) string {
-	return fmt.Sprintf("pg_visible_in_snapshot(%s, %s)", x, next)
+	return fmt.Sprintf("pg_catalog.pg_visible_in_snapshot(%s, %s)", x, next)
 }
 
 // window selects the rows that next sees and done does not, by the index. It does not touch the rows of a transaction that is still running.
@@ -43,10 +43,10 @@ func (x xidColumn) window(done, next string) string {
 		return x.visible(next)
 	}
 	xmax, running := limits(done)
-	return fmt.Sprintf("(%[1]s >= %[2]s and %[1]s < pg_snapshot_xmax(%[3]s) or %[4]s) and %[5]s", x, xmax, next, x.endedBy(running, next), x.visible(next))
+	return fmt.Sprintf("(%[1]s >= %[2]s and %[1]s < pg_catalog.pg_snapshot_xmax(%[3]s) or %[4]s) and %[5]s", x, xmax, next, x.endedBy(running, next), x.visible(next))
 }
 
 // endedBy selects the rows of those transactions in an array that a snapshot sees, by the index. Both are SQL expressions.
 func (x xidColumn) endedBy(running, snapshot string) string {
-	return fmt.Sprintf("%s = any(array(select x from unnest(%s) x where pg_visible_in_snapshot(x, %s)))", x, running, snapshot)
+	return fmt.Sprintf("%s = any(array(select x from pg_catalog.unnest(%s) x where pg_catalog.pg_visible_in_snapshot(x, %s)))", x, running, snapshot)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -45,7 +46,7 @@ func CheckSlotAge(ctx context.Context, db database.DB, patient bool) error {
 	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
 		p.older = p.older || n.Code == "55000" && n.File == "pgoutput.c"
 	} // Postgres 18 only warns
-	if p.conn, err = replication.ConnectToRead(ctx, cfg, nil); err != nil {
+	if p.conn, err = searchpath.ConnectToRead(ctx, cfg, nil); err != nil {
 		return err
 	}
 	defer func() { _ = p.conn.Close(context.WithoutCancel(ctx)) }() // nothing was written

@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
@@ -69,5 +70,5 @@ func (c *Copy) connect(ctx context.Context) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return replication.ConnectSQL(ctx, cfg)
+	return searchpath.ConnectSQL(ctx, cfg)
 }

@@ -91,6 +91,6 @@ func (s Slot) publicationRemovals(ctx context.Context, d source.Drop) (_ []sourc
 
 // DropSlot drops a replication slot. It fails if the slot is in use.
 func DropSlot(ctx context.Context, conn *pgx.Conn, name string) error {
-	_, err := conn.Exec(ctx, "SELECT pg_drop_replication_slot($1)", name)
+	_, err := conn.Exec(ctx, "SELECT pg_catalog.pg_drop_replication_slot($1)", name)
 	return err
 }

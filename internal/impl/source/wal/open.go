@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
@@ -18,7 +19,7 @@ func (s *session) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	sql, err := replication.ConnectSQL(ctx, cfg)
+	sql, err := searchpath.ConnectSQL(ctx, cfg)
 	if err != nil {
 		return err
 	}

@@ -201,7 +201,7 @@ func (s retention) checkOrphan(ctx context.Context, conn *pgx.Conn, status *moni
 	}
 	describe(status, slot)
 	return fmt.Errorf("nothing advances slot %[1]q, because this process runs without retain: Postgres keeps all WAL after it, until the disk is full. "+
-		"If the configuration has retain now, run `walferry reload`. If not, and nothing else reads the slot: SELECT pg_drop_replication_slot('%[1]s')", slot.Name)
+		"If the configuration has retain now, run `walferry reload`. If not, and nothing else reads the slot: SELECT pg_catalog.pg_drop_replication_slot('%[1]s')", slot.Name)
 }
 
 func describe(r *monitor.RetentionStatus, slot *replication.Slot) {

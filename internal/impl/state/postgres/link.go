@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
@@ -69,7 +70,7 @@ func (l *link) peek(ctx context.Context, sql string, args, targets []any, each f
 // script runs statements, each of which ends with a semicolon, in one transaction.
 func (l *link) script(ctx context.Context, sql string) error {
 	return l.use(ctx, func(ctx context.Context) error {
-		return l.conn.PgConn().Exec(ctx, "set transaction "+transactionModes+";"+sql+"select "+durably).Close()
+		return l.conn.PgConn().Exec(ctx, "set transaction "+transactionModes+";"+searchpath.WithRole(l.conn, sql)+"select "+durably).Close()
 	})
 }
 
@@ -141,11 +142,14 @@ func (l *link) connect(ctx context.Context) error {
 		admin = admin.Copy()
 		admin.Database, cfg = cfg.Database, admin
 	}
-	connect := replication.ConnectSQL
-	if l.store.Pooled {
-		connect = replication.ConnectPooled
+	switch {
+	case !l.store.Pooled:
+		l.conn, err = searchpath.ConnectSQL(ctx, cfg)
+	case l.store.Admin != nil:
+		l.conn, err = searchpath.ConnectAdmin(ctx, cfg)
+	default:
+		l.conn, err = searchpath.ConnectPooled(ctx, cfg)
 	}
-	l.conn, err = connect(ctx, cfg)
 	if err != nil {
 		return err
 	}

@@ -22,19 +22,20 @@ const EmptyTablesSQL = untilVersionSQL + afterVersionSQL
 
 const untilVersionSQL = `DO $walferry$ BEGIN
   PERFORM pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('walferry_state', 0));
-  IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = 'walferry_state') THEN
+  IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname OPERATOR(pg_catalog.=) 'walferry_state') THEN
     CREATE SCHEMA walferry_state;
   END IF;
-  IF NOT EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname = 'walferry_state' AND tablename = 'version') THEN
+  IF NOT EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname OPERATOR(pg_catalog.=) 'walferry_state'
+      AND tablename OPERATOR(pg_catalog.=) 'version') THEN
     CREATE TABLE walferry_state.version (version integer PRIMARY KEY);
 `
 
 const afterVersionSQL = `    CREATE TABLE walferry_state.writers (owner text, job text, epoch bigint NOT NULL, PRIMARY KEY (owner, job));
-    CREATE TABLE walferry_state.checkpoints (owner text, key text, value bytea NOT NULL, PRIMARY KEY (owner, key));
+    CREATE TABLE walferry_state.checkpoints (owner pg_catalog.text, key pg_catalog.text, value pg_catalog.bytea NOT NULL, PRIMARY KEY (owner, key));
     CREATE TABLE walferry_state.dead_letters (
-      owner text, number bigint GENERATED ALWAYS AS IDENTITY, name bytea NOT NULL,
-      added timestamptz NOT NULL DEFAULT now(), outcome text NOT NULL DEFAULT '', position text NOT NULL, kind text NOT NULL,
-      source bytea NOT NULL, id bytea NOT NULL, reason bytea NOT NULL, details bytea NOT NULL, wal bytea,
+      owner pg_catalog.text, number bigint GENERATED ALWAYS AS IDENTITY, name pg_catalog.bytea NOT NULL,
+      added pg_catalog.timestamptz NOT NULL DEFAULT pg_catalog.now(), outcome pg_catalog.text NOT NULL DEFAULT '', position pg_catalog.text NOT NULL, kind pg_catalog.text NOT NULL,
+      source pg_catalog.bytea NOT NULL, id pg_catalog.bytea NOT NULL, reason pg_catalog.bytea NOT NULL, details pg_catalog.bytea NOT NULL, wal pg_catalog.bytea,
       PRIMARY KEY (owner, number), UNIQUE (name)
     );
   END IF;

@@ -6,6 +6,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/internal/lib/searchpath"
 )
 
 // transactionModes apply to each transaction of the store, also to one that only reads.
@@ -27,6 +29,7 @@ func (l *link) transact(ctx context.Context, sql string, args, targets []any, ea
 	}
 	var batch pgconn.Batch
 	batch.ExecParams("begin "+transactionModes, nil, nil, nil, nil)
+	batch.ExecParams(searchpath.Fixed, nil, nil, nil, nil)
 	batch.ExecParams(sql, params.ParamValues, statement.ParamOIDs, params.ParamFormats, params.ResultFormats)
 	batch.ExecParams("commit", nil, nil, nil, nil)
 
@@ -79,13 +82,15 @@ func (l *link) describe(ctx context.Context, sql string) (*pgconn.StatementDescr
 	return statement, err
 }
 
-// scan reads the rows of the statement that follows BEGIN. If there is no such result, results.Close returns the error.
+// scan reads the rows of the statement that follows BEGIN and SET. If there is no such result, results.Close returns the error.
 func (l *link) scan(results *pgconn.MultiResultReader, targets []any, each func()) error {
 	if !results.NextResult() {
 		return nil
 	}
-	if _, err := results.ResultReader().Close(); err != nil || !results.NextResult() {
-		return err
+	for range 2 {
+		if _, err := results.ResultReader().Close(); err != nil || !results.NextResult() {
+			return err
+		}
 	}
 	return l.scanRows(results.ResultReader(), targets, each)
 }

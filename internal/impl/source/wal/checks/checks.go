@@ -30,7 +30,7 @@ type checker struct {
 	timelines   replication.Timelines    // the timeline history; nil if no replication connection could be opened
 }
 
-const reload = "SELECT pg_reload_conf();"
+const reload = "SELECT pg_catalog.pg_reload_conf();"
 
 // Diagnose adds the findings about the server, the publication, the slot and its checkpoint to d.
 func Diagnose(ctx context.Context, d *diagnosis.Database) {
@@ -194,7 +194,7 @@ func (c *checker) checkTransactions(ctx context.Context) error {
 				fmt.Sprintf("ROLLBACK PREPARED %s;", replication.QuoteLiteral(gid)))
 		} else {
 			c.Add(finding.Warning, "open transaction", fmt.Sprintf("pid %s in database %s has been in one transaction for %s", pid, database, age), why,
-				fmt.Sprintf("SELECT pg_terminate_backend(%s); -- rolls it back", pid))
+				fmt.Sprintf("SELECT pg_catalog.pg_terminate_backend(%s); -- rolls it back", pid))
 		}
 		return nil
 	})

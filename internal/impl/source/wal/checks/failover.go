@@ -76,8 +76,8 @@ func dropLeftoversSQL(names []string) string {
 	for _, name := range names {
 		literals = append(literals, replication.QuoteLiteral(name))
 	}
-	return "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name IN (" + strings.Join(literals, ", ") +
-		") AND pg_is_in_recovery() AND failover AND NOT synced;"
+	return "SELECT pg_catalog.pg_drop_replication_slot(slot_name) FROM pg_catalog.pg_replication_slots WHERE slot_name IN (" + strings.Join(literals, ", ") +
+		") AND pg_catalog.pg_is_in_recovery() AND failover AND NOT synced;"
 }
 
 func (c *checker) noteRetentionCopy(h *host) {
@@ -126,7 +126,7 @@ func (c *checker) copyAdvice(h *host, failover replication.Failover) []string {
 		return []string{
 			`Postgres logs "could not synchronize replication slot" until the slot has advanced, so keep walferry running. ` +
 				"If the server is idle, run this on the primary, and again after a minute:",
-			"SELECT pg_log_standby_snapshot();",
+			"SELECT pg_catalog.pg_log_standby_snapshot();",
 		}
 	case failover.On && c.DB.Database.SlotWithoutFailover:
 		return []string{"stop every walferry, run `walferry init`, and name the slot in Patroni's slots" + failoverGuide}

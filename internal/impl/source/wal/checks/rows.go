@@ -73,9 +73,9 @@ func (c *checker) updated(t replication.Table, updates int64, partitioned bool, 
 			"that is harmless if only "+finding.Some(unpublished)+" changed. Otherwise consumers have the former content")
 		return
 	}
-	reset := "SELECT pg_stat_reset_single_table_counters(%s::regclass);"
+	reset := "SELECT pg_catalog.pg_stat_reset_single_table_counters(%s::regclass);"
 	if partitioned {
-		reset = "SELECT pg_stat_reset_single_table_counters(relid) FROM pg_partition_tree(%s);"
+		reset = "SELECT pg_catalog.pg_stat_reset_single_table_counters(relid) FROM pg_catalog.pg_partition_tree(%s);"
 	}
 	c.Add(finding.Warning, name, found, why,
 		"let the service write each row complete, in one INSERT. With the audit on, `walferry status` names the periods of changed rows",

@@ -240,7 +240,7 @@ func (c *checker) checkRetention(ctx context.Context) error {
 	case !wanted:
 		c.Add(finding.Warning, "retention slot", fmt.Sprintf("retain is off, and slot %s keeps %s of WAL", name, humanize.IBytes(uint64(slot.RestartLag()))),
 			"nobody reads the slot, and its WAL fills the disk. But an instance that still has retain may only be paused, and would lose its replays",
-			fmt.Sprintf("SELECT pg_drop_replication_slot(%s); -- its events are published", replication.QuoteLiteral(name)))
+			fmt.Sprintf("SELECT pg_catalog.pg_drop_replication_slot(%s); -- its events are published", replication.QuoteLiteral(name)))
 	default:
 		if err := wal.RetentionRisk(slot, c.DB.Database.Retain, wal.RetainEvery); err != nil {
 			c.Add(finding.Warning, "retention slot", err.Error(), why)

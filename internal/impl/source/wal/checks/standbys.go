@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
@@ -82,7 +83,7 @@ func readHosts(ctx context.Context, cfg *pgx.ConnConfig, db *config.Database) []
 func (h *host) read(ctx context.Context, cfg *pgx.ConnConfig, db *config.Database) error {
 	ctx, cancel := context.WithTimeout(ctx, hostTimeout)
 	defer cancel()
-	conn, err := replication.ConnectSQL(ctx, cfg)
+	conn, err := searchpath.ConnectSQL(ctx, cfg)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,142 @@
+package searchpath
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/replication"
+)
+
+// ConnectSQL is replication.ConnectSQL with a fixed path.
+func ConnectSQL(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
+	conn, err := replication.ConnectSQL(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return setUp(ctx, conn, always)
+}
+
+// ConnectToRead is replication.ConnectToRead with a fixed path.
+func ConnectToRead(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]string) (*pgx.Conn, error) {
+	conn, err := replication.ConnectToRead(ctx, cfg, settings)
+	if err != nil {
+		return nil, err
+	}
+	return setUp(ctx, conn, always)
+}
+
+// ConnectPooled is replication.ConnectPooled. It fixes the path of the session only if Postgres sees the process ID and
+// the TCP port of the connection, because that path would break the queries of a pooler's other clients.
+func ConnectPooled(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
+	conn, err := replication.ConnectPooled(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return setUp(ctx, conn, backend.isDirect)
+}
+
+// ConnectAdmin is ConnectPooled for an administrator. With a second connection, it also recognizes a session of its own
+// behind NAT or a Unix socket.
+func ConnectAdmin(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
+	conn, err := replication.ConnectPooled(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return setUp(ctx, conn, func(b backend) bool { return b.isDirect() || b.hasPID && keepApart(ctx, conn, cfg) })
+}
+
+// IsFixed reports whether the whole session of conn has a fixed path, and not only its transactions.
+func IsFixed(conn *pgx.Conn) bool { return stateOf(conn).isFixed }
+
+// state is kept in the custom data of a connection, under dataKey.
+type state struct {
+	rolePath string // as SET takes it
+	isFixed  bool
+}
+
+const dataKey = "walferry/searchpath"
+
+func stateOf(conn *pgx.Conn) state {
+	s, _ := conn.PgConn().CustomData()[dataKey].(state)
+	return s
+}
+
+// backend describes the process that has answered a connection.
+type backend struct {
+	path    string
+	hasPID  bool // it has the ID that the connection was told
+	hasPort bool // it sees the connection's TCP port
+}
+
+func (b backend) isDirect() bool { return b.hasPID && b.hasPort }
+
+func always(backend) bool { return true }
+
+func readBackend(ctx context.Context, conn *pgx.Conn) (b backend, err error) {
+	var pid, port int
+	err = conn.QueryRow(ctx, `/* walferry:path */ select pg_catalog.current_setting('search_path'),
+		pg_catalog.pg_backend_pid(), coalesce(pg_catalog.inet_client_port(), -1)`).Scan(&b.path, &pid, &port)
+	b.hasPID = pid == int(conn.PgConn().PID())
+	b.hasPort = port == pghosts.LocalPort(conn)
+	return b, err
+}
+
+// keepApart reports whether conn and a second client each stay with a process of their own. A pooler would give an idle
+// session to either of them.
+func keepApart(ctx context.Context, conn *pgx.Conn, cfg *pgx.ConnConfig) bool {
+	second, err := replication.ConnectPooled(ctx, cfg)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = second.Close(ctx) }() // it has only read
+	for range 4 {
+		for _, client := range []*pgx.Conn{conn, conn, second} {
+			if b, err := readBackend(ctx, client); err != nil || !b.hasPID {
+				return false
+			}
+		}
+	}
+	return second.PgConn().PID() != conn.PgConn().PID()
+}
+
+// setUp remembers the role's path, and fixes that of a session which nobody else gets. After an error, conn is closed.
+func setUp(ctx context.Context, conn *pgx.Conn, isOwn func(backend) bool) (*pgx.Conn, error) {
+	b, err := readBackend(ctx, conn)
+	isFixed := err == nil && isOwn(b)
+	if isFixed {
+		_, err = conn.Exec(ctx, "set search_path = "+fixedPath)
+	}
+	if err != nil {
+		_ = conn.Close(ctx) // it has written nothing
+		return nil, fmt.Errorf("connect to Postgres: set the search path: %w", err)
+	}
+	conn.PgConn().CustomData()[dataKey] = state{rolePath: afterCatalog(b.path), isFixed: isFixed}
+	return conn, nil
+}
+
+var (
+	// schemaName matches an element of search_path. Unlike in SQL, one without quotes may have any character.
+	schemaName = regexp.MustCompile(`"(?:[^"]|"")*"|[^,\s]+`)
+	upperASCII = regexp.MustCompile(`[A-Z]+`)
+)
+
+// afterCatalog returns pg_catalog and the schemas of a path, as a list of SQL identifiers.
+func afterCatalog(path string) string {
+	names := []string{"pg_catalog"}
+	for _, name := range schemaName.FindAllString(path, -1) {
+		if isQuoted := strings.HasPrefix(name, `"`); isQuoted {
+			name = strings.ReplaceAll(strings.TrimSuffix(name[1:], `"`), `""`, `"`)
+		} else {
+			name = upperASCII.ReplaceAllStringFunc(name, strings.ToLower)
+		}
+		if name != "" {
+			names = append(names, replication.QuoteIdentifier(name))
+		}
+	}
+	return strings.Join(names, ", ")
+}
