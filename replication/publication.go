@@ -350,6 +350,7 @@ func LockedError(ctx context.Context, conn *pgx.Conn, table string) error {
 	_ = conn.QueryRow(ctx, `/* walferry:locked */ select coalesce('pid ' || string_agg(distinct pid::text, ', '), $2) from pg_catalog.pg_locks
 		where mode = 'AccessExclusiveLock' and database = (select oid from pg_catalog.pg_database where datname = current_database())
 		and coalesce(pg_partition_root(relation), relation) = coalesce(pg_partition_root(to_regclass($1)), to_regclass($1))`, table, by).Scan(&by) // best effort
-	return hint.Errorf("wait for the end of its transaction, or end it, and run the command again: SELECT pid, xact_start, application_name, query FROM pg_catalog.pg_stat_activity",
+	return hint.Errorf("wait for the end of its transaction, or end it, and run the command again: "+
+		"SELECT pid, xact_start, application_name, query FROM pg_catalog.pg_stat_activity",
 		"table %s is locked by %s", table, by)
 }

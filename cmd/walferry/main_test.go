@@ -317,7 +317,7 @@ func TestInitPrint(t *testing.T) {
 	path := configFile(t, "", "shop@"+servers.FreeAddr(t))
 	s := walferry(t, "init", "--print", "--config", path).exits(0)
 	order := []string{
-		`CREATE ROLE "walferry" LOGIN REPLICATION`, `'GRANT CONNECT ON DATABASE ' || quote_ident(current_database()) || ' TO "walferry"'`,
+		`CREATE ROLE "walferry" LOGIN REPLICATION`, `'GRANT CONNECT ON DATABASE ', pg_catalog.quote_ident(pg_catalog.current_database()), ' TO "walferry"'`,
 		`CREATE TABLE IF NOT EXISTS "public"."outbox"`, `CREATE PUBLICATION "walferry" FOR TABLE "public"."outbox"`,
 	}
 	at := make([]int, len(order))

@@ -216,7 +216,8 @@ func polledTableSQL(t *poll.Table, outbox config.Outbox, version int) string {
 			create += ",\n  " + replication.QuoteIdentifier(name) + " " + cmp.Or(columns[name], "timestamptz")
 		}
 	}
-	return do(fmt.Sprintf("IF pg_catalog.to_regclass(%s) IS NULL THEN\n%s\n);\n%s%s\nEND IF;", replication.QuoteLiteral(t.SQLName()), create, indexes, t.DDL().IndexSQL("")))
+	return do(fmt.Sprintf("IF pg_catalog.to_regclass(%s) IS NULL THEN\n%s\n);\n%s%s\nEND IF;",
+		replication.QuoteLiteral(t.SQLName()), create, indexes, t.DDL().IndexSQL("")))
 }
 
 // do returns a DO statement with that body.

@@ -15,7 +15,8 @@ import (
 // can synchronize the slot to standbys.
 func slotSQL(name string, version int, failover bool) string {
 	if failover && version >= 170000 {
-		return fmt.Sprintf("SELECT pg_catalog.pg_create_logical_replication_slot(%s, 'pgoutput', temporary => false, twophase => false, failover => true)", replication.QuoteLiteral(name))
+		return fmt.Sprintf("SELECT pg_catalog.pg_create_logical_replication_slot(%s, 'pgoutput', temporary => false, twophase => false, failover => true)",
+			replication.QuoteLiteral(name))
 	}
 	return fmt.Sprintf("SELECT pg_catalog.pg_create_logical_replication_slot(%s, 'pgoutput')", replication.QuoteLiteral(name))
 }

@@ -57,8 +57,9 @@ func (w *watch) look(ctx context.Context, conn *pgx.Conn, t *Table) (ignored int
 		written = fmt.Sprintf("not pg_catalog.pg_visible_in_snapshot((%s)::text::xid8, %s)", xmin(), literal(last.snapshot))
 	}
 	// The keeper waits for the result, and must renew the lease in time.
-	rows, err := runWithRolePath(ctx, conn, watchSettings+fmt.Sprintf("select pg_current_snapshot(), newest.* from (select) one left join (select %s, %s, %s from %s%s) newest on true",
-		t.idHash(), t.unmarked("t."), written, t.from(), t.newest()))
+	sql := fmt.Sprintf("select pg_current_snapshot(), newest.* from (select) one left join (select %s, %s, %s from %s%s) newest on true",
+		t.idHash(), t.unmarked("t."), written, t.from(), t.newest())
+	rows, err := runWithRolePath(ctx, conn, watchSettings+sql)
 	if err != nil {
 		return 0, err
 	}
@@ -91,7 +92,8 @@ func (t *Table) newest() string {
 		}
 	}
 	const pages = 4
-	return fmt.Sprintf(` where t.ctid >= (select pg_catalog.format('(%%s,0)', greatest(max(pg_catalog.pg_relation_size(relid)) / current_setting('block_size')::int - %d, 0))::tid
+	return fmt.Sprintf(` where t.ctid >= (select pg_catalog.format('(%%s,0)',
+			greatest(max(pg_catalog.pg_relation_size(relid)) / current_setting('block_size')::int - %d, 0))::tid
 		from %s) limit %d`, pages, t.tree(), 4*watchRows)
 }
 

@@ -14,7 +14,8 @@ import (
 const waitsForStandby = "Postgres sends nothing until the standbys that synchronized_standby_slots names have the WAL: start the standby, or take its slot out of that setting"
 
 const waitsForWalsender = "Postgres sends nothing for longer than wal_sender_timeout, but its walsender, pid %s, is busy: before Postgres 16 it says nothing while it decodes " +
-	"a large transaction without events, such as REFRESH MATERIALIZED VIEW or a rewrite of a table; if it uses no CPU, it hangs: SELECT pg_catalog.pg_terminate_backend(%[1]s)"
+	"a large transaction without events, such as REFRESH MATERIALIZED VIEW or a rewrite of a table; " +
+	"if it uses no CPU, it hangs: SELECT pg_catalog.pg_terminate_backend(%[1]s)"
 
 // ChecksOverdue is how long the checks of slot and publication may fail before a warning.
 const ChecksOverdue = time.Minute

@@ -34,7 +34,8 @@ const afterVersionSQL = `    CREATE TABLE walferry_state.writers (owner text, jo
     CREATE TABLE walferry_state.checkpoints (owner pg_catalog.text, key pg_catalog.text, value pg_catalog.bytea NOT NULL, PRIMARY KEY (owner, key));
     CREATE TABLE walferry_state.dead_letters (
       owner pg_catalog.text, number bigint GENERATED ALWAYS AS IDENTITY, name pg_catalog.bytea NOT NULL,
-      added pg_catalog.timestamptz NOT NULL DEFAULT pg_catalog.now(), outcome pg_catalog.text NOT NULL DEFAULT '', position pg_catalog.text NOT NULL, kind pg_catalog.text NOT NULL,
+      added pg_catalog.timestamptz NOT NULL DEFAULT pg_catalog.now(), outcome pg_catalog.text NOT NULL DEFAULT '',
+      position pg_catalog.text NOT NULL, kind pg_catalog.text NOT NULL,
       source pg_catalog.bytea NOT NULL, id pg_catalog.bytea NOT NULL, reason pg_catalog.bytea NOT NULL, details pg_catalog.bytea NOT NULL, wal pg_catalog.bytea,
       PRIMARY KEY (owner, number), UNIQUE (name)
     );
