@@ -43,6 +43,9 @@ var faults = []fault{
 	}},
 	{"progress-dropped", polls, func(s *shop) { s.Exec("DROP SCHEMA walferry_poll CASCADE") }},
 	{"state-deleted", nil, (*shop).deleteState},
+	{"tables-emptied", nil, func(s *shop) {
+		s.Exec("TRUNCATE " + s.Query("SELECT string_agg(relid::regclass::text, ', ') FROM pg_stat_user_tables"))
+	}},
 	{"topic-deleted", hasTopics, (*shop).deleteTopic},
 	{"table-replaced", nil, func(s *shop) { s.Exec("DROP TABLE outbox; " + migration) }},
 	{"schema-reset", nil, (*shop).resetSchema},

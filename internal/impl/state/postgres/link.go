@@ -168,12 +168,14 @@ func (l *link) set(ctx context.Context, sql string) (err error) {
 	return err
 }
 
+// checkVersion takes an empty table for version 1, because a dump of the structure and a test's cleanup leave it so. It inserts no row, which
+// could collide at a subscriber that copies the row.
 func (l *link) checkVersion(ctx context.Context) error {
 	if l.checked {
 		return nil
 	}
 	var found int
-	err := l.transact(ctx, "select coalesce(max(version), 0) from walferry_state.version", nil, []any{&found}, nil)
+	err := l.transact(ctx, "select coalesce(max(version), 1) from walferry_state.version", nil, []any{&found}, nil)
 	switch {
 	case sqlState(err) == undefinedTable:
 		return errNoTables
