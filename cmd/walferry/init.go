@@ -74,6 +74,7 @@ func initCommand() *cobra.Command {
 			return err
 		}
 		var slots []config.Database // those that are ready, and have a slot
+		next := afterInit{adoptsSlot: *adoptSlot}
 		twice := config.PublishedTwice(cfg)
 		err = forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
 			if warning := twice[db.Name]; warning != "" {
@@ -118,6 +119,7 @@ func initCommand() *cobra.Command {
 				return err
 			}
 			slots = append(slots, db)
+			next.inspect(ctx, options(cfg, db), *timeout, t.say(db.Name)) // without the administrator, as a bridge starts
 			if db.RetentionSlot() == "" {
 				o.Detail(noRetention)
 			}
@@ -127,7 +129,7 @@ func initCommand() *cobra.Command {
 			noteSlots(cmd, slots)
 			return err
 		}
-		printStepAfterInit(cmd, len(slots) > 0, *adoptSlot)
+		printf(textOut(cmd), "next: %s\n", next.step())
 		return nil
 	})
 	return cmd
@@ -155,17 +157,6 @@ func printSQL(cmd *cobra.Command, cfg *config.Config, databases []config.Databas
 	}
 	printRaw(cmd.OutOrStdout(), sql)
 	return nil
-}
-
-func printStepAfterInit(cmd *cobra.Command, hasSlots, adoptsSlot bool) {
-	step := "start or reload `walferry run`"
-	if adoptsSlot {
-		step = "start `walferry run --adopt-slot`"
-	}
-	if hasSlots {
-		step += ". While it does not run, Postgres keeps all WAL"
-	}
-	printf(textOut(cmd), "next: %s\n", step)
 }
 
 // initPolled sets up a database with source: poll. That publishes all pending rows, so --backfill changes nothing.

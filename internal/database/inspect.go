@@ -6,8 +6,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -27,6 +29,21 @@ func Inspect(ctx context.Context, db DB) (d *source.Damage, err error) {
 		return err
 	})
 	return d, err
+}
+
+// CheckNotRestored is state.CheckNotRestored for a database with a slot. Inspect does not look at the copy.
+func CheckNotRestored(ctx context.Context, db DB) error {
+	if db.Sink.File == "" { // only a file has a copy beside it
+		return nil
+	}
+	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
+		server, err := db.Source().ReadServer(ctx, conn)
+		if err != nil {
+			return err
+		}
+		read := func() (*checkpoint.Checkpoint, error) { return db.ReadCheckpoint(ctx) }
+		return state.CheckNotRestored(db.Store, server, db.Database.Slot, read)
+	})
 }
 
 // NoteMigration sets d.NeedsMigration, and returns d. An external table that is missing becomes the cause.

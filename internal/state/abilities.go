@@ -95,12 +95,39 @@ func Resume(s Store, c *checkpoint.Checkpoint, server checkpoint.ServerState) (c
 			r.LostWAL = checkpoint.Range{From: end, To: max(last.Pos, r.LostWAL.To)}
 		}
 		return r, err
-	case last.Pos > c.Pos || last.Pos == c.Pos && last.OpenIndex > c.OpenIndex:
-		return r, &replication.GapError{
-			Slot: server.Slot, From: c.Pos, SlotIntact: true,
-			Reason: fmt.Sprintf("the checkpoint in %s is older than its copy in %s, which is at %s: the server was restored, or is a clone. "+
-				"Events were published that it may not have", s.Place(), place, last.Pos),
-		}
 	}
-	return r, nil
+	return r, checkNotOlder(s, server.Slot, c, last, place)
+}
+
+// CheckNotRestored is the comparison of Resume with the copy, for a command beside which a bridge may run. read returns the checkpoint of s, or nil.
+func CheckNotRestored(s Store, server replication.Server, slot string, read func() (*checkpoint.Checkpoint, error)) error {
+	copied, ok := s.(Copied)
+	if !ok {
+		return nil
+	}
+	last, place, err := copied.Copy() // first, because a bridge writes it last
+	if err != nil || last == nil {
+		return err
+	}
+	if last.SystemID != server.SystemID || last.Timeline != server.Timeline { // after a promotion, the copy may be ahead
+		return nil
+	}
+	c, err := read()
+	if err != nil || c == nil {
+		return err
+	}
+	return checkNotOlder(s, slot, c, last, place)
+}
+
+// checkNotOlder fails if c is older than last, which is its copy in place.
+func checkNotOlder(s Store, slot string, c, last *checkpoint.Checkpoint, place string) error {
+	isOlder := last.Pos > c.Pos || last.Pos == c.Pos && last.OpenIndex > c.OpenIndex
+	if !isOlder {
+		return nil
+	}
+	return &replication.GapError{
+		Slot: slot, From: c.Pos, SlotIntact: true,
+		Reason: fmt.Sprintf("the checkpoint in %s is older than its copy in %s, which is at %s: the server was restored, or is a clone. "+
+			"Events were published that it may not have", s.Place(), place, last.Pos),
+	}
 }

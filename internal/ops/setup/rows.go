@@ -41,6 +41,9 @@ func (s *setup) noteOldRows(ctx context.Context) error {
 	if err != nil || len(found) == 0 {
 		return err
 	}
+	if s.keepsGap(ctx) { // the repair that must precede a start deals with the rows
+		return nil
+	}
 	next := ""
 	switch {
 	case s.omits && s.firstSlot:
@@ -58,6 +61,15 @@ func (s *setup) noteOldRows(ctx context.Context) error {
 		s.did("note: " + rows + ". Rows from before the table was published, or from before the slot existed, are never sent" + next)
 	}
 	return err
+}
+
+// keepsGap reports whether the setup keeps a checkpoint that no bridge can continue, and that rules out no row.
+func (s *setup) keepsGap(ctx context.Context) bool {
+	if s.needsCheckpoint {
+		return false
+	}
+	d, _ := s.Source().Inspect(ctx, s.conn) // `walferry init` reports an error at its end
+	return d != nil && d.Continues && d.Unbounded
 }
 
 // withRows returns one message for each table that has rows, or that may have rows which the connected role cannot read.

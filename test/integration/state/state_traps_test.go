@@ -57,10 +57,12 @@ func TestPostgresStateIsRestoredWithTheData(t *testing.T) {
 	f.Exec("SELECT pg_switch_wal()") // the end of the WAL does not show the restore any more
 
 	f.ends("doctor", 1, "older than its copy")
+	f.ends("init", 0, "older than its copy", "`walferry run --accept-gap", "next: follow the hint")
 	f.ends("run", 67, "older than its copy", "--accept-gap")
 	f.ends("run --accept-gap --until-lsn "+f.Postgres().WALEnd(), 0)
 	f.catchUp()
 	fileHas(f.World, "1 2 1 3")
+	f.ends("init", 0, "next: start or reload")
 
 	if err := os.Truncate(f.Cfg.Sink.File+".checkpoint", 10); err != nil {
 		t.Fatal(err)
