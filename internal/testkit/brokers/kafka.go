@@ -30,6 +30,11 @@ func KafkaTopic(s *site.Site, topic string) site.Broker {
 	return kafka{site: s, seeds: site.Kafka(s.T), topic: topic}
 }
 
+// KafkaTopicOn is KafkaTopic on a server of the test.
+func KafkaTopicOn(s *site.Site, server *servers.Broker, topic string) site.Broker {
+	return kafka{site: s, seeds: []string{server.Addr()}, topic: topic}
+}
+
 // BreakableKafka starts a Kafka for one Site. crash kills it, and starts it again.
 func BreakableKafka(s *site.Site) (_ site.Broker, crash func()) {
 	server, err := servers.Kafka(s.T.Context(), servers.KafkaOptions{})

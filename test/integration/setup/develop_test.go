@@ -55,6 +55,18 @@ func (d developer) recreateDatabase() {
 	d.server.Exec("CREATE DATABASE " + d.shop.Name)
 }
 
+// emptyTables does what the cleanup of a test framework does.
+func (d developer) emptyTables() {
+	d.shop.Exec("TRUNCATE " + d.shop.Query(`SELECT string_agg(relid::regclass::text, ', ') FROM pg_stat_user_tables`))
+}
+
+// loadStructure leaves what a new database has after it has loaded the output of pg_dump --schema-only, which is not among the servers' binaries.
+func (d developer) loadStructure() {
+	d.server.AwaitQuery("0", "SELECT count(*) FROM pg_replication_slots WHERE active")
+	d.shop.Exec("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
+	d.emptyTables()
+}
+
 // checkEvents follows "Check events in a test". The file must then have the events with these texts, and that of the guide.
 func (d developer) checkEvents(texts ...string) {
 	d.Helper()
@@ -110,6 +122,62 @@ func TestDevelopWithAFile(t *testing.T) {
 	d.checkEvents()
 }
 
+func TestDevelopWithEmptyTablesOfWalferry(t *testing.T) {
+	t.Parallel()
+	d := newDeveloper(t)
+	d.migrate("first-seed")
+	d.run(d.blocks(d.section(d.guide, "Set up"), "sh", 2)[1])
+	d.checkEvents("first-seed")
+	afterReset := d.blocks(d.section(d.guide, "Reset the database"), "sh", 1)[0]
+	afterCopy := d.blocks(d.section(d.guide, "Copy production to staging"), "sh", 1)[0]
+
+	d.loadStructure()
+	d.write("seed-of-the-structure")
+	d.run(afterReset)
+	d.checkEvents("seed-of-the-structure")
+
+	d.write("event-before-the-cleanup")
+	d.emptyTables()
+	d.write("seed-after-the-cleanup")
+	for _, command := range []string{"walferry run", "walferry init --backfill --if-new"} { // the slot has lost its checkpoint
+		site.Launch(t, d.shell(command), io.Discard).Exit(1, "`walferry repair`")
+	}
+	d.run(afterReset)
+	d.checkEvents("event-before-the-cleanup", "seed-after-the-cleanup")
+
+	d.emptyTables()
+	d.run(afterCopy)
+	d.checkEvents()
+
+	d.loadStructure()
+	d.write("event-of-production")
+	d.run(afterCopy)
+	d.checkEvents()
+
+	d.shop.Exec("INSERT INTO walferry_state.version VALUES (0)")
+	site.Launch(t, d.shell(afterReset), io.Discard).Exit(1, "another version: 0")
+	d.shop.Exec("DELETE FROM walferry_state.version")
+	d.checkEvents() // the checkpoint still counts
+	d.run("walferry drop --tables --yes")
+	d.shop.AwaitQuery("", "SELECT to_regnamespace('walferry_state')")
+}
+
+// "Write events" says which ids give a row's age.
+func TestDevelopWithIDsOfTheApplication(t *testing.T) {
+	t.Parallel()
+	d := newDeveloper(t)
+	d.shop.Exec(d.migration)
+	d.run(d.blocks(d.section(d.guide, "Set up"), "sh", 2)[1])
+	site.Launch(t, d.shell("exec walferry run"), io.Discard).AwaitOutput("streaming")
+	d.write("default")
+	d.shop.Exec(`INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
+		VALUES (uuidv7(), 'order', 'a', 'v7', '1'), (gen_random_uuid(), 'order', 'a', 'random', '2')`)
+	site.Launch(t, d.shell("walferry prune --keep 1ms"), io.Discard).Exit(1, "time_column")
+	if got := d.shop.Query("SELECT string_agg(type, ' ') FROM outbox"); got != "random" {
+		t.Errorf("got the rows %q, want random", got)
+	}
+}
+
 func TestDevelopSetsUpWithoutAWarning(t *testing.T) {
 	t.Parallel()
 	d := newDeveloper(t)
@@ -150,7 +218,10 @@ func TestDevelopWithCompose(t *testing.T) {
 	t.Parallel()
 	d := newDeveloper(t)
 	topic := "outbox.event." + d.shop.Name
-	kafka := &site.Deployment{Site: d.shop, Broker: brokers.KafkaTopic(d.shop, topic)}
+	server, err := servers.Kafka(t.Context(), servers.KafkaOptions{Properties: site.NeverFenced()})
+	d.check(err)
+	t.Cleanup(func() { _ = server.Close() })
+	kafka := &site.Deployment{Site: d.shop, Broker: brokers.KafkaTopicOn(d.shop, server, topic)}
 	section := d.section(d.guide, "Add a Compose service")
 	var compose struct {
 		Services map[string]struct{ Command, Volumes []string }
@@ -169,18 +240,44 @@ func TestDevelopWithCompose(t *testing.T) {
 	}
 
 	d.migrate("a1")
-	d.run(strings.Replace(d.blocks(section, "sh", 1)[0], "kafka:9092", strings.Join(site.Kafka(t), ","), 1))
+	d.run(strings.Replace(d.blocks(section, "sh", 1)[0], "kafka:9092", server.Addr(), 1))
 	up("a1")
 	d.write("a2")
 	up("a1 a2")
 
 	d.recreateDatabase()
 	d.migrate("a3")
+	up("a1 a2 a3")
+
+	d.loadStructure()
+	d.write("a4")
+	up("a1 a2 a3 a4")
+
+	newVolume := site.Postgres(t, servers.PostgresOptions{})
+	d.server = &site.Site{T: t, DSN: newVolume.DSN("postgres")}
+	d.server.Exec("CREATE DATABASE " + d.shop.Name)
+	d.shop.DSN = newVolume.DSN(d.shop.Name)
+	d.env = append(d.env, "DSN="+d.shop.DSN)
+	d.migrate("a5")
+	up("a1 a2 a3 a4 a5")
+
+	d.check(server.LoseDisk(t.Context()))
+	d.check(server.Start(t.Context()))
+	d.write("b1")
+	up("b1")
+
 	afterReset := regexp.MustCompile("`docker compose run --rm (\\S+) ([^`]+)`").FindStringSubmatch(section)
 	if afterReset == nil {
 		t.Fatal("found no command for a reset")
 	}
+	d.shop.Exec("DROP TABLE outbox")
+	d.migrate("b2")
 	d.run(inContainer(afterReset[1], afterReset[2]))
-	d.write("a4")
-	up("a1 a2 a3 a4")
+	up("b1 b2")
+
+	d.emptyTables()
+	d.write("b3")
+	d.run(inContainer(afterReset[1], afterReset[2]))
+	d.write("b4")
+	up("b1 b2 b3 b4")
 }
