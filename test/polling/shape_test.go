@@ -188,6 +188,15 @@ func TestConfigNewHoldsRowsBackAsTheRelayDid(t *testing.T) {
 	w.Do(1, "doctor", `"availableAt"`, "in the future in 1 unsent row", "abandoned_at IS NULL")
 }
 
+func TestConfigNewKnowsTheColumnOfDelayedEvents(t *testing.T) {
+	w := withTable(t, "due_at timestamptz NOT NULL, sent_at timestamptz", "")
+	w.configNew("events", "--source poll", "only rows with due_at <= now()")
+	w.Do(0, "init")
+	w.Exec("INSERT INTO events (payload, due_at) VALUES ('later', now() + '1 day'), ('due', now())")
+	w.run()
+	w.expect("due")
+}
+
 func TestTheWALHasNoDelayedDelivery(t *testing.T) {
 	w := withTable(t, heldColumns, heldRows)
 	says := []string{`"availableAt"`, "in the future in 2 rows", "no delayed delivery", "abandoned_at", "set in 2 rows"}

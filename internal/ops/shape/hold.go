@@ -15,7 +15,7 @@ const (
 
 // The usual names of columns by which a relay holds rows back, as Simplified returns them.
 const (
-	dueNames = "availableat availableon availablefrom availableafter notbefore sendat sendafter deliverat deliverafter publishat publishafter " +
+	dueNames = "dueat availableat availableon availablefrom availableafter notbefore sendat sendafter deliverat deliverafter publishat publishafter " +
 		"processat processafter dispatchat dispatchafter visibleat visibleafter scheduledat scheduledfor scheduledtime runat runafter executeat delayuntil"
 	expiryNames  = "expiresat expireat expireson expires expiry expiration expirationtime expirationdate validuntil deadline"
 	attemptNames = "attempts attempt attemptcount retries retrycount retry tries trycount failures failurecount errorcount deliverycount"
