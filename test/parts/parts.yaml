@@ -281,7 +281,7 @@
   jobs: 3
   flags: -parallel 4
   runs:
-    - {in: test/oncall, tags: prometheus browser, run: AlertRules Runbooks Dashboard Browser}
+    - {in: test/oncall, tags: prometheus browser, run: AlertRules Runbooks Dashboard Browser DelayedEventsWithKills}
     - {in: internal/ops/admin test/cluster, tags: browser, run: Browser}
     - {in: test/traces}
     - {in: test/promotion, tags: prometheus, run: Runbook}

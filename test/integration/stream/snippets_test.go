@@ -81,6 +81,9 @@ func TestSnippetsOfConsume(t *testing.T) {
 func TestSnippetsOfWriteEvents(t *testing.T) {
 	w := world.New(t, world.Newest(t), func(c *config.Config) { c.Databases[0].Messages[0].Prefix = "outbox" })
 	for _, snippet := range snippets(t, "write-events.md") {
+		if strings.Contains(snippet[2], "outbox_later") { // test/oncall follows that recipe
+			continue
+		}
 		switch language, program := snippet[1], snippet[2]; language {
 		case "sql":
 			w.Exec(strings.ReplaceAll(program, "your_service", "CURRENT_USER"))
