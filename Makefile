@@ -1,7 +1,7 @@
 # `make` alone lists the targets for every day. CONTRIBUTING.md describes the others, and test/parts/parts.yaml says which tests run when.
 
 GO ?= go
-VERSION ?= $(shell git describe --tags --match 'v*' --always --dirty 2>/dev/null || echo dev)
+VERSION ?= $(shell git describe --tags --match 'v*' --dirty 2>/dev/null || echo dev)
 COMMIT ?= $(shell git rev-parse --verify --short HEAD 2>/dev/null || echo unknown)
 TIME ?= 60s
 SEEDS ?= 10000
@@ -19,7 +19,7 @@ endif
 
 # Everything is compiled with the flags of the binary, because each other set of flags compiles all dependencies again.
 # Go's own stamping runs git, also for tests, and fails where git distrusts the
-# directory's owner. The version comes from VERSION and COMMIT alone. vet is a part of lint.
+# directory's owner. The version comes from VERSION, COMMIT and the source. vet is a part of lint.
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -buildvcs=false -trimpath -vet=off
 export CGO_ENABLED := 0
 LDFLAGS = -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
@@ -221,7 +221,7 @@ screenshots: servers build chromium
 	$(with_installed); $(in_memory); $(with_binary); $(GO) test -count=1 -tags browser -run Browser ./test/oncall -images '$(CURDIR)/docs/images'
 
 .PHONY: release-check
-release-check: build
+release-check: check-version build
 	@$(run_parts) archives
 
 ### The steps of a release
@@ -229,6 +229,7 @@ release-check: build
 # The modules that services import have the version of the chart and the binary.
 PUBLIC_MODULES := $(filter-out bench examples% test/%,$(MODULES))
 CHART := deploy/helm/walferry/Chart.yaml
+VERSION_FILE := cmd/walferry/version.go
 release_tag = v$(shell sed -n 's/^version: //p' $(CHART))
 release_tags = $(release_tag) $(addsuffix /$(release_tag),$(PUBLIC_MODULES))
 
@@ -236,10 +237,16 @@ release_tags = $(release_tag) $(addsuffix /$(release_tag),$(PUBLIC_MODULES))
 .PHONY: set-version
 set-version:
 	@echo '$(TO)' | grep -Eqx '[0-9]+\.[0-9]+\.[0-9]+(-[0-9A-Za-z.]+)?' || { echo 'usage: make set-version TO=X.Y.Z' >&2; exit 1; }
-	for file in $(CHART) $$(git ls-files '*/go.mod'); do \
-		sed -E -e 's|^version: .*|version: $(TO)|' -e 's|(github.com/walferry/walferry/[a-z/]+) v[^ ]+|\1 v$(TO)|' $$file >$$file.new && \
+	for file in $(CHART) $(VERSION_FILE) $$(git ls-files '*/go.mod'); do \
+		sed -E -e 's|^version: .*|version: $(TO)|' -e 's|^(const sourceVersion =) .*|\1 "$(TO)"|' \
+			-e 's|(github.com/walferry/walferry/[a-z/]+) v[^ ]+|\1 v$(TO)|' $$file >$$file.new && \
 		mv $$file.new $$file || exit; \
 	done
+
+.PHONY: check-version
+check-version:
+	@grep -Fqx 'const sourceVersion = "$(release_tag:v%=%)"' $(VERSION_FILE) || \
+		{ echo '$(VERSION_FILE) and $(CHART) have different versions: run make set-version TO=X.Y.Z' >&2; exit 1; }
 
 # It creates all tags or none, and pushes nothing.
 .PHONY: tags

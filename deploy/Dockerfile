@@ -1,5 +1,5 @@
 # Images of walferry. The last stage, walferry, is the default target:
-#   docker build -f deploy/Dockerfile -t walferry --build-arg VERSION=$(git describe --tags --match 'v*' --always) --build-arg COMMIT=$(git rev-parse --short HEAD) .
+#   docker build -f deploy/Dockerfile -t walferry --build-arg COMMIT=$(git rev-parse --short HEAD) .
 #   docker build -f deploy/Dockerfile -t walferry-demo --target demo .
 
 FROM --platform=$BUILDPLATFORM golang:1.26-trixie AS source

@@ -24,9 +24,6 @@ import (
 	"github.com/walferry/walferry/internal/lib/quote"
 )
 
-// version and commit are set by the linker. Otherwise main takes them from Go's build information.
-var version, commit = "dev", "unknown" //nolint:gochecknoglobals // set by -ldflags -X
-
 // Exit codes for usage and configuration errors, as in sysexits.h. bridge.Class defines those for runtime errors; exitCodes lists all.
 const (
 	exitUsage  = 64
@@ -34,33 +31,11 @@ const (
 )
 
 func main() {
-	if info, ok := debug.ReadBuildInfo(); ok && version == "dev" {
-		version, commit = stamped(info)
+	if info, ok := debug.ReadBuildInfo(); ok {
+		version, commit = identify(version, commit, info)
 	}
 	log.SetOutput(unquoted{os.Stderr})
 	os.Exit(execute(os.Args[1:]))
-}
-
-// stamped returns the version and commit that Go embedded in the binary. They come from the module for `go install …@version`, otherwise from Git.
-func stamped(info *debug.BuildInfo) (version, commit string) {
-	version, commit = "dev", "unknown"
-	if v := info.Main.Version; v != "" && v != "(devel)" {
-		version = v
-	}
-	for _, s := range info.Settings {
-		if s.Key == "vcs.revision" {
-			commit = s.Value[:min(7, len(s.Value))]
-		}
-	}
-	return version, commit
-}
-
-// versionText is what `walferry version` and `walferry --version` print.
-func versionText() string {
-	if commit == "unknown" || strings.Contains(version, commit) {
-		return fmt.Sprintf("walferry %s\n", version)
-	}
-	return fmt.Sprintf("walferry %s (%s)\n", version, commit)
 }
 
 func rootCommand() *cobra.Command {
@@ -184,19 +159,3 @@ func optionalArg(cmd *cobra.Command, args []string) error {
 
 // help prints the help of cmd. It is the RunE function of commands that only group subcommands.
 func help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
-
-func versionCommand() *cobra.Command {
-	type build struct {
-		Version string `json:"version"`
-		Commit  string `json:"commit"`
-	}
-	cmd := &cobra.Command{Use: "version", Short: "Print the version", Example: "  walferry version", Args: noArgs}
-	out := jsonFlag[build](cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if !out.on {
-			printRaw(cmd.OutOrStdout(), versionText())
-		}
-		return out.print(build{version, commit})
-	}
-	return cmd
-}

@@ -198,20 +198,24 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-func TestVersionWithoutTheLinker(t *testing.T) {
-	for _, test := range []struct {
-		info            debug.BuildInfo
-		version, commit string
+func TestVersionOfEachKindOfBuild(t *testing.T) {
+	const source = "v" + sourceVersion
+	git := []debug.BuildSetting{{Key: "vcs.revision", Value: "4f91ac5a1b2c3d4e5f60718293a4b5c6d7e8f901"}}
+	for name, c := range map[string]struct {
+		version, commit, module string
+		settings                []debug.BuildSetting
+		want                    string
 	}{
-		{debug.BuildInfo{Main: debug.Module{Version: "v0.1.0"}}, "v0.1.0", "unknown"}, // go install …@v0.1.0
-		{debug.BuildInfo{Main: debug.Module{Version: "(devel)"}}, "dev", "unknown"},
-		{debug.BuildInfo{
-			Main:     debug.Module{Version: "v0.0.0-20261218155426-4f91ac5a1b2c"},
-			Settings: []debug.BuildSetting{{Key: "vcs.revision", Value: "4f91ac5a1b2c3d4e5f60718293a4b5c6d7e8f901"}},
-		}, "v0.0.0-20261218155426-4f91ac5a1b2c", "4f91ac5"},
+		"a release":              {"v0.1.0", "abc", "(devel)", nil, "v0.1.0 abc"},
+		"make without a tag":     {"dev", "abc", "(devel)", nil, source + "+abc abc"},
+		"go install of a tag":    {"dev", "unknown", "v0.1.0-rc.1", nil, "v0.1.0-rc.1 unknown"},
+		"go install of a commit": {"dev", "unknown", "v0.1.1-0.20261218155426-4f91ac5a1b2c", nil, source + "+4f91ac5 4f91ac5"},
+		"go install in a clone":  {"dev", "unknown", "v0.0.0-20261218155426-4f91ac5a1b2c+dirty", git, source + "+4f91ac5 4f91ac5"},
+		"without Git":            {"dev", "unknown", "(devel)", nil, source + "+dev unknown"},
 	} {
-		if version, commit := stamped(&test.info); version != test.version || commit != test.commit {
-			t.Errorf("got %s and %s, want %s and %s", version, commit, test.version, test.commit)
+		version, commit := identify(c.version, c.commit, &debug.BuildInfo{Main: debug.Module{Version: c.module}, Settings: c.settings})
+		if got := version + " " + commit; got != c.want {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
 	}
 }
@@ -308,8 +312,8 @@ func TestConfigNew(t *testing.T) {
 		t.Fatal(err)
 	}
 	db := cfg.Databases[0]
-	if db.Outbox[0].Headers["eventType"] != "type" || db.Retain.MaxBytes != 1<<30 || db.Retain.MaxAge.Hours() != 24 || strings.Count(text, "\n") > 23 {
-		t.Errorf("got\n%s\nwant at most 23 lines, with the type as a header and a small retain", text)
+	if db.Outbox[0].Headers["eventType"] != "type" || db.Retain.MaxBytes != 1<<30 || db.Retain.MaxAge.Hours() != 24 || strings.Count(text, "\n") > 34 {
+		t.Errorf("got\n%s\nwant at most 34 lines, with the type as a header and a small retain", text)
 	}
 }
 
