@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/ops/importer"
 )
 
@@ -43,9 +43,9 @@ func fromDebeziumCommand() *cobra.Command {
 		}
 		source, read := args[0], func(path string) ([]byte, error) {
 			if path == "-" {
-				return config.Read(stdin, cmd.InOrStdin())
+				return input.Read(stdin, cmd.InOrStdin())
 			}
-			return config.ReadFile(path)
+			return input.ReadFile(path)
 		}
 		if in.Connector, err = read(source); err == nil && *worker != "" {
 			in.Worker, err = read(*worker)

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/ops/starter"
 )
 
@@ -86,7 +87,7 @@ func readConfig(path, entry string) (cfg *config.Config, err error) {
 		cfg, err = starter.FromEnvironment(os.LookupEnv)
 	case fromStdin:
 		var data []byte
-		if data, err = config.Read(sourceName(path), os.Stdin); err == nil {
+		if data, err = input.Read(sourceName(path), os.Stdin); err == nil {
 			cfg, err = config.ParseFor(entry, sourceName(path), data, os.LookupEnv)
 		}
 	default:

@@ -119,23 +119,21 @@ func (d binder) entry(entry *ast.MappingValueNode, path string, v reflect.Value)
 		}
 		return
 	}
-	hint := ""
-	if key := nearest(name, keys); key != "" {
-		hint = fmt.Sprintf("did you mean %q? ", key)
-	}
-	d.errorAt(position(entry.Key), "unknown key %s in %s: %svalid keys: %s", show(name), where, hint, strings.Join(keys, ", "))
+	d.reportUnknown(position(entry.Key), unknownKey{name: name, section: path, valid: keys})
 }
 
 // isFirst records the line and column of a YAML entry's value. If the key is a duplicate, it reports an error instead and returns false.
 func (d binder) isFirst(entry *ast.MappingValueNode, at, name, where string) bool {
 	if first, present := d.nodes[at]; present {
-		d.errorAt(position(entry.Key), "duplicate key %q in %s: it is set already on line %d", name, where, first.line)
+		d.errorAt(position(entry.Key), "duplicate key %q in %s: it is set already on line %d", name, where, first.keyLine)
 		return false
 	}
-	d.nodes[at] = position(entry.Value)
+	value := position(entry.Value)
 	if _, null := entry.Value.(*ast.NullNode); null {
-		d.nodes[at] = position(entry.Key)
+		value = position(entry.Key)
 	}
+	value.keyLine = position(entry.Key).line
+	d.nodes[at] = value
 	return true
 }
 

@@ -8,6 +8,8 @@ import (
 	"unicode"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/config/input"
 )
 
 // shown describes what errors and the server's log may repeat of a connection.
@@ -163,7 +165,7 @@ func TestSecretFilesAsEditorsSaveThem(t *testing.T) {
 
 func TestCertificatesWithAByteOrderMark(t *testing.T) {
 	marked := func(path string) string {
-		data, err := ReadFile(path)
+		data, err := input.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}

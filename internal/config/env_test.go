@@ -1,6 +1,7 @@
 package config
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 )
@@ -40,4 +41,35 @@ func FuzzExpand(f *testing.F) {
 			t.Errorf("got %q, %v, want %q", got, err, text)
 		}
 	})
+}
+
+func TestAnUnquotedVariableInBrackets(t *testing.T) {
+	const before = "databases: [{name: a, dsn: host=localhost, slot: s, publication: p}]\nkafka:\n  "
+	const login = "brokers: h:1\n  sasl: {mechanism: PLAIN, "
+	env := func(string) (string, bool) { return "h:1", true }
+	for _, section := range []string{
+		login + "username: u, password: <${V}>}",
+		login + "password: <${V}>, username: u}",
+		login + "username: u,\n    password: <hunter2${V}x>\n    }",
+		login + "username: <${V:-u}>, password: <${V}> }",
+		"brokers: [<${V}>]",
+		"brokers: [a:1, <${V}>, <${V:-b:2}>]",
+		"{brokers: [<${V}>]}",
+		"{brokers: <a:1,${V}>}",
+		"{brokers: 'a:1', schema_registry: {url: <https://${V}/a>}}",
+	} {
+		with := func(quote string) (*Config, error) {
+			return Parse("w.yaml", []byte(before+strings.NewReplacer("<", quote, ">", quote).Replace(section)+"\n"), env)
+		}
+		want, err := with(`"`)
+		if err != nil {
+			t.Fatalf("%s, with quotes: %v", section, err)
+		}
+		got, err := with("")
+		accepted := err == nil && reflect.DeepEqual(got.Kafka, want.Kafka)
+		advised := err != nil && strings.HasSuffix(err.Error(), quoteReference) && !strings.Contains(err.Error(), "hunter2")
+		if !accepted && !advised {
+			t.Errorf("%s: got %v, want the same as with quotes, or that advice", section, err)
+		}
+	}
 }

@@ -40,7 +40,7 @@ func TestShapeErrors(t *testing.T) {
 			"w.yaml:3:5: databases[0].dsn is required, unless dsn_file is set",
 		}, "\n")},
 		{"list for a text", database("    topic: 1\n    password_file: [x]\n"), strings.Join([]string{
-			`w.yaml:7:5: unknown key "topic" in databases[0]: valid keys: name, dsn, dsn_file, password, password_file, aws_iam, aws_region, slot, slot_without_failover, publication, outbox, messages, ignore, skip_replicated, drain_timeout, shutdown_grace, retain, audit, keep, source, poll, catch_up, catch_up_readers, catch_up_after, kafka, sink, state, delivery, checkpoint`,
+			`w.yaml:7:5: unknown key "topic" in databases[0]: its place is databases[0].outbox[0].topic or databases[0].messages[0].topic`,
 			"w.yaml:8:20: databases[0].password_file must be a text, not a list",
 		}, "\n")},
 		{"misspelt", database("    slott: x\n"), `w.yaml:7:5: unknown key "slott" in databases[0]: did you mean "slot"? ` +
@@ -48,6 +48,7 @@ func TestShapeErrors(t *testing.T) {
 		{"misspelt at the top", database("adnim: {}\n"), `w.yaml:7:1: unknown key "adnim" in the file: did you mean "admin"? valid keys: databases, kafka, sink, state, delivery, checkpoint, admin, log`},
 		{"other case", database("log: {Level: info}\n"), `w.yaml:7:7: unknown key "Level" in log: did you mean "level"? valid keys: level, format`},
 		{"duplicate", database("    slot: x\n"), `w.yaml:7:5: duplicate key "slot" in databases[0]: it is set already on line 5`},
+		{"duplicate section", database("log:\n  level: info\nlog:\n"), `w.yaml:9:1: duplicate key "log" in the file: it is set already on line 7`},
 		{"no value", database("    drain_timeout: # 10s\n"), "w.yaml:7:5: databases[0].drain_timeout has no value: give it one, or remove the key"},
 		{"null section", database("    messages:\n"), ""},
 		{"colon in braces", "kafka: {brokers: [127.0.0.1:9092, h:1 ]}\n" + strings.TrimPrefix(database(""), kafka), ""},
@@ -377,4 +378,17 @@ func FuzzParse(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestAKeyThatIsIndentedTooFar(t *testing.T) {
+	for text, want := range map[string]string{
+		"databases:\n  - name: a # x\n     keep: 7d\n":               "w.yaml:3:6: ",
+		"kafka:\n  brokers: h\n   tls:\n     enabled: true\n":        "w.yaml:3:4: ",
+		"kafka:\n  brokers: h # x\n  # topics:\n    partitions: 6\n": "w.yaml:4:5: ",
+	} {
+		want += "not valid YAML: this key is indented further than that on line 2"
+		if got := errorsOf(t, text); !strings.HasPrefix(got, want) {
+			t.Errorf("%s: got %s, want %s", text, got, want)
+		}
+	}
 }

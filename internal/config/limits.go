@@ -16,7 +16,7 @@ import (
 // The limits of a configuration file; docs/reference/limits.md states them. The YAML parser has none of its own, and its time and memory grow with each of these.
 const (
 	MaxDepth  = 32 // lists and mappings inside each other
-	maxFile   = Size(1 << 20)
+	maxFile   = Size(input.MaxFile)
 	maxMarks  = 100_000 // line breaks and punctuation, which bound the number of tokens
 	maxValues = 100_000 // with aliases written out
 	maxKeys   = 1000    // of one mapping
@@ -25,23 +25,6 @@ const (
 )
 
 func tooLarge(limit Size) error { return fmt.Errorf("too large: the limit is %s", limit) }
-
-// ReadFile is os.ReadFile for a file with settings. It refuses one above the size limit without reading the rest, which may have no end.
-// The result has no byte order mark.
-func ReadFile(path string) ([]byte, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = file.Close() }() // it was only read
-	return Read(path, file)
-}
-
-// Read is ReadFile for a file that is open, such as standard input.
-func Read(path string, file io.Reader) ([]byte, error) {
-	data, err := ReadAtMost(path, file, maxFile)
-	return input.Decode(data), err
-}
 
 // ReadAtMost returns the bytes of a file unchanged. It refuses a file above the limit without reading the rest.
 func ReadAtMost(path string, file io.Reader, limit Size) ([]byte, error) {

@@ -3,7 +3,6 @@ package config
 import (
 	"bytes"
 	"cmp"
-	"errors"
 	"fmt"
 	"os"
 	"reflect"
@@ -12,7 +11,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/goccy/go-yaml"
 	"github.com/goccy/go-yaml/ast"
 	"github.com/goccy/go-yaml/parser"
 
@@ -24,7 +22,7 @@ func Load(path string) (*Config, error) { return LoadFor("", path) }
 
 // LoadFor is Load for a command that works only on the entry with that name. See [ParseFor].
 func LoadFor(entry, path string) (*Config, error) {
-	data, err := ReadFile(path)
+	data, err := input.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration: %w", err)
 	}
@@ -45,6 +43,7 @@ func ParseFor(entry, name string, data []byte, env func(string) (string, bool)) 
 	if root := d.parse(data); root != nil {
 		setDefaults(reflect.ValueOf(config).Elem())
 		binder{d}.bind(root, "", reflect.ValueOf(config).Elem(), "")
+		d.adviseOnUnknown()
 		validator{d}.validate(config)
 	}
 	if len(d.errs) > 0 {
@@ -67,6 +66,7 @@ type document struct {
 	scope    scope
 	only     string // the name of the only entry that will be used, or ""
 	unused   bool   // what is being checked belongs only to other entries
+	unknown  []unknownKey
 	errs     Errors
 	warnings []string
 }
@@ -74,6 +74,7 @@ type document struct {
 // node is the location of a value in the YAML file. For scalars other than secrets, text is the value as written, with variables unexpanded.
 type node struct {
 	line, column int
+	keyLine      int // a section or a list may begin below its key
 	text         string
 }
 
@@ -131,21 +132,6 @@ func (d *document) parse(data []byte) ast.Node {
 		}
 	}
 	return d.withoutAliases(root)
-}
-
-// syntaxError reports a YAML syntax error. It strips the source excerpt and any quoted input from the parser's message,
-// because both may hold a secret.
-func (d *document) syntaxError(err error, data []byte) {
-	at, message := node{line: 1, column: 1}, "the parser gave up"
-	if syntax, ok := errors.AsType[*yaml.SyntaxError](err); ok {
-		message, _, _ = strings.Cut(syntax.Message, "\"")
-		at = positionOf(syntax.Token)
-	}
-	message = strings.TrimRight(message, " :")
-	if lines := strings.Split(string(data), "\n"); 0 < at.line && at.line <= len(lines) && needsQuotes(lines[at.line-1]) {
-		message += "; if this value is a text, put it in quotes"
-	}
-	d.errorAt(at, "not valid YAML: %s", message)
 }
 
 // errorf reports a problem with the value at a YAML path; the message is prefixed with the path. If the value or one of its parents already has an
