@@ -165,3 +165,16 @@ func plainStrings(t *testing.T, dir string) (n int) {
 	}
 	return n
 }
+
+// Users replace a secret, or the key of its file, with ${NAME}. Inside brackets, YAML would need quotes for that.
+func TestExamplesHaveNoSecretInBrackets(t *testing.T) {
+	example := regexp.MustCompile("(?s)```yaml\n.*?```")
+	inBrackets := regexp.MustCompile(`(?m): [{[](.*\b)?(password|secret|client_secret|token|dsn|url|Authorization)(_file)?: [^"'].*`)
+	for path, text := range pages(t) {
+		for _, yaml := range example.FindAllString(text, -1) {
+			if found := inBrackets.FindString(yaml); found != "" {
+				t.Errorf("%s: write this in block style%s", path, found)
+			}
+		}
+	}
+}

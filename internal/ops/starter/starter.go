@@ -1,4 +1,5 @@
 // Package starter writes a first configuration file: `walferry config new`. The file has only what a start needs, and what differs from the defaults.
+// Comments show the usual first edits.
 package starter
 
 import (
@@ -67,7 +68,7 @@ func (f *File) YAML() string {
 	b.WriteString("# walferry.example.yaml has every key, with its default and what it does.\ndatabases:\n")
 	line(2, "- name", f.Name)
 	line(4, "dsn", f.DSN)
-	b.WriteString(f.sourceYAML() + f.auditYAML() + "    outbox:\n")
+	b.WriteString(f.sourceYAML() + f.auditYAML() + f.keepOffer() + "    outbox:\n")
 	line(6, "- table", f.Table)
 	if f.external {
 		b.WriteString("        external: true # your migrations own the table: walferry does not create it, or add an index\n")
@@ -93,7 +94,7 @@ func (f *File) YAML() string {
 		line(8, "order_column", config.OwnOrder)
 	}
 	line(8, "time_column", f.timeColumn)
-	b.WriteString(f.progressYAML())
+	b.WriteString(f.progressYAML() + f.poisonOffer())
 	if !f.Polls && !f.stateless() && !f.noRetention {
 		b.WriteString("    retain: # WAL that Postgres keeps for `walferry replay`\n      max_bytes: 1GiB\n      max_age: 24h\n")
 	}
@@ -116,6 +117,7 @@ func (f *File) YAML() string {
 		line(4, "url", f.url)
 		line(4, "secret", f.secret)
 	}
+	b.WriteString(brokerOffers[f.sink])
 	b.WriteString("admin:\n  listen: 127.0.0.1:9400 # status page, metrics and health\n")
 	return b.String()
 }

@@ -1,6 +1,7 @@
 package starter
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 	"unicode"
@@ -59,4 +60,29 @@ func FuzzColumn(f *testing.F) {
 			t.Errorf("got %q, want %q", got, name)
 		}
 	})
+}
+
+func TestEachOfferWorksWithoutItsMark(t *testing.T) {
+	offer := regexp.MustCompile(`(?m)^( *)# ( *\w+:( |$))`)
+	needsFile := regexp.MustCompile(`(?m)^.*ca_file.*\n`) // test/kafka has a CA
+	for _, c := range []struct{ sink, url string }{
+		{"kafka", ""}, {"nats", "nats://localhost"}, {"rabbitmq", "amqp://localhost"}, {"file", "events"}, {"file", "-"},
+	} {
+		for _, polls := range []bool{false, true} {
+			f := New("", "", "", "")
+			f.Polls = polls
+			if err := f.ChooseSink(c.sink, c.url, false); err != nil {
+				t.Fatal(err)
+			}
+			text := offer.ReplaceAllString(needsFile.ReplaceAllString(f.YAML(), ""), "$1$2")
+			cfg, err := config.Parse("new.yaml", []byte(text), func(string) (string, bool) { return "s", true })
+			if err != nil {
+				t.Fatalf("%v\n%s", err, text)
+			}
+			db := cfg.Databases[0]
+			if edited := db.Keep > 0 && db.Outbox[0].OnPoison == "dead_letter"; edited == f.stateless() {
+				t.Errorf("want keep and on_poison exactly if there is a store:\n%s", text)
+			}
+		}
+	}
 }
