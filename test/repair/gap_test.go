@@ -302,3 +302,18 @@ func TestStatusShowsAnOpenGap(t *testing.T) {
 		t.Errorf("status shows a closed gap: %s", got)
 	}
 }
+
+func TestARepairNamesLogicalMessagesOnlyIfTheyWereEvents(t *testing.T) {
+	t.Parallel()
+	for earlier, want := range map[string]string{
+		"":                           "cannot publish deleted rows, because",
+		"messages: {prefix: outbox}": "cannot publish deleted rows and logical messages",
+	} {
+		s := newShop(t, brokers.Webhook)
+		s.keys.Database = earlier
+		s.loseSlot()
+		s.keys.Database = ""
+		s.configure()
+		s.Do(0, "repair --yes", want)
+	}
+}

@@ -15,6 +15,9 @@ import (
 // Duplicates says which delivered rows a recovery may publish again.
 const Duplicates = "duplicates are possible: old rows that look new after an update or a wraparound, and delivered events that their topic no longer has"
 
+// RareDuplicates is enough of a warning if Forecast.Exact is true. Even then, an update can make a delivered row look new.
+const RareDuplicates = "duplicates are possible, and their rows may have been changed or erased since"
+
 // announce tells the user what will be published, what cannot be recovered, and what a new slot has to wait for.
 func (r *recovery) announce(ctx context.Context, d *deployment, p plan, losses Losses) error {
 	if p.reason != "" && !r.Announced {

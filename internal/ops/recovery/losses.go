@@ -36,6 +36,9 @@ type Losses struct {
 
 	// setBack says that the bridge has continued before the gap's checkpoint, so that no WAL is known to be skipped.
 	setBack bool
+
+	// neverHadPrefix says that logical messages were no events before the gap, not even by an earlier default.
+	neverHadPrefix bool
 }
 
 // Caveats returns what the user should know before rows are published.
@@ -43,7 +46,7 @@ func (l Losses) Caveats(db config.Database) (lines []string) {
 	if l.restored != "" {
 		lines = append(lines, l.restored)
 	}
-	cannot := "cannot publish " + withoutRows(db)
+	cannot := "cannot publish " + l.withoutRows(db)
 	switch {
 	case l.setBack:
 		return append(lines, "if the slot was restored with the server, no event was skipped. If it was created again, the repair "+cannot)
@@ -61,17 +64,19 @@ func (l Losses) Replay(db config.Database) string {
 		return ""
 	}
 	condition := "if your services delete rows"
-	if hasMessages(db) {
+	if l.hasMessages(db) {
 		condition += " or write logical messages"
 	}
-	return fmt.Sprintf("%s: `walferry replay --from-lsn %s --to-lsn %s --in-place` also sends the %s, and repeats the other events of that range. "+
-		"Run it soon, because a running walferry releases that WAL at the limits of retain", condition, l.retained.From, l.retained.To, withoutRows(db))
+	return fmt.Sprintf("%s: `walferry replay --from-lsn %s --to-lsn %s --in-place` sends them, and repeats the other events of that range. "+
+		"Run it before retain releases that WAL", condition, l.retained.From, l.retained.To)
 }
 
-func hasMessages(db config.Database) bool { return db.Messages[0].Prefix != "" || !db.PrefixGiven }
+func (l Losses) hasMessages(db config.Database) bool {
+	return db.Messages[0].Prefix != "" || !db.PrefixGiven && !l.neverHadPrefix
+}
 
-func withoutRows(db config.Database) string {
-	if hasMessages(db) {
+func (l Losses) withoutRows(db config.Database) string {
+	if l.hasMessages(db) {
 		return "deleted rows and logical messages"
 	}
 	return "deleted rows"
@@ -86,7 +91,11 @@ func (r *recovery) losses(ctx context.Context, d *deployment, p plan) (Losses, e
 	if p.keepsSlot() {
 		end = p.kept.From.Flushed
 	}
-	return readLosses(ctx, r.DB, d.pg.conn, d.state, p.from, end)
+	l, err := readLosses(ctx, r.DB, d.pg.conn, d.state, p.from, end)
+	if c := p.from; c != nil {
+		l.neverHadPrefix = c.ConfiguredMessages && !c.UnknownMessages && !r.Memory().HadPrefix()
+	}
+	return l, err
 }
 
 // adviseReplay prints the replay of a gap that ends at start, unless the user has left rows out: it would send those too.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/wal"
@@ -25,6 +26,8 @@ type Forecast struct {
 	Twice int64
 	// Unbounded says that there are rows, and that every row is a candidate. It may be true beside an error.
 	Unbounded bool
+	// Exact says that only rows since the checkpoint would be published, and that no topic has them or is known to have lost them.
+	Exact bool
 	// Losses may also be set beside an error.
 	Losses Losses
 }
@@ -94,10 +97,13 @@ func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, e
 	if err == nil && verbose {
 		err = r.checkWrites(ctx, pg, out.writes)
 	}
+	_, readsBack := r.Broker.(broker.Readable)
+	brokerHasLostRows := out.report.Lost > 0 || out.streakRefuted
 	found := Forecast{
 		Rows:      out.report.Missing,
 		Twice:     out.slot.twice,
 		Unbounded: p.bound.selectsAll() && out.report.Candidates > 0,
+		Exact:     readsBack && !p.bound.selectsAll() && !brokerHasLostRows,
 		Losses:    losses,
 	}
 	slotIsUnread := damage.HasSlot && d.lost == nil && !p.keepsSlot()

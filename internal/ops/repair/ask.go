@@ -40,6 +40,9 @@ func (r *restorer) ask(ctx context.Context, f forecast) (Choice, error) {
 	case f.byBridge:
 		r.Say(f.amount + " will be published by `walferry run` afterwards")
 		r.Say(survey.PresentContent)
+	case f.exact && f.twice == 0:
+		r.Say(f.amount + " will be published")
+		r.Say(recovery.RareDuplicates)
 	default:
 		r.Say(f.amount + " will be published")
 		if f.twice > 0 {

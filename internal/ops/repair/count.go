@@ -31,6 +31,9 @@ type forecast struct {
 	// twice is how many of these rows the slot also sends, at most.
 	twice int64
 
+	// exact is recovery.Forecast.Exact.
+	exact bool
+
 	// amount describes the rows that the command or the bridge publishes, such as "3 rows". It is "" if there are none.
 	amount string
 
@@ -58,7 +61,7 @@ func (r *restorer) countForSlot(ctx context.Context) (f forecast, _ error) {
 	failsDryRun := r.DryRun && !mustRestoreFirst
 	switch {
 	case err == nil:
-		f = forecast{rows: found.Rows, twice: found.Twice, amount: countIfAny("%d row{|s}", found.Rows)}
+		f = forecast{rows: found.Rows, twice: found.Twice, exact: found.Exact, amount: countIfAny("%d row{|s}", found.Rows)}
 	case ctx.Err() != nil, failsDryRun, errors.Is(err, table.ErrGaveWay), errors.Is(err, hint.ErrTooFewSlots):
 		return f, r.explain(err)
 	default: // the restoration may remove the cause, such as a missing right. If not, the recovery fails with it

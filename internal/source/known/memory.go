@@ -276,3 +276,10 @@ func (m *Memory) Beside(other func(*checkpoint.Checkpoint) state.Values) func(*c
 		return values
 	}
 }
+
+// HadPrefix reports whether a configuration is known to have published logical messages.
+func (m *Memory) HadPrefix() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.Prefixes) > 0
+}

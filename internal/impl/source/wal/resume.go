@@ -260,16 +260,19 @@ func (r *Runner) missingSlot(ctx context.Context) error {
 	if err != nil || c == nil {
 		return err
 	}
+	mayHavePatroni := true
 	err = r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+		// Patroni always names its cluster. The answer only shortens a message, so an error does not matter.
+		_ = conn.QueryRow(ctx, `/* walferry:cluster_name */ select pg_catalog.current_setting('cluster_name') <> '' as named`).Scan(&mayHavePatroni)
 		server, err := replication.ReadServer(ctx, conn)
 		return cmp.Or(err, c.OfCluster(r.outlet.DB.Database.Slot, server.SystemID))
 	})
 	if err != nil {
 		return err
 	}
-	return &replication.GapError{
-		Slot: r.outlet.DB.Database.Slot, From: c.Pos,
-		Reason: "the slot does not exist any more: it was dropped, or this server never had it. " +
-			"Patroni drops slots that it is not told of, and copies only its permanent ones to standbys (docs/guides/high-availability.md)",
+	reason := "the slot does not exist any more: it was dropped, or this server never had it"
+	if mayHavePatroni {
+		reason += ". Patroni drops slots that it is not told of, and copies only its permanent ones to standbys (docs/guides/high-availability.md)"
 	}
+	return &replication.GapError{Slot: r.outlet.DB.Database.Slot, From: c.Pos, Reason: reason}
 }
