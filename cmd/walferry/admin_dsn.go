@@ -36,7 +36,7 @@ func adminFlags(cmd *cobra.Command) func([]config.Database) (*pgx.ConnConfig, er
 		}
 		if !hasWarned { // repair asks once for each database
 			for _, text := range warnings {
-				printf(cmd.ErrOrStderr(), "warning: the administrator's DSN %s\n", text)
+				printf(fitted(cmd.ErrOrStderr()), "warning: the administrator's DSN %s\n", text)
 			}
 			hasWarned = true
 		}

@@ -67,10 +67,10 @@ func fromDebeziumCommand() *cobra.Command {
 			return err
 		}
 		if len(result.Unused) > 0 {
-			printf(cmd.ErrOrStderr(), "not used: %s\n", strings.Join(result.Unused, ", "))
+			printf(fitted(cmd.ErrOrStderr()), "not used: %s\n", strings.Join(result.Unused, ", "))
 		}
 		for _, note := range result.Notes {
-			printf(cmd.ErrOrStderr(), "note: %s\n", note)
+			printf(fitted(cmd.ErrOrStderr()), "note: %s\n", note)
 		}
 		if len(result.Differences) > 0 {
 			lines := []error{errors.New("check these before you switch:")} //nolint:revive,staticcheck // the heading of a list
@@ -80,7 +80,7 @@ func fromDebeziumCommand() *cobra.Command {
 			return &configError{errors.Join(lines...)}
 		}
 		if *path != "-" {
-			printf(cmd.ErrOrStderr(), "next: compare and switch as docs/guides/debezium.md describes\n")
+			printf(fitted(cmd.ErrOrStderr()), "next: compare and switch as docs/guides/debezium.md describes\n")
 		}
 		return nil
 	}

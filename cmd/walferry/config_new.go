@@ -100,7 +100,7 @@ func configNewCommand() *cobra.Command {
 			return err
 		}
 		for _, variable := range referred {
-			printf(cmd.ErrOrStderr(), "keep %s set: the file refers to it, because it may have a password\n", variable)
+			printf(fitted(cmd.ErrOrStderr()), "keep %s set: the file refers to it, because it may have a password\n", variable)
 		}
 		if _, err := parseNew(*path, file); err != nil { // an invalid configuration is still written, so that the user can complete it
 			return err
@@ -130,7 +130,7 @@ func printStepAfterNew(cmd *cobra.Command, path string) {
 	if cmd.Flags().Changed("config") {
 		command = hint.Target{File: path}.Command(command)
 	}
-	printf(cmd.ErrOrStderr(), "next: `%s`\n", command)
+	printf(fitted(cmd.ErrOrStderr()), "next: `%s`\n", command)
 }
 
 func parseNew(path string, file *starter.File) (*config.Config, error) {
@@ -143,7 +143,7 @@ func parseNew(path string, file *starter.File) (*config.Config, error) {
 
 func printChoices(cmd *cobra.Command, lines []starter.Line) {
 	for _, line := range lines {
-		printf(cmd.ErrOrStderr(), "%-14s %s\n", line.Label, line.Text)
+		printf(fitted(cmd.ErrOrStderr()), "%-14s %s\n", line.Label, line.Text)
 	}
 }
 
@@ -164,6 +164,6 @@ func writeNew(cmd *cobra.Command, path, text string) error {
 	if err != nil {
 		return fmt.Errorf("write the configuration: %w", err)
 	}
-	printf(cmd.ErrOrStderr(), "wrote %s\n", path)
+	printf(fitted(cmd.ErrOrStderr()), "wrote %s\n", path)
 	return nil
 }

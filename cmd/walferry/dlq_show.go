@@ -200,17 +200,17 @@ func printPoison(w io.Writer, path string, o database.DB, p *bridge.Poisoned) {
 		if n.Unproven { // the session repeats the row as it has read it
 			then = "restart walferry"
 		}
-		printf(w, "  next    correct the row or delete it, and %s. If the configuration or a topic is wrong, correct it and\n"+
-			"          reload walferry. Otherwise move the event to the dead letters:\n          %s\n          For more events at once, add --same-reason\n", then, command)
+		printf(w, "  next    correct the row or delete it, and %s. If the configuration or a topic is wrong, correct it and "+
+			"reload walferry. Otherwise move the event to the dead letters:\n          %s\n          For more events at once, add --same-reason\n", then, command)
 		return
 	}
 	if n.XID != 0 {
-		printf(w, "  next    skip what Postgres cannot send. Rows that the outbox tables still hold are published. Everything else that follows in\n"+
-			"          that transaction is lost:\n          %s\n", command)
+		printf(w, "  next    skip what Postgres cannot send. Rows that the outbox tables still hold are published. Everything else that follows in "+
+			"that transaction is lost:\n          %s\n", command)
 		return
 	}
-	printf(w, "  next    if the configuration or a topic is wrong, correct it and reload walferry. Otherwise move the event to the\n"+
-		"          dead letters, and then INSERT a correct row. An UPDATE of the old one does not help:\n          %s\n"+
+	printf(w, "  next    if the configuration or a topic is wrong, correct it and reload walferry. Otherwise move the event to the "+
+		"dead letters, and then INSERT a correct row. An UPDATE of the old one does not help:\n          %s\n"+
 		"          For more events at once, add --same-reason or --until-lsn LSN\n", command)
 }
 

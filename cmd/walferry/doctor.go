@@ -43,7 +43,7 @@ func doctorCommand() *cobra.Command {
 		if out.on {
 			err = out.print(checks)
 		} else {
-			err = printChecks(cmd.OutOrStdout(), doctor.Fold(checks))
+			err = printTable(cmd.OutOrStdout(), func(w io.Writer) error { return printChecks(w, doctor.Fold(checks)) })
 		}
 		if err != nil {
 			return err

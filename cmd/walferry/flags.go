@@ -57,11 +57,11 @@ func textOut(cmd *cobra.Command) io.Writer {
 	if on, _ := cmd.Flags().GetBool("json"); on { // false without that flag
 		return textErr(cmd)
 	}
-	return advisorOf(cmd).text(cmd.OutOrStdout(), "")
+	return advisorOf(cmd).text(fitted(cmd.OutOrStdout()), "")
 }
 
 // textErr returns standard error, for text that people read.
-func textErr(cmd *cobra.Command) io.Writer { return advisorOf(cmd).text(cmd.ErrOrStderr(), "") }
+func textErr(cmd *cobra.Command) io.Writer { return advisorOf(cmd).text(fitted(cmd.ErrOrStderr()), "") }
 
 // sayTo returns a function that prints a line about a database.
 func sayTo(w io.Writer, database string) func(string) {

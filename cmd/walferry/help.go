@@ -68,7 +68,7 @@ func helpText(cmd *cobra.Command) string {
 	}
 	codes := ""
 	for _, e := range exitCodes {
-		codes += wrap(fmt.Sprintf("  %2d  ", e.code), e.meaning)
+		codes += wrapHelp(fmt.Sprintf("  %2d  ", e.code), e.meaning)
 	}
 	section("Exit codes", codes)
 	return b.String() + "\nRun `walferry COMMAND --help` for the details of a command.\n"
@@ -80,7 +80,7 @@ func isGroup(cmd *cobra.Command) bool { return cmd.HasSubCommands() && cmd.Flag(
 func commandList(cmd *cobra.Command, group string) (list string) {
 	for _, sub := range cmd.Commands() {
 		if sub.GroupID == group && (sub.IsAvailableCommand() || sub.Name() == "help") {
-			list += wrap(fmt.Sprintf("  %-*s  ", sub.NamePadding(), sub.Name()), sub.Short)
+			list += wrapHelp(fmt.Sprintf("  %-*s  ", sub.NamePadding(), sub.Name()), sub.Short)
 		}
 	}
 	return list
@@ -93,7 +93,7 @@ func reflow(text string) string {
 		if strings.Contains("\n"+p, "\n ") {
 			paragraphs[i] = p + "\n"
 		} else {
-			paragraphs[i] = wrap("", p)
+			paragraphs[i] = wrapHelp("", p)
 		}
 	}
 	return strings.Join(paragraphs, "\n")
@@ -102,8 +102,8 @@ func reflow(text string) string {
 // unbroken matches a word, which includes any command in backquotes.
 var unbroken = regexp.MustCompile("(`[^`\n]{1,60}`|\\S)+")
 
-// wrap breaks text into lines. The first begins with label, and the others are indented as far.
-func wrap(label, text string) (lines string) {
+// wrapHelp breaks text into lines. The first begins with label, and the others are indented as far.
+func wrapHelp(label, text string) (lines string) {
 	line := label
 	for i, word := range unbroken.FindAllString(text, -1) {
 		switch {

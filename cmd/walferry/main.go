@@ -80,9 +80,9 @@ func execute(args []string) int {
 	defer closeReaders()
 	cmd, err := root.ExecuteContextC(withAdvisor(ctx, a))
 	if _, ok := errors.AsType[*usageError](err); ok {
-		printRaw(os.Stderr, "walferry: "+a.errorText(err)+" (see "+cmd.CommandPath()+" --help)\n")
+		printFailure(os.Stderr, a.errorText(err)+" (see "+cmd.CommandPath()+" --help)")
 	} else if _, logged := errors.AsType[*loggedError](err); err != nil && !logged {
-		printRaw(os.Stderr, "walferry: "+a.errorText(err)+"\n")
+		printFailure(os.Stderr, a.errorText(err))
 	}
 	return exitCode(err)
 }

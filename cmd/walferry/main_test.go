@@ -522,7 +522,7 @@ func TestReportsForPeople(t *testing.T) {
 			Database: "billing", Assessment: guard.Assessment{Progress: guard.Judge(guard.Facts{Watch: &guard.Watch{Dropped: true}})},
 			Running: &bridge.Status{State: bridge.SlotLost, Role: "none"}, Errors: []string{"no slot"},
 		},
-	})
+	}, false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -133,6 +133,9 @@ func newLogger(cfg config.Log, out io.Writer) zerolog.Logger {
 // logWriter takes a log line of JSON in each Write, and writes it to out in the configured format.
 func logWriter(cfg config.Log, out io.Writer) io.Writer {
 	out = rewriter{out, quote.JSON}
+	if cfg.Format != "json" && columns(os.Stderr) > 0 {
+		return terminalLog(os.Stderr, out)
+	}
 	if cfg.Format == "pretty" || cfg.Format == "auto" && isatty.IsTerminal(os.Stderr.Fd()) {
 		out = zerolog.ConsoleWriter{Out: out, TimeFormat: time.TimeOnly, FormatPrepare: quoteMessage}
 	}

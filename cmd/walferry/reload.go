@@ -68,9 +68,9 @@ func needsInstances(db database.DB) error {
 func printReloads(cmd *cobra.Command, results []reload.Result, databases []database.DB, cfg *config.Config) {
 	var errs shownErrors
 	for n, r := range results {
-		w := advisorOf(cmd).text(cmd.OutOrStdout(), r.Database)
+		w := advisorOf(cmd).text(fitted(cmd.OutOrStdout()), r.Database)
 		for _, step := range r.Steps {
-			sayTo(advisorOf(cmd).text(cmd.ErrOrStderr(), r.Database), r.Database)(step)
+			sayTo(advisorOf(cmd).text(fitted(cmd.ErrOrStderr()), r.Database), r.Database)(step)
 		}
 		own := config.Fingerprint(cfg, databases[n].Database)
 		for _, a := range r.Instances {

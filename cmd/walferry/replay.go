@@ -269,8 +269,12 @@ func (f *replayFlags) summarize(w io.Writer, r *replay.Report, complete bool) {
 		what = english.Plural(int(r.Events), "event", "") + " of " + english.Plural(int(r.Transactions), "transaction", "")
 	}
 	printf(w, "%s: %s %s%s\n", f.Database.Name, verb, what, doubt)
+	where := "to"
+	if f.to == "stdout" {
+		where = "to standard output, not to"
+	}
 	for _, topic := range slices.Sorted(maps.Keys(r.Topics)) {
-		printf(w, "  %d to %s\n", r.Topics[topic], topic)
+		printf(w, "  %d %s %s\n", r.Topics[topic], where, topic)
 	}
 	if r.Events > 0 && !f.table {
 		printf(w, "  first %s, committed %s\n  last  %s, committed %s\n", r.First.Position, r.First.Committed.UTC().Format(time.RFC3339Nano),

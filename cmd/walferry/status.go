@@ -31,7 +31,8 @@ func statusCommand() *cobra.Command {
 		Long: "Show whether the events of each database are being published. Then show its instances, the\n" +
 			"figures of the leader, and its slot or its waiting rows. This works\n" +
 			"wherever Postgres and the store can be reached, and changes nothing.\n" +
-			"Databases that need attention come first, except in JSON.\n\n" +
+			"Databases that need attention come first, except in JSON. A terminal shows fewer rows\n" +
+			"for a healthy database: `walferry status | cat` shows all.\n\n" +
 			"The exit code is 1 if a database is halted or stalled, if events may wait and the\n" +
 			"broker cannot be reached, if a slot cannot be read or keeps 80 % of its limit,\n" +
 			"or if the audit has found unsent rows.",
@@ -57,7 +58,8 @@ func statusCommand() *cobra.Command {
 		if out.on {
 			err = out.print(reports)
 		} else {
-			err = printReports(cmd.OutOrStdout(), advisorOf(cmd), reports)
+			brief := columns(cmd.OutOrStdout()) > 0
+			err = printTable(cmd.OutOrStdout(), func(w io.Writer) error { return printReports(w, advisorOf(cmd), reports, brief) })
 		}
 		return cmp.Or(err, statusError(reports, *ignoreHalt))
 	}
@@ -162,7 +164,15 @@ func printVerdict(w io.Writer, r status.Report, errs *shownErrors) {
 	}
 }
 
-func printReports(out io.Writer, a *advisor, reports []status.Report) error {
+// isHealthy reports whether a leader publishes, and nothing needs an explanation.
+func isHealthy(r status.Report) bool {
+	leads := r.Running != nil && r.Running.Role == "leader"
+	parksKeys := r.Undelivered != nil && r.Undelivered.ParkedKeys > 0
+	return leads && urgency(r) == 0 && !parksKeys && r.HeldBackBy == nil && len(r.Errors) == 0
+}
+
+// printReports prints a table. If brief is true, a healthy database lacks the details, which help only to find the cause of a problem.
+func printReports(out io.Writer, a *advisor, reports []status.Report, brief bool) error {
 	table := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
 	if len(reports) > 1 {
 		printf(table, "%s\n", overall(reports))
@@ -170,15 +180,19 @@ func printReports(out io.Writer, a *advisor, reports []status.Report) error {
 	urgentFirst := func(a, b status.Report) int { return cmp.Compare(urgency(b), urgency(a)) }
 	for _, r := range slices.SortedStableFunc(slices.Values(reports), urgentFirst) {
 		w := a.text(table, r.Database)
+		details := w
+		if brief && isHealthy(r) {
+			details = io.Discard
+		}
 		errs := &shownErrors{} // for each database, so that its verdict can be read alone
 		printVerdict(w, r, errs)
 		if s := r.Slot; s != nil {
-			printf(w, "  slot\t%s\tactive %t, wal_status %s %s\n", s.Name, s.Active, s.WALStatus, s.InvalidationReason)
+			printf(details, "  slot\t%s\tactive %t, wal_status %s %s\n", s.Name, s.Active, s.WALStatus, s.InvalidationReason)
 			if s.Holder != "" {
-				printf(w, "  held by\t%s\n", s.Holder)
+				printf(details, "  held by\t%s\n", s.Holder)
 			}
-			printf(w, "  confirmed_flush_lsn\t%s\t%s behind\n", s.ConfirmedFlushLSN, humanize.IBytes(uint64(s.ConfirmedLagBytes)))
-			printf(w, "  restart_lsn\t%s\t%s of WAL kept\n", s.RestartLSN, humanize.IBytes(uint64(s.RestartLagBytes)))
+			printf(details, "  confirmed_flush_lsn\t%s\t%s behind\n", s.ConfirmedFlushLSN, humanize.IBytes(uint64(s.ConfirmedLagBytes)))
+			printf(details, "  restart_lsn\t%s\t%s of WAL kept\n", s.RestartLSN, humanize.IBytes(uint64(s.RestartLagBytes)))
 		}
 		if p := r.Polling; p != nil {
 			printf(w, "  polling\t%s\tlease: %s\n", plural.Sprintf("%s {row waits|rows wait}", p.Waiting), cmp.Or(p.Holder, "free"))
@@ -191,7 +205,7 @@ func printReports(out io.Writer, a *advisor, reports []status.Report) error {
 		}
 		printGuard(w, r)
 		if r.Running != nil {
-			printBridge(w, r, errs)
+			printBridge(w, details, r, errs)
 		}
 		if r.Pause != nil {
 			printf(w, "  pause\t%s\n", r.Pause)
@@ -199,12 +213,12 @@ func printReports(out io.Writer, a *advisor, reports []status.Report) error {
 		if u := r.Undelivered; u == nil {
 			printf(w, "  dead letters\tunknown\n")
 		} else {
-			printf(w, "  dead letters\t%s open\t%s\n", humanize.Comma(u.DeadLetters), plural.Sprintf("%d parked key{|s}", u.ParkedKeys))
+			printf(details, "  dead letters\t%s open\t%s\n", humanize.Comma(u.DeadLetters), plural.Sprintf("%d parked key{|s}", u.ParkedKeys))
 		}
 		if left := r.FormerlyIgnored; left != nil {
 			printf(w, "  left out\t%s\n  next\t%s\n", left.Reason, left.Hint)
 		}
-		printUpkeep(w, r)
+		printUpkeep(w, details, r)
 		for _, l := range r.Leftovers {
 			printf(w, "  leftover\t%s\n", l)
 		}
@@ -223,14 +237,14 @@ func printError(w io.Writer, label, text string) {
 }
 
 // printUpkeep prints the results of the options audit and keep.
-func printUpkeep(w io.Writer, r status.Report) {
+func printUpkeep(w, details io.Writer, r status.Report) {
 	if r.Audit != nil {
 		printf(w, "  audit\t%s\n", r.Audit)
 		for _, line := range r.Audit.Details() {
 			printf(w, "  \t%s\n", line)
 		}
 		if line := r.Audit.LastPass(); line != "" {
-			printf(w, "  \t%s\n", line)
+			printf(details, "  \t%s\n", line)
 		}
 	}
 	if r.Audit.Alarming() {
@@ -255,9 +269,9 @@ func printUpkeep(w io.Writer, r status.Report) {
 }
 
 // printBridge prints the figures of the instance that knows best.
-func printBridge(w io.Writer, r status.Report, errs *shownErrors) {
+func printBridge(w, details io.Writer, r status.Report, errs *shownErrors) {
 	b := r.Running
-	printf(w, "  bridge\t%s\trole %s, ready %t, %s\n", monitor.Name(b.State), b.Role, b.Ready, cmp.Or(r.Speaker, "at admin.listen"))
+	printf(details, "  bridge\t%s\trole %s, ready %t, %s\n", monitor.Name(b.State), b.Role, b.Ready, cmp.Or(r.Speaker, "at admin.listen"))
 	if b.Concurrency != nil {
 		for _, e := range b.Concurrency.Endpoints {
 			printf(w, "  concurrency\t%d of at most %d, for %s\n", e.Limit, e.Configured, e.Endpoint)
@@ -287,7 +301,7 @@ func printBridge(w io.Writer, r status.Report, errs *shownErrors) {
 	if len(r.IgnoredTopics) > 0 {
 		printf(w, "  ignored\t%s\tby ignore.topics: %s\n", eventCount(b.IgnoredEvents), config.DescribeIgnored(r.IgnoredTopics))
 	}
-	printf(w, "  in flight\t%s\t%s so far\n", eventCount(b.Inflight), plural.Sprintf("%d session{|s}", b.Sessions))
+	printf(details, "  in flight\t%s\t%s so far\n", eventCount(b.Inflight), plural.Sprintf("%d session{|s}", b.Sessions))
 	if backlog := b.CatchUp.String(); backlog != "" {
 		printf(w, "  backlog\t%s\n", backlog)
 	}

@@ -18,12 +18,21 @@ import (
 
 const manual = "../../../docs/"
 
-// The tutorial is followed step by step. Before its last section, the commands that the guides show with their output run too.
+// The tutorial is followed step by step, in a terminal. Before its last section, the commands that the guides show with their output run too.
 func TestTutorial(t *testing.T) {
-	r := newReader(t)
+	for _, columns := range []int{80, 100} {
+		t.Run(fmt.Sprint(columns, " columns"), func(t *testing.T) { followTutorial(newReader(t), columns) })
+	}
+}
+
+func followTutorial(r *reader, columns int) {
+	inTerminal := func(command, want string) { r.expectOnScreen(columns, command, want) }
 	steps := regexp.MustCompile("(?s)```(\\w+)\n(.*?)```|Press Ctrl-C")
 	lessons, cleanUp, _ := strings.Cut(r.read(manual+"tutorial/first-events.md"), "\n## Clean up\n")
-	r.follow(steps, lessons)
+	r.follow(steps, lessons, inTerminal)
+	_, _ = r.onScreen(columns, "walferry doctor")                             // only its layout is checked here
+	r.expect("walferry status", "shop: flowing\n...\nrestart_lsn ...\n...\n") // a pipe gets all rows
+	r.expect("walferry replay --key 42 --to stdout", "...\n1 to standard output, not to outbox.event.order\n...\n")
 
 	paths, err := filepath.Glob(manual + "guides/*.md")
 	r.check(err)
@@ -31,8 +40,8 @@ func TestTutorial(t *testing.T) {
 	for _, path := range paths {
 		guides += r.read(path)
 	}
-	r.follow(regexp.MustCompile("(?s)```(console)\n(.*?)```"), guides)
-	r.follow(steps, cleanUp)
+	r.follow(regexp.MustCompile("(?s)```(console)\n(.*?)```"), guides, r.expect)
+	r.follow(steps, cleanUp, inTerminal)
 }
 
 // reader does what the manual says, in a directory and on servers of its own.
@@ -115,7 +124,7 @@ func (r *reader) blocks(text, language string, want int) (code []string) {
 	return code
 }
 
-func (r *reader) follow(steps *regexp.Regexp, text string) {
+func (r *reader) follow(steps *regexp.Regexp, text string, expect func(command, want string)) {
 	found := steps.FindAllStringSubmatch(text, -1)
 	if len(found) == 0 {
 		r.Fatal("found no steps: does the test still look in the right places?")
@@ -125,7 +134,7 @@ func (r *reader) follow(steps *regexp.Regexp, text string) {
 		case language == "console":
 			for _, exchange := range strings.Split("\n"+code, "\n$ ")[1:] {
 				command, want, _ := strings.Cut(exchange, "\n")
-				r.expect(command, want)
+				expect(command, want)
 			}
 		case language == "sql":
 			for statement := range strings.SplitSeq(code, ";\n") { // each in a transaction of its own, as in psql
@@ -145,19 +154,27 @@ func (r *reader) follow(steps *regexp.Regexp, text string) {
 	}
 }
 
-// expect runs a command, and compares its output. A test is faster than a person, so a command that only looks may be repeated.
+// expect runs a command, and compares its output in a pipe.
 func (r *reader) expect(command, want string) {
+	r.compare(command, want, shows, func() (string, error) {
+		output, err := r.shell(command).CombinedOutput()
+		return string(output), err
+	})
+}
+
+// compare checks the output of run. A test is faster than a person, so a command that only looks may be repeated.
+func (r *reader) compare(command, want string, same func(want, output string) bool, run func() (string, error)) {
 	onlyLooks := regexp.MustCompile(`^walferry (status|find|dlq show|doctor|audit)|--dry-run`).MatchString(command)
 	site.Await(r.T, command, func() error {
-		output, err := r.shell(command).CombinedOutput()
-		if err == nil && shows(want, string(output)) {
+		output, err := run()
+		if err == nil && same(want, output) {
 			return nil
 		}
 		if !onlyLooks {
 			r.Fatalf("%s: got %v and\n%s\nwant\n%s", command, err, output, want)
 		}
 		// With digits, each attempt would count as progress.
-		return fmt.Errorf("got\n%s\nwant\n%s", regexp.MustCompile(`[0-9]+`).ReplaceAllString(masked(string(output)), "N"), want)
+		return fmt.Errorf("got\n%s\nwant\n%s", regexp.MustCompile(`[0-9]+`).ReplaceAllString(masked(output), "N"), want)
 	})
 }
 

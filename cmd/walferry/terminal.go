@@ -1,0 +1,100 @@
+package main
+
+import (
+	"bytes"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/internal/lib/wrap"
+)
+
+// fitted wraps the lines that are written to w, if that is a terminal. A Write must have whole lines. Events, SQL scripts, YAML and JSON must
+// not pass through it.
+func fitted(w io.Writer) io.Writer { return fittedTo(w, w) }
+
+// fittedTo is fitted for a w that writes to terminal. It asks for the width each time, because a window can be resized.
+func fittedTo(terminal, w io.Writer) io.Writer {
+	return rewriter{w, func(text string) string {
+		if width := columns(terminal); width > 0 {
+			return wrap.Text(text, width)
+		}
+		return text
+	}}
+}
+
+// printTable lets fill write a table, and prints it to fitted(w). A tabwriter does not write whole lines.
+func printTable(w io.Writer, fill func(io.Writer) error) error {
+	var table bytes.Buffer
+	if err := fill(&table); err != nil {
+		return err
+	}
+	_, err := table.WriteTo(fitted(w))
+	return err
+}
+
+// hintLabel is how a terminal shows that a hint follows.
+const hintLabel = "\n  hint: "
+
+// printFailure prints the error that has ended a command. A terminal gets each hint on a line of its own.
+func printFailure(w io.Writer, text string) {
+	for line := range strings.SplitSeq("walferry: "+text, "\n") {
+		if reason, advice, ok := cutHint(line); ok && columns(w) > 0 {
+			line = reason + hintLabel + advice
+		}
+		printRaw(fitted(w), line+"\n")
+	}
+}
+
+// cutHint splits a line that ends with "(hint: …)".
+func cutHint(line string) (reason, advice string, ok bool) {
+	reason, advice, _ = strings.Cut(line, " (hint: ")
+	depth := 1
+	for i, c := range advice {
+		switch c {
+		case '(':
+			depth++
+		case ')':
+			depth--
+		}
+		if depth == 0 {
+			return reason, advice[:i], i == len(advice)-1
+		}
+	}
+	return "", "", false
+}
+
+// terminalLog shows each log line as a sentence, followed by the remaining fields, and then by its hint. w writes to terminal.
+func terminalLog(terminal, w io.Writer) io.Writer {
+	return zerolog.ConsoleWriter{
+		Out:           fittedTo(terminal, w),
+		TimeFormat:    time.TimeOnly,
+		FieldsExclude: []string{"class", "hint"},
+		FormatPrepare: joinSentence,
+		FormatExtra: func(fields map[string]any, line *bytes.Buffer) error {
+			if advice, _ := fields["hint"].(string); advice != "" {
+				line.WriteString(hintLabel + quote.Text(advice))
+			}
+			return nil
+		},
+	}
+}
+
+// joinSentence moves the database and the cause of a log line into its message.
+func joinSentence(fields map[string]any) error {
+	if _, endsSession := fields["class"]; endsSession {
+		delete(fields, "slot") // the error names it if it matters
+	}
+	var parts []string
+	for _, name := range []string{"database", zerolog.MessageFieldName, "reason", zerolog.ErrorFieldName} {
+		if text, _ := fields[name].(string); text != "" {
+			parts = append(parts, text)
+			delete(fields, name)
+		}
+	}
+	fields[zerolog.MessageFieldName] = strings.Join(parts, ": ")
+	return quoteMessage(fields)
+}
