@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/ops/prune"
+	"github.com/walferry/walferry/internal/state"
 )
 
 type pruneResult struct {
@@ -60,7 +63,7 @@ func pruneCommand() *cobra.Command {
 		err = forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
 			progress := newProgress(db.Name)
 			defer progress.end()
-			o.DB = withAdmin(progress.options(cfg, db), administrator)
+			o.DB = withOwner(ctx, progress.options(cfg, db), administrator)
 			o.Say = progress.say(textOut(cmd))
 			o.Progress = progress.show
 			r := pruneResult{Database: db.Name, DryRun: o.DryRun, Tables: []prune.Result{}}
@@ -76,4 +79,17 @@ func pruneCommand() *cobra.Command {
 		return errors.Join(err, out.print(results))
 	}
 	return cmd
+}
+
+// withOwner is withAdmin for the owner of the outbox tables. If that role has no right on the state in Postgres, walferry's own role opens it.
+func withOwner(ctx context.Context, db database.DB, owner *pgx.ConnConfig) database.DB {
+	asOwner := withAdmin(db, owner)
+	if _, hasTables := db.Store.(state.Tables); owner == nil || !hasTables {
+		return asOwner
+	}
+	if _, err := asOwner.ReadCheckpoint(ctx); readers.LacksRight(err) {
+		db.Admin = owner
+		return db
+	}
+	return asOwner
 }

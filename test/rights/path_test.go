@@ -190,6 +190,40 @@ func operate(d *site.Deployment) {
 	}
 }
 
+func TestTheOwnerPrunesWithoutARightOnTheState(t *testing.T) {
+	t.Parallel()
+	for _, source := range []site.Source{site.WAL, site.Polling} {
+		s := withMarkers(t, "public", "text", plain)
+		d := &site.Deployment{Site: s, Source: source, Broker: brokers.Webhook(s)}
+		useAsFerry(d, site.Keys{Database: "audit: true", Table: "time_column: created_at"})
+		s.Do(0, "init --admin-dsn "+s.DSNOf("admin"))
+		s.Run()
+		d.Write("a1")
+		d.Expect("a1")
+		s.AwaitDo(0, "prune --keep 1h --admin-dsn "+s.DSNOf("app"), "deleted 1 row")
+		s.Do(0, "audit")
+	}
+}
+
+func TestAMovedTableNeedsNoAdministrator(t *testing.T) {
+	t.Parallel()
+	s := withMarkers(t, markersFirst, "text", plain)
+	d := &site.Deployment{Site: s, Source: site.Polling, Broker: brokers.Webhook(s)}
+	useAsFerry(d, site.Keys{})
+	s.Do(0, "init --admin-dsn "+s.DSNOf("admin"))
+	running := s.Run()
+	d.Write("a1")
+	d.Expect("a1")
+	running.Stop()
+	d.Write("a2")
+	s.Exec(`UPDATE walferry_poll.pollers SET progress = jsonb_set(progress, '{public.outbox,system_id}', '"1"')`) // as in a dump of another cluster
+	s.Do(1, "repair --yes --backfill", "grant UPDATE")
+	s.Exec("SET ROLE app; GRANT UPDATE ON outbox TO ferry")
+	s.Do(0, "repair --yes --backfill")
+	s.Run()
+	d.Expect("a1 a2")
+}
+
 func TestThePrintedScriptRunsNoMarker(t *testing.T) {
 	t.Parallel()
 	for _, source := range []site.Source{site.WAL, site.Polling} {

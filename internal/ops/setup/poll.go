@@ -50,6 +50,9 @@ func (s *pollSetup) run(ctx context.Context) error {
 
 // ensureAccess makes sure that walferry can use Postgres and the broker.
 func (s *pollSetup) ensureAccess(ctx context.Context) error {
+	if s.Admin != nil && !searchpath.IsFixed(s.owner) {
+		s.did("note: the administrator's DSN seems to pass a pooler, so functions of the application could run with its rights. Use the address of Postgres itself")
+	}
 	if err := s.ensureRole(ctx, false); err != nil {
 		return err
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -78,10 +77,7 @@ func (s *target) connectOwner(ctx context.Context) error {
 		admin := s.Admin.Copy()
 		admin.Database = cmp.Or(own.Database, own.User) // Postgres' default is the name of the role
 		if s.owner, err = s.ConnectAs(ctx, admin); err != nil {
-			return fmt.Errorf("as administrator %q: %w", admin.User, err)
-		}
-		if !searchpath.IsFixed(s.owner) && s.did != nil {
-			s.did("note: the administrator's DSN seems to pass a pooler, so functions of the application could run with its rights. Use the address of Postgres itself")
+			err = fmt.Errorf("as administrator %q: %w", admin.User, err)
 		}
 	}
 	return err
