@@ -83,7 +83,7 @@ func (s *shop) fill(rows int) {
 
 func TestNoCommandStopsWriters(t *testing.T) {
 	t.Parallel()
-	const locked = "DO\x00Z\x00\x00\x00\x05T" // Postgres' answer to table.Lock
+	const locked = "DO\x00C\x00\x00\x00\x08SET\x00Z\x00\x00\x00\x05T" // Postgres' answer to table.Lock, and to the SET of the search path
 	olderRow := func(s *shop) { s.Write("a1") }
 	audited := func(s *shop) {
 		s.keys.Database = "audit: true"
