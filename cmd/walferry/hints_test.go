@@ -177,6 +177,9 @@ func TestTheCommandLineAcceptsEachNextStep(t *testing.T) {
 func TestAdviceGetsTheFlagsThatItsCommandHas(t *testing.T) {
 	for _, cmd := range allCommands(rootCommand()) {
 		line := hint.Target{File: "my.yaml", Database: "shop"}.Command(cmd.CommandPath())
+		if cmd.HasParent() && !hint.IsCommand(line) {
+			t.Errorf("hint.IsCommand does not know `%s`", line)
+		}
 		writesTheFile := nameOf(cmd) == "config new" || nameOf(cmd) == "config from-debezium"
 		for _, flag := range []string{"config", "database"} {
 			want := cmd.Flag(flag) != nil && !writesTheFile

@@ -209,10 +209,7 @@ func cureOf(err error, fallback []string) []string {
 	return []string{explained.Hint}
 }
 
-var (
-	statement = regexp.MustCompile(`(?s)^[A-Z]+;? .*;( -- .*)?$`)
-	program   = regexp.MustCompile(`^(walferry|kafka-[a-z-]+\.sh) `)
-)
+var statement = regexp.MustCompile(`(?s)^[A-Z]+;? .*;( -- .*)?$`)
 
 // steps classifies each line of a suggested fix as SQL, a shell command or prose. An error's hint may be any of these.
 func steps(lines []string) (s []Step) {
@@ -221,7 +218,7 @@ func steps(lines []string) (s []Step) {
 		switch {
 		case statement.MatchString(line):
 			place, line = Psql, quote.SQL(line)
-		case program.MatchString(line):
+		case hint.IsCommand(line):
 			place = Shell
 		}
 		s = append(s, Step{place, line})
