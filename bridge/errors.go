@@ -65,6 +65,7 @@ func classify(err error) classification {
 	if v.class == mayPass {
 		v.class = Fatal
 	}
+	v.hint = contactHint(err, v.hint)
 	return v
 }
 
@@ -229,7 +230,7 @@ var rules = []struct {
 	{match.Is(io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, net.ErrClosed, syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE), Retry, ""},
 	// pgconn's own errors, about TLS, authentication methods and versions, have no type. Only the ConnectError around them has one.
 	{match.Of[*pgconn.ConnectError], mayPass, "the server does not offer what the DSN asks for: " +
-		"compare sslmode with the server's ssl, channel_binding and require_auth with pg_hba.conf"},
+		"compare sslmode with the server's ssl, channel_binding and require_auth with pg_hba.conf. If it may be no Postgres, check the port in dsn"},
 	{match.Of[*sink.PublishError], Fatal, "the brokers refuse the record: see their logs and the topic's configuration"},
 
 	// This rule comes last, because other errors may wrap a cancelled context.

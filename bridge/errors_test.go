@@ -349,9 +349,9 @@ func TestConnectingToPostgres(t *testing.T) {
 		addr    string
 		timeout time.Duration
 	}{
-		{judged{"nobody there", nil, Retry, ""}, closedAddr(t), patience},
-		{judged{"hanging up", nil, Retry, ""}, listen(t, func(net.Conn) {}), patience},
-		{judged{"silence", nil, Retry, ""}, listen(t, answer("")), glance},
+		{judged{"nobody there", nil, Retry, "port in dsn"}, closedAddr(t), patience},
+		{judged{"hanging up", nil, Retry, "port in dsn"}, listen(t, func(net.Conn) {}), patience},
+		{judged{"silence", nil, Retry, "port in dsn"}, listen(t, answer("")), glance},
 		{judged{"no TLS", nil, Fatal, "compare sslmode"}, listen(t, answer("N")), patience},
 		{judged{"no TLS although it says so", nil, Fatal, "does not speak TLS"}, listen(t, answer("SHTTP/1.0 400 Bad Request\r\n\r\n")), patience},
 	} {

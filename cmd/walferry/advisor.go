@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"regexp"
 	"strings"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/quote"
 )
@@ -112,7 +114,19 @@ func (a *advisor) errorText(err error) string {
 		}
 		return strings.Join(lines, "\n")
 	}
-	return a.target(databaseOf(err)).Text(quote.Error(err))
+	return a.target(databaseOf(err)).Text(quote.Error(withServerHint(err)))
+}
+
+// withServerHint gives a failed connection the hint of `walferry run`, if the command has not done that.
+func withServerHint(err error) error {
+	if !wiring.IsAboutServer(err) || strings.Contains(err.Error(), " (hint: ") {
+		return err
+	}
+	explained, _ := errors.AsType[*bridge.Error](bridge.Explain("", err))
+	if explained.Hint == "" {
+		return err
+	}
+	return fmt.Errorf("%w (hint: %s)", err, explained.Hint)
 }
 
 // databaseOf returns the name of the database that err is about, or "".

@@ -63,7 +63,7 @@ func doctorCommand() *cobra.Command {
 }
 
 // connectionChecks are the checks that fail first if a server is down. Later checks then get the same error.
-var connectionChecks = []string{"connection", "kafka.brokers", "NATS"}
+var connectionChecks = []string{"connection", "kafka.brokers", "advertised.listeners", "NATS"}
 
 // printChecks prints the check results as a table. Each problem is followed by lines that say why it matters and how to fix it.
 func printChecks(out io.Writer, checks []doctor.Check) error {

@@ -353,7 +353,7 @@ func TestWithoutPostgres(t *testing.T) {
 	if err := json.Unmarshal([]byte(s.stdout), &reports); err != nil {
 		t.Fatalf("status --json prints %q: %v", s.stdout, err)
 	}
-	if len(reports) != 1 || reports[0].Database != "shop" || reports[0].Slot != nil || reports[0].Bridge != nil || len(reports[0].Errors) != 2 {
+	if len(reports) != 1 || reports[0].Database != "shop" || reports[0].Slot != nil || reports[0].Bridge != nil || len(reports[0].Errors) != 3 { // Postgres, Kafka and the admin server
 		t.Errorf("reports %+v", reports)
 	}
 }

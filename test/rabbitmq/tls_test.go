@@ -75,11 +75,11 @@ func TestTLS(t *testing.T) {
 		p.Stop()
 	}
 	for keys, want := range map[string]string{
-		fmt.Sprintf("url: %q, %s", withPassword, client("walferry")):                             "check the CA",
+		fmt.Sprintf("url: %q, %s", withPassword, client("walferry")):                             "sink.rabbitmq.ca_file",
 		fmt.Sprintf("url: %q, %s, %s, server_name: other", withPassword, ca, client("walferry")): "check the CA",
-		fmt.Sprintf("url: %q, %s", withPassword, ca):                                             "it may require a client certificate",
+		fmt.Sprintf("url: %q, %s", withPassword, ca):                                             "sink.rabbitmq.cert_file",
 		fmt.Sprintf("url: %q, %s, %s", withoutUser, ca, client("nobody")):                        "does not accept the login",
-		fmt.Sprintf("url: %q", w.at(w.server.TLSAddr())):                                         "amqps://",
+		fmt.Sprintf("url: %q", w.at(w.server.TLSAddr())):                                         "port in sink.rabbitmq.url",
 		fmt.Sprintf("url: %q", strings.Replace(w.url, "amqp:", "amqps:", 1)):                     "does not speak TLS",
 	} {
 		w.configure(keys, "", "")

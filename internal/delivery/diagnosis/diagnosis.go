@@ -58,7 +58,10 @@ func (d *Database) InspectStore(ctx context.Context, systemID string) (found fin
 // ReportProgress reports a verdict, unless events move.
 func (d *Database) ReportProgress(v *guard.Judgement) {
 	const name, why = "progress", "no event is published meanwhile"
+	repeatsBroker := v.Side == guard.Broker && d.Broker.Outage() != nil && d.Running() == nil
 	switch {
+	case v.Alarming() && repeatsBroker:
+		d.Add(finding.Note, name, v.Sentence(), why)
 	case v.Alarming():
 		d.Add(finding.Failure, name, v.Sentence(), why, CureOf(v)...)
 	case v.Is(guard.Decoding):

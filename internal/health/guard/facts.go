@@ -158,4 +158,7 @@ type Silent struct {
 }
 
 // Outage is a server that does not answer.
-type Outage struct{ Name, Error string }
+type Outage struct {
+	Name, Error string
+	Hint        string // the advice that comes with the error, or ""
+}

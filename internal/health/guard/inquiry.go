@@ -27,12 +27,20 @@ func (f *Facts) byInquiry(told *Judgement) *Judgement {
 		return blame(Other, "the instance that holds the source, "+q.Silent.Name+", is silent", "it hangs, or is cut off",
 			action("end that process. If its host is gone, another instance takes over after wal_sender_timeout, or with polling after poll.lease"))
 	case q.Broker != nil:
-		return blame(Broker, q.Broker.Name+" cannot be reached", q.Broker.Error, action(repairBroker))
+		return blame(Broker, q.Broker.Name+" cannot be reached", q.Broker.Error, f.reachBroker())
 	case j.Is(Flowing): // the broker answers, so the store may refuse only this command
 	case q.Store != nil && j.Side != Broker:
 		return blame(Store, q.Store.Name+" cannot be read", q.Store.Error, f.run(" checks the store", "doctor"))
 	}
 	return j
+}
+
+// reachBroker is the advice for a broker that does not answer a command. Unless an instance runs, a wrong setting is as likely as an outage.
+func (f *Facts) reachBroker() advice {
+	if q := f.Inquiry; f.Instance == nil && q.Holder == "" && q.Broker.Hint != "" {
+		return action(q.Broker.Hint)
+	}
+	return action(repairBroker)
 }
 
 func (q *Inquiry) holderIsOverdue() bool { return q.Silent != nil && q.Silent.Overdue }

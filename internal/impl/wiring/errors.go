@@ -3,8 +3,13 @@ package wiring
 import (
 	"slices"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/internal/broker"
 	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
 	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -34,3 +39,16 @@ func IsTransient(err error) bool { return kafkabroker.IsTransient(err) }
 
 // IsStateDenied reports whether a broker has refused a right that walferry needs for its own state.
 func IsStateDenied(err error) bool { return kafkabroker.IsStateDenied(err) }
+
+// DSNKey returns the key of the DSN that an error of a connection to Postgres is about.
+func DSNKey(err error) string {
+	if pgstate.IsElsewhere(err) {
+		return "state.dsn"
+	}
+	return "dsn"
+}
+
+// IsAboutServer reports whether err is a failure to connect or to log in, or has a broker's advice. No command should print it without its hint.
+func IsAboutServer(err error) bool {
+	return match.Of[*pgconn.ConnectError](err) || match.Of[*hint.ContactError](err) || match.Of[*broker.Error](err)
+}

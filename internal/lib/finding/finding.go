@@ -3,6 +3,7 @@ package finding
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/walferry/walferry/internal/lib/plural"
@@ -84,6 +85,11 @@ func (l *List) ReplaceCure(cure ...string) {
 	f.Cure = cure
 }
 
+// Failed reports whether a check has failed.
+func (l List) Failed() bool {
+	return slices.ContainsFunc(l, func(f Finding) bool { return f.Status == Failure })
+}
+
 // Take adds other findings.
 func (l *List) Take(other List) { *l = append(*l, other...) }
 
@@ -107,6 +113,16 @@ type Broker struct {
 	Sealed   bool // the client lacks a right on the state that the broker keeps
 	// Complete, if not nil, fills in the broker's placeholders in a line of any cure.
 	Complete func(string) string
+}
+
+// Outage returns why the broker has not answered, or nil.
+func (b Broker) Outage() error {
+	for _, f := range b.List {
+		if !b.Answered && f.Status == Failure && f.Err != nil {
+			return f.Err
+		}
+	}
+	return nil
 }
 
 // Store is what a store has found out about itself.

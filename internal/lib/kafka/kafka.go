@@ -27,6 +27,14 @@ func NewClient(ctx context.Context, opts ...kgo.Opt) (*kgo.Client, error) {
 	return client, nil
 }
 
+// Greet sends the smallest request that needs a login. A client learns the addresses of the brokers from it.
+func Greet(ctx context.Context, to kmsg.Requestor) error {
+	request := kmsg.NewPtrMetadataRequest()
+	request.Topics = []kmsg.MetadataRequestTopic{} // nil would ask for all
+	_, err := to.Request(ctx, request)
+	return err
+}
+
 // WithCause adds context.Cause(ctx) to err if ctx has ended. On its own, the Kafka client reports only that it is closed.
 func WithCause(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() == nil || errors.Is(err, context.Cause(ctx)) {

@@ -19,6 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pghosts"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/status"
@@ -37,8 +38,11 @@ func (o *Options) checkDatabase(ctx context.Context, db config.Database, b findi
 	ctx, cancel := o.withTimeout(ctx)
 	defer cancel()
 	opened := wiring.Open(wiring.New(o.Config, db, zerolog.Nop()))
-	view := status.Look(ctx, o.Config, opened, local)
-	view.Broker = &b
+	view := status.LookAfter(ctx, o.Config, opened, local, &b)
+	if b.Failed() && view.LacksBroker() { // the checks that need the store would use up the time of the others
+		opened = view.DB
+		b.Answered = false
+	}
 	p := &postgres{clients: o.clients, Database: diagnosis.Database{
 		DB: opened, Broker: b, TransactionAge: o.TransactionAge,
 		InspectTables: ops.InspectTables,
@@ -95,7 +99,7 @@ func (p *postgres) checkSource(ctx context.Context, timeout time.Duration) {
 			p.ReplaceCure("close other connections, or raise the limit that the message names (docs/guides/providers.md#connections)")
 		}
 		if line := missingHBA(err, p.Config); line != "" {
-			p.ReplaceCure("add a line to pg_hba.conf, above those that reject: "+line, "SELECT pg_catalog.pg_reload_conf();")
+			p.ReplaceCure(pghosts.AdviseLogin(err, "add a line to pg_hba.conf, above those that reject: "+line), "SELECT pg_catalog.pg_reload_conf();")
 		}
 		return
 	}
@@ -156,8 +160,7 @@ func (p *postgres) agreeWithVerdict(ctx context.Context) {
 		p.Add(finding.Note, "progress", verdict.Reason, "only another start shows whether the cause is gone", diagnosis.CureOf(verdict)...)
 		return
 	}
-	failed := slices.ContainsFunc(p.List, func(f finding.Finding) bool { return f.Status == finding.Failure })
-	said := failed
+	said := p.Failed()
 	if verdict.Next.Runs("repair") {
 		said = p.adviseRepair(diagnosis.CureOf(verdict))
 	}

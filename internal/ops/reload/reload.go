@@ -6,12 +6,14 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/instance"
@@ -130,7 +132,11 @@ func (c *call) list(ctx context.Context) error {
 func (c *call) read(ctx context.Context) (instance.Request, error) {
 	values, now, err := instance.Read(ctx, c.db)
 	if err != nil {
-		return instance.Request{}, hint.Errorf("SIGHUP reloads an instance without the store", "%s", instance.Unreachable(c.db, err))
+		advice := "SIGHUP reloads an instance without the store"
+		if explained, _ := errors.AsType[*bridge.Error](bridge.Explain("", err)); wiring.IsAboutServer(err) && explained.Hint != "" {
+			advice = explained.Hint + ". " + advice
+		}
+		return instance.Request{}, hint.Errorf(advice, "%s", instance.Unreachable(c.db, err))
 	}
 	c.now = now
 	return instance.RequestIn(values, c.db.CheckpointKey()), nil

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pghosts"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -70,7 +71,8 @@ func (s *target) connectOwner(ctx context.Context) error {
 	s.role = replication.QuoteIdentifier(own.User)
 	if s.Admin == nil {
 		if s.conn, err = s.ConnectAs(ctx, own); cannotLogIn(err) && !s.Database.AWSIAM {
-			err = &hint.Error{Reason: err.Error(), Hint: "check user, password and pg_hba.conf. If there is no role " + s.role + " yet, add --admin-dsn, and `walferry init` creates it"}
+			advice := "check user, password and pg_hba.conf. If there is no role " + s.role + " yet, add --admin-dsn, and `walferry init` creates it"
+			err = &hint.Error{Reason: err.Error(), Hint: pghosts.AdviseLogin(err, advice)}
 		}
 		s.owner = s.conn
 	} else {

@@ -17,7 +17,6 @@ import (
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/state"
 )
 
 // inquiry is the verdict of a command, and what it has found on the way.
@@ -145,8 +144,7 @@ func (v *View) silentHolder() *guard.Silent {
 // brokerOutage returns why the broker does not answer this command, or nil.
 func (v *View) brokerOutage(ctx context.Context) *guard.Outage {
 	b, canTell := v.DB.Broker.(broker.Checked)
-	_, inPostgres := v.DB.Store.(state.Tables)
-	hasJustAnswered := v.values != nil && !inPostgres
+	hasJustAnswered := v.values != nil && v.storeInBroker
 	if !canTell || hasJustAnswered || ctx.Err() != nil {
 		return nil
 	}
@@ -155,10 +153,8 @@ func (v *View) brokerOutage(ctx context.Context) *guard.Outage {
 		defer cancel()
 		v.Broker = new(b.Check(ctx, v.cfg, nil))
 	}
-	for _, f := range v.Broker.List {
-		if !v.Broker.Answered && f.Status == finding.Failure && f.Err != nil {
-			return &guard.Outage{Name: v.DB.Sink.Name(), Error: finding.Line(f.Err)}
-		}
+	if err := v.Broker.Outage(); err != nil {
+		return &guard.Outage{Name: v.DB.Sink.Name(), Error: finding.Line(err), Hint: v.explain(err).Hint}
 	}
 	return nil
 }

@@ -152,9 +152,10 @@ func (r *Report) judge(ctx context.Context, v *View) {
 	r.Slot = found.source.Slot
 	r.Polling = found.source.Polling
 	r.Assessment = found.Assessment
-	if found.err != nil {
+	if found.err != nil && !wiring.IsAboutServer(found.err) {
 		r.Errors = append(r.Errors, found.err.Error())
 	}
+	r.addFailedContacts(v, found.err, v.storeErr)
 	if stop := found.otherStop; stop != nil {
 		r.Warnings = append(r.Warnings, "with another configuration or version, "+stop.String())
 	}
@@ -165,6 +166,23 @@ func (r *Report) judge(ctx context.Context, v *View) {
 		waits := found.source.Look.Waits
 		r.Behind = v.behind(r.Progress, waits, found.note)
 		r.AtMost = waits && r.Progress.Is(guard.Flowing) && v.unseen() > 0
+	}
+}
+
+// addFailedContacts adds the servers that this command cannot use, each with its advice, unless the report has that already.
+func (r *Report) addFailedContacts(v *View, errs ...error) {
+	given := []string{r.Progress.Cure}
+	for _, err := range errs {
+		if !wiring.IsAboutServer(err) {
+			continue
+		}
+		switch advice := v.explain(err).Hint; {
+		case advice == "":
+			r.Errors = append(r.Errors, err.Error())
+		case !slices.Contains(given, advice):
+			given = append(given, advice)
+			r.Errors = append(r.Errors, fmt.Sprintf("%v (hint: %s)", err, advice))
+		}
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/source"
@@ -28,15 +29,16 @@ type View struct {
 	Running *bridge.Status
 	Speaker string
 	Pause   *state.Pause
-	// Broker is the result of the check of the broker. If the caller does not set it, the broker is checked when that is needed.
+	// Broker is the result of the check of the broker. If the caller has none, the broker is checked when that is needed.
 	Broker *finding.Broker
 
-	cfg      *config.Config
-	values   state.Values
-	storeErr error
-	hold     *source.Hold // nil if Postgres has not told
-	seen     time.Time    // the last sign of life of Speaker, unless it has answered itself
-	inquiry  *inquiry     // nil until it is needed
+	cfg           *config.Config
+	values        state.Values
+	storeErr      error
+	storeInBroker bool
+	hold          *source.Hold // nil if Postgres has not told
+	seen          time.Time    // the last sign of life of Speaker, unless it has answered itself
+	inquiry       *inquiry     // nil until it is needed
 }
 
 // Local is what the process at admin.listen says.
@@ -57,7 +59,13 @@ func AskLocal(listen string) (l Local) {
 
 // Look reads the store of db, and asks who holds its source.
 func Look(ctx context.Context, cfg *config.Config, db database.DB, local Local) *View {
-	v := &View{DB: db, cfg: config.For(cfg, db.Database)}
+	return LookAfter(ctx, cfg, db, local, nil)
+}
+
+// LookAfter is Look with the result of the check of the broker, which may be nil. A broker that has not answered is not asked for the store.
+func LookAfter(ctx context.Context, cfg *config.Config, db database.DB, local Local, checked *finding.Broker) *View {
+	_, inPostgres := db.Store.(state.Tables)
+	v := &View{DB: db, Broker: checked, cfg: config.For(cfg, db.Database), storeInBroker: db.Store != nil && !inPostgres}
 	var reading sync.WaitGroup
 	reading.Go(func() { v.readStore(ctx) })
 	v.hold = db.PeekHold(ctx)
@@ -105,7 +113,10 @@ func (v *View) readStore(ctx context.Context) {
 		v.Unlisted = instance.NoStore
 		return
 	}
-	for again := true; again; {
+	if v.storeInBroker && v.Broker != nil {
+		v.storeErr = v.Broker.Outage()
+	}
+	for again := v.storeErr == nil; again; {
 		attempt, cancel := context.WithTimeout(ctx, serverTimeout)
 		v.values, v.Instances, v.storeErr = instance.Read(attempt, v.DB)
 		cancel()
@@ -117,6 +128,12 @@ func (v *View) readStore(ctx context.Context) {
 		v.Unlisted = instance.Unreachable(v.DB, v.storeErr)
 		v.DB.Store = unreadable{v.DB.Store, v.storeErr}
 	}
+}
+
+// LacksBroker reports whether the store cannot be read because the broker that keeps it cannot be reached.
+func (v *View) LacksBroker() bool {
+	hasOutage := v.Broker != nil && v.Broker.Outage() != nil
+	return v.storeInBroker && (hasOutage || match.Of[*hint.ContactError](v.storeErr))
 }
 
 // unreadable is a store that fails at once.

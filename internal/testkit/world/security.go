@@ -170,3 +170,65 @@ func AdminOf(t *testing.T, broker *servers.Broker) *kadm.Client {
 	t.Cleanup(client.Close)
 	return kadm.NewClient(client)
 }
+
+// SecureKafka starts a broker that has a listener for each way in. "admin" may do everything,
+// "limited" what a test grants; both have the same password.
+func SecureKafka(t *testing.T, ca *Authority) *servers.Broker {
+	t.Helper()
+	const (
+		listener = "listener.name."
+		scram    = "org.apache.kafka.common.security.scram.ScramLoginModule required;"
+		plain    = `org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="` + SecretPassword + `";`
+	)
+	opts := servers.KafkaOptions{
+		Listeners: map[string]string{
+			"TLS": "SSL", "ELSEWHERE": "SSL", "EXPIRED": "SSL", "MUTUAL": "SSL", "LOGIN": "SASL_SSL", "SCRAM": "SASL_PLAINTEXT", "TOKEN": "SASL_PLAINTEXT",
+			"ASTRAY": "PLAINTEXT", "FIREWALLED": "PLAINTEXT",
+		},
+		Advertised: map[string]string{"ASTRAY": servers.HeldAddr(t), "FIREWALLED": servers.DroppingAddr(t)},
+		Properties: map[string]string{
+			"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+			"super.users":           "User:ANONYMOUS;User:admin;User:CN=walferry",
+
+			listener + "mutual.ssl.client.auth":               "required",
+			listener + "login.sasl.enabled.mechanisms":        "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
+			listener + "login.plain.sasl.jaas.config":         plain,
+			listener + "login.scram-sha-256.sasl.jaas.config": scram,
+			listener + "login.scram-sha-512.sasl.jaas.config": scram,
+			listener + "scram.sasl.enabled.mechanisms":        "SCRAM-SHA-512",
+			listener + "scram.scram-sha-512.sasl.jaas.config": scram,
+
+			listener + "token.sasl.enabled.mechanisms":               "OAUTHBEARER",
+			listener + "token.oauthbearer.sasl.jaas.config":          "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;",
+			listener + "token.oauthbearer.connections.max.reauth.ms": "2000",
+		},
+	}
+	for name, pair := range map[string]KeyPair{
+		"tls": ca.Server(), "elsewhere": ca.Elsewhere(), "expired": ca.Expired(), "mutual": ca.Server(), "login": ca.Server(),
+	} {
+		ssl := listener + name + ".ssl."
+		opts.Properties[ssl+"keystore.type"] = "PEM"
+		opts.Properties[ssl+"keystore.certificate.chain"] = pair.Cert
+		opts.Properties[ssl+"keystore.key"] = pair.Key
+		opts.Properties[ssl+"truststore.type"] = "PEM"
+		opts.Properties[ssl+"truststore.certificates"] = ca.Pem
+	}
+	for _, mechanism := range []string{"SCRAM-SHA-256", "SCRAM-SHA-512"} {
+		for _, user := range []string{"admin", "limited"} {
+			opts.FormatArgs = append(opts.FormatArgs, "--add-scram", fmt.Sprintf("%s=[name=%s,password=%s]", mechanism, user, SecretPassword))
+		}
+	}
+	broker, err := servers.Kafka(context.Background(), opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("log of Kafka:\n%s", broker.Log())
+		}
+		if err := broker.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return broker
+}

@@ -1,7 +1,6 @@
 package connection
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -206,69 +205,9 @@ func TestPasswordsOfPostgres(t *testing.T) {
 	})
 }
 
-// secureKafka starts a broker that has a listener for each way in. "admin" may do everything,
-// "limited" what a test grants; both have the same password.
-func secureKafka(t *testing.T, ca *world.Authority) *servers.Broker {
-	t.Helper()
-	const (
-		listener = "listener.name."
-		scram    = "org.apache.kafka.common.security.scram.ScramLoginModule required;"
-		plain    = `org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="` + world.SecretPassword + `";`
-	)
-	opts := servers.KafkaOptions{
-		Listeners: map[string]string{
-			"TLS": "SSL", "ELSEWHERE": "SSL", "EXPIRED": "SSL", "MUTUAL": "SSL", "LOGIN": "SASL_SSL", "SCRAM": "SASL_PLAINTEXT", "TOKEN": "SASL_PLAINTEXT",
-		},
-		Properties: map[string]string{
-			"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-			"super.users":           "User:ANONYMOUS;User:admin;User:CN=walferry",
-
-			listener + "mutual.ssl.client.auth":               "required",
-			listener + "login.sasl.enabled.mechanisms":        "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
-			listener + "login.plain.sasl.jaas.config":         plain,
-			listener + "login.scram-sha-256.sasl.jaas.config": scram,
-			listener + "login.scram-sha-512.sasl.jaas.config": scram,
-			listener + "scram.sasl.enabled.mechanisms":        "SCRAM-SHA-512",
-			listener + "scram.scram-sha-512.sasl.jaas.config": scram,
-
-			listener + "token.sasl.enabled.mechanisms":               "OAUTHBEARER",
-			listener + "token.oauthbearer.sasl.jaas.config":          "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;",
-			listener + "token.oauthbearer.connections.max.reauth.ms": "2000",
-		},
-	}
-	for name, pair := range map[string]world.KeyPair{
-		"tls": ca.Server(), "elsewhere": ca.Elsewhere(), "expired": ca.Expired(), "mutual": ca.Server(), "login": ca.Server(),
-	} {
-		ssl := listener + name + ".ssl."
-		opts.Properties[ssl+"keystore.type"] = "PEM"
-		opts.Properties[ssl+"keystore.certificate.chain"] = pair.Cert
-		opts.Properties[ssl+"keystore.key"] = pair.Key
-		opts.Properties[ssl+"truststore.type"] = "PEM"
-		opts.Properties[ssl+"truststore.certificates"] = ca.Pem
-	}
-	for _, mechanism := range []string{"SCRAM-SHA-256", "SCRAM-SHA-512"} {
-		for _, user := range []string{"admin", "limited"} {
-			opts.FormatArgs = append(opts.FormatArgs, "--add-scram", fmt.Sprintf("%s=[name=%s,password=%s]", mechanism, user, world.SecretPassword))
-		}
-	}
-	broker, err := servers.Kafka(context.Background(), opts)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("log of Kafka:\n%s", broker.Log())
-		}
-		if err := broker.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return broker
-}
-
 func TestKafkaSecurity(t *testing.T) {
 	ca := world.NewAuthority(t, "ca")
-	broker := secureKafka(t, ca)
+	broker := world.SecureKafka(t, ca)
 	t.Run("TLS", func(t *testing.T) { testKafkaOverTLS(t, broker, ca) })
 	t.Run("SASL", func(t *testing.T) { testKafkaWithSASL(t, broker, ca) })
 	t.Run("OAUTHBEARER", func(t *testing.T) { testKafkaWithTokens(t, broker, ca) })
@@ -300,7 +239,7 @@ func testKafkaOverTLS(t *testing.T, broker *servers.Broker, ca *world.Authority)
 		{"a client certificate", "MUTUAL", certified(ca.Client("walferry")), works},
 		{"no client certificate", "MUTUAL", trust(ca, ""), refused(world.ClientRefused)},
 		{"a client certificate of another CA", "MUTUAL", certified(other.Client("walferry")), refused(world.ClientRefused)},
-		{"no TLS where the broker wants it", "TLS", "", refused("is this a plaintext connection speaking to a tls endpoint?")},
+		{"no TLS where the broker wants it", "TLS", "", refused("set kafka.tls.enabled")},
 		// The broker hangs up, as one does that is about to restart.
 		{"TLS where the broker has none", "SCRAM", trust(ca, ""), waits("is TLS misconfigured")},
 	} {
@@ -330,7 +269,7 @@ func testKafkaWithSASL(t *testing.T, broker *servers.Broker, ca *world.Authority
 		{"SCRAM-SHA-512 with a wrong password", "SCRAM", []string{world.SaslKeys("SCRAM-SHA-512", "admin", world.WrongPassword)}, refused(world.CheckSASL)},
 		{"an unknown user", "SCRAM", []string{world.SaslKeys("SCRAM-SHA-512", "nobody", world.SecretPassword)}, refused(world.CheckSASL)},
 		{"a mechanism that the broker does not have", "SCRAM", []string{world.SaslKeys("PLAIN", "admin", world.SecretPassword)}, refused(world.CheckSASL)},
-		{"SASL where the broker has none", "TLS", []string{tls, world.SaslKeys("PLAIN", "admin", world.SecretPassword)}, refused(world.CheckSASL)},
+		{"SASL where the broker has none", "TLS", []string{tls, world.SaslKeys("PLAIN", "admin", world.SecretPassword)}, refused("remove kafka.sasl")},
 		// The broker hangs up, as one does that is about to restart.
 		{"no SASL where the broker wants it", "SCRAM", nil, waits("is SASL missing")},
 		{"no SASL where the broker wants it, exactly once", "SCRAM", nil, func(w *world.World) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/impl/broker/kafka/contact"
 	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
@@ -24,6 +25,8 @@ type Broker struct {
 	MaxRecords int               // limits the unacknowledged records of a sink
 	Clients    *Clients          // if nil, each client gets its own logger and dialer
 	Topics     *kafkasink.Topics // what consecutive sinks know of their topics; if nil, each starts anew
+
+	contact *contact.Record // set by Watched
 }
 
 // Traits implements broker.Broker.
@@ -38,12 +41,13 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 
 // OpenSink is Open for a result of SinkConfig.
 func (b Broker) OpenSink(ctx context.Context, cfg kafkasink.Config) (_ sink.Sink, err error) {
-	if cfg.Client, err = b.Client(); err != nil {
+	b = b.Watched(ctx)
+	if cfg.Client, err = b.ContactedClient(ctx); err != nil {
 		return nil, err
 	}
 	opened, err := kafkasink.Open(ctx, cfg)
 	if err != nil {
-		return nil, fmt.Errorf("brokers %s: %w", strings.Join(b.Kafka.Brokers, ", "), err)
+		return nil, b.Explain(fmt.Errorf("brokers %s: %w", strings.Join(b.Kafka.Brokers, ", "), err))
 	}
 	return opened, nil
 }

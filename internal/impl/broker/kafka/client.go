@@ -90,7 +90,15 @@ func (b Broker) Client() (ClientOptions, error) {
 	if _, _, _, err := b.Kafka.SASL.Load(); err != nil {
 		return nil, &config.SecretsError{Err: err}
 	}
-	opts = append(opts, seeds.Options(b.Kafka.Brokers, c.dialer.dialer(b.Kafka.TLS.Load))...)
+	dial := c.dialer.dialer(b.Kafka.TLS.Load)
+	if b.contact != nil && !b.contact.Made() {
+		dial = b.contact.Watch(dial)
+		opts = append(opts, kgo.WithHooks(b.contact))
+		if c.command {
+			opts = append(opts, kgo.WithLogger(afterContact{c.log, b.contact}))
+		}
+	}
+	opts = append(opts, seeds.Options(b.Kafka.Brokers, dial)...)
 	return append(opts, kgo.SASL(c.sasl...)), nil
 }
 

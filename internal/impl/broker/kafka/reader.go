@@ -24,7 +24,7 @@ type reader struct {
 
 // NewReader implements broker.Readable.
 func (b Broker) NewReader(ctx context.Context, p broker.Patience) (broker.Reader, error) {
-	opts, err := b.Client()
+	opts, err := b.ContactedClient(ctx)
 	if err != nil {
 		return nil, err
 	}

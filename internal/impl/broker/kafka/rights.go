@@ -13,7 +13,8 @@ import (
 
 // MayPublish implements broker.Authorizing.
 func (b Broker) MayPublish(ctx context.Context, _ string, topics []string) (unchecked string, err error) {
-	return "", b.mayWrite(ctx, topics)
+	b = b.Watched(ctx)
+	return "", b.Explain(b.mayWrite(ctx, topics))
 }
 
 func (b Broker) mayWrite(ctx context.Context, topics []string) error {

@@ -61,7 +61,7 @@ func connectNode(ctx context.Context, login config.RabbitLogin, limit time.Durat
 	e, protocol := errors.AsType[*amqp.Error](err)
 	switch {
 	case !protocol:
-		return nil, at(err)
+		return nil, explainSocket(at(err))
 	case errors.Is(err, amqp.ErrCredentials), code(err) == amqp.AccessRefused:
 		return nil, broker.NewError(sink.Fatal, "check user and password in sink.rabbitmq.url, or the name in the client certificate; "+
 			"the user guest may only connect from RabbitMQ's own host", at(ErrLogin))
@@ -72,7 +72,7 @@ func connectNode(ctx context.Context, login config.RabbitLogin, limit time.Durat
 		return nil, broker.NewError(sink.Fatal, "check the virtual host at the end of sink.rabbitmq.url, and give the user permissions in it: "+
 			"`rabbitmqctl set_permissions`", at(reason(err)))
 	}
-	return nil, broker.NewError(sink.Retry, "if this lasts, check that the port is that of AMQP, and that the URL has amqps:// for TLS", at(reason(err)))
+	return nil, broker.NewError(sink.Retry, checkAddress, at(reason(err)))
 }
 
 func dial(ctx context.Context, login config.RabbitLogin, limit time.Duration) (*connection, error) {

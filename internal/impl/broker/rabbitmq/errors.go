@@ -1,14 +1,19 @@
 package rabbitmq
 
 import (
+	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -90,4 +95,23 @@ func nacked(exchange, key string) string {
 // alarmed says why the server does not read. cause is such as "low on memory".
 func alarmed(cause string) string {
 	return "RabbitMQ blocks all publishers, because it is " + cause + ": `rabbitmq-diagnostics alarms` names the node"
+}
+
+const checkAddress = "check that RabbitMQ runs, and the host and port in sink.rabbitmq.url: it must be the port of AMQP, with amqps:// if it has TLS, and otherwise amqp://"
+
+// explainSocket names the setting in the error of a connection that has failed before AMQP.
+func explainSocket(err error) error {
+	switch {
+	case errors.Is(err, context.Canceled):
+		return err
+	case match.Of[tls.RecordHeaderError](err):
+		return hint.Contact("this port does not speak TLS: use amqp:// in sink.rabbitmq.url, or the port for TLS, which is usually 5671", err)
+	case match.Of[*tls.CertificateVerificationError](err):
+		return hint.Contact("check the CA, the host name and the validity of the certificate; "+
+			"sink.rabbitmq.ca_file names a private CA, and sink.rabbitmq.server_name another host name", err)
+	case match.When(func(e *net.OpError) bool { return e.Op == "remote error" })(err):
+		return hint.Contact("RabbitMQ rejects the TLS handshake: it may require a client certificate, or one from another CA; "+
+			"set sink.rabbitmq.cert_file and sink.rabbitmq.key_file", err)
+	}
+	return hint.Contact(checkAddress, err)
 }

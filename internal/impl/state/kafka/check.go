@@ -15,11 +15,7 @@ func (s Store) Check(ctx context.Context, systemID string, brokers finding.Broke
 	if !brokers.Answered {
 		return found
 	}
-	cfg, err := s.Config(systemID)
-	if err == nil {
-		err = kafkastore.CheckTransactions(ctx, cfg)
-	}
-	if err != nil {
+	if err := s.failFast(ctx, systemID, kafkastore.CheckTransactions); err != nil {
 		found.Fail("Kafka transactions", "walferry writes its checkpoints in transactions", err, "change the brokers' settings, and restart them")
 	}
 	return found

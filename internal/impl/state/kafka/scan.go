@@ -29,7 +29,7 @@ func (q Letters) withReader(ctx context.Context, do func(*kafka.Reader) error) (
 			err = hint.Errorf("grant the client READ on topic "+q.Topic+", even if it does not exist yet: only the dead letters say which events were left out", "%v", err)
 		}
 	}()
-	opts, err := q.Store.Broker.Client()
+	opts, err := q.Store.Broker.ContactedClient(ctx)
 	if err != nil {
 		return err
 	}

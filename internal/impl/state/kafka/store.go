@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/broker"
 	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
+	"github.com/walferry/walferry/internal/impl/broker/kafka/contact"
 	"github.com/walferry/walferry/internal/lib/kafka/compacted"
 	"github.com/walferry/walferry/internal/lib/kafka/seeds"
 	"github.com/walferry/walferry/internal/state"
@@ -27,7 +28,7 @@ type Store struct {
 
 // ShareReaders returns a context in which all stores read each checkpoint topic only once, and all clients share their probes, until end is called.
 func ShareReaders(ctx context.Context) (_ context.Context, end func()) {
-	ctx, endProbes := seeds.Share(ctx)
+	ctx, endProbes := seeds.Share(contact.Share(ctx))
 	ctx, endReaders := compacted.Share(ctx)
 	return ctx, func() {
 		endReaders()
@@ -94,13 +95,14 @@ func (s Store) List(ctx context.Context) (state.Values, error) {
 
 // Acquire implements state.Store.
 func (s Store) Acquire(ctx context.Context, systemID string) (checkpoint.Store, error) {
+	s.Broker = s.Broker.Watched(ctx)
 	cfg, err := s.Config(systemID)
 	if err != nil {
 		return nil, err
 	}
 	store, err := kafkastore.Open(ctx, cfg)
 	if err != nil {
-		return nil, err
+		return nil, s.Broker.Explain(err)
 	}
 	return store, nil
 }
@@ -108,6 +110,7 @@ func (s Store) Acquire(ctx context.Context, systemID string) (checkpoint.Store, 
 // Transact is Acquire, and also returns a sink. Each Write of the store commits the events of that sink.
 func (s Store) Transact(ctx context.Context, systemID string, events broker.Config) (*kafkastore.Store, *kafkasink.Sink, error) {
 	s.ExactlyOnce = true
+	s.Broker = s.Broker.Watched(ctx)
 	cfg, err := s.Config(systemID)
 	if err != nil {
 		return nil, nil, err
@@ -116,7 +119,7 @@ func (s Store) Transact(ctx context.Context, systemID string, events broker.Conf
 	cfg.Producer, cfg.Settle = producer, out.Settle
 	store, err := kafkastore.Open(ctx, cfg)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, s.Broker.Explain(err)
 	}
 	out.Use(store.Client)
 	return store, out, nil
@@ -124,11 +127,12 @@ func (s Store) Transact(ctx context.Context, systemID string, events broker.Conf
 
 // Await implements state.Store.
 func (s Store) Await(ctx context.Context, done func(state.Values) bool) error {
+	s.Broker = s.Broker.Watched(ctx)
 	cfg, err := s.Config("")
 	if err != nil {
 		return err
 	}
-	return kafkastore.Await(ctx, cfg, done)
+	return s.Broker.Explain(kafkastore.Await(ctx, cfg, done))
 }
 
 // Notes implements state.Store.

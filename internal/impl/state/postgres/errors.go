@@ -104,3 +104,9 @@ func unlessMissing(err error) error {
 	}
 	return err
 }
+
+// IsElsewhere reports whether err is that of a store with a DSN of its own.
+func IsElsewhere(err error) bool {
+	e, ok := errors.AsType[*storeError](err)
+	return ok && e.store.Elsewhere
+}

@@ -4,8 +4,10 @@ package checks
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -15,6 +17,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/impl/broker/kafka/contact"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/lib/kafka/compacted"
@@ -26,6 +29,7 @@ type Options struct {
 	Config  *config.Config
 	Topics  []string // patterns for the topics of events
 	Client  func() ([]kgo.Opt, error)
+	Explain func(error) error // names the setting after a failed first contact
 	Create  kafka.Creation
 	Sharing compacted.Sharing
 }
@@ -84,6 +88,9 @@ func (b *brokers) run(ctx context.Context) {
 		if err := check(ctx); err != nil {
 			b.Fail("brokers", "not everything could be checked", err)
 		}
+		if !b.Answered {
+			return
+		}
 	}
 }
 
@@ -95,7 +102,13 @@ func (b *brokers) ask(ctx context.Context, brokers []*kgo.Broker) []error {
 	features := make([]kafka.Features, len(brokers))
 	var wg sync.WaitGroup
 	for i, broker := range brokers {
-		wg.Go(func() { features[i], errs[i] = kafka.ReadFeatures(ctx, broker) })
+		wg.Go(func() {
+			err := kafka.Greet(ctx, broker)
+			if err == nil {
+				features[i], err = kafka.ReadFeatures(ctx, broker)
+			}
+			errs[i] = kafka.WithCause(ctx, err)
+		})
 	}
 	wg.Wait()
 	for i, f := range features {
@@ -122,18 +135,21 @@ func (b *brokers) checkSeeds(ctx context.Context) {
 		failed = append(failed, err)
 	}
 	b.Answered = len(failed) < len(errs)
+	const why, cure = "walferry finds the cluster by these addresses", "start the broker, or correct kafka.brokers"
+	if !b.Answered {
+		b.Fail("kafka.brokers", why, b.Explain(errors.Join(failed...)), cure)
+		return
+	}
 	for _, err := range failed {
-		b.Fail("kafka.brokers", "walferry finds the cluster by these addresses", err, "start the broker, or correct kafka.brokers")
-		if b.Answered { // only a warning, because one reachable seed broker is enough
-			b.Regrade(finding.Warning)
-		}
+		b.Fail("kafka.brokers", why, err, cure)
+		b.Regrade(finding.Warning) // one reachable seed broker is enough
 	}
 	if len(failed) == 0 {
 		b.OK("kafka.brokers", "%s: reached, and logged in", strings.Join(b.kafka.Brokers, ", "))
 	}
 }
 
-// checkBrokers checks that this host can reach every broker at its advertised address.
+// checkBrokers checks that this host can reach every broker at its advertised address. If it reaches none, the cluster has not answered.
 func (b *brokers) checkBrokers(ctx context.Context) error {
 	found, err := b.admin.BrokerMetadata(ctx)
 	if err != nil {
@@ -144,16 +160,22 @@ func (b *brokers) checkBrokers(ctx context.Context) error {
 		b.live = append(b.live, broker.NodeID)
 		brokers = append(brokers, b.client.Broker(int(broker.NodeID)))
 	}
+	const why = "walferry sends the events of a partition to the address of its leader"
+	errs := b.ask(ctx, brokers)
+	if len(errs) > 0 && !slices.Contains(errs, nil) {
+		b.Answered = false
+		b.Fail("advertised.listeners", why, b.Explain(errs[0]), contact.CheckAdvertised)
+		return nil
+	}
 	reached := 0
-	for i, err := range b.ask(ctx, brokers) {
+	for i, err := range errs {
 		if err == nil {
 			reached++
 			continue
 		}
 		broker := found.Brokers[i]
 		b.Add(finding.Failure, "advertised.listeners", fmt.Sprintf("broker %d advertises %s:%d, which this host cannot reach: %v", broker.NodeID, broker.Host, broker.Port, err),
-			"walferry sends the events of a partition to the address of its leader",
-			fmt.Sprintf("set advertised.listeners of broker %d to an address that this host can reach, and restart the broker", broker.NodeID))
+			why, contact.CheckAdvertised)
 	}
 	if reached == len(brokers) {
 		b.OK("advertised.listeners", "each broker can be reached (%d of %d)", reached, reached)
