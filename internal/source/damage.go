@@ -15,6 +15,8 @@ type Damage struct {
 	HasSlot   bool
 	Continues bool // there is a checkpoint that a recovery can continue
 	Gap       bool // events may be missing between the checkpoint and what the slot sends
+	// MayAwaitAdoption says that the slot works, has no checkpoint, and may be that of another program.
+	MayAwaitAdoption bool
 	// Unpublished are the tables whose rows may need a second repair, once they are in the publication and the bridge runs.
 	Unpublished []string
 }
@@ -24,6 +26,7 @@ func (d *Damage) Halt(reason, hint string) *guard.Halt {
 	h := &guard.Halt{Reason: reason, Hint: hint}
 	if d != nil {
 		h.Damage = d.Kind
+		h.MayAwaitAdoption = d.MayAwaitAdoption
 		h.NeedsMigration = d.NeedsMigration
 	}
 	return h

@@ -81,6 +81,8 @@ type Halt struct {
 	// NeedsMigration says that an outbox table is missing, and that the application may have to create it.
 	NeedsMigration bool
 	Event          *Event // nil unless one event is at fault
+	// MayAwaitAdoption says that the slot works, has no checkpoint, and may be that of another program.
+	MayAwaitAdoption bool
 	// OtherLeader names an instance that says that it leads although this server cannot be streamed, or is "".
 	OtherLeader string
 }

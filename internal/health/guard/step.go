@@ -133,6 +133,8 @@ func (d Deployment) afterHalt(h *Halt) advice {
 		return d.giveUp(h.Event, h.Hint)
 	case h.Damage == Undamaged:
 		return action(cmp.Or(h.Hint, "correct that, and start walferry again"))
+	case h.MayAwaitAdoption:
+		return advice{Step{Action: hint.IfForeignSlot, Command: d.command("init", "--adopt-slot")}, hint.AdoptSlot}
 	case h.Damage == NeverSetUp, h.Damage == Incomplete:
 		next = advice{Step{Command: d.command("init")}, h.Hint}
 	case d.NoStore:

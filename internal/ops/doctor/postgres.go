@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pghosts"
 	"github.com/walferry/walferry/internal/lib/wait"
@@ -164,8 +165,20 @@ func (p *postgres) agreeWithVerdict(ctx context.Context) {
 	if verdict.Next.Runs("repair") {
 		said = p.adviseRepair(diagnosis.CureOf(verdict))
 	}
+	if verdict.Next != nil && verdict.Next.Action == hint.IfForeignSlot {
+		p.adviseAdoption(diagnosis.CureOf(verdict))
+	}
 	if !said {
 		p.ReportProgress(verdict)
+	}
+}
+
+// adviseAdoption gives the cure to the failures that advise `walferry init`, which refuses a slot that another program has read.
+func (p *postgres) adviseAdoption(cure []string) {
+	for i, f := range p.List {
+		if f.Missing {
+			p.List[i].Cure = cure
+		}
 	}
 }
 

@@ -115,6 +115,11 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 		if slot == nil {
 			d.Kind = guard.NeverSetUp
 		}
+		if lacksCheckpoint && unusable == nil {
+			if d.MayAwaitAdoption, err = MayAwaitAdoption(ctx, db, conn); err != nil {
+				return nil, err
+			}
+		}
 	case stored.OfCluster(s.Config.Slot, server.SystemID) != nil:
 		// Another server may be using the same checkpoint, unless that has come here inside a dump.
 		if !KeepsStateInside(db) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/dustin/go-humanize"
 	"github.com/jackc/pgx/v5"
@@ -26,7 +25,7 @@ func (s Slot) Removals(ctx context.Context, d source.Drop) ([]source.Removal, er
 		return nil, err
 	}
 	// An imported file names Debezium's slot, which may have the only copy of events whose rows are deleted.
-	neverAdopted := d.HasNoState && !createdByInit && !strings.HasPrefix(s.Config.Slot, "walferry")
+	neverAdopted := d.HasNoState && looksForeign(s.Config.Slot, createdByInit)
 	slots, err := s.slotRemovals(ctx, conn, d, neverAdopted)
 	return append(slots, publication...), err
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
@@ -173,6 +174,14 @@ func (c *checker) judgeSlot(slot *replication.Slot, stalled bool) {
 func (c *checker) checkCheckpoint(ctx context.Context, slot *replication.Slot, stored *checkpoint.Checkpoint) error {
 	const name, why = "checkpoint", "it says up to where the broker has the events"
 	if stored == nil {
+		adoptable, err := wal.MayAwaitAdoption(ctx, c.DB, c.Conn)
+		if err != nil {
+			return err
+		}
+		if adoptable {
+			c.Add(finding.Failure, name, finding.Line(c.DB.NoCheckpoint()), why, hint.AdoptSlot, "walferry init --adopt-slot", "walferry run --adopt-slot")
+			return nil
+		}
 		read, err := slot.WasRead(ctx, c.Conn)
 		if err != nil || read {
 			c.failToRecover(name, why, c.DB.NoCheckpoint())
