@@ -244,7 +244,10 @@ func TestAGapStaysOpen(t *testing.T) {
 			s.acceptGap()
 			s.configure()
 			s.Do(0, "repair --yes", "stays open", "public.other")
-			s.Do(1, "settle --assume-delivered --gap "+s.openGap(), "stays open", "public.other")
+			said := s.Do(1, "settle --assume-delivered --gap "+s.openGap(), "stays open", "public.other")
+			if strings.Contains(said, "count as delivered") {
+				s.T.Errorf("settle has failed after it has settled the rows:\n%s", said)
+			}
 		},
 	} {
 		for kind, broker := range map[string]func(*site.Site) site.Broker{"nats": brokers.JetStream, "webhook": brokers.Webhook} {

@@ -19,7 +19,7 @@ func TestSettleNeedsTheNameOfEachOpenGap(t *testing.T) {
 	s.Write("c1")
 	s.Exec("SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())", s.Name)
 	s.stream("--accept-gap")
-	s.bridge.AwaitOutput("--gap gap-")
+	s.bridge.AwaitOutput("--gap " + first + " --gap gap-")
 
 	const settle = "settle --assume-delivered"
 	s.Do(64, "settle --gap "+first)

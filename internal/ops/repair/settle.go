@@ -23,6 +23,11 @@ func SettleGaps(ctx context.Context, o survey.Options, names []string) (err erro
 			return hint.Errorf("`walferry status` names the open gaps, if there are any", "no gap is open as %q, so nothing was settled", name)
 		}
 	}
+	for _, gap := range gaps {
+		if why := gap.obstacle(false); why != nil {
+			return hint.Errorf(why.Hint, "nothing was settled: %s", why.Reason)
+		}
+	}
 	if err := survey.Settle(ctx, o, names...); err != nil {
 		return err
 	}

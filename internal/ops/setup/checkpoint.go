@@ -93,7 +93,8 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 		return err
 	}
 	if kept != "" {
-		s.did(fmt.Sprintf("kept the checkpoint before the gap as %s: %s", kept, source.HowToCloseGaps([]string{kept})))
+		open := source.OpenGaps(store.Values(), s.CheckpointKey())
+		s.did(fmt.Sprintf("kept the checkpoint before the gap as %s: %s", kept, source.HowToCloseGaps(open)))
 	}
 	s.detail(fmt.Sprintf("wrote the first checkpoint, at %s, to %s", start, place.Place()))
 	if !s.Database.PrefixGiven && kept == "" {

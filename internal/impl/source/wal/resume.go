@@ -192,8 +192,9 @@ func (s *session) resumePoint(ctx context.Context, c *checkpoint.Checkpoint, sto
 		if err != nil {
 			return r, false, err
 		}
+		open := source.OpenGaps(s.output.Store.Values(), s.outlet.DB.CheckpointKey())
 		s.outlet.DB.Log.Warn().Str("reason", gap.Reason).Stringer("from", gap.From).Stringer("to", gap.To).Str("checkpoint", name).
-			Str("hint", source.HowToCloseGaps([]string{name})).Msg("a gap is accepted: events in it may not have been published")
+			Str("hint", source.HowToCloseGaps(open)).Msg("a gap is accepted: events in it may not have been published")
 		return r, true, nil
 	}
 	if err == nil {
