@@ -36,36 +36,8 @@ func printTable(w io.Writer, fill func(io.Writer) error) error {
 	return err
 }
 
-// hintLabel is how a terminal shows that a hint follows.
-const hintLabel = "\n  hint: "
-
-// printFailure prints the error that has ended a command. A terminal gets each hint on a line of its own.
-func printFailure(w io.Writer, text string) {
-	for line := range strings.SplitSeq("walferry: "+text, "\n") {
-		if reason, advice, ok := cutHint(line); ok && columns(w) > 0 {
-			line = reason + hintLabel + advice
-		}
-		printRaw(fitted(w), line+"\n")
-	}
-}
-
-// cutHint splits a line that ends with "(hint: …)".
-func cutHint(line string) (reason, advice string, ok bool) {
-	reason, advice, _ = strings.Cut(line, " (hint: ")
-	depth := 1
-	for i, c := range advice {
-		switch c {
-		case '(':
-			depth++
-		case ')':
-			depth--
-		}
-		if depth == 0 {
-			return reason, advice[:i], i == len(advice)-1
-		}
-	}
-	return "", "", false
-}
+// printFailure prints the error that has ended a command.
+func printFailure(w io.Writer, text string) { printRaw(fitted(w), "walferry: "+text+"\n") }
 
 // terminalLog shows each log line as a sentence, followed by the remaining fields, and then by its hint. w writes to terminal.
 func terminalLog(terminal, w io.Writer) io.Writer {
@@ -76,7 +48,7 @@ func terminalLog(terminal, w io.Writer) io.Writer {
 		FormatPrepare: joinSentence,
 		FormatExtra: func(fields map[string]any, line *bytes.Buffer) error {
 			if advice, _ := fields["hint"].(string); advice != "" {
-				line.WriteString(hintLabel + quote.Text(advice))
+				line.WriteString("\n  " + wrap.HintLabel + quote.Text(advice))
 			}
 			return nil
 		},

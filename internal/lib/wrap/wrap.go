@@ -15,15 +15,21 @@ func Text(text string, width int) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
 		content, complete := strings.CutSuffix(line, "\n")
-		if complete && length(content) > width && !commandRow.MatchString(content) {
-			line = breakLine(content, width) + "\n"
+		if !complete || commandRow.MatchString(content) {
+			b.WriteString(line)
+			continue
 		}
-		b.WriteString(line)
+		for _, part := range separateHint(content, width) {
+			b.WriteString(breakLine(part, width) + "\n")
+		}
 	}
 	return b.String()
 }
 
 func breakLine(line string, width int) string {
+	if length(line) <= width {
+		return line
+	}
 	var b strings.Builder
 	head, indent := margin(line, width)
 	b.WriteString(head)

@@ -25,6 +25,18 @@ func TestLayout(t *testing.T) {
 	}
 }
 
+func TestAHintGetsItsOwnLine(t *testing.T) {
+	for text, want := range map[string]string{
+		"it failed (hint: SELECT f(1);)\n":        "it failed\n  hint: SELECT f(1);\n",
+		"  warning  a gap (hint: SELECT f(1);)\n": "  warning  a gap\n           hint: SELECT f(1);\n",
+		"it failed (hint: wait) (see --help)\n":   "it failed (hint: wait) (see --help)\n",
+	} {
+		if got := Text(text, 40); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
 func TestCommandsStayWhole(t *testing.T) {
 	for _, command := range []string{
 		"`walferry run --config 'a ` b  c.yaml' --recover`",
