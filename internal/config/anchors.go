@@ -119,7 +119,7 @@ func (a *aliases) merged(entry *ast.MappingValueNode) (entries []*ast.MappingVal
 	return entries
 }
 
-// needsQuotes reports whether a line has a value that looks like a text, but begins with a character that has a meaning in YAML.
+// needsQuotes reports whether a line has a value that looks like a text, but has characters with a meaning in YAML.
 func needsQuotes(line string) bool {
 	_, value, ok := strings.Cut(line, ": ")
 	if !ok {
@@ -131,5 +131,13 @@ func needsQuotes(line string) bool {
 		rest, _, _ = strings.Cut(rest, "#")
 		return strings.Trim(rest, " ,]}") != ""
 	}
-	return strings.IndexAny(line, "{*&!|>@`") == 0 && (line[0] != '{' || !strings.Contains(line, ": "))
+	line, _, _ = strings.Cut(line, " #")
+	hasColon := strings.Contains(line, ": ")
+	switch {
+	case strings.IndexAny(line, "['") == 0:
+		return false
+	case strings.HasPrefix(line, "{"):
+		return !hasColon
+	}
+	return hasColon || strings.IndexAny(line, "*&!|>@`") == 0
 }

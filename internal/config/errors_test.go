@@ -60,6 +60,10 @@ func TestShapeErrors(t *testing.T) {
 			"SQL after a quoted name", database("    password_file: \"availableAt\" <= now()\n"),
 			"w.yaml:7:34: not valid YAML: value is not allowed in this context. map key-value is pre-defined; if this value is a text, put it in quotes",
 		},
+		{
+			"colon in a text", database("    password: a#b: c\n"),
+			"w.yaml:7:15: not valid YAML: mapping value is not allowed in this context; if this value is a text, put it in quotes",
+		},
 		{"alias", database("    password_file: *x\n"), "w.yaml:7:20: a value that begins with * is a YAML alias, and no anchor above has its name: if it is a text, put it in quotes"},
 		{"merge", database("    <<: x\n"), "w.yaml:7:5: << must have a mapping or a list of mappings, such as *defaults, not a text"},
 		{"two documents", database("---\na: 1\n"), "w.yaml:8:1: only one YAML document may be in the file"},

@@ -37,6 +37,9 @@ func (d *document) adviseOnUnknown() {
 func (d *document) adviceOn(key unknownKey) string {
 	list := "valid keys: " + strings.Join(key.valid, ", ")
 	similar := nearest(key.name, key.valid)
+	if strings.EqualFold(key.name, "ssl") && slices.Contains(key.valid, "tls") { // its name in other clients; the nearest key is sasl
+		similar = "tls"
+	}
 	question := fmt.Sprintf("did you mean %q? ", similar)
 	places := d.placesOf(key)
 	place := "its place is " + strings.Join(places, " or ")

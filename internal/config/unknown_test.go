@@ -27,6 +27,7 @@ func TestAMisplacedKeyGetsItsPlace(t *testing.T) {
 		{"tls: {}\n" + nats, ": its place is sink.nats.tls\n"},
 		{"sink:\n  webhook: {url: 'https://h'}\n  batch: 2\n", ": its place is sink.webhook.batch\n"},
 		{"    topics: x\n" + kafka, `: did you mean "topic"? Otherwise its place is `},
+		{kafka + "  ssl: true\n", `: did you mean "tls"? `},
 		{"    name: x\n" + kafka, "databases[1].name, which is set already; valid keys: table,"},
 		{"  url: x\n" + kafka, "in databases[1]: valid keys: name, dsn,"},
 	} {
