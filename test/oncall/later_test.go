@@ -196,3 +196,19 @@ func TestPublishAnEventLater(t *testing.T) {
 	r.Exec("DELETE FROM outbox_later WHERE id = $1", postponed)
 	r.AwaitDo(1, "doctor --database later", "deleted")
 }
+
+func TestAMoveThatCommitsTooLate(t *testing.T) {
+	t.Parallel()
+	r := followLaterRecipe(site.New(t))
+	id := r.scheduleIn(5 * time.Second)[0]
+	tx, err := r.service.Begin(t.Context())
+	r.Check(err)
+	r.update(1, r.replace(r.move, "2 hours", "10 seconds"), id)
+	r.expect(nil, id)
+	r.Check(tx.Commit(t.Context()))
+	r.AwaitQuery("0", "SELECT count(*) FROM outbox_later WHERE sent_at IS NULL")
+	if got := r.expect(nil, id); got != 2 {
+		t.Errorf("got %d records, want one for each time", got)
+	}
+	r.AwaitDo(1, "doctor --database later", "another writer")
+}
