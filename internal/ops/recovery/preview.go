@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/jackc/pgx/v5"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -99,11 +101,13 @@ func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, e
 	}
 	_, readsBack := r.Broker.(broker.Readable)
 	brokerHasLostRows := out.report.Lost > 0 || out.streakRefuted
+	_, nextXID, _ := table.SnapshotLimits(snapshot.XIDs)
+	hasWrappedAround := nextXID > math.MaxUint32
 	found := Forecast{
 		Rows:      out.report.Missing,
 		Twice:     out.slot.twice,
 		Unbounded: p.bound.selectsAll() && out.report.Candidates > 0,
-		Exact:     readsBack && !p.bound.selectsAll() && !brokerHasLostRows,
+		Exact:     readsBack && !p.bound.selectsAll() && !brokerHasLostRows && !hasWrappedAround,
 		Losses:    losses,
 	}
 	slotIsUnread := damage.HasSlot && d.lost == nil && !p.keepsSlot()
