@@ -42,7 +42,7 @@ func TestAServerThatForbidsThePlugin(t *testing.T) {
 	}
 }
 
-// No newer server exists, so a function in the search path reports its version.
+// No newer server exists, so a function in this database's catalog reports its version.
 func TestDoctorWarnsOfAnUntestedVersion(t *testing.T) {
 	onEachSource(t, func(t *testing.T, source string) {
 		const warning = "is not tested with Postgres"
@@ -51,9 +51,9 @@ func TestDoctorWarnsOfAnUntestedVersion(t *testing.T) {
 		if said := s.Do(0, "doctor"); strings.Contains(said, warning) {
 			t.Errorf("doctor warns of the newest test server:\n%s", said)
 		}
-		s.Exec(`CREATE FUNCTION current_setting(text) RETURNS text LANGUAGE sql AS $$ SELECT CASE $1
-				WHEN 'server_version_num' THEN (` + servers.NewestPostgres + ` + 1) || '0000' ELSE pg_catalog.current_setting($1) END $$;
-			ALTER DATABASE ` + s.Name + ` SET search_path = public, pg_catalog`)
+		s.Exec(`ALTER FUNCTION pg_catalog.current_setting(text) RENAME TO real_setting;
+			CREATE FUNCTION pg_catalog.current_setting(text) RETURNS text LANGUAGE sql AS $$ SELECT CASE $1
+				WHEN 'server_version_num' THEN (` + servers.NewestPostgres + ` + 1) || '0000' ELSE real_setting($1) END $$`)
 		s.Do(1, "doctor", warning)
 	})
 }

@@ -87,7 +87,7 @@ func TestKafkaIsUnreachable(t *testing.T) {
 	r := w.Run("")
 	r.AwaitState(bridge.Waiting)
 	s := r.Bridge.Status()
-	if s.Ready || s.Role != "none" || !strings.Contains(s.Reason, "look up topic") {
+	if s.Ready || s.Role != "none" || !strings.Contains(s.Reason, "connect to Kafka") {
 		t.Errorf("status %+v, want not ready because of Kafka", s)
 	}
 	first := s.LastErrorAt
