@@ -114,7 +114,7 @@ func (a *advisor) errorText(err error) string {
 		}
 		return strings.Join(lines, "\n")
 	}
-	return a.target(databaseOf(err)).Text(quote.Error(withServerHint(err)))
+	return a.target(databaseOf(err)).Text(quote.Error(withServerHint(withoutDSNAsPath(err))))
 }
 
 // withServerHint gives a failed connection the hint of `walferry run`, if the command has not done that.

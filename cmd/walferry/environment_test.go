@@ -95,3 +95,18 @@ func TestNoSuggestionDeletes(t *testing.T) {
 	}
 	walferry(t, "puase").exits(exitUsage, "did you mean `walferry pause`?")
 }
+
+func TestADSNInPlaceOfAFileIsNotRepeated(t *testing.T) {
+	const dsn = "postgres://app:hunter2@127.0.0.1:1/shop"
+	t.Chdir(t.TempDir())
+	walferry(t, "config", "new", "--dsn", dsn, "--name", "shop", "--brokers", "127.0.0.1:1").exits(0)
+	for _, args := range [][]string{
+		{"config", "from-debezium", dsn},
+		{"route", "--sample", dsn},
+		{"config", "new", "--dsn", dsn, "--name", "shop", "--brokers", "127.0.0.1:1", "--config", dsn},
+	} {
+		if got := walferry(t, args...).stderr; strings.Contains(got, "hunter2") || !strings.Contains(got, "not a connection string") {
+			t.Errorf("%s: got %s, want an error without the password", args[:2], got)
+		}
+	}
+}

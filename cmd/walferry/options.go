@@ -6,7 +6,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -15,7 +14,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
@@ -32,7 +30,7 @@ func loadConfig(cmd *cobra.Command) (*config.Config, error) {
 	path := cmd.Flag("config").Value.String()
 	cfg, err := readConfig(path, chosenName(cmd))
 	if errors.Is(err, fs.ErrNotExist) {
-		if input.HasPassword(path) || strings.Contains(path, "://") {
+		if isDSN(path) {
 			err = errors.New("--config needs a file, not a connection string")
 		}
 		err = fmt.Errorf("%w (hint: `walferry config new` writes one, --config names another)", err)

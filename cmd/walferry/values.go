@@ -3,8 +3,10 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"regexp"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -82,6 +84,17 @@ func flagError(_ *cobra.Command, err error) error {
 		err = errors.New("an unknown flag, or one for another kind of value, has what may be a connection string")
 	}
 	return &usageError{err}
+}
+
+// isDSN reports whether a connection string stands in place of a file's name.
+func isDSN(path string) bool { return input.HasPassword(path) || strings.Contains(path, "://") }
+
+// withoutDSNAsPath replaces the error for such a file, which would repeat the password.
+func withoutDSNAsPath(err error) error {
+	if e, ok := errors.AsType[*fs.PathError](err); ok && isDSN(e.Path) {
+		return errors.New("a flag or an argument needs a file, not a connection string")
+	}
+	return err
 }
 
 // shown quotes a word of the command line for a message, unless it may be a connection string, or a part of one that the shell has split.
