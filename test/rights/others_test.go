@@ -32,6 +32,10 @@ func TestDropLeavesOnlyASlotThatWasNeverAdopted(t *testing.T) {
 			bridge.Stop()
 			s.AwaitQuery("0", "SELECT count(*) FROM pg_replication_slots WHERE active")
 		}, false},
+		"adopted by init": {"debezium", brokers.Kafka, func(s *site.Site) { // it has no statistics, as after a crash
+			s.Do(0, "init", "adopted the existing slot debezium")
+			s.Exec("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name <> 'debezium'")
+		}, false},
 		"its state is lost": {"events", brokers.Webhook, func(s *site.Site) {
 			s.Exec("SELECT pg_drop_replication_slot('events'); DROP PUBLICATION p")
 			s.Do(0, "init")

@@ -97,10 +97,26 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 		s.did(fmt.Sprintf("kept the checkpoint before the gap as %s: %s", kept, source.HowToCloseGaps(open)))
 	}
 	s.detail(fmt.Sprintf("wrote the first checkpoint, at %s, to %s", start, place.Place()))
-	if !s.Database.PrefixGiven && kept == "" {
+	if kept != "" {
+		return nil
+	}
+	if !s.Database.PrefixGiven {
 		s.did("logical messages are not published, because messages.prefix is not set")
 	}
-	return nil
+	return s.noteForeignSlot(ctx)
+}
+
+// noteForeignSlot says that init has taken a slot which it has not created. A crash resets the statistics by which checkUnread
+// recognizes the slot of another program.
+func (s *setup) noteForeignSlot(ctx context.Context) error {
+	if s.slot == nil {
+		return nil
+	}
+	looksForeign, err := wal.MayAwaitAdoption(ctx, s.DB, s.conn)
+	if looksForeign {
+		s.did(fmt.Sprintf("note: adopted the existing slot %s, so `walferry drop` removes it. No other program, such as Debezium, may read it now", s.slot.Name))
+	}
+	return err
 }
 
 // recordLostWAL is wal.RecordLostWAL for a gap that is accepted.
