@@ -204,6 +204,7 @@ var rules = []struct {
 	{match.When(func(e *pgconn.PgError) bool { return e.Code == "42501" && e.Routine == "aclcheck_error" }), Fatal, "GRANT the role its right on the object that the message names"},
 	{match.PluginRefused, Fatal, hint.AllowPlugin},
 	{match.SQLState("42501"), Fatal, "the role needs LOGIN and REPLICATION: `walferry doctor` prints the statement for an administrator"},
+	{match.NameMissingInFunction, mayPass, hint.SetSearchPath},
 	{match.SQLState("42704"), Fatal, "slot or publication is missing, now or when this WAL was written. " + hint.ReplaceOlderSlot},
 	{match.SQLState("55000"), Fatal, "the server cannot stream from this slot: see its log"},
 	{match.SQLState("25006"), Fatal, "the database is read-only. To change it all the same, add options=-cdefault_transaction_read_only%3Doff to the URL of this connection"},

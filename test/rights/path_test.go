@@ -217,11 +217,41 @@ func TestAMovedTableNeedsNoAdministrator(t *testing.T) {
 	running.Stop()
 	d.Write("a2")
 	s.Exec(`UPDATE walferry_poll.pollers SET progress = jsonb_set(progress, '{public.outbox,system_id}', '"1"')`) // as in a dump of another cluster
-	s.Do(1, "repair --yes --backfill", "grant UPDATE")
+	s.Do(1, "repair --yes --backfill", "grant UPDATE", "repeat the command with --admin-dsn")
 	s.Exec("SET ROLE app; GRANT UPDATE ON outbox TO ferry")
 	s.Do(0, "repair --yes --backfill")
 	s.Run()
 	d.Expect("a1 a2")
+}
+
+func TestARoleWithoutTheApplicationsPathIsTold(t *testing.T) {
+	t.Parallel()
+	const advice = "the application's search_path"
+	for _, source := range []site.Source{site.WAL, site.Marking} {
+		s := site.On(t, site.PostgresOf(t, "15", servers.PostgresOptions{Settings: map[string]string{"autovacuum": "off"}}))
+		d := &site.Deployment{Site: s, Source: source, Broker: brokers.Webhook(s)}
+		d.SetUp()
+		d.Write("a1")
+		s.Exec(`CREATE SCHEMA app; CREATE TABLE app.changes (what text);
+			CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO changes VALUES (TG_OP); RETURN NULL; END';
+			CREATE TRIGGER note AFTER UPDATE OR DELETE ON outbox EXECUTE FUNCTION note()`)
+		running := s.Run()
+		d.Expect("a1")
+		if source.Polls {
+			running.Exit(1, advice)
+		} else {
+			s.Do(1, "prune --keep 1ms", advice)
+			s.Exec(`CREATE FUNCTION app.same(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT $1';
+				BEGIN; SET LOCAL search_path = public, app;
+				CREATE FUNCTION folded(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT same($1)';
+				CREATE INDEX ON outbox (folded(type)); COMMIT`)
+			s.Do(1, "replay --from-table --to stdout", advice)
+			running.Stop()
+		}
+		s.Exec("ALTER DATABASE " + s.Name + " SET search_path = public, app")
+		s.Run()
+		s.AwaitDo(0, "prune --keep 1ms", "deleted 1 row")
+	}
 }
 
 func TestThePrintedScriptRunsNoMarker(t *testing.T) {

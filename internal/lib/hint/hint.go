@@ -68,5 +68,9 @@ func OlderSlot(format string, args ...any) error {
 // AllowPlugin is the advice for a server that forbids walferry's output plugin.
 const AllowPlugin = "add pgoutput to the plugins in the setting output_plugin_libraries, and reload Postgres' configuration"
 
+// SetSearchPath is the advice for a function of the application that does not find a name.
+const SetSearchPath = "a trigger, an index or a condition calls a function that does not find this name. " +
+	"If it exists, give the role of this connection the application's search_path, or set that path for the database"
+
 // ErrTooFewSlots is in the error of a recovery for which the server has no room. It is no *Error, because a temporary slot may be free again soon.
 var ErrTooFewSlots = errors.New("too few replication slots are free")

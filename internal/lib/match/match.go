@@ -51,3 +51,14 @@ func PluginRefused(err error) bool {
 	e, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && e.Code == "42501" && e.Routine == "StartupDecodingContext"
 }
+
+// NameMissingInFunction matches the error for a function, operator, table or type that the body of a function names, and that is not in the search path.
+func NameMissingInFunction(err error) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok || e.InternalQuery == "" {
+		return false
+	}
+	innermost, _, _ := strings.Cut(e.Where, "\n")
+	isInDOBlock := strings.Contains(innermost, "inline_code_block") // walferry's own SQL has those
+	return !isInDOBlock && SQLState("42883", "42P01", "42704")(e)
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -22,12 +23,14 @@ func (t *pruner) explain(ctx context.Context, err error) error {
 		return err
 	}
 	next := "correct that, and run `walferry prune` again"
-	switch refused.Code {
-	case "42501": // insufficient privilege
+	switch code := refused.Code; {
+	case match.NameMissingInFunction(err):
+		next = hint.SetSearchPath
+	case code == "42501": // insufficient privilege
 		next = t.missingRight(ctx)
-	case "42703", "42883": // undefined column or operator
+	case code == "42703", code == "42883": // undefined column or operator
 		next = "outbox.time_column must name a column of type timestamptz, timestamp or date"
-	case replication.LockNotAvailable:
+	case code == replication.LockNotAvailable:
 		next = "another transaction has held a lock for 10 s: run `walferry prune` again later"
 		if t.background {
 			next = "walferry has given way to another transaction, and tries again later"

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
@@ -208,7 +209,11 @@ func (k *keeper) giveUp(ctx context.Context, t *Table, cause error) error {
 			reason += "; a mark runs " + names
 		}
 	}
-	return hint.Errorf("correct outbox.progress, or the table's constraint, trigger or rule: until then each start publishes these rows again", "%s", reason)
+	cure := "correct outbox.progress, or the table's constraint, trigger or rule"
+	if match.NameMissingInFunction(cause) {
+		cure = hint.SetSearchPath
+	}
+	return hint.Errorf(cure+": until then each start publishes these rows again", "%s", reason)
 }
 
 // reactions names the triggers and rules that a mark runs. It returns "" if there are none, or if they cannot be read.
