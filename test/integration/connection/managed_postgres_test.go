@@ -28,15 +28,6 @@ func asReplicator(w *world.World) string {
 	return role
 }
 
-// shadow puts functions in the place of those of pg_catalog, for later sessions of the world's database.
-func shadow(w *world.World, functions ...string) {
-	w.T.Helper()
-	w.Exec("CREATE SCHEMA provider; ALTER DATABASE " + w.Prefix + " SET search_path = public, provider, pg_catalog")
-	for _, f := range functions {
-		w.Exec("CREATE FUNCTION provider." + f)
-	}
-}
-
 // A policy hides all rows from walferry's role. No command may take that for an empty table.
 func TestHiddenRowsBehindAProxyThatDropsSettings(t *testing.T) {
 	world.Parallel(t)
@@ -160,7 +151,9 @@ func TestLogicalReplicationIsOffAtAProvider(t *testing.T) {
 			w := world.Bare(t, pg.DSN("postgres"), "", nil)
 			w.Exec("ALTER DATABASE " + w.Prefix + " SET " + setting + " = off")
 			if name == "Aurora" {
-				shadow(w, "pg_current_wal_lsn() RETURNS pg_lsn LANGUAGE plpgsql AS $$ BEGIN RAISE 'wal_level must be logical' USING ERRCODE = '55000'; END $$")
+				w.Exec(`ALTER FUNCTION pg_current_wal_lsn RENAME TO real_lsn;
+					CREATE FUNCTION pg_catalog.pg_current_wal_lsn() RETURNS pg_lsn LANGUAGE plpgsql
+					AS $$ BEGIN RAISE 'wal_level must be logical' USING ERRCODE = '55000'; END $$`)
 			}
 			world.MustSay(t, w.Commands().SetupError(), bridge.Fatal, "wal_level is replica", setting)
 			w.MustStop(bridge.Fatal, "wal_level is replica", setting)
