@@ -1,6 +1,8 @@
 package rights
 
 import (
+	"bytes"
+	"fmt"
 	"net/url"
 	"os"
 	"regexp"
@@ -69,7 +71,10 @@ func withMarkers(t *testing.T, path, status, keys string) *site.Site {
 		s.Check(err)
 		failure := regexp.MustCompile(`ERROR: +(a marker ran|function |operator |relation "changes"|.*(aggregate|GROUP BY))(?s:.*?)STATEMENT: .*(\n\t.*)*`)
 		for _, found := range failure.FindAll(log, 3) {
-			t.Errorf("%s", found)
+			learnsOfPath := bytes.Contains(found, []byte("function same(text) does not exist")) && bytes.Contains(found, []byte("walferry:question"))
+			if !learnsOfPath {
+				t.Errorf("%s", found)
+			}
 		}
 	})
 	return s
@@ -222,6 +227,60 @@ func TestAMovedTableNeedsNoAdministrator(t *testing.T) {
 	s.Do(0, "repair --yes --backfill")
 	s.Run()
 	d.Expect("a1 a2")
+}
+
+// The question of a quiet table runs without the role's path, unless it needs that.
+func TestAPollAsksWithThePathThatItNeeds(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		status, index string
+		errors        int
+	}{
+		"an operator of an extension": {"citext DEFAULT 'PENDING'", "type", 0},
+		"a function of an index":      {"text DEFAULT 'pending'", "folded(type)", 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			pg := site.PostgresOf(t, "15", servers.PostgresOptions{Settings: map[string]string{"log_statement": "all"}})
+			s := site.On(t, pg)
+			s.Exec(`CREATE EXTENSION citext; CREATE EXTENSION "uuid-ossp";` +
+				strings.NewReplacer("$STATUS", c.status, "$KEYS", plain, "(folded(type))", "("+c.index+")").Replace(applicationSQL))
+			d := &site.Deployment{Site: s, Source: site.Polling, Broker: brokers.Webhook(s)}
+			d.Use(site.Keys{Table: "order_column: seq, progress: {by: status, column: status, pending: [pending], sent: sent}"})
+			s.Do(0, "init")
+			s.Run()
+			logged := func(text string) int {
+				log, err := os.ReadFile(pg.LogFile())
+				s.Check(err)
+				return bytes.Count(log, []byte(text))
+			}
+			const question = "/* walferry:question */ execute"
+			awaitQuestions := func() {
+				want := logged(question) + 5
+				site.Await(t, "five questions", func() error {
+					if got := logged(question); got < want {
+						return fmt.Errorf("got %d of %d", got, want)
+					}
+					return nil
+				})
+			}
+			for range 2 {
+				awaitQuestions()
+				s.Exec("REINDEX TABLE outbox") // Postgres expands the function again
+			}
+			awaitQuestions()
+			d.Write("a1")
+			before := logged(question)
+			d.Expect("a1")
+			const questionsBetweenReads = 150
+			if asked := logged(question) - before; asked > questionsBetweenReads/3 {
+				t.Errorf("%d questions have missed the row", asked)
+			}
+			if got := logged("function same(text) does not exist"); got != c.errors {
+				t.Errorf("got %d errors in the server's log, want %d", got, c.errors)
+			}
+		})
+	}
 }
 
 func TestARoleWithoutTheApplicationsPathIsTold(t *testing.T) {

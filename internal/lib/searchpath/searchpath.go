@@ -14,6 +14,7 @@ package searchpath
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -28,12 +29,20 @@ const fixedPath = "pg_catalog, pg_temp"
 // Each transaction that may pass a pooler begins with it.
 const Fixed = "set local search_path = " + fixedPath + ";"
 
+// FixedIfNeeded is Fixed, or "" if the session has that path and no open transaction can have changed it.
+func FixedIfNeeded(conn *pgx.Conn) string {
+	if isIdle := conn.PgConn().TxStatus() == 'I'; isIdle && IsFixed(conn) {
+		return ""
+	}
+	return Fixed
+}
+
 // OfRole is like Fixed, but sets the path that conn had at first, after pg_catalog.
 func OfRole(conn *pgx.Conn) string {
 	return "set local search_path = " + cmp.Or(stateOf(conn).rolePath, "default") + ";"
 }
 
-// OfRoleCall is OfRole as an SQL expression, for a pipeline without BEGIN.
+// OfRoleCall is OfRole as an SQL expression, for a pipeline without BEGIN, or to save a statement.
 func OfRoleCall(conn *pgx.Conn) string {
 	path := "null"
 	if known := stateOf(conn).rolePath; known != "" {
@@ -46,11 +55,15 @@ func OfRoleCall(conn *pgx.Conn) string {
 // the column's type, without "out". The type of an extension needs the role's path for its operator. varchar, enums and
 // domains have none with their exact signature, so one of the application would be preferred.
 func Equals(kind string) string {
-	switch kind {
-	case "text", "varchar", "bpchar", "enum", "int2", "int4", "int8":
+	if ComparesInCatalog(kind) {
 		return " operator(pg_catalog.=) "
 	}
 	return " = "
+}
+
+// ComparesInCatalog reports whether the result of Equals works without the role's path.
+func ComparesInCatalog(kind string) bool {
+	return slices.Contains([]string{"text", "varchar", "bpchar", "enum", "int2", "int4", "int8"}, kind)
 }
 
 // WithRole returns statements that run sql with the role's path, and then fix the path again.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 )
 
 // Backlog returns the database's Record, and whether any row is not delivered. It needs no lease.
@@ -24,7 +25,7 @@ func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits
 		}
 		d.follow(r.Places)
 		// It advances nothing, so it needs no table.Lock: after a rewrite, the next look finds the rows.
-		rows, err := runWithRolePath(ctx, conn, also(reading, toLocalZone)+"select "+t.At(r.Places[t.Name()]).anyPending())
+		rows, err := run(ctx, conn, also(reading, toLocalZone, searchpath.OfRoleCall(conn))+"select "+t.At(r.Places[t.Name()]).anyPending())
 		if err != nil {
 			return r, false, t.explainRead(ctx, conn, err)
 		}

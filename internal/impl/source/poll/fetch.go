@@ -69,7 +69,7 @@ func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, s selection) (g
 	defer func() { r.rows.Large = table.Large{} }()
 	lock := "select from " + c.from() + " limit 0;"
 	read := fmt.Sprintf("; select %s%s limit %d", selected, s.rest, c.limit)
-	results := r.conn.PgConn().Exec(ctx, searchpath.OfRole(r.conn)+reading+s.plan+lock+guardSQL+read)
+	results := r.conn.PgConn().Exec(ctx, also(reading, searchpath.OfRoleCall(r.conn))+s.plan+lock+guardSQL+read)
 	var guard [][]byte
 	sent := 0
 	for results.NextResult() {

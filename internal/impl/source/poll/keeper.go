@@ -153,7 +153,7 @@ func (k *keeper) writeMark(ctx context.Context, marking *counter, sql string) ([
 	}
 	k.saving.begin("Postgres does not commit the progress: is a synchronous standby missing?")
 	begin := also(writing, k.lease.passUpdate(k.lease.progress(k.lease.Places, writes)), k.db.Entry.askedSQL(), "pg_current_xact_id()")
-	results, err := runAll(ctx, k.conn, searchpath.Fixed, begin+runUpdate+sql)
+	results, err := runAll(ctx, k.conn, searchpath.FixedIfNeeded(k.conn), begin+runUpdate+sql)
 	k.saving.end()
 	if err != nil {
 		return nil, err

@@ -95,7 +95,7 @@ func setLocal(name, value string) string {
 
 // run sends statements as one message, which makes them one transaction, and returns the rows of the last.
 func run(ctx context.Context, conn *pgx.Conn, sql string) ([][][]byte, error) {
-	return lastRows(runAll(ctx, conn, searchpath.Fixed, sql))
+	return lastRows(runAll(ctx, conn, searchpath.FixedIfNeeded(conn), sql))
 }
 
 // runWithRolePath is run with the role's search path, for the rows of an outbox table, and for DDL.
@@ -110,7 +110,7 @@ func lastRows(results []*pgconn.Result, err error) ([][][]byte, error) {
 	return results[len(results)-1].Rows, nil
 }
 
-// runAll sets a search path, runs statements in the same message, and returns the result of each.
+// runAll runs statements in one message, and returns the result of each. path is a statement that sets the search path first, or "".
 func runAll(ctx context.Context, conn *pgx.Conn, path, sql string) ([]*pgconn.Result, error) {
 	results, err := conn.PgConn().Exec(ctx, path+sql).ReadAll()
 	switch {
@@ -118,6 +118,8 @@ func runAll(ctx context.Context, conn *pgx.Conn, path, sql string) ([]*pgconn.Re
 		return nil, replication.ErrInRecovery
 	case err != nil:
 		return nil, err
+	case path == "":
+		return results, nil
 	}
 	return results[1:], nil
 }

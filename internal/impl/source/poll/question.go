@@ -6,7 +6,9 @@ import (
 	"maps"
 	"time"
 
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/prepared"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
@@ -55,9 +57,16 @@ func (r *reader) ask(ctx context.Context, c *cursor) (anyRow bool, _ error) {
 	case !c.Progress.Marks():
 		sql += "(" + xmax + ", " + running + ")"
 	}
-	rows, err := runWithRolePath(ctx, r.conn, sql)
+	send := run
+	if !isPrepared || c.questionNeedsPath() {
+		send = runWithRolePath
+	}
+	rows, err := send(ctx, r.conn, sql)
 	if r.conn.IsClosed() {
 		return true, err
+	}
+	if match.NameMissingInFunction(err) {
+		c.plansWithPath = true
 	}
 	if err != nil || !c.saysNo(rows[0]) {
 		return true, nil
@@ -66,6 +75,13 @@ func (r *reader) ask(ctx context.Context, c *cursor) (anyRow bool, _ error) {
 	r.commits.note(c.asked)
 	c.quiet.changes = r.commits.changes.Load()
 	return false, nil
+}
+
+// questionNeedsPath reports whether the question needs the role's search path, which doubles the statements of an idle poll.
+func (c *cursor) questionNeedsPath() bool {
+	comparesValues := len(c.Progress.Pending) > 0
+	hasOwnOperator := comparesValues && !searchpath.ComparesInCatalog(c.Columns[c.Progress.Column].Kind)
+	return hasOwnOperator || c.plansWithPath
 }
 
 // The columns of questionSQL. Only progress by snapshot has the last two.

@@ -49,6 +49,8 @@ type cursor struct {
 	ended     bool      // a query has found the end of the table
 	quiet     quiet     // of the last read
 
+	plansWithPath bool // a question has failed, because a function of an index or a constraint needs the role's search path
+
 	// With progress by snapshot:
 	place   Place
 	asked   string // the snapshot of the last read or question that has found no row

@@ -93,7 +93,7 @@ func (t *Table) readRemovals(ctx context.Context, conn *pgx.Conn, poller string,
 		from unnest(%s) part, pg_catalog.pg_class c where c.oid = %d::oid;`, movesMarked, table.Tree(fmt.Sprint(t.OID)), t.OID)
 	// The counts are read first, so that the announcements cover them.
 	sql := "set transaction isolation level read committed, read only;" + settings + deleted + readers.AnnouncedSQL(poller, t.OID)
-	results, err := runAll(ctx, conn, searchpath.Fixed, sql)
+	results, err := runAll(ctx, conn, searchpath.FixedIfNeeded(conn), sql)
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -59,7 +60,7 @@ func (w *watch) look(ctx context.Context, conn *pgx.Conn, t *Table) (ignored int
 	// The keeper waits for the result, and must renew the lease in time.
 	sql := fmt.Sprintf("select pg_current_snapshot(), newest.* from (select) one left join (select %s, %s, %s from %s%s) newest on true",
 		t.idHash(), t.unmarked("t."), written, t.from(), t.newest())
-	rows, err := runWithRolePath(ctx, conn, watchSettings+sql)
+	rows, err := run(ctx, conn, also(watchSettings, searchpath.OfRoleCall(conn))+sql)
 	if err != nil {
 		return 0, err
 	}

@@ -27,15 +27,20 @@ func (l *link) transact(ctx context.Context, sql string, args, targets []any, ea
 	if err != nil {
 		return err
 	}
+	opening := []string{"begin " + transactionModes}
+	if setPath := searchpath.FixedIfNeeded(l.conn); setPath != "" {
+		opening = append(opening, setPath)
+	}
 	var batch pgconn.Batch
-	batch.ExecParams("begin "+transactionModes, nil, nil, nil, nil)
-	batch.ExecParams(searchpath.Fixed, nil, nil, nil, nil)
+	for _, text := range opening {
+		batch.ExecParams(text, nil, nil, nil, nil)
+	}
 	batch.ExecParams(sql, params.ParamValues, statement.ParamOIDs, params.ParamFormats, params.ResultFormats)
 	batch.ExecParams("commit", nil, nil, nil, nil)
 
 	conn := l.conn.PgConn()
 	results := conn.ExecBatch(ctx, &batch)
-	scanErr := l.scan(results, targets, each)
+	scanErr := l.scan(results, len(opening), targets, each)
 	err = cmp.Or(results.Close(), scanErr)
 	if conn.IsClosed() || conn.TxStatus() == idle {
 		return err
@@ -82,12 +87,12 @@ func (l *link) describe(ctx context.Context, sql string) (*pgconn.StatementDescr
 	return statement, err
 }
 
-// scan reads the rows of the statement that follows BEGIN and SET. If there is no such result, results.Close returns the error.
-func (l *link) scan(results *pgconn.MultiResultReader, targets []any, each func()) error {
+// scan reads the rows of the statement that follows skip others. If there is no such result, results.Close returns the error.
+func (l *link) scan(results *pgconn.MultiResultReader, skip int, targets []any, each func()) error {
 	if !results.NextResult() {
 		return nil
 	}
-	for range 2 {
+	for range skip {
 		if _, err := results.ResultReader().Close(); err != nil || !results.NextResult() {
 			return err
 		}
