@@ -177,7 +177,7 @@ func TestLintHasEveryBuildTag(t *testing.T) {
 		t.Fatal(".golangci.yml has no build-tags")
 	}
 	tags := strings.Split(match[1], ", ")
-	onLinux := append([]string{"linux"}, tags...)
+	onLinux := append([]string{"linux", "unix"}, tags...)
 	for _, s := range r.sources {
 		if !s.builds(onLinux...) && !s.builds(tags...) {
 			t.Errorf("%s: add %s to build-tags in .golangci.yml", s.path, s.constraint)
