@@ -39,8 +39,10 @@ const (
 	InGap     = monitor.InGap     // stopped: events may be missing
 )
 
-// SynchronousStandby is the warning shown when Postgres treats walferry as a synchronous standby.
-const SynchronousStandby = monitor.SynchronousStandby
+// SynchronousStandby is a warning for when Postgres treats walferry as a synchronous standby. It keeps its released value, while the
+// warning that walferry prints qualifies the function's name.
+const SynchronousStandby = "synchronous_standby_names takes walferry for a standby: " + monitor.SynchronousHarm + "; " +
+	"name the standbys instead of *: ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby1)'; SELECT pg_reload_conf()"
 
 // SynchronousHarm describes the consequences of that.
 const SynchronousHarm = monitor.SynchronousHarm

@@ -316,7 +316,7 @@ func printBridge(w, details io.Writer, r status.Report, errs *shownErrors) {
 		printf(w, "  last loss\t%s\n", b.Lost)
 	}
 	if b.Synchronous {
-		printf(w, "  problem\t%s\n", bridge.SynchronousStandby)
+		printf(w, "  problem\t%s\n", monitor.SynchronousStandby)
 	}
 	if k := b.Retention; k != nil {
 		printf(w, "  replay from\t%s\t%s of WAL kept by slot %s\n", k.From, humanize.IBytes(uint64(k.WAL)), k.Slot)
