@@ -151,7 +151,7 @@ func TestRowsThatAreOlderThanHalfAnEpochAreNoCandidates(t *testing.T) {
 	s.Exec("SELECT pg_current_xact_id()") // age now counts from a later ID than the snapshot's xmax
 	var want, got []uint64
 	s.Check(snapshot.With(func(conn *pgx.Conn) error {
-		return conn.QueryRow(t.Context(), "SELECT array(SELECT "+table.FullXID("xmin", table.SnapshotXmax)+" FROM outbox ORDER BY 1)").Scan(&want)
+		return conn.QueryRow(t.Context(), "SELECT array(SELECT "+table.FullXID("xmin", table.SnapshotXmax)+" FROM public.outbox ORDER BY 1)").Scan(&want)
 	}))
 	q := queryOf("outbox", "")
 	for _, row := range readRows(s, snapshot, q) {
