@@ -28,7 +28,7 @@ func shipped(t *testing.T) map[string]string {
 			return err
 		case entry.IsDir() && (strings.HasPrefix(path, "../.") || path == "../test" || path == "../dist"):
 			return fs.SkipDir
-		case !wanted.MatchString(path) || strings.HasSuffix(path, "_test.go"):
+		case entry.IsDir() || !wanted.MatchString(path) || strings.HasSuffix(path, "_test.go"):
 			return nil
 		}
 		text, err := os.ReadFile(path)

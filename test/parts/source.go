@@ -32,7 +32,7 @@ func readSources(root string) ([]source, error) {
 		if entry.IsDir() && name != "." && hiddenFromGo(entry.Name()) {
 			return fs.SkipDir
 		}
-		if !strings.HasSuffix(name, ".go") {
+		if entry.IsDir() || !strings.HasSuffix(name, ".go") { // the licences of a release have a folder nats.go
 			return nil
 		}
 		text, err := fs.ReadFile(files, name)
