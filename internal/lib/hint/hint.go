@@ -34,7 +34,7 @@ const (
 	// WayOut is part of the advice for each event that can never be published.
 	WayOut = "`walferry dlq show` has the command that moves it out of the way; until then nothing after it is published"
 	// IfForeignSlot is the condition of AdoptSlot.
-	IfForeignSlot = "if the slot is that of Debezium or another program, stop that program for good"
+	IfForeignSlot = "if the slot is that of Debezium or another program, stop that program permanently"
 	// AdoptSlot is for a slot without a checkpoint that walferry may not have made.
 	AdoptSlot = IfForeignSlot + ", run `walferry init --adopt-slot`, and start once with `walferry run --adopt-slot`, which publishes all that the slot still has. " +
 		"If a walferry has used the slot, correct the file so that it names the same store; if that store is lost, `walferry repair` writes a checkpoint"
