@@ -5,6 +5,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	mathrand "math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -20,7 +22,7 @@ const latencyWriters = 16
 // ordersTable has the business row of each transaction.
 const ordersTable = "CREATE TABLE orders (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, customer text NOT NULL, total bigint NOT NULL)"
 
-// latencyLoad is an open loop: event n is due at a fixed time, however long those before it
+// latencyLoad is an open loop: event n is due at a time that is set beforehand, however long those before it
 // take. The writers share one queue, as those of a connection pool do.
 type latencyLoad struct {
 	block    latencyBlock
@@ -30,10 +32,11 @@ type latencyLoad struct {
 	// publish, if not nil, is called by any writer after its commit.
 	publish func(latencyEvent)
 
-	start time.Time    // when event 0 is due
-	next  atomic.Int64 // the next event to be taken from the queue
-	sent  []time.Time  // of COMMIT, by event; each is written by the writer that has it
-	late  atomic.Int64 // ns: the most that a writer began behind the schedule
+	due   []time.Duration // after the start, by event
+	start time.Time       // when event 0 is due
+	next  atomic.Int64    // the next event to be taken from the queue
+	sent  []time.Time     // of COMMIT, by event; each is written by the writer that has it
+	late  atomic.Int64    // ns: the most that a writer began behind the schedule
 }
 
 // latencyEvent is an event as an application has it.
@@ -53,7 +56,7 @@ func newLatencyEvent(n int) latencyEvent {
 
 // newLatencyLoad connects the writers. The caller must close it.
 func newLatencyLoad(ctx context.Context, dsn string, b latencyBlock) (*latencyLoad, error) {
-	l := &latencyLoad{block: b, table: "outbox", sent: make([]time.Time, b.total())}
+	l := &latencyLoad{block: b, table: "outbox", due: b.schedule(), sent: make([]time.Time, b.total())}
 	if b.contestant == direct {
 		l.table = "outbox_unpublished"
 	}
@@ -99,7 +102,7 @@ func (l *latencyLoad) write(ctx context.Context, conn *pgx.Conn) error {
 		if n >= l.block.total() {
 			return nil
 		}
-		due := l.start.Add(dueAfter(n, l.block.rate))
+		due := l.start.Add(l.due[n])
 		timer.Reset(time.Until(due))
 		select {
 		case <-ctx.Done():
@@ -113,9 +116,16 @@ func (l *latencyLoad) write(ctx context.Context, conn *pgx.Conn) error {
 	}
 }
 
-// dueAfter returns when event n is due, from the start.
-func dueAfter(n, rate int) time.Duration {
-	return time.Duration(n) * time.Second / time.Duration(rate)
+// schedule returns when each event is due, from the start. The events come at random times, like those of independent users. The times are the
+// same for all contestants of a round.
+func (b latencyBlock) schedule() []time.Duration {
+	random := mathrand.New(mathrand.NewPCG(uint64(b.rate), uint64(b.round)))
+	due := make([]time.Duration, b.total())
+	for n := 1; n < len(due); n++ {
+		due[n] = time.Duration(random.Float64() * float64(len(due)) / float64(b.rate) * float64(time.Second))
+	}
+	slices.Sort(due)
+	return due
 }
 
 // raise makes the maximum at least v.

@@ -63,7 +63,7 @@ func (a *arrivals) took(sent []time.Time, first int) ([]time.Duration, error) {
 }
 
 // newLatencyReader returns a consumer of a topic that exists. The caller must close its client.
-func newLatencyReader(broker kgo.Opt, topic string, events int) (*latencyReader, error) {
+func newLatencyReader(broker kgo.Opt, topic string, events int, maxWait time.Duration) (*latencyReader, error) {
 	c, err := kgo.NewClient(
 		broker,
 		kgo.ConsumeTopics(topic),
@@ -73,7 +73,7 @@ func newLatencyReader(broker kgo.Opt, topic string, events int) (*latencyReader,
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), // all the same without transactions
 		// The broker answers as soon as there is a record. Now and then it lets a fetch wait
 		// that it could answer: this bounds it.
-		kgo.FetchMaxWait(10*time.Millisecond),
+		kgo.FetchMaxWait(maxWait),
 	)
 	if err != nil {
 		return nil, fmt.Errorf("configure the consumer: %w", err)

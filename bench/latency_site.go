@@ -104,7 +104,7 @@ func (s *latencySite) measure(ctx context.Context, b latencyBlock) (_ Latency, l
 	if _, err := kadm.NewClient(s.client).CreateTopic(ctx, partitions, 1, nil, topic); err != nil {
 		return Latency{}, 0, fmt.Errorf("create topic %s: %w", topic, err)
 	}
-	reader, err := newLatencyReader(s.kafka(), topic, b.total())
+	reader, err := newLatencyReader(s.kafka(), topic, b.total(), 10*time.Millisecond)
 	if err != nil {
 		return Latency{}, 0, err
 	}

@@ -89,11 +89,23 @@ func TestLatencyPair(t *testing.T) {
 	}
 }
 
-func TestDueAfter(t *testing.T) {
-	for n, want := range map[int]time.Duration{0: 0, 1: time.Second / 3000, 3000: time.Second, 36000: 12 * time.Second} {
-		if got := dueAfter(n, 3000); got != want {
-			t.Errorf("event %d at 3000/s: got %s, want %s", n, got, want)
+func TestSchedule(t *testing.T) {
+	b := latencyBlock{latencyCase: latencyCase{rate: 1000}, round: 1, events: 10_000}
+	due := b.schedule()
+	if last := due[len(due)-1]; due[0] != 0 || last < 9990*time.Millisecond || last > 10*time.Second {
+		t.Errorf("the events are due from %s to %s, want ten seconds", due[0], last)
+	}
+	long := 0
+	for n := 1; n < len(due); n++ {
+		if due[n]-due[n-1] > time.Millisecond {
+			long++
 		}
+	}
+	if long < 3500 || long > 3900 {
+		t.Errorf("%d gaps are longer than the mean, want about 1/e of 10,000", long)
+	}
+	if b.contestant = direct; !slices.Equal(b.schedule(), due) {
+		t.Error("another contestant of the round has another schedule")
 	}
 }
 

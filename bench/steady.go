@@ -12,6 +12,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // Steady is one block of steady load on one relay.
@@ -23,7 +25,10 @@ type Steady struct {
 	Events      int     `json:"events"` // committed in those seconds
 	CPU         float64 `json:"cpu_seconds"`
 	PostgresCPU float64 `json:"postgres_cpu_seconds"` // see relayMeter
-	P50         float64 `json:"p50_ms"`               // 0 without events
+	BrokerCPU   float64 `json:"broker_cpu_seconds"`
+	Requests    int64   `json:"requests"` // of the relay to the broker
+	Start       float64 `json:"start_ms"` // from the start of the relay to the first record at the consumer
+	P50         float64 `json:"p50_ms"`   // 0 without events
 	P99         float64 `json:"p99_ms"`
 	Late        float64 `json:"writers_late_ms"` // the most that a writer was behind the schedule
 	Cores       float64 `json:"cores_busy"`      // see Latency
@@ -51,7 +56,11 @@ func (h *harness) measureSteady(ctx context.Context, blocks []steadyBlock) {
 
 // measureSteadyBlock gives the block its own Postgres and its own topic. An event that does not arrive exactly once is an error.
 func (h *harness) measureSteadyBlock(ctx context.Context, b steadyBlock) (_ Steady, err error) {
-	w, err := h.bed.writeBacklog(ctx, spec{name: steadyLoad, fills: []fill{{"rows", 1, oldRows}}, polled: b.way() == bySnapshot, fsync: true})
+	backlog := spec{name: steadyLoad, fills: []fill{{"rows", 1, oldRows}}, polled: b.way() == bySnapshot, fsync: true}
+	if b.readsWAL() {
+		backlog.name = generatedBacklog
+	}
+	w, err := h.bed.writeBacklog(ctx, backlog)
 	if err != nil {
 		return Steady{}, err
 	}
@@ -78,12 +87,13 @@ func (h *harness) measureSteadyBlock(ctx context.Context, b steadyBlock) (_ Stea
 		load.table = r.table()
 		load.serialID = true
 	}
-	reader, err := newLatencyReader(kgo.SeedBrokers(r.out.addr()), r.id, load.block.total())
+	const maxWait = 100 * time.Millisecond // a shorter one would add the CPU of empty fetches to the broker's
+	reader, err := newLatencyReader(kgo.SeedBrokers(r.out.addr()), r.id, load.block.total(), maxWait)
 	if err != nil {
 		return Steady{}, err
 	}
 	defer reader.client.Close()
-	trial := steadyTrial{block: b, run: r, relay: cmd, load: load, reader: reader}
+	trial := steadyTrial{block: b, run: r, broker: h.bed.kafka, relay: cmd, load: load, reader: reader}
 	if err := trial.runRelay(ctx, filepath.Join(h.bed.dir, r.id+".log")); err != nil {
 		return Steady{}, err
 	}
@@ -111,24 +121,23 @@ func prepareSteady(ctx context.Context, b steadyBlock, r run) error {
 
 // steadyCommand returns the relay. Each build of walferry runs its own `init`.
 func (h *harness) steadyCommand(ctx context.Context, b steadyBlock, r run) (*exec.Cmd, error) {
-	var config string
 	switch b.way() {
 	case debezium:
 		return debeziumCommand(ctx, h, r)
 	case batchLoop:
 		return relayCommand(ctx, h, r)
-	case byWAL:
-		config = r.walConfig()
-	default:
-		config = r.pollConfig()
+	}
+	if strings.HasSuffix(b.contestant, ofBase) {
+		r.name = baseBuild
+	}
+	binary := h.bed.binary(r.name)
+	config, err := h.steadyConfig(ctx, b, r)
+	if err != nil {
+		return nil, err
 	}
 	path := filepath.Join(h.bed.dir, r.id+".yaml")
 	if err := os.WriteFile(path, []byte(config), 0o600); err != nil {
 		return nil, err
-	}
-	binary := h.bed.walferry
-	if strings.HasSuffix(b.contestant, ofBase) {
-		binary = h.bed.base
 	}
 	if err := initializeWith(ctx, binary, path, fmt.Sprint("--no-backfill=", !b.marks())); err != nil {
 		return nil, err
@@ -138,16 +147,34 @@ func (h *harness) steadyCommand(ctx context.Context, b steadyBlock, r run) (*exe
 	return cmd, nil
 }
 
+// steadyConfig returns the configuration of walferry. With the WAL, that is the file of `config new`.
+func (h *harness) steadyConfig(ctx context.Context, b steadyBlock, r run) (string, error) {
+	if !b.readsWAL() {
+		r.name = b.way()
+		return r.pollConfig(), nil
+	}
+	config, err := h.generatedConfig(ctx, r)
+	switch b.way() {
+	case longLinger:
+		config = strings.Replace(config, "\nkafka:\n", "\nkafka:\n  linger: 200ms\n", 1)
+	case exactlyOnce:
+		config += deliverOnce
+	}
+	return config, err
+}
+
 // steadyTrial is a block whose parts are ready.
 type steadyTrial struct {
 	block  steadyBlock
 	run    run
+	broker *servers.Broker
 	relay  *exec.Cmd
 	load   *latencyLoad
 	reader *latencyReader
 
 	first, last relayUsage // at the two ends of the measured time
 	cores       float64
+	started     time.Time // the relay
 }
 
 // runRelay starts the relay, and stops it when it has delivered the load.
@@ -161,6 +188,7 @@ func (t *steadyTrial) runRelay(ctx context.Context, log string) error {
 		return err
 	}
 	over := make(chan struct{})
+	t.started = time.Now()
 	_, err = measure(ctx, t.relay, func(ctx context.Context) error {
 		defer close(over)
 		if err := t.awaitPeer(ctx); err != nil {
@@ -205,13 +233,13 @@ func (t *steadyTrial) watch(ctx context.Context, meter relayMeter) (err error) {
 	if err := wait(ctx, t.block.warmup); err != nil {
 		return err
 	}
-	if t.first, err = meter.read(t.relay.Process.Pid); err != nil {
+	if t.first, err = meter.readWithBroker(t.relay.Process.Pid, t.broker); err != nil {
 		return err
 	}
 	if err := busyCores(&t.cores, func() error { return wait(ctx, t.block.measured) }); err != nil {
 		return err
 	}
-	t.last, err = meter.read(t.relay.Process.Pid)
+	t.last, err = meter.readWithBroker(t.relay.Process.Pid, t.broker)
 	return err
 }
 
@@ -219,6 +247,7 @@ func (t *steadyTrial) result() (Steady, error) {
 	s := Steady{
 		Contestant: t.block.contestant, Rate: t.block.rate, Round: t.block.round, Seconds: t.last.at.Sub(t.first.at).Seconds(),
 		CPU: t.last.relay - t.first.relay, PostgresCPU: t.last.postgres - t.first.postgres,
+		BrokerCPU: t.last.broker - t.first.broker, Requests: t.last.requests - t.first.requests, Start: milliseconds(t.reader.at[0].Sub(t.started)),
 		Late: milliseconds(time.Duration(t.load.late.Load())), Cores: t.cores,
 	}
 	for _, sent := range t.load.sent {

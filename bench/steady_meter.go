@@ -2,8 +2,11 @@ package main
 
 import (
 	"errors"
+	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // relayMeter measures the CPU of a relay, and what the relay causes in Postgres. That is the CPU of the postmaster, which accepts
@@ -17,6 +20,8 @@ type relayMeter struct {
 type relayUsage struct {
 	at              time.Time
 	relay, postgres float64
+	broker          float64
+	requests        int64 // of the relay to the broker
 }
 
 func newRelayMeter(postmaster int) (relayMeter, error) {
@@ -33,7 +38,24 @@ func (m relayMeter) read(relay int) (relayUsage, error) {
 		}
 	}
 	own, ownErr := runTime(relay)
-	return relayUsage{time.Now(), own, postgres}, errors.Join(err, ownErr)
+	return relayUsage{at: time.Now(), relay: own, postgres: postgres}, errors.Join(err, ownErr)
+}
+
+// readWithBroker adds the CPU of the broker, which also serves the consumer, and the relay's requests.
+func (m relayMeter) readWithBroker(relay int, broker *servers.Broker) (relayUsage, error) {
+	u, err := m.read(relay)
+	if err != nil {
+		return u, err
+	}
+	if u.broker, err = runTime(broker.PID()); err != nil {
+		return u, err
+	}
+	addr, err := netip.ParseAddrPort(broker.Addr())
+	if err != nil {
+		return u, err
+	}
+	u.requests, err = segmentsSent(relay, int(addr.Port()))
+	return u, err
 }
 
 // postgresCPU fails if a backend ends meanwhile. Backends that have ended before are counted in ticks, and all others exactly.

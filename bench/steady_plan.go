@@ -15,9 +15,15 @@ const steadyLoad = "steady"
 // ofBase follows the name of a contestant that the base build runs.
 const ofBase = "_" + baseBuild
 
+// longLinger is byWAL with the linger that gives the longest wait.
+const longLinger = "linger"
+
 // steadyContestants returns all of them. Those that are compared are neighbors.
 func steadyContestants() []string {
-	return []string{debezium, byWAL, byWAL + ofBase, bySnapshot + ofBase, bySnapshot, batchLoop, byStatus, byStatus + ofBase}
+	return []string{
+		debezium, byWAL, byWAL + ofBase, longLinger, exactlyOnce, exactlyOnce + ofBase,
+		bySnapshot + ofBase, bySnapshot, batchLoop, byStatus, byStatus + ofBase,
+	}
 }
 
 // steadyBlock is one stretch of steady load on one contestant.
@@ -34,6 +40,11 @@ func (b steadyBlock) String() string {
 
 // way returns the contestant, whichever build runs it.
 func (b steadyBlock) way() string { return strings.TrimSuffix(b.contestant, ofBase) }
+
+// readsWAL reports whether the contestant is walferry with a slot.
+func (b steadyBlock) readsWAL() bool {
+	return slices.Contains([]string{byWAL, longLinger, exactlyOnce}, b.way())
+}
 
 // marks reports whether the contestant polls a statusTable.
 func (b steadyBlock) marks() bool { return b.way() == byStatus || b.way() == batchLoop }
@@ -73,6 +84,11 @@ func planSteady(o options) ([]steadyBlock, error) {
 		p = latencyPlan{rounds: 1, jit: 3 * time.Second, warmup: time.Second, measured: 3 * time.Second}
 	}
 	blocks := []steadyBlock{{contestant: byWAL, rate: comparedRate, measured: p.jit}}
+	for _, name := range []string{byWAL + ofBase, exactlyOnce} { // these send more requests, or other ones
+		if slices.Contains(names, name) {
+			blocks = append(blocks, steadyBlock{contestant: name, rate: comparedRate, measured: p.jit})
+		}
+	}
 	for round := 1; round <= cmp.Or(o.rounds, p.rounds); round++ {
 		for _, rate := range rates {
 			for _, name := range names {
