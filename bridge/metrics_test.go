@@ -13,10 +13,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/source/wal"
-	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
 // instrument has a bridge that does not run yet report to a registry.
@@ -57,8 +55,7 @@ func TestLostEventsAreCountedFromZero(t *testing.T) {
 
 func TestMetrics(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		// The first event of a topic is too late for Send, and would linger.
-		r := newRig(t, time.Minute, func(_ *walsender.Config, c *config.Config) { c.Kafka.Linger = 0 })
+		r := newRig(t, time.Minute, nil)
 		registry := instrument(r.bridge)
 		r.start()
 		r.pg.Crash()

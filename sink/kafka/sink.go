@@ -48,15 +48,16 @@ type Config struct {
 
 // Sink implements sink.Sink with an idempotent or a transactional producer.
 type Sink struct {
-	cfg     Config
-	client  *kgo.Client
-	close   func()
-	expired context.Context // an already canceled context, which lets sendDue flush the client without waiting
-	router  *route.Router
-	next    route.Message     // scratch message from which Publish builds each Kafka record
-	topics  map[string]*topic // the topics that this sink has verified to exist, or has gathered
-	listing listing
-	batches sync.Map // max.message.bytes by topic, as int32, if it is known and Config.Screen is set
+	cfg         Config
+	client      *kgo.Client
+	close       func()
+	expired     context.Context // an already canceled context, which lets sendDue flush the client without waiting
+	router      *route.Router
+	next        route.Message     // scratch message from which Publish builds each Kafka record
+	topics      map[string]*topic // the topics that this sink has verified to exist, or has gathered
+	hasNewTopic bool              // one of them was added since the last FlushLinger
+	listing     listing
+	batches     sync.Map // max.message.bytes by topic, as int32, if it is known and Config.Screen is set
 
 	model     model
 	gathering atomic.Pointer[gathering] // nil unless topics wait for their creation
@@ -194,6 +195,7 @@ func (k *Sink) fill(ctx context.Context, r *record, ev *decode.Event) (err error
 		if r.topic, err = k.firstUse(ctx, ev, &r.Record); err != nil {
 			return err
 		}
+		k.hasNewTopic = true
 	}
 	return k.screen(ctx, ev, r)
 }
@@ -272,10 +274,22 @@ func (k *Sink) FlushLinger() {
 	if k.cfg.Linger == 0 {
 		return
 	}
+	if k.hasNewTopic {
+		k.hasNewTopic = false
+		go k.flushNewTopics()
+	}
 	k.due.Store(true) // set before checking k.requests, or the last produce response could arrive in between and miss the flush
 	if k.requests.Load() == 0 {
 		k.sendDue()
 	}
+}
+
+// flushNewTopics keeps the first records of a topic from lingering. The client puts them into a batch only when it has learned the partitions,
+// so the flush must last until then.
+func (k *Sink) flushNewTopics() {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(k.expired), time.Second)
+	defer cancel()
+	_ = k.Flush(ctx) // each record reports its own failure
 }
 
 func (k *Sink) sendDue() {

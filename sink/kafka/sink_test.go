@@ -185,7 +185,10 @@ func TestFlushLingerWaitsForTheRequestInFlight(t *testing.T) {
 			synctest.Wait() // no time passes
 		}
 		send()
-		_ = k.client.Flush(t.Context()) // the first of a topic waits for its partitions, which FlushLinger does not
+		time.Sleep(100 * time.Millisecond) // the client asks for the partitions
+		if acknowledged.Load() != 1 {
+			t.Fatal("the first record of a topic lingers")
+		}
 		before, answer := acknowledged.Load(), make(chan struct{})
 		c.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) {
 			if requests.Add(1) == 1 {
