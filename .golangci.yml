@@ -183,6 +183,7 @@ linters:
             - golang.org/x/sys/unix
             - github.com/walferry/walferry/event
             - github.com/walferry/walferry/internal/lib/hint # the error that says what to do
+            - github.com/walferry/walferry/internal/lib/coalesce
             - github.com/walferry/walferry/internal/lib/keepalive
             - github.com/walferry/walferry/internal/lib/pghosts
             - github.com/walferry/walferry/internal/lib/prepared

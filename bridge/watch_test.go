@@ -2,7 +2,9 @@ package bridge
 
 import (
 	"context"
+	"errors"
 	"net"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -174,17 +176,18 @@ func TestTheWatchEndsTheSessionWhenItMeetsAnotherServer(t *testing.T) {
 	})
 }
 
-// resumeConn cancels the session between Resume's clearing of the deadline and the next read.
+// resumeConn calls interrupted before a read reports its deadline, and so before the session resumes the stream.
 type resumeConn struct {
 	net.Conn
-	clearing func()
+	interrupted func()
 }
 
-func (c resumeConn) SetReadDeadline(at time.Time) error {
-	if at.IsZero() {
-		c.clearing()
+func (c resumeConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		c.interrupted()
 	}
-	return c.Conn.SetReadDeadline(at)
+	return n, err
 }
 
 // An Interrupt that comes just before Resume must not be lost.

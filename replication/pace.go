@@ -4,6 +4,8 @@ import (
 	"bufio"
 	"net"
 	"time"
+
+	"github.com/walferry/walferry/internal/lib/coalesce"
 )
 
 // paced is a connection that pauses before each read during a backlog. Fewer, larger reads make Postgres send faster (docs/adr/0010).
@@ -81,6 +83,9 @@ func (c *pacedReader) Read(b []byte) (int, error) {
 	maxDelay := c.maxDelay()
 	if maxDelay == 0 {
 		return c.Conn.Read(b)
+	}
+	if flushing, ok := c.Conn.(*coalesce.Conn); ok { // events that were read must not wait for the pause
+		flushing.FlushIfDue()
 	}
 	<-time.After(min(c.pause, maxDelay))
 	n, err := c.Conn.Read(b)

@@ -6,15 +6,26 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/walferry/walferry/internal/lib/coalesce"
 )
 
 // near is the longest round-trip time at which a socket buffer of ReceiveBuffer bytes does not slow replication: it still allows 200 MB/s.
 const near = time.Millisecond
 
+// tcpConn returns the TCP connection that conn is or wraps, or nil.
+func tcpConn(conn net.Conn) *net.TCPConn {
+	if wrapper, ok := conn.(*coalesce.Conn); ok {
+		conn = wrapper.Conn
+	}
+	tcp, _ := conn.(*net.TCPConn)
+	return tcp
+}
+
 // onSocket calls f with the file descriptor of a TCP connection.
 func onSocket(conn net.Conn, f func(fd int) error) error {
-	tcp, ok := conn.(*net.TCPConn)
-	if !ok {
+	tcp := tcpConn(conn)
+	if tcp == nil {
 		return errors.ErrUnsupported
 	}
 	raw, err := tcp.SyscallConn()
@@ -37,7 +48,7 @@ func tcpReceived(conn net.Conn) (received func() (bytes, segments uint64), fixBu
 		return nil, nil
 	}
 	if time.Duration(info.Rtt)*time.Microsecond < near {
-		fixBuffer = fixReceiveBuffer(conn.(*net.TCPConn))
+		fixBuffer = fixReceiveBuffer(tcpConn(conn))
 	}
 	return func() (bytes, segments uint64) {
 		if onSocket(conn, read) != nil {

@@ -7,6 +7,7 @@ package broker
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -31,6 +32,11 @@ type Traits struct {
 	Sequenced bool
 	// SeparatesPrefixes is true if events whose topics have a prefix never reach the consumers of the topics without it. A replay needs that.
 	SeparatesPrefixes bool
+}
+
+// Lingering is a Broker whose sinks hold events to fill a batch, until Sink.FlushLinger or for at most Linger.
+type Lingering interface {
+	Linger() time.Duration
 }
 
 // CheckPrefix fails if events whose topics have that prefix could reach the live consumers of b.

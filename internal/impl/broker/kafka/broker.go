@@ -34,6 +34,9 @@ func (b Broker) Traits() broker.Traits {
 	return broker.Traits{Name: "Kafka (" + strings.Join(b.Kafka.Brokers, ", ") + ")", SeparatesPrefixes: true}
 }
 
+// Linger implements broker.Lingering.
+func (b Broker) Linger() time.Duration { return b.Kafka.Linger }
+
 // Open implements broker.Broker.
 func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) {
 	return b.OpenSink(ctx, b.SinkConfig(cfg))

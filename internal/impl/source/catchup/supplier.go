@@ -26,6 +26,8 @@ type Supplier struct {
 
 	// Published has the first events of a transaction that the last session's leg has ended in. The stream repeats them.
 	Published replication.Progress
+	// TakingOver, if not nil, is called by Receive before the first message of a leg. From then on, another goroutine reads the stream.
+	TakingOver func()
 }
 
 // Supply returns the Supplier of a session, which must close it. Between transactions, stop interrupts Receive.
@@ -64,7 +66,7 @@ func (s *Supplier) Receive() (*replication.Message, error) {
 		return nil, fmt.Errorf("slot %q: %w", s.source.Slot, replication.ErrPaused)
 	case err == nil:
 		if !s.supplied {
-			s.supplied, s.unfollow = true, follow(s.ctx, s.source.Stream, s.tracker.limited.Load, s.inflight.Flushed)
+			s.takeOver()
 		}
 		s.tracker.moved(s.leg, s.position())
 	case errors.Is(err, ErrOver):
@@ -74,6 +76,15 @@ func (s *Supplier) Receive() (*replication.Message, error) {
 		}
 	}
 	return m, err
+}
+
+// takeOver makes the leg the source of all further messages.
+func (s *Supplier) takeOver() {
+	if s.TakingOver != nil {
+		s.TakingOver()
+	}
+	s.supplied = true
+	s.unfollow = follow(s.ctx, s.source.Stream, s.tracker.limited.Load, s.inflight.Flushed)
 }
 
 // position returns the LSN before which all transactions were received.

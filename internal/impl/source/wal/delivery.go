@@ -2,9 +2,11 @@ package wal
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/lib/coalesce"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
 )
@@ -12,7 +14,7 @@ import (
 // mode moves events from Postgres to the sink. Its implementations atLeastOnce and exactlyOnce match the values of the option `delivery`. Only
 // the session's goroutine calls it.
 type mode interface {
-	// receive returns the next message from Postgres. Before it blocks, it flushes events that are lingering in an incomplete batch.
+	// receive returns the next message from Postgres. It flushes the events that linger in an incomplete batch, unless they belong to a backlog.
 	receive(ctx context.Context) (*replication.Message, error)
 	// publish registers an event as in flight and hands it to the given sink. at is when the event was received.
 	publish(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error
@@ -48,34 +50,30 @@ func (s *session) openDelivery(ctx context.Context) error {
 		return err
 	}
 	s.output.Sink = opened
-	s.mode = &atLeastOnce{stream: s.supply, inflight: s.inflight, sink: opened, linger: s.outlet.DB.Kafka.Linger}
+	mode := &atLeastOnce{stream: s.supply, conn: s.conn, inflight: s.inflight, sink: opened, linger: lingerOf(s.outlet.DB.Broker)}
+	s.conn.Start(mode, flushInterval(mode.linger))
+	s.mode = mode
 	return nil
 }
 
 // atLeastOnce delivers events without Kafka transactions: an event counts as delivered once the sink acknowledges it.
 type atLeastOnce struct {
 	stream   supply
+	conn     *coalesce.Conn // of the stream; its reads flush the sink
 	inflight *replication.Inflight
 	sink     sink.Sink
-	linger   time.Duration // incomplete batches are flushed early only if Stream.MaxReadDelay is 0 or shorter than this
+	linger   time.Duration // events belong to a backlog if Stream.MaxReadDelay has reached it
 	unsent   bool          // something was published since the last FlushLinger
+	sentAll  bool          // the last message was a keepalive, which Postgres sends when it has reached the end of the WAL
 }
 
 func (d *atLeastOnce) receive(context.Context) (*replication.Message, error) {
-	if d.idle() {
-		d.sink.FlushLinger()
-		d.unsent = false
+	m, err := d.stream.Receive()
+	d.sentAll = err == nil && m.Keepalive()
+	if errors.Is(err, replication.ErrInterrupted) { // a stop must not wait for the next flush
+		d.conn.Stop()
 	}
-	return d.stream.Receive()
-}
-
-// idle reports whether to flush an incomplete batch now: there are unsent events, no further input from Postgres, and no backlog.
-func (d *atLeastOnce) idle() bool {
-	if !d.unsent || d.stream.More() {
-		return false
-	}
-	delay := d.stream.MaxReadDelay()
-	return delay == 0 || delay < d.linger
+	return m, err
 }
 
 func (d *atLeastOnce) publish(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error {
@@ -97,6 +95,6 @@ func (d *atLeastOnce) awaitAcks(ctx context.Context) error {
 	return d.sink.Flush(ctx)
 }
 
-func (d *atLeastOnce) end() {}
+func (d *atLeastOnce) end() { d.conn.Stop() }
 
 func (d *atLeastOnce) drain(ctx context.Context) error { return d.sink.Flush(ctx) }

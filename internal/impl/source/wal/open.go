@@ -42,7 +42,7 @@ func (s *session) open(ctx context.Context) error {
 	if s.runner.catchUp != nil {
 		s.runner.catchUp.FreeWAL(ctx, sql, s.outlet.DB.Database.Slot, s.runner.walsender)
 	}
-	if s.stream, err = replication.Open(ctx, open, sql); err != nil {
+	if err := s.openStream(ctx, open, sql); err != nil {
 		if s.outlet.Classify(err) == source.Standby {
 			if slot, err := replication.ReadSlot(ctx, sql, s.outlet.DB.Database.Slot); err == nil && slot.ActivePID != s.runner.walsender {
 				s.outlet.Monitor.StandBy(slot.Holder, "the slot is active elsewhere, waiting for it")

@@ -16,6 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/source/catchup"
+	"github.com/walferry/walferry/internal/lib/coalesce"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -30,6 +31,7 @@ type session struct {
 	began time.Time
 
 	// The path of an event, in its order.
+	conn     *coalesce.Conn // of the stream
 	stream   *replication.Stream
 	supply   supply // the stream, or the readers that take its place during a catch-up
 	decoder  *decode.Decoder

@@ -22,7 +22,9 @@ func (s *session) openSupply(ctx, stop context.Context) (end func()) {
 	if s.runner.catchUp == nil {
 		return func() {}
 	}
-	supplier := s.runner.catchUp.Supply(ctx, stop, catchup.Source{Stream: s.stream, Slot: s.outlet.DB.Database.Slot, Abridge: s.wire.keepLarge}, s.inflight)
+	source := catchup.Source{Stream: s.stream, Slot: s.outlet.DB.Database.Slot, Abridge: s.wire.keepLarge}
+	supplier := s.runner.catchUp.Supply(ctx, stop, source, s.inflight)
+	supplier.TakingOver = s.conn.Stop
 	s.supply, s.resumed = supplier, supplier.Published // a checkpoint, if there is one, replaces that
 	return supplier.Close
 }

@@ -22,7 +22,6 @@ type exactlyOnce struct {
 	kafka     *kafkasink.Sink
 	maxEvents int           // maximum number of events per Kafka transaction
 	uncut     int           // events since the last Cut, with the ignored ones, which take room in inflight too
-	sentAll   bool          // the last message was a keepalive, which Postgres sends when it has reached the end of the WAL
 	lock      chan struct{} // a mutex, full while held; waiting for a sync.Mutex would stop the fake clock in simulations
 	held      bool          // whether the session goroutine holds the lock
 	due       chan struct{} // asks checkpoint.Keeper to commit the open Kafka transaction
@@ -62,7 +61,7 @@ func (s *session) openExactlyOnce(ctx context.Context) error {
 	s.output.Store = store
 	s.output.Sink = kafka
 	s.mode = &exactlyOnce{
-		atLeastOnce: atLeastOnce{stream: s.supply, inflight: s.inflight, sink: kafka, linger: max(s.outlet.DB.Kafka.Linger, transactionLinger)},
+		atLeastOnce: atLeastOnce{stream: s.supply, conn: s.conn, inflight: s.inflight, sink: kafka, linger: max(s.outlet.DB.Kafka.Linger, transactionLinger)},
 		kafka:       kafka, maxEvents: s.outlet.DB.Limits().Batch,
 		lock: make(chan struct{}, 1), due: make(chan struct{}, 1), committed: make(chan struct{}, 1),
 	}
@@ -95,8 +94,7 @@ func (d *exactlyOnce) next() (*replication.Message, error) {
 	if d.held && d.stream.More() {
 		return d.stream.Receive()
 	}
-	backlogEnded := d.unsent && d.sentAll && !d.stream.More()
-	if d.idle() || backlogEnded {
+	if d.Pending() && !d.stream.More() {
 		d.sink.FlushLinger()
 		// Do not request a Kafka commit in the middle of a Postgres transaction, whose COMMIT is about to arrive. Otherwise its end LSN would not be
 		// checkpointed until the next Kafka transaction.
