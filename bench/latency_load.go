@@ -25,10 +25,11 @@ const ordersTable = "CREATE TABLE orders (id bigint GENERATED ALWAYS AS IDENTITY
 // latencyLoad is an open loop: event n is due at a time that is set beforehand, however long those before it
 // take. The writers share one queue, as those of a connection pool do.
 type latencyLoad struct {
-	block    latencyBlock
-	table    string // of the outbox rows
-	serialID bool   // the table numbers its rows itself
-	conns    []*pgx.Conn
+	block latencyBlock
+	table string // of the outbox rows
+	ownID bool   // the table chooses the ids itself
+	bare  bool   // a transaction is only the INSERT of its event
+	conns []*pgx.Conn
 	// publish, if not nil, is called by any writer after its commit.
 	publish func(latencyEvent)
 
@@ -137,19 +138,19 @@ func raise(maximum *atomic.Int64, v int64) {
 	}
 }
 
-// commit runs the transaction of event n, in two round trips.
+// commit runs the transaction of event n. Unless it is bare, it takes two round trips.
 func (l *latencyLoad) commit(ctx context.Context, conn *pgx.Conn, n int) error {
 	event := newLatencyEvent(n)
+	insert, args := l.insert(event)
+	if l.bare {
+		l.sent[n] = time.Now()
+		_, err := conn.Exec(ctx, insert, args...)
+		return err
+	}
 	batch := &pgx.Batch{}
 	batch.Queue("BEGIN")
 	batch.Queue("INSERT INTO orders (customer, total) VALUES ($1, $2)", "ada", n)
-	if l.serialID {
-		batch.Queue("INSERT INTO "+l.table+" (aggregatetype, aggregateid, type, payload) VALUES ($1, $2, 'OrderPlaced', $3)",
-			l.block.name(), event.key, event.payload)
-	} else {
-		batch.Queue("INSERT INTO "+l.table+" (id, aggregatetype, aggregateid, type, payload) VALUES ($1, $2, $3, 'OrderPlaced', $4)",
-			event.id, l.block.name(), event.key, event.payload)
-	}
+	batch.Queue(insert, args...)
 	if err := conn.SendBatch(ctx, batch).Close(); err != nil {
 		return err
 	}
@@ -161,4 +162,13 @@ func (l *latencyLoad) commit(ctx context.Context, conn *pgx.Conn, n int) error {
 		l.publish(event)
 	}
 	return nil
+}
+
+// insert returns the statement that writes the outbox row of an event.
+func (l *latencyLoad) insert(event latencyEvent) (sql string, args []any) {
+	args = []any{l.block.name(), event.key, event.payload}
+	if l.ownID {
+		return "INSERT INTO " + l.table + " (aggregatetype, aggregateid, type, payload) VALUES ($1, $2, 'OrderPlaced', $3)", args
+	}
+	return "INSERT INTO " + l.table + " (aggregatetype, aggregateid, type, payload, id) VALUES ($1, $2, 'OrderPlaced', $3, $4)", append(args, event.id)
 }

@@ -83,9 +83,10 @@ func (h *harness) measureSteadyBlock(ctx context.Context, b steadyBlock) (_ Stea
 		return Steady{}, err
 	}
 	defer func() { err = errors.Join(err, load.close(ctx)) }()
+	load.bare = true // on a small machine, the writers would otherwise take the processors from the broker
+	load.ownID = b.marks() || b.readsWAL()
 	if b.marks() {
 		load.table = r.table()
-		load.serialID = true
 	}
 	const maxWait = 100 * time.Millisecond // a shorter one would add the CPU of empty fetches to the broker's
 	reader, err := newLatencyReader(kgo.SeedBrokers(r.out.addr()), r.id, load.block.total(), maxWait)
@@ -105,7 +106,7 @@ func (h *harness) measureSteadyBlock(ctx context.Context, b steadyBlock) (_ Stea
 
 // prepareSteady turns a backlog into a database whose rows are all delivered.
 func prepareSteady(ctx context.Context, b steadyBlock, r run) error {
-	statements := []string{ordersTable, "VACUUM ANALYZE outbox", fmt.Sprintf("SELECT pg_drop_replication_slot('%s')", r.wal.base)}
+	statements := []string{"VACUUM ANALYZE outbox", fmt.Sprintf("SELECT pg_drop_replication_slot('%s')", r.wal.base)}
 	if b.marks() {
 		r.events = oldRows
 		if err := r.wal.copyTable(ctx, r, statusTable); err != nil {
@@ -157,6 +158,8 @@ func (h *harness) steadyConfig(ctx context.Context, b steadyBlock, r run) (strin
 	switch b.way() {
 	case longLinger:
 		config = strings.Replace(config, "\nkafka:\n", "\nkafka:\n  linger: 200ms\n", 1)
+	case noLinger:
+		config = strings.Replace(config, "\nkafka:\n", "\nkafka:\n  linger: 0s\n", 1)
 	case exactlyOnce:
 		config += deliverOnce
 	}

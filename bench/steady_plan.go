@@ -15,8 +15,11 @@ const steadyLoad = "steady"
 // ofBase follows the name of a contestant that the base build runs.
 const ofBase = "_" + baseBuild
 
-// longLinger is byWAL with the linger that gives the longest wait.
-const longLinger = "linger"
+// These are byWAL with another kafka.linger.
+const (
+	longLinger = "linger"    // it gives the longest wait
+	noLinger   = "no_linger" // it sends the most requests, and only warms up the broker
+)
 
 // steadyContestants returns all of them. Those that are compared are neighbors.
 func steadyContestants() []string {
@@ -43,7 +46,7 @@ func (b steadyBlock) way() string { return strings.TrimSuffix(b.contestant, ofBa
 
 // readsWAL reports whether the contestant is walferry with a slot.
 func (b steadyBlock) readsWAL() bool {
-	return slices.Contains([]string{byWAL, longLinger, exactlyOnce}, b.way())
+	return slices.Contains([]string{byWAL, longLinger, noLinger, exactlyOnce}, b.way())
 }
 
 // marks reports whether the contestant polls a statusTable.
@@ -83,11 +86,9 @@ func planSteady(o options) ([]steadyBlock, error) {
 	if o.quick {
 		p = latencyPlan{rounds: 1, jit: 3 * time.Second, warmup: time.Second, measured: 3 * time.Second}
 	}
-	blocks := []steadyBlock{{contestant: byWAL, rate: comparedRate, measured: p.jit}}
-	for _, name := range []string{byWAL + ofBase, exactlyOnce} { // these send more requests, or other ones
-		if slices.Contains(names, name) {
-			blocks = append(blocks, steadyBlock{contestant: name, rate: comparedRate, measured: p.jit})
-		}
+	blocks := []steadyBlock{{contestant: noLinger, rate: comparedRate, measured: 4 * p.jit}} // the JVM compiles what has run often enough
+	if slices.Contains(names, exactlyOnce) {
+		blocks = append(blocks, steadyBlock{contestant: exactlyOnce, rate: comparedRate, measured: p.jit})
 	}
 	for round := 1; round <= cmp.Or(o.rounds, p.rounds); round++ {
 		for _, rate := range rates {

@@ -7,12 +7,12 @@ import (
 )
 
 // steadyMethod says how the numbers of the steady load came about.
-const steadyMethod = "Under the steady load, each transaction writes a business row and one event, at random times. With the WAL, walferry has the file of `config new`, and the contestant linger adds `linger: 200ms`. " +
+const steadyMethod = "Under the steady load, each transaction is the INSERT of one event, at a random time. With the WAL, walferry has the file of `config new`, and the contestant linger adds `linger: 200ms`. " +
 	"Each block has a new Postgres with fsync on and 10,000 delivered rows, and a new relay, whose start and warm-up do not count. " +
 	"Postgres' CPU is that of the postmaster and of the relay's backends and walsenders, without the writers and the background processes. " +
 	"The broker's CPU includes serving the consumer. The requests are all that the relay sends to the broker, counted as TCP segments. " +
 	"The start is the time from the start of the relay to the first record. " +
-	"The latency is from sending COMMIT to the record at a consumer. " +
+	"The latency is from sending the INSERT to the record at a consumer. " +
 	"batch_loop reads up to 1,000 pending rows, publishes them together and marks them with one UPDATE. It does so every 100 ms, and at once after a full batch. " +
 	"Debezium has the settings of the drains, and so looks at its queue every 5 ms. A name that ends in _base is the base build."
 
