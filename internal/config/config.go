@@ -154,8 +154,8 @@ type Kafka struct {
 	// Partitioner is the hash of a key that chooses its partition: murmur2, as in Kafka's Java client, crc32, as in librdkafka, or fnv1a,
 	// as in Sarama. Default murmur2.
 	Partitioner string `yaml:"partitioner" default:"murmur2" enum:"murmur2|crc32|fnv1a"`
-	// Linger is how long a Kafka record may wait for its batch to fill, at most 1m. It applies only in a backlog, to events older than eight times
-	// Linger. Fewer, larger requests save CPU time in walferry and on the brokers. Default 20ms.
+	// Linger is how long a Kafka record of a backlog may wait for its batch to fill, at most 1m. Under a steady load, an event waits for at most
+	// a quarter of it, and at most 50 ms. Fewer, larger requests save CPU time in walferry and on the brokers. Default 20ms.
 	Linger time.Duration `yaml:"linger" default:"20ms"`
 	// MaxBuffered limits the total size of Kafka records in flight, and must be at least four times MaxRecord. It is split equally among the
 	// databases. Each gets at least MaxRecord plus 1 KiB, so with many databases the total may exceed MaxBuffered. Default 8MiB.
