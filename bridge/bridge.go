@@ -137,7 +137,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 	for backoff := backoffFirst; ; backoff = min(2*backoff, backoffLast) {
 		began := time.Now()
 		sessions := b.monitor.Record().Sessions
-		confirmed, err := b.unlessRefused(stop)
+		confirmed, err := b.runSession(stop)
 		b.established = b.established || b.Status().State == OnStandby
 		if stop.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) {
 			break

@@ -13,9 +13,9 @@ import (
 // compareTimeout limits the comparison before a session.
 const compareTimeout = 10 * time.Second
 
-// unlessRefused runs one session, unless the configuration is refused or the database is paused. If a server does not answer, the session starts
+// runSession runs one session of the source, such as wal.Runner.Run, unless the configuration is refused or the database is paused. If a server does not answer, the session starts
 // all the same, because it reports an outage better. It then repeats the comparison before it stores anything.
-func (b *Bridge) unlessRefused(stop context.Context) (confirmed bool, err error) {
+func (b *Bridge) runSession(stop context.Context) (confirmed bool, err error) {
 	for {
 		ctx, cancel := context.WithTimeout(stop, compareTimeout)
 		refusal, err := b.compare(ctx)
@@ -24,7 +24,7 @@ func (b *Bridge) unlessRefused(stop context.Context) (confirmed bool, err error)
 			return false, refusal
 		}
 		if stop.Err() != nil || !match.Of[*state.StillReadingError](err) {
-			return b.unlessPaused(stop, b.source.Run)
+			return b.runUnlessPaused(stop, b.source.Run)
 		}
 		// A session would keep the source from an instance that has read the store already.
 		b.options.Log.Warn().Err(err).Str("hint", "`walferry doctor` checks the settings of the topic").Msg("the start waits for the checkpoints")

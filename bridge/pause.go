@@ -68,8 +68,8 @@ func (b *Bridge) followStore(ctx context.Context) error {
 	return nil
 }
 
-// unlessPaused runs one session, and drains it when a pause begins. During a pause it waits instead, or fails if Options.Until is set.
-func (b *Bridge) unlessPaused(stop context.Context, session func(stop context.Context) (bool, error)) (confirmed bool, err error) {
+// runUnlessPaused runs one session, and drains it when a pause begins. During a pause it waits instead, or fails if Options.Until is set.
+func (b *Bridge) runUnlessPaused(stop context.Context, session func(stop context.Context) (bool, error)) (confirmed bool, err error) {
 	p, current := b.pause.get(stop)
 	unchanged, cancel := context.WithCancel(stop)
 	defer cancel()

@@ -15,81 +15,116 @@ import (
 	"github.com/walferry/walferry/consume/internal/engine"
 )
 
-// watcher finds out why no records can arrive from Kafka. It also measures the lag.
+// watcher regularly asks Kafka whether records can arrive, and if not, why. It also measures the lag.
 type watcher struct {
 	*Consumer
-	partitions   map[string]int // of each topic
-	idle         bool           // it has logged that it has no partitions
-	lastAssigned time.Time
+	partitionCounts map[string]int // by topic, at the last check
+	// lastActive is when the consumer last had partitions, or was not a member of its group.
+	lastActive  time.Time
+	loggedSpare bool // since lastActive
 }
 
 func (c *Consumer) watch(ctx context.Context) {
-	w := watcher{Consumer: c, partitions: map[string]int{}, lastAssigned: time.Now()}
-	c.engine.Watch(ctx, "Kafka", c.health.look, w.kafka)
+	w := watcher{Consumer: c, partitionCounts: map[string]int{}, lastActive: time.Now()}
+	c.engine.Watch(ctx, "Kafka", c.health.look, w.check)
 }
 
-// kafka returns why records cannot arrive.
-func (w *watcher) kafka(ctx context.Context) error {
-	unusable, err := w.topics(ctx)
+// check returns why records cannot arrive, or nil.
+func (w *watcher) check(ctx context.Context) error {
+	topicProblem, err := w.checkTopics(ctx)
 	if err != nil {
 		w.assigned.ends(nil)
 		return w.health.explain(err)
 	}
 	assigned := w.assigned.places()
-	ends, err := listOffsets(ctx, w.client, atEnd, assigned...)
-	if w.assigned.ends(ends); err != nil {
-		err = fmt.Errorf("reach the leaders of the partitions: %w", w.health.explain(err))
+	leaderProblem := w.updateEndOffsets(ctx, assigned)
+	hasPartitions := len(assigned) > 0
+	spare := w.isSpare(hasPartitions)
+	groupProblem := w.health.membership(spare, hasPartitions)
+	if problem := cmp.Or(topicProblem, leaderProblem, groupProblem); problem != nil {
+		return problem
 	}
-	// A member that has just joined may have partitions whose start is not stored yet.
-	_, generation := w.client.GroupMetadata()
-	if len(assigned) > 0 || generation <= 0 {
-		w.lastAssigned, w.idle = time.Now(), false
-	}
-	spare := time.Since(w.lastAssigned) > engine.WatchInterval*3/2
-	err = cmp.Or(unusable, err, w.health.membership(spare, len(assigned) > 0))
-	if err == nil && spare && !w.idle {
-		w.idle = true
+	if spare && !w.loggedSpare {
+		w.loggedSpare = true
 		w.log.Event(ctx, slog.LevelInfo, "consume: the consumer has no partitions, because other members of its group have them all")
 	}
-	return err
+	return nil
 }
 
-// topics returns what is wrong with the topics to read, and logs what is wrong with those to write.
-func (w *watcher) topics(ctx context.Context) (unusable, err error) {
-	names := w.client.GetConsumeTopics()
-	if regex, _ := w.client.OptValue(kgo.ConsumeRegex).(bool); regex && len(names) == 0 {
-		unusable = errors.New("no topic matches Config.Topics")
+// updateEndOffsets asks the leaders where the partitions end, which gives the lag.
+func (w *watcher) updateEndOffsets(ctx context.Context, partitions []place) error {
+	ends, err := listOffsets(ctx, w.client, atEnd, partitions...)
+	w.assigned.ends(ends)
+	if err != nil {
+		return fmt.Errorf("reach the leaders of the partitions: %w", w.health.explain(err))
 	}
-	if slices.Sort(names); w.cfg.DeadLetters != "" {
+	return nil
+}
+
+// isSpare reports whether the consumer has been a member without partitions for more than one check. One check does not tell: a member that has
+// just joined does not count its partitions until their start is stored.
+func (w *watcher) isSpare(hasPartitions bool) bool {
+	_, generation := w.client.GroupMetadata()
+	isMember := generation > 0
+	if hasPartitions || !isMember {
+		w.lastActive = time.Now()
+		w.loggedSpare = false
+	}
+	return time.Since(w.lastActive) > engine.WatchInterval*3/2
+}
+
+// checkTopics returns what is wrong with the topics to read, and logs what is wrong with those to write. err is that of the request.
+func (w *watcher) checkTopics(ctx context.Context) (readProblem, err error) {
+	names := w.client.GetConsumeTopics()
+	slices.Sort(names)
+	if isRegex, _ := w.client.OptValue(kgo.ConsumeRegex).(bool); isRegex && len(names) == 0 {
+		readProblem = errors.New("no topic matches Config.Topics")
+	}
+	if w.cfg.DeadLetters != "" {
 		names = append(names, w.cfg.DeadLetters)
 	}
 	described, err := describe(ctx, w.client, names...)
 	if err != nil {
 		return nil, err
 	}
-	var targets error
+	var writeProblem error
 	for _, name := range names {
-		topic := described[name]
-		if before, known := w.partitions[name]; known && len(topic.Partitions) > before {
-			w.client.ForceMetadataRefresh() // the client would look after five minutes
-		}
-		w.partitions[name] = len(topic.Partitions)
-		problem := kerr.ErrorForCode(topic.ErrorCode)
-		if errors.Is(problem, kerr.UnknownTopicOrPartition) {
-			w.health.miss(name)
-			problem = fmt.Errorf("topic %s does not exist", name)
-		} else if problem != nil {
-			problem = fmt.Errorf("topic %s: %w", name, problem)
-		}
-		switch tier, own := w.tiers[name]; {
-		case tier > 0, name == w.cfg.DeadLetters:
-			targets = errors.Join(targets, problem)
-		case !own: // `walferry dlq replay` creates the replay topic
-			unusable = errors.Join(unusable, problem)
+		w.notePartitions(name, len(described[name].Partitions))
+		problem := w.explainTopic(name, described[name].ErrorCode)
+		tier, belongsToGroup := w.tiers[name]
+		isRetryTopic := tier > 0
+		switch {
+		case isRetryTopic, name == w.cfg.DeadLetters:
+			writeProblem = errors.Join(writeProblem, problem)
+		case belongsToGroup: // the replay topic may be missing, because `walferry dlq replay` creates it
+		default:
+			readProblem = errors.Join(readProblem, problem)
 		}
 	}
-	if targets != nil {
-		w.log.State(ctx, slog.LevelWarn, "consume: records that fail will keep their place, until their retry topics and dead-letter topic are usable", "error", targets)
+	if writeProblem != nil {
+		w.log.State(ctx, slog.LevelWarn, "consume: records that fail will keep their place, until their retry topics and dead-letter topic are usable",
+			"error", writeProblem)
 	}
-	return unusable, nil
+	return readProblem, nil
+}
+
+// notePartitions tells the client if a topic has grown. By itself, the client would notice only after five minutes.
+func (w *watcher) notePartitions(topic string, count int) {
+	if before, known := w.partitionCounts[topic]; known && count > before {
+		w.client.ForceMetadataRefresh()
+	}
+	w.partitionCounts[topic] = count
+}
+
+// explainTopic returns the error for the code in a topic's metadata, or nil. It also records that a topic is missing.
+func (w *watcher) explainTopic(name string, code int16) error {
+	err := kerr.ErrorForCode(code)
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, kerr.UnknownTopicOrPartition):
+		w.health.miss(name)
+		return fmt.Errorf("topic %s does not exist", name)
+	}
+	return fmt.Errorf("topic %s: %w", name, err)
 }

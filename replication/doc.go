@@ -2,6 +2,9 @@
 // replication slot, reads its stream, and confirms LSNs. It knows LSNs, slots
 // and publications, and nothing of outboxes or Kafka.
 //
+// Loop.Run in internal/impl/source/wal/loop.go joins this package with decode and sink: it receives each message of a Stream, decodes it, and
+// has its event published.
+//
 // Only Inflight decides which LSN may be confirmed, and only Feedback sends that LSN to the server.
 //
 // The traps of connections:

@@ -83,7 +83,7 @@ func initCommand() *cobra.Command {
 			o := options(cfg, db)
 			o.AcceptGap = *acceptGap
 			o.AdoptSlot = *adoptSlot
-			o.Asides = t.asides(db.Name)
+			o.Reporter = t.reporter(db.Name)
 			o = withAdmin(o, administrator)
 			finish := func(err error) error {
 				if err == nil {
@@ -220,7 +220,7 @@ func initDatabase(ctx context.Context, cmd *cobra.Command, t *transcript, cfg *c
 	progress := newProgress(db.Database.Name)
 	say := t.keep(db.Database.Name, progress.say(textOut(cmd)))
 	o := recovery.Options{DB: progress.options(cfg, db.Database), Say: say}
-	o.Asides = db.Asides
+	o.Reporter = db.Reporter
 	result, err := recovering(progress, o, report, func(r recovery.Options) (*recovery.Report, error) {
 		r.DB = withAdmin(r.DB, db.Admin)
 		r.AdoptSlot = db.AdoptSlot

@@ -133,7 +133,7 @@ func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result
 		return nil, err
 	}
 	say := r.progress.say(textOut(r.cmd))
-	db.Asides = briefly(say)
+	db.Reporter = briefly(say)
 	o := repair.Restoration{
 		Options: recovery.Options{DB: withAdmin(db, administrator), DryRun: r.dryRun, AckTimeout: r.timeout, Say: say, NoteDetail: omit, Progress: r.progress.show},
 		Timeout: r.timeout,

@@ -70,17 +70,17 @@ func switchCommand() *cobra.Command {
 		}
 		o.Say = sayTo(out, db.Name)
 		o.DB = options(cfg, db)
-		o.Asides = briefly(o.Say)
+		o.Reporter = briefly(o.Say)
 		o.DB = withAdmin(o.DB, administrator)
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.AnyFile, delivers: true}); err != nil {
 			return err
 		}
-		border, err := switchover.Run(ctx, o)
+		cutover, err := switchover.Run(ctx, o)
 		if err == nil {
-			printChanges(out, &o, border)
-			err = result.print(switchResult{db.Name, o.DryRun, border.Slot, border.Publication})
+			printChanges(out, &o, cutover)
+			err = result.print(switchResult{db.Name, o.DryRun, cutover.Slot, cutover.Publication})
 		}
 		return err
 	}
@@ -88,7 +88,7 @@ func switchCommand() *cobra.Command {
 }
 
 // printChanges says what the configuration needs after the switch.
-func printChanges(w io.Writer, o *switchover.Options, b *switchover.Border) {
+func printChanges(w io.Writer, o *switchover.Options, b *switchover.Cutover) {
 	if slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return t.Progress.Marks() }) {
 		o.Say("warning: with the WAL, rows are no longer marked or deleted, so start no other relay")
 		o.Say("warning: with the WAL, each INSERT is published, whatever its status, and no UPDATE is")

@@ -57,16 +57,16 @@ func (t *transcript) keep(database string, say func(string)) func(string) {
 	}
 }
 
-// asides is like briefly, but keeps all lines for --json.
-func (t *transcript) asides(name string) database.Asides {
+// reporter is like briefly, but keeps all lines for --json.
+func (t *transcript) reporter(name string) database.Reporter {
 	brief := briefly(sayTo(textOut(t.out.cmd), name))
-	return database.Asides{Detail: t.keep(name, brief.Detail), Granted: t.keep(name, brief.Granted)}
+	return database.Reporter{Detail: t.keep(name, brief.Detail), Granted: t.keep(name, brief.Granted)}
 }
 
 // briefly leaves out the details of a report, and says one line for all permissions.
-func briefly(say func(string)) database.Asides {
+func briefly(say func(string)) database.Reporter {
 	sayGranted := sync.OnceFunc(func() { say("granted permissions to walferry's role (see docs/reference/permissions.md)") })
-	return database.Asides{Detail: omit, Granted: func(string) { sayGranted() }}
+	return database.Reporter{Detail: omit, Granted: func(string) { sayGranted() }}
 }
 
 // end notes whether the command has succeeded for a database, and returns err.

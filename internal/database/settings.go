@@ -43,8 +43,8 @@ type Settings struct {
 	Offline bool
 	// Admin, if not nil, is an administrator's connection config. `walferry init` and `walferry drop` use it for statements that need ownership.
 	Admin *pgx.ConnConfig
-	// Asides are set by a command that prints only what it has changed.
-	Asides
+	// Reporter is set by a command that prints only what it has changed.
+	Reporter
 	// Dial and DialPostgres, if not nil, open the connections to brokers and to Postgres.
 	Dial         func(ctx context.Context, network, addr string) (net.Conn, error)
 	DialPostgres pgconn.DialFunc

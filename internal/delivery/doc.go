@@ -1,11 +1,11 @@
 // Package delivery says what has become of an event, and so whether its row is kept, deleted or sent again.
 //
 // Nothing is stored for an event that is simply delivered. A Streak says which transactions the bridge has streamed
-// without a break, and the dead letters are the exceptions. A Book combines the two into the State of a row, and adds
-// what the totals of the audit say. The result is the row's Facts. Decide turns these into the row's Fate, and
-// Facts.MayBeMissing says whether a repair publishes the row. See docs/adr/0013 and 0019.
+// without a break, and the dead letters are the exceptions. Evidence combines the two into the State of a row, and adds
+// what the totals of the audit say. The result is the row's Facts. Decide turns these into the row's PruneDecision, and
+// Facts.MayBeMissing says whether a repair publishes the row. See docs/adr/0019.
 //
-// Read rule.go first, then facts.go, book.go, streak.go and doubts.go. With polling, polled.go replaces the last two.
+// Read rule.go first, then facts.go, evidence.go, streak.go and doubts.go. With polling, polled.go replaces the last two.
 // LastValues is a separate subject: it knows whether a compacted topic has a newer value of a key.
 //
 // Its words:
@@ -23,7 +23,7 @@
 //     range opens at nextSQL.
 //   - The xmin of a catalog row is replaced by the next change, and a savepoint has a higher ID than its transaction.
 //     So parts are stored.
-//   - An UPDATE gives a row a new transaction ID, and Postgres counts it late. So commands call Book.AwaitUpdates
+//   - An UPDATE gives a row a new transaction ID, and Postgres counts it late. So commands call Evidence.AwaitUpdates
 //     before they delete or settle.
 //   - A wraparound gives an old row the ID of a new one. So a doubt also holds in later epochs: see wraparound.go.
 //   - The totals count a dead letter, and an event that the broker loses later. So they prove nothing while

@@ -24,7 +24,7 @@ type doubts struct {
 	excludable uint64
 }
 
-// inspect compares the streak with the server as it is now, and returns the value of Book.doubts. A table for which the
+// inspect compares the streak with the server as it is now, and returns the value of Evidence.doubts. A table for which the
 // streak does not hold gets no entry.
 func (s *Streak) inspect(ctx context.Context, conn *pgx.Conn) (map[string]*doubts, error) {
 	server, err := replication.ReadServer(ctx, conn)

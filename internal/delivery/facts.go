@@ -15,13 +15,13 @@ type RowHeader struct {
 	XID uint64
 	// Class is one of the table.Class constants for a polled row, and 0 otherwise.
 	Class byte
-	// ID is the event's id. It may be left nil unless there are open dead letters, or Book.NeedsPayload is true.
+	// ID is the event's id. It may be left nil unless there are open dead letters, or Evidence.NeedsPayload is true.
 	ID []byte
-	// Payload may be left nil unless Book.NeedsPayload is true.
+	// Payload may be left nil unless Evidence.NeedsPayload is true.
 	Payload []byte
 	// TooLarge is true if Payload was not read whole.
 	TooLarge bool
-	// TopicValues has the result of Book.TopicValuesSQL. Without it, the row may have gone to any topic of its table.
+	// TopicValues has the result of Evidence.TopicValuesSQL. Without it, the row may have gone to any topic of its table.
 	TopicValues [][]byte
 }
 
@@ -38,18 +38,18 @@ func headerOf(row *table.Row) RowHeader {
 }
 
 // routedHeader is headerOf with the TopicValues.
-func (b *Book) routedHeader(row *table.Row) RowHeader {
+func (e *Evidence) routedHeader(row *table.Row) RowHeader {
 	header := headerOf(row)
 	if !row.Unsent {
-		header.TopicValues = b.loss.valuesOf(header.Table, &row.Event)
+		header.TopicValues = e.loss.valuesOf(header.Table, &row.Event)
 	}
 	return header
 }
 
 // NeedsPayload reports whether only the content of a table's rows tells which of them are left out.
-func (b *Book) NeedsPayload() bool { return b.LeftOutRows.Holds() && b.LeftOutRows.ByContent() }
+func (e *Evidence) NeedsPayload() bool { return e.LeftOutRows.Holds() && e.LeftOutRows.ByContent() }
 
-// Findings are what a command has found out by itself, and a Book cannot know.
+// Findings are what a command has found out by itself, and Evidence cannot know.
 type Findings struct {
 	// Totals has the result of an audit. If it is nil, each period is audit.Unknown.
 	Totals *audit.PeriodStates
@@ -58,15 +58,15 @@ type Findings struct {
 	Passed bool
 	// Gap is true if the bridge may never get the rows that it has not passed, so that a Waiting row counts as Unknown.
 	Gap bool
-	// ListedOnly makes a row count as left out only if Book.LeftOutRows lists that very row, or its xmin. A command
+	// ListedOnly makes a row count as left out only if Evidence.LeftOutRows lists that very row, or its xmin. A command
 	// that does not compare the totals cannot tell a new row with a reused id from an updated one, and
 	// must not take it for left out.
 	ListedOnly bool
 }
 
 // Facts returns the facts about a row that was read whole.
-func (b *Book) Facts(row *table.Row, found Findings) (Facts, error) {
-	state, err := b.Row(row)
+func (e *Evidence) Facts(row *table.Row, found Findings) (Facts, error) {
+	state, err := e.Row(row)
 	if err != nil {
 		return Facts{}, err
 	}
@@ -76,46 +76,46 @@ func (b *Book) Facts(row *table.Row, found Findings) (Facts, error) {
 	case state == Waiting && found.Gap:
 		state = Unknown
 	}
-	header := b.routedHeader(row)
+	header := e.routedHeader(row)
 	period := found.Totals.Of(row)
-	byID, err := b.StateByID(header.Table, header.Relation, header.XID, header.ID)
+	byID, err := e.StateByID(header.Table, header.Relation, header.XID, header.ID)
 	// The totals count dead letters too. If another event with this id is one, the totals may have counted the letter
 	// in place of this row.
 	sharesIDWithLetter := byID.Open() && !state.Open()
 	if sharesIDWithLetter && !period.Holds() {
 		period = audit.Unknown
 	}
-	f := b.factsOf(header, state, period)
-	f.WasIgnored = b.Former.Pattern(row) != ""
-	f.Settled = b.isSettled(header, state) && !f.WasIgnored
+	f := e.factsOf(header, state, period)
+	f.WasIgnored = e.Former.Pattern(row) != ""
+	f.Settled = e.isSettled(header, state) && !f.WasIgnored
 	if period == audit.Surplus && !sharesIDWithLetter {
-		f.Row = found.Totals.OfRow(row, b.StreakDoubts(row))
+		f.Row = found.Totals.OfRow(row, e.StreakDoubts(row))
 	}
 	if found.ListedOnly {
-		f.LeftOut = f.LeftOut && (state == LeftOut || b.sharesXminWithLeftOut(header))
+		f.LeftOut = f.LeftOut && (state == LeftOut || e.sharesXminWithLeftOut(header))
 	}
 	return f, err
 }
 
 // FactsOfHeader is Facts for a command that deletes, and does not read whole rows. Any open dead letter with the row's
-// id counts as the row's: see StateByID. The caller must set WasIgnored, Evidence and OtherReader.
-func (b *Book) FactsOfHeader(header RowHeader, period audit.PeriodState) (Facts, error) {
-	state, err := b.StateByID(header.Table, header.Relation, header.XID, header.ID)
+// id counts as the row's: see StateByID. The caller must set WasIgnored, ForCompaction and OtherReader.
+func (e *Evidence) FactsOfHeader(header RowHeader, period audit.PeriodState) (Facts, error) {
+	state, err := e.StateByID(header.Table, header.Relation, header.XID, header.ID)
 	if !state.Open() {
-		state = b.byHeader(header)
+		state = e.byHeader(header)
 	}
-	return b.factsOf(header, state, period), err
+	return e.factsOf(header, state, period), err
 }
 
 // WorstFacts returns the facts about the least certain row that a table may have, if all of its periods have the given
 // state. It reads no row.
-func (b *Book) WorstFacts(table string, period audit.PeriodState) Facts {
-	proven := b.unbroken(table)
-	if b.streak.ByRows() {
-		proven = b.Class(table) != "" && !b.Doubts(table)
+func (e *Evidence) WorstFacts(table string, period audit.PeriodState) Facts {
+	proven := e.unbroken(table)
+	if e.streak.ByRows() {
+		proven = e.Class(table) != "" && !e.Doubts(table)
 	}
-	mayBeLost := b.mayHaveLost(table, 0) || b.loss.concerns(table)
-	f := Facts{State: Unknown, Period: period, MayBeLost: mayBeLost, MayBeExcluded: b.Excludable(table)}
+	mayBeLost := e.mayHaveLost(table, 0) || e.loss.concerns(table)
+	f := Facts{State: Unknown, Period: period, MayBeLost: mayBeLost, MayBeExcluded: e.Excludable(table)}
 	if proven {
 		f.State = Delivered
 	}
@@ -123,13 +123,13 @@ func (b *Book) WorstFacts(table string, period audit.PeriodState) Facts {
 }
 
 // factsOf adds to the state of a row what its class, the left-out rows and the catalog say.
-func (b *Book) factsOf(header RowHeader, state State, period audit.PeriodState) Facts {
+func (e *Evidence) factsOf(header RowHeader, state State, period audit.PeriodState) Facts {
 	f := Facts{
 		State:         state,
 		Period:        period,
-		MayBeLost:     b.mayHaveLost(header.Table, header.XID) || b.loss.mayHave(header, period == audit.Verified),
-		Attached:      b.attached(header),
-		MayBeExcluded: b.mayBeExcluded(header.Table, header.XID),
+		MayBeLost:     e.mayHaveLost(header.Table, header.XID) || e.loss.mayHave(header, period == audit.Verified),
+		Attached:      e.attached(header),
+		MayBeExcluded: e.mayBeExcluded(header.Table, header.XID),
 	}
 	switch header.Class {
 	case table.ClassPending, table.ClassHeld, table.ClassOther:
@@ -141,30 +141,30 @@ func (b *Book) factsOf(header RowHeader, state State, period audit.PeriodState) 
 			f.State = Delivered
 			f.OtherRelay = true
 		}
-		f.MayBeLeftOut = b.Unproven(header.Table, header.XID)
+		f.MayBeLeftOut = e.Unproven(header.Table, header.XID)
 	}
-	if b.LeftOutRows.Holds() {
+	if e.LeftOutRows.Holds() {
 		// A row with the id of a left-out row may be that row after an UPDATE, or a new event. Only the totals can
 		// tell. Without their answer, the row counts as left out.
 		totalsTell := period == audit.Verified || period.Holds()
-		mayBeUpdated := b.LeftOutRows.hasID(header, b.streak.SystemID) && !totalsTell
+		mayBeUpdated := e.LeftOutRows.hasID(header, e.streak.SystemID) && !totalsTell
 		// The same holds for a row with the xmin of a left-out row of an earlier epoch. But if the bridge may have
 		// missed it as a new event, a repair must publish it.
-		sharesXmin := b.sharesXminWithLeftOut(header)
+		sharesXmin := e.sharesXminWithLeftOut(header)
 		mayBeWrapped := sharesXmin && state == Delivered && !totalsTell
-		f.LeftOut = f.LeftOut || b.LeftOutRows.has(header, b.streak.SystemID) || mayBeUpdated || mayBeWrapped
-		f.MayBeLeftOut = f.MayBeLeftOut || sharesXmin || b.mayHideLeftOut(header)
+		f.LeftOut = f.LeftOut || e.LeftOutRows.has(header, e.streak.SystemID) || mayBeUpdated || mayBeWrapped
+		f.MayBeLeftOut = f.MayBeLeftOut || sharesXmin || e.mayHideLeftOut(header)
 	}
 	return f
 }
 
 // mayHaveLost returns Facts.MayBeLost for the rows of a transaction. If a command has left any row of the table owed,
 // it is true for all rows, because the totals may count the events that the command has found missing.
-func (b *Book) mayHaveLost(name string, xid uint64) bool {
-	if b.lossDetected || b.streak.lostEvents {
+func (e *Evidence) mayHaveLost(name string, xid uint64) bool {
+	if e.lossDetected || e.streak.lostEvents {
 		return true
 	}
-	t := b.streak.Tables[name]
+	t := e.streak.Tables[name]
 	if t == nil {
 		return false
 	}
@@ -179,12 +179,12 @@ func (t *tableStreak) owes() bool {
 }
 
 // attached returns Facts.Attached. It is true for a table or partition of which nothing is known.
-func (b *Book) attached(header RowHeader) bool {
-	t := b.streak.Tables[header.Table]
-	if b.streak.ByRows() {
+func (e *Evidence) attached(header RowHeader) bool {
+	t := e.streak.Tables[header.Table]
+	if e.streak.ByRows() {
 		return t == nil || t.XIDs == nil // polling's trigger was off, or is new
 	}
-	d := b.doubts[header.Table]
+	d := e.doubts[header.Table]
 	if d == nil {
 		return true
 	}
@@ -193,22 +193,22 @@ func (b *Book) attached(header RowHeader) bool {
 }
 
 // sharesXminWithLeftOut reports whether a left-out row of an earlier epoch has the xmin of a row.
-func (b *Book) sharesXminWithLeftOut(header RowHeader) bool {
-	listed := func(xid uint64) bool { return b.LeftOutRows.hasXID(header.Relation, xid, b.streak.SystemID) }
+func (e *Evidence) sharesXminWithLeftOut(header RowHeader) bool {
+	listed := func(xid uint64) bool { return e.LeftOutRows.hasXID(header.Relation, xid, e.streak.SystemID) }
 	return inEarlierEpoch(header.XID, listed)
 }
 
 // mayHideLeftOut reports whether a row may be a left-out row that b.LeftOutRows no longer recognizes. A list without
 // ids knows a row by its content or its xmin, which an UPDATE, a rewrite or a move to another cluster may change.
-func (b *Book) mayHideLeftOut(header RowHeader) bool {
-	if b.LeftOutRows.byID() {
+func (e *Evidence) mayHideLeftOut(header RowHeader) bool {
+	if e.LeftOutRows.byID() {
 		return false
 	}
 	if header.TooLarge {
 		return true
 	}
-	d := b.doubts[header.Table]
-	if d == nil || b.LeftOutRows.SystemID != b.streak.SystemID {
+	d := e.doubts[header.Table]
+	if d == nil || e.LeftOutRows.SystemID != e.streak.SystemID {
 		return true
 	}
 	p := d.parts[header.Relation]

@@ -34,7 +34,7 @@ func digest(parts ...[]byte) Digest {
 }
 
 // Namer tells which event a message or a record is. An event is one write, and an id alone does not name it: two tables
-// may count their ids alike, and a row may be deleted and written again. So the content is part of the identity. Book
+// may count their ids alike, and a row may be deleted and written again. So the content is part of the identity. Evidence
 // does the same for dead letters.
 type Namer struct {
 	database string

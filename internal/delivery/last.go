@@ -37,8 +37,8 @@ const (
 // For other topics it reads nothing. It is not safe for concurrent use.
 type LastValues struct {
 	DB database.DB
-	// Book tells which rows are delivered. If it is nil, LastValues opens a Book while it reads the rows.
-	Book *Book
+	// Evidence tells which rows are delivered. If it is nil, LastValues opens one while it reads the rows.
+	Evidence *Evidence
 	// Say, if not nil, gets a warning for each topic whose settings cannot be read.
 	Say func(string)
 	// Before, if not nil, is called before a compacted topic is read.
@@ -143,23 +143,23 @@ func (v *LastValues) Judge(ctx context.Context, ev *decode.Event, m *route.Messa
 	}
 	thinnedUntil, thinned := v.reader.Thinned(m.Topic)
 	tailIsComplete := v.Tail != nil && (!thinned || thinnedUntil.Before(*v.Tail))
-	e := evidence{
-		ev:       ev,
-		known:    known,
-		own:      v.digestsOf(m),
-		thinned:  thinned,
-		expires:  t.Expires,
-		inOrder:  tailIsComplete && known == Waiting && v.rows.byXID,
-		updated:  v.rows.updated[m.Topic] != "",
-		ownTimes: v.rows.ownTimes,
-		index:    v.rows.index,
+	history := keyHistory{
+		event:           ev,
+		state:           known,
+		digests:         v.digestsOf(m),
+		recordsAreGone:  thinned,
+		keysExpire:      t.Expires,
+		neverStreamed:   tailIsComplete && known == Waiting && v.rows.byXID,
+		orderIsUnknown:  v.rows.updated[m.Topic] != "",
+		timesFromColumn: v.rows.ownTimes,
+		checkpoints:     v.rows.index,
 	}
 	key := keyOf(m)
-	if e.last, err = first[lastRecord](t.records, key); err != nil {
+	if history.lastRecord, err = first[lastRecord](t.records, key); err != nil {
 		return Newer, err
 	}
-	err = v.rows.look(key, &e)
-	return e.recency(), err
+	err = v.rows.look(key, &history)
+	return history.recency(), err
 }
 
 // NeverHad reports whether a compacted topic certainly never had a record with the key of m, for example because it was

@@ -54,23 +54,23 @@ func oldestRewrittenOf(key Digest) Digest { return digest(key[:], nil) }
 // together with the error.
 func (v *LastValues) readRows(ctx context.Context) (_ *rowIndex, err error) {
 	db := v.DB
-	book := v.Book
-	if book == nil {
-		if book, err = Open(ctx, db, nil); err != nil {
+	evidence := v.Evidence
+	if evidence == nil {
+		if evidence, err = Open(ctx, db, nil); err != nil {
 			return nil, err
 		}
-		defer book.Close()
+		defer evidence.Close()
 	}
 	rows := &rowIndex{Table: newTable[rankedRow](), ownTimes: db.OwnTimes(), updated: map[string]string{}}
-	rows.index = slices.DeleteFunc(slices.Clone(book.streak.index), func(e checkpoint.Entry) bool {
-		return !book.streak.isOn(e.SystemID, e.Timeline)
+	rows.index = slices.DeleteFunc(slices.Clone(evidence.streak.index), func(e checkpoint.Entry) bool {
+		return !evidence.streak.isOn(e.SystemID, e.Timeline)
 	})
 	snapshot, err := db.OpenTables(ctx)
 	if err != nil {
 		return rows, err
 	}
 	defer snapshot.Close(ctx)
-	queries := book.Classify(db.Queries())
+	queries := evidence.Classify(db.Queries())
 	router := route.New(db.RouteConfig())
 	m := &route.Message{}
 	rank := uint64(0)
@@ -81,18 +81,18 @@ func (v *LastValues) readRows(ctx context.Context) (_ *rowIndex, err error) {
 	}
 	err = snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
 		rank++
-		if broken != nil || book.ignoring.Row(row) {
+		if broken != nil || evidence.ignoring.Row(row) {
 			return nil
 		}
 		if compacted, err := v.message(ctx, router, m, &row.Event); !compacted {
 			return err
 		}
 		rows.updated[m.Topic] = cmp.Or(rows.updated[m.Topic], updated[row.Table()])
-		s, err := book.Row(row)
+		s, err := evidence.Row(row)
 		if err != nil {
 			return err
 		}
-		rewritten := snapshot.Order(queries[row.Event.Source]) != table.ByColumn && book.Rewritten(row)
+		rewritten := snapshot.Order(queries[row.Event.Source]) != table.ByColumn && evidence.Rewritten(row)
 		return rows.add(keyOf(m), v.digestsOf(m), s, rankedRow{
 			Sort:      ^rank,
 			Rank:      rank,
@@ -168,25 +168,25 @@ func (x *rowIndex) add(key Digest, n eventDigests, s State, newest rankedRow) er
 	return err
 }
 
-// look adds to e what the rows say about a key.
-func (x *rowIndex) look(key Digest, e *evidence) (err error) {
+// look adds to h what the rows say about a key.
+func (x *rowIndex) look(key Digest, h *keyHistory) (err error) {
 	find := func(names ...Digest) (row *rankedRow) {
 		for i := 0; i < len(names) && row == nil && err == nil; i++ {
 			row, err = first[rankedRow](x.Table, names[i])
 		}
 		return row
 	}
-	e.row = find(e.own.Identity)
-	e.newest = find(key)
-	e.delivered = find(newestDeliveredOf(key))
-	if e.last != nil {
-		e.lastRow = find(e.last.Digests.Identity, e.last.Digests.ID)
+	h.row = find(h.digests.Identity)
+	h.newestRow = find(key)
+	h.newestDeliveredRow = find(newestDeliveredOf(key))
+	if h.lastRecord != nil {
+		h.rowOfLastRecord = find(h.lastRecord.Digests.Identity, h.lastRecord.Digests.ID)
 	}
 	// A rewrite loses the order of a key's rows. That matters if the key has several rewritten rows, and no later row.
-	rowRewritten := e.row != nil && e.row.Rewritten
-	newestRewritten := e.newest != nil && e.newest.Rewritten
+	rowRewritten := h.row != nil && h.row.Rewritten
+	newestRewritten := h.newestRow != nil && h.newestRow.Rewritten
 	if rowRewritten && newestRewritten {
-		e.updated = e.updated || e.row.Rank != e.newest.Rank || e.compare(find(oldestRewrittenOf(key))) != 0
+		h.orderIsUnknown = h.orderIsUnknown || h.row.Rank != h.newestRow.Rank || h.compareWith(find(oldestRewrittenOf(key))) != 0
 	}
 	return err
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// streamedBook is desk.book for the WAL, the only source that leaves out rows.
-func (d *desk) streamedBook() *Book {
+// streamedEvidence is desk.evidence for the WAL, the only source that leaves out rows.
+func (d *desk) streamedEvidence() *Evidence {
 	s := Load(d.DB, d.values())
 	s.SystemID = "7"
 	b, err := Open(d.t.Context(), d.DB, s)
@@ -31,7 +31,7 @@ func TestLeftOutRowsAreRecognized(t *testing.T) {
 			l.Add(row(n))
 		}
 		d.put(l.Values(d.DB))
-		b := d.streamedBook()
+		b := d.streamedEvidence()
 		for n := range rows + 10 {
 			r := row(n)
 			if l.ByContent() { // as after a move
@@ -51,11 +51,11 @@ func TestLeftOutRowsNeedAPersonsWord(t *testing.T) {
 	l, row := NewLeftOutRows("7", "500:500:", 1), rowOf(d.DB, "1", "{}", 200)
 	l.Add(row)
 	d.put(l.Values(d.DB))
-	if d.streamedBook().LeftOutRows.CheckSettled() == nil {
+	if d.streamedEvidence().LeftOutRows.CheckSettled() == nil {
 		t.Error("the rows may be deleted at once")
 	}
 	d.must(Load(d.DB, d.values()).SettleLeftOutRows(t.Context(), d.DB))
-	if l := d.streamedBook().LeftOutRows; l.CheckSettled() != nil || !l.has(headerOf(row), "7") {
+	if l := d.streamedEvidence().LeftOutRows; l.CheckSettled() != nil || !l.has(headerOf(row), "7") {
 		t.Errorf("after a settlement: got %v, and the row is listed: %t", l.CheckSettled(), l.has(headerOf(row), "7"))
 	}
 }
@@ -65,7 +65,7 @@ func TestUnreadableLeftOutRowsAreNotTakenForNone(t *testing.T) {
 		d := newDesk(t, "topic: t")
 		d.put(state.Values{state.LeftOutKey.Of(d.CheckpointKey()): []byte(value)})
 		if _, err := Open(t.Context(), d.DB, Load(d.DB, d.values())); err == nil {
-			t.Errorf("a book opens with %s", value)
+			t.Errorf("the evidence opens with %s", value)
 		}
 	}
 }

@@ -129,8 +129,8 @@ func Passed(l *state.Letter, systemID string, progress replication.Progress) boo
 	return at.CommitLSN < progress.Flushed || progress.Covers(at.CommitLSN, at.Index)
 }
 
-// Census is what the open dead letters of a database amount to.
-type Census struct {
+// LetterCounts is what the open dead letters of a database amount to.
+type LetterCounts struct {
 	// Open is the number of open dead letters, including the parked ones.
 	Open int64
 	// Keys are the keys whose events must wait for an open letter.
@@ -139,7 +139,7 @@ type Census struct {
 	Oldest []state.Letter
 }
 
-// oldestKept limits Census.Oldest.
+// oldestKept limits LetterCounts.Oldest.
 const oldestKept = 10
 
 // Count reads the open dead letters of a database.
@@ -147,7 +147,7 @@ const oldestKept = 10
 // A letter parks only the later events of its key: after a crash, earlier events may be sent again, and must not be
 // queued after the letter. If passed is true for the letter, no earlier event can come, so it parks all events of its
 // key. passed may be nil.
-func Count(ctx context.Context, db database.DB, passed func(*state.Letter) bool) (Census, error) {
+func Count(ctx context.Context, db database.DB, passed func(*state.Letter) bool) (LetterCounts, error) {
 	return scanLetters(ctx, db, database.DB.Recall, passed, nil)
 }
 
@@ -155,8 +155,8 @@ func Count(ctx context.Context, db database.DB, passed func(*state.Letter) bool)
 // recall adds to db what is known of earlier sources.
 func scanLetters(ctx context.Context, db database.DB, recall func(database.DB, context.Context) (database.DB, error),
 	passed func(*state.Letter) bool, each func(*Opener, *state.Letter) error,
-) (Census, error) {
-	c := Census{Keys: ParkedKeys{}}
+) (LetterCounts, error) {
+	c := LetterCounts{Keys: ParkedKeys{}}
 	letters := db.Letters
 	if letters == nil {
 		return c, nil

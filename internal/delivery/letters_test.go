@@ -18,7 +18,7 @@ func TestNoRowOfAnOpenLetterIsResolved(t *testing.T) {
 	d := newDesk(t, "topic: t")
 	streak, opener := Load(options(t, "topic: t"), stored()), NewOpener(d.DB)
 	for seed := range uint64(100) {
-		random, b, letters := rand.New(rand.NewPCG(seed, 0)), bookOf(streak, doubts{}), &memstate.Letters{}
+		random, b, letters := rand.New(rand.NewPCG(seed, 0)), evidenceOf(streak, doubts{}), &memstate.Letters{}
 		open := map[string]bool{} // by id
 		for n := range uint64(6) {
 			l := letter(strconv.Itoa(random.IntN(6)), strconv.Itoa(random.IntN(2)), 200+random.Uint32N(2), state.Open)
@@ -68,14 +68,14 @@ func TestWhichEventsAnOpenLetterParks(t *testing.T) {
 		l.Position = at(0x2000)
 		d.letters.Put(l)
 		d.letters.Resolve(l, c.outcome)
-		census, err := Count(t.Context(), d.DB, func(*state.Letter) bool { return c.passed })
+		counts, err := Count(t.Context(), d.DB, func(*state.Letter) bool { return c.passed })
 		d.must(err)
 		parks := func(key string, commit event.LSN) bool {
 			ev := &decode.Event{Position: at(commit), AggregateType: []byte("a"), AggregateID: []byte(key)}
-			return census.Keys.Has(KeyOf(route.New(d.RouteConfig()), ev), SinceEvent(ev))
+			return counts.Keys.Has(KeyOf(route.New(d.RouteConfig()), ev), SinceEvent(ev))
 		}
-		if parks("k", 0x1000) != c.earlier || parks("k", 0x3000) != c.later || parks("other", 0x3000) || (census.Open == 1) != c.later {
-			t.Errorf("%s: %d are open; an earlier event is parked: %t, a later one: %t", name, census.Open, parks("k", 0x1000), parks("k", 0x3000))
+		if parks("k", 0x1000) != c.earlier || parks("k", 0x3000) != c.later || parks("other", 0x3000) || (counts.Open == 1) != c.later {
+			t.Errorf("%s: %d are open; an earlier event is parked: %t, a later one: %t", name, counts.Open, parks("k", 0x1000), parks("k", 0x3000))
 		}
 	}
 }

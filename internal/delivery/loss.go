@@ -183,9 +183,9 @@ func (l *topicLoss) valuesOf(table string, ev *decode.Event) (values [][]byte) {
 }
 
 // TopicValuesSQL returns an SQL expression for RowHeader.TopicValues, or "" if the rows of a table need none.
-func (b *Book) TopicValuesSQL(name string) string {
+func (e *Evidence) TopicValuesSQL(name string) string {
 	var values []string
-	for _, column := range b.loss.columnsOf(name) {
+	for _, column := range e.loss.columnsOf(name) {
 		values = append(values, table.TextSQL(replication.QuoteIdentifier(column)))
 	}
 	if values == nil {

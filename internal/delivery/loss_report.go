@@ -15,40 +15,40 @@ import (
 
 // WhyLost says that dead letters or the topic of delivered events are gone, or returns "". Until a command has settled
 // that, the rows of WhichLost do not count as delivered.
-func (b *Book) WhyLost() string {
+func (e *Evidence) WhyLost() string {
 	switch {
-	case !b.lossDetected && len(b.lost) == 0:
+	case !e.lossDetected && len(e.lost) == 0:
 		return ""
-	case len(b.lost) == 0:
+	case len(e.lost) == 0:
 		return "dead letters were deleted or have expired"
-	case b.lost[0].Hidden:
-		return "walferry may not describe " + Title(b.lost[0]) + ", which may have been deleted after it had acknowledged events"
+	case e.lost[0].Hidden:
+		return "walferry may not describe " + Title(e.lost[0]) + ", which may have been deleted after it had acknowledged events"
 	}
-	return Title(b.lost[0]) + " was deleted after it had acknowledged events"
+	return Title(e.lost[0]) + " was deleted after it had acknowledged events"
 }
 
 // WhichLost names the rows that the loss of WhyLost casts doubt on.
-func (b *Book) WhichLost() string {
-	if b.lossDetected {
+func (e *Evidence) WhichLost() string {
+	if e.lossDetected {
 		return "all rows"
 	}
 	return "the rows that can have gone to such a topic"
 }
 
 // OwesRows reports whether a command has left rows unaccounted for, or whether acknowledged events may be lost.
-func (b *Book) OwesRows() bool {
-	for _, t := range b.streak.Tables {
+func (e *Evidence) OwesRows() bool {
+	for _, t := range e.streak.Tables {
 		if t.owes() || t.OwesLost {
 			return true
 		}
 	}
-	return b.streak.lostEvents
+	return e.streak.lostEvents
 }
 
 // WasInterrupted reports whether the streak of a table has ended and begun again. A loss within a topic leaves no other
 // record. A streak that only begins late, as with an adopted slot, does not count.
-func (b *Book) WasInterrupted() bool {
-	for _, t := range b.streak.Tables {
+func (e *Evidence) WasInterrupted() bool {
+	for _, t := range e.streak.Tables {
 		if t.XIDs.hasSeveral() {
 			return true
 		}
@@ -57,34 +57,34 @@ func (b *Book) WasInterrupted() bool {
 }
 
 // HowToSettle is the advice for the rows that b does not prove. A repair fails while it may not read their topic.
-func (b *Book) HowToSettle() string {
-	i := slices.IndexFunc(b.lost, func(t broker.Identity) bool { return t.Hidden })
+func (e *Evidence) HowToSettle() string {
+	i := slices.IndexFunc(e.lost, func(t broker.Identity) bool { return t.Hidden })
 	if i < 0 {
 		return HowToSettle
 	}
-	return "first restore walferry's permissions on " + Title(b.lost[i]) + ", even if it was deleted. If rows are still kept then, " + HowToSettle
+	return "first restore walferry's permissions on " + Title(e.lost[i]) + ", even if it was deleted. If rows are still kept then, " + HowToSettle
 }
 
 // DescribeLoss says what is lost, and why more rows may be in doubt than went there. It returns nil without a loss.
-func (b *Book) DescribeLoss() []string {
-	why := b.WhyLost()
+func (e *Evidence) DescribeLoss() []string {
+	why := e.WhyLost()
 	if why == "" {
 		return nil
 	}
-	summary := why + ", which casts doubt on " + b.WhichLost()
-	if b.whyAllLost != "" {
-		summary += ": " + b.whyAllLost
+	summary := why + ", which casts doubt on " + e.WhichLost()
+	if e.whyAllLost != "" {
+		summary += ": " + e.whyAllLost
 	}
 	lines := []string{summary}
-	if b.loss == nil {
+	if e.loss == nil {
 		return lines
 	}
-	if b.loss.routing.Since > 0 {
+	if e.loss.routing.Since > 0 {
 		lines = append(lines, "that includes all rows from before the present routing was recorded, "+
 			"as after an edit of a topic, a new table with another topic, an upgrade or a move")
 	}
-	if len(b.loss.changed) > 0 {
-		lines = append(lines, "it may include other rows of "+finding.Some(b.loss.changed)+
+	if len(e.loss.changed) > 0 {
+		lines = append(lines, "it may include other rows of "+finding.Some(e.loss.changed)+
 			", because an UPDATE or an ALTER TABLE may have changed them since they were sent")
 	}
 	return lines

@@ -71,7 +71,7 @@ func TestWhichRowsADeletedTopicCastsDoubtOn(t *testing.T) {
 			state.SourcesKey.Of(key):     []byte(namesOfTables),
 			state.DestinationKey.Of(key): edit.Record{Version: 1, Routing: c.recorded}.Encode("7"),
 		})
-		b := &Book{streak: d.streak(), lost: []broker.Identity{lost}}
+		b := &Evidence{streak: d.streak(), lost: []broker.Identity{lost}}
 		if c.settled != nil {
 			b.streak.Settle(c.settled)
 		}
@@ -87,8 +87,8 @@ func TestWhichRowsADeletedTopicCastsDoubtOn(t *testing.T) {
 		}, c.period)
 		d.must(err)
 		wantSent := c.stays && c.class == 0
-		if fate := Decide(facts); (fate != Done) != c.stays || facts.MayBeMissing() != wantSent {
-			t.Errorf("%s: got the fate %s and a repair %t, want it to stay: %t", name, fate, facts.MayBeMissing(), c.stays)
+		if decision := Decide(facts); (decision != Done) != c.stays || facts.MayBeMissing() != wantSent {
+			t.Errorf("%s: got the decision %s and a repair %t, want it to stay: %t", name, decision, facts.MayBeMissing(), c.stays)
 		}
 		reported := b.Doubts(outbox) && b.WorstFacts(outbox, audit.Verified).MayBeMissing() && b.WhyLost() != ""
 		if reported == c.wholeTable {

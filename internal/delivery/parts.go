@@ -12,7 +12,7 @@ import (
 // that xmin. The catalog keeps no history that would tell. So the Streak stores what each part of a table looked like,
 // and notes each difference when it first sees it.
 
-// WhyAdded continues the name of a part that Streak.Look or Book.Added returns.
+// WhyAdded continues the name of a part that Streak.Look or Evidence.Added returns.
 const WhyAdded = "may have rows that the slot did not send: it was attached as a partition, or rewritten as by SET LOGGED"
 
 // storedParts is the stored form of Streak.parts.

@@ -72,29 +72,29 @@ func owesAny(stored []byte) bool {
 func (s *Streak) ByRows() bool { return s.classes != nil }
 
 // Class returns the value of table.Query.Class for schema.table, or "" unless it is polled.
-func (b *Book) Class(table string) string { return b.streak.classes[table] }
+func (e *Evidence) Class(table string) string { return e.streak.classes[table] }
 
 // Classify makes the queries select what Row needs to know of a polled row. b may be nil.
-func (b *Book) Classify(queries []table.Query) []table.Query {
-	if b == nil {
+func (e *Evidence) Classify(queries []table.Query) []table.Query {
+	if e == nil {
 		return queries
 	}
 	for i := range queries {
-		queries[i].Class = b.Class(queries[i].Table.Schema + "." + queries[i].Table.Name)
+		queries[i].Class = e.Class(queries[i].Table.Schema + "." + queries[i].Table.Name)
 	}
 	return queries
 }
 
 // ByClass returns the state that a polled row has unless it is a dead letter, or b.loss has it.
-func (b *Book) ByClass(name string, class byte, xid uint64) State {
-	switch t := b.streak.Tables[name]; {
+func (e *Evidence) ByClass(name string, class byte, xid uint64) State {
+	switch t := e.streak.Tables[name]; {
 	case class == table.ClassPending:
 		return Waiting
 	case class == table.ClassHeld:
 		return HeldBack
 	case class == table.ClassEarlier, class == table.ClassOther:
 		return LeftOut
-	case t == nil, b.lossDetected, t.lacks(xid):
+	case t == nil, e.lossDetected, t.lacks(xid):
 		return Unknown
 	case class == table.ClassDelivered:
 		return Delivered
@@ -105,24 +105,24 @@ func (b *Book) ByClass(name string, class byte, xid uint64) State {
 }
 
 // Doubts reports whether ByStreak may return Unknown for a row of table.ClassDelivered.
-func (b *Book) Doubts(table string) bool {
-	return b.lossDetected || b.loss.concerns(table) || !b.streak.Tables[table].whole()
+func (e *Evidence) Doubts(table string) bool {
+	return e.lossDetected || e.loss.concerns(table) || !e.streak.Tables[table].whole()
 }
 
 // Unproven reports whether a row of table.ClassEarlier must stay. After a move, walferry's own marks look like those of
 // an earlier relay.
-func (b *Book) Unproven(table string, xid uint64) bool {
-	t := b.streak.Tables[table]
-	return t == nil || t.XIDs == nil || b.MayBeLost(table, xid)
+func (e *Evidence) Unproven(table string, xid uint64) bool {
+	t := e.streak.Tables[table]
+	return t == nil || t.XIDs == nil || e.MayBeLost(table, xid)
 }
 
 // MayBeLost reports whether the record or the dead letter of a row of table.ClassEarlier may be gone. The record cannot
 // be looked for, so only a person can settle the row.
-func (b *Book) MayBeLost(table string, xid uint64) bool {
-	if b.lossDetected || b.loss != nil { // the routing of another relay is not known
+func (e *Evidence) MayBeLost(table string, xid uint64) bool {
+	if e.lossDetected || e.loss != nil { // the routing of another relay is not known
 		return true
 	}
-	t := b.streak.Tables[table]
+	t := e.streak.Tables[table]
 	if t == nil || t.XIDs == nil {
 		return false
 	}

@@ -43,15 +43,15 @@ func TestWhatTheClassOfARowProves(t *testing.T) {
 		if c.settled {
 			proof.Values[state.SettledKey.Of(db.CheckpointKey())] = []byte(settlement)
 		}
-		book := &Book{streak: StreakOf(db, proof), lossDetected: c.lostTopic}
+		evidence := &Evidence{streak: StreakOf(db, proof), lossDetected: c.lostTopic}
 		var got []State
 		for _, class := range []byte{table.ClassPending, table.ClassHeld, table.ClassDelivered, table.ClassSkipped, table.ClassEarlier, table.ClassOther} {
-			got = append(got, book.ByClass(outbox, class, c.xid))
+			got = append(got, evidence.ByClass(outbox, class, c.xid))
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
-		if s := book.ByClass("public.other", table.ClassDelivered, c.xid); s != Unknown {
+		if s := evidence.ByClass("public.other", table.ClassDelivered, c.xid); s != Unknown {
 			t.Errorf("%s: a row of a table that is not polled is %v, want %v", name, s, Unknown)
 		}
 	}
@@ -61,12 +61,12 @@ func TestASettlementFollowsTablesThatExchangeTheirNames(t *testing.T) {
 	db := database.DB{Settings: database.Settings{Database: config.Database{Name: "shop", Slot: "s"}}}
 	for _, oids := range []string{`,"oids":{"a":1,"b":2}`, ""} {
 		settlement := `{"version":1,"streak":"A","checked":450,"owed":{"a":[200,201],"b":null}` + oids + "}"
-		book := &Book{streak: StreakOf(db, source.Proof{
+		evidence := &Evidence{streak: StreakOf(db, source.Proof{
 			Values: state.Values{state.SettledKey.Of(db.CheckpointKey()): []byte(settlement)},
 			Rows:   &source.RowProof{ID: "A", Doubted: true, Tables: map[string]source.TableProof{"a": {OID: 2}, "b": {OID: 1}}},
 		})}
 		for xid, want := range map[uint64]State{200: Unknown, 400: Delivered} {
-			if got := book.ByClass("b", table.ClassDelivered, xid); got != want {
+			if got := evidence.ByClass("b", table.ClassDelivered, xid); got != want {
 				t.Errorf("a row of transaction %d is %v, want %v", xid, got, want)
 			}
 		}

@@ -7,123 +7,142 @@ import (
 	"github.com/walferry/walferry/decode"
 )
 
-// evidence is what is known about an event for a compacted topic, and about its key.
-type evidence struct {
-	// ev is the event that a command wants to publish.
-	ev *decode.Event
-	// known is the state of the event before the topic is considered.
-	known State
-	// own identifies the event.
-	own eventDigests
+// A command that publishes a past event to a compacted topic must not replace a newer value of its key. This file decides whether there is such a
+// value. LastValues collects the facts from the topic and from the table.
+
+// keyHistory is what is known about an event for a compacted topic, and about the other events of its key.
+type keyHistory struct {
+	// event is what a command wants to publish.
+	event *decode.Event
+	// state is the state of the event before the topic is considered.
+	state State
+	// digests identify the event.
+	digests eventDigests
 	// row is the event's row. It is nil if the row was not found, as for a logical message.
 	row *rankedRow
 
-	// last is the last record of the key, or nil if the topic has none.
-	last *lastRecord
-	// lastRow is the row of that record, or nil if it was not found.
-	lastRow *rankedRow
-	// newest is the newest row of the key that was or may yet be sent, or nil.
-	newest *rankedRow
-	// delivered is the newest row of the key that counts as delivered, or nil.
-	delivered *rankedRow
+	// lastRecord is the last record of the key, or nil if the topic has none.
+	lastRecord *lastRecord
+	// rowOfLastRecord is nil if that row was not found.
+	rowOfLastRecord *rankedRow
+	// newestRow is the newest row of the key that was or may yet be sent, or nil.
+	newestRow *rankedRow
+	// newestDeliveredRow is the newest row of the key that counts as delivered, or nil.
+	newestDeliveredRow *rankedRow
 
-	// thinned is true if records of the topic are gone, so that a missing record proves nothing.
-	thinned bool
-	// expires is true if retention may delete even the last record of a key.
-	expires bool
-	// inOrder is true if the topic would still have the event, had the bridge sent it. See LastValues.Tail.
-	inOrder bool
-	// updated is true if updates or a rewrite may have made the ranks of the rows wrong.
-	updated bool
-	// ownTimes is true if the time of a record may come from a column, and so says nothing about its commit.
-	ownTimes bool
-	// index has earlier checkpoints, which tell the transactions that had ended before an LSN.
-	index []checkpoint.Entry
+	// recordsAreGone is true if compaction or retention has removed records of the topic, so that a missing record proves nothing.
+	recordsAreGone bool
+	// keysExpire is true if retention may delete even the last record of a key.
+	keysExpire bool
+	// neverStreamed is true if the topic would still have the event, had the bridge sent it. See LastValues.Tail.
+	neverStreamed bool
+	// orderIsUnknown is true if updates or a rewrite may have made the ranks of the rows wrong.
+	orderIsUnknown bool
+	// timesFromColumn is true if the time of a record may come from a column, and so says nothing about its commit.
+	timesFromColumn bool
+	// checkpoints are earlier checkpoints, which tell the transactions that had ended before an LSN.
+	checkpoints []checkpoint.Entry
 }
 
 // recency uses the most exact evidence that there is: first the last record of the key, then the order of the rows.
-func (e *evidence) recency() Recency {
-	if e.last == nil {
-		return e.withoutRecord()
+func (h *keyHistory) recency() Recency {
+	last := h.lastRecord
+	if last == nil {
+		return h.recencyWithoutRecord()
 	}
-	at := e.ev.Position
-	last := e.last
+	at := h.event.Position
+	inSameWAL := at.InWAL() && last.Commit != 0 && last.Cluster == digest([]byte(at.SystemID))
+	canCompareRows := h.rowOfLastRecord != nil && (h.row != nil || h.compareWith(h.rowOfLastRecord) > 0)
 	switch {
-	case last.Digests.Identity == e.own.Identity:
+	case last.Digests.Identity == h.digests.Identity:
 		return Last
-	case last.Fresh:
+	case last.Fresh: // it was published after this command began
 		return Older
-	case at.InWAL() && last.Commit != 0 && last.Cluster == digest([]byte(at.SystemID)): // both are in the same WAL
-		if SinceEvent(e.ev).before(Since{timeline: last.Timeline, commit: last.Commit, index: last.Index}) {
-			return Older
-		}
-		return Newer
-	case e.updated:
+	case inSameWAL:
+		return h.recencyByPosition()
+	case h.orderIsUnknown:
 		return Unordered
-	case e.inOrder && last.Streamed: // the bridge has stopped before the event, even if its transaction ID is lower
+	case h.neverStreamed && last.Streamed: // the bridge has stopped before the event, even if its transaction ID is lower
 		return Newer
-	case e.compare(e.lastRow) < 0, e.laterRowWasDelivered():
+	case h.isBefore(h.rowOfLastRecord), h.laterRowWasDelivered():
 		return Older
-	case e.lastRow != nil && (e.row != nil || e.compare(e.lastRow) > 0):
+	case canCompareRows:
 		return Newer
 	}
-	return e.withoutRow()
+	return h.recencyWithoutRow()
 }
 
-// laterRowWasDelivered reports whether a delivered row of the key supersedes the event. That does not count if a
-// delivered event is sent to a topic that has lost no record: the topic may have been created again, so only its
-// records tell.
-func (e *evidence) laterRowWasDelivered() bool {
-	refillsTopic := e.known == Delivered && !e.thinned
-	return e.compare(e.delivered) < 0 && !refillsTopic
-}
-
-// compare returns a negative number if the event is before a row, a positive one if it is after it, and 0 if it is the
-// row or nothing tells.
-func (e *evidence) compare(other *rankedRow) int {
-	switch {
-	case other == nil:
-	case e.row != nil:
-		return cmp.Compare(e.row.Rank, other.Rank)
-	case e.ev.XID != 0:
-		return int(int32(e.ev.XID - uint32(other.XID)))
+// recencyByPosition decides if the event and the last record of its key are from the same WAL.
+func (h *keyHistory) recencyByPosition() Recency {
+	last := Since{timeline: h.lastRecord.Timeline, commit: h.lastRecord.Commit, index: h.lastRecord.Index}
+	if SinceEvent(h.event).before(last) {
+		return Older
 	}
-	return 0
+	return Newer
 }
 
-// withoutRecord decides for a key that the topic does not have.
-func (e *evidence) withoutRecord() Recency {
-	hasOtherRows := e.compare(e.newest) != 0 || e.compare(e.delivered) != 0
-	endsWithTombstone := e.newest != nil && e.newest.Tombstone
+// recencyWithoutRecord decides for a key that the topic does not have.
+func (h *keyHistory) recencyWithoutRecord() Recency {
+	hasOtherRows := h.compareWith(h.newestRow) != 0 || h.compareWith(h.newestDeliveredRow) != 0
+	endsWithTombstone := h.newestRow != nil && h.newestRow.Tombstone
+	awaitsLaterTombstone := h.state.Open() && h.isBefore(h.newestRow) && endsWithTombstone
+	mayHaveHadRecord := h.row == nil || h.keysExpire || endsWithTombstone
 	switch {
-	case e.updated && hasOtherRows:
+	case h.orderIsUnknown && hasOtherRows:
 		return Unordered
-	case e.laterRowWasDelivered():
+	case h.laterRowWasDelivered():
 		return Older
-	case !e.thinned: // the key never had a record
+	case !h.recordsAreGone: // the key never had a record
 		return Newer
-	case e.known == Delivered && !e.expires: // only a tombstone can have removed the event's record
+	case h.state == Delivered && !h.keysExpire: // only a tombstone can have removed the event's record
 		return Older
-	case e.known.Open() && e.compare(e.newest) < 0 && endsWithTombstone:
-		return Undecided // the tombstone may have been delivered, although nothing proves that yet
-	case e.row == nil, e.expires, endsWithTombstone:
+	case awaitsLaterTombstone: // it may have been delivered, although nothing proves that yet
+		return Undecided
+	case mayHaveHadRecord:
 		return Vanished
 	}
 	return Newer
 }
 
-// withoutRow decides if the last record of the key is a logical message, or its row is deleted.
-func (e *evidence) withoutRow() Recency {
-	sameCluster := len(e.index) > 0 && e.last.Cluster == digest([]byte(e.index[0].SystemID))
+// recencyWithoutRow decides if the last record of the key is a logical message, or its row is deleted.
+func (h *keyHistory) recencyWithoutRow() Recency {
+	last := h.lastRecord
+	sameCluster := len(h.checkpoints) > 0 && last.Cluster == digest([]byte(h.checkpoints[0].SystemID))
+	endedBeforeRecord := sameCluster && h.row != nil && h.row.XID < EndedBefore(h.checkpoints, last.Commit)
+	isOpenRow := h.row != nil && h.state.Open()
+	committedAfterRecord := !h.timesFromColumn && last.Time < h.event.Committed.UnixMilli()
 	switch {
-	case e.known == Delivered: // the last record is another one, so it came later
+	case h.state == Delivered: // the last record is another one, so it came later
 		return Older
-	case sameCluster && e.row != nil && e.row.XID < EndedBefore(e.index, e.last.Commit):
+	case endedBeforeRecord:
 		return Older
-	case !e.ev.Position.InWAL(), e.row != nil && e.known.Open(): // prune would have kept the row of a later event
+	case !h.event.Position.InWAL(), isOpenRow: // prune would have kept the row of a later event
 		return Newer
-	case !e.ownTimes && e.last.Time < e.ev.Committed.UnixMilli():
+	case committedAfterRecord:
 		return Newer
 	}
 	return Undecided
+}
+
+// laterRowWasDelivered reports whether a delivered row of the key supersedes the event. That does not count if a delivered event is sent to a topic
+// that has lost no record: the topic may have been created again, so only its records tell.
+func (h *keyHistory) laterRowWasDelivered() bool {
+	refillsTopic := h.state == Delivered && !h.recordsAreGone
+	return h.isBefore(h.newestDeliveredRow) && !refillsTopic
+}
+
+// isBefore reports whether the event is known to be older than a row, which may be nil.
+func (h *keyHistory) isBefore(other *rankedRow) bool { return h.compareWith(other) < 0 }
+
+// compareWith returns a negative number if the event is before a row, a positive one if it is after it, and 0 if it is the row or nothing tells.
+func (h *keyHistory) compareWith(other *rankedRow) int {
+	switch {
+	case other == nil:
+		return 0
+	case h.row != nil:
+		return cmp.Compare(h.row.Rank, other.Rank)
+	case h.event.XID != 0:
+		return int(int32(h.event.XID - uint32(other.XID))) // transaction IDs wrap around
+	}
+	return 0
 }

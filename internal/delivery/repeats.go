@@ -5,15 +5,15 @@ package delivery
 // but does not show that the event is new.
 
 // isSettled reports whether `walferry settle` has covered a row that still counts as delivered.
-func (b *Book) isSettled(header RowHeader, state State) bool {
-	followed := b.streak.Tables[header.Table] != nil
-	return state == Delivered && followed && header.XID < b.assumed(header.Table)
+func (e *Evidence) isSettled(header RowHeader, state State) bool {
+	followed := e.streak.Tables[header.Table] != nil
+	return state == Delivered && followed && header.XID < e.assumed(header.Table)
 }
 
 // KnowsAllTopics reports whether the present topics have got all that was ever sent of a table. That is unknown after
 // a loss, and if the streak lacks transactions, such as those before an adopted slot. `walferry settle` hides both.
-func (b *Book) KnowsAllTopics(table string) bool {
-	t := b.streak.Tables[table]
-	hadLoss := len(b.lost) > 0 || len(b.streak.Lost) > 0
-	return t != nil && t.whole() && !hadLoss && b.streak.Assumed == 0
+func (e *Evidence) KnowsAllTopics(table string) bool {
+	t := e.streak.Tables[table]
+	hadLoss := len(e.lost) > 0 || len(e.streak.Lost) > 0
+	return t != nil && t.whole() && !hadLoss && e.streak.Assumed == 0
 }

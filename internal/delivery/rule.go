@@ -2,7 +2,7 @@ package delivery
 
 import "github.com/walferry/walferry/internal/proof/audit"
 
-// Facts are all that decides the Fate of a row. A Book collects them.
+// Facts are all that decides the PruneDecision of a row. Evidence collects them.
 type Facts struct {
 	// State is what the streak or polling's marks say about the row, together with the dead letters.
 	State State
@@ -40,51 +40,51 @@ type Facts struct {
 	// not read it.
 	Settled bool
 
-	// Evidence is true if a topic is compacted, and an event of the same key may still be published by a repair or a
-	// retry. LastValues needs this row to tell whether that event is outdated. A Book leaves the field false; the
+	// ForCompaction is true if a topic is compacted, and an event of the same key may still be published by a repair or a
+	// retry. LastValues needs this row to tell whether that event is outdated. Evidence leaves the field false; the
 	// command that deletes sets it.
-	Evidence bool
+	ForCompaction bool
 	// OtherReader is true if another walferry reads the table, and has not released the row. The command that deletes
 	// sets this field too.
 	OtherReader bool
 }
 
-// Fate says whether a row may be deleted, and else why not.
-type Fate uint8
+// PruneDecision says whether a row may be deleted, and else why not.
+type PruneDecision uint8
 
-// The fates of a row.
+// The prune decisions of a row.
 const (
-	Done         Fate = iota // nothing is left to do for it, so it may be deleted
-	IsLetter                 // it is an open dead letter
-	IsNotSent                // see Facts.NotSent
-	IsLeftOut                // see Facts.LeftOut and Facts.WasIgnored
-	IsInAlarm                // its period has unsent rows, or may have
-	IsNotPassed              // the bridge has not passed it
-	IsUnproven               // nothing proves that it was delivered
-	IsEvidence               // see Facts.Evidence
-	IsUnreleased             // see Facts.OtherReader
+	Done            PruneDecision = iota // nothing is left to do for it, so it may be deleted
+	IsLetter                             // it is an open dead letter
+	IsNotSent                            // see Facts.NotSent
+	IsLeftOut                            // see Facts.LeftOut and Facts.WasIgnored
+	IsInAlarm                            // its period has unsent rows, or may have
+	IsNotPassed                          // the bridge has not passed it
+	IsUnproven                           // nothing proves that it was delivered
+	IsForCompaction                      // see Facts.ForCompaction
+	IsUnreleased                         // see Facts.OtherReader
 
-	// Fates is the number of fates.
-	Fates
+	// PruneDecisions is the number of prune decisions.
+	PruneDecisions
 )
 
-// String returns the name of the fate in metrics and in JSON.
-func (f Fate) String() string {
-	return [Fates]string{
-		Done:         "done",
-		IsLetter:     "dead_letter",
-		IsNotSent:    "not_sent",
-		IsLeftOut:    "left_out",
-		IsInAlarm:    "alarm",
-		IsNotPassed:  "not_passed",
-		IsUnproven:   "unproven",
-		IsEvidence:   "evidence",
-		IsUnreleased: "other_reader",
+// String returns the name of the decision in metrics and in JSON.
+func (f PruneDecision) String() string {
+	return [PruneDecisions]string{
+		Done:            "done",
+		IsLetter:        "dead_letter",
+		IsNotSent:       "not_sent",
+		IsLeftOut:       "left_out",
+		IsInAlarm:       "alarm",
+		IsNotPassed:     "not_passed",
+		IsUnproven:      "unproven",
+		IsForCompaction: "evidence",
+		IsUnreleased:    "other_reader",
 	}[f]
 }
 
 // Decide is the rule of docs/adr/0019. The first case that applies decides.
-func Decide(f Facts) Fate {
+func Decide(f Facts) PruneDecision {
 	switch {
 	// These reasons keep a row whatever proves its delivery.
 	case f.State.Open():
@@ -107,8 +107,8 @@ func Decide(f Facts) Fate {
 		return IsUnproven
 
 	// The event needs nothing more, but its row may be needed for something else.
-	case f.Evidence:
-		return IsEvidence
+	case f.ForCompaction:
+		return IsForCompaction
 	case f.OtherReader:
 		return IsUnreleased
 	}
@@ -160,9 +160,9 @@ func (f Facts) MayBeMissing() bool {
 	return false
 }
 
-// Ruling says whether a command publishes a row if it does not find its record. It is small, so that it can wait on
+// RepairDecision says whether a command publishes a row if it does not find its record. It is small, so that it can wait on
 // disk while topics are read.
-type Ruling struct {
+type RepairDecision struct {
 	// State is what has become of the event, according to both proofs.
 	State State
 	// InDoubt is Facts.MayBeMissing: the row is published even if retention could explain why no record is found.
@@ -172,36 +172,36 @@ type Ruling struct {
 }
 
 // Given is State.Given, but a settled row stays delivered.
-func (r Ruling) Given(absent bool) State { return r.State.Given(absent && !r.Settled) }
+func (r RepairDecision) Given(absent bool) State { return r.State.Given(absent && !r.Settled) }
 
 // Publishes reports whether a row whose record was not found is published. absent is true if the topic would still have
 // the record, had the row been sent.
-func (r Ruling) Publishes(absent bool) bool { return r.InDoubt || r.Given(absent) == NeverSent }
+func (r RepairDecision) Publishes(absent bool) bool { return r.InDoubt || r.Given(absent) == NeverSent }
 
-// ForRepair returns the Ruling of a repair or a recovery.
-func (f Facts) ForRepair() Ruling {
+// ForRepair returns the RepairDecision of a repair or a recovery.
+func (f Facts) ForRepair() RepairDecision {
 	switch {
 	case !f.MayBeMissing():
 		return f.ForComparison()
 	case f.OtherRelay: // the totals refute its mark
-		return Ruling{State: Unknown, InDoubt: true}
+		return RepairDecision{State: Unknown, InDoubt: true}
 	}
-	return Ruling{State: f.State, InDoubt: true}
+	return RepairDecision{State: f.State, InDoubt: true}
 }
 
-// ForComparison returns the Ruling of `walferry reconcile`, for which a row is missing only if its record is certainly
+// ForComparison returns the RepairDecision of `walferry reconcile`, for which a row is missing only if its record is certainly
 // absent.
-func (f Facts) ForComparison() Ruling {
-	fate := Decide(f.withoutAlarm())
+func (f Facts) ForComparison() RepairDecision {
+	decision := Decide(f.withoutAlarm())
 	switch {
 	case f.State.Withheld():
-		return Ruling{State: f.State}
+		return RepairDecision{State: f.State}
 	case f.LeftOut, f.OtherRelay: // no record is expected
-		return Ruling{State: LeftOut}
-	case f.State == Unknown && fate == Done: // the totals prove what the streak cannot
-		return Ruling{State: Delivered, Settled: f.Settled}
+		return RepairDecision{State: LeftOut}
+	case f.State == Unknown && decision == Done: // the totals prove what the streak cannot
+		return RepairDecision{State: Delivered, Settled: f.Settled}
 	}
-	return Ruling{State: f.State, Settled: f.Settled}
+	return RepairDecision{State: f.State, Settled: f.Settled}
 }
 
 // OnlySettleReleases reports whether the row stays as left out until a person runs `walferry settle`. It disregards a

@@ -14,13 +14,13 @@ func byTotals(f Facts) bool {
 	return !f.MayBeLost && (f.Period == audit.Verified || f.Period == audit.Changed && !f.Attached)
 }
 
-func needed(f Facts) bool { return f.WasIgnored || f.Evidence || f.OtherReader }
+func needed(f Facts) bool { return f.WasIgnored || f.ForCompaction || f.OtherReader }
 
 // rule is the table of the manual. The first line that applies decides.
 var rule = []struct {
-	row     string
-	applies func(Facts) bool
-	fate    Fate
+	row      string
+	applies  func(Facts) bool
+	decision PruneDecision
 }{
 	{"It is an open dead letter, or parked.", func(f Facts) bool { return f.State == DeadLetter || f.State == Parked }, IsLetter},
 	{"Polling has not sent it: it is pending, held back, or of another status.", func(f Facts) bool { return f.NotSent }, IsNotSent},
@@ -43,7 +43,7 @@ var rule = []struct {
 		"The totals cannot tell, and the publication is `FOR ALL TABLES` on Postgres 19 or later.",
 		func(f Facts) bool { return !byTotals(f) && f.State == Delivered && f.MayBeExcluded }, IsUnproven,
 	},
-	{"A topic is compacted, and another row of its key stays.", func(f Facts) bool { return f.Evidence }, IsEvidence},
+	{"A topic is compacted, and another row of its key stays.", func(f Facts) bool { return f.ForCompaction }, IsForCompaction},
 	{"Another walferry reads the table, and has not released it.", func(f Facts) bool { return f.OtherReader }, IsUnreleased},
 	{"Otherwise, the streak or a mark proves its delivery.", func(Facts) bool { return true }, Done},
 }
@@ -98,7 +98,7 @@ var repairRule = []struct {
 
 func TestARepairFollowsTheRule(t *testing.T) {
 	allFacts(func(f Facts) {
-		if f.State == NeverSent { // only a Ruling has this state
+		if f.State == NeverSent { // only a RepairDecision has this state
 			return
 		}
 		got := never
@@ -142,8 +142,8 @@ func TestDecideFollowsTheRule(t *testing.T) {
 			if !line.applies(f) {
 				continue
 			}
-			if got := Decide(f); got != line.fate {
-				t.Fatalf("%+v: got %s, want %s: %s", f, got, line.fate, line.row)
+			if got := Decide(f); got != line.decision {
+				t.Fatalf("%+v: got %s, want %s: %s", f, got, line.decision, line.row)
 			}
 			return
 		}
@@ -157,8 +157,8 @@ func TestTheManualHasTheRule(t *testing.T) {
 	}
 	var table strings.Builder
 	for _, line := range rule {
-		result := fmt.Sprintf("stays: `%s`", line.fate)
-		if line.fate == Done {
+		result := fmt.Sprintf("stays: `%s`", line.decision)
+		if line.decision == Done {
 			result = "may be deleted"
 		}
 		fmt.Fprintf(&table, "| %s | %s |\n", line.row, result)
@@ -202,15 +202,15 @@ func TestOnlyACommandThatLeavesRowsOwes(t *testing.T) {
 
 // An earlier release has kept its totals when the dead letters moved, and has only begun the streak anew.
 func TestInheritedTotalsProveNothingBeforeTheStreak(t *testing.T) {
-	for restarts, want := range map[bool]Fate{false: IsUnproven, true: Done} {
+	for restarts, want := range map[bool]PruneDecision{false: IsUnproven, true: Done} {
 		s := &Streak{streakRecord: streakRecord{RestartsTotals: restarts, Tables: map[string]*tableStreak{"public.outbox": {XIDs: ranges{100}}}}}
 		s.inherit()
-		b := &Book{streak: s}
-		fateOf := func(xid uint64) Fate {
+		b := &Evidence{streak: s}
+		decisionFor := func(xid uint64) PruneDecision {
 			return Decide(b.factsOf(RowHeader{Table: "public.outbox", XID: xid}, Unknown, audit.Verified))
 		}
-		if got := fateOf(99); got != want || fateOf(100) != Done {
-			t.Errorf("restarts: %t: got %s before the streak and %s in it, want %s and done", restarts, got, fateOf(100), want)
+		if got := decisionFor(99); got != want || decisionFor(100) != Done {
+			t.Errorf("restarts: %t: got %s before the streak and %s in it, want %s and done", restarts, got, decisionFor(100), want)
 		}
 	}
 }

@@ -93,7 +93,7 @@ func (s *Settlement) Complete() bool { return !s.owesOthers(nil) }
 // StopAt limits the Settlement to the transactions before one that the bridge has yet to send.
 func (s *Settlement) StopAt(waiting uint64) { s.Checked = min(s.Checked, waiting) }
 
-// Save stores the Settlement. streak must be the Streak of the command's Book. Save fails if that Streak differs from
+// Save stores the Settlement. streak must be the Streak of the command's Evidence. Save fails if that Streak differs from
 // the stored one, because the Settlement would never count.
 func (s *Settlement) Save(ctx context.Context, db database.DB, streak *Streak) error {
 	store := db.Store

@@ -20,7 +20,7 @@ func TestASettlementNeverCoversWhatItOwes(t *testing.T) {
 			s.Owe("public.outbox", xid)
 		}
 		d.must(s.Save(t.Context(), d.DB, d.streak()))
-		b, exact := d.book(), len(owed) <= 256
+		b, exact := d.evidence(), len(owed) <= 256
 		for xid := range uint64(checked + 100) {
 			got := b.ByClass("public.outbox", table.ClassSkipped, xid) // only a settlement accounts for such a row
 			if want := xid < checked && !owed[xid]; got == Delivered && !want || exact && got != Delivered && want {
@@ -43,7 +43,7 @@ func TestRowsOwedUnderAnotherNameStayUnknown(t *testing.T) {
 		d := newDesk(t, "topic: t")
 		s := &Settlement{Version: version, Checked: 500, Owed: map[string]ranges{"public.before": owed}}
 		d.must(s.Save(t.Context(), d.DB, d.streak()))
-		if got := d.book().ByClass("public.outbox", table.ClassDelivered, 200); got != want {
+		if got := d.evidence().ByClass("public.outbox", table.ClassDelivered, 200); got != want {
 			t.Errorf("with %v owed: got %v, want %v", owed, got, want)
 		}
 	}

@@ -1,10 +1,10 @@
 package delivery
 
-// State is what has become of an event. The order of the values matters: Book.letters sorts by them, and must find an
+// State is what has become of an event. The order of the values matters: Evidence.letters sorts by them, and must find an
 // open dead letter before a closed one.
 type State uint8
 
-// The states of an event. LeftOut and Ignored need the content of a row. Without it, as in Book.FactsOfHeader, an
+// The states of an event. LeftOut and Ignored need the content of a row. Without it, as in Evidence.FactsOfHeader, an
 // ignored event is Delivered and a left-out event is Unknown. Other fields of Facts keep such rows.
 const (
 	Unknown    State = iota // nothing proves that it was delivered, or that it was not

@@ -108,7 +108,7 @@ type Streak struct {
 	// looking is held while the parts are compared with the catalog. It is taken before mu.
 	looking sync.Mutex
 
-	// mu guards the fields below. A Book reads them without mu, so nothing else may change the Streak of a Book.
+	// mu guards the fields below. Evidence reads them without mu, so nothing else may change the Streak that Evidence has.
 	mu sync.Mutex
 	streakRecord
 	// parts has each part as the catalog last showed it, by OID. The map is replaced and never changed, so a reader may

@@ -28,8 +28,8 @@ func stored() state.Values {
 	}
 }
 
-func bookOf(s *Streak, d doubts) *Book {
-	b := &Book{streak: s, letters: spill.NewTable(len(Digest{})+5, len(Digest{})), shapes: map[string][][]byte{}, doubts: map[string]*doubts{}}
+func evidenceOf(s *Streak, d doubts) *Evidence {
+	b := &Evidence{streak: s, letters: spill.NewTable(len(Digest{})+5, len(Digest{})), shapes: map[string][][]byte{}, doubts: map[string]*doubts{}}
 	if d.parts == nil {
 		d.parts = map[uint32]part{1: {}}
 	}
@@ -40,7 +40,7 @@ func bookOf(s *Streak, d doubts) *Book {
 }
 
 // states returns the first letters of the states of the transactions 50, 200, 400 and 600.
-func states(b *Book) (letters string) {
+func states(b *Evidence) (letters string) {
 	for _, xid := range []uint64{50, 200, 400, 600} {
 		letters += b.byXID("public.outbox", 1, xid).String()[:1]
 	}
@@ -100,7 +100,7 @@ func TestWhatAStreakProves(t *testing.T) {
 		if c.then != nil {
 			c.then(s)
 		}
-		if got := states(bookOf(s, c.doubts)); got != c.want {
+		if got := states(evidenceOf(s, c.doubts)); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 	}
@@ -117,11 +117,11 @@ func FuzzStreak(f *testing.F) {
 		values["shop/s/streak/1"], values["shop/s/settled/1"] = streak, settled
 		s := Load(db, values)
 		s.SystemID, s.Timeline = "7", 1
-		want := states(bookOf(s, doubts{}))
+		want := states(evidenceOf(s, doubts{}))
 		c, _ := checkpoint.Parse(values["shop/s"])
 		maps.Copy(values, s.Beside(c))
 		values["shop/s"], _ = json.Marshal(c)
-		if got := states(bookOf(Load(db, values), doubts{})); got != want {
+		if got := states(evidenceOf(Load(db, values), doubts{})); got != want {
 			t.Errorf("%s, and %s after it was written", want, got)
 		}
 		if len(streak) > 0 && !json.Valid(streak) && !bytes.Equal(values[state.AsideKey(streak).Of("shop/s")], streak) {

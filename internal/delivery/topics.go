@@ -248,11 +248,11 @@ func DeletedTopics(ctx context.Context, db database.DB, values state.Values) ([]
 
 // HandOver passes on what b knows of topics to db, which continues with another checkpoint. s must owe each row that b
 // does not prove. HandOver completes s, and returns the values to store for db.
-func (b *Book) HandOver(db database.DB, s *Settlement) state.Values {
-	s.Lost = slices.Concat(b.streak.Lost, b.lost)
-	s.Assumed = b.streak.Assumed
+func (e *Evidence) HandOver(db database.DB, s *Settlement) state.Values {
+	s.Lost = slices.Concat(e.streak.Lost, e.lost)
+	s.Assumed = e.streak.Assumed
 	values := state.Values{}
-	for _, t := range b.topics {
+	for _, t := range e.topics {
 		key, value := topicNote(db.CheckpointKey(), t, "")
 		values[key] = value
 	}

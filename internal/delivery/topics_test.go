@@ -56,7 +56,7 @@ func (d *desk) streak() *Streak {
 	return StreakOf(d.DB, source.Proof{Values: d.values(), Rows: rows})
 }
 
-func (d *desk) book() *Book {
+func (d *desk) evidence() *Evidence {
 	b, err := Open(d.t.Context(), d.DB, d.streak())
 	d.must(err)
 	d.t.Cleanup(b.Close)
@@ -111,7 +111,7 @@ func TestAnAcknowledgementCountsOnlyWhileItsTopicExists(t *testing.T) {
 		for _, step := range c.steps {
 			step(d)
 		}
-		b := d.book()
+		b := d.evidence()
 		deleted, err := DeletedTopics(t.Context(), d.DB, d.values())
 		d.must(err)
 		got, why := b.ByClass("public.outbox", table.ClassDelivered, 400), b.WhyLost()
@@ -139,7 +139,7 @@ func TestTopicsAreHandedOverToAnotherCheckpoint(t *testing.T) {
 	d.topics.IDs[gone.Name] = broker.Deleted
 	next, s := d.DB, &Settlement{}
 	next.Database.Slot = "next"
-	values := d.book().HandOver(next, s)
+	values := d.evidence().HandOver(next, s)
 	if got := notedTopics(next.CheckpointKey(), values); !slices.Equal(got, []broker.Identity{orders}) || !slices.Equal(s.Lost, []broker.Identity{gone}) {
 		t.Errorf("got the notes %v under %q, and the lost topics %v; want %v and %v", got, slices.Collect(maps.Keys(values)), s.Lost, orders, gone)
 	}

@@ -51,9 +51,9 @@ const busySQL = `/* walferry:busy */ select array(select pid from pg_catalog.pg_
 // AwaitUpdates makes sure that no state rests on statistics that are not complete yet. Call it after taking the
 // snapshot of the rows, and before deleting or settling any. It waits only if a table has unknown rows or a topic is
 // lost, and reports whether more rows are unknown afterwards.
-func (b *Book) AwaitUpdates(ctx context.Context, db database.DB, say func(string)) (changed bool, err error) {
-	before := b.partsRelyingOnCounts()
-	unchanged := b.loss.partsRelyingOnCounts()
+func (e *Evidence) AwaitUpdates(ctx context.Context, db database.DB, say func(string)) (changed bool, err error) {
+	before := e.partsRelyingOnCounts()
+	unchanged := e.loss.partsRelyingOnCounts()
 	if len(before)+len(unchanged) == 0 {
 		return false, nil
 	}
@@ -63,7 +63,7 @@ func (b *Book) AwaitUpdates(ctx context.Context, db database.DB, say func(string
 		if err != nil {
 			return fmt.Errorf("find out whether Postgres has counted all updates: %w", err)
 		}
-		if err := b.inspect(ctx, conn); err != nil || len(busy) == 0 {
+		if err := e.inspect(ctx, conn); err != nil || len(busy) == 0 {
 			return err
 		}
 		effect := "no new row of a table that has unknown rows counts as delivered"
@@ -71,17 +71,17 @@ func (b *Book) AwaitUpdates(ctx context.Context, db database.DB, say func(string
 			effect = "the rows of a deleted topic cannot be told from others, so fewer rows may be in doubt if you wait"
 		}
 		say(fmt.Sprintf("process %d stays in a transaction, so Postgres may not have counted its updates. Until it ends, %s", busy[0], effect))
-		b.distrustCounts()
+		e.distrustCounts()
 		return nil
 	})
-	return !maps.Equal(before, b.partsRelyingOnCounts()) || !maps.Equal(unchanged, b.loss.partsRelyingOnCounts()), err
+	return !maps.Equal(before, e.partsRelyingOnCounts()) || !maps.Equal(unchanged, e.loss.partsRelyingOnCounts()), err
 }
 
 // partsRelyingOnCounts returns the parts, by OID, whose rows count as delivered only because no update was counted.
-func (b *Book) partsRelyingOnCounts() map[uint32]part {
+func (e *Evidence) partsRelyingOnCounts() map[uint32]part {
 	parts := map[uint32]part{}
-	for name, d := range b.doubts {
-		t := b.streak.Tables[name]
+	for name, d := range e.doubts {
+		t := e.streak.Tables[name]
 		for oid, p := range d.parts {
 			if !p.Updated && p.mayHaveOlderUnsent(t) {
 				parts[oid] = p
@@ -91,12 +91,12 @@ func (b *Book) partsRelyingOnCounts() map[uint32]part {
 	return parts
 }
 
-// distrustCounts treats each part as updated. That affects only this Book, and is not stored.
-func (b *Book) distrustCounts() {
-	if b.loss != nil {
-		b.loss.parts = nil
+// distrustCounts treats each part as updated. That affects only this Evidence, and is not stored.
+func (e *Evidence) distrustCounts() {
+	if e.loss != nil {
+		e.loss.parts = nil
 	}
-	for _, d := range b.doubts {
+	for _, d := range e.doubts {
 		for oid, p := range d.parts {
 			p.Updated = true
 			d.parts[oid] = p

@@ -34,12 +34,12 @@ func (t *tableStreak) lacks(xid uint64) bool {
 	return outside(xid) || t.mayHaveWrapped(xid, outside)
 }
 
-// WhyWrapped explains a table for which Book.DoubtsNewRows is true.
+// WhyWrapped explains a table for which Evidence.DoubtsNewRows is true.
 const WhyWrapped = "Until then its new rows stay too, because after a wraparound of transaction IDs they cannot be told from older ones. " +
 	"With `audit: true`, the rows of future tables are released without repeats"
 
 // DoubtsNewRows reports whether the rows that the bridge sends of a table now are Unknown only because of a wraparound.
-func (b *Book) DoubtsNewRows(table string) bool {
-	t := b.streak.Tables[table]
-	return t != nil && t.XIDs.has(b.streak.Reached) && t.lacks(b.streak.Reached)
+func (e *Evidence) DoubtsNewRows(table string) bool {
+	t := e.streak.Tables[table]
+	return t != nil && t.XIDs.has(e.streak.Reached) && t.lacks(e.streak.Reached)
 }

@@ -22,7 +22,7 @@ func TestAGapIsDoubtedInLaterEpochs(t *testing.T) {
 		"checked after it wrapped":  {xid: gap + xidsPerEpoch, checked: gap + xidsPerEpoch + 1, want: Delivered},
 	} {
 		tables := map[string]*tableStreak{name: {XIDs: ranges{0, gap, gap + 1}, Checked: c.checked}}
-		b := &Book{
+		b := &Evidence{
 			streak: &Streak{streakRecord: streakRecord{Reached: forever, Tables: tables}},
 			doubts: map[string]*doubts{name: {parts: map[uint32]part{1: {}}}},
 		}

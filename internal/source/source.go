@@ -78,10 +78,10 @@ type ForeignError struct{ Reason string }
 
 func (e *ForeignError) Error() string { return e.Reason }
 
-// Hold is one tenure of a source. If a client takes the source again, that is another Hold.
+// Hold is one period in which a client has a source. If a client takes the source again, that is another Hold.
 type Hold struct {
 	Holder string // describes the client
-	Turn   string // tells its tenures apart
+	Turn   string // tells its Holds apart
 }
 
 // Moment is a point in the life of a database.

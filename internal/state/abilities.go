@@ -63,12 +63,12 @@ func ReadAgain(ctx context.Context, s Store) (Values, error) {
 	return s.Read(ctx)
 }
 
-// Pulser is implemented by Notes that can show without a write that their user lives.
-type Pulser interface {
-	// Pulse shows that the writer of a key lives now. Each Pulser is for one key.
-	Pulse(ctx context.Context, key string) error
-	// Pulses returns the time of the last pulse of each key, by the caller's clock. It is zero if that Pulser has no connection.
-	Pulses(ctx context.Context, keys []string) (map[string]time.Time, error)
+// Heartbeater is implemented by Notes that can show without a write that their user lives.
+type Heartbeater interface {
+	// Heartbeat shows that the writer of a key lives now. Each Heartbeater is for one key.
+	Heartbeat(ctx context.Context, key string) error
+	// Heartbeats returns the time of the last heartbeat of each key, by the caller's clock. It is zero if that Heartbeater has no connection.
+	Heartbeats(ctx context.Context, keys []string) (map[string]time.Time, error)
 }
 
 // Copied is a Store that a restore of the database may take back too. It keeps a copy of the checkpoint elsewhere.

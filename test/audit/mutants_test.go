@@ -17,8 +17,8 @@ import (
 
 // edits take out what protects rows apart from the audit. They also plant bugs that drop one event in a million, which the variable DROP chooses from.
 var edits = []struct{ file, old, new string }{
-	{"internal/delivery/book.go", "t.mayHaveWrapped(xid, wasUnknown) {\n\t\treturn Unknown", "t.mayHaveWrapped(xid, wasUnknown) || true {\n\t\treturn Delivered"},
-	{"internal/delivery/polled.go", "case t == nil, b.lossDetected, t.lacks(xid):", "case t == nil:"},
+	{"internal/delivery/evidence.go", "t.mayHaveWrapped(xid, wasUnknown) {\n\t\treturn Unknown", "t.mayHaveWrapped(xid, wasUnknown) || true {\n\t\treturn Delivered"},
+	{"internal/delivery/polled.go", "case t == nil, e.lossDetected, t.lacks(xid):", "case t == nil:"},
 	{"internal/delivery/updates.go", "\twait.For(ctx, reportDelay)\n", ""},
 	{"internal/impl/source/poll/poll.go", "return reading + settings + table.Lock(", "return reading + settings\n\treturn table.Lock("},
 	{"internal/impl/source/poll/rows.go", "if p.Parts == nil || !t.partitioned() {", "if true {"},

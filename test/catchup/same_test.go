@@ -14,8 +14,8 @@ import (
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
-// writeAcrossBorders writes what must not depend on where a range begins. A range is about 128 KiB.
-func (l *lab) writeAcrossBorders(round int) {
+// writeAcrossBoundaries writes what must not depend on where a range begins. A range is about 128 KiB.
+func (l *lab) writeAcrossBoundaries(round int) {
 	on := func(conn *pgx.Conn, sql string) {
 		l.T.Helper()
 		_, err := conn.Exec(l.T.Context(), sql)
@@ -44,7 +44,7 @@ func TestTheRecordsAreThoseOfTheStream(t *testing.T) {
 			l := newLab(t, version, nil, small+", catch_up_readers: 3", toFile)
 			from := l.end()
 			for round := range 8 {
-				l.writeAcrossBorders(round)
+				l.writeAcrossBoundaries(round)
 			}
 			l.write(4)
 			backlog, _ := strconv.ParseFloat(l.Query("SELECT pg_current_wal_lsn() - $1", from), 64)

@@ -115,7 +115,7 @@ func TestUpgradeOfOtherSourcesAndStores(t *testing.T) {
 		d.publish(today, "z4")
 		if d.source != "" {
 			d.ok(old, "switch-to-wal")
-			d.ok(today, "switch-to-wal") // it reads the border, and finds nothing left to do
+			d.ok(today, "switch-to-wal") // it reads the cutover, and finds nothing left to do
 			d.source = switchedYAML
 		}
 		d.publish(today, "z5")

@@ -10,8 +10,8 @@ var ofCatchUp = []mutant{
 		says:    "after the end of a leg",
 	},
 	{
-		name:    "border-as-position",
-		repeats: "the border of a range is confirmed, which may lie inside of a commit record: ours",
+		name:    "boundary-as-position",
+		repeats: "the boundary of a range is confirmed, which may lie inside of a commit record: ours",
 		edits:   []edit{{"internal/impl/source/catchup/reader.go", "r.end = at.confirmed", "r.end = min(at.confirmed, to)"}},
 		checker: checker{"./test/sim", "TestSimulation"},
 		says:    "where no record begins or ends",

@@ -105,7 +105,7 @@ var ofLoss = []mutant{
 	{
 		name:    "loss-totals-release",
 		repeats: "the totals release a row of a deleted topic",
-		edits:   []edit{{"internal/delivery/facts.go", " || b.loss.mayHave(header, period == audit.Verified)", ""}},
+		edits:   []edit{{"internal/delivery/facts.go", " || e.loss.mayHave(header, period == audit.Verified)", ""}},
 		checker: lossChecker,
 		says:    "verified, of the deleted topic",
 	},

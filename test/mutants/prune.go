@@ -29,7 +29,7 @@ var ofPrune = []mutant{
 	{
 		name:    "prune-drops-by-age",
 		repeats: "a partition is dropped with rows that must stay",
-		edits:   []edit{{prune + "partition.go", "removable = removable && fate == delivery.Done", "removable = fate == delivery.Done"}},
+		edits:   []edit{{prune + "partition.go", "removable = removable && decision == delivery.Done", "removable = decision == delivery.Done"}},
 		checker: bySlotsModel,
 		says:    "is deleted, and",
 	},
@@ -50,7 +50,7 @@ var ofPrune = []mutant{
 	{
 		name:    "prune-deletes-evidence",
 		repeats: "on a compacted topic, the rows are deleted which show that an unsettled event is superseded",
-		edits:   []edit{{delivery + "rule.go", "case f.Evidence:", "case false:"}},
+		edits:   []edit{{delivery + "rule.go", "case f.ForCompaction:", "case false:"}},
 		checker: byPollingsModel,
 		says:    "another row of its key is not settled",
 	},
@@ -78,7 +78,7 @@ var ofPrune = []mutant{
 	{
 		name:    "proof-ignores-expiry",
 		repeats: "the row of a dead letter looks delivered once the letter has expired",
-		edits:   []edit{{delivery + "book.go", "= expired != b.streak.Expired", "= expired < 0"}},
+		edits:   []edit{{delivery + "evidence.go", "= expired != e.streak.Expired", "= expired < 0"}},
 		checker: checker{"./internal/delivery", "TestAnAcknowledgementCountsOnlyWhileItsTopicExists"},
 		says:    "a dead letter has expired",
 	},

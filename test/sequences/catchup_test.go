@@ -31,7 +31,7 @@ func backlog(w *world, s step) {
 		}
 		w.db.transaction(func() {
 			w.db.insert(w.db.tables[(s.pick+i)%len(w.db.tables)], s.rows[i:i+1], false)
-			pad() // so that a border may lie between a row and its commit
+			pad() // so that a boundary may lie between a row and its commit
 		})
 	}
 	w.bridge.start()

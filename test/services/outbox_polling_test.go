@@ -50,7 +50,7 @@ func TestOutboxWithPolling(t *testing.T) {
 			must(w.Write(t.Context(), tx, event(`"one"`)))
 			return w.Write(t.Context(), tx, event(`"two"`), event(`"three"`))
 		}))
-		border, err := switchover.Run(t.Context(), switchover.Options{DB: wiring.Open(o), Publication: "walferry", Timeout: time.Minute, Say: quiet})
+		cutover, err := switchover.Run(t.Context(), switchover.Options{DB: wiring.Open(o), Publication: "walferry", Timeout: time.Minute, Say: quiet})
 		must(err)
 		published, err := os.ReadFile(events)
 		must(err)
@@ -58,7 +58,7 @@ func TestOutboxWithPolling(t *testing.T) {
 			t.Errorf("got %s, want one, two and three", published)
 		}
 		checks(t, w, dsn)
-		db.exec("SELECT pg_drop_replication_slot($1)", border.Slot)
+		db.exec("SELECT pg_drop_replication_slot($1)", cutover.Slot)
 		checks(t, w, dsn, "polling has ended, and this database has no replication slot")
 	})
 }

@@ -20,8 +20,8 @@ type catchUp struct {
 	late          time.Duration // when the first process starts
 }
 
-// border is what the ends of ranges are multiples of.
-const border = 64 << 10
+// boundary is what the ends of ranges are multiples of.
+const boundary = 64 << 10
 
 // newCatchUp turns the catch-up on for a third of the seeds.
 func newCatchUp(r *rand.Rand) catchUp {
@@ -53,7 +53,7 @@ func (w *world) copies() *walsender.Copies {
 	return &walsender.Copies{Slots: c.slots, TempLimit: c.tempLimit, OnRange: w.decoded}
 }
 
-// pad writes WAL without events. Half of the time it stops just before a border, which then cuts through the next transactions.
+// pad writes WAL without events. Half of the time it stops just before a boundary, which then cuts through the next transactions.
 func (h *history) pad(r *rand.Rand) {
 	c, pg := h.world.profile.catchUp, h.world.pg
 	if c.readers == 0 {
@@ -62,12 +62,12 @@ func (h *history) pad(r *rand.Rand) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for end := pg.WALEnd() + lsn(r.IntN(2*c.padding)); pg.WALEnd() < end; {
-		h.places[pg.AdvanceWAL(r.IntN(border/2))] = true
+		h.places[pg.AdvanceWAL(r.IntN(boundary/2))] = true
 		if r.IntN(c.restartPoints) == 0 {
 			h.places[pg.LogRestartPoint()] = true
 		}
 	}
-	if gap := border - int(pg.WALEnd()%border) - 8*r.IntN(64); gap > 0 && r.IntN(2) == 0 {
+	if gap := boundary - int(pg.WALEnd()%boundary) - 8*r.IntN(64); gap > 0 && r.IntN(2) == 0 {
 		h.places[pg.AdvanceWAL(gap)] = true
 	}
 }
@@ -75,8 +75,8 @@ func (h *history) pad(r *rand.Rand) {
 // decoded is told of each range before its reader gets it. From then on, the reader's session may confirm its end.
 // It returns false to let the reader fail instead.
 func (w *world) decoded(application string, end lsn) bool {
-	<-time.After(w.profile.catchUp.decoding * time.Duration(1+end/border%3)) // so that readers overtake each other
-	if n := lsn(w.profile.catchUp.failing); n > 0 && end/border%n == 0 && !w.readersHealed.Load() {
+	<-time.After(w.profile.catchUp.decoding * time.Duration(1+end/boundary%3)) // so that readers overtake each other
+	if n := lsn(w.profile.catchUp.failing); n > 0 && end/boundary%n == 0 && !w.readersHealed.Load() {
 		return false
 	}
 	w.history.mu.Lock()

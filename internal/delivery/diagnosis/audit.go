@@ -15,7 +15,7 @@ import (
 )
 
 // checkAudit reports the latest audit, which may be nil, the old rows that remain, and what keeps the bridge from
-// auditing and pruning. ended is the result of checkBook: a repair may be newer than the last attempt to prune.
+// auditing and pruning. ended is the result of checkEvidence: a repair may be newer than the last attempt to prune.
 func (d *Database) checkAudit(ctx context.Context, r *audit.Report, ended map[string]bool) error {
 	const name = "audit"
 	switch {

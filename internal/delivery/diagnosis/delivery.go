@@ -46,7 +46,7 @@ func (d *Database) CheckDelivery(ctx context.Context, held bool, name string) er
 	if err != nil {
 		return err
 	}
-	ended := d.checkBook(ctx, report)
+	ended := d.checkEvidence(ctx, report)
 	if err := d.checkAudit(ctx, report, ended); err != nil {
 		return err
 	}
@@ -65,40 +65,40 @@ func (d *Database) checkGaps(ctx context.Context) error {
 	return err
 }
 
-// checkBook reports dead letters, and the rows that are left out, were ignored or are unproven. report is the latest
-// audit, or nil. The result is true for the name of each delivery.Fate that no row can have now.
-func (d *Database) checkBook(ctx context.Context, report *audit.Report) (ended map[string]bool) {
+// checkEvidence reports dead letters, and the rows that are left out, were ignored or are unproven. report is the latest
+// audit, or nil. The result is true for the name of each delivery.PruneDecision that no row can have now.
+func (d *Database) checkEvidence(ctx context.Context, report *audit.Report) (ended map[string]bool) {
 	const name, why = "dead letters", "consumers do not have these events"
-	book, err := delivery.Open(ctx, d.DB, nil)
+	evidence, err := delivery.Open(ctx, d.DB, nil)
 	if err != nil {
 		d.Add(finding.Note, name, "unknown: "+err.Error(), "there may be events that consumers do not have")
 		return ended
 	}
-	defer book.Close()
+	defer evidence.Close()
 	ended = map[string]bool{
-		delivery.IsLetter.String():  book.Open == 0,
+		delivery.IsLetter.String():  evidence.Open == 0,
 		delivery.IsInAlarm.String(): report != nil && !report.Alarming() && len(report.Suspected) == 0,
-		delivery.IsLeftOut.String(): !book.LeftOutRows.Holds() && book.Former == nil && !d.DB.ReadsTables,
+		delivery.IsLeftOut.String(): !evidence.LeftOutRows.Holds() && evidence.Former == nil && !d.DB.ReadsTables,
 	}
-	if book.Open == 0 {
+	if evidence.Open == 0 {
 		d.OK(name, "none is open")
 	} else {
-		d.Add(finding.Warning, name, plural.Sprintf("%d {is|are} open, and %d {key is|keys are} parked", book.Open, len(book.Keys)), why,
+		d.Add(finding.Warning, name, plural.Sprintf("%d {is|are} open, and %d {key is|keys are} parked", evidence.Open, len(evidence.Keys)), why,
 			"walferry dlq list", "correct their cause, and then:", "walferry dlq retry")
 	}
-	if err := book.LeftOutRows.CheckSettled(); err != nil {
+	if err := evidence.LeftOutRows.CheckSettled(); err != nil {
 		d.Take(finding.List{{Status: finding.Note, Name: "left-out rows", Why: "`walferry prune` keeps them", Err: err}})
 	}
-	d.checkIgnored(ctx, book.Former)
-	ended[delivery.IsUnproven.String()] = d.checkProof(book, report)
+	d.checkIgnored(ctx, evidence.Former)
+	ended[delivery.IsUnproven.String()] = d.checkProof(evidence, report)
 	return ended
 }
 
-// checkProof reports the tables with rows whose delivery neither the book nor the latest audit proves. report may be
+// checkProof reports the tables with rows whose delivery neither the evidence nor the latest audit proves. report may be
 // nil. It returns true if there is no such table.
-func (d *Database) checkProof(book *delivery.Book, report *audit.Report) (allProven bool) {
-	if why := book.WhyLost(); why != "" {
-		d.Add(finding.Warning, "delivery", why, "consumers may not have these events, and `walferry prune` keeps "+book.WhichLost(), book.HowToSettle())
+func (d *Database) checkProof(evidence *delivery.Evidence, report *audit.Report) (allProven bool) {
+	if why := evidence.WhyLost(); why != "" {
+		d.Add(finding.Warning, "delivery", why, "consumers may not have these events, and `walferry prune` keeps "+evidence.WhichLost(), evidence.HowToSettle())
 		return false
 	}
 	var unproven, added, excludable []string
@@ -107,12 +107,12 @@ func (d *Database) checkProof(book *delivery.Book, report *audit.Report) (allPro
 		period = audit.Verified
 	}
 	for _, t := range d.DB.Database.Outbox {
-		if book.Excludable(t.Table) {
+		if evidence.Excludable(t.Table) {
 			excludable = append(excludable, t.Table)
 		}
-		if parts := book.Added(t.Table); len(parts) > 0 { // that may be newer than the audit
+		if parts := evidence.Added(t.Table); len(parts) > 0 { // that may be newer than the audit
 			added = append(added, parts...)
-		} else if book.WorstFacts(t.Table, period).MayBeMissing() {
+		} else if evidence.WorstFacts(t.Table, period).MayBeMissing() {
 			unproven = append(unproven, t.Table)
 		}
 	}
@@ -132,11 +132,11 @@ func (d *Database) checkProof(book *delivery.Book, report *audit.Report) (allPro
 		d.Add(finding.Warning, "delivery", running.Lost, "consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle)
 		return false
 	}
-	if book.LeftOutRows.Holds() { // the note about those rows has the advice
+	if evidence.LeftOutRows.Holds() { // the note about those rows has the advice
 		return false
 	}
 	causes := "an upgrade, a gap or the publication"
-	if book.Class(unproven[0]) != "" {
+	if evidence.Class(unproven[0]) != "" {
 		causes = "an upgrade, a gap or a change of the trigger or the partitions"
 	}
 	d.Add(finding.Note, "delivery", "unknown for rows from before "+causes+" of "+finding.Some(unproven),

@@ -34,11 +34,11 @@ func (s *Session) LoadPoison(ctx context.Context, systemID string, resumed repli
 	}
 	if s.DB.Database.ParksKeys() {
 		passed := func(l *state.Letter) bool { return delivery.Passed(l, systemID, resumed) }
-		census, err := delivery.Count(ctx, s.DB, passed)
+		counts, err := delivery.Count(ctx, s.DB, passed)
 		if err != nil {
 			return err
 		}
-		s.Parked = census.Keys
+		s.Parked = counts.Keys
 	}
 	s.suspects = s.topics.TakeSuspects()
 	var passed map[string][]byte

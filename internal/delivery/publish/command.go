@@ -36,9 +36,9 @@ type Options struct {
 	Server replication.Server
 	Late   bool // the rows may be older than what the bridge has passed
 	// Open opens the sink. It is called again if a topic has changed.
-	Open func(context.Context) (sink.Sink, error)
-	Book *delivery.Book // if not nil, what it withholds is left out
-	// Doubted says that some rows were not sent although the Book takes them for delivered.
+	Open     func(context.Context) (sink.Sink, error)
+	Evidence *delivery.Evidence // if not nil, what it withholds is left out
+	// Doubted says that some rows were not sent although the Evidence takes them for delivered.
 	Doubted bool
 	// BeforeFirst, if not nil, is called before the first event or dead letter is sent.
 	BeforeFirst func(context.Context)
@@ -118,8 +118,8 @@ func FoundLate(at event.Position) (run uint64, late bool) {
 // Event publishes an event from the WAL. See Publisher.Publish.
 func (c *Command) Event(ctx context.Context, ev *decode.Event, at time.Time, broken error) (_ delivery.State, err error) {
 	it := Item{Event: ev, At: at, Broken: broken}
-	if c.out.Book != nil {
-		if it.Known, err = c.out.Book.Event(ev); err != nil {
+	if c.out.Evidence != nil {
+		if it.Known, err = c.out.Evidence.Event(ev); err != nil {
 			return it.Known, err
 		}
 	}
@@ -133,12 +133,12 @@ func (c *Command) Row(ctx context.Context, row *table.Row, broken *table.RowErro
 	if broken != nil {
 		it.Broken = broken
 	}
-	if c.out.Book != nil {
-		if it.Known, err = c.out.Book.Row(row); err != nil {
+	if c.out.Evidence != nil {
+		if it.Known, err = c.out.Evidence.Row(row); err != nil {
 			return it.Known, err
 		}
 	}
-	if it.Known == delivery.Delivered && (c.out.Doubted || c.out.Book.Former.Pattern(row) != "") {
+	if it.Known == delivery.Delivered && (c.out.Doubted || c.out.Evidence.Former.Pattern(row) != "") {
 		it.Known = delivery.Unknown
 	}
 	if it.Known == delivery.LeftOut { // only a replay gets here with such a row, and it repeats what consumers have

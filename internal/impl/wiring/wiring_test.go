@@ -74,12 +74,12 @@ func TestOptionsAndSettingsHaveTheSameFields(t *testing.T) {
 		ExactlyOnce: true, AcceptGap: true, AdoptSlot: true, IgnoresPause: true, Offline: true, Admin: &pgx.ConnConfig{}, Dial: new(net.Dialer).DialContext,
 		DialPostgres: new(net.Dialer).DialContext, Traits: source.Traits{Pooled: true, ReadsTables: true}, Resolved: 1,
 		File: &config.Config{}, Entries: []config.Database{{Name: "partner"}}, MissingOrder: map[string]bool{"public.outbox": true},
-		Asides: database.Asides{Detail: func(string) {}}, Matches: map[string]table.Match{"a.outbox": {OID: 1}},
+		Reporter: database.Reporter{Detail: func(string) {}}, Matches: map[string]table.Match{"a.outbox": {OID: 1}},
 	}
 	before, after := reflect.ValueOf(want), reflect.ValueOf(OptionsOf(want).settings())
 	for i := range before.NumField() {
 		name, given, got := before.Type().Field(i).Name, before.Field(i), after.Field(i)
-		hasFuncs := given.Kind() == reflect.Func || name == "Asides"
+		hasFuncs := given.Kind() == reflect.Func || name == "Reporter"
 		switch {
 		case given.IsZero():
 			t.Errorf("this test does not set %s", name)

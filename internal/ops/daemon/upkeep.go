@@ -227,8 +227,8 @@ func (g pruneGauges) show(database string, result *monitor.Pruned) {
 	for _, rows := range result.Remaining().Reasons {
 		kept[rows.Reason] = rows.Rows
 	}
-	for fate := delivery.Done + 1; fate < delivery.Fates; fate++ {
-		g.kept.WithLabelValues(database, fate.String()).Set(float64(kept[fate.String()]))
+	for decision := delivery.Done + 1; decision < delivery.PruneDecisions; decision++ {
+		g.kept.WithLabelValues(database, decision.String()).Set(float64(kept[decision.String()]))
 	}
 	g.kept.WithLabelValues(database, prune.NotDeleted).Set(float64(kept[prune.NotDeleted]))
 }

@@ -37,9 +37,9 @@ type row struct {
 func (r *run) readRows(ctx context.Context) error {
 	o := r.DB
 	o.Database.Audit = survey.Audited(o, r.values)
-	book, proof := r.openBook(ctx)
-	if book != nil {
-		defer book.Close()
+	evidence, proof := r.openEvidence(ctx)
+	if evidence != nil {
+		defer evidence.Close()
 	}
 	snapshot, err := o.OpenTables(ctx)
 	if err != nil {
@@ -52,7 +52,7 @@ func (r *run) readRows(ctx context.Context) error {
 		r.note("a table cannot be read", err)
 	}
 	var queries []table.Query
-	for _, q := range book.Classify(o.FitQueries()) {
+	for _, q := range evidence.Classify(o.FitQueries()) {
 		q, possible, err := r.narrow(ctx, snapshot, q)
 		switch {
 		case errors.Is(err, table.ErrForbidden):
@@ -88,8 +88,8 @@ func (r *run) readRows(ctx context.Context) error {
 			e.state = delivery.Ignored
 			e.Topic, _ = router.Topic(&t.Event) // it may have no legal name
 		}
-		if book != nil {
-			err = r.weigh(ctx, book, t, e)
+		if evidence != nil {
+			err = r.weigh(ctx, evidence, t, e)
 		}
 		if err == nil && e.state == delivery.HeldBack {
 			e.state, err = r.heldOrWaiting(ctx, proof.Rows.Tables[t.Table()], t)
@@ -99,22 +99,22 @@ func (r *run) readRows(ctx context.Context) error {
 }
 
 // weigh sets the state of a row's event by delivery.Decide. It compares the row's period with its totals only if that may end a doubt.
-func (r *run) weigh(ctx context.Context, book *delivery.Book, t *table.Row, e *Event) (err error) {
-	if e.state, err = book.Row(t); err != nil {
+func (r *run) weigh(ctx context.Context, evidence *delivery.Evidence, t *table.Row, e *Event) (err error) {
+	if e.state, err = evidence.Row(t); err != nil {
 		return err
 	}
-	facts, err := book.Facts(t, delivery.Findings{Totals: survey.Stored(r.resolved, r.values).PeriodStates})
+	facts, err := evidence.Facts(t, delivery.Findings{Totals: survey.Stored(r.resolved, r.values).PeriodStates})
 	onlySameID := facts.LeftOut && e.state == delivery.Delivered // as a row that is left out
 	inDoubt := delivery.Decide(facts) == delivery.IsUnproven || onlySameID
 	totalsMayTell := r.Database.Audit && !facts.MayBeLost
 	if err == nil && inDoubt && totalsMayTell {
-		facts, err = book.Facts(t, delivery.Findings{Totals: r.compare(ctx, t)})
+		facts, err = evidence.Facts(t, delivery.Findings{Totals: r.compare(ctx, t)})
 	}
-	switch fate := delivery.Decide(facts); {
-	case fate == delivery.IsInAlarm && facts.MayBeMissing():
+	switch decision := delivery.Decide(facts); {
+	case decision == delivery.IsInAlarm && facts.MayBeMissing():
 		e.state = delivery.Unknown
 		e.inAlarm = true
-	case fate == delivery.IsUnproven && e.state == delivery.Delivered:
+	case decision == delivery.IsUnproven && e.state == delivery.Delivered:
 		e.state = delivery.Unknown
 		e.excludable = true
 	case facts.LeftOut && e.state == delivery.Delivered: // a settlement covers the transaction that has updated it
@@ -122,7 +122,7 @@ func (r *run) weigh(ctx context.Context, book *delivery.Book, t *table.Row, e *E
 	case e.state != delivery.Unknown:
 	case facts.OnlySettleReleases():
 		e.state = delivery.LeftOut
-	case fate == delivery.Done, fate == delivery.IsLeftOut: // judge adds that it may have been ignored
+	case decision == delivery.Done, decision == delivery.IsLeftOut: // judge adds that it may have been ignored
 		e.state = delivery.Delivered
 	}
 	return err
@@ -162,8 +162,8 @@ func (r *run) heldOrWaiting(ctx context.Context, t source.TableProof, row *table
 // catchUp is how long find waits for a running bridge if the broker cannot tell what it has. Checkpoints alone lag.
 const catchUp = 3 * time.Second
 
-// openBook returns the recorded states and the proof that they rest on. The book is nil if they cannot be read.
-func (r *run) openBook(ctx context.Context) (book *delivery.Book, proof source.Proof) {
+// openEvidence returns the recorded states and the proof that they rest on. The evidence is nil if they cannot be read.
+func (r *run) openEvidence(ctx context.Context) (evidence *delivery.Evidence, proof source.Proof) {
 	o := r.DB
 	if o.Store != nil && r.values == nil {
 		return nil, proof
@@ -171,12 +171,12 @@ func (r *run) openBook(ctx context.Context) (book *delivery.Book, proof source.P
 	values, passed := r.awaitBridge(ctx)
 	proof, err := o.Source().ProofAfter(ctx, values, passed)
 	if err == nil && !proof.Empty() {
-		book, err = delivery.Open(ctx, o, delivery.StreakOf(o, proof))
+		evidence, err = delivery.Open(ctx, o, delivery.StreakOf(o, proof))
 	}
 	if err != nil {
 		r.note("it cannot be read what the bridge has passed", err)
 	}
-	return book, proof
+	return evidence, proof
 }
 
 // awaitBridge returns the arguments of source.Source.ProofAfter. It waits only if the broker cannot be read back, and the bridge can continue.

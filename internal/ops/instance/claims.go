@@ -45,7 +45,7 @@ func (c *Claims) update(all List, now time.Time) (latest *Claim) {
 		}
 		every := time.Duration(i.Every * float64(time.Second))
 		claim, known := c.byID[i.ID]
-		renewed := known && i.Seen.Sub(claim.Seen) > every/2 // the time of one pulse differs a little between reads
+		renewed := known && i.Seen.Sub(claim.Seen) > every/2 // the time of one heartbeat differs a little between reads
 		if !known || renewed {
 			claim = Claim{Instance: i, firstRead: now}
 		}

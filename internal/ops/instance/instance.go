@@ -5,7 +5,7 @@
 // Traps:
 //   - A killed process leaves its record, and a frozen one keeps its connections. So an instance counts only while it gives signs of life.
 //   - `walferry status` may only read, so it cannot ask the instances to answer.
-//   - A write to Postgres makes WAL, which the slot keeps during a halt. There, the sign of life is a state.Pulser.
+//   - A write to Postgres makes WAL, which the slot keeps during a halt. There, the sign of life is a state.Heartbeater.
 //   - A record lags. Only the source can tell who holds it.
 //   - Earlier versions keep no record, so the holder of the source may be unlisted.
 package instance
@@ -95,7 +95,7 @@ type Instance struct {
 	Silent bool `json:"silent,omitempty"`
 	Self   bool `json:"self,omitempty"` // it has answered itself, and not through the store
 
-	disconnected bool // the store has pulses, and none of this instance
+	disconnected bool // the store has heartbeats, and none of this instance
 }
 
 func (i Instance) String() string {

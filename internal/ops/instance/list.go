@@ -21,8 +21,8 @@ type List []Instance
 // missedBeats is how many signs of life an instance may miss before it is silent.
 const missedBeats = 2
 
-// pulses is the result of state.Pulser.Pulses.
-type pulses = map[string]time.Time
+// heartbeats is the result of state.Heartbeater.Heartbeats.
+type heartbeats = map[string]time.Time
 
 // Read returns the values of db's store, and the instances among them.
 func Read(ctx context.Context, db database.DB) (state.Values, List, error) {
@@ -40,21 +40,21 @@ func readAll(ctx context.Context, db database.DB) (state.Values, List, error) {
 		return nil, nil, err
 	}
 	defer notes.Close()
-	felt, err := readPulses(ctx, notes, values, db.CheckpointKey())
+	beats, err := readHeartbeats(ctx, notes, values, db.CheckpointKey())
 	if err != nil {
 		return nil, nil, err
 	}
-	return values, parse(values, db.CheckpointKey(), felt, time.Now()), nil
+	return values, parse(values, db.CheckpointKey(), beats, time.Now()), nil
 }
 
-// readPulses returns nil if the store has no pulses.
-func readPulses(ctx context.Context, notes state.Notes, values state.Values, base string) (pulses, error) {
+// readHeartbeats returns nil if the store has no heartbeats.
+func readHeartbeats(ctx context.Context, notes state.Notes, values state.Values, base string) (heartbeats, error) {
 	var keys []string
 	for id := range state.Instances.In(values, base) {
 		keys = append(keys, keyOf(id, base))
 	}
-	if p, ok := notes.(state.Pulser); ok && keys != nil {
-		return p.Pulses(ctx, keys)
+	if p, ok := notes.(state.Heartbeater); ok && keys != nil {
+		return p.Heartbeats(ctx, keys)
 	}
 	return nil, nil
 }
@@ -62,16 +62,16 @@ func readPulses(ctx context.Context, notes state.Notes, values state.Values, bas
 func keyOf(id, base string) string { return state.Instances.Key(id).Of(base) }
 
 // parse ignores the records that it cannot read.
-func parse(values state.Values, base string, felt pulses, now time.Time) (l List) {
+func parse(values state.Values, base string, beats heartbeats, now time.Time) (l List) {
 	for id, value := range state.Instances.In(values, base) {
 		var i Instance
 		if json.Unmarshal(value, &i.Record) != nil || i.ID != id {
 			continue
 		}
-		pulse, asked := felt[keyOf(id, base)]
-		seen := cmp.Or(pulse, i.Written) // a pulse has a monotonic reading, which UTC removes
+		heartbeat, asked := beats[keyOf(id, base)]
+		seen := cmp.Or(heartbeat, i.Written) // a heartbeat has a monotonic reading, which UTC removes
 		i.Seen = seen.UTC()
-		i.disconnected = asked && pulse.IsZero()
+		i.disconnected = asked && heartbeat.IsZero()
 		i.Silent = i.disconnected || now.Sub(seen).Seconds() > missedBeats*i.Every
 		i.advance(now)
 		l = append(l, i)

@@ -67,7 +67,7 @@ type Presence struct {
 
 	mu       sync.Mutex // guards the following, which only Run changes
 	postgres string
-	felt     pulses
+	beats    heartbeats
 	rate     float64
 	failed   error // of the last use of the store
 
@@ -108,7 +108,7 @@ func (p *Presence) Roster() Roster {
 	case stored == nil:
 		r.Problem = Unreachable(p.DB, errors.New("it has not been read yet"))
 	default:
-		r.Instances = parse(stored.Instances, p.DB.CheckpointKey(), p.felt, time.Now())
+		r.Instances = parse(stored.Instances, p.DB.CheckpointKey(), p.beats, time.Now())
 	}
 	r.Instances = r.Instances.With(Instance{Record: own.bounded(), Seen: own.Written, Self: true}).withoutRestarted()
 	return r
@@ -226,13 +226,13 @@ func (p *Presence) store(ctx context.Context, r Record, values state.Values) err
 		}
 		p.notes = notes
 	}
-	pulser, pulsing := p.notes.(state.Pulser)
-	if pulsing {
-		if err := pulser.Pulse(ctx, p.key()); err != nil {
+	heartbeater, hasHeartbeat := p.notes.(state.Heartbeater)
+	if hasHeartbeat {
+		if err := heartbeater.Heartbeat(ctx, p.key()); err != nil {
 			return err
 		}
 	}
-	if !pulsing || p.failed != nil || values[p.key()] == nil || r.gist() != p.stored.gist() || r.figures() != p.stored.figures() {
+	if !hasHeartbeat || p.failed != nil || values[p.key()] == nil || r.gist() != p.stored.gist() || r.figures() != p.stored.figures() {
 		value, err := json.Marshal(r.bounded())
 		if err != nil {
 			return err
@@ -242,12 +242,12 @@ func (p *Presence) store(ctx context.Context, r Record, values state.Values) err
 			return err
 		}
 	}
-	felt, err := readPulses(ctx, p.notes, values, p.DB.CheckpointKey())
+	beats, err := readHeartbeats(ctx, p.notes, values, p.DB.CheckpointKey())
 	if err != nil {
 		return err
 	}
-	p.update(func() { p.felt = felt })
-	all := parse(values, p.DB.CheckpointKey(), felt, time.Now())
+	p.update(func() { p.beats = beats })
+	all := parse(values, p.DB.CheckpointKey(), beats, time.Now())
 	if all.Find(func(i Instance) bool { return i.ID == r.ID && i.Silent }) != nil { // the values are out of date
 		return nil
 	}

@@ -28,8 +28,8 @@ type staying struct {
 }
 
 func (s *staying) add(more staying) {
-	for fate, rows := range more.kept {
-		s.kept[fate] += rows
+	for decision, rows := range more.kept {
+		s.kept[decision] += rows
 	}
 	s.undated += more.undated
 	s.notDeleted += more.notDeleted
@@ -99,11 +99,11 @@ func (t *pruner) step(ctx context.Context, l leaf, from string) (deleted audit.R
 	oldAndPassed := " and " + asFilter(t.age.Old+" and "+t.passed(l))
 	var places []string
 	err = t.eachRow(ctx, from+oldAndPassed, func(r *row) error {
-		fate, err := t.decide(r)
-		if fate == delivery.Done {
+		decision, err := t.decide(r)
+		if decision == delivery.Done {
 			places = append(places, r.ctid)
 		} else {
-			stay.kept[fate]++
+			stay.kept[decision]++
 		}
 		return err
 	})

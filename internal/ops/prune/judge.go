@@ -25,7 +25,7 @@ import (
 
 // judge collects the facts about rows, and asks delivery.Decide.
 type judge struct {
-	*delivery.Book
+	*delivery.Evidence
 
 	// held has the hashed keys of the rows that a later command may publish. The other rows of such a key must stay:
 	// once compaction has removed a tombstone, only these rows show that the unsent event is superseded.
@@ -110,14 +110,14 @@ func (t *pruner) eachRow(ctx context.Context, from string, visit func(*row) erro
 	return err
 }
 
-// decide returns the fate of a row that the bridge has passed. For the advice in the result, it also notes the formerly
+// decide returns the decision on a row that the bridge has passed. For the advice in the result, it also notes the formerly
 // ignored topic of the row, and the readers that keep the row.
-func (t *pruner) decide(r *row) (delivery.Fate, error) {
+func (t *pruner) decide(r *row) (delivery.PruneDecision, error) {
 	facts, err := t.judge.FactsOfHeader(r.RowHeader, r.period)
 	if err != nil {
 		return delivery.IsUnproven, err
 	}
-	if facts.Evidence, err = t.judge.isEvidence(r.key); err != nil {
+	if facts.ForCompaction, err = t.judge.isForCompaction(r.key); err != nil {
 		return delivery.IsUnproven, err
 	}
 	facts.WasIgnored = r.wasIgnored
@@ -126,8 +126,8 @@ func (t *pruner) decide(r *row) (delivery.Fate, error) {
 	}
 	blocks := func(e readers.Entry) bool { return !e.Releases(r.Relation, r.XID) }
 	facts.OtherReader = slices.ContainsFunc(t.others.entries, blocks)
-	fate := delivery.Decide(facts)
-	if fate == delivery.IsUnreleased {
+	decision := delivery.Decide(facts)
+	if decision == delivery.IsUnreleased {
 		for _, e := range t.others.entries {
 			isNamed := slices.ContainsFunc(t.blockers, func(named readers.Entry) bool { return named.Reader == e.Reader })
 			if blocks(e) && !isNamed {
@@ -135,12 +135,12 @@ func (t *pruner) decide(r *row) (delivery.Fate, error) {
 			}
 		}
 	}
-	return fate, nil
+	return decision, nil
 }
 
-// isEvidence reports whether a compacted topic needs the rows of a key, because the key has an open dead letter or a
+// isForCompaction reports whether a compacted topic needs the rows of a key, because the key has an open dead letter or a
 // row that may still be published.
-func (j *judge) isEvidence(key []byte) (bool, error) {
+func (j *judge) isForCompaction(key []byte) (bool, error) {
 	if j.held == nil {
 		return false, nil
 	}
@@ -178,9 +178,9 @@ func (j *judge) holdKeys(ctx context.Context, db database.DB, tables []*pruner) 
 			}
 			return t.eachRow(ctx, "from "+t.name+" as t", func(r *row) error {
 				facts, err := j.FactsOfHeader(r.RowHeader, r.period)
-				fate := delivery.Decide(facts)
-				mayBeRepaired := fate == delivery.IsUnproven || facts.Period.Holds()
-				mayBeReplayed := fate == delivery.IsLeftOut || r.wasIgnored
+				decision := delivery.Decide(facts)
+				mayBeRepaired := decision == delivery.IsUnproven || facts.Period.Holds()
+				mayBeReplayed := decision == delivery.IsLeftOut || r.wasIgnored
 				mayBePublished := mayBeRepaired || mayBeReplayed
 				if err != nil || !mayBePublished {
 					return err

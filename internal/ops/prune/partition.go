@@ -77,8 +77,8 @@ func (t *pruner) checkRows(ctx context.Context, l leaf) (audit.Removal, error) {
 	rows, removable, err := t.measure(ctx, l)
 	if err == nil && removable && !t.releasesAll(l) {
 		err = t.eachRow(ctx, "from only "+l.Name+" as t", func(r *row) error {
-			fate, err := t.decide(r)
-			removable = removable && fate == delivery.Done
+			decision, err := t.decide(r)
+			removable = removable && decision == delivery.Done
 			return err
 		})
 	}
@@ -88,7 +88,7 @@ func (t *pruner) checkRows(ctx context.Context, l leaf) (audit.Removal, error) {
 	return rows, err
 }
 
-// releasesAll reports whether delivery.Decide releases each row of a leaf that the bridge has passed. The Book knows
+// releasesAll reports whether delivery.Decide releases each row of a leaf that the bridge has passed. The Evidence knows
 // nothing of a partition that was attached after it was opened.
 func (t *pruner) releasesAll(l leaf) bool {
 	hasOtherReader := len(t.others.entries) > 0

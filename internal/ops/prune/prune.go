@@ -92,7 +92,7 @@ type pass struct {
 
 	judge *judge
 
-	// checked counts the rows that were read to decide their fate.
+	// checked counts the rows that were read to decide whether they stay.
 	checked int64
 }
 
@@ -115,19 +115,19 @@ func (o Options) begin(ctx context.Context, own *pgx.Conn) (_ *pass, err error) 
 	}
 	horizon, _, _ := table.SnapshotLimits(now.Snapshot)
 	audited := survey.Audited(o.DB, proof.Values)
-	book, err := delivery.Open(ctx, o.DB, delivery.StreakOf(o.DB, proof))
+	evidence, err := delivery.Open(ctx, o.DB, delivery.StreakOf(o.DB, proof))
 	if err != nil {
 		return nil, err
 	}
 	defer func() {
 		if err != nil {
-			book.Close()
+			evidence.Close()
 		}
 	}()
-	if _, err := book.AwaitUpdates(ctx, o.DB, o.Say); err != nil {
+	if _, err := evidence.AwaitUpdates(ctx, o.DB, o.Say); err != nil {
 		return nil, err
 	}
-	for _, line := range book.DescribeLoss() {
+	for _, line := range evidence.DescribeLoss() {
 		o.Say(line)
 	}
 	conn, err := o.connect(ctx, server.Database)
@@ -147,7 +147,7 @@ func (o Options) begin(ctx context.Context, own *pgx.Conn) (_ *pass, err error) 
 		horizon:  horizon,
 		cutoff:   clock.Add(-o.Keep),
 		audited:  audited,
-		judge:    &judge{Book: book},
+		judge:    &judge{Evidence: evidence},
 	}, nil
 }
 

@@ -148,10 +148,10 @@ func (t *pruner) findNeeded(ctx context.Context, r *readers.Release) error {
 	}
 	leaves, err := t.leaves(ctx)
 	var reasons []string
-	hold := func(xid uint64, fate delivery.Fate) {
+	hold := func(xid uint64, decision delivery.PruneDecision) {
 		r.Held.Add(xid)
-		if fate != delivery.IsNotPassed && !slices.Contains(reasons, fate.String()) {
-			reasons = append(reasons, fate.String())
+		if decision != delivery.IsNotPassed && !slices.Contains(reasons, decision.String()) {
+			reasons = append(reasons, decision.String())
 		}
 	}
 	for _, l := range leaves {
@@ -170,11 +170,11 @@ func (t *pruner) findNeeded(ctx context.Context, r *readers.Release) error {
 
 // findNeededIn calls hold for the rows of one step that must stay. These include the rows below the horizon that the
 // audit has not judged, because the release would otherwise cover them.
-func (t *pruner) findNeededIn(ctx context.Context, l leaf, page int64, hold func(uint64, delivery.Fate)) error {
+func (t *pruner) findNeededIn(ctx context.Context, l leaf, page int64, hold func(uint64, delivery.PruneDecision)) error {
 	err := t.eachRow(ctx, l.fromStep(page)+" and "+t.passed(l), func(r *row) error {
-		fate, err := t.decide(r)
-		if fate != delivery.Done {
-			hold(r.XID, fate)
+		decision, err := t.decide(r)
+		if decision != delivery.Done {
+			hold(r.XID, decision)
 		}
 		return err
 	})

@@ -23,19 +23,19 @@ type Result struct {
 }
 
 // NotDeleted is the reason for rows that may be deleted, and that Postgres has kept. Each other reason is a
-// delivery.Fate.
+// delivery.PruneDecision.
 const NotDeleted = "not_deleted"
 
-// kept counts the old rows that stay, by their fate.
-type kept [delivery.Fates]int64
+// kept counts the old rows that stay, by their decision.
+type kept [delivery.PruneDecisions]int64
 
 func (t *pruner) result(ctx context.Context) Result {
 	r := Result{Table: t.outbox.Table, Deleted: t.deleted, Dropped: t.dropped}
-	for fate := delivery.Done + 1; fate < delivery.Fates; fate++ {
-		if n := t.kept[fate]; n > 0 {
-			which, hint := t.explainFate(ctx, fate)
+	for decision := delivery.Done + 1; decision < delivery.PruneDecisions; decision++ {
+		if n := t.kept[decision]; n > 0 {
+			which, hint := t.explainDecision(ctx, decision)
 			r.Kept += n
-			r.Reasons = append(r.Reasons, monitor.KeptRows{Reason: fate.String(), Rows: n, Which: which, Hint: hint})
+			r.Reasons = append(r.Reasons, monitor.KeptRows{Reason: decision.String(), Rows: n, Which: which, Hint: hint})
 		}
 	}
 	if t.notDeleted > 0 {
@@ -50,9 +50,9 @@ func (t *pruner) result(ctx context.Context) Result {
 	return r
 }
 
-// explainFate returns the words that follow "old rows", and what releases such rows.
-func (t *pruner) explainFate(ctx context.Context, fate delivery.Fate) (which, hint string) {
-	switch fate {
+// explainDecision returns the words that follow "old rows", and what releases such rows.
+func (t *pruner) explainDecision(ctx context.Context, decision delivery.PruneDecision) (which, hint string) {
+	switch decision {
 	case delivery.IsLetter:
 		return "of open dead letters", "`walferry dlq retry` publishes or discards them"
 	case delivery.IsNotSent:
@@ -67,7 +67,7 @@ func (t *pruner) explainFate(ctx context.Context, fate delivery.Fate) (which, hi
 		return "of periods that have unsent rows, or may have", "`walferry audit` names the periods. " + audit.RepairHint
 	case delivery.IsNotPassed:
 		return "until the next run, written just now or after a transaction that is still open", t.endOldest(ctx)
-	case delivery.IsEvidence:
+	case delivery.IsForCompaction:
 		return "until the other events of their keys are settled, because a topic is compacted", "release the other old rows first"
 	case delivery.IsUnreleased:
 		return describeBlockers(t.blockers)

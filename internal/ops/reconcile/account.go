@@ -68,11 +68,11 @@ func (a *account) oweRow(table string, r *row, repairable bool) {
 	}
 }
 
-// ruling gives the findings about a row to the rule of delivery, and returns its answer.
-func (w *run) ruling(t *table.Row) (delivery.Ruling, delivery.Facts, error) {
-	f, err := w.evidence.book.Facts(t, delivery.Findings{
+// decide gives the findings about a row to the rule of delivery, and returns its answer.
+func (w *run) decide(t *table.Row) (delivery.RepairDecision, delivery.Facts, error) {
+	f, err := w.recorded.evidence.Facts(t, delivery.Findings{
 		Totals:     w.totals.PeriodStates,
-		Passed:     w.evidence.bridgePassed,
+		Passed:     w.recorded.bridgePassed,
 		ListedOnly: !w.o.fullRepair(),
 	})
 	if w.o.fullRepair() {
@@ -87,16 +87,16 @@ func (w *run) mayRepeat(t *table.Row, f delivery.Facts) bool {
 		return false
 	}
 	countsAsDelivered := !f.MayBeMissing()
-	return countsAsDelivered || !w.evidence.book.KnowsAllTopics(t.Table())
+	return countsAsDelivered || !w.recorded.evidence.KnowsAllTopics(t.Table())
 }
 
 // see tells both proofs of a row, in the first scan. For the totals, the row then counts as accounted for, unless
 // doubtUnless is called with the returned minute.
-func (w *run) see(t *table.Row, r delivery.Ruling, f delivery.Facts) audit.Minute {
+func (w *run) see(t *table.Row, r delivery.RepairDecision, f delivery.Facts) audit.Minute {
 	// Polling has no list of the rows that it has left out. So the settlement must owe them, or it would release them.
 	leftOutByPolling := f.LeftOut && t.Class != 0
 	// The record of another relay cannot be recognized, so nothing shows whether it has survived a loss.
-	cannotBeLookedFor := f.OtherRelay && w.evidence.book.MayBeLost(t.Table(), t.XID)
+	cannotBeLookedFor := f.OtherRelay && w.recorded.evidence.MayBeLost(t.Table(), t.XID)
 	if leftOutByPolling || cannotBeLookedFor {
 		w.account.owe(t.Table(), t.XID, false)
 	}
@@ -113,11 +113,11 @@ func (w *run) see(t *table.Row, r delivery.Ruling, f delivery.Facts) audit.Minut
 }
 
 // isOwed reports whether a row that has no record to look for must still be published, or made a dead letter.
-func isOwed(r delivery.Ruling) bool { return r.InDoubt || r.State.Owed() }
+func isOwed(r delivery.RepairDecision) bool { return r.InDoubt || r.State.Owed() }
 
 // ignore counts a row that today's configuration ignores. The row may have become a dead letter before it was ignored.
 func (w *run) ignore(t *table.Row) error {
-	r, f, err := w.ruling(t)
+	r, f, err := w.decide(t)
 	minute := w.see(t, r, f)
 	s := r.State
 	if !s.Withheld() {
@@ -131,7 +131,7 @@ func (w *run) ignore(t *table.Row) error {
 
 // poison counts a row that cannot be published with today's configuration.
 func (w *run) poison(t *table.Row, broken *table.RowError) error {
-	r, f, err := w.ruling(t)
+	r, f, err := w.decide(t)
 	minute := w.see(t, r, f)
 	w.account.withoutTopic.Rows++
 	if !isOwed(r) {
@@ -175,7 +175,7 @@ func (w *run) recordResult(ctx context.Context, repaired bool) error {
 	settlement.Holders = w.holders
 	p := survey.Proved{
 		Settlement: settlement,
-		Streak:     w.evidence.streak,
+		Streak:     w.recorded.streak,
 		MustCount:  w.o.fullRepair() && repaired,
 		Refutes:    w.account.contradicted && !settlement.Complete(),
 	}

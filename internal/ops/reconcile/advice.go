@@ -18,7 +18,7 @@ func (w *run) advice(c *Counts) (hints []string) {
 			hints = append(hints, plural.Sprintf(format, args...))
 		}
 	}
-	if c.Missing > 0 && len(w.evidence.history) > 0 && w.comparison.newestMissing < w.evidence.history[0].xmin {
+	if c.Missing > 0 && len(w.recorded.history) > 0 && w.comparison.newestMissing < w.recorded.history[0].xmin {
 		say(1, "all missing rows are older than the index of checkpoints. They may be older than the slot: `walferry init` publishes such rows only with --backfill")
 	}
 	say(c.Missing-c.Repaired, "`walferry repair` publishes the missing events, after the existing records and with the header walferry-source: table")
@@ -41,7 +41,7 @@ func (w *run) advice(c *Counts) (hints []string) {
 	say(c.Late, "%d event{|s} first arrived after a later one of {its|their} key, through a repair, recovery, retry or replay", c.Late)
 	say(c.DeadLetters+c.Parked, "%d {row is an open dead letter|rows are open dead letters}, and %d more {is|are} parked: "+
 		"`walferry dlq list`, then `walferry dlq retry`", c.DeadLetters, c.Parked)
-	if others := w.evidence.book.Open - c.DeadLetters - c.Parked; others > 0 && !w.o.Since.IsZero() {
+	if others := w.recorded.evidence.Open - c.DeadLetters - c.Parked; others > 0 && !w.o.Since.IsZero() {
 		say(1, "%d open dead {letter has|letters have} no row in this range: `walferry dlq list`", others)
 	} else if others > 0 {
 		say(1, "%d open dead {letter has|letters have} no row that waits for {it|them}: `walferry dlq list`", others)
@@ -49,7 +49,7 @@ func (w *run) advice(c *Counts) (hints []string) {
 	say(c.Blocked, "%d row{|s} cannot be published, and {is not a dead letter|are no dead letters}: correct the configuration, or delete {it|them}. "+
 		"With on_poison: dead_letter, `walferry repair` moves {it|them}", c.Blocked)
 	say(c.Discarded, "%d {row was|rows were} discarded as {a dead letter|dead letters}", c.Discarded)
-	if w.evidence.polled {
+	if w.recorded.polled {
 		say(c.LeftOut, "%d {row was|rows were} left alone by polling, because an earlier relay had marked {it|them}, "+
 			"or the status is not a pending one. A repair does not publish {it|them}", c.LeftOut)
 	} else {
@@ -65,7 +65,7 @@ func (w *run) advice(c *Counts) (hints []string) {
 	say(c.BeforeHeader, "%d {record is|records are} older than the first use of %s, which is not a defect",
 		c.BeforeHeader, strings.Join(w.comparison.partNames(w.comparison.added), ", "))
 	say(c.OrderUnknown, "the order of %d record{|s} cannot be checked: {it has|they have} no position, or earlier copies may have expired", c.OrderUnknown)
-	if report := audit.StoredReport(w.evidence.values, w.o.CheckpointKey()); report.Alarming() && !w.o.Repair {
+	if report := audit.StoredReport(w.recorded.values, w.o.CheckpointKey()); report.Alarming() && !w.o.Repair {
 		say(1, "the audit still has an alarm: %s. %s", report.Unsent[0].Alarm(), audit.RepairHint)
 	}
 	return hints

@@ -38,7 +38,7 @@ func (w *run) noteChange(r *row, t *table.Row, known delivery.State) error {
 	if !w.changes.MayBeChanged(t) || period.Holds() {
 		return nil
 	}
-	facts, err := w.evidence.book.Facts(t, delivery.Findings{Totals: w.changes})
+	facts, err := w.recorded.evidence.Facts(t, delivery.Findings{Totals: w.changes})
 	r.changed = known == delivery.Delivered || delivery.Decide(facts) == delivery.Done
 	copy(r.payload[:], w.content.parts(&route.Message{Value: t.Event.Payload}).at(valuePart))
 	return err

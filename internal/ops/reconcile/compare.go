@@ -268,9 +268,9 @@ func (c *comparison) judgeSuspects(step func() error) error {
 // judgeAbsence decides whether a row without a record is missing, so that a repair publishes it. certain says that no
 // record of the row can have expired.
 func (c *comparison) judgeAbsence(r *row, certain bool) error {
-	ruling := delivery.Ruling{State: r.state, InDoubt: r.inDoubt, Settled: r.settled}
-	known := ruling.Given(certain)
-	if !ruling.Publishes(certain) {
+	decision := delivery.RepairDecision{State: r.state, InDoubt: r.inDoubt, Settled: r.settled}
+	known := decision.Given(certain)
+	if !decision.Publishes(certain) {
 		c.without(r, known)
 		return nil
 	}

@@ -41,7 +41,7 @@ type row struct {
 	rank     uint64
 	tiebreak [tiebreakWidth]byte
 
-	// state, inDoubt and settled are the row's delivery.Ruling. state says what has become of the event if no record is
+	// state, inDoubt and settled are the row's delivery.RepairDecision. state says what has become of the event if no record is
 	// found. A row in doubt is then published, even if its record may have expired.
 	state   delivery.State
 	inDoubt bool

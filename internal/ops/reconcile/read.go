@@ -53,7 +53,7 @@ func (w *run) readTables(ctx context.Context) error {
 	total := w.totalRows()
 	report := w.progress(StageTables)
 	oldest := slices.Repeat([]uint64{never}, len(w.queries))
-	former := delivery.FormerlyIgnoredIn(w.o.DB, w.evidence.values)
+	former := delivery.FormerlyIgnoredIn(w.o.DB, w.recorded.values)
 	err := ops.ReadMessages(ctx, w.pg.snapshot, w.router, w.o.Ignoring(), table.Ranked(w.queries), func(t *table.Row, m *route.Message, broken *table.RowError) error {
 		if former.Pattern(t) != "" {
 			w.account.formerlyIgnored++
@@ -98,7 +98,7 @@ func (w *run) checkXIDs(ctx context.Context, source int, oldest uint64) error {
 	_, next, _ := table.SnapshotLimits(w.pg.snapshot.XIDs)
 	const so = "so their age is unknown. If anything has expired from a topic, none of its rows is called missing"
 	switch {
-	case w.evidence.polled && (updates > 0 || w.o.Database.Outbox[source].Progress.Marks()): // a mark is an update
+	case w.recorded.polled && (updates > 0 || w.o.Database.Outbox[source].Progress.Marks()): // a mark is an update
 		s.undated = true
 	case updates > 0:
 		s.undated = true
@@ -143,23 +143,23 @@ func (w *run) row(ctx context.Context, t *table.Row, k *route.Message) (*row, er
 			r.rank = uint64(t.Event.Committed.UnixMicro())
 		}
 	}
-	ruling, facts, err := w.ruling(t)
+	decision, facts, err := w.decide(t)
 	if err != nil {
 		return nil, err
 	}
-	r.minute = w.see(t, ruling, facts)
+	r.minute = w.see(t, decision, facts)
 	r.mayRepeat = w.mayRepeat(t, facts)
-	if err := w.noteChange(r, t, ruling.State); err != nil {
+	if err := w.noteChange(r, t, decision.State); err != nil {
 		return nil, err
 	}
 	if w.comparison.topics[number].compacted {
 		var lost bool
-		ruling, lost, err = w.evidence.lastValues.Rule(ctx, ruling, &t.Event, k)
+		decision, lost, err = w.recorded.lastValues.Rule(ctx, decision, &t.Event, k)
 		w.account.contradicted = w.account.contradicted || lost
 	}
-	r.state = ruling.State
-	r.inDoubt = ruling.InDoubt
-	r.settled = ruling.Settled
+	r.state = decision.State
+	r.inDoubt = decision.InDoubt
+	r.settled = decision.Settled
 	return r, err
 }
 

@@ -105,8 +105,8 @@ type run struct {
 	// sharesIDs says that several tables or databases may use the same id in a topic.
 	sharesIDs bool
 
-	// evidence is what walferry has recorded about the rows.
-	evidence *evidence
+	// recorded is what walferry has recorded about the rows.
+	recorded *recorded
 
 	// totals says which periods have unsent rows. It is zero unless this is a repair with the audit on.
 	totals survey.Totals
@@ -210,7 +210,7 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 	}
 
 	o.beginStage(StageEvidence)
-	known, err := o.readEvidence(ctx, pg)
+	known, err := o.readRecorded(ctx, pg)
 	if err != nil {
 		return out, err
 	}
@@ -218,11 +218,11 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 	if err := o.checkNoRecordedLoss(known); err != nil {
 		return out, err
 	}
-	queries = known.book.Classify(queries)
+	queries = known.evidence.Classify(queries)
 	var hints []string
 	if awaitFirst {
 		o.beginStage(StageUpdates)
-		if _, err := known.book.AwaitUpdates(ctx, o.DB, func(text string) { hints = append(hints, text) }); err != nil {
+		if _, err := known.evidence.AwaitUpdates(ctx, o.DB, func(text string) { hints = append(hints, text) }); err != nil {
 			return out, err
 		}
 	}
@@ -258,7 +258,7 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 		queries:      queries,
 		tables:       tables,
 		sharesIDs:    o.SharesIDs(),
-		evidence:     known,
+		recorded:     known,
 		totals:       totals,
 		changes:      changes,
 		comparison:   c,
@@ -332,7 +332,7 @@ func (w *run) compare(ctx context.Context) error {
 	const reportEvery = 4096
 	report := w.progress(StageCompare)
 	var done int64
-	err := w.comparison.finish(w.evidence.history, func() error {
+	err := w.comparison.finish(w.recorded.history, func() error {
 		done++
 		if done%reportEvery == 0 {
 			report(min(done, total-1), total)

@@ -40,7 +40,7 @@ func (w *run) approve() error {
 			Repeats:   w.comparison.mayRepeat,
 			Differing: found.Different + found.Updated,
 			Gone:      w.totals.Gone(),
-			Details:   slices.Concat(w.missingByTopic(), w.evidence.book.DescribeLoss(), w.hints),
+			Details:   slices.Concat(w.missingByTopic(), w.recorded.evidence.DescribeLoss(), w.hints),
 		})
 	case !w.o.Repair || found.Missing <= w.o.MaxRepair:
 		return nil
@@ -76,12 +76,12 @@ func (w *run) send(ctx context.Context, read func(context.Context, *publish.Comm
 		return err
 	}
 	db := w.o.DB
-	w.evidence.book.Keys.DoubtRows(w.queries)
+	w.recorded.evidence.Keys.DoubtRows(w.queries)
 	sender := survey.Sender{
 		DB:         db,
 		Server:     w.pg.server,
-		Book:       w.evidence.book,
-		LastValues: w.evidence.lastValues,
+		Evidence:   w.recorded.evidence,
+		LastValues: w.recorded.lastValues,
 		Late:       true,
 		Doubted:    w.o.fullRepair(),
 		Timeout:    w.o.Timeout,
@@ -109,7 +109,7 @@ func repair(ctx context.Context, to *publish.Command, t *table.Row, counts *Coun
 // divert makes a dead letter of a row that cannot be published, if it is owed and on_poison says so. It does nothing if
 // to is nil.
 func (w *run) divert(ctx context.Context, to *publish.Command, t *table.Row, broken *table.RowError) error {
-	r, _, err := w.ruling(t)
+	r, _, err := w.decide(t)
 	if err != nil || to == nil {
 		return err
 	}

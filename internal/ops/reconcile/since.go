@@ -24,18 +24,18 @@ func (e *needsWholeError) Error() string { return e.why }
 
 // checkNoRecordedLoss returns a needsWholeError if rows may be missing by what is recorded. They may be of any age, so
 // the result for a range would hide them.
-func (o *Options) checkNoRecordedLoss(known *evidence) error {
+func (o *Options) checkNoRecordedLoss(known *recorded) error {
 	report := audit.StoredReport(known.values, o.CheckpointKey())
 	switch {
 	case o.Since.IsZero():
 		return nil
-	case known.book.WhyLost() != "":
-		return &needsWholeError{known.book.WhyLost()}
+	case known.evidence.WhyLost() != "":
+		return &needsWholeError{known.evidence.WhyLost()}
 	case report.Alarming():
 		return &needsWholeError{"the audit has an alarm"}
 	case len(source.OpenGaps(known.values, o.CheckpointKey())) > 0:
 		return &needsWholeError{"an accepted gap is open"}
-	case known.book.OwesRows(), known.book.WasInterrupted() && !report.VerifiesAll():
+	case known.evidence.OwesRows(), known.evidence.WasInterrupted() && !report.VerifiesAll():
 		return &needsWholeError{"earlier rows may be missing, and have been neither repaired nor settled"}
 	}
 	return nil

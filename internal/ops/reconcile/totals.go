@@ -23,7 +23,7 @@ func (c *comparison) doubtUnless(s delivery.State, source int, minute audit.Minu
 
 // compareTotals returns what the audit says about the periods, for a repair. The stored alarms count if the bridge has
 // not passed the snapshot. For `walferry reconcile --repair`, they also count if the comparison fails.
-func (o *Options) compareTotals(ctx context.Context, pg *postgres, known *evidence, queries []table.Query) (survey.Totals, error) {
+func (o *Options) compareTotals(ctx context.Context, pg *postgres, known *recorded, queries []table.Query) (survey.Totals, error) {
 	if !o.Repair || !o.Database.Audit {
 		return survey.Totals{}, nil
 	}
@@ -39,7 +39,7 @@ func (o *Options) compareTotals(ctx context.Context, pg *postgres, known *eviden
 	case err != nil:
 		return stored, nil
 	case o.fullRepair():
-		return totals, totals.Search(ctx, pg.snapshot, queries, known.book)
+		return totals, totals.Search(ctx, pg.snapshot, queries, known.evidence)
 	}
 	return totals, nil
 }

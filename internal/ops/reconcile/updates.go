@@ -15,7 +15,7 @@ func (w *run) awaitUpdatesLate(ctx context.Context) error {
 		return nil
 	}
 	w.o.beginStage(StageUpdates)
-	changed, err := w.evidence.book.AwaitUpdates(ctx, w.o.DB, func(string) {})
+	changed, err := w.recorded.evidence.AwaitUpdates(ctx, w.o.DB, func(string) {})
 	if err == nil && changed {
 		return errUpdated
 	}

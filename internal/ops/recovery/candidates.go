@@ -22,8 +22,8 @@ type candidates struct {
 	// tables has the result of the only scan of each outbox table. The queries come from there.
 	tables []table.Located
 
-	// book tells the state of a row by the streak and the dead letters.
-	book *delivery.Book
+	// evidence tells the state of a row by the streak and the dead letters.
+	evidence *delivery.Evidence
 
 	// leftOut has the rows that Options.Where excludes, which are not candidates. It is nil without a condition.
 	leftOut *delivery.LeftOutRows
@@ -79,16 +79,16 @@ func (r *recovery) publishMissing(ctx context.Context, pg *primary, p plan, snap
 		return out, ErrUnbounded
 	}
 
-	book, err := delivery.Open(ctx, r.DB, p.streak)
+	evidence, err := delivery.Open(ctx, r.DB, p.streak)
 	if err != nil {
 		return out, err
 	}
-	defer book.Close()
-	if _, err := book.AwaitUpdates(ctx, r.DB, func(text string) { r.tell("%s", text) }); err != nil {
+	defer evidence.Close()
+	if _, err := evidence.AwaitUpdates(ctx, r.DB, func(text string) { r.tell("%s", text) }); err != nil {
 		return out, err
 	}
 	if out.leftOut != nil {
-		book.LeftOutRows = nil // the new condition replaces the earlier condition
+		evidence.LeftOutRows = nil // the new condition replaces the earlier condition
 	}
 	c := &candidates{
 		plan:     p,
@@ -96,7 +96,7 @@ func (r *recovery) publishMissing(ctx context.Context, pg *primary, p plan, snap
 		queries:  queries,
 		count:    out.report.Candidates,
 		tables:   tables,
-		book:     book,
+		evidence: evidence,
 		leftOut:  out.leftOut,
 		findings: out.findings,
 	}

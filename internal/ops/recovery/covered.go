@@ -101,7 +101,7 @@ func (s *search) newestCovered(ctx context.Context) (covered coveredRow, err err
 		return covered, nil
 	}
 	visit := func(row *table.Row, m *route.Message, _ *table.RowError) error {
-		known, err := s.rows.book.Row(row)
+		known, err := s.rows.evidence.Row(row)
 		if err != nil || m == nil || known.Withheld() {
 			return err
 		}

@@ -172,19 +172,19 @@ func (s *search) readCandidates(ctx context.Context) (scan, error) {
 		morePoison  int
 	)
 	sources := s.Database.Sources()
-	book := s.rows.book
+	evidence := s.rows.evidence
 	visit := func(row *table.Row, m *route.Message, broken *table.RowError) error {
 		seen.rows++
 		s.rows.findings.See(row)
 		s.progress(stageCandidates, seen.rows, s.rows.count)
-		if book.Rewritten(row) {
+		if evidence.Rewritten(row) {
 			seen.rewritten = true
 		}
-		facts, err := book.Facts(row, delivery.Findings{Gap: true, ListedOnly: true})
-		ruling := facts.ForRepair()
+		facts, err := evidence.Facts(row, delivery.Findings{Gap: true, ListedOnly: true})
+		decision := facts.ForRepair()
 		switch {
 		case facts.State.Open():
-			book.Keys.Postpone(delivery.KeyOf(s.router, &row.Event), row.Event.XID)
+			evidence.Keys.Postpone(delivery.KeyOf(s.router, &row.Event), row.Event.XID)
 			return s.result.add(placeOf(row)) // the publisher parks its key when it meets the row
 		case facts.State == delivery.Ignored:
 			seen.ignored++
@@ -192,12 +192,12 @@ func (s *search) readCandidates(ctx context.Context) (scan, error) {
 		case err != nil, facts.State.Withheld():
 			return err
 		case broken == nil:
-			return s.addCandidate(ctx, &seen, row, m, ruling)
+			return s.addCandidate(ctx, &seen, row, m, decision)
 		}
 
 		// Today's configuration cannot make a message of the row, so there is no record to look for.
 		switch {
-		case !ruling.Publishes(false): // it is not in doubt
+		case !decision.Publishes(false): // it is not in doubt
 		case publish.Diverts(sources[row.Event.Source], broken.Kind):
 			// No record has the zero digest, so the row reaches the publisher, which makes the dead letter.
 			return s.join.row(delivery.Digest{}, table.Rank{}, placeOf(row), sending)
@@ -214,7 +214,7 @@ func (s *search) readCandidates(ctx context.Context) (scan, error) {
 		return nil
 	}
 	queries := s.rows.queries
-	if book.Open == 0 { // Postpone must get the rows of dead letters in their order
+	if evidence.Open == 0 { // Postpone must get the rows of dead letters in their order
 		queries = table.Ranked(queries)
 	}
 	if err := ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.Ignoring(), queries, visit); err != nil {
@@ -231,7 +231,7 @@ const maxNamedRows = 100
 
 // addCandidate adds a row with its message to the join. It also adds a row that needs no record, so that the record of
 // this row cannot count for another row with the same content.
-func (s *search) addCandidate(ctx context.Context, seen *scan, row *table.Row, m *route.Message, ruling delivery.Ruling) error {
+func (s *search) addCandidate(ctx context.Context, seen *scan, row *table.Row, m *route.Message, decision delivery.RepairDecision) error {
 	t, err := s.topic(ctx, m.Topic)
 	if err != nil {
 		return err
@@ -239,9 +239,9 @@ func (s *search) addCandidate(ctx context.Context, seen *scan, row *table.Row, m
 	rank := table.RankOf(row)
 	needs := byte(sending)
 	switch {
-	case !ruling.Publishes(t.complete):
+	case !decision.Publishes(t.complete):
 		needs = nothing
-	case !ruling.InDoubt:
+	case !decision.InDoubt:
 		// The row is recorded as delivered, perhaps in the format of another configuration. So it is sent again only if
 		// no record has its key and id, whatever the value is.
 		needs = nothing
@@ -272,7 +272,7 @@ func (s *search) readOlderRows(ctx context.Context) error {
 		if m == nil || isCandidate || !s.mayReadTopic(m.Topic) {
 			return nil
 		}
-		if known, err := s.rows.book.Row(row); err != nil || known.Withheld() {
+		if known, err := s.rows.evidence.Row(row); err != nil || known.Withheld() {
 			return err
 		}
 		return s.join.row(s.namer.Identity(m), table.Rank{}, placeOf(row), nothing) // with the zero rank, it is paired first

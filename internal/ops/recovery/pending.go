@@ -63,9 +63,9 @@ func (r *recovery) leaveToSlot(ctx context.Context, c *candidates, found searchR
 	var candidatesInSlot int64
 	err = c.snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
 		entry, findErr := found.places.First(placeOf(row))
-		known, bookErr := c.book.Row(row)
+		known, evidenceErr := c.evidence.Row(row)
 		idInSlot, inSlot, slotErr := slot.has(row)
-		if err := cmp.Or(findErr, bookErr, slotErr); err != nil {
+		if err := cmp.Or(findErr, evidenceErr, slotErr); err != nil {
 			return err
 		}
 		if inSlot {

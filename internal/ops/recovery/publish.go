@@ -44,10 +44,10 @@ func (r *recovery) publish(ctx context.Context, server replication.Server, c *ca
 	}
 	// Usually the missing rows follow all that the bridge has published. In these cases they may be older.
 	late := c.plan.publicationChanged || found.rewritten || r.From != ""
-	lastValues := &delivery.LastValues{DB: r.DB, Book: c.book, Say: r.Say}
+	lastValues := &delivery.LastValues{DB: r.DB, Evidence: c.evidence, Say: r.Say}
 	defer lastValues.Close()
 	if c.leftOut != nil {
-		lastValues.Book = c.book.With(c.leftOut)
+		lastValues.Evidence = c.evidence.With(c.leftOut)
 	}
 	if !late {
 		lastValues.Tail = &c.plan.bound.from
@@ -55,13 +55,13 @@ func (r *recovery) publish(ctx context.Context, server replication.Server, c *ca
 	if !late && found.readBack {
 		// The events before a dead letter were found in their topics. So a missing row follows the dead letter,
 		// whatever its transaction ID is.
-		c.book.Keys.Passed()
+		c.evidence.Keys.Passed()
 	}
 	sender := survey.Sender{
 		DB:         r.DB,
 		Server:     server,
 		SlotStart:  c.plan.slotStart,
-		Book:       c.book,
+		Evidence:   c.evidence,
 		LastValues: lastValues,
 		Sink:       func(fail func(error)) broker.Config { return r.sinkConfig(acked, total, fail) },
 		Late:       late,
@@ -119,7 +119,7 @@ func (c *candidates) countPublished(row *table.Row) error {
 	if c.findings == nil {
 		return nil
 	}
-	known, err := c.book.Row(row)
+	known, err := c.evidence.Row(row)
 	if known.Owed() {
 		c.findings.Publish(row)
 	}

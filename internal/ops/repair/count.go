@@ -91,12 +91,12 @@ func (r *restorer) withoutStreak(ctx context.Context) []config.Outbox {
 	if err := db.WithSQL(ctx, func(conn *pgx.Conn) error { return db.ResolveAll(ctx, conn) }); err != nil {
 		return all
 	}
-	book, err := delivery.Open(ctx, db, nil)
+	evidence, err := delivery.Open(ctx, db, nil)
 	if err != nil {
 		return all
 	}
-	defer book.Close()
-	return slices.DeleteFunc(slices.Clone(db.Database.Outbox), func(t config.Outbox) bool { return book.HasRecordOf(t.Table) })
+	defer evidence.Close()
+	return slices.DeleteFunc(slices.Clone(db.Database.Outbox), func(t config.Outbox) bool { return evidence.HasRecordOf(t.Table) })
 }
 
 // countForPolling counts the rows that the bridge publishes afterwards.

@@ -94,26 +94,26 @@ func (r *run) omitLetters(ctx context.Context, o *publish.Options) {
 	}
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	book, err := delivery.Open(limited, o.DB, nil)
+	evidence, err := delivery.Open(limited, o.DB, nil)
 	if err != nil && ctx.Err() == nil {
 		r.warn(lettersUnknown + err.Error())
 	}
-	r.book = book
-	o.Book = book
+	r.evidence = evidence
+	o.Evidence = evidence
 }
 
 // protectConsumers makes the replay leave out dead letters and parked events, and in their own topics also values that are out of date.
 func (r *run) protectConsumers(ctx context.Context, o *publish.Options) (err error) {
-	if r.book, err = delivery.Open(ctx, o.DB, nil); err != nil {
+	if r.evidence, err = delivery.Open(ctx, o.DB, nil); err != nil {
 		if class, _, _ := wiring.ClassifySink(err); class != sink.Fatal || r.Target.InPlace {
 			return err
 		}
 		r.warn(lettersUnknown + err.Error())
 		return nil
 	}
-	o.Book, o.Parked = r.book, r.book.Keys
+	o.Evidence, o.Parked = r.evidence, r.evidence.Keys
 	if r.Target.InPlace {
-		r.lastValues = &delivery.LastValues{DB: o.DB, Book: r.book, Say: r.Say, Before: r.checkSlot}
+		r.lastValues = &delivery.LastValues{DB: o.DB, Evidence: r.evidence, Say: r.Say, Before: r.checkSlot}
 		o.LastValues, o.Partial = r.lastValues, r.Request.ToLSN != 0 || !r.Request.ToTime.IsZero() || r.resumed != nil || r.Selection.splitsKeys()
 	}
 	return nil
@@ -198,8 +198,8 @@ func (r *run) closeOutput() {
 	if r.lastValues != nil {
 		r.lastValues.Close()
 	}
-	if r.book != nil {
-		r.book.Close()
+	if r.evidence != nil {
+		r.evidence.Close()
 	}
 }
 

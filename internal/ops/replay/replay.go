@@ -76,7 +76,7 @@ type run struct {
 	inflight   *replication.Inflight
 	router     *route.Router // maps events to the replay's target topics
 	out        *publish.Command
-	book       *delivery.Book       // nil if the dead letters are not known
+	evidence   *delivery.Evidence   // nil if the dead letters are not known
 	lastValues *delivery.LastValues // nil unless they go to their own topics
 	selector   *selector            // nil without a Selection
 	writes     ops.Writes           // of a dry run

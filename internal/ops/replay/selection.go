@@ -145,10 +145,10 @@ func (r *run) selectsRow(row *table.Row) (bool, error) {
 		return true, nil
 	}
 	selected, err := r.selector.has(&row.Event)
-	if !selected || !r.Target.InPlace || r.book == nil || !r.Selection.splitsKeys() {
+	if !selected || !r.Target.InPlace || r.evidence == nil || !r.Selection.splitsKeys() {
 		return selected, err
 	}
-	known, err := r.book.Row(row)
+	known, err := r.evidence.Row(row)
 	if known == delivery.Waiting {
 		r.selector.waiting++
 	}

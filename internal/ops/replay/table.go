@@ -66,7 +66,7 @@ func (r *run) skipped() error {
 func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot) (queries []table.Query, total int64, err error) {
 	queries = r.FitQueries()
 	if r.Lines == nil { // a row that polling holds back may be printed
-		queries = r.book.Classify(queries)
+		queries = r.evidence.Classify(queries)
 	}
 	if queries, err = r.Selection.narrow(ctx, snapshot, queries); err != nil {
 		return nil, 0, err

@@ -51,7 +51,7 @@ func Drop(ctx context.Context, db database.DB, tables bool, agree func([]string)
 		})
 		return err
 	}
-	steps := []func(context.Context) error{d.connectExisting, d.checkFile, findSource, d.findCheckpoints, d.findBorder, d.findReader, d.noteOthers}
+	steps := []func(context.Context) error{d.connectExisting, d.checkFile, findSource, d.findCheckpoints, d.findCutover, d.findReader, d.noteOthers}
 	if tables {
 		steps = append(steps, d.findTables, d.findStateTables)
 	}

@@ -71,8 +71,8 @@ func (s *target) switchedSlot() string {
 	return (&config.Database{Name: s.Database.Name, Source: config.SourcePoll}).StateName()
 }
 
-// findBorder schedules what is left of polling for removal, with the slot that has taken its place.
-func (d *dropping) findBorder(ctx context.Context) error {
+// findCutover schedules what is left of polling for removal, with the slot that has taken its place.
+func (d *dropping) findCutover(ctx context.Context) error {
 	if d.Database.Slot != d.switchedSlot() {
 		return nil
 	}

@@ -23,7 +23,7 @@ func InAlarm(f delivery.Facts) bool { return f.Period.Holds() }
 
 // Plan counts the rows that Send would publish, and notes the others that are not accounted for.
 func (s *Survey) Plan(ctx context.Context, chosen Selection) (Plan, error) {
-	plan := Plan{Gone: s.totals.Gone(), Details: s.book.DescribeLoss()}
+	plan := Plan{Gone: s.totals.Gone(), Details: s.evidence.DescribeLoss()}
 	unsent := s.totals.PeriodStates.Unsent() // at least so many of the published rows are no repeats
 	var read int64
 	err := s.each(ctx, table.Unsorted(s.queries), func(row *table.Row, _ *table.RowError, f delivery.Facts) error {
@@ -98,13 +98,13 @@ func (s *Survey) Send(ctx context.Context, chosen Selection, plan Plan) (publish
 		return publish.Counts{}, fmt.Errorf("the connection that has the lock: %w", err)
 	}
 	db := s.o.DB
-	lastValues := &delivery.LastValues{DB: db, Book: s.book, Say: s.o.Say}
+	lastValues := &delivery.LastValues{DB: db, Evidence: s.evidence, Say: s.o.Say}
 	defer lastValues.Close()
-	s.book.Keys.DoubtRows(s.queries)
+	s.evidence.Keys.DoubtRows(s.queries)
 	sender := Sender{
 		DB:         db,
 		Server:     server,
-		Book:       s.book,
+		Evidence:   s.evidence,
 		LastValues: lastValues,
 		Late:       true,
 		Doubted:    true,
@@ -133,7 +133,7 @@ func (s *Survey) Send(ctx context.Context, chosen Selection, plan Plan) (publish
 // each visits the rows of the queries with their facts.
 func (s *Survey) each(ctx context.Context, queries []table.Query, visit func(*table.Row, *table.RowError, delivery.Facts) error) error {
 	return s.snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
-		facts, err := s.book.Facts(row, delivery.Findings{Totals: s.totals.PeriodStates, Passed: !s.alone})
+		facts, err := s.evidence.Facts(row, delivery.Findings{Totals: s.totals.PeriodStates, Passed: !s.alone})
 		if err != nil {
 			return err
 		}

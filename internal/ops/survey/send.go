@@ -13,7 +13,7 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// Sender publishes rows that the bridge may not have sent. It leaves out what its Book withholds, and makes dead
+// Sender publishes rows that the bridge may not have sent. It leaves out what its Evidence withholds, and makes dead
 // letters as the bridge would.
 type Sender struct {
 	DB database.DB
@@ -24,8 +24,8 @@ type Sender struct {
 	// SlotStart is the start of the new slot whose snapshot has the rows. It is 0 for any other snapshot.
 	SlotStart event.LSN
 
-	// Book says which rows are withheld, and which keys are parked. It must not be nil.
-	Book *delivery.Book
+	// Evidence says which rows are withheld, and which keys are parked. It must not be nil.
+	Evidence *delivery.Evidence
 
 	// LastValues withholds a row that would give a key of a compacted topic an older value.
 	LastValues *delivery.LastValues
@@ -36,7 +36,7 @@ type Sender struct {
 	// Late says that the rows may be older than events that the bridge has passed.
 	Late bool
 
-	// Doubted says that some rows were not sent although the Book takes them for delivered.
+	// Doubted says that some rows were not sent although the Evidence takes them for delivered.
 	Doubted bool
 
 	// Timeout is how long the broker may acknowledge no row. 0 means no limit.
@@ -54,15 +54,15 @@ func (s Sender) Send(ctx context.Context, read func(context.Context, *publish.Co
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	out, err := publish.Start(ctx, publish.Options{
-		DB:      s.DB,
-		Rules:   publish.Rules{Parked: s.Book.Keys, LastValues: s.LastValues},
-		Server:  s.Server,
-		Late:    s.Late,
-		Book:    s.Book,
-		Doubted: s.Doubted,
-		Open:    publish.To(s.DB.Broker, s.Sink(fail)),
-		Fail:    fail,
-		Timeout: s.Timeout,
+		DB:       s.DB,
+		Rules:    publish.Rules{Parked: s.Evidence.Keys, LastValues: s.LastValues},
+		Server:   s.Server,
+		Late:     s.Late,
+		Evidence: s.Evidence,
+		Doubted:  s.Doubted,
+		Open:     publish.To(s.DB.Broker, s.Sink(fail)),
+		Fail:     fail,
+		Timeout:  s.Timeout,
 
 		BeforeFirst: s.noteRepair,
 	})

@@ -60,9 +60,9 @@ type Survey struct {
 	// then have rows that the bridge has yet to send. Otherwise the bridge has passed all of its rows.
 	alone bool
 
-	// streak is the proof by which book tells the state of a row, and which the settlement extends.
-	streak *delivery.Streak
-	book   *delivery.Book
+	// streak is the proof by which evidence tells the state of a row, and which the settlement extends.
+	streak   *delivery.Streak
+	evidence *delivery.Evidence
 
 	// totals says which periods have unsent rows. It is zero without an audit, and has only stored alarms if alone is
 	// true.
@@ -120,12 +120,12 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 	s.settlement = delivery.NewSettlement(s.o.DB, s.snapshot.XIDs, expired)
 	s.settlement.Cover(lost)
 	s.streak = delivery.StreakOf(s.o.DB, proof)
-	if s.book, err = delivery.Open(ctx, s.o.DB, s.streak); err != nil {
+	if s.evidence, err = delivery.Open(ctx, s.o.DB, s.streak); err != nil {
 		return nil, err
 	}
-	WarnOfIgnored(ctx, s.book, o.Say)
-	s.queries = s.book.Classify(s.o.FitQueries())
-	if _, err := s.book.AwaitUpdates(ctx, s.o.DB, o.Say); err != nil {
+	WarnOfIgnored(ctx, s.evidence, o.Say)
+	s.queries = s.evidence.Classify(s.o.FitQueries())
+	if _, err := s.evidence.AwaitUpdates(ctx, s.o.DB, o.Say); err != nil {
 		return nil, err
 	}
 	s.findings = database.NewFindings(s.o.DB)
@@ -134,8 +134,8 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 }
 
 // WarnOfIgnored names the rows of topics that are no longer ignored, which need a replay.
-func WarnOfIgnored(ctx context.Context, book *delivery.Book, say func(string)) {
-	if found := book.Former.Report(ctx); found != nil {
+func WarnOfIgnored(ctx context.Context, evidence *delivery.Evidence, say func(string)) {
+	if found := evidence.Former.Report(ctx); found != nil {
 		say("warning: " + found.Reason + ". A repair publishes them only if a topic shows that they are missing, and does not release them: " + found.Hint)
 	}
 }
@@ -176,7 +176,7 @@ func (s *Survey) readTotals(ctx context.Context, values state.Values) (Totals, e
 	if err != nil {
 		return Totals{}, err
 	}
-	return totals, totals.Search(ctx, s.snapshot, s.queries, s.book)
+	return totals, totals.Search(ctx, s.snapshot, s.queries, s.evidence)
 }
 
 // Skipped returns the error that reports the unfit matches, which the Survey does not read, or nil.
@@ -191,8 +191,8 @@ func (s *Survey) Unlocked(ctx context.Context, ask func() error) error {
 func (s *Survey) Close(ctx context.Context) {
 	ctx = context.WithoutCancel(ctx)
 	s.closeSnapshot(ctx)
-	if s.book != nil {
-		s.book.Close()
+	if s.evidence != nil {
+		s.evidence.Close()
 	}
 	for _, conn := range []*pgx.Conn{s.conn, s.lock} {
 		if conn != nil {

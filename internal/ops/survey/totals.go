@@ -50,13 +50,13 @@ func Compare(ctx context.Context, db database.DB, conn *pgx.Conn, w source.Wait,
 }
 
 // Search tries to identify the unsent rows of the periods with a surplus, for delivery.Facts.Row. It reads the tables
-// only if that may succeed. Call it once. Its result is void if Book.AwaitUpdates later reports a change.
-func (t Totals) Search(ctx context.Context, snapshot *table.Snapshot, queries []table.Query, book *delivery.Book) error {
+// only if that may succeed. Call it once. Its result is void if Evidence.AwaitUpdates later reports a change.
+func (t Totals) Search(ctx context.Context, snapshot *table.Snapshot, queries []table.Query, evidence *delivery.Evidence) error {
 	if !t.PeriodStates.CanSearch() {
 		return nil
 	}
 	return snapshot.ReadAll(ctx, table.Unsorted(queries), func(row *table.Row, _ *table.RowError) error {
-		t.PeriodStates.Offer(row, book.StreakDoubts(row))
+		t.PeriodStates.Offer(row, evidence.StreakDoubts(row))
 		return nil
 	})
 }

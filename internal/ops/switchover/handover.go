@@ -19,25 +19,25 @@ import (
 
 // handover is what the slot takes over from polling, once the pending rows are published.
 type handover struct {
-	// creator has the temporary slot, which starts at the border.
+	// creator has the temporary slot, which starts at the cutover.
 	creator *replication.SlotCreator
 
 	// publication has not changed its tables while that slot was created.
 	publication *replication.Publication
 
-	// rows are the rows before the border. The caller of reachBorder must close them.
+	// rows are the rows before the cutover. The caller of reachCutover must close them.
 	rows *rows
 
-	// exceptions are the rows before the border that do not count as delivered.
+	// exceptions are the rows before the cutover that do not count as delivered.
 	exceptions exceptions
 }
 
 // replacePolling publishes the last rows of polling, fences the pollers, and writes the first checkpoint of the slot.
-func (s *switchover) replacePolling(ctx context.Context, lease *poll.Lease, final *progress, creator *replication.SlotCreator) (*Border, error) {
+func (s *switchover) replacePolling(ctx context.Context, lease *poll.Lease, final *progress, creator *replication.SlotCreator) (*Cutover, error) {
 	leased, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	stopRenewing := wait.Background(leased, fail, lease.Keep)
-	h, err := s.reachBorder(leased, lease, final, creator)
+	h, err := s.reachCutover(leased, lease, final, creator)
 	stopRenewing()
 	if h != nil {
 		defer h.rows.close(ctx)
@@ -45,16 +45,16 @@ func (s *switchover) replacePolling(ctx context.Context, lease *poll.Lease, fina
 	if err := cmp.Or(context.Cause(leased), err); err != nil {
 		return nil, err
 	}
-	border := s.border(creator.Start, h.rows.snapshot.XIDs)
-	if err := s.endPolling(ctx, lease, h, border); err != nil {
+	cutover := s.cutover(creator.Start, h.rows.snapshot.XIDs)
+	if err := s.endPolling(ctx, lease, h, cutover); err != nil {
 		s.markPublished(ctx, lease, h.rows.snapshot)
 		return nil, err
 	}
-	return border, nil
+	return cutover, nil
 }
 
-// reachBorder creates a temporary slot, and publishes the rows that are pending in its snapshot.
-func (s *switchover) reachBorder(ctx context.Context, lease *poll.Lease, final *progress, creator *replication.SlotCreator) (_ *handover, err error) {
+// reachCutover creates a temporary slot, and publishes the rows that are pending in its snapshot.
+func (s *switchover) reachCutover(ctx context.Context, lease *poll.Lease, final *progress, creator *replication.SlotCreator) (_ *handover, err error) {
 	publication, err := s.createSlot(ctx, creator)
 	if err != nil {
 		return nil, err
@@ -123,15 +123,15 @@ func (s *switchover) renewLease(ctx context.Context, lease *poll.Lease) error {
 
 // endPolling stores all that the slot needs. It fails if the lease has expired and a poller has taken it, because that
 // poller may have published rows of the slot.
-func (s *switchover) endPolling(ctx context.Context, lease *poll.Lease, h *handover, border *Border) error {
+func (s *switchover) endPolling(ctx context.Context, lease *poll.Lease, h *handover, cutover *Cutover) error {
 	if err := lease.Pass(ctx, s.conn, h.rows.snapshot); err != nil {
 		return err
 	}
-	note, _ := json.Marshal(border) // marshaling strings and numbers cannot fail
+	note, _ := json.Marshal(cutover) // marshaling strings and numbers cannot fail
 	if err := lease.Fence(ctx, s.conn, string(note)); err != nil {
 		return err
 	}
-	s.tell("ended polling permanently, at %s: each instance that polls exits", border.LSN)
+	s.tell("ended polling permanently, at %s: each instance that polls exits", cutover.LSN)
 	return s.writeCheckpoint(ctx, h)
 }
 
@@ -163,7 +163,7 @@ func (s *switchover) writeCheckpoint(ctx context.Context, h *handover) error {
 		return err
 	}
 	streak.Recovered(0, snapshot.XIDs, true, 0)
-	values := h.rows.book.HandOver(db, h.exceptions.owed)
+	values := h.rows.evidence.HandOver(db, h.exceptions.owed)
 	maps.Copy(values, h.exceptions.leftOut.Values(db))
 	streak.Settle(h.exceptions.owed)
 	if err := store.Write(ctx, values); err != nil {

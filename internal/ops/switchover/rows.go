@@ -21,8 +21,8 @@ import (
 type rows struct {
 	snapshot *table.Snapshot
 
-	// book tells the state of a row by the progress of polling and the dead letters.
-	book *delivery.Book
+	// evidence tells the state of a row by the progress of polling and the dead letters.
+	evidence *delivery.Evidence
 
 	// pending selects the rows that polling has yet to send, in the order of polling.
 	pending []table.Query
@@ -46,17 +46,17 @@ func (s *switchover) openRows(ctx context.Context, exported string, p *progress)
 		snapshot.Close(ctx)
 		return nil, err
 	}
-	book, err := delivery.Open(ctx, s.DB, delivery.StreakOf(s.DB, s.polled.ProofOf(&p.record, p.values)))
+	evidence, err := delivery.Open(ctx, s.DB, delivery.StreakOf(s.DB, s.polled.ProofOf(&p.record, p.values)))
 	if err != nil {
 		snapshot.Close(ctx)
 		return nil, err
 	}
-	pending := book.Classify(s.polled.Queries(p.record.Places))
-	return &rows{snapshot: snapshot, book: book, pending: pending, expiredLetters: expired}, nil
+	pending := evidence.Classify(s.polled.Queries(p.record.Places))
+	return &rows{snapshot: snapshot, evidence: evidence, pending: pending, expiredLetters: expired}, nil
 }
 
 func (r *rows) close(ctx context.Context) {
-	r.book.Close()
+	r.evidence.Close()
 	r.snapshot.Close(ctx)
 }
 
@@ -71,7 +71,7 @@ func (s *switchover) checkPending(ctx context.Context, r *rows) (pending int64, 
 		if broken == nil || publish.Diverts(&s.Database.Outbox[row.Event.Source].Routing, broken.Kind) {
 			return nil
 		}
-		if known, err := r.book.Row(row); err != nil || known.Withheld() {
+		if known, err := r.evidence.Row(row); err != nil || known.Withheld() {
 			return err
 		}
 		return hint.Errorf("correct the row, or let `walferry run` halt there and decide with `walferry dlq show`. Then run this command again", "%v", broken)
@@ -94,10 +94,10 @@ func (s *switchover) readExceptions(ctx context.Context, r *rows) (exceptions, e
 	if s.polled.Store == nil {
 		return exceptions{}, nil
 	}
-	if _, err := r.book.AwaitUpdates(ctx, s.DB, func(text string) { s.tell("%s", text) }); err != nil {
+	if _, err := r.evidence.AwaitUpdates(ctx, s.DB, func(text string) { s.tell("%s", text) }); err != nil {
 		return exceptions{}, err
 	}
-	queries := r.book.Classify(s.wal.Queries())
+	queries := r.evidence.Classify(s.wal.Queries())
 	var total int64
 	for i, q := range queries {
 		leftAlone := q
@@ -107,7 +107,7 @@ func (s *switchover) readExceptions(ctx context.Context, r *rows) (exceptions, e
 			return exceptions{}, err
 		}
 		total += n
-		if r.book.Doubts(s.polled.Tables[i].Name()) { // even a row that polling has sent may be owed
+		if r.evidence.Doubts(s.polled.Tables[i].Name()) { // even a row that polling has sent may be owed
 			queries[i].Where = fmt.Sprintf("%s <> '%c'", q.Class, table.ClassPending)
 		} else {
 			queries[i].Where = fmt.Sprintf("%s not in ('%c', '%c')", q.Class, table.ClassPending, table.ClassDelivered)
@@ -124,11 +124,11 @@ func (s *switchover) readExceptions(ctx context.Context, r *rows) (exceptions, e
 		}
 	}
 	err := r.snapshot.ReadAll(ctx, table.Unsorted(queries), func(row *table.Row, _ *table.RowError) error {
-		switch r.book.ByStreak(row) {
+		switch r.evidence.ByStreak(row) {
 		case delivery.LeftOut:
 			leftOut.Add(row)
 			markedByOtherRelay := row.Class == table.ClassEarlier
-			leftOut.Settled = leftOut.Settled && markedByOtherRelay && !r.book.MayBeLost(row.Table(), row.XID)
+			leftOut.Settled = leftOut.Settled && markedByOtherRelay && !r.evidence.MayBeLost(row.Table(), row.XID)
 		case delivery.Unknown:
 			owed.Owe(row.Table(), row.XID)
 		}
@@ -151,15 +151,15 @@ func (s *switchover) publish(ctx context.Context, r *rows) error {
 	if err := delivery.NoteIgnoredTopics(ctx, s.DB); err != nil {
 		return err
 	}
-	r.book.Keys.Passed() // the pending rows follow all dead letters
+	r.evidence.Keys.Passed() // the pending rows follow all dead letters
 	out, err := publish.Start(ctx, publish.Options{
-		DB:      s.DB,
-		Rules:   publish.Rules{Parked: r.book.Keys},
-		Server:  s.server,
-		Book:    r.book,
-		Open:    publish.To(s.Broker, delivery.Noting(s.wal, s.PublishingRows())),
-		Fail:    fail,
-		Timeout: s.Timeout,
+		DB:       s.DB,
+		Rules:    publish.Rules{Parked: r.evidence.Keys},
+		Server:   s.server,
+		Evidence: r.evidence,
+		Open:     publish.To(s.Broker, delivery.Noting(s.wal, s.PublishingRows())),
+		Fail:     fail,
+		Timeout:  s.Timeout,
 	})
 	if err != nil {
 		return err

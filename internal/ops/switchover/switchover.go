@@ -1,14 +1,14 @@
 // Package switchover takes a database from polling to a replication slot, while services write:
 // `walferry switch-to-wal`.
 //
-// A new slot exports a snapshot, which sees exactly the transactions that the slot does not send. That is the border:
+// A new slot exports a snapshot, which sees exactly the transactions that the slot does not send. That is the cutover:
 // the command publishes the rows that are pending there, and the slot sends all later ones.
 //
 // Its traps:
 //   - A poller that runs after the snapshot would publish rows of the slot. So the command holds the lease from before the snapshot.
 //   - A poller that loses its lease has not stored what it has published. So it is asked to hand the lease over.
 //   - A slot cannot decode WAL that is older than its publication. So the publication comes first.
-//   - The slot sends what the command itself writes after the border. So a switch that succeeds marks no row.
+//   - The slot sends what the command itself writes after the cutover. So a switch that succeeds marks no row.
 //   - The snapshot ends with the process. So the slot is temporary until the last step, and a second run takes a new one.
 //   - Dead letters and decisions are stored under the name of the slot. So the slot gets the name that polling has
 //     used, config.Database.StateName.
@@ -75,33 +75,33 @@ type progress struct {
 // fenced reports whether a switch has ended polling. That switch may have failed before it created the slot.
 func (p *progress) fenced() bool { return p.record.Switched != "" }
 
-// Run switches the database, and returns the Border. If it is killed, run it again. Its errors are *bridge.Error.
+// Run switches the database, and returns the Cutover. If it is killed, run it again. Its errors are *bridge.Error.
 //
 // Until polling is fenced, the only change is that rows are published. Pollers then continue by themselves. From the
 // fence until the slot exists, nobody publishes, and the progress of polling still says which rows are pending.
-func Run(ctx context.Context, o Options) (*Border, error) {
+func Run(ctx context.Context, o Options) (*Cutover, error) {
 	s, err := open(ctx, o)
 	if err != nil {
 		return nil, bridge.Explain(o.Database.Name, err)
 	}
 	defer s.close(ctx)
-	border, err := s.run(ctx)
-	return border, bridge.Explain(o.Database.Name, err)
+	cutover, err := s.run(ctx)
+	return cutover, bridge.Explain(o.Database.Name, err)
 }
 
-func (s *switchover) run(ctx context.Context) (*Border, error) {
+func (s *switchover) run(ctx context.Context) (*Cutover, error) {
 	before, err := s.readProgress(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if border, err := s.finished(ctx, before); border != nil || err != nil {
-		return border, err
+	if cutover, err := s.finished(ctx, before); cutover != nil || err != nil {
+		return cutover, err
 	}
 	if err := s.checkPossible(ctx, before); err != nil {
 		return nil, err
 	}
 	if s.DryRun {
-		return s.border(0, ""), s.rehearse(ctx, before)
+		return s.cutover(0, ""), s.rehearse(ctx, before)
 	}
 	creator, err := s.prepare(ctx)
 	if err != nil {
@@ -112,16 +112,16 @@ func (s *switchover) run(ctx context.Context) (*Border, error) {
 	if err != nil {
 		return nil, s.abandon(ctx, lease, err)
 	}
-	border, err := s.replacePolling(ctx, lease, final, creator)
+	cutover, err := s.replacePolling(ctx, lease, final, creator)
 	if err != nil {
 		return nil, s.abandon(ctx, lease, err)
 	}
 	// The slot comes last, because a slot without its checkpoint would look like a gap.
-	if err := creator.Persist(ctx, border.Slot); err != nil {
+	if err := creator.Persist(ctx, cutover.Slot); err != nil {
 		return nil, s.abandon(ctx, lease, err)
 	}
-	s.Say("created slot " + border.Slot)
-	return border, nil
+	s.Say("created slot " + cutover.Slot)
+	return cutover, nil
 }
 
 func (s *switchover) tell(format string, args ...any) { s.Say(plural.Sprintf(format, args...)) }

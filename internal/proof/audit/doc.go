@@ -1,4 +1,4 @@
-// Package audit checks the bridge's work against the outbox tables, by control totals. Read docs/adr/0017 and 0019
+// Package audit checks the bridge's work against the outbox tables, by control totals. Read docs/adr/0019
 // first.
 //
 // A source adds each acknowledged Row to the Totals of its table; with the WAL, a Stream does that. An Audit computes

@@ -197,7 +197,7 @@ func (ps *periods) shrink(limit int, now Minute) {
 // close in time.
 //
 // Its length is taken as that of the smallest aligned power of two around it. So lists that shrink apart from each
-// other keep the same borders. Otherwise each period of one could overlap two of the other, and together they would
+// other keep the same boundaries. Otherwise each period of one could overlap two of the other, and together they would
 // make one long period.
 func mergeCost(s Span, now Minute) float64 {
 	length := float64(int64(1) << bits.Len32(uint32(s.From^(s.To-1))))

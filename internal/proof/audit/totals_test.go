@@ -118,7 +118,7 @@ func TestRecentPeriodsStayShort(t *testing.T) {
 	}
 }
 
-func TestListsThatShrinkApartKeepCommonBorders(t *testing.T) {
+func TestListsThatShrinkApartKeepCommonBoundaries(t *testing.T) {
 	const now = 30_000_000
 	if got := len(commonPeriods(written(90, now, maxPeriods), written(30, now-7, 4*maxPeriods))); got < maxPeriods {
 		t.Errorf("together they have %d periods", got)

@@ -19,23 +19,23 @@ func (l *link) answer(f *flight, acked bool) {
 	m.Data.suspect = false
 	switch to := addressOf(m); {
 	case acked && !f.returned:
-		l.brakes.release(brakeOf(m))
+		l.backoffs.release(backoffOf(m))
 		l.sink.Ack(m, -1)
 	case !acked && f.channel.IsClosed():
 		l.unanswered(f)
 	case !acked:
-		m.Data.sharesBrake = m.Data.sharesBrake || l.brakes.crowded(to)
+		m.Data.sharesBackoff = m.Data.sharesBackoff || l.backoffs.crowded(to)
 		why := nacked(to.exchange, to.key)
-		l.brakes.apply(brakeOf(m), why, maxNackPause)
+		l.backoffs.apply(backoffOf(m), why, maxNackPause)
 		l.sink.Again(m, recheck, why)
 	case isDelayed(m): // the bridge repeats no event of this kind by itself
 		l.sink.refuse(m, &route.PoisonError{EventRef: m.Ref, Kind: route.Format, Reason: whyDelayed})
 	case l.sink.refusesUnroutable(m):
 		l.sink.refuse(m, &route.PoisonError{EventRef: m.Ref, Kind: route.Unroutable, Reason: unbound(to.exchange, to.key)})
 	default:
-		m.Data.sharesBrake = false
+		m.Data.sharesBackoff = false
 		why := unbound(to.exchange, to.key)
-		l.brakes.apply(to, why, maxReturnPause)
+		l.backoffs.apply(to, why, maxReturnPause)
 		l.sink.Again(m, recheck, why)
 	}
 }

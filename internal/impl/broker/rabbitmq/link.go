@@ -20,9 +20,9 @@ import (
 // The server refuses a message by closing the channel, so only a message that was alone can be blamed. If there were several, the link connects
 // again and repeats each of them alone. That causes duplicates, so a message that is unlike those before it is sent alone in the first place.
 type link struct {
-	layout layout
-	sink   *output
-	brakes brakes
+	layout   layout
+	sink     *output
+	backoffs backoffs
 
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
@@ -83,7 +83,7 @@ func (l *link) Send(m *message) error {
 		return err
 	}
 	to, size := addressOf(m), len(m.Value) // m is reused once it is answered
-	if why, held := l.brakes.hold(brakeOf(m)); held {
+	if why, held := l.backoffs.hold(backoffOf(m)); held {
 		l.sink.Again(m, recheck, why)
 		return nil
 	}

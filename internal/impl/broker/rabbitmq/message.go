@@ -42,8 +42,8 @@ type message = window.Message[properties]
 type properties struct {
 	exchange, eventType, contentType string
 
-	suspect     bool // it was unanswered when the server closed a channel
-	sharesBrake bool // see maxNackBrakes
+	suspect       bool // it was unanswered when the server closed a channel
+	sharesBackoff bool // see maxNackBackoffs
 
 	refusal sink.EventError // see output.refuse
 }

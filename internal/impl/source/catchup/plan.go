@@ -44,7 +44,7 @@ type planner struct {
 	at    place         // of the scout: the start of the next range
 	most  int64         // bytes of WAL in a range, and in a tail
 	busy  chan struct{} // has a value for each reader that has started
-	// copies has one for each reader that exists. If a slot is free for it, the next one exists already, so that its border is known in time.
+	// copies has one for each reader that exists. If a slot is free for it, the next one exists already, so that its boundary is known in time.
 	copies chan struct{}
 }
 
@@ -97,7 +97,7 @@ func (p *planner) seek(ctx context.Context) (err error) {
 		return err
 	case p.at.confirmed > p.From:
 		return fmt.Errorf("slot %q has moved past %s", p.Slot, p.From)
-	case p.Wasted > 0 && !p.affords(p.firstBorderCost()):
+	case p.Wasted > 0 && !p.affords(p.firstBoundaryCost()):
 		return errPinned
 	case p.at.confirmed < p.From && p.at.tail() <= p.most:
 		err = p.skip(ctx, p.From)
@@ -115,14 +115,14 @@ func (p *planner) skip(ctx context.Context, to event.LSN) (err error) {
 	return err
 }
 
-// affords reports whether the scout may read so many more bytes in search of the leg's first border. Nothing is published meanwhile, and WAL
-// that was written in a burst has no border. Skipping is about ten times as fast as the stream, so a quarter of the backlog costs a fortieth of its time.
+// affords reports whether the scout may read so many more bytes in search of the leg's first boundary. Nothing is published meanwhile, and WAL
+// that was written in a burst has no boundary. Skipping is about ten times as fast as the stream, so a quarter of the backlog costs a fortieth of its time.
 func (p *planner) affords(bytes int64) bool {
 	return p.To != 0 || p.Wasted+p.scouted.Load()+bytes <= max(p.Left, p.most)/4
 }
 
-// firstBorderCost returns what the scout reads up to the end of a usual first range, if it finds no restart point.
-func (p *planner) firstBorderCost() int64 {
+// firstBoundaryCost returns what the scout reads up to the end of a usual first range, if it finds no restart point.
+func (p *planner) firstBoundaryCost() int64 {
 	start := place{p.at.restart, p.From}
 	return 2*start.tail() + p.rangeFrom(start)
 }
@@ -160,7 +160,7 @@ func (p *planner) next(ctx context.Context) (more bool, err error) {
 	err = reader.copy(ctx, p.scout.slot)
 	p.planning.Store(p.scout.pid)
 	if err == nil && more {
-		err = p.border(ctx, last)
+		err = p.boundary(ctx, last)
 		if err == nil && guarded {
 			err = p.checkOverhang(ctx, end)
 		}
@@ -208,9 +208,9 @@ func cut(from place, size int64, last event.LSN) event.LSN {
 	return to
 }
 
-// border moves the scout to the end of the next range, which is not after last. It ends where little has to be read again, by the next reader
+// boundary moves the scout to the end of the next range, which is not after last. It ends where little has to be read again, by the next reader
 // and by the next walsender: at most half of what the leg has read.
-func (p *planner) border(ctx context.Context, last event.LSN) error {
+func (p *planner) boundary(ctx context.Context, last event.LSN) error {
 	first := p.at.confirmed == p.From
 	for i, to := range []event.LSN{cut(p.at, p.rangeFrom(p.at), last), cut(p.at, p.most, last)} {
 		if to <= p.at.confirmed || first && i > 0 && !p.affords(distance(p.at.restart, to)) {
@@ -226,11 +226,11 @@ func (p *planner) border(ctx context.Context, last event.LSN) error {
 	return &rangeError{p.at.confirmed, errPinned}
 }
 
-// checkOverhang fails if the record that crosses the scout's border ends after end. It may be a commit, which the standbys would lack.
+// checkOverhang fails if the record that crosses the scout's boundary ends after end. It may be a commit, which the standbys would lack.
 func (p *planner) checkOverhang(ctx context.Context, end event.LSN) error {
-	border := p.at.confirmed
-	err := p.scout.call(ctx, timeToRead(p.at.restart, border), func(ctx context.Context) error {
-		_, err := p.scout.changes(ctx, border, p.Stream.PluginOptions()).Close() // it has no rows, and moves the copy to the end of that record
+	boundary := p.at.confirmed
+	err := p.scout.call(ctx, timeToRead(p.at.restart, boundary), func(ctx context.Context) error {
+		_, err := p.scout.changes(ctx, boundary, p.Stream.PluginOptions()).Close() // it has no rows, and moves the copy to the end of that record
 		return err
 	})
 	if err != nil {

@@ -65,8 +65,8 @@ func (s Source) openLetters(ctx context.Context, d source.Drop, r *Record) (int6
 	if err := s.db.checkLetters(r, values); err != nil {
 		return 0, err
 	}
-	census, err := delivery.Count(ctx, s.of, nil)
-	return census.Open, err
+	counts, err := delivery.Count(ctx, s.of, nil)
+	return counts.Open, err
 }
 
 // doubtedMarks returns a table whose marked rows are in doubt, or nil. Its marks outlast a drop, and the doubt does not.
@@ -78,14 +78,14 @@ func (s Source) doubtedMarks(ctx context.Context, conn *pgx.Conn) (*Table, error
 	if err != nil {
 		return nil, err
 	}
-	book, err := delivery.Open(ctx, s.of, delivery.StreakOf(s.of, s.db.ProofOf(&r, values)))
+	evidence, err := delivery.Open(ctx, s.of, delivery.StreakOf(s.of, s.db.ProofOf(&r, values)))
 	if err != nil {
 		return nil, err
 	}
-	defer book.Close()
+	defer evidence.Close()
 	for i := range s.db.Tables {
 		t := &s.db.Tables[i]
-		if !t.Progress.Marks() || !book.Doubts(t.Name()) {
+		if !t.Progress.Marks() || !evidence.Doubts(t.Name()) {
 			continue
 		}
 		if has, known, err := t.hasRow(ctx, conn, t.At(r.Places[t.Name()]).Delivered()); has || !known || err != nil {

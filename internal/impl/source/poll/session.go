@@ -23,7 +23,7 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// session is one tenure of the lease. It is the poller's Output, and the Feed of its outlet.
+// session lasts as long as this instance holds the lease. It is the poller's Output, and the Feed of its outlet.
 type session struct {
 	*outlet.Session
 	runner *Runner

@@ -50,7 +50,7 @@ func (s *session) openDelivery(ctx context.Context) error {
 		return err
 	}
 	s.output.Sink = opened
-	mode := &atLeastOnce{stream: s.supply, conn: s.conn, inflight: s.inflight, sink: opened, linger: lingerOf(s.outlet.DB.Broker)}
+	mode := &atLeastOnce{stream: s.messages, conn: s.conn, inflight: s.inflight, sink: opened, linger: lingerOf(s.outlet.DB.Broker)}
 	s.conn.Start(mode, flushInterval(mode.linger))
 	s.mode = mode
 	return nil
@@ -58,7 +58,7 @@ func (s *session) openDelivery(ctx context.Context) error {
 
 // atLeastOnce delivers events without Kafka transactions: an event counts as delivered once the sink acknowledges it.
 type atLeastOnce struct {
-	stream   supply
+	stream   messageSource
 	conn     *coalesce.Conn // of the stream; its reads flush the sink
 	inflight *replication.Inflight
 	sink     sink.Sink

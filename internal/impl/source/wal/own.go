@@ -40,8 +40,8 @@ func (r *Runner) Own(o guard.Own, status *monitor.Record) guard.Own {
 	return o
 }
 
-// tenure is the last session that has held the slot.
-type tenure struct {
+// lastSession is the last session that has held the slot.
+type lastSession struct {
 	*session        // nil once it has ended
 	pid      string // of its walsender
 	began    time.Time
@@ -53,11 +53,11 @@ const storeMoment = 2 * time.Second
 
 // holdSlot shows the session to the guard until end is called.
 func (s *session) holdSlot() (end func()) {
-	s.runner.latest.Store(&tenure{s, s.stream.PID(), time.Now(), cmp.Or(s.runner.latest.Load(), &tenure{}).failed})
+	s.runner.latest.Store(&lastSession{s, s.stream.PID(), time.Now(), cmp.Or(s.runner.latest.Load(), &lastSession{}).failed})
 	s.outlet.Monitor.Update(func(r *monitor.Record) { r.Local.Turn = s.stream.PID() })
 	s.runner.lastCommit.Store(0) // what the last session has acknowledged says nothing about the lag of this one
 	return func() {
-		ended := &tenure{pid: s.stream.PID()}
+		ended := &lastSession{pid: s.stream.PID()}
 		switch {
 		case s.outlet.DB.Store != nil && s.keeper.Load() == nil:
 			ended.failed = guard.Store

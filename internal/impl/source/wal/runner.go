@@ -26,9 +26,9 @@ type Runner struct {
 	// notPolled fails with source.ErrStillPolled if polling has not handed the database over.
 	notPolled func(context.Context, *pgx.Conn) error
 
-	decode  decode.Config          // each session fills in the server's system identifier, table OIDs and timelines
-	catchUp *catchup.Tracker       // nil with catch_up: off
-	latest  atomic.Pointer[tenure] // nil before the first session
+	decode  decode.Config               // each session fills in the server's system identifier, table OIDs and timelines
+	catchUp *catchup.Tracker            // nil with catch_up: off
+	latest  atomic.Pointer[lastSession] // nil before the first session
 
 	sent       event.Position  // the last transaction whose events were handed to the sink, acknowledged or not
 	passed     *event.Position // a transaction that the operator has skipped; the next session starts after it
@@ -113,7 +113,7 @@ func (r *Runner) Succeed(earlier outlet.Runner) {
 		return
 	}
 	if last := was.latest.Load(); last != nil {
-		r.latest.Store(&tenure{pid: last.pid})
+		r.latest.Store(&lastSession{pid: last.pid})
 	}
 	r.walsender = was.walsender
 	r.promoted.Store(was.promoted.Load())

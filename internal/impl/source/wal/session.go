@@ -33,7 +33,7 @@ type session struct {
 	// The path of an event, in its order.
 	conn     *coalesce.Conn // of the stream
 	stream   *replication.Stream
-	supply   supply // the stream, or the readers that take its place during a catch-up
+	messages messageSource // the stream, or the readers that take its place during a catch-up
 	decoder  *decode.Decoder
 	wire     wireCopy        // the bytes of the present event, in case it becomes a dead letter
 	output   *outlet.Session // the store, the sink and the Publisher
@@ -130,7 +130,7 @@ func (s *session) publish(ctx, stop context.Context) error {
 	opening, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(stop, cancel)()
-	endSupply := s.openSupply(ctx, stop)
+	closeMessages := s.openMessages(ctx, stop)
 	err := s.openDelivery(opening)
 	if err == nil {
 		defer s.output.CloseSink()
@@ -148,7 +148,7 @@ func (s *session) publish(ctx, stop context.Context) error {
 		Int("server_version", s.stream.Server.Version).Msg("streaming")
 
 	err = s.pump(ctx, stop)
-	endSupply()
+	closeMessages()
 	if ctx.Err() != nil {
 		return context.Cause(ctx) // the cancellation cause is more informative than the error from pump
 	}

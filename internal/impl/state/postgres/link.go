@@ -39,7 +39,7 @@ type link struct {
 	conn      *pgx.Conn
 	described map[string]*pgconn.StatementDescription // by the text of the statement
 	checked   bool                                    // the tables exist, and have our version
-	pulse     *int32                                  // the time of the pulse whose lock conn holds, or nil
+	heartbeat *int32                                  // the time of the heartbeat whose lock conn holds, or nil
 }
 
 func (s Store) link() *link {
@@ -109,7 +109,7 @@ func (l *link) use(ctx context.Context, do func(context.Context) error) error {
 	return l.explain(err)
 }
 
-// run calls do. An interrupted statement ends its connection, and with it the pulse. So on a shared link, do may outlast ctx by grace.
+// run calls do. An interrupted statement ends its connection, and with it the heartbeat. So on a shared link, do may outlast ctx by grace.
 func (l *link) run(ctx context.Context, do func(context.Context) error) error {
 	if !l.shared || ctx.Err() != nil {
 		return do(ctx)
@@ -136,7 +136,7 @@ func (l *link) connect(ctx context.Context) error {
 		return err
 	}
 	l.role, l.checked = cfg.User, false
-	l.pulse = nil
+	l.heartbeat = nil
 	l.described = map[string]*pgconn.StatementDescription{}
 	if admin := l.store.Admin; admin != nil {
 		admin = admin.Copy()

@@ -58,7 +58,7 @@ func (s Store) notesOn(l *link, leave func()) state.Notes {
 	if s.Pooled { // a lock would stay with the pooler's session
 		return n
 	}
-	return &pulser{notes: n}
+	return &heartbeater{notes: n}
 }
 
 type notes struct {

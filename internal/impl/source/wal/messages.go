@@ -9,24 +9,24 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// supply is where a session gets its messages: a *replication.Stream, or a *catchup.Supplier.
-type supply interface {
+// messageSource is where a session gets its messages: a *replication.Stream, or a *catchup.MessageSource.
+type messageSource interface {
 	Receive() (*replication.Message, error)
 	More() bool
 	MaxReadDelay() time.Duration
 }
 
-// openSupply chooses the supply of the session, until end is called.
-func (s *session) openSupply(ctx, stop context.Context) (end func()) {
-	s.supply = s.stream
+// openMessages chooses the message source of the session, until end is called.
+func (s *session) openMessages(ctx, stop context.Context) (end func()) {
+	s.messages = s.stream
 	if s.runner.catchUp == nil {
 		return func() {}
 	}
 	source := catchup.Source{Stream: s.stream, Slot: s.outlet.DB.Database.Slot, Abridge: s.wire.keepLarge}
-	supplier := s.runner.catchUp.Supply(ctx, stop, source, s.inflight)
-	supplier.TakingOver = s.conn.Stop
-	s.supply, s.resumed = supplier, supplier.Published // a checkpoint, if there is one, replaces that
-	return supplier.Close
+	messages := s.runner.catchUp.Messages(ctx, stop, source, s.inflight)
+	messages.TakingOver = s.conn.Stop
+	s.messages, s.resumed = messages, messages.Published // a checkpoint, if there is one, replaces that
+	return messages.Close
 }
 
 // followCatchUp is called after each poll of the slot. If the walsender was terminated during a leg, it holds the slot until somebody reads

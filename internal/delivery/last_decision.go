@@ -7,9 +7,9 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// Rule returns the Ruling on a row whose topic may be compacted. A doubt is no reason to publish there: only the last
+// Rule returns the RepairDecision on a row whose topic may be compacted. A doubt is no reason to publish there: only the last
 // record of its key tells. lost says that the topic never had the event, although it is recorded as delivered.
-func (v *LastValues) Rule(ctx context.Context, r Ruling, ev *decode.Event, m *route.Message) (_ Ruling, lost bool, _ error) {
+func (v *LastValues) Rule(ctx context.Context, r RepairDecision, ev *decode.Event, m *route.Message) (_ RepairDecision, lost bool, _ error) {
 	if r.State.Withheld() || r.Settled {
 		return r, false, nil
 	}
@@ -18,11 +18,11 @@ func (v *LastValues) Rule(ctx context.Context, r Ruling, ev *decode.Event, m *ro
 		known = Unknown
 	}
 	if compacts, err := v.Compacts(ctx, m.Topic); !compacts {
-		return Ruling{State: known}, false, err
+		return RepairDecision{State: known}, false, err
 	}
 	if known == Delivered {
 		lost, err := v.NeverHad(ctx, m)
-		return Ruling{State: known.Given(lost)}, lost, err
+		return RepairDecision{State: known.Given(lost)}, lost, err
 	}
 	recency, err := v.Judge(ctx, ev, m, known)
 	switch recency {
@@ -35,5 +35,5 @@ func (v *LastValues) Rule(ctx context.Context, r Ruling, ev *decode.Event, m *ro
 	default:
 		known = Unknown
 	}
-	return Ruling{State: known}, false, err
+	return RepairDecision{State: known}, false, err
 }

@@ -10,56 +10,56 @@ const (
 	recheck = 200 * time.Millisecond
 	// A return costs nothing. After a nack, each attempt gives one more copy to the queues that have room.
 	maxReturnPause, maxNackPause = 2 * time.Second, 30 * time.Second
-	// maxNackBrakes keeps a full queue with many routing keys from getting an attempt for each. Further messages with a nack share one brake.
-	maxNackBrakes = 8
+	// maxNackBackoffs keeps a full queue with many routing keys from getting an attempt for each. Further messages with a nack share one backoff.
+	maxNackBackoffs = 8
 )
 
-// brakes slow down the topics that RabbitMQ has refused a message of. Such a topic sends one message after each pause, and the pause grows.
+// backoffs slow down the topics that RabbitMQ has refused a message of. Such a topic sends one message after each pause, and the pause grows.
 // Each confirm then allows two more, so that a queue with little room is not sent a whole window again.
-type brakes struct {
+type backoffs struct {
 	mu     sync.Mutex
-	topics map[address]*brake
+	topics map[address]*backoff
 }
 
-type brake struct {
+type backoff struct {
 	why             string // empty after a confirm
 	credit          int    // how many messages may be sent now
 	next            time.Time
 	pause, maxPause time.Duration
 }
 
-// brakeOf returns the name of the brake that applies to m.
-func brakeOf(m *message) address {
-	if m.Data.sharesBrake {
+// backoffOf returns the key of the backoff that applies to m.
+func backoffOf(m *message) address {
+	if m.Data.sharesBackoff {
 		return address{}
 	}
 	return addressOf(m)
 }
 
-// crowded reports whether a topic gets no brake of its own after a nack.
-func (b *brakes) crowded(topic address) bool {
+// crowded reports whether a topic gets no backoff of its own after a nack.
+func (b *backoffs) crowded(topic address) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.topics[topic] == nil && len(b.topics) >= maxNackBrakes
+	return b.topics[topic] == nil && len(b.topics) >= maxNackBackoffs
 }
 
 // apply notes a refusal.
-func (b *brakes) apply(topic address, why string, maxPause time.Duration) {
+func (b *backoffs) apply(topic address, why string, maxPause time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t := b.topics[topic]
 	if t == nil {
 		if b.topics == nil || len(b.topics) >= maxPending {
-			b.topics = map[address]*brake{}
+			b.topics = map[address]*backoff{}
 		}
-		t = &brake{pause: recheck}
+		t = &backoff{pause: recheck}
 		b.topics[topic] = t
 	}
 	t.why, t.credit, t.next, t.maxPause = why, 0, time.Now().Add(t.pause), maxPause
 }
 
 // release notes a confirm.
-func (b *brakes) release(topic address) {
+func (b *backoffs) release(topic address) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if t := b.topics[topic]; t != nil {
@@ -70,7 +70,7 @@ func (b *brakes) release(topic address) {
 }
 
 // hold reports whether a message of the topic must not be sent now.
-func (b *brakes) hold(topic address) (why string, held bool) {
+func (b *backoffs) hold(topic address) (why string, held bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch t := b.topics[topic]; {

@@ -34,7 +34,7 @@ func rowOf(db database.DB, id, payload string, xid uint32) *table.Row {
 // The table has got a column since. Any producer with the right to write may have put something else into the dead-letter topic.
 func TestADeadLetterStandsForOneWrite(t *testing.T) {
 	db := options(t, "headers: {tenant: tenant}")
-	b, opener := bookOf(Load(db, stored()), doubts{}), NewOpener(db)
+	b, opener := evidenceOf(Load(db, stored()), doubts{}), NewOpener(db)
 	defer b.Close()
 	for _, l := range []*state.Letter{
 		letter("open", "big", 200, state.Open), letter("given up", "big", 200, state.Discarded),

@@ -13,18 +13,18 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// evidence is what walferry has recorded about the rows, apart from the totals. It is read after the wait for the
+// recorded is what walferry has recorded about the rows, apart from the totals. It is read after the wait for the
 // bridge.
-type evidence struct {
+type recorded struct {
 	// values are the values in the store. There are none without a store.
 	values state.Values
 
 	// history has the snapshots of past checkpoints, oldest first. They help to tell missing records from expired ones.
 	history []snapshot
 
-	// streak is the proof by which book tells the state of a row, and which the settlement extends.
-	streak *delivery.Streak
-	book   *delivery.Book
+	// streak is the proof by which evidence tells the state of a row, and which the settlement extends.
+	streak   *delivery.Streak
+	evidence *delivery.Evidence
 
 	// lastValues tells whether a compacted topic has, or had, a later event of a row's key.
 	lastValues *delivery.LastValues
@@ -40,7 +40,7 @@ type evidence struct {
 	polled bool
 }
 
-func (o *Options) readEvidence(ctx context.Context, pg *postgres) (_ *evidence, err error) {
+func (o *Options) readRecorded(ctx context.Context, pg *postgres) (_ *recorded, err error) {
 	// A failure is not fatal, because rows can be compared despite a gap, and without checkpoints.
 	_, values, unverified := o.Source().Verify(ctx, pg.conn)
 	passed := ""
@@ -62,28 +62,28 @@ func (o *Options) readEvidence(ctx context.Context, pg *postgres) (_ *evidence, 
 	if err != nil {
 		return nil, err
 	}
-	book, err := delivery.Open(ctx, o.DB, streak)
+	evidence, err := delivery.Open(ctx, o.DB, streak)
 	if err != nil {
 		return nil, err
 	}
 	if o.fullRepair() {
-		survey.WarnOfIgnored(ctx, book, o.Say)
+		survey.WarnOfIgnored(ctx, evidence, o.Say)
 	}
-	return &evidence{
+	return &recorded{
 		values:         values,
 		history:        history,
 		streak:         streak,
-		book:           book,
-		lastValues:     &delivery.LastValues{DB: o.DB, Book: book},
+		evidence:       evidence,
+		lastValues:     &delivery.LastValues{DB: o.DB, Evidence: evidence},
 		expiredLetters: expired,
 		bridgePassed:   unverified == nil,
 		polled:         proof.Polled,
 	}, nil
 }
 
-func (e *evidence) close() {
+func (e *recorded) close() {
 	e.lastValues.Close()
-	e.book.Close()
+	e.evidence.Close()
 }
 
 // snapshots extracts the Postgres snapshots from past checkpoints. It keeps only those of this cluster and timeline,

@@ -14,8 +14,8 @@ import (
 
 const version = 1
 
-// Border says where polling has ended, and who continues. It is stored as poll.Record.Switched.
-type Border struct {
+// Cutover says where polling has ended, and who continues. It is stored as poll.Record.Switched.
+type Cutover struct {
 	Version     int       `json:"version"`
 	Slot        string    `json:"slot"`
 	Publication string    `json:"publication"`
@@ -24,8 +24,8 @@ type Border struct {
 	Snapshot    string    `json:"snapshot"` // sees all others
 }
 
-func parseBorder(note string) (*Border, error) {
-	b := &Border{}
+func parseCutover(note string) (*Cutover, error) {
+	b := &Cutover{}
 	err := json.Unmarshal([]byte(note), b)
 	complete := b.Slot != "" && b.Publication != "" && b.LSN != 0
 	if err != nil || b.Version != version || !complete {
@@ -35,9 +35,9 @@ func parseBorder(note string) (*Border, error) {
 	return b, nil
 }
 
-// border returns the Border for the start and the snapshot of the new slot. A dry run has neither.
-func (s *switchover) border(start event.LSN, snapshot string) *Border {
-	return &Border{
+// cutover returns the Cutover for the start and the snapshot of the new slot. A dry run has neither.
+func (s *switchover) cutover(start event.LSN, snapshot string) *Cutover {
+	return &Cutover{
 		Version:     version,
 		Slot:        s.wal.Database.Slot,
 		Publication: s.Publication,
@@ -47,9 +47,9 @@ func (s *switchover) border(start event.LSN, snapshot string) *Border {
 	}
 }
 
-// finished returns the Border if an earlier run has made the slot, and otherwise nil. It fails if no switch has made
+// finished returns the Cutover if an earlier run has made the slot, and otherwise nil. It fails if no switch has made
 // the existing slot, or if a bridge has used the slot and the slot is gone.
-func (s *switchover) finished(ctx context.Context, p *progress) (*Border, error) {
+func (s *switchover) finished(ctx context.Context, p *progress) (*Cutover, error) {
 	name := s.wal.Database.Slot
 	slot, err := replication.ReadSlot(ctx, s.conn, name)
 	switch {
@@ -61,7 +61,7 @@ func (s *switchover) finished(ctx context.Context, p *progress) (*Border, error)
 		return nil, hint.Errorf(fmt.Sprintf("if nobody needs it: SELECT pg_catalog.pg_drop_replication_slot(%s)", replication.QuoteLiteral(name)),
 			"slot %q exists already, and does not begin where polling ends", name)
 	}
-	b, err := parseBorder(p.record.Switched)
+	b, err := parseCutover(p.record.Switched)
 	if err != nil {
 		return nil, err
 	}

@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// While letters are open, or the bridge makes new ones, they are looked at every censusBusy. Otherwise only a command can add any.
-	censusBusy, censusIdle = 2 * time.Second, time.Minute
-	// censusRest is how many times as long as a count took the bridge waits before the next.
-	censusRest = 10
+	// While letters are open, or the bridge makes new ones, they are looked at every countWhenBusy. Otherwise only a command can add any.
+	countWhenBusy, countWhenIdle = 2 * time.Second, time.Minute
+	// countPauseFactor is how many times as long as a count took the bridge waits before the next.
+	countPauseFactor = 10
 )
 
 // countLetters keeps Status.Undelivered up to date until ctx ends, also while the bridge has halted.
@@ -29,27 +29,27 @@ func (b *Bridge) countLetters(ctx context.Context) error {
 		looked  time.Time
 		changed = time.Now() // a new letter may take a while to be stored
 	)
-	for made := int64(0); ctx.Err() == nil; wait.Tick(ctx, censusBusy) {
+	for made := int64(0); ctx.Err() == nil; wait.Tick(ctx, countWhenBusy) {
 		if n := monitor.Count(b.monitor.DeadLetters); n != made {
 			made, changed = n, time.Now()
 		}
-		if time.Since(changed) > 5*censusBusy && time.Since(looked) < censusIdle && (found == nil || found.DeadLetters == 0) {
+		if time.Since(changed) > 5*countWhenBusy && time.Since(looked) < countWhenIdle && (found == nil || found.DeadLetters == 0) {
 			continue
 		}
 		now, err := b.out.DB.Letters.Version(ctx)
 		looked = time.Now()
 		if err == nil && (found == nil || now != version) {
-			var census delivery.Census
-			census, err = delivery.Count(ctx, b.out.DB, nil)
-			found, version = &Undelivered{DeadLetters: census.Open, ParkedKeys: len(census.Keys)}, now
-			oldest = new(census.Oldest)
+			var counts delivery.LetterCounts
+			counts, err = delivery.Count(ctx, b.out.DB, nil)
+			found, version = &Undelivered{DeadLetters: counts.Open, ParkedKeys: len(counts.Keys)}, now
+			oldest = new(counts.Oldest)
 		}
 		if err != nil {
 			found, oldest = nil, nil
 			b.options.Log.Debug().Err(err).Msg("dead letters cannot be counted")
 		}
 		b.monitor.Update(func(r *monitor.Record) { r.Undelivered, r.Local.Letters = found, oldest })
-		wait.For(ctx, min(censusRest*time.Since(looked), 5*censusIdle))
+		wait.For(ctx, min(countPauseFactor*time.Since(looked), 5*countWhenIdle))
 	}
 	return nil
 }

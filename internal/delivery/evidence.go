@@ -13,12 +13,12 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// Book tells the state of events from what walferry has recorded: the streak, the dead letters, and the rows that were
+// Evidence tells the state of events from what walferry has recorded: the streak, the dead letters, and the rows that were
 // left out or ignored. It does not read the topics of events, and does not see what is recorded after Open. It is not
 // safe for concurrent use.
-type Book struct {
-	// Census counts the open dead letters.
-	Census
+type Evidence struct {
+	// LetterCounts counts the open dead letters.
+	LetterCounts
 	// LeftOutRows lists the rows that were deliberately not published. It is nil if there are none.
 	LeftOutRows *LeftOutRows
 	// Former finds the rows of topics that were ignored and no longer are. It is nil if there are no such topics.
@@ -35,7 +35,7 @@ type Book struct {
 	// streak.Tables.
 	doubts map[string]*doubts
 
-	// letters is the index of all dead letters, open and closed. See book_letters.go.
+	// letters is the index of all dead letters, open and closed. See evidence_letters.go.
 	letters *spill.Table
 	// shapes has the distinct results of shapeOf for the dead letters of each schema.table. A column may be newer than
 	// a letter, so a row is compared with the letters once for each shape. A table without letters has no entry.
@@ -58,12 +58,12 @@ type Book struct {
 	hasOrphanLetters bool
 }
 
-// Open reads the dead letters of a database, and returns its Book, which the caller must close. If streak is nil, Open
+// Open reads the dead letters of a database, and returns its Evidence, which the caller must close. If streak is nil, Open
 // reads it first.
 //
 // The streak must be older than the list of dead letters. A newer streak could cover an event whose dead letter is not
 // in the list, and the event would look delivered.
-func Open(ctx context.Context, db database.DB, streak *Streak) (*Book, error) {
+func Open(ctx context.Context, db database.DB, streak *Streak) (*Evidence, error) {
 	if streak == nil {
 		proof, err := db.Source().Proof(ctx)
 		if err != nil {
@@ -78,7 +78,7 @@ func Open(ctx context.Context, db database.DB, streak *Streak) (*Book, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &Book{
+	e := &Evidence{
 		LeftOutRows: leftOut,
 		Former:      FormerlyIgnoredIn(db, streak.values),
 		ignoring:    db.Ignoring(),
@@ -86,168 +86,170 @@ func Open(ctx context.Context, db database.DB, streak *Streak) (*Book, error) {
 		letters:     spill.NewTable(len(Digest{})+letterValueBytes, len(Digest{})),
 		shapes:      map[string][][]byte{},
 	}
-	b.Census, err = scanLetters(ctx, db, database.DB.RecallNow, nil, b.indexLetter)
+	e.LetterCounts, err = scanLetters(ctx, db, database.DB.RecallNow, nil, e.indexLetter)
 	if err == nil && len(streak.Tables) > 0 {
-		err = b.checkStreak(ctx, db)
+		err = e.checkStreak(ctx, db)
 	}
 	if err != nil {
-		b.Close()
+		e.Close()
 		return nil, err
 	}
-	return b, nil
+	return e, nil
 }
 
 // checkStreak finds out for which tables the streak still holds. It holds for no table if dead letters have expired, or
 // if the rows of a lost topic cannot be told from others, because the rows of those events would look delivered.
-func (b *Book) checkStreak(ctx context.Context, db database.DB) error {
+func (e *Evidence) checkStreak(ctx context.Context, db database.DB) error {
 	expired, err := state.Expired(ctx, db.Letters)
 	if err != nil {
 		return err
 	}
-	used := without(usedTopics(db, b.streak.values), b.streak.Lost)
-	present, gone, err := lookUpTopics(ctx, db, b.streak.values, used)
+	used := without(usedTopics(db, e.streak.values), e.streak.Lost)
+	present, gone, err := lookUpTopics(ctx, db, e.streak.values, used)
 	if err != nil {
 		return err
 	}
-	b.lost = without(gone, b.streak.Lost)
-	b.topics = present
-	b.lossDetected = expired != b.streak.Expired
-	if len(b.lost) > 0 && !b.lossDetected {
-		b.loss, b.whyAllLost = explainLoss(db, b.streak, b.lost)
-		b.lossDetected = b.loss == nil
+	e.lost = without(gone, e.streak.Lost)
+	e.topics = present
+	e.lossDetected = expired != e.streak.Expired
+	if len(e.lost) > 0 && !e.lossDetected {
+		e.loss, e.whyAllLost = explainLoss(db, e.streak, e.lost)
+		e.lossDetected = e.loss == nil
 	}
-	marksSuffice := b.streak.ByRows() && b.loss == nil
-	if b.lossDetected || marksSuffice {
+	marksSuffice := e.streak.ByRows() && e.loss == nil
+	if e.lossDetected || marksSuffice {
 		return nil
 	}
-	return db.WithSQL(ctx, func(conn *pgx.Conn) error { return b.inspect(ctx, conn) })
+	return db.WithSQL(ctx, func(conn *pgx.Conn) error { return e.inspect(ctx, conn) })
 }
 
 // inspect reads what the catalog says against the rows now.
-func (b *Book) inspect(ctx context.Context, conn *pgx.Conn) (err error) {
-	if !b.streak.ByRows() {
-		if b.doubts, err = b.streak.inspect(ctx, conn); err != nil {
+func (e *Evidence) inspect(ctx context.Context, conn *pgx.Conn) (err error) {
+	if !e.streak.ByRows() {
+		if e.doubts, err = e.streak.inspect(ctx, conn); err != nil {
 			return err
 		}
 	}
-	return b.loss.inspect(ctx, conn, b.streak)
+	return e.loss.inspect(ctx, conn, e.streak)
 }
 
 // With returns a view of b in which the rows of l are left out. l must be complete.
-func (b *Book) With(l *LeftOutRows) *Book {
-	view := *b
+func (e *Evidence) With(l *LeftOutRows) *Evidence {
+	view := *e
 	l.seal()
 	view.LeftOutRows = l
 	return &view
 }
 
 // Close removes the temporary files.
-func (b *Book) Close() { b.letters.Close() }
+func (e *Evidence) Close() { e.letters.Close() }
 
 // Row returns the state of a row that was read from its table.
-func (b *Book) Row(row *table.Row) (State, error) {
+func (e *Evidence) Row(row *table.Row) (State, error) {
 	name := row.Table()
-	streamed := b.ByStreak(row)
-	if b.isLeftOut(row) {
+	streamed := e.ByStreak(row)
+	if e.isLeftOut(row) {
 		streamed = LeftOut
 	}
 	if row.Unsent { // it has no values by which a dead letter could be found
 		return streamed, nil
 	}
-	marked := row.Class == table.ClassDelivered && b.streak.marked[name]
-	s, err := b.byLetters(name, &row.Event, streamed, marked)
-	if err == nil && !s.Withheld() && b.ignoring.Row(row) {
+	marked := row.Class == table.ClassDelivered && e.streak.marked[name]
+	s, err := e.byLetters(name, &row.Event, streamed, marked)
+	if err == nil && !s.Withheld() && e.ignoring.Row(row) {
 		return Ignored, nil
 	}
-	if s == Delivered && b.mayBeInLostTopic(row) { // a retry has published its dead letter
+	if s == Delivered && e.mayBeInLostTopic(row) { // a retry has published its dead letter
 		return Unknown, err
 	}
 	return s, err
 }
 
 // mayBeInLostTopic reports whether a row can have gone to a lost topic, as far as that is known without the totals.
-func (b *Book) mayBeInLostTopic(row *table.Row) bool {
-	return len(b.lost) > 0 && (b.lossDetected || b.loss.mayHave(b.routedHeader(row), false))
+func (e *Evidence) mayBeInLostTopic(row *table.Row) bool {
+	return len(e.lost) > 0 && (e.lossDetected || e.loss.mayHave(e.routedHeader(row), false))
 }
 
 // ByStreak returns the state of a row by the streak or the marks, without the dead letters.
-func (b *Book) ByStreak(row *table.Row) State { return b.byHeader(b.routedHeader(row)) }
+func (e *Evidence) ByStreak(row *table.Row) State { return e.byHeader(e.routedHeader(row)) }
 
-func (b *Book) byHeader(header RowHeader) State {
+func (e *Evidence) byHeader(header RowHeader) State {
 	var s State
 	if header.Class != 0 {
-		s = b.ByClass(header.Table, header.Class, header.XID)
+		s = e.ByClass(header.Table, header.Class, header.XID)
 	} else {
-		s = b.byXID(header.Table, header.Relation, header.XID)
+		s = e.byXID(header.Table, header.Relation, header.XID)
 	}
 	streakMayLag := s == Waiting && header.Class == 0
 	mayBeSent := s == Delivered || streakMayLag
-	if mayBeSent && b.loss.mayHave(header, false) {
+	if mayBeSent && e.loss.mayHave(header, false) {
 		return Unknown
 	}
 	return s
 }
 
 // StreakDoubts reports whether neither the streak nor a mark says that the bridge has got a row, or will get it.
-func (b *Book) StreakDoubts(row *table.Row) bool { return b.ByStreak(row) == Unknown }
+func (e *Evidence) StreakDoubts(row *table.Row) bool { return e.ByStreak(row) == Unknown }
 
 // HasRecordOf reports whether the streak can prove the delivery of any row of a table. It cannot if the table or the
 // server was replaced, and may not if a lost topic concerns the table.
-func (b *Book) HasRecordOf(table string) bool {
-	return b.doubts[table] != nil && len(b.streak.Tables[table].XIDs) > 0 && !b.loss.concerns(table)
+func (e *Evidence) HasRecordOf(table string) bool {
+	return e.doubts[table] != nil && len(e.streak.Tables[table].XIDs) > 0 && !e.loss.concerns(table)
 }
 
 // isLeftOut reports whether b.LeftOutRows lists a row.
-func (b *Book) isLeftOut(row *table.Row) bool {
-	return b.LeftOutRows.has(headerOf(row), b.streak.SystemID)
+func (e *Evidence) isLeftOut(row *table.Row) bool {
+	return e.LeftOutRows.has(headerOf(row), e.streak.SystemID)
 }
 
 // Event returns the state of an event from the WAL if it is, or was, a dead letter. Otherwise the state is Unknown.
-func (b *Book) Event(ev *decode.Event) (State, error) {
-	if b.letters.Empty() {
+func (e *Evidence) Event(ev *decode.Event) (State, error) {
+	if e.letters.Empty() {
 		return Unknown, nil
 	}
-	if s, err := b.findLetter(byPosition(ev.Position)); err != nil || s != Unknown {
+	if s, err := e.findLetter(byPosition(ev.Position)); err != nil || s != Unknown {
 		return s, err
 	}
-	return b.byLetters(ev.Layout.Schema+"."+ev.Layout.Table, ev, Unknown, false)
+	return e.byLetters(ev.Layout.Schema+"."+ev.Layout.Table, ev, Unknown, false)
 }
 
 // StateByID returns the state of a row from its id and xmin, without its content. It errs on the side of keeping the
 // row: any open dead letter with the id counts as the row's letter, and no closed letter does. It does not know the
 // topic of the row, so only an open state is final.
-func (b *Book) StateByID(table string, relation uint32, xid uint64, id []byte) (State, error) {
-	if b.hasOrphanLetters {
-		if s, err := b.findLetter(byID(anyTable, state.Hash(id))); err != nil || s != Unknown {
+func (e *Evidence) StateByID(table string, relation uint32, xid uint64, id []byte) (State, error) {
+	if e.hasOrphanLetters {
+		if s, err := e.findLetter(byID(anyTable, state.Hash(id))); err != nil || s != Unknown {
 			return s, err
 		}
 	}
-	if b.shapes[table] != nil {
-		if s, err := b.findLetter(byID(table, state.Hash(id))); err != nil || s != Unknown {
+	if e.shapes[table] != nil {
+		if s, err := e.findLetter(byID(table, state.Hash(id))); err != nil || s != Unknown {
 			return s, err
 		}
 	}
-	return b.byXID(table, relation, xid), nil
+	return e.byXID(table, relation, xid), nil
 }
 
 // HasOpen reports whether an open dead letter has this aggregate ID.
-func (b *Book) HasOpen(aggregateID []byte) (bool, error) {
-	if b.Open == 0 || aggregateID == nil {
+func (e *Evidence) HasOpen(aggregateID []byte) (bool, error) {
+	if e.Open == 0 || aggregateID == nil {
 		return false, nil
 	}
-	s, err := b.findLetter(keyInAll(aggregateID).aggregate)
+	s, err := e.findLetter(keyInAll(aggregateID).aggregate)
 	return s.Open(), err
 }
 
 // Rewritten reports whether ALTER TABLE may have given a row its transaction ID, so that it may be of any age.
-func (b *Book) Rewritten(row *table.Row) bool { return b.doubts[row.Table()].rewrote(uint32(row.XID)) }
+func (e *Evidence) Rewritten(row *table.Row) bool {
+	return e.doubts[row.Table()].rewrote(uint32(row.XID))
+}
 
 // Whole reports whether every row of a table was, or will be, delivered or made a dead letter.
-func (b *Book) Whole(table string) bool { return b.unbroken(table) && !b.Excludable(table) }
+func (e *Evidence) Whole(table string) bool { return e.unbroken(table) && !e.Excludable(table) }
 
 // HasInspected reports whether a relation was a part of a table when b read the catalog. Whole is only about such parts.
-func (b *Book) HasInspected(table string, relation uint32) bool {
-	d := b.doubts[table]
+func (e *Evidence) HasInspected(table string, relation uint32) bool {
+	d := e.doubts[table]
 	if d == nil {
 		return false
 	}
@@ -256,31 +258,31 @@ func (b *Book) HasInspected(table string, relation uint32) bool {
 }
 
 // unbroken is Whole, as far as the streak and the catalog can tell.
-func (b *Book) unbroken(table string) bool {
-	return b.doubts[table] != nil && b.streak.Tables[table].whole() && len(b.Added(table)) == 0 && !b.loss.concerns(table)
+func (e *Evidence) unbroken(table string) bool {
+	return e.doubts[table] != nil && e.streak.Tables[table].whole() && len(e.Added(table)) == 0 && !e.loss.concerns(table)
 }
 
 // Added returns the names of the parts of a table that may have got rows which the slot did not send, and that no
 // command has looked for.
-func (b *Book) Added(table string) []string {
-	if d := b.doubts[table]; d != nil {
+func (e *Evidence) Added(table string) []string {
+	if d := e.doubts[table]; d != nil {
 		return d.added
 	}
 	return nil
 }
 
 // byXID returns what the streak says about a row with this xmin. It does not consider dead letters.
-func (b *Book) byXID(table string, relation uint32, xid uint64) State {
-	t := b.streak.Tables[table]
-	d := b.doubts[table]
+func (e *Evidence) byXID(table string, relation uint32, xid uint64) State {
+	t := e.streak.Tables[table]
+	d := e.doubts[table]
 	unproven := func(xid uint64) bool { return !t.XIDs.has(xid) || d.mayBeUnsent(t, relation, xid) }
 	// A repair publishes Unknown rows, so a left-out row must not become one. factsOf keeps it.
-	wasUnknown := func(xid uint64) bool { return unproven(xid) && !b.LeftOutRows.hasXID(relation, xid, b.streak.SystemID) }
+	wasUnknown := func(xid uint64) bool { return unproven(xid) && !e.LeftOutRows.hasXID(relation, xid, e.streak.SystemID) }
 	if d == nil || unproven(xid) || t.mayHaveWrapped(xid, wasUnknown) {
 		return Unknown
 	}
 	// An open range also contains the transactions that the bridge has yet to get.
-	if xid >= max(b.streak.Reached, t.Checked) {
+	if xid >= max(e.streak.Reached, t.Checked) {
 		return Waiting
 	}
 	return Delivered

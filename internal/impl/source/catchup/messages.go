@@ -10,9 +10,9 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// Supplier takes the place of a session's stream. If a backlog waits between two transactions, it supplies the messages of a leg instead.
+// MessageSource takes the place of a session's stream. If a backlog waits between two transactions, it supplies the messages of a leg instead.
 // If the leg has none, the stream continues. Otherwise the stream is behind, and the session has to end: Receive fails with ErrOver.
-type Supplier struct {
+type MessageSource struct {
 	tracker  *Tracker
 	source   Source
 	inflight *replication.Inflight
@@ -21,7 +21,7 @@ type Supplier struct {
 
 	leg      *Leg // nil while the stream is read
 	began    time.Time
-	supplied bool
+	tookOver bool
 	unfollow func() // nil until the leg has supplied a message
 
 	// Published has the first events of a transaction that the last session's leg has ended in. The stream repeats them.
@@ -30,23 +30,23 @@ type Supplier struct {
 	TakingOver func()
 }
 
-// Supply returns the Supplier of a session, which must close it. Between transactions, stop interrupts Receive.
-func (t *Tracker) Supply(ctx, stop context.Context, s Source, inflight *replication.Inflight) *Supplier {
-	supplier := &Supplier{tracker: t, source: s, inflight: inflight, ctx: ctx, stop: stop}
+// Messages returns the MessageSource of a session, which must close it. Between transactions, stop interrupts Receive.
+func (t *Tracker) Messages(ctx, stop context.Context, s Source, inflight *replication.Inflight) *MessageSource {
+	messages := &MessageSource{tracker: t, source: s, inflight: inflight, ctx: ctx, stop: stop}
 	if t.cut != nil && t.server.Same(&s.Stream.Server) {
 		acknowledged := t.cut.Progress()
-		supplier.Published = replication.Progress{Commit: acknowledged.Commit, Index: acknowledged.Index}
+		messages.Published = replication.Progress{Commit: acknowledged.Commit, Index: acknowledged.Index}
 	}
 	t.start(s.Stream)
-	return supplier
+	return messages
 }
 
 // Receive is Stream.Receive.
-func (s *Supplier) Receive() (*replication.Message, error) {
+func (s *MessageSource) Receive() (*replication.Message, error) {
 	if s.leg == nil && !s.begin() {
 		return s.source.Stream.Receive()
 	}
-	if s.supplied && s.tracker.limited.Load() && !s.inflight.InTransaction() {
+	if s.tookOver && s.tracker.limited.Load() && !s.inflight.InTransaction() {
 		s.leg.Why = errLimit
 		s.end()
 		return nil, ErrOver
@@ -65,13 +65,13 @@ func (s *Supplier) Receive() (*replication.Message, error) {
 	case s.source.Stream.Lapsed():
 		return nil, fmt.Errorf("slot %q: %w", s.source.Slot, replication.ErrPaused)
 	case err == nil:
-		if !s.supplied {
+		if !s.tookOver {
 			s.takeOver()
 		}
 		s.tracker.moved(s.leg, s.position())
 	case errors.Is(err, ErrOver):
 		s.end()
-		if !s.supplied {
+		if !s.tookOver {
 			return s.source.Stream.Receive()
 		}
 	}
@@ -79,19 +79,19 @@ func (s *Supplier) Receive() (*replication.Message, error) {
 }
 
 // takeOver makes the leg the source of all further messages.
-func (s *Supplier) takeOver() {
+func (s *MessageSource) takeOver() {
 	if s.TakingOver != nil {
 		s.TakingOver()
 	}
-	s.supplied = true
+	s.tookOver = true
 	s.unfollow = follow(s.ctx, s.source.Stream, s.tracker.limited.Load, s.inflight.Flushed)
 }
 
 // position returns the LSN before which all transactions were received.
-func (s *Supplier) position() event.LSN { return s.inflight.Submitted().Flushed }
+func (s *MessageSource) position() event.LSN { return s.inflight.Submitted().Flushed }
 
 // begin starts a leg if one is due.
-func (s *Supplier) begin() bool {
+func (s *MessageSource) begin() bool {
 	if s.inflight.InTransaction() || !s.tracker.due(s.position()) {
 		return false
 	}
@@ -103,7 +103,7 @@ func (s *Supplier) begin() bool {
 }
 
 // end closes a leg that is over, and tells the tracker.
-func (s *Supplier) end() {
+func (s *MessageSource) end() {
 	l := s.leg
 	s.Close()
 	why := l.Refusal()
@@ -113,16 +113,16 @@ func (s *Supplier) end() {
 	if s.inflight.InTransaction() {
 		s.tracker.cut = s.inflight
 	}
-	if s.supplied {
+	if s.tookOver {
 		s.tracker.wasted.Store(0)
 	} else {
 		s.tracker.wasted.Add(l.scouted.Load())
 	}
-	s.tracker.ended(s.position(), s.supplied, why)
+	s.tracker.ended(s.position(), s.tookOver, why)
 }
 
 // More is Stream.More.
-func (s *Supplier) More() bool {
+func (s *MessageSource) More() bool {
 	if s.leg == nil {
 		return s.source.Stream.More() && (s.inflight.InTransaction() || !s.tracker.due(s.position()))
 	}
@@ -130,7 +130,7 @@ func (s *Supplier) More() bool {
 }
 
 // MaxReadDelay is Stream.MaxReadDelay. A leg is a backlog, in which batches may linger.
-func (s *Supplier) MaxReadDelay() time.Duration {
+func (s *MessageSource) MaxReadDelay() time.Duration {
 	if s.leg == nil {
 		return s.source.Stream.MaxReadDelay()
 	}
@@ -138,9 +138,9 @@ func (s *Supplier) MaxReadDelay() time.Duration {
 }
 
 // Close ends the readers.
-func (s *Supplier) Close() {
+func (s *MessageSource) Close() {
 	if s.leg != nil {
-		if s.supplied {
+		if s.tookOver {
 			s.unfollow()
 		}
 		s.leg.Close()

@@ -7,7 +7,7 @@ import (
 )
 
 // passing returns how many of a window of messages may be sent now.
-func passing(b *brakes, topic address) (n int) {
+func passing(b *backoffs, topic address) (n int) {
 	for range maxSent {
 		if _, held := b.hold(topic); !held {
 			n++
@@ -16,9 +16,9 @@ func passing(b *brakes, topic address) (n int) {
 	return n
 }
 
-func TestBrakes(t *testing.T) {
+func TestBackoffs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var b brakes
+		var b backoffs
 		full := address{key: "full"}
 		b.apply(full, "it is full", maxNackPause)
 		if why, _ := b.hold(full); why != "it is full" || passing(&b, address{key: "other"}) != maxSent {

@@ -11,14 +11,14 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// Book.letters finds the dead letter of a row or an event. It spills to disk, because the number of letters has no
+// Evidence.letters finds the dead letter of a row or an event. It spills to disk, because the number of letters has no
 // limit. Each letter is stored under several keys, since callers know different things about an event.
 
-// letterValueBytes is the size of a value in Book.letters: a State, and a 32-bit transaction ID.
+// letterValueBytes is the size of a value in Evidence.letters: a State, and a 32-bit transaction ID.
 const letterValueBytes = 1 + 4
 
 // indexLetter adds a dead letter to b.letters, under each key by which it can be looked up.
-func (b *Book) indexLetter(opener *Opener, l *state.Letter) error {
+func (e *Evidence) indexLetter(opener *Opener, l *state.Letter) error {
 	id := cmp.Or(l.IDHash, state.Hash([]byte(l.ID)))
 	where := opener.Where(l)
 	isOpen := l.Outcome == state.Open
@@ -36,8 +36,8 @@ func (b *Book) indexLetter(opener *Opener, l *state.Letter) error {
 			shape = shapeOf(ev)
 			content = contentOf(shape, ev)
 		}
-		if !slices.ContainsFunc(b.shapes[where], func(known []byte) bool { return bytes.Equal(known, shape) }) {
-			b.shapes[where] = append(b.shapes[where], shape)
+		if !slices.ContainsFunc(e.shapes[where], func(known []byte) bool { return bytes.Equal(known, shape) }) {
+			e.shapes[where] = append(e.shapes[where], shape)
 		}
 		keys = append(keys, byContent(where, id, shape, content))
 		if opener.mayBeLarge(l) {
@@ -47,14 +47,14 @@ func (b *Book) indexLetter(opener *Opener, l *state.Letter) error {
 			keys = append(keys, byID(where, id))
 		}
 	}
-	_, tableIsPolled := b.streak.classes[where]
-	if isOpen && b.streak.ByRows() && !tableIsPolled {
+	_, tableIsPolled := e.streak.classes[where]
+	if isOpen && e.streak.ByRows() && !tableIsPolled {
 		keys = append(keys, byID(anyTable, id))
-		b.hasOrphanLetters = true
+		e.hasOrphanLetters = true
 	}
 	value := binary.BigEndian.AppendUint32([]byte{byte(StateOf(l))}, l.XID)
 	for _, key := range keys {
-		if err := b.letters.Add(key[:], value); err != nil {
+		if err := e.letters.Add(key[:], value); err != nil {
 			return err
 		}
 	}
@@ -79,8 +79,8 @@ func byContent(table, id string, shape []byte, content Digest) Digest {
 func byLargeRow(table, id string) Digest { return digest([]byte(table), []byte(id), nil) }
 
 // findLetter returns the state of a dead letter with the key, or Unknown if there is none. It prefers an open letter.
-func (b *Book) findLetter(key Digest) (State, error) {
-	value, err := b.letters.First(key[:])
+func (e *Evidence) findLetter(key Digest) (State, error) {
+	value, err := e.letters.First(key[:])
 	if value == nil {
 		return Unknown, err
 	}
@@ -89,18 +89,18 @@ func (b *Book) findLetter(key Digest) (State, error) {
 
 // byLetters returns the state of a row's dead letter. If the row has no letter, it returns streamed, which is the row's
 // state by the streak or the marks. marked is true if polling has updated the row to mark it.
-func (b *Book) byLetters(table string, ev *decode.Event, streamed State, marked bool) (State, error) {
-	if b.shapes[table] == nil {
+func (e *Evidence) byLetters(table string, ev *decode.Event, streamed State, marked bool) (State, error) {
+	if e.shapes[table] == nil {
 		return streamed, nil
 	}
 	id := state.Hash(ev.ID)
 	found := streamed
-	for _, shape := range b.shapes[table] {
+	for _, shape := range e.shapes[table] {
 		key := byContent(table, id, shape, contentOf(shape, ev))
 		if ev.Omitted > 0 {
 			key = byLargeRow(table, id)
 		}
-		for entry, err := range b.letters.Find(key[:]) {
+		for entry, err := range e.letters.Find(key[:]) {
 			if err != nil {
 				return Unknown, err
 			}
@@ -114,7 +114,7 @@ func (b *Book) byLetters(table string, ev *decode.Event, streamed State, marked 
 			// applies only if the row may be that write, or if a mistake loses nothing. The latter covers a row of a
 			// savepoint, whose xmin is not the letter's transaction ID.
 			sameWrite := letterXID == ev.XID
-			xidReplaced := marked || b.doubts[table].rewrote(ev.XID)
+			xidReplaced := marked || e.doubts[table].rewrote(ev.XID)
 			letterLacksXID := letterXID == 0 && streamed != Waiting
 			sentAnyway := streamed == Delivered
 			if sameWrite || xidReplaced || letterLacksXID || sentAnyway {
@@ -129,7 +129,7 @@ func (b *Book) byLetters(table string, ev *decode.Event, streamed State, marked 
 	}
 	// No open letter has the row's content. But an UPDATE, or a new type of a column, may have changed the content of a
 	// row whose letter is open.
-	if s, err := b.findLetter(byID(table, id)); err != nil || s.Open() {
+	if s, err := e.findLetter(byID(table, id)); err != nil || s.Open() {
 		return Unknown, err
 	}
 	return Delivered, nil
