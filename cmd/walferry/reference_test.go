@@ -49,18 +49,49 @@ func commandsPage(t *testing.T) string {
 	b.WriteString("\n## Common flags\n\nA range of time is given with `--since` and `--until`. " +
 		"[Configuration syntax](values.md) describes how times and durations are written.\n\n" +
 		"A flag that selects events by one value, such as `--key`, `--since` or `--database`, refuses a second, different value. `find` and `tail` use the last `--since`.\n\n" +
-		"Every command has `--config`, `--database`, [`--json`](json.md) and `--timeout`, with these exceptions:\n\n| command | lacks | because |\n|---|---|---|\n")
-	for _, cmd := range actions() {
-		for _, name := range slices.Sorted(maps.Keys(without)) {
-			if reason := without[name][nameOf(cmd)]; reason != "" {
-				fmt.Fprintf(b, "| `%s` | `--%s` | %s |\n", nameOf(cmd), name, reason)
-			}
+		"The sections below repeat the following flags only where they have another meaning or default. `--json` has [its own page](json.md).\n\n" +
+		"| flag | meaning | not for |\n|---|---|---|\n")
+	for _, common := range commonFlags {
+		var lacking []string
+		for _, name := range slices.Sorted(maps.Keys(without[common.name])) {
+			lacking = append(lacking, "`"+name+"`")
 		}
+		fmt.Fprintf(b, "| `%s` | %s | %s |\n", common.flag, common.usage, strings.Join(lacking, ", "))
 	}
 	for _, cmd := range actions() {
-		fmt.Fprintf(b, "\n## %s\n\n```text\n%s```\n", nameOf(cmd), walferry(t, strings.Fields(nameOf(cmd)+" --help")...).stdout)
+		help := walferry(t, strings.Fields(nameOf(cmd)+" --help")...).stdout
+		fmt.Fprintf(b, "\n## %s\n\n```text\n%s```\n", nameOf(cmd), withoutCommonFlags(help))
 	}
 	return b.String()
+}
+
+// commonFlags are the flags that most commands describe alike.
+var commonFlags = []struct{ name, flag, usage string }{
+	{"config", "-c, --config file", `configuration file, or - for standard input; also WALFERRY_CONFIG (default "walferry.yaml")`},
+	{"database", "--database name", "only the database with this name"},
+	{"json", "--json", "print the result as JSON"},
+	{"timeout", "--timeout duration", "give up after this duration; 0 means no limit"},
+}
+
+// withoutCommonFlags removes --help, and each flag whose text is that of commonFlags.
+func withoutCommonFlags(help string) string {
+	withContinuations := regexp.MustCompile(`(?m)^ {2,6}-.*\n( {7,}.*\n)*`)
+	text, flags, _ := strings.Cut(help, "\nFlags:\n")
+	flags = withContinuations.ReplaceAllStringFunc(flags, func(lines string) string {
+		oneLine := strings.Join(strings.Fields(lines), " ")
+		isCommon := strings.HasPrefix(oneLine, "-h, --help ")
+		for _, common := range commonFlags {
+			isCommon = isCommon || oneLine == common.flag+" "+common.usage
+		}
+		if isCommon {
+			return ""
+		}
+		return lines
+	})
+	if flags == "" {
+		return text
+	}
+	return text + "\nFlags:\n" + flags
 }
 
 const jsonIntro = "# JSON\n\n" +
