@@ -87,10 +87,12 @@ func TestAHealthyDeploymentInABrowser(t *testing.T) {
 	s := &scene{Site: site.On(t, pg)}
 	s.Exec("CREATE DATABASE shop")
 	s.DSN = pg.DSN("shop")
-	s.Configure(fmt.Sprintf(`sink: {%s}
+	keys := brokers.Kafka(s.Site).Keys()
+	s.Configure(fmt.Sprintf(`%s
+checkpoint: {%s}
 databases:
   - {name: shop, dsn: '$DSN', slot: shop, publication: p, audit: true, retain: {max_bytes: 16MiB},
-     outbox: [{table: outbox, time_column: created_at}]}`, brokers.JetStream(s.Site).Keys().Sink))
+     outbox: [{table: outbox, time_column: created_at}]}`, keys.Top, keys.Checkpoint))
 	s.Do(0, "init")
 	leader := s.Run()
 	awaitText(t, leader, "/readyz", "shop ready role=leader")
