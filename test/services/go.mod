@@ -22,11 +22,11 @@ require (
 	github.com/twmb/franz-go v1.22.5
 	github.com/twmb/franz-go/pkg/kadm v1.20.1
 	github.com/walferry/walferry v0.0.0
-	github.com/walferry/walferry/consume v0.8.0
-	github.com/walferry/walferry/consume/natsjs v0.8.0
-	github.com/walferry/walferry/consume/rabbitmq v0.8.0
-	github.com/walferry/walferry/inbox v0.8.0
-	github.com/walferry/walferry/outbox v0.8.0
+	github.com/walferry/walferry/consume v0.9.0
+	github.com/walferry/walferry/consume/natsjs v0.9.0
+	github.com/walferry/walferry/consume/rabbitmq v0.9.0
+	github.com/walferry/walferry/inbox v0.9.0
+	github.com/walferry/walferry/outbox v0.9.0
 	go.opentelemetry.io/otel/trace v1.48.0
 )
 
@@ -90,9 +90,9 @@ require (
 	github.com/prometheus/procfs v0.23.0 // indirect
 	github.com/twmb/franz-go/pkg/kmsg v1.15.3 // indirect
 	github.com/twmb/franz-go/pkg/sr v1.9.0 // indirect
-	github.com/walferry/walferry/consume/telemetry v0.8.0
-	github.com/walferry/walferry/saga v0.8.0
-	github.com/walferry/walferry/saga/sagametrics v0.8.0
+	github.com/walferry/walferry/consume/telemetry v0.9.0
+	github.com/walferry/walferry/saga v0.9.0
+	github.com/walferry/walferry/saga/sagametrics v0.9.0
 	github.com/xi2/xz v0.0.0-20171230120015-48954b6210f8 // indirect
 	go.opentelemetry.io/otel/sdk v1.48.0
 	golang.org/x/oauth2 v0.38.0 // indirect
