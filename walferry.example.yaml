@@ -143,7 +143,7 @@ databases:
           framed: false
 
         # A sequence or timestamp column that orders the rows of a key when they are read from the table, as by polling and
-        # `walferry recover`. `walferry init` adds it to a new table: as a timestamp if its name is walferry_order, and otherwise as
+        # `walferry repair`. `walferry init` adds it to a new table: as a timestamp if its name is walferry_order, and otherwise as
         # an identity column, which is safer if the clock can jump back. With the WAL, a table may lack the column walferry_order.
         order_column: ""
 

@@ -29,7 +29,7 @@ var rule = []struct {
 		"The totals of its period show more rows or other ids, or did so since the last repair.",
 		func(f Facts) bool { return f.Period == audit.Surplus || f.Period == audit.FormerSurplus }, IsInAlarm,
 	},
-	{"The bridge has not passed it.", func(f Facts) bool { return f.State == Waiting }, IsNotPassed},
+	{"walferry has not reached it yet.", func(f Facts) bool { return f.State == Waiting }, IsNotPassed},
 	{"The totals of its period agree, and nothing else needs it.", func(f Facts) bool { return byTotals(f) && !needed(f) }, Done},
 	{
 		"The totals cannot tell, and neither the streak nor a mark proves its delivery.",
@@ -44,7 +44,7 @@ var rule = []struct {
 		func(f Facts) bool { return !byTotals(f) && f.State == Delivered && f.MayBeExcluded }, IsUnproven,
 	},
 	{"A topic is compacted, and another row of its key stays.", func(f Facts) bool { return f.ForCompaction }, IsForCompaction},
-	{"Another walferry reads the table, and has not released it.", func(f Facts) bool { return f.OtherReader }, IsUnreleased},
+	{"Another deployment shares the table, and may still need the row.", func(f Facts) bool { return f.OtherReader }, IsUnreleased},
 	{"Otherwise, the streak or a mark proves its delivery.", func(Facts) bool { return true }, Done},
 }
 
@@ -92,7 +92,7 @@ var repairRule = []struct {
 		func(f Facts) bool { return passed(f) && f.Period == audit.FormerSurplus && f.MayBeExcluded }, always,
 	},
 	{"Another relay has marked it.", func(f Facts) bool { return f.OtherRelay }, never},
-	{"You have settled it, and no later loss, such as a deleted topic, has put it in doubt.", func(f Facts) bool { return f.Settled }, never},
+	{"You have settled it, and no later loss, such as a deleted topic, may have affected it.", func(f Facts) bool { return f.Settled }, never},
 	{"Any other row.", func(Facts) bool { return true }, ifLost},
 }
 
