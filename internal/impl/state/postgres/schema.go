@@ -30,7 +30,7 @@ const untilVersionSQL = `DO $walferry$ BEGIN
     CREATE TABLE walferry_state.version (version integer PRIMARY KEY);
 `
 
-const afterVersionSQL = `    CREATE TABLE walferry_state.writers (owner text, job text, epoch bigint NOT NULL, PRIMARY KEY (owner, job));
+const afterVersionSQL = `    CREATE TABLE walferry_state.writers (owner pg_catalog.text, job pg_catalog.text, epoch bigint NOT NULL, PRIMARY KEY (owner, job));
     CREATE TABLE walferry_state.checkpoints (owner pg_catalog.text, key pg_catalog.text, value pg_catalog.bytea NOT NULL, PRIMARY KEY (owner, key));
     CREATE TABLE walferry_state.dead_letters (
       owner pg_catalog.text, number bigint GENERATED ALWAYS AS IDENTITY, name pg_catalog.bytea NOT NULL,
