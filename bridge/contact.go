@@ -31,7 +31,7 @@ func contactHint(err error, general string) string {
 		return pghosts.AdviseLogin(err, general)
 	case badCertificate(err):
 		return general + "; sslrootcert in " + wiring.DSNKey(err) + " names a private CA"
-	case tlsAlert(err):
+	case match.TLSAlert(err):
 		return general + "; set sslcert and sslkey in " + wiring.DSNKey(err)
 	case unanswered && general == "":
 		return "check that Postgres runs, and the host and port in " + wiring.DSNKey(err)

@@ -221,7 +221,7 @@ var rules = []struct {
 
 	// Network and TLS errors.
 	{badCertificate, Fatal, "check the CA, the host name and the validity of the certificate"},
-	{tlsAlert, Fatal, "the server rejected the TLS handshake: it may require a client certificate, or one from another CA"},
+	{match.TLSAlert, Fatal, "the server rejected the TLS handshake: it may require a client certificate, or one from another CA"},
 	{match.Of[tls.RecordHeaderError], Fatal, "the other side does not speak TLS on this port"},
 	{match.When(func(e net.Error) bool { return e.Timeout() }), Retry, ""},
 	{match.Is(schema.ErrUnavailable), Retry, ""},
@@ -254,8 +254,6 @@ var (
 	noWalsender = match.When(func(e *pgconn.PgError) bool {
 		return e.Code == "53300" && strings.Contains(e.Message, "max_wal_senders")
 	})
-	// tlsAlert matches an alert that the server has sent. crypto/tls does not export its type, but uses this Op for nothing else.
-	tlsAlert = match.When(func(e *net.OpError) bool { return e.Op == "remote error" })
 )
 
 // badCertificate matches a certificate that cannot be trusted. With sslmode=verify-ca, pgconn verifies it itself, and the error is not wrapped.
@@ -271,7 +269,7 @@ func databaseRefuses(code string) match.Matcher {
 
 // badSecret matches a password or certificate that was rejected, or cannot be read.
 func badSecret(err error) bool {
-	return match.Of[*config.SecretsError](err) || match.SQLState("28")(err) || tlsAlert(err) || badCertificate(err) ||
+	return match.Of[*config.SecretsError](err) || match.SQLState("28")(err) || match.TLSAlert(err) || badCertificate(err) ||
 		wiring.IsBadLogin(err)
 }
 

@@ -3,6 +3,7 @@ package match
 
 import (
 	"errors"
+	"net"
 	"slices"
 	"strings"
 
@@ -31,6 +32,12 @@ func Is(targets ...error) Matcher {
 	return func(err error) bool {
 		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 	}
+}
+
+// TLSAlert matches an alert that the server has sent. crypto/tls does not export its type, but uses this Op for nothing else.
+func TLSAlert(err error) bool {
+	e, ok := errors.AsType[*net.OpError](err)
+	return ok && e.Op == "remote error"
 }
 
 // SQLState matches SQLSTATEs (Postgres' errcodes.txt) by the whole code or by its first characters.

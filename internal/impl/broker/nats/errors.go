@@ -5,13 +5,13 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -76,7 +76,6 @@ func explain(err error) error {
 	}
 	fatal := func(hint string) error { return broker.NewError(sink.Fatal, hint, err) }
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
-	alert, _ := errors.AsType[*net.OpError](err)
 	switch {
 	case IsBadLogin(err):
 		return fatal("check the login in sink.nats: credentials_file, nkey_file, username and password, or token")
@@ -88,7 +87,7 @@ func explain(err error) error {
 		return fatal("turn TLS on in the server, or use nats:// without sink.nats.tls")
 	case untrusted:
 		return fatal("check sink.nats.tls.ca_file, the host name and the validity of the server's certificate")
-	case alert != nil && alert.Op == "remote error":
+	case match.TLSAlert(err):
 		return fatal("the server rejects the TLS handshake: it may require sink.nats.tls.cert_file, or a certificate from another CA")
 	}
 	switch code := Code(err); {

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 
@@ -109,7 +108,7 @@ func explainSocket(err error) error {
 	case match.Of[*tls.CertificateVerificationError](err):
 		return hint.Contact("check the CA, the host name and the validity of the certificate; "+
 			"sink.rabbitmq.ca_file names a private CA, and sink.rabbitmq.server_name another host name", err)
-	case match.When(func(e *net.OpError) bool { return e.Op == "remote error" })(err):
+	case match.TLSAlert(err):
 		return hint.Contact("RabbitMQ rejects the TLS handshake: it may require a client certificate, or one from another CA; "+
 			"set sink.rabbitmq.cert_file and sink.rabbitmq.key_file", err)
 	}

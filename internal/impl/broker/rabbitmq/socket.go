@@ -1,9 +1,10 @@
 package rabbitmq
 
 import (
-	"errors"
 	"net"
 	"sync"
+
+	"github.com/walferry/walferry/internal/lib/match"
 )
 
 // maxBatch is the number of bytes at which Write waits for the network.
@@ -68,7 +69,7 @@ func (s *socket) send() {
 // Read keeps an alert of TLS, of which the client keeps only the text. With TLS 1.3, a rejected certificate is noticed at the first read.
 func (s *socket) Read(b []byte) (int, error) {
 	n, err := s.Conn.Read(b)
-	if e, ok := errors.AsType[*net.OpError](err); ok && e.Op == "remote error" {
+	if match.TLSAlert(err) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.alerted = err

@@ -118,7 +118,7 @@ func describe(err error) (what, cure string) {
 	case untrusted:
 		what, _, _ = strings.Cut(certificate.Err.Error(), ": current time")
 		return what, checkTLS
-	case ofNetwork && op.Op == "remote error":
+	case ofNetwork && match.TLSAlert(err):
 		return op.Err.Error(), checkTLS
 	case match.Of[tls.RecordHeaderError](err), errors.Is(err, http.ErrSchemeMismatch):
 		return "it does not speak TLS", checkTLS

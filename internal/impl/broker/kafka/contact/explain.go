@@ -80,7 +80,7 @@ func (r *Record) causeAt(a address, err error) cause {
 	switch {
 	case a.stage == served:
 		return cause{}
-	case hungUp(a.failure) && isTLSAlert(err): // another connection has seen the end before the alert
+	case hungUp(a.failure) && match.TLSAlert(err): // another connection has seen the end before the alert
 		return r.causeOf(err, a.stage)
 	case a.failure != nil:
 		return r.causeOf(a.failure, a.stage)
@@ -107,7 +107,7 @@ func (r *Record) causeOf(err error, s stage) cause {
 	case match.Of[*tls.CertificateVerificationError](err):
 		return cause{text, "check the CA, the host name and the validity of the certificate; " +
 			"kafka.tls.ca_file names a private CA, and kafka.tls.server_name another host name"}
-	case isTLSAlert(err):
+	case match.TLSAlert(err):
 		return cause{text, "the broker rejects the TLS handshake: it may require a client certificate, or one from another CA; " +
 			"set kafka.tls.cert_file and kafka.tls.key_file"}
 	case hungUp(err):
@@ -162,10 +162,6 @@ func (r *Record) causeOfRefusal(err error) cause {
 
 func hungUp(err error) bool {
 	return match.Is(io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE)(err)
-}
-
-func isTLSAlert(err error) bool {
-	return match.When(func(e *net.OpError) bool { return e.Op == "remote error" })(err)
 }
 
 func timedOut(err error) bool {
