@@ -281,8 +281,9 @@ kafka:
   # in Sarama and kafka-go's Hash. Unlike librdkafka, crc32 sends the empty key to partition 0.
   partitioner: murmur2
 
-  # How long a record of a backlog may wait for others to fill its batch, at most 1m. Under a steady load from the WAL, an event waits for at
-  # most a quarter of this time, and at most 50ms, except with exactly_once. After a quiet time it does not wait. A longer linger saves CPU time.
+  # How long an event may wait for others to fill its batch, at most 1m. Only the events of a backlog, which are late by eight times this
+  # value, wait that long. Others wait at most a quarter of it, or 50ms if that is less; after a quiet time, and with exactly_once or polling,
+  # they wait only for a request in flight. A longer linger saves CPU time, and 0s removes all waits.
   linger: 20ms
 
   # The limit for the bytes in flight, at least four times max_record. The databases of a process get equal shares, each with room
