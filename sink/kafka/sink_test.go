@@ -185,7 +185,7 @@ func TestFlushLingerWaitsForTheRequestInFlight(t *testing.T) {
 			synctest.Wait() // no time passes
 		}
 		send()
-		time.Sleep(100 * time.Millisecond) // the client asks for the partitions
+		<-time.After(100 * time.Millisecond) // the client asks for the partitions
 		if acknowledged.Load() != 1 {
 			t.Fatal("the first record of a topic lingers")
 		}

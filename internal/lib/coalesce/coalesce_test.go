@@ -76,10 +76,10 @@ func TestFlushesAreBoundedAndPrompt(t *testing.T) {
 			began := time.Now()
 			r := feed(t, conn, peer, interval, func(_ *reader, send func(string)) {
 				for range inputs {
-					time.Sleep(time.Duration(random.ExpFloat64() * float64(time.Second) / float64(rate)))
+					<-time.After(time.Duration(random.ExpFloat64() * float64(time.Second) / float64(rate)))
 					send("x")
 				}
-				time.Sleep(interval + 1)
+				<-time.After(interval + 1)
 			})
 			most := int(time.Since(began)/interval) + burst
 			if r.flushed != inputs || r.flushes > most || r.longest > interval {
@@ -120,9 +120,9 @@ func TestAUnitIsFlushedWhole(t *testing.T) {
 			if r.flushes != 1 || r.flushed != 11 {
 				t.Errorf("%d inputs in %d flushes, want 11 in one, at once", r.flushed, r.flushes)
 			}
-			time.Sleep(time.Second)
+			<-time.After(time.Second)
 			send("(")
-			time.Sleep(interval)
+			<-time.After(interval)
 			synctest.Wait()
 			if r.flushed != 12 {
 				t.Error("a unit that does not end waits for longer than the interval")

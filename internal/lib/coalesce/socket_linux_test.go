@@ -31,7 +31,7 @@ func TestOnlyMuchInputWakesASteadyReader(t *testing.T) {
 	r := feed(t, conn, peer, time.Hour, func(_ *reader, send func(string)) {
 		for range packets {
 			send("x")
-			time.Sleep(time.Millisecond)
+			<-time.After(time.Millisecond)
 		}
 	})
 	if r.reads > packets/4 || r.flushed+r.pending != packets {
@@ -42,7 +42,7 @@ func TestOnlyMuchInputWakesASteadyReader(t *testing.T) {
 	r = feed(t, conn, peer, time.Hour, func(_ *reader, send func(string)) {
 		for range 2 * burst {
 			send("x")
-			time.Sleep(time.Millisecond)
+			<-time.After(time.Millisecond)
 		}
 		send(strings.Repeat("x", bulk))
 	})
