@@ -404,7 +404,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.database }}: the outbox has unsent rows (at least {{ $value | humanize }})"
-          description: The audit has found rows that the bridge has passed without sending them. walferry deletes no row of their periods.
+          description: The audit has found rows that walferry has passed without sending them. walferry deletes no row of their periods.
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryunsentrows
           runbook: >-
             `walferry status` names the tables and periods. `walferry repair` publishes the rows that may be missing, and ends the alarm.
