@@ -77,7 +77,7 @@ func (r *Runner) skip(ctx context.Context, at event.Position, rescue func(contex
 	if err != nil {
 		return err
 	}
-	s.mode = &lookout{atLeastOnce{stream: s.stream}, at}
+	s.mode = &lookout{atLeastOnce{stream: s.stream, conn: s.conn}, at}
 	s.output.Prepare(s.wire.rules())
 	err = s.pump(ctx, ctx)
 	e, ok := errors.AsType[*halt.TransactionError](err)
