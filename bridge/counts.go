@@ -33,7 +33,10 @@ func (b *Bridge) countLetters(ctx context.Context) error {
 		if n := monitor.Count(b.monitor.DeadLetters); n != made {
 			made, changed = n, time.Now()
 		}
-		if time.Since(changed) > 5*countWhenBusy && time.Since(looked) < countWhenIdle && (found == nil || found.DeadLetters == 0) {
+		madeRecently := time.Since(changed) <= 5*countWhenBusy
+		hasOpenLetters := found != nil && found.DeadLetters != 0
+		idleCountIsDue := time.Since(looked) >= countWhenIdle
+		if !madeRecently && !hasOpenLetters && !idleCountIsDue {
 			continue
 		}
 		now, err := b.out.DB.Letters.Version(ctx)
