@@ -50,9 +50,9 @@ func (s *session) openDelivery(ctx context.Context) error {
 		return err
 	}
 	s.output.Sink = opened
-	mode := &atLeastOnce{stream: s.messages, conn: s.conn, inflight: s.inflight, sink: opened, linger: lingerOf(s.outlet.DB.Broker)}
-	s.conn.Start(mode, flushInterval(mode.linger))
-	s.mode = mode
+	mode := s.newAtLeastOnce(opened, lingerOf(s.outlet.DB.Broker))
+	s.conn.Start(&mode, flushInterval(mode.linger))
+	s.mode = &mode
 	return nil
 }
 
@@ -65,6 +65,11 @@ type atLeastOnce struct {
 	linger   time.Duration // events belong to a backlog if Stream.MaxReadDelay has reached it
 	unsent   bool          // something was published since the last FlushLinger
 	sentAll  bool          // the last message was a keepalive, which Postgres sends when it has reached the end of the WAL
+}
+
+// newAtLeastOnce returns a mode that reads the session's messages. The other modes embed it.
+func (s *session) newAtLeastOnce(to sink.Sink, linger time.Duration) atLeastOnce {
+	return atLeastOnce{stream: s.messages, conn: s.conn, inflight: s.inflight, sink: to, linger: linger}
 }
 
 func (d *atLeastOnce) receive(context.Context) (*replication.Message, error) {

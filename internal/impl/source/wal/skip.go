@@ -77,7 +77,8 @@ func (r *Runner) skip(ctx context.Context, at event.Position, rescue func(contex
 	if err != nil {
 		return err
 	}
-	s.mode = &lookout{atLeastOnce{stream: s.stream, conn: s.conn}, at}
+	s.messages = s.stream // without a catch-up
+	s.mode = &lookout{s.newAtLeastOnce(nil, 0), at}
 	s.output.Prepare(s.wire.rules())
 	err = s.pump(ctx, ctx)
 	e, ok := errors.AsType[*halt.TransactionError](err)

@@ -61,9 +61,12 @@ func (s *session) openExactlyOnce(ctx context.Context) error {
 	s.output.Store = store
 	s.output.Sink = kafka
 	s.mode = &exactlyOnce{
-		atLeastOnce: atLeastOnce{stream: s.messages, conn: s.conn, inflight: s.inflight, sink: kafka, linger: max(s.outlet.DB.Kafka.Linger, transactionLinger)},
-		kafka:       kafka, maxEvents: s.outlet.DB.Limits().Batch,
-		lock: make(chan struct{}, 1), due: make(chan struct{}, 1), committed: make(chan struct{}, 1),
+		atLeastOnce: s.newAtLeastOnce(kafka, max(s.outlet.DB.Kafka.Linger, transactionLinger)),
+		kafka:       kafka,
+		maxEvents:   s.outlet.DB.Limits().Batch,
+		lock:        make(chan struct{}, 1),
+		due:         make(chan struct{}, 1),
+		committed:   make(chan struct{}, 1),
 	}
 	return nil
 }
