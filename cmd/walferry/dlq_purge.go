@@ -54,7 +54,7 @@ func dlqPurgeCommand() *cobra.Command {
 			if n.Held > 0 {
 				say(plural.Sprintf("%d more follow{s|} a record that is still needed: an open dead letter, one of a consumer, "+
 					"or one of a database that is not purged yet", n.Held))
-				say("retry or discard the open dead letters that `walferry dlq list` shows. Then run `walferry dlq purge` with the file of each " +
+				say("retry or discard the open dead letters that `walferry dlq list` shows. Then run `walferry dlq purge` with the configuration of each " +
 					"deployment that has used this topic, including dropped ones (docs/guides/security.md)")
 			}
 			return nil
