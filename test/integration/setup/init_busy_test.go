@@ -182,8 +182,10 @@ func TestInitFinishesWhatAnotherBegan(t *testing.T) {
 	w.Exec("CREATE PUBLICATION walferry FOR TABLE outbox")
 	w.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", w.Prefix)
 	want := w.Emit("INSERT INTO outbox VALUES (gen_random_uuid(), 'order', 'k', 'T', '1')" + world.Returning)
+	// Neither the slot's name nor a comment on the publication shows that walferry has made them.
+	adopted := "note: adopted the existing slot " + w.Prefix + ", so `walferry drop` removes it. No other program, such as Debezium, may read it now"
 	mustDo(t, w.Commands().Init(), `table "public"."outbox" exists`, `publication "walferry" exists`, "slot "+w.Prefix+" exists",
-		olderRows(`"public"."outbox"`), world.FirstCheckpoint)
+		olderRows(`"public"."outbox"`), world.FirstCheckpoint, adopted)
 	w.DrainAll()
 	w.MustPublish("order", want)
 
