@@ -130,16 +130,22 @@
 
 - name: commands
   level: regression
-  about: Dead letters, outages, polling, and the printed advice
+  about: Dead letters, outages, and the printed advice
   needs: [servers]
   jobs: 3
   flags: -parallel 4
   runs:
     - {in: test/integration/poison}
     - {in: test/integration/outage, skip: *outage}
-    - {in: test/polling, skip: *polling}
     - {in: test/oncall}
     - {in: test/deadends, flags: -parallel 6, skip: &edits ^TestEachEdit}
+
+- name: polling
+  level: regression
+  about: Reading an outbox without a replication slot
+  needs: [servers]
+  runs:
+    - {in: test/polling, skip: *polling, flags: -parallel 4}
 
 - name: resend
   level: regression
