@@ -22,7 +22,8 @@ var (
 	sixth    = release("0af8acb7")
 	seventh  = release("72e1db4f")
 	eighth   = release("143742aa")
-	releases = []*version{first, second, third, fourth, fifth, sixth, seventh, eighth}
+	ninth    = release("5a1ea29a")
+	releases = []*version{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth}
 	latest   = releases[len(releases)-1]
 	today    = newVersion("today", func() (string, error) { return filepath.Abs("../..") })
 )

@@ -14,6 +14,7 @@ const (
 	keysOfSixth   = keysOfFifth + `|/(destination|stop)/1|/ignored/2/.*`
 	keysOfSeventh = keysOfSixth + `|/repaired/1`
 	keysOfEighth  = keysOfSeventh + `|/pass/1`
+	keysOfNinth   = keysOfEighth + `|/lost-wal/1`
 )
 
 // knownKeys matches the keys of the checkpoint topic that a release knows.
@@ -25,6 +26,7 @@ var knownKeys = map[*version]*regexp.Regexp{
 	sixth:   regexp.MustCompile(`^(` + keysOfSixth + `)$`),
 	seventh: regexp.MustCompile(`^(` + keysOfSeventh + `)$`),
 	eighth:  regexp.MustCompile(`^(` + keysOfEighth + `)$`),
+	ninth:   regexp.MustCompile(`^(` + keysOfNinth + `)$`),
 }
 
 // eachRollback runs a parallel subtest for each release that users may go back to, with each delivery.
