@@ -1,21 +1,17 @@
 package config
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
-	"math/big"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/walferry/walferry/internal/testkit/certs"
 )
 
 func TestConnConfigReadsFilesAnew(t *testing.T) {
@@ -124,26 +120,10 @@ func TestSASLLoad(t *testing.T) {
 	}
 }
 
-// keyPair writes a self-signed certificate and its key as PEM.
+// keyPair writes a certificate and its key as PEM.
 func keyPair(t *testing.T) (certFile, keyFile string) {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), DNSNames: []string{"kafka"}}
-	certificate, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	private, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	encode := func(kind string, der []byte) string {
-		return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
-	}
-	return write(t, "cert.pem", encode("CERTIFICATE", certificate)), write(t, "key.pem", encode("PRIVATE KEY", private))
+	return certs.NewAuthority("ca").Server().Files(t)
 }
 
 func TestTLSLoad(t *testing.T) {

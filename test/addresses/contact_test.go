@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -101,12 +102,12 @@ func (m mistake) checkRun(p *site.Process) {
 
 func TestFirstContactWithKafka(t *testing.T) {
 	t.Parallel()
-	ca := world.NewAuthority(t, "company")
+	ca := certs.NewAuthority("company")
 	at := world.SecureKafka(t, ca).ListenerAddr
 	file := func(addr string, keys ...string) string {
 		return fileWith("$DSN", fmt.Sprintf("kafka: {brokers: '%s', %s}", addr, strings.Join(keys, ", ")))
 	}
-	tls := fmt.Sprintf("tls: {enabled: true, ca_file: %q}", ca.File())
+	tls := fmt.Sprintf("tls: {enabled: true, ca_file: %q}", ca.File(t))
 	login := world.SaslKeys("SCRAM-SHA-512", "admin", world.SecretPassword)
 	right := file(at("LOGIN"), tls, login)
 	all := []string{
@@ -178,13 +179,13 @@ func TestFirstContactWithNATS(t *testing.T) {
 		t.Cleanup(func() { _ = cluster.Close() })
 		return cluster.Nodes[0].Addr()
 	}
-	ca := world.NewAuthority(t, "company")
+	ca := certs.NewAuthority("company")
 	cert, key := ca.Server().Files(t)
 	secure := start(fmt.Sprintf("tls {cert_file: %q, key_file: %q, timeout: 60}\nauthorization {user: app, password: %q, timeout: 60}", cert, key, world.SecretPassword))
 	file := func(addr string, keys ...string) string {
 		return fileWith("$DSN", fmt.Sprintf("sink: {nats: {url: 'nats://%s', stream: {name: $NAME, max_bytes: 10MB}, %s}}", addr, strings.Join(keys, ", ")))
 	}
-	tls := fmt.Sprintf("tls: {enabled: true, ca_file: %q}", ca.File())
+	tls := fmt.Sprintf("tls: {enabled: true, ca_file: %q}", ca.File(t))
 	login := "username: app, password: " + world.SecretPassword
 	tryMistakes(t, site.New, file(secure, tls, login), []string{"status", "tail", "dlq list"}, []mistake{
 		{"no TLS", file(secure, login), "sink.nats.tls.ca_file", fatal},

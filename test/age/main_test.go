@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -29,8 +30,8 @@ type cluster struct {
 }
 
 // countingProxy adds the bytes that a server sends through it to sent.
-func countingProxy(t *testing.T, server string, sent *atomic.Int64) *world.Proxy {
-	proxy := world.NewProxy(t, server)
+func countingProxy(t *testing.T, server string, sent *atomic.Int64) *netfault.Proxy {
+	proxy := netfault.NewProxy(t, server)
 	proxy.Carry = func(to net.Conn, chunk []byte, fromServer bool) error {
 		if fromServer {
 			sent.Add(int64(len(chunk)))

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -43,10 +44,10 @@ func TestKeepOvertakesTheWritersOfADistantServer(t *testing.T) {
 }
 
 // throughProxy puts a proxy between walferry and Postgres.
-func (s *shop) throughProxy() *world.Proxy {
+func (s *shop) throughProxy() *netfault.Proxy {
 	dsn, err := url.Parse(s.DSN)
 	s.Check(err)
-	proxy := world.NewProxy(s.T, dsn.Host)
+	proxy := netfault.NewProxy(s.T, dsn.Host)
 	dsn.Host = proxy.Listener.Addr().String()
 	s.DSN = dsn.String()
 	return proxy

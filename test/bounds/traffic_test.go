@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 // metered is a deployment with the state in Postgres.
@@ -27,7 +27,7 @@ func newMetered(t *testing.T, keys site.Keys) *metered {
 	direct := s.DSN
 	dsn, err := url.Parse(direct)
 	s.Check(err)
-	proxy := world.NewProxy(t, dsn.Host)
+	proxy := netfault.NewProxy(t, dsn.Host)
 	proxy.Mu.Lock()
 	proxy.Carry = func(to net.Conn, chunk []byte, _ bool) error {
 		m.bytes.Add(int64(len(chunk)))

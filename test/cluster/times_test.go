@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/memory"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 var (
@@ -94,7 +94,7 @@ func measure(t *testing.T, pg *servers.PG, keys string, n int) figures {
 		awaitAuditsAfter(leader, reloaded)
 		f["Postgres with an interval of 1s, % of a core"] = unrelatedLoad(site.On(t, pg), pg)
 	}
-	f["run, peak MB"] = float64(world.HighWater(leader.PID())) / 1e6
+	f["run, peak MB"] = float64(memory.HighWater(leader.PID())) / 1e6
 	leader.Stop()
 
 	// Autovacuum's visits to these databases would count in later measurements.
@@ -128,7 +128,7 @@ func (f figures) command(d deployment, args ...string) {
 	p := d.Start(args...)
 	var peak int64
 	for !p.Ended() {
-		peak = max(peak, world.HighWater(p.PID()))
+		peak = max(peak, memory.HighWater(p.PID()))
 		select {
 		case <-p.Done:
 		case <-time.After(10 * time.Millisecond):

@@ -6,16 +6,16 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 func TestTheCommentsOfANewFileReachASecuredKafka(t *testing.T) {
 	t.Parallel()
 	const password, listener = "first-day", "listener.name.login."
 	s := site.New(t)
-	ca := world.NewAuthority(t, "company")
+	ca := certs.NewAuthority("company")
 	certificate := ca.Server()
 	broker, err := servers.Kafka(t.Context(), servers.KafkaOptions{
 		Listeners:  map[string]string{"LOGIN": "SASL_SSL"},
@@ -33,7 +33,7 @@ func TestTheCommentsOfANewFileReachASecuredKafka(t *testing.T) {
 
 	file := s.Do(0, "config new -c - --name "+s.Name+" --dsn "+s.DSN+" --brokers "+broker.ListenerAddr("LOGIN"))
 	file = regexp.MustCompile(`(?m)^( *)# ( *\w+:( |$))`).ReplaceAllString(file, "$1$2")
-	file = strings.NewReplacer("ca.pem", ca.File(), "127.0.0.1:9400", "${SITE_ADMIN}").Replace(file)
+	file = strings.NewReplacer("ca.pem", ca.File(t), "127.0.0.1:9400", "${SITE_ADMIN}").Replace(file)
 	s.Check(os.WriteFile(s.Path, []byte(file), 0o600))
 	s.Env = append(s.Env, "KAFKA_PASSWORD="+password)
 

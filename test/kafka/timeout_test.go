@@ -3,6 +3,7 @@ package kafka
 import (
 	"testing"
 
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -13,7 +14,7 @@ func TestAPollerRetriesATimeoutOfTheStore(t *testing.T) {
 	s := site.New(t)
 	server, err := sharedServer()
 	s.Check(err)
-	seed := world.NewProxy(t, server.Addr())
+	seed := netfault.NewProxy(t, server.Addr())
 	s.Configure(`
 databases: [{name: $NAME, dsn: '$DSN', source: poll, outbox: [{table: outbox, topic: '$NAME.{aggregateid}', progress: {by: status}}]}]
 kafka: {brokers: '` + seed.Listener.Addr().String() + `', dead_letter_topic: $NAME-dead}

@@ -1,17 +1,11 @@
 package nats
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -22,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -147,33 +142,24 @@ func TestCredentialsFile(t *testing.T) {
 		map[string]string{"credentials_file: " + newKey(t, nkeys.PrefixByteAccount).credentials(t, user): refused}, user.seed, "eyJ")
 }
 
-// certificate returns the files of a certificate for 127.0.0.1 that is its own CA, and of its key.
-func certificate(t *testing.T) (certFile, keyFile string) {
-	t.Helper()
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	must(t, err)
-	c := &x509.Certificate{NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{{127, 0, 0, 1}}}
-	c.Subject.CommonName = rand.Text()
-	signed, err := x509.CreateCertificate(rand.Reader, c, c, &private.PublicKey, private)
-	encoded, keyErr := x509.MarshalPKCS8PrivateKey(private)
-	must(t, errors.Join(err, keyErr))
-	return file(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: signed}))), file(t, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: encoded})))
-}
-
 func TestTLS(t *testing.T) {
 	t.Parallel()
-	serverCert, serverKey := certificate(t)
-	clientCert, clientKey := certificate(t)
-	w := own(t, servers.NATSOptions{Config: fmt.Sprintf("tls {cert_file: %q, key_file: %q, ca_file: %q, verify: true, timeout: 60}", serverCert, serverKey, clientCert)},
-		nats.RootCAs(serverCert), nats.ClientCert(clientCert, clientKey))
+	ofServer := certs.NewAuthority("servers")
+	ofClient := certs.NewAuthority("clients")
+	serverCA := ofServer.File(t)
+	clientCA := ofClient.File(t)
+	serverCert, serverKey := ofServer.Server().Files(t)
+	clientCert, clientKey := ofClient.Client("walferry").Files(t)
+	w := own(t, servers.NATSOptions{Config: fmt.Sprintf("tls {cert_file: %q, key_file: %q, ca_file: %q, verify: true, timeout: 60}", serverCert, serverKey, clientCA)},
+		nats.RootCAs(serverCA), nats.ClientCert(clientCert, clientKey))
 	client := ", cert_file: " + clientCert + ", key_file: " + clientKey + "}"
-	w.logins([]string{"tls: {enabled: true, ca_file: " + serverCert + client}, map[string]string{
-		"tls: {enabled: true, ca_file: " + clientCert + client:                     "check sink.nats.tls.ca_file",
-		"tls: {enabled: true, server_name: other, ca_file: " + serverCert + client: "check sink.nats.tls.ca_file",
-		"url: 'tls://" + shared(t).Nodes[0].Addr() + "'":                           "turn TLS on in the server",
+	w.logins([]string{"tls: {enabled: true, ca_file: " + serverCA + client}, map[string]string{
+		"tls: {enabled: true, ca_file: " + clientCA + client:                     "check sink.nats.tls.ca_file",
+		"tls: {enabled: true, server_name: other, ca_file: " + serverCA + client: "check sink.nats.tls.ca_file",
+		"url: 'tls://" + shared(t).Nodes[0].Addr() + "'":                         "turn TLS on in the server",
 	})
 	// With TLS 1.3 the server's refusal races with its closing of the connection, so the text varies.
-	w.site("tls: {enabled: true, ca_file: "+serverCert+"}", "", "").Do(1, "doctor", "connect to NATS")
+	w.site("tls: {enabled: true, ca_file: "+serverCA+"}", "", "").Do(1, "doctor", "connect to NATS")
 }
 
 func TestDocumentedRights(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -92,10 +93,11 @@ func TestNoStreamStoresTheReplies(t *testing.T) {
 
 func TestTLSHandshakeFirst(t *testing.T) {
 	t.Parallel()
-	cert, key := certificate(t)
+	ca := certs.NewAuthority("ca")
+	cert, key := ca.Server().Files(t)
 	w := own(t, servers.NATSOptions{Config: fmt.Sprintf("tls {cert_file: %q, key_file: %q, handshake_first: true, timeout: 60}", cert, key)},
-		nats.RootCAs(cert), nats.TLSHandshakeFirst())
-	keys := "tls: {enabled: true, ca_file: " + cert + "}"
+		nats.RootCAs(ca.File(t)), nats.TLSHandshakeFirst())
+	keys := "tls: {enabled: true, ca_file: " + ca.File(t) + "}"
 	w.site(keys, "", "").Do(1, "init", "needs sink.nats.tls_handshake_first")
 	shared(t).site("tls_handshake_first: true", "", "").Do(1, "init", "leave out sink.nats.tls_handshake_first")
 	w.usesEverything(keys + ", tls_handshake_first: true")
@@ -103,10 +105,11 @@ func TestTLSHandshakeFirst(t *testing.T) {
 
 func TestWebSockets(t *testing.T) {
 	t.Parallel()
-	cert, key := certificate(t)
+	ca := certs.NewAuthority("ca")
+	cert, key := ca.Server().Files(t)
 	for server, keys := range map[string]string{
 		"no_tls: true": "",
-		fmt.Sprintf("tls {cert_file: %q, key_file: %q}", cert, key): "tls: {enabled: true, ca_file: " + cert + "}",
+		fmt.Sprintf("tls {cert_file: %q, key_file: %q}", cert, key): "tls: {enabled: true, ca_file: " + ca.File(t) + "}",
 	} {
 		w := own(t, servers.NATSOptions{Config: `websocket {host: "127.0.0.1", port: -1, ` + server + "}"})
 		w.usesEverything("url: '" + w.listener("websocket") + "/nats', " + keys)

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 func awaitUnsafe(bridge *site.Process, server, want string) {
@@ -49,7 +49,7 @@ func TestTheAddressForReplicasAsASecondHost(t *testing.T) {
 	s.edit(","+addressOf(standby), "")
 	s.Do(0, "doctor", advice)
 
-	replicas := world.NewProxy(t, addressOf(s.pg))
+	replicas := netfault.NewProxy(t, addressOf(s.pg))
 	address := replicas.Listener.Addr().String()
 	s.edit(addressOf(s.pg), addressOf(s.pg)+","+address)
 	bridge := s.lead()

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -64,18 +65,18 @@ func maintenance(t *testing.T, m *servers.Monitor) {
 func newProduction(t *testing.T, m *servers.Monitor) *production {
 	pg := primaryOf(t, "18")
 	s := &scene{Site: site.On(t, pg), pg: pg}
-	p := &production{drill: &drill{scene: s, monitor: m, job: "walferry-production"}, passwordFile: world.SecretFile(t, secret)}
-	ca := world.NewAuthority(t, "production")
+	p := &production{drill: &drill{scene: s, monitor: m, job: "walferry-production"}, passwordFile: certs.SecretFile(t, secret)}
+	ca := certs.NewAuthority("production")
 	certificate := ca.Server()
 	p.Check(pg.SetTLS(t.Context(), certificate.Cert, certificate.Key, ""))
 	p.requirePasswords("hostssl")
 	p.startKafka(certificate)
 
-	dsn := strings.Replace(p.DSNOf("walferry"), "sslmode=disable", "sslmode=verify-full&sslrootcert="+ca.File(), 1)
+	dsn := strings.Replace(p.DSNOf("walferry"), "sslmode=disable", "sslmode=verify-full&sslrootcert="+ca.File(t), 1)
 	p.Do(0, "config new --name shop --dsn "+dsn+" --brokers "+p.kafka.ListenerAddr("LOGIN"))
 	p.edit("slot: ", "password_file: "+p.passwordFile+"\n    keep: 7d\n    slot: "+p.Name+" # ")
 	p.edit("kafka:\n", fmt.Sprintf("kafka:\n  tls: {enabled: true, ca_file: %s}\n  sasl: {mechanism: SCRAM-SHA-512, username: walferry, password_file: %s}\n",
-		ca.File(), p.passwordFile))
+		ca.File(t), p.passwordFile))
 	p.edit("127.0.0.1:9400", "${SITE_ADMIN}")
 	p.Do(0, "init --admin-dsn "+p.DSN)
 	p.postgres = withStandby(s)
@@ -83,7 +84,7 @@ func newProduction(t *testing.T, m *servers.Monitor) *production {
 }
 
 // startKafka grants the ACLs of docs/guides/kafka.md.
-func (p *production) startKafka(certificate world.KeyPair) {
+func (p *production) startKafka(certificate certs.KeyPair) {
 	const listener = "listener.name.login."
 	var err error
 	p.kafka, err = servers.Kafka(p.T.Context(), servers.KafkaOptions{

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -33,7 +34,7 @@ func TestAStandbySurvivesWhatItsLeaderSurvives(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newScene(t, options{polls: c.polls})
 			s.requirePasswords("host")
-			file := world.SecretFile(t, secret)
+			file := certs.SecretFile(t, secret)
 			s.edit("password: "+secret, "password_file: "+file)
 			leader := s.lead()
 			s.Env = []string{"PGAPPNAME=second"}

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/walferry/walferry/internal/testkit/memory"
 	"github.com/walferry/walferry/internal/testkit/site"
-	harness "github.com/walferry/walferry/internal/testkit/world"
 )
 
 const hugeBytes = 60_000_000
@@ -17,7 +17,7 @@ func (w *world) insertHuge() {
 
 func (w *world) tookLessThanTheRow(p *site.Process) {
 	w.T.Helper()
-	peak := harness.HighWater(p.PID())
+	peak := memory.HighWater(p.PID())
 	w.T.Logf("peak memory: %d MB", peak/1e6)
 	if peak == 0 || peak > hugeBytes {
 		w.T.Errorf("got a peak memory of %d bytes, want less than the row has", peak)

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/site"
-	network "github.com/walferry/walferry/internal/testkit/world"
 )
 
 // Each session of the first instance hangs at the same statement, while its other connections work. The test takes a minute.
@@ -21,7 +21,7 @@ func TestSessionThatHangsWhileItOpens(t *testing.T) {
 	direct := w.dsn
 	dsn, err := url.Parse(direct)
 	w.Check(err)
-	proxy := network.NewProxy(t, dsn.Host)
+	proxy := netfault.NewProxy(t, dsn.Host)
 	hangs := make(chan struct{})
 	hang := sync.OnceFunc(func() { close(hangs) })
 	proxy.Mu.Lock()

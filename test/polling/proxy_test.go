@@ -11,16 +11,16 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/prepared"
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/site"
-	network "github.com/walferry/walferry/internal/testkit/world"
 	"github.com/walferry/walferry/replication"
 )
 
 // throughProxy puts a TCP proxy before Postgres in the next configuration. Like some poolers, it passes on the real process ID.
-func (w *world) throughProxy() *network.Proxy {
+func (w *world) throughProxy() *netfault.Proxy {
 	dsn, err := url.Parse(w.dsn)
 	w.Check(err)
-	proxy := network.NewProxy(w.T, dsn.Host)
+	proxy := netfault.NewProxy(w.T, dsn.Host)
 	dsn.Host = proxy.Listener.Addr().String()
 	w.dsn = dsn.String()
 	return proxy

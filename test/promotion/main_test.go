@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 func TestMain(m *testing.M) { os.Exit(site.Main(m)) }
@@ -20,7 +20,7 @@ func TestMain(m *testing.M) { os.Exit(site.Main(m)) }
 type cluster struct {
 	*site.Deployment
 	primary, standby *servers.PG
-	proxy            *world.Proxy
+	proxy            *netfault.Proxy
 }
 
 func newCluster(t *testing.T, broker func(*site.Site) site.Broker, keys ...site.Keys) *cluster {
@@ -30,7 +30,7 @@ func newCluster(t *testing.T, broker func(*site.Site) site.Broker, keys ...site.
 	s := site.On(t, c.primary)
 	c.Deployment = &site.Deployment{Site: s, Source: site.WAL, Broker: broker(s)}
 	c.SetUp(keys...)
-	c.proxy = world.NewProxy(t, addressOf(c.primary))
+	c.proxy = netfault.NewProxy(t, addressOf(c.primary))
 	edit(s, s.Path, addressOf(c.primary), c.proxy.Listener.Addr().String())
 
 	var err error

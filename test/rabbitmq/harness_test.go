@@ -17,6 +17,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -27,16 +28,12 @@ const maxMessage = 1536 << 10
 func TestMain(m *testing.M) { os.Exit(site.Main(m)) }
 
 var (
-	certificates string // their directory
-	shared       = sync.OnceValues(func() (_ *servers.Rabbit, err error) {
-		if certificates, err = writeCertificates(); err != nil {
-			return nil, err
-		}
-		site.AtExit(func() error { return os.RemoveAll(certificates) })
+	authority = certs.NewAuthority("ca")
+	shared    = sync.OnceValues(func() (*servers.Rabbit, error) {
 		r, err := servers.RabbitMQ(context.Background(), servers.RabbitOptions{
 			Config:  []string{fmt.Sprint("max_message_size = ", maxMessage)},
 			Plugins: []string{"rabbitmq_consistent_hash_exchange", "rabbitmq_recent_history_exchange"},
-			CAFile:  certificates + "/ca.pem", CertFile: certificates + "/server.pem", KeyFile: certificates + "/server.key",
+			TLS:     authority,
 		})
 		if err == nil {
 			site.AtExit(r.Close)

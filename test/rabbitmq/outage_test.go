@@ -5,10 +5,10 @@ package rabbitmq
 import (
 	"context"
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 
+	"github.com/walferry/walferry/internal/testkit/memory"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -22,13 +22,9 @@ func (w world) backlog() (events int) {
 // checkMemory fails the test if the peak of a process is above 80 MB.
 func checkMemory(t *testing.T, p *site.Process) {
 	t.Helper()
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
-	check(t, err)
-	_, line, _ := strings.Cut(string(status), "VmHWM:")
-	var kB int
-	_, err = fmt.Sscan(line, &kB)
-	check(t, err)
-	if t.Logf("peak memory: %d kB", kB); kB > 80_000 {
+	kB := memory.HighWater(p.PID()) >> 10
+	t.Logf("peak memory: %d kB", kB)
+	if kB == 0 || kB > 80_000 {
 		t.Errorf("the peak memory is %d kB, want at most 80 MB", kB)
 	}
 }

@@ -14,10 +14,10 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/receiver"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 const (
@@ -57,7 +57,7 @@ func (s *shop) writeBehind(ddl string) {
 
 // holdAnswer makes the next command slow: the first answer of Postgres that contains a text does not arrive.
 func (s *shop) holdAnswer(text string) (held <-chan struct{}) {
-	proxy := world.NewProxy(s.T, s.addr)
+	proxy := netfault.NewProxy(s.T, s.addr)
 	found := make(chan struct{})
 	var first sync.Mutex
 	proxy.Mu.Lock()

@@ -14,9 +14,9 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/internal/testkit/world"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -92,7 +92,7 @@ func useAsFerry(d *site.Deployment, keys site.Keys) {
 func behindNAT(s *site.Site, dsn string) string {
 	u, err := url.Parse(dsn)
 	s.Check(err)
-	u.Host = world.NewProxy(s.T, u.Host).Listener.Addr().String()
+	u.Host = netfault.NewProxy(s.T, u.Host).Listener.Addr().String()
 	return u.String()
 }
 

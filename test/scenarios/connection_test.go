@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 // cutter is a broker behind a proxy that ends a connection when certain events pass.
@@ -38,7 +38,7 @@ func (c *cell) behindCutter(texts string) *cutter {
 	c.open()
 	u, err := url.Parse(c.Broker.Address())
 	c.Check(err)
-	proxy := world.NewProxy(c.T, u.Host)
+	proxy := netfault.NewProxy(c.T, u.Host)
 	b := &cutter{Broker: c.Broker, from: u.Host, to: proxy.Listener.Addr().String()}
 	b.cutAt(texts)
 	proxy.Mu.Lock()

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/internal/testkit/memory"
 	"github.com/walferry/walferry/internal/testkit/natsclient"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -64,7 +65,7 @@ func oversizedRows(c *cell) {
 	gone := c.insertOversized("c")
 	c.Write("d1")
 	c.AwaitDo(0, "dlq show", "halted before", gone, "--discard-payload")
-	c.checkPeak("run", world.HighWater(bridge.PID()))
+	c.checkPeak("run", memory.HighWater(bridge.PID()))
 	c.Exec("DELETE FROM outbox WHERE id = $1", gone)
 	if !c.Source.Polls { // polling continues by itself
 		refusal := c.Start("dlq", "add", gone)

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/walferry/walferry/internal/testkit/memory"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 var hugeBytes = flag.Int("huge-bytes", 100_000_000, "the size of the rows in TestHugeRows")
@@ -46,7 +46,7 @@ func (c *cell) doWithinLimit(code int, line string, parts ...string) {
 	go func() {
 		var peak int64
 		for !p.Ended() {
-			peak = max(peak, world.HighWater(p.PID()))
+			peak = max(peak, memory.HighWater(p.PID()))
 			<-time.After(2 * time.Millisecond)
 		}
 		measured <- peak
@@ -60,7 +60,7 @@ func (c *cell) runWithinLimit(letters int, args ...string) *site.Process {
 	c.T.Helper()
 	bridge := c.Run(args...)
 	bridge.AwaitState("streaming", fmt.Sprint("dead_letters:", letters))
-	c.checkPeak(fmt.Sprint("run ", args), world.HighWater(bridge.PID()))
+	c.checkPeak(fmt.Sprint("run ", args), memory.HighWater(bridge.PID()))
 	return bridge
 }
 
@@ -120,7 +120,7 @@ func storedHugeLetter(c *cell) {
 	c.doWithinLimit(0, "dlq discard "+id)
 	c.Do(0, "dlq retry")
 	c.Expect("a2 b1")
-	c.checkPeak("run with retries", world.HighWater(bridge.PID()))
+	c.checkPeak("run with retries", memory.HighWater(bridge.PID()))
 	c.doWithinLimit(0, "dlq purge", "of 2 closed dead letters")
 }
 

@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 // updateOfAnyPartition locks all partitions, and reads no row.
@@ -17,7 +17,7 @@ const updateOfAnyPartition = "UPDATE outbox SET aggregateid = 'k' WHERE (SELECT 
 func (o *agedOutbox) pruneAround(text string, do func(), says ...string) {
 	dsn, err := url.Parse(o.DSN)
 	o.Check(err)
-	proxy := world.NewProxy(o.T, dsn.Host)
+	proxy := netfault.NewProxy(o.T, dsn.Host)
 	dsn.Host = proxy.Listener.Addr().String()
 	held, release := proxy.HoldAt(text)
 	o.withBridge(func(*site.Process) {

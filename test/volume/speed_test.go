@@ -14,9 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/memory"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 var (
@@ -110,7 +110,7 @@ func (s shop) seconds(args []string, says ...string) float64 {
 	return took
 }
 
-func peakMB(p *site.Process) float64 { return float64(world.HighWater(p.PID())) / 1e6 }
+func peakMB(p *site.Process) float64 { return float64(memory.HighWater(p.PID())) / 1e6 }
 
 // TestTimes measures the jobs on a large table, beside 1,000 events a second. It checks only that they succeed.
 func TestTimes(t *testing.T) {

@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/receiver"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 const nextSecret = "whsec_YW5vdGhlciBvbmUgdGhhdCBpcyBmb3IgdGVzdHM="
@@ -118,7 +118,7 @@ func TestATokenIsUsedForAsLongAsItWorks(t *testing.T) {
 
 func TestCertificates(t *testing.T) {
 	h := newHook(t, site.WAL)
-	ours, foreign, clients := world.NewAuthority(t, "ours"), world.NewAuthority(t, "foreign"), x509.NewCertPool()
+	ours, foreign, clients := certs.NewAuthority("ours"), certs.NewAuthority("foreign"), x509.NewCertPool()
 	clients.AppendCertsFromPEM([]byte(ours.Pem))
 	server, wrong, right := ours.Server(), foreign.Client("walferry"), ours.Client("walferry")
 	certificate, err := tls.X509KeyPair([]byte(server.Cert), []byte(server.Key))

@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/receiver"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 // nginx has one process, so that a kill ends it. It closes connections often, and keeps its defaults for sizes and header names.
@@ -41,12 +41,12 @@ func (h hook) nginx(protocol string) (addr, ca string) {
 	if _, err := exec.LookPath("nginx"); err != nil {
 		h.T.Fatalf("%v (hint: make test-all PART=receivers)", err)
 	}
-	addr, authority := servers.HeldAddr(h.T), world.NewAuthority(h.T, "nginx")
+	addr, authority := servers.HeldAddr(h.T), certs.NewAuthority("nginx")
 	pair := authority.Server()
 	h.file("server.pem", pair.Cert+pair.Key)
 	path := h.file("nginx.conf", fmt.Sprintf(nginxConfig, addr, protocol, h.Server.URL))
 	site.Launch(h.T, exec.Command("nginx", "-e", "stderr", "-p", h.Dir, "-c", path), io.Discard)
-	return addr, authority.File()
+	return addr, authority.File(t)
 }
 
 // faults are what the receiver does to some requests.

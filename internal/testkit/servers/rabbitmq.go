@@ -16,6 +16,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"syscall"
+
+	"github.com/walferry/walferry/internal/testkit/certs"
 )
 
 // RabbitPassword is that of the user "walferry", who may do everything. Tests can look for it in what walferry prints.
@@ -35,9 +37,9 @@ type RabbitOptions struct {
 	Config  []string // more lines for rabbitmq.conf
 	Plugins []string // such as rabbitmq_consistent_hash_exchange
 	Join    *Rabbit  // the first node of a cluster, which must be closed last
-	// With CertFile, the server also listens with TLS, and wants a client certificate that CAFile has signed. With the mechanism EXTERNAL,
-	// the certificate's common name is the user.
-	CAFile, CertFile, KeyFile string
+	// With TLS, the server also listens with a certificate of this authority, and wants one from each client.
+	// With the mechanism EXTERNAL, the certificate's common name is the user.
+	TLS *certs.Authority
 }
 
 // A Rabbit is one RabbitMQ node, with a port mapper (epmd) for its cluster. Both listen on the loopback only.
@@ -125,16 +127,23 @@ func (r *Rabbit) prepare(opts RabbitOptions) (err error) {
 		config = append(config, "cluster_formation.peer_discovery_backend = classic_config",
 			"cluster_formation.classic_config.nodes.1 = "+r.first.name(), "cluster_formation.classic_config.nodes.2 = "+r.name())
 	}
-	if opts.CertFile != "" {
+	files := map[string]string{".erlang.cookie": r.cookie}
+	if opts.TLS != nil {
+		own := opts.TLS.Server()
+		files["ca.pem"] = opts.TLS.Pem
+		files["cert.pem"] = own.Cert
+		files["key.pem"] = own.Key
 		plugins = append(plugins, "rabbitmq_auth_mechanism_ssl")
 		config = append(config, "listeners.ssl.1 = "+r.TLSAddr(),
-			"ssl_options.cacertfile = "+opts.CAFile, "ssl_options.certfile = "+opts.CertFile, "ssl_options.keyfile = "+opts.KeyFile,
+			"ssl_options.cacertfile = "+r.scratch.path("ca.pem"),
+			"ssl_options.certfile = "+r.scratch.path("cert.pem"),
+			"ssl_options.keyfile = "+r.scratch.path("key.pem"),
 			"ssl_options.verify = verify_peer", "ssl_options.fail_if_no_peer_cert = true",
 			"auth_mechanisms.1 = PLAIN", "auth_mechanisms.2 = EXTERNAL", "ssl_cert_login_from = common_name")
 	}
-	for name, content := range map[string]string{
-		"rabbitmq.conf": strings.Join(append(config, opts.Config...), "\n"), "enabled_plugins": "[" + strings.Join(plugins, ",") + "].", ".erlang.cookie": r.cookie,
-	} {
+	files["rabbitmq.conf"] = strings.Join(append(config, opts.Config...), "\n")
+	files["enabled_plugins"] = "[" + strings.Join(plugins, ",") + "]."
+	for name, content := range files {
 		if err := os.WriteFile(r.scratch.path(name), []byte(content+"\n"), 0o600); err != nil {
 			return err
 		}
@@ -176,7 +185,7 @@ func (r *Rabbit) command(program string, args ...string) *exec.Cmd {
 // Addr returns host:port of the listener without TLS. It stays the same over restarts.
 func (r *Rabbit) Addr() string { return r.ports[rabbitPlain].addr() }
 
-// TLSAddr returns host:port of the listener that [RabbitOptions.CertFile] adds.
+// TLSAddr returns host:port of the listener that [RabbitOptions.TLS] adds.
 func (r *Rabbit) TLSAddr() string { return r.ports[rabbitTLS].addr() }
 
 // URL returns that of the default virtual host, with user and password.

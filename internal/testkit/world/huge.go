@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/memory"
 )
 
 // HugeRSS is what walferry may take beside values of any size that are no events, or can never be.
@@ -59,7 +60,7 @@ func (cmds Commands) HaltOnHuge(sql string, size, payload int) string {
 	path, began := cmds.w.ConfigFile(""), time.Now()
 	c, peak := Walferry(cmds.w.T, "run", "--until-lsn", cmds.w.Postgres().WALEnd(), "--config", path), int64(0)
 	AwaitWithin(cmds.w.T, 8*Patience, "walferry to halt", func() error {
-		peak = max(peak, HighWater(c.Cmd.Process.Pid))
+		peak = max(peak, memory.HighWater(c.Cmd.Process.Pid))
 		select {
 		case <-c.Done:
 			return nil

@@ -1,7 +1,6 @@
 package world
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -19,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/memory"
 	"github.com/walferry/walferry/internal/testkit/patience"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -86,7 +86,7 @@ func (c *Command) PeakRSS() int64 {
 	defer cancel()
 	peak := int64(0)
 	for {
-		if n := HighWater(c.Cmd.Process.Pid); n > 0 {
+		if n := memory.HighWater(c.Cmd.Process.Pid); n > 0 {
 			peak = n
 		}
 		select {
@@ -97,27 +97,6 @@ func (c *Command) PeakRSS() int64 {
 		case <-tick.C:
 		}
 	}
-}
-
-// HighWater returns VmHWM of a process in bytes, 0 when it has ended.
-func HighWater(pid int) int64 { return statusBytes(pid, "VmHWM") }
-
-// DataHighWater is HighWater without the pages of the binary. How many of those are mapped depends on the kernel's page cache.
-func DataHighWater(pid int) int64 { return HighWater(pid) - statusBytes(pid, "RssFile") }
-
-func statusBytes(pid int, field string) int64 {
-	file, err := os.Open(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0
-	}
-	defer file.Close()
-	for lines := bufio.NewScanner(file); lines.Scan(); {
-		var kib int64
-		if n, _ := fmt.Sscanf(lines.Text(), field+": %d kB", &kib); n == 1 {
-			return kib << 10
-		}
-	}
-	return 0
 }
 
 // WriteFile writes a configuration file.

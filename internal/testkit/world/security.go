@@ -19,11 +19,12 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // ServeHTTPS returns the URL of a server whose certificate the authority has signed.
-func ServeHTTPS(t *testing.T, ca *Authority, handler http.Handler) string {
+func ServeHTTPS(t *testing.T, ca *certs.Authority, handler http.Handler) string {
 	t.Helper()
 	certificate, err := tls.LoadX509KeyPair(ca.Server().Files(t))
 	if err != nil {
@@ -173,7 +174,7 @@ func AdminOf(t *testing.T, broker *servers.Broker) *kadm.Client {
 
 // SecureKafka starts a broker that has a listener for each way in. "admin" may do everything,
 // "limited" what a test grants; both have the same password.
-func SecureKafka(t *testing.T, ca *Authority) *servers.Broker {
+func SecureKafka(t *testing.T, ca *certs.Authority) *servers.Broker {
 	t.Helper()
 	const (
 		listener = "listener.name."
@@ -203,7 +204,7 @@ func SecureKafka(t *testing.T, ca *Authority) *servers.Broker {
 			listener + "token.oauthbearer.connections.max.reauth.ms": "2000",
 		},
 	}
-	for name, pair := range map[string]KeyPair{
+	for name, pair := range map[string]certs.KeyPair{
 		"tls": ca.Server(), "elsewhere": ca.Elsewhere(), "expired": ca.Expired(), "mutual": ca.Server(), "login": ca.Server(),
 	} {
 		ssl := listener + name + ".ssl."

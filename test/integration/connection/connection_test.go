@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -18,7 +19,7 @@ func TestBacklogThroughEveryConnection(t *testing.T) {
 	world.Parallel(t)
 	sockets := socketDir(t)
 	pg := world.OwnPostgres(t, servers.NewestPostgres, servers.PostgresOptions{Settings: map[string]string{"unix_socket_directories": sockets}})
-	ca := world.NewAuthority(t, "ca")
+	ca := certs.NewAuthority("ca")
 	tlsOn(t, pg, ca.Server(), ca)
 	for _, test := range []struct {
 		name    string
@@ -26,7 +27,7 @@ func TestBacklogThroughEveryConnection(t *testing.T) {
 	}{
 		{"TCP", func(*world.World) {}},
 		{"TLS", func(w *world.World) {
-			w.Cfg.Databases[0].DSN = config.Secret(fmt.Sprintf("postgres://postgres@127.0.0.1:%d/%s?sslmode=verify-full&sslrootcert=%s", pg.Port(), w.Prefix, ca.File()))
+			w.Cfg.Databases[0].DSN = config.Secret(fmt.Sprintf("postgres://postgres@127.0.0.1:%d/%s?sslmode=verify-full&sslrootcert=%s", pg.Port(), w.Prefix, ca.File(t)))
 		}},
 		{"a Unix socket", func(w *world.World) {
 			w.Cfg.Databases[0].DSN = config.Secret(fmt.Sprintf("postgres://postgres@/%s?host=%s&port=%d", w.Prefix, sockets, pg.Port()))

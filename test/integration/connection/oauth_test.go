@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -37,18 +38,18 @@ func issueToken(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func testKafkaWithTokens(t *testing.T, broker *servers.Broker, ca *world.Authority) {
+func testKafkaWithTokens(t *testing.T, broker *servers.Broker, ca *certs.Authority) {
 	worldOf, works := world.New(t, world.Newest(t), world.On(broker.Addr())), delivers(broker.Addr())
 	endpoint := world.ServeHTTPS(t, ca, http.HandlerFunc(issueToken))
 	client := func(path, secret string) string {
 		return fmt.Sprintf("token_url: %q, ca_file: %q, client_id: walferry, client_secret_file: %q, parameters: {scope: kafka}",
-			endpoint+path, ca.File(), world.SecretFile(t, secret))
+			endpoint+path, ca.File(t), certs.SecretFile(t, secret))
 	}
 	for _, test := range []struct {
 		name, keys string
 		want       verdict
 	}{
-		{"an expired token", "token_file: " + world.SecretFile(t, adminToken(-time.Hour)), refused(tokenRejected, "invalid_token", world.CheckSASL)},
+		{"an expired token", "token_file: " + certs.SecretFile(t, adminToken(-time.Hour)), refused(tokenRejected, "invalid_token", world.CheckSASL)},
 		{"client credentials", client("/", world.SecretPassword), works},
 		{"a wrong client secret", client("/", world.WrongPassword), refused("invalid_client", world.CheckSASL)},
 		{"an endpoint that is down", client("/down", world.SecretPassword), waits("gives no token", "503")},
@@ -64,7 +65,7 @@ func testKafkaWithTokens(t *testing.T, broker *servers.Broker, ca *world.Authori
 
 // The broker has open connections authenticate again and again. Each time, the bridge must present what the file holds then.
 func testTokenRotation(t *testing.T, broker *servers.Broker) {
-	w, file, written := world.New(t, world.Newest(t), world.On(broker.Addr())), world.SecretFile(t, adminToken(time.Hour)), 0
+	w, file, written := world.New(t, world.Newest(t), world.On(broker.Addr())), certs.SecretFile(t, adminToken(time.Hour)), 0
 	secured := w.In(t)
 	secured.Cfg.Kafka = world.KafkaConfig(t, broker.ListenerAddr("TOKEN"), oauthKeys("extensions: {logicalCluster: a}, token_file: "+file))
 	r := secured.RunVerbosely("")

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -238,7 +239,7 @@ func TestBrokersThatDoNotTellThePartitionsOfANewTopic(t *testing.T) {
 func TestCommandsOutlastClosedConnections(t *testing.T) {
 	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
-	proxy := world.NewProxy(t, w.Cfg.Kafka.Brokers[0])
+	proxy := netfault.NewProxy(t, w.Cfg.Kafka.Brokers[0])
 	var toClose atomic.Int32
 	proxy.Mu.Lock()
 	proxy.Carry = func(to net.Conn, chunk []byte, _ bool) error {

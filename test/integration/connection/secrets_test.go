@@ -6,13 +6,14 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 // testChangedPasswordOfPostgres changes it while a bridge runs, and ends first the connection that watches the server, and then all.
 func testChangedPasswordOfPostgres(t *testing.T, worldOf *world.World, dsn string) {
 	w := worldOf.In(t)
-	file := world.SecretFile(t, world.SecretPassword)
+	file := certs.SecretFile(t, world.SecretPassword)
 	w.Cfg.Databases[0].DSN, w.Cfg.Databases[0].PasswordFile = config.Secret(dsn), file
 	r := w.Run("")
 	r.AwaitState(bridge.Streaming)

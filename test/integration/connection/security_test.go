@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -77,7 +78,7 @@ func delivers(plain ...string) verdict {
 
 // tlsOn has the server speak TLS with a certificate, and take those of clients that the
 // authority has signed.
-func tlsOn(t *testing.T, pg *servers.PG, server world.KeyPair, clients *world.Authority) {
+func tlsOn(t *testing.T, pg *servers.PG, server certs.KeyPair, clients *certs.Authority) {
 	t.Helper()
 	if err := pg.SetTLS(t.Context(), server.Cert, server.Key, clients.Pem); err != nil {
 		t.Fatal(err)
@@ -87,15 +88,15 @@ func tlsOn(t *testing.T, pg *servers.PG, server world.KeyPair, clients *world.Au
 func TestPostgresOverTLS(t *testing.T) {
 	world.Parallel(t)
 	pg, worldOf := world.SecurePostgres(t)
-	ca, other, namesake := world.NewAuthority(t, "ca"), world.NewAuthority(t, "another ca"), world.NewAuthority(t, "ca")
-	certified := func(p world.KeyPair) string {
+	ca, other, namesake := certs.NewAuthority("ca"), certs.NewAuthority("another ca"), certs.NewAuthority("ca")
+	certified := func(p certs.KeyPair) string {
 		cert, key := p.Files(t)
 		return "&sslcert=" + cert + "&sslkey=" + key
 	}
 	dsn := func(role, parameters string) config.Secret {
 		return config.Secret(fmt.Sprintf("postgres://%s@127.0.0.1:%d/%s?%s", role, pg.Port(), worldOf.Prefix, parameters))
 	}
-	full, onlyCA := "sslmode=verify-full&sslrootcert="+ca.File(), "sslmode=verify-ca&sslrootcert="+ca.File()
+	full, onlyCA := "sslmode=verify-full&sslrootcert="+ca.File(t), "sslmode=verify-ca&sslrootcert="+ca.File(t)
 	works := delivers(world.SharedKafka()...)
 
 	t.Run("a server without TLS", func(t *testing.T) {
@@ -105,16 +106,16 @@ func TestPostgresOverTLS(t *testing.T) {
 	})
 	for _, test := range []struct {
 		name   string
-		server world.KeyPair
+		server certs.KeyPair
 		dsn    config.Secret
 		want   verdict
 	}{
 		{"verify-full", ca.Server(), dsn("encrypted", full), works},
-		{"verify-full with another CA", ca.Server(), dsn("encrypted", "sslmode=verify-full&sslrootcert="+other.File()), refused(world.CheckCertificate)},
+		{"verify-full with another CA", ca.Server(), dsn("encrypted", "sslmode=verify-full&sslrootcert="+other.File(t)), refused(world.CheckCertificate)},
 		{"verify-full of a server elsewhere", ca.Elsewhere(), dsn("encrypted", full), refused(world.CheckCertificate, "127.0.0.1")},
 		{"verify-full of an expired certificate", ca.Expired(), dsn("encrypted", full), refused(world.CheckCertificate, "expired")},
 		{"verify-ca of a server elsewhere", ca.Elsewhere(), dsn("encrypted", onlyCA), works},
-		{"verify-ca with another CA", ca.Server(), dsn("encrypted", "sslmode=verify-ca&sslrootcert="+other.File()), refused(world.CheckCertificate)},
+		{"verify-ca with another CA", ca.Server(), dsn("encrypted", "sslmode=verify-ca&sslrootcert="+other.File(t)), refused(world.CheckCertificate)},
 		{"verify-ca of an expired certificate", ca.Expired(), dsn("encrypted", onlyCA), refused(world.CheckCertificate, "expired")},
 		{"no TLS where pg_hba.conf wants it", ca.Server(), dsn("encrypted", "sslmode=disable"), refused("28000", world.CheckLogin)},
 		{"a client certificate", ca.Server(), dsn("certified", full+certified(ca.Client("certified"))), works},
@@ -168,7 +169,7 @@ func TestPasswordsOfPostgres(t *testing.T) {
 	url := func(user, password string) string {
 		return fmt.Sprintf("dsn: postgres://%s:%s@127.0.0.1:%d/%s", user, password, pg.Port(), worldOf.Prefix)
 	}
-	file := func(content string) string { return "\n    password_file: " + world.SecretFile(t, content) }
+	file := func(content string) string { return "\n    password_file: " + certs.SecretFile(t, content) }
 	for _, test := range []struct {
 		name string
 		yaml string
@@ -206,7 +207,7 @@ func TestPasswordsOfPostgres(t *testing.T) {
 }
 
 func TestKafkaSecurity(t *testing.T) {
-	ca := world.NewAuthority(t, "ca")
+	ca := certs.NewAuthority("ca")
 	broker := world.SecureKafka(t, ca)
 	t.Run("TLS", func(t *testing.T) { testKafkaOverTLS(t, broker, ca) })
 	t.Run("SASL", func(t *testing.T) { testKafkaWithSASL(t, broker, ca) })
@@ -216,12 +217,12 @@ func TestKafkaSecurity(t *testing.T) {
 	t.Run("ACLs of reconcile", func(t *testing.T) { testReconcileWithACLs(t, broker) })
 }
 
-func testKafkaOverTLS(t *testing.T, broker *servers.Broker, ca *world.Authority) {
-	worldOf, other, works := world.New(t, world.Newest(t), world.On(broker.Addr())), world.NewAuthority(t, "another ca"), delivers(broker.Addr())
-	trust := func(a *world.Authority, more string) string {
-		return fmt.Sprintf("tls: {enabled: true, ca_file: %q%s}", a.File(), more)
+func testKafkaOverTLS(t *testing.T, broker *servers.Broker, ca *certs.Authority) {
+	worldOf, other, works := world.New(t, world.Newest(t), world.On(broker.Addr())), certs.NewAuthority("another ca"), delivers(broker.Addr())
+	trust := func(a *certs.Authority, more string) string {
+		return fmt.Sprintf("tls: {enabled: true, ca_file: %q%s}", a.File(t), more)
 	}
-	certified := func(p world.KeyPair) string {
+	certified := func(p certs.KeyPair) string {
 		cert, key := p.Files(t)
 		return trust(ca, fmt.Sprintf(", cert_file: %q, key_file: %q", cert, key))
 	}
@@ -251,9 +252,9 @@ func testKafkaOverTLS(t *testing.T, broker *servers.Broker, ca *world.Authority)
 	}
 }
 
-func testKafkaWithSASL(t *testing.T, broker *servers.Broker, ca *world.Authority) {
+func testKafkaWithSASL(t *testing.T, broker *servers.Broker, ca *certs.Authority) {
 	worldOf, works := world.New(t, world.Newest(t), world.On(broker.Addr())), delivers(broker.Addr())
-	tls := fmt.Sprintf("tls: {enabled: true, ca_file: %q}", ca.File())
+	tls := fmt.Sprintf("tls: {enabled: true, ca_file: %q}", ca.File(t))
 	for _, test := range []struct {
 		name     string
 		listener string
@@ -263,7 +264,7 @@ func testKafkaWithSASL(t *testing.T, broker *servers.Broker, ca *world.Authority
 		{"PLAIN", "LOGIN", []string{tls, world.SaslKeys("PLAIN", "admin", world.SecretPassword)}, works},
 		{"SCRAM-SHA-256", "LOGIN", []string{tls, world.SaslKeys("SCRAM-SHA-256", "admin", world.SecretPassword)}, works},
 		{"SCRAM-SHA-512", "LOGIN", []string{tls, world.SaslKeys("SCRAM-SHA-512", "admin", world.SecretPassword)}, works},
-		{"a password in a file", "SCRAM", []string{fmt.Sprintf("sasl: {mechanism: SCRAM-SHA-512, username: admin, password_file: %q}", world.SecretFile(t, world.SecretPassword))}, works},
+		{"a password in a file", "SCRAM", []string{fmt.Sprintf("sasl: {mechanism: SCRAM-SHA-512, username: admin, password_file: %q}", certs.SecretFile(t, world.SecretPassword))}, works},
 		{"PLAIN with a wrong password", "LOGIN", []string{tls, world.SaslKeys("PLAIN", "admin", world.WrongPassword)}, refused(world.CheckSASL)},
 		{"SCRAM-SHA-256 with a wrong password", "LOGIN", []string{tls, world.SaslKeys("SCRAM-SHA-256", "admin", world.WrongPassword)}, refused(world.CheckSASL)},
 		{"SCRAM-SHA-512 with a wrong password", "SCRAM", []string{world.SaslKeys("SCRAM-SHA-512", "admin", world.WrongPassword)}, refused(world.CheckSASL)},

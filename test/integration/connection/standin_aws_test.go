@@ -24,6 +24,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -111,7 +112,7 @@ func (a *awsAccount) accepts(kind, signed, service, host string, want map[string
 }
 
 // rds starts a relay to a Postgres that trusts its clients. Like RDS, it speaks TLS and asks for a token as the password.
-func (a *awsAccount) rds(admin string, ca *world.Authority) (addr string) {
+func (a *awsAccount) rds(admin string, ca *certs.Authority) (addr string) {
 	server, err := pgx.ParseConfig(admin)
 	if err != nil {
 		a.t.Fatal(err)

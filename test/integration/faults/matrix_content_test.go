@@ -14,6 +14,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/memory"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -55,7 +56,7 @@ func largeTransactions(f *faultRun) {
 			}
 			return nil
 		})
-		peak := world.HighWater(killed.Cmd.Process.Pid)
+		peak := memory.HighWater(killed.Cmd.Process.Pid)
 		killed.Kill()
 		if c.one {
 			mustBeInside(w)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/memory"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -107,10 +108,10 @@ func (f *faultRun) withoutMajority(lost []*servers.Broker, all *servers.Cluster,
 			f.Fatalf("the walsender has not heard from us for %s s", since)
 		}
 		if middle == 0 && time.Since(began) > outageTime/3 {
-			middle = world.HighWater(c.Cmd.Process.Pid)
+			middle = memory.HighWater(c.Cmd.Process.Pid)
 		}
 	}
-	s, peak := statusOf(admin), world.HighWater(c.Cmd.Process.Pid)
+	s, peak := statusOf(admin), memory.HighWater(c.Cmd.Process.Pid)
 	stalls := s.ConfirmedLag > lag && s.State == bridge.Streaming && strings.Contains(s.Reason, "Kafka does not acknowledge")
 	waits := f.exactlyOnce() && s.State == bridge.Waiting && s.Reason != ""
 	if s.Ready || !stalls && !waits {

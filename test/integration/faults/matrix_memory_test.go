@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/memory"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -35,7 +36,7 @@ func TestTwentyDatabasesInOneProcess(t *testing.T) {
 		addr := world.FreeAddr(t)
 		c := f.daemon(addr)
 		world.AwaitAnswer(t, "http://"+addr+"/readyz", 200)
-		idle := world.HighWater(c.Cmd.Process.Pid)
+		idle := memory.HighWater(c.Cmd.Process.Pid)
 		c.Terminate()
 
 		for _, w := range f { // half of it in transactions of one row, of which more has to be remembered
@@ -47,7 +48,7 @@ func TestTwentyDatabasesInOneProcess(t *testing.T) {
 		for _, w := range f {
 			w.AwaitCaughtUp()
 		}
-		took, peak := time.Since(began), world.HighWater(c.Cmd.Process.Pid)
+		took, peak := time.Since(began), memory.HighWater(c.Cmd.Process.Pid)
 		c.Terminate()
 		t.Logf("%s: peak RSS %.1f MB idle, %.1f MB while %d databases drained %d events each, in %s",
 			delivery, float64(idle)/1e6, float64(peak)/1e6, databases, rows, took.Round(time.Millisecond))

@@ -17,17 +17,18 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
-func carryBy(p *world.Proxy, c world.Carrier) {
+func carryBy(p *netfault.Proxy, c netfault.Carrier) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	p.Carry = c
 }
 
 // late delays each chunk by about that much.
-func late(latency time.Duration) world.Carrier {
+func late(latency time.Duration) netfault.Carrier {
 	return func(to net.Conn, chunk []byte, _ bool) error {
 		<-time.After(latency/2 + rand.N(latency))
 		_, err := to.Write(chunk)
@@ -36,7 +37,7 @@ func late(latency time.Duration) world.Carrier {
 }
 
 // narrow lets so many bytes pass in a second, each connection and direction for itself.
-func narrow(bytesPerSecond int) world.Carrier {
+func narrow(bytesPerSecond int) netfault.Carrier {
 	return func(to net.Conn, chunk []byte, _ bool) error {
 		for len(chunk) > 0 {
 			n := min(len(chunk), 1024)
@@ -64,7 +65,7 @@ func sliced(to net.Conn, chunk []byte, _ bool) error {
 
 // cutBehind resets all connections after a request of a kind that the broker has got, so that its answer is lost. armed
 // counts the cuts that are still to come.
-func cutBehind(kind kmsg.Key, p *world.Proxy, armed *atomic.Int32) world.Carrier {
+func cutBehind(kind kmsg.Key, p *netfault.Proxy, armed *atomic.Int32) netfault.Carrier {
 	return func(to net.Conn, chunk []byte, fromServer bool) error {
 		_, err := to.Write(chunk)
 		// A request begins with its length and the number of its kind; what is longer than a chunk is not cut.
@@ -77,7 +78,7 @@ func cutBehind(kind kmsg.Key, p *world.Proxy, armed *atomic.Int32) world.Carrier
 }
 
 // faultyNetwork runs a world through proxies, breaks the network as scene says while there is load, and verifies.
-func (f *faultRun) faultyNetwork(name string, scene func(r *world.Running, l *world.Load, postgres, kafka *world.Proxy)) {
+func (f *faultRun) faultyNetwork(name string, scene func(r *world.Running, l *world.Load, postgres, kafka *netfault.Proxy)) {
 	f.Helper()
 	w := world.New(f.T, world.Newest(f.T), func(cfg *config.Config) { senderTimeout(cfg, 4*time.Second) })
 	postgres, kafka := w.ThroughProxies()
@@ -100,13 +101,13 @@ func (f *faultRun) faultyNetwork(name string, scene func(r *world.Running, l *wo
 // mild are faults that a session outlives.
 var mild = []struct {
 	name  string
-	carry world.Carrier
+	carry netfault.Carrier
 }{{"latency 500 ms", late(500 * time.Millisecond)}, {"50 kB/s", narrow(50_000)}, {"slices", sliced}}
 
 // networkBeforePostgres has every fault of a network in front of Postgres.
 func networkBeforePostgres(f *faultRun) {
 	for _, m := range mild {
-		f.faultyNetwork(m.name, func(r *world.Running, l *world.Load, postgres, _ *world.Proxy) {
+		f.faultyNetwork(m.name, func(r *world.Running, l *world.Load, postgres, _ *netfault.Proxy) {
 			carryBy(postgres, m.carry)
 			l.More(200)
 			l.Stop()
@@ -116,7 +117,7 @@ func networkBeforePostgres(f *faultRun) {
 			}
 		})
 	}
-	f.faultyNetwork("resets", func(r *world.Running, l *world.Load, postgres, _ *world.Proxy) {
+	f.faultyNetwork("resets", func(r *world.Running, l *world.Load, postgres, _ *netfault.Proxy) {
 		for range 10 {
 			r.AwaitState(bridge.Streaming)
 			before := r.Bridge.Status().Sessions
@@ -129,7 +130,7 @@ func networkBeforePostgres(f *faultRun) {
 			})
 		}
 	})
-	f.faultyNetwork("black hole", func(r *world.Running, l *world.Load, postgres, _ *world.Proxy) {
+	f.faultyNetwork("black hole", func(r *world.Running, l *world.Load, postgres, _ *netfault.Proxy) {
 		postgres.BlackHole()
 		began := time.Now()
 		world.Await(f.T, "the session to end", func() error {
@@ -151,14 +152,14 @@ func networkBeforePostgres(f *faultRun) {
 // networkBeforeKafka has every fault of a network in front of Kafka.
 func networkBeforeKafka(f *faultRun) {
 	for _, m := range mild {
-		f.faultyNetwork(m.name, func(_ *world.Running, l *world.Load, _, kafka *world.Proxy) {
+		f.faultyNetwork(m.name, func(_ *world.Running, l *world.Load, _, kafka *netfault.Proxy) {
 			carryBy(kafka, m.carry)
 			l.More(200)
 			l.Stop()
 			l.W.AwaitCaughtUp()
 		})
 	}
-	f.faultyNetwork("resets", func(_ *world.Running, l *world.Load, _, kafka *world.Proxy) {
+	f.faultyNetwork("resets", func(_ *world.Running, l *world.Load, _, kafka *netfault.Proxy) {
 		for round := range 20 {
 			l.More(f.random.IntN(30))
 			if round%2 == 0 {
@@ -169,7 +170,7 @@ func networkBeforeKafka(f *faultRun) {
 		}
 	})
 	for _, kind := range []kmsg.Key{kmsg.Produce, kmsg.EndTxn} {
-		f.faultyNetwork("20 cut after "+kind.Name(), func(_ *world.Running, l *world.Load, _, kafka *world.Proxy) {
+		f.faultyNetwork("20 cut after "+kind.Name(), func(_ *world.Running, l *world.Load, _, kafka *netfault.Proxy) {
 			var armed atomic.Int32
 			carryBy(kafka, cutBehind(kind, kafka, &armed))
 			for range 20 {
@@ -184,7 +185,7 @@ func networkBeforeKafka(f *faultRun) {
 			}
 		})
 	}
-	f.faultyNetwork("black hole of 10 s", func(_ *world.Running, l *world.Load, _, kafka *world.Proxy) {
+	f.faultyNetwork("black hole of 10 s", func(_ *world.Running, l *world.Load, _, kafka *netfault.Proxy) {
 		kafka.BlackHole()
 		<-time.After(10 * time.Second)
 		kafka.Heal()

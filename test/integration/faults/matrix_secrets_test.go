@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/testkit/certs"
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -34,10 +36,10 @@ func changePassword(f *faultRun) {
 	f.Cleanup(func() { _ = broker.Close() })
 	w := world.New(f.T, world.Newest(f.T), world.On(broker.Addr()))
 	l := f.load(w)
-	file := world.SecretFile(f.T, world.SecretPassword)
+	file := certs.SecretFile(f.T, world.SecretPassword)
 	o := w.Options("", zerolog.InfoLevel)
 	o.Kafka = world.KafkaConfig(f.T, broker.ListenerAddr("SCRAM"), fmt.Sprintf("sasl: {mechanism: SCRAM-SHA-512, username: walferry, password_file: %q}", file))
-	brokers := world.NewProxy(f.T, broker.ListenerAddr("SCRAM"))
+	brokers := netfault.NewProxy(f.T, broker.ListenerAddr("SCRAM"))
 	o.Dial = brokers.Dial
 	r := w.Start(o)
 	r.AwaitState(bridge.Streaming)

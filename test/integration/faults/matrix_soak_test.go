@@ -18,6 +18,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/testkit/aged"
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -29,8 +30,8 @@ type soak struct {
 	l       *world.Load
 	pg      *servers.PG
 	cluster *servers.Cluster
-	network *world.Proxy   // before Postgres
-	process *world.Command // the bridge
+	network *netfault.Proxy // before Postgres
+	process *world.Command  // the bridge
 }
 
 // TestSoak breaks things at random for MINUTES (2), with the delivery that DELIVERY names. SEED repeats the choices of a run
@@ -105,7 +106,7 @@ func envNumber(t *testing.T, name string, otherwise int) int {
 func newSoak(f *faultRun) *soak {
 	s := &soak{faultRun: f, cluster: f.threeBrokers()}
 	s.pg = world.OwnPostgres(f.T, "18", servers.PostgresOptions{})
-	s.network = world.NewProxy(f.T, net.JoinHostPort("127.0.0.1", strconv.Itoa(s.pg.Port())))
+	s.network = netfault.NewProxy(f.T, net.JoinHostPort("127.0.0.1", strconv.Itoa(s.pg.Port())))
 	s.w = world.Bare(f.T, s.pg.DSN("postgres"), "", func(cfg *config.Config) {
 		world.On(s.cluster.Addrs()...)(cfg)
 		senderTimeout(cfg, 4*time.Second)
@@ -193,7 +194,7 @@ func (s *soak) blackHole() {
 	s.network.Heal()
 }
 
-func (s *soak) carryFor(c world.Carrier) {
+func (s *soak) carryFor(c netfault.Carrier) {
 	carryBy(s.network, c)
 	s.l.More(s.random.IntN(100))
 	carryBy(s.network, nil)

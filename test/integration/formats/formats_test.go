@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sr/srfake"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -48,7 +49,7 @@ func TestReconcileOfFormats(t *testing.T) {
 		"b": {"document", "format: cloudevents_structured"},
 		"c": {"text", "format: envelope, on_poison_kind: {too_large: claim_check}"},
 	}
-	w := formatWorld(t, fmt.Sprintf("url: %q, token_file: %q", registry.URL(), world.SecretFile(t, world.SecretPassword)), tables)
+	w := formatWorld(t, fmt.Sprintf("url: %q, token_file: %q", registry.URL(), certs.SecretFile(t, world.SecretPassword)), tables)
 	each := func(sql string) {
 		for name := range tables {
 			w.Exec(fmt.Sprintf(sql, name))
@@ -94,7 +95,7 @@ func TestSchemaRegistry(t *testing.T) {
 }
 
 func testSchemaRegistry(t *testing.T, delivery string) {
-	ca, registry := world.NewAuthority(t, "ca"), srfake.NewRegistry()
+	ca, registry := certs.NewAuthority("ca"), srfake.NewRegistry()
 	var failures atomic.Int32
 	url := world.ServeHTTPS(t, ca, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch _, password, _ := r.BasicAuth(); {
@@ -106,7 +107,7 @@ func testSchemaRegistry(t *testing.T, delivery string) {
 			registry.Handler().ServeHTTP(w, r)
 		}
 	}))
-	w := formatWorld(t, fmt.Sprintf("url: %q, ca_file: %q, username: u, password_file: %q", url, ca.File(), world.SecretFile(t, world.SecretPassword)),
+	w := formatWorld(t, fmt.Sprintf("url: %q, ca_file: %q, username: u, password_file: %q", url, ca.File(t), certs.SecretFile(t, world.SecretPassword)),
 		map[string]formatted{"a": {"bytea", "schema: {type: avro}, on_poison: dead_letter"}})
 	w.Cfg.Delivery, w.Cfg.Kafka.DeadLetterTopic = delivery, w.Prefix+".dead"
 	w.Exec(`INSERT INTO a (version, payload) VALUES (1, '\x02'), (2, '\x04'), (3, '\x06'), (1, '\x08')`)
@@ -118,7 +119,7 @@ func testSchemaRegistry(t *testing.T, delivery string) {
 	}
 	if delivery == world.AtLeastOnce {
 		stranger := w.In(t)
-		stranger.Cfg.Kafka.SchemaRegistry = config.SchemaRegistry{URL: url, CAFile: ca.File(), Username: "u", Password: world.WrongPassword}
+		stranger.Cfg.Kafka.SchemaRegistry = config.SchemaRegistry{URL: url, CAFile: ca.File(t), Username: "u", Password: world.WrongPassword}
 		stranger.Refused("401", "check the credentials")
 		stranger.Cfg.Kafka.SchemaRegistry.CAFile = ""
 		diagnose(stranger, world.CheckCertificate)

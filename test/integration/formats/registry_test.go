@@ -11,13 +11,14 @@ import (
 	"github.com/twmb/franz-go/pkg/sr"
 	"github.com/twmb/franz-go/pkg/sr/srfake"
 
+	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 // The stand-in has the subject in a context, wants two headers, and is busy at the first request.
 func TestManagedSchemaRegistry(t *testing.T) {
 	const pause = 2 * time.Second
-	ca, registry := world.NewAuthority(t, "ca"), srfake.NewRegistry()
+	ca, registry := certs.NewAuthority("ca"), srfake.NewRegistry()
 	registry.SeedSchema(":.shop:ctx-value", 1, 8, sr.Schema{Schema: `"int"`})
 	var busyUntil atomic.Pointer[time.Time]
 	url := world.ServeHTTPS(t, ca, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -35,7 +36,7 @@ func TestManagedSchemaRegistry(t *testing.T) {
 		}
 	}))
 	w := formatWorld(t, fmt.Sprintf("url: %q, ca_file: %q, headers: {target-sr-cluster: lsrc-1}, header_files: {X-Key: %q}",
-		url+"/contexts/.shop", ca.File(), world.SecretFile(t, world.SecretPassword)), map[string]formatted{
+		url+"/contexts/.shop", ca.File(t), certs.SecretFile(t, world.SecretPassword)), map[string]formatted{
 		"a": {"bytea", "schema: {type: avro, framed: true, subject: ctx-value}, on_poison: dead_letter"},
 		"b": {"bytea", "schema: {type: avro, framed: true, subject: ':.shop:ctx-value'}, on_poison: dead_letter"},
 	})

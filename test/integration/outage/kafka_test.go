@@ -7,6 +7,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/memory"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -62,7 +63,7 @@ func TestKafkaIsDownForLong(t *testing.T) {
 	})
 	end()
 	w.AwaitCaughtUp()
-	peak := world.DataHighWater(c.Cmd.Process.Pid)
+	peak := memory.DataHighWater(c.Cmd.Process.Pid)
 	t.Logf("peak memory %d MiB", peak>>20)
 	if peak > maxPeak {
 		t.Errorf("peak memory %d bytes, want at most %d", peak, maxPeak)

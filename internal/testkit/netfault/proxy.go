@@ -1,15 +1,13 @@
-package world
+// Package netfault has a TCP proxy that delays, drops and resets what it carries.
+package netfault
 
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"net"
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/jackc/pgx/v5"
 )
 
 // Proxy is a TCP proxy in front of one server, and the network's faults.
@@ -194,6 +192,7 @@ func (p *Proxy) HangUp() {
 	p.hangsUp = true
 }
 
+// Heal ends BlackHole, SwallowNew and HangUp for new connections.
 func (p *Proxy) Heal() {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
@@ -207,23 +206,11 @@ func (p *Proxy) ResetAfter(bytes int) {
 	p.budget = bytes
 }
 
+// Delay holds back each chunk of bytes, in both directions.
 func (p *Proxy) Delay(latency time.Duration) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	p.latency = latency
-}
-
-// ThroughProxies puts a proxy between the world's bridges and each server.
-func (w *World) ThroughProxies() (postgres, kafka *Proxy) {
-	w.T.Helper()
-	cfg, err := pgx.ParseConfig(w.DSN())
-	if err != nil {
-		w.T.Fatal(err)
-	}
-	postgres = NewProxy(w.T, net.JoinHostPort(cfg.Host, fmt.Sprint(cfg.Port)))
-	kafka = NewProxy(w.T, w.Cfg.Kafka.Brokers[0])
-	w.DialPostgres, w.DialKafka = postgres.Dial, kafka.Dial
-	return postgres, kafka
 }
 
 // HoldAt delays the requests that contain a text, until release is called. held is closed when the first has arrived.
