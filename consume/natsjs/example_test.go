@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/walferry/walferry/consume/event"
-	"github.com/walferry/walferry/consume/natsjs" //nolint:depguard // the example imports its own package
+	"github.com/walferry/walferry/consume/natsjs"
 	"github.com/walferry/walferry/consume/subscribe"
 )
 

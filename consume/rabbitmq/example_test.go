@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/consume/event"
-	"github.com/walferry/walferry/consume/rabbitmq" //nolint:depguard // the example imports its own package
+	"github.com/walferry/walferry/consume/rabbitmq"
 	"github.com/walferry/walferry/consume/subscribe"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/consume/event"
-	"github.com/walferry/walferry/consume/webhook" //nolint:depguard // the example imports its own package
+	"github.com/walferry/walferry/consume/webhook"
 )
 
 func Example() {

@@ -1,0 +1,201 @@
+package layout
+
+// rules say which packages may import which. The type rule explains the fields.
+// The order of the folders in internal is the file map in DESIGN.md.
+var rules = []rule{
+	// The modules for services. What they import ends up in each service.
+	{
+		in:   "./outbox/... ./inbox",
+		only: "github.com/jackc/pgx/v5/...",
+		why:  "a service gets the driver, and nothing else",
+	},
+	{
+		in:   "./inbox/redisinbox/...",
+		only: "github.com/redis/go-redis/v9",
+		why:  "a service gets the Redis client, and nothing else",
+	},
+	{
+		in:     "./consume/...",
+		except: "./consume/natsjs/... ./consume/rabbitmq/... ./consume/telemetry/...",
+		only:   "github.com/twmb/franz-go/...",
+		why:    "a service gets the Kafka client, and nothing else",
+	},
+	{
+		in:        "./consume/natsjs/...",
+		withTests: true,
+		only:      "github.com/nats-io/nats.go/... ./consume/event ./consume/internal/... ./consume/subscribe/...",
+		why:       "a service gets the NATS client, and nothing else",
+	},
+	{
+		in:        "./consume/rabbitmq/...",
+		withTests: true,
+		only:      "github.com/rabbitmq/amqp091-go ./consume/event ./consume/internal/... ./consume/subscribe/...",
+		why:       "a service gets the RabbitMQ client, and nothing else",
+	},
+	{
+		in:        "./consume/subscribe/... ./consume/internal/... ./consume/webhook/...",
+		withTests: true,
+		only:      "./consume/event",
+		why:       "handlers and their engine know no broker",
+	},
+	{
+		in:  "./consume/event/...",
+		why: "it reads headers and bytes, and knows no broker",
+	},
+	{
+		in: "./consume/telemetry/...",
+		only: `./consume/... github.com/prometheus/client_golang/prometheus github.com/twmb/franz-go/pkg/kgo
+			go.opentelemetry.io/otel/...`,
+		never: "go.opentelemetry.io/otel/sdk/...",
+		why:   "these are adapters for hooks, and the service chooses its SDK and its exporters",
+	},
+	{
+		in:        "./saga/...",
+		except:    "./saga/sagametrics/...",
+		withTests: true,
+		only:      "github.com/jackc/pgx/v5/... ./consume/event ./consume/subscribe/... ./inbox ./outbox",
+		why:       "a service gets the driver, and the client of no broker",
+	},
+	{
+		in:    "./examples/lock/... ./examples/nats/... ./examples/orm/... ./examples/rabbitmq/... ./examples/service/...",
+		never: "./internal/...",
+		why:   "people copy these examples, and a copy could not import it",
+	},
+
+	// The path of an event.
+	{
+		in:  "./event/...",
+		why: "consumers may import what identifies an event, so it has no dependencies",
+	},
+	{
+		in:   "./decode/...",
+		only: "./event ./internal/lib/jsondepth ./internal/lib/jsonscan",
+		why:  "it has pure functions of bytes, without I/O, a logger or a driver",
+	},
+	{
+		in: "./replication/...",
+		only: `github.com/jackc/pglogrepl github.com/jackc/pgx/v5/... golang.org/x/sys/unix ./event
+			./internal/lib/coalesce ./internal/lib/hint ./internal/lib/keepalive ./internal/lib/pghosts ./internal/lib/prepared`,
+		why: "it knows LSNs, and nothing of outbox rows and brokers",
+	},
+	{
+		in:   "./route/...",
+		only: "./decode ./event ./internal/lib/jsondepth ./internal/lib/jsonscan",
+		why:  "it turns events into messages, and knows no broker",
+	},
+	{
+		in:   "./internal/format ./internal/format/schema/...",
+		only: "github.com/emicklei/proto github.com/twmb/franz-go/pkg/sr ./decode ./route ./internal/lib/jsondepth",
+		why:  "these are steps of the router, and the SDK of CloudEvents is for their tests only",
+	},
+	{
+		in:   "./sink",
+		only: "./decode ./event ./route",
+		why:  "it says what a sink must do, and knows no broker",
+	},
+	{
+		in:        "./sink/sinktest/...",
+		withTests: true,
+		only:      "./decode ./event ./route ./sink",
+		why:       "it tests any sink, so it knows none",
+	},
+	{
+		in: "./sink/kafka/...",
+		only: `github.com/pierrec/lz4/v4 github.com/twmb/franz-go/...
+			./decode ./event ./route ./sink ./internal/broker ./internal/lib/kafka`,
+		why: "it knows messages and Kafka, and nothing of Postgres",
+	},
+	{
+		in:   "./sink/file/...",
+		only: "./decode ./route ./sink ./internal/lib/hint ./internal/lib/quote",
+		why:  "it knows messages and files, and nothing of Postgres and brokers",
+	},
+	{
+		in:   "./checkpoint",
+		only: "./event ./replication",
+		why:  "it knows positions in the WAL, and nothing of outbox rows and brokers",
+	},
+	{
+		in:   "./checkpoint/kafkastore/...",
+		only: "github.com/twmb/franz-go/... ./checkpoint ./internal/lib/hint ./internal/lib/kafka/... ./internal/lib/wait",
+		why:  "it knows Kafka and the keys of checkpoints, and nothing of what a checkpoint says",
+	},
+
+	// Single packages in internal.
+	{
+		in: "./internal/proof/table/...",
+		only: `github.com/jackc/pgx/v5/... ./decode ./event ./replication ./route
+			./internal/lib/hint ./internal/lib/pghosts ./internal/lib/searchpath`,
+		why: "it knows rows and events, and nothing of brokers",
+	},
+	{
+		in: "./internal/delivery/tracing/...",
+		only: `github.com/rs/zerolog google.golang.org/protobuf/encoding/protowire
+			./event ./internal/config/input ./internal/lib/retryafter`,
+		why: "it is asked about every event, so it has no SDK, and knows nothing of brokers and databases",
+	},
+	{
+		in:   "./internal/lib/spill/...",
+		only: "./internal/lib/hint",
+		why:  "it knows bytes and files",
+	},
+	{
+		in:   "./internal/lib/kafka/...",
+		only: "github.com/twmb/franz-go/... ./internal/lib/hint ./internal/lib/quote ./internal/lib/wait",
+		why:  "it knows topics, and nothing of rows and events",
+	},
+	{
+		in: "./internal/config",
+		only: `github.com/dustin/go-humanize github.com/goccy/go-yaml/... github.com/jackc/pgx/v5/... github.com/nats-io/nkeys
+			./decode ./route/... ./internal/config/awsiam ./internal/config/input
+			./internal/format ./internal/format/amqpfields ./internal/lib/retryafter`,
+		why: "it knows the options and their limits, and opens nothing",
+	},
+
+	// The layers of the binary.
+	{
+		in:     "./bridge/...",
+		except: "deprecated.go", // they forward former names to the commands
+		never:  "./internal/ops/... ./internal/impl/source/poll/...",
+		why:    "the running bridge knows no command, and runs a source through outlet.Runner",
+	},
+	{
+		in:     "./...",
+		except: "./bridge/... ./cmd/... ./internal/ops/... ./internal/testkit/world",
+		never:  "./bridge/...",
+		why:    "only commands know the bridge",
+	},
+	{
+		in:     "./internal/...",
+		except: "./internal/ops/... ./internal/testkit/...",
+		never:  "./internal/impl/wiring",
+		why:    "only wiring chooses brokers, stores and sources, and what lies below it gets a database.DB",
+	},
+	{
+		in: `./internal/proof/audit/... ./internal/database/... ./internal/delivery/... ./internal/health/monitor/...
+			./internal/ops/doctor/... ./internal/ops/find/... ./internal/ops/pause/... ./internal/ops/prune/...
+			./internal/ops/reconcile/... ./internal/ops/status/...`,
+		never: "./internal/impl/source/poll/... ./internal/impl/source/wal/...",
+		why:   "these packages serve every source, so they ask the source.Source",
+	},
+	{
+		in:     "./bridge/... ./cmd/walferry/... ./internal/...",
+		except: "./internal/impl/broker/kafka/... ./internal/impl/state/kafka/... ./internal/lib/kafka/... ./internal/testkit/...",
+		never:  "github.com/twmb/franz-go/... ./internal/lib/kafka/...",
+		but:    "github.com/twmb/franz-go/pkg/sr", // the schema registry
+		why:    "only Kafka's own packages know its client, and the others ask wiring for a broker or a store",
+	},
+	{
+		in:     "./bridge/... ./cmd/walferry/... ./internal/...",
+		except: "./internal/impl/broker/nats/... ./internal/impl/state/nats/... ./internal/testkit/...",
+		never:  "github.com/nats-io/nats.go/...",
+		why:    "only the packages for NATS know its client, and the others ask wiring for a broker or a store",
+	},
+	{
+		in:     "./bridge/... ./checkpoint/... ./cmd/walferry/... ./decode/... ./internal/... ./replication/... ./route/... ./sink/...",
+		except: "./internal/testkit/...",
+		never: `github.com/fergusstrange/embedded-postgres/... github.com/twmb/franz-go/pkg/kfake
+			./internal/testkit/... ./sink/sinktest`,
+		why: "what tests and the demo need must not end up in the binary",
+	},
+}
