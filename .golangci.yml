@@ -92,7 +92,7 @@ linters:
     generated: strict
     rules:
       # A test needs no doc comments. It has no caller to take a
-      # context from where t.Context() is already over, as in t.Cleanup. The same holds for the harness of test/integration.
+      # context from where t.Context() is already over, as in t.Cleanup. The same holds for the harness world.
       - path: _test\.go$|^internal/testkit/world/
         linters: [revive]
         text: ^(exported|package-comments)
@@ -110,7 +110,7 @@ linters:
         linters: [forbidigo]
         text: fmt\.Fprint
       # These files with build tags are older than their linting: they must compile and pass vet. Do not add to the list.
-      - path: ^(bench/(equal|equal_rows|switch)|test/services/\w+_speed|test/integration/\w+/(matrix_\w+|reconcile_million|capture\w*|interop|letters_memory|snippets))_test\.go$
+      - path: ^(bench/(equal|equal_rows|switch)|test/services/\w+_speed|test/integration/\w+/\w+/(matrix_\w+|reconcile_million|capture\w*|interop|letters_memory|snippets))_test\.go$
         linters: [bodyclose, copyloopvar, errcheck, errorlint, forbidigo, ineffassign, misspell, nolintlint, revive, staticcheck, unconvert, unused]
       # A command owns standard output and the first context.
       - path: ^cmd/

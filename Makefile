@@ -5,11 +5,6 @@ VERSION ?= $(shell git describe --tags --match 'v*' --dirty 2>/dev/null || echo 
 COMMIT ?= $(shell git rev-parse --verify --short HEAD 2>/dev/null || echo unknown)
 TIME ?= 60s
 SEEDS ?= 10000
-GOLANGCI_LINT_VERSION := v2.15.0
-GORELEASER_VERSION := v2.17.0
-CYCLONEDX_VERSION := v1.10.0
-GOVULNCHECK_VERSION := v1.11.0
-ZENSICAL_VERSION := 0.1.6
 
 # Without a usable home directory every cache moves under .cache: Go's, the
 # linter's, and those of the servers.
@@ -27,9 +22,9 @@ LDFLAGS = -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 # RACE=1 adds the race detector, which needs a C compiler. With it in xz, unpacking each Postgres would take half a minute.
 TEST = $(if $(RACE),env CGO_ENABLED=1 )$(GO) test$(if $(RACE), -race -gcflags=github.com/xi2/xz=-race=false)
 
-GOLANGCI_LINT := .cache/bin/golangci-lint-$(GOLANGCI_LINT_VERSION)
-ZENSICAL := .cache/zensical-$(ZENSICAL_VERSION)/bin/zensical
-RELEASE_TOOLS := .cache/bin/goreleaser-$(GORELEASER_VERSION) .cache/bin/cyclonedx-gomod-$(CYCLONEDX_VERSION)
+# The targets that install servers and tools.
+include test/servers/tools.mk
+
 goreleaser = PATH="$(CURDIR)/.cache/bin:$$PATH" .cache/bin/goreleaser-$(GORELEASER_VERSION)
 
 # Without it, each package of tests builds the binary for itself.
@@ -47,7 +42,7 @@ in_memory = room=$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 {print $$4}'); \
 
 # Tests change roles and settings of their servers, so folders take turns on servers that exist.
 JOBS ?= $(if $(WALFERRY_TEST_POSTGRES)$(WALFERRY_TEST_KAFKA),1)
-parts_flags = $(if $(RUN),-run '$(value RUN)') $(if $(FLAGS),-flags '$(FLAGS)') $(JOBS:%=-jobs %) $(if $(V),-v)
+parts_flags = $(if $(RUN),-run '$(value RUN)') $(if $(FLAGS),-flags '$(FLAGS)') $(JOBS:%=-jobs %) $(if $(V),-v) $(if $(RECORD),-record)
 run_parts = $(in_memory); $(with_binary); $(with_installed); $(GO) run ./test/parts $(parts_flags)
 
 .DEFAULT_GOAL := help
@@ -84,7 +79,7 @@ shop: build $(if $(REAL_KAFKA),servers) ## Run the example shop (SINK=nats|rabbi
 
 .PHONY: test
 test: build ## Run the unit tests, and the main job on real Postgres and Kafka (needs Java 17+ and Maven)
-	@$(run_parts) test
+	@$(run_parts) test $(ALSO)
 
 .PHONY: test-all
 test-all: $(if $(filter list,$(PART)),,build) ## Run more tests (PART=name; PART=list names the parts)
@@ -122,17 +117,11 @@ release: check-tags $(RELEASE_TOOLS) ## Push the image of the tag that is checke
 
 ### While you change the code
 
-# Folders under test whose tests need no server.
-SERVERLESS := test/layout test/mutants test/parts test/sequences/model
-
-# A recipe runs this as `$(unit_packages) && go test $$packages`, so that a
-# package that does not load stops it.
-unit_packages = all=$$($(GO) list ./...) && packages="$$(echo "$$all" | grep -vE '/test/|/internal/testkit/servers$$') $(SERVERLESS:%=./%)"
-
 # Unlike `make test`, this keeps the results of packages that have not changed.
 .PHONY: unit
 unit:
-	$(unit_packages) && $(TEST) -timeout 30m $$packages
+	$(TEST) -timeout 30m ./...
+	cd test/integration && $(TEST) ./commands/sequences/model
 	for module in $(filter-out examples% test/%,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
 
 .PHONY: fmt
@@ -141,7 +130,7 @@ fmt: $(GOLANGCI_LINT)
 
 .PHONY: cover
 cover:
-	$(unit_packages) && $(GO) test -coverprofile=cover.out $$packages
+	$(GO) test -coverprofile=cover.out ./...
 	$(GO) tool cover -func=cover.out | tail -n 1
 
 .PHONY: clean
@@ -154,7 +143,7 @@ scenarios_with_rabbitmq = $(findstring rabbitmq,$(or $(CELLS),rabbitmq))
 
 .PHONY: scenarios
 scenarios: servers build $(if $(scenarios_with_rabbitmq),rabbitmq-server)
-	$(in_memory); $(with_binary); $(TEST) $(if $(scenarios_with_rabbitmq),-tags rabbitmq) -count=1 -timeout 30m -parallel 6 -run '$(RUN)' ./test/scenarios -cells '$(CELLS)'
+	$(in_memory); $(with_binary); cd test/integration/commands/scenarios && $(TEST) $(if $(scenarios_with_rabbitmq),-tags rabbitmq) -count=1 -timeout 60m -parallel 6 -run '$(RUN)' -cells '$(CELLS)'
 
 # The seed of a panic is in its traceback, by a label of the goroutine.
 .PHONY: sim
@@ -165,11 +154,11 @@ sim:
 # The default of SEEDS is that of sim, and would take hours here.
 .PHONY: sequences
 sequences: servers build
-	$(in_memory); cd test/sequences && $(GO) test -timeout 0 -args -seeds $(if $(filter file,$(origin SEEDS)),30,$(SEEDS)) $(SEQUENCES)
+	$(in_memory); $(with_binary); cd test/integration/commands/sequences && $(GO) test -timeout 0 -args -seeds $(if $(filter file,$(origin SEEDS)),30,$(SEEDS)) $(SEQUENCES)
 
 .PHONY: dead-ends
 dead-ends: servers build
-	$(in_memory); $(with_binary); $(TEST) -count=1 -timeout 30m -parallel 6 ./test/deadends -cells '$(CELLS)' -pairs $(or $(PAIRS),15) -seed $(or $(SEED),1)
+	$(in_memory); $(with_binary); cd test/integration/commands/deadends && $(TEST) -count=1 -timeout 30m -parallel 6 -cells '$(CELLS)' -pairs $(or $(PAIRS),15) -seed $(or $(SEED),1)
 
 .PHONY: compat
 compat: servers rabbitmq-server
@@ -178,18 +167,18 @@ compat: servers rabbitmq-server
 faults_chosen = $(GROUP)$(FAULT)$(ROW)
 faults_with_neighbours = $(if $(faults_chosen),$(findstring neighbours,$(GROUP) $(FAULT)),all)
 
-# The whole matrix begins with the tests of internal/testkit/servers, which starts and breaks the servers.
+# The whole matrix begins with the tests of the code that starts and breaks the servers.
 # Without -v, go test would print the reason why a row failed only after the last row.
 .PHONY: faults
 faults: servers build $(if $(faults_with_neighbours),neighbours)
-	$(if $(faults_chosen),,$(GO) test -count=1 ./internal/testkit/servers)
-	$(with_binary); cd test/integration/faults && \
+	$(if $(faults_chosen),,cd test/integration/tools/servers && $(GO) test -count=1)
+	$(with_binary); cd test/integration/failures/faults && \
 		GROUP='$(GROUP)' FAULT='$(FAULT)' ROW='$(ROW)' DELIVERY='$(DELIVERY)' RELEASES='$(RELEASES)' \
 		$(GO) test -tags faults -timeout 300m -v -run '^TestFaults$$'
 
 .PHONY: soak
 soak: servers build
-	$(with_binary); cd test/integration/faults && SEED='$(SEED)' MINUTES='$(MINUTES)' DELIVERY='$(DELIVERY)' FAULTS='$(FAULTS)' $(GO) test -tags faults -timeout 0 -run '^TestSoak$$'
+	$(with_binary); cd test/integration/failures/faults && SEED='$(SEED)' MINUTES='$(MINUTES)' DELIVERY='$(DELIVERY)' FAULTS='$(FAULTS)' $(GO) test -tags faults -timeout 0 -run '^TestSoak$$'
 
 .PHONY: mutants
 mutants:
@@ -214,15 +203,24 @@ govulncheck:
 
 .PHONY: compose
 compose:
-	$(GO) test -tags engine -count=1 -timeout 30m -v -run TestInAnEngine ./test/compose -profiles '$(PROFILES)'
+	cd test/integration/deploy/compose && $(GO) test -tags engine -count=1 -timeout 30m -v -run TestInAnEngine -profiles '$(PROFILES)'
 
 .PHONY: screenshots
 screenshots: servers build chromium
-	$(with_installed); $(in_memory); $(with_binary); $(GO) test -count=1 -tags browser -run Browser ./test/oncall -images '$(CURDIR)/docs/images'
+	$(with_installed); $(in_memory); $(with_binary); cd test/integration/commands/oncall && $(GO) test -count=1 -tags browser -run Browser -images '$(CURDIR)/docs/images'
 
 .PHONY: release-check
 release-check: check-version build
 	@$(run_parts) archives
+
+# A release without images, and the unpacked archive for this machine.
+# By itself, GoReleaser would take its version from any tag, also from that of a module, such as saga/v0.6.0.
+.PHONY: snapshot
+snapshot: export GORELEASER_CURRENT_TAG ?= $(shell git describe --tags --match 'v*' --abbrev=0 2>/dev/null || echo v0.0.0)
+snapshot: $(RELEASE_TOOLS)
+	$(goreleaser) check
+	$(goreleaser) release --snapshot --clean --skip=docker
+	mkdir dist/unpacked && tar -xzf dist/walferry_*_$$($(GO) env GOOS)_$$($(GO) env GOARCH).tar.gz -C dist/unpacked
 
 ### The steps of a release
 
@@ -262,9 +260,8 @@ check-tags:
 
 ### Checks that parts call
 
-SQS_CONSUMER := .cache/sqs/consumer.py
-PYTHON_FILES := examples/participant/participant.py test/services/testdata/protocol_steps.py $(SQS_CONSUMER) test/webhook/testdata/slow.py \
-	test/integration/formats/testdata/readers/reader.py
+PYTHON_FILES := examples/participant/participant.py test/services/testdata/protocol_steps.py $(SQS_CONSUMER) \
+	test/integration/destinations/webhook/testdata/slow.py test/integration/destinations/formats/testdata/readers/reader.py
 
 .PHONY: lint-python
 lint-python: python-tools
@@ -275,174 +272,3 @@ lint-python: python-tools
 .PHONY: lint-temporal
 lint-temporal: $(GOLANGCI_LINT)
 	cd examples/shop/temporal && $(CURDIR)/$(GOLANGCI_LINT) run ./...
-
-### What parts need. Each target installs into .cache, once.
-
-.PHONY: postgres-and-kafka
-postgres-and-kafka:
-	sh test/servers/fetch.sh
-	$(GO) run ./test/servers/prepare kafka
-
-# All servers that need only Go, Java and Maven.
-.PHONY: servers
-servers: postgres-and-kafka
-	sh test/servers/elasticmq.sh
-	$(GO) run ./test/servers/prepare nats
-
-.PHONY: rabbitmq-server
-rabbitmq-server:
-	sh test/servers/rabbitmq.sh
-
-.PHONY: redis-server
-redis-server:
-	sh test/servers/debian.sh redis-server usr/bin/redis-server redis-server redis-tools
-
-# PgBouncer, Patroni and pg_upgrade.
-.PHONY: neighbours
-neighbours:
-	sh test/servers/neighbours.sh
-
-# MirrorMaker 2. Kafka's own jars have its dependencies.
-kafka_version = $(shell sed -n 's|.*<kafka.version>\(.*\)<.*|\1|p' test/servers/pom.xml)
-.PHONY: mirrormaker
-mirrormaker: .cache/mirrormaker/installed
-
-.cache/mirrormaker/installed: test/servers/pom.xml
-	rm -rf $(@D)
-	for name in connect-mirror connect-mirror-client; do \
-		mvn -q -B '-Dmaven.repo.local=$(CURDIR)/.cache/m2' org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy \
-			-Dartifact=org.apache.kafka:$$name:$(kafka_version) -DoutputDirectory='$(CURDIR)/$(@D)' || exit; \
-	done
-	touch $@
-
-.PHONY: prometheus
-prometheus:
-	sh test/servers/prometheus.sh
-
-.PHONY: chromium
-chromium:
-	$(if $(CHROMIUM),,sh test/servers/debian.sh chromium usr/lib/chromium/chromium chromium chromium-common fonts-inter)
-
-.PHONY: haproxy
-haproxy:
-	sh test/servers/debian.sh haproxy usr/sbin/haproxy haproxy
-
-.PHONY: jq
-jq:
-	sh test/servers/debian.sh jq usr/bin/jq jq
-
-.PHONY: pgpool
-pgpool:
-	sh test/servers/debian.sh pgpool usr/sbin/pgpool pgpool2
-
-.PHONY: webhook-receivers
-webhook-receivers:
-	sh test/servers/debian.sh nginx usr/sbin/nginx nginx
-	sh test/servers/verifiers.sh
-
-.PHONY: helm-tools
-helm-tools:
-	GO='$(GO)' sh test/servers/helm.sh
-
-.PHONY: kubernetes-tools
-kubernetes-tools:
-	GO='$(GO)' sh test/servers/kubernetes.sh
-
-.PHONY: moto-server
-moto-server: .cache/moto/installed
-
-.PHONY: python-tools
-python-tools: .cache/python/installed $(SQS_CONSUMER)
-
-$(SQS_CONSUMER): docs/guides/sqs.md
-	mkdir -p $(@D)
-	sed -n '/^```python$$/,/^```$$/p' $< | grep -v '^```' >$@
-
-.cache/python/installed: examples/participant/requirements-test.txt
-.cache/moto/installed: test/servers/moto/requirements.txt
-.cache/python/installed .cache/moto/installed:
-	rm -rf $(@D)
-	python3 -m venv $(@D)
-	$(@D)/bin/pip install -q -r $^
-	touch $@
-
-# Drivers for the programs in the docs.
-DRIVERS := $(CURDIR)/.cache/drivers
-
-.PHONY: interop-tools
-interop-tools: .cache/interop/registry.jar .cache/frameworks/installed .cache/migration-tools/installed .cache/aws-cli/installed .cache/readers/installed
-	[ -d $(DRIVERS)/python ] || python3 -m pip install --quiet --target $(DRIVERS)/python 'psycopg[binary]==3.3.10'
-	[ -d $(DRIVERS)/node_modules ] || npm install --silent --no-save --prefix $(DRIVERS) pg@8.23.1
-	[ -d $(DRIVERS)/java ] || mvn --quiet --batch-mode -Dmaven.repo.local=$(CURDIR)/.cache/m2 dependency:copy \
-		-Dartifact=org.postgresql:postgresql:42.7.15 -DoutputDirectory=$(DRIVERS)/java
-
-.cache/interop/registry.jar:
-	python3 -m venv $(@D)/python
-	$(@D)/python/bin/pip install -q 'confluent-kafka[avro,protobuf]==2.16.2' cloudevents==2.2.0 grpcio-tools==1.86.0
-	mvn -q -B org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy -DoutputDirectory='$(CURDIR)/$(@D)' \
-		-Dartifact=io.apicurio:apicurio-registry-app:2.3.1.Final:tar.gz:all
-	cd $(@D) && tar xzf apicurio-*.tar.gz && mv apicurio-*-runner.jar registry.jar
-
-.cache/frameworks/installed: test/rabbitmq/testdata/pom.xml
-	rm -rf $(@D)
-	python3 -m venv $(@D)/python
-	$(@D)/python/bin/pip install -q celery==5.7.0
-	mvn -q -B -f $< org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies -DoutputDirectory='$(CURDIR)/$(@D)/java'
-	touch $@
-
-.cache/migration-tools/installed: test/integration/setup/testdata/flyway/pom.xml
-	rm -rf $(@D)
-	python3 -m venv $(@D)/python
-	$(@D)/python/bin/pip install -q Django==5.2.20 alembic==1.20.1 SQLAlchemy==2.1.10 'psycopg[binary]==3.3.11'
-	mvn -q -B -f $< org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies -DoutputDirectory='$(CURDIR)/$(@D)/java'
-	touch $@
-
-# The clients for Python and Node are installed twice: without extras, and with the codecs of docs/reference/readers.md.
-AIOKAFKA_VERSION := 0.14.0
-KAFKA_PYTHON_VERSION := 3.0.12
-KAFKAJS_VERSION := 2.2.4
-
-.cache/readers/installed: test/integration/formats/testdata/readers/pom.xml
-	rm -rf $(@D)
-	python3 -m venv $(@D)/plain $(@D)/lz4
-	$(@D)/plain/bin/pip install -q aiokafka==$(AIOKAFKA_VERSION) kafka-python==$(KAFKA_PYTHON_VERSION)
-	$(@D)/lz4/bin/pip install -q 'aiokafka[lz4]==$(AIOKAFKA_VERSION)' 'kafka-python[lz4]==$(KAFKA_PYTHON_VERSION)'
-	npm install --silent --no-save --prefix $(@D)/plain kafkajs@$(KAFKAJS_VERSION)
-	npm install --silent --no-save --prefix $(@D)/lz4 kafkajs@$(KAFKAJS_VERSION) lz4-napi@2.10.0
-	mvn -q -B -f $< org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies -DoutputDirectory='$(CURDIR)/$(@D)/java'
-	touch $@
-
-.cache/aws-cli/installed:
-	python3 -m venv $(@D)
-	$(@D)/bin/pip install -q awscli==1.46.3
-	touch $@
-
-$(ZENSICAL):
-	python3 -m venv $(dir $(@D))
-	$(@D)/pip install --quiet zensical==$(ZENSICAL_VERSION)
-
-# A release without images, and the unpacked archive for this machine.
-# By itself, GoReleaser would take its version from any tag, also from that of a module, such as saga/v0.6.0.
-.PHONY: snapshot
-snapshot: export GORELEASER_CURRENT_TAG ?= $(shell git describe --tags --match 'v*' --abbrev=0 2>/dev/null || echo v0.0.0)
-snapshot: $(RELEASE_TOOLS)
-	$(goreleaser) check
-	$(goreleaser) release --snapshot --clean --skip=docker
-	mkdir dist/unpacked && tar -xzf dist/walferry_*_$$($(GO) env GOOS)_$$($(GO) env GOARCH).tar.gz -C dist/unpacked
-
-# Built from source, so that the linter runs with the Go that builds the code.
-# GOFLAGS is cleared: flags meant for this module would break another's build.
-$(GOLANGCI_LINT):
-	GOFLAGS= CGO_ENABLED=0 GOBIN='$(CURDIR)/.cache/bin' $(GO) install -trimpath -ldflags '-s -w' \
-		github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
-	mv .cache/bin/golangci-lint $@
-
-.cache/bin/goreleaser-$(GORELEASER_VERSION):
-	GOFLAGS= CGO_ENABLED=0 GOBIN='$(CURDIR)/.cache/bin' $(GO) install -trimpath github.com/goreleaser/goreleaser/v2@$(GORELEASER_VERSION)
-	mv .cache/bin/goreleaser $@
-
-# GoReleaser looks for it by its name on PATH.
-.cache/bin/cyclonedx-gomod-$(CYCLONEDX_VERSION):
-	GOFLAGS= CGO_ENABLED=0 GOBIN='$(CURDIR)/.cache/bin' $(GO) install -trimpath \
-		github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@$(CYCLONEDX_VERSION)
-	cp .cache/bin/cyclonedx-gomod $@

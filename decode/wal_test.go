@@ -14,7 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 
-// testdata/wal holds what Postgres 14 to 18 have sent, see test/integration/stream/capture_test.go:
+// testdata/wal holds what Postgres 14 to 18 have sent, see test/integration/sources/stream/capture_test.go:
 // pg18-ddl.wal is a capture as internal/lib/pgoutput describes it, of pgoutput messages, and
 // pg18-ddl.txt has a line for each event that must come out of it, from SQL's own RETURNING:
 //

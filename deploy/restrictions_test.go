@@ -8,7 +8,7 @@ import (
 	"github.com/goccy/go-yaml"
 )
 
-// TestAContainerNeedsOnlyItsTemporaryDirectory, in test/integration/recovery, shows that this is enough for a recovery.
+// TestAContainerNeedsOnlyItsTemporaryDirectory, in test/integration/resend/recovery, shows that this is enough for a recovery.
 func TestAReadOnlyRootHasATemporaryDirectory(t *testing.T) {
 	for _, name := range []string{"init", "walferry"} {
 		if s := compose(t)[name]; !s.ReadOnly || !slices.Contains(s.Tmpfs, "/tmp:mode=1777") {

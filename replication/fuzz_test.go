@@ -19,7 +19,7 @@ import (
 // FuzzReplicationMessage takes any bytes for the content of a CopyData: the stream must read
 // from them what pglogrepl reads, and refuse what it refuses.
 func FuzzReplicationMessage(f *testing.F) {
-	// What the walsenders of Postgres 14 to 18 have sent, see test/integration/stream/capture_test.go.
+	// What the walsenders of Postgres 14 to 18 have sent, see test/integration/sources/stream/capture_test.go.
 	paths, err := filepath.Glob("testdata/walsender/*.wal")
 	if err != nil || len(paths) != 5 {
 		f.Fatalf("%d captures, want one of each Postgres (%v)", len(paths), err)

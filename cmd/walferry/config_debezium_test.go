@@ -8,7 +8,7 @@ import (
 )
 
 func TestConfigFromDebezium(t *testing.T) {
-	const presets = "../../test/integration/formats/testdata/debezium/"
+	const presets = "../../test/integration/destinations/formats/testdata/debezium/"
 	dir := t.TempDir()
 	path, changed := filepath.Join(dir, "walferry.yaml"), filepath.Join(dir, "application.properties")
 	walferry(t, "config", "from-debezium", presets+"cloudevents.properties", "--config", path).exits(exitConfig, "has no equivalent")

@@ -112,7 +112,7 @@ type jsonFields struct {
 
 func jsonPage(t *testing.T) string {
 	j := &jsonFields{T: t, described: map[[2]string]string{}, listed: map[reflect.Type]string{}}
-	page, _ := os.ReadFile(reference.Path(t, "json.md"))
+	page, _ := os.ReadFile(reference.Path("json.md"))
 	for section := range strings.SplitSeq(string(page), "\n## ") {
 		name, _, _ := strings.Cut(section, "\n")
 		for _, row := range regexp.MustCompile("(?m)^\\| `([^`]+)`\\?? \\|[^|]*\\|(.*)\\|$").FindAllStringSubmatch(section, -1) {

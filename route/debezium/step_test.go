@@ -15,7 +15,7 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// The tests that compare with Debezium's bytes need servers: test/integration/formats/debezium_golden_test.go, and `make test-all PART=debezium`.
+// The tests that compare with Debezium's bytes need servers: test/integration/destinations/formats/debezium_golden_test.go, and `make test-all PART=debezium`.
 
 const testLimit = 1 << 18
 

@@ -27,16 +27,7 @@ func mappedFolders(t *testing.T) (folders []string) {
 }
 
 func TestTheFileMapHasOneRowForEachFolder(t *testing.T) {
-	entries, err := os.ReadDir(root + "internal")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var want []string
-	for _, entry := range entries {
-		if entry.IsDir() {
-			want = append(want, entry.Name())
-		}
-	}
+	want := subfolders(t, "internal")
 	got := slices.Sorted(slices.Values(mappedFolders(t)))
 	if !slices.Equal(got, want) {
 		t.Errorf("DESIGN.md has rows for %v, want %v", got, want)
@@ -48,13 +39,35 @@ func TestTheIndexOfTestsHasEachFolder(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	entries, err := os.ReadDir("..")
+	var want []string
+	for _, folder := range subfolders(t, "test") {
+		if folder != "integration" {
+			want = append(want, folder)
+		}
+	}
+	for _, group := range subfolders(t, "test/integration") {
+		for _, folder := range subfolders(t, "test/integration/"+group) {
+			want = append(want, group+"/"+folder)
+		}
+	}
+	for _, folder := range want {
+		if !strings.Contains(string(index), "\n| `"+folder+"` |") {
+			t.Errorf("test/README.md has no row for %s", folder)
+		}
+	}
+}
+
+// subfolders returns the names of the folders in one of the repository.
+func subfolders(t *testing.T, dir string) (names []string) {
+	t.Helper()
+	entries, err := os.ReadDir(root + dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, entry := range entries {
-		if entry.IsDir() && !strings.Contains(string(index), "\n| `"+entry.Name()+"` |") {
-			t.Errorf("test/README.md has no row for %s", entry.Name())
+		if entry.IsDir() {
+			names = append(names, entry.Name())
 		}
 	}
+	return names
 }

@@ -55,7 +55,7 @@ func (r repository) runsATest(j job) bool {
 	return slices.ContainsFunc(r.sources, func(s source) bool { return len(j.testsIn(s)) > 0 })
 }
 
-const tableOfFaults = "test/integration/faults/matrix_table_test.go"
+const tableOfFaults = "test/integration/failures/faults/matrix_table_test.go"
 
 func TestEveryTestIsInAPart(t *testing.T) {
 	r := openRepository(t)
@@ -127,7 +127,7 @@ func TestTheMakefileHasTheTargetsThatPartsName(t *testing.T) {
 	for _, j := range r.jobs {
 		words = append(words, strings.Fields(j.Make)...)
 	}
-	makefile := r.read("Makefile")
+	makefile := r.read("Makefile") + r.read("test/servers/tools.mk")
 	for _, word := range words {
 		isVariable := strings.Contains(word, "=")
 		if !isVariable && !strings.Contains(makefile, "\n"+word+":") {

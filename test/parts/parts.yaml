@@ -27,13 +27,13 @@
   jobs: 3
   flags: -parallel 4
   runs:
-    - &units {in: ./..., except: test internal/testkit/servers}
-    - in: test/scenarios
+    - &units {in: ./..., except: test}
+    - in: test/integration/commands/scenarios
       run: &main ^TestKills$ ^TestScenarios$/^(first_steps|halt|parked_keys|lost_slot|audit)$
       flags: -parallel 6 -cells wal-kafka
     - &libraries {in: consume/... saga/... outbox/... inbox/...}
     - {in: test/sim, env: GODEBUG=tracebacklabels=1}
-    - {in: test/layout test/mutants test/parts test/sequences/model}
+    - {in: test/layout test/mutants test/parts test/integration/commands/sequences/model}
 
 - name: modules
   level: ci
@@ -68,12 +68,12 @@
   jobs: 3
   flags: -parallel 4
   runs:
-    - in: test/scenarios
+    - in: test/integration/commands/scenarios
       tags: rabbitmq
       run: *main
       flags: -parallel 6 -cells ^wal-(nats|rabbitmq|webhook|sqs|file)$|^poll-(kafka|nats)$
-    - {in: test/rabbitmq, tags: rabbitmq, run: &conformance Conform}
-    - {in: test/nats test/sqs test/integration/stream test/integration/state, run: *conformance}
+    - {in: test/integration/destinations/rabbitmq, tags: rabbitmq, run: &conformance Conform}
+    - {in: test/integration/destinations/nats test/integration/destinations/sqs test/integration/sources/stream test/integration/destinations/state, run: *conformance}
 
 - name: losses
   level: ci
@@ -82,15 +82,15 @@
   jobs: 3
   flags: -parallel 4
   runs:
-    - {in: test/integration/outage, run: &outage Kill Restarts}
-    - {in: test/audit, skip: &audit ^TestARepair ^TestARestoration AfterARepair$ Exclu AllTables ^TestKeep(Out|Over|Names|Gives)}
-    - {in: test/sequences}
-    - {in: test/integration/stream, run: Commit Bytes Contract, skip: '/^1[4-7]$'}
-    - {in: test/polling, run: &polling ^TestKills Crash LateCommit Lost Rewrite}
-    - {in: test/integration/recovery, run: &recovery Slot Gap}
-    - {in: test/integration/reconcile, run: &reconcile Prune}
-    - {in: test/oncall, run: ^TestTheRowsOfDeletedLettersStay$/^audited$}
-    - {in: test/tenants, run: ^TestLaterRowsGetTheNewNameOfTheirSchema$/^15$ ^TestTheTriggerOfTheGuide$}
+    - {in: test/integration/failures/outage, run: &outage Kill Restarts}
+    - {in: test/integration/resend/audit, skip: &audit ^TestARepair ^TestARestoration AfterARepair$ Exclu AllTables ^TestKeep(Out|Over|Names|Gives)}
+    - {in: test/integration/commands/sequences}
+    - {in: test/integration/sources/stream, run: Commit Bytes Contract, skip: '/^1[4-7]$'}
+    - {in: test/integration/sources/polling, run: &polling ^TestKills Crash LateCommit Lost Rewrite}
+    - {in: test/integration/resend/recovery, run: &recovery Slot Gap}
+    - {in: test/integration/resend/reconcile, run: &reconcile Prune}
+    - {in: test/integration/commands/oncall, run: ^TestTheRowsOfDeletedLettersStay$/^audited$}
+    - {in: test/integration/sources/tenants, run: ^TestLaterRowsGetTheNewNameOfTheirSchema$/^15$ ^TestTheTriggerOfTheGuide$}
     - {in: test/services, run: &services ^TestKilled ^TestWrite$ ^TestHandle$ ^TestSagaFaults$}
 
 - name: everyday
@@ -100,18 +100,18 @@
   jobs: 3
   flags: -parallel 4
   runs:
-    - {in: test/kafka, run: ^TestABacklogFitsALowLimit$ ^TestARegeneratedFileKeepsItsCodec$/^as_generated$}
-    - {in: test/integration/setup, run: ^TestQuickStartWithTheWALAndKafka$}
-    - {in: test/repair, run: ^TestGivingWay$/^at_a_low_rate$}
-    - {in: test/edits, run: ^TestAnotherSlotIsRefused$}
-    - {in: test/addresses, run: ^TestPostgres$}
+    - {in: test/integration/destinations/kafka, run: ^TestABacklogFitsALowLimit$ ^TestARegeneratedFileKeepsItsCodec$/^as_generated$}
+    - {in: test/integration/commands/setup, run: ^TestQuickStartWithTheWALAndKafka$}
+    - {in: test/integration/resend/repair, run: ^TestGivingWay$/^at_a_low_rate$}
+    - {in: test/integration/commands/edits, run: ^TestAnotherSlotIsRefused$}
+    - {in: test/integration/destinations/addresses, run: ^TestPostgres$}
 
 - name: failover
   level: ci
   about: A failover of Postgres and an upgrade from the latest release, under load
   needs: [servers]
   runs:
-    - in: test/integration/faults
+    - in: test/integration/failures/faults
       tags: faults
       run: ^TestFaults$
       env: FAULT=postgres/failover,bridge/upgrade DELIVERY=at_least_once RELEASES=latest
@@ -123,10 +123,10 @@
   jobs: 3
   flags: -parallel 4
   runs:
-    - {in: test/integration/setup test/integration/connection test/catchup}
-    - {in: test/integration/stream, skip: *conformance}
-    - {in: test/integration/state, skip: *conformance}
-    - {in: test/integration/tables test/integration/formats test/bounds test/rights}
+    - {in: test/integration/commands/setup test/integration/sources/connection test/integration/sources/catchup}
+    - {in: test/integration/sources/stream, skip: *conformance}
+    - {in: test/integration/destinations/state, skip: *conformance}
+    - {in: test/integration/sources/tables test/integration/destinations/formats test/integration/scale/bounds test/integration/commands/rights}
 
 - name: commands
   level: regression
@@ -135,17 +135,17 @@
   jobs: 3
   flags: -parallel 4
   runs:
-    - {in: test/integration/poison}
-    - {in: test/integration/outage, skip: *outage}
-    - {in: test/oncall}
-    - {in: test/deadends, flags: -parallel 6, skip: &edits ^TestEachEdit}
+    - {in: test/integration/resend/poison}
+    - {in: test/integration/failures/outage, skip: *outage}
+    - {in: test/integration/commands/oncall}
+    - {in: test/integration/commands/deadends, flags: -parallel 6, skip: &edits ^TestEachEdit}
 
 - name: polling
   level: regression
   about: Reading an outbox without a replication slot
   needs: [servers]
   runs:
-    - {in: test/polling, skip: *polling, flags: -parallel 4}
+    - {in: test/integration/sources/polling, skip: *polling, flags: -parallel 4}
 
 - name: resend
   level: regression
@@ -154,52 +154,52 @@
   jobs: 3
   flags: -parallel 4
   runs:
-    - {in: test/integration/reconcile, skip: *reconcile}
-    - {in: test/integration/recovery, skip: *recovery}
-    - {in: test/integration/replay}
+    - {in: test/integration/resend/reconcile, skip: *reconcile}
+    - {in: test/integration/resend/recovery, skip: *recovery}
+    - {in: test/integration/resend/replay}
 
 - name: repair
   level: regression
   about: Each command that reads outbox rows beside a migration, and what a repair says about a gap
   needs: [servers]
   runs:
-    - {in: test/repair, flags: -parallel 4}
+    - {in: test/integration/resend/repair, flags: -parallel 4}
 
 - name: promotion
   level: regression
   about: Events that a promotion has lost, a copy beside its original, and recoveries that nobody attends
   needs: [servers]
   runs:
-    - {in: test/promotion, flags: -parallel 6}
+    - {in: test/integration/failures/promotion, flags: -parallel 6}
 
 - name: audit
   level: regression
   about: Repairs after an audit, publications of all tables, and keep on a slow or busy server
   needs: [servers]
   runs:
-    - {in: test/audit, run: *audit, flags: -parallel 4}
+    - {in: test/integration/resend/audit, run: *audit, flags: -parallel 4}
 
 - name: volume
   level: regression
   about: The rows that Postgres reads, and the temporary files that it writes, for the jobs on a large outbox
   needs: [servers]
   runs:
-    - {in: test/volume, flags: -parallel 4}
+    - {in: test/integration/scale/volume, flags: -parallel 4}
 
 - name: tenants
   level: regression
   about: Tables that come and go under a pattern, and the SQL of the guide for tenants
   needs: [servers]
   runs:
-    - {in: test/tenants, flags: -parallel 4}
+    - {in: test/integration/sources/tenants, flags: -parallel 4}
 
 - name: edits
   level: regression
   about: Each edit of the configuration that is not harmless, by a reload and by a restart, and the advice that it prints
   needs: [servers]
   runs:
-    - {in: test/deadends, flags: -parallel 6, run: *edits}
-    - {in: test/edits, flags: -parallel 4}
+    - {in: test/integration/commands/deadends, flags: -parallel 6, run: *edits}
+    - {in: test/integration/commands/edits, flags: -parallel 4}
 
 - name: brokers
   level: regression
@@ -208,63 +208,63 @@
   jobs: 3
   flags: -parallel 4
   runs:
-    - {in: test/rabbitmq, tags: rabbitmq, skip: *conformance}
-    - {in: test/nats test/sqs, skip: *conformance}
-    - {in: test/webhook test/destinations test/kafka}
-    - {in: test/addresses, tags: rabbitmq}
-    - {in: test/compose, tags: rabbitmq}
-    - {in: internal/testkit/servers, tags: rabbitmq}
+    - {in: test/integration/destinations/rabbitmq, tags: rabbitmq, skip: *conformance}
+    - {in: test/integration/destinations/nats test/integration/destinations/sqs, skip: *conformance}
+    - {in: test/integration/destinations/webhook test/integration/destinations/several test/integration/destinations/kafka}
+    - {in: test/integration/destinations/addresses, tags: rabbitmq}
+    - {in: test/integration/deploy/compose, tags: rabbitmq}
+    - {in: test/integration/tools/servers, tags: rabbitmq}
 
 - name: cells
   level: regression
   about: Each scenario from the WAL to Kafka, JetStream and RabbitMQ
   needs: [servers, rabbitmq-server]
   runs:
-    - {in: test/scenarios, tags: rabbitmq, flags: -parallel 6 -cells ^wal-(kafka|nats|rabbitmq)$}
+    - {in: test/integration/commands/scenarios, tags: rabbitmq, flags: -parallel 6 -cells ^wal-(kafka|nats|rabbitmq)$}
 
 - name: cells-others
   level: regression
   about: Each scenario from the WAL to the other destinations but SNS
   needs: [servers, rabbitmq-server]
   runs:
-    - {in: test/scenarios, tags: rabbitmq, flags: -parallel 6 -cells ^wal- -skip-cells -(kafka|nats|rabbitmq)$}
+    - {in: test/integration/commands/scenarios, tags: rabbitmq, flags: -parallel 6 -cells ^wal- -skip-cells -(kafka|nats|rabbitmq)$}
 
 - name: cells-polling
   level: regression
   about: Each scenario with polling, and each destination but SNS
   needs: [servers, rabbitmq-server]
   runs:
-    - {in: test/scenarios, tags: rabbitmq, flags: -parallel 6 -skip-cells ^wal-}
+    - {in: test/integration/commands/scenarios, tags: rabbitmq, flags: -parallel 6 -skip-cells ^wal-}
 
 - name: age
   level: regression
   about: What commands fetch from an old checkpoint topic, also with fifty databases, and the main scenarios with each store old and crowded
   needs: [servers]
   runs:
-    - {in: test/age}
-    - {in: test/scenarios, run: *main, flags: -parallel 4 -aged -cells ^wal-(kafka|nats|webhook)$|^poll-kafka$}
+    - {in: test/integration/scale/age}
+    - {in: test/integration/commands/scenarios, run: *main, flags: -parallel 4 -aged -cells ^wal-(kafka|nats|webhook)$|^poll-kafka$}
 
 - name: cluster
   level: regression
   about: init, doctor, status and drop with fifty databases or 500 tables, and the advice that they print
   needs: [servers]
   runs:
-    - {in: test/cluster}
+    - {in: test/integration/scale/cluster}
 
 - name: mirror
   level: regression
   about: The manual's move and failover to a copy of a Kafka cluster, with each place and age of the state
   needs: [postgres-and-kafka]
   runs:
-    - {in: test/mirror, flags: -parallel 4}
+    - {in: test/integration/failures/mirror, flags: -parallel 4}
 
 - name: sns
   level: regression
   about: Each scenario with SNS, and kills before a topic with two subscriptions, on moto (needs Python 3.11+)
   needs: [servers, moto-server]
   runs:
-    - {in: test/sqs, tags: moto, run: OnMoto, flags: -kills 30}
-    - {in: test/scenarios, tags: moto, run: ^TestScenarios$, flags: -parallel 4 -cells sns}
+    - {in: test/integration/destinations/sqs, tags: moto, run: OnMoto, flags: -kills 30}
+    - {in: test/integration/commands/scenarios, tags: moto, run: ^TestScenarios$, flags: -parallel 4 -cells sns}
 
 - name: services
   level: regression
@@ -277,7 +277,7 @@
     - {in: examples/shop/test examples/rabbitmq, tags: rabbitmq}
     - {in: examples/nats examples/orm examples/service}
     - {in: inbox/redisinbox examples/lock, tags: redis}
-    - {in: test/sqs, tags: python, run: InPython}
+    - {in: test/integration/destinations/sqs, tags: python, run: InPython}
     - {make: lint-python}
 
 - name: monitoring
@@ -287,10 +287,10 @@
   jobs: 3
   flags: -parallel 4
   runs:
-    - {in: test/oncall, tags: prometheus browser, run: AlertRules Runbooks Dashboard Browser DelayedEventsWithKills}
-    - {in: internal/ops/admin test/cluster, tags: browser, run: Browser}
+    - {in: test/integration/commands/oncall, tags: prometheus browser, run: AlertRules Runbooks Dashboard Browser DelayedEventsWithKills}
+    - {in: internal/ops/admin test/integration/scale/cluster, tags: browser, run: Browser}
     - {in: test/traces}
-    - {in: test/promotion, tags: prometheus, run: Runbook}
+    - {in: test/integration/failures/promotion, tags: prometheus, run: Runbook}
 
 # A part for each group of `make faults FAULT=list`. It runs each fault with each delivery.
 - &faults
@@ -299,47 +299,47 @@
   about: One group of faults on real servers
   needs: [servers]
   verbose: true
-  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=bridge}]
+  runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=bridge}]
 - <<: *faults
   name: faults-postgres
-  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=postgres}]
+  runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=postgres}]
 - <<: *faults
   name: faults-crashes
-  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=crashes}]
+  runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=crashes}]
 - <<: *faults
   name: faults-failover
-  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=failover}]
+  runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=failover}]
 - <<: *faults
   name: faults-slots
-  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=slots}]
+  runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=slots}]
 - <<: *faults
   name: faults-network
-  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=network}]
+  runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=network}]
 - <<: *faults
   name: faults-kafka-leaders
-  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=kafka-leaders}]
+  runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=kafka-leaders}]
 - <<: *faults
   name: faults-kafka-outages
-  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=kafka-outages}]
+  runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=kafka-outages}]
 - <<: *faults
   name: faults-kafka-errors
-  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=kafka-errors}]
+  runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=kafka-errors}]
 - <<: *faults
   name: faults-content
-  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=content}]
+  runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=content}]
 - <<: *faults
   name: faults-memory
-  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=memory}]
+  runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=memory}]
 - <<: *faults
   name: faults-lag
-  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=lag}]
+  runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=lag}]
 - <<: *faults
   name: faults-commands
-  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=commands}]
+  runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=commands}]
 - <<: *faults
   name: faults-neighbours
   needs: [servers, neighbours]
-  runs: [{in: test/integration/faults, tags: faults, run: ^TestFaults$, env: GROUP=neighbours}]
+  runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=neighbours}]
 
 - name: soak
   level: long
@@ -347,8 +347,8 @@
   needs: [servers]
   verbose: true
   runs:
-    - {in: test/integration/faults, tags: faults, run: ^TestSoak$, env: MINUTES=20}
-    - {in: test/integration/faults, tags: faults, run: ^TestSoak$, env: MINUTES=20 DELIVERY=exactly_once}
+    - {in: test/integration/failures/faults, tags: faults, run: ^TestSoak$, env: MINUTES=20}
+    - {in: test/integration/failures/faults, tags: faults, run: ^TestSoak$, env: MINUTES=20 DELIVERY=exactly_once}
 
 - name: random
   level: long
@@ -376,7 +376,7 @@
   verbose: true
   runs:
     - {make: mutants}
-    - {in: test/audit, tags: faults, run: Mutant}
+    - {in: test/integration/resend/audit, tags: faults, run: Mutant}
 
 - name: kills
   level: long
@@ -384,13 +384,13 @@
   needs: [servers, rabbitmq-server]
   verbose: true
   runs:
-    - {in: test/scenarios, tags: rabbitmq, run: ^TestKills$, flags: -bridge-kills 30 -broker-kills 10}
-    - {in: test/nats, run: TestKillsWithBusyKeys, flags: -bridge-kills 30 -server-kills 10}
-    - {in: test/rabbitmq, tags: rabbitmq faults, run: TestAClusterLosesItsLeader}
-    - {in: test/sqs, run: TestKillsBeforeAFaultyQueue, flags: -kills 30}
-    - {in: test/catchup, run: ^TestKills$, flags: -kills 50}
-    - {in: test/polling, run: TestKillsLoseNothing, flags: -every-way -kills 30 -postgres-kills 5}
-    - {in: test/integration/poison, run: TestPoisonUnderCrashes, env: POISON_EVENTS=200000}
+    - {in: test/integration/commands/scenarios, tags: rabbitmq, run: ^TestKills$, flags: -bridge-kills 30 -broker-kills 10}
+    - {in: test/integration/destinations/nats, run: TestKillsWithBusyKeys, flags: -bridge-kills 30 -server-kills 10}
+    - {in: test/integration/destinations/rabbitmq, tags: rabbitmq faults, run: TestAClusterLosesItsLeader}
+    - {in: test/integration/destinations/sqs, run: TestKillsBeforeAFaultyQueue, flags: -kills 30}
+    - {in: test/integration/sources/catchup, run: ^TestKills$, flags: -kills 50}
+    - {in: test/integration/sources/polling, run: TestKillsLoseNothing, flags: -every-way -kills 30 -postgres-kills 5}
+    - {in: test/integration/resend/poison, run: TestPoisonUnderCrashes, env: POISON_EVENTS=200000}
     - {in: test/services, tags: rabbitmq faults, run: TestConsumerKills}
 
 - name: load
@@ -399,10 +399,10 @@
   needs: [servers, rabbitmq-server]
   verbose: true
   runs:
-    - {in: test/scenarios, tags: rabbitmq, run: TestReloadsAndPausesUnderLoad, flags: -reloads 50 -pauses 20}
-    - {in: test/polling, run: TestSwitchUnderLoad TestSwitchWithKills, flags: -switches 20}
-    - {in: test/polling, run: TestRewritesDuringABacklog, flags: -rewrite-rows 60000}
-    - {in: test/destinations, run: TestOutageAndKills, flags: -rate 500 -outage 5m -kills 10 -baseline 1m}
+    - {in: test/integration/commands/scenarios, tags: rabbitmq, run: TestReloadsAndPausesUnderLoad, flags: -reloads 50 -pauses 20}
+    - {in: test/integration/sources/polling, run: TestSwitchUnderLoad TestSwitchWithKills, flags: -switches 20}
+    - {in: test/integration/sources/polling, run: TestRewritesDuringABacklog, flags: -rewrite-rows 60000}
+    - {in: test/integration/destinations/several, run: TestOutageAndKills, flags: -rate 500 -outage 5m -kills 10 -baseline 1m}
     - {in: test/services, run: TestPostgresAway, flags: -outage 60s}
 
 - name: sizes
@@ -411,14 +411,14 @@
   needs: [servers, rabbitmq-server]
   verbose: true
   runs:
-    - {in: test/integration/reconcile, tags: faults, run: Million WhileRecordsExpire}
-    - {in: test/audit, tags: faults, run: TestThousandsOfTables}
-    - {in: test/audit, run: TestARepairSendsOnlyTheMissingRows, flags: -parallel 1 -rows 1000000}
-    - {in: test/oncall, run: TestFindReadsLittle, flags: -events 1000000}
-    - {in: test/scenarios, tags: rabbitmq, run: ATopicForEachKey, flags: -parallel 1 -topics 1000000 -cells wal-nats|wal-rabbitmq|poll-file}
-    - {in: test/scenarios, run: TestScenarios/oversized_rows, flags: -parallel 1 -row-bytes 500000000 -cells wal-nats|poll-nats}
-    - {in: test/scenarios, run: TestHugeRows, flags: -parallel 1 -huge-bytes 500000000}
-    - {in: test/integration/poison, tags: memory, run: TestMemoryWithDeadLetters}
+    - {in: test/integration/resend/reconcile, tags: faults, run: Million WhileRecordsExpire}
+    - {in: test/integration/resend/audit, tags: faults, run: TestThousandsOfTables}
+    - {in: test/integration/resend/audit, run: TestARepairSendsOnlyTheMissingRows, flags: -parallel 1 -rows 1000000}
+    - {in: test/integration/commands/oncall, run: TestFindReadsLittle, flags: -events 1000000}
+    - {in: test/integration/commands/scenarios, tags: rabbitmq, run: ATopicForEachKey, flags: -parallel 1 -topics 1000000 -cells wal-nats|wal-rabbitmq|poll-file}
+    - {in: test/integration/commands/scenarios, run: TestScenarios/oversized_rows, flags: -parallel 1 -row-bytes 500000000 -cells wal-nats|poll-nats}
+    - {in: test/integration/commands/scenarios, run: TestHugeRows, flags: -parallel 1 -huge-bytes 500000000}
+    - {in: test/integration/resend/poison, tags: memory, run: TestMemoryWithDeadLetters}
 
 - name: drills
   level: long
@@ -426,8 +426,8 @@
   needs: [servers, rabbitmq-server, prometheus]
   verbose: true
   runs:
-    - {in: test/oncall, tags: prometheus rabbitmq, run: TestDrills}
-    - {in: test/scenarios, tags: rabbitmq, run: TestAnOutageHasOneCause, flags: -outages kafka|nats|rabbitmq}
+    - {in: test/integration/commands/oncall, tags: prometheus rabbitmq, run: TestDrills}
+    - {in: test/integration/commands/scenarios, tags: rabbitmq, run: TestAnOutageHasOneCause, flags: -outages kafka|nats|rabbitmq}
 
 - name: patroni
   level: long
@@ -435,7 +435,7 @@
   needs: [postgres-and-kafka, neighbours, haproxy, prometheus]
   verbose: true
   runs:
-    - {in: test/patroni, tags: patroni, flags: -parallel 4}
+    - {in: test/integration/failures/patroni, tags: patroni, flags: -parallel 4}
 
 - name: race-everywhere
   level: long
@@ -447,14 +447,14 @@
     - {<<: *units, race: true}
     - {<<: *libraries, race: true}
     - {<<: *modules, race: true}
-    - {in: test/scenarios test/services test/rabbitmq test/compose examples/..., tags: rabbitmq, race: true}
+    - {in: test/integration/commands/scenarios test/services test/integration/destinations/rabbitmq test/integration/deploy/compose examples/..., tags: rabbitmq, race: true}
     - {in: inbox/redisinbox examples/lock, tags: redis, race: true}
     - &integration
       in: >-
-        test/integration/outage test/integration/setup test/integration/poison test/integration/connection test/integration/stream
-        test/integration/tables test/integration/state test/integration/formats test/integration/reconcile test/integration/recovery
-        test/integration/replay test/polling test/catchup test/audit test/bounds test/rights test/oncall test/nats test/sqs test/webhook
-        test/destinations
+        test/integration/failures/outage test/integration/commands/setup test/integration/resend/poison test/integration/sources/connection test/integration/sources/stream
+        test/integration/sources/tables test/integration/destinations/state test/integration/destinations/formats test/integration/resend/reconcile test/integration/resend/recovery
+        test/integration/resend/replay test/integration/sources/polling test/integration/sources/catchup test/integration/resend/audit test/integration/scale/bounds test/integration/commands/rights test/integration/commands/oncall test/integration/destinations/nats test/integration/destinations/sqs test/integration/destinations/webhook
+        test/integration/destinations/several
       race: true
 
 - name: versions
@@ -465,7 +465,7 @@
     - {<<: *integration, race: false, env: WALFERRY_TEST_EVERY=1}
     - {in: test/services, env: WALFERRY_TEST_EVERY=1}
     - {make: compat RELEASES=all}
-    - {in: test/integration/stream, tags: capture, run: TestCapture}
+    - {in: test/integration/sources/stream, tags: capture, run: TestCapture}
     - {make: unit cover}
 
 - name: poolers
@@ -473,8 +473,8 @@
   about: Polling through PgBouncer and Pgpool-II, and long commands through HAProxy (needs micromamba and apt-get)
   needs: [servers, neighbours, pgpool, haproxy]
   runs:
-    - {in: test/repair, tags: pooler, run: ThroughPgBouncer IdleTimeout, flags: -parallel 4}
-    - {in: test/polling, tags: pooler, run: ThroughPgBouncer ThroughPgpool HangsWhileItOpens}
+    - {in: test/integration/resend/repair, tags: pooler, run: ThroughPgBouncer IdleTimeout, flags: -parallel 4}
+    - {in: test/integration/sources/polling, tags: pooler, run: ThroughPgBouncer ThroughPgpool HangsWhileItOpens}
 
 - name: receivers
   level: long
@@ -482,18 +482,18 @@
   needs: [servers, webhook-receivers]
   verbose: true
   runs:
-    - {in: test/webhook, tags: webhook, run: Nginx Gunicorn Verifiers Kills SlowTransaction, flags: -kills 30}
+    - {in: test/integration/destinations/webhook, tags: webhook, run: Nginx Gunicorn Verifiers Kills SlowTransaction, flags: -kills 30}
 
 - name: interop
   level: long
   about: A schema registry, KafkaJS, aiokafka, Celery, Spring, Django, Flyway, Alembic, AWS's CLI and the manual's programs (needs Python 3.10+, Node and a JDK)
   needs: [servers, rabbitmq-server, interop-tools]
   runs:
-    - {in: test/integration/formats, tags: interop, run: ^TestInterop}
-    - {in: test/rabbitmq, tags: interop rabbitmq, run: TestFramework}
-    - {in: test/integration/setup, tags: interop, run: ^TestTool}
-    - {in: test/sqs, tags: interop, run: CLI}
-    - {in: test/integration/stream, tags: snippets, run: TestSnippets}
+    - {in: test/integration/destinations/formats, tags: interop, run: ^TestInterop}
+    - {in: test/integration/destinations/rabbitmq, tags: interop rabbitmq, run: TestFramework}
+    - {in: test/integration/commands/setup, tags: interop, run: ^TestTool}
+    - {in: test/integration/destinations/sqs, tags: interop, run: CLI}
+    - {in: test/integration/sources/stream, tags: snippets, run: TestSnippets}
 
 - name: debezium
   level: long
@@ -508,7 +508,7 @@
   about: The manual's move and failover with MirrorMaker 2
   needs: [postgres-and-kafka, mirrormaker]
   runs:
-    - {in: test/mirror, tags: mirrormaker, run: MirrorMaker}
+    - {in: test/integration/failures/mirror, tags: mirrormaker, run: MirrorMaker}
 
 - name: temporal
   level: long
@@ -530,14 +530,14 @@
   about: docker-compose.yml with all its profiles (needs Docker)
   verbose: true
   runs:
-    - {in: test/compose, tags: engine, run: TestInAnEngine, flags: '-profiles nats,rabbitmq,observe'}
+    - {in: test/integration/deploy/compose, tags: engine, run: TestInAnEngine, flags: '-profiles nats,rabbitmq,observe'}
 
 - name: helm
   level: long
   about: The chart in a real API server, the Compose file and the systemd unit (needs micromamba and systemd-analyze)
   needs: [servers, helm-tools]
   runs:
-    - {in: test/helm, tags: helm}
+    - {in: test/integration/deploy/helm, tags: helm}
 
 - name: kubernetes
   level: long
@@ -545,16 +545,16 @@
   needs: [servers, kubernetes-tools]
   verbose: true
   runs:
-    - {in: test/kubernetes, tags: kubernetes, flags: -exec $ROOT/test/kubernetes/as-root.sh}
+    - {in: test/integration/deploy/kubernetes, tags: kubernetes, flags: -exec $ROOT/test/integration/deploy/kubernetes/as-root.sh}
 
 - name: archives
   level: long
   about: A release without images in dist/, its chart, its Go modules, and the quick start with its binary (needs micromamba)
   needs: [servers, helm-tools, snapshot]
   runs:
-    - {in: test/helm, tags: helm release, run: TestTheArchive}
+    - {in: test/integration/deploy/helm, tags: helm release, run: TestTheArchive}
     - {in: test/compat, run: TestGoGet}
-    - {in: test/integration/setup, run: TestQuickStart, env: WALFERRY_TEST_BINARY=$ROOT/dist/unpacked/walferry}
+    - {in: test/integration/commands/setup, run: TestQuickStart, env: WALFERRY_TEST_BINARY=$ROOT/dist/unpacked/walferry}
 
 - name: speed
   level: long
@@ -565,9 +565,9 @@
     - {in: test/services, tags: speed rabbitmq, bench: ., flags: -benchtime 1x}
     - {in: examples/shop/test, bench: ., flags: -benchtime 1x}
     - {<<: *units, bench: ., flags: -benchmem}
-    - {in: test/age, tags: speed, run: TestTimes}
-    - {in: test/cluster, tags: speed, run: TestTimes}
-    - {in: test/volume, tags: speed, run: TestTimes TestKeepUnderLoad TestCost}
-    - {in: test/oncall test/polling test/bounds, tags: speed, run: TestCost}
+    - {in: test/integration/scale/age, tags: speed, run: TestTimes}
+    - {in: test/integration/scale/cluster, tags: speed, run: TestTimes}
+    - {in: test/integration/scale/volume, tags: speed, run: TestTimes TestKeepUnderLoad TestCost}
+    - {in: test/integration/commands/oncall test/integration/sources/polling test/integration/scale/bounds, tags: speed, run: TestCost}
     - {in: test/traces, tags: speed, run: TestCost}
-    - {in: test/webhook, tags: speed, run: TestPace, flags: -parallel 4}
+    - {in: test/integration/destinations/webhook, tags: speed, run: TestPace, flags: -parallel 4}

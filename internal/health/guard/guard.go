@@ -12,7 +12,7 @@
 //   - WAL without events may stay unconfirmed for 30 s: see checkpoint.Keeper. And flushed WAL may end inside of a record for 15 s.
 //   - Every role sees pid, application and transaction ID of each session, but the start of its transaction only with pg_read_all_stats.
 //
-// test/oncall has its drills.
+// test/integration/commands/oncall has its drills.
 package guard
 
 import (

@@ -8,7 +8,7 @@
 //   - DDL, which runs event triggers.
 //
 // In these, qualify each function whose arguments might not match exactly, and give each operator the exact types:
-// tableoid = 5::oid. TestNoMarkerRuns in test/rights finds most mistakes.
+// tableoid = 5::oid. TestNoMarkerRuns in test/integration/commands/rights finds most mistakes.
 package searchpath
 
 import (

@@ -64,7 +64,7 @@ func FuzzColumn(f *testing.F) {
 
 func TestEachOfferWorksWithoutItsMark(t *testing.T) {
 	offer := regexp.MustCompile(`(?m)^( *)# ( *\w+:( |$))`)
-	needsFile := regexp.MustCompile(`(?m)^.*ca_file.*\n`) // test/kafka has a CA
+	needsFile := regexp.MustCompile(`(?m)^.*ca_file.*\n`) // test/integration/destinations/kafka has a CA
 	for _, c := range []struct{ sink, url string }{
 		{"kafka", ""}, {"nats", "nats://localhost"}, {"rabbitmq", "amqp://localhost"}, {"file", "events"}, {"file", "-"},
 	} {

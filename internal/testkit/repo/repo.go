@@ -28,3 +28,13 @@ func Root() (string, error) {
 		}
 	}
 }
+
+// Path returns the absolute path for one that starts at the root, such as docs/runbooks.md.
+// It panics outside the repository, where no test runs.
+func Path(name string) string {
+	root, err := Root()
+	if err != nil {
+		panic(err)
+	}
+	return root + "/" + name
+}

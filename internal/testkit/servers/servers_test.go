@@ -1,29 +1,12 @@
 package servers
 
 import (
-	"context"
-	"errors"
-	"fmt"
-	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 )
-
-// TestMain runs the tests or, in the child process of [TestServerDiesWithItsParent], the server that is to die.
-func TestMain(m *testing.M) {
-	if version := os.Getenv("SERVERS_TEST_CHILD"); version != "" {
-		if err := runChild(version); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		return
-	}
-	os.Exit(m.Run())
-}
 
 func TestFromEnv(t *testing.T) {
 	tests := []struct {
@@ -68,63 +51,5 @@ func TestMissingServers(t *testing.T) {
 	t.Chdir("/")
 	if _, err := Kafka(t.Context(), KafkaOptions{}); err == nil || !strings.Contains(err.Error(), "not inside the repository") {
 		t.Errorf("got error %v, want that the working directory is outside", err)
-	}
-}
-
-// runChild starts a server, writes its pid and directory to standard output and waits to be killed.
-func runChild(version string) error {
-	pg, err := Postgres(context.Background(), version, PostgresOptions{})
-	if err != nil {
-		return err
-	}
-	fmt.Println(pg.process.cmd.Process.Pid, pg.scratch.dir)
-	_, err = io.Copy(io.Discard, os.Stdin)
-	return errors.Join(err, pg.Close())
-}
-
-// The kernel ends a server whose parent was killed, and the next process removes what it left.
-func TestServerDiesWithItsParent(t *testing.T) {
-	child := exec.CommandContext(t.Context(), os.Args[0])
-	child.Env = append(os.Environ(), "SERVERS_TEST_CHILD=17")
-	child.Stderr = os.Stderr
-	stdout, err := child.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	stdin, err := child.StdinPipe() // what the child waits on
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer stdin.Close()
-	if err := child.Start(); err != nil {
-		t.Fatal(err)
-	}
-	var postmaster int
-	var dir string
-	if _, err := fmt.Fscanln(stdout, &postmaster, &dir); err != nil {
-		t.Fatalf("the child has not started its server: %v", err)
-	}
-	if !alive(postmaster) {
-		t.Fatalf("postmaster %d does not live", postmaster)
-	}
-	if err := child.Process.Kill(); err != nil {
-		t.Fatal(err)
-	}
-	_ = child.Wait() // it was killed
-	err = until(t.Context(), func() error {
-		if alive(postmaster) {
-			return fmt.Errorf("postmaster %d lives", postmaster)
-		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(dir); err != nil {
-		t.Fatalf("want the killed child's directory to be left: %v", err)
-	}
-	removeAbandoned(filepath.Dir(dir))
-	if _, err := os.Stat(dir); !os.IsNotExist(err) {
-		t.Errorf("stat %s: got error %v, want that it does not exist", dir, err)
 	}
 }

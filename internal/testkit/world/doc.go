@@ -1,4 +1,4 @@
-// Package world is the harness of test/integration: a database with an outbox, a slot and topics of its own, and a bridge that runs in the
+// Package world is a harness for tests on real servers: a database with an outbox, a slot and topics of its own, and a bridge that runs in the
 // test's process or as the binary. Package site is for tests that need only the binary.
 //
 // A World has the configuration, writes events and runs bridges. The rest is grouped by subject: [World.Postgres], [World.Kafka] and [World.Commands].

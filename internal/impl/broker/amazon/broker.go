@@ -14,7 +14,7 @@
 //   - SNS acknowledges a message that it then discards: one with more than ten attributes on its way to a queue with raw delivery, and one
 //     that lacks the attribute of a filter. For filters, the values of attributes must also be valid inside a JSON string.
 //
-// Package sender queues, paces and repeats the requests. test/sqs tests both.
+// Package sender queues, paces and repeats the requests. test/integration/destinations/sqs tests both.
 package amazon
 
 import (

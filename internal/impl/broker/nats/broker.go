@@ -14,7 +14,7 @@
 //   - A missing right gets no answer, but an error on the connection. That ends the Conn.
 //   - Direct gets, which the client prefers, may be answered by a replica that lags. So Conn asks the leader itself.
 //
-// test/nats tests it on real servers, and examples/nats consumes its messages.
+// test/integration/destinations/nats tests it on real servers, and examples/nats consumes its messages.
 package nats
 
 import (

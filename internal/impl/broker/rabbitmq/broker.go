@@ -17,7 +17,7 @@
 //   - An alarm makes the server stop reading. The client's writes then block while they hold its locks, so only closing the socket ends them.
 //   - A wrong password and a crash during the login look the same.
 //
-// test/rabbitmq tests it on a real server, and examples/rabbitmq consumes its messages.
+// test/integration/destinations/rabbitmq tests it on a real server, and examples/rabbitmq consumes its messages.
 package rabbitmq
 
 import (

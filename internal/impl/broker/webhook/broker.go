@@ -11,7 +11,7 @@
 //   - Proxies change the case of header names, and nginx drops those with an underscore. Others act on headers that no list has completely.
 //   - The reference verifiers for Python and JavaScript need an id in ASCII and a body in UTF-8. By default they also parse it as JSON.
 //
-// Package sender queues, paces and repeats the requests. test/webhook tests both.
+// Package sender queues, paces and repeats the requests. test/integration/destinations/webhook tests both.
 package webhook
 
 import (

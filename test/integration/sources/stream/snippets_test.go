@@ -1,0 +1,111 @@
+//go:build snippets
+
+package stream
+
+import (
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/repo"
+	"github.com/walferry/walferry/internal/testkit/world"
+)
+
+// snippets returns the blocks of code in a page of the docs. Each has the whole block, its language, and its code.
+func snippets(t *testing.T, page string) [][]string {
+	t.Helper()
+	text, err := os.ReadFile(repo.Path("docs/guides/" + page))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return regexp.MustCompile("(?s)```([a-z]+)\n(.*?)```").FindAllStringSubmatch(string(text), -1)
+}
+
+// runProgram runs a program against the world's database. `make test-all PART=interop` fetches the drivers.
+func runProgram(w *world.World, language, program string) {
+	w.T.Helper()
+	drivers := repo.Path(".cache/drivers")
+	dsn := world.DSNOf(w.T, w.Admin, w.Prefix)
+	at, err := url.Parse(dsn)
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	run := map[string][]string{
+		"go":     {"go", "run"},
+		"java":   {"java", "-cp", filepath.Join(drivers, "java", "*")},
+		"python": {"python3"},
+		"js":     {"node"},
+	}[language]
+	if run == nil {
+		w.T.Fatalf("nothing runs %s", language)
+	}
+	file := filepath.Join(w.T.TempDir(), "snippet."+language)
+	if err := os.WriteFile(file, []byte(program), 0o600); err != nil {
+		w.T.Fatal(err)
+	}
+	cmd := exec.CommandContext(w.T.Context(), run[0], append(run[1:], file)...)
+	cmd.Env = append(os.Environ(), "DSN="+dsn, "JDBC_URL=jdbc:postgresql://"+at.Host+at.Path+"?"+at.RawQuery,
+		"PYTHONPATH="+filepath.Join(drivers, "python"), "NODE_PATH="+filepath.Join(drivers, "node_modules"))
+	cmd.Dir = repo.Path("test/services") // a module that has the Go packages for services
+	if output, err := cmd.CombinedOutput(); err != nil {
+		w.T.Errorf("%s: %v\n%s", language, err, output)
+	}
+}
+
+// Each program of docs/guides/consume.md gets an event twice, and handles it once. test/services runs the page's Go and SQL.
+func TestSnippetsOfConsume(t *testing.T) {
+	w := world.Bare(t, world.Newest(t), "", nil)
+	w.Exec("CREATE TABLE invoices (order_id text)")
+	for _, snippet := range snippets(t, "consume.md") {
+		switch language, program := snippet[1], snippet[2]; {
+		case strings.HasPrefix(program, "CREATE TABLE"):
+			w.Exec(program)
+		case language == "java" || language == "python" || language == "js":
+			runProgram(w, language, program)
+		}
+	}
+	if got := w.Query("SELECT string_agg(order_id, ' ' ORDER BY order_id) FROM invoices"); got != "3 4 5" {
+		t.Errorf("invoices for %q, want 3 4 5", got)
+	}
+}
+
+// Each program of docs/guides/write-events.md writes an order and its event, and the event is published.
+func TestSnippetsOfWriteEvents(t *testing.T) {
+	w := world.New(t, world.Newest(t), func(c *config.Config) { c.Databases[0].Messages[0].Prefix = "outbox" })
+	for _, snippet := range snippets(t, "write-events.md") {
+		if strings.Contains(snippet[2], "outbox_later") { // test/integration/commands/oncall follows that recipe
+			continue
+		}
+		switch language, program := snippet[1], snippet[2]; language {
+		case "sql":
+			w.Exec(strings.ReplaceAll(program, "your_service", "CURRENT_USER"))
+		case "yaml": // options of an outbox table
+			text := "databases: [{name: shop, dsn: 'postgres://127.0.0.1/shop', slot: s, publication: p, outbox: [{table: outbox, " +
+				strings.TrimSpace(program) + "}]}]\nkafka: {brokers: ['127.0.0.1:9092']}\n"
+			if _, err := config.Parse("snippet", []byte(text), os.LookupEnv); err != nil {
+				t.Error(err)
+			}
+		default:
+			runProgram(w, language, program)
+		}
+	}
+	w.DrainAll()
+	var got []string
+	for _, r := range w.Records() {
+		got = append(got, string(r.Key)+" "+strings.ReplaceAll(string(r.Value), " ", ""))
+		if world.Header(r, "id") == "" {
+			t.Errorf("%s has no id", r.Key)
+		}
+	}
+	slices.Sort(got) // the topic may have partitions
+	want := `1 {"order":1,"total":"99.50"}|2 {"order":2,"total":"99.50"}|3 {"order":3,"total":"99.50"}|4 {"order":4,"total":"99.50"}|5 {"order":5,"total":"99.50"}|6 {"order":6}|7 {"order":7}`
+	if strings.Join(got, "|") != want {
+		t.Errorf("the topic has\n%s, want\n%s", strings.Join(got, "|"), want)
+	}
+}
