@@ -35,6 +35,9 @@ type PostgresOptions struct {
 	InitArgs []string
 	// Password is that of the superuser. Without one, everybody on this machine may connect.
 	Password string
+	// QuickConnections has the C library give a new backend its memory in few, large pages.
+	// Short connections then cost less CPU, and each connection takes a few MB more.
+	QuickConnections bool
 	// Complete runs the build that test/servers/neighbours.sh installs, which has all programs. [PG.Upgrade] needs it.
 	Complete bool
 	// Fetch puts bin, lib and share of this version into dir, if `make servers` has not fetched it. They are kept for later
@@ -50,6 +53,7 @@ type PG struct {
 	version  string
 	bin      string
 	password string
+	env      []string // more variables for its programs
 	account  *syscall.Credential
 	scratch  *scratch
 	port     port
@@ -97,10 +101,17 @@ func newPG(ctx context.Context, version string, opts PostgresOptions) (*PG, erro
 	if err != nil {
 		return nil, errors.Join(err, scratch.remove())
 	}
-	return &PG{
+	pg := &PG{
 		version: version, bin: filepath.Join(binaries, "bin"), password: opts.Password, account: account, scratch: scratch, port: port,
-	}, nil
+	}
+	if opts.QuickConnections {
+		pg.env = []string{largePages}
+	}
+	return pg, nil
 }
+
+// largePages has glibc grow the heap by 8 MiB at a time, in transparent huge pages. Other C libraries ignore it.
+const largePages = "GLIBC_TUNABLES=glibc.malloc.hugetlb=1:glibc.malloc.top_pad=8388608:glibc.malloc.mmap_threshold=8388608"
 
 // createDataDir copies the template if that serves, or else runs initdb.
 func (pg *PG) createDataDir(ctx context.Context, opts PostgresOptions) error {
@@ -167,7 +178,7 @@ func (pg *PG) initialize(ctx context.Context, opts PostgresOptions) error {
 // or LC_ALL could change what it does, and runs in a directory that the server's account can read.
 func (pg *PG) command(name string, args ...string) *exec.Cmd {
 	cmd := exec.Command(filepath.Join(pg.bin, name), args...)
-	cmd.Env = []string{"PATH=/usr/bin:/bin", "LC_ALL=C", "TZ=UTC"}
+	cmd.Env = append([]string{"PATH=/usr/bin:/bin", "LC_ALL=C", "TZ=UTC"}, pg.env...)
 	cmd.Dir = pg.DataDir()
 	return cmd
 }

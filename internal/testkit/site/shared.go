@@ -47,7 +47,7 @@ func Main(m *testing.M) int {
 }
 
 func startPostgres(ctx context.Context, version string) (*servers.PG, error) {
-	pg, err := servers.Postgres(ctx, version, servers.PostgresOptions{})
+	pg, err := servers.Postgres(ctx, version, servers.PostgresOptions{QuickConnections: true})
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +63,7 @@ func startKafka(ctx context.Context) (*servers.Broker, error) {
 		return nil, err
 	}
 	AtExit(broker.Close)
-	return broker, nil
+	return broker, broker.AwaitCoordinator(ctx)
 }
 
 func untilExit(server *servers.QueueServer, err error) (*servers.QueueServer, error) {
