@@ -35,7 +35,7 @@ jobs:
     name: ${{ matrix.part }}
     needs: list
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
@@ -47,23 +47,13 @@ jobs:
       - uses: ./.github/actions/prepare
       - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:
-          path: .cache/servers
+          path: |
+            .cache/bin
+            .cache/servers
           key: servers-${{ runner.os }}-${{ matrix.part }}-${{ hashFiles('test/servers/**') }}
       - run: make test-all PART=${{ matrix.part }}
 
-  lint:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-      - uses: ./.github/actions/prepare
-      - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
-        with:
-          path: .cache/bin
-          key: linter-${{ runner.os }}-${{ hashFiles('Makefile') }}
-      - run: make lint
-
-  # Needs a Docker engine. The part brokers makes the same comparison without one.
+  # Needs a Docker engine. The part deploy makes the same comparison without one.
   compose:
     runs-on: ubuntu-24.04
     timeout-minutes: 30

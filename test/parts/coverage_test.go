@@ -29,11 +29,8 @@ func openRepository(t *testing.T) repository {
 	must(t, err)
 	r.sources, err = readSources(root)
 	must(t, err)
-	for _, p := range r.parts {
-		jobs, err := jobsOf(root, p)
-		must(t, err)
-		r.jobs = append(r.jobs, jobs...)
-	}
+	r.jobs, err = plan(root, r.parts, r.sources)
+	must(t, err)
 	return r
 }
 
@@ -49,10 +46,6 @@ func (r repository) read(path string) string {
 	text, err := os.ReadFile(filepath.Join(r.root, path))
 	must(r.T, err)
 	return string(text)
-}
-
-func (r repository) runsATest(j job) bool {
-	return slices.ContainsFunc(r.sources, func(s source) bool { return len(j.testsIn(s)) > 0 })
 }
 
 const tableOfFaults = "test/integration/failures/faults/matrix_table_test.go"
@@ -80,17 +73,29 @@ func TestEveryTestIsInAPart(t *testing.T) {
 	}
 }
 
+// A folder that is added to a group is tested for each push, unless it has a build tag.
+func TestEveryGroupIsARegressionPart(t *testing.T) {
+	r := openRepository(t)
+	entries, err := os.ReadDir(filepath.Join(r.root, groups))
+	must(t, err)
+	for _, entry := range entries {
+		hasGroup := func(p part) bool {
+			return p.Name == entry.Name() && p.Level == "regression" && p.Runs[0].In == groups+p.Name+"/*"
+		}
+		if entry.IsDir() && !slices.ContainsFunc(r.parts, hasGroup) {
+			t.Errorf("no regression part %s begins with all folders of that group", entry.Name())
+		}
+	}
+}
+
 // Otherwise a test that is renamed would leave its part unnoticed.
 func TestEveryPatternMatchesATest(t *testing.T) {
 	r := openRepository(t)
 	for _, j := range r.jobs {
-		if j.Make == "" && !r.runsATest(j) {
-			t.Errorf("a run in %s has no test", j.name)
-		}
 		for _, pattern := range strings.Fields(j.Run) {
 			alone := j
 			alone.Run = pattern
-			if !r.runsATest(alone) {
+			if !alone.hasWork(r.sources) {
 				t.Errorf("no test in %s matches %s", j.name, pattern)
 			}
 		}
@@ -139,9 +144,11 @@ func TestTheMakefileHasTheTargetsThatPartsName(t *testing.T) {
 func TestEveryLevelRunsSomewhere(t *testing.T) {
 	r := openRepository(t)
 	want := map[string]string{
-		".ci/run":                         "ci", // and `make test`
 		".github/workflows/ci.yml":        "test ci regression",
 		".github/workflows/scheduled.yml": "long",
+	}
+	if !strings.Contains(r.read(".ci/run"), "make test ALSO=ci\n") {
+		t.Error(".ci/run does not run the levels test and ci")
 	}
 	for path, levels := range want {
 		got := regexp.MustCompile(`go run \./test/parts -names ([a-z ]*[a-z])`).FindStringSubmatch(r.read(path))

@@ -21,19 +21,20 @@ type part struct {
 	Level   string   `yaml:"level"`
 	About   string   `yaml:"about"`
 	Needs   []string `yaml:"needs"`
-	Jobs    int      `yaml:"jobs"`
 	Flags   string   `yaml:"flags"`
 	Verbose bool     `yaml:"verbose"`
 	Runs    []run    `yaml:"runs"`
 }
 
-// run is a call of make, or a call of `go test` for each word of In.
+// run is a call of make, or a call of `go test` for each folder of In.
 type run struct {
-	Make string `yaml:"make"`
+	Make  string `yaml:"make"`
+	Alone bool   `yaml:"alone"`
 
 	In     string `yaml:"in"`
 	Except string `yaml:"except"`
 	Tags   string `yaml:"tags"`
+	Tests  string `yaml:"tests"`
 	Run    string `yaml:"run"`
 	Skip   string `yaml:"skip"`
 	Bench  string `yaml:"bench"`
@@ -81,11 +82,23 @@ func (p part) check() error {
 		return errors.New("it has no runs")
 	}
 	for _, r := range p.Runs {
-		isMake := r.Make != "" && r == run{Make: r.Make}
-		isTest := r.Make == "" && r.In != ""
-		if !isMake && !isTest {
-			return errors.New("a run must have either `in`, or only `make`")
+		if err := r.check(p.Level); err != nil {
+			return err
 		}
+	}
+	return nil
+}
+
+func (r run) check(level string) error {
+	isMake := r.Make != "" && r == run{Make: r.Make, Alone: r.Alone}
+	isTest := r.Make == "" && r.In != ""
+	switch {
+	case !isMake && !isTest:
+		return errors.New("a run must have either `in`, or only `make`")
+	case r.Run != "" && r.Tests != "":
+		return errors.New("a run has both `run` and `tests`")
+	case r.Run != "" && level != "long":
+		return errors.New("only a long part may choose tests by patterns: name them in `tests`")
 	}
 	return nil
 }
@@ -116,5 +129,5 @@ func (p part) timeout() string {
 	if p.Level == "long" {
 		return "5h"
 	}
-	return "30m"
+	return "45m"
 }

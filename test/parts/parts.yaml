@@ -3,56 +3,69 @@
 # The level of a part says when it runs:
 #
 #   test        `make test`
-#   ci          .ci/run, which must end within 25 minutes. A new test with servers enters only in place of another
-#   regression  on GitHub, for each push. A part must end within 15 minutes
+#   ci          .ci/run, which must end within 20 minutes. A new test with servers enters only in place of another
+#   regression  `make test-all`, and on GitHub for each push. A part is a group of test/integration, or a stated share of one
 #   long        on GitHub, once a week
 #
-# `needs` are targets of the Makefile that install something. `jobs` says how many folders are tested at once; the default is 1.
-# They start in their order, so the longest should be first. The `flags` of a part apply to each of its runs. A `verbose` part prints the
-# output of its tests, because they measure something.
+# `needs` are targets of the Makefile that install something. The `flags` of a part apply to each of its runs.
+# A `verbose` part measures something, so it prints the output of its tests, and all of its runs are `alone`.
 #
-# A run is either `make` with its arguments, or `go test` with these keys. Each value but that of `race` is a list of words.
+# A run is either `make` with its arguments, or `go test` with these keys. Each value but true is a list of words.
 #
-#   in      folders. `name/...` also has the folders below it, unless they are in `except` or in another module
+#   in      folders, each of which is a job in the queue. `name/*` is each folder in name. `name/...` is one job with
+#           all folders of the module below name
+#   except  folders that `in` leaves out
 #   tags    build tags
-#   run     patterns for -run; a test must match one of them. Likewise `skip` and `bench`
+#   tests   the exact names of tests or subtests
+#   run     patterns for -run, in long parts only; a test must match one of them. Likewise `skip` and `bench`
 #   flags   more flags of `go test` or of the tests
 #   env     variables; $ROOT is the root of the repository, also in flags
 #   race    true for the race detector
+#   alone   true for tests that limit time or memory. Such runs come last, one at a time, in the order of this file
+#
+# A regression run without `tests` takes the rest of its folders: it leaves out the tests that other runs name.
+# It keeps a test that is named only by a long part, by a subtest, or by a run with its own `flags`, `env` or `skip`.
 
 - name: test
   level: test
   about: Unit tests, a short simulation, and the way from Postgres to Kafka, with kills
   needs: [postgres-and-kafka]
-  jobs: 3
   flags: -parallel 4
   runs:
-    - &units {in: ./..., except: test}
-    - in: test/integration/commands/scenarios
-      run: &main ^TestKills$ ^TestScenarios$/^(first_steps|halt|parked_keys|lost_slot|audit)$
-      flags: -parallel 6 -cells wal-kafka
-    - &libraries {in: consume/... saga/... outbox/... inbox/...}
+    - &units {in: ./..., except: test/sim}
     - {in: test/sim, env: GODEBUG=tracebacklabels=1}
-    - {in: test/layout test/mutants test/parts test/integration/commands/sequences/model}
+    - &libraries {in: consume/... saga/... outbox/... inbox/...}
+    - {in: test/integration/commands/sequences/model}
+    - in: test/integration/commands/scenarios
+      flags: -parallel 6 -cells wal-kafka
+      tests: &main >-
+        TestKills TestScenarios/first_steps TestScenarios/halt TestScenarios/parked_keys TestScenarios/lost_slot TestScenarios/audit
+
+- name: lint
+  level: ci
+  about: Formatting, vet and the linters
+  runs:
+    - {make: lint GOGC=300}
 
 - name: modules
   level: ci
   about: The unit tests of the other modules, and more seeds of the simulation
-  jobs: 2
   flags: -parallel 4
   runs:
-    - {in: test/sim, run: TestSimulation, flags: -seeds 500, env: GODEBUG=tracebacklabels=1}
+    - {in: test/sim, tests: TestSimulation, flags: -seeds 500, env: GODEBUG=tracebacklabels=1}
     - &modules {in: consume/natsjs consume/rabbitmq consume/telemetry/... inbox/redisinbox saga/sagametrics bench}
 
 - name: race
   level: ci
   about: The unit tests of the concurrent packages, under the race detector (needs a C compiler)
-  jobs: 2
   flags: -parallel 4
   runs:
     - in: bridge internal/impl/... internal/delivery/... internal/lib/kafka/... internal/ops/daemon cmd/walferry replication checkpoint/... sink/... consume/...
-      skip: ^TestThePace ^TestIndexIsFine ^TestTheSizeOfASample ^TestThousandsOfTables ^TestEachCommandInAMessage ^TestNoAdvice
       race: true
+      skip: >-
+        ^TestEachCommandInAMessageExists$ ^TestIndexIsFineFirstAndCoarseLater$ ^TestNoAdviceAcceptsAGapBeforeRecover$
+        ^TestNoAdviceForACopyTouchesTheOriginal$ ^TestNoAdviceTouchesTheSlotOfAnotherDatabase$ ^TestThePaceFitsTheReceiver$
+        ^TestTheSizeOfASample$ ^TestThousandsOfTablesAreWithinTheLimits$
 
 - name: compat
   level: ci
@@ -65,46 +78,88 @@
   level: ci
   about: Kills, conformance and the main scenarios with each destination
   needs: [servers, rabbitmq-server]
-  jobs: 3
   flags: -parallel 4
   runs:
     - in: test/integration/commands/scenarios
       tags: rabbitmq
-      run: *main
       flags: -parallel 6 -cells ^wal-(nats|rabbitmq|webhook|sqs|file)$|^poll-(kafka|nats)$
-    - {in: test/integration/destinations/rabbitmq, tags: rabbitmq, run: &conformance Conform}
-    - {in: test/integration/destinations/nats test/integration/destinations/sqs test/integration/sources/stream test/integration/destinations/state, run: *conformance}
+      tests: *main
+    - {in: test/integration/destinations/rabbitmq, tags: rabbitmq, tests: TestConformance}
+    - {in: test/integration/destinations/nats, tests: TestSinkConformance TestStateConformance}
+    - {in: test/integration/destinations/sqs, tests: TestConformance}
+    - in: test/integration/destinations/state
+      tests: >-
+        TestKafkaStateConforms TestPostgresStateBesideKafkaConforms TestPostgresStateConforms
+    - {in: test/integration/sources/stream, tests: TestKafkaSinkConforms}
 
 - name: losses
   level: ci
   about: The tests that guard against lost events and wrongly deleted rows
   needs: [servers]
-  jobs: 3
   flags: -parallel 4
   runs:
-    - {in: test/integration/failures/outage, run: &outage Kill Restarts}
-    - {in: test/integration/resend/audit, skip: &audit ^TestARepair ^TestARestoration AfterARepair$ Exclu AllTables ^TestKeep(Out|Over|Names|Gives)}
-    - {in: test/integration/commands/sequences}
-    - {in: test/integration/sources/stream, run: Commit Bytes Contract, skip: '/^1[4-7]$'}
-    - {in: test/integration/sources/polling, run: &polling ^TestKills Crash LateCommit Lost Rewrite}
-    - {in: test/integration/resend/recovery, run: &recovery Slot Gap}
-    - {in: test/integration/resend/reconcile, run: &reconcile Prune}
-    - {in: test/integration/commands/oncall, run: ^TestTheRowsOfDeletedLettersStay$/^audited$}
-    - {in: test/integration/sources/tenants, run: ^TestLaterRowsGetTheNewNameOfTheirSchema$/^15$ ^TestTheTriggerOfTheGuide$}
-    - {in: test/services, run: &services ^TestKilled ^TestWrite$ ^TestHandle$ ^TestSagaFaults$}
+    - {in: test/integration/commands/oncall, tests: TestTheRowsOfDeletedLettersStay/audited}
+    - {in: test/integration/commands/sequences, tests: TestDefaultSeeds TestSequences}
+    - in: test/integration/failures/outage
+      tests: >-
+        TestBrokerIsKilledUnderLoad TestExactlyOnceUnderKills TestKillUnderLoad TestPostgresRestartsUnderLoad
+        TestRestartsOfSessionsLeaveNothingBehind TestSecondSignalKills TestStandbyTakesOverFromAKilledLeader
+    - in: test/integration/resend/audit
+      tests: >-
+        TestAComparisonThatMissesAReleasedRowWithdrawsTheRelease TestADeletionInOnePeriodExcusesNoSurplusInAnother
+        TestADroppedPartitionLeavesTheTotals TestAKilledPruneCausesNoAlarm TestALateCommitIsVerified
+        TestALossAtTheBrokerWithdrawsTheTotals TestAPartitionMayLeaveAndReturn TestAPruneThatHasBegunRespectsAWithdrawal
+        TestAReaderThatIsNotRegisteredBlocksNothing TestAReaderWithdrawsItsReleaseWhenItFindsUnsentRows
+        TestAReleaseDoesNotCoverALaterPartition TestARepeatedMarkCountsOnce TestAReplayOfWALWithoutItsPublicationNamesTheTable
+        TestAReportThatHasBegunDoesNotUndoAWithdrawal TestARowIsDeletedOnlyWhenEachReaderHasPassedIt
+        TestARowThatCommitsWhileANewSlotWaits TestARowThatWasReplacedWhileDetachedStays
+        TestAServiceThatDeletesItsEventsAtOnceIsTold TestATableMayHaveAnotherNameForAWhile
+        TestATableThatJoinsUnderARunningLeaderLosesNothing TestAnAlarmFollowsItsRows TestAnAlarmOutlastsDeletionsAndNewTotals
+        TestAnAlarmStaysWhenItsRowsAreDeleted TestAnAlteredColumnHidesNoSurplus TestAnotherReadersDeadLetterHoldsOnlyItsRow
+        TestBackfillAndRecoveryCorrectTheTotals TestCommitsThatWaitForAStandbyAreNoAlarm
+        TestConfigNewTurnsTheAuditOnOnlyIfItCanWork TestErasedRowsAreChangedAndNotUnsent TestHarmlessChangesAreNoAlarm
+        TestInitAddsNoReaderBesideAPollerThatDeletes TestKeepDeletesWithTheRightsThatInitGives
+        TestKillsAndPrunesUnderLoadLeaveAllVerified TestNoCommandWaitsForAHaltedBridge TestNoRowsAreReadForAReaderWithoutItsSlot
+        TestPollingReportsRowsThatVanish TestPruneDeletesOnlyRowsThatItHasCompared TestPruneKeepsAPeriodThatStillGetsRows
+        TestPruneNeedsNoMoreRightsThanWithoutTheAudit TestReconcileOnlyWarnsOfUpdatedRows TestRepackHidesNoUnsentRow
+        TestRowsThatABackfillLeftOutAreNotVerified TestRowsThatATriggerKeepsAreReported TestRowsThatAreNotDueOrPendingAgain
+        TestRowsThatTheSlotDoesNotShowAreUnknown TestTheBridgeReportsUnsentRowsEverywhere TestUnsentRowsAreFoundAmongUnknownOnes
+        TestUnsentRowsAreNamedAndKept TestVerifiedRowsGoWhileLeftOutRowsStay
+    - in: test/integration/resend/reconcile
+      tests: >-
+        TestPrune TestPruneKeepsRowsFromBeforeTheirPublication TestPruneKeepsTheRowOfAnExpiredDeadLetter
+        TestPruneKeepsTheRowsOfAGap TestPruneKeepsTheRowsOfAnAttachedPartition TestPruneKeepsWhatASkipHasLeftOut
+        TestPruneKeepsWhatReconcileHasFoundMissing TestPrunePartitions TestPruneUnderRowLevelSecurity
+    - in: test/integration/resend/recovery
+      tests: >-
+        TestGapsWhileDown TestRecoverADroppedSlot TestRecoverALostSlot TestRecoverAnAcceptedGap
+        TestRecoverFromASlotOlderThanItsPublication TestRecoverWhatASlotHasSkipped TestRunRecoversASlotThatIsDroppedAgainAndAgain
+        TestSlotIsLost TestTheSlotIsDroppedWhileASessionStarts
+    - in: test/integration/sources/polling
+      tests: >-
+        TestACrashTakesBackNoPublishedRow TestKillsLoseNothing TestLateCommitIsPublished TestLostCommitsAreNoticed
+        TestRewriteBetweenSnapshotAndRead TestRewriteDuringBackfillAndRecovery TestRewriteDuringPrune TestRewriteDuringReconcile
+        TestRewriteDuringTheSwitch TestRewritesDuringABacklog TestRowsStayIfTheBrokerHasLostTheirEvents
+        TestSwitchThatHasLostItsLeasePublishesNothing
+    - in: test/integration/sources/stream
+      skip: '/^1[4-7]$'
+      tests: >-
+        TestOnlyWhatIsCommittedArrives TestPayloadsOfAMillionBytes TestRecordsHaveTheTimeOfTheirCommit
+        TestRowsAndMessagesInCommitOrder TestSettingsOfTheRoleDoNotChangeBytes TestValuesKeepTheirBytes TestWalsenderContract
+    - {in: test/integration/sources/tenants, tests: TestLaterRowsGetTheNewNameOfTheirSchema/15 TestTheTriggerOfTheGuide}
+    - {in: test/services, tests: TestHandle TestKilledConsumer TestKilledRunner TestSagaFaults TestWrite}
 
 - name: everyday
   level: ci
-  about: What each deployment runs, one test each. Other parts have the rest of these folders
+  about: What each deployment runs, one test each
   needs: [servers]
-  jobs: 3
   flags: -parallel 4
   runs:
-    - {in: test/integration/destinations/kafka, run: ^TestABacklogFitsALowLimit$ ^TestARegeneratedFileKeepsItsCodec$/^as_generated$}
-    - {in: test/integration/commands/setup, run: ^TestQuickStartWithTheWALAndKafka$}
-    - {in: test/integration/resend/repair, run: ^TestGivingWay$/^at_a_low_rate$}
-    - {in: test/integration/commands/edits, run: ^TestAnotherSlotIsRefused$}
-    - {in: test/integration/destinations/addresses, run: ^TestPostgres$}
+    - {in: test/integration/commands/edits, tests: TestAnotherSlotIsRefused}
+    - {in: test/integration/commands/setup, tests: TestQuickStartWithTheWALAndKafka}
+    - {in: test/integration/destinations/addresses, tests: TestPostgres}
+    - {in: test/integration/destinations/kafka, tests: TestABacklogFitsALowLimit TestARegeneratedFileKeepsItsCodec/as_generated}
+    - {in: test/integration/resend/repair, tests: TestGivingWay/at_a_low_rate}
 
 - name: failover
   level: ci
@@ -113,184 +168,162 @@
   runs:
     - in: test/integration/failures/faults
       tags: faults
-      run: ^TestFaults$
+      tests: TestFaults
       env: FAULT=postgres/failover,bridge/upgrade DELIVERY=at_least_once RELEASES=latest
-
-- name: postgres
-  level: regression
-  about: The stream, tables, set-up, connections, rights, the stores and the formats
-  needs: [servers]
-  jobs: 3
-  flags: -parallel 4
-  runs:
-    - {in: test/integration/commands/setup test/integration/sources/connection test/integration/sources/catchup}
-    - {in: test/integration/sources/stream, skip: *conformance}
-    - {in: test/integration/destinations/state, skip: *conformance}
-    - {in: test/integration/sources/tables test/integration/destinations/formats test/integration/scale/bounds test/integration/commands/rights}
 
 - name: commands
   level: regression
-  about: Dead letters, outages, and the printed advice
+  about: Set-up, edits, rights, the work on call, and the printed advice
   needs: [servers]
-  jobs: 3
   flags: -parallel 4
   runs:
-    - {in: test/integration/resend/poison}
-    - {in: test/integration/failures/outage, skip: *outage}
-    - {in: test/integration/commands/oncall}
-    - {in: test/integration/commands/deadends, flags: -parallel 6, skip: &edits ^TestEachEdit}
+    - {in: test/integration/commands/*, except: test/integration/commands/scenarios test/integration/commands/deadends}
+    - {in: test/integration/commands/deadends, flags: -parallel 6}
 
-- name: polling
+- name: scenarios
   level: regression
-  about: Reading an outbox without a replication slot
-  needs: [servers]
+  about: The share of commands that runs each scenario with each source and each destination (needs Python 3.11+)
+  needs: [servers, rabbitmq-server, moto-server]
+  flags: -parallel 6 -sample
   runs:
-    - {in: test/integration/sources/polling, skip: *polling, flags: -parallel 4}
+    - {in: test/integration/commands/scenarios, tags: rabbitmq, skip: ^TestScenarios$/^oversized_rows$}
+    - {in: test/integration/commands/scenarios, tags: moto, tests: TestScenarios, flags: -parallel 4 -cells sns}
+    - {in: test/integration/commands/scenarios, tests: *main, flags: -parallel 4 -aged -sample=false -cells ^wal-(kafka|nats|webhook)$|^poll-kafka$}
+    - in: test/integration/commands/scenarios
+      tags: rabbitmq
+      alone: true
+      tests: >-
+        TestHugeRows TestScenarioOfATopicForEachKey TestScenarios/oversized_rows
 
-- name: resend
+- name: monitoring
   level: regression
-  about: reconcile, recover and replay
-  needs: [servers]
-  jobs: 3
+  about: The share of commands that needs Prometheus or Chromium, for alerts, runbooks and the status page (needs apt-get)
+  needs: [servers, prometheus, chromium, jq]
   flags: -parallel 4
   runs:
-    - {in: test/integration/resend/reconcile, skip: *reconcile}
-    - {in: test/integration/resend/recovery, skip: *recovery}
-    - {in: test/integration/resend/replay}
+    - in: test/integration/commands/oncall
+      tags: prometheus browser
+      tests: >-
+        TestADeploymentInABrowser TestAFillingSlotInABrowser TestAFrozenWalsenderInABrowser TestAHealthyDeploymentInABrowser
+        TestAlertRules TestDashboardQueriesReturnData TestDelayedEventsWithKills TestRunbooks
+    - {in: internal/ops/admin, tags: browser, tests: TestThePageInABrowser}
 
-- name: repair
+- name: sources
   level: regression
-  about: Each command that reads outbox rows beside a migration, and what a repair says about a gap
+  about: The stream, tables, polling, catching up, tenants and connections
   needs: [servers]
-  runs:
-    - {in: test/integration/resend/repair, flags: -parallel 4}
-
-- name: promotion
-  level: regression
-  about: Events that a promotion has lost, a copy beside its original, and recoveries that nobody attends
-  needs: [servers]
-  runs:
-    - {in: test/integration/failures/promotion, flags: -parallel 6}
-
-- name: audit
-  level: regression
-  about: Repairs after an audit, publications of all tables, and keep on a slow or busy server
-  needs: [servers]
-  runs:
-    - {in: test/integration/resend/audit, run: *audit, flags: -parallel 4}
-
-- name: volume
-  level: regression
-  about: The rows that Postgres reads, and the temporary files that it writes, for the jobs on a large outbox
-  needs: [servers]
-  runs:
-    - {in: test/integration/scale/volume, flags: -parallel 4}
-
-- name: tenants
-  level: regression
-  about: Tables that come and go under a pattern, and the SQL of the guide for tenants
-  needs: [servers]
-  runs:
-    - {in: test/integration/sources/tenants, flags: -parallel 4}
-
-- name: edits
-  level: regression
-  about: Each edit of the configuration that is not harmless, by a reload and by a restart, and the advice that it prints
-  needs: [servers]
-  runs:
-    - {in: test/integration/commands/deadends, flags: -parallel 6, run: *edits}
-    - {in: test/integration/commands/edits, flags: -parallel 4}
-
-- name: brokers
-  level: regression
-  about: What is special to Kafka, JetStream, RabbitMQ, SQS, SNS and webhooks, lists of addresses, and several destinations
-  needs: [servers, rabbitmq-server]
-  jobs: 3
   flags: -parallel 4
   runs:
-    - {in: test/integration/destinations/rabbitmq, tags: rabbitmq, skip: *conformance}
-    - {in: test/integration/destinations/nats test/integration/destinations/sqs, skip: *conformance}
-    - {in: test/integration/destinations/webhook test/integration/destinations/several test/integration/destinations/kafka}
-    - {in: test/integration/destinations/addresses, tags: rabbitmq}
-    - {in: test/integration/deploy/compose, tags: rabbitmq}
-    - {in: test/integration/tools/servers, tags: rabbitmq}
+    - {in: test/integration/sources/*}
+    - in: test/integration/sources/stream
+      alone: true
+      tests: >-
+        TestAMillionRowsInOneTransaction TestHugeValuesTakeNoMemory TestRowsAndMessagesInALargeTransaction
+    - in: test/integration/sources/polling
+      alone: true
+      tests: >-
+        TestHugeRowBecomesAClaimCheckInBoundedMemory TestHugeRowHaltsInBoundedMemory TestTheQuestionNoticesAnotherTableOrTrigger
 
-- name: cells
+- name: destinations
   level: regression
-  about: Each scenario from the WAL to Kafka, JetStream and RabbitMQ
+  about: What is special to each broker, the formats, the stores, lists of addresses, and several destinations
   needs: [servers, rabbitmq-server]
+  flags: -parallel 4
   runs:
-    - {in: test/integration/commands/scenarios, tags: rabbitmq, flags: -parallel 6 -cells ^wal-(kafka|nats|rabbitmq)$}
-
-- name: cells-others
-  level: regression
-  about: Each scenario from the WAL to the other destinations but SNS
-  needs: [servers, rabbitmq-server]
-  runs:
-    - {in: test/integration/commands/scenarios, tags: rabbitmq, flags: -parallel 6 -cells ^wal- -skip-cells -(kafka|nats|rabbitmq)$}
-
-- name: cells-polling
-  level: regression
-  about: Each scenario with polling, and each destination but SNS
-  needs: [servers, rabbitmq-server]
-  runs:
-    - {in: test/integration/commands/scenarios, tags: rabbitmq, flags: -parallel 6 -skip-cells ^wal-}
-
-- name: age
-  level: regression
-  about: What commands fetch from an old checkpoint topic, also with fifty databases, and the main scenarios with each store old and crowded
-  needs: [servers]
-  runs:
-    - {in: test/integration/scale/age}
-    - {in: test/integration/commands/scenarios, run: *main, flags: -parallel 4 -aged -cells ^wal-(kafka|nats|webhook)$|^poll-kafka$}
-
-- name: cluster
-  level: regression
-  about: init, doctor, status and drop with fifty databases or 500 tables, and the advice that they print
-  needs: [servers]
-  runs:
-    - {in: test/integration/scale/cluster}
-
-- name: mirror
-  level: regression
-  about: The manual's move and failover to a copy of a Kafka cluster, with each place and age of the state
-  needs: [postgres-and-kafka]
-  runs:
-    - {in: test/integration/failures/mirror, flags: -parallel 4}
+    - {in: test/integration/destinations/*, tags: rabbitmq}
+    - in: test/integration/destinations/rabbitmq
+      tags: rabbitmq
+      alone: true
+      tests: >-
+        TestAServerThatFreezesAndCrashesUnderLoad TestAnAlarmIsAStateAndBlocksNoStop
 
 - name: sns
   level: regression
-  about: Each scenario with SNS, and kills before a topic with two subscriptions, on moto (needs Python 3.11+)
+  about: The share of destinations that runs on moto (needs Python 3.11+)
   needs: [servers, moto-server]
+  flags: -kills 30
   runs:
-    - {in: test/integration/destinations/sqs, tags: moto, run: OnMoto, flags: -kills 30}
-    - {in: test/integration/commands/scenarios, tags: moto, run: ^TestScenarios$, flags: -parallel 4 -cells sns}
+    - in: test/integration/destinations/sqs
+      tags: moto
+      tests: >-
+        TestAPauseKeepsEventsForSeveralSubscriptionsOnMoto TestDoctorOnMoto TestEventsWaitForTheFirstSubscriptionOnMoto
+        TestIgnoringATopicWithoutSubscriptionsFreesTheOthersOnMoto TestKillsBeforeTwoSubscriptionsOnMoto
+
+- name: resend
+  level: regression
+  about: replay, reconcile, recover, repair, the audit and dead letters
+  needs: [servers]
+  flags: -parallel 4
+  runs:
+    - {in: test/integration/resend/*}
+
+- name: failures
+  level: regression
+  about: Outages, promotions, and the move to a mirrored Kafka (needs apt-get)
+  needs: [servers, prometheus]
+  flags: -parallel 4
+  runs:
+    - {in: test/integration/failures/*, except: test/integration/failures/promotion}
+    - {in: test/integration/failures/promotion, tags: prometheus, flags: -parallel 6}
+    - {in: test/integration/failures/outage, alone: true, tests: TestKafkaIsDownForLong TestTheStatusInABigTransaction}
+
+- name: scale
+  level: regression
+  about: An old checkpoint topic, fifty databases, a large outbox, and the limits on what is kept (needs apt-get)
+  needs: [servers, chromium]
+  flags: -parallel 4
+  runs:
+    - {in: test/integration/scale/*, tags: browser}
+
+- name: deploy
+  level: regression
+  about: The demo of docker-compose.yml, without Docker
+  needs: [servers, rabbitmq-server]
+  flags: -parallel 4
+  runs:
+    - {in: test/integration/deploy/*, tags: rabbitmq}
+
+- name: tools
+  level: regression
+  about: The code that starts and breaks the servers of the tests
+  needs: [servers, rabbitmq-server]
+  flags: -parallel 4
+  runs:
+    - {in: test/integration/tools/*, tags: rabbitmq}
 
 - name: services
   level: regression
   about: The modules outbox, inbox, consume and saga on real servers, and the examples (needs apt-get and Python 3.11+)
   needs: [servers, rabbitmq-server, redis-server, python-tools]
-  jobs: 3
   flags: -parallel 4
   runs:
-    - {in: test/services, tags: rabbitmq python, skip: *services}
+    - {in: test/services, tags: rabbitmq python}
+    - in: test/services
+      tags: rabbitmq python
+      alone: true
+      tests: >-
+        TestConsumeThroughAnOutage TestOnlyFinishedWorkIsCommitted TestSubscribeStopsAtAnyTime
     - {in: examples/shop/test examples/rabbitmq, tags: rabbitmq}
     - {in: examples/nats examples/orm examples/service}
     - {in: inbox/redisinbox examples/lock, tags: redis}
-    - {in: test/integration/destinations/sqs, tags: python, run: InPython}
+    - {in: test/integration/destinations/sqs, tags: python, tests: TestTheConsumerInPython}
     - {make: lint-python}
 
-- name: monitoring
+- name: traces
   level: regression
-  about: Alerts and runbooks with Prometheus, the status page in Chromium, and traces (needs apt-get)
-  needs: [servers, prometheus, chromium, jq]
-  jobs: 3
+  about: Spans, as the OpenTelemetry Collector receives them
+  needs: [servers]
   flags: -parallel 4
   runs:
-    - {in: test/integration/commands/oncall, tags: prometheus browser, run: AlertRules Runbooks Dashboard Browser DelayedEventsWithKills}
-    - {in: internal/ops/admin test/integration/scale/cluster, tags: browser, run: Browser}
     - {in: test/traces}
-    - {in: test/integration/failures/promotion, tags: prometheus, run: Runbook}
+
+- name: cells
+  level: long
+  about: Each scenario with each pair of a source and a destination (needs Python 3.11+)
+  needs: [servers, rabbitmq-server, moto-server]
+  runs:
+    - {in: test/integration/commands/scenarios, tags: rabbitmq, flags: -parallel 6, alone: true}
+    - {in: test/integration/commands/scenarios, tags: moto, tests: TestScenarios, flags: -parallel 4 -cells sns}
 
 # A part for each group of `make faults FAULT=list`. It runs each fault with each delivery.
 - &faults
@@ -441,7 +474,6 @@
   level: long
   about: The unit tests and the tests on real servers under the race detector (needs a C compiler and apt-get)
   needs: [servers, rabbitmq-server, redis-server]
-  jobs: 2
   flags: -parallel 4
   runs:
     - {<<: *units, race: true}
@@ -451,10 +483,13 @@
     - {in: inbox/redisinbox examples/lock, tags: redis, race: true}
     - &integration
       in: >-
-        test/integration/failures/outage test/integration/commands/setup test/integration/resend/poison test/integration/sources/connection test/integration/sources/stream
-        test/integration/sources/tables test/integration/destinations/state test/integration/destinations/formats test/integration/resend/reconcile test/integration/resend/recovery
-        test/integration/resend/replay test/integration/sources/polling test/integration/sources/catchup test/integration/resend/audit test/integration/scale/bounds test/integration/commands/rights test/integration/commands/oncall test/integration/destinations/nats test/integration/destinations/sqs test/integration/destinations/webhook
-        test/integration/destinations/several
+        test/integration/commands/oncall test/integration/commands/rights test/integration/commands/setup
+        test/integration/destinations/formats test/integration/destinations/nats test/integration/destinations/several
+        test/integration/destinations/sqs test/integration/destinations/state test/integration/destinations/webhook
+        test/integration/failures/outage test/integration/resend/audit test/integration/resend/poison
+        test/integration/resend/reconcile test/integration/resend/recovery test/integration/resend/replay
+        test/integration/scale/bounds test/integration/sources/catchup test/integration/sources/connection
+        test/integration/sources/polling test/integration/sources/stream test/integration/sources/tables
       race: true
 
 - name: versions
@@ -465,8 +500,8 @@
     - {<<: *integration, race: false, env: WALFERRY_TEST_EVERY=1}
     - {in: test/services, env: WALFERRY_TEST_EVERY=1}
     - {make: compat RELEASES=all}
-    - {in: test/integration/sources/stream, tags: capture, run: TestCapture}
-    - {make: unit cover}
+    - {in: test/integration/sources/stream, tags: capture, run: TestCapture, alone: true}
+    - {make: unit cover, alone: true}
 
 - name: poolers
   level: long

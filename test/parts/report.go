@@ -8,7 +8,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 )
 
 const module = "github.com/walferry/walferry"
@@ -26,7 +25,14 @@ func (t *tally) add(other tally) {
 
 func (t tally) String() string { return fmt.Sprintf("%d passed, %d failed", t.passed, len(t.failed)) }
 
-// outputs are the places to which the jobs of a part write. Each text takes one call of Write, so those of parallel jobs do not mix.
+func (t tally) verdict() string {
+	if len(t.failed) > 0 {
+		return "FAIL"
+	}
+	return "ok"
+}
+
+// outputs are the places to which a job writes. Each text takes one call of Write, so those of parallel jobs do not mix.
 type outputs struct {
 	screen  io.Writer // gets the results, and the output of what has failed
 	file    io.Writer // gets all output
@@ -42,11 +48,11 @@ type event struct {
 	Output  string
 }
 
-// report reads the output of one job, and prints a line for each package.
+// report reads the output of one job. If the job has several packages, it prints a line for each.
 type report struct {
-	job   job
-	out   outputs
-	began time.Time
+	job     job
+	out     outputs
+	awaited []string // the names in the job's `tests` that have not begun
 
 	partial  []byte                      // the start of a line
 	loose    strings.Builder             // output that belongs to no package: that of the compiler, of go itself, or of make
@@ -61,7 +67,7 @@ type packageProgress struct {
 }
 
 func newReport(j job, out outputs) *report {
-	return &report{job: j, out: out, began: time.Now(), packages: map[string]*packageProgress{}}
+	return &report{job: j, out: out, awaited: strings.Fields(j.Tests), packages: map[string]*packageProgress{}}
 }
 
 // Write takes the output of the process.
@@ -96,6 +102,8 @@ func (r *report) take(e event) {
 	test, _, isSubtest := strings.Cut(e.Test, "/")
 	ended := e.Action == "pass" || e.Action == "fail"
 	switch {
+	case e.Action == "run":
+		r.awaited = slices.DeleteFunc(r.awaited, func(name string) bool { return name == e.Test })
 	case e.Output != "":
 		p.keep(test, e.Output)
 	case !ended || isSubtest:
@@ -148,22 +156,28 @@ func (r *report) endPackage(name string, p *packageProgress, e event) {
 	} else if r.job.Bench != "" {
 		p.passed++ // benchmarks do not report that they have passed
 	}
-	r.conclude(name, p.tally, e.Elapsed)
+	if len(r.job.packages) > 1 {
+		_, _ = fmt.Fprintf(r.out.screen, "%-4s    %-44s %5.0f s  %11s  %s\n", p.verdict(), name, e.Elapsed, "", p.tally)
+	}
+	r.total.add(p.tally)
 	delete(r.packages, name)
 }
 
 // finish takes the result of the process, and returns that of the job.
 func (r *report) finish(err error) tally {
 	r.take(event{Output: string(r.partial)})
-	seconds := time.Since(r.began).Seconds()
 	switch {
 	case err != nil && len(r.total.failed) > 0:
 		r.explain(&r.loose)
 	case err != nil:
 		r.explain(&r.loose)
-		r.conclude(r.job.name, tally{failed: []string{fmt.Sprintf("%s (%v)", r.job.name, err)}}, seconds)
+		r.total.failed = []string{fmt.Sprintf("%s (%v)", r.job.name, err)}
 	case r.job.Make != "":
-		r.conclude(r.job.name, tally{passed: 1}, seconds)
+		r.total.passed++
+	default:
+		for _, name := range r.awaited {
+			r.total.failed = append(r.total.failed, fmt.Sprintf("%s has no test %s", r.job.name, name))
+		}
 	}
 	return r.total
 }
@@ -173,14 +187,4 @@ func (r *report) explain(output *strings.Builder) {
 	if output != nil && !r.out.verbose {
 		_, _ = io.WriteString(r.out.screen, output.String())
 	}
-}
-
-// conclude prints the line of a package or of make, and counts its tests.
-func (r *report) conclude(name string, result tally, seconds float64) {
-	verdict := "ok"
-	if len(result.failed) > 0 {
-		verdict = "FAIL"
-	}
-	_, _ = fmt.Fprintf(r.out.screen, "%-4s  %-36s %6.1f s  %s\n", verdict, name, seconds, result)
-	r.total.add(result)
 }

@@ -114,6 +114,7 @@ func narrow(jobs []job, sources []source, pattern string) []job {
 		}
 		slices.Sort(packages)
 		j.packages = slices.Compact(packages)
+		j.Tests = ""
 		if j.Bench != "" {
 			j.Bench = strings.Join(patterns, " ")
 		} else {

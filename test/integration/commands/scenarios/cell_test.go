@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -37,9 +38,9 @@ var (
 )
 
 var (
-	cells     = flag.String("cells", "", "run only the cells whose names match this `regexp`, such as poll-nats")
-	skipCells = flag.String("skip-cells", "^$", "leave out the cells whose names match this `regexp`")
-	old       = flag.Bool("aged", false, "fill each store with a year's state and with 49 other databases, right after init")
+	cells  = flag.String("cells", "", "run only the cells whose names match this `regexp`, such as poll-nats")
+	sample = flag.Bool("sample", false, "give each destination but Kafka only one of the sources in each scenario")
+	old    = flag.Bool("aged", false, "fill each store with a year's state and with 49 other databases, right after init")
 
 	offeredCells, chosenCells atomic.Int64
 )
@@ -59,19 +60,39 @@ type cell struct {
 	broker
 }
 
-func inEachCell(t *testing.T, test func(*cell)) {
+// inEachCell runs a test with each broker and its sources.
+func inEachCell(t *testing.T, test func(*cell), needs ...need) {
 	t.Parallel()
-	for _, source := range allSources {
-		for _, b := range allBrokers {
+	for _, b := range allBrokers {
+		for _, source := range sourcesFor(t, b, needs...) {
 			inCell(t, source, b, test)
 		}
 	}
 }
 
+// sourcesFor returns the sources with which a test meets a broker.
+// In a sample, Kafka has all of them, and they take turns with the other brokers.
+// There a source that meets the needs comes first, because the other cell only tests a refusal.
+func sourcesFor(t *testing.T, b broker, needs ...need) []site.Source {
+	if !*sample || b.isKafka {
+		return allSources
+	}
+	able := slices.DeleteFunc(slices.Clone(allSources), func(source site.Source) bool {
+		c := &cell{&site.Deployment{Source: source}, b}
+		return slices.ContainsFunc(needs, func(n need) bool { return !n.met(c) })
+	})
+	if len(able) == 0 {
+		able = allSources
+	}
+	column := slices.IndexFunc(allBrokers, func(other broker) bool { return other.name == b.name })
+	turn := (len(t.Name()) + column) % len(able)
+	return able[turn : turn+1]
+}
+
 func inCell(t *testing.T, source site.Source, b broker, test func(*cell)) {
 	name := source.Name + "-" + b.name
 	offeredCells.Add(1)
-	if !regexp.MustCompile(*cells).MatchString(name) || regexp.MustCompile(*skipCells).MatchString(name) {
+	if !regexp.MustCompile(*cells).MatchString(name) {
 		return
 	}
 	chosenCells.Add(1)

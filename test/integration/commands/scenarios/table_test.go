@@ -100,7 +100,7 @@ var (
 func TestScenarios(t *testing.T) {
 	t.Parallel()
 	for _, s := range table {
-		t.Run(s.name, func(t *testing.T) { inEachCell(t, s.run) })
+		t.Run(s.name, func(t *testing.T) { inEachCell(t, s.run, s.needs...) })
 	}
 }
 

@@ -22,8 +22,8 @@ const smallReconcile = "reconcile --memory 16MiB"
 // Kafka is left out, because its brokers cannot have that many topics.
 func TestScenarioOfATopicForEachKey(t *testing.T) {
 	t.Parallel()
-	for _, source := range allSources {
-		for _, b := range allBrokers {
+	for _, b := range allBrokers {
+		for _, source := range sourcesFor(t, b) {
 			if !b.isKafka {
 				inCell(t, source, b, topicForEachKey)
 			}
