@@ -35,6 +35,9 @@ func main() {
 	flag.BoolVar(&r.verbose, "v", false, "print the output of all tests")
 	flag.BoolVar(&r.record, "record", false, "write the times of the jobs to "+timesFile)
 	flag.Parse()
+	if r.record && r.only != "" {
+		log.Fatal("-record needs whole folders, so it does not work with -run")
+	}
 	if r.jobs < 1 {
 		log.Fatal("-jobs must be at least 1")
 	}

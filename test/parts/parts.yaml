@@ -98,7 +98,8 @@
   needs: [servers]
   flags: -parallel 4
   runs:
-    - {in: test/integration/commands/oncall, tests: TestTheRowsOfDeletedLettersStay/audited}
+    - in: test/integration/commands/oncall
+      tests: TestTheRowsOfDeletedLettersStay/audited/dead TestTheRowsOfDeletedLettersStay/audited/changed
     - {in: test/integration/commands/sequences, tests: TestDefaultSeeds TestSequences}
     - in: test/integration/failures/outage
       tests: >-
