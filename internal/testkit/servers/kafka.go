@@ -45,16 +45,16 @@ func Kafka(ctx context.Context, opts KafkaOptions) (*Broker, error) {
 
 // newBroker reserves what node id needs; it starts and writes nothing yet.
 func newBroker(id int, opts KafkaOptions) (*Broker, error) {
-	java, err := findJava()
-	if err != nil {
-		return nil, err
-	}
 	home, err := fetched()
 	if err != nil {
 		return nil, err
 	}
 	lib := filepath.Join(home, "kafka", "lib")
 	if _, err := jars(lib); err != nil {
+		return nil, err
+	}
+	java, err := findJava()
+	if err != nil {
 		return nil, err
 	}
 	scratch, err := newScratch(nil)
