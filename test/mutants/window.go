@@ -13,7 +13,7 @@ var ofWindow = []mutant{
 		name:    "control-overtakes-key",
 		repeats: "an event is sent in place of a held one with the same key",
 		edits:   []edit{{"internal/delivery/outlet/control.go", "if c.keys[key] || ", "if "}},
-		checker: checker{"./test/sim", "TestWindow"},
+		checker: checker{"./test/sim", "TestSuspects"},
 		says:    "order:",
 	},
 	{

@@ -34,6 +34,7 @@ type profile struct {
 	brokers       int
 	versions      *kversion.Versions // of Kafka
 	faults        int                // how many strike
+	onlyFault     *fault             // their kind; nil: the seed chooses some kinds
 	interval      time.Duration      // of checkpoints; 0: there are none
 	exactlyOnce   bool
 	standby       bool          // a second process runs all the time

@@ -35,6 +35,9 @@ func run(w *world) {
 func storm(w *world) {
 	r, padding := w.random(streamFaults), w.random(streamPadding)
 	kinds := swarm(r, w.profile.path)
+	if w.profile.onlyFault != nil {
+		kinds = []*fault{w.profile.onlyFault}
+	}
 	steps := w.profile.transactions * 2 / 3 // at least, unless nearly all commit in groups
 	strikes := planStrikes(w, r, kinds, steps)
 	hugeAt := r.IntN(steps)

@@ -127,6 +127,12 @@ func TestWindow(t *testing.T) {
 	simulateAll(t, *seeds/4, focus{path: slotToWindow})
 }
 
+// TestSuspects runs a quarter as many seeds, which all cut so many connections in a row that the bridge suspects an event.
+// Among all other faults, only about one seed in a hundred gets as far as to send later events in its place.
+func TestSuspects(t *testing.T) {
+	simulateAll(t, *seeds/4, focus{path: slotToWindow, fault: &linksCut})
+}
+
 // TestPolling runs a quarter as many seeds, which all poll.
 func TestPolling(t *testing.T) {
 	simulateAll(t, *seeds/4, focus{path: pollToWindow})
@@ -136,6 +142,7 @@ func TestPolling(t *testing.T) {
 type focus struct {
 	path    path // 0: each seed chooses
 	zombies bool
+	fault   *fault // nil: each seed chooses
 }
 
 // simulateAll runs n seeds, or the one that was asked for, and reports whether every promise was kept.

@@ -138,6 +138,7 @@ func newWorld(t *testing.T, seed uint64, f focus, log zerolog.Logger) *world {
 		streams: map[uint32]*stream{}, nextCut: map[side]*cutAt{}, strikes: map[*fault]int{}, planned: map[*fault]int{},
 	}
 	w.profile = newProfile(w.random(streamProfile), f.zombies)
+	w.profile.onlyFault = f.fault
 	w.profile.catchUp = newCatchUp(w.random(streamCatchUp))
 	w.profile.choosePath(w.random(streamPath), f.path)
 	w.operators = newOperators(w)
