@@ -22,6 +22,7 @@ var edits = []struct{ file, old, new string }{
 	{"internal/delivery/polled.go", "case t == nil, e.lossDetected, t.lacks(xid):", "case t == nil:"},
 	{"internal/delivery/updates.go", "\twait.For(ctx, reportDelay)\n", ""},
 	{"internal/impl/source/poll/poll.go", "return reading + settings + table.Lock(", "return reading + settings\n\treturn table.Lock("},
+	{"internal/impl/source/poll/fetch.go", "case guard != nil && !isTrue(guard[guardIntact]):", "case false:"},
 	{"internal/impl/source/poll/rows.go", "if p.Parts == nil || !t.partitioned() {", "if true {"},
 
 	{"internal/impl/source/wal/loop.go", "\tc, err := l.Decoder.Decode(m.Data)", "if m.Data[0] == 'I' && event.Drops(`before decoding`) {\nreturn nil\n}\nc, err := l.Decoder.Decode(m.Data)"},
