@@ -498,8 +498,8 @@
   about: Each version of Postgres, the programs of each release, and streams that are captured anew
   needs: [servers, rabbitmq-server]
   runs:
-    - {<<: *integration, race: false, env: WALFERRY_TEST_EVERY=1}
-    - {in: test/services, env: WALFERRY_TEST_EVERY=1}
+    - {<<: *integration, race: false, env: WALFERRY_TEST_EVERY=1, alone: true}
+    - {in: test/services, env: WALFERRY_TEST_EVERY=1, alone: true}
     - {make: compat RELEASES=all}
     - {in: test/integration/sources/stream, tags: capture, run: TestCapture, alone: true}
     - {make: unit cover, alone: true}
