@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/jackc/pgerrcode"
+
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/source/edit"
@@ -33,12 +35,11 @@ func (b *Bridge) runSession(stop context.Context) (confirmed bool, err error) {
 
 // checkFile is outlet.Outlet.CheckFile. It passes only over a missing right on a catalog, which earlier releases did not need.
 func (b *Bridge) checkFile(ctx context.Context) error {
-	const insufficientPrivilege = "42501"
 	refusal, err := b.compare(ctx)
 	if err == nil {
 		return refusal
 	}
-	if !match.SQLState(insufficientPrivilege)(err) {
+	if !match.SQLState(pgerrcode.InsufficientPrivilege)(err) {
 		return err
 	}
 	b.options.Log.Warn().Err(err).Msg("an edit of the configuration that loses events would not be noticed")

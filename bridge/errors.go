@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/checkpoint"
@@ -186,34 +187,38 @@ var rules = []struct {
 	{match.When(func(e *pgconn.PgError) bool { return e.Routine == "StandbySlotsHaveCaughtup" }), Retry, ""},
 	{match.When(func(e *pgconn.PgError) bool { return e.File == "guc.c" }), Fatal, "the server rejects a setting that the DSN, its service file or PGOPTIONS asks for: " +
 		"correct it there, or remove it; slot and publication are fine"},
-	{match.SQLState("55006"), Standby, ""},
+	{match.SQLState(pgerrcode.ObjectInUse), Standby, ""},
 	// PgBouncer gives this code to all of its own errors, also while Postgres restarts.
-	{match.SQLState("08P01"), mayPass, "is there a pooler in between? Unless Postgres is down, give walferry a direct connection"},
+	{match.SQLState(pgerrcode.ProtocolViolation), mayPass, "is there a pooler in between? Unless Postgres is down, give walferry a direct connection"},
 	{match.Is(hint.ErrTooFewSlots), Retry, "drop a slot that nobody needs, or raise max_replication_slots and restart Postgres"},
 	{noWalsender, Retry, "raise max_wal_senders and restart Postgres: the audit, keep and commands need a spare walsender. `walferry doctor` prints the value"},
-	// Connection exceptions, timeouts of idle sessions and transactions, rollbacks, locks, pg_cancel_backend and statement_timeout,
-	// shutdown and startup, and a lack of connections, memory or disk.
-	{match.SQLState("08", "25P03", "25P04", "57P05", "40", "55P03", "57014", "57P01", "57P02", "57P03", "53", "58030"), Retry, ""},
+	{match.SQLClass(pgerrcode.ConnectionException, pgerrcode.TransactionRollback, pgerrcode.InsufficientResources), Retry, ""},
+	{match.SQLState(pgerrcode.IdleInTransactionSessionTimeout, match.TransactionTimeout, pgerrcode.IdleSessionTimeout), Retry, ""},
+	{match.SQLState(pgerrcode.LockNotAvailable, pgerrcode.QueryCanceled, pgerrcode.IOError), Retry, ""},
+	{match.SQLState(pgerrcode.AdminShutdown, pgerrcode.CrashShutdown, pgerrcode.CannotConnectNow), Retry, ""},
 	{awsiam.Rejected, Fatal, "the role needs GRANT rds_iam, and the IAM policy rds-db:connect for it. " +
 		"The server needs IAM authentication, and for replication the parameter rds.iam_auth_for_replication = 1"},
-	{match.SQLState("28"), Fatal, "check user, password, client certificate and pg_hba.conf; a replication connection matches lines of its database, not `replication`. " +
+	{match.SQLClass(pgerrcode.InvalidAuthorizationSpecification), Fatal, "check user, password, client certificate and pg_hba.conf; " +
+		"a replication connection matches lines of its database, not `replication`. " +
 		"If this server lacks the role, `walferry repair --admin-dsn postgres://ADMIN@HOST/` creates it"},
-	{match.SQLState("3D000"), mayPass, "the database of the DSN does not exist"},
-	{databaseRefuses("55000"), mayPass, "the database allows no connections: if that lasts, set its ALLOW_CONNECTIONS to true"},
-	{databaseRefuses("42501"), mayPass, "GRANT the role CONNECT on the database"},
-	{match.When(func(e *pgconn.PgError) bool { return e.Code == "42501" && e.Routine == "aclcheck_error" }), Fatal, "GRANT the role its right on the object that the message names"},
+	{match.SQLState(pgerrcode.InvalidCatalogName), mayPass, "the database of the DSN does not exist"},
+	{databaseRefuses(pgerrcode.ObjectNotInPrerequisiteState), mayPass, "the database allows no connections: if that lasts, set its ALLOW_CONNECTIONS to true"},
+	{databaseRefuses(pgerrcode.InsufficientPrivilege), mayPass, "GRANT the role CONNECT on the database"},
+	{match.When(func(e *pgconn.PgError) bool {
+		return e.Code == pgerrcode.InsufficientPrivilege && e.Routine == "aclcheck_error"
+	}), Fatal, "GRANT the role its right on the object that the message names"},
 	{match.PluginRefused, Fatal, hint.AllowPlugin},
-	{match.SQLState("42501"), Fatal, "the role needs LOGIN and REPLICATION: `walferry doctor` prints the statement for an administrator"},
+	{match.SQLState(pgerrcode.InsufficientPrivilege), Fatal, "the role needs LOGIN and REPLICATION: `walferry doctor` prints the statement for an administrator"},
 	{match.NameMissingInFunction, mayPass, hint.SetSearchPath},
-	{match.SQLState("42704"), Fatal, "slot or publication is missing, now or when this WAL was written. " + hint.ReplaceOlderSlot},
-	{match.SQLState("55000"), Fatal, "the server cannot stream from this slot: see its log"},
-	{match.SQLState("25006"), Fatal, "the database is read-only. To change it all the same, add options=-cdefault_transaction_read_only%3Doff to the URL of this connection"},
+	{match.SQLState(pgerrcode.UndefinedObject), Fatal, "slot or publication is missing, now or when this WAL was written. " + hint.ReplaceOlderSlot},
+	{match.SQLState(pgerrcode.ObjectNotInPrerequisiteState), Fatal, "the server cannot stream from this slot: see its log"},
+	{match.SQLState(pgerrcode.ReadOnlySQLTransaction), Fatal, "the database is read-only. To change it all the same, add options=-cdefault_transaction_read_only%3Doff to the URL of this connection"},
 	// The slot stays, because the file may come back with events that no row has.
 	{wal.IsRemoved, mayPass, "copy that file from the WAL archive or a standby server into pg_wal. If it is gone, stop all instances, " +
 		"and drop the slot with pg_drop_replication_slot. Then " + recoverLost},
-	{match.SQLState("22021"), Fatal, "the WAL holds bytes that are not valid in the database's encoding"},
+	{match.SQLState(pgerrcode.CharacterNotInRepertoire), Fatal, "the WAL holds bytes that are not valid in the database's encoding"},
 	// Neon's proxy gives this code to its own errors, also if it cannot reach the server for a moment.
-	{match.When(func(e *pgconn.ConnectError) bool { return match.SQLState("XX000")(e) }), Retry, ""},
+	{match.When(func(e *pgconn.ConnectError) bool { return match.SQLState(pgerrcode.InternalError)(e) }), Retry, ""},
 	{match.Of[*pgconn.PgError], mayPass, "unexpected SQLSTATE: see the server's log"},
 
 	// What any client of a broker may get.
@@ -252,7 +257,7 @@ var (
 	beforeBegin = match.When(func(e *replication.ServerError) bool { return e.Change != 0 && replication.CannotSend(e) })
 	// noWalsender goes by the name of the setting, which is not translated. Code and function are the same as for max_connections.
 	noWalsender = match.When(func(e *pgconn.PgError) bool {
-		return e.Code == "53300" && strings.Contains(e.Message, "max_wal_senders")
+		return e.Code == pgerrcode.TooManyConnections && strings.Contains(e.Message, "max_wal_senders")
 	})
 )
 
@@ -269,7 +274,7 @@ func databaseRefuses(code string) match.Matcher {
 
 // badSecret matches a password or certificate that was rejected, or cannot be read.
 func badSecret(err error) bool {
-	return match.Of[*config.SecretsError](err) || match.SQLState("28")(err) || match.TLSAlert(err) || badCertificate(err) ||
+	return match.Of[*config.SecretsError](err) || match.SQLClass(pgerrcode.InvalidAuthorizationSpecification)(err) || match.TLSAlert(err) || badCertificate(err) ||
 		wiring.IsBadLogin(err)
 }
 

@@ -6,16 +6,17 @@ import (
 	"fmt"
 	"os"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 )
 
 // Message is one message from the walsender. It and its Data are valid only until the next Stream.Receive.
@@ -111,7 +112,7 @@ func (s *Stream) control(kind byte, body []byte) error {
 		}
 		// Postgres 18 only warns when it skips a missing publication, although events are lost (pgoutput.c, LoadPublications). Other warnings share
 		// the SQLSTATE and the message may be localized, so match on the source file too.
-		if m.Code == "55000" && m.File == "pgoutput.c" {
+		if m.Code == pgerrcode.ObjectNotInPrerequisiteState && m.File == "pgoutput.c" {
 			return hint.OlderSlot("the server skips the publication, because it did not exist when this WAL was written")
 		}
 		return nil
@@ -179,12 +180,12 @@ func failedChange(where, slot string) event.LSN {
 // CannotSend reports whether the server failed because of the data it has to send, in which case a retry fails too. The causes are a character
 // without a UTF-8 equivalent, an oversized value, or corrupt data.
 func CannotSend(err error) bool {
-	return slices.ContainsFunc([]string{"22", "54", "XX"}, func(class string) bool { return strings.HasPrefix(sqlState(err), class) })
+	return match.SQLClass(pgerrcode.DataException, pgerrcode.ProgramLimitExceeded, pgerrcode.InternalError)(err)
 }
 
 // Redact removes message, detail and context from a data exception (SQLSTATE class 22), because they may quote user data.
 func Redact(err *pgconn.PgError) *pgconn.PgError {
-	if strings.HasPrefix(err.Code, "22") {
+	if match.SQLClass(pgerrcode.DataException)(err) {
 		err.Message, err.Detail, err.Where = "data exception, its text is withheld because it may quote data", "", ""
 	}
 	return err

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -341,7 +342,7 @@ func unlogged(t Table, format string, args ...any) error {
 }
 
 // LockNotAvailable is the SQLSTATE of a statement that exceeded lock_timeout.
-const LockNotAvailable = "55P03"
+const LockNotAvailable = pgerrcode.LockNotAvailable
 
 // LockedError returns an error saying that a table cannot be read because it or one of its partitions is locked. The error lists the PIDs that hold
 // or await the exclusive lock, since both block readers.

@@ -3,6 +3,7 @@ package replication
 import (
 	"context"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -27,7 +28,7 @@ func walLevelError(ctx context.Context, conn *pgx.Conn, walLevel string) error {
 
 // blameWALLevel returns the error for a wrong wal_level instead of err, if that is its cause. Aurora then refuses pg_current_wal_lsn().
 func blameWALLevel(ctx context.Context, conn *pgx.Conn, err error) error {
-	if sqlState(err) != "55000" { // object_not_in_prerequisite_state
+	if sqlState(err) != pgerrcode.ObjectNotInPrerequisiteState {
 		return err
 	}
 	var walLevel string
@@ -40,7 +41,7 @@ func blameWALLevel(ctx context.Context, conn *pgx.Conn, err error) error {
 // nameGrants adds the missing GRANT statements to err, if it is a lack of rights. Postgres gives these rights to everybody, unless
 // somebody revokes them.
 func nameGrants(ctx context.Context, conn *pgx.Conn, err error) error {
-	if sqlState(err) != "42501" { // insufficient_privilege
+	if sqlState(err) != pgerrcode.InsufficientPrivilege {
 		return err
 	}
 	var grants string

@@ -10,12 +10,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/keepalive"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pghosts"
 )
 
@@ -195,7 +197,7 @@ func connectWalsender(ctx context.Context, cfg *pgx.ConnConfig, application stri
 
 func readTimelines(ctx context.Context, conn *pgconn.PgConn, server Server) (Timelines, error) {
 	id, err := pglogrepl.IdentifySystem(ctx, conn)
-	if sqlState(err) == "42601" { // syntax_error
+	if sqlState(err) == pgerrcode.SyntaxError {
 		return nil, hint.Errorf(connectDirectly, "a pooler or proxy has made the replication connection an ordinary one")
 	}
 	if err != nil {
@@ -220,8 +222,8 @@ func readTimelines(ctx context.Context, conn *pgconn.PgConn, server Server) (Tim
 // withheld reports whether the server will not answer TIMELINE_HISTORY at another attempt either: it forbids the command, does not support
 // it, or lacks the file.
 func withheld(err error) bool {
-	code := sqlState(err)
-	return strings.HasPrefix(code, "42") || code == "0A000" || code == "58P01" || code == "XX000"
+	return match.SQLClass(pgerrcode.SyntaxErrorOrAccessRuleViolation)(err) ||
+		match.SQLState(pgerrcode.FeatureNotSupported, pgerrcode.UndefinedFile, pgerrcode.InternalError)(err)
 }
 
 // ReadTimelines reads the timeline history over a new replication connection. It fails with ErrOtherServer unless it reaches the given server.

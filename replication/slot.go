@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -233,7 +234,7 @@ func checkFree(ctx context.Context, conn *pgx.Conn, slot string) error {
 	if err != nil || pid == "" {
 		return err
 	}
-	return &pgconn.PgError{Severity: "ERROR", Code: "55006", Message: fmt.Sprintf("replication slot %q is active for PID %s", slot, pid)}
+	return &pgconn.PgError{Severity: "ERROR", Code: pgerrcode.ObjectInUse, Message: fmt.Sprintf("replication slot %q is active for PID %s", slot, pid)}
 }
 
 // poll calls done four times a second until it returns true or ctx ends.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -87,9 +88,8 @@ func (s *SlotCreator) Copy(ctx context.Context, from, slot string) error {
 	if _, err := s.conn.Exec(ctx, fmt.Sprintf(copySQL, QuoteLiteral(from), QuoteLiteral(slot), false)).ReadAll(); err != nil {
 		return fmt.Errorf("create slot %q as a copy of %q: %w", slot, from, err)
 	}
-	const undefinedObject = "42704"
 	err := s.SetFailover(ctx, slot)
-	if sqlState(err) == undefinedObject { // as if the slot were dropped a moment later: its next reader reports that
+	if sqlState(err) == pgerrcode.UndefinedObject { // as if the slot were dropped a moment later: its next reader reports that
 		return nil
 	}
 	return err
@@ -117,13 +117,13 @@ func (s *Stream) copySlot(ctx context.Context) error {
 	defer cancel()
 	poll(waiting, func() bool { // retry while the name is taken: a killed process's temporary slot exists until the server notices
 		results, err = s.conn.Exec(ctx, fmt.Sprintf(copySQL, QuoteLiteral(slot), QuoteLiteral(name), true)).ReadAll()
-		return sqlState(err) != "42710"
+		return sqlState(err) != pgerrcode.DuplicateObject
 	})
 	switch {
-	case sqlState(err) == "42710":
+	case sqlState(err) == pgerrcode.DuplicateObject:
 		return hint.Errorf("end it, or wait until the server notices that it is gone, which takes wal_sender_timeout: SELECT pid FROM pg_catalog.pg_stat_replication",
 			"another process holds the copy %q of slot %q", name, slot)
-	case sqlState(err) == "53400":
+	case sqlState(err) == pgerrcode.ConfigurationLimitExceeded:
 		return hint.Errorf("raise max_replication_slots and restart Postgres, or drop a slot that nobody needs",
 			"there is no room for a copy of slot %q: all replication slots are in use", slot)
 	case err == nil:

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -168,7 +169,7 @@ func (w *Watch) reconnect(ctx context.Context) (err error) {
 		w.Checked(err)
 		// 57P03 is cannot_connect_now. ErrInRecovery and ErrOtherServer mean that we reached another host of the DSN, so our server is gone. Other
 		// errors, such as too many connections, do not indicate a shutdown.
-		down := sqlState(err) == "57P03" || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, ErrInRecovery) || errors.Is(err, ErrOtherServer)
+		down := sqlState(err) == pgerrcode.CannotConnectNow || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, ErrInRecovery) || errors.Is(err, ErrOtherServer)
 		if down && time.Since(lost) >= w.Grace {
 			err = fmt.Errorf("slot %q: %w", w.Stream.cfg.Slot, ErrServerShutdown)
 			return true

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/spf13/cobra"
@@ -57,7 +58,7 @@ func produce(ctx context.Context, dsn string, rate float64) error {
 		},
 	}
 	_, err = load.Run(ctx)
-	if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == "42P01" {
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == pgerrcode.UndefinedTable {
 		err = fmt.Errorf("%w: run `walferry init` first", err)
 	}
 	return stopped(ctx, err)

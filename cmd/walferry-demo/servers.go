@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -177,7 +178,7 @@ func (p *place) dropProgress(ctx context.Context, conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name::text IN ($1, $1 || '_retain')`, p.slot)
 		inUse := false
 		if e, ok := errors.AsType[*pgconn.PgError](err); ok {
-			inUse = e.Code == "55006"
+			inUse = e.Code == pgerrcode.ObjectInUse
 		}
 		if !inUse {
 			return err

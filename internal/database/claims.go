@@ -4,13 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
@@ -59,9 +60,9 @@ func (c *claims) gone(ctx context.Context, ev *decode.Event) (gone bool, err err
 func (c *claims) explain(t replication.Table, id string, err error) (gone bool, _ error) {
 	switch e, ok := errors.AsType[*pgconn.PgError](err); {
 	case !ok:
-	case e.Code == "42P01", strings.HasPrefix(e.Code, "22"): // there is no such table, or its id has another type now
+	case e.Code == pgerrcode.UndefinedTable, match.SQLClass(pgerrcode.DataException)(e): // there is no such table, or its id has another type now
 		return true, nil
-	case e.Code == "42501":
+	case e.Code == pgerrcode.InsufficientPrivilege:
 		if !c.said {
 			c.o.Log.Warn().Stringer("table", t).Str("hint", fmt.Sprintf("GRANT SELECT (%s) ON %s TO %s", id, t, replication.QuoteIdentifier(c.conn.Config().User))).
 				Msg("a claim check is published although walferry may not look whether its row still exists")

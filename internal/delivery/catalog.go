@@ -7,12 +7,12 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/prepared"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/replication"
 )
 
 // This file reads the parts of the outbox tables from the catalog. parts.go compares them with the stored ones.
@@ -195,7 +195,7 @@ func omitEmptyParts(ctx context.Context, conn *pgx.Conn, changed map[uint32]diff
 	err := conn.QueryRow(ctx, `/* walferry:empty */ select array(select oid from unnest($1::oid[]) as oid where pg_relation_size(oid) = 0
 			and (current_setting('server_version_num')::int >= 150000 or pg_stat_get_tuples_inserted(oid) = 0))`,
 		slices.Collect(maps.Keys(changed))).Scan(&empty)
-	if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == replication.LockNotAvailable {
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == pgerrcode.LockNotAvailable {
 		return nil
 	}
 	for _, oid := range empty {

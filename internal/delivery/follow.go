@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -40,7 +41,7 @@ func (s *Streak) Follow(ctx context.Context, db database.DB, p *replication.Publ
 		if err == nil {
 			err = s.openRanges(ctx, conn, oids, "sum(pg_relation_size(relid)) = 0 is true")
 		}
-		if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == replication.LockNotAvailable {
+		if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == pgerrcode.LockNotAvailable {
 			err = s.openRanges(ctx, conn, oids, "false") // the size of a locked table cannot be read
 		}
 		if err != nil {

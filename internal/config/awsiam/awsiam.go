@@ -21,9 +21,11 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials/processcreds"
 	"github.com/aws/aws-sdk-go-v2/credentials/stscreds"
 	"github.com/aws/aws-sdk-go-v2/feature/rds/auth"
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 )
 
 const (
@@ -156,6 +158,6 @@ func regionOf(host string) string {
 // Rejected reports whether Postgres has refused a login with a token of RDS.
 func Rejected(err error) bool {
 	attempt, connecting := errors.AsType[*pgconn.ConnectError](err)
-	answer, answered := errors.AsType[*pgconn.PgError](err)
-	return connecting && answered && strings.HasPrefix(answer.Code, "28") && attempt.Config != nil && strings.Contains(attempt.Config.Password, "X-Amz-Signature=")
+	refused := match.SQLClass(pgerrcode.InvalidAuthorizationSpecification)(err)
+	return connecting && refused && attempt.Config != nil && strings.Contains(attempt.Config.Password, "X-Amz-Signature=")
 }

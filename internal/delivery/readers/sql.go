@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
@@ -197,7 +198,7 @@ func Withdraw(ctx context.Context, conn *pgx.Conn, db *config.Database) error {
 }
 
 // LacksRight reports whether Postgres has refused a statement for a missing privilege.
-func LacksRight(err error) bool { return match.SQLState("42501")(err) }
+func LacksRight(err error) bool { return match.SQLState(pgerrcode.InsufficientPrivilege)(err) }
 
 // Removed counts what walferry has removed from a table, or has tried to.
 type Removed struct {

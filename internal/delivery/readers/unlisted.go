@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/match"
@@ -118,4 +119,6 @@ func mayReadPolling(ctx context.Context, conn *pgx.Conn, relation string) (may b
 }
 
 // isMissingOrForbidden reports whether a query has failed because its table does not exist, or may not be read.
-func isMissingOrForbidden(err error) bool { return match.SQLState("42P01", "42501")(err) }
+func isMissingOrForbidden(err error) bool {
+	return match.SQLState(pgerrcode.UndefinedTable, pgerrcode.InsufficientPrivilege)(err)
+}

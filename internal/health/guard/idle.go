@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/replication"
@@ -34,9 +35,8 @@ func (w *Watcher) keepAlive(ctx context.Context, s *Sample) *Expiry {
 	if slot.Active {
 		return nil
 	}
-	const objectInUse = "55006"
 	e, ok := errors.AsType[*pgconn.PgError](w.peek(ctx, w.target.Slot))
-	if !ok || e.Code == objectInUse {
+	if !ok || e.Code == pgerrcode.ObjectInUse {
 		return nil
 	}
 	w.refused = true

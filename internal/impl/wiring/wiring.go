@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/broker"
@@ -107,10 +108,10 @@ func IsMissing(err error) bool {
 
 // LacksAccess reports whether Postgres has refused walferry's role, or a right of it.
 func LacksAccess(err error) bool {
-	const invalidAuthorization, insufficientPrivilege = "28", "42501"
 	explained := errors.Is(err, table.ErrForbidden) || match.Of[*replication.RightsError](err)
-	refused := match.SQLState(invalidAuthorization, insufficientPrivilege)(err) && !match.PluginRefused(err)
-	return explained || refused
+	refusedLogin := match.SQLClass(pgerrcode.InvalidAuthorizationSpecification)(err)
+	refusedRight := match.SQLState(pgerrcode.InsufficientPrivilege)(err) && !match.PluginRefused(err)
+	return explained || refusedLogin || refusedRight
 }
 
 // TraitsOf returns the traits of the source of an entry that is not opened.

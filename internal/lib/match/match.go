@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
@@ -40,23 +41,36 @@ func TLSAlert(err error) bool {
 	return ok && e.Op == "remote error"
 }
 
-// SQLState matches SQLSTATEs (Postgres' errcodes.txt) by the whole code or by its first characters.
-func SQLState(prefixes ...string) Matcher {
+// TransactionTimeout is the SQLSTATE of Postgres 17 that package pgerrcode lacks.
+const TransactionTimeout = "25P04"
+
+// SQLState matches an error of Postgres that has one of the codes.
+func SQLState(codes ...string) Matcher {
+	return When(func(e *pgconn.PgError) bool { return slices.Contains(codes, e.Code) })
+}
+
+// SQLClass matches an error of Postgres that is in the class of one of the codes.
+// Unlike the functions of pgerrcode, it also matches the codes of providers and of later versions.
+func SQLClass(codes ...string) Matcher {
+	const classLength = 2
 	return When(func(e *pgconn.PgError) bool {
-		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(e.Code, prefix) })
+		return slices.ContainsFunc(codes, func(code string) bool { return strings.HasPrefix(e.Code, code[:classLength]) })
 	})
 }
+
+// InternalError matches the class XX. Postgres gives it to damaged data, but also to each error without a code of its own.
+func InternalError(err error) bool { return SQLClass(pgerrcode.InternalError)(err) }
 
 // ReadWriteRefused matches the error with which a standby of Postgres answers the access mode READ WRITE.
 func ReadWriteRefused(err error) bool {
 	e, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && e.Code == "0A000" && e.Routine == "call_bool_check_hook"
+	return ok && e.Code == pgerrcode.FeatureNotSupported && e.Routine == "call_bool_check_hook"
 }
 
 // PluginRefused matches the error for an output plugin that the setting output_plugin_libraries lacks. Its SQLSTATE is that of a missing right.
 func PluginRefused(err error) bool {
 	e, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && e.Code == "42501" && e.Routine == "StartupDecodingContext"
+	return ok && e.Code == pgerrcode.InsufficientPrivilege && e.Routine == "StartupDecodingContext"
 }
 
 // NameMissingInFunction matches the error for a function, operator, table or type that the body of a function names, and that is not in the search path.
@@ -67,5 +81,5 @@ func NameMissingInFunction(err error) bool {
 	}
 	innermost, _, _ := strings.Cut(e.Where, "\n")
 	isInDOBlock := strings.Contains(innermost, "inline_code_block") // walferry's own SQL has those
-	return !isInDOBlock && SQLState("42883", "42P01", "42704")(e)
+	return !isInDOBlock && SQLState(pgerrcode.UndefinedFunction, pgerrcode.UndefinedTable, pgerrcode.UndefinedObject)(e)
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
@@ -14,11 +15,11 @@ func AdviseLogin(err error, general string) string {
 	if !connecting || !refused || attempt.Config == nil {
 		return general
 	}
-	rejectedByHBA := refusal.Code == "28000" && refusal.Routine == "ClientAuthentication"
+	rejectedByHBA := refusal.Code == pgerrcode.InvalidAuthorizationSpecification && refusal.Routine == "ClientAuthentication"
 	switch {
 	case rejectedByHBA && omitsTLS(attempt.Config):
 		return "if the server requires TLS, set sslmode=require or verify-full in the DSN. Otherwise " + general
-	case refusal.Code == "28P01" && attempt.Config.Password == "":
+	case refusal.Code == pgerrcode.InvalidPassword && attempt.Config.Password == "":
 		return "the server asks for a password: put it into the DSN, or into the key password. Also " + general
 	}
 	return general

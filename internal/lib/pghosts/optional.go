@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/match"
@@ -53,7 +54,7 @@ func Optional(ctx context.Context, cfg *pgx.ConnConfig, use func(context.Context
 
 // MakingRoom calls connect. If Postgres has too many connections, it ends the optional ones, and calls connect again.
 func MakingRoom[C any](ctx context.Context, cfg *pgx.ConnConfig, connect func() (C, error)) (C, error) {
-	tooMany := match.SQLState("53300")
+	tooMany := match.SQLState(pgerrcode.TooManyConnections)
 	conn, err := connect()
 	all, shared := ctx.Value(contextKey{}).(*sync.Map)
 	if !shared || !tooMany(err) {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/rs/zerolog"
@@ -96,7 +97,7 @@ func (p *postgres) checkSource(ctx context.Context, timeout time.Duration) {
 	}
 	if err != nil {
 		p.Fail("connection", "walferry cannot read events without a connection", err, "start the server, or correct the address in dsn")
-		if tooManyConnections := match.SQLState("53300"); tooManyConnections(err) {
+		if tooManyConnections := match.SQLState(pgerrcode.TooManyConnections); tooManyConnections(err) {
 			p.ReplaceCure("close other connections, or raise the limit that the message names (docs/guides/providers.md#connections)")
 		}
 		if line := missingHBA(err, p.Config); line != "" {
@@ -213,7 +214,7 @@ var rejected = regexp.MustCompile(`"([0-9a-fA-F.:]+)"`)
 // missingHBA returns the pg_hba.conf line that would allow the rejected connection. If err has another cause, it returns "".
 func missingHBA(err error, cfg *pgx.ConnConfig) string {
 	refused, ok := errors.AsType[*pgconn.PgError](err)
-	if !ok || refused.Code != "28000" || refused.Routine != "ClientAuthentication" {
+	if !ok || refused.Code != pgerrcode.InvalidAuthorizationSpecification || refused.Routine != "ClientAuthentication" {
 		return ""
 	}
 	host := rejected.FindStringSubmatch(refused.Message)

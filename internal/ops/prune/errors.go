@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
@@ -26,11 +27,11 @@ func (t *pruner) explain(ctx context.Context, err error) error {
 	switch code := refused.Code; {
 	case match.NameMissingInFunction(err):
 		next = hint.SetSearchPath
-	case code == "42501": // insufficient privilege
+	case code == pgerrcode.InsufficientPrivilege:
 		next = t.missingRight(ctx)
-	case code == "42703", code == "42883": // undefined column or operator
+	case code == pgerrcode.UndefinedColumn, code == pgerrcode.UndefinedFunction:
 		next = "outbox.time_column must name a column of type timestamptz, timestamp or date"
-	case code == replication.LockNotAvailable:
+	case code == pgerrcode.LockNotAvailable:
 		next = "another transaction has held a lock for 10 s: run `walferry prune` again later"
 		if t.background {
 			next = "walferry has given way to another transaction, and tries again later"

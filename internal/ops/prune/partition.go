@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/delivery"
@@ -11,7 +12,6 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/proof/audit"
-	"github.com/walferry/walferry/replication"
 )
 
 // These are the reasons why an expired partition is not dropped.
@@ -27,7 +27,7 @@ func (t *pruner) pruneLeaf(ctx context.Context, l leaf) error {
 		return t.deleteRows(ctx, l)
 	}
 	err := t.removePartition(ctx, l)
-	isBusy := errors.Is(err, errAwaited) || match.SQLState(replication.LockNotAvailable)(err)
+	isBusy := errors.Is(err, errAwaited) || match.SQLState(pgerrcode.LockNotAvailable)(err)
 	switch {
 	case err == nil:
 		t.dropped++

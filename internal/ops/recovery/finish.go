@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
@@ -109,7 +110,7 @@ func (r *recovery) persistSlot(ctx context.Context, d *deployment) error {
 		return err
 	}
 	err := d.creator.Persist(ctx, r.Database.Slot)
-	if duplicateObject := match.SQLState("42710"); duplicateObject(err) {
+	if duplicateObject := match.SQLState(pgerrcode.DuplicateObject); duplicateObject(err) {
 		return slotChanged("find out who created it, and try again", "slot %q was created again meanwhile", r.Database.Slot)
 	}
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
@@ -112,7 +113,7 @@ func (r *Retries) After(ctx context.Context, log zerolog.Logger, err error) (aga
 // isTemporary reports whether the cause of a failed recovery may end without a person.
 func isTemporary(class bridge.Class, err error) bool {
 	bridgeWouldRetry := class == bridge.Retry
-	poolerHasNoServer := match.SQLState("08P01")(err) // PgBouncer's answer while Postgres restarts
+	poolerHasNoServer := match.SQLState(pgerrcode.ProtocolViolation)(err) // PgBouncer's answer while Postgres restarts
 	return bridgeWouldRetry || poolerHasNoServer || metConcurrentChange(err)
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/bridge"
@@ -78,9 +79,8 @@ func Drop(ctx context.Context, db database.DB, tables bool, agree func([]string)
 
 // connectExisting is connect, with advice for a database that does not exist. Its stored values stay, because the DSN may be mistyped.
 func (d *dropping) connectExisting(ctx context.Context) error {
-	const invalidCatalogName = "3D000"
 	err := d.connect(ctx)
-	if !match.SQLState(invalidCatalogName)(err) {
+	if !match.SQLState(pgerrcode.InvalidCatalogName)(err) {
 		return err
 	}
 	advice := "correct the dsn if it is mistyped. If the database was dropped, remove its entry from the configuration"

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -122,7 +123,7 @@ func (s *setup) publish(ctx context.Context, sql string, tables []replication.Ta
 			return searchpath.Exec(ctx, s.owner, sql)
 		})
 		refused, ok := errors.AsType[*pgconn.PgError](err)
-		busy := ok && slices.Contains([]string{replication.LockNotAvailable, "40P01"}, refused.Code) // 40P01 is deadlock_detected
+		busy := ok && slices.Contains([]string{pgerrcode.LockNotAvailable, pgerrcode.DeadlockDetected}, refused.Code)
 		if !busy && ctx.Err() == nil {
 			return err
 		}

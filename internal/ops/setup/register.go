@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/jackc/pgerrcode"
+
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
@@ -22,7 +24,7 @@ func Register(ctx context.Context, db database.DB, subscribersReady bool, did fu
 	s := &target{DB: db, did: did}
 	defer s.close(ctx)
 	switch err := s.register(ctx, subscribersReady); {
-	case match.SQLState(insufficientPrivilege)(err):
+	case match.SQLState(pgerrcode.InsufficientPrivilege)(err):
 		did(fmt.Sprintf("note: %s: role %s may not write to schema walferry_readers (hint: %s)", readers.WhyRegister, s.ownerRole(), readers.HowToRegister))
 	case err != nil:
 		did(fmt.Sprintf("warning: %s: %v (hint: %s)", readers.WhyRegister, err, readers.HowToRegister))

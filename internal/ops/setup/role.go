@@ -12,9 +12,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
@@ -152,17 +154,14 @@ func (s *setup) mayRead(ctx context.Context, t replication.Table) (bool, error) 
 
 // cannotLogIn reports whether the server rejects the role or its password.
 func cannotLogIn(err error) bool {
-	refused, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && strings.HasPrefix(refused.Code, "28")
+	return match.SQLClass(pgerrcode.InvalidAuthorizationSpecification)(err)
 }
 
 // refusesHash reports whether an error of CREATE ROLE may be that of a check which needs the password itself.
 func refusesHash(e *pgconn.PgError) bool {
-	return e.Code == "XX000" || e.Code == "22023" || e.Code == "0A000" || e.Code == "P0001"
+	return match.SQLState(pgerrcode.InternalError, pgerrcode.InvalidParameterValue,
+		pgerrcode.FeatureNotSupported, pgerrcode.RaiseException)(e)
 }
-
-// insufficientPrivilege is the SQLSTATE for "permission denied".
-const insufficientPrivilege = "42501"
 
 // scramSHA256 returns the SCRAM-SHA-256 verifier that Postgres stores for a password. Sending the verifier keeps the password out of server logs.
 func scramSHA256(password string) string {

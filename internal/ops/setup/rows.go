@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/database"
@@ -102,7 +103,7 @@ func (s *setup) withRows(ctx context.Context, tables []replication.Table) (found
 				found = append(found, name+" has rows")
 			}
 		}
-		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == replication.LockNotAvailable {
+		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == pgerrcode.LockNotAvailable {
 			return nil, replication.LockedError(ctx, s.owner, name)
 		}
 		if err != nil {

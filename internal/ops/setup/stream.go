@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/replication"
@@ -20,7 +21,7 @@ func (s *setup) checkStream(ctx context.Context) error {
 	}
 	_, err = replication.ProbeStream(ctx, cfg, s.server)
 	// Creating the slot has a better hint for missing rights, and walsenders that are all in use may be free later.
-	if e, ok := errors.AsType[*pgconn.PgError](err); ok && (e.Code == insufficientPrivilege || e.Code == "53300") {
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok && (e.Code == pgerrcode.InsufficientPrivilege || e.Code == pgerrcode.TooManyConnections) {
 		return nil
 	}
 	return err

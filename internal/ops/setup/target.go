@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -128,7 +129,7 @@ func (s *target) owns(ctx context.Context, t replication.Table) (bool, error) {
 
 // explain attaches do, a hint for the user, to an insufficient_privilege error from Postgres. It returns other errors unchanged.
 func (s *target) explain(err error, do string) error {
-	if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != insufficientPrivilege || match.PluginRefused(err) {
+	if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != pgerrcode.InsufficientPrivilege || match.PluginRefused(err) {
 		return err
 	}
 	if s.Admin != nil {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -285,7 +286,7 @@ func (c *comparison) noteScanError(err error) error {
 		return err
 	case table.Rewritten(err):
 		c.Err = errChanged
-	case replication.CannotSend(err), refused.Code == "42501": // 42501: the role lacks a privilege
+	case replication.CannotSend(err), refused.Code == pgerrcode.InsufficientPrivilege:
 		c.Obstacle = &Obstacle{
 			Table:  c.String(),
 			Reason: "Postgres does not send all of its rows: " + replication.Redact(refused).Error(),

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -77,7 +78,7 @@ func lockSQL(o Options) string {
 }
 
 func explainLock(o Options, err error) error {
-	if !match.SQLState(replication.LockNotAvailable)(err) {
+	if !match.SQLState(pgerrcode.LockNotAvailable)(err) {
 		return fmt.Errorf("take the lock of the audit: %w", err)
 	}
 	return hint.Errorf("wait for it, or raise --timeout", "another command, such as `walferry prune`, has used the totals of the audit for %s", o.Timeout)

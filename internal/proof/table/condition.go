@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -35,7 +36,7 @@ func (s *Snapshot) CheckWhere(ctx context.Context, q Query) error {
 		if s.Err() != nil {
 			return s.Err()
 		}
-		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code != "42501" && refused.Code != replication.LockNotAvailable {
+		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code != pgerrcode.InsufficientPrivilege && refused.Code != pgerrcode.LockNotAvailable {
 			return hint.Errorf("write it as after WHERE, with the columns of the table, such as status = 'pending'. It applies to each outbox table",
 				"the condition does not fit table %s: %s", tableName(q.Table), replication.Redact(refused).Message)
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/decode"
@@ -67,7 +68,7 @@ func WithKey(ctx context.Context, s *Snapshot, q Query, key []byte) (Query, erro
 		case err == nil:
 			equalities = append(equalities, equality)
 		case strings.HasPrefix(code, dataException): // no row has this text
-		case code == "", code == "42501", code == replication.LockNotAvailable: // 42501: a privilege is missing
+		case code == "", code == pgerrcode.InsufficientPrivilege, code == pgerrcode.LockNotAvailable:
 			return q, s.failed(ctx, q, err)
 		default: // a type such as json cannot be compared with a literal, so only its text is
 			return q, nil

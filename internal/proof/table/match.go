@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 )
@@ -76,7 +77,7 @@ func (s *Snapshot) lock(ctx context.Context, q Query) (only bool, err error) {
 	if s.seen(ctx, q).Dropped(ctx, s.conn) {
 		return false, errSkipped
 	}
-	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == "42P01" { // undefined_table: it was renamed
+	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == pgerrcode.UndefinedTable { // it was renamed
 		return false, ErrRewritten
 	}
 	return false, err

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/decode"
@@ -216,23 +217,23 @@ func (s *Snapshot) failed(ctx context.Context, q Query, err error) error {
 		return nil
 	case Rewritten(err):
 		return RewrittenError(name)
-	case ok && pgErr.Code == "42501" && pgErr.Routine == "check_enable_rls":
+	case ok && pgErr.Code == pgerrcode.InsufficientPrivilege && pgErr.Routine == "check_enable_rls":
 		return &hint.Error{
 			Err:    ErrForbidden,
 			Reason: "row-level security would hide rows of table " + name + " from walferry's role",
 			Hint:   fmt.Sprintf("ALTER ROLE %s BYPASSRLS, or use a DSN whose role may see every row", replication.QuoteIdentifier(s.role())),
 		}
-	case ok && pgErr.Code == "42501":
+	case ok && pgErr.Code == pgerrcode.InsufficientPrivilege:
 		return &hint.Error{
 			Err:    ErrForbidden,
 			Reason: "walferry's role may not read table " + name,
 			Hint: fmt.Sprintf("GRANT SELECT ON %s TO %s, and USAGE on its schema: only what reads the table itself needs it",
 				name, replication.QuoteIdentifier(s.role())),
 		}
-	case ok && pgErr.Code == replication.LockNotAvailable:
+	case ok && pgErr.Code == pgerrcode.LockNotAvailable:
 		_, _ = s.conn.Exec(ctx, "rollback") // end the aborted transaction, so that LockedError can query who holds the lock
 		return replication.LockedError(ctx, s.conn, name)
-	case ok && pgErr.Code == "42703":
+	case ok && pgErr.Code == pgerrcode.UndefinedColumn:
 		return &hint.Error{
 			Reason: fmt.Sprintf("table %s has not all of the columns that outbox.columns and outbox.order_column name", name),
 			Hint:   "correct outbox.columns and outbox.order_column",

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize"
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -107,7 +108,7 @@ func (c *conn) bound(ctx context.Context) error {
 		_, err := c.Exec(ctx, fmt.Sprintf(`/* walferry:set */ set temp_file_limit = %d`, wanted>>10))
 		return err
 	})
-	if e, _ := errors.AsType[*pgconn.PgError](err); e == nil || e.Code != "42501" {
+	if e, _ := errors.AsType[*pgconn.PgError](err); e == nil || e.Code != pgerrcode.InsufficientPrivilege {
 		return err
 	}
 	cure := GrantSQL(c.role)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize"
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
@@ -139,7 +140,7 @@ func explain(err error, reader *conn) error {
 	switch {
 	case !ok:
 		return err
-	case e.Code == "53400":
+	case e.Code == pgerrcode.ConfigurationLimitExceeded:
 		return fmt.Errorf("the events of a range of WAL need more than temp_file_limit, which is %s", humanize.IBytes(uint64(reader.temp)))
 	}
 	return replication.Redact(e)

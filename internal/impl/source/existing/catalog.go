@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
@@ -60,9 +61,8 @@ func ReadCatalog(ctx context.Context, db database.DB, conn *pgx.Conn) (*Catalog,
 		seesPollers    bool
 	)
 	listIfAllowed := func(objects, sql string, into ...any) error {
-		const insufficientPrivilege = "42501"
 		err := conn.QueryRow(ctx, sql).Scan(into...)
-		if match.SQLState(insufficientPrivilege)(err) {
+		if match.SQLState(pgerrcode.InsufficientPrivilege)(err) {
 			c.Forbidden = append(c.Forbidden, objects)
 			return nil
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
@@ -29,7 +30,7 @@ func emptyPayloads(ctx context.Context, db database.DB, conn *pgx.Conn, values s
 		var found bool
 		err = searchpath.QueryRow(ctx, conn, fmt.Sprintf("/* walferry:payloads */ select exists (select from %s t where t.%s is null and t.%s is not null and (%s))",
 			quoted(change.Table), replication.QuoteIdentifier(change.Column), replication.QuoteIdentifier(change.Was), waits)).Scan(&found)
-		if renamedOrForbidden := match.SQLState("42"); err != nil && !renamedOrForbidden(err) {
+		if renamedOrForbidden := match.SQLClass(pgerrcode.SyntaxErrorOrAccessRuleViolation); err != nil && !renamedOrForbidden(err) {
 			return nil, fmt.Errorf("look for rows of table %s without a value in the new payload column: %w", change.Table, err)
 		}
 		if found {

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"reflect"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
@@ -99,7 +100,7 @@ func (d *Database) findRival(ctx context.Context, conn *pgx.Conn, t *Table) (nam
 // hasRow reports whether a row meets a condition of an earlier configuration. known is false if that does not fit the table or the role any more.
 func (t *Table) hasRow(ctx context.Context, conn *pgx.Conn, condition string) (has, known bool, err error) {
 	rows, err := t.query(ctx, conn, localZone+"set local lock_timeout = '10s';", "select exists (select from "+t.from()+" where "+condition+")")
-	if match.SQLState("42", "22")(err) {
+	if match.SQLClass(pgerrcode.SyntaxErrorOrAccessRuleViolation, pgerrcode.DataException)(err) {
 		return false, false, nil
 	}
 	return err == nil && isTrue(rows[0][0]), true, t.explain(conn, err)

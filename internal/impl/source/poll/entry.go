@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -96,11 +97,11 @@ func (e Entry) notSetUp() error {
 // explain turns an error of a statement about the schema walferry_poll into one for the user.
 func (e Entry) explain(conn *pgx.Conn, err error) error {
 	switch {
-	case match.SQLState("42P01", "3F000")(err):
+	case match.SQLState(pgerrcode.UndefinedTable, pgerrcode.InvalidSchemaName)(err):
 		return e.notSetUp()
-	case match.SQLState(insufficientPrivilege)(err):
+	case match.SQLState(pgerrcode.InsufficientPrivilege)(err):
 		return &hint.Error{Err: err, Reason: "the progress of polling cannot be used: " + err.Error(), Hint: GrantSQL(conn.Config().User)}
-	case match.SQLState("25006", "0A000")(err): // read-only; a standby has no unlogged tables
+	case match.SQLState(pgerrcode.ReadOnlySQLTransaction, pgerrcode.FeatureNotSupported)(err): // read-only; a standby has no unlogged tables
 		return fmt.Errorf("%w: %s", replication.ErrInRecovery, err.Error())
 	case match.SQLState(lostState)(err):
 		return ErrLost

@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"strings"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/decode"
@@ -89,7 +90,7 @@ func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, s selection) (g
 		return fetched{}, table.ErrRewritten
 	case err == nil:
 		got.more = sent == c.limit || sent > len(b.rows)
-	case guard == nil && match.SQLState("22012")(err):
+	case guard == nil && match.SQLState(pgerrcode.DivisionByZero)(err):
 		return fetched{}, ErrLost
 	case guard == nil || !replication.CannotSend(err):
 		return fetched{}, err

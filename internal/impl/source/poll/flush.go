@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/event"
@@ -77,6 +78,6 @@ func (r *reader) flushedByOthers(ctx context.Context) (bool, error) {
 
 // isRefusal reports whether an error says that the server forbids, lacks or does not support a function, as some providers do.
 func isRefusal(err error) bool {
-	const undefinedFunction, featureNotSupported, notInPrerequisiteState = "42883", "0A000", "55000"
-	return match.SQLState(insufficientPrivilege, undefinedFunction, featureNotSupported, notInPrerequisiteState)(err)
+	return match.SQLState(pgerrcode.InsufficientPrivilege, pgerrcode.UndefinedFunction,
+		pgerrcode.FeatureNotSupported, pgerrcode.ObjectNotInPrerequisiteState)(err)
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -108,7 +109,7 @@ func (t *Table) Inspect(ctx context.Context, conn *pgx.Conn) error {
 	}
 	rows, err := t.query(ctx, conn, "set local lock_timeout = '10s';", sql)
 	t.future = err == nil && isTrue(rows[0][0])
-	if match.SQLState("22P02", "22001", "22003")(err) {
+	if match.SQLState(pgerrcode.InvalidTextRepresentation, pgerrcode.StringDataRightTruncationDataException, pgerrcode.NumericValueOutOfRange)(err) {
 		return hint.Errorf("correct progress.pending and progress.sent", "column %s of table %s has type %s: %v",
 			t.Progress.Column, t.SQLName(), t.Columns[t.Progress.Column].Type, err)
 	}
@@ -228,18 +229,21 @@ func (t *Table) explain(conn *pgx.Conn, err error) error {
 	case !ok:
 	case table.Rewritten(err):
 		return fmt.Errorf("%w: %s", ErrChanged, e.Message)
-	case e.Code == lostState, e.Code == "0A000" && e.Routine == "get_relation_info", e.Code == "25006": // the server is a standby now
+	case e.Code == lostState:
 		return ErrLost
-	case e.Code == insufficientPrivilege && e.Routine == "check_enable_rls":
+	case e.Code == pgerrcode.FeatureNotSupported && e.Routine == "get_relation_info",
+		e.Code == pgerrcode.ReadOnlySQLTransaction: // the server is a standby now
+		return ErrLost
+	case e.Code == pgerrcode.InsufficientPrivilege && e.Routine == "check_enable_rls":
 		return &hint.Error{
 			Err: table.ErrForbidden, Reason: "row-level security would hide rows of table " + t.SQLName() + " from walferry's role",
 			Hint: "ALTER ROLE " + replication.QuoteIdentifier(role) + " BYPASSRLS, or use a DSN whose role may see every row",
 		}
-	case e.Code == insufficientPrivilege:
+	case e.Code == pgerrcode.InsufficientPrivilege:
 		return &hint.Error{Err: table.ErrForbidden, Reason: "walferry's role may not poll table " + t.SQLName() + ": " + e.Message, Hint: t.DDL().GrantSQL(role)}
-	case e.Code == "42P01", e.Code == "42703":
+	case e.Code == pgerrcode.UndefinedTable, e.Code == pgerrcode.UndefinedColumn:
 		return fmt.Errorf("%w: %s", ErrChanged, e.Message)
-	case t.Progress.Where != "" && (strings.HasPrefix(e.Code, "21") || strings.HasPrefix(e.Code, "22") || strings.HasPrefix(e.Code, "P0")):
+	case t.Progress.Where != "" && match.SQLClass(pgerrcode.CardinalityViolation, pgerrcode.DataException, pgerrcode.PLpgSQLError)(e):
 		return t.badWhere(e)
 	default:
 		err = replication.Redact(e)

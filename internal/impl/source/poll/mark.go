@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -161,7 +162,7 @@ func (k *keeper) markFailed(ctx context.Context, table int, cause error) error {
 	if _, err := k.write(ctx, ""); err != nil {
 		return t.explain(k.conn, err)
 	}
-	if e, ok := errors.AsType[*pgconn.PgError](cause); !ok || !passes(e.Code) || isRaised(e) {
+	if e, ok := errors.AsType[*pgconn.PgError](cause); !ok || !passes(e) || isRaised(e) {
 		k.Failures[t.Name()]++
 		if k.Failures[t.Name()] >= markAttempts {
 			return k.giveUp(ctx, t, cause)
@@ -184,11 +185,11 @@ func (m marker) describeFailure(cause error) string {
 		return text + " cannot be marked: " + cause.Error()
 	case e.Code == noEffectState:
 		return text + " are still pending after they were marked"
-	case e.Code == replication.LockNotAvailable && !isRaised(e):
+	case e.Code == pgerrcode.LockNotAvailable && !isRaised(e):
 		return text + " cannot be marked: another transaction holds a lock that the mark needs"
 	case e.ConstraintName != "":
 		return fmt.Sprintf("%s cannot be marked (SQLSTATE %s): constraint %q refuses it", text, e.Code, e.ConstraintName)
-	case !isRaised(e) && (e.Code == "0A000" || strings.HasPrefix(e.Code, "42") && e.Code != "42601"):
+	case !isRaised(e) && (e.Code == pgerrcode.FeatureNotSupported || match.SQLClass(pgerrcode.SyntaxErrorOrAccessRuleViolation)(e) && e.Code != pgerrcode.SyntaxError):
 		return fmt.Sprintf("%s cannot be marked (SQLSTATE %s): %s", text, e.Code, e.Message)
 	}
 	return fmt.Sprintf("%s cannot be marked (SQLSTATE %s): the server's log says why", text, e.Code)

@@ -27,6 +27,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -142,6 +143,4 @@ var literal = replication.QuoteLiteral
 
 func isTrue(value []byte) bool { return string(value) == "t" }
 
-const insufficientPrivilege = "42501"
-
-var isLocked = match.SQLState(replication.LockNotAvailable)
+var isLocked = match.SQLState(pgerrcode.LockNotAvailable)

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -262,7 +263,7 @@ func (l *Lease) restamp(ctx context.Context, conn *pgx.Conn, t *Table) error {
 		l.update(fmt.Sprintf("progress = progress || pg_catalog.jsonb_build_object(%s, "+
 			"pg_catalog.jsonb_build_object('system_id', %s, 'oid', %d, 'done', %s, 'skipped', %d, 'high', %s))",
 			literal(t.Name()), literal(t.SystemID), t.OID, before, p.Skipped, fmt.Sprintf("least(%d, (select max(%s) from %s))", p.High, column(t.order()), t.from()))))
-	if match.SQLState(insufficientPrivilege)(err) {
+	if match.SQLState(pgerrcode.InsufficientPrivilege)(err) {
 		return hint.Errorf("let the table's owner grant UPDATE to walferry's role, or repeat the command with --admin-dsn",
 			"the role may not update table %s, whose rows need this cluster's transaction IDs", t.SQLName())
 	}

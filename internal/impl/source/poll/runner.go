@@ -9,6 +9,7 @@ import (
 	"os"
 	"sync/atomic"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/event"
@@ -39,7 +40,7 @@ func NewRunner(out *outlet.Outlet) *Runner {
 // Run implements outlet.Runner.
 func (r *Runner) Run(stop context.Context) (published bool, err error) {
 	published, err = r.session(stop)
-	if match.SQLState("08P01")(err) { // PgBouncer's code for all of its errors, such as a lost server
+	if match.SQLState(pgerrcode.ProtocolViolation)(err) { // PgBouncer's code for all of its errors, such as a lost server
 		err = source.Restart(err)
 	}
 	return published, err

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/delivery/readers"
@@ -116,7 +117,7 @@ func (k *keeper) watchRemovals(ctx context.Context, i int) {
 	p := k.lease.Places[t.Name()]
 	was := p.Removals
 	now, err := t.readRemovals(ctx, k.conn, k.db.Entry.Name, was != nil)
-	if err != nil && !match.SQLState("42P01", "3F000")(err) { // without the table of readers, nobody is registered
+	if err != nil && !match.SQLState(pgerrcode.UndefinedTable, pgerrcode.InvalidSchemaName)(err) { // without the table of readers, nobody is registered
 		return
 	}
 	p.Removals = now

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
@@ -64,7 +64,7 @@ func (t *Table) checkWhere(ctx context.Context, conn *pgx.Conn) error {
 		batch.ExecParams(sql, nil, nil, nil, nil)
 	}
 	_, err := conn.PgConn().ExecBatch(ctx, &batch).ReadAll()
-	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && !passes(refused.Code) {
+	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && !passes(refused) {
 		return t.badWhere(refused)
 	}
 	return t.explainRead(ctx, conn, err)
@@ -78,10 +78,12 @@ func (t *Table) badWhere(refused *pgconn.PgError) error {
 		"progress.where does not fit table %s: %s (SQLSTATE %s)", t.SQLName(), refused.Message, refused.Code)
 }
 
-// passes reports whether an SQLSTATE is about the state of the server or the connection, so that the same statement may succeed later.
-func passes(state string) bool {
-	classes := []string{"08", "25P03", "25P04", "40", "53", replication.LockNotAvailable, "57", "58"}
-	return state != "08P01" && slices.ContainsFunc(classes, func(class string) bool { return strings.HasPrefix(state, class) })
+// passes reports whether an error is about the state of the server or the connection, so that the same statement may succeed later.
+func passes(e *pgconn.PgError) bool {
+	inClass := match.SQLClass(pgerrcode.ConnectionException, pgerrcode.TransactionRollback, pgerrcode.InsufficientResources,
+		pgerrcode.OperatorIntervention, pgerrcode.SystemError)
+	timedOut := match.SQLState(pgerrcode.IdleInTransactionSessionTimeout, match.TransactionTimeout, pgerrcode.LockNotAvailable)
+	return e.Code != pgerrcode.ProtocolViolation && (inClass(e) || timedOut(e))
 }
 
 // HeldBack counts the rows that progress.where holds back now.

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
@@ -114,7 +115,7 @@ func wasWritten(ctx context.Context, conn *pgx.Conn, t replication.Table) (writt
 	err = conn.QueryRow(ctx, `/* walferry:written */ with recursive tree(relid) as (select c.oid from pg_catalog.pg_class c where `+table.Named("$1", "$2")+`
 			union select i.inhrelid from pg_catalog.pg_inherits i join tree on i.inhparent = tree.relid)
 		select sum(pg_relation_size(relid) + pg_stat_get_tuples_inserted(relid)) > 0 is true from tree`, t.Schema, t.Name).Scan(&written)
-	if match.SQLState(replication.LockNotAvailable)(err) {
+	if match.SQLState(pgerrcode.LockNotAvailable)(err) {
 		return true, nil // another transaction has locked the table, so assume that it was written to
 	}
 	if err != nil {

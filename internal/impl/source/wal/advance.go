@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -21,7 +22,7 @@ func FreeBefore(ctx context.Context, conn *pgx.Conn, server *replication.Server,
 	if !catchup.AdvancesSafely(server) {
 		err := twice(func() error { return discard(ctx, conn, slot, publication, to) })
 		e, refused := errors.AsType[*pgconn.PgError](err)
-		if !refused || e.Code == objectInUse {
+		if !refused || e.Code == pgerrcode.ObjectInUse {
 			return err
 		}
 		// A slot that stayed before this WAL would fill the disk.
@@ -56,8 +57,6 @@ func twice(advance func() error) error {
 	}
 	return advance()
 }
-
-const objectInUse = "55006"
 
 // discardRows limits the result of one call, which Postgres stores in a temporary file. A transaction is never split.
 const discardRows = 100_000

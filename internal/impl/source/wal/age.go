@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -23,8 +24,7 @@ var ErrUnchecked = errors.New("it is not known whether the slot is older than it
 
 // IsOlderSlot reports whether a session has ended at a change from before its publication existed.
 func IsOlderSlot(err error) bool {
-	const undefinedObject = "42704"
-	return errors.Is(err, hint.ErrOlderSlot) || match.SQLState(undefinedObject)(err)
+	return errors.Is(err, hint.ErrOlderSlot) || match.SQLState(pgerrcode.UndefinedObject)(err)
 }
 
 // doubtSQL asks whether a slot that nobody reads may need a catalog from before the publication. The catalog cannot tell more: ALTER PUBLICATION renews
@@ -44,7 +44,7 @@ func CheckSlotAge(ctx context.Context, db database.DB, patient bool) error {
 	}
 	p := &probe{slot: db.Database.Slot, publication: db.Database.Publication}
 	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
-		p.older = p.older || n.Code == "55000" && n.File == "pgoutput.c"
+		p.older = p.older || n.Code == pgerrcode.ObjectNotInPrerequisiteState && n.File == "pgoutput.c"
 	} // Postgres 18 only warns
 	if p.conn, err = searchpath.ConnectToRead(ctx, cfg, nil); err != nil {
 		return err
@@ -62,7 +62,7 @@ func CheckSlotAge(ctx context.Context, db database.DB, patient bool) error {
 	}
 	refused, ok := errors.AsType[*pgconn.PgError](err)
 	switch {
-	case p.older, ok && refused.Code == "42704" && refused.Routine != "copy_replication_slot":
+	case p.older, ok && refused.Code == pgerrcode.UndefinedObject && refused.Routine != "copy_replication_slot":
 		return hint.OlderSlot("slot %q cannot be read: it has changes from before publication %q was created", p.slot, p.publication)
 	case ok:
 		return fmt.Errorf("%w: %w", ErrUnchecked, replication.Redact(refused))

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -59,10 +60,9 @@ func peek(ctx context.Context, conn *pgx.Conn, query, slot string) (decoded bool
 
 // IsRemoved reports whether err says that a WAL segment does not exist. Any missing file has the same SQLSTATE, so the server's function decides.
 func IsRemoved(err error) bool {
-	const undefinedFile = "58P01"
 	e, ok := errors.AsType[*pgconn.PgError](err)
 	opensSegment := ok && (e.Routine == "wal_segment_open" || e.Routine == "WalSndSegmentOpen")
-	return opensSegment && e.Code == undefinedFile
+	return opensSegment && e.Code == pgerrcode.UndefinedFile
 }
 
 // LostIfRemoved returns a *replication.SlotLostError if IsRemoved holds, and otherwise err.
@@ -77,7 +77,7 @@ func LostIfRemoved(slot string, err error) error {
 func IsLost(err error) bool { return match.Of[*replication.SlotLostError](err) }
 
 // noRoom matches configuration_limit_exceeded.
-var noRoom = match.SQLState("53400")
+var noRoom = match.SQLState(pgerrcode.ConfigurationLimitExceeded)
 
 // readRetention reads and checks the retention slot for a caller that may replace it. A slot whose WAL cannot be checked counts as intact.
 func readRetention(ctx context.Context, conn *pgx.Conn, name, database string) (*replication.Slot, error) {
@@ -89,7 +89,7 @@ func readRetention(ctx context.Context, conn *pgx.Conn, name, database string) (
 		return nil, err
 	}
 	_, err = peek(ctx, conn, peekSlotSQL, name)
-	if timedOut := match.SQLState("57014")(err); timedOut { // a copy waits for no standby server
+	if timedOut := match.SQLState(pgerrcode.QueryCanceled)(err); timedOut { // a copy waits for no standby server
 		err = CheckWAL(ctx, conn, name)
 	}
 	if IsLost(err) {

@@ -4,18 +4,11 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/sink"
-)
-
-// SQLSTATEs.
-const (
-	readOnly              = "25006"
-	insufficientPrivilege = "42501"
-	undefinedTable        = "42P01"
-	diskFull              = "53100"
 )
 
 var (
@@ -39,7 +32,7 @@ func (e *storeError) Unwrap() error { return e.err }
 
 // AdminHint implements hint.NeedsAdmin, for tables that are missing.
 func (e *storeError) AdminHint(command string) (string, bool) {
-	applies := sqlState(e.err) == undefinedTable
+	applies := sqlState(e.err) == pgerrcode.UndefinedTable
 	if errors.Is(e.err, errNoTables) {
 		// --admin-dsn does not reach the database of state.dsn, and does not prepare the subscribers of a publication.
 		applies = !e.store.Elsewhere && !errors.Is(e.err, errForeign)
@@ -73,11 +66,11 @@ func Classify(err error) (class sink.Class, advice string, ok bool) {
 		return sink.Fatal, "use the walferry that wrote them, or a later one", true
 	case errors.Is(err, errNotOwner):
 		return sink.Fatal, "as their owner: DROP SCHEMA walferry_state CASCADE", true
-	case errors.Is(err, errRights), code == insufficientPrivilege:
+	case errors.Is(err, errRights), code == pgerrcode.InsufficientPrivilege:
 		return sink.Fatal, grantSQL(e.role), true
 	case errors.Is(err, errSilent):
 		return sink.Retry, "nothing is confirmed until the state can be written: is a synchronous standby down, or are the tables locked?", true
-	case code == diskFull, code == readOnly:
+	case code == pgerrcode.DiskFull, code == pgerrcode.ReadOnlySQLTransaction:
 		return sink.Retry, "nothing is confirmed until the state can be written: free some space, or let the database accept writes. " +
 			"If the slot's WAL has filled the disk, docs/guides/state.md has the way out", true
 	}

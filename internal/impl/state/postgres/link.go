@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -177,7 +178,7 @@ func (l *link) checkVersion(ctx context.Context) error {
 	var found int
 	err := l.transact(ctx, "select coalesce(max(version), 1) from walferry_state.version", nil, []any{&found}, nil)
 	switch {
-	case sqlState(err) == undefinedTable:
+	case sqlState(err) == pgerrcode.UndefinedTable:
 		return errNoTables
 	case err == nil && found != version:
 		return fmt.Errorf("%w: %d, and this walferry knows %d", errVersion, found, version)

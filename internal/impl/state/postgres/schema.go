@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/jackc/pgerrcode"
+
 	"github.com/walferry/walferry/replication"
 )
 
@@ -89,7 +91,7 @@ func (l *link) create(ctx context.Context, check func(context.Context) error, di
 		}
 	}
 	err := l.script(ctx, tablesSQL)
-	if sqlState(err) == insufficientPrivilege {
+	if sqlState(err) == pgerrcode.InsufficientPrivilege {
 		return l.explain(fmt.Errorf("%w, and cannot be created: %w", errNoTables, errors.Unwrap(err)))
 	}
 	if err == nil {
@@ -143,7 +145,7 @@ func (s Store) Drop(ctx context.Context) error {
 			DROP SCHEMA walferry_state;
 		END IF;
 	END $$;`)
-	if sqlState(err) == insufficientPrivilege {
+	if sqlState(err) == pgerrcode.InsufficientPrivilege {
 		return l.explain(errNotOwner)
 	}
 	return err

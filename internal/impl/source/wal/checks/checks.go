@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -135,7 +136,7 @@ func (c *checker) checkReplication(ctx context.Context) (err error) {
 		return nil
 	}
 	c.Fail(name, "walferry reads events over a replication connection", err)
-	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == "42501" {
+	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == pgerrcode.InsufficientPrivilege {
 		c.ReplaceCure(replication.GrantSQL(ctx, c.Conn, c.settings.role) + ";")
 	}
 	return nil
