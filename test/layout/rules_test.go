@@ -74,8 +74,8 @@ var rules = []rule{
 	},
 	{
 		in: "./replication/...",
-		only: `github.com/jackc/pglogrepl github.com/jackc/pgx/v5/... golang.org/x/sys/unix ./event
-			./internal/lib/coalesce ./internal/lib/hint ./internal/lib/keepalive ./internal/lib/pghosts ./internal/lib/prepared`,
+		only: `github.com/jackc/pgerrcode github.com/jackc/pglogrepl github.com/jackc/pgx/v5/... golang.org/x/sys/unix ./event
+			./internal/lib/coalesce ./internal/lib/hint ./internal/lib/keepalive ./internal/lib/match ./internal/lib/pghosts ./internal/lib/prepared`,
 		why: "it knows LSNs, and nothing of outbox rows and brokers",
 	},
 	{
@@ -124,8 +124,8 @@ var rules = []rule{
 	// Single packages in internal.
 	{
 		in: "./internal/proof/table/...",
-		only: `github.com/jackc/pgx/v5/... ./decode ./event ./replication ./route
-			./internal/lib/hint ./internal/lib/pghosts ./internal/lib/searchpath`,
+		only: `github.com/jackc/pgerrcode github.com/jackc/pgx/v5/... ./decode ./event ./replication ./route
+			./internal/lib/hint ./internal/lib/match ./internal/lib/pghosts ./internal/lib/searchpath ./internal/lib/wait`,
 		why: "it knows rows and events, and nothing of brokers",
 	},
 	{
