@@ -50,6 +50,7 @@ func (c *checker) check(ctx context.Context, fetches kgo.Fetches) error {
 			return fmt.Errorf("consume: topic %s was deleted and created again: start again to read the new one: %w", e.Topic, e.Err)
 		case errors.Is(e.Err, kerr.FencedInstanceID):
 			return fmt.Errorf("consume: another process of group %s has the same kgo.InstanceID, and has taken the partitions: %w", c.group, e.Err)
+		case isThrottled(e.Err): // the client connects again
 		case errors.Is(e.Err, kgo.ErrClientClosed),
 			errors.Is(e.Err, kerr.GroupAuthorizationFailed), errors.Is(e.Err, kerr.TopicAuthorizationFailed), errors.Is(e.Err, kerr.SaslAuthenticationFailed),
 			known && !answer.Retriable && !errors.As(e.Err, &session) && !errors.As(e.Err, &loss):

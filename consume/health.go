@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -48,12 +49,18 @@ func (h *health) OnBrokerConnect(broker kgo.BrokerMetadata, _ time.Duration, _ n
 		return
 	}
 	err = fmt.Errorf("connect to broker %s:%d: %w", broker.Host, broker.Port, err)
-	if errors.Is(err, kerr.SaslAuthenticationFailed) || errors.Is(err, kerr.UnsupportedSaslMechanism) || errors.Is(err, kerr.IllegalSaslState) {
+	refused := errors.Is(err, kerr.SaslAuthenticationFailed) || errors.Is(err, kerr.UnsupportedSaslMechanism) || errors.Is(err, kerr.IllegalSaslState)
+	if refused && !isThrottled(err) {
 		h.end(fmt.Errorf("consume: Kafka refuses the login, check the option kgo.SASL: %w", err))
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.connect = incident{err, time.Now()}
+}
+
+// isThrottled reports whether Amazon MSK has refused a login only because too many have come within a second.
+func isThrottled(err error) bool {
+	return errors.Is(err, kerr.SaslAuthenticationFailed) && strings.Contains(err.Error(), "Too many connects")
 }
 
 // OnGroupManageError is a hook of the client.

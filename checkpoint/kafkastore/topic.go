@@ -108,6 +108,8 @@ func missingCoordinator(ctx context.Context, client *kgo.Client) error {
 	if !errors.Is(err, kerr.UnknownTopicOrPartition) {
 		return nil
 	}
-	return fmt.Errorf("the cluster has no topic %s, which transactions need, and cannot create it with %d brokers: start the other brokers, or set transaction.state.log.replication.factor, which is 3 by default, to %d on each of them (%w)",
-		transactionTopic, brokers, brokers, kerr.CoordinatorNotAvailable)
+	return fmt.Errorf("the cluster has not created topic %s, which transactions need, within %s. If the brokers are only slow, try again. "+
+		"Otherwise they cannot create it with %d brokers: start the other brokers, "+
+		"or set transaction.state.log.replication.factor, which is 3 by default, to %[3]d on each of them (%w)",
+		transactionTopic, coordinatorTimeout, brokers, kerr.CoordinatorNotAvailable)
 }

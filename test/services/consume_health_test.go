@@ -13,7 +13,10 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/walferry/walferry/consume"
@@ -121,6 +124,34 @@ func TestARefusedLoginEndsRun(t *testing.T) {
 	m.awaitReady(t)
 	m.stop(t)
 	says(t, m.Ready(), "not running")
+}
+
+// Amazon MSK refuses a login with the code of a wrong password if too many come at once.
+func TestAThrottledLoginDoesNotEndRun(t *testing.T) {
+	t.Parallel()
+	cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
+	must(t, err)
+	t.Cleanup(cluster.Close)
+	cluster.ControlKey(int16(kmsg.SASLHandshake), func(request kmsg.Request) (kmsg.Response, error, bool) {
+		cluster.KeepControl()
+		return request.ResponseKind(), nil, true
+	})
+	logins := 0
+	cluster.ControlKey(int16(kmsg.SASLAuthenticate), func(request kmsg.Request) (kmsg.Response, error, bool) {
+		cluster.KeepControl()
+		response := request.ResponseKind().(*kmsg.SASLAuthenticateResponse)
+		logins++
+		if logins%2 == 1 {
+			response.ErrorCode = kerr.SaslAuthenticationFailed.Code
+			response.ErrorMessage = new("Too many connects")
+		}
+		return response, nil, true
+	})
+	s := newStreamOn(t, cluster.ListenAddrs()[0], 1)
+	login := kgo.SASL(plain.Auth{User: "billing", Pass: "right"}.AsMechanism())
+	m := s.start(consume.Config{}, new(tally).handle, login, kgo.MetadataMinAge(100*time.Millisecond))
+	m.awaitReady(t)
+	m.stop(t)
 }
 
 func TestAMissingDeadLetterTopicIsSaidAtTheStart(t *testing.T) {

@@ -31,9 +31,10 @@ type Options struct {
 
 // Clients holds the state that all Kafka clients of one bridge share. It outlives them, because each session creates new clients.
 type Clients struct {
-	log    *kafkaLogger
-	dialer *brokerDialer
-	sasl   []sasl.Mechanism // OAUTHBEARER keeps its token
+	log      *kafkaLogger
+	dialer   *brokerDialer
+	throttle throttle
+	sasl     []sasl.Mechanism // OAUTHBEARER keeps its token
 
 	command bool // they belong to a command, which has no next session
 }
@@ -91,6 +92,9 @@ func (b Broker) Client() (ClientOptions, error) {
 		return nil, &config.SecretsError{Err: err}
 	}
 	dial := c.dialer.dialer(b.Kafka.TLS.Load)
+	if c.sasl != nil {
+		dial = c.throttle.pace(dial)
+	}
 	if b.contact != nil && !b.contact.Made() {
 		dial = b.contact.Watch(dial)
 		opts = append(opts, kgo.WithHooks(b.contact))

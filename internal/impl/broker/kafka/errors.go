@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config/oauth"
 	"github.com/walferry/walferry/internal/lib/kafka"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/sink"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
@@ -37,6 +38,8 @@ func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
 		return sink.Fatal, "set kafka.compression to gzip or none, because some services take nothing else. If that does not help, the brokers lack idempotent producers", true
 	case is(kerr.PolicyViolation): // how Azure Event Hubs ends a request that it has throttled for too long
 		return sink.Retry, "the service may be throttling walferry: raise its throughput limit, or kafka.request_timeout", true
+	case match.Of[kafka.ThrottledError](err):
+		return sink.Retry, kafka.ThrottledHint, true
 	case is(kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism, kerr.IllegalSaslState):
 		return sink.Fatal, "check kafka.sasl and the listener's mechanisms; with AWS_MSK_IAM, the policy must allow kafka-cluster:Connect", true
 	case is(kerr.TransactionAbortable, kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, kerr.InvalidTxnState, kerr.OperationNotAttempted,
@@ -52,6 +55,9 @@ func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
 func IsTransient(err error) bool {
 	return kerr.IsRetriable(err) || errors.Is(err, kgo.ErrClientClosed) || errors.Is(err, oauth.ErrNoToken)
 }
+
+// IsAnswer reports whether err has an error code of the brokers.
+func IsAnswer(err error) bool { return match.Of[*kerr.Error](err) }
 
 // IsBadLogin reports whether the brokers have rejected a password or a token.
 func IsBadLogin(err error) bool { return errors.Is(err, kerr.SaslAuthenticationFailed) }

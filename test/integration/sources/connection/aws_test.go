@@ -10,8 +10,10 @@ import (
 )
 
 // onAWS returns a world whose Postgres and Kafka both want a login by IAM.
-func onAWS(t *testing.T) (*world.StandIn, *awsAccount) {
-	k, account, ca := world.NewStandIn(t, 1), newAWSAccount(t), certs.NewAuthority("rds")
+func onAWS(t *testing.T) (*world.StandIn, *awsAccount) { return onAWSWith(t, 1) }
+
+func onAWSWith(t *testing.T, brokers int) (*world.StandIn, *awsAccount) {
+	k, account, ca := world.NewStandIn(t, brokers), newAWSAccount(t), certs.NewAuthority("rds")
 	account.msk(k)
 	k.DSN = fmt.Sprintf("postgres://postgres@%s/%s?sslmode=verify-full&sslrootcert=%s", account.rds(k.Admin, ca), k.Prefix, ca.File(t))
 	k.Database, k.Kafka = "aws_iam: true, aws_region: "+awsRegion, "sasl: {mechanism: AWS_MSK_IAM, aws_region: "+awsRegion+"}"

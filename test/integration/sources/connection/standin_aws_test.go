@@ -17,6 +17,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -38,6 +39,8 @@ type awsAccount struct {
 	mu     sync.Mutex
 	key    int
 	logins map[string]int // accepted with the present key, by kind
+
+	throttles atomic.Pointer[func() bool] // if not nil, it says whether MSK has too many logins for another
 }
 
 func newAWSAccount(t *testing.T) *awsAccount {
@@ -193,6 +196,11 @@ func (a *awsAccount) msk(k *world.StandIn) {
 			signed, _ = base64.RawURLEncoding.DecodeString(string(token[1]))
 		}
 		response.SessionLifetimeMillis = 5000
+		if throttles := a.throttles.Load(); throttles != nil && (*throttles)() {
+			response.ErrorCode = kerr.SaslAuthenticationFailed.Code
+			response.ErrorMessage = new("[5a1c7e0e-0000-4000-8000-000000000000]: Too many connects")
+			return true
+		}
 		if !a.accepts("kafka", string(signed), "kafka-cluster", "kafka."+awsRegion+".amazonaws.com", map[string]string{"Action": "kafka-cluster:Connect"}) {
 			response.ErrorCode, response.ErrorMessage = kerr.SaslAuthenticationFailed.Code, new("Access denied")
 		}

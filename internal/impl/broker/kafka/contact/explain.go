@@ -17,6 +17,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/lib/kafka/seeds"
 	"github.com/walferry/walferry/internal/lib/match"
 )
@@ -96,6 +97,8 @@ func (r *Record) causeOf(err error, s stage) cause {
 	switch {
 	case match.Of[*config.SecretsError](err):
 		return cause{}
+	case match.Of[kafka.ThrottledError](err):
+		return cause{text, kafka.ThrottledHint}
 	case match.Of[*kerr.Error](err):
 		return r.causeOfRefusal(err)
 	case strings.Contains(text, "tls alert record"):
