@@ -15,6 +15,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/database"
@@ -206,7 +207,11 @@ func printResult(out io.Writer, r *reconcile.Result) error {
 	if !r.Since.IsZero() {
 		verdict += ", for the rows since " + r.Since.Format(time.RFC3339)
 	}
-	printf(out, "%s: %s, up to %s at %s, delivery %s, in %.1f s\n", r.Database, verdict, r.LSN, r.Time.Format(time.RFC3339), r.Delivery, r.Seconds)
+	upTo := r.Time.Format(time.RFC3339)
+	if r.LSN != event.LSN(0).String() {
+		upTo = r.LSN + " at " + upTo
+	}
+	printf(out, "%s: %s, up to %s, delivery %s, in %.1f s\n", r.Database, verdict, upTo, r.Delivery, r.Seconds)
 	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', tabwriter.AlignRight)
 	printf(w, "rows\trecords\tmissing\trepaired\tduplicated\tdifferent\tout of order\tunknown\twithout row\t  topic\n")
 	line := func(c *reconcile.Counts, topic string) {

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -45,7 +46,11 @@ func (l Leftover) Finding() finding.Finding {
 	if len(l.Slots) > 1 {
 		found = "slots %s of database %s are not in the configuration, are inactive, and keep %s of WAL"
 	}
-	f.Found = fmt.Sprintf(found, strings.Join(l.Slots, " and "), l.Database, humanize.IBytes(uint64(l.Bytes)))
+	kept := humanize.IBytes(uint64(l.Bytes))
+	if l.Bytes == 0 { // the server refuses the functions of the WAL
+		kept = "an unknown amount"
+	}
+	f.Found = fmt.Sprintf(found, strings.Join(l.Slots, " and "), l.Database, kept)
 	if len(l.Remove) > 0 {
 		f.Cure = append([]string{"if no walferry or other program will read it again:"}, l.Remove...)
 	}
@@ -72,14 +77,14 @@ type serverSlot struct {
 }
 
 // serverSlotsSQL returns the slots of the kind that walferry creates. It returns none on a standby, whose copies of
-// slots are always inactive.
+// slots are always inactive. %s is the end of the WAL.
 const serverSlotsSQL = `/* walferry:leftovers */ select
 		slot_name::text as name,
 		database::text,
 		database = current_database() as here,
 		active,
 		restart_lsn is not null and wal_status <> 'lost' as keeps_wal,
-		greatest(pg_current_wal_lsn() - restart_lsn, 0)::bigint as bytes,
+		greatest(%s - restart_lsn, 0)::bigint as bytes,
 		coalesce(confirmed_flush_lsn, '0/0') as confirmed
 	from pg_catalog.pg_replication_slots
 	where plugin = 'pgoutput' and not temporary and not two_phase and not pg_is_in_recovery() order by slot_name`
@@ -90,8 +95,10 @@ const commentsSQL = `/* walferry:comments */ select coalesce(string_agg(chr(10) 
 // right, and only one statement unless there is an inactive slot that the configuration lacks. conn must not be in a
 // transaction.
 func Leftovers(ctx context.Context, conn *pgx.Conn, db *config.Database, entries []config.Database) ([]Leftover, error) {
-	rows, _ := conn.Query(ctx, serverSlotsSQL) // CollectRows returns the error
-	slots, err := pgx.CollectRows(rows, pgx.RowToStructByName[serverSlot])
+	slots, err := readServerSlots(ctx, conn, "pg_current_wal_lsn()")
+	if match.FunctionRefused(err) { // polling works on such a server
+		slots, err = readServerSlots(ctx, conn, "restart_lsn")
+	}
 	if err != nil {
 		return nil, fmt.Errorf("look for leftover slots: %w", err)
 	}
@@ -118,6 +125,11 @@ func Leftovers(ctx context.Context, conn *pgx.Conn, db *config.Database, entries
 		return nil, fmt.Errorf("look for leftover slots: %w", err)
 	}
 	return v.leftovers(), nil
+}
+
+func readServerSlots(ctx context.Context, conn *pgx.Conn, walEnd string) ([]serverSlot, error) {
+	rows, _ := conn.Query(ctx, fmt.Sprintf(serverSlotsSQL, walEnd)) // CollectRows returns the error
+	return pgx.CollectRows(rows, pgx.RowToStructByName[serverSlot])
 }
 
 // inventory has the slots of a server, and what one of its databases tells about their owners. Postgres does not record

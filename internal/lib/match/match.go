@@ -61,6 +61,12 @@ func SQLClass(codes ...string) Matcher {
 // InternalError matches the class XX. Postgres gives it to damaged data, but also to each error without a code of its own.
 func InternalError(err error) bool { return SQLClass(pgerrcode.InternalError)(err) }
 
+// FunctionRefused matches the errors with which a server forbids, lacks or does not support a function, as some providers do.
+func FunctionRefused(err error) bool {
+	return SQLState(pgerrcode.InsufficientPrivilege, pgerrcode.UndefinedFunction,
+		pgerrcode.FeatureNotSupported, pgerrcode.ObjectNotInPrerequisiteState)(err)
+}
+
 // ReadWriteRefused matches the error with which a standby of Postgres answers the access mode READ WRITE.
 func ReadWriteRefused(err error) bool {
 	e, ok := errors.AsType[*pgconn.PgError](err)

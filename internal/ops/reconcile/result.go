@@ -14,7 +14,7 @@ type Result struct {
 	Database string    `json:"database"`
 	Delivery string    `json:"delivery"`
 	Time     time.Time `json:"time"` // when the table snapshot was taken, by this host's clock
-	LSN      string    `json:"lsn"`  // the LSN of the table snapshot; transactions that committed before it are compared
+	LSN      string    `json:"lsn"`  // the LSN of the table snapshot; transactions that committed before it are compared; 0/0 if the server does not tell a poller
 	Verdict  Verdict   `json:"verdict"`
 	// Agree is true if Verdict is Agree.
 	Agree   bool          `json:"agree"`

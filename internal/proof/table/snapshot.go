@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
@@ -19,9 +20,11 @@ import (
 // It gives way once it has kept others waiting behind DDL for three seconds: the transaction ends, and all reads fail.
 // It watches for that on a second connection, if it gets one.
 type Snapshot struct {
-	XIDs        string    // the result of pg_current_snapshot() in this transaction
-	LSN         event.LSN // pg_current_wal_insert_lsn(), read after taking the snapshot; all visible transactions committed before this LSN
-	CommitTimes bool      // track_commit_timestamp is on
+	XIDs string // the result of pg_current_snapshot() in this transaction
+	// LSN is pg_current_wal_insert_lsn(), read after taking the snapshot: all visible transactions committed before it.
+	// After OpenPooled, it is 0 if the server refuses that function.
+	LSN         event.LSN
+	CommitTimes bool // track_commit_timestamp is on
 
 	xmax     uint64 // the value of SnapshotXmax
 	conn     *pgx.Conn
@@ -79,12 +82,11 @@ func (s *Snapshot) begin(ctx context.Context, exported, set string) error {
 	if _, err := s.conn.Exec(ctx, sql+set+"; savepoint "+beforeLocks); err != nil {
 		return fmt.Errorf("begin a transaction that reads: %w", err)
 	}
-	var lsn string
-	err := s.conn.QueryRow(ctx, `/* walferry:snapshot */ select pg_current_snapshot()::text as xids,
-		pg_current_wal_insert_lsn()::text as lsn,
-		current_setting('track_commit_timestamp') = 'on' as commit_times`).Scan(&s.XIDs, &lsn, &s.CommitTimes)
-	if err == nil {
-		s.LSN, err = event.ParseLSN(lsn)
+	err := s.describe(ctx, "pg_current_wal_insert_lsn()")
+	if pooled := set != ""; pooled && match.FunctionRefused(err) { // polling needs no function of the WAL
+		if _, err = s.conn.Exec(ctx, "rollback to savepoint "+beforeLocks); err == nil {
+			err = s.describe(ctx, "'0/0'")
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("read the transaction's snapshot: %w", err)
@@ -98,6 +100,12 @@ func (s *Snapshot) begin(ctx context.Context, exported, set string) error {
 		return s.awaitCommits(ctx)
 	}
 	return nil
+}
+
+// describe reads the exported fields. lsn is the expression for LSN.
+func (s *Snapshot) describe(ctx context.Context, lsn string) error {
+	return s.conn.QueryRow(ctx, `/* walferry:snapshot */ select pg_current_snapshot()::text as xids, `+lsn+`::pg_lsn as lsn,
+		current_setting('track_commit_timestamp') = 'on' as commit_times`).Scan(&s.XIDs, &s.LSN, &s.CommitTimes)
 }
 
 // commitCheckEvery is how often Snapshot.awaitCommits polls pg_locks while it waits for transactions to finish

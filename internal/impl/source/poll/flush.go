@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/event"
@@ -51,7 +50,7 @@ func (r *reader) flushedByOthers(ctx context.Context) (bool, error) {
 		sql, _ := prepared.Statement(ctx, r.conn, "select "+r.held+", pg_current_wal_insert_lsn(), pg_current_wal_flush_lsn()")
 		rows, err := run(ctx, r.conn, sql)
 		if match.Of[*pgconn.PgError](err) { // the keeper's commit flushes instead, and reports a cause that lasts
-			r.withoutLSNs = isRefusal(err)
+			r.withoutLSNs = match.FunctionRefused(err)
 			break
 		}
 		if err != nil {
@@ -74,10 +73,4 @@ func (r *reader) flushedByOthers(ctx context.Context) (bool, error) {
 		}
 	}
 	return false, nil
-}
-
-// isRefusal reports whether an error says that the server forbids, lacks or does not support a function, as some providers do.
-func isRefusal(err error) bool {
-	return match.SQLState(pgerrcode.InsufficientPrivilege, pgerrcode.UndefinedFunction,
-		pgerrcode.FeatureNotSupported, pgerrcode.ObjectNotInPrerequisiteState)(err)
 }
