@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -54,6 +55,10 @@ type Bridge struct {
 	pause   pauseView
 	// established says that the bridge has been a standby, or that it succeeds one that has worked.
 	established bool
+	// failedSessions counts the sessions that a server's error has ended since the last progress. See isProvisional.
+	failedSessions atomic.Int32
+	// retryPause is how long a halt at an internal error of Postgres waits for its next session.
+	retryPause time.Duration
 
 	mustCompare bool // the configuration has yet to be compared with the deployment
 }
@@ -112,6 +117,8 @@ func New(o Options) *Bridge {
 	b.out.Options = outlet.Options{Until: o.Until, RetainEvery: cmp.Or(o.RetainEvery, RetainEvery)}
 	b.out.Classify = classForOutlet
 	b.out.Retries = func(err error) bool { return b.classify(err).class == Retry }
+	b.out.IsProvisional = b.isProvisional
+	b.out.Progressed = func() { b.failedSessions.Store(0) }
 	b.out.CheckFile = b.checkFile
 	b.source = wiring.Runner(b.out)
 	m.Watcher = guard.NewWatcher(db.Source().Target(), b.own, o.Log)
@@ -133,7 +140,10 @@ func (b *Bridge) Run(ctx context.Context) error {
 	defer reached()
 	b.out.Finish = reached
 	defer wait.Background(stop, func(error) {}, b.countLetters, b.Guard)()
-	var drained event.Position // what was sent by the last session that ended in order
+	var (
+		drained event.Position // what was sent by the last session that ended in order
+		halted  *Error         // the last halt
+	)
 	for backoff := backoffFirst; ; backoff = min(2*backoff, backoffLast) {
 		began := time.Now()
 		sessions := b.monitor.Record().Sessions
@@ -147,16 +157,15 @@ func (b *Bridge) Run(ctx context.Context) error {
 			continue
 		}
 		v := b.classify(err)
-		if v.class != Standby { // waiting for another instance to release the slot is not a restart
-			b.metrics.restarts.WithLabelValues(b.options.Database.Name, string(v.class)).Inc()
+		if b.isProvisional(err) {
+			b.failedSessions.Add(1)
+			v = provisional
 		}
-		if b.monitor.Record().Sessions > sessions {
-			b.metrics.broken.WithLabelValues(b.options.Database.Name, string(v.class)).Inc()
-		}
+		b.countFailure(v.class, sessions)
 		if v.class != Retry && v.class != Standby {
-			ended := b.halt(stop, v, err)
+			halted = b.halt(stop, v, err)
 			if !b.awaitDecision(stop, err) {
-				return ended
+				return halted
 			}
 			backoff = backoffFirst
 			continue
@@ -167,9 +176,13 @@ func (b *Bridge) Run(ctx context.Context) error {
 		if errors.Is(err, outlet.ErrSlowOpening) {
 			backoff = backoffLast // a standby needs a moment to take over
 		}
+		pause := backoff/2 + rand.N(backoff) // jitter, so that bridges that failed together do not retry together
+		if v == provisional {
+			pause = betweenSessions
+		}
 		if stop.Err() == nil {
 			b.sessionFailed(v, err)
-			wait.For(stop, retryafter.Of(err)+backoff/2+rand.N(backoff)) // jitter, so that bridges that failed together do not retry together
+			wait.For(stop, retryafter.Of(err)+pause)
 		}
 		if stop.Err() != nil {
 			if v.class == Retry && b.source.Sent() != drained { // duplicates are possible only if events were sent since
@@ -178,8 +191,22 @@ func (b *Bridge) Run(ctx context.Context) error {
 			break
 		}
 	}
+	if _, stillHalted := b.monitor.KeptHalt(); stillHalted && halted != nil {
+		return halted
+	}
 	b.monitor.Enter(Stopped)
 	return nil
+}
+
+// countFailure counts a failed session in the metrics. before is the number of sessions that had streamed before it.
+func (b *Bridge) countFailure(class Class, before int) {
+	name := b.options.Database.Name
+	if class != Standby { // waiting for another instance to release the slot is not a restart
+		b.metrics.restarts.WithLabelValues(name, string(class)).Inc()
+	}
+	if b.monitor.Record().Sessions > before {
+		b.metrics.broken.WithLabelValues(name, string(class)).Inc()
+	}
 }
 
 // classify returns the class of the error that ended a session. If a password or certificate worked earlier and is now rejected, it is probably being

@@ -20,7 +20,8 @@ func (b *Bridge) Guard(ctx context.Context) error {
 // own tells the guard what only this instance knows.
 func (b *Bridge) own() guard.Own {
 	r := b.monitor.Record()
-	known := guard.Own{Halted: r.State.Halted(), Paused: r.State == Paused, Stored: r.Stored}
+	_, triesAgain := b.monitor.KeptHalt()
+	known := guard.Own{Halted: r.State.Halted() || triesAgain, Paused: r.State == Paused, Stored: r.Stored}
 	known.Idle = r.State == Paused || r.State == Failed || r.State == Waiting || r.State == OnStandby
 	if stored := r.Local.Stored; r.State == OnStandby && stored != nil { // the checkpoint moves only by hundreds of events
 		known.Partial.Acknowledged = stored.Acknowledged

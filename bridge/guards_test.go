@@ -81,7 +81,7 @@ func TestAWalsenderThatFailsAtOnceIsHeard(t *testing.T) {
 				} else {
 					r.mustEnd(Fatal, "does not exist")
 				}
-				if strings.Contains(r.log.String(), "trying again") {
+				if gap && strings.Contains(r.log.String(), "trying again") {
 					t.Errorf("it was tried again:\n%s", r.log)
 				}
 			})
@@ -113,8 +113,9 @@ func TestAfterAnErrorTheSlotIsAdvancedOnceItIsFree(t *testing.T) {
 		sleep(time.Second)
 		free = time.Now().Add(400 * time.Millisecond)
 		r.pg.Holder().SendError("22021", "invalid byte sequence")
-		if err := <-r.ended; err == nil || !strings.Contains(err.Error(), "22021") {
-			t.Errorf("the bridge ended with %v", err)
+		sleep(2 * time.Second)
+		if last := r.bridge.Status().LastError; !strings.Contains(last, "22021") {
+			t.Errorf("the session ended with %s", last)
 		}
 		if !strings.Contains(advanced, c.EndLSN.String()) {
 			t.Errorf("the slot was advanced by %q, want to %s", advanced, c.EndLSN)

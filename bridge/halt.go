@@ -47,7 +47,8 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 		logged = v
 	case b.out.DB.Store == nil: // no note outlives the process, so its last error must name the event
 		v.hint = verdict.Cure
-		withoutID := &guard.Halt{Hint: facts.Hint, Event: &guard.Event{Unsendable: facts.Event.Unsendable, Advice: facts.Event.Advice}}
+		unnamed := &guard.Event{Unsendable: facts.Event.Unsendable, Internal: facts.Event.Internal, Advice: facts.Event.Advice}
+		withoutID := &guard.Halt{Hint: facts.Hint, Event: unnamed}
 		logged.hint = guard.JudgeHalt(database.DeploymentOf(b.out.DB), withoutID).Cure
 	}
 	state, text := Failed, "stopped"
@@ -64,6 +65,8 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 		r.Local.Halt = facts
 		r.Local.ForeignFile = errors.Is(err, edit.ErrRefused)
 	})
+	b.keepHalt(err)
+	b.failedSessions.Store(0)
 	return &Error{b.options.Database.Name, v.class, v.hint, err}
 }
 
@@ -123,12 +126,19 @@ func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 		next = "within a minute after the store accepts the dead letter"
 	} else if b.out.Unnoted { // nobody can decide without the note, and only the holder of the source may write it
 		waiting, cancel = context.WithTimeout(ctx, brokersRetry)
+	} else if halt.IsInternal(n) {
+		waiting, cancel = context.WithTimeout(ctx, b.retryPause)
+		next = "if Postgres sends the transaction at the next attempt, in " + b.retryPause.String()
 	}
 	defer cancel()
 	waiting, end := b.untilCorrected(waiting, n)
 	defer end()
 	b.options.Log.Info().Str("position", n.Position).Msg("halted; the bridge continues without a restart " + next)
-	if b.out.AwaitNotes(waiting, func(values map[string][]byte) bool { return b.out.Decided(values, n) }) {
+	decided := func(values map[string][]byte) bool {
+		b.endPassedHalt(values)
+		return b.out.Decided(values, n)
+	}
+	if b.out.AwaitNotes(waiting, decided) {
 		b.options.Log.Info().Str("position", n.Position).Msg("a person has decided on the event: the bridge continues")
 	}
 	return ctx.Err() == nil

@@ -58,6 +58,7 @@ func (b *Bridge) followStore(ctx context.Context) error {
 	src := b.out.DB.Source()
 	b.out.Follow(ctx, func(values state.Values) {
 		b.seeAudit(values)
+		b.endPassedHalt(values)
 		passed, _ := src.Passed(values) // a session reports a checkpoint that cannot be read
 		stored := monitor.StoredOf(values, b.out.DB.CheckpointKey(), passed)
 		b.monitor.Update(func(r *monitor.Record) { r.Local.Stored = stored })

@@ -183,6 +183,7 @@ func (r *rig) answerSQL() {
 	row("publication", "16390/700", true, true, 180001, true)
 	row("settings", "statement_timeout", "0")
 	row("set", "")
+	row("skip", true)
 	row("routing", 1000, 1)
 	row("follow", "public.outbox", 16400, true, 1000)
 	r.table(true, false, "")

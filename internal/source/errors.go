@@ -1,6 +1,8 @@
 package source
 
 import (
+	"errors"
+
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/sink"
 )
@@ -32,6 +34,9 @@ type classified struct {
 func (e *classified) Unwrap() error { return e.error }
 
 func (e *classified) Class() (sink.Class, string) { return e.class, "" }
+
+// ErrAnswered is in an error that explains a server's refusal, and hides the original from those who would explain it again.
+var ErrAnswered = errors.New("the server has answered with an error")
 
 // ErrStillPolled refuses a slot that would take the place of polling without a switch.
 var ErrStillPolled = &hint.Error{

@@ -386,11 +386,12 @@
 
 - name: random
   level: long
-  about: Simulations with new seeds, random sequences of commands, and pairs of faults with their advice
+  about: Simulations with new seeds, each error code of the servers, random sequences of commands, and pairs of faults with their advice
   needs: [servers]
   verbose: true
   runs:
     - {in: test/sim, flags: -first 0 -seeds 50000, env: GODEBUG=tracebacklabels=1}
+    - {in: bridge, run: TestOneErrorOfAServer TestALastingError, flags: -sweep 0}
     - {in: consume, run: TestModel, flags: -first 0 -seeds 50000}
     - {make: sequences}
     - {make: sequences SEQUENCES=-brokers=sqs}

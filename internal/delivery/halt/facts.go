@@ -16,6 +16,7 @@ func EventOf(db database.DB, n *PoisonNote) *guard.Event {
 		Position:       n.Position,
 		ID:             n.ID[:min(len(n.ID), MaxID)],
 		Unsendable:     n.XID != 0,
+		Internal:       IsInternal(n),
 		WithoutPayload: n.WithoutPayload,
 		NoRow:          WhyNoRow(db, n),
 	}

@@ -13,6 +13,11 @@ func HasNoDestination(n *PoisonNote) bool {
 	return strings.Contains(n.Reason, "not among allowed_topics") || strings.HasSuffix(n.Reason, " takes its topic")
 }
 
+// IsInternal reports whether n is about a transaction that Postgres has failed to send with an internal error.
+func IsInternal(n *PoisonNote) bool { return n.XID != 0 && internalError.MatchString(n.Reason) }
+
+var internalError = regexp.MustCompile(`\(SQLSTATE XX\w{3}\)$`)
+
 // isAboutMessage reports whether the event of n is a logical message. See decode.Config.Where.
 func (n *PoisonNote) isAboutMessage() bool { return strings.HasPrefix(n.Where, "logical message ") }
 

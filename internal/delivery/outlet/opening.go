@@ -42,5 +42,17 @@ func (s *Session) EndOpening(ctx, stop context.Context, err error) error {
 		return cmp.Or(cause, stop.Err(), err)
 	}
 	s.slowOpenings = 0
+	s.opened = time.Now()
 	return nil
+}
+
+// steadyAfter is how long a session must be open before it counts as progress that nothing waits.
+// On a quiet database, a session that fails at once has caught up too.
+const steadyAfter = time.Second
+
+// NoteCaughtUp is for the end of a session that has delivered all that waited at its start.
+func (s *Session) NoteCaughtUp() {
+	if !s.opened.IsZero() && time.Since(s.opened) >= steadyAfter {
+		s.Progressed()
+	}
 }

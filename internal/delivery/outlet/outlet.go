@@ -28,8 +28,9 @@ import (
 
 // Runner is a source as the bridge runs it. It keeps what carries over from one session to the next.
 type Runner interface {
-	// Run runs one session, until stop is done or something fails. It reports whether the session has made progress.
-	Run(stop context.Context) (progress bool, err error)
+	// Run runs one session, until stop is done or something fails.
+	// It reports whether the session has confirmed or published anything, which shortens the pause before the next one.
+	Run(stop context.Context) (moved bool, err error)
 	// Maintain does what the source needs between sessions and after the last one, until ctx ends.
 	Maintain(ctx context.Context) error
 	// Own tells the guard what only this instance knows. It completes known, which follows from the state of the bridge.
@@ -59,6 +60,10 @@ type Outlet struct {
 	Classify func(error) sink.Class
 	// Retries reports whether the bridge would start a new session after an error.
 	Retries func(error) bool
+	// IsProvisional reports whether the bridge will try again before it stops or halts for an error. No note is written then.
+	IsProvisional func(error) bool
+	// Progressed tells the bridge that a session has stored progress, or has caught up. Any goroutine may call it.
+	Progressed func()
 	// CheckFile fails unless the configuration may be used with the deployment. Call it once the store is open, before anything is stored.
 	CheckFile func(context.Context) error
 	// Finish ends the bridge. Call it once Options.Until is confirmed.

@@ -128,7 +128,7 @@ func (s *Session) NotePoison(ctx context.Context, err error, waiting time.Time) 
 	err = s.continueSearch(ctx, err)
 	err = s.noteUnstored(ctx, err)
 	n := s.NoteOf(err)
-	if n == nil || s.Store == nil {
+	if n == nil || s.Store == nil || s.IsProvisional(err) {
 		return err
 	}
 	if s.letterFailed(err) {
@@ -137,6 +137,9 @@ func (s *Session) NotePoison(ctx context.Context, err error, waiting time.Time) 
 	if before := s.Poison.Note; before != nil && before.Position == n.Position && !before.Waiting.IsZero() {
 		n.Waiting = before.Waiting // a row does not tell a later session its age
 		s.waiting = before.Waiting
+	}
+	if before := s.Poison.Note; before != nil && before.Position == n.Position && n.XID != 0 {
+		n.Time = before.Time // the halt has not ended in between
 	}
 	cause := halt.CauseOf(n)
 	refusedByBroker := match.Of[*sink.PublishError](err)

@@ -60,6 +60,8 @@ type Session struct {
 	feed Feed
 	// opening ends the session unless EndOpening stops it in time.
 	opening *time.Timer
+	// opened is when EndOpening has succeeded, or zero.
+	opened time.Time
 	// writer stores the dead letters of events that are not in flight. It is nil without a sink, or without a place for dead letters.
 	writer state.LetterWriter
 	// suspects has the events of the batch that Kafka has rejected in the last session. Each is sent alone, until one of them is a dead letter.

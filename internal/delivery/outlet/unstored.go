@@ -64,6 +64,8 @@ func (s *Session) noteUnstored(ctx context.Context, err error) error {
 	}
 	s.unstored.sessions++
 	switch {
+	case s.IsProvisional(err):
+		return err
 	case class == sink.Fatal: // the bridge stops, and the hint of err may be the better way out
 		s.writeNote(ctx, s.NoteOf(f.ofEvent))
 		return err

@@ -103,6 +103,7 @@ const (
 type Event struct {
 	Position, ID string
 	Unsendable   bool // Postgres cannot send it, nor the rest of its transaction
+	Internal     bool // that is because of an internal error, which may pass
 	// WithoutPayload says that a dead letter cannot hold it. NoRow then says why no row keeps its payload, or is "".
 	WithoutPayload bool
 	NoRow          string

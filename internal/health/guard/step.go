@@ -171,6 +171,8 @@ func (d Deployment) passWithoutStore(e *Event, errorHint string) advice {
 		}
 	}
 	switch {
+	case e.Internal:
+		return action(hint.MayPass + ". If it lasts, " + way)
 	case e.Unsendable:
 		return action(way)
 	case e.Advice != nil:
@@ -178,6 +180,10 @@ func (d Deployment) passWithoutStore(e *Event, errorHint string) advice {
 	}
 	return action(errorHint)
 }
+
+// beforeSkipping precedes the command that gives up a transaction after an internal error of Postgres.
+const beforeSkipping = hint.MayPass + ". While it runs, it also tries again by itself, at least once an hour. " +
+	"Only if the log shows damaged data"
 
 const blocks = "; until then nothing after it is published"
 
@@ -206,6 +212,8 @@ func (d Deployment) giveUp(e *Event, errorHint string) advice {
 	command = append(command, e.Position)
 	text := "`" + line(command) + "`" + effect + blocks
 	switch {
+	case e.Internal:
+		return advice{Step{Action: beforeSkipping, Command: command}, beforeSkipping + ", " + text}
 	case e.Advice != nil:
 		text = e.Advice.With(text)
 	case errorHint == "" && !e.Unsendable:

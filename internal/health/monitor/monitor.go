@@ -35,8 +35,9 @@ type Monitor struct {
 
 	mu               sync.Mutex // guards the following
 	status           Record
-	lastAcknowledged uint64   // at the session's last call of InFlight
-	loggedReasons    []string // reasons for the current stall that have been logged
+	kept             *keptHalt // nil unless a halt is shown in place of the state
+	lastAcknowledged uint64    // at the session's last call of InFlight
+	loggedReasons    []string  // reasons for the current stall that have been logged
 	backlog          backlog
 }
 

@@ -116,14 +116,15 @@ const SynchronousHarm = "a COMMIT in any database may wait for Kafka, or return 
 func (m *Monitor) Status(catchUp func(leads bool) *CatchUp) Status {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s := m.status.Status
+	shown := m.shown()
+	s := shown.Status
 	if lsn := event.LSN(m.Confirmed.Load()); lsn != 0 {
 		s.ConfirmedLSN = lsn.String()
 	}
 	s.Events, s.DeadLetters = int64(m.Acknowledged.Load()), Count(m.DeadLetters)
 	s.IgnoredEvents = Count(m.IgnoredEvents)
-	if m.status.Oldest != 0 {
-		s.Behind = max(0, time.Since(time.UnixMicro(m.status.Oldest)).Seconds()) // clock skew against Postgres could make this negative
+	if shown.Oldest != 0 {
+		s.Behind = max(0, time.Since(time.UnixMicro(shown.Oldest)).Seconds()) // clock skew against Postgres could make this negative
 	}
 	switch s.State {
 	case OnStandby:
@@ -151,7 +152,7 @@ func (m *Monitor) Status(catchUp func(leads bool) *CatchUp) Status {
 				s.Reason += ": " + s.Unanswered
 			}
 		case s.WaitsFor != "":
-			s.Ready, s.Reason = false, m.status.Waits
+			s.Ready, s.Reason = false, shown.Waits
 		}
 	default:
 		s.Role, s.Reason = "none", string(s.State)

@@ -37,6 +37,9 @@ func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
 // IsTransient reports whether a broker's client takes err for temporary.
 func IsTransient(err error) bool { return kafkabroker.IsTransient(err) }
 
+// IsBrokersAnswer reports whether err has an error code that Kafka has sent.
+func IsBrokersAnswer(err error) bool { return kafkabroker.IsAnswer(err) }
+
 // IsStateDenied reports whether a broker has refused a right that walferry needs for its own state.
 func IsStateDenied(err error) bool { return kafkabroker.IsStateDenied(err) }
 

@@ -33,6 +33,8 @@ const (
 	InitAsAdmin = "`walferry init --admin-dsn postgres://ADMIN@HOST/`"
 	// WayOut is part of the advice for each event that can never be published.
 	WayOut = "`walferry dlq show` has the command that moves it out of the way; until then nothing after it is published"
+	// MayPass begins the advice for an error of Postgres that may be about damaged data, but often is not.
+	MayPass = "read the server's log, and restart walferry: such an error often passes"
 	// IfForeignSlot is the condition of AdoptSlot.
 	IfForeignSlot = "if the slot is that of Debezium or another program, stop that program permanently"
 	// AdoptSlot is for a slot without a checkpoint that walferry may not have made.

@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -34,7 +35,11 @@ func (r *run) pump(ctx context.Context) error {
 	}
 	err := r.copy.Run(ctx, context.WithoutCancel(ctx), &inRange{run: r})
 	if t, refused := wal.Unsendable(r.copy.Decoder, err); refused {
-		return hint.Errorf("everything before that event is replayed. To replay what follows the transaction: --from-lsn "+(t.Next.CommitLSN+1).String(),
+		advice := "everything before that event is replayed. "
+		if match.InternalError(err) {
+			advice += "Read the server's log, and run the command again: such an error often passes. Only if it lasts, leave the transaction out. "
+		}
+		return hint.Errorf(advice+"To replay what follows the transaction: --from-lsn "+(t.Next.CommitLSN+1).String(),
 			"transaction %d cannot be replayed from event %s on: %v", t.XID, t.Next, err)
 	}
 	return err

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
@@ -286,6 +287,8 @@ func (c *comparison) noteScanError(err error) error {
 		return err
 	case table.Rewritten(err):
 		c.Err = errChanged
+	case match.InternalError(err): // it may pass
+		c.Err = refused
 	case replication.CannotSend(err), refused.Code == pgerrcode.InsufficientPrivilege:
 		c.Obstacle = &Obstacle{
 			Table:  c.String(),

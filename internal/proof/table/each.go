@@ -8,12 +8,15 @@ import (
 	"hash/maphash"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -28,6 +31,8 @@ type reading struct {
 	stopped error
 	// visited stands for the rows that visit has got.
 	visited rowSet
+	// foundDamage says that an internal error has lasted for a row. Later rows get no pauses, because there may be millions.
+	foundDamage bool
 }
 
 // rowSet is a checksum of the places of some rows. It does not depend on their order.
@@ -240,6 +245,12 @@ func (r *reading) skipVisited(ctx context.Context) error {
 	return nil
 }
 
+// An internal error of Postgres often passes, so a row counts as unreadable only after several.
+const (
+	internalAttempts = 3
+	internalPause    = time.Second
+)
+
 // readOne reads the row that values give the place of.
 func (r *reading) readOne(ctx context.Context, values [][]byte) error {
 	if _, err := r.load(values, nil); err != nil {
@@ -248,13 +259,21 @@ func (r *reading) readOne(ctx context.Context, values [][]byte) error {
 	q := *r.last
 	q.ranges = ""
 	q.at = &place{tableOID: q.row.TableOID, ctid: q.row.CTID}
-	_, err := r.run(ctx, r.selectSQL(q, true))
-	refused, ok := errors.AsType[*pgconn.PgError](err)
-	if !ok || r.stopped != nil || !replication.CannotSend(err) {
-		return err
+	for attempt := 1; ; attempt++ {
+		_, err := r.run(ctx, r.selectSQL(q, true))
+		refused, ok := errors.AsType[*pgconn.PgError](err)
+		if !ok || r.stopped != nil || !replication.CannotSend(err) {
+			return err
+		}
+		if _, err := r.conn.Exec(ctx, "rollback to savepoint walferry_row"); err != nil {
+			return err
+		}
+		if !match.InternalError(refused) || attempt == internalAttempts {
+			r.foundDamage = r.foundDamage || match.InternalError(refused)
+			return r.show(q.row.Refuse("", "Postgres cannot send it: "+replication.Redact(refused).Error()))
+		}
+		if !r.foundDamage {
+			wait.For(ctx, internalPause)
+		}
 	}
-	if _, err := r.conn.Exec(ctx, "rollback to savepoint walferry_row"); err != nil {
-		return err
-	}
-	return r.show(q.row.Refuse("", "Postgres cannot send it: "+replication.Redact(refused).Error()))
 }

@@ -295,6 +295,9 @@ func (c *Session) startReplication(arguments string) Result {
 	case options["publication_names"] == "":
 		return failed("22023", "publication_names parameter missing")
 	}
+	if code := s.refusal(StartReplication, nil); code != "" {
+		return failed(code, Refusal)
+	}
 	c.enqueue(&pgproto3.CopyBothResponse{})
 	if c.copied { // Postgres remembers it, and ends each further stream at once
 		c.enqueue(commandComplete("COPY 0"))

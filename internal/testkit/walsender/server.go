@@ -45,6 +45,9 @@ type Config struct {
 	OnStatusUpdate func(StatusUpdate)
 	// OnStream is called with each stream before it begins, with the server's lock held: it must not call the server.
 	OnStream func(Streaming)
+	// Refuse may return an SQLSTATE, which the server then sends in place of a step. For Sending, data is the message of pgoutput.
+	// It must not call the server.
+	Refuse func(step Step, data []byte) string
 	// OnQuery may answer all statements of a simple query at once, as one transaction. It gets the client's application_name, and the
 	// statements with their comments. If it returns nil, the server answers them. It runs on the goroutine of the session.
 	OnQuery func(application string, statements []string) []Result

@@ -199,6 +199,14 @@ func (c *Session) greet(startup map[string]string) {
 		c.SendFatal("57P03", "the database system is shutting down")
 		return
 	}
+	login := SQLLogin
+	if startup["replication"] != "" {
+		login = ReplicationLogin
+	}
+	if code := s.refusal(login, nil); code != "" {
+		c.SendFatal(code, Refusal)
+		return
+	}
 	c.Send(&pgproto3.AuthenticationOk{})
 	for _, name := range []string{"server_version", "server_encoding", "client_encoding", "standard_conforming_strings"} {
 		c.Send(&pgproto3.ParameterStatus{Name: name, Value: s.config.Settings[name]})

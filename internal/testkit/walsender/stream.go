@@ -76,6 +76,9 @@ func (st *stream) nextMessage() pgproto3.BackendMessage {
 	if it.data == nil {
 		return st.keepalive(it.reply)
 	}
+	if code := s.refusal(Sending, it.data); code != "" {
+		return st.fail(code)
+	}
 	return xlogData(it.lsn, it.lsn, it.data)
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -24,7 +25,7 @@ func (e Entry) Read(ctx context.Context, conn *pgx.Conn) (Record, error) {
 	case err != nil:
 		return Record{}, e.explain(conn, err)
 	case len(rows) == 0:
-		return Record{}, e.notSetUp()
+		return Record{}, e.notSetUp(nil)
 	}
 	return parseRecord(rows[0][0])
 }
@@ -90,15 +91,16 @@ func (e Entry) AwaitFree(ctx context.Context, conn *pgx.Conn, held func(holder s
 // ErrNotSetUp is the cause of an error if `walferry init` has not prepared the database for polling.
 var ErrNotSetUp = errors.New("polling is not set up")
 
-func (e Entry) notSetUp() error {
-	return &hint.Error{Err: ErrNotSetUp, Reason: "schema walferry_poll has no progress for the name " + e.Name, Hint: "`walferry init` creates it"}
+// notSetUp returns the error for missing progress. cause may be nil.
+func (e Entry) notSetUp(cause error) error {
+	return &hint.Error{Err: errors.Join(ErrNotSetUp, cause), Reason: "schema walferry_poll has no progress for the name " + e.Name, Hint: "`walferry init` creates it"}
 }
 
 // explain turns an error of a statement about the schema walferry_poll into one for the user.
 func (e Entry) explain(conn *pgx.Conn, err error) error {
 	switch {
 	case match.SQLState(pgerrcode.UndefinedTable, pgerrcode.InvalidSchemaName)(err):
-		return e.notSetUp()
+		return e.notSetUp(source.ErrAnswered)
 	case match.SQLState(pgerrcode.InsufficientPrivilege)(err):
 		return &hint.Error{Err: err, Reason: "the progress of polling cannot be used: " + err.Error(), Hint: GrantSQL(conn.Config().User)}
 	case match.SQLState(pgerrcode.ReadOnlySQLTransaction, pgerrcode.FeatureNotSupported)(err): // read-only; a standby has no unlogged tables

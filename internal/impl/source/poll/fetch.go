@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/prepared"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -145,8 +146,13 @@ func (r *reader) unsendable(ctx context.Context, c *cursor, plan, sql string, ca
 		return cmp.Or(err, ErrChanged)
 	}
 	refused, _ := errors.AsType[*pgconn.PgError](cause)
-	return hint.Errorf("correct the row or delete it, and start walferry again: no dead letter can be made of it",
-		"Postgres cannot send the row of table %s with tableoid %s and ctid '%s' (SQLSTATE %s)", c.SQLName(), rows[0][0], rows[0][1], refused.Code)
+	advice := "correct the row or delete it, and start walferry again: no dead letter can be made of it"
+	if match.InternalError(cause) {
+		advice = hint.MayPass + ". Only if the log shows damaged data, " + advice
+	}
+	reason := fmt.Sprintf("Postgres cannot send the row of table %s with tableoid %s and ctid '%s' (SQLSTATE %s)",
+		c.SQLName(), rows[0][0], rows[0][1], refused.Code)
+	return &hint.Error{Reason: reason, Hint: advice, Err: source.ErrAnswered}
 }
 
 // spare returns empty values, with the memory of earlier ones if there are any.

@@ -240,7 +240,8 @@ func (t *Table) explain(conn *pgx.Conn, err error) error {
 			Hint: "ALTER ROLE " + replication.QuoteIdentifier(role) + " BYPASSRLS, or use a DSN whose role may see every row",
 		}
 	case e.Code == pgerrcode.InsufficientPrivilege:
-		return &hint.Error{Err: table.ErrForbidden, Reason: "walferry's role may not poll table " + t.SQLName() + ": " + e.Message, Hint: t.DDL().GrantSQL(role)}
+		reason := "walferry's role may not poll table " + t.SQLName() + ": " + e.Message
+		return &hint.Error{Err: errors.Join(table.ErrForbidden, source.ErrAnswered), Reason: reason, Hint: t.DDL().GrantSQL(role)}
 	case e.Code == pgerrcode.UndefinedTable, e.Code == pgerrcode.UndefinedColumn:
 		return fmt.Errorf("%w: %s", ErrChanged, e.Message)
 	case t.Progress.Where != "" && match.SQLClass(pgerrcode.CardinalityViolation, pgerrcode.DataException, pgerrcode.PLpgSQLError)(e):

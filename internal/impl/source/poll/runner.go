@@ -74,8 +74,15 @@ func (r *Runner) session(stop context.Context) (published bool, err error) {
 	r.DB.Log.Info().Str("holder", r.holder).Stringer("interval", db.Interval).Msg("polling")
 	defer context.AfterFunc(stop, func() { s.DrainWithin(ctx) })()
 	end := s.Watch(ctx, s.follow, s.keepEnds)
+	writes := lease.Writes
 	err = s.poller.Run(ctx, stop, conn, s)
 	end()
+	if lease.Writes > writes {
+		r.Progressed()
+	}
+	if s.poller.Status().CaughtUp {
+		s.NoteCaughtUp()
+	}
 	if n := s.poller.Status().Unacknowledged; errors.Is(err, outlet.ErrDrainTimeout) {
 		r.DB.Log.Warn().Int64("unacknowledged_events", n).Msg("events that are not acknowledged may be delivered a second time by the next session")
 		return true, nil

@@ -74,8 +74,11 @@ func (t *Table) badWhere(refused *pgconn.PgError) error {
 	if refused.Position == 0 { // otherwise the message quotes the statement, and not a row
 		refused = replication.Redact(refused)
 	}
-	return hint.Errorf("write it as after WHERE, such as available_at <= now(). The table has the alias t",
-		"progress.where does not fit table %s: %s (SQLSTATE %s)", t.SQLName(), refused.Message, refused.Code)
+	return &hint.Error{
+		Reason: fmt.Sprintf("progress.where does not fit table %s: %s (SQLSTATE %s)", t.SQLName(), refused.Message, refused.Code),
+		Hint:   "write it as after WHERE, such as available_at <= now(). The table has the alias t",
+		Err:    source.ErrAnswered,
+	}
 }
 
 // passes reports whether an error is about the state of the server or the connection, so that the same statement may succeed later.

@@ -23,7 +23,10 @@ func (s *session) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := s.runner.checkNames(ctx, sql); err != nil {
+	if err = s.excludeSkip(ctx, sql); err == nil {
+		err = s.runner.checkNames(ctx, sql)
+	}
+	if err != nil {
 		_ = sql.Close(ctx) // it has no open transaction
 		return err
 	}

@@ -38,6 +38,9 @@ func (s *session) checkpointed(c *checkpoint.Checkpoint) {
 	s.ticks.feedback.Wake()
 	s.coverage.replaceStaleWalsender(c)
 	s.index.add(c)
+	if resumed := s.keeper.Load() != nil; resumed && c.Progress() != s.resumed {
+		s.outlet.Progressed()
+	}
 	s.outlet.Monitor.Update(func(r *monitor.Record) {
 		r.Checkpoint, r.Checkpointed, r.Stored = c.Pos.String(), c.Time, c.Progress()
 	})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/source/catchup"
@@ -29,6 +30,8 @@ type Runner struct {
 	decode  decode.Config               // each session fills in the server's system identifier, table OIDs and timelines
 	catchUp *catchup.Tracker            // nil with catch_up: off
 	latest  atomic.Pointer[lastSession] // nil before the first session
+
+	metUnsendable bool // a session has ended at a transaction that Postgres could not send
 
 	sent       event.Position  // the last transaction whose events were handed to the sink, acknowledged or not
 	passed     *event.Position // a transaction that the operator has skipped; the next session starts after it
@@ -50,7 +53,7 @@ func NewRunner(out *outlet.Outlet, checkNotPolled func(context.Context, *pgx.Con
 	return r
 }
 
-// Run implements outlet.Runner. Progress is an advance of the slot's confirmed LSN.
+// Run implements outlet.Runner.
 func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 	ctx, fail := context.WithCancelCause(context.WithoutCancel(stop))
 	defer fail(nil)
@@ -83,6 +86,7 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 	if passed, ok := errors.AsType[*passedError](err); ok {
 		r.passed = &passed.at
 	}
+	r.metUnsendable = r.metUnsendable || match.Of[*halt.TransactionError](err)
 	if at := s.inflight.Submitted().Last.Commit; at != 0 {
 		r.sent = event.Position{Timeline: s.stream.Timelines.Current(), CommitLSN: at}
 	}

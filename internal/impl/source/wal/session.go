@@ -29,6 +29,7 @@ type session struct {
 
 	// All other fields are discarded with the session.
 	began time.Time
+	skips bool // it belongs to `walferry dlq skip`
 
 	// The path of an event, in its order.
 	conn     *coalesce.Conn // of the stream

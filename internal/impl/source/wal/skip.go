@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
@@ -33,6 +36,8 @@ func (s *session) unsendable(err error) error {
 	switch {
 	case !refused:
 		return err
+	case t.Next.CommitLSN == s.resumed.Commit: // an earlier session may have come further, but not to the end
+		t.Next.Index = max(t.Next.Index, s.resumed.Index)
 	case s.resumed.Covers(t.Next.CommitLSN, t.Next.Index):
 		return source.Restart(&passedError{t.Next})
 	}
@@ -62,6 +67,7 @@ func (r *Runner) skip(ctx context.Context, at event.Position, rescue func(contex
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	s := r.begin(fail, nil)
+	s.skips = true
 	if err := s.open(ctx); err != nil {
 		if s.outlet.Classify(err) == source.Standby {
 			return hint.Errorf("a transaction is skipped while the bridge of its database has halted; stop what restarts it, or try again when it has halted",
@@ -99,6 +105,33 @@ func (r *Runner) skip(ctx context.Context, at event.Position, rescue func(contex
 	err = s.keeper.Load().Pass(ctx, after(&at), replication.Transaction{Commit: at.CommitLSN, Time: e.Committed.UnixMicro()})
 	if errors.Is(err, checkpoint.ErrFenced) { // Postgres released the slot when the stream failed, so another instance could take over
 		return hint.Errorf("stop what restarts it, and run this again", "another walferry has taken over slot %q meanwhile", s.outlet.DB.Database.Slot)
+	}
+	return err
+}
+
+// skipLock is the advisory lock that `walferry dlq skip` has for slot $1.
+const skipLock = "hashtextextended('walferry skip ' || $1, 0)"
+
+var errSkipRuns = source.Restart(errors.New("`walferry dlq skip` runs: the transaction is not tried again meanwhile"))
+
+// excludeSkip keeps a bridge from trying a transaction again while a command skips it. The slot cannot do that,
+// because Postgres frees it at the error, and the bridge would then fence the command. conn lasts as long as the session.
+func (s *session) excludeSkip(ctx context.Context, conn *pgx.Conn) error {
+	slot := s.outlet.DB.Database.Slot
+	if s.skips {
+		_, err := conn.Exec(ctx, "/* walferry:skip */ select pg_advisory_lock_shared("+skipLock+")", slot)
+		return err
+	}
+	if !s.runner.metUnsendable {
+		return nil
+	}
+	var free bool
+	err := conn.QueryRow(ctx, "/* walferry:skip */ select pg_try_advisory_xact_lock("+skipLock+")", slot).Scan(&free)
+	switch {
+	case match.FunctionRefused(err): // then the command cannot run either
+		return nil
+	case err == nil && !free:
+		return errSkipRuns
 	}
 	return err
 }

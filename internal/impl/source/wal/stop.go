@@ -32,10 +32,16 @@ func WouldRepeat(err error, class sink.Class) bool {
 func (s *session) confirm(ctx context.Context, err error) error {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.output.LastWriteTimeout(ctx, err))
 	defer cancel()
+	if replication.Reached(s.confirmable(), s.stream.WALEnd) {
+		s.output.NoteCaughtUp()
+	}
 	s.inflight.EndChunk() // count all acknowledged events as progress, or the next session would redeliver those before a failed one
 	var confirmErr error
 	if k := s.keeper.Load(); k != nil && !s.txnFailed() { // the next session aborts a failed Kafka transaction and republishes its events
 		confirmErr = k.Last(last)
+	}
+	if s.outlet.DB.Store == nil && s.inflight.Flushed() > s.stream.Start {
+		s.outlet.Progressed()
 	}
 	if s.keeper.Load() != nil {
 		err = s.output.NotePoison(last, err, firstUndelivered(s.inflight, s.decoder))

@@ -1,6 +1,7 @@
 package connection
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"maps"
@@ -28,6 +29,42 @@ type relay struct {
 	Ignores       string // queries that contain it are rolled back
 
 	down atomic.Bool // clients get Neon's error for a server that it cannot reach
+
+	starts, rows passingError // of START_REPLICATION, and of a row or a change that contains its text
+}
+
+// passingError is an answer of a managed service that replaces that of the server, a number of times.
+type passingError struct {
+	mu         sync.Mutex
+	code, text string
+	left       int
+}
+
+// always is a number of times that no test reaches.
+const always = 1 << 30
+
+// set makes the next messages with a text fail.
+func (e *passingError) set(code, text string, times int) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.code, e.text, e.left = code, text, times
+}
+
+func (e *passingError) isOver() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.left == 0
+}
+
+// replacing returns the error that takes the place of a message, or nil.
+func (e *passingError) replacing(message []byte) *pgproto3.ErrorResponse {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.left == 0 || !bytes.Contains(message, []byte(e.text)) {
+		return nil
+	}
+	e.left--
+	return &pgproto3.ErrorResponse{Severity: "ERROR", SeverityUnlocalized: "ERROR", Code: e.code, Message: "the service has failed"}
 }
 
 // behind lets the world's commands reach Postgres through a relay. The server must not ask for TLS or a password.
@@ -83,14 +120,21 @@ func (r *relay) serve(client net.Conn, upstream string) {
 	maps.DeleteFunc(startup.Parameters, func(name, _ string) bool {
 		return r.DropsSettings && !slices.Contains([]string{"user", "database", "application_name", "replication", "options"}, name)
 	})
-	go r.answer(client, server)
+	clientLeft := make(chan struct{})
+	defer close(clientLeft)
+	go r.answer(client, server, clientLeft)
 	for to := pgproto3.NewFrontend(server, server); err == nil; first, err = from.Receive() {
 		if q, ok := first.(*pgproto3.Query); ok {
+			if refusal := r.starts.replacing([]byte(q.String)); refusal != nil {
+				from.Send(refusal)
+				from.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
+				_ = from.Flush()
+				continue
+			}
 			q.String = r.rewrite(q.String)
 		}
-		if to.Send(first); to.Flush() != nil {
-			return
-		}
+		to.Send(first)
+		_ = to.Flush() // answer closes the client if the server is gone
 	}
 }
 
@@ -105,21 +149,52 @@ func (r *relay) rewrite(query string) string {
 }
 
 // answer passes on what the server says.
-func (r *relay) answer(client, server net.Conn) {
+func (r *relay) answer(client, server net.Conn, clientLeft <-chan struct{}) {
 	defer client.Close()
 	from, to := pgproto3.NewFrontend(server, server), pgproto3.NewBackend(client, client)
-	for ready := false; !ready; {
+	for failed := false; ; { // after a failed row, the rest of the result is dropped
 		m, err := from.Receive()
 		if err != nil {
 			return
 		}
-		if key, ok := m.(*pgproto3.BackendKeyData); ok && r.InventsPID {
-			key.ProcessID = 1<<30 + rand.Uint32N(1<<30)
+		var refusal *pgproto3.ErrorResponse
+		switch m := m.(type) {
+		case *pgproto3.BackendKeyData:
+			if r.InventsPID {
+				m.ProcessID = 1<<30 + rand.Uint32N(1<<30)
+			}
+		case *pgproto3.CopyData:
+			if refusal := r.rows.replacing(m.Data); refusal != nil {
+				failStream(client, server, refusal)
+				<-clientLeft
+				return
+			}
+		case *pgproto3.DataRow:
+			if !failed {
+				refusal = r.rows.replacing(bytes.Join(m.Values, nil))
+			}
+		case *pgproto3.ReadyForQuery:
+			failed = false
 		}
-		_, ready = m.(*pgproto3.ReadyForQuery)
-		if to.Send(m); to.Flush() != nil {
+		switch {
+		case refusal != nil:
+			failed = true
+			to.Send(refusal)
+		case !failed:
+			to.Send(m)
+		}
+		if to.Flush() != nil {
 			return
 		}
 	}
-	_, _ = io.Copy(client, server) // nothing is buffered: the server says no more until it is asked
+}
+
+// failStream ends a stream as an ERROR of the walsender does: the slot is free, and the client's connection stays open.
+func failStream(client, server net.Conn, refusal *pgproto3.ErrorResponse) {
+	to := pgproto3.NewBackend(client, client)
+	to.Send(refusal)
+	to.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
+	_ = to.Flush()
+	_ = server.(*net.TCPConn).CloseWrite()
+	_, _ = io.Copy(io.Discard, server)
 }
