@@ -52,7 +52,7 @@ func dlqAddCommand() *cobra.Command {
 			"--discard-payload.\n\n" +
 			"--same-reason also covers the events committed so far that have the same table or prefix, and fail for the same reason. --until-lsn " +
 			"covers all failing events up to that LSN. If both are given, both must apply.\n\n" +
-			"The exit code is 1 if walferry has not halted before the event.",
+			"The exit code is 1 if walferry has not halted before the event, or if the slot is lost. Then `walferry repair` is the way on.",
 		Example: "  walferry dlq add 0199c2b0-7c2e-7000-8000-000000000001\n" +
 			"  walferry dlq add --same-reason 7312345678901234567/1/0/15A1DB3/0",
 		Args: oneArg,
@@ -70,6 +70,9 @@ func dlqAddCommand() *cobra.Command {
 		scope.Until = end.CommitLSN
 		if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnValuesIfKnown}); err != nil {
 			return err
+		}
+		if lost := halt.CheckSlot(ctx, options(cfg, db)); lost != nil {
+			return &bridge.Error{Database: db.Name, Class: bridge.Fatal, Hint: lost.Hint, Err: lost}
 		}
 		decide := halt.StoreDecision
 		if *discard {
@@ -107,7 +110,8 @@ func dlqSkipCommand() *cobra.Command {
 		Use:   "skip POSITION",
 		Short: "Skip the rest of a transaction that Postgres cannot send",
 		Long: "End a halt that is caused by a change which Postgres cannot send, for example because a character does not exist in UTF-8. `walferry " +
-			"dlq show` prints the POSITION. All events before it are already published.\n\n" +
+			"dlq show` prints the POSITION. All events before it are already published. If the reason is an internal error (SQLSTATE XX000), " +
+			"read the server's log and restart walferry first, because such an error often passes.\n\n" +
 			"The transaction's remaining rows are published from the outbox tables, with the header `walferry-source: table`. Rows that cannot be " +
 			"sent are listed. Its remaining logical messages and deleted rows are lost.\n\n" +
 			"This needs SELECT on the outbox tables. If the command is interrupted, run it again. The exit code is 1 if Postgres can send the " +

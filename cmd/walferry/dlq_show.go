@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops/dlq"
 )
 
@@ -100,11 +101,21 @@ func showEvents(ctx context.Context, w io.Writer, path string, db database.DB, n
 		}
 	}
 	s := &shownEvents{Database: db.Database.Name, Halted: p.Note}
-	if p.Note != nil {
-		s.Next = nextAfter(path, db, p.Note)
-	}
 	s.Decided = slices.SortedFunc(maps.Values(p.Decided), func(a, b *halt.PoisonNote) int { return a.Time.Compare(b.Time) })
-	printPoison(w, path, db, p)
+	var lost *hint.Error
+	if p.Note != nil || len(p.Decided) > 0 {
+		lost = halt.CheckSlot(ctx, db)
+	}
+	printNotes(w, db.Database.Name, p, lost == nil)
+	switch {
+	case lost != nil:
+		s.Next = &guard.Step{Action: lost.Hint, Command: []string{"walferry", "repair", "--database", s.Database}}
+		s.Next = inFile(s.Next, path)
+		printf(w, "%s: %s\n  next    %s:\n          %s\n", s.Database, lost.Reason, lost.Hint, s.Next.Line())
+	case p.Note != nil:
+		s.Next = nextAfter(path, db, p.Note)
+		printWayOut(w, db, p.Note, s.Next)
+	}
 	switch {
 	case name != nil:
 		s.Letters, s.More, err = dlq.Describe(ctx, db, name)
@@ -158,15 +169,19 @@ func printCause(w io.Writer, where, id, column, reason string) {
 	printf(w, "  reason  %s\n", reason)
 }
 
-// printPoison prints the unpublishable event that halted a bridge, and the operator's pending decisions to dead-letter events.
-func printPoison(w io.Writer, path string, o database.DB, p *bridge.Poisoned) {
-	db := o.Database.Name
+// printNotes prints the unpublishable event that halted a bridge, and the operator's pending decisions to dead-letter events.
+// inEffect says whether the bridge can still carry those out.
+func printNotes(w io.Writer, db string, p *bridge.Poisoned, inEffect bool) {
 	for _, key := range p.Unreadable {
 		printf(w, "%s: the stored value %s cannot be read: it stays, and has no effect\n", db, key)
 	}
 	n := p.Note
 	for at, d := range p.Decided {
-		printf(w, "%s: event %s becomes a dead letter when walferry comes to it%s\n", db, at, andOthers(d))
+		if inEffect {
+			printf(w, "%s: event %s becomes a dead letter when walferry comes to it%s\n", db, at, andOthers(d))
+		} else {
+			printf(w, "%s: event %s was to become a dead letter\n", db, at)
+		}
 	}
 	if n == nil {
 		return
@@ -183,8 +198,12 @@ func printPoison(w io.Writer, path string, o database.DB, p *bridge.Poisoned) {
 	if halt.HasNoDestination(n) {
 		printf(w, "  hint    if this destination does not need the topic, add it to ignore.topics and reload walferry\n")
 	}
-	command := nextAfter(path, o, n).Line()
-	switch noRow := halt.WhyNoRow(o, n); {
+}
+
+// printWayOut prints how to get past the event of n.
+func printWayOut(w io.Writer, db database.DB, n *halt.PoisonNote, next *guard.Step) {
+	command := next.Line()
+	switch noRow := halt.WhyNoRow(db, n); {
 	case !n.WithoutPayload:
 	case noRow == "":
 		printf(w, "  next    correct that and reload walferry. Otherwise make a dead letter without the payload, which stays in the row:\n"+
@@ -204,6 +223,11 @@ func printPoison(w io.Writer, path string, o database.DB, p *bridge.Poisoned) {
 			"reload walferry. Otherwise move the event to the dead letters:\n          %s\n          For more events at once, add --same-reason\n", then, command)
 		return
 	}
+	if halt.IsInternal(n) {
+		printf(w, "  next    %s, skip the transaction. Rows that the outbox tables still hold are published, and the rest of it is lost:\n"+
+			"          %s\n", next.Action, command)
+		return
+	}
 	if n.XID != 0 {
 		printf(w, "  next    skip what Postgres cannot send. Rows that the outbox tables still hold are published. Everything else that follows in "+
 			"that transaction is lost:\n          %s\n", command)
@@ -216,7 +240,11 @@ func printPoison(w io.Writer, path string, o database.DB, p *bridge.Poisoned) {
 
 // nextAfter returns the step that passes the event of n, as the verdict on a halt has it.
 func nextAfter(path string, db database.DB, n *halt.PoisonNote) *guard.Step {
-	next := guard.JudgeHalt(database.DeploymentOf(db), halt.Facts(db, n)).Next
+	return inFile(guard.JudgeHalt(database.DeploymentOf(db), halt.Facts(db, n)).Next, path)
+}
+
+// inFile returns a step whose command reads the configuration that this one has read.
+func inFile(next *guard.Step, path string) *guard.Step {
 	if path == fromEnvironment {
 		return next
 	}

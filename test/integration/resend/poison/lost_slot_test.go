@@ -1,0 +1,52 @@
+package poison
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+// A decision on an event has an effect only if the slot sends that event again.
+func TestAHaltWhoseSlotIsLost(t *testing.T) {
+	limit := site.Keys{Sink: "max_record: 4KiB"}
+	for step, take := range map[string]func(d *site.Deployment) (want string){
+		"correct": func(d *site.Deployment) string {
+			d.Exec(`UPDATE outbox SET payload = '"b1"' WHERE aggregateid = 'b'`)
+			return "a1 b1 a2 a3"
+		},
+		"delete the row": func(d *site.Deployment) string {
+			d.Exec("DELETE FROM outbox WHERE aggregateid = 'b'")
+			return "a1 a2 a3"
+		},
+		"on_poison: dead_letter": func(d *site.Deployment) string {
+			d.Use(limit, site.Keys{Table: "on_poison: dead_letter"})
+			return "a1 a2 a3"
+		},
+	} {
+		t.Run(step, func(t *testing.T) {
+			t.Parallel()
+			d := &site.Deployment{Site: site.New(t), Source: site.WAL}
+			d.Broker = brokers.Kafka(d.Site)
+			d.SetUp(limit)
+			run := d.Run("--recover")
+			d.Write("a1", "b1!!!", "a2")
+			run.AwaitState("failed")
+			d.Do(0, "dlq show", "walferry dlq add")
+			d.AwaitQuery("false", "SELECT active::text FROM pg_replication_slots WHERE slot_name = $1", d.Name)
+			d.Exec("SELECT pg_drop_replication_slot($1)", d.Name)
+
+			shown := d.Do(0, "dlq show", step, "walferry repair")
+			added := d.Do(1, "dlq add "+d.IDOf("b1!!!"), step, "walferry repair")
+			if said := shown + added; strings.Contains(said, "dlq add") || strings.Contains(said, "within seconds") {
+				t.Errorf("a promise remains:\n%s", said)
+			}
+			want := take(d)
+			d.Do(0, "repair --yes")
+			d.Write("a3")
+			d.Expect(want)
+			run.Stop()
+		})
+	}
+}
