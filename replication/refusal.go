@@ -20,6 +20,7 @@ func walLevelError(ctx context.Context, conn *pgx.Conn, walLevel string) error {
 	_ = conn.QueryRow(ctx, `/* walferry:provider */ select advice from (values
 		('rds.logical_replication', 'set rds.logical_replication to 1 in the parameter group (on Aurora: of the cluster), and reboot'),
 		('cloudsql.logical_decoding', 'turn the flag cloudsql.logical_decoding on, which restarts the instance'),
+		('alloydb.logical_decoding', 'turn the flag alloydb.logical_decoding on, which restarts the instance'),
 		('azure.extensions', 'set the server parameter wal_level to logical, and restart the server'),
 		('neon.timeline_id', 'enable logical replication in the settings of the Neon project')
 		) providers(setting, advice) where current_setting(setting, true) is not null`).Scan(&advice) // without a row, the advice stays

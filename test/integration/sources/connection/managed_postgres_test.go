@@ -146,7 +146,9 @@ func TestProviderThatTakesNoHashedPassword(t *testing.T) {
 func TestLogicalReplicationIsOffAtAProvider(t *testing.T) {
 	world.Parallel(t)
 	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{Settings: map[string]string{"wal_level": "replica"}})
-	for name, setting := range map[string]string{"Aurora": "rds.logical_replication", "RDS": "rds.logical_replication", "Cloud SQL": "cloudsql.logical_decoding"} {
+	for name, setting := range map[string]string{
+		"Aurora": "rds.logical_replication", "RDS": "rds.logical_replication", "Cloud SQL": "cloudsql.logical_decoding", "AlloyDB": "alloydb.logical_decoding",
+	} {
 		t.Run(name, func(t *testing.T) {
 			w := world.Bare(t, pg.DSN("postgres"), "", nil)
 			w.Exec("ALTER DATABASE " + w.Prefix + " SET " + setting + " = off")
