@@ -16,6 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/route"
 )
 
@@ -134,12 +135,16 @@ func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 	waiting, end := b.untilCorrected(waiting, n)
 	defer end()
 	b.options.Log.Info().Str("position", n.Position).Msg("halted; the bridge continues without a restart " + next)
-	decided := func(values map[string][]byte) bool {
+	noted := false // the first values may be older than the note
+	isOver := func(values map[string][]byte) bool {
 		b.endPassedHalt(values)
-		return b.out.Decided(values, n)
+		wasNoted := noted
+		noted = state.HaltKey.In(values, b.out.DB.CheckpointKey()) != nil
+		deletedByRecovery := wasNoted && !noted
+		return deletedByRecovery || b.out.Decided(values, n)
 	}
-	if b.out.AwaitNotes(waiting, decided) {
-		b.options.Log.Info().Str("position", n.Position).Msg("a person has decided on the event: the bridge continues")
+	if b.out.AwaitNotes(waiting, isOver) {
+		b.options.Log.Info().Str("position", n.Position).Msg("the event is decided or passed: the bridge continues")
 	}
 	return ctx.Err() == nil
 }

@@ -4,8 +4,11 @@ import (
 	"context"
 	"time"
 
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
 )
 
 // lookTimeout limits the look at the slot. The commands about halts also work while Postgres is down.
@@ -30,4 +33,17 @@ func CheckSlot(ctx context.Context, db database.DB) *hint.Error {
 			"Other events that were not published are lost",
 		Err: damage.Cause,
 	}
+}
+
+// DeletePassed deletes the notes among values whose events a slot that starts at an LSN does not send.
+// A recovery calls it, because its checkpoint names no last transaction, and so covers no note.
+func DeletePassed(ctx context.Context, db database.DB, values state.Values, systemID string, start event.LSN) error {
+	all := replication.Progress{Flushed: start, Last: replication.AnyTransaction}
+	_, passed := Parse(values, db.CheckpointKey(), systemID, all)
+	for key := range passed {
+		if err := state.Put(ctx, db.Store, key, nil); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
@@ -209,6 +210,10 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 		if err := r.persistSlot(ctx, d); err != nil {
 			return nil, err
 		}
+	}
+	// A halted bridge continues once its note is gone, so the slot must exist by then.
+	if err := halt.DeletePassed(ctx, r.DB, store.Values(), pg.server.SystemID, out.report.Start); err != nil {
+		r.notef("warning: the note of a halt is outdated, but stays, so restart a halted walferry: %v", err)
 	}
 	r.restoreRetention(ctx, d)
 	if r.Recovered != nil {

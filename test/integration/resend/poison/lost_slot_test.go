@@ -46,6 +46,7 @@ func TestAHaltWhoseSlotIsLost(t *testing.T) {
 			d.Do(0, "repair --yes")
 			d.Write("a3")
 			d.Expect(want)
+			d.Do(0, "dlq show", "no halt is recorded")
 			run.Stop()
 		})
 	}
