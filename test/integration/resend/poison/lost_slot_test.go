@@ -10,6 +10,7 @@ import (
 
 // A decision on an event has an effect only if the slot sends that event again.
 func TestAHaltWhoseSlotIsLost(t *testing.T) {
+	t.Parallel()
 	limit := site.Keys{Sink: "max_record: 4KiB"}
 	for step, take := range map[string]func(d *site.Deployment) (want string){
 		"correct": func(d *site.Deployment) string {

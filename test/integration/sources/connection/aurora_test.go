@@ -21,6 +21,7 @@ func refuseWALFunctions(s *site.Site, code string) {
 }
 
 func TestEachCommandOfAPollerWorksWithoutTheFunctionsOfTheWAL(t *testing.T) {
+	t.Parallel()
 	for code, source := range map[string]site.Source{"55000": site.Polling, "": site.Marking} {
 		t.Run(source.Name, func(t *testing.T) {
 			t.Parallel()

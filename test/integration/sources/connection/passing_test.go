@@ -53,6 +53,7 @@ func mustAdviseInOrder(t *testing.T, text string, steps ...string) {
 }
 
 func TestOneInternalErrorPasses(t *testing.T) {
+	t.Parallel()
 	for _, source := range []site.Source{site.WAL, site.Polling} {
 		t.Run(source.Name, func(t *testing.T) {
 			d, r := relayed(t, source)

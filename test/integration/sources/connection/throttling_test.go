@@ -46,6 +46,7 @@ func TestCommandsWaitForALimitOnLogins(t *testing.T) {
 
 // Each login of a command is throttled in turn, because the clients and their requests differ.
 func TestAnyLoginMayBeThrottled(t *testing.T) {
+	t.Parallel()
 	for name, command := range map[string]func(k *world.StandIn){
 		"init":   func(k *world.StandIn) { k.Ends("init", 0) },
 		"run":    func(k *world.StandIn) { k.Insert("k", "1"); k.CatchUp() },
