@@ -206,7 +206,9 @@
       tags: prometheus browser
       tests: >-
         TestADeploymentInABrowser TestAFillingSlotInABrowser TestAFrozenWalsenderInABrowser TestAHealthyDeploymentInABrowser
-        TestAlertRules TestDashboardQueriesReturnData TestDelayedEventsWithKills TestRunbooks
+        TestAlertRules TestDashboardQueriesReturnData TestRunbooks
+    # A restart must take less than the five seconds of WalferrySlowToPublish.
+    - {in: test/integration/commands/oncall, tags: prometheus browser, alone: true, tests: TestDelayedEventsWithKills}
     - {in: internal/ops/admin, tags: browser, tests: TestThePageInABrowser}
 
 - name: sources
