@@ -41,7 +41,7 @@ func RunBridge(ctx context.Context, b *bridge.Bridge, o Options) error {
 	)
 	for ctx.Err() == nil { // after a stop, the next start recovers the slot
 		err := b.Run(ctx)
-		if !needsRecovery(err) {
+		if o.Database.Polls() || !needsRecovery(err) { // a poller has no slot to recover
 			return err
 		}
 		if since := b.Status().Since; !since.Equal(halted) {

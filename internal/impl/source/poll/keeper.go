@@ -219,4 +219,4 @@ func (p *Poller) saveCopy(ctx, finishing context.Context) {
 	}
 }
 
-const copyFailed = "the witness of the progress cannot be written: a restore of the database may go unnoticed"
+const copyFailed = "the copy of the progress cannot be written: a restore of the database may go unnoticed"

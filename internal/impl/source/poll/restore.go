@@ -169,7 +169,7 @@ func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
 	case w.Record != r.ID:
 		return &GapError{restored: true, Hint: accept, Reason: d.Store.Place() + " knows another progress than this database has: it is another database, or schema walferry_poll was created again"}
 	case w.Writes > r.Writes:
-		return &GapError{restored: true, Hint: accept, Reason: "the progress in Postgres is older than its witness in " + d.Store.Place() + ": the server was restored, is a clone, or has lost commits in a failover"}
+		return &GapError{restored: true, Hint: accept, Reason: "the progress in Postgres is older than its copy in " + d.Store.Place() + ": the server was restored, is a clone, or has lost commits in a failover"}
 	}
 	return nil
 }

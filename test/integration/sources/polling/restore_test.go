@@ -1,6 +1,7 @@
 package polling
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/servers"
@@ -37,14 +38,36 @@ func TestLostCommitsAreNoticed(t *testing.T) {
 
 	w.DSN, w.dsn = standby.DSN(w.Name), standby.DSN(w.Name)
 	w.Exec(insert(4))
-	w.configure(bySnapshot.keys).Do(exitGap, "run", "older than its witness", "walferry repair")
-	w.Do(1, "doctor", "older than its witness")
+	w.configure(bySnapshot.keys).Do(exitGap, "run", "older than its copy", "walferry repair")
+	w.Do(1, "doctor", "older than its copy")
 	p = w.run("--accept-gap")
 	w.expect("1 2 3 2 4")
 	p.Stop()
 	w.Exec(insert(5))
 	w.run()
 	w.expect("1 2 3 2 4 5")
+}
+
+// Exit code 1 would make a service manager start the poller again and again.
+func TestAGapThatNeedsAPersonEndsAPollerThatRecovers(t *testing.T) {
+	t.Parallel()
+	w := toFile(site.New(t)).setUp(bySnapshot.keys)
+	p := w.run()
+	w.Exec(insert(1))
+	w.expect("1")
+	p.Stop()
+	w.Exec("UPDATE walferry_poll.pollers SET writes = 0") // as a restore from a copy of the server's files does
+	p = w.Run("--recover")
+	p.Exit(exitGap, "older than its copy", "walferry repair")
+	for _, word := range []string{"slot", "publication"} {
+		if strings.Contains(p.Output(), word) {
+			t.Errorf("a poller speaks of a %s:\n%s", word, p.Output())
+		}
+	}
+	w.Do(0, "repair --yes")
+	w.run("--recover")
+	w.Exec(insert(2))
+	w.expect("1 2")
 }
 
 // The rows move as pg_dump moves them, into a cluster whose transaction IDs are lower.
