@@ -52,7 +52,7 @@ func dlqAddCommand() *cobra.Command {
 			"--discard-payload.\n\n" +
 			"--same-reason also covers the events committed so far that have the same table or prefix, and fail for the same reason. --until-lsn " +
 			"covers all failing events up to that LSN. If both are given, both must apply.\n\n" +
-			"The exit code is 1 if walferry has not halted before the event, or if the slot is lost. Then `walferry repair` is the way on.",
+			"The exit code is 1 if walferry has not halted before the event, or if the slot is lost. A lost slot needs `walferry repair`.",
 		Example: "  walferry dlq add 0199c2b0-7c2e-7000-8000-000000000001\n" +
 			"  walferry dlq add --same-reason 7312345678901234567/1/0/15A1DB3/0",
 		Args: oneArg,
