@@ -39,7 +39,7 @@ func (b *Bridge) isProvisional(err error) bool {
 	if !b.hasWorked() || somebodyWaits || hasLasted {
 		return false
 	}
-	if e, ok := asTransactionError(err); ok {
+	if e, ok := errors.AsType[*TransactionError](err); ok {
 		return !b.isHaltedAt(e)
 	}
 	refusesAnEvent := b.out.NoteOf(err) != nil

@@ -16,10 +16,6 @@ const (
 	longestRetryPause = time.Hour
 )
 
-func asTransactionError(err error) (*TransactionError, bool) {
-	return errors.AsType[*TransactionError](err)
-}
-
 // isHaltedAt reports whether the bridge has already halted at the transaction of e.
 func (b *Bridge) isHaltedAt(e *TransactionError) bool {
 	at, halted := b.monitor.KeptHalt()
@@ -28,7 +24,7 @@ func (b *Bridge) isHaltedAt(e *TransactionError) bool {
 
 // keepHalt makes the halt for err last, if that is about a transaction. Any other halt ends such a one.
 func (b *Bridge) keepHalt(err error) {
-	e, ok := asTransactionError(err)
+	e, ok := errors.AsType[*TransactionError](err)
 	if ok && b.isHaltedAt(e) {
 		b.retryPause = min(2*b.retryPause, longestRetryPause)
 	} else {

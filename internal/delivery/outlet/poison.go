@@ -134,12 +134,14 @@ func (s *Session) NotePoison(ctx context.Context, err error, waiting time.Time) 
 	if s.letterFailed(err) {
 		return err // keep the existing note, which says why the original event is unpublishable
 	}
-	if before := s.Poison.Note; before != nil && before.Position == n.Position && !before.Waiting.IsZero() {
-		n.Waiting = before.Waiting // a row does not tell a later session its age
-		s.waiting = before.Waiting
-	}
-	if before := s.Poison.Note; before != nil && before.Position == n.Position && n.XID != 0 {
-		n.Time = before.Time // the halt has not ended in between
+	if before := s.Poison.Note; before != nil && before.Position == n.Position {
+		if !before.Waiting.IsZero() {
+			n.Waiting = before.Waiting // a row does not tell a later session its age
+			s.waiting = before.Waiting
+		}
+		if n.XID != 0 {
+			n.Time = before.Time // the halt at a transaction has not ended in between
+		}
 	}
 	cause := halt.CauseOf(n)
 	refusedByBroker := match.Of[*sink.PublishError](err)

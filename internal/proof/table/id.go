@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
@@ -24,8 +25,8 @@ func (s *Snapshot) WithID(ctx context.Context, q Query, id string) (_ Query, pos
 	if skips, err := s.Skips(ctx, q); skips || err != nil {
 		return q, false, err
 	}
-	switch code, err := s.try(ctx, q); {
-	case strings.HasPrefix(code, dataException):
+	switch _, err := s.try(ctx, q); {
+	case isNoValue(err):
 		return q, false, nil
 	case err != nil:
 		return q, false, s.failed(ctx, q, err)
@@ -33,8 +34,8 @@ func (s *Snapshot) WithID(ctx context.Context, q Query, id string) (_ Query, pos
 	return q, true, nil
 }
 
-// dataException is the class of the SQLSTATE for a text that is no value of a type.
-const dataException = "22"
+// isNoValue matches the error for a text that is no value of a type.
+var isNoValue = match.SQLClass(pgerrcode.DataException)
 
 // try runs q without reading a row. If Postgres refuses it, try returns the SQLSTATE, and the Snapshot stays usable.
 func (s *Snapshot) try(ctx context.Context, q Query) (code string, _ error) {
@@ -67,7 +68,7 @@ func WithKey(ctx context.Context, s *Snapshot, q Query, key []byte) (Query, erro
 		switch code, err := s.try(ctx, Query{Table: q.Table, Where: equality}); {
 		case err == nil:
 			equalities = append(equalities, equality)
-		case strings.HasPrefix(code, dataException): // no row has this text
+		case isNoValue(err): // no row has this text
 		case code == "", code == pgerrcode.InsufficientPrivilege, code == pgerrcode.LockNotAvailable:
 			return q, s.failed(ctx, q, err)
 		default: // a type such as json cannot be compared with a literal, so only its text is

@@ -176,6 +176,13 @@ func (k *keeper) markFailed(ctx context.Context, table int, cause error) error {
 // isRaised reports whether PL/pgSQL code has chosen the SQLSTATE and the message.
 func isRaised(e *pgconn.PgError) bool { return e.Routine == "exec_stmt_raise" }
 
+// hasOnlyNames reports whether the message of e names objects, and quotes no value.
+func hasOnlyNames(e *pgconn.PgError) bool {
+	unsupported := e.Code == pgerrcode.FeatureNotSupported
+	breaksAccessRule := match.SQLClass(pgerrcode.SyntaxErrorOrAccessRuleViolation)(e) && e.Code != pgerrcode.SyntaxError
+	return !isRaised(e) && (unsupported || breaksAccessRule)
+}
+
 // describeFailure says why a mark has failed. It quotes only those messages of the server that have names and no values.
 func (m marker) describeFailure(cause error) string {
 	text := "delivered rows of table " + m.table.SQLName()
@@ -189,7 +196,7 @@ func (m marker) describeFailure(cause error) string {
 		return text + " cannot be marked: another transaction holds a lock that the mark needs"
 	case e.ConstraintName != "":
 		return fmt.Sprintf("%s cannot be marked (SQLSTATE %s): constraint %q refuses it", text, e.Code, e.ConstraintName)
-	case !isRaised(e) && (e.Code == pgerrcode.FeatureNotSupported || match.SQLClass(pgerrcode.SyntaxErrorOrAccessRuleViolation)(e) && e.Code != pgerrcode.SyntaxError):
+	case hasOnlyNames(e):
 		return fmt.Sprintf("%s cannot be marked (SQLSTATE %s): %s", text, e.Code, e.Message)
 	}
 	return fmt.Sprintf("%s cannot be marked (SQLSTATE %s): the server's log says why", text, e.Code)

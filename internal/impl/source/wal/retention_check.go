@@ -76,7 +76,6 @@ func LostIfRemoved(slot string, err error) error {
 // IsLost reports whether err says that a slot can never be decoded again.
 func IsLost(err error) bool { return match.Of[*replication.SlotLostError](err) }
 
-// noRoom matches configuration_limit_exceeded.
 var noRoom = match.SQLState(pgerrcode.ConfigurationLimitExceeded)
 
 // readRetention reads and checks the retention slot for a caller that may replace it. A slot whose WAL cannot be checked counts as intact.
