@@ -1,7 +1,10 @@
-// Package pghosts shortens the wait for silent hosts of a DSN.
+// Package pghosts deals with the hosts of a DSN.
 //
-// pgx waits for each of them in turn, at every connection. Here they use up their connect_timeout together, and a process remembers the host that
-// has answered. The hosts do not race: if two claim to be the primary, the earlier one must win, even if it is slower.
+// Look and Ask find out where each host leads. A Choice keeps all connections of an entry with one server.
+//
+// Connect shortens the wait for silent hosts. pgx waits for each of them in turn, at every connection. Here they use up their
+// connect_timeout together, and a process remembers the host that has answered.
+// The hosts do not race: if two claim to be the primary, the earlier one must win, even if it is slower.
 //
 // A process also gives up its optional connections to hosts that refuse a necessary one: see Optional.
 package pghosts
@@ -39,7 +42,7 @@ type preference struct {
 	until time.Time
 }
 
-// Share returns a context whose connections share their preferred hosts. If those of ctx already do, it returns ctx.
+// Share returns a context whose connections share their preferred hosts, and each entry its Choice. If those of ctx already do, it returns ctx.
 func Share(ctx context.Context) context.Context {
 	if ctx.Value(contextKey{}) != nil {
 		return ctx
@@ -53,7 +56,7 @@ func Connect(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 }
 
 func connectOnce(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	if len(hosts(cfg)) < 2 || cfg.ConnectTimeout == 0 {
+	if !HasSeveral(cfg) || cfg.ConnectTimeout == 0 {
 		return pgx.ConnectConfig(ctx, cfg)
 	}
 	ctx = Share(ctx)
@@ -101,9 +104,7 @@ func laterHost(ctx context.Context, cfg *pgx.ConnConfig) string {
 }
 
 func probe(ctx context.Context, cfg *pgx.ConnConfig, host string) bool {
-	one := withFirst(cfg, host)
-	one.Fallbacks = slices.DeleteFunc(one.Fallbacks, func(way *pgconn.FallbackConfig) bool { return hostOf(way) != host })
-	conn, err := pgconn.ConnectConfig(ctx, &one.Config)
+	conn, err := pgconn.ConnectConfig(ctx, &Only(cfg, host).Config)
 	if err == nil {
 		_ = conn.Close(ctx)
 	}
@@ -142,6 +143,19 @@ func withFirst(cfg *pgx.ConnConfig, host string) *pgx.ConnConfig {
 	cfg.Fallbacks = all[1:]
 	return cfg
 }
+
+// Only returns a copy of cfg without its other hosts, or cfg itself if it lacks the host.
+func Only(cfg *pgx.ConnConfig, host string) *pgx.ConnConfig {
+	if !slices.Contains(hosts(cfg), host) {
+		return cfg
+	}
+	one := withFirst(cfg, host)
+	one.Fallbacks = slices.DeleteFunc(one.Fallbacks, func(way *pgconn.FallbackConfig) bool { return hostOf(way) != host })
+	return one
+}
+
+// HasSeveral reports whether cfg has more than one host.
+func HasSeveral(cfg *pgx.ConnConfig) bool { return len(hosts(cfg)) > 1 }
 
 // ways returns the attempts that pgx makes. A host may have one with TLS and one without.
 func ways(cfg *pgx.ConnConfig) []*pgconn.FallbackConfig {

@@ -1,0 +1,244 @@
+package pghosts
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// Choice is the server of one entry in one process. It is safe for concurrent use.
+//
+// It also knows the entry's open connections. A proxy may leave them with an old primary,
+// so they are closed when the entry changes to another server.
+type Choice struct {
+	mu       sync.Mutex
+	server   Answer   // zero until one is known
+	latest   Timeline // the highest of all its servers in the present cluster
+	decision *decision
+	// hasRival says that a look has found another primary beside the server, and none has found it alone since.
+	hasRival bool
+	missed   time.Time // since when only such a rival answers, or zero
+	open     map[*pgconn.PgConn]net.Conn
+}
+
+// decision is one call of a Decider.
+type decision struct {
+	hosts  string // their listKey
+	made   chan struct{}
+	chosen Answer
+	err    error
+}
+
+func (d *decision) isMade() bool {
+	if d == nil {
+		return false
+	}
+	select {
+	case <-d.made:
+		return true
+	default:
+		return false
+	}
+}
+
+// Decider returns the host that an entry uses. last is its server so far, or zero.
+// The zero Answer leaves the choice to pgx, which then also reports why no host can be used.
+type Decider func(ctx context.Context, last Answer) (Answer, error)
+
+// choiceKey is the key under which the shared map has a *Choice.
+type choiceKey struct{ entry, dsn string }
+
+// ChoiceOf returns the Choice of the entry with that name and those hosts. Unless ctx comes from Share, it is a new one.
+// If cfg is from a file, the hosts may change while the entry runs, so the path counts in their place.
+func ChoiceOf(ctx context.Context, entry, dsnFile string, cfg *pgx.ConnConfig) *Choice {
+	all := Share(ctx).Value(contextKey{}).(*sync.Map)
+	key := choiceKey{entry, cmp.Or(dsnFile, listKey(cfg))}
+	stored, _ := all.LoadOrStore(key, &Choice{open: map[*pgconn.PgConn]net.Conn{}})
+	return stored.(*Choice)
+}
+
+// Config returns cfg with only the chosen host. If cfg has several, the first call waits for decide, and so does the first after Doubt.
+func (c *Choice) Config(ctx context.Context, cfg *pgx.ConnConfig, decide Decider) (*pgx.ConnConfig, error) {
+	if !HasSeveral(cfg) {
+		return c.tracked(cfg), nil
+	}
+	d := c.decide(ctx, cfg, decide)
+	select {
+	case <-d.made:
+	case <-ctx.Done():
+		return nil, fmt.Errorf("connect to Postgres: wait for the hosts %s: %w", listKey(cfg), ctx.Err())
+	}
+	if d.err != nil {
+		return nil, d.err
+	}
+	return c.tracked(Only(cfg, d.chosen.Host)), nil
+}
+
+// decide begins a decision unless there is one. It outlasts its caller, who may have less time than a silent host takes.
+func (c *Choice) decide(ctx context.Context, cfg *pgx.ConnConfig, decide Decider) *decision {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.decision != nil && c.decision.hosts == listKey(cfg) {
+		return c.decision
+	}
+	if !slices.Contains(hosts(cfg), c.server.Host) { // a person has chosen
+		c.hasRival = false
+	}
+	d := &decision{hosts: listKey(cfg), made: make(chan struct{})}
+	c.decision = d
+	last := c.server
+	go func() {
+		defer close(d.made)
+		d.chosen, d.err = decide(context.WithoutCancel(ctx), last)
+		if c.awaitsReturn(last, d.chosen) {
+			d.chosen = Answer{}
+			d.err = fmt.Errorf("%w: %s does not answer as the primary", ErrAwaitsReturn, last.Name())
+		}
+		if d.chosen.Primary {
+			c.settle(d.chosen, nil)
+		}
+	}()
+	return d
+}
+
+// returnWithin is how long an entry waits for its server before it changes to a rival.
+const returnWithin = time.Minute
+
+// ErrAwaitsReturn says that an entry does not change to the only primary yet. That may be a drill, while its own server restarts.
+var ErrAwaitsReturn = errors.New("the DSN has reached two primaries, so walferry waits a minute before it changes to the newer one")
+
+// awaitsReturn reports whether it is too early to change from last to chosen.
+func (c *Choice) awaitsReturn(last, chosen Answer) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.hasRival || !last.Timeline.Before(chosen.Timeline) {
+		return false
+	}
+	if c.missed.IsZero() {
+		c.missed = time.Now()
+	}
+	return time.Since(c.missed) < returnWithin
+}
+
+// AnyHost returns cfg with all its hosts, beginning with the chosen one.
+func (c *Choice) AnyHost(cfg *pgx.ConnConfig) *pgx.ConnConfig {
+	return c.tracked(withFirst(cfg, c.Server().Host))
+}
+
+// Server returns the entry's server, or the zero Answer.
+func (c *Choice) Server() Answer {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.server
+}
+
+// Latest returns the highest timeline that a server of the entry has had in this process.
+func (c *Choice) Latest() Timeline {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.latest
+}
+
+// Doubt makes the next call of Config decide again, unless a decision is being made now.
+func (c *Choice) Doubt() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.decision.isMade() {
+		c.decision = nil
+	}
+}
+
+// FoundPrimary reports whether the present decision is for a server that has answered.
+func (c *Choice) FoundPrimary() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.decision.isMade() && c.decision.chosen.Primary
+}
+
+// Reached notes that the entry uses the server of conn. If it had another, all other connections are closed.
+func (c *Choice) Reached(conn *pgconn.PgConn, timeline Timeline) {
+	info := conn.ConnectionInfo()
+	host := hostOf(&pgconn.FallbackConfig{Host: info.Host, Port: info.Port})
+	c.settle(Answer{Host: host, Primary: true, Timeline: timeline}, conn)
+}
+
+func (c *Choice) settle(server Answer, keep *pgconn.PgConn) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.server.Primary && c.server.Timeline != server.Timeline {
+		c.closeAllBut(keep)
+		c.hasRival = false
+	}
+	c.server = server
+	c.missed = time.Time{}
+	if !server.Timeline.Before(c.latest) {
+		c.latest = server.Timeline
+	}
+}
+
+// See notes the result of a look. An entry without a server, such as one that is paused from its start, takes the only primary.
+func (c *Choice) See(found Answers) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	primaries := found.Primaries()
+	if !c.server.Primary && len(primaries) == 1 {
+		c.server = primaries[0]
+	}
+	if slices.ContainsFunc(primaries, func(a Answer) bool { return a.Timeline == c.server.Timeline }) {
+		c.hasRival = found.TwoPrimaries() != nil
+	}
+}
+
+// Leave closes all connections, and forgets the server. It does nothing if the entry has left that timeline already.
+func (c *Choice) Leave(timeline Timeline) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.server.Timeline != timeline {
+		return
+	}
+	c.closeAllBut(nil)
+	c.server = Answer{}
+	c.hasRival = false
+	c.decision = nil
+}
+
+func (c *Choice) closeAllBut(keep *pgconn.PgConn) {
+	for conn, socket := range c.open {
+		if conn != keep {
+			_ = socket.Close() // its user gets the error of a lost connection
+			delete(c.open, conn)
+		}
+	}
+}
+
+func (c *Choice) tracked(cfg *pgx.ConnConfig) *pgx.ConnConfig {
+	cfg.AfterConnect = c.track
+	return cfg
+}
+
+func (c *Choice) track(_ context.Context, conn *pgconn.PgConn) error {
+	socket := conn.Conn()
+	if encrypted, ok := socket.(*tls.Conn); ok {
+		socket = encrypted.NetConn() // closing the other would wait for a write
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for earlier := range c.open {
+		select {
+		case <-earlier.CleanupDone():
+			delete(c.open, earlier)
+		default:
+		}
+	}
+	c.open[conn] = socket
+	return nil
+}
