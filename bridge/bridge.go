@@ -120,6 +120,7 @@ func New(o Options) *Bridge {
 	b.out.IsProvisional = b.isProvisional
 	b.out.Progressed = func() { b.failedSessions.Store(0) }
 	b.out.CheckFile = b.checkFile
+	b.out.OtherLeader = func(ctx context.Context) string { return wiring.OtherLeader(ctx, o.Options) }
 	b.source = wiring.Runner(b.out)
 	m.Watcher = guard.NewWatcher(db.Source().Target(), b.own, o.Log)
 	o.Metrics.add(b)
@@ -139,6 +140,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 	stop, reached := context.WithCancel(ctx)
 	defer reached()
 	b.out.Finish = reached
+	b.out.DB.Choice(ctx).Doubt() // an earlier run may have chosen
 	defer wait.Background(stop, func(error) {}, b.countLetters, b.Guard)()
 	var (
 		drained event.Position // what was sent by the last session that ended in order
@@ -184,6 +186,9 @@ func (b *Bridge) Run(ctx context.Context) error {
 			b.sessionFailed(v, err)
 			wait.For(stop, retryafter.Of(err)+pause)
 		}
+		if v.class == Retry {
+			b.out.DB.Choice(ctx).Doubt()
+		}
 		if stop.Err() != nil {
 			if v.class == Retry && b.source.Sent() != drained { // duplicates are possible only if events were sent since
 				b.options.Log.Warn().Err(err).Msg("stopped before draining; unconfirmed events will be sent again on the next start and may be duplicates")
@@ -216,7 +221,7 @@ func (b *Bridge) classify(err error) classification {
 	waitsForSecret := b.out.Streamed || (b.established && b.options.Until == 0)
 	rotated := waitsForSecret && badSecret(err)
 	refusedForNow := v.class == Fatal && (rotated || b.refusedAsStandby(err))
-	if refusedForNow || b.waitsOut(err) {
+	if refusedForNow || b.waitsOut(err) || b.awaitsNewPrimary(err) {
 		v.class = Retry
 	}
 	return v
@@ -249,8 +254,8 @@ func (b *Bridge) sessionFailed(v classification, err error) {
 		return // another instance holds the slot, so no session ran; the source reports that
 	}
 	var refusal *guard.Refusal
-	if b.waitsOut(err) {
-		refusal = &guard.Refusal{Reason: err.Error(), Hint: v.hint, ByBroker: wiring.IsStateDenied(err)}
+	if isOld := b.awaitsNewPrimary(err); isOld || b.waitsOut(err) {
+		refusal = &guard.Refusal{Reason: err.Error(), Hint: v.hint, ByBroker: wiring.IsStateDenied(err), ByOldPrimary: isOld}
 	}
 	n := b.out.NoteOf(err)
 	err = halt.Naming(n, err)

@@ -26,6 +26,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pghosts"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
@@ -111,6 +112,9 @@ func lookUp(err error) classification {
 	if e, ok := errors.AsType[*kafkastore.NoLeaderError](err); ok {
 		return classification{class: Retry, hint: fmt.Sprintf(electLeader, e.Topic, e.Partition)}
 	}
+	if e, ok := errors.AsType[*pghosts.TwoPrimariesError](err); ok {
+		return classification{class: Retry, hint: e.Hint()}
+	}
 	if v, ok := lookUpPoison(err); ok {
 		return v
 	}
@@ -161,9 +165,8 @@ var rules = []struct {
 		"If this server has replaced the other, follow docs/guides/moving.md: `walferry init --backfill --accept-gap` publishes every row that no topic has, " +
 		"also if its record has only expired. " +
 		"If you have verified on the old server that nothing is missing, and no service has written since, `walferry init --accept-gap` publishes nothing"},
-	{match.When(func(e *replication.GapError) bool { return e.OtherServer }), Gap, "if another server is the primary, " +
-		"shut this server down or take it out of the DSN, and start walferry again; " +
-		"only if this one is to stay: drop its slot, if there is one, and `walferry init --backfill --accept-gap` publishes every row that no topic has"},
+	{match.When(func(e *replication.GapError) bool { return e.OtherServer }), Gap, hint.LeaveOldPrimary +
+		"stop all instances, drop its slot if there is one, and `walferry init --backfill --accept-gap` publishes every row that no topic has"},
 	{match.When(func(e *replication.GapError) bool { return e.SlotIntact }), Gap, "if a copy of this server is in use, " +
 		"first give the copy a `name` or a `checkpoint.topic` of its own. " +
 		"Then run `walferry run --accept-gap`: it publishes everything that the slot still has. Nothing is lost, and events that were published since are sent again. " +
@@ -183,7 +186,8 @@ var rules = []struct {
 	// Postgres errors. An ambiguous SQLSTATE is resolved by the server's function or source file, never by the message, which may be translated.
 	{match.Is(replication.ErrStreamEnded, replication.ErrSilent, replication.ErrPaused, replication.ErrServerShutdown), Retry, ""},
 	{match.Is(replication.ErrInRecovery, replication.ErrOtherServer, pgconn.ErrStandbyConnection), Retry, ""}, // a failover
-	{match.Is(pgconn.ErrReadOnlyConnection), Retry, "if the primary is read-only, as with a full disk, set target_session_attrs=primary in the DSN"},
+	{match.Is(pghosts.ErrAwaitsReturn), Retry, "to change at once, take that server out of the DSN, and reload"},
+	{match.Is(pgconn.ErrReadOnlyConnection), Retry, "unless this is an old primary: if the primary is read-only, as with a full disk, set target_session_attrs=primary in the DSN"},
 	{match.Is(replication.ErrNoStream), Retry, "a pooler or proxy such as Pgpool-II may not pass streams on: the DSN must name Postgres itself"},
 	{match.Is(pgconn.ErrConnClosed), Retry, ""}, // the connection broke while pgx was reading a response
 	// The server shut down while the walsender was waiting for a standby in synchronized_standby_slots.

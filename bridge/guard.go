@@ -13,7 +13,7 @@ import (
 // Guard watches the slot for Status and the metrics until ctx ends, and returns nil. It also keeps the slots from idling out, and the retention slot
 // within its size. Run does that itself: call it after Run has failed.
 func (b *Bridge) Guard(ctx context.Context) error {
-	defer wait.Background(ctx, func(error) {}, b.source.Maintain, b.followStore)()
+	defer wait.Background(ctx, func(error) {}, b.source.Maintain, b.followStore, b.followHosts)()
 	return b.monitor.Watcher.Run(ctx)
 }
 

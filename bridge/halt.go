@@ -36,7 +36,7 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 	if n != nil {
 		b.addEvent(facts, n, v.wayOut)
 	}
-	if v.class == Lost || v.class == Gap {
+	if isAboutSlot := (v.class == Lost || v.class == Gap) && !b.options.Database.Polls(); isAboutSlot {
 		facts.OtherLeader = wiring.OtherLeader(ctx, b.options.Options)
 	}
 	verdict := guard.JudgeHalt(database.DeploymentOf(b.out.DB), facts)

@@ -21,7 +21,7 @@ func TestACheckpointFromAfterTheStartOfTheSessionIsNoRestore(t *testing.T) {
 				r.finishAfter(5 * time.Second)
 				r.again()
 				thaw := startFrozen(r)
-				sleep(time.Second) // it has the slot, and waits for Kafka
+				sleep(6 * time.Second) // it has given up reading the checkpoint first, has the slot, and waits for Kafka
 				overtake(r, c.age)
 				close(thaw)
 				if c.restored {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/pghosts"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/state"
 )
@@ -56,9 +57,14 @@ func (b *Bridge) followStore(ctx context.Context) error {
 		return nil
 	}
 	src := b.out.DB.Source()
+	var timeline pghosts.Timeline
 	b.out.Follow(ctx, func(values state.Values) {
 		b.seeAudit(values)
 		b.endPassedHalt(values)
+		if now := src.Timeline(values); now != timeline {
+			timeline = now
+			b.leaveIfSuperseded(ctx, timeline)
+		}
 		passed, _ := src.Passed(values) // a session reports a checkpoint that cannot be read
 		stored := monitor.StoredOf(values, b.out.DB.CheckpointKey(), passed)
 		b.monitor.Update(func(r *monitor.Record) { r.Local.Stored = stored })

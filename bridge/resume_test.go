@@ -252,7 +252,7 @@ func TestAFrozenInstanceSeesNoGap(t *testing.T) {
 		r.again()
 		successor := New(r.options)
 		thaw := startFrozen(r)
-		sleep(time.Second) // the session before may just be ending; now this one has the slot, and stands still before Kafka
+		sleep(6 * time.Second) // it has given up reading the checkpoint first; now it has the slot, and stands still before Kafka
 		r.pg.Holder().Cut()
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan error)

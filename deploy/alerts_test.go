@@ -56,6 +56,7 @@ func TestAlertsUseExistingMetrics(t *testing.T) {
 	known := metricNames{
 		"walferry_config_last_reload_successful": true, "walferry_prune_failed": true, "walferry_prune_kept_rows": true, "walferry_leftover_slot_bytes": true,
 		"walferry_failover_unsafe": true, "walferry_recovery_enabled": true, "walferry_recovery_timestamp_seconds": true,
+		"walferry_two_primaries": true,
 	}
 	bridge.NewMetrics(known, "", "")
 	used := regexp.MustCompile(`walferry_\w+`)

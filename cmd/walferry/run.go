@@ -40,7 +40,7 @@ func runCommand() *cobra.Command {
 	adminListenFlag(cmd)
 	until := cmd.Flags().String("until-lsn", "", "exit 0 as soon as everything up to this `LSN` is confirmed, also by another walferry (one database only)")
 	var o bridge.Options
-	recovers := cmd.Flags().Bool("recover", false, "if the slot is lost, publish the rows that it has not sent, create a new one, and continue")
+	recovers := cmd.Flags().Bool("recover", false, "if the slot is lost, publish the rows that it has not sent, create a new one, and continue; a poller continues after a failover that has lost commits")
 	cmd.Flags().BoolVar(&o.AdoptSlot, "adopt-slot", false, "accept another kind of destination; without a checkpoint, start at the slot's position, and check no earlier event")
 	cmd.Flags().BoolVar(&o.AcceptGap, "accept-gap", false, "continue once after a gap, without its events; to publish them, run walferry repair instead")
 	exits := cmd.Flags().Bool("exit-on-poison", false, "do not wait for a decision about an event that can never be published: exit with 65")

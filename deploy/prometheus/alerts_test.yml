@@ -418,6 +418,15 @@ tests:
       - {eval_time: 16m, expr: 'count by (server) (ALERTS{alertname="WalferryFailoverUnsafe",alertstate="firing"})', exp_samples: [{labels: '{server="db1:5432"}', value: 1}]}
       - {eval_time: 23m, expr: 'count by (server) (ALERTS{alertname="WalferryFailoverUnsafe",alertstate="firing"})', exp_samples: []}
 
+  - name: one look overlaps a switchover, and later an old primary stays for five minutes
+    interval: 15s
+    input_series:
+      - {series: 'walferry_two_primaries{job="prod",instance="a",database="shop"}', values: 0x3 1x4 0x10 1x19 0x8}
+    promql_expr_test:
+      - {eval_time: 4m, expr: 'count by (job) (present_over_time(ALERTS{alertname="WalferryTwoPrimaries",alertstate="firing"}[4m]))', exp_samples: []}
+      - {eval_time: 7m, expr: 'count by (job) (ALERTS{alertname="WalferryTwoPrimaries",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+      - {eval_time: 11m, expr: 'count by (job) (ALERTS{alertname="WalferryTwoPrimaries"})', exp_samples: []}
+
   - name: sessions fail again and again
     interval: 1m
     input_series:

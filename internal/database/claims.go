@@ -77,7 +77,7 @@ func (c *claims) connect(ctx context.Context) error {
 	if c.conn != nil {
 		return nil
 	}
-	cfg, err := c.o.ConnConfig()
+	cfg, err := c.o.ServerConfig(ctx)
 	if err != nil {
 		return err
 	}

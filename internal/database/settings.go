@@ -49,6 +49,9 @@ type Settings struct {
 	Dial         func(ctx context.Context, network, addr string) (net.Conn, error)
 	DialPostgres pgconn.DialFunc
 
+	// ReadHistory is DB.History. It is nil unless the checkpoint decides between servers.
+	ReadHistory func(context.Context) (History, error)
+
 	source.Traits
 	// Resolved is how many entries Resolve has appended to Database.Outbox.
 	Resolved int
@@ -62,7 +65,7 @@ type Settings struct {
 // Neighbours returns the other entries of the configuration that name the same Postgres database.
 func (o Settings) Neighbours() []config.Database { return config.Neighbours(o.Entries, o.Database) }
 
-// ConnConfig returns the settings for connecting to the database.
+// ConnConfig returns the settings of the DSN, with all its hosts. To connect, use ServerConfig.
 func (o Settings) ConnConfig() (*pgx.ConnConfig, error) {
 	cfg, err := o.Database.ConnConfig()
 	if err != nil {
@@ -76,7 +79,7 @@ func (o Settings) ConnConfig() (*pgx.ConnConfig, error) {
 
 // ConnectSQL opens a regular (non-replication) connection to the database. If it may pass a pooler, leave nothing in its session.
 func (o Settings) ConnectSQL(ctx context.Context) (*pgx.Conn, error) {
-	cfg, err := o.ConnConfig()
+	cfg, err := o.ServerConfig(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ func (o Settings) Queries() (queries []table.Query) {
 
 // OpenTables takes a snapshot of the database, and then resolves the patterns of o, so that it has every table that the snapshot sees.
 func (o *Settings) OpenTables(ctx context.Context) (*table.Snapshot, error) {
-	cfg, err := o.ConnConfig()
+	cfg, err := o.ServerConfig(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -32,7 +32,8 @@ const (
 	// SourcesKey has the tables, columns and prefixes of earlier configurations. Beyond the present ones and the last change, it has
 	// 1,000 of each at most, and 256 KiB of columns.
 	SourcesKey Key = "/sources/1"
-	// ProgressCopyKey reveals a restore of a polled database, and stays after a switch to the WAL. It has fixed fields.
+	// ProgressCopyKey reveals a restore of a polled database, and stays after a switch to the WAL. It has fixed fields,
+	// of which system_id and timeline are optional.
 	ProgressCopyKey Key = "/poll/1"
 	// PauseKey has a Pause, whose reason has at most 200 bytes.
 	PauseKey Key = "/pause/1"

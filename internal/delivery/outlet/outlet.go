@@ -66,6 +66,8 @@ type Outlet struct {
 	Progressed func()
 	// CheckFile fails unless the configuration may be used with the deployment. Call it once the store is open, before anything is stored.
 	CheckFile func(context.Context) error
+	// OtherLeader names another instance that says that it leads, or returns "".
+	OtherLeader func(context.Context) string
 	// Finish ends the bridge. Call it once Options.Until is confirmed.
 	Finish func()
 
@@ -178,7 +180,9 @@ func (o *Outlet) SeePause(values state.Values) *state.Pause {
 func (o *Outlet) Follow(ctx context.Context, see func(state.Values)) {
 	defer o.followed.Store(nil)
 	o.AwaitNotes(ctx, func(values state.Values) bool {
-		o.followed.Store(new(maps.Clone(values)))
+		copied := state.Values{}
+		maps.Copy(copied, values)
+		o.followed.Store(&copied)
 		see(values)
 		return false
 	})

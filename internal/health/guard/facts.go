@@ -59,6 +59,8 @@ type Instance struct {
 type Refusal struct {
 	Reason, Hint string
 	ByBroker     bool // else by Postgres
+	// ByOldPrimary says that walferry refuses the server, whose slot and rows therefore do not count.
+	ByOldPrimary bool
 }
 
 // Session is what the present session knows, or the last one.
@@ -125,6 +127,10 @@ type Inquiry struct {
 	Refused string
 	// Unchecked is any other error that has ended these checks, and that may be that of the command alone.
 	Unchecked string
+	// TwoPrimaries is nil unless the DSN reaches two primaries of one cluster.
+	TwoPrimaries *Refusal
+	// OldPrimary is nil unless the server was never on the timeline of the checkpoint.
+	OldPrimary *Refusal
 	// Leader names a live instance that says that it leads, or is "".
 	Leader string
 	// Silent is not nil if the instance that holds the source gives no sign of life.

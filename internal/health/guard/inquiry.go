@@ -9,7 +9,12 @@ import (
 func (f *Facts) byInquiry(told *Judgement) *Judgement {
 	j, suspect := f.beforeOutages(told)
 	q := f.Inquiry
-	if q.cannotStream() {
+	switch {
+	case q.TwoPrimaries != nil:
+		return j.betweenPrimaries(q.TwoPrimaries)
+	case q.OldPrimary != nil:
+		return atOldPrimary(q.OldPrimary).since(j)
+	case q.cannotStream():
 		j = j.unlessCopy(q.Leader)
 	}
 	if !suspect {

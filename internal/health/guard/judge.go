@@ -98,6 +98,8 @@ func (f *Facts) byInstance(j *Judgement) *Judgement {
 	i := f.Instance
 	stalledByServer := j.Is(Stalled) && j.Side != Bridge
 	switch {
+	case i.Refusal != nil && i.Refusal.ByOldPrimary:
+		return atOldPrimary(i.Refusal).since(j)
 	case j.Lost() && i.Leads:
 		j = unknown("the new slot has not been looked at yet")
 	case j.Lost():

@@ -42,6 +42,7 @@ type Options struct {
 	rest database.Settings // the settings that have no field above; of the others, only the field above counts
 
 	compares bool                 // set by WithComparison
+	recovers bool                 // set by WithRecovery
 	watch    *pgstate.Watch       // set by WithWatch; if nil, each store gets its own
 	topics   *kafkasink.Topics    // set by WithTopics
 	clients  *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
@@ -71,6 +72,15 @@ func WithComparison(o Options) Options {
 
 // Compares reports whether o comes from WithComparison.
 func Compares(o Options) bool { return o.compares }
+
+// WithRecovery returns the options of a bridge that runs with --recover.
+func WithRecovery(o Options) Options {
+	o.recovers = true
+	return o
+}
+
+// Recovers reports whether o comes from WithRecovery.
+func Recovers(o Options) bool { return o.recovers }
 
 // WithOtherLeader returns options whose OtherLeader calls find.
 func WithOtherLeader(o Options, find func(context.Context) string) Options {

@@ -29,6 +29,8 @@ func (o Options) postgresState() pgstate.Store {
 	}
 	if o.State.Elsewhere() {
 		s.Config, s.Admin, s.Elsewhere = o.State.ConnConfig, nil, true
+	} else {
+		s.ServerConfig = o.settings().ServerConfig
 	}
 	return s
 }

@@ -33,6 +33,10 @@ func Open(o Options) database.DB {
 	if s := o.standIns; s != nil {
 		db.Broker, db.Store, db.Letters = s.broker, s.store, s.letters
 	}
+	db.ReadHistory = nil
+	if db.CheckpointDecides() {
+		db.ReadHistory = db.History
+	}
 	db.ReadDeployment = existing.Read
 	if o.rest.File != nil {
 		db.OpenEntry = func(entry config.Database) database.DB { return Open(New(o.rest.File, entry, o.Log)) }
@@ -104,6 +108,11 @@ func IsMissing(err error) bool {
 	lacksSlot := errors.Is(err, replication.ErrNoSlot)
 	lacksState := match.Of[*database.NoCheckpointError](err) || pgstate.LacksTables(err)
 	return lacksSlot || lacksState || wal.IsMissing(err) || poll.IsMissing(err)
+}
+
+// IsOldPrimary reports whether err says that the server is of the checkpoint's cluster, but was never on its timeline.
+func IsOldPrimary(err error) bool {
+	return wal.IsOldPrimary(err) || poll.IsOldPrimary(err) || match.Of[*database.WentBackError](err)
 }
 
 // LacksAccess reports whether Postgres has refused walferry's role, or a right of it.

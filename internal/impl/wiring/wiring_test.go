@@ -75,6 +75,7 @@ func TestOptionsAndSettingsHaveTheSameFields(t *testing.T) {
 		DialPostgres: new(net.Dialer).DialContext, Traits: source.Traits{Pooled: true, ReadsTables: true}, Resolved: 1,
 		File: &config.Config{}, Entries: []config.Database{{Name: "partner"}}, MissingOrder: map[string]bool{"public.outbox": true},
 		Reporter: database.Reporter{Detail: func(string) {}}, Matches: map[string]table.Match{"a.outbox": {OID: 1}},
+		ReadHistory: database.DB{}.History,
 	}
 	before, after := reflect.ValueOf(want), reflect.ValueOf(OptionsOf(want).settings())
 	for i := range before.NumField() {

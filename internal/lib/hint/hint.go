@@ -35,6 +35,9 @@ const (
 	WayOut = "`walferry dlq show` has the command that moves it out of the way; until then nothing after it is published"
 	// MayPass begins the advice for an error of Postgres that may be about damaged data, but often is not.
 	MayPass = "read the server's log, and restart walferry: such an error often passes"
+	// LeaveOldPrimary begins the advice for an old primary. The steps to stay on it follow.
+	LeaveOldPrimary = "if another server is the primary, shut this server down or take it out of the DSN, " +
+		"and make sure that the DSN reaches the other; only if this one is to stay: "
 	// IfForeignSlot is the condition of AdoptSlot.
 	IfForeignSlot = "if the slot is that of Debezium or another program, stop that program permanently"
 	// AdoptSlot is for a slot without a checkpoint that walferry may not have made.

@@ -1,5 +1,6 @@
 // Package daemon is the process of `walferry run`: a bridge for each database, and the admin server.
 // It reloads the configuration (reload.go), decides when a standby is ready (ready.go), and schedules audits and the option keep (upkeep.go).
+// It also notices a failover that leaves the old primary running (hosts.go).
 package daemon
 
 import (
@@ -21,6 +22,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/admin"
 	"github.com/walferry/walferry/internal/ops/instance"
 )
@@ -43,6 +45,7 @@ type Daemon struct {
 	reloads     reloadMetrics
 	gauges      upkeepGauges
 	recoveries  recoveryGauges
+	hosts       hostWatch
 	ended       chan struct{} // signals that a bridge has ended
 	closeAdmin  func()
 	running     sync.WaitGroup // the bridges, and the guards of those that have failed
@@ -70,6 +73,7 @@ func Open(ctx context.Context, cfg *config.Config, o Options) (d *Daemon, err er
 	d.readyChecks = semaphore.NewWeighted(checksAtOnce)
 	d.gauges = newUpkeepGauges(registry)
 	d.recoveries = newRecoveryGauges(registry)
+	d.hosts = hostWatch{gauge: newPrimariesGauge(registry), members: d.currentMembers, log: o.Bridge.Log}
 	for _, db := range cfg.Databases {
 		d.members = append(d.members, d.newMember(cfg, db, true))
 	}
@@ -103,6 +107,13 @@ func (d *Daemon) Statuses() (all []bridge.Status) {
 	return all
 }
 
+// currentMembers returns the members to another goroutine than that of Run.
+func (d *Daemon) currentMembers() []*member {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.members
+}
+
 // setMembers replaces the members, and their records in the store.
 func (d *Daemon) setMembers(ctx context.Context, members []*member) {
 	d.withdrawAllBut(members)
@@ -123,6 +134,7 @@ func (d *Daemon) Run(ctx context.Context) error {
 		d.announce(ctx, m)
 	}
 	defer d.withdrawAllBut(nil)
+	defer wait.Background(ctx, func(error) {}, d.hosts.run)()
 	for {
 		select {
 		case <-d.o.Reload:

@@ -51,6 +51,9 @@ func (d *Daemon) newMember(cfg *config.Config, db config.Database, first bool) *
 	options := wiring.WithWatch(shareOf(cfg, db, d.o.Bridge.Log))
 	m := &member{cfg: cfg, db: db, stop: func() {}, ended: make(chan struct{})}
 	b.Options = wiring.WithOtherLeader(wiring.WithComparison(options), m.otherLeader)
+	if d.o.Recover {
+		b.Options = wiring.WithRecovery(b.Options)
+	}
 	b.AcceptGap = first && d.o.Bridge.AcceptGap
 	b.AdoptSlot = first && b.AdoptSlot
 	m.bridge = bridge.New(b)

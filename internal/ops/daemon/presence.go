@@ -50,10 +50,7 @@ func (d *Daemon) newPresence(m *member, options wiring.Options) *instance.Presen
 
 // Roster returns the instances of a database, as this one sees them.
 func (d *Daemon) Roster(name string) instance.Roster {
-	d.mu.Lock()
-	members := d.members
-	d.mu.Unlock()
-	for _, m := range members {
+	for _, m := range d.currentMembers() {
 		if m.db.Name == name {
 			return m.presence.Roster()
 		}

@@ -23,7 +23,7 @@ func newRecoveryGauges(registry prometheus.Registerer) recoveryGauges {
 		return promauto.With(registry).NewGaugeVec(prometheus.GaugeOpts{Namespace: "walferry", Name: name, Help: help}, []string{"database"})
 	}
 	return recoveryGauges{
-		enabled:   gauge("recovery_enabled", "1 if the instance recovers a lost slot by itself. 0 without --recover, and after it has given up."),
+		enabled:   gauge("recovery_enabled", "1 if the instance recovers by itself from a lost slot, or a poller from a failover. 0 without --recover, and after it has given up."),
 		succeeded: gauge("recovery_timestamp_seconds", "When the instance last recovered a lost slot or a gap, Unix time."),
 	}
 }

@@ -92,7 +92,7 @@ func (p *postgres) checkSource(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var err error
-	if p.Config, err = p.DB.ConnConfig(); err == nil {
+	if p.Config, err = p.DB.ServerConfig(ctx); err == nil {
 		p.Conn, err = p.DB.ConnectSQL(ctx)
 	}
 	if err != nil {
@@ -125,7 +125,11 @@ func (p *postgres) checkHosts(ctx context.Context) {
 	if p.Conn == nil || !p.DB.Database.Polls() {
 		return
 	}
-	hosts := config.EachHost(p.Config)
+	allHosts, err := p.DB.ConnConfig()
+	if err != nil { // the check of the connection has read it a moment ago
+		return
+	}
+	hosts := config.EachHost(allHosts)
 	if len(hosts) < 2 {
 		return
 	}
@@ -155,6 +159,10 @@ func (p *postgres) checkSuperuser() {
 // and so cannot tell a new deployment from a damaged one.
 func (p *postgres) agreeWithVerdict(ctx context.Context) {
 	verdict := p.Assess(ctx).Progress
+	if verdict.IsAboutPrimaries() {
+		p.adviseOnPrimaries(verdict)
+		return
+	}
 	if !verdict.Halted && !verdict.SlotLost {
 		return
 	}

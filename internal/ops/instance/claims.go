@@ -68,10 +68,10 @@ func (c *Claims) update(all List, now time.Time) (latest *Claim) {
 	return latest
 }
 
-// OtherLeader names an instance that says that it leads, for a hint about a slot. It returns "" if there is none, or if
+// OtherLeader names an instance that says that it leads. It returns "" if there is none, or if
 // the store does not tell soon. own is Claims.Own.
 func OtherLeader(ctx context.Context, db database.DB, own string) string {
-	if db.Store == nil || db.Database.Polls() {
+	if db.Store == nil {
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)

@@ -33,7 +33,7 @@ type primary struct {
 
 // connect connects to Postgres and takes the advisory lock.
 func (r *recovery) connect(ctx context.Context) (*primary, error) {
-	cfg, err := r.ConnConfig()
+	cfg, err := r.ServerConfig(ctx)
 	if err != nil {
 		return nil, err
 	}

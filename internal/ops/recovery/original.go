@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pghosts"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/source"
@@ -34,7 +35,7 @@ const (
 type OriginalRunsError struct{ Instance string }
 
 func (e *OriginalRunsError) Error() string {
-	return "this server seems to be a copy: " + e.Instance + " keeps publishing under the same name, and does not read this server's slot"
+	return "this server seems to be a copy: " + e.Instance + " keeps publishing under the same name, and does not read this server"
 }
 
 // Class implements source.Classified.
@@ -44,14 +45,14 @@ func (*OriginalRunsError) Class() (sink.Class, string) {
 
 // noticeTime returns how long a leader may go on saying that it leads after it has lost its server. A silent stream
 // ends after wal_sender_timeout. While the session waits for the broker, only its replication.Watch notices, which may
-// need half a minute and shutdown_grace.
+// need half a minute and shutdown_grace. If the old primary keeps running, it also takes a look at the hosts.
 func noticeTime(db database.DB, server replication.Server) time.Duration {
 	byStream := cmp.Or(server.SenderTimeout, time.Minute)
 	byWatch := 30*time.Second + db.Database.ShutdownGrace
-	return max(byStream, byWatch) + endSessionTime
+	return max(byStream, byWatch) + pghosts.LookEvery + endSessionTime
 }
 
-// AwaitNoOtherLeader returns when no instance says that it leads, or when the slot on the server of conn is held. It
+// AwaitNoOtherLeader returns when no instance says that it leads, or when the server of conn needs no recovery any more. It
 // fails with *OriginalRunsError if one says so for too long. Call it before fencing or publishing without the slot.
 // A dry run only warns.
 func AwaitNoOtherLeader(ctx context.Context, o Options, conn *pgx.Conn) error {
@@ -65,12 +66,12 @@ func AwaitNoOtherLeader(ctx context.Context, o Options, conn *pgx.Conn) error {
 		o.Say("warning: " + guard.IfCopy(leader.Name()))
 		return nil
 	}
-	server, err := replication.ReadServer(ctx, conn)
+	server, err := db.Source().ReadServer(ctx, conn)
 	if err != nil {
 		return err
 	}
 	name := leader.Name()
-	o.Say(name + " says that it leads, but does not hold this server's slot: waiting to see whether it has lost its server, or this server is a copy")
+	o.Say(name + " says that it leads, but does not read this server: waiting to see whether it has lost its server, or this server is a copy")
 	noticed := time.Now().Add(noticeTime(db, server))
 	for claimed := time.Now(); time.Since(claimed) < takeOverTime || leader != nil; {
 		wait.For(ctx, readClaimsEvery)
@@ -91,13 +92,25 @@ func AwaitNoOtherLeader(ctx context.Context, o Options, conn *pgx.Conn) error {
 	return nil
 }
 
-// otherLeader returns the latest claim to lead. It returns nil if there is none, or if this server's slot is held.
+// otherLeader returns the latest claim to lead. It returns nil if there is none, or if the leader may be on this server.
 func otherLeader(ctx context.Context, db database.DB, conn *pgx.Conn, claims *instance.Claims) (*instance.Claim, error) {
-	slot, err := replication.ReadSlot(ctx, conn, db.Database.Slot)
-	switch {
-	case errors.Is(err, replication.ErrNoSlot):
-	case err != nil, slot.Active:
+	inUse, err := isInUse(ctx, db, conn)
+	if inUse || err != nil {
 		return nil, err
 	}
 	return claims.Read(ctx, db)
+}
+
+// isInUse reports whether the slot is held, or the gap of a poller is closed.
+// A lease says nothing, because a poller takes it before it finds the gap.
+func isInUse(ctx context.Context, db database.DB, conn *pgx.Conn) (bool, error) {
+	if db.Database.Polls() {
+		damage, err := db.Source().Inspect(ctx, conn)
+		return damage == nil, err
+	}
+	slot, err := replication.ReadSlot(ctx, conn, db.Database.Slot)
+	if errors.Is(err, replication.ErrNoSlot) {
+		return false, nil
+	}
+	return err == nil && slot.Active, err
 }

@@ -251,7 +251,7 @@ func (r *recovery) openSnapshot(ctx context.Context, creator *replication.SlotCr
 		}
 		r.detailf("a new slot starts at %s, and sends everything after that", creator.Start)
 	}
-	cfg, err := r.ConnConfig()
+	cfg, err := r.ServerConfig(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops"
@@ -126,7 +127,8 @@ func metConcurrentChange(err error) bool {
 
 // needsRecovery reports whether a bridge has ended because its slot cannot send all unpublished events.
 func needsRecovery(err error) bool {
-	if gap, ok := errors.AsType[*replication.GapError](err); ok && gap.SlotIntact {
+	slotIsIntact := match.When(func(e *replication.GapError) bool { return e.SlotIntact })(err)
+	if slotIsIntact || wal.IsOldPrimary(err) {
 		return false
 	}
 	ended, ok := errors.AsType[*bridge.Error](err)

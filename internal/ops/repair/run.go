@@ -7,6 +7,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/recovery"
@@ -26,8 +27,9 @@ const (
 	migrationPause = 2 * time.Second
 )
 
-// RunBridge is `walferry run --recover`. It recovers from gaps as recovery.RunBridge does. It also survives a reset of
-// the database, but only if no row is to be published: otherwise a person must choose what becomes of the rows.
+// RunBridge is `walferry run --recover`. It recovers from gaps as recovery.RunBridge does, and a poller from a promotion.
+// It also survives a reset of the database, but only if no row is to be published:
+// otherwise a person must choose what becomes of the rows.
 func RunBridge(ctx context.Context, b *bridge.Bridge, o recovery.Options) error {
 	var retries recovery.Retries
 	for {
@@ -36,7 +38,11 @@ func RunBridge(ctx context.Context, b *bridge.Bridge, o recovery.Options) error 
 		if !ok || ended.Class == bridge.Poison || match.Of[*recovery.OriginalRunsError](err) {
 			return err
 		}
-		err = afterReset(ctx, o, ended, &retries)
+		if poll.WasSetBackByPromotion(err) {
+			err = afterPromotion(ctx, o, &retries)
+		} else {
+			err = afterReset(ctx, o, ended, &retries)
+		}
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -57,7 +63,7 @@ func afterReset(ctx context.Context, o recovery.Options, ended *bridge.Error, re
 		Timeout:    resetTimeout,
 		Unattended: true,
 		Choose: func(why string) (Choice, error) {
-			return Undecided, &bridge.Error{Database: ended.Database, Class: ended.Class, Err: ended.Err, Hint: why + ". " + HowToChoose}
+			return Undecided, needsChoice(ended.Database, ended.Class, ended.Err, why)
 		},
 		Agree: func() error { return nil },
 	}, d)
@@ -75,6 +81,11 @@ func afterReset(ctx context.Context, o recovery.Options, ended *bridge.Error, re
 		return nil
 	}
 	return err
+}
+
+// needsChoice ends a bridge because only a person can say what becomes of some rows. why describes these rows.
+func needsChoice(database string, class bridge.Class, cause error, why string) error {
+	return &bridge.Error{Database: database, Class: class, Err: cause, Hint: why + ". " + HowToChoose}
 }
 
 // awaitTables is Inspect, but waits for the application's migration to create the tables that a reset has dropped. It

@@ -121,7 +121,7 @@ func (r *run) closestOnServer(ctx context.Context, snapshot *table.Snapshot, p *
 	if err != nil {
 		return nil, err
 	}
-	cfg, err := r.ConnConfig()
+	cfg, err := r.ServerConfig(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -10,7 +10,7 @@ import (
 
 // slotCreator opens a replication connection, for what SQL cannot do with slots.
 func (s *setup) slotCreator(ctx context.Context) (*replication.SlotCreator, error) {
-	cfg, err := s.ConnConfig()
+	cfg, err := s.ServerConfig(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ func (s *setup) checkStream(ctx context.Context) error {
 	if s.slot != nil {
 		return nil
 	}
-	cfg, err := s.ConnConfig()
+	cfg, err := s.ServerConfig(ctx)
 	if err != nil {
 		return err
 	}

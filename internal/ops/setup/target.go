@@ -65,7 +65,7 @@ const lockInitSQL = "select pg_advisory_xact_lock(pg_catalog.hashtextextended('w
 
 // connectOwner opens the connection that runs DDL. It logs in as the administrator if --admin-dsn is given, and otherwise as walferry's role.
 func (s *target) connectOwner(ctx context.Context) error {
-	own, err := s.ConnConfig()
+	own, err := s.ServerConfig(ctx)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (s *target) connectOwner(ctx context.Context) error {
 		}
 		s.owner = s.conn
 	} else {
-		admin := s.Admin.Copy()
+		admin := pghosts.Only(s.Admin, s.Choice(ctx).Server().Host).Copy()
 		admin.Database = cmp.Or(own.Database, own.User) // Postgres' default is the name of the role
 		if s.owner, err = s.ConnectAs(ctx, admin); err != nil {
 			err = fmt.Errorf("as administrator %q: %w", admin.User, err)

@@ -43,6 +43,8 @@ func (v *View) inquire(ctx context.Context) *inquiry {
 		found.source.Look.Waits = true
 	}
 	q := &guard.Inquiry{Look: found.source.Look, Paused: v.Pause != nil, Silent: v.silentHolder()}
+	q.TwoPrimaries = v.twoPrimaries(ctx)
+	q.OldPrimary = v.oldPrimary(ctx)
 	if leader := v.Instances.Live().Find(instance.Instance.Leads); leader != nil {
 		q.Leader = leader.Name()
 	}

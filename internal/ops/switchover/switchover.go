@@ -132,7 +132,7 @@ func open(ctx context.Context, o Options) (*switchover, error) {
 	after.Database.Slot = o.Database.StateName()
 	after.Database.Publication = o.Publication
 	after.Database.Source = config.SourceWAL
-	cfg, err := after.ConnConfig()
+	cfg, err := after.ServerConfig(ctx)
 	if err != nil {
 		return nil, err
 	}

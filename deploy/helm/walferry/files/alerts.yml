@@ -215,6 +215,18 @@ groups:
           runbook: >-
             `walferry doctor` names the cause, and prints the SQL for that server. Leave replicas that are never promoted out of the DSN.
 
+      - alert: WalferryTwoPrimaries
+        # An instance looks once a minute, and one look may overlap a switchover. So two looks in a row must agree.
+        expr: max by (cluster, namespace, job, database) (walferry_two_primaries) == 1
+        for: 90s
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.database }}: the DSN reaches two primaries"
+          description: walferry reads at most one of them. If the services write to the other, their events wait.
+          runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferrytwoprimaries
+          runbook: >-
+            `walferry status` names both servers. Shut down the one that the services do not write to, or take it out of the DSN and reload.
+
       - alert: WalferrySynchronousStandby
         expr: walferry_synchronous_standby == 1
         for: 2m
@@ -313,7 +325,7 @@ groups:
           description: It has published the missing rows of the outbox tables. It could not publish deleted rows or logical messages.
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryrecovered
           runbook: >-
-            The log says why the slot was lost, and `walferry doctor` whether that can happen again. The alert ends after a day.
+            The log says why the slot or a poller's progress was lost, and `walferry doctor` whether that can happen again. The alert ends after a day.
 
       - alert: WalferryPromotionLostEvents
         # The range bridges a restart.

@@ -46,8 +46,8 @@ type conn struct {
 }
 
 // connect opens a connection whose calls are bounded, and that Postgres ends if this process does not use it.
-func connect(ctx context.Context, config func() (*pgx.ConnConfig, error)) (*conn, error) {
-	cfg, err := config()
+func connect(ctx context.Context, config func(context.Context) (*pgx.ConnConfig, error)) (*conn, error) {
+	cfg, err := config(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +143,7 @@ func (c *conn) close(ctx context.Context) {
 }
 
 // open connects a scout, and checks all that a catch-up needs but slots.
-func open(ctx context.Context, config func() (*pgx.ConnConfig, error), server *replication.Server) (scout *conn, err error) {
+func open(ctx context.Context, config func(context.Context) (*pgx.ConnConfig, error), server *replication.Server) (scout *conn, err error) {
 	if !AdvancesSafely(server) {
 		return nil, hint.Errorf("install the latest minor version of Postgres "+strconv.Itoa(server.Version/10000),
 			"Postgres %d.%d can damage a slot that skips ahead", server.Version/10000, server.Version%10000)

@@ -16,7 +16,7 @@ import (
 
 // Config says how a database catches up.
 type Config struct {
-	ConnConfig func() (*pgx.ConnConfig, error)
+	ConnConfig func(context.Context) (*pgx.ConnConfig, error)
 	Readers    int   // at most so many decode at once
 	After      int64 // bytes of WAL that are worth a catch-up
 	ReadBuffer int   // as that of the stream

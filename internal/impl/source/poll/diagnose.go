@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/pghosts"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -21,6 +22,11 @@ func Diagnose(ctx context.Context, d *diagnosis.Database) {
 	}
 	d.OK("server", "Postgres %d, a primary; polling needs no logical WAL", server.Version/10000)
 	d.CheckVersion(server.Version)
+	if id, err := pghosts.ReadTimelineID(ctx, d.Conn.PgConn()); err == nil && id == 0 {
+		d.Add(finding.Note, "timeline", "the server does not tell its timeline",
+			"walferry cannot tell an old primary from a new one, and does not recover by itself from a failover that loses commits",
+			"if the provider allows it, grant EXECUTE on pg_current_wal_lsn and pg_walfile_name to walferry's role")
+	}
 	db, fit := New(d.DB), true
 	for i := range db.Tables {
 		t := &db.Tables[i]

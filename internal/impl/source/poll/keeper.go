@@ -10,7 +10,6 @@ import (
 
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
-	"github.com/walferry/walferry/internal/state"
 )
 
 const (
@@ -186,37 +185,3 @@ func (k *keeper) finish(ctx context.Context) error {
 	_, err := k.step(ctx, true)
 	return cmp.Or(err, k.lease.Release(ctx, k.conn))
 }
-
-// saveCopy copies the number of writes to the Store, until ctx ends, and then once more. An error only makes the progress copy older.
-func (p *Poller) saveCopy(ctx, finishing context.Context) {
-	if p.db.Store == nil {
-		return
-	}
-	notes, err := state.SharedNotes(p.db.Store)
-	if err != nil {
-		p.Log.Warn().Err(err).Msg(copyFailed)
-		return
-	}
-	defer notes.Close()
-	const warnAt = 2 // the first failure may only have found that an idle connection was closed
-	for told, failures := p.copiedWrites, 0; ; {
-		last := sleep(ctx, p.SaveEvery, nil) != nil
-		if writes := p.writes.Load(); writes != told {
-			err := p.db.saveCopy(finishing, notes, p.lease.ID, writes)
-			failures++
-			repeated := failures == warnAt
-			endsUnreported := last && failures < warnAt
-			if err == nil {
-				told = writes
-				failures = 0
-			} else if repeated || endsUnreported {
-				p.Log.Warn().Err(err).Msg(copyFailed)
-			}
-		}
-		if last {
-			return
-		}
-	}
-}
-
-const copyFailed = "the copy of the progress cannot be written: a restore of the database may go unnoticed"

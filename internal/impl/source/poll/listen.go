@@ -21,7 +21,7 @@ const listenSoon, listenLatest = time.Second, 30 * time.Second
 func (d *Database) Listen(ctx context.Context) (*pgx.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
 	defer cancel()
-	cfg, err := d.ConnConfig()
+	cfg, err := d.ConnConfig(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -34,6 +34,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pghosts"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source/edit"
@@ -46,12 +47,14 @@ type Database struct {
 	config.Poll
 	Entry      Entry
 	Tables     []Table
-	ConnConfig func() (*pgx.ConnConfig, error)
+	ConnConfig func(context.Context) (*pgx.ConnConfig, error)
 	Store      state.Store      // keeps the progress copy; may be nil
 	Key        string           // the keys of the values in Store begin with it
 	SaveEvery  time.Duration    // checkpoint.interval
 	Letters    string           // where dead letters are kept; "" if nowhere
 	File       func() edit.File // returns the configuration's side of edit.Compare
+
+	timeline pghosts.Timeline // of the server; zero until readTimeline has found one
 }
 
 // Connect opens a connection that may pass a pooler. It has a time limit, because a proxy may accept the connection and never answer.
@@ -61,7 +64,7 @@ func (d *Database) Connect(ctx context.Context) (*pgx.Conn, error) { return d.co
 func (d *Database) connect(ctx context.Context, rows *table.Abridger) (*pgx.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
 	defer cancel()
-	cfg, err := d.ConnConfig()
+	cfg, err := d.ConnConfig(ctx)
 	if err != nil {
 		return nil, err
 	}

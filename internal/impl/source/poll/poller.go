@@ -37,6 +37,8 @@ type Output interface {
 //
 // The reader queries the tables, the caller of Run publishes, and the keeper stores what is acknowledged. They work at the same time.
 type Poller struct {
+	// Followed returns recent values of the Store, or nil. It must not wait.
+	Followed         func() state.Values
 	SaveEvery        time.Duration // how often progress by snapshot is stored while there are events, and the progress copy
 	Log              zerolog.Logger
 	Failures         MarkFailures // give each Poller of a bridge the same one
@@ -78,7 +80,8 @@ func NewPoller(l *Lease, stored state.Values) *Poller {
 		queue:    queue{acked: wake(), room: wake(), unmarked: make([][]rowID, n)},
 		notified: wake(), renewed: wake(), flushed: wake(), saveNow: make(chan chan struct{}),
 		started: time.Now(), locked: make([]timedWait, n), unmarkable: make([]timedWait, n),
-		watches: make([]watch, n), logged: map[[2]string]time.Time{},
+		Followed: func() state.Values { return nil },
+		watches:  make([]watch, n), logged: map[[2]string]time.Time{},
 	}
 	if w := l.db.progressCopy(stored); w.Record == l.ID {
 		p.copiedWrites = w.Writes

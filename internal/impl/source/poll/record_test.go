@@ -41,7 +41,7 @@ func TestStoredConfigurationOpens(t *testing.T) {
 
 func TestStoredWitnessOpens(t *testing.T) {
 	d := &Database{Key: "shop/walferry_shop"}
-	if got, want := d.progressCopy(state.Values{"shop/walferry_shop/poll/1": []byte(`{"version":1,"record":"a","writes":4}`)}), (progressCopy{1, "a", 4}); got != want {
+	if got, want := d.progressCopy(state.Values{"shop/walferry_shop/poll/1": []byte(`{"version":1,"record":"a","writes":4}`)}), (progressCopy{Version: 1, Record: "a", Writes: 4}); got != want {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

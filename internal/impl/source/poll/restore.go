@@ -3,7 +3,6 @@ package poll
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -32,6 +31,9 @@ type GapError struct {
 	doubts   bool // once it is accepted, no row is known to be delivered
 	restored bool // the database may have lost commits
 	foreign  bool // as edit.Difference.Foreign
+
+	oldPrimary bool // the server is on an earlier timeline than the progress copy
+	promoted   bool // the only gap is that a promotion has set the progress back
 }
 
 func (e *GapError) Error() string { return e.Reason }
@@ -48,21 +50,6 @@ func (e *GapError) Restored() bool { return e.restored }
 // Class implements source.Classified.
 func (e *GapError) Class() (sink.Class, string) { return source.Gap, e.Hint }
 
-// progressCopy is a copy of how far the Record has come. It is written after the record, so it is ahead only if Postgres has lost commits.
-type progressCopy struct {
-	Version int    `json:"version"`
-	Record  string `json:"record"`
-	Writes  int64  `json:"writes"`
-}
-
-// progressCopy returns the stored progress copy. One that is missing or cannot be read is zero.
-func (d *Database) progressCopy(values state.Values) (w progressCopy) {
-	if json.Unmarshal(state.ProgressCopyKey.In(values, d.Key), &w) != nil {
-		return progressCopy{}
-	}
-	return w
-}
-
 // Values returns those of the Store, for Check. They are never nil.
 func (d *Database) Values(ctx context.Context) (values state.Values, err error) {
 	if d.Store != nil {
@@ -72,11 +59,6 @@ func (d *Database) Values(ctx context.Context) (values state.Values, err error) 
 		values = state.Values{}
 	}
 	return values, err
-}
-
-func (d *Database) saveCopy(ctx context.Context, notes state.Notes, record string, writes int64) error {
-	value, _ := json.Marshal(progressCopy{1, record, writes}) // marshaling strings and numbers cannot fail
-	return notes.Put(ctx, state.ProgressCopyKey.Of(d.Key), value)
 }
 
 // Look describes the tables, and returns the Record and the values of the Store. It fails if that is not the progress of these tables any more.
@@ -102,7 +84,11 @@ func (d *Database) Look(ctx context.Context, conn *pgx.Conn) (r Record, values s
 	return r, values, err
 }
 
-const ifCopy = "if this is a copy and the original is in use, give this one a `name` of its own. Otherwise "
+const (
+	ifCopy      = "if this is a copy and the original is in use, give this one a `name` of its own. Otherwise "
+	afterRepair = "after `walferry repair`, walferry publishes all rows that this server has as not delivered. " +
+		"Consumers may have events that it has lost, and may see their ids again"
+)
 
 // Check fails if r is not the progress of these tables and this configuration: with a *GapError if a person may accept that. It moves the progress of
 // renamed tables. values are those of the Store: read them before r, or hold the lease. If they are not known, they are nil. Call Inspect first.
@@ -117,6 +103,11 @@ func (d *Database) Check(ctx context.Context, conn *pgx.Conn, r *Record, values 
 func (d *Database) gaps(ctx context.Context, conn *pgx.Conn, r *Record, values state.Values) ([]*GapError, error) {
 	d.follow(r.Places)
 	d.doubtParts(r)
+	if d.progressCopy(values).Timeline != 0 { // otherwise the server may refuse to tell it
+		if err := d.readTimeline(ctx, conn); err != nil {
+			return nil, err
+		}
+	}
 	edits, err := d.editGaps(ctx, conn, r, values)
 	if err != nil {
 		return nil, err
@@ -146,6 +137,7 @@ func together(gaps []*GapError) *GapError {
 		all.Reason, all.doubts = all.Reason+". Also, "+gap.Reason, all.doubts || gap.doubts
 		all.Configured = all.Configured || gap.Configured
 		all.foreign = all.foreign || gap.foreign
+		all.promoted = false
 	}
 	return &all
 }
@@ -162,14 +154,21 @@ func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
 			}
 		}
 	}
-	const accept = ifCopy + "after `walferry repair`, walferry publishes all rows that this server has as not delivered. " +
-		"Consumers may have events that it has lost, and may see their ids again"
+	const accept = ifCopy + afterRepair
 	switch w := d.progressCopy(values); {
 	case w.Record == "":
 	case w.Record != r.ID:
 		return &GapError{restored: true, Hint: accept, Reason: d.Store.Place() + " knows another progress than this database has: it is another database, or schema walferry_poll was created again"}
+	case d.timeline.Before(w.timeline()):
+		return oldPrimaryGap(w.timeline(), d.timeline)
 	case w.Writes > r.Writes:
-		return &GapError{restored: true, Hint: accept, Reason: "the progress in Postgres is older than its copy in " + d.Store.Place() + ": the server was restored, is a clone, or has lost commits in a failover"}
+		return &GapError{
+			Reason: "the progress in Postgres is older than its copy in " + d.Store.Place() + ": the server was restored, is a clone, or has lost commits in a failover",
+			Hint:   accept,
+
+			restored: true,
+			promoted: w.timeline().Before(d.timeline),
+		}
 	}
 	return nil
 }
@@ -190,6 +189,9 @@ func (r Rows) moved() bool {
 
 // Begin is Check and Claim. If accept is true, it mends a gap, so that Check passes, and returns that gap.
 func (l *Lease) Begin(ctx context.Context, conn *pgx.Conn, values state.Values, accept bool) (accepted *GapError, err error) {
+	if err := l.db.readTimeline(ctx, conn); err != nil {
+		return nil, err
+	}
 	err = l.db.Check(ctx, conn, &l.Record, values)
 	if gap, ok := errors.AsType[*GapError](err); ok {
 		if err := l.Renew(ctx, conn); err != nil || !accept { // if we were frozen, the progress copy may be that of a successor
@@ -197,7 +199,9 @@ func (l *Lease) Begin(ctx context.Context, conn *pgx.Conn, values state.Values, 
 		}
 		accepted, err = gap, l.accept(ctx, conn, values, gap)
 	}
-	if err == nil && (accepted != nil || l.db.progressCopy(values).Record == "") {
+	stored := l.db.progressCopy(values)
+	isOutdated := accepted != nil || stored.Record == "" || stored.timeline() != l.db.timeline
+	if err == nil && isOutdated {
 		err = l.saveCopy(ctx)
 	}
 	if err != nil {
@@ -234,20 +238,6 @@ func (l *Lease) accept(ctx context.Context, conn *pgx.Conn, values state.Values,
 	}
 	l.Writes = max(l.Writes, d.progressCopy(values).Writes) + acceptedWrites
 	return l.Save(ctx, conn)
-}
-
-// saveCopy writes the progress copy, if there is a Store.
-func (l *Lease) saveCopy(ctx context.Context) error {
-	d := l.db
-	if d.Store == nil {
-		return nil
-	}
-	notes, err := d.Store.Notes()
-	if err != nil {
-		return err
-	}
-	defer notes.Close()
-	return d.saveCopy(ctx, notes, l.ID, l.Writes)
 }
 
 // restamp translates the progress of a table into this cluster's transaction IDs. While nobody can write to it, the present snapshot becomes

@@ -35,7 +35,7 @@ func newRig(t *testing.T, progress string) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &rig{answers: map[string][]walsender.Result{}}
+	r := &rig{answers: map[string][]walsender.Result{"walferry:timeline": {walsender.Answer("00000001")}}}
 	server := walsender.New(walsender.Config{OnQuery: r.transact})
 	t.Cleanup(server.Close)
 	settings := database.Settings{Database: cfg.Databases[0], Kafka: cfg.Kafka, Checkpoint: cfg.Checkpoint, DialPostgres: server.Dial}

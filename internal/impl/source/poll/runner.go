@@ -94,8 +94,8 @@ func (r *Runner) session(stop context.Context) (published bool, err error) {
 
 // connConfig names the connections of a session apart from those of the audit and of commands, so that a command gives
 // way to them.
-func (r *Runner) connConfig() (*pgx.ConnConfig, error) {
-	cfg, err := r.DB.ConnConfig()
+func (r *Runner) connConfig(ctx context.Context) (*pgx.ConnConfig, error) {
+	cfg, err := r.DB.ServerConfig(ctx)
 	if err == nil && cfg.RuntimeParams["application_name"] == "" {
 		cfg.RuntimeParams["application_name"] = "walferry/poll"
 	}
@@ -103,12 +103,11 @@ func (r *Runner) connConfig() (*pgx.ConnConfig, error) {
 }
 
 // takeLease connects, and waits as a standby until it has the lease.
-func (r *Runner) takeLease(ctx context.Context, db *Database) (conn *pgx.Conn, lease *Lease, err error) {
+func (r *Runner) takeLease(ctx context.Context, db *Database) (*pgx.Conn, *Lease, error) {
 	for {
+		var lease *Lease
 		opening, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
-		if conn == nil {
-			conn, err = db.Connect(opening)
-		}
+		conn, err := r.connect(opening, db)
 		if err == nil {
 			lease, err = db.Acquire(opening, conn, r.holder)
 		}
@@ -119,10 +118,10 @@ func (r *Runner) takeLease(ctx context.Context, db *Database) (conn *pgx.Conn, l
 		if errors.Is(err, ErrHeld) {
 			err = db.Entry.AwaitFree(ctx, conn, func(holder string) { r.Monitor.StandBy(holder, "another instance has the lease, waiting for it") })
 		}
+		if conn != nil { // the lease may be free because its holder has left this server, so the next attempt connects again
+			_ = conn.Close(ctx) // it has no open transaction
+		}
 		if err != nil {
-			if conn != nil {
-				_ = conn.Close(ctx) // it has no open transaction
-			}
 			return nil, nil, cmp.Or(ctx.Err(), err)
 		}
 	}

@@ -26,6 +26,10 @@ func TestSessionThatDoesNotOpenReleasesTheLease(t *testing.T) {
 		over := make(chan struct{})
 		server := walsender.New(walsender.Config{OnQuery: func(_ string, statements []string) []walsender.Result {
 			switch sql := strings.Join(statements, ";"); {
+			case strings.Contains(sql, "pg_is_in_recovery()"):
+				return []walsender.Result{walsender.Answer("7", 180000, "shop", false)}
+			case strings.Contains(sql, "walferry:timeline"):
+				return []walsender.Result{walsender.Answer("00000001")}
 			case strings.Contains(sql, "with taken as"):
 				return []walsender.Result{walsender.Answer(`{"version": 1}`)}
 			case strings.Contains(sql, "'SystemID'"):

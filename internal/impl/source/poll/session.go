@@ -44,6 +44,9 @@ func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, 
 	if err := db.Inspect(opening, conn); err != nil {
 		return err
 	}
+	if err := s.checkNoOtherLeader(opening, lease); err != nil {
+		return err
+	}
 	values := state.Values{}
 	if s.DB.Store != nil {
 		if s.Store, err = s.DB.Store.Acquire(opening, lease.ID); err != nil { // unlike a slot, a name is not unique in its cluster
@@ -73,6 +76,7 @@ func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, 
 	s.AcceptsGap, s.poller = false, NewPoller(lease, values)
 	s.poller.SaveEvery, s.poller.Log, s.poller.Failures = s.DB.Checkpoint.Interval, s.DB.Log, s.runner.failures
 	s.poller.Ignored, s.poller.Changed = s.Monitor.Rows()
+	s.poller.Followed = s.Followed
 	var audited []*audit.Table
 	if s.DB.Database.Audit {
 		audited = database.AuditTables(s.DB.Settings, s.DB.Database.Outbox)

@@ -38,7 +38,7 @@ const doubtSQL = `/* walferry:doubt */ select exists(select from pg_catalog.pg_r
 // The catalog cannot tell: ALTER PUBLICATION renews xmin, and a new slot takes its catalog_xmin from other slots. Reading the slot itself would make
 // it count as read.
 func CheckSlotAge(ctx context.Context, db database.DB, patient bool) error {
-	cfg, err := db.ConnConfig()
+	cfg, err := db.ServerConfig(ctx)
 	if err != nil {
 		return err
 	}

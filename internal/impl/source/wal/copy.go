@@ -23,7 +23,7 @@ type Copy struct {
 // Copy makes a copy of the slot with that name. Call Seek, Start and Run next. From Start on, conn belongs to the Copy.
 func (s Slot) Copy(ctx context.Context, conn *pgx.Conn, name string, cfg decode.Config) (_ *Copy, err error) {
 	s.Config.Copy = name
-	if s.Config.Conn, err = s.db.ConnConfig(); err != nil {
+	if s.Config.Conn, err = s.db.ServerConfig(ctx); err != nil {
 		return nil, err
 	}
 	stream, err := replication.Open(ctx, s.Config, conn)
@@ -66,7 +66,7 @@ func (c *Copy) startAt(ctx context.Context, from event.LSN, fail func(error), be
 }
 
 func (c *Copy) connect(ctx context.Context) (*pgx.Conn, error) {
-	cfg, err := c.slot.db.ConnConfig()
+	cfg, err := c.slot.db.ServerConfig(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ const WatchInterval = 5 * time.Second
 // open connects to Postgres and sets up the whole session except the sink. The slot is acquired first because it acts as a lock between instances:
 // only its holder may write to Kafka.
 func (s *session) open(ctx context.Context) error {
-	cfg, err := s.outlet.DB.ConnConfig()
+	cfg, err := s.outlet.DB.ServerConfig(ctx)
 	if err != nil {
 		return err
 	}
@@ -23,7 +23,10 @@ func (s *session) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err = s.excludeSkip(ctx, sql); err == nil {
+	if err = s.admit(ctx, sql); err == nil {
+		err = s.excludeSkip(ctx, sql)
+	}
+	if err == nil {
 		err = s.runner.checkNames(ctx, sql)
 	}
 	if err != nil {
@@ -73,7 +76,7 @@ func (s *session) open(ctx context.Context) error {
 	s.feedback = &replication.Feedback{Stream: s.stream, Confirmable: s.confirmable, Tick: s.tick, NextTick: s.ticks.feedback.Next}
 	s.lastCheck = time.Now()
 	s.watch = &replication.Watch{
-		Conn: sql, Stream: s.stream, Connect: s.outlet.DB.ConnectSQL, Interval: WatchInterval, Grace: s.outlet.DB.Database.ShutdownGrace,
+		Conn: sql, Stream: s.stream, Connect: s.outlet.DB.ConnectToAnyHost, Interval: WatchInterval, Grace: s.outlet.DB.Database.ShutdownGrace,
 		Report: s.reportSlot, Checked: s.updateChecks, Connected: s.noteConnected, Matched: s.coverage.matched,
 		Replaced: s.coverage.replaced, Verified: s.coverage.watchParts, Polled: retention{s.runner, s}.orphanWatch(),
 	}

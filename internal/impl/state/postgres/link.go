@@ -132,7 +132,7 @@ func (l *link) connect(ctx context.Context) error {
 	if l.conn != nil && !l.conn.IsClosed() {
 		return nil
 	}
-	cfg, err := l.store.Config()
+	cfg, err := l.store.connConfig(ctx)
 	if err != nil {
 		return err
 	}
@@ -198,4 +198,12 @@ func (l *link) Close() {
 		_ = l.conn.Close(ctx) // it has no open transaction
 		l.conn = nil
 	}
+}
+
+// connConfig returns the settings for a new connection of walferry's own role.
+func (s Store) connConfig(ctx context.Context) (*pgx.ConnConfig, error) {
+	if s.ServerConfig != nil {
+		return s.ServerConfig(ctx)
+	}
+	return s.Config()
 }

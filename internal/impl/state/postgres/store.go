@@ -20,15 +20,17 @@ import (
 
 // Store implements state.Store, state.Tables, state.Copied, state.Hurried and state.Followed.
 type Store struct {
-	Config    func() (*pgx.ConnConfig, error) // returns the settings of walferry's own role, with freshly read secrets
-	Admin     *pgx.ConnConfig                 // if not nil, the store logs in with it instead, to the same database
-	Elsewhere bool                            // the store has a DSN of its own
-	Key       string                          // of the database's checkpoint
-	CopyPath  string                          // the file that gets a copy of each checkpoint; "" if there is none
-	Pooled    bool                            // connections may pass a pooler, so sessions keep no settings
-	Granted   func(string)                    // if not nil, Prepare reports a GRANT to it instead
-	Watch     *Watch
-	Log       zerolog.Logger
+	Config func() (*pgx.ConnConfig, error) // returns the settings of walferry's own role, with freshly read secrets
+	// ServerConfig, if not nil, is Config for the server of the events, which the tables share.
+	ServerConfig func(context.Context) (*pgx.ConnConfig, error)
+	Admin        *pgx.ConnConfig // if not nil, the store logs in with it instead, to the same database
+	Elsewhere    bool            // the store has a DSN of its own
+	Key          string          // of the database's checkpoint
+	CopyPath     string          // the file that gets a copy of each checkpoint; "" if there is none
+	Pooled       bool            // connections may pass a pooler, so sessions keep no settings
+	Granted      func(string)    // if not nil, Prepare reports a GRANT to it instead
+	Watch        *Watch
+	Log          zerolog.Logger
 
 	// ForeignPublications returns other people's publications that would contain a new table of a schema.
 	ForeignPublications func(ctx context.Context, conn *pgx.Conn, schema string) ([]string, error)

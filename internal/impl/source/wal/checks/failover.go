@@ -32,8 +32,12 @@ func (c *checker) checkFailover(ctx context.Context) error {
 			"if Patroni copies the retention slot, it restarts a new standby server again and again. If not, that slot keeps all WAL on a former primary",
 			"with Patroni, remove retain and the entries for "+db.RetentionSlot()+", and drop that slot on every server (docs/guides/upgrade.md)")
 	}
+	allHosts, err := c.DB.ConnConfig()
+	if err != nil {
+		return err
+	}
 	reported := 0
-	for _, h := range readHosts(ctx, c.Config, &db) {
+	for _, h := range readHosts(ctx, allHosts, &db) {
 		if h.err != nil || h.standby {
 			c.reportStandby(&h, failover)
 			reported++

@@ -1,0 +1,126 @@
+package daemon
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"github.com/rs/zerolog"
+
+	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/wait"
+)
+
+func newPrimariesGauge(registry prometheus.Registerer) *prometheus.GaugeVec {
+	return promauto.With(registry).NewGaugeVec(prometheus.GaugeOpts{
+		Namespace: "walferry",
+		Name:      "two_primaries",
+		Help:      "1 if the hosts of the DSN lead to two primaries of one cluster. Each instance asks them every minute.",
+	}, []string{"database"})
+}
+
+// hostWatch finds out where the hosts of each DSN lead now.
+// Open connections do not show a failover while the old primary keeps running.
+type hostWatch struct {
+	gauge *prometheus.GaugeVec
+	// members returns the present members.
+	members func() []*member
+	log     zerolog.Logger
+
+	rounds int
+	alarms map[string]bool // by database: the value of the gauge
+}
+
+// watched is an entry with its server.
+type watched struct {
+	name   string
+	cfg    *pgx.ConnConfig
+	choice *pghosts.Choice
+}
+
+// run looks at the hosts until ctx ends.
+func (w *hostWatch) run(ctx context.Context) error {
+	for wait.For(ctx, pghosts.LookEvery); ctx.Err() == nil; wait.For(ctx, pghosts.LookEvery) {
+		w.look(ctx)
+	}
+	return nil
+}
+
+func (w *hostWatch) look(ctx context.Context) {
+	w.rounds++
+	groups := w.groups(ctx)
+	found := wait.Each(groups, func(group []watched) pghosts.Answers {
+		// The entries take turns, so that one whose login fails does not blind the others.
+		return pghosts.Look(ctx, group[w.rounds%len(group)].cfg)
+	})
+	if ctx.Err() != nil {
+		return
+	}
+	alarms := map[string]bool{}
+	for i, group := range groups {
+		for _, entry := range group {
+			w.follow(entry, found[i])
+			alarms[entry.name] = w.alarm(entry.name, found[i])
+		}
+	}
+	for name := range w.alarms {
+		if _, isWatched := alarms[name]; !isWatched {
+			w.gauge.DeleteLabelValues(name)
+		}
+	}
+	w.alarms = alarms
+}
+
+// groups returns the entries that can share a look. A pooler may have several clusters behind one address.
+func (w *hostWatch) groups(ctx context.Context) [][]watched {
+	groups := map[string][]watched{}
+	for _, m := range w.members() {
+		cfg, err := m.presence.DB.ConnConfig()
+		if err != nil { // the bridge reports it
+			continue
+		}
+		choice := m.presence.DB.Choice(ctx)
+		own := choice.Server()
+		if hidesTimeline := own.Primary && own.Timeline.ID == 0; hidesTimeline {
+			continue
+		}
+		key := pghosts.LookKey(cfg) + " " + own.Timeline.SystemID
+		groups[key] = append(groups[key], watched{m.db.Name, cfg, choice})
+	}
+	return slices.Collect(maps.Values(groups))
+}
+
+// follow makes an entry leave its server if the hosts have moved on.
+func (w *hostWatch) follow(entry watched, found pghosts.Answers) {
+	entry.choice.See(found)
+	own := entry.choice.Server()
+	if later, moved := found.MovedFrom(own); moved {
+		w.log.Warn().Str("database", entry.name).Str("server", later.Name()).Uint32("timeline", later.Timeline.ID).
+			Msg("leaving the old primary: no host leads there any more, and one leads to a later timeline")
+		entry.choice.Leave(own.Timeline)
+	}
+}
+
+// alarm sets the gauge of a database, and returns its value.
+func (w *hostWatch) alarm(name string, found pghosts.Answers) bool {
+	two := found.TwoPrimaries()
+	_, hasBusyHost := found.Busy()
+	mayHideOne := hasBusyHost || len(found.Primaries()) == 0
+	switch {
+	case two != nil:
+		if !w.alarms[name] {
+			w.log.Error().Str("database", name).Str("hint", two.Hint()).Msg(two.Error())
+		}
+		w.gauge.WithLabelValues(name).Set(1)
+		return true
+	case w.alarms[name] && mayHideOne:
+		return true
+	case w.alarms[name]:
+		w.log.Info().Str("database", name).Msg("the DSN reaches only one primary again")
+	}
+	w.gauge.WithLabelValues(name).Set(0)
+	return false
+}
