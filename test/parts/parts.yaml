@@ -267,7 +267,7 @@
   flags: -parallel 4
   runs:
     - {in: test/integration/failures/*, except: test/integration/failures/promotion}
-    - {in: test/integration/failures/promotion, tags: prometheus, flags: -parallel 6}
+    - {in: test/integration/failures/promotion, tags: prometheus, flags: -parallel 16}
     - {in: test/integration/failures/outage, alone: true, tests: TestKafkaIsDownForLong TestTheStatusInABigTransaction}
 
 - name: scale
@@ -345,6 +345,9 @@
 - <<: *faults
   name: faults-failover
   runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=failover}]
+- <<: *faults
+  name: faults-random-failovers
+  runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=random-failovers}]
 - <<: *faults
   name: faults-slots
   runs: [{in: test/integration/failures/faults, tags: faults, run: ^TestFaults$, env: GROUP=slots}]

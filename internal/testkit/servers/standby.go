@@ -44,6 +44,35 @@ func (pg *PG) Standby(ctx context.Context, opts StandbyOptions) (*PG, error) {
 	return standby, nil
 }
 
+// Reclone stops another server, and makes it a new standby of this one. It keeps its port.
+func (pg *PG) Reclone(ctx context.Context, standby *PG, opts StandbyOptions) error {
+	if err := standby.Stop("immediate"); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(standby.DataDir()); err != nil {
+		return err
+	}
+	if err := pg.cloneTo(ctx, standby, opts); err != nil {
+		return fmt.Errorf("copy postgres %s for a standby: %w", pg.version, err)
+	}
+	return standby.Start(ctx)
+}
+
+// Freeze stops all processes of the server. Connections stay open, and nothing answers until thaw is called.
+func (pg *PG) Freeze() (thaw func(), err error) {
+	if err := pg.process.signal(syscall.SIGSTOP); err != nil {
+		return nil, err
+	}
+	children, err := childrenOf(pg.PID())
+	signalAll := func(signal syscall.Signal) {
+		for _, pid := range append(children, pg.PID()) {
+			_ = syscall.Kill(pid, signal) // a backend may have ended
+		}
+	}
+	signalAll(syscall.SIGSTOP)
+	return func() { signalAll(syscall.SIGCONT) }, err
+}
+
 // Promote ends the recovery of a standby, and returns when it is a primary of its own.
 func (pg *PG) Promote(ctx context.Context) error {
 	promoted, err := pg.queryValue(ctx, "SELECT pg_promote()::text")

@@ -361,19 +361,26 @@ func returnOfThePrimary(f *faultRun) {
 	}
 
 	w.Query("SELECT pg_terminate_backend($1::int)::text", w.Postgres().Walsender())
-	_, stderr := w.bridge.Exit(exitGap)
-	const says = "the checkpoint was written on timeline 2, the server is on timeline 1"
-	mustSayAll(f.T, stderr, says, "shut this server down or take it out of the DSN")
 	old.Order("old", "2")
-	refuses(w.World, exitGap, says)
+	want = world.Concat(want, w.Order("new", "3"))
+	w.AwaitCaughtUp()
+
+	if err := p.standby.Stop("fast"); err != nil {
+		f.Fatal(err)
+	}
+	const says = "the checkpoint was written on timeline 2, the server is on timeline 1"
+	world.AwaitStatus(f.T, w.address, says)
+	mustSayAll(f.T, w.bridge.Stderr(), "shut this server down or take it out of the DSN")
+	world.MustExit(f.T, exitGap, []string{"run", "--config", w.ConfigFile("")}, says)
 	if now := old.Postgres().Confirmed(); now != confirmed {
 		f.Errorf("%s is confirmed to the old primary, it was %s", now, confirmed)
 	}
 	if err := p.primary.Stop("fast"); err != nil {
 		f.Fatal(err)
 	}
-	w.bridge = w.Daemon("")
-	want = world.Concat(want, w.Order("new", "3"))
+	f.start(p.standby)
+	w.Postgres().Reconnect()
+	want = world.Concat(want, w.Order("new", "4"))
 	w.AwaitCaughtUp()
 	byKey := map[string][]world.Content{}
 	for _, e := range w.Published("order") {

@@ -34,7 +34,10 @@ func matrix() []matrixGroup {
 			{11, "postgres/failover-loses-wal", "a standby that lacks WAL is promoted, Postgres 17 and 18", "C1-C4 C7 C10 log", loseWAL},
 			{12, "postgres/failover-without-slot", "promotion of a standby without the slot, recover, Postgres 14-16 and 18", "exit code, no confirmation, C1", promoteWithoutSlot},
 			{46, "postgres/switchover", "planned switchover under load, Postgres 18", "C1-C4 C7 C10", switchOver},
-			{47, "postgres/old-primary-returns", "the old primary comes back and takes writes, Postgres 18", "exit code, no confirmation", returnOfThePrimary},
+			{47, "postgres/old-primary-returns", "the old primary comes back and takes writes, Postgres 18", "state, no confirmation", returnOfThePrimary},
+		}},
+		{name: "random-failovers", rows: []matrixRow{
+			{85, "postgres/random-failovers", "random failovers of three servers, with old primaries and --recover", "C1 C4 C9 audit alert", randomFailovers},
 		}},
 		{name: "slots", rows: []matrixRow{
 			{13, "slot/recreated", "slot dropped and created again, or advanced, Postgres 14 to 19", "exit code, no confirmation", recreateSlot},

@@ -25,10 +25,15 @@ type cluster struct {
 
 func newCluster(t *testing.T, broker func(*site.Site) site.Broker, keys ...site.Keys) *cluster {
 	t.Helper()
+	return newClusterOf(t, site.WAL, broker, keys...)
+}
+
+func newClusterOf(t *testing.T, source site.Source, broker func(*site.Site) site.Broker, keys ...site.Keys) *cluster {
+	t.Helper()
 	t.Parallel()
 	c := &cluster{primary: site.PostgresOf(t, "18", servers.PostgresOptions{})}
 	s := site.On(t, c.primary)
-	c.Deployment = &site.Deployment{Site: s, Source: site.WAL, Broker: broker(s)}
+	c.Deployment = &site.Deployment{Site: s, Source: source, Broker: broker(s)}
 	c.SetUp(keys...)
 	c.proxy = netfault.NewProxy(t, addressOf(c.primary))
 	edit(s, s.Path, addressOf(c.primary), c.proxy.Listener.Addr().String())
