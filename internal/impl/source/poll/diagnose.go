@@ -25,7 +25,7 @@ func Diagnose(ctx context.Context, d *diagnosis.Database) {
 	if id, err := pghosts.ReadTimelineID(ctx, d.Conn.PgConn()); err == nil && id == 0 {
 		d.Add(finding.Note, "timeline", "the server does not tell its timeline",
 			"walferry cannot tell an old primary from a new one, and does not recover by itself from a failover that loses commits",
-			"if the provider allows it, grant EXECUTE on pg_current_wal_lsn and pg_walfile_name to walferry's role")
+			"if the provider allows it, let walferry's role run the functions of the WAL (docs/guides/high-availability.md#polling)")
 	}
 	db, fit := New(d.DB), true
 	for i := range db.Tables {

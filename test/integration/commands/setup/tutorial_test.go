@@ -166,6 +166,9 @@ func (r *reader) expect(command, want string) {
 // compare checks the output of run. A test is faster than a person, so a command that only looks may be repeated.
 func (r *reader) compare(command, want string, same func(want, output string) bool, run func() (string, error)) {
 	onlyLooks := regexp.MustCompile(`^walferry (status|find|dlq show|doctor|audit)|--dry-run`).MatchString(command)
+	if strings.HasPrefix(command, "walferry replay") && r.bridge != nil && !r.bridge.Ended() {
+		r.awaitConfirmed()
+	}
 	site.Await(r.T, command, func() error {
 		output, err := run()
 		if err == nil && same(want, output) {
@@ -176,6 +179,16 @@ func (r *reader) compare(command, want string, same func(want, output string) bo
 		}
 		// With digits, each attempt would count as progress.
 		return fmt.Errorf("got\n%s\nwant\n%s", regexp.MustCompile(`[0-9]+`).ReplaceAllString(masked(output), "N"), want)
+	})
+}
+
+// awaitConfirmed waits until the bridge has confirmed the present WAL. A replay ends there, which is a second after the event was published.
+func (r *reader) awaitConfirmed() {
+	var now string
+	r.check(r.db.QueryRow(r.Context(), "SELECT pg_current_wal_lsn()::text").Scan(&now))
+	site.Await(r.T, "the confirmation", func() error {
+		const confirmed = "SELECT FROM pg_replication_slots WHERE database = current_database() AND active AND confirmed_flush_lsn >= $1::pg_lsn"
+		return r.db.QueryRow(r.Context(), confirmed, now).Scan()
 	})
 }
 
