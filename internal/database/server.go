@@ -33,6 +33,7 @@ func (o Settings) UseServer(ctx context.Context, conn *pgx.Conn, server pghosts.
 	}
 	choice := o.choiceFor(ctx, cfg)
 	if !choice.FoundPrimary() { // one answers now
+		choice.Spare(conn.PgConn())
 		choice.Doubt()
 		if _, err := o.ServerConfig(ctx); err != nil {
 			return err

@@ -104,7 +104,7 @@ func (c *Choice) decide(ctx context.Context, cfg *pgx.ConnConfig, decide Decider
 			d.err = fmt.Errorf("%w: %s does not answer as the primary", ErrAwaitsReturn, last.Name())
 		}
 		if d.chosen.Primary {
-			c.settle(d.chosen, nil)
+			c.settle(d.chosen)
 		}
 	}()
 	return d
@@ -164,18 +164,27 @@ func (c *Choice) FoundPrimary() bool {
 	return c.decision.isMade() && c.decision.chosen.Primary
 }
 
-// Reached notes that the entry uses the server of conn. If it had another, all other connections are closed.
-func (c *Choice) Reached(conn *pgconn.PgConn, timeline Timeline) {
-	info := conn.ConnectionInfo()
-	host := hostOf(&pgconn.FallbackConfig{Host: info.Host, Port: info.Port})
-	c.settle(Answer{Host: host, Primary: true, Timeline: timeline}, conn)
+// Spare keeps conn open if the entry changes its server, until Reached is called for it.
+func (c *Choice) Spare(conn *pgconn.PgConn) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.open, conn)
 }
 
-func (c *Choice) settle(server Answer, keep *pgconn.PgConn) {
+// Reached notes that the entry uses the server of conn. If it had another, all other connections are closed.
+func (c *Choice) Reached(conn *pgconn.PgConn, timeline Timeline) {
+	c.Spare(conn)
+	info := conn.ConnectionInfo()
+	host := hostOf(&pgconn.FallbackConfig{Host: info.Host, Port: info.Port})
+	c.settle(Answer{Host: host, Primary: true, Timeline: timeline})
+	c.track(conn)
+}
+
+func (c *Choice) settle(server Answer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.server.Primary && c.server.Timeline != server.Timeline {
-		c.closeAllBut(keep)
+		c.closeAll()
 		c.hasRival = false
 	}
 	c.server = server
@@ -205,27 +214,28 @@ func (c *Choice) Leave(timeline Timeline) {
 	if c.server.Timeline != timeline {
 		return
 	}
-	c.closeAllBut(nil)
+	c.closeAll()
 	c.server = Answer{}
 	c.hasRival = false
 	c.decision = nil
 }
 
-func (c *Choice) closeAllBut(keep *pgconn.PgConn) {
-	for conn, socket := range c.open {
-		if conn != keep {
-			_ = socket.Close() // its user gets the error of a lost connection
-			delete(c.open, conn)
-		}
+func (c *Choice) closeAll() {
+	for _, socket := range c.open {
+		_ = socket.Close() // its user gets the error of a lost connection
 	}
+	clear(c.open)
 }
 
 func (c *Choice) tracked(cfg *pgx.ConnConfig) *pgx.ConnConfig {
-	cfg.AfterConnect = c.track
+	cfg.AfterConnect = func(_ context.Context, conn *pgconn.PgConn) error {
+		c.track(conn)
+		return nil
+	}
 	return cfg
 }
 
-func (c *Choice) track(_ context.Context, conn *pgconn.PgConn) error {
+func (c *Choice) track(conn *pgconn.PgConn) {
 	socket := conn.Conn()
 	if encrypted, ok := socket.(*tls.Conn); ok {
 		socket = encrypted.NetConn() // closing the other would wait for a write
@@ -240,5 +250,4 @@ func (c *Choice) track(_ context.Context, conn *pgconn.PgConn) error {
 		}
 	}
 	c.open[conn] = socket
-	return nil
 }
