@@ -265,6 +265,10 @@ func (t *table) execute(p *process, sql string) (result walsender.Result, wrote 
 		return walsender.Answer("pid 1"), false
 	case begins("/* walferry:registry */"): // no reader is registered
 		return walsender.Answer(false), false
+	case begins("select (select system_identifier"):
+		return walsender.Answer("7000", 180000, "shop", false), false
+	case begins("/* walferry:timeline */"):
+		return walsender.Answer("00000001"), false
 	case begins("explain "):
 		return walsender.Answer(`Node Type: "Index Scan"`), false
 	case begins("select json_build_object('SystemID'"):

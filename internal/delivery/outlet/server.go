@@ -19,7 +19,9 @@ func (o *Outlet) Admit(ctx context.Context, conn *pgx.Conn, server pghosts.Timel
 	if o.AcceptsGap {
 		return nil
 	}
-	if latest := o.DB.Choice(ctx).Latest(); !o.DB.CheckpointDecides() && server.Before(latest) {
+	latest := o.DB.Choice(ctx).Latest()
+	hasWorked := o.Streamed || o.Monitor.Record().Holder != ""
+	if hasWorked && !o.DB.CheckpointDecides() && server.Before(latest) {
 		return &database.WentBackError{Latest: latest, Server: server}
 	}
 	return o.History(ctx).Check(ctx, conn.Config(), server)

@@ -217,7 +217,7 @@ func (r *restorer) checkSlotIsReadable(ctx context.Context) error {
 // restorePolling creates what polling lacks, and accepts its gap. It publishes no row.
 func (r *restorer) restorePolling(ctx context.Context) error {
 	if poll.IsOldPrimary(r.damage.Cause) {
-		r.Say("warning: " + hint.LeaveOldPrimary + "go on with this repair")
+		r.Say("warning: " + hint.LeaveOldPrimary + "continue with this repair")
 	}
 	if match.When((*poll.GapError).Restored)(r.damage.Cause) {
 		r.Say(recovery.IfRestored)
