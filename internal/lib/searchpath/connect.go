@@ -3,8 +3,7 @@ package searchpath
 import (
 	"context"
 	"fmt"
-	"regexp"
-	"strings"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -55,7 +54,7 @@ func IsFixed(conn *pgx.Conn) bool { return stateOf(conn).isFixed }
 
 // state is kept in the custom data of a connection, under dataKey.
 type state struct {
-	rolePath string // as SET takes it
+	rolePath *string // see formatPath; nil unless this package has connected
 	isFixed  bool
 }
 
@@ -106,7 +105,11 @@ func keepApart(ctx context.Context, conn *pgx.Conn, cfg *pgx.ConnConfig) bool {
 
 // setUp remembers the role's path, and fixes that of a session which nobody else gets. After an error, conn is closed.
 func setUp(ctx context.Context, conn *pgx.Conn, isOwn func(backend) bool) (*pgx.Conn, error) {
+	var rolePath string
 	b, err := readBackend(ctx, conn)
+	if err == nil {
+		rolePath, err = readRolePath(ctx, conn, b.path)
+	}
 	isFixed := err == nil && isOwn(b)
 	if isFixed {
 		_, err = conn.Exec(ctx, "set search_path = "+fixedPath)
@@ -115,28 +118,23 @@ func setUp(ctx context.Context, conn *pgx.Conn, isOwn func(backend) bool) (*pgx.
 		_ = conn.Close(ctx) // it has written nothing
 		return nil, fmt.Errorf("connect to Postgres: set the search path: %w", err)
 	}
-	conn.PgConn().CustomData()[dataKey] = state{rolePath: afterCatalog(b.path), isFixed: isFixed}
+	conn.PgConn().CustomData()[dataKey] = state{rolePath: &rolePath, isFixed: isFixed}
 	return conn, nil
 }
 
-var (
-	// schemaName matches an element of search_path. Unlike in SQL, one without quotes may have any character.
-	schemaName = regexp.MustCompile(`"(?:[^"]|"")*"|[^,\s]+`)
-	upperASCII = regexp.MustCompile(`[A-Z]+`)
-)
-
-// afterCatalog returns pg_catalog and the schemas of a path, as a list of SQL identifiers.
-func afterCatalog(path string) string {
-	names := []string{"pg_catalog"}
-	for _, name := range schemaName.FindAllString(path, -1) {
-		if isQuoted := strings.HasPrefix(name, `"`); isQuoted {
-			name = strings.ReplaceAll(strings.TrimSuffix(name[1:], `"`), `""`, `"`)
-		} else {
-			name = upperASCII.ReplaceAllStringFunc(name, strings.ToLower)
+// readRolePath returns the path of the application's code. That searches
+// pg_catalog first, and has the same current schema as the given one.
+func readRolePath(ctx context.Context, conn *pgx.Conn, path string) (string, error) {
+	names := parsePath(path)
+	catalogAt := slices.Index(names, catalog)
+	catalogIsCurrent := catalogAt == 0
+	if catalogAt > 0 { // the earlier schemas may not exist
+		var current string
+		err := conn.QueryRow(ctx, `/* walferry:schema */ select pg_catalog.current_schema()`).Scan(&current)
+		if err != nil {
+			return "", err
 		}
-		if name != "" {
-			names = append(names, replication.QuoteIdentifier(name))
-		}
+		catalogIsCurrent = current == catalog
 	}
-	return strings.Join(names, ", ")
+	return formatPath(names, catalogIsCurrent), nil
 }

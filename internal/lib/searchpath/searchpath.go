@@ -37,16 +37,21 @@ func FixedIfNeeded(conn *pgx.Conn) string {
 	return Fixed
 }
 
-// OfRole is like Fixed, but sets the path that conn had at first, after pg_catalog.
+// OfRole is like Fixed, but sets the path that conn had at first.
+// pg_catalog is searched before it, and the current schema is the role's.
 func OfRole(conn *pgx.Conn) string {
-	return "set local search_path = " + cmp.Or(stateOf(conn).rolePath, "default") + ";"
+	path := "default"
+	if known := stateOf(conn).rolePath; known != nil {
+		path = cmp.Or(*known, "''")
+	}
+	return "set local search_path = " + path + ";"
 }
 
 // OfRoleCall is OfRole as an SQL expression, for a pipeline without BEGIN, or to save a statement.
 func OfRoleCall(conn *pgx.Conn) string {
 	path := "null"
-	if known := stateOf(conn).rolePath; known != "" {
-		path = replication.QuoteLiteral(known)
+	if known := stateOf(conn).rolePath; known != nil {
+		path = replication.QuoteLiteral(*known)
 	}
 	return "pg_catalog.set_config('search_path', " + path + ", true)"
 }

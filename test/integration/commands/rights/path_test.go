@@ -23,7 +23,7 @@ import (
 // applicationSQL makes an outbox that works only with the role's search path. Its index fails even the planning of a query without it.
 const applicationSQL = `
 	CREATE TABLE customers ();
-	CREATE TABLE changes (what text);
+	CREATE TABLE changes (what text, schema name DEFAULT current_schema());
 	GRANT INSERT ON changes TO PUBLIC;
 	CREATE FUNCTION same(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT $1';
 	CREATE FUNCTION folded(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT same($1)';
@@ -173,6 +173,11 @@ func TestNoMarkerRuns(t *testing.T) {
 				}
 			}
 			s.Do(0, "drop --tables --yes"+asAdmin)
+			current, _, _ := strings.Cut(c.path, ",")
+			const otherSchemas = "SELECT coalesce(string_agg(what || ' in ' || schema, ', '), '') FROM changes WHERE schema NOT IN ('public', $1)"
+			if got := s.Query(otherSchemas, current); got != "" {
+				t.Errorf("triggers have run with another current schema: %s", got)
+			}
 		})
 	}
 }
