@@ -108,6 +108,9 @@ func (t *pruner) step(ctx context.Context, l leaf, from string) (deleted audit.R
 		return err
 	})
 	chosen := int64(len(places))
+	if err == nil && chosen > 0 {
+		err = t.checkCascades(ctx, l)
+	}
 	if err != nil || t.dryRun || len(places) == 0 {
 		return audit.Removal{Rows: chosen}, stay, err
 	}

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 )
 
@@ -19,6 +21,18 @@ const (
 	// lockedPages is how much of a locked partition is read between two looks for waiting sessions: 16 MiB.
 	lockedPages = 2048
 )
+
+// patienceOfWriters returns how long checkNoNewRow goes on while sessions wait.
+// It leaves the rest of a second for the last read, and for TRUNCATE.
+//
+// Before Postgres 17, LOCK NOWAIT fails while any session waits,
+// so the wait would be in vain.
+func patienceOfWriters(serverVersion int) time.Duration {
+	if serverVersion < 170000 {
+		return 0
+	}
+	return 700 * time.Millisecond
+}
 
 // truncate removes the rows that checkRows has judged, unless the partition has got others since.
 func (t *pruner) truncate(ctx context.Context, l leaf) error {
@@ -42,23 +56,30 @@ func (t *pruner) truncate(ctx context.Context, l leaf) error {
 }
 
 // checkNoNewRow returns errRowsStay if a row was written since the pass began, because such a row has not been passed.
-// It gives way to any session that waits for the lock.
+// It gives way to sessions that have waited for the lock for too long.
 func (t *pruner) checkNoNewRow(ctx context.Context, l leaf, pages int64) error {
 	waiters := fmt.Sprintf(`select from pg_catalog.pg_locks where relation = %d::oid and not granted
 		and database = (select oid from pg_catalog.pg_database where datname = current_database())`, l.OID)
+	// The time counts from the first session, because each may reach a timeout of its own.
+	var awaitedSince time.Time
 	for page := int64(0); page < pages; page += lockedPages {
+		began := time.Now()
 		sql := fmt.Sprintf(`/* walferry:new */ select count(*) as new_rows, exists (%s) as awaited %s and (%s) is not true`,
 			waiters, l.fromPages(page, lockedPages), t.passed(l))
 		var newRows int64
 		var awaited bool
 		err := searchpath.QueryRow(ctx, t.conn, sql).Scan(&newRows, &awaited)
+		if awaited && awaitedSince.IsZero() {
+			awaitedSince = began
+		}
+		hasWaitedLong := awaited && time.Since(awaitedSince) >= t.patience
 		isLast := page+lockedPages >= pages
 		switch {
 		case err != nil:
 			return err
 		case newRows > 0:
 			return errRowsStay
-		case awaited && !isLast:
+		case hasWaitedLong && !isLast:
 			return errAwaited
 		}
 	}
@@ -67,6 +88,9 @@ func (t *pruner) checkNoNewRow(ctx context.Context, l leaf, pages int64) error {
 
 // dropIfEmpty drops a partition, unless a row was written since it was truncated.
 func (t *pruner) dropIfEmpty(ctx context.Context, l leaf) error {
+	if err := t.others.announce(ctx, readers.Removed{Partitions: 1}); err != nil {
+		return err
+	}
 	return t.transact(ctx, func(tx pgx.Tx) error {
 		now, err := t.lock(ctx, l, shortWait+"lock table only "+l.Parent+", "+l.Name)
 		if err != nil {

@@ -31,13 +31,19 @@ func (t *pruner) explain(ctx context.Context, err error) error {
 		next = t.missingRight(ctx)
 	case code == pgerrcode.UndefinedColumn, code == pgerrcode.UndefinedFunction:
 		next = "outbox.time_column must name a column of type timestamptz, timestamp or date"
+	case code == pgerrcode.ForeignKeyViolation:
+		next = "delete the rows that refer to old outbox rows first, or give that foreign key ON DELETE CASCADE"
 	case code == pgerrcode.LockNotAvailable:
 		next = "another transaction has held a lock for 10 s: run `walferry prune` again later"
 		if t.background {
 			next = "walferry has given way to another transaction, and tries again later"
 		}
 	}
-	return hint.Errorf(next, "prune table %s: %v", t.name, replication.Redact(refused))
+	where := t.name
+	if len(t.failedPartitions) > 0 {
+		where += ", " + namePartitions(t.failedPartitions)
+	}
+	return hint.Errorf(next, "prune table %s: %v", where, replication.Redact(refused))
 }
 
 // missingRight says how the role gets access to all rows. Postgres has one code for a missing privilege and for

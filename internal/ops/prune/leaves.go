@@ -3,8 +3,6 @@ package prune
 import (
 	"context"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/walferry/walferry/internal/proof/audit"
 )
 
@@ -31,9 +29,12 @@ type leaf struct {
 
 	// File is the relfilenode, which changes when a rewrite gives the rows other places.
 	File uint32
+
+	// HasTriggers includes the triggers of foreign keys.
+	HasTriggers bool
 }
 
-func (t *pruner) leaves(ctx context.Context) (leaves []leaf, err error) {
+func (t *pruner) leaves(ctx context.Context) ([]leaf, error) {
 	sql := `/* walferry:leaves */ select c.oid::regclass::text as name,
 			coalesce(tree.parentrelid::text, '') as parent,
 			c.oid,
@@ -44,16 +45,12 @@ func (t *pruner) leaves(ctx context.Context) (leaves []leaf, err error) {
 			case when by_age then ` + onBound(upperBound, t.overdue) + ` is true else false end as overdue,
 			` + t.sortsByAge() + ` as sorts_by_age,
 			` + indexOrderSQL() + ` as index,
-			c.relfilenode as file
+			c.relfilenode as file,
+			c.relhastriggers as has_triggers
 		from pg_catalog.pg_class c left join pg_partition_tree($1::regclass) tree on tree.relid = c.oid,
 			lateral (select tree.level > 0 and ` + rangeOfAge("tree.parentrelid") + ` as by_age) partitioning
 		where c.relkind = 'r' and (tree.isleaf or c.oid = $1::regclass) order by name`
-	err = t.transact(ctx, func(tx pgx.Tx) (err error) {
-		rows, _ := tx.Query(ctx, sql, t.name, t.age.Column) // CollectRows returns the error
-		leaves, err = pgx.CollectRows(rows, pgx.RowToStructByName[leaf])
-		return err
-	})
-	return leaves, err
+	return readCatalog[leaf](ctx, t, sql, t.name, t.age.Column)
 }
 
 // In the SQL below, c is the row of a leaf in pg_class, and $2 is the name of the column with the age.

@@ -1,6 +1,7 @@
 package prune
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -8,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -21,32 +21,87 @@ var (
 	errAltered  = errors.New("the partition was replaced, rewritten or detached")
 )
 
+// pruneLeaves prunes each leaf, also after one has failed. It returns the first error.
+func (t *pruner) pruneLeaves(ctx context.Context, leaves []leaf) (first error) {
+	dependents, err := t.readDependents(ctx, leaves)
+	if err != nil {
+		return err
+	}
+	for _, l := range leaves {
+		if d, isNeeded := dependents[l.OID]; isNeeded {
+			err = t.emptyPartition(ctx, l, d)
+		} else {
+			err = t.pruneLeaf(ctx, l)
+		}
+		first = cmp.Or(first, err)
+		if err != nil && l.Parent != "" {
+			t.failedPartitions = append(t.failedPartitions, l.Name)
+		}
+		if t.conn.IsClosed() || ctx.Err() != nil {
+			return cmp.Or(first, ctx.Err())
+		}
+	}
+	return first
+}
+
 // pruneLeaf drops a partition if all of its rows may go. Otherwise it deletes rows, unless a later run may drop them.
 func (t *pruner) pruneLeaf(ctx context.Context, l leaf) error {
 	if !l.Expired {
 		return t.deleteRows(ctx, l)
 	}
-	err := t.removePartition(ctx, l)
-	isBusy := errors.Is(err, errAwaited) || match.SQLState(pgerrcode.LockNotAvailable)(err)
+	err := t.truncateIfReleased(ctx, l)
+	if err == nil && !t.dryRun {
+		err = t.dropIfEmpty(ctx, l)
+	}
+	if err != nil {
+		return t.fallBack(ctx, l, err)
+	}
+	t.dropped++
+	return nil
+}
+
+// emptyPartition removes the rows of an expired partition that cannot be dropped.
+func (t *pruner) emptyPartition(ctx context.Context, l leaf, d dependent) (err error) {
+	removalsBefore := t.deleted + t.truncated
 	switch {
-	case err == nil:
-		t.dropped++
-		return nil
-	case errors.Is(err, errAltered), isBusy && !l.Overdue:
+	case l.Pages == 0:
+	case d.IsForeignKey:
+		err = t.deleteRows(ctx, l)
+	default:
+		if err = t.truncateIfReleased(ctx, l); err == nil {
+			t.truncated++
+		} else {
+			err = t.fallBack(ctx, l, err)
+		}
+	}
+	// A running bridge does not repeat this in each run after the last row has gone.
+	hasRemovedRows := t.deleted+t.truncated > removalsBefore
+	if hasRemovedRows || !t.background {
+		t.noteNeeded(l, d)
+	}
+	return err
+}
+
+// fallBack deals with the reason why a partition was not truncated or dropped.
+// It deletes single rows, unless a later run may do better.
+func (t *pruner) fallBack(ctx context.Context, l leaf, reason error) error {
+	isBusy := errors.Is(reason, errAwaited) || match.SQLState(pgerrcode.LockNotAvailable)(reason)
+	switch {
+	case errors.Is(reason, errAltered), isBusy && !l.Overdue:
 		t.busy++
 		return nil
 	case isBusy:
 		t.busy++
 		return t.deleteRows(ctx, l)
-	case errors.Is(err, errRowsStay), errors.Is(err, errWithdrawn): // deleteRows judges the rows anew
+	case errors.Is(reason, errRowsStay), errors.Is(reason, errWithdrawn): // deleteRows judges the rows anew
 		return t.deleteRows(ctx, l)
 	}
-	return err
+	return reason
 }
 
-// removePartition judges the rows of a partition while writers continue, and then drops it. A dry run takes no lock
-// that blocks them, and returns nil if it would drop the partition.
-func (t *pruner) removePartition(ctx context.Context, l leaf) error {
+// truncateIfReleased judges the rows of a partition while writers continue, and then truncates it.
+// A dry run takes no lock that blocks them, and returns nil if it would truncate the partition.
+func (t *pruner) truncateIfReleased(ctx context.Context, l leaf) error {
 	var rows audit.Removal
 	err := t.transact(ctx, func(pgx.Tx) (err error) {
 		rows, err = t.checkRows(ctx, l)
@@ -62,10 +117,7 @@ func (t *pruner) removePartition(ctx context.Context, l leaf) error {
 		return err
 	}
 	t.audit.Subtract(rows)
-	if err := t.others.announce(ctx, readers.Removed{Partitions: 1}); err != nil {
-		return err
-	}
-	return t.dropIfEmpty(ctx, l)
+	return nil
 }
 
 // checkRows returns errRowsStay unless each row of a partition is old, has been passed, and is released by

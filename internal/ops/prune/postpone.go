@@ -55,6 +55,7 @@ func (t *pruner) postpone(ctx context.Context, wait time.Duration) error {
 }
 
 // expiringPartition finds the partition that contains the cutoff, if it expires within a time and the role may drop it.
+// A partition that a foreign key refers to is not worth the wait.
 // start is its lower bound, or "" for MINVALUE. It looks only at the first level, where no other partition has rows of
 // the same ages. Without such a partition, it returns pgx.ErrNoRows.
 func (t *pruner) expiringPartition(ctx context.Context, within time.Duration) (start string, index audit.IndexOrder, err error) {
@@ -62,7 +63,7 @@ func (t *pruner) expiringPartition(ctx context.Context, within time.Duration) (s
 	containsCutoff := onBound(lowerBound, t.expired) + " is not false and not " + onBound(upperBound, t.expired)
 	sql := `/* walferry:expiring */ select coalesce(` + lowerBound + `, ''), ` + indexOrderSQL() + `
 		from pg_catalog.pg_inherits join pg_catalog.pg_class c on c.oid = inhrelid
-		where inhparent = $1::regclass and c.relkind = 'r' and ` + mayDropSQL("inhparent") + `
+		where inhparent = $1::regclass and c.relkind = 'r' and ` + mayDropSQL("inhparent") + ` and not ` + isReferencedSQL + `
 			and case when ` + rangeOfAge("inhparent") + ` and ` + t.sortsByAge() + `
 				then ` + containsCutoff + ` and ` + onBound(upperBound, expiredThen) + ` end`
 	err = t.transact(ctx, func(tx pgx.Tx) error { return tx.QueryRow(ctx, sql, t.name, t.age.Column).Scan(&start, &index) })

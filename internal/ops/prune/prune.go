@@ -7,6 +7,7 @@
 // With the audit, it then compares the old rows with their totals: see audit.go. judge.go collects the facts about each
 // row. partition.go finds the partitions whose rows may all be deleted, and drop.go drops them. delete.go deletes single
 // rows, which steps.go finds. In a running bridge, postpone.go first exempts a partition that can soon be dropped.
+// dependents.go finds the views and foreign keys that restrict all this.
 //
 // release.go tells other readers of a table which transactions they may delete. Only a running bridge does that, at
 // intervals. The command does not.
@@ -80,6 +81,8 @@ type pass struct {
 	// systemID identifies the cluster. The release of another reader counts only for this cluster.
 	systemID string
 
+	serverVersion int
+
 	// horizon is a transaction ID. All transactions below it have ended, and the proof of delivery was read afterwards.
 	// No row of a later transaction is deleted.
 	horizon uint64
@@ -140,14 +143,15 @@ func (o Options) begin(ctx context.Context, own *pgx.Conn) (_ *pass, err error) 
 		return nil, err
 	}
 	return &pass{
-		Options:  o,
-		own:      own,
-		conn:     conn,
-		systemID: server.SystemID,
-		horizon:  horizon,
-		cutoff:   clock.Add(-o.Keep),
-		audited:  audited,
-		judge:    &judge{Evidence: evidence},
+		Options:       o,
+		own:           own,
+		conn:          conn,
+		systemID:      server.SystemID,
+		serverVersion: server.Version,
+		horizon:       horizon,
+		cutoff:        clock.Add(-o.Keep),
+		audited:       audited,
+		judge:         &judge{Evidence: evidence},
 	}, nil
 }
 
@@ -212,7 +216,7 @@ func (p *pass) remove(ctx context.Context, tables []*pruner) (err error) {
 		t.allDelivered = allDelivered
 		failed := t.prune(ctx)
 		rowsStay := t.kept != kept{} || t.notDeleted > 0 || t.busy > 0
-		eventful := t.deleted > 0 || t.dropped > 0 || rowsStay
+		eventful := t.deleted > 0 || t.dropped > 0 || t.truncated > 0 || rowsStay
 		commandSucceeded := failed == nil && !p.Background
 		if eventful || commandSucceeded {
 			result := t.result(ctx)

@@ -2,6 +2,7 @@ package prune
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/walferry/walferry/internal/delivery"
@@ -120,11 +121,52 @@ func (t *pruner) endOldest(ctx context.Context) string {
 		", run COMMIT PREPARED or ROLLBACK PREPARED " + quote.SQL(replication.QuoteLiteral(name))
 }
 
+// neededPartitions are the expired partitions on which one object depends.
+type neededPartitions struct {
+	object string
+	names  []string
+}
+
+func (t *pruner) noteNeeded(l leaf, d dependent) {
+	i := slices.IndexFunc(t.needed, func(n neededPartitions) bool { return n.object == d.Object })
+	if i < 0 {
+		i = len(t.needed)
+		t.needed = append(t.needed, neededPartitions{object: d.Object})
+	}
+	t.needed[i].names = append(t.needed[i].names, l.Name)
+}
+
+func (n neededPartitions) String() string {
+	which := namePartitions(n.names)
+	if len(n.names) == 1 {
+		return which + " stays, because " + quote.Text(n.object) + " depends on it"
+	}
+	return which + " stay, because " + quote.Text(n.object) + " depends on them"
+}
+
+// namePartitions names the first of some partitions, and counts the others.
+func namePartitions(names []string) string {
+	first := "partition " + quote.Text(names[0])
+	if len(names) == 1 {
+		return first
+	}
+	return plural.Sprintf("%s and %d other{|s}", first, len(names)-1)
+}
+
 // summary says what was removed, and what was left.
 func (t *pruner) summary(r Result) string {
 	text := plural.Sprintf("table %s: deleted %d row{|s}, dropped %d partition{|s}", t.name, t.deleted, t.dropped)
 	if t.dryRun {
 		text = plural.Sprintf("table %s: would delete %d row{|s} and drop %d partition{|s}", t.name, t.deleted, t.dropped)
+	}
+	switch {
+	case t.truncated > 0 && t.dryRun:
+		text += plural.Sprintf("; would truncate %d partition{|s}", t.truncated)
+	case t.truncated > 0:
+		text += plural.Sprintf("; truncated %d partition{|s}", t.truncated)
+	}
+	for _, n := range t.needed {
+		text += "; " + n.String()
 	}
 	if t.busy > 0 {
 		text += plural.Sprintf("; %d {partition stays|partitions stay} until the next run, because other transactions use {it|them}", t.busy)

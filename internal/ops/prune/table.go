@@ -46,6 +46,9 @@ type pruner struct {
 	// overdue is like expired, for a time that is earlier by pass.partitionWait.
 	overdue string
 
+	// patience is the result of patienceOfWriters.
+	patience time.Duration
+
 	// allDelivered is the result of pass.allDelivered.
 	allDelivered bool
 
@@ -72,6 +75,15 @@ type pruner struct {
 
 	// dropped counts the partitions that were dropped, and busy the partitions that other sessions have kept from a drop.
 	dropped, busy int
+
+	// truncated counts the partitions that were truncated, and that other objects keep from a drop.
+	truncated int64
+
+	// needed has the expired partitions on which other objects depend.
+	needed []neededPartitions
+
+	// failedPartitions names the partitions that have had an error.
+	failedPartitions []string
 
 	// wasIgnored names the topics of the old rows that an earlier entry of ignore.topics may have left out.
 	wasIgnored delivery.IgnoredEvents
@@ -104,6 +116,7 @@ func (p *pass) newPruner(outbox config.Outbox, list *readers.List) *pruner {
 		overdue:      database.AgeOf(outbox, p.cutoff.Add(-p.partitionWait(outbox))).Expired,
 		present:      database.AgeOf(outbox, p.cutoff.Add(p.Keep)).Limit,
 		belowHorizon: belowSQL(p.horizon),
+		patience:     patienceOfWriters(p.serverVersion),
 	}
 	t.setCutoff(p.cutoff)
 	if list != nil {
@@ -148,10 +161,8 @@ func (t *pruner) prune(ctx context.Context) error {
 	if hasUUIDs {
 		t.age = database.AgeOfUUID(t.outbox, t.cutoff)
 	}
-	for _, l := range leaves {
-		if err := t.pruneLeaf(ctx, l); err != nil {
-			return err
-		}
+	if err := t.pruneLeaves(ctx, leaves); err != nil {
+		return err
 	}
 	if t.undated > 0 {
 		atLeast := ""

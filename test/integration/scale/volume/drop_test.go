@@ -15,6 +15,11 @@ const updateOfAnyPartition = "UPDATE outbox SET aggregateid = 'k' WHERE (SELECT 
 
 // pruneAround runs prune, and calls do just before Postgres gets the first statement with a text.
 func (o *agedOutbox) pruneAround(text string, do func(), says ...string) {
+	o.pruneAroundTo(0, text, do, says...)
+}
+
+// pruneAroundTo is pruneAround with an exit code.
+func (o *agedOutbox) pruneAroundTo(code int, text string, do func(), says ...string) {
 	dsn, err := url.Parse(o.DSN)
 	o.Check(err)
 	proxy := netfault.NewProxy(o.T, dsn.Host)
@@ -31,7 +36,7 @@ func (o *agedOutbox) pruneAround(text string, do func(), says ...string) {
 			defer release()
 			do()
 		}()
-		prune.Exit(0, says...)
+		prune.Exit(code, says...)
 	})
 }
 
@@ -75,24 +80,44 @@ func TestAChangeDuringAPrunePreventsTheDrop(t *testing.T) {
 
 func TestADropGivesWayToAWriter(t *testing.T) {
 	t.Parallel()
-	o := newAgedOutbox(t, servers.NewestPostgres, "id")
-	o.create(10*day, 8*day)
-	o.Exec("ALTER TABLE outbox_1 SET (fillfactor = 10)") // so that it is read in several steps
-	o.configure()
-	o.insert(30_000, 9*day, time.Millisecond)
-	writer := o.Connect()
-	updated := make(chan error, 1)
-	update := func() {
-		go func() {
-			_, err := writer.Exec(t.Context(), updateOfAnyPartition)
-			updated <- err
-		}()
-		o.AwaitQuery("1", "SELECT count(*) FROM pg_locks WHERE relation = 'outbox_1'::regclass AND NOT granted")
+	for name, c := range map[string]struct {
+		version string
+		wait    time.Duration // of the writer, before the first read
+		drops   bool
+	}{
+		"after a second":    {servers.NewestPostgres, time.Second, false},
+		"not at once":       {"17", 0, true},
+		"at once before 17": {"16", 0, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o := newAgedOutbox(t, c.version, "id")
+			o.create(10*day, 8*day)
+			o.Exec("ALTER TABLE outbox_1 SET (fillfactor = 10)") // so that it is read in several steps
+			o.configure()
+			o.insert(30_000, 9*day, time.Millisecond)
+			writer := o.Connect()
+			updated := make(chan error, 1)
+			update := func() {
+				go func() {
+					_, err := writer.Exec(t.Context(), updateOfAnyPartition)
+					updated <- err
+				}()
+				o.AwaitQuery("1", "SELECT count(*) FROM pg_locks WHERE relation = 'outbox_1'::regclass AND NOT granted")
+				time.Sleep(c.wait)
+			}
+			if c.drops {
+				o.pruneAround("walferry:new", update, "deleted 0 rows, dropped 1 partition")
+			} else {
+				o.pruneAround("walferry:new", update, "deleted 30000 rows", "1 partition stays")
+			}
+			o.Check(<-updated)
+			o.Check(writer.Close(t.Context()))
+			if !c.drops {
+				o.prune(0, "dropped 1 partition")
+			}
+		})
 	}
-	o.pruneAround("walferry:new", update, "deleted 30000 rows", "1 partition stays")
-	o.Check(<-updated)
-	o.Check(writer.Close(t.Context()))
-	o.prune(0, "dropped 1 partition")
 }
 
 func TestKeepLeavesABusyPartitionForItsNextRun(t *testing.T) {
