@@ -126,6 +126,9 @@ type Config struct {
 
 	// Concurrency is how many handlers run at the same time, each with another key. If they use a pool of connections, make the pool
 	// larger than this. Default: 100.
+	//
+	// Partitions that have work share the handlers equally, by time.
+	// So a backlog of slow records delays another partition only until a handler returns.
 	Concurrency int
 
 	// BatchSize is the most records that a [BatchHandler] gets at a time. It gets what has arrived, and never waits for more. Default: 100.

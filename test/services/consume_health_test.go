@@ -176,7 +176,7 @@ func TestAHangingHandlerIsSeen(t *testing.T) {
 	cfg := consume.Config{Log: log.logger(), DrainTimeout: time.Millisecond, MaxRecords: 10}
 	m := s.start(cfg, consume.WithInbox(box.For(pool, "billing"), func(ctx context.Context, _ pgx.Tx, _ *kgo.Record) error { return pool.Ping(ctx) }))
 	defer m.stop(t)
-	log.await(t, "handlers have not returned")
+	log.await(t, "handlers have not returned; they may wait for a lock")
 	s.events(20, 50)
 	eventually(t, "the lag is 50", func() bool { return m.Status()[0].Lag == 50 })
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/walferry/walferry/consume/subscribe"
 )
 
-// release is the last one in which consume had no engine, and the examples handled one message at a time.
-const release = "9855163"
+// release is the commit of 0.9.0.
+const release = "5a1ea29a"
 
 const speedKeys = 2000
 
@@ -56,7 +56,7 @@ func (m *meter) after(work func()) {
 	m.count(1)
 }
 
-// bare reads with a new durable consumer of nats.go, and acknowledges each message. The release's example allowed one pending message.
+// bare reads with a new durable consumer of nats.go, and acknowledges each message.
 func (j *jetStream) bare(n, pending int, work func()) float64 {
 	name := rand.Text()
 	consumer, err := j.events.CreateConsumer(j.t.Context(), jetstream.ConsumerConfig{
@@ -88,37 +88,70 @@ func BenchmarkSubscribeOnJetStream(b *testing.B) {
 		func() float64 { return subscribed(b, j, rand.Text(), n, nil) })
 }
 
-func BenchmarkKafkaAgainstTheRelease(b *testing.B) {
-	dir := b.TempDir()
-	run := func(program string, args ...string) string {
-		var stderr strings.Builder
-		cmd := exec.CommandContext(b.Context(), program, args...)
-		cmd.Stderr = &stderr
-		out, err := cmd.Output()
-		if err != nil {
-			b.Fatalf("%v: %v\n%s", cmd, err, &stderr)
-		}
-		return strings.TrimSpace(string(out))
-	}
-	in := func(name string) string { return filepath.Join(dir, name) }
-	run("git", "-C", "../..", "archive", "-o", in("consume.tar"), release, "consume")
-	run("tar", "-C", dir, "-xf", in("consume.tar"))
-	run("cp", "go.mod", "go.sum", dir)
-	run("go", "mod", "edit", "-replace", "github.com/walferry/walferry/consume="+in("consume"), in("go.mod"))
-	run("go", "build", "-modfile", in("go.mod"), "-o", in("released"), "./testdata/kafkarate")
-	run("go", "build", "-o", in("today"), "./testdata/kafkarate")
+// versions has a program of testdata, built with the release's consume and with today's.
+type versions struct {
+	b               *testing.B
+	released, today string
+}
 
-	const n = 1_000_000
-	s := newStream(b, 4)
-	s.fill(n, speedKeys)
+func buildVersions(b *testing.B, program string) versions {
+	dir := b.TempDir()
+	in := func(name string) string { return filepath.Join(dir, name) }
+	v := versions{b, in("released"), in("today")}
+	v.run("git", "-C", "../..", "archive", "-o", in("consume.tar"), release, "consume")
+	v.run("tar", "-C", dir, "-xf", in("consume.tar"))
+	v.run("cp", "go.mod", "go.sum", dir)
+	v.run("go", "mod", "edit", "-replace", "github.com/walferry/walferry/consume="+in("consume"), in("go.mod"))
+	v.run("go", "build", "-modfile", in("go.mod"), "-o", v.released, "./testdata/"+program)
+	v.run("go", "build", "-o", v.today, "./testdata/"+program)
+	return v
+}
+
+func (v versions) run(program string, args ...string) string {
+	var stderr strings.Builder
+	cmd := exec.CommandContext(v.b.Context(), program, args...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		v.b.Fatalf("%v: %v\n%s", cmd, err, &stderr)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+// compare runs both versions in pairs. Each run gets new arguments, and prints a number.
+func (v versions) compare(what, metric string, args func() []string) {
 	addrs, _ := kafka()
-	rate := func(program string, records int, work string) func() float64 {
+	measure := func(program string) func() float64 {
 		return func() float64 {
-			perSecond, err := strconv.ParseFloat(run(in(program), "-brokers", addrs, "-topic", s.name, "-records", fmt.Sprint(records), "-work", work), 64)
-			must(b, err)
-			return perSecond
+			result, err := strconv.ParseFloat(v.run(program, append(args(), "-brokers", addrs)...), 64)
+			must(v.b, err)
+			return result
 		}
 	}
-	interleave(b, "2,000 keys, 10 ms, against "+release, "work", rate("released", 20_000, "10ms"), rate("today", 20_000, "10ms"))
-	interleave(b, "no work, against "+release, "no-work", rate("released", n, "0"), rate("today", n, "0"))
+	interleave(v.b, what+", against "+release, metric, measure(v.released), measure(v.today))
+}
+
+func BenchmarkKafkaAgainstTheRelease(b *testing.B) {
+	const n = 1_000_000
+	v := buildVersions(b, "kafkarate")
+	for _, c := range []struct {
+		partitions    int32
+		keys, records int
+		work          string
+	}{{4, speedKeys, 20_000, "10ms"}, {4, speedKeys, n, "0"}, {4, n, n, "0"}, {200, n, n, "0"}} {
+		s := newStream(b, c.partitions)
+		s.fill(c.records, c.keys)
+		what := fmt.Sprintf("%d partitions, %d keys, work %s", c.partitions, c.keys, c.work)
+		v.compare(what, fmt.Sprint(c.partitions, "-", c.keys, "-", c.work), func() []string {
+			return []string{"-topic", s.name, "-records", fmt.Sprint(c.records), "-work", c.work}
+		})
+	}
+}
+
+func BenchmarkBesideASlowPartition(b *testing.B) {
+	slow := newStream(b, 1)
+	slow.fill(2000, 40)
+	buildVersions(b, "kafkashare").compare("of 500 quick events, those in time", "in-time", func() []string {
+		return []string{"-slow", slow.name, "-quick", newStream(b, 1).name}
+	})
 }

@@ -53,7 +53,7 @@ const HeaderReplays = "consume-replays"
 // IsOwnHeader reports whether a header is one of those that consumers add to a record that they forward.
 func IsOwnHeader(name string) bool { return strings.HasPrefix(name, "consume-") }
 
-// turn handles the items of a worker, until one is not finished.
+// turn handles the items of a worker, until one is not finished, or its time slice is over.
 func (e *Engine[R]) turn(w *worker[R]) {
 	p := w.partition
 	p.saved.Do(func() { e.save(p) })
@@ -63,6 +63,9 @@ func (e *Engine[R]) turn(w *worker[R]) {
 	}
 	for i, it := range w.items {
 		if w.after != nil || w.holder != nil || p.stopping.Load() {
+			return
+		}
+		if i > 0 && w.slice.over.Load() {
 			return
 		}
 		var before setback

@@ -120,11 +120,11 @@ func (e *Engine[R]) takeAlone(w *worker[R]) bool {
 		running += p.running
 		e.mayIsolate = e.mayIsolate || p.recovery.isolates()
 	}
-	i := slices.IndexFunc(e.ready, func(p *Partition[R]) bool { return p.recovery.isolates() && p.ready.first != nil && !p.stopping.Load() })
+	i := slices.IndexFunc(e.ready, func(p *Partition[R]) bool { return p.recovery.isolates() })
 	if i >= 0 && running == 0 {
 		p := e.ready[i]
 		p.ready.first.first.maxBatch = 1
-		w.take(p, 1, 1)
+		e.take(w, p, 1, 1)
 		e.alone = w
 		w.alone = true
 	}

@@ -14,7 +14,7 @@
 //
 // # Modes
 //
-// Normally up to Config.Concurrency workers take the ready lanes of each partition in turn. Three modes restrict that:
+// Normally up to Config.Concurrency workers take the ready lanes, and partitions share them by time: see share.go. Three modes restrict that:
 //
 //   - In an outage, a pause holds the lanes of one handler, and lets single calls through as probes. See pause.go.
 //   - After repeated crashes, records are isolated: each is handled while no other handler runs. See crash.go.
@@ -92,10 +92,12 @@ type Engine[R any] struct {
 	mu sync.Mutex
 	// partitions has each assignment from Assign until its Close.
 	partitions map[*Partition[R]]bool
-	// ready has each partition with ready lanes once. A worker removes one that has none left, or is stopping.
+	// ready has each partition with ready lanes once, unless it is stopping.
 	ready []*Partition[R]
-	// served is the index in ready from which the last turn was taken.
-	served int
+	// slice is the latest time slice, or nil.
+	slice *timeSlice
+	// usedByChosen is the highest Partition.used with which a partition has got a worker.
+	usedByChosen time.Duration
 	// workers has all workers so far, at most Config.Concurrency. idle has those of them that have no goroutine now.
 	workers, idle []*worker[R]
 	// pauses has an entry for each subject that has found something unavailable, and has not got further since.
@@ -166,6 +168,7 @@ func (e *Engine[R]) Stop(stopping []*Partition[R], cause error, deadline <-chan 
 	e.mu.Lock()
 	for _, p := range stopping {
 		p.stopping.Store(true)
+		e.unlist(p)
 		p.signalIdle()
 	}
 	e.mu.Unlock()

@@ -112,7 +112,7 @@ func (w *watcher[R]) handlers(ctx context.Context) error {
 			"topic", v.blocked.topic, "partition", v.blocked.number)
 	}
 	if v.slow > 0 {
-		w.Log.State(ctx, slog.LevelWarn, "consume: handlers have not returned; if they hang while they wait for a pool, make it larger than Config.Concurrency",
+		w.Log.State(ctx, slog.LevelWarn, "consume: handlers have not returned; they may wait for a lock, or for a pool that is not larger than Config.Concurrency",
 			"handlers", v.slow, "topic", v.slowest.topic, "partition", v.slowest.number, "offset", v.offset, "for", v.age.Round(time.Second))
 	}
 	if v.returns != w.returns {

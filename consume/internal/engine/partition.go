@@ -57,6 +57,8 @@ type Partition[R any] struct {
 
 	// running counts the workers that are in a turn of this partition.
 	running int
+	// used is the time that its turns have taken, for a comparison with other partitions.
+	used time.Duration
 	// stopping is set with the lock, and never cleared. Workers read it without the lock before each call.
 	stopping atomic.Bool
 	// idle is closed when the partition is stopping, and running is 0.
@@ -144,6 +146,7 @@ func (p *Partition[R]) Close() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	p.stopping.Store(true)
+	e.unlist(p)
 	p.cancel(subscribe.ErrRevoked)
 	delete(e.partitions, p)
 	for _, pause := range e.pauses {

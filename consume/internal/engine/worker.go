@@ -1,9 +1,6 @@
 package engine
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // turnRecords is how many records of a key a worker takes at a time, unless they are a batch.
 const turnRecords = 16
@@ -21,6 +18,7 @@ type worker[R any] struct {
 	lanes     []*lane[R]    // several only with a batch
 	items     []*Item[R]    // lane by lane
 	batch     bool          // the handler gets all items in one call
+	slice     *timeSlice    // in which the turn began
 	before    *setback      // of the first item; nil unless that has failed in an earlier turn
 	early     bool          // the turn is one of the first after a crash
 	alone     bool          // no other handler runs during the turn
@@ -82,25 +80,16 @@ func (e *Engine[R]) next(w *worker[R]) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	surplus := e.seeking.Add(-1) > 0 && e.serial // another worker is about to take over
-	if w.partition != nil {
+	last := w.partition
+	if last != nil {
+		w.charge()
 		e.endTurn(w)
 		e.countTurn(w)
 	}
 	isolating := e.mayIsolate && e.takeAlone(w)
-	mayTake := !surplus && !isolating
-	for mayTake && len(e.ready) > 0 && w.partition == nil {
-		e.served++
-		if e.served >= len(e.ready) {
-			e.served = 0
-		}
-		p := e.ready[e.served]
-		if p.ready.first != nil && !p.stopping.Load() {
-			w.take(p, p.ready.first.first.maxBatch, turnRecords)
-		}
-		if p.ready.first == nil || p.stopping.Load() {
-			e.ready = slices.Delete(e.ready, e.served, e.served+1)
-			p.listed = false
-			e.served--
+	if !surplus && !isolating {
+		if p := e.choose(w, last); p != nil {
+			e.take(w, p, p.ready.first.first.maxBatch, turnRecords)
 		}
 	}
 	if w.partition == nil {
@@ -113,9 +102,10 @@ func (e *Engine[R]) next(w *worker[R]) bool {
 }
 
 // take begins a turn, with a batch of up to most items. If that is 1, it takes up to single items of one lane instead. The items of a batch
-// have the same limit, so that those of a failed batch stay among themselves. The caller holds the engine's lock.
-func (w *worker[R]) take(p *Partition[R], most, single int) {
+// have the same limit, so that those of a failed batch stay among themselves. The caller holds e.mu.
+func (e *Engine[R]) take(w *worker[R], p *Partition[R], most, single int) {
 	w.partition = p
+	w.slice = e.presentSlice()
 	w.before = p.ready.first.setback
 	w.early = p.recovery.begin()
 	p.running++
@@ -136,6 +126,9 @@ func (w *worker[R]) take(p *Partition[R], most, single int) {
 		}
 	}
 	w.batch = most > 1 && len(w.items) > 1
+	if p.ready.first == nil {
+		e.unlist(p)
+	}
 }
 
 // endTurn removes the finished items of a worker, and puts each of its lanes where it waits next. The caller holds e.mu.
@@ -201,14 +194,6 @@ func (e *Engine[R]) endTurn(w *worker[R]) {
 		if !p.full {
 			p.source.Resume()
 		}
-	}
-}
-
-// list lets workers find the ready lanes of a partition. The caller holds e.mu.
-func (e *Engine[R]) list(p *Partition[R]) {
-	if !p.listed && p.ready.first != nil {
-		e.ready = append(e.ready, p)
-		p.listed = true
 	}
 }
 

@@ -13,7 +13,8 @@ import (
 // These causes end contexts. The package subscribe exports the first.
 var (
 	ErrTimeout       = errors.New("consume: the handler has exceeded its time limit")
-	ErrNoTransaction = errors.New("consume: no transaction within Config.Timeout: the database is slow, or its pool is smaller than Config.Concurrency")
+	ErrNoTransaction = errors.New("consume: no transaction within Config.Timeout: the database is slow, " +
+		"another transaction holds a lock, or the pool is smaller than Config.Concurrency")
 )
 
 // Route names a handler of a router.
