@@ -13,13 +13,14 @@
 //
 // A hold expires even if the coordinator is down. If the coordinator learns of the expiry before it has sent the pivot or a confirm, it
 // compensates the saga. If it learns of the expiry later, the saga becomes stuck.
+// So a hold must outlast an outage, and it needs [Participant.Undo] unless the saga has a pivot.
 //
 // # Timeouts
 //
 // Before the pivot, a timeout writes a notice to the coordinator's own outbox, with the topic and the key of the replies. The timeout counts
 // when the coordinator's consumer gets that notice. So an outage of the coordinator or its walferry, or a backlog of replies, compensates
-// nothing. The first timeout that counts repeats the command, and the second compensates the saga. If Postgres was restarted or replaced
-// between the two, the command is repeated once more.
+// nothing, unless a hold expires. The first timeout that counts repeats the command, and the second compensates the saga. If Postgres was
+// restarted or replaced between the two, the command is repeated once more.
 //
 // A timeout does not count if its notice takes more than half of a Timeout. A notice that takes more than a tenth shows an outage, and the
 // sagas whose commands were waiting then are delayed. Their timeouts do not count while the participant answers other delayed sagas,

@@ -22,6 +22,7 @@ import (
 // or copies a value that has such members, its change is refused.
 //
 // A step before the pivot needs Undo or Hold, or its command is refused before Do runs.
+// In a saga without a pivot, give a step with Hold an Undo too.
 type Participant[T any] struct {
 	Saga, Step string
 
@@ -32,9 +33,13 @@ type Participant[T any] struct {
 	// Undo reverses Do, and is called only if that has taken effect. The pivot and later steps need none.
 	//
 	// With Hold it reverses a hold that was confirmed. That happens only if a saga is cancelled after another of its holds has expired.
+	// Without Undo, such a saga stays half done. A pivot prevents that cancellation, unless it is a hold itself.
 	Undo func(ctx context.Context, tx pgx.Tx, data T) error
 
-	// Hold makes the step TCC: Do only reserves, for this long. Choose several times the sum of the saga's timeouts.
+	// Hold makes the step TCC: Do only reserves, for this long.
+	//
+	// Choose more than the longest outage of any service or of the broker, for example a day.
+	// A hold expires even while its confirm waits in a topic. A saga that fails releases its holds earlier.
 	Hold time.Duration
 
 	// Confirm makes a hold final. Release frees it, when it expires or the saga is compensated. Hold needs both.

@@ -108,7 +108,11 @@ BARRIER_COLUMNS = "id, version, state, reason, data::text AS data_text, started_
 
 @dataclass(frozen=True)
 class Hold:
-    """Makes a step TCC: its action only reserves, for this duration."""
+    """Makes a step TCC: its action only reserves, for this duration.
+
+    Choose more than the longest outage, for example a day.
+    Unless the saga has a pivot, the participant also needs `undo`, which reverses `confirm`.
+    """
 
     duration: timedelta
     confirm: Work

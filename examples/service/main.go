@@ -84,8 +84,11 @@ func open(ctx context.Context, dsn string) (*billing, error) {
 
 // run consumes until ctx ends, and serves /readyz and /metrics.
 func (b *billing) run(ctx context.Context, brokers []string, listen string) error {
-	if err := errors.Join(b.inbox.Check(ctx, b.pool), b.outbox.Check(ctx, b.pool)); err != nil {
+	if err := b.inbox.Check(ctx, b.pool); err != nil {
 		return err
+	}
+	if err := b.outbox.Check(ctx, b.pool); err != nil {
+		log.Print(err) // events wait in the outbox until walferry is repaired
 	}
 	m := prommetrics.New()
 	// Only this constructor knows the broker.

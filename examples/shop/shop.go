@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -86,8 +87,11 @@ func Serve(ctx context.Context, name string, style Style, cfg service.Config) er
 		return err
 	}
 	if !service.IsOtherCompany(name) {
-		if err := errors.Join(s.Outbox.Check(ctx, pool), s.Sagas.Check(ctx)); err != nil {
+		if err := s.Sagas.Check(ctx); err != nil {
 			return err
+		}
+		if err := s.Outbox.Check(ctx, pool); err != nil { // the events wait in the outbox until walferry is repaired
+			slog.Warn("nobody reads the outbox", "error", err)
 		}
 	}
 	return s.Run(ctx)

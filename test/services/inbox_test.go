@@ -414,8 +414,8 @@ func TestInboxInSQL(t *testing.T) {
 		t.Fatal(err)
 	}
 	statements := regexp.MustCompile("(?s)```sql\n(.*?)```").FindAllStringSubmatch(string(text), -1)
-	if len(statements) != 3 {
-		t.Fatalf("%d statements, want CREATE TABLE, INSERT and DELETE", len(statements))
+	if len(statements) != 4 {
+		t.Fatalf("%d statements, want CREATE TABLE, INSERT, DELETE and ALTER ROLE", len(statements))
 	}
 	onPostgres(t, func(t *testing.T, db *database) {
 		run := func(statement int, want int64, args ...any) {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log"
 	"os"
 	"regexp"
 	"strings"
@@ -84,9 +85,12 @@ func runPayment(ctx context.Context, pool *pgxpool.Pool, brokers ...string) erro
 	if err != nil {
 		return err
 	}
-	err = errors.Join(serveCharge(engine), engine.Check(ctx), writer.Check(ctx, pool))
+	err = errors.Join(serveCharge(engine), engine.Check(ctx))
 	if err != nil {
 		return err
+	}
+	if err := writer.Check(ctx, pool); err != nil {
+		log.Print(err) // replies wait in the outbox until walferry is repaired
 	}
 	cfg := subscribe.Config{Group: "payment", Topics: []string{"outbox.event.payment"}, DeadLetters: "payment.dead-letters", Attempts: 10}
 	cfg.Concurrency = 16 // give the pool 20 connections: one for each handler, and four for engine.Run
@@ -97,6 +101,29 @@ func runPayment(ctx context.Context, pool *pgxpool.Pool, brokers ...string) erro
 	}
 	go engine.Run(ctx) // timers, time limits, holds and cleanup
 	return consumer.Run(ctx)
+}
+
+func debit() saga.Participant[Order] {
+	change := func(set string) func(context.Context, pgx.Tx, Order) error {
+		return func(ctx context.Context, tx pgx.Tx, o Order) error {
+			_, err := tx.Exec(ctx, "UPDATE accounts SET "+set+" WHERE id = $1", o.User, o.Cents)
+			return err
+		}
+	}
+	return saga.Participant[Order]{
+		Saga: "transfer", Step: "debit",
+		Hold: 24 * time.Hour, // longer than any outage
+		Do: func(ctx context.Context, tx pgx.Tx, o *Order) error {
+			tag, err := tx.Exec(ctx, "UPDATE accounts SET held = held + $2 WHERE id = $1 AND cents - held >= $2", o.User, o.Cents)
+			if err == nil && tag.RowsAffected() == 0 {
+				return saga.Reject("not enough money")
+			}
+			return err
+		},
+		Confirm: change("cents = cents - $2, held = held - $2"),
+		Release: change("held = held - $2"),
+		Undo:    change("cents = cents + $2"), // reverses Confirm
+	}
 }
 
 func servePayment(engine *saga.Engine, writer *outbox.Writer) (*saga.Barrier[Order], error) {

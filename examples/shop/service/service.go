@@ -61,7 +61,7 @@ type Config struct {
 	Attempts int               // at a message, before it becomes a dead letter; 0: no limit
 }
 
-// HoldTime is how long a TCC reservation lasts. It covers both tries and a confirm. A real shop would choose much more.
+// HoldTime is how long a TCC reservation lasts. It is short for the tests. A real shop would choose a day, to outlast an outage.
 func (c Config) HoldTime() time.Duration { return c.Deadline * 3 }
 
 // CardTimeout is how long a top-up waits for the payment provider. A real shop would choose hours.

@@ -27,6 +27,9 @@ type laterRecipe struct {
 	service *pgx.Conn // has only the permissions that the recipe grants
 
 	schedule, move, cancel string
+
+	// cleanUp is the statement of the table's owner that deletes cancelled rows.
+	cleanUp string
 }
 
 // followLaterRecipe uses the recipe's text, but with the lowest keep. Each row looks as if it was inserted a month ago.
@@ -63,13 +66,14 @@ func (r *laterRecipe) readRecipe() (table, entry string) {
 	_, section, _ := strings.Cut(string(page), "\n## Publish an event later\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	blocks := regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(section, -1)
-	if len(blocks) != 3 || strings.Count(blocks[2][1], ";") != 3 {
-		r.T.Fatalf("want a table, an entry and three statements in:\n%s", section)
+	if len(blocks) != 4 || strings.Count(blocks[2][1], ";") != 3 {
+		r.T.Fatalf("want a table, an entry, three statements and a DELETE in:\n%s", section)
 	}
 	statements := strings.Split(blocks[2][1], ";")
 	r.schedule = r.replace(statements[0], "'order'", "'"+r.Name+"'")
 	r.move = statements[1]
 	r.cancel = statements[2]
+	r.cleanUp = blocks[3][1]
 	return blocks[0][1], blocks[1][1]
 }
 
@@ -196,6 +200,25 @@ func TestPublishAnEventLater(t *testing.T) {
 
 	r.Exec("DELETE FROM outbox_later WHERE id = $1", postponed)
 	r.AwaitDo(1, "doctor --database later", "deleted")
+}
+
+func TestCancelledEventsAreDeleted(t *testing.T) {
+	t.Parallel()
+	r := followLaterRecipe(site.New(t))
+	ids := r.scheduleIn(time.Second, time.Hour, time.Hour, time.Hour)
+	r.update(1, r.cancel, ids[2:]...)
+	r.expect(nil, ids[0])
+	r.Do(0, "audit")
+	r.AwaitQuery("true", "SELECT progress::text LIKE '%removals%' FROM walferry_poll.pollers")
+
+	r.Exec(r.cleanUp)
+	r.AwaitDo(1, "doctor --database later", "something other than walferry has deleted 2 of the rows")
+	r.Do(0, "status", "has deleted 2 of the rows")
+	r.update(1, r.replace(r.move, "2 hours", "1 second"), ids[1])
+	r.expect(nil, ids[:2]...)
+	r.Do(0, "audit")
+	r.Do(0, "reconcile")
+	r.Do(0, "prune --database later --keep 1ms", "deleted 2 rows")
 }
 
 func TestAMoveThatCommitsTooLate(t *testing.T) {
