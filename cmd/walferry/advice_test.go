@@ -62,6 +62,56 @@ func judgeAdvice(text string) (n int, bad []string) {
 	return n, bad
 }
 
+var (
+	givesUp   = regexp.MustCompile(`settle --assume-delivered|dlq (skip|discard)|pg_drop_replication_slot`)
+	publishes = regexp.MustCompile("`walferry (repair|replay|dlq retry|reconcile --report)|insert copies")
+	// isSequence matches advice whose steps all have to be taken, so that there is no choice.
+	isSequence = regexp.MustCompile(`[Tt]hen\b|afterwards|again meanwhile`)
+)
+
+// leadsWithALoss reports whether a text offers to give events up before it offers to publish them.
+func leadsWithALoss(text string) bool {
+	loss := givesUp.FindStringIndex(text)
+	safe := publishes.FindStringIndex(text)
+	return loss != nil && safe != nil && loss[0] < safe[0] && !isSequence.MatchString(text[:safe[0]])
+}
+
+func TestNoAdviceLeadsWithALoss(t *testing.T) {
+	if !leadsWithALoss("if none is missing, `walferry settle --assume-delivered`. Otherwise `walferry repair`") {
+		t.Error("the wrong order passes")
+	}
+	root := filepath.Join("..", "..")
+	for _, folder := range []string{"bridge", "cmd", "internal", "docs/guides", "docs/reference", "docs/runbooks.md"} {
+		err := filepath.WalkDir(filepath.Join(root, folder), func(path string, _ fs.DirEntry, err error) error {
+			for _, text := range adviceIn(t, path) {
+				if leadsWithALoss(text) {
+					t.Errorf("%s: name the command that publishes first: %q", path, text)
+				}
+			}
+			return err
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// adviceIn returns the messages of a Go file, or the paragraphs of a page.
+func adviceIn(t *testing.T, path string) []string {
+	switch {
+	case strings.HasSuffix(path, "_test.go"):
+	case filepath.Ext(path) == ".go":
+		return messagesIn(t, path)
+	case filepath.Ext(path) == ".md":
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return blocks.Split(string(text), -1)
+	}
+	return nil
+}
+
 // namedCommand matches a command in a line of code or in backquotes. Its group lacks the word walferry, which backquotes need not have.
 var namedCommand = regexp.MustCompile("(?m)(?:^[$ ]*walferry |`walferry |`)([^`\n]+)`?")
 

@@ -172,8 +172,8 @@ func checkpointForgetCommand() *cobra.Command {
 			printf(w, "%s: deleted checkpoint %s\n", db.Database.Name, name)
 			if source.IsGapName(name) {
 				printf(textErr(cmd), "%s: warning: it marked an open gap, whose events may never have been published. "+
-					"If you have verified that none is missing, run `walferry settle --assume-delivered`. "+
-					"Otherwise `walferry repair` publishes the rows that may be missing\n", db.Database.Name)
+					"`walferry repair` publishes the rows that may be missing. "+
+					"Only if you have verified that none is missing, run `walferry settle --assume-delivered` instead\n", db.Database.Name)
 			}
 			err = out.line(forgotten{db.Database.Name, name})
 		}

@@ -38,6 +38,16 @@ var quotedCommand = regexp.MustCompile("`walferry ([^`]+)`")
 
 // commandsIn returns the commands that the strings of a Go file name, without the word walferry.
 func commandsIn(t *testing.T, path string) (lines []string) {
+	for _, message := range messagesIn(t, path) {
+		for _, match := range quotedCommand.FindAllStringSubmatch(message, -1) {
+			lines = append(lines, match[1])
+		}
+	}
+	return lines
+}
+
+// messagesIn returns the strings of a Go file that name a command.
+func messagesIn(t *testing.T, path string) (messages []string) {
 	file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)
@@ -47,13 +57,13 @@ func commandsIn(t *testing.T, path string) (lines []string) {
 		if !ok {
 			return true
 		}
-		found := quotedCommand.FindAllStringSubmatch(textOf(e), -1)
-		for _, match := range found {
-			lines = append(lines, match[1])
+		namesCommand := quotedCommand.MatchString(textOf(e))
+		if namesCommand {
+			messages = append(messages, textOf(e))
 		}
-		return len(found) == 0
+		return !namesCommand
 	})
-	return lines
+	return messages
 }
 
 // misuse returns what the command line does not know of a command, or "". Messages often leave out arguments, so these are not counted.

@@ -209,7 +209,7 @@ func (l *LeftOutRows) CheckSettled() error {
 	case !l.Holds():
 		return nil
 	case l.Polled:
-		return hint.Errorf("if consumers have them, or do not need them: `walferry settle --assume-delivered`. If not, first insert copies of them",
+		return hint.Errorf("if consumers may lack them, insert copies of them. "+thenSettle,
 			"some rows were neither pending nor sent when polling ended, and nothing proves that they were delivered")
 	case !l.ByContent():
 		return hint.Errorf(HowToRelease, "`walferry init` has left out the older rows, or many of them, and nothing proves that they were delivered")
@@ -218,7 +218,9 @@ func (l *LeftOutRows) CheckSettled() error {
 }
 
 // HowToRelease says what a person can do about rows that are left out.
-const HowToRelease = "if consumers have them, or do not need them: `walferry settle --assume-delivered`. If not, first `walferry replay --from-table --in-place`"
+const HowToRelease = "if consumers may lack them, `walferry replay --from-table --in-place` publishes them. " + thenSettle
+
+const thenSettle = "Once consumers have them, or if they do not need them: `walferry settle --assume-delivered`"
 
 // SettleLeftOutRows records a person's word that the rows that a backfill has left out may be deleted.
 func (s *Streak) SettleLeftOutRows(ctx context.Context, db database.DB) error {

@@ -25,9 +25,10 @@ const GapAccepted = "a gap was accepted, so the tables may hold rows that were n
 
 // HowToCloseGaps is the advice for the open gaps with these names.
 func HowToCloseGaps(names []string) string {
-	return "if you have verified that no event is missing, as before a planned move, run " +
-		"`walferry settle --assume-delivered --gap " + strings.Join(names, " --gap ") + "`. " +
-		"Otherwise `walferry repair` publishes the rows that may be missing. Either closes the gap once the bridge has started"
+	return "`walferry repair` publishes the rows that may be missing. " +
+		"Only if you have verified that no event is missing, as before a planned move, run " +
+		"`walferry settle --assume-delivered --gap " + strings.Join(names, " --gap ") + "` instead. " +
+		"Either closes the gap once the bridge has started"
 }
 
 // CheckGaps fails if a gap is open whose name is not among except.

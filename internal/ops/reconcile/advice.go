@@ -35,8 +35,8 @@ func (w *run) advice(c *Counts) (hints []string) {
 		say(c.Duplicated, "delivery at_least_once allows duplicates: consumers must skip an id that they have handled")
 	}
 	say(c.Unknown, "%d {row has|rows have} no record, but it may have expired: {it does|they do} not count as missing. "+
-		"If consumers have {it|them}: `walferry settle --assume-delivered`. "+
-		"If not: `walferry repair`", c.Unknown)
+		"If consumers may lack {it|them}: `walferry repair`. "+
+		"Only if they have {it|them}: `walferry settle --assume-delivered`", c.Unknown)
 	say(c.Repaired, "%d {row is|rows are} published now: %s", c.Repaired, publish.Late)
 	say(c.Late, "%d event{|s} first arrived after a later one of {its|their} key, through a repair, recovery, retry or replay", c.Late)
 	say(c.DeadLetters+c.Parked, "%d {row is an open dead letter|rows are open dead letters}, and %d more {is|are} parked: "+

@@ -216,7 +216,7 @@ func (r *repair) readBack(ctx context.Context) error {
 	say(c.DeadLetters+c.Parked, "{is an open dead letter|are open dead letters}: `walferry dlq list` says why, and `walferry dlq retry` publishes {it|them}")
 	say(c.Blocked, "cannot be published: correct the configuration, or set on_poison to dead_letter, and run this again. `walferry reconcile` names the first")
 	say(differing, "{is|are} not known to be delivered, because the broker has other content under {its id|their ids}. "+
-		"If {it was|they were} only updated: `walferry settle --assume-delivered`. If not, `walferry reconcile --report` names {it|them} for a replay")
+		"`walferry reconcile --report` names {it|them} for a replay. If {it was|they were} only updated: `walferry settle --assume-delivered`")
 	say(c.Unknown, "cannot be published safely, for example because a compacted topic may have a newer value. "+
 		"If consumers do not need {it|them}: `walferry settle --assume-delivered`")
 	return nil

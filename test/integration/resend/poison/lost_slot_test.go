@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -50,5 +51,26 @@ func TestAHaltWhoseSlotIsLost(t *testing.T) {
 			d.Do(0, "dlq show", "no halt is recorded")
 			run.Stop()
 		})
+	}
+}
+
+func TestStatusGivesUpNoEventOfAnInvalidatedSlot(t *testing.T) {
+	t.Parallel()
+	pg := site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"max_slot_wal_keep_size": "1MB"}})
+	d := &site.Deployment{Site: site.On(t, pg), Source: site.WAL}
+	d.Broker = brokers.Kafka(d.Site)
+	d.SetUp(site.Keys{Sink: "max_record: 4KiB"})
+	run := d.Run()
+	d.Write("a1", "b1!!!")
+	run.AwaitState("failed")
+	run.Kill()
+	for d.Query("SELECT wal_status FROM pg_replication_slots") != "lost" {
+		d.Exec("SELECT pg_logical_emit_message(false, 'fill', ''), pg_switch_wal()")
+		d.Exec("CHECKPOINT")
+	}
+	status := d.Start("status")
+	status.Wait()
+	if said := status.Output(); !strings.Contains(said, "walferry repair") || strings.Contains(said, "dlq add") {
+		t.Errorf("want the repair instead of a dead letter:\n%s", said)
 	}
 }

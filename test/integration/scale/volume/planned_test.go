@@ -111,7 +111,7 @@ func (s planned) followMove() {
 	s.Write("b1", "b2")
 	s.streaming(func() { s.Do(0, check) })
 	s.dumpAndRestore()
-	const condition = "if you have verified that no event is missing"
+	const condition = "publishes the rows that may be missing. Only if you have verified that no event is missing"
 	s.Do(0, setUp, condition)
 	s.Write("b3")
 	s.streaming(func() {
