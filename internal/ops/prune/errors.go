@@ -32,7 +32,8 @@ func (t *pruner) explain(ctx context.Context, err error) error {
 	case code == pgerrcode.UndefinedColumn, code == pgerrcode.UndefinedFunction:
 		next = "outbox.time_column must name a column of type timestamptz, timestamp or date"
 	case code == pgerrcode.ForeignKeyViolation:
-		next = "delete the rows that refer to old outbox rows first, or give that foreign key ON DELETE CASCADE"
+		next = "a foreign key refers to an old row: remove that key. " +
+			"Unless its table is an outbox, you can instead delete the referring rows, or give the key ON DELETE CASCADE"
 	case code == pgerrcode.LockNotAvailable:
 		next = "another transaction has held a lock for 10 s: run `walferry prune` again later"
 		if t.background {

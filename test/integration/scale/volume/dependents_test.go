@@ -147,7 +147,7 @@ func TestPruneGoesOnAfterAPartitionHasFailed(t *testing.T) {
 	o := withThreeExpired(t, servers.NewestPostgres, site.WAL, "CREATE TABLE attempts (event uuid REFERENCES outbox_1)", withAudit)
 	o.Exec("INSERT INTO attempts SELECT id FROM outbox_1")
 	o.withBridge(func(*site.Process) {
-		o.pruneAsOwner(1, "", "dropped 2 partitions", "partition public.outbox_1: ", "delete the rows that refer to old outbox rows first")
+		o.pruneAsOwner(1, "", "dropped 2 partitions", "partition public.outbox_1: ", "Unless its table is an outbox, you can instead delete the referring rows")
 		o.expectRows("outbox", 20)
 		o.Exec("DELETE FROM attempts")
 		o.pruneAsOwner(0, "", "deleted 10 rows")
