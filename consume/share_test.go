@@ -114,7 +114,7 @@ func TestSlowPartitionsStarveNoOther(t *testing.T) {
 				}
 				for range 1500 {
 					s.send(quick, 1, 1500, 0)
-					time.Sleep(20 * time.Millisecond)
+					<-time.After(20 * time.Millisecond)
 				}
 				s.expect(quick, 1425, 1500)
 				s.expect(c.partitions-1, c.eachSlow*9/10, c.eachSlow)
@@ -128,9 +128,9 @@ func TestPartitionsWithBacklogsGetEqualTime(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSharers(t, Config{Concurrency: int(workers), MaxRecords: 1_000_000})
 			s.send(0, 10_000, 40, time.Second)
-			time.Sleep(time.Minute) // the other partition gets no credit for this time
+			<-time.After(time.Minute) // the other partition gets no credit for this time
 			s.send(1, 100_000, 40, 3*time.Millisecond)
-			time.Sleep(20 * time.Second)
+			<-time.After(20 * time.Second)
 			s.expect(0, workers*69, workers*71)
 			s.expect(1, workers*2900, workers*3700)
 		})
@@ -144,7 +144,7 @@ func TestOneHangingHandlerDoesNotCostItsPartitionHours(t *testing.T) {
 		synctest.Wait()
 		s.send(0, 1000, 40, time.Second)
 		s.send(1, 1000, 40, time.Second)
-		time.Sleep(time.Hour + time.Minute)
+		<-time.After(time.Hour + time.Minute)
 		s.expect(0, 20, 31)
 	})
 }

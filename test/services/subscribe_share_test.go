@@ -56,10 +56,10 @@ func TestSubscribeSharesItsWorkersByTime(t *testing.T) {
 				handleAll := func(ctx context.Context, messages []event.Message) (err error) {
 					if messages[0].Topic != s.address().Topic {
 						imported.Add(1)
-						time.Sleep(500 * time.Millisecond)
+						<-time.After(500 * time.Millisecond)
 						return nil
 					}
-					time.Sleep(4 * time.Millisecond)
+					<-time.After(4 * time.Millisecond)
 					for _, m := range messages {
 						err = errors.Join(err, s.note(ctx, m))
 					}

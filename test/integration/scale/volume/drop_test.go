@@ -104,7 +104,7 @@ func TestADropGivesWayToAWriter(t *testing.T) {
 					updated <- err
 				}()
 				o.AwaitQuery("1", "SELECT count(*) FROM pg_locks WHERE relation = 'outbox_1'::regclass AND NOT granted")
-				time.Sleep(c.wait)
+				<-time.After(c.wait)
 			}
 			if c.drops {
 				o.pruneAround("walferry:new", update, "deleted 0 rows, dropped 1 partition")

@@ -40,7 +40,7 @@ func main() {
 	consumer, err := consume.New(cfg, func(_ context.Context, r *kgo.Record) error {
 		if r.Topic == *slow {
 			reportBusy()
-			time.Sleep(time.Second)
+			<-time.After(time.Second)
 		} else if time.Since(r.Timestamp) <= limit {
 			inTime.Add(1)
 		}
@@ -57,7 +57,7 @@ func main() {
 		<-tick
 		check(producer.ProduceSync(context.Background(), &kgo.Record{Key: []byte(strconv.Itoa(i))}).FirstErr())
 	}
-	time.Sleep(limit)
+	<-time.After(limit)
 	fmt.Println(inTime.Load())
 }
 
