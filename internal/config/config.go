@@ -158,7 +158,8 @@ type Kafka struct {
 	// a quarter of it, and at most 50 ms. Fewer, larger requests save CPU time in walferry and on the brokers. Default 20ms.
 	Linger time.Duration `yaml:"linger" default:"20ms"`
 	// MaxBuffered limits the total size of Kafka records in flight, and must be at least four times MaxRecord. It is split equally among the
-	// databases. Each gets at least MaxRecord plus 1 KiB, so with many databases the total may exceed MaxBuffered. Default 8MiB.
+	// databases. Each gets at least MaxRecord plus 1 KiB, so with many databases the total may exceed MaxBuffered.
+	// Each KiB above the default also allows one more record in flight. Default 8MiB.
 	MaxBuffered Size `yaml:"max_buffered" default:"8MiB"`
 	// MaxRecord limits the combined size of a Kafka record's key, value and headers: 1KiB to 64MiB. It must be slightly below max.message.bytes of
 	// every topic, to leave room for batch overhead. Default 1020KiB, which fits the brokers' default of 1 MiB.

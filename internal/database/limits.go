@@ -27,6 +27,12 @@ const (
 	processBatch   = 100_000
 )
 
+// A max_buffered above its default also allows more records: one for each recordBytes.
+const (
+	defaultBuffered = 8 << 20
+	recordBytes     = 1 << 10
+)
+
 // recordsPerDatabase is how many of processRecords each further database displaces. Its clients and buffers take at least as much memory as these
 // records, which have 1 KiB each.
 const recordsPerDatabase = 512
@@ -42,12 +48,13 @@ const (
 // Limits returns the limits of the database.
 func (o Settings) Limits() Limits {
 	n := max(1, o.Databases)
-	records := processRecords - (n-1)*recordsPerDatabase
+	moreRecords := max(int(o.Kafka.MaxBuffered)-defaultBuffered, 0) / recordBytes
+	records := processRecords + moreRecords - (n-1)*recordsPerDatabase
 	return Limits{
 		Read:     max(replication.ReadBuffer/n, leastRead),
 		Buffered: max(int(o.Kafka.MaxBuffered)/n, int(o.Kafka.MaxRecord)+kafkasink.BatchOverhead), // the largest allowed record must fit
 		Records:  max(records/n, leastRecords),
-		Chunks:   max(processChunks/n, leastChunks),
+		Chunks:   max(processChunks/n, leastChunks) + moreRecords/n,
 		Batch:    max(processBatch/n, leastBatch),
 	}
 }
