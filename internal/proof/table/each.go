@@ -8,6 +8,7 @@ import (
 	"hash/maphash"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -29,6 +30,8 @@ type reading struct {
 	last *Query
 	// stopped is the error that visit has returned, if any. It is passed on as it is, unlike an error of Postgres.
 	stopped error
+	// received counts the bytes of the rows in the latest answer.
+	received int
 	// visited stands for the rows that visit has got.
 	visited rowSet
 	// foundDamage says that an internal error has lasted for a row. Later rows get no pauses, because there may be millions.
@@ -56,8 +59,8 @@ func (s *Snapshot) ReadAll(ctx context.Context, queries []Query, visit func(row 
 	r := &reading{Snapshot: s, queries: queries, visit: visit, last: &queries[len(queries)-1]}
 	r.visited.seed = maphash.MakeSeed()
 	_, err = s.conn.Exec(ctx, "savepoint walferry; "+r.declareSQL(true))
-	for n := fetched; err == nil && n == fetched; {
-		n, err = r.run(ctx, fmt.Sprintf("fetch %d from walferry", fetched))
+	if err == nil {
+		err = r.readCursor(ctx)
 	}
 	if r.stopped == nil && replication.CannotSend(err) {
 		err = r.readEach(ctx)
@@ -69,6 +72,33 @@ func (s *Snapshot) ReadAll(ctx context.Context, queries []Query, visit func(row 
 		_, _ = s.conn.Exec(ctx, "close walferry") // fails harmlessly if the transaction is aborted or the cursor was never declared
 	}
 	return cmp.Or(s.Err(), err)
+}
+
+// A request has several FETCH statements, so that a distant server costs few round trips.
+// Each statement stays small, because Postgres stores its rows before it sends them.
+const (
+	maxFetches = 32
+	// answerBytes is the size up to which answers grow. After a stop, the rest of an answer is still read.
+	answerBytes = 4 << 20
+)
+
+// readCursor visits all rows of the cursor.
+func (r *reading) readCursor(ctx context.Context) error {
+	statement := fmt.Sprintf("fetch %d from walferry;", fetched)
+	for fetches := 1; ; {
+		r.received = 0
+		rows, err := r.run(ctx, strings.Repeat(statement, fetches))
+		if err != nil || rows < fetches*fetched {
+			return err
+		}
+		fetches = nextFetches(fetches, r.received)
+	}
+}
+
+// nextFetches returns how many statements a request gets, after one with so many statements has brought so many bytes.
+func nextFetches(last, bytes int) int {
+	fitting := answerBytes / max(bytes/last, 1)
+	return max(min(2*last, fitting, maxFetches), 1)
 }
 
 // declareSQL returns the statements that declare the cursor. It has the tables' own columns only if values is true.
@@ -146,6 +176,9 @@ func (r *reading) run(ctx context.Context, sql string) (n int, err error) {
 			n++
 			if err != nil {
 				continue // after an error, discard the remaining rows, which the server has already sent
+			}
+			for _, value := range rows.Values() {
+				r.received += len(value)
 			}
 			var broken *RowError
 			if broken, err = r.load(CutOf(rows.Values(), len(rows.FieldDescriptions()))); err == nil {
