@@ -24,6 +24,12 @@ type Parker interface {
 	ParksEach()
 }
 
+// Serializer is a sink that can run a function as if it were the callback of an event.
+type Serializer interface {
+	// BetweenCallbacks calls do while no callback runs. It must not be called from one.
+	BetweenCallbacks(do func())
+}
+
 // Fallbacks prepares dead letters.
 type Fallbacks interface {
 	// Keep copies what the dead letter of ev would need. Call it within Publish, once that can no longer reject ev.

@@ -96,9 +96,6 @@ type letterWriter struct {
 }
 
 func (w letterWriter) Add(ctx context.Context, beside sink.Sink, l *state.Letter, at time.Time, done func(error)) error {
-	if err := beside.Flush(ctx); err != nil {
-		return err
-	}
 	if err := w.process.reach(ctx); err != nil {
 		return err
 	}

@@ -118,14 +118,12 @@ func (q *Letters) Writer() state.LetterWriter { return letterWriter{q} }
 
 type letterWriter struct{ letters *Letters }
 
-// Add waits for the sink first, so that done does not run at the same time as that of an event.
 func (w letterWriter) Add(ctx context.Context, beside sink.Sink, l *state.Letter, _ time.Time, done func(error)) error {
-	if err := beside.Flush(ctx); err != nil {
-		return err
+	store := func() error {
+		w.letters.Put(l)
+		return nil
 	}
-	w.letters.Put(l)
-	done(nil)
-	return nil
+	return state.AddBeside(ctx, beside, store, done)
 }
 
 func (letterWriter) Close() {}

@@ -51,6 +51,13 @@ func (s *Sink[T]) Ack(m *Message[T], offset int64) {
 	wait.Wake(s.progress)
 }
 
+// BetweenCallbacks implements broker.Serializer.
+func (s *Sink[T]) BetweenCallbacks(do func()) {
+	s.calls.Lock()
+	defer s.calls.Unlock()
+	do()
+}
+
 // Again has m sent once more after a pause. Later messages of its key wait. why, if not empty, says what must change for the broker to take it.
 // It is also the reason of the dead letter, if a person gives m up.
 func (s *Sink[T]) Again(m *Message[T], pause time.Duration, why string) {

@@ -139,17 +139,16 @@ type letterWriter struct {
 	room int
 }
 
-// Add stores the letter before it returns. It waits for the sink first, so that done does not run at the same time as that of an event.
+// Add stores the letter before it returns.
 func (w *letterWriter) Add(ctx context.Context, beside sink.Sink, l *state.Letter, _ time.Time, done func(error)) error {
-	if err := beside.Flush(ctx); err != nil {
-		return err
+	store := func() error {
+		if err := w.add(ctx, l); err != nil {
+			w.Close()
+			return fmt.Errorf("add dead letter %s to %s: %w", l.Position, w.Place(), err)
+		}
+		return nil
 	}
-	if err := w.add(ctx, l); err != nil {
-		w.Close()
-		return fmt.Errorf("add dead letter %s to %s: %w", l.Position, w.Place(), err)
-	}
-	done(nil)
-	return nil
+	return state.AddBeside(ctx, beside, store, done)
 }
 
 func (w *letterWriter) add(ctx context.Context, l *state.Letter) (err error) {

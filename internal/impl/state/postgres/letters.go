@@ -64,16 +64,9 @@ type letterWriter struct {
 
 func (w letterWriter) Close() { w.leave() }
 
-// Add commits the letter before it returns. It waits for the sink first, so that done does not run at the same time as that of an event.
+// Add commits the letter before it returns.
 func (w letterWriter) Add(ctx context.Context, beside sink.Sink, l *state.Letter, _ time.Time, done func(error)) error {
-	if err := beside.Flush(ctx); err != nil {
-		return err
-	}
-	err := w.Store(ctx, l)
-	if err == nil {
-		done(nil)
-	}
-	return err
+	return state.AddBeside(ctx, beside, func() error { return w.Store(ctx, l) }, done)
 }
 
 // Store implements state.LetterStorer.
