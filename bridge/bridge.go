@@ -24,6 +24,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/keepalive"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/retryafter"
+	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
@@ -135,7 +136,7 @@ const (
 // Run runs replication sessions until ctx is done or the LSN in Options.Until is confirmed; then it drains and returns nil. It returns an *Error if
 // retrying cannot help, or if ctx ends while it waits for the operator's decision about an unpublishable event.
 func (b *Bridge) Run(ctx context.Context) error {
-	ctx, closeReaders := wiring.ShareReaders(keepalive.Disable(ctx))
+	ctx, closeReaders := wiring.ShareReaders(keepalive.Disable(reuse.Disable(ctx)))
 	defer closeReaders()
 	stop, reached := context.WithCancel(ctx)
 	defer reached()

@@ -10,6 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/walferry/walferry/internal/lib/pgsession"
 )
 
 // ErrNoStream means that START_REPLICATION was not answered in time, although the connection has answered other commands.
@@ -28,7 +30,7 @@ func ProbeStream(ctx context.Context, cfg *pgx.ConnConfig, server Server) (Timel
 	if err != nil {
 		return nil, err
 	}
-	defer closeConn(ctx, w.conn)
+	defer pgsession.Close(ctx, w.conn)
 	probing, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	err = beginAndEndStream(probing, w.conn)

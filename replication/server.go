@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
@@ -16,9 +14,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/keepalive"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pgsession"
 )
 
 // Server holds the identity and settings of a Postgres server.
@@ -93,76 +91,17 @@ var (
 	ErrOtherServer = errors.New("two connections of one DSN lead to different servers")
 )
 
-// textFormat holds the session settings that control how Postgres prints values. They make the output independent of role and database defaults.
-var textFormat = map[string]string{
-	"client_encoding":     "UTF8",
-	"DateStyle":           "ISO, MDY",
-	"TimeZone":            "UTC",
-	"IntervalStyle":       "postgres",
-	"extra_float_digits":  "1",
-	"bytea_output":        "hex",
-	"client_min_messages": "warning", // the level at which Postgres 18 reports that it skips a publication
-}
-
 // ConnectSQL opens an ordinary SQL connection with the simple query protocol, and disables any timeouts that are set for the role or database.
 // It refuses a pooler whose clients share sessions.
 func ConnectSQL(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	return connectSQL(ctx, cfg, map[string]string{})
+	conn, _, err := pgsession.Connect(ctx, cfg, nil)
+	return conn, err
 }
-
-// cachedStatements limits the two caches that pgx allocates for each connection. The simple protocol does not use them.
-const cachedStatements = 32
-
-// forSQL returns a copy of cfg for an SQL connection.
-func forSQL(ctx context.Context, cfg *pgx.ConnConfig) *pgx.ConnConfig {
-	cfg = cfg.Copy()
-	keepalive.Configure(ctx, &cfg.Config)
-	cfg.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
-	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], "walferry")
-	cfg.StatementCacheCapacity = min(cfg.StatementCacheCapacity, cachedStatements)
-	cfg.DescriptionCacheCapacity = min(cfg.DescriptionCacheCapacity, cachedStatements)
-	return cfg
-}
-
-// connectSQL is ConnectSQL with more settings, to which it adds its own.
-func connectSQL(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]string) (*pgx.Conn, error) {
-	cfg = forSQL(ctx, cfg)
-	conn, err := pghosts.Connect(ctx, cfg)
-	if err != nil {
-		return nil, fmt.Errorf("connect to Postgres: %w", &connectError{err})
-	}
-	settings["client_encoding"], settings["standard_conforming_strings"] = "UTF8", "on" // pgx's simple protocol requires both
-	if err = refusePooler(ctx, conn.PgConn(), &pghosts.Ordered(ctx, cfg).Config); err == nil {
-		err = applySettings(ctx, conn.PgConn(), settings)
-	}
-	if err != nil {
-		closeConn(ctx, conn.PgConn())
-		return nil, fmt.Errorf("connect to Postgres: %w", err)
-	}
-	return conn, nil
-}
-
-// connectError formats pgx's failed connection attempts on one line, latest first. It omits "server refused TLS connection", which is normal with
-// sslmode=prefer, unless there is no other error.
-type connectError struct{ err error }
-
-func (e *connectError) Error() string {
-	lines := strings.Split(e.err.Error(), "\n\t")
-	attempts := slices.DeleteFunc(slices.Clone(lines[1:]), func(attempt string) bool { return strings.Contains(attempt, "server refused TLS connection") })
-	if len(attempts) == 0 {
-		attempts = lines[1:]
-	}
-	slices.Reverse(attempts)
-	return strings.TrimSpace(lines[0] + " " + strings.Join(slices.Compact(attempts), "; ")) // attempts with and without TLS often fail identically
-}
-
-func (e *connectError) Unwrap() error { return e.err }
 
 // ConnectToRead is like ConnectSQL, but the session prints values exactly as the replication stream does. It also applies the given settings.
 func ConnectToRead(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]string) (*pgx.Conn, error) {
-	all := maps.Clone(textFormat)
-	maps.Copy(all, settings)
-	return connectSQL(ctx, cfg, all)
+	conn, _, err := pgsession.Connect(ctx, cfg, pgsession.WithTextFormat(settings))
+	return conn, err
 }
 
 // walsenderConn is a replication connection.
@@ -180,16 +119,15 @@ func connectWalsender(ctx context.Context, cfg *pgx.ConnConfig, application stri
 	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], application)
 	connect := func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(ctx, &cfg.Config) }
 	if w.conn, err = pghosts.MakingRoom(ctx, cfg, connect); err != nil {
-		return w, fmt.Errorf("connect to Postgres for replication: %w", &connectError{err})
+		return w, fmt.Errorf("connect to Postgres for replication: %w", pgsession.OnOneLine(err))
 	}
-	if err = applySettings(ctx, w.conn, textFormat); err == nil {
-		w.pid, err = backendPID(ctx, w.conn)
-	}
+	results, err := pgsession.Apply(ctx, w.conn, pgsession.WithTextFormat(nil), pgsession.PIDSQL)
 	if err == nil {
+		w.pid = string(results[0][0][0])
 		w.timelines, err = readTimelines(ctx, w.conn, server)
 	}
 	if err != nil {
-		closeConn(ctx, w.conn)
+		pgsession.Close(ctx, w.conn)
 		return walsenderConn{}, err
 	}
 	return w, nil
@@ -198,7 +136,7 @@ func connectWalsender(ctx context.Context, cfg *pgx.ConnConfig, application stri
 func readTimelines(ctx context.Context, conn *pgconn.PgConn, server Server) (Timelines, error) {
 	id, err := pglogrepl.IdentifySystem(ctx, conn)
 	if sqlState(err) == pgerrcode.SyntaxError {
-		return nil, hint.Errorf(connectDirectly, "a pooler or proxy has made the replication connection an ordinary one")
+		return nil, hint.Errorf(pgsession.ConnectDirectly, "a pooler or proxy has made the replication connection an ordinary one")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("identify system: %w", err)
@@ -230,7 +168,7 @@ func withheld(err error) bool {
 func ReadTimelines(ctx context.Context, cfg *pgx.ConnConfig, server Server) (Timelines, error) {
 	w, err := connectWalsender(ctx, cfg, "walferry", server)
 	if err == nil {
-		closeConn(ctx, w.conn)
+		pgsession.Close(ctx, w.conn)
 	}
 	return w.timelines, err
 }
@@ -243,13 +181,6 @@ func GrantSQL(ctx context.Context, conn *pgx.Conn, role string) string {
 		return "GRANT rds_replication TO " + QuoteIdentifier(role)
 	}
 	return "ALTER ROLE " + QuoteIdentifier(role) + " LOGIN REPLICATION"
-}
-
-// closeConn closes a Postgres connection, taking at most a second.
-func closeConn(ctx context.Context, conn *pgconn.PgConn) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	_ = conn.Close(ctx) // a close error cannot lose any data
 }
 
 // OpenTransactionsError formats an error for a timeout while waiting for open transactions. Its hint explains how to find and end them.

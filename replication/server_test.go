@@ -1,9 +1,6 @@
 package replication
 
-import (
-	"errors"
-	"testing"
-)
+import "testing"
 
 func TestMinorsThatSkipAddedTables(t *testing.T) {
 	for version, want := range map[int]bool{
@@ -11,21 +8,6 @@ func TestMinorsThatSkipAddedTables(t *testing.T) {
 	} {
 		if got := (&Server{Version: version}).SkipsAddedTables(); got != want {
 			t.Errorf("%d: %v, want %v", version, got, want)
-		}
-	}
-}
-
-func TestAnErrorOfConnectIsOneLine(t *testing.T) {
-	const noTLS = "db:5432: tls error: server refused TLS connection"
-	for attempts, want := range map[string]string{
-		"failed: why":                          "failed: why",
-		"failed:\n\tfirst host\n\tlast host":   "failed: last host; first host",
-		"failed:\n\tthe same\n\tthe same":      "failed: the same",
-		"failed:\n\t" + noTLS + "\n\tpassword": "failed: password",
-		"failed:\n\t" + noTLS:                  "failed: " + noTLS,
-	} {
-		if got := (&connectError{errors.New(attempts)}).Error(); got != want {
-			t.Errorf("%q, want %q", got, want)
 		}
 	}
 }

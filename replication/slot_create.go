@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/keepalive"
+	"github.com/walferry/walferry/internal/lib/pgsession"
 )
 
 // SlotCreator creates the initial replication slot, or the replacement for a lost one. The slot is temporary until Persist, so a
@@ -52,7 +53,7 @@ const copySQL = "select lsn from pg_catalog.pg_copy_logical_replication_slot(%s,
 // That is a wait for locks, so a lock_timeout would end it.
 func (s *SlotCreator) Create(ctx context.Context) error {
 	// A status update would start this timeout.
-	if err := applySettings(ctx, s.conn, map[string]string{"wal_sender_timeout": "0"}); err != nil {
+	if _, err := pgsession.Apply(ctx, s.conn, map[string]string{"wal_sender_timeout": "0"}); err != nil {
 		return err
 	}
 	created, err := pglogrepl.CreateReplicationSlot(ctx, s.conn, QuoteIdentifier(s.name), "pgoutput", pglogrepl.CreateReplicationSlotOptions{
@@ -98,7 +99,7 @@ func (s *SlotCreator) Copy(ctx context.Context, from, slot string) error {
 // Close closes the connection, which drops the temporary slot. If slot creation was interrupted, Close waits for pgconn to send its cancel request.
 // If the process exited first, the server would keep waiting to create the slot.
 func (s *SlotCreator) Close(ctx context.Context) {
-	closeConn(ctx, s.conn)
+	pgsession.Close(ctx, s.conn)
 	select {
 	case <-s.conn.CleanupDone():
 	case <-time.After(5 * time.Second):

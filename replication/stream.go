@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/lib/pgsession"
 )
 
 // Config says which stream to open.
@@ -270,4 +271,4 @@ func (s *Stream) send(lsn event.LSN, reply bool, timeout time.Duration) error {
 }
 
 // Close ends the stream and releases the slot. It takes at most a second.
-func (s *Stream) Close(ctx context.Context) { closeConn(ctx, s.conn) }
+func (s *Stream) Close(ctx context.Context) { pgsession.Close(ctx, s.conn) }

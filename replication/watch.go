@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pgsession"
 	"github.com/walferry/walferry/internal/lib/prepared"
 )
 
@@ -65,7 +66,7 @@ const (
 // Run polls until ctx is done. If the server rejects ordinary connections for w.Grace, Run fails with ErrServerShutdown. It fails with a *hint.Error
 // if the publication no longer covers the outbox tables, or a *GapError if it was altered between polls.
 func (w *Watch) Run(ctx context.Context) error {
-	defer func() { closeConn(context.WithoutCancel(ctx), w.Conn.PgConn()) }()
+	defer func() { pgsession.Close(context.WithoutCancel(ctx), w.Conn.PgConn()) }()
 	for ctx.Err() == nil {
 		err := w.check(ctx)
 		if w.Conn.IsClosed() && ctx.Err() == nil {

@@ -22,6 +22,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/keepalive"
 	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/internal/lib/reuse"
 )
 
 // Exit codes for usage and configuration errors, as in sysexits.h. bridge.Class defines those for runtime errors; exitCodes lists all.
@@ -78,6 +79,8 @@ func execute(args []string) int {
 	a := &advisor{}
 	ctx, closeReaders := wiring.ShareReaders(keepalive.Enable(context.Background()))
 	defer closeReaders()
+	ctx, closeIdle := reuse.Begin(ctx)
+	defer closeIdle()
 	cmd, err := root.ExecuteContextC(withAdvisor(ctx, a))
 	if _, ok := errors.AsType[*usageError](err); ok {
 		printFailure(os.Stderr, a.errorText(err)+" (see "+cmd.CommandPath()+" --help)")

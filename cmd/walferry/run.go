@@ -14,6 +14,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/ops/daemon"
 )
 
@@ -64,7 +65,7 @@ func runCommand() *cobra.Command {
 			}
 		}
 		growthFor(cfg).apply()
-		ctx, stop := untilSignalled(cmd.Context())
+		ctx, stop := untilSignalled(reuse.Disable(cmd.Context()))
 		defer stop()
 		o.AwaitDecisions = *until == "" && !*exits
 		return run(ctx, cfg, advisorOf(cmd), daemon.Options{

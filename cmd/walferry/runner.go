@@ -11,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/reuse"
 )
 
 // noLimit is the timeout of forEach for a command that limits each of its waits itself.
@@ -33,6 +34,7 @@ func forEach(cmd *cobra.Command, databases []config.Database, timeout time.Durat
 		ctx, cancel := withLimit(signalled, timeout)
 		previous := advisorOf(cmd).turnTo(db.Name)
 		err := do(ctx, db)
+		reuse.CloseIdle(ctx)
 		advisorOf(cmd).turnTo(previous)
 		cancel()
 		if err != nil {

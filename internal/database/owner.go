@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
@@ -94,8 +95,11 @@ func CheckFile(ctx context.Context, db DB, required Requirement) (FileCheck, err
 	conn, err := db.ConnectSQL(ctx)
 	check := FileCheck{Uncompared: err}
 	if err == nil {
-		defer Disconnect(ctx, conn)
+		defer reuse.Release(conn)
 		check = compareFile(ctx, db, conn)
+		if check.Uncompared != nil {
+			reuse.Forbid(conn)
+		}
 	}
 	switch refusal := check.Differences.Foreign(); {
 	case required == AnyFile:

@@ -36,7 +36,7 @@ func (db DB) AcceptReplaced(ctx context.Context, was replication.Membership, p *
 	}
 	newTables := db.Memory().NewTables(p)
 	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
-		if _, err := conn.Exec(ctx, `/* walferry:set */ select set_config('lock_timeout', '1s', false), set_config('jit', 'off', false)`); err != nil {
+		if err := SetForCatalog(ctx, conn); err != nil {
 			return err
 		}
 		for _, r := range replacements {

@@ -2,6 +2,7 @@ package database
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
@@ -78,6 +80,7 @@ func (o Settings) ConnConfig() (*pgx.ConnConfig, error) {
 }
 
 // ConnectSQL opens a regular (non-replication) connection to the database. If it may pass a pooler, leave nothing in its session.
+// In a command, it may return a connection that an earlier WithSQL has used.
 func (o Settings) ConnectSQL(ctx context.Context) (*pgx.Conn, error) {
 	cfg, err := o.ServerConfig(ctx)
 	if err != nil {
@@ -95,6 +98,14 @@ func Disconnect(ctx context.Context, conn *pgx.Conn) {
 
 // ConnectAs is ConnectSQL with another connection config, such as Admin.
 func (o Settings) ConnectAs(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
+	use := fmt.Sprint("SQL of ", o.Database.Name, ", pooled: ", o.Pooled)
+	if o.Pooled && o.Admin != nil {
+		use += ", beside an administrator"
+	}
+	return reuse.Connect(ctx, reuse.KindOf(use, cfg), func() (*pgx.Conn, error) { return o.open(ctx, cfg) })
+}
+
+func (o Settings) open(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 	switch {
 	case !o.Pooled:
 		return searchpath.ConnectSQL(ctx, cfg)
@@ -104,12 +115,23 @@ func (o Settings) ConnectAs(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn
 	return searchpath.ConnectPooled(ctx, cfg)
 }
 
-// WithSQL opens a regular (non-replication) connection, calls do, and closes the connection. It is meant for autocommit statements.
+// WithSQL calls do with a regular (non-replication) connection. It is meant for autocommit statements.
+// A command may use the connection again, unless do fails or calls reuse.Forbid.
 func (o Settings) WithSQL(ctx context.Context, do func(*pgx.Conn) error) error {
 	conn, err := o.ConnectSQL(ctx)
 	if err != nil {
 		return err
 	}
-	defer Disconnect(ctx, conn)
-	return do(conn)
+	defer reuse.Release(conn)
+	if err = do(conn); err != nil {
+		reuse.Forbid(conn)
+	}
+	return err
+}
+
+// SetForCatalog keeps the later queries of a session from waiting for a table's lock, and from being compiled.
+func SetForCatalog(ctx context.Context, conn *pgx.Conn) error {
+	reuse.Forbid(conn)
+	_, err := conn.Exec(ctx, `/* walferry:set */ select set_config('lock_timeout', '1s', false), set_config('jit', 'off', false)`)
+	return err
 }

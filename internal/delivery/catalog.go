@@ -11,14 +11,12 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/prepared"
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // This file reads the parts of the outbox tables from the catalog. parts.go compares them with the stored ones.
-
-// catalogSettings keep a query of the catalog from waiting for a table's lock, and from being compiled.
-const catalogSettings = `/* walferry:set */ select set_config('lock_timeout', '1s', false), set_config('jit', 'off', false)`
 
 // catalogRow is a part as the catalog shows it now. Its fields are the columns of partsSQL.
 type catalogRow struct {
@@ -153,7 +151,7 @@ func (s *Streak) look(ctx context.Context, conn *pgx.Conn) (now []catalogRow, ad
 
 // readParts returns the result of partsSQL. It changes settings of conn.
 func readParts(ctx context.Context, conn *pgx.Conn, tables []string, publication string) ([]catalogRow, error) {
-	if _, err := conn.Exec(ctx, catalogSettings); err != nil {
+	if err := database.SetForCatalog(ctx, conn); err != nil {
 		return nil, err
 	}
 	rows, _ := prepared.Query(ctx, conn, partsSQL(), tables, publication) // CollectRows returns the error

@@ -37,7 +37,7 @@ func (s *Streak) Follow(ctx context.Context, db database.DB, p *replication.Publ
 		return nil
 	}
 	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, catalogSettings)
+		err := database.SetForCatalog(ctx, conn)
 		if err == nil {
 			err = s.openRanges(ctx, conn, oids, "sum(pg_relation_size(relid)) = 0 is true")
 		}

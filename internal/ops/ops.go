@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
@@ -74,6 +75,7 @@ func LockApart(ctx context.Context, db database.DB) (*pgx.Conn, error) {
 }
 
 func lock(ctx context.Context, conn *pgx.Conn, function, slot string) error {
+	reuse.Forbid(conn)
 	for began := time.Now(); ; {
 		var mine bool
 		err := conn.QueryRow(ctx, `/* walferry:lock */ select `+function+`(hashtextextended('walferry recover ' || $1, 0))`, slot).Scan(&mine)

@@ -65,7 +65,7 @@ func HintBeside(s *Status, verdict *guard.Judgement) string {
 		return s.Hint
 	}
 	hasOwnHint := s.State == Waiting || s.State == Paused || s.State.Halted() // in other states, it is the step of the patient verdict
-	isFromBeforeALoss := s.State == Failed && verdict.Lost() // it may offer to give up an event that the repair publishes
+	isFromBeforeALoss := s.State == Failed && verdict.Lost()                  // it may offer to give up an event that the repair publishes
 	if !hasOwnHint || isFromBeforeALoss || strings.Contains(verdict.Cure, s.Hint) {
 		return ""
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/lib/wait"
 )
 
@@ -52,7 +53,7 @@ func Optional(ctx context.Context, cfg *pgx.ConnConfig, use func(context.Context
 	return use(ctx)
 }
 
-// MakingRoom calls connect. If Postgres has too many connections, it ends the optional ones, and calls connect again.
+// MakingRoom calls connect. If Postgres has too many connections, it ends the optional and the idle ones, and calls connect again.
 func MakingRoom[C any](ctx context.Context, cfg *pgx.ConnConfig, connect func() (C, error)) (C, error) {
 	tooMany := match.SQLState(pgerrcode.TooManyConnections)
 	conn, err := connect()
@@ -61,13 +62,17 @@ func MakingRoom[C any](ctx context.Context, cfg *pgx.ConnConfig, connect func() 
 		return conn, err
 	}
 	stored, hadOptional := all.Load(optionalKey(listKey(cfg)))
-	if !hadOptional {
+	if hadOptional {
+		release := stored.(*room).reserve()
+		defer release()
+	}
+	hadIdle := reuse.CloseIdle(ctx)
+	if !hadOptional && !hadIdle {
 		return conn, err
 	}
-	release := stored.(*room).reserve()
-	defer release()
 	for n := 0; n < roomAttempts && tooMany(err); n++ {
 		wait.For(ctx, roomPause)
+		reuse.CloseIdle(ctx)
 		conn, err = connect()
 	}
 	return conn, err

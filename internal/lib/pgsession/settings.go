@@ -1,13 +1,11 @@
-package replication
+package pgsession
 
 import (
 	"context"
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -22,100 +20,78 @@ var untimed = map[string]string{
 	"tcp_user_timeout": "0",
 }
 
-// applySettings gives a new session the settings and no timeouts, and reads them back. The start-up packet would not do: a proxy may drop
+// textFormat holds the session settings that control how Postgres prints values. They make the output independent of role and database defaults.
+var textFormat = map[string]string{
+	"client_encoding":     "UTF8",
+	"DateStyle":           "ISO, MDY",
+	"TimeZone":            "UTC",
+	"IntervalStyle":       "postgres",
+	"extra_float_digits":  "1",
+	"bytea_output":        "hex",
+	"client_min_messages": "warning", // the level at which Postgres 18 reports that it skips a publication
+}
+
+// WithTextFormat returns settings together with those that print values as the replication stream does.
+func WithTextFormat(settings map[string]string) map[string]string {
+	all := maps.Clone(textFormat)
+	maps.Copy(all, settings)
+	return all
+}
+
+// Apply gives a new session the settings and no timeouts, and reads them back. The start-up packet would not do: a proxy may drop
 // what is in it without an error. Settings that the server does not have are left out, as transaction_timeout before Postgres 17.
-func applySettings(ctx context.Context, conn *pgconn.PgConn, settings map[string]string) error {
+//
+// The statements in also follow the settings, in the same round trip. Apply returns the rows of each.
+func Apply(ctx context.Context, conn *pgconn.PgConn, settings map[string]string, also ...string) ([]Rows, error) {
 	wanted := maps.Clone(untimed)
 	maps.Copy(wanted, settings)
 	var list []string
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
 		optional := untimed[name] != ""
-		list = append(list, fmt.Sprintf("(%s, %s, %t)", escapeLiteral(name), escapeLiteral(wanted[name]), optional))
+		list = append(list, fmt.Sprintf("(%s, %s, %t)", Literal(name), Literal(wanted[name]), optional))
 	}
 	from := " from (values " + strings.Join(list, ", ") + ") wanted(name, value, optional) where not optional or pg_catalog.current_setting(name, true) is not null"
-	set, err := queryRows(ctx, conn, "/* walferry:settings */ select name, pg_catalog.set_config(name, value, false)"+from)
+	setSQL := "/* walferry:settings */ select name, pg_catalog.set_config(name, value, false)" + from
+	set, err := query(ctx, conn, append([]string{setSQL}, also...)...)
 	if err != nil {
-		return fmt.Errorf("apply the session's settings: %w", err)
+		return nil, fmt.Errorf("apply the session's settings: %w", err)
 	}
-	kept, err := queryRows(ctx, conn, "/* walferry:settings */ select name, pg_catalog.current_setting(name)"+from)
+	// This is a request of its own, because a proxy may give each request another session.
+	kept, err := query(ctx, conn, "/* walferry:settings */ select name, pg_catalog.current_setting(name)"+from)
 	if err != nil {
-		return fmt.Errorf("read the session's settings back: %w", err)
+		return nil, fmt.Errorf("read the session's settings back: %w", err)
 	}
 	var lost []string
-	for i, row := range set {
-		if i >= len(kept) || string(kept[i][1]) != string(row[1]) {
+	for i, row := range set[0] {
+		if i >= len(kept[0]) || string(kept[0][i][1]) != string(row[1]) {
 			lost = append(lost, string(row[0]))
 		}
 	}
 	if len(lost) > 0 {
-		return hint.Errorf(connectDirectly, "the session does not keep its settings: %s", strings.Join(lost, ", "))
+		return nil, hint.Errorf(ConnectDirectly, "the session does not keep its settings: %s", strings.Join(lost, ", "))
 	}
-	return nil
+	return set[1:], nil
 }
 
-// escapeLiteral quotes a string as an SQL literal, whatever standard_conforming_strings is.
-func escapeLiteral(text string) string {
-	return "E" + QuoteLiteral(strings.ReplaceAll(text, `\`, `\\`))
+// Literal quotes a string for SQL, whatever standard_conforming_strings is.
+func Literal(text string) string {
+	return "E'" + strings.NewReplacer(`\`, `\\`, "'", "''").Replace(text) + "'"
 }
 
-// queryRows runs one statement that returns at least one row.
-func queryRows(ctx context.Context, conn *pgconn.PgConn, sql string) ([][][]byte, error) {
-	results, err := conn.Exec(ctx, sql).ReadAll()
+// Rows are the result of one statement, as text.
+type Rows [][][]byte
+
+// query runs statements in one request. Each must return at least one row.
+func query(ctx context.Context, conn *pgconn.PgConn, statements ...string) (all []Rows, _ error) {
+	results, err := conn.Exec(ctx, strings.Join(statements, ";")).ReadAll()
 	if err != nil {
 		return nil, err
 	}
-	if len(results) == 0 || len(results[0].Rows) == 0 {
-		return nil, hint.Errorf(connectDirectly, "a query that has a result in Postgres has none here")
-	}
-	return results[0].Rows, nil
-}
-
-// backendPID asks for the ID of the server's process. conn.PID is only what to cancel queries with: a proxy makes up its own.
-func backendPID(ctx context.Context, conn *pgconn.PgConn) (string, error) {
-	rows, err := queryRows(ctx, conn, "/* walferry:pid */ select pg_catalog.pg_backend_pid()")
-	if err != nil {
-		return "", fmt.Errorf("ask for the session's process ID: %w", err)
-	}
-	return string(rows[0][0]), nil
-}
-
-const connectDirectly = "use the address of Postgres itself: port 5432 instead of 6432 or 6543, or the provider's host for direct connections"
-
-// secondClientTimeout limits the wait for a second session. A pooler that gives each client its own may have none left.
-const secondClientTimeout = 3 * time.Second
-
-// refusePooler fails if conn shares its session with other clients. Our settings and advisory locks would stay behind for them, and
-// would not hold for us. It changes nothing in the session.
-//
-// A proxy that keeps a session for each client is fine. It differs from a pooler only in how it treats two clients, so a second one joins.
-// Whether a pooler hands out the session that was used last or the next in turn, the clients meet in one, or one of them gets two.
-func refusePooler(ctx context.Context, conn *pgconn.PgConn, cfg *pgconn.Config) error {
-	pid, err := backendPID(ctx, conn)
-	if err != nil || pid == strconv.FormatUint(uint64(conn.PID()), 10) {
-		return err
-	}
-	waiting, cancel := context.WithTimeout(ctx, secondClientTimeout)
-	defer cancel()
-	second, err := pgconn.ConnectConfig(waiting, cfg)
-	if err == nil { // else the first client must tell alone
-		defer closeConn(ctx, second)
-	} else {
-		second = nil
-	}
-	for range 4 { // other clients may disturb the pooler's order
-		var others string
-		if second != nil {
-			others, _ = backendPID(waiting, second) // likewise
+	for i := range statements {
+		if i >= len(results) || len(results[i].Rows) == 0 {
+			return nil, hint.Errorf(ConnectDirectly, "a query that has a result in Postgres has none here")
 		}
-		for range 2 {
-			mine, err := backendPID(ctx, conn)
-			if err != nil {
-				return err
-			}
-			if mine != pid || mine == others {
-				return hint.Errorf(connectDirectly, "%s is a connection pooler, such as PgBouncer, whose clients share sessions", conn.Conn().RemoteAddr())
-			}
-		}
+		all = append(all, results[i].Rows)
 	}
-	return nil
+	return all, nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/reuse"
 )
 
 // replanAfter limits the age of a plan. Postgres keeps it while its tables grow, until they are analyzed.
@@ -48,6 +49,7 @@ func Enable(ctx context.Context, conn *pgx.Conn, settings map[string]string) {
 	if _, decided := data[dataKey]; decided {
 		return
 	}
+	reuse.Forbid(conn)
 	names := []string{"plan_cache_mode"}
 	values := []string{"force_generic_plan"}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {

@@ -8,25 +8,29 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pgsession"
 	"github.com/walferry/walferry/replication"
 )
 
 // ConnectSQL is replication.ConnectSQL with a fixed path.
 func ConnectSQL(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	conn, err := replication.ConnectSQL(ctx, cfg)
-	if err != nil {
-		return nil, err
-	}
-	return setUp(ctx, conn, always)
+	return connectDirectly(ctx, cfg, nil)
 }
 
 // ConnectToRead is replication.ConnectToRead with a fixed path.
 func ConnectToRead(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]string) (*pgx.Conn, error) {
-	conn, err := replication.ConnectToRead(ctx, cfg, settings)
+	return connectDirectly(ctx, cfg, pgsession.WithTextFormat(settings))
+}
+
+// connectDirectly reads the role's path and fixes that of the session, in the round trip that sends the settings.
+func connectDirectly(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]string) (*pgx.Conn, error) {
+	const readSQL = `/* walferry:role-path */ select pg_catalog.current_setting('search_path')`
+	const fixSQL = `/* walferry:fix-path */ select pg_catalog.set_config('search_path', '` + fixedPath + `', false)`
+	conn, results, err := pgsession.Connect(ctx, cfg, settings, readSQL, fixSQL)
 	if err != nil {
 		return nil, err
 	}
-	return setUp(ctx, conn, always)
+	return remember(ctx, conn, string(results[0][0][0]), true)
 }
 
 // ConnectPooled is replication.ConnectPooled. It fixes the path of the session only if Postgres sees the process ID and
@@ -74,8 +78,6 @@ type backend struct {
 
 func (b backend) isDirect() bool { return b.hasPID && b.hasPort }
 
-func always(backend) bool { return true }
-
 func readBackend(ctx context.Context, conn *pgx.Conn) (b backend, err error) {
 	var pid, port int
 	err = conn.QueryRow(ctx, `/* walferry:path */ select pg_catalog.current_setting('search_path'),
@@ -105,11 +107,7 @@ func keepApart(ctx context.Context, conn *pgx.Conn, cfg *pgx.ConnConfig) bool {
 
 // setUp remembers the role's path, and fixes that of a session which nobody else gets. After an error, conn is closed.
 func setUp(ctx context.Context, conn *pgx.Conn, isOwn func(backend) bool) (*pgx.Conn, error) {
-	var rolePath string
 	b, err := readBackend(ctx, conn)
-	if err == nil {
-		rolePath, err = readRolePath(ctx, conn, b.path)
-	}
 	isFixed := err == nil && isOwn(b)
 	if isFixed {
 		_, err = conn.Exec(ctx, "set search_path = "+fixedPath)
@@ -117,6 +115,16 @@ func setUp(ctx context.Context, conn *pgx.Conn, isOwn func(backend) bool) (*pgx.
 	if err != nil {
 		_ = conn.Close(ctx) // it has written nothing
 		return nil, fmt.Errorf("connect to Postgres: set the search path: %w", err)
+	}
+	return remember(ctx, conn, b.path, isFixed)
+}
+
+// remember stores the state of conn, which had a path at first. After an error, conn is closed.
+func remember(ctx context.Context, conn *pgx.Conn, path string, isFixed bool) (*pgx.Conn, error) {
+	rolePath, err := readRolePath(ctx, conn, path)
+	if err != nil {
+		_ = conn.Close(ctx) // it has written nothing
+		return nil, fmt.Errorf("connect to Postgres: read the current schema: %w", err)
 	}
 	conn.PgConn().CustomData()[dataKey] = state{rolePath: &rolePath, isFixed: isFixed}
 	return conn, nil
@@ -129,12 +137,12 @@ func readRolePath(ctx context.Context, conn *pgx.Conn, path string) (string, err
 	catalogAt := slices.Index(names, catalog)
 	catalogIsCurrent := catalogAt == 0
 	if catalogAt > 0 { // the earlier schemas may not exist
-		var current string
-		err := conn.QueryRow(ctx, `/* walferry:schema */ select pg_catalog.current_schema()`).Scan(&current)
+		ask := "select pg_catalog.set_config('search_path', " + pgsession.Literal(path) + ", true); select pg_catalog.current_schema()"
+		results, err := conn.PgConn().Exec(ctx, "/* walferry:schema */ "+ask).ReadAll()
 		if err != nil {
 			return "", err
 		}
-		catalogIsCurrent = current == catalog
+		catalogIsCurrent = string(results[1].Rows[0][0]) == catalog
 	}
 	return formatPath(names, catalogIsCurrent), nil
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/status"
@@ -39,6 +40,8 @@ type postgres struct {
 func (o *Options) checkDatabase(ctx context.Context, db config.Database, b finding.Broker, local status.Local) []Check {
 	ctx, cancel := o.withTimeout(ctx)
 	defer cancel()
+	ctx, closeIdle := reuse.Begin(ctx)
+	defer closeIdle()
 	opened := wiring.Open(wiring.New(o.Config, db, zerolog.Nop()))
 	view := status.LookAfter(ctx, o.Config, opened, local, &b)
 	if b.Failed() && view.LacksBroker() { // the checks that need the store would use up the time of the others

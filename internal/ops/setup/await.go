@@ -20,7 +20,9 @@ func AwaitPostgres(ctx context.Context, db database.DB, say func(string)) error 
 	for {
 		s := &target{DB: db}
 		err := s.connectOwner(ctx)
-		s.close(ctx)
+		if err == nil {
+			s.releaseOwner()
+		}
 		failure, failed := errors.AsType[*bridge.Error](bridge.Explain(db.Database.Name, err))
 		switch {
 		case !failed:

@@ -28,6 +28,8 @@ func Register(ctx context.Context, db database.DB, subscribersReady bool, did fu
 		did(fmt.Sprintf("note: %s: role %s may not write to schema walferry_readers (hint: %s)", readers.WhyRegister, s.ownerRole(), readers.HowToRegister))
 	case err != nil:
 		did(fmt.Sprintf("warning: %s: %v (hint: %s)", readers.WhyRegister, err, readers.HowToRegister))
+	default:
+		s.releaseOwner()
 	}
 }
 

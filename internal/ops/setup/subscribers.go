@@ -59,6 +59,9 @@ type subscriberCheck struct {
 func (c *subscriberCheck) run(ctx context.Context, command string, checks ...func(context.Context) error) error {
 	defer c.close(ctx)
 	err := ops.Steps(ctx, slices.Insert(checks, 0, c.connectOwner)...)
+	if err == nil {
+		c.releaseOwner()
+	}
 	if err == nil && len(c.publications) > 0 {
 		slices.Sort(c.publications)
 		err = hint.Errorf("run the printed SQL at each subscriber, if there is any. Then run `walferry "+command+" --subscribers-ready`, with the same other flags",

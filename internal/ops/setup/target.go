@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -108,6 +109,15 @@ func (s *target) close(ctx context.Context) {
 	if s.owner != nil {
 		_ = s.owner.Close(context.WithoutCancel(ctx))
 	}
+}
+
+// releaseOwner lets the command's next step use the owner's connection. The session must be as connectOwner has left it.
+func (s *target) releaseOwner() {
+	if s.conn == s.owner {
+		s.conn = nil
+	}
+	reuse.Release(s.owner)
+	s.owner = nil
 }
 
 // ownerRole returns the quoted name of the role that creates tables and publication.

@@ -19,6 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/ops/admin"
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -76,6 +77,8 @@ func Collect(ctx context.Context, cfg *config.Config, databases []config.Databas
 	var reads sync.WaitGroup // each may take seconds
 	for i, db := range databases {
 		reads.Go(func() {
+			ctx, closeIdle := reuse.Begin(ctx)
+			defer closeIdle()
 			views[i] = Look(ctx, cfg, wiring.Open(wiring.New(cfg, db, zerolog.Nop())), local)
 			reports[i] = views[i].report(ctx, local, version)
 		})
@@ -85,6 +88,7 @@ func Collect(ctx context.Context, cfg *config.Config, databases []config.Databas
 	defer cancel()
 	for i, v := range views {
 		reports[i].Undelivered = v.countLetters(ctx)
+		reuse.CloseIdle(ctx)
 	}
 	return reports
 }

@@ -19,10 +19,10 @@ func (c *Session) withoutPath(list []statement) iter.Seq[Result] {
 		return slices.Values([]Result{Answer("public", int(c.pid), noPort)})
 	}
 	var scripted []statement
-	setsBefore := make([]int, len(list)+1) // by the index in scripted
+	answersBefore := make([][]Result, len(list)+1) // by the index in scripted
 	for _, stmt := range list {
-		if setsPath.MatchString(stmt.body) {
-			setsBefore[len(scripted)]++
+		if answer, ok := c.aboutSetUp(stmt, len(list) > 1); ok {
+			answersBefore[len(scripted)] = append(answersBefore[len(scripted)], answer)
 			continue
 		}
 		if strings.Contains(stmt.body, "pg_catalog.") {
@@ -31,12 +31,12 @@ func (c *Session) withoutPath(list []statement) iter.Seq[Result] {
 		scripted = append(scripted, stmt)
 	}
 	return func(yield func(Result) bool) {
-		answerSets := func(i int) {
-			for range setsBefore[i] {
-				c.Send(Result{Tag: "SET"}.messages()...)
+		answerOwn := func(i int) {
+			for _, answer := range answersBefore[i] {
+				c.Send(answer.messages()...)
 			}
 		}
-		answerSets(0)
+		answerOwn(0)
 		if len(scripted) == 0 {
 			return
 		}
@@ -46,7 +46,20 @@ func (c *Session) withoutPath(list []statement) iter.Seq[Result] {
 				return
 			}
 			answered++
-			answerSets(answered)
+			answerOwn(answered)
 		}
 	}
+}
+
+// aboutSetUp answers the statements about the search path, and those that accompany the settings of a new session.
+func (c *Session) aboutSetUp(stmt statement, hasCompany bool) (_ Result, ok bool) {
+	switch {
+	case setsPath.MatchString(stmt.body):
+		return Result{Tag: "SET"}, true
+	case strings.Contains(stmt.comment, "walferry:role-path"), strings.Contains(stmt.comment, "walferry:fix-path"):
+		return Answer("public"), true
+	case hasCompany && strings.Contains(stmt.comment, "walferry:pid"):
+		return Answer(int(c.pid)), true
+	}
+	return Result{}, false
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
@@ -72,7 +73,7 @@ func (c *coverage) warnOfAdded(ctx context.Context, known replication.Membership
 	}
 	return c.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
 		var next uint64
-		_, err := conn.Exec(ctx, `/* walferry:set */ select set_config('lock_timeout', '1s', false), set_config('jit', 'off', false)`)
+		err := database.SetForCatalog(ctx, conn)
 		if err == nil {
 			err = conn.QueryRow(ctx, `/* walferry:next */ select `+table.SnapshotXmax).Scan(&next)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
@@ -38,6 +39,7 @@ const (
 // CheckWAL returns nil if Postgres can read the oldest WAL of a slot that has passed Slot.Check, and a *replication.SlotLostError if that WAL
 // is removed. Any other error leaves the question open. It neither holds nor changes the slot.
 func CheckWAL(ctx context.Context, conn *pgx.Conn, slot string) error {
+	reuse.Forbid(conn)
 	const attempts, pause = 5, 100 * time.Millisecond // the checks of other databases may have the spare slots
 	for range attempts {
 		decoded, err := peek(ctx, conn, peekCopySQL, slot)

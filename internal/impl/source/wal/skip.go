@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
@@ -119,6 +120,7 @@ var errSkipRuns = source.Restart(errors.New("`walferry dlq skip` runs: the trans
 func (s *session) excludeSkip(ctx context.Context, conn *pgx.Conn) error {
 	slot := s.outlet.DB.Database.Slot
 	if s.skips {
+		reuse.Forbid(conn)
 		_, err := conn.Exec(ctx, "/* walferry:skip */ select pg_advisory_lock_shared("+skipLock+")", slot)
 		return err
 	}

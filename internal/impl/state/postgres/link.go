@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
@@ -38,9 +39,23 @@ type link struct {
 
 	turn      chan struct{} // is full during a statement; guards the following
 	conn      *pgx.Conn
+	heartbeat *int32 // the time of the heartbeat whose lock conn holds, or nil
+	*learned
+}
+
+// learned is what the statements on a connection have found out. It stays with the connection, which a later link may reuse.
+type learned struct {
 	described map[string]*pgconn.StatementDescription // by the text of the statement
 	checked   bool                                    // the tables exist, and have our version
-	heartbeat *int32                                  // the time of the heartbeat whose lock conn holds, or nil
+}
+
+func learnedOn(conn *pgx.Conn) *learned {
+	const key = "walferry/state"
+	data := conn.PgConn().CustomData()
+	if data[key] == nil {
+		data[key] = &learned{described: map[string]*pgconn.StatementDescription{}}
+	}
+	return data[key].(*learned)
 }
 
 func (s Store) link() *link {
@@ -71,6 +86,7 @@ func (l *link) peek(ctx context.Context, sql string, args, targets []any, each f
 // script runs statements, each of which ends with a semicolon, in one transaction.
 func (l *link) script(ctx context.Context, sql string) error {
 	return l.use(ctx, func(ctx context.Context) error {
+		l.checked = false // it may drop the tables
 		return l.conn.PgConn().Exec(ctx, "set transaction "+transactionModes+";"+searchpath.WithRole(l.conn, sql)+"select "+durably).Close()
 	})
 }
@@ -100,6 +116,9 @@ func (l *link) use(ctx context.Context, do func(context.Context) error) error {
 	err := l.connect(ctx)
 	if err == nil {
 		err = l.run(ctx, do)
+		if hasFailed := err != nil && !errors.Is(err, errNoTables); hasFailed {
+			reuse.Forbid(l.conn)
+		}
 	}
 	if err != nil && errors.Is(context.Cause(ctx), errSilent) {
 		err = errSilent
@@ -136,24 +155,18 @@ func (l *link) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	l.role, l.checked = cfg.User, false
+	l.role = cfg.User
 	l.heartbeat = nil
-	l.described = map[string]*pgconn.StatementDescription{}
 	if admin := l.store.Admin; admin != nil {
 		admin = admin.Copy()
 		admin.Database, cfg = cfg.Database, admin
 	}
-	switch {
-	case !l.store.Pooled:
-		l.conn, err = searchpath.ConnectSQL(ctx, cfg)
-	case l.store.Admin != nil:
-		l.conn, err = searchpath.ConnectAdmin(ctx, cfg)
-	default:
-		l.conn, err = searchpath.ConnectPooled(ctx, cfg)
-	}
+	use := fmt.Sprint("store of ", l.store.Key, ", pooled: ", l.store.Pooled)
+	l.conn, err = reuse.Connect(ctx, reuse.KindOf(use, cfg), func() (*pgx.Conn, error) { return l.store.open(ctx, cfg) })
 	if err != nil {
 		return err
 	}
+	l.learned = learnedOn(l.conn)
 	if l.conn.PgConn().ParameterStatus("in_hot_standby") == "on" { // what it has may be out of date
 		_ = l.conn.Close(ctx)
 		return replication.ErrInRecovery
@@ -161,12 +174,31 @@ func (l *link) connect(ctx context.Context) error {
 	return nil
 }
 
+func (s Store) open(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
+	switch {
+	case !s.Pooled:
+		return searchpath.ConnectSQL(ctx, cfg)
+	case s.Admin != nil:
+		return searchpath.ConnectAdmin(ctx, cfg)
+	}
+	return searchpath.ConnectPooled(ctx, cfg)
+}
+
 // set changes a setting that only avoids slow plans, unless other clients may get the session.
 func (l *link) set(ctx context.Context, sql string) (err error) {
 	if !l.store.Pooled {
+		reuse.Forbid(l.conn)
 		_, err = l.conn.Exec(ctx, sql)
 	}
 	return err
+}
+
+// findTables fails with errNoTables unless the tables exist now.
+func (l *link) findTables(ctx context.Context) error {
+	return l.use(ctx, func(ctx context.Context) error {
+		l.checked = false
+		return l.checkVersion(ctx)
+	})
 }
 
 // checkVersion takes an empty table for version 1, because a dump of the structure and a test's cleanup leave it so. It inserts no row, which
@@ -187,15 +219,13 @@ func (l *link) checkVersion(ctx context.Context) error {
 	return err
 }
 
-// Close interrupts a statement in progress, and closes the connection. No statement can follow.
+// Close interrupts a statement in progress, and gives up the connection. No statement can follow.
 func (l *link) Close() {
 	l.closeOnce.Do(func() { close(l.closed) })
 	l.turn <- struct{}{}
 	defer func() { <-l.turn }()
 	if l.conn != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second) //nolint:forbidigo // the interfaces give Close no context
-		defer cancel()
-		_ = l.conn.Close(ctx) // it has no open transaction
+		reuse.Release(l.conn)
 		l.conn = nil
 	}
 }

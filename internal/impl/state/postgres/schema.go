@@ -82,7 +82,7 @@ func (s Store) Prepare(ctx context.Context, _ string, did func(string)) error {
 
 // create creates the tables if they are missing. check, if not nil, may refuse that.
 func (l *link) create(ctx context.Context, check func(context.Context) error, did func(string)) error {
-	if err := l.query(ctx, "select", nil, nil, nil); !errors.Is(err, errNoTables) {
+	if err := l.findTables(ctx); !errors.Is(err, errNoTables) {
 		return err
 	}
 	if check != nil {
@@ -125,7 +125,7 @@ func (l *link) checkRights(ctx context.Context) error {
 func (s Store) Exist(ctx context.Context) (bool, error) {
 	l := s.link()
 	defer l.Close()
-	err := l.query(ctx, "select", nil, nil, nil)
+	err := l.findTables(ctx)
 	return err == nil, unlessMissing(err)
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/rs/zerolog"
 
+	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -86,7 +87,14 @@ const hurryLock = "hashtextextended('walferry hurry ' || $1::text, 0)"
 // Hurry implements state.Hurried.
 func (s Store) Hurry(ctx context.Context) (end func()) {
 	l := s.link()
-	if err := l.query(ctx, "select from pg_advisory_lock_shared("+hurryLock+")", []any{s.Key}, nil, nil); unlessMissing(err) != nil {
+	err := l.use(ctx, func(ctx context.Context) error {
+		reuse.Forbid(l.conn) // the lock must end with the link
+		if err := l.checkVersion(ctx); err != nil {
+			return err
+		}
+		return l.transact(ctx, "select from pg_advisory_lock_shared("+hurryLock+")", []any{s.Key}, nil, nil)
+	})
+	if unlessMissing(err) != nil {
 		s.Log.Warn().Err(err).Msg("the bridge cannot be asked for a checkpoint, so this may take longer")
 	}
 	return l.Close

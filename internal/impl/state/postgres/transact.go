@@ -64,6 +64,9 @@ func (l *link) execute(ctx context.Context, sql string, args, targets []any, eac
 
 // bind encodes the arguments of a statement.
 func (l *link) bind(ctx context.Context, sql string, args []any) (*pgconn.StatementDescription, *pgx.ExtendedQueryBuilder, error) {
+	if len(args) == 0 { // this saves a round trip. The results are then text
+		return &pgconn.StatementDescription{}, &pgx.ExtendedQueryBuilder{}, nil
+	}
 	statement, err := l.describe(ctx, sql)
 	if err != nil {
 		return nil, nil, err
