@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/rs/zerolog"
@@ -21,6 +20,8 @@ const connectionLimit = "connection limit"
 
 // client is a DSN of the configuration, with what walferry needs of its server.
 type client struct {
+	entry       database.Settings
+	isForState  bool // it is state.dsn
 	login       *pgx.ConnConfig
 	connections database.Connections
 	slots       diagnosis.Slots
@@ -32,17 +33,27 @@ func clientsOf(cfg *config.Config) (clients []client) {
 		db := wiring.Open(wiring.New(cfg, entry, zerolog.Nop()))
 		own, elsewhere := db.Connections()
 		if login, err := db.ConnConfig(); err == nil {
-			clients = append(clients, client{login: login, connections: own, slots: slotsOf(entry)})
+			clients = append(clients, client{entry: db.Settings, login: login, connections: own, slots: slotsOf(entry)})
 		}
 		if !db.State.Elsewhere() {
 			continue
 		}
 		if login, err := db.State.ConnConfig(); err == nil {
-			clients = append(clients, client{login: login, connections: elsewhere})
+			clients = append(clients, client{entry: db.Settings, isForState: true, login: login, connections: elsewhere})
 		}
 	}
 	return clients
 }
+
+func (c client) connect(ctx context.Context) (*pgx.Conn, error) {
+	if c.isForState {
+		return c.entry.ConnectAs(ctx, c.login)
+	}
+	return c.entry.ConnectSQL(ctx)
+}
+
+// databaseOf applies Postgres' default, which is the name of the role.
+func databaseOf(login *pgx.ConnConfig) string { return cmp.Or(login.Database, login.User) }
 
 func slotsOf(entry config.Database) (slots diagnosis.Slots) {
 	if entry.Polls() {
@@ -64,7 +75,7 @@ type demand struct {
 // demandOn adds up the clients that name the server of login.
 func demandOn(clients []client, login *pgx.ConnConfig) (d demand) {
 	for _, c := range clients {
-		if !strings.EqualFold(c.login.Host, login.Host) || c.login.Port != login.Port {
+		if !sameServer(c.login, login) {
 			continue
 		}
 		d.slots.Streamed = append(d.slots.Streamed, c.slots.Streamed...)
@@ -73,7 +84,7 @@ func demandOn(clients []client, login *pgx.ConnConfig) (d demand) {
 		if c.login.User == login.User {
 			d.role = d.role.Plus(c.connections)
 		}
-		if cmp.Or(c.login.Database, c.login.User) == cmp.Or(login.Database, login.User) {
+		if databaseOf(c.login) == databaseOf(login) {
 			d.database = d.database.Plus(c.connections)
 		}
 	}

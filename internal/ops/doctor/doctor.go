@@ -100,9 +100,11 @@ func Run(ctx context.Context, o Options) []Check {
 	}
 	groups := config.ByDestination(o.Config, o.Databases)
 	results := make([][]Check, len(groups))
+	// The destinations share the width. It is found while the first of them is checked.
+	width := sync.OnceValue(func() int { return max(o.width(ctx)/len(groups), 1) })
 	var all sync.WaitGroup // a destination that does not answer must not use up the time of the others
 	for i, databases := range groups {
-		all.Go(func() { results[i] = o.checkDestination(ctx, databases, len(groups) > 1) })
+		all.Go(func() { results[i] = o.checkDestination(ctx, databases, len(groups) > 1, width) })
 	}
 	all.Wait()
 	return append(report("configuration", append(own, checkTemporary()...)), slices.Concat(results...)...)
@@ -112,26 +114,20 @@ func Run(ctx context.Context, o Options) []Check {
 const askLocalEvery = 2 * time.Second
 
 // checkDestination checks databases that have one destination. several says that there are other destinations.
-func (o *Options) checkDestination(ctx context.Context, databases []config.Database, several bool) []Check {
+func (o *Options) checkDestination(ctx context.Context, databases []config.Database, several bool, width func() int) []Check {
+	atOnce := 1
+	var looking sync.WaitGroup
+	if len(databases) > 1 {
+		looking.Go(func() { atOnce = width() })
+	}
 	k := o.checkBroker(ctx, databases)
+	looking.Wait()
 	title := k.Name
 	if several {
 		title += " of " + finding.Some(config.Names(databases))
 	}
 	checks := complete(report(title, k.List), hint.Target{File: o.File})
-	var local status.Local
-	var asked time.Time
-	for _, db := range databases {
-		if time.Since(asked) > askLocalEvery {
-			local = status.AskLocal(o.Config.Admin.Listen)
-			asked = time.Now()
-		}
-		target := hint.Target{File: o.File}
-		if len(o.Config.Databases) > 1 {
-			target.Database = db.Name
-		}
-		checks = append(checks, complete(o.checkDatabase(ctx, db, k, local), target)...)
-	}
+	checks = append(checks, o.checkDatabases(ctx, databases, k, atOnce)...)
 	if k.Complete == nil {
 		return checks
 	}
@@ -141,6 +137,33 @@ func (o *Options) checkDestination(ctx context.Context, databases []config.Datab
 		}
 	}
 	return checks
+}
+
+// checkDatabases checks up to atOnce databases at a time, and returns the findings in the order of the databases.
+func (o *Options) checkDatabases(ctx context.Context, databases []config.Database, k finding.Broker, atOnce int) []Check {
+	results := make([][]Check, len(databases))
+	running := make(chan struct{}, atOnce)
+	var all sync.WaitGroup
+	var latest status.Local
+	var asked time.Time
+	for i, db := range databases {
+		running <- struct{}{}
+		if time.Since(asked) > askLocalEvery {
+			latest = status.AskLocal(o.Config.Admin.Listen)
+			asked = time.Now()
+		}
+		local := latest
+		target := hint.Target{File: o.File}
+		if len(o.Config.Databases) > 1 {
+			target.Database = db.Name
+		}
+		all.Go(func() {
+			defer func() { <-running }()
+			results[i] = complete(o.checkDatabase(ctx, db, k, local), target)
+		})
+	}
+	all.Wait()
+	return slices.Concat(results...)
 }
 
 // checkBroker lets the broker, which the databases share, check itself.

@@ -24,14 +24,15 @@ func (c capacity) free() int { return c.limit - c.used }
 func (c capacity) tooLow() bool { return c.free() < c.lacking }
 
 // capacitySQL takes the names of all slots, and of those that are streamed. It leaves out walferry's walsenders without a slot, because
-// those are the spare ones.
+// those are the spare ones. It also leaves out the temporary slots of checks, which may run beside this one.
 const capacitySQL = `/* walferry:capacity */ select current_setting('max_replication_slots')::int, count(*),
 		count(*) filter (where slot_name = any($1::name[])),
 		current_setting('max_wal_senders')::int,
 		(select count(*) from pg_catalog.pg_stat_replication
-			where application_name not like 'walferry%' or pid in (select active_pid from pg_catalog.pg_replication_slots)),
+			where application_name not like 'walferry%' and application_name <> current_setting('application_name')
+				or pid in (select active_pid from pg_catalog.pg_replication_slots)),
 		count(*) filter (where slot_name = any($2::name[]) and active)
-	from pg_catalog.pg_replication_slots`
+	from pg_catalog.pg_replication_slots where not (temporary and starts_with(slot_name::text, 'walferry_check_'))`
 
 func (c *checker) readCapacity(ctx context.Context) error {
 	c.slots = capacity{setting: "max_replication_slots", noun: "replication slots", spare: 1, spareFor: "replay and repair need one while they run"}

@@ -1,0 +1,110 @@
+package doctor
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/wait"
+)
+
+// Several entries are checked at once, but only as many as their servers have room for.
+// So no check fails because of another, and running instances keep what they need.
+const (
+	maxWidth = 8
+
+	// connectionsOfAnEntry is the most that the checks of one entry have at a time, apart from a walsender.
+	connectionsOfAnEntry = 4
+
+	// roomTimeout limits the look at a server. If that does not answer, the entries take turns.
+	roomTimeout = 3 * time.Second
+)
+
+// width returns how many entries may be checked at once.
+func (o *Options) width(ctx context.Context) int {
+	// The check of a catch-up reports the free slots and connections, so it would count those of other checks.
+	catchesUp := slices.ContainsFunc(o.Databases, func(db config.Database) bool { return db.CatchesUp() })
+	if len(o.Databases) == 1 || catchesUp {
+		return 1
+	}
+	var servers []client
+	for _, c := range o.clients {
+		isChecked := slices.ContainsFunc(o.Databases, func(db config.Database) bool { return db.Name == c.entry.Database.Name })
+		isKnown := slices.ContainsFunc(servers, func(known client) bool { return sameServer(known.login, c.login) })
+		if isChecked && !isKnown {
+			servers = append(servers, c)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, roomTimeout)
+	defer cancel()
+	widths := wait.Each(servers, func(c client) int {
+		r, err := readRoom(ctx, c)
+		if err != nil { // the checks report that
+			return 1
+		}
+		return r.width(o.clients, c.login)
+	})
+	return slices.Min(append(widths, maxWidth))
+}
+
+func sameServer(a, b *pgx.ConnConfig) bool {
+	return strings.EqualFold(a.Host, b.Host) && a.Port == b.Port
+}
+
+// room is what a server has free.
+type room struct {
+	connections, slots, walsenders int
+
+	// roleLimits and databaseLimits have each CONNECTION LIMIT that is set, by name.
+	roleLimits, databaseLimits map[string]int
+}
+
+// roomSQL needs no right. It counts walsenders as connections, because most roles cannot tell them from other sessions.
+const roomSQL = `/* walferry:room */ select current_setting('max_connections')::int
+			- current_setting('superuser_reserved_connections')::int - coalesce(current_setting('reserved_connections', true)::int, 0)
+			- (select count(*) from pg_catalog.pg_stat_activity where datid is not null and pid <> pg_backend_pid()),
+		current_setting('max_replication_slots')::int - (select count(*) from pg_catalog.pg_replication_slots),
+		current_setting('max_wal_senders')::int - (select count(*) from pg_catalog.pg_stat_replication),
+		(select json_object_agg(rolname, rolconnlimit) from pg_catalog.pg_roles where rolconnlimit >= 0 and not rolsuper),
+		(select json_object_agg(datname, datconnlimit) from pg_catalog.pg_database where datconnlimit >= 0)`
+
+func readRoom(ctx context.Context, c client) (r room, _ error) {
+	conn, err := c.connect(ctx)
+	if err != nil {
+		return r, err
+	}
+	defer database.Disconnect(ctx, conn)
+	err = conn.QueryRow(ctx, roomSQL).Scan(&r.connections, &r.slots, &r.walsenders, &r.roleLimits, &r.databaseLimits)
+	return r, err
+}
+
+// width returns for how many entries the server of login has room, and at least 1.
+func (r room) width(clients []client, login *pgx.ConnConfig) int {
+	width := r.connections / 2 / connectionsOfAnEntry // half is left to others
+	if len(demandOn(clients, login).slots.Streamed) > 0 {
+		width = min(width, r.slots, r.walsenders/2)
+	}
+	roles := map[string]bool{}
+	databases := map[string]bool{}
+	for _, c := range clients {
+		if !sameServer(c.login, login) {
+			continue
+		}
+		// A limit that only one entry has is not affected by the others.
+		if limit, isLimited := r.roleLimits[c.login.User]; isLimited && roles[c.login.User] {
+			running := demandOn(clients, c.login).role
+			width = min(width, (limit-running.Peak-running.Standby)/connectionsOfAnEntry)
+		}
+		if _, isLimited := r.databaseLimits[databaseOf(c.login)]; isLimited && databases[databaseOf(c.login)] {
+			width = 1 // it is not known what the other clients of that database need
+		}
+		roles[c.login.User] = true
+		databases[databaseOf(c.login)] = true
+	}
+	return max(width, 1)
+}
