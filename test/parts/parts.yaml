@@ -609,6 +609,7 @@
     - {<<: *units, bench: ., flags: -benchmem}
     - {in: test/integration/scale/age, tags: speed, run: TestTimes}
     - {in: test/integration/scale/cluster, tags: speed, run: TestTimes}
+    - {in: test/integration/scale/distance, tags: speed, run: TestTimes}
     - {in: test/integration/scale/volume, tags: speed, run: TestTimes TestKeepUnderLoad TestCost}
     - {in: test/integration/commands/oncall test/integration/sources/polling test/integration/scale/bounds, tags: speed, run: TestCost}
     - {in: test/traces, tags: speed, run: TestCost}

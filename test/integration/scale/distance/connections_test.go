@@ -1,0 +1,152 @@
+package distance
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/reuse"
+	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+func sharedPostgres(t *testing.T) *servers.PG {
+	pg, err := site.SharedPostgres(servers.NewestPostgres)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return pg
+}
+
+func TestCommandsOpenFewConnections(t *testing.T) {
+	r := newRemote(t, sharedPostgres(t), 1, brokers.Webhook)
+	r.configure(r.databases, site.Keys{})
+	for _, c := range []struct {
+		command string
+		most    int
+	}{{"init", 7}, {"init", 7}, {"doctor", 7}, {"status", 4}} {
+		if got := r.postgres.During(func() { r.Start(c.command).Wait() }).Connections; got > c.most {
+			t.Errorf("%s has opened %d connections, want at most %d", c.command, got, c.most)
+		}
+	}
+}
+
+func TestAConnectionIsSetUpInThreeRoundTrips(t *testing.T) {
+	t.Parallel()
+	r := newRemote(t, sharedPostgres(t), 1, brokers.Webhook)
+	cfg, err := pgx.ParseConfig(r.dsn(r.Site, "postgres"))
+	r.Check(err)
+	var conn *pgx.Conn
+	requests := r.postgres.During(func() { conn, err = searchpath.ConnectToRead(t.Context(), cfg, nil) }).Requests
+	r.Check(err)
+	defer database.Disconnect(t.Context(), conn)
+	if afterLogin := requests[1:]; len(afterLogin) != 3 || strings.Contains(afterLogin[2].Text, "set_config") {
+		t.Errorf("want three requests, the last of which only reads: %v", afterLogin)
+	}
+}
+
+// command is the SQL of a command, without its process.
+type command struct {
+	*site.Site
+	db database.Settings
+}
+
+func newCommand(t *testing.T) command {
+	s := site.New(t)
+	return command{s, database.Settings{Database: config.Database{Name: s.Name, DSN: config.Secret(s.DSN)}}}
+}
+
+// use calls do in WithSQL, and returns the session's process ID.
+func (c command) use(ctx context.Context, do func(*pgx.Conn) error) (pid uint32) {
+	_ = c.db.WithSQL(ctx, func(conn *pgx.Conn) error {
+		pid = conn.PgConn().PID()
+		return do(conn)
+	})
+	if pid == 0 {
+		c.T.Fatal("there was no connection")
+	}
+	return pid
+}
+
+func (c command) awaitEnd(pid uint32) {
+	c.T.Helper()
+	c.AwaitQuery("0", "SELECT count(*) FROM pg_stat_activity WHERE pid = $1", pid)
+}
+
+func nothing(*pgx.Conn) error { return nil }
+
+func TestOnlyAnUnchangedSessionIsReused(t *testing.T) {
+	t.Parallel()
+	c := newCommand(t)
+	ctx, end := reuse.Begin(t.Context())
+	defer end()
+	begin := func(conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, "begin")
+		return err
+	}
+	for name, use := range map[string]func(*pgx.Conn) error{
+		"a failure":           func(*pgx.Conn) error { return errors.New("failed") },
+		"a setting":           func(conn *pgx.Conn) error { return database.SetForCatalog(ctx, conn) },
+		"a lock":              func(conn *pgx.Conn) error { return ops.Lock(ctx, conn, "slot") },
+		"an open transaction": begin,
+	} {
+		first := c.use(ctx, nothing)
+		if c.use(ctx, use) != first {
+			t.Errorf("before %s: the idle connection was not reused", name)
+		}
+		if c.use(ctx, nothing) == first {
+			t.Errorf("after %s: the connection was reused", name)
+		}
+		c.awaitEnd(first)
+	}
+}
+
+func TestAtMostOneConnectionStaysForASecond(t *testing.T) {
+	t.Parallel()
+	c := newCommand(t)
+	ctx, end := reuse.Begin(t.Context())
+	var inner uint32
+	outer := c.use(ctx, func(*pgx.Conn) error {
+		inner = c.use(ctx, nothing) // it does not wait for the busy one
+		return nil
+	})
+	if got := c.use(ctx, nothing); got != inner || inner == outer {
+		t.Errorf("got the sessions %d, %d and %d, want the second to be reused", outer, inner, got)
+	}
+	c.awaitEnd(outer)
+	c.awaitEnd(inner)
+
+	lasting := reuse.Disable(ctx)
+	if first := c.use(lasting, nothing); c.use(lasting, nothing) == first {
+		t.Error("a connection was reused after Disable")
+	}
+	last := c.use(ctx, nothing)
+	end()
+	if c.use(ctx, nothing) == last {
+		t.Error("a connection was reused after the end")
+	}
+}
+
+func TestAnIdleConnectionGivesWayAtALimit(t *testing.T) {
+	t.Parallel()
+	c := newCommand(t)
+	c.Exec("CREATE ROLE " + c.Name + " LOGIN CONNECTION LIMIT 1")
+	c.db.Database.DSN = config.Secret(c.DSNOf(c.Name))
+	ctx, end := reuse.Begin(pghosts.Share(t.Context()))
+	defer end()
+	c.use(ctx, nothing)
+	cfg, err := c.db.ConnConfig()
+	c.Check(err)
+	conn, err := searchpath.ConnectToRead(ctx, cfg, nil)
+	c.Check(err)
+	database.Disconnect(ctx, conn)
+}
