@@ -80,7 +80,9 @@ type Options struct {
 	// Timeout limits the checks of each destination and of each database. Zero means no limit.
 	Timeout time.Duration
 
-	clients []client // of Config; Run sets it
+	// Run sets these.
+	clients []client // of Config
+	gates   func() gates
 }
 
 // withTimeout returns the context for the checks of one destination or database.
@@ -100,11 +102,11 @@ func Run(ctx context.Context, o Options) []Check {
 	}
 	groups := config.ByDestination(o.Config, o.Databases)
 	results := make([][]Check, len(groups))
-	// The destinations share the width. It is found while the first of them is checked.
-	width := sync.OnceValue(func() int { return max(o.width(ctx)/len(groups), 1) })
+	o.gates = sync.OnceValue(func() gates { return o.findGates(ctx) })
 	var all sync.WaitGroup // a destination that does not answer must not use up the time of the others
+	all.Go(func() { o.gates() })
 	for i, databases := range groups {
-		all.Go(func() { results[i] = o.checkDestination(ctx, databases, len(groups) > 1, width) })
+		all.Go(func() { results[i] = o.checkDestination(ctx, databases, len(groups) > 1) })
 	}
 	all.Wait()
 	return append(report("configuration", append(own, checkTemporary()...)), slices.Concat(results...)...)
@@ -114,20 +116,14 @@ func Run(ctx context.Context, o Options) []Check {
 const askLocalEvery = 2 * time.Second
 
 // checkDestination checks databases that have one destination. several says that there are other destinations.
-func (o *Options) checkDestination(ctx context.Context, databases []config.Database, several bool, width func() int) []Check {
-	atOnce := 1
-	var looking sync.WaitGroup
-	if len(databases) > 1 {
-		looking.Go(func() { atOnce = width() })
-	}
+func (o *Options) checkDestination(ctx context.Context, databases []config.Database, several bool) []Check {
 	k := o.checkBroker(ctx, databases)
-	looking.Wait()
 	title := k.Name
 	if several {
 		title += " of " + finding.Some(config.Names(databases))
 	}
 	checks := complete(report(title, k.List), hint.Target{File: o.File})
-	checks = append(checks, o.checkDatabases(ctx, databases, k, atOnce)...)
+	checks = append(checks, o.checkDatabases(ctx, databases, k)...)
 	if k.Complete == nil {
 		return checks
 	}
@@ -139,15 +135,16 @@ func (o *Options) checkDestination(ctx context.Context, databases []config.Datab
 	return checks
 }
 
-// checkDatabases checks up to atOnce databases at a time, and returns the findings in the order of the databases.
-func (o *Options) checkDatabases(ctx context.Context, databases []config.Database, k finding.Broker, atOnce int) []Check {
+// checkDatabases checks several databases at a time, and returns the findings in the order of the databases.
+func (o *Options) checkDatabases(ctx context.Context, databases []config.Database, k finding.Broker) []Check {
 	results := make([][]Check, len(databases))
-	running := make(chan struct{}, atOnce)
+	running := make(chan struct{}, maxWidth)
 	var all sync.WaitGroup
 	var latest status.Local
 	var asked time.Time
 	for i, db := range databases {
 		running <- struct{}{}
+		leave := o.gates().enter(db.Name)
 		if time.Since(asked) > askLocalEvery {
 			latest = status.AskLocal(o.Config.Admin.Listen)
 			asked = time.Now()
@@ -159,6 +156,7 @@ func (o *Options) checkDatabases(ctx context.Context, databases []config.Databas
 		}
 		all.Go(func() {
 			defer func() { <-running }()
+			defer leave()
 			results[i] = complete(o.checkDatabase(ctx, db, k, local), target)
 		})
 	}

@@ -67,3 +67,20 @@ func TestDoctorFindsTheSameWithSeveralEntriesAtOnce(t *testing.T) {
 		})
 	}
 }
+
+func TestDestinationsShareTheLimitOfARole(t *testing.T) {
+	t.Parallel()
+	r := newRemote(t, site.Postgres(t, servers.PostgresOptions{}), 4, brokers.Webhook)
+	file := "databases:\n"
+	for _, s := range r.databases {
+		file += fmt.Sprintf("- {name: %s, dsn: '%s', slot: %[1]s, publication: p, outbox: [{table: outbox}], sink: {file: '%[3]s/events'}}\n",
+			s.Name, r.dsn(s, "ferry"), s.Dir)
+	}
+	r.Configure(file)
+	r.Do(0, "init --admin-dsn "+r.dsn(r.Site, "postgres"))
+	r.Exec("ALTER ROLE ferry CONNECTION LIMIT 6")
+	r.postgres.Set(2 * time.Millisecond)
+	if said := strings.Join(r.findingsOf(), "\n"); strings.Contains(said, "too many connections") || !strings.Contains(said, "may have 6 connections") {
+		t.Errorf("want only the warning about the limit:\n%s", said)
+	}
+}

@@ -25,31 +25,64 @@ const (
 	roomTimeout = 3 * time.Second
 )
 
-// width returns how many entries may be checked at once.
-func (o *Options) width(ctx context.Context) int {
-	// The check of a catch-up reports the free slots and connections, so it would count those of other checks.
-	catchesUp := slices.ContainsFunc(o.Databases, func(db config.Database) bool { return db.CatchesUp() })
-	if len(o.Databases) == 1 || catchesUp {
-		return 1
-	}
-	var servers []client
+// gate limits how many entries are checked on one server at a time.
+type gate struct {
+	server  client
+	entries []string // those that use the server, for their events or their state
+	places  chan struct{}
+}
+
+type gates []*gate
+
+// findGates asks each server that several of the entries use for its room.
+func (o *Options) findGates(ctx context.Context) (all gates) {
+	checked := config.Names(o.Databases)
 	for _, c := range o.clients {
-		isChecked := slices.ContainsFunc(o.Databases, func(db config.Database) bool { return db.Name == c.entry.Database.Name })
-		isKnown := slices.ContainsFunc(servers, func(known client) bool { return sameServer(known.login, c.login) })
-		if isChecked && !isKnown {
-			servers = append(servers, c)
+		name := c.entry.Database.Name
+		i := slices.IndexFunc(all, func(g *gate) bool { return sameServer(g.server.login, c.login) })
+		switch {
+		case !slices.Contains(checked, name):
+		case i < 0:
+			all = append(all, &gate{server: c, entries: []string{name}})
+		case !slices.Contains(all[i].entries, name):
+			all[i].entries = append(all[i].entries, name)
 		}
 	}
+	all = slices.DeleteFunc(all, func(g *gate) bool { return len(g.entries) == 1 })
+
 	ctx, cancel := context.WithTimeout(ctx, roomTimeout)
 	defer cancel()
-	widths := wait.Each(servers, func(c client) int {
-		r, err := readRoom(ctx, c)
-		if err != nil { // the checks report that
-			return 1
+	for i, width := range wait.Each(all, func(g *gate) int { return o.widthOf(ctx, g) }) {
+		all[i].places = make(chan struct{}, width)
+	}
+	return all
+}
+
+// widthOf returns how many entries may pass a gate at a time.
+func (o *Options) widthOf(ctx context.Context, g *gate) int {
+	// The check of a catch-up reports the free slots and connections, so it would count those of other checks.
+	catchesUp := func(db config.Database) bool { return db.CatchesUp() && slices.Contains(g.entries, db.Name) }
+	if slices.ContainsFunc(o.Databases, catchesUp) {
+		return 1
+	}
+	r, err := readRoom(ctx, g.server)
+	if err != nil { // the checks report that
+		return 1
+	}
+	return min(r.width(o.clients, g.server.login), maxWidth)
+}
+
+// enter waits until each server of an entry has room. All entries pass the gates in one order, so they cannot deadlock.
+func (all gates) enter(entry string) (leave func()) {
+	own := slices.DeleteFunc(slices.Clone(all), func(g *gate) bool { return !slices.Contains(g.entries, entry) })
+	for _, g := range own {
+		g.places <- struct{}{}
+	}
+	return func() {
+		for _, g := range own {
+			<-g.places
 		}
-		return r.width(o.clients, c.login)
-	})
-	return slices.Min(append(widths, maxWidth))
+	}
 }
 
 func sameServer(a, b *pgx.ConnConfig) bool {
