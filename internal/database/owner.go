@@ -110,7 +110,9 @@ func CheckFile(ctx context.Context, db DB, required Requirement) (FileCheck, err
 		return check, check.Uncompared
 	}
 	if err == nil {
-		err = checkOwner(ctx, db, conn, values)
+		if err = checkOwner(ctx, db, conn, values); err != nil {
+			reuse.Forbid(conn)
+		}
 	}
 	if required == OwnValuesIfKnown && !errors.As(err, new(*source.ForeignError)) {
 		return check, nil
