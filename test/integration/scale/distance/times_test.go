@@ -213,7 +213,6 @@ func (c *comparison) start(t *testing.T) {
 }
 
 func (c *comparison) busyEntry(t *testing.T) {
-	const events = 100_000
 	r := newRemote(t, largePostgres(t), 20, c.broker)
 	r.setUp(site.Keys{})
 	r.insert(1, 0)
@@ -222,7 +221,7 @@ func (c *comparison) busyEntry(t *testing.T) {
 	consumer := c.follow(r)
 	receive(r, consumer, 1)
 	c.toKafka.Set(40 * time.Millisecond)
-	rate := func(entries int, keys site.Keys) float64 {
+	rate := func(entries, events int, keys site.Keys) float64 {
 		r.configure(r.databases[:entries], keys)
 		bridge := r.Run()
 		defer bridge.Stop()
@@ -233,12 +232,16 @@ func (c *comparison) busyEntry(t *testing.T) {
 			return nil
 		})
 		r.insert(events, 0)
-		return events / time.Since(receive(r, consumer, events)).Seconds()
+		return float64(events) / time.Since(receive(r, consumer, events)).Seconds()
 	}
 	c.measure(t, func(binary string) figures {
 		r.Binary = binary
-		alone := rate(1, site.Keys{})
-		among := rate(20, site.Keys{Sink: "max_buffered: 340MiB"})
+		events := 500_000
+		if binary == c.release { // it would take minutes
+			events = 50_000
+		}
+		alone := rate(1, 500_000, site.Keys{})
+		among := rate(20, events, site.Keys{Sink: "max_buffered: 340MiB"})
 		return figures{"events a second, alone": alone, "events a second, among twenty": among, "share of the rate alone": among / alone}
 	})
 }
