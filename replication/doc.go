@@ -8,7 +8,7 @@
 // Only Inflight decides which LSN may be confirmed, and only Feedback sends that LSN to the server.
 //
 // The traps of connections:
-//   - A pooler hands our settings and locks to the application. So nothing is set in a session before refusePooler.
+//   - A pooler hands our settings and locks to the application. So nothing is set in a session before pgsession has ruled one out.
 //   - A proxy may drop start-up parameters, such as row_security=off, and invent the process ID. So session.go trusts neither.
 //   - With several hosts in the DSN, or after a promotion, a new SQL connection may reach another server than the stream. See Server.Same.
 //   - Any error on a connection drops its temporary slot. So send nothing that may fail on it: see SlotCreator.
