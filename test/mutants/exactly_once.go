@@ -111,6 +111,6 @@ var ofTransactions = []mutant{
 		repeats: "a walsender that fails as soon as it decodes is taken for one whose slot somebody took, and tried again for ever: ours",
 		edits:   []edit{{"replication/stream.go", "case slot.ActivePID != \"\" && !s.holds(slot):", "case !s.holds(slot):"}},
 		checker: checker{"./bridge", "TestAWalsenderThatFailsAtOnceIsHeard"},
-		says:    "it was tried again",
+		says:    "still waiting, want it to end",
 	},
 }
