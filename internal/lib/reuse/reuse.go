@@ -1,7 +1,7 @@
 // Package reuse lets a command use a connection to Postgres again, instead of opening one for each read.
 //
 // It is no pool. It keeps at most one idle connection of each kind, for a second, and nobody waits for a busy one.
-// No session is reset, and no statement is repeated. So whoever leaves something in a session must call Forbid:
+// No session is reset, and no statement is repeated. So code that leaves something in a session must call Forbid:
 // a setting, a lock, a prepared statement or a temporary slot.
 package reuse
 
