@@ -2,7 +2,6 @@ package database
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"time"
 
@@ -98,21 +97,7 @@ func Disconnect(ctx context.Context, conn *pgx.Conn) {
 
 // ConnectAs is ConnectSQL with another connection config, such as Admin.
 func (o Settings) ConnectAs(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	use := fmt.Sprint("SQL of ", o.Database.Name, ", pooled: ", o.Pooled)
-	if o.Pooled && o.Admin != nil {
-		use += ", beside an administrator"
-	}
-	return reuse.Connect(ctx, reuse.KindOf(use, cfg), func() (*pgx.Conn, error) { return o.open(ctx, cfg) })
-}
-
-func (o Settings) open(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	switch {
-	case !o.Pooled:
-		return searchpath.ConnectSQL(ctx, cfg)
-	case o.Admin != nil:
-		return searchpath.ConnectAdmin(ctx, cfg)
-	}
-	return searchpath.ConnectPooled(ctx, cfg)
+	return searchpath.WayFor(o.Pooled, o.Admin != nil).Connect(ctx, cfg, "SQL of "+o.Database.Name)
 }
 
 // WithSQL calls do with a regular (non-replication) connection. It is meant for autocommit statements.

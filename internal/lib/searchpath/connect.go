@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/internal/lib/pghosts"
 	"github.com/walferry/walferry/internal/lib/pgsession"
+	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -51,6 +52,40 @@ func ConnectAdmin(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 		return nil, err
 	}
 	return setUp(ctx, conn, func(b backend) bool { return b.isDirect() || b.hasPID && keepApart(ctx, conn, cfg) })
+}
+
+// Way is one of the functions above that open an SQL connection.
+type Way string
+
+const (
+	direct        Way = "direct"
+	pooled        Way = "pooled"
+	pooledAsAdmin Way = "pooled, as an administrator"
+)
+
+// WayFor returns the way for a DSN that may or may not pass a pooler.
+func WayFor(mayPassPooler, hasAdmin bool) Way {
+	switch {
+	case !mayPassPooler:
+		return direct
+	case hasAdmin:
+		return pooledAsAdmin
+	}
+	return pooled
+}
+
+// Connect opens a connection in this way, or reuses one that a command has opened for the same purpose.
+func (w Way) Connect(ctx context.Context, cfg *pgx.ConnConfig, purpose string) (*pgx.Conn, error) {
+	return reuse.Connect(ctx, reuse.KindOf(purpose+", "+string(w), cfg), func() (*pgx.Conn, error) {
+		switch w {
+		case direct:
+			return ConnectSQL(ctx, cfg)
+		case pooledAsAdmin:
+			return ConnectAdmin(ctx, cfg)
+		default:
+			return ConnectPooled(ctx, cfg)
+		}
+	})
 }
 
 // IsFixed reports whether the whole session of conn has a fixed path, and not only its transactions.

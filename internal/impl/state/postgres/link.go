@@ -161,8 +161,7 @@ func (l *link) connect(ctx context.Context) error {
 		admin = admin.Copy()
 		admin.Database, cfg = cfg.Database, admin
 	}
-	use := fmt.Sprint("store of ", l.store.Key, ", pooled: ", l.store.Pooled)
-	l.conn, err = reuse.Connect(ctx, reuse.KindOf(use, cfg), func() (*pgx.Conn, error) { return l.store.open(ctx, cfg) })
+	l.conn, err = searchpath.WayFor(l.store.Pooled, l.store.Admin != nil).Connect(ctx, cfg, "store of "+l.store.Key)
 	if err != nil {
 		return err
 	}
@@ -172,16 +171,6 @@ func (l *link) connect(ctx context.Context) error {
 		return replication.ErrInRecovery
 	}
 	return nil
-}
-
-func (s Store) open(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	switch {
-	case !s.Pooled:
-		return searchpath.ConnectSQL(ctx, cfg)
-	case s.Admin != nil:
-		return searchpath.ConnectAdmin(ctx, cfg)
-	}
-	return searchpath.ConnectPooled(ctx, cfg)
 }
 
 // set changes a setting that only avoids slow plans, unless other clients may get the session.
