@@ -53,8 +53,9 @@ type PoisonError struct {
 	Column string // the column at fault, or several with commas between; empty if that is not known
 }
 
-// Reject returns the error by which a Step says that its event can never be published. The reason is logged, so it must not show any value.
-// It is also stored and compared, so a released text must not change.
+// Reject returns the error by which a Step says that its event can never be published. The reason
+// is logged, so it must not show any value. It is also stored and compared, so a released text must
+// not change. internal/delivery/halt/testdata/reasons.txt lists those of walferry.
 func Reject(kind Kind, format string, args ...any) error {
 	return &PoisonError{Kind: kind, Reason: fmt.Sprintf(format, args...)}
 }

@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// A stored note has its reason and its source only as text. This file has all that is concluded from those texts. They are a part of the stored
-// format, and must not be reworded.
+// A stored note has its reason and its source only as text. This file has all that is concluded
+// from those texts. They are a part of the stored format, so testdata/reasons.txt lists them, and
+// a test fails if one is reworded.
 
 // HasNoDestination reports whether the only fault of the event of n is a topic that the configuration does not provide for.
 func HasNoDestination(n *PoisonNote) bool {
