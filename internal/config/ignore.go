@@ -169,3 +169,16 @@ func overlap(a, b string) bool {
 	sameEnd := strings.HasSuffix(aLast, bLast) || strings.HasSuffix(bLast, aLast)
 	return sameStart && sameEnd
 }
+
+// TopicOf returns the topic of an event, even if that is not legal or not allowed. named is false if one of its values
+// is NULL.
+func TopicOf(source route.Source, ev *decode.Event) (topic string, named bool) {
+	name, err := source.Topic.Append(nil, ev)
+	switch {
+	case err != nil:
+		return "", false
+	case source.Rename != nil:
+		return source.Rename(string(name)), true
+	}
+	return string(name), true
+}

@@ -2,12 +2,15 @@ package delivery
 
 import (
 	"context"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
@@ -22,7 +25,7 @@ type Evidence struct {
 	// LeftOutRows lists the rows that were deliberately not published. It is nil if there are none.
 	LeftOutRows *LeftOutRows
 	// Former finds the rows of topics that were ignored and no longer are. It is nil if there are no such topics.
-	Former *FormerlyIgnored
+	Former *ignored.Former
 
 	// ignoring finds the rows whose topics the present configuration ignores.
 	ignoring *database.Ignoring
@@ -80,7 +83,7 @@ func Open(ctx context.Context, db database.DB, streak *Streak) (*Evidence, error
 	}
 	e := &Evidence{
 		LeftOutRows: leftOut,
-		Former:      FormerlyIgnoredIn(db, streak.values),
+		Former:      ignored.FormerIn(db, streak.values),
 		ignoring:    db.Ignoring(),
 		streak:      streak,
 		letters:     spill.NewTable(len(Digest{})+letterValueBytes, len(Digest{})),
@@ -242,6 +245,15 @@ func (e *Evidence) HasOpen(aggregateID []byte) (bool, error) {
 // Rewritten reports whether ALTER TABLE may have given a row its transaction ID, so that it may be of any age.
 func (e *Evidence) Rewritten(row *table.Row) bool {
 	return e.doubts[row.Table()].rewrote(uint32(row.XID))
+}
+
+// Ignores reports whether the present configuration ignores the topic of a row.
+func (e *Evidence) Ignores(row *table.Row) bool { return e.ignoring.Row(row) }
+
+// Checkpoints returns the earlier checkpoints of the streak's cluster and timeline, oldest first.
+func (e *Evidence) Checkpoints() []checkpoint.Entry {
+	isElsewhere := func(c checkpoint.Entry) bool { return !e.streak.isOn(c.SystemID, c.Timeline) }
+	return slices.DeleteFunc(slices.Clone(e.streak.index), isElsewhere)
 }
 
 // Whole reports whether every row of a table was, or will be, delivered or made a dead letter.

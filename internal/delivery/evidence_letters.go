@@ -65,18 +65,18 @@ func (e *Evidence) indexLetter(opener *Opener, l *state.Letter) error {
 const anyTable = ""
 
 // byPosition is the key by which an event from the WAL finds its letter.
-func byPosition(at event.Position) Digest { return digest(at.AppendText(nil)) }
+func byPosition(at event.Position) Digest { return DigestOf(at.AppendText(nil)) }
 
 // byID is the key by which a row finds the letters with its id. Only open letters have this key.
-func byID(table, id string) Digest { return digest([]byte(table), []byte(id)) }
+func byID(table, id string) Digest { return DigestOf([]byte(table), []byte(id)) }
 
 // byContent is the key by which a row finds the letters with its id and its values.
 func byContent(table, id string, shape []byte, content Digest) Digest {
-	return digest([]byte(table), []byte(id), shape, content[:])
+	return DigestOf([]byte(table), []byte(id), shape, content[:])
 }
 
 // byLargeRow takes the place of byContent for a row that was not read whole.
-func byLargeRow(table, id string) Digest { return digest([]byte(table), []byte(id), nil) }
+func byLargeRow(table, id string) Digest { return DigestOf([]byte(table), []byte(id), nil) }
 
 // findLetter returns the state of a dead letter with the key, or Unknown if there is none. It prefers an open letter.
 func (e *Evidence) findLetter(key Digest) (State, error) {

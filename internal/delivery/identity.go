@@ -18,8 +18,8 @@ import (
 // Digest is a hash. The probability of a collision among 10^9 of them is 10^-21.
 type Digest [16]byte
 
-// digest hashes parts with their lengths. A nil part differs from an empty one.
-func digest(parts ...[]byte) Digest {
+// DigestOf hashes parts with their lengths. A nil part differs from an empty one.
+func DigestOf(parts ...[]byte) Digest {
 	h := sha256.New()
 	var buffer [sha256.Size]byte
 	for _, part := range parts {
@@ -55,12 +55,12 @@ func NewNamer(db database.DB) *Namer {
 
 // Identity returns what a row's message and each of its records have in common.
 func (n *Namer) Identity(m *route.Message) Digest {
-	return digest([]byte(m.Topic), m.Key, m.ID(), n.Value(m))
+	return DigestOf([]byte(m.Topic), m.Key, m.ID(), n.Value(m))
 }
 
 // Named returns the part of a message's identity that depends neither on its format nor on a claim check. Other events
 // may share it.
-func Named(m *route.Message) Digest { return digest([]byte(m.Topic), m.Key, m.ID()) }
+func Named(m *route.Message) Digest { return DigestOf([]byte(m.Topic), m.Key, m.ID()) }
 
 // Ours reports whether a record can be an event of the database.
 func (n *Namer) Ours(m *route.Message) bool {
@@ -123,5 +123,5 @@ func (v volatileParts) strip(value []byte) []byte {
 // limit bytes count, because the decoder may have cut the rest.
 func OfRow(ev *decode.Event, limit int) (id, content Digest) {
 	cut := func(value []byte) []byte { return value[:min(len(value), limit)] }
-	return digest([]byte(ev.Layout.Schema), []byte(ev.Layout.Table), cut(ev.ID)), digest(cut(ev.AggregateType), cut(ev.AggregateID), cut(ev.Payload))
+	return DigestOf([]byte(ev.Layout.Schema), []byte(ev.Layout.Table), cut(ev.ID)), DigestOf(cut(ev.AggregateType), cut(ev.AggregateID), cut(ev.Payload))
 }

@@ -65,12 +65,12 @@ type leftOutPart struct {
 const hashBytes = 8
 
 func contentHash(row RowHeader) []byte {
-	sum := digest(row.ID, canonicalPayload(row.Payload))
+	sum := DigestOf(row.ID, canonicalPayload(row.Payload))
 	return sum[:hashBytes]
 }
 
 func idHash(row RowHeader) []byte {
-	sum := digest(row.ID)
+	sum := DigestOf(row.ID)
 	return sum[:hashBytes]
 }
 

@@ -227,5 +227,5 @@ func (r *namedRoute) topic(value func(column string) []byte) (topic string, name
 	for _, i := range r.used {
 		r.ev.Layout.Set(i, value(r.ev.Layout.Columns[i].Name))
 	}
-	return topicOf(r.source, &r.ev)
+	return config.TopicOf(r.source, &r.ev)
 }

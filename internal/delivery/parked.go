@@ -91,6 +91,11 @@ func sinceLetter(l *state.Letter) Since {
 
 var seed = maphash.MakeSeed()
 
+// IsBefore reports whether s is known to be before a position in the WAL.
+func (s Since) IsBefore(at event.Position) bool {
+	return s.before(Since{timeline: at.Timeline, commit: at.CommitLSN, index: at.Index})
+}
+
 // before reports whether s is known to be before other: by the WAL or, if one of them was read from its table, by
 // transaction ID.
 func (s Since) before(other Since) bool {

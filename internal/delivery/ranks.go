@@ -102,7 +102,7 @@ func (r *Ranks) Of(l *state.Letter) (rank Rank, _ error) {
 	}
 	rank.Series = key
 	if !r.comparable {
-		rank.Series = digest(key[:], []byte(r.opener.Where(l)))
+		rank.Series = DigestOf(key[:], []byte(r.opener.Where(l)))
 	}
 	if r.opener.Orphaned(l) { // the new table may use its id again
 		return rank, nil
@@ -137,6 +137,6 @@ func (r *Ranks) identify(l *state.Letter) (key, name Digest, ok bool) {
 // migration may change.
 func (o *Opener) rowNames(table string, ev *decode.Event) (key, name Digest) {
 	k := KeyOf(o.router, ev)
-	key = digest(k.aggregate[:], binary.BigEndian.AppendUint64(nil, k.topic))
-	return key, digest(key[:], []byte(table), ev.ID)
+	key = DigestOf(k.aggregate[:], binary.BigEndian.AppendUint64(nil, k.topic))
+	return key, DigestOf(key[:], []byte(table), ev.ID)
 }

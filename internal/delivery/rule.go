@@ -31,7 +31,7 @@ type Facts struct {
 	// see. See excluded.go.
 	MayBeExcluded bool
 	// WasIgnored is true if ignore.topics may have left the row out, and no longer ignores its topic. Both proofs count
-	// an ignored row as delivered, so neither can release it. See FormerlyIgnored.
+	// an ignored row as delivered, so neither can release it. See ignored.Former.
 	WasIgnored bool
 	// OtherRelay is true if another relay has marked the row as sent. State is then Delivered, but the broker need not
 	// have a record that walferry recognizes.
@@ -41,8 +41,8 @@ type Facts struct {
 	Settled bool
 
 	// ForCompaction is true if a topic is compacted, and an event of the same key may still be published by a repair or a
-	// retry. LastValues needs this row to tell whether that event is outdated. Evidence leaves the field false; the
-	// command that deletes sets it.
+	// retry. Package compaction needs this row to tell whether that event is outdated. Evidence leaves the field false;
+	// the command that deletes sets it.
 	ForCompaction bool
 	// OtherReader is true if another walferry reads the table, and has not released the row. The command that deletes
 	// sets this field too.

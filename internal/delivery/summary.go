@@ -54,5 +54,5 @@ func contentOf(shape []byte, ev *decode.Event) Digest {
 			parts = append(parts, value)
 		}
 	}
-	return digest(parts...)
+	return DigestOf(parts...)
 }

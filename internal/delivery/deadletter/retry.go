@@ -16,6 +16,8 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/compaction"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/state"
@@ -52,7 +54,7 @@ type retry struct {
 	// owner is the identifier with which the retry writes. Retries with different owners do not fence each other.
 	owner      string
 	opener     *delivery.Opener
-	lastValues *delivery.LastValues
+	lastValues *compaction.LastValues
 	types      catalog
 	// places has the order in which the letters are retried.
 	places *places
@@ -117,7 +119,7 @@ func resolve(ctx context.Context, db database.DB, discard []string, only bool) (
 		owner:       db.Source().Writer(values),
 		onlyDiscard: only,
 	}
-	r.lastValues = &delivery.LastValues{
+	r.lastValues = &compaction.LastValues{
 		DB:     db,
 		Before: r.commit, // an open transaction would hold up the reading of a topic
 		Say:    func(line string) { db.Log.Warn().Msg(line) },
@@ -352,7 +354,7 @@ func (r *retry) publish(ctx context.Context, l *state.Letter) (all delivery.Stat
 		}
 	}
 	if all == delivery.Ignored { // it is older than the entry of ignore.topics, so a person decides
-		r.reason = delivery.WhyIgnored + ": `walferry dlq discard` gives it up"
+		r.reason = ignored.Why + ": `walferry dlq discard` gives it up"
 	}
 	return all, nil
 }

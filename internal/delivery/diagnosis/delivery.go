@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -145,7 +146,7 @@ func (d *Database) checkProof(evidence *delivery.Evidence, report *audit.Report)
 }
 
 // checkIgnored names the entries of ignore.topics, and reports the events that earlier ones may have left out.
-func (d *Database) checkIgnored(ctx context.Context, former *delivery.FormerlyIgnored) {
+func (d *Database) checkIgnored(ctx context.Context, former *ignored.Former) {
 	const name = "ignored topics"
 	if found := former.Report(ctx); found != nil {
 		d.Add(finding.Warning, name, found.Reason, "consumers may not have these events, and `walferry prune` keeps their rows", found.Hint)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/sink"
 )
@@ -18,11 +18,11 @@ func (s *Session) NoteIgnoredTopics(ctx context.Context) error {
 	if s.Store == nil {
 		return nil
 	}
-	changed, err := delivery.FollowIgnoredTopics(ctx, s.DB, s.Store.Values())
+	changed, err := ignored.Follow(ctx, s.DB, s.Store.Values())
 	if len(changed) == 0 {
 		return err
 	}
-	added, lifted := delivery.IgnoreChanges(s.DB.Settings, s.Store.Values())
+	added, lifted := ignored.Changes(s.DB.Settings, s.Store.Values())
 	var stale []config.Database
 	if len(added) > 0 { // a topic may have moved to one of them, whose session need not have started yet
 		stale = s.DB.Neighbours()

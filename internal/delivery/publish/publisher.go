@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/compaction"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/route"
@@ -34,7 +35,7 @@ type Rules struct {
 	// Parked has the keys that wait for a dead letter. It may be nil. The Publisher adds to it.
 	Parked delivery.ParkedKeys
 	// LastValues keeps an old event from replacing a newer one in a compacted topic. It is nil if each event is the newest of its key.
-	LastValues *delivery.LastValues
+	LastValues *compaction.LastValues
 
 	// Save completes the dead letter of the current event with its original bytes. It returns false if they were not kept.
 	Save func(l *state.Letter) bool
@@ -188,12 +189,12 @@ func (p *Publisher) superseded(ctx context.Context, it *Item) (bool, error) {
 	orderIsKnown := held && it.Event.Position.InWAL()
 	switch {
 	case err != nil:
-	case recency == delivery.Undecided && !held, recency == delivery.Vanished && laterMayBeMissing:
+	case recency == compaction.Undecided && !held, recency == compaction.Vanished && laterMayBeMissing:
 		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: "its topic is compacted, and its key may have a newer value there"}
-	case recency == delivery.Unordered && !orderIsKnown:
+	case recency == compaction.Unordered && !orderIsKnown:
 		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: p.LastValues.WhyUnordered(topic)}
 	}
-	return recency == delivery.Older, err
+	return recency == compaction.Older, err
 }
 
 // reject handles an event that was not sent because of cause.

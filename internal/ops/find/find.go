@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/deadletter"
 	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -197,7 +198,7 @@ func (r *run) judge(ctx context.Context, e *Event, found outcome) {
 	case e.state == delivery.HeldBack:
 		e.Reason = "polling publishes the row when it meets progress.where"
 	case e.state == delivery.Ignored:
-		e.Reason = delivery.WhyIgnored + ", so it is not sent, unless that was before the entry was added"
+		e.Reason = ignored.Why + ", so it is not sent, unless that was before the entry was added"
 	case e.state.Withheld():
 	case e.state == delivery.Waiting:
 		if e.Reason = r.obstacle(ctx); e.Reason != "" {
@@ -211,7 +212,7 @@ func (r *run) judge(ctx context.Context, e *Event, found outcome) {
 		e.Reason = "the audit has found unsent rows in its period, and " + found.why + ": " + audit.RepairHint
 	case e.state == delivery.Delivered && e.ignoredBy != "":
 		e.state = delivery.Unknown
-		e.Reason = fmt.Sprintf("it may have been ignored while ignore.topics had %s, and %s: %s", e.ignoredBy, found.why, delivery.SendIgnored)
+		e.Reason = fmt.Sprintf("it may have been ignored while ignore.topics had %s, and %s: %s", e.ignoredBy, found.why, ignored.HowToSend)
 	case e.state == delivery.Delivered && found.absent:
 		e.state, e.Reason = delivery.Unknown, "the broker has acknowledged it, but "+found.why+": `walferry repair` publishes it if the broker has lost it"
 	case e.state == delivery.Delivered:

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -66,7 +67,7 @@ func (r *run) readRows(ctx context.Context) error {
 	}
 	namer, index := delivery.NewNamer(o), checkpoint.Index(r.values, o.CheckpointKey())
 	router := route.New(o.PublishingRows().Route)
-	ignoring, former := o.Ignoring(), delivery.FormerlyIgnoredIn(o, r.values)
+	ignoring, former := o.Ignoring(), ignored.FormerIn(o, r.values)
 	return ops.ReadMessages(ctx, snapshot, router, ignoring, queries, func(t *table.Row, m *route.Message, _ *table.RowError) (err error) {
 		e := &Event{ID: cmp.Or(string(t.Event.ID), r.ID), Table: t.Table(), ignoredBy: former.Pattern(t)}
 		if r.byKey && !r.hasKey(router, &t.Event) || !r.add(e) {

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -82,7 +83,7 @@ func (o Options) releaseShared(ctx context.Context, own *pgx.Conn, list *readers
 // forgetEmptyRules removes the former entries of ignore.topics that have left out no row. If it fails, the entries
 // stay, which is safe.
 func (o Options) forgetEmptyRules(ctx context.Context) {
-	former, err := delivery.ReadFormerlyIgnored(ctx, o.DB)
+	former, err := ignored.ReadFormer(ctx, o.DB)
 	if err == nil {
 		err = former.ForgetIfEmpty(ctx)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -86,7 +86,7 @@ type pruner struct {
 	failedPartitions []string
 
 	// wasIgnored names the topics of the old rows that an earlier entry of ignore.topics may have left out.
-	wasIgnored delivery.IgnoredEvents
+	wasIgnored ignored.Events
 
 	// blockers are the other readers that have not released an old row.
 	blockers []readers.Entry

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -58,7 +58,7 @@ func (w *run) advice(c *Counts) (hints []string) {
 	say(c.HeldBack, "%d {row is|rows are} held back by progress.where, and a repair does not publish {it|them}", c.HeldBack)
 	say(c.Ignored, "%d {row is ignored, because its topic matches|rows are ignored, because their topics match} ignore.topics", c.Ignored)
 	if withoutRecord := c.Missing - c.Repaired + c.Recorded; withoutRecord > 0 {
-		say(w.account.formerlyIgnored, "%d row{|s} may have no record because ignore.topics had {its topic|their topics} earlier: %s", w.account.formerlyIgnored, delivery.SendIgnored)
+		say(w.account.formerlyIgnored, "%d row{|s} may have no record because ignore.topics had {its topic|their topics} earlier: %s", w.account.formerlyIgnored, ignored.HowToSend)
 	}
 	say(c.Superseded, "%d {row is|rows are} superseded: the topic is compacted, and a later event of {its|their} key was delivered", c.Superseded)
 	say(c.Recorded, "%d {row has|rows have} no record to compare, but walferry has recorded {its|their} delivery", c.Recorded)

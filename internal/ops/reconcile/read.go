@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -53,7 +53,7 @@ func (w *run) readTables(ctx context.Context) error {
 	total := w.totalRows()
 	report := w.progress(StageTables)
 	oldest := slices.Repeat([]uint64{never}, len(w.queries))
-	former := delivery.FormerlyIgnoredIn(w.o.DB, w.recorded.values)
+	former := ignored.FormerIn(w.o.DB, w.recorded.values)
 	err := ops.ReadMessages(ctx, w.pg.snapshot, w.router, w.o.Ignoring(), table.Ranked(w.queries), func(t *table.Row, m *route.Message, broken *table.RowError) error {
 		if former.Pattern(t) != "" {
 			w.account.formerlyIgnored++

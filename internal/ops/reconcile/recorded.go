@@ -7,6 +7,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/compaction"
 	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
@@ -27,7 +28,7 @@ type recorded struct {
 	evidence *delivery.Evidence
 
 	// lastValues tells whether a compacted topic has, or had, a later event of a row's key.
-	lastValues *delivery.LastValues
+	lastValues *compaction.LastValues
 
 	// expiredLetters is the result of state.Expired before the dead letters were read.
 	expiredLetters int64
@@ -74,7 +75,7 @@ func (o *Options) readRecorded(ctx context.Context, pg *postgres) (_ *recorded, 
 		history:        history,
 		streak:         streak,
 		evidence:       evidence,
-		lastValues:     &delivery.LastValues{DB: o.DB, Evidence: evidence},
+		lastValues:     &compaction.LastValues{DB: o.DB, Evidence: evidence},
 		expiredLetters: expired,
 		bridgePassed:   unverified == nil,
 		polled:         proof.Polled,

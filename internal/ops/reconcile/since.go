@@ -123,7 +123,7 @@ func (o *Options) readDating(ctx context.Context, snapshot *table.Snapshot, q ta
 func (w *run) mayHaveMissingRows() bool {
 	for _, t := range w.comparison.topics {
 		withoutRecord := t.counts.Missing + t.counts.Unknown
-		if !t.compacted { // otherwise delivery.LastValues has read the whole topic
+		if !t.compacted { // otherwise compaction.LastValues has read the whole topic
 			withoutRecord += t.counts.Recorded
 		}
 		if w.sharesIDs { // the record may be that of an older row of another table

@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
@@ -57,7 +58,7 @@ func (r *recovery) writeCheckpoint(ctx context.Context, store checkpoint.Store, 
 	}
 
 	// The exceptions are stored before the checkpoint, which says that all older rows are accounted for.
-	if err := delivery.NoteIgnoredTopics(ctx, r.DB); err != nil {
+	if err := ignored.Note(ctx, r.DB); err != nil {
 		return 0, err
 	}
 	if out.leftOut != nil {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/compaction"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/lib/tally"
@@ -44,7 +45,7 @@ func (r *recovery) publish(ctx context.Context, server replication.Server, c *ca
 	}
 	// Usually the missing rows follow all that the bridge has published. In these cases they may be older.
 	late := c.plan.publicationChanged || found.rewritten || r.From != ""
-	lastValues := &delivery.LastValues{DB: r.DB, Evidence: c.evidence, Say: r.Say}
+	lastValues := &compaction.LastValues{DB: r.DB, Evidence: c.evidence, Say: r.Say}
 	defer lastValues.Close()
 	if c.leftOut != nil {
 		lastValues.Evidence = c.evidence.With(c.leftOut)

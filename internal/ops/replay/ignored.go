@@ -6,12 +6,13 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // formerRows finds out of which topics a replay has published all rows that were once ignored. A nil *formerRows does nothing.
 type formerRows struct {
-	rules      *delivery.FormerlyIgnored
+	rules      *ignored.Former
 	incomplete map[string]bool // by topic: one of its rows was not published
 	unreadable bool            // the topic of a row is not known
 }
@@ -24,7 +25,7 @@ func (r *run) followFormerRows(ctx context.Context) (*formerRows, error) {
 	if !publishes || selectsRows || r.Request != (Request{}) {
 		return nil, nil
 	}
-	rules, err := delivery.ReadFormerlyIgnored(ctx, r.DB)
+	rules, err := ignored.ReadFormer(ctx, r.DB)
 	if rules == nil || err != nil {
 		return nil, err
 	}

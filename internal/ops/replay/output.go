@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/compaction"
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	filebroker "github.com/walferry/walferry/internal/impl/broker/file"
@@ -113,7 +114,7 @@ func (r *run) protectConsumers(ctx context.Context, o *publish.Options) (err err
 	}
 	o.Evidence, o.Parked = r.evidence, r.evidence.Keys
 	if r.Target.InPlace {
-		r.lastValues = &delivery.LastValues{DB: o.DB, Evidence: r.evidence, Say: r.Say, Before: r.checkSlot}
+		r.lastValues = &compaction.LastValues{DB: o.DB, Evidence: r.evidence, Say: r.Say, Before: r.checkSlot}
 		o.LastValues, o.Partial = r.lastValues, r.Request.ToLSN != 0 || !r.Request.ToTime.IsZero() || r.resumed != nil || r.Selection.splitsKeys()
 	}
 	return nil

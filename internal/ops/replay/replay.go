@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/compaction"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -76,10 +77,10 @@ type run struct {
 	inflight   *replication.Inflight
 	router     *route.Router // maps events to the replay's target topics
 	out        *publish.Command
-	evidence   *delivery.Evidence   // nil if the dead letters are not known
-	lastValues *delivery.LastValues // nil unless they go to their own topics
-	selector   *selector            // nil without a Selection
-	writes     ops.Writes           // of a dry run
+	evidence   *delivery.Evidence     // nil if the dead letters are not known
+	lastValues *compaction.LastValues // nil unless they go to their own topics
+	selector   *selector              // nil without a Selection
+	writes     ops.Writes             // of a dry run
 	report     Report
 	fail       context.CancelCauseFunc
 	at         event.LSN // end LSN of the last transaction read, for progress reports; keepalives may run ahead of a large unsent transaction

@@ -18,7 +18,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/lib/jsondepth"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -46,7 +46,7 @@ func Print(ctx context.Context, db database.DB, s Sample, w io.Writer) error {
 	}
 	ev, err := decode.NewDecoder(db.DecodeConfig()).DecodeSaved(saved)
 	if ev != nil && db.Ignoring().Event(ev, err) {
-		return errors.New("the sample gives no record: " + delivery.WhyIgnored)
+		return errors.New("the sample gives no record: " + ignored.Why)
 	}
 	if err == nil {
 		lines := file.New(w, db.Publishing().Config)

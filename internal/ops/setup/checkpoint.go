@@ -10,6 +10,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/source"
@@ -64,7 +65,7 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 		if kept, err = checkpoint.SaveGap(ctx, store, key); err != nil {
 			return err
 		}
-	} else if err := delivery.NoteIgnoredTopics(ctx, s.DB); err != nil { // beside a checkpoint, a rule that is not stored counts as an edit
+	} else if err := ignored.Note(ctx, s.DB); err != nil { // beside a checkpoint, a rule that is not stored counts as an edit
 		return err
 	}
 	timelines, _ := replication.ParseTimelines(s.server.Timeline, "") // cannot fail: the timeline history is empty

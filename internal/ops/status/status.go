@@ -16,6 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/impl/wiring"
@@ -54,7 +55,7 @@ type Report struct {
 	// IgnoredTopics is ignore.topics of the command's configuration.
 	IgnoredTopics []string `json:"ignored_topics,omitempty"`
 	// FormerlyIgnored is nil unless events of topics that are no longer ignored wait for a person.
-	FormerlyIgnored *delivery.IgnoredEvents `json:"formerly_ignored,omitempty"`
+	FormerlyIgnored *ignored.Events `json:"formerly_ignored,omitempty"`
 
 	// AtMost says that Behind includes the time since the leader's last sign of life.
 	AtMost bool `json:"-"`
@@ -113,7 +114,7 @@ func (v *View) report(ctx context.Context, local Local, version string) Report {
 	r.findLeftovers(ctx, v)
 	r.compareFile(ctx, v)
 	r.IgnoredTopics = v.DB.Database.Ignore.Topics
-	r.FormerlyIgnored = delivery.FormerlyIgnoredIn(v.DB, v.values).Report(ctx)
+	r.FormerlyIgnored = ignored.FormerIn(v.DB, v.values).Report(ctx)
 	if v.DB.Database.Audit && v.storeErr == nil {
 		r.Audit = audit.StoredReport(v.values, v.DB.CheckpointKey())
 	}

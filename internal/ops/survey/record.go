@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -41,7 +42,7 @@ type Proved struct {
 // Record stores the settlement and corrects the totals. If one of the two fails, it still tries the other. It returns
 // the new result of the audit, or nil. conn has walferry's role.
 func (p Proved) Record(ctx context.Context, db database.DB, conn *pgx.Conn, w source.Wait) (report *audit.Report, err error) {
-	if err := delivery.NoteIgnoredTopics(ctx, db); err != nil {
+	if err := ignored.Note(ctx, db); err != nil {
 		return nil, err
 	}
 	if p.Settlement != nil {
@@ -134,7 +135,7 @@ func Settle(ctx context.Context, o Options, gaps ...string) error {
 		if err := p.Streak.SettleLeftOutRows(ctx, o.DB); err != nil {
 			return err
 		}
-		if err := delivery.FormerlyIgnoredIn(o.DB, proof.Values).Settle(ctx); err != nil {
+		if err := ignored.FormerIn(o.DB, proof.Values).Settle(ctx); err != nil {
 			return err
 		}
 		o.Say(done)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/compaction"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -98,7 +99,7 @@ func (s *Survey) Send(ctx context.Context, chosen Selection, plan Plan) (publish
 		return publish.Counts{}, fmt.Errorf("the connection that has the lock: %w", err)
 	}
 	db := s.o.DB
-	lastValues := &delivery.LastValues{DB: db, Evidence: s.evidence, Say: s.o.Say}
+	lastValues := &compaction.LastValues{DB: db, Evidence: s.evidence, Say: s.o.Say}
 	defer lastValues.Close()
 	s.evidence.Keys.DoubtRows(s.queries)
 	sender := Sender{

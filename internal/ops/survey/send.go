@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/compaction"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/replication"
 )
@@ -28,7 +29,7 @@ type Sender struct {
 	Evidence *delivery.Evidence
 
 	// LastValues withholds a row that would give a key of a compacted topic an older value.
-	LastValues *delivery.LastValues
+	LastValues *compaction.LastValues
 
 	// Sink configures the sink, which must note the topics that it uses: see delivery.Noting. A call of fail ends Send.
 	Sink func(fail func(error)) broker.Config

@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -148,7 +149,7 @@ func withoutPayload(q table.Query) table.Query {
 func (s *switchover) publish(ctx context.Context, r *rows) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	if err := delivery.NoteIgnoredTopics(ctx, s.DB); err != nil {
+	if err := ignored.Note(ctx, s.DB); err != nil {
 		return err
 	}
 	r.evidence.Keys.Passed() // the pending rows follow all dead letters

@@ -10,7 +10,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
 )
@@ -36,8 +36,8 @@ func topicEditOf(db database.DB, values state.Values) topicEdit {
 	case values[db.CheckpointKey()] == nil:
 		e.lifted = allTopics
 	default: // its first rules were stored before its first checkpoint
-		e.added, e.lifted = delivery.IgnoreChanges(db.Settings, values)
-		e.former = delivery.IgnoreRulesInEffect(db.Settings, values)
+		e.added, e.lifted = ignored.Changes(db.Settings, values)
+		e.former = ignored.RulesInEffect(db.Settings, values)
 	}
 	return e
 }

@@ -1,4 +1,4 @@
-package delivery
+package compaction
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/lib/tally"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -38,7 +39,7 @@ const (
 type LastValues struct {
 	DB database.DB
 	// Evidence tells which rows are delivered. If it is nil, LastValues opens one while it reads the rows.
-	Evidence *Evidence
+	Evidence *delivery.Evidence
 	// Say, if not nil, gets a warning for each topic whose settings cannot be read.
 	Say func(string)
 	// Before, if not nil, is called before a compacted topic is read.
@@ -49,7 +50,7 @@ type LastValues struct {
 
 	// reader is opened at the first question about a topic. It stays nil if the broker cannot be read back.
 	reader broker.Reader
-	namer  *Namer
+	namer  *delivery.Namer
 	// topics caches what is known of each topic, by name. It is nil before the first question and after Close.
 	topics map[string]*compactedTopic
 	// ends has an offset for each partition. It begins as the end of the partition from before the rows were read, and
@@ -79,7 +80,7 @@ type lastRecord struct {
 	Time int64
 	// Cluster, Timeline, Commit and Index are the event's position, with a digest in place of the system identifier.
 	// Commit is 0 if the record has no position in the WAL.
-	Cluster  Digest
+	Cluster  delivery.Digest
 	Timeline uint32
 	Commit   event.LSN
 	Index    uint64
@@ -96,7 +97,7 @@ func (v *LastValues) topic(ctx context.Context, name string) (t *compactedTopic,
 			return nil, err
 		}
 		v.topics = map[string]*compactedTopic{}
-		v.namer = NewNamer(v.DB)
+		v.namer = delivery.NewNamer(v.DB)
 	}
 	t = v.topics[name]
 	if t != nil {
@@ -133,7 +134,7 @@ func (v *LastValues) Compacts(ctx context.Context, topic string) (bool, error) {
 }
 
 // Judge returns the Recency of ev. m is its message, and known is its State so far.
-func (v *LastValues) Judge(ctx context.Context, ev *decode.Event, m *route.Message, known State) (Recency, error) {
+func (v *LastValues) Judge(ctx context.Context, ev *decode.Event, m *route.Message, known delivery.State) (Recency, error) {
 	t, err := v.topic(ctx, m.Topic)
 	if err != nil || !t.Compacted || m.Key == nil {
 		return Newer, err
@@ -149,7 +150,7 @@ func (v *LastValues) Judge(ctx context.Context, ev *decode.Event, m *route.Messa
 		digests:         v.digestsOf(m),
 		recordsAreGone:  thinned,
 		keysExpire:      t.Expires,
-		neverStreamed:   tailIsComplete && known == Waiting && v.rows.byXID,
+		neverStreamed:   tailIsComplete && known == delivery.Waiting && v.rows.byXID,
 		orderIsUnknown:  v.rows.updated[m.Topic] != "",
 		timesFromColumn: v.rows.ownTimes,
 		checkpoints:     v.rows.index,
@@ -160,6 +161,37 @@ func (v *LastValues) Judge(ctx context.Context, ev *decode.Event, m *route.Messa
 	}
 	err = v.rows.look(key, &history)
 	return history.recency(), err
+}
+
+// Rule returns the RepairDecision on a row whose topic may be compacted. A doubt is no reason to publish there: only the last
+// record of its key tells. lost says that the topic never had the event, although it is recorded as delivered.
+func (v *LastValues) Rule(ctx context.Context, r delivery.RepairDecision, ev *decode.Event, m *route.Message) (_ delivery.RepairDecision, lost bool, _ error) {
+	if r.State.Withheld() || r.Settled {
+		return r, false, nil
+	}
+	known := r.State
+	if r.InDoubt {
+		known = delivery.Unknown
+	}
+	if compacts, err := v.Compacts(ctx, m.Topic); !compacts {
+		return delivery.RepairDecision{State: known}, false, err
+	}
+	if known == delivery.Delivered {
+		lost, err := v.NeverHad(ctx, m)
+		return delivery.RepairDecision{State: known.Given(lost)}, lost, err
+	}
+	recency, err := v.Judge(ctx, ev, m, known)
+	switch recency {
+	case Newer:
+		known = delivery.NeverSent
+	case Last:
+		known = delivery.Delivered
+	case Older:
+		known = delivery.Superseded
+	default:
+		known = delivery.Unknown
+	}
+	return delivery.RepairDecision{State: known}, false, err
 }
 
 // NeverHad reports whether a compacted topic certainly never had a record with the key of m, for example because it was
@@ -185,14 +217,14 @@ func (v *LastValues) WhyUnordered(topic string) string {
 		"Set outbox.order_column, or delete the older rows")
 }
 
-func keyOf(m *route.Message) Digest { return digest([]byte(m.Topic), m.Key) }
+func keyOf(m *route.Message) delivery.Digest { return delivery.DigestOf([]byte(m.Topic), m.Key) }
 
 // eventDigests are two ways to find the row of a record. Identity is the result of Namer.Identity, and is exact. ID is
 // the result of Named, and still matches after the configured format has changed.
-type eventDigests struct{ Identity, ID Digest }
+type eventDigests struct{ Identity, ID delivery.Digest }
 
 func (v *LastValues) digestsOf(m *route.Message) eventDigests {
-	return eventDigests{Identity: v.namer.Identity(m), ID: Named(m)}
+	return eventDigests{Identity: v.namer.Identity(m), ID: delivery.Named(m)}
 }
 
 // isStreamed reports whether a record is from a running bridge or another writer, and not from a command.
@@ -240,7 +272,7 @@ func (v *LastValues) read(ctx context.Context, name string, t *compactedTopic) (
 			r.Digests = v.digestsOf(&s.Message)
 		}
 		if at, ok := s.Position(cmp.Or(v.DB.Kafka.PositionHeader, event.HeaderPosition)); ok {
-			r.Cluster = digest([]byte(at.SystemID))
+			r.Cluster = delivery.DigestOf([]byte(at.SystemID))
 			r.Timeline = at.Timeline
 			r.Commit = at.CommitLSN
 			r.Index = at.Index
@@ -270,10 +302,10 @@ func (v *LastValues) Close() {
 
 // newTable returns a table with values of the fixed-size type T under digests.
 func newTable[T any]() *spill.Table {
-	return spill.NewTable(len(Digest{})+binary.Size(new(T)), len(Digest{}))
+	return spill.NewTable(len(delivery.Digest{})+binary.Size(new(T)), len(delivery.Digest{}))
 }
 
-func put[T any](t *spill.Table, key Digest, value *T) error {
+func put[T any](t *spill.Table, key delivery.Digest, value *T) error {
 	record, err := binary.Append(key[:], binary.BigEndian, value)
 	if err != nil {
 		return err
@@ -282,7 +314,7 @@ func put[T any](t *spill.Table, key Digest, value *T) error {
 }
 
 // first returns the lowest value of a key, or nil.
-func first[T any](t *spill.Table, key Digest) (*T, error) {
+func first[T any](t *spill.Table, key delivery.Digest) (*T, error) {
 	b, err := t.First(key[:])
 	if b == nil {
 		return nil, err

@@ -1,4 +1,4 @@
-package delivery
+package ignored
 
 import (
 	"bytes"
@@ -17,18 +17,11 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// The streak, the marks and the totals count an ignored event like a delivered one. So each entry of ignore.topics is
-// stored as a rule before it takes effect. The first session without the rule ends it, and its rows then stay until a
-// command removes it: see FormerlyIgnored.
-//
-// A rule has no beginning, because it also applies to the backlog. So it takes the place of each earlier rule for the
-// rows that both match.
+// Why is how every command says that an event is ignored.
+const Why = "its topic matches ignore.topics"
 
-// WhyIgnored is how every command says that an event is ignored.
-const WhyIgnored = "its topic matches ignore.topics"
-
-// SendIgnored is the advice for events that were ignored, and are wanted now.
-const SendIgnored = "`walferry replay --from-table --in-place --topic PATTERN` publishes such rows"
+// HowToSend is the advice for events that were ignored, and are wanted now.
+const HowToSend = "`walferry replay --from-table --in-place --topic PATTERN` publishes such rows"
 
 // storedRule is a value of state.IgnoreRules.
 type storedRule struct {
@@ -100,10 +93,10 @@ func storedRules(settings database.Settings, values state.Values) map[string]sto
 	return rules
 }
 
-// IgnoreChanges compares ignore.topics with the rules that are in effect. added has the patterns that may leave out
+// Changes compares ignore.topics with the rules that are in effect. added has the patterns that may leave out
 // events which were published so far, and lifted those that have left out events which may be published now. With
 // another topic or allowed_topics, a pattern can be in both.
-func IgnoreChanges(settings database.Settings, values state.Values) (added, lifted []string) {
+func Changes(settings database.Settings, values state.Values) (added, lifted []string) {
 	var inEffect []storedRule
 	for _, rule := range storedRules(settings, values) {
 		if rule.Until != 0 {
@@ -125,8 +118,8 @@ func IgnoreChanges(settings database.Settings, values state.Values) (added, lift
 	return added, slices.Compact(lifted)
 }
 
-// IgnoreRulesInEffect returns the stored rules that have not ended.
-func IgnoreRulesInEffect(settings database.Settings, values state.Values) (rules []config.IgnoreRule) {
+// RulesInEffect returns the stored rules that have not ended.
+func RulesInEffect(settings database.Settings, values state.Values) (rules []config.IgnoreRule) {
 	for _, rule := range storedRules(settings, values) {
 		if rule.Until == 0 {
 			rules = append(rules, rule.IgnoreRule)
@@ -135,9 +128,9 @@ func IgnoreRulesInEffect(settings database.Settings, values state.Values) (rules
 	return rules
 }
 
-// FollowIgnoredTopics returns what a session must write before its first event: the rules that are new, and the end of
+// Follow returns what a session must write before its first event: the rules that are new, and the end of
 // those that are lifted. The result is empty if nothing has changed.
-func FollowIgnoredTopics(ctx context.Context, db database.DB, values state.Values) (state.Values, error) {
+func Follow(ctx context.Context, db database.DB, values state.Values) (state.Values, error) {
 	wanted := configuredRules(db.Settings)
 	wanted[state.IgnoredKey.Of(db.CheckpointKey())] = nil
 	for key, rule := range storedRules(db.Settings, values) {
@@ -163,8 +156,8 @@ func FollowIgnoredTopics(ctx context.Context, db database.DB, values state.Value
 	return wanted, nil
 }
 
-// NoteIgnoredTopics stores the entries of ignore.topics. A command calls it before it records rows as accounted for.
-func NoteIgnoredTopics(ctx context.Context, db database.DB) error {
+// Note stores the entries of ignore.topics. A command calls it before it records rows as accounted for.
+func Note(ctx context.Context, db database.DB) error {
 	if len(db.Database.Ignore.Topics) == 0 || db.Store == nil {
 		return nil
 	}

@@ -1,21 +1,20 @@
-package delivery
+package compaction
 
 import (
 	"cmp"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/delivery"
 )
-
-// A command that publishes a past event to a compacted topic must not replace a newer value of its key. This file decides whether there is such a
-// value. LastValues collects the facts from the topic and from the table.
 
 // keyHistory is what is known about an event for a compacted topic, and about the other events of its key.
 type keyHistory struct {
 	// event is what a command wants to publish.
 	event *decode.Event
 	// state is the state of the event before the topic is considered.
-	state State
+	state delivery.State
 	// digests identify the event.
 	digests eventDigests
 	// row is the event's row. It is nil if the row was not found, as for a logical message.
@@ -51,7 +50,7 @@ func (h *keyHistory) recency() Recency {
 		return h.recencyWithoutRecord()
 	}
 	at := h.event.Position
-	inSameWAL := at.InWAL() && last.Commit != 0 && last.Cluster == digest([]byte(at.SystemID))
+	inSameWAL := at.InWAL() && last.Commit != 0 && last.Cluster == delivery.DigestOf([]byte(at.SystemID))
 	canCompareRows := h.rowOfLastRecord != nil && (h.row != nil || h.compareWith(h.rowOfLastRecord) > 0)
 	switch {
 	case last.Digests.Identity == h.digests.Identity:
@@ -74,8 +73,8 @@ func (h *keyHistory) recency() Recency {
 
 // recencyByPosition decides if the event and the last record of its key are from the same WAL.
 func (h *keyHistory) recencyByPosition() Recency {
-	last := Since{timeline: h.lastRecord.Timeline, commit: h.lastRecord.Commit, index: h.lastRecord.Index}
-	if SinceEvent(h.event).before(last) {
+	last := event.Position{Timeline: h.lastRecord.Timeline, CommitLSN: h.lastRecord.Commit, Index: h.lastRecord.Index}
+	if delivery.SinceEvent(h.event).IsBefore(last) {
 		return Older
 	}
 	return Newer
@@ -94,7 +93,7 @@ func (h *keyHistory) recencyWithoutRecord() Recency {
 		return Older
 	case !h.recordsAreGone: // the key never had a record
 		return Newer
-	case h.state == Delivered && !h.keysExpire: // only a tombstone can have removed the event's record
+	case h.state == delivery.Delivered && !h.keysExpire: // only a tombstone can have removed the event's record
 		return Older
 	case awaitsLaterTombstone: // it may have been delivered, although nothing proves that yet
 		return Undecided
@@ -107,12 +106,12 @@ func (h *keyHistory) recencyWithoutRecord() Recency {
 // recencyWithoutRow decides if the last record of the key is a logical message, or its row is deleted.
 func (h *keyHistory) recencyWithoutRow() Recency {
 	last := h.lastRecord
-	sameCluster := len(h.checkpoints) > 0 && last.Cluster == digest([]byte(h.checkpoints[0].SystemID))
-	endedBeforeRecord := sameCluster && h.row != nil && h.row.XID < EndedBefore(h.checkpoints, last.Commit)
+	sameCluster := len(h.checkpoints) > 0 && last.Cluster == delivery.DigestOf([]byte(h.checkpoints[0].SystemID))
+	endedBeforeRecord := sameCluster && h.row != nil && h.row.XID < delivery.EndedBefore(h.checkpoints, last.Commit)
 	isOpenRow := h.row != nil && h.state.Open()
 	committedAfterRecord := !h.timesFromColumn && last.Time < h.event.Committed.UnixMilli()
 	switch {
-	case h.state == Delivered: // the last record is another one, so it came later
+	case h.state == delivery.Delivered: // the last record is another one, so it came later
 		return Older
 	case endedBeforeRecord:
 		return Older
@@ -127,7 +126,7 @@ func (h *keyHistory) recencyWithoutRow() Recency {
 // laterRowWasDelivered reports whether a delivered row of the key supersedes the event. That does not count if a delivered event is sent to a topic
 // that has lost no record: the topic may have been created again, so only its records tell.
 func (h *keyHistory) laterRowWasDelivered() bool {
-	refillsTopic := h.state == Delivered && !h.recordsAreGone
+	refillsTopic := h.state == delivery.Delivered && !h.recordsAreGone
 	return h.isBefore(h.newestDeliveredRow) && !refillsTopic
 }
 

@@ -1,4 +1,4 @@
-package delivery
+package ignored
 
 import (
 	"fmt"
@@ -14,9 +14,9 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// FormerTable applies a FormerlyIgnored to the rows of one table. A nil *FormerTable has no rows.
+// FormerTable applies a Former to the rows of one table. A nil *FormerTable has no rows.
 type FormerTable struct {
-	of      *FormerlyIgnored
+	of      *Former
 	outbox  config.Outbox
 	present route.Source
 	former  []formerSource
@@ -32,7 +32,7 @@ type formerSource struct {
 }
 
 // Table returns the FormerTable of schema.table.
-func (f *FormerlyIgnored) Table(name string) *FormerTable {
+func (f *Former) Table(name string) *FormerTable {
 	if f == nil {
 		return nil
 	}
@@ -42,7 +42,7 @@ func (f *FormerlyIgnored) Table(name string) *FormerTable {
 	return f.tables[name]
 }
 
-func (f *FormerlyIgnored) newTable(name string) *FormerTable {
+func (f *Former) newTable(name string) *FormerTable {
 	tables := slices.Concat(f.db.Database.Outbox, f.db.Database.Patterns)
 	i := slices.IndexFunc(tables, func(t config.Outbox) bool { return decode.Match(t.Table, name) })
 	if i < 0 {
@@ -89,7 +89,7 @@ func (t *FormerTable) match(ev *decode.Event, isOlder func(rule int) bool) (topi
 	if t == nil {
 		return "", ""
 	}
-	topic, named := topicOf(t.present, ev)
+	topic, named := config.TopicOf(t.present, ev)
 	if named && config.Ignores(t.of.db.Database.Ignore.Topics, t.present.Allowed, topic) {
 		return topic, ""
 	}
@@ -106,21 +106,8 @@ func (s formerSource) ignored(pattern string, ev *decode.Event) bool {
 	if s.unknown {
 		return true
 	}
-	topic, named := topicOf(s.Source, ev)
+	topic, named := config.TopicOf(s.Source, ev)
 	return named && config.Ignores([]string{pattern}, s.Allowed, topic)
-}
-
-// topicOf returns the topic of an event, even if that is not legal or not allowed. named is false if one of its values
-// is NULL.
-func topicOf(source route.Source, ev *decode.Event) (topic string, named bool) {
-	name, err := source.Topic.Append(nil, ev)
-	switch {
-	case err != nil:
-		return "", false
-	case source.Rename != nil:
-		return source.Rename(string(name)), true
-	}
-	return string(name), true
 }
 
 // SQL returns two result columns, which are the arguments of Has for a row. t must not be nil.

@@ -1,4 +1,4 @@
-package delivery
+package compaction
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/route"
@@ -45,10 +46,10 @@ type rankedRow struct {
 
 // newestDeliveredOf returns the digest under which a rowIndex has the newest delivered row of a key. The newest row
 // that is not withheld is under the key itself.
-func newestDeliveredOf(key Digest) Digest { return digest(key[:]) }
+func newestDeliveredOf(key delivery.Digest) delivery.Digest { return delivery.DigestOf(key[:]) }
 
 // oldestRewrittenOf returns the digest under which a rowIndex has the oldest rewritten row of a key.
-func oldestRewrittenOf(key Digest) Digest { return digest(key[:], nil) }
+func oldestRewrittenOf(key delivery.Digest) delivery.Digest { return delivery.DigestOf(key[:], nil) }
 
 // readRows indexes the rows that go to compacted topics. If a table cannot be read, it returns the index so far
 // together with the error.
@@ -56,15 +57,13 @@ func (v *LastValues) readRows(ctx context.Context) (_ *rowIndex, err error) {
 	db := v.DB
 	evidence := v.Evidence
 	if evidence == nil {
-		if evidence, err = Open(ctx, db, nil); err != nil {
+		if evidence, err = delivery.Open(ctx, db, nil); err != nil {
 			return nil, err
 		}
 		defer evidence.Close()
 	}
 	rows := &rowIndex{Table: newTable[rankedRow](), ownTimes: db.OwnTimes(), updated: map[string]string{}}
-	rows.index = slices.DeleteFunc(slices.Clone(evidence.streak.index), func(e checkpoint.Entry) bool {
-		return !evidence.streak.isOn(e.SystemID, e.Timeline)
-	})
+	rows.index = evidence.Checkpoints()
 	snapshot, err := db.OpenTables(ctx)
 	if err != nil {
 		return rows, err
@@ -81,7 +80,7 @@ func (v *LastValues) readRows(ctx context.Context) (_ *rowIndex, err error) {
 	}
 	err = snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
 		rank++
-		if broken != nil || evidence.ignoring.Row(row) {
+		if broken != nil || evidence.Ignores(row) {
 			return nil
 		}
 		if compacted, err := v.message(ctx, router, m, &row.Event); !compacted {
@@ -145,10 +144,10 @@ func (v *LastValues) message(ctx context.Context, router *route.Router, m *route
 
 // add stores a row in the state s under each digest by which look may ask for it. newest.Sort must be the complement of
 // its rank.
-func (x *rowIndex) add(key Digest, n eventDigests, s State, newest rankedRow) error {
+func (x *rowIndex) add(key delivery.Digest, n eventDigests, s delivery.State, newest rankedRow) error {
 	err := put(x.Table, n.Identity, &newest)
-	if s == LeftOut { // most likely a polling relay has sent it
-		s = Delivered
+	if s == delivery.LeftOut { // most likely a polling relay has sent it
+		s = delivery.Delivered
 	}
 	if s.Withheld() {
 		return err
@@ -156,21 +155,21 @@ func (x *rowIndex) add(key Digest, n eventDigests, s State, newest rankedRow) er
 	oldest := newest
 	oldest.Sort = oldest.Rank
 	err = cmp.Or(err, put(x.Table, key, &newest))
-	if s != Waiting { // another tenant's pruned row may have had the id
+	if s != delivery.Waiting { // another tenant's pruned row may have had the id
 		err = cmp.Or(err, put(x.Table, n.ID, &oldest))
 	}
 	if newest.Rewritten {
 		err = cmp.Or(err, put(x.Table, oldestRewrittenOf(key), &oldest))
 	}
-	if s == Delivered {
+	if s == delivery.Delivered {
 		err = cmp.Or(err, put(x.Table, newestDeliveredOf(key), &newest))
 	}
 	return err
 }
 
 // look adds to h what the rows say about a key.
-func (x *rowIndex) look(key Digest, h *keyHistory) (err error) {
-	find := func(names ...Digest) (row *rankedRow) {
+func (x *rowIndex) look(key delivery.Digest, h *keyHistory) (err error) {
+	find := func(names ...delivery.Digest) (row *rankedRow) {
 		for i := 0; i < len(names) && row == nil && err == nil; i++ {
 			row, err = first[rankedRow](x.Table, names[i])
 		}

@@ -1,4 +1,4 @@
-package delivery
+package ignored
 
 import (
 	"context"
@@ -18,9 +18,9 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// IgnoredEvents describes the events that ignore.topics may have left out, and that the configuration no longer
+// Events describes the events that ignore.topics may have left out, and that the configuration no longer
 // ignores.
-type IgnoredEvents struct {
+type Events struct {
 	Rows     int64    `json:"rows"`                       // the rows that stay until they are replayed or settled
 	Topics   []string `json:"topics,omitempty"`           // up to 20 of their topics
 	Messages bool     `json:"logical_messages,omitempty"` // logical messages may have been left out too
@@ -35,13 +35,13 @@ const (
 )
 
 // Report counts the rows, and says what to do about them. It returns nil if nothing is left to do.
-func (f *FormerlyIgnored) Report(ctx context.Context) *IgnoredEvents {
+func (f *Former) Report(ctx context.Context) *Events {
 	if f == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
-	found := &IgnoredEvents{}
+	found := &Events{}
 	var patterns, events []string
 	for _, rule := range f.rules {
 		patterns = append(patterns, quote.Text(rule.Pattern))
@@ -67,7 +67,7 @@ func (f *FormerlyIgnored) Report(ctx context.Context) *IgnoredEvents {
 }
 
 // count reads all tables.
-func (f *FormerlyIgnored) count(ctx context.Context, found *IgnoredEvents) error {
+func (f *Former) count(ctx context.Context, found *Events) error {
 	db := f.db
 	snapshot, err := db.OpenTables(ctx)
 	if err != nil {
@@ -92,7 +92,7 @@ func (f *FormerlyIgnored) count(ctx context.Context, found *IgnoredEvents) error
 	return nil
 }
 
-func (t *FormerTable) count(ctx context.Context, conn *pgx.Conn, name replication.Table, found *IgnoredEvents) error {
+func (t *FormerTable) count(ctx context.Context, conn *pgx.Conn, name replication.Table, found *Events) error {
 	if err := searchpath.Exec(ctx, conn, table.Lock(name)); err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func (t *FormerTable) count(ctx context.Context, conn *pgx.Conn, name replicatio
 
 // Add adds rows of a topic to found. Any writer may have chosen the topic, so it is named only if it is legal, and safe
 // in a printed command.
-func (f *FormerlyIgnored) Add(found *IgnoredEvents, topic string, rows int64) {
+func (f *Former) Add(found *Events, topic string, rows int64) {
 	found.Rows += rows
 	i, known := slices.BinarySearch(found.Topics, topic)
 	canBeNamed := config.IllegalTopic(f.db.Sink, topic) == "" && !strings.ContainsAny(topic, "`*,\"")
@@ -123,7 +123,7 @@ func (f *FormerlyIgnored) Add(found *IgnoredEvents, topic string, rows int64) {
 }
 
 // Advice says how the events are published or given up.
-func (f *FormerlyIgnored) Advice(found *IgnoredEvents) string {
+func (f *Former) Advice(found *Events) string {
 	var steps []string
 	if !f.inEffect {
 		steps = append(steps, "first start or reload walferry with this configuration")
@@ -136,7 +136,7 @@ func (f *FormerlyIgnored) Advice(found *IgnoredEvents) string {
 	case topics != "":
 		steps = append(steps, "`walferry replay --from-table --in-place"+topics+"` publishes the rows")
 	case found.Rows > 0 || found.Error != "":
-		steps = append(steps, SendIgnored)
+		steps = append(steps, HowToSend)
 	}
 	if found.Messages {
 		steps = append(steps, "logical messages can be replayed only from the WAL that retain keeps")

@@ -1,4 +1,4 @@
-package delivery
+package compaction
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/spill"
 )
 
@@ -61,7 +62,7 @@ type recordPlace struct {
 // it.
 func (v *LastValues) overwritten(ctx context.Context, r broker.Range) (map[recordPlace]bool, error) {
 	var entry struct {
-		Key       Digest
+		Key       delivery.Digest
 		Partition int32
 		NotOffset uint64
 		Streamed  bool
@@ -83,7 +84,7 @@ func (v *LastValues) overwritten(ctx context.Context, r broker.Range) (map[recor
 	// The records of each key come newest first. If the newest is from a command, the next streamed one is wanted.
 	overwritten := map[recordPlace]bool{}
 	searching := false
-	entry.Key = Digest{}
+	entry.Key = delivery.Digest{}
 	for b, err := range records.Sorted() {
 		if err != nil {
 			return nil, err

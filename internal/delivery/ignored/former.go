@@ -1,4 +1,4 @@
-package delivery
+package ignored
 
 import (
 	"bytes"
@@ -12,10 +12,10 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// FormerlyIgnored finds the rows that a stored rule may have left out, and that the configuration no longer ignores.
-// Such a row may as well have been sent before the rule was added. A nil *FormerlyIgnored has no rows. It is not safe
+// Former finds the rows that a stored rule may have left out, and that the configuration no longer ignores.
+// Such a row may as well have been sent before the rule was added. A nil *Former has no rows. It is not safe
 // for concurrent use.
-type FormerlyIgnored struct {
+type Former struct {
 	db database.DB
 	// rules are the stored rules that the configuration lifts. There is at least one.
 	rules []formerRule
@@ -36,9 +36,9 @@ type formerRule struct {
 	messages bool
 }
 
-// FormerlyIgnoredIn returns nil unless values has a rule that the configuration lifts.
-func FormerlyIgnoredIn(db database.DB, values state.Values) *FormerlyIgnored {
-	f := &FormerlyIgnored{
+// FormerIn returns nil unless values has a rule that the configuration lifts.
+func FormerIn(db database.DB, values state.Values) *Former {
+	f := &Former{
 		db:       db,
 		inEffect: len(unstoredRules(db.Settings, values)) == 0,
 		tables:   map[string]*FormerTable{},
@@ -60,17 +60,17 @@ func FormerlyIgnoredIn(db database.DB, values state.Values) *FormerlyIgnored {
 	return f
 }
 
-// ReadFormerlyIgnored is FormerlyIgnoredIn for a caller that has not read the store.
-func ReadFormerlyIgnored(ctx context.Context, db database.DB) (*FormerlyIgnored, error) {
+// ReadFormer is FormerIn for a caller that has not read the store.
+func ReadFormer(ctx context.Context, db database.DB) (*Former, error) {
 	if db.Store == nil {
 		return nil, nil
 	}
 	values, err := db.Store.Read(ctx)
-	return FormerlyIgnoredIn(db, values), err
+	return FormerIn(db, values), err
 }
 
 // Pattern returns an entry of ignore.topics that may have left out a row, going by its transaction ID, or "".
-func (f *FormerlyIgnored) Pattern(row *table.Row) string {
+func (f *Former) Pattern(row *table.Row) string {
 	if f == nil || row.Unsent {
 		return ""
 	}
@@ -80,13 +80,13 @@ func (f *FormerlyIgnored) Pattern(row *table.Row) string {
 }
 
 // Topic returns the present topic of a row, and whether a rule matches the row, whatever its age.
-func (f *FormerlyIgnored) Topic(row *table.Row) (topic string, matches bool) {
+func (f *Former) Topic(row *table.Row) (topic string, matches bool) {
 	topic, pattern := f.Table(row.Table()).match(&row.Event, func(int) bool { return true })
 	return topic, pattern != ""
 }
 
 // Settle records a person's word that the events are not needed.
-func (f *FormerlyIgnored) Settle(ctx context.Context) error {
+func (f *Former) Settle(ctx context.Context) error {
 	return f.update(ctx, func(formerRule) []byte { return nil })
 }
 
@@ -95,7 +95,7 @@ const maxReplayed = 500
 
 // Replayed records that all rows of some topics were published. all says that no other row is left. The rows must have
 // been read after f.
-func (f *FormerlyIgnored) Replayed(ctx context.Context, topics []string, all bool) error {
+func (f *Former) Replayed(ctx context.Context, topics []string, all bool) error {
 	return f.update(ctx, func(rule formerRule) []byte {
 		if all && !rule.messages {
 			return nil
@@ -107,11 +107,11 @@ func (f *FormerlyIgnored) Replayed(ctx context.Context, topics []string, all boo
 }
 
 // ForgetIfEmpty removes the rules if they have no rows, so that nobody looks for these again.
-func (f *FormerlyIgnored) ForgetIfEmpty(ctx context.Context) error {
+func (f *Former) ForgetIfEmpty(ctx context.Context) error {
 	if f == nil {
 		return nil
 	}
-	var found IgnoredEvents
+	var found Events
 	if err := f.count(ctx, &found); err != nil || found.Rows > 0 {
 		return err
 	}
@@ -120,7 +120,7 @@ func (f *FormerlyIgnored) ForgetIfEmpty(ctx context.Context) error {
 
 // update replaces each rule that nobody has changed meanwhile. It does nothing while the bridge may ignore other events
 // than the configuration does.
-func (f *FormerlyIgnored) update(ctx context.Context, replace func(formerRule) []byte) error {
+func (f *Former) update(ctx context.Context, replace func(formerRule) []byte) error {
 	if f == nil || !f.inEffect {
 		return nil
 	}
