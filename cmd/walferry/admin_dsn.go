@@ -5,14 +5,13 @@ import (
 	"os"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
 )
 
 // adminFlags adds --admin-dsn and --admin-dsn-file to cmd. The returned function parses the administrator's DSN from these flags or from
 // WALFERRY_ADMIN_DSN. If none of them is set, it returns nil.
-func adminFlags(cmd *cobra.Command) func([]config.Database) (*pgx.ConnConfig, error) {
+func adminFlags(cmd *command) func([]config.Database) (*pgx.ConnConfig, error) {
 	const variable = "WALFERRY_ADMIN_DSN"
 	dsn := cmd.Flags().String("admin-dsn", "", "`DSN` of an administrator, without a pooler, for steps that need more permissions; to hide its password, set "+variable)
 	file := cmd.Flags().String("admin-dsn-file", "", "`file` that contains the administrator's DSN")

@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,8 +9,6 @@ import (
 	"regexp"
 	"strings"
 	"sync"
-
-	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
@@ -27,20 +24,6 @@ type advisor struct {
 	file    string
 	several bool   // the configuration has several databases
 	current string // the database that the output is about now, or "" for all
-}
-
-type advisorKey struct{}
-
-func withAdvisor(ctx context.Context, a *advisor) context.Context {
-	return context.WithValue(ctx, advisorKey{}, a)
-}
-
-// advisorOf returns the advisor that execute has made for cmd.
-func advisorOf(cmd *cobra.Command) *advisor {
-	if a, ok := cmd.Context().Value(advisorKey{}).(*advisor); ok {
-		return a
-	}
-	return &advisor{}
 }
 
 // use notes the configuration, and the value of --config if that was given.

@@ -25,8 +25,8 @@ type auditResult struct {
 	*audit.Report
 }
 
-func auditCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func auditCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "audit",
 		Short: "Check that each outbox row was sent",
 		Long: "Compare the outbox tables with the checksums that walferry keeps of the rows it has sent. Rows are grouped into periods by their age. " +
@@ -37,13 +37,13 @@ func auditCommand() *cobra.Command {
 		Example: "  walferry audit\n" +
 			"  walferry audit --database shop --json",
 		Args: noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	o := auditing.Options{Ages: audit.Always()}
 	out := jsonFlag[[]auditResult](cmd)
 	cmd.Flags().BoolVar(&o.Repair, "repair", false, "publish all rows of the periods that have unsent rows, without asking; prefer walferry repair")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", 5*time.Minute, "maximum `duration` of the wait for the running walferry")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		cfg, databases, err := chosen(cmd, needsState)
 		if err != nil {
 			return err

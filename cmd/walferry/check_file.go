@@ -6,8 +6,6 @@ import (
 	"os"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
@@ -26,13 +24,13 @@ type fileUse struct {
 
 // checkFile fails if a command may not use an entry of its file, and otherwise prints the warnings about it. A command calls it before it asks
 // a question, publishes or changes anything.
-func checkFile(ctx context.Context, cmd *cobra.Command, cfg *config.Config, db config.Database, use fileUse) error {
+func checkFile(ctx context.Context, cmd *command, cfg *config.Config, db config.Database, use fileUse) error {
 	_, err := checkedFile(ctx, cmd, cfg, db, use)
 	return err
 }
 
 // checkedFile is checkFile, and also returns the comparison.
-func checkedFile(ctx context.Context, cmd *cobra.Command, cfg *config.Config, db config.Database, use fileUse) (*database.FileCheck, error) {
+func checkedFile(ctx context.Context, cmd *command, cfg *config.Config, db config.Database, use fileUse) (*database.FileCheck, error) {
 	mustCompare := use.requires == database.OwnDeployment
 	log := io.Writer(os.Stderr)
 	if mustCompare {

@@ -20,8 +20,8 @@ import (
 	"github.com/walferry/walferry/internal/source"
 )
 
-func checkpointCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func checkpointCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "checkpoint",
 		Short: "Show checkpoints, or save one as the start of a replay",
 		Long: "A checkpoint is the position in the WAL up to which all events are published. walferry stores it in the broker, or in state.store. " +
@@ -29,13 +29,13 @@ func checkpointCommand() *cobra.Command {
 		Example: "  walferry checkpoint save before-deploy\n" +
 			"  walferry checkpoint list",
 		Args: noArgs, RunE: help,
-	}
-	cmd.AddCommand(checkpointListCommand(), checkpointShowCommand(), checkpointSaveCommand(), checkpointForgetCommand())
+	})
+	cmd.add(checkpointListCommand(p), checkpointShowCommand(p), checkpointSaveCommand(p), checkpointForgetCommand(p))
 	return cmd
 }
 
-func checkpointListCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func checkpointListCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "list",
 		Short: "List past and saved checkpoints",
 		Long: "List the saved checkpoints, and the LSN that each database had reached in the past: for every minute of the last two hours, and every " +
@@ -43,7 +43,7 @@ func checkpointListCommand() *cobra.Command {
 		Example: "  walferry checkpoint list\n" +
 			"  walferry checkpoint list --database shop --json",
 		Args: noArgs,
-	}
+	})
 	out := jsonLinesFlag[*replay.Positions](cmd, "database")
 	onCheckpoints(cmd, func(ctx context.Context, db database.DB, w io.Writer, _ string) error {
 		p, err := replay.ReadPositions(ctx, db)
@@ -77,15 +77,15 @@ type namedCheckpoint struct {
 	Checkpoint *checkpoint.Checkpoint `json:"checkpoint"`
 }
 
-func checkpointShowCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func checkpointShowCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "show",
 		Short: "Show the current checkpoint",
 		Long: "Print the current checkpoint of each database as JSON: its LSN, the server's identity and timeline, and the time at which it was " +
 			"written.",
 		Example: "  walferry checkpoint show --database shop",
 		Args:    noArgs,
-	}
+	})
 	jsonFlag[namedCheckpoint](cmd)
 	cmd.Flag("json").Usage = "the default: print a JSON object for each database"
 	onCheckpoints(cmd, func(ctx context.Context, db database.DB, _ io.Writer, _ string) error {
@@ -98,8 +98,8 @@ func checkpointShowCommand() *cobra.Command {
 	return cmd
 }
 
-func checkpointSaveCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func checkpointSaveCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "save NAME",
 		Short: "Save the current checkpoint under a name",
 		Long: "Save the current checkpoint of each database, so that `walferry replay --from NAME` can start there. A saved checkpoint keeps no WAL. " +
@@ -108,7 +108,7 @@ func checkpointSaveCommand() *cobra.Command {
 		Example: "  walferry checkpoint save before-deploy\n" +
 			"  walferry checkpoint save before-deploy --replace",
 		Args: oneName,
-	}
+	})
 	replace := cmd.Flags().Bool("replace", false, "replace the checkpoint if the name exists")
 	out := jsonLinesFlag[namedCheckpoint](cmd, "database")
 	onCheckpoints(cmd, func(ctx context.Context, db database.DB, w io.Writer, name string) error {
@@ -147,13 +147,13 @@ func retainedFor(r config.Retain) string {
 	return strings.Join(bounds, ", but only ")
 }
 
-func checkpointForgetCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func checkpointForgetCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:     "forget NAME",
 		Short:   "Delete a saved checkpoint",
 		Example: "  walferry checkpoint forget before-deploy",
-		Args:    oneName, ValidArgsFunction: savedNames,
-	}
+		Args:    oneName, ValidArgsFunction: p.savedNames,
+	})
 	type forgotten struct {
 		Database string `json:"database"`
 		Name     string `json:"name"`
@@ -195,10 +195,10 @@ func oneName(cmd *cobra.Command, args []string) error {
 
 // onCheckpoints completes a command about checkpoints. It calls do for each chosen database, but leaves out those that are polled. arg is the
 // command's positional argument, if it has one.
-func onCheckpoints(cmd *cobra.Command, do func(ctx context.Context, db database.DB, w io.Writer, arg string) error) {
+func onCheckpoints(cmd *command, do func(ctx context.Context, db database.DB, w io.Writer, arg string) error) {
 	choiceFlags(cmd)
 	timeout := timeoutFlag(cmd, time.Minute)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		cfg, databases, err := chosen(cmd, needsState)
 		if err != nil {
 			return err

@@ -41,7 +41,9 @@ var without = map[string]map[string]string{
 }
 
 // actions returns the commands that do more than group others.
-func actions() []*cobra.Command { return slices.DeleteFunc(allCommands(rootCommand()), isGroup) }
+func actions() []*cobra.Command {
+	return slices.DeleteFunc(allCommands(rootCommand(newProcess())), isGroup)
+}
 
 func TestEachCommandHasTheCommonFlags(t *testing.T) {
 	for name, reasons := range without {
@@ -71,14 +73,14 @@ func TestFlagsForTimeAreAlike(t *testing.T) {
 			}
 		})
 	}
-	cmd, _, _ := rootCommand().Find([]string{"resume"})
+	cmd, _, _ := rootCommand(newProcess()).Find([]string{"resume"})
 	if err := cmd.ParseFlags([]string{"--wait", "1d"}); err != nil || cmd.Flag("timeout").Value.String() != "24h0m0s" {
 		t.Errorf("after --wait 1d, --timeout is %s: %v", cmd.Flag("timeout").Value, err)
 	}
 }
 
 func TestHelpFitsATerminal(t *testing.T) {
-	root := rootCommand()
+	root := rootCommand(newProcess())
 	root.InitDefaultCompletionCmd()
 	for _, cmd := range allCommands(root) {
 		for line := range strings.SplitSeq(walferry(t, strings.Fields(nameOf(cmd)+" --help")...).exits(0).stdout, "\n") {

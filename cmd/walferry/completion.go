@@ -13,8 +13,8 @@ import (
 )
 
 // databaseNames returns the names of the configured databases, for shell completion.
-func databaseNames(cmd *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
-	cfg, err := loadConfig(cmd)
+func (p *process) databaseNames(c *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
+	cfg, err := loadConfig(p.newCommand(c))
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
 	}
@@ -25,21 +25,22 @@ func databaseNames(cmd *cobra.Command, _ []string, _ string) (names []string, _ 
 }
 
 // savedNames reads the names of saved checkpoints from Kafka, for shell completion of an argument or a flag value.
-func savedNames(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
+func (p *process) savedNames(c *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
+	cmd := p.newCommand(c)
 	cfg, databases, err := chosen(cmd, needsState)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
 	}
 	const patience = 3 * time.Second // short, because the user is waiting at a shell prompt
 	err = forEach(cmd, databases, patience, func(ctx context.Context, db config.Database) error {
-		p, err := replay.ReadPositions(ctx, options(cfg, db))
+		positions, err := replay.ReadPositions(ctx, options(cfg, db))
 		if err != nil {
 			return err
 		}
-		for _, s := range p.Saved {
+		for _, s := range positions.Saved {
 			names = append(names, s.Name)
 		}
 		return nil

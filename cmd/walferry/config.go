@@ -15,19 +15,24 @@ type validation struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-func configCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func configCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use: "config", Short: "Write or check a configuration file", Example: "  walferry config new\n  walferry config validate",
 		Args: noArgs, RunE: help,
-	}
-	validate := &cobra.Command{
+	})
+	cmd.add(configNewCommand(p), fromDebeziumCommand(p), configValidateCommand(p))
+	return cmd
+}
+
+func configValidateCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:     "validate",
 		Short:   "Check a configuration file and report every mistake in it",
 		Example: "  walferry config validate --config walferry.yaml",
 		Args:    noArgs,
-	}
-	path, out := configFlag(validate), jsonFlag[validation](validate)
-	validate.RunE = func(cmd *cobra.Command, _ []string) error {
+	})
+	path, out := configFlag(cmd), jsonFlag[validation](cmd)
+	cmd.RunE = func(*cobra.Command, []string) error {
 		cfg, err := loadConfig(cmd)
 		if err != nil {
 			return cmp.Or(err, out.print(validation{Error: err.Error()}))
@@ -38,6 +43,5 @@ func configCommand() *cobra.Command {
 		printf(textOut(cmd), "%s is valid: %s\n", sourceName(*path), plural.Sprintf("%d database{|s}", len(cfg.Databases)))
 		return out.print(validation{Valid: true, Warnings: cfg.Warnings()})
 	}
-	cmd.AddCommand(configNewCommand(), fromDebeziumCommand(), validate)
 	return cmd
 }

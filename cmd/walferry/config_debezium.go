@@ -11,8 +11,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/importer"
 )
 
-func fromDebeziumCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func fromDebeziumCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "from-debezium FILE",
 		Short: "Convert the configuration of a Debezium connector",
 		Long: "Write a configuration file that uses the slot and the topics of a Debezium connector, and produces the same records. An existing file " +
@@ -26,7 +26,7 @@ func fromDebeziumCommand() *cobra.Command {
 			"  kubectl get kafkaconnect,kafkaconnector -o yaml |\n" +
 			"    walferry config from-debezium - --connector orders",
 		Args: oneArg,
-	}
+	})
 	const stdin = "standard input"
 	var in importer.Input
 	path := newFileFlag(cmd)
@@ -34,7 +34,7 @@ func fromDebeziumCommand() *cobra.Command {
 	cmd.Flags().StringVar(&in.Deployment, "name", "", "`name` of the deployment, unique among those that share a Kafka; default: that of the database")
 	cmd.Flags().StringVar(&in.Name, "connector", "", "`name` of the connector, if FILE has several")
 	cmd.Flags().StringVar(&in.Brokers, "brokers", "", "brokers of Kafka, as `host:port`, with commas between them")
-	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+	cmd.RunE = func(_ *cobra.Command, args []string) (err error) {
 		if err := checkNameFlag(cmd, in.Deployment); err != nil {
 			return err
 		}

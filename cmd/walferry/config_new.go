@@ -15,8 +15,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/starter"
 )
 
-func configNewCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func configNewCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "new",
 		Short: "Write a short configuration file to start with",
 		Long: "Write a short configuration file. An existing file is not replaced. walferry.example.yaml describes all options.\n\n" +
@@ -36,7 +36,7 @@ func configNewCommand() *cobra.Command {
 			"  walferry config new --dsn \"$DSN\" --source poll --table outbox_events\n" +
 			"  walferry config new --dsn 'postgres://walferry:${PASSWORD}@db/shop' --config -",
 		Args: noArgs,
-	}
+	})
 	path, admin := newFileFlag(cmd), adminFlags(cmd)
 	name := cmd.Flags().String("name", "", "`name` of the deployment to continue or to begin")
 	dsn := cmd.Flags().String("dsn", "", "`DSN` of the database, with walferry's own role")
@@ -46,7 +46,7 @@ func configNewCommand() *cobra.Command {
 	sink := cmd.Flags().String("sink", "kafka", "`broker` that gets the events: kafka, nats, rabbitmq, webhook, sqs, sns or file")
 	url := cmd.Flags().String("url", "", "`URL` of the server, with --sink nats, rabbitmq or webhook; of the queue, with sqs; the ARN of the topic, with sns; with --sink file, a path or - (default events.ndjson)")
 	source, timeout := sourceFlags(cmd), timeoutFlag(cmd, time.Minute)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := checkNameFlag(cmd, *name); err != nil {
 			return err
 		}
@@ -111,7 +111,7 @@ func configNewCommand() *cobra.Command {
 	return cmd
 }
 
-func checkNameFlag(cmd *cobra.Command, name string) error {
+func checkNameFlag(cmd *command, name string) error {
 	if cmd.Flags().Changed("name") && !config.IsEntryName(name) {
 		return &usageError{errors.New("--name must be 1 to 63 of a-z, 0-9, _ and -")}
 	}
@@ -119,7 +119,7 @@ func checkNameFlag(cmd *cobra.Command, name string) error {
 }
 
 // printStepAfterNew names the command to run with a new configuration, unless that was only printed.
-func printStepAfterNew(cmd *cobra.Command, path string) {
+func printStepAfterNew(cmd *command, path string) {
 	if path == "-" {
 		return
 	}
@@ -141,14 +141,14 @@ func parseNew(path string, file *starter.File) (*config.Config, error) {
 	return cfg, nil
 }
 
-func printChoices(cmd *cobra.Command, lines []starter.Line) {
+func printChoices(cmd *command, lines []starter.Line) {
 	for _, line := range lines {
 		printf(fitted(cmd.ErrOrStderr()), "%-14s %s\n", line.Label, line.Text)
 	}
 }
 
 // writeNew writes text to a new file, or to standard output if path is "-". Only the owner can read the file, because it may hold a password.
-func writeNew(cmd *cobra.Command, path, text string) error {
+func writeNew(cmd *command, path, text string) error {
 	if path == "-" {
 		printRaw(cmd.OutOrStdout(), text)
 		return nil

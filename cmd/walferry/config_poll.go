@@ -4,15 +4,13 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/spf13/cobra"
-
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/ops/starter"
 )
 
 // sourceFlags adds the flags of polling to `walferry config new`. The returned function applies them to a file.
-func sourceFlags(cmd *cobra.Command) func(*starter.File) error {
+func sourceFlags(cmd *command) func(*starter.File) error {
 	var p config.ProgressOptions
 	flags := cmd.Flags()
 	source := flags.String("source", config.SourceWAL, "read the `wal`, or poll the table, which needs no logical replication")

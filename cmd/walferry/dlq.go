@@ -16,8 +16,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/recovery"
 )
 
-func dlqCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func dlqCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "dlq",
 		Short: "Handle events that cannot be published",
 		Long: "If an event cannot be published, walferry halts before it, or with `on_poison: dead_letter` sets it aside as a dead letter.\n\n" +
@@ -26,9 +26,9 @@ func dlqCommand() *cobra.Command {
 			"  walferry dlq add 0199c2b0-7c2e-7000-8000-000000000001\n" +
 			"  walferry dlq retry",
 		Args: noArgs, RunE: help,
-	}
-	cmd.AddCommand(dlqShowCommand(), dlqAddCommand(), dlqSkipCommand(), dlqListCommand(), dlqRetryCommand(), dlqDiscardCommand(),
-		dlqPurgeCommand(), dlqReplayCommand())
+	})
+	cmd.add(dlqShowCommand(p), dlqAddCommand(p), dlqSkipCommand(p), dlqListCommand(p), dlqRetryCommand(p), dlqDiscardCommand(p),
+		dlqPurgeCommand(p), dlqReplayCommand(p))
 	return cmd
 }
 
@@ -38,8 +38,8 @@ type decision struct {
 	Event    *halt.PoisonNote `json:"event"`
 }
 
-func dlqAddCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func dlqAddCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "add EVENT",
 		Short: "End a halt by turning its event into a dead letter",
 		Long: "Set aside the event before which walferry has halted. EVENT is its id or its position, as `walferry dlq show` prints them. A running " +
@@ -56,7 +56,7 @@ func dlqAddCommand() *cobra.Command {
 		Example: "  walferry dlq add 0199c2b0-7c2e-7000-8000-000000000001\n" +
 			"  walferry dlq add --same-reason 7312345678901234567/1/0/15A1DB3/0",
 		Args: oneArg,
-	}
+	})
 	var scope bridge.Scope
 	cmd.Flags().BoolVar(&scope.SameReason, "same-reason", false, "also for events of the same source that cannot be published for the same reason")
 	until := cmd.Flags().String("until-lsn", "", "also for all later events that cannot be published, if they are committed before this `LSN`")
@@ -84,7 +84,7 @@ func dlqAddCommand() *cobra.Command {
 		}
 		printf(textOut(cmd), "%s: event %s of %s (%s) becomes a dead letter in %s%s\n%[1]s: %[7]s\n",
 			db.Name, at, n.Where, n.Reason, options(cfg, db).Letters.Place(), andOthers(n), continues)
-		closeLetter := advisorOf(cmd).target(db.Name).Command(quote.Command("walferry dlq discard --database %s %s", db.Name, at))
+		closeLetter := cmd.advisor.target(db.Name).Command(quote.Command("walferry dlq discard --database %s %s", db.Name, at))
 		switch {
 		case n.WithoutPayload && *discard:
 			printf(textOut(cmd), "%s: the dead letter will not have the payload, which is lost unless a row has it. To close it: %s\n", db.Name, closeLetter)
@@ -105,8 +105,8 @@ func dlqAddCommand() *cobra.Command {
 // continues is printed after the operator has dead-lettered or skipped an unpublishable event.
 const continues = "a running walferry continues within seconds; if none runs, start it"
 
-func dlqSkipCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func dlqSkipCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "skip POSITION",
 		Short: "Skip the rest of a transaction that Postgres cannot send",
 		Long: "End a halt that is caused by a change which Postgres cannot send, for example because a character does not exist in UTF-8. `walferry " +
@@ -118,7 +118,7 @@ func dlqSkipCommand() *cobra.Command {
 			"transaction.",
 		Example: "  walferry dlq skip 7312345678901234567/1/0/15A1DB3/0",
 		Args:    oneArg,
-	}
+	})
 	report, out := reportFlag(cmd), jsonFlag[*recoverResult](cmd)
 	atPosition(cmd, func(ctx context.Context, cfg *config.Config, db config.Database, at event.Position) error {
 		if !hasLSNs(db) {
@@ -143,10 +143,10 @@ func dlqSkipCommand() *cobra.Command {
 }
 
 // atPosition sets up cmd to call do with the position of the event that its argument names. The context of do expires after --timeout.
-func atPosition(cmd *cobra.Command, do func(ctx context.Context, cfg *config.Config, db config.Database, at event.Position) error) {
+func atPosition(cmd *command, do func(ctx context.Context, cfg *config.Config, db config.Database, at event.Position) error) {
 	choiceFlags(cmd)
 	timeout := timeoutFlag(cmd, 5*time.Minute)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		named, err := eventName(args[0])
 		if err != nil {
 			return &usageError{err}

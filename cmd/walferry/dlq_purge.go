@@ -20,8 +20,8 @@ type purgeResult struct {
 	Kept     int64  `json:"kept"`
 }
 
-func dlqPurgeCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func dlqPurgeCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "purge",
 		Short: "Delete the payloads of closed dead letters",
 		Long: "Delete the key, the payload and the other columns of each dead letter that was published, discarded or superseded. Its id, reason and " +
@@ -31,10 +31,10 @@ func dlqPurgeCommand() *cobra.Command {
 		Example: "  walferry dlq purge\n" +
 			"  walferry dlq purge --database shop",
 		Args: noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	timeout, out := timeoutFlag(cmd, 10*time.Minute), jsonFlag[[]purgeResult](cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		cfg, databases, err := chosen(cmd, needsState)
 		if err != nil {
 			return err

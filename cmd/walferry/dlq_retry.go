@@ -17,8 +17,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/dlq"
 )
 
-func dlqRetryCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func dlqRetryCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "retry",
 		Short: "Publish dead letters after their cause is corrected",
 		Long: "Publish the open dead letters in their original order. Those that still fail stay open, and the first reasons are printed. The records " +
@@ -29,11 +29,11 @@ func dlqRetryCommand() *cobra.Command {
 		Example: "  walferry dlq retry\n" +
 			"  walferry dlq retry --discard 0199c2b0-7c2e-7000-8000-000000000001",
 		Args: noArgs,
-	}
+	})
 	f := newRetryFlags(cmd)
 	f.publishes = true
 	discard := cmd.Flags().StringSlice("discard", nil, "first discard these `events`, given by id or position")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		r, err := f.run(cmd, *discard, outlet.RetryDeadLetters)
 		if err == nil && r.Open > 0 {
 			err = errors.New(plural.Sprintf("%d dead letter{|s} still cannot be published, and %d {is|are} parked (hint: correct the configuration or the topic; "+
@@ -44,8 +44,8 @@ func dlqRetryCommand() *cobra.Command {
 	return cmd
 }
 
-func dlqDiscardCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func dlqDiscardCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "discard EVENT...",
 		Short: "Close dead letters without publishing them",
 		Long: "Give up dead letters. This cannot be undone: their events are never published, and `walferry prune` may delete their rows.\n\n" +
@@ -56,9 +56,9 @@ func dlqDiscardCommand() *cobra.Command {
 		Example: "  walferry dlq discard 0199c2b0-7c2e-7000-8000-000000000001\n" +
 			"  walferry dlq discard --database shop 7312345678901234567/1/0/15A1DB3/0",
 		Args: func(cmd *cobra.Command, args []string) error { return oneArg(cmd, args[:min(1, len(args))]) },
-	}
+	})
 	f := newRetryFlags(cmd)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		r, err := f.run(cmd, args, outlet.DiscardDeadLetters)
 		if err == nil && len(r.Reasons) > 0 {
 			return errors.New("the dead letters listed above stay open")
@@ -83,7 +83,7 @@ type retryFlags struct {
 	publishes bool
 }
 
-func newRetryFlags(cmd *cobra.Command) retryFlags {
+func newRetryFlags(cmd *command) retryFlags {
 	choiceFlags(cmd)
 	return retryFlags{timeout: timeoutFlag(cmd, 10*time.Minute), json: jsonFlag[retryResult](cmd)}
 }
@@ -91,7 +91,7 @@ func newRetryFlags(cmd *cobra.Command) retryFlags {
 type retryFunc func(ctx context.Context, db database.DB, discard []string) (deadletter.Result, error)
 
 // run calls do with the positions of the events to discard, and prints the result.
-func (f retryFlags) run(cmd *cobra.Command, discard []string, do retryFunc) (r deadletter.Result, err error) {
+func (f retryFlags) run(cmd *command, discard []string, do retryFunc) (r deadletter.Result, err error) {
 	names := make([]dlq.Name, len(discard))
 	for i, text := range discard {
 		if names[i], err = eventName(text); err != nil {

@@ -21,8 +21,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/dlq"
 )
 
-func dlqShowCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func dlqShowCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "show [EVENT]",
 		Short: "Show why an event cannot be published",
 		Long: "Show the event before which walferry has halted, with its table, id, column and reason. If it has not halted, show the first open dead " +
@@ -32,11 +32,11 @@ func dlqShowCommand() *cobra.Command {
 		Example: "  walferry dlq show\n" +
 			"  walferry dlq show 0199c2b0-7c2e-7000-8000-000000000001",
 		Args: optionalArg,
-	}
+	})
 	choiceFlags(cmd)
 	timeout := timeoutFlag(cmd, time.Minute)
 	out := jsonFlag[[]*shownEvents](cmd)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		var name *dlq.Name
 		if len(args) > 0 {
 			named, err := eventName(args[0])

@@ -22,8 +22,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/dlq"
 )
 
-func dlqListCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func dlqListCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "list [TOPIC]",
 		Short: "List the open dead letters of walferry or of consumers",
 		Long: "Print a line for each open dead letter: time, database or consumer group, origin, event id and reason. Keys and payloads are not shown.\n\n" +
@@ -32,10 +32,10 @@ func dlqListCommand() *cobra.Command {
 		Example: "  walferry dlq list\n" +
 			"  walferry dlq list billing.dead-letters --json",
 		Args: optionalArg,
-	}
+	})
 	choiceFlags(cmd)
 	timeout, out := timeoutFlag(cmd, 0), jsonLinesFlag[dlq.Letter](cmd, "dead letter")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		topic := strings.Join(args, "")
 		databases, lists, err := letterLists(cmd, topic)
 		if err != nil {
@@ -79,7 +79,7 @@ func dlqListCommand() *cobra.Command {
 
 // noteDeleted says that a place has had more dead letters. That is no failure: the broker does not say whose they were
 // or why they are gone, and the retention may be short on purpose.
-func noteDeleted(cmd *cobra.Command, place string, deleted int64) {
+func noteDeleted(cmd *command, place string, deleted int64) {
 	if deleted > 0 {
 		printf(textErr(cmd), "note: up to %d earlier dead letters in %s have expired or were purged, and may have been replayed before that. "+
 			"If this is not intended, remove the limits on its retention\n", deleted, place)
@@ -94,7 +94,7 @@ type letterList struct {
 
 // letterLists returns what `walferry dlq list` reads: the topic of consumers, or else the places of the chosen databases.
 // For each place it returns one database, whose name is the key in lists.
-func letterLists(cmd *cobra.Command, topic string) (leading []config.Database, lists map[string]letterList, err error) {
+func letterLists(cmd *command, topic string) (leading []config.Database, lists map[string]letterList, err error) {
 	lists = map[string]letterList{}
 	add := func(o database.DB, place string) {
 		leading = append(leading, o.Database)
@@ -132,7 +132,7 @@ func letterLists(cmd *cobra.Command, topic string) (leading []config.Database, l
 }
 
 // consumersBroker returns a database whose broker has the dead letters of consumers. Without --database, only one broker must come into question.
-func consumersBroker(cmd *cobra.Command) (none database.DB, _ error) {
+func consumersBroker(cmd *command) (none database.DB, _ error) {
 	cfg, databases, err := chosen(cmd, needsNothing)
 	if err != nil {
 		return none, err
@@ -164,8 +164,8 @@ type groupReplay struct {
 	Expired int64  `json:"expired"`
 }
 
-func dlqReplayCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func dlqReplayCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "replay TOPIC",
 		Short: "Send the dead letters of a consumer group back to it",
 		Long: "Send the dead letters that a group has written to TOPIC, with the Go package consume, back to that group only. Those with the same key " +
@@ -178,11 +178,11 @@ func dlqReplayCommand() *cobra.Command {
 			"If the file has several brokers, --database chooses one. For walferry's own dead letters, use `walferry dlq retry`.",
 		Example: "  walferry dlq replay billing.dead-letters --group billing",
 		Args:    oneArg,
-	}
+	})
 	choiceFlags(cmd)
 	group := cmd.Flags().String("group", "", "`name` of the consumer group; required")
 	timeout, out := timeoutFlag(cmd, 0), jsonFlag[groupReplay](cmd)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if *group == "" {
 			return &usageError{fmt.Errorf("--group is required, because only dead letters of consumers can be replayed: `walferry dlq list %s` shows the groups", quote.Word(args[0]))}
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/doctor"
 )
 
-func doctorCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func doctorCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "doctor",
 		Short: "Check Postgres and the broker, and say how to fix problems",
 		Long: "Check everything that walferry needs of Postgres and the broker, before or after `walferry init`, and also while walferry\n" +
@@ -23,12 +23,12 @@ func doctorCommand() *cobra.Command {
 			"The exit code is 1 if there is an error or a warning. Notes do not count.",
 		Example: "  walferry doctor --config walferry.yaml\n  walferry doctor --json",
 		Args:    noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	adminListenFlag(cmd)
 	out, timeout := jsonFlag[[]doctor.Check](cmd), timeoutFlag(cmd, time.Minute)
 	probe := cmd.Flags().Bool("send-test-event", false, "post an event of the type walferry.test to each endpoint of sink.webhook")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		cfg, databases, err := chosen(cmd, needsNothing)
 		if err == nil {
 			_, err = needsProbeIf(*probe).some(cmd, cfg, databases)

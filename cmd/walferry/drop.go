@@ -19,8 +19,8 @@ import (
 
 var errUnconfirmed error = &usageError{errors.New("nothing was dropped: add --yes to drop it")}
 
-func dropCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func dropCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "drop",
 		Short: "Undo init, so that Postgres keeps no WAL for walferry",
 		Long: "Drop the replication slots and the checkpoints, and the publication if init created it. The outbox tables are kept unless you add " +
@@ -30,7 +30,7 @@ func dropCommand() *cobra.Command {
 		Example: "  walferry drop\n" +
 			"  walferry drop --database shop --yes",
 		Args: noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	admin := adminFlags(cmd)
 	tables := cmd.Flags().Bool("tables", false, "also drop the outbox tables that are not external, with their rows, and dead letters that are kept in Postgres")

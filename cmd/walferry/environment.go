@@ -7,8 +7,6 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/spf13/cobra"
-
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/ops/starter"
@@ -25,7 +23,7 @@ const (
 
 // configFlag adds the --config flag to a command that reads the configuration. If nothing names a file and there is no walferry.yaml,
 // it takes the default file of the container image if that exists, or else WALFERRY_DSN.
-func configFlag(cmd *cobra.Command) *string {
+func configFlag(cmd *command) *string {
 	path := fileFlag(cmd, "configuration `file`, or - for standard input; also WALFERRY_CONFIG")
 	switch fallback := os.Getenv(defaultFileVariable); {
 	case os.Getenv("WALFERRY_CONFIG") != "" || !missing(defaultFile):
@@ -38,7 +36,7 @@ func configFlag(cmd *cobra.Command) *string {
 }
 
 // givenFile returns the value of --config, or "" if cmd was run without it.
-func givenFile(cmd *cobra.Command) string {
+func givenFile(cmd *command) string {
 	if flag := cmd.Flags().Lookup("config"); flag.Changed {
 		return flag.Value.String()
 	}
@@ -51,11 +49,11 @@ func missing(path string) bool {
 }
 
 // newFileFlag adds the --config flag to a command that writes the configuration.
-func newFileFlag(cmd *cobra.Command) *string {
+func newFileFlag(cmd *command) *string {
 	return fileFlag(cmd, "configuration `file`, or - for standard output; also WALFERRY_CONFIG")
 }
 
-func fileFlag(cmd *cobra.Command, usage string) *string {
+func fileFlag(cmd *command, usage string) *string {
 	path := cmd.Flags().StringP("config", "c", defaultFile, usage)
 	_ = cmd.MarkFlagFilename("config", "yaml", "yml") // enables shell completion; fails only for an unknown flag
 	*path = cmp.Or(os.Getenv("WALFERRY_CONFIG"), *path)
@@ -63,7 +61,7 @@ func fileFlag(cmd *cobra.Command, usage string) *string {
 }
 
 // adminListenFlag adds --admin-listen to cmd. It sets the variable that all commands read.
-func adminListenFlag(cmd *cobra.Command) {
+func adminListenFlag(cmd *command) {
 	cmd.Flags().Func("admin-listen", "`address` that replaces admin.listen; also "+adminListenVariable, func(address string) error {
 		return os.Setenv(adminListenVariable, address)
 	})

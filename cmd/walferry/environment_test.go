@@ -75,7 +75,7 @@ func TestAConfigurationFromStandardInput(t *testing.T) {
 	defer func(before *os.File) { os.Stdin = before; file.Close() }(os.Stdin)
 	os.Stdin = file
 	walferry(t, "config", "validate", "-c", "-").exits(0).says("standard input is valid")
-	cmd := runCommand()
+	cmd := runCommand(newProcess())
 	if err := cmd.ParseFlags([]string{"--config", "-"}); err != nil {
 		t.Fatal(err)
 	}

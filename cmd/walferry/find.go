@@ -20,8 +20,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/find"
 )
 
-func findCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func findCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "find [ID]",
 		Short: "Show what happened to an event, or to the events of a key",
 		Long: "Show whether an event is waiting, parked, a dead letter or delivered, and where the broker has it. With --key instead of ID, show the " +
@@ -32,7 +32,7 @@ func findCommand() *cobra.Command {
 			"  walferry find --key 42 --topic outbox.event.order\n" +
 			"  walferry find 4711 --key 42 --since 2h",
 		Args: optionalArg,
-	}
+	})
 	choiceFlags(cmd)
 	var o find.Options
 	cmd.Flags().StringSliceVar(&o.Topics, "topic", nil, "read only these `topics`; * stands for any text")
@@ -41,7 +41,7 @@ func findCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&o.All, "all", false, "read every record, and list duplicates too")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", 30*time.Second, "maximum `duration` of the wait for each server")
 	out := jsonFlag[[]*find.Report](cmd)
-	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+	cmd.RunE = func(_ *cobra.Command, args []string) (err error) {
 		o.ID = strings.Join(args, "")
 		if o.ID == "" && (len(args) > 0 || !cmd.Flags().Changed("key")) || input.HasPassword(o.ID) || o.Timeout <= 0 {
 			return &usageError{errors.New("find needs the id of an event or --key, and a --timeout above 0")}

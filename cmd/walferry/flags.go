@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
 
@@ -14,11 +13,11 @@ import (
 type jsonOutput[T any] struct {
 	pflag.Value
 	on  bool
-	cmd *cobra.Command
+	cmd *command
 }
 
 // jsonFlag adds --json to a command that prints one T.
-func jsonFlag[T any](cmd *cobra.Command) *jsonOutput[T] {
+func jsonFlag[T any](cmd *command) *jsonOutput[T] {
 	j := &jsonOutput[T]{cmd: cmd}
 	cmd.Flags().BoolVar(&j.on, "json", false, "print the result as JSON")
 	f := cmd.Flag("json")
@@ -27,7 +26,7 @@ func jsonFlag[T any](cmd *cobra.Command) *jsonOutput[T] {
 }
 
 // jsonLinesFlag adds --json to a command that prints a T for each item, such as "event".
-func jsonLinesFlag[T any](cmd *cobra.Command, item string) *jsonOutput[T] {
+func jsonLinesFlag[T any](cmd *command, item string) *jsonOutput[T] {
 	j := jsonFlag[T](cmd)
 	cmd.Flag("json").Usage = "print a line of JSON for each " + item
 	return j
@@ -53,15 +52,15 @@ func (j *jsonOutput[T]) line(v T) error {
 }
 
 // textOut returns where cmd prints for people. With --json, that is standard error.
-func textOut(cmd *cobra.Command) io.Writer {
+func textOut(cmd *command) io.Writer {
 	if on, _ := cmd.Flags().GetBool("json"); on { // false without that flag
 		return textErr(cmd)
 	}
-	return advisorOf(cmd).text(fitted(cmd.OutOrStdout()), "")
+	return cmd.advisor.text(fitted(cmd.OutOrStdout()), "")
 }
 
 // textErr returns standard error, for text that people read.
-func textErr(cmd *cobra.Command) io.Writer { return advisorOf(cmd).text(fitted(cmd.ErrOrStderr()), "") }
+func textErr(cmd *command) io.Writer { return cmd.advisor.text(fitted(cmd.ErrOrStderr()), "") }
 
 // sayTo returns a function that prints a line about a database.
 func sayTo(w io.Writer, database string) func(string) {
@@ -69,12 +68,12 @@ func sayTo(w io.Writer, database string) func(string) {
 }
 
 // timeoutFlag adds a --timeout. Pass its value to within, or to forEach.
-func timeoutFlag(cmd *cobra.Command, standard time.Duration) *time.Duration {
+func timeoutFlag(cmd *command, standard time.Duration) *time.Duration {
 	return cmd.Flags().Duration("timeout", standard, "give up after this `duration`; 0 means no limit")
 }
 
 // aliasFlag adds former as another name of a flag. Use given to ask for either.
-func aliasFlag(cmd *cobra.Command, former, name string) {
+func aliasFlag(cmd *command, former, name string) {
 	f := cmd.Flag(name)
 	value, _ := pflag.UnquoteUsage(f)
 	cmd.Flags().Var(f.Value, former, "same as --"+name+" `"+value+"`")
@@ -84,7 +83,7 @@ func aliasFlag(cmd *cobra.Command, former, name string) {
 const aliasOf = "alias of"
 
 // given returns the spelling in which a flag is on the command line, such as "--since", or "" if it is not there.
-func given(cmd *cobra.Command, name string) (spelling string) {
+func given(cmd *command, name string) (spelling string) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if f.Name == name || slices.Contains(f.Annotations[aliasOf], name) {
 			spelling = "--" + f.Name

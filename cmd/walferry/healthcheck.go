@@ -6,17 +6,17 @@ import (
 	"github.com/walferry/walferry/internal/ops/admin"
 )
 
-func healthcheckCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func healthcheckCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "healthcheck",
 		Short: "Check that the local process is alive, for containers",
 		Example: "  walferry healthcheck\n" +
 			"  walferry healthcheck --url http://127.0.0.1:9400/readyz",
 		Args: noArgs,
-	}
+	})
 	configFlag(cmd)
 	url := cmd.Flags().String("url", "", "`URL` to ask; default /healthz on the configured admin.listen")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		target := *url
 		if target == "" {
 			cfg, err := loadConfig(cmd)

@@ -32,12 +32,12 @@ var exitCodes = []struct {
 }
 
 // addGroup adds commands that the help lists under one title.
-func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
+func addGroup(root *cobra.Command, title string, commands ...*command) {
 	root.AddGroup(&cobra.Group{ID: title, Title: title})
 	for _, cmd := range commands {
 		cmd.GroupID = title
+		root.AddCommand(cmd.Command)
 	}
-	root.AddCommand(commands...)
 }
 
 // helpText returns what --help prints. Only examples and indented lines of the description are not wrapped.

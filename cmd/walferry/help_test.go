@@ -32,7 +32,7 @@ func TestHelp(t *testing.T) {
 	if _, rest, found := strings.Cut(root.stdout, "\nCommands:"); found {
 		t.Errorf("commands without a group:%s", rest)
 	}
-	for _, cmd := range allCommands(rootCommand())[1:] {
+	for _, cmd := range allCommands(rootCommand(newProcess()))[1:] {
 		s := walferry(t, strings.Fields(nameOf(cmd)+" --help")...).exits(0).says("Usage:\n  "+cmd.CommandPath(), "Examples:\n  "+cmd.CommandPath())
 		if s.stderr != "" {
 			t.Errorf("%q writes to standard error: %s", s.args, s.stderr)

@@ -78,7 +78,7 @@ func misuse(line string) string {
 	if len(words) == 0 || words[0] == "COMMAND" { // it stands for any command
 		return ""
 	}
-	cmd, rest, err := rootCommand().Find(words)
+	cmd, rest, err := rootCommand(newProcess()).Find(words)
 	if err != nil {
 		return err.Error()
 	}
@@ -171,7 +171,7 @@ func stepsOfVerdicts() (steps []*guard.Step) {
 
 func TestTheCommandLineAcceptsEachNextStep(t *testing.T) {
 	for _, step := range stepsOfVerdicts() {
-		cmd, rest, err := rootCommand().Find(step.Command[1:])
+		cmd, rest, err := rootCommand(newProcess()).Find(step.Command[1:])
 		if err == nil {
 			err = cmd.ParseFlags(rest)
 		}
@@ -185,7 +185,7 @@ func TestTheCommandLineAcceptsEachNextStep(t *testing.T) {
 }
 
 func TestAdviceGetsTheFlagsThatItsCommandHas(t *testing.T) {
-	for _, cmd := range allCommands(rootCommand()) {
+	for _, cmd := range allCommands(rootCommand(newProcess())) {
 		line := hint.Target{File: "my.yaml", Database: "shop"}.Command(cmd.CommandPath())
 		if cmd.HasParent() && !hint.IsCommand(line) {
 			t.Errorf("hint.IsCommand does not know `%s`", line)

@@ -3,8 +3,8 @@ package main
 import "github.com/spf13/cobra"
 
 // idleCommand keeps the container of the Helm chart's command job alive for `kubectl exec`. The image has neither a shell nor sleep.
-func idleCommand() *cobra.Command {
-	return &cobra.Command{
+func idleCommand(p *process) *command {
+	return p.newCommand(&cobra.Command{
 		Use:     "idle",
 		Short:   "Do nothing until a signal comes, to keep a container alive",
 		Example: "  walferry idle",
@@ -15,5 +15,5 @@ func idleCommand() *cobra.Command {
 			defer stop()
 			<-ctx.Done()
 		},
-	}
+	})
 }

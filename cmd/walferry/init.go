@@ -38,14 +38,14 @@ const initExample = "  walferry init --admin-dsn postgres://postgres@127.0.0.1/\
 	"  walferry init --print > outbox.sql\n" +
 	"  walferry init --backfill --where \"status IS DISTINCT FROM 'sent'\""
 
-func initCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func initCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:     "init",
 		Short:   "Create the outbox table, the publication and the slot",
 		Long:    initLong,
 		Example: initExample,
 		Args:    noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	admin := adminFlags(cmd)
 	onlyPrint := cmd.Flags().Bool("print", false, "change nothing: print the SQL for role, tables and publication")
@@ -135,7 +135,7 @@ func initCommand() *cobra.Command {
 	return cmd
 }
 
-func subscribersFlag(cmd *cobra.Command) *bool {
+func subscribersFlag(cmd *command) *bool {
 	return cmd.Flags().Bool("subscribers-ready", false, "create tables even if somebody else's publication will contain them; its subscribers must have them")
 }
 
@@ -150,7 +150,7 @@ func checkPostgres(ctx context.Context, t *transcript, db database.DB, subscribe
 	return setup.CheckSubscribers(ctx, db, say)
 }
 
-func printSQL(cmd *cobra.Command, cfg *config.Config, databases []config.Database, subscribersReady bool) error {
+func printSQL(cmd *command, cfg *config.Config, databases []config.Database, subscribersReady bool) error {
 	sql, err := setup.Script(cfg, databases, subscribersReady)
 	if err != nil {
 		return &configError{err}
@@ -175,7 +175,7 @@ func initPolled(ctx context.Context, t *transcript, db database.DB, noBackfill, 
 	return setup.Poll(ctx, db, noBackfill, t.say(db.Database.Name))
 }
 
-func checkInitFlags(cmd *cobra.Command, backfill, noBackfill bool, where string) error {
+func checkInitFlags(cmd *command, backfill, noBackfill bool, where string) error {
 	switch {
 	case cmd.Flags().Changed("print") && cmd.Flags().Changed("json"):
 		return &usageError{errors.New("--print prints SQL, so it cannot be combined with --json")}
@@ -190,7 +190,7 @@ func checkInitFlags(cmd *cobra.Command, backfill, noBackfill bool, where string)
 const noRetention = "no WAL is kept for replays, because retain is not set: `walferry replay --from-table` replays the rows that the tables still hold"
 
 // noteSlots names the slots of the databases that are ready, although another has failed.
-func noteSlots(cmd *cobra.Command, ready []config.Database) {
+func noteSlots(cmd *command, ready []config.Database) {
 	for _, db := range ready {
 		printf(textErr(cmd), "%s: slot %s exists, and makes Postgres keep WAL until walferry runs. `walferry drop --database %[1]s` removes it\n", db.Name, db.Slot)
 	}
@@ -205,7 +205,7 @@ const (
 	olderLeftOut
 )
 
-func initDatabase(ctx context.Context, cmd *cobra.Command, t *transcript, cfg *config.Config, db database.DB, older olderRows, where, report string, timeout time.Duration) error {
+func initDatabase(ctx context.Context, cmd *command, t *transcript, cfg *config.Config, db database.DB, older olderRows, where, report string, timeout time.Duration) error {
 	if older == olderPublished && !cmd.Flags().Changed("timeout") {
 		timeout = 0 // no timeout, because a backfill may have to read a large table
 	}
@@ -234,7 +234,7 @@ func initDatabase(ctx context.Context, cmd *cobra.Command, t *transcript, cfg *c
 }
 
 // askForBackfill asks the user whether to publish outbox rows written before the slot is created, if there are any.
-func askForBackfill(ctx context.Context, cmd *cobra.Command, db database.DB, timeout time.Duration) (olderRows, error) {
+func askForBackfill(ctx context.Context, cmd *command, db database.DB, timeout time.Duration) (olderRows, error) {
 	looking, stop := withLimit(ctx, timeout)
 	found, advice, err := setup.OlderRows(looking, db)
 	stop()
@@ -257,7 +257,7 @@ func askForBackfill(ctx context.Context, cmd *cobra.Command, db database.DB, tim
 }
 
 // confirm asks a question in the terminal until the answer is yes or no, or ctx ends.
-func confirm(ctx context.Context, cmd *cobra.Command, question string) (bool, error) {
+func confirm(ctx context.Context, cmd *command, question string) (bool, error) {
 	for answers := bufio.NewReader(cmd.InOrStdin()); ; {
 		printf(textOut(cmd), "%s [y/n] ", question)
 		var answer string

@@ -39,7 +39,7 @@ func main() {
 	os.Exit(execute(os.Args[1:]))
 }
 
-func rootCommand() *cobra.Command {
+func rootCommand(p *process) *cobra.Command {
 	root := &cobra.Command{
 		Use: "walferry",
 		Long: "walferry publishes the events in a Postgres outbox to a message broker.\n\n" +
@@ -56,13 +56,13 @@ func rootCommand() *cobra.Command {
 	root.SetFlagErrorFunc(flagError)
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) { printRaw(cmd.OutOrStdout(), helpText(cmd)) })
 	addGroup(root, "Everyday commands",
-		configCommand(), initCommand(), runCommand(), reloadCommand(),
-		statusCommand(), doctorCommand(), tailCommand(), findCommand(),
-		dlqCommand(), repairCommand(), replayCommand(), pruneCommand())
-	addGroup(root, "Set up and remove", routeCommand(), shadowCommand(), switchCommand(), dropCommand())
-	addGroup(root, "Control and check", pauseCommand(), resumeCommand(), healthcheckCommand(), auditCommand(), reconcileCommand())
-	addGroup(root, "Rarely needed", recoverCommand(), checkpointCommand(), settleCommand())
-	addGroup(root, "Other", versionCommand(), poisonCommand(), idleCommand())
+		configCommand(p), initCommand(p), runCommand(p), reloadCommand(p),
+		statusCommand(p), doctorCommand(p), tailCommand(p), findCommand(p),
+		dlqCommand(p), repairCommand(p), replayCommand(p), pruneCommand(p))
+	addGroup(root, "Set up and remove", routeCommand(p), shadowCommand(p), switchCommand(p), dropCommand(p))
+	addGroup(root, "Control and check", pauseCommand(p), resumeCommand(p), healthcheckCommand(p), auditCommand(p), reconcileCommand(p))
+	addGroup(root, "Rarely needed", recoverCommand(p), checkpointCommand(p), settleCommand(p))
+	addGroup(root, "Other", versionCommand(p), poisonCommand(p), idleCommand(p))
 	root.SetHelpCommandGroupID("Other")
 	root.SetCompletionCommandGroupID("Other")
 	root.CompletionOptions.SetDefaultShellCompDirective(cobra.ShellCompDirectiveNoFileComp)
@@ -73,19 +73,19 @@ func rootCommand() *cobra.Command {
 }
 
 func execute(args []string) int {
-	root := rootCommand()
+	p := newProcess()
+	root := rootCommand(p)
 	defer traceCommands(root)()
 	root.SetArgs(args)
-	a := &advisor{}
 	ctx, closeReaders := wiring.ShareReaders(keepalive.Enable(context.Background()))
 	defer closeReaders()
 	ctx, closeIdle := reuse.Begin(ctx)
 	defer closeIdle()
-	cmd, err := root.ExecuteContextC(withAdvisor(ctx, a))
+	cmd, err := root.ExecuteContextC(ctx)
 	if _, ok := errors.AsType[*usageError](err); ok {
-		printFailure(os.Stderr, a.errorText(err)+" (see "+cmd.CommandPath()+" --help)")
+		printFailure(os.Stderr, p.advisor.errorText(err)+" (see "+cmd.CommandPath()+" --help)")
 	} else if _, logged := errors.AsType[*loggedError](err); err != nil && !logged {
-		printFailure(os.Stderr, a.errorText(err))
+		printFailure(os.Stderr, p.advisor.errorText(err))
 	}
 	return exitCode(err)
 }

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/spf13/cobra"
-
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
@@ -36,7 +34,7 @@ func (needs need) check(cfg *config.Config, databases []config.Database) (able [
 }
 
 // some returns the databases that the command can work with, and names the others. It fails only if there is none.
-func (needs need) some(cmd *cobra.Command, cfg *config.Config, databases []config.Database) ([]config.Database, error) {
+func (needs need) some(cmd *command, cfg *config.Config, databases []config.Database) ([]config.Database, error) {
 	able, err := needs.check(cfg, databases)
 	if len(able) == 0 {
 		return nil, err

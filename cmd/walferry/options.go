@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/mattn/go-isatty"
 	"github.com/rs/zerolog"
-	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
@@ -26,7 +25,7 @@ type configError struct{ error }
 func (e *configError) Unwrap() error { return e.error }
 
 // loadConfig loads the configuration that --config names.
-func loadConfig(cmd *cobra.Command) (*config.Config, error) {
+func loadConfig(cmd *command) (*config.Config, error) {
 	path := cmd.Flag("config").Value.String()
 	cfg, err := readConfig(path, chosenName(cmd))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -41,26 +40,26 @@ func loadConfig(cmd *cobra.Command) (*config.Config, error) {
 	if err != nil {
 		return nil, &configError{err}
 	}
-	advisorOf(cmd).use(cfg, givenFile(cmd))
+	cmd.advisor.use(cfg, givenFile(cmd))
 	return cfg, nil
 }
 
 // choiceFlags adds the flags that chosen reads: --config, and --database with shell completion.
-func choiceFlags(cmd *cobra.Command) {
+func choiceFlags(cmd *command) {
 	configFlag(cmd)
 	cmd.Flags().String("database", "", "only the database with this `name`")
-	_ = cmd.RegisterFlagCompletionFunc("database", databaseNames) // it fails only for an unknown flag
+	_ = cmd.RegisterFlagCompletionFunc("database", cmd.databaseNames) // it fails only for an unknown flag
 }
 
 // chosenName returns the value of --database, or "".
-func chosenName(cmd *cobra.Command) string {
+func chosenName(cmd *command) string {
 	name, _ := cmd.Flags().GetString("database") // it fails if the command has no such flag
 	return name
 }
 
 // chosen loads the configuration and returns the database that --database names, or else all. It fails if one of them lacks what the
 // command needs.
-func chosen(cmd *cobra.Command, needs need) (cfg *config.Config, databases []config.Database, err error) {
+func chosen(cmd *command, needs need) (cfg *config.Config, databases []config.Database, err error) {
 	name := chosenName(cmd)
 	if cfg, err = loadConfig(cmd); err != nil {
 		return nil, nil, err
@@ -73,7 +72,7 @@ func chosen(cmd *cobra.Command, needs need) (cfg *config.Config, databases []con
 	if len(databases) == 0 {
 		return nil, nil, &usageError{fmt.Errorf("--database: the configuration has no database %s", shown(name))}
 	}
-	advisorOf(cmd).turnTo(name)
+	cmd.advisor.turnTo(name)
 	able, err := needs.check(cfg, databases)
 	if err != nil && len(able) > 0 {
 		err = fmt.Errorf("%w (hint: add --database with one of: %s)", err, finding.Some(config.Names(able)))
@@ -85,7 +84,7 @@ func chosen(cmd *cobra.Command, needs need) (cfg *config.Config, databases []con
 }
 
 // loadForAll is chosen for `walferry run`, which has no --database.
-func loadForAll(cmd *cobra.Command, needs need) (*config.Config, error) {
+func loadForAll(cmd *command, needs need) (*config.Config, error) {
 	cfg, err := loadConfig(cmd)
 	if err == nil {
 		_, err = needs.check(cfg, cfg.Databases)
@@ -94,7 +93,7 @@ func loadForAll(cmd *cobra.Command, needs need) (*config.Config, error) {
 }
 
 // chosenOne is chosen for a command that works on one database. It needs --database if the configuration has several.
-func chosenOne(cmd *cobra.Command, needs need) (cfg *config.Config, db config.Database, err error) {
+func chosenOne(cmd *command, needs need) (cfg *config.Config, db config.Database, err error) {
 	cfg, databases, err := chosen(cmd, needs)
 	if err == nil && len(databases) != 1 {
 		err = &usageError{fmt.Errorf("the configuration has %d databases: choose one with --database", len(databases))}

@@ -19,8 +19,8 @@ import (
 // maxReason limits --reason, in bytes.
 const maxReason = 200
 
-func pauseCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func pauseCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "pause",
 		Short: "Stop publishing on all instances",
 		Long: "Make all instances stop publishing until `walferry resume`, and wait until they have stopped. The processes keep running. The pause is " +
@@ -30,7 +30,7 @@ func pauseCommand() *cobra.Command {
 		Example: "  walferry pause --reason 'new brokers, until noon'\n" +
 			"  walferry pause --database shop",
 		Args: noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	reason := cmd.Flags().String("reason", "", "`text` to show in the status, on the page and in the log")
 	timeout := cmd.Flags().Duration("timeout", time.Minute, "maximum `duration` of the wait; the pause stays in effect afterwards")
@@ -76,15 +76,15 @@ func pauseCommand() *cobra.Command {
 // oneLook is the time for a look at a resumed database, if the wait for an earlier one has used up --timeout.
 const oneLook = time.Second
 
-func resumeCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func resumeCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "resume",
 		Short: "Continue publishing after a pause",
 		Long:  "End the pause, and show which instance continues. If no instance is running, the next one starts without the pause.",
 		Example: "  walferry resume\n" +
 			"  walferry resume --database shop",
 		Args: noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	wait := cmd.Flags().Duration("timeout", 10*time.Second, "maximum `duration` of the wait for an instance to continue")
 	aliasFlag(cmd, "wait", "timeout")

@@ -24,8 +24,8 @@ type pruneResult struct {
 	Tables   []prune.Result `json:"tables"`
 }
 
-func pruneCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func pruneCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "prune",
 		Short: "Delete old outbox rows that are known to be delivered",
 		Long: "Delete outbox rows that are older than --keep, in small transactions, and drop partitions that can hold only such rows. The age of a " +
@@ -37,7 +37,7 @@ func pruneCommand() *cobra.Command {
 		Example: "  walferry prune --keep 7d --dry-run\n" +
 			"  walferry prune --keep 7d",
 		Args: noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	admin := adminFlags(cmd)
 	cmd.Flag("admin-dsn").Usage = "`DSN` of the tables' owner, if walferry's role may not delete; to hide its password, set WALFERRY_ADMIN_DSN"
@@ -47,7 +47,7 @@ func pruneCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "change nothing: check the permissions, and count what would be deleted")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", 5*time.Minute, "maximum `duration` of the wait for the running walferry")
 	out := jsonFlag[[]pruneResult](cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		if o.Keep, _ = input.Duration(*keep); o.Keep <= 0 {
 			return &usageError{fmt.Errorf("--keep must be a positive duration such as 7d or 12h, not %s", shown(*keep))}
 		}

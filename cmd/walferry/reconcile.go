@@ -32,8 +32,8 @@ func (e *defectsError) Error() string {
 	return "tables and topics do not agree: " + strings.Join(e.databases, ", ")
 }
 
-func reconcileCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func reconcileCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "reconcile",
 		Short: "Compare the outbox tables with their topics",
 		Long: "Compare a snapshot of the outbox tables with their topics, and count:\n\n" +
@@ -55,7 +55,7 @@ func reconcileCommand() *cobra.Command {
 			"  walferry reconcile --json --metrics /var/lib/node_exporter/walferry.prom\n" +
 			"  walferry reconcile --database shop",
 		Args: noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	f := reconcileFlags{memory: 256 << 20}
 	flags := cmd.Flags()
@@ -68,7 +68,7 @@ func reconcileCommand() *cobra.Command {
 	flags.DurationVar(&f.timeout, "timeout", 5*time.Minute, "fail after this `duration` without an answer from the broker, or if the slot needs longer to confirm the rows")
 	flags.Var(&f.memory, "memory", "keep about this number of `bytes` in memory, and the rest in temporary files")
 	flags.StringVar(&f.dir, "dir", "", "`directory` of the temporary files (default: that of the system)")
-	cmd.RunE = f.run
+	cmd.RunE = func(*cobra.Command, []string) error { return f.run(cmd) }
 	return cmd
 }
 
@@ -107,7 +107,7 @@ const (
 )
 
 // parseSince returns the time of --since, or the zero time without that flag.
-func (f *reconcileFlags) parseSince(cmd *cobra.Command) (time.Time, error) {
+func (f *reconcileFlags) parseSince(cmd *command) (time.Time, error) {
 	now := time.Now()
 	since, err := timeFlag("--since", f.since, now)
 	switch {
@@ -124,7 +124,7 @@ func (f *reconcileFlags) parseSince(cmd *cobra.Command) (time.Time, error) {
 }
 
 // run compares the outbox tables with the Kafka topics, one database at a time.
-func (f *reconcileFlags) run(cmd *cobra.Command, _ []string) (err error) {
+func (f *reconcileFlags) run(cmd *command) (err error) {
 	since, err := f.parseSince(cmd)
 	if err != nil {
 		return &usageError{err}

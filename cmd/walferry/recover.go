@@ -16,8 +16,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/recovery"
 )
 
-func recoverCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func recoverCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "recover",
 		Short: "Publish the rows since a saved checkpoint; otherwise use repair",
 		Long: "Use `walferry repair` unless you need --from or --report. It does the same, and also restores a missing publication or checkpoint.\n\n" +
@@ -31,14 +31,14 @@ func recoverCommand() *cobra.Command {
 			"  walferry recover --from gap-20261130-174500\n" +
 			"  walferry recover --report resent.ndjson --database shop",
 		Args: noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	from := cmd.Flags().String("from", "", "publish the rows after the saved checkpoint with this `name`, not after the current one")
 	dryRun := cmd.Flags().Bool("dry-run", false, "change nothing: check the permissions, and count the rows that would be published")
-	_ = cmd.RegisterFlagCompletionFunc("from", savedNames) // it fails only for an unknown flag
+	_ = cmd.RegisterFlagCompletionFunc("from", cmd.savedNames) // it fails only for an unknown flag
 	report := reportFlag(cmd)
 	timeout, out := timeoutFlag(cmd, 0), jsonFlag[*recoverResult](cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		cfg, db, err := chosenOne(cmd, needsState)
 		if err != nil {
 			return err
@@ -75,7 +75,7 @@ func recoverCommand() *cobra.Command {
 }
 
 // reportFlag adds the --report flag to cmd. It names a file that lists the published rows.
-func reportFlag(cmd *cobra.Command) *string {
+func reportFlag(cmd *command) *string {
 	return cmd.Flags().String("report", "", "append a line of JSON to this `file` for each published row: id, topic, partition, offset")
 }
 

@@ -31,7 +31,7 @@ func TestReference(t *testing.T) {
 func anchorOf(cmd *cobra.Command) string { return "#" + strings.ReplaceAll(nameOf(cmd), " ", "-") }
 
 func commandsPage(t *testing.T) string {
-	b, root := &strings.Builder{}, rootCommand()
+	b, root := &strings.Builder{}, rootCommand(newProcess())
 	b.WriteString("# Commands\n\n| group | command | purpose |\n|---|---|---|\n")
 	for _, group := range root.Groups() {
 		title := group.Title

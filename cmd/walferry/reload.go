@@ -19,8 +19,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/reload"
 )
 
-func reloadCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func reloadCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "reload",
 		Short: "Make all instances read their configuration again",
 		Long: "Ask every running instance to read its own configuration file again, as SIGHUP\n" +
@@ -30,10 +30,10 @@ func reloadCommand() *cobra.Command {
 			"configurations differ afterwards.",
 		Example: "  walferry reload\n  walferry reload --json",
 		Args:    noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	out, timeout := jsonFlag[[]reload.Result](cmd), timeoutFlag(cmd, time.Minute)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		cfg, databases, err := chosen(cmd, needsInstances)
 		if err != nil {
 			return err
@@ -65,12 +65,12 @@ func needsInstances(db database.DB) error {
 	return nil
 }
 
-func printReloads(cmd *cobra.Command, results []reload.Result, databases []database.DB, cfg *config.Config) {
+func printReloads(cmd *command, results []reload.Result, databases []database.DB, cfg *config.Config) {
 	var errs shownErrors
 	for n, r := range results {
-		w := advisorOf(cmd).text(fitted(cmd.OutOrStdout()), r.Database)
+		w := cmd.advisor.text(fitted(cmd.OutOrStdout()), r.Database)
 		for _, step := range r.Steps {
-			sayTo(advisorOf(cmd).text(fitted(cmd.ErrOrStderr()), r.Database), r.Database)(step)
+			sayTo(cmd.advisor.text(fitted(cmd.ErrOrStderr()), r.Database), r.Database)(step)
 		}
 		own := config.Fingerprint(cfg, databases[n].Database)
 		for _, a := range r.Instances {
@@ -97,7 +97,7 @@ func hangups() <-chan os.Signal {
 }
 
 // reloader returns the function that reads the configuration again, or says why it cannot.
-func reloader(cmd *cobra.Command, needs need, until bool) func() (*config.Config, error) {
+func reloader(cmd *command, needs need, until bool) func() (*config.Config, error) {
 	path := cmd.Flag("config").Value.String()
 	return func() (*config.Config, error) {
 		info, err := os.Stat(path)

@@ -22,8 +22,8 @@ import (
 	"github.com/walferry/walferry/internal/source"
 )
 
-func repairCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func repairCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "repair",
 		Short: "Publish the outbox rows that may be missing, and restore what walferry needs",
 		Long: "Publish the outbox rows that are not known to be delivered, and the unsent rows that the audit has found. If its totals do not " +
@@ -41,7 +41,7 @@ func repairCommand() *cobra.Command {
 			"  walferry repair --database shop --yes\n" +
 			"  walferry repair --no-backfill --yes   # after a restore into staging",
 		Args: noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	r := &repairing{cmd: cmd, admin: adminFlags(cmd), subscribersReady: subscribersFlag(cmd)}
 	cmd.Flags().BoolVar(&r.dryRun, "dry-run", false, "change nothing: only count the rows")
@@ -50,7 +50,7 @@ func repairCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&r.noBackfill, "no-backfill", false, "in that case, leave the rows out")
 	cmd.Flags().DurationVar(&r.timeout, "timeout", 5*time.Minute, "maximum `duration` of each wait for the running walferry or the broker")
 	out := jsonFlag[[]*repair.Result](cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		if r.backfill && r.noBackfill {
 			return &usageError{errors.New("choose one of --backfill and --no-backfill")}
 		}
@@ -86,7 +86,7 @@ func repairCommand() *cobra.Command {
 
 // repairing is one run of `walferry repair`.
 type repairing struct {
-	cmd   *cobra.Command
+	cmd   *command
 	cfg   *config.Config
 	admin func([]config.Database) (*pgx.ConnConfig, error)
 

@@ -35,8 +35,8 @@ type replayFlags struct {
 	json                             *jsonOutput[replayResult]
 }
 
-func replayCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func replayCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "replay",
 		Short: "Publish past events again, from a saved LSN or by time or key",
 		Long: "Publish past events again, while walferry keeps running. They go to topics with a prefix, or with --in-place to their original topics. " +
@@ -57,12 +57,12 @@ func replayCommand() *cobra.Command {
 			"  walferry replay --from before-deploy --in-place\n" +
 			"  walferry replay --from-lsn 0/15A1DB3 --to stdout > events.ndjson",
 		Args: noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	var f replayFlags
 	f.register(cmd)
 	timeout := timeoutFlag(cmd, 0)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := f.check(cmd); err != nil {
 			return &usageError{err}
 		}
@@ -89,11 +89,11 @@ func replayCommand() *cobra.Command {
 		}
 		return f.run(ctx, cmd, progress)
 	}
-	cmd.AddCommand(windowCommand())
+	cmd.add(windowCommand(p))
 	return cmd
 }
 
-func (f *replayFlags) register(cmd *cobra.Command) {
+func (f *replayFlags) register(cmd *command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.fromLSN, "from-lsn", "", "start at this commit `LSN`, or at the position of an event")
 	flags.StringVar(&f.fromTime, "since", "", "start at this "+timeUsage)
@@ -109,7 +109,7 @@ func (f *replayFlags) register(cmd *cobra.Command) {
 	flags.Float64Var(&f.Rate, "rate", 0, "publish at most this number of `events` a second; 0: no limit")
 	flags.StringVar(&f.Resume, "resume", "", "continue the interrupted replay with this `ID`")
 	flags.BoolVar(&f.table, "from-table", false, "replay the rows that the outbox tables still hold, not the WAL")
-	_ = cmd.RegisterFlagCompletionFunc("from", savedNames) // it fails only for an unknown flag
+	_ = cmd.RegisterFlagCompletionFunc("from", cmd.savedNames) // it fails only for an unknown flag
 	flags.StringArrayVar(&f.selection.IDs, "id", nil, "only the event with this `id`; may be repeated")
 	flags.StringSliceVar(&f.selection.Topics, "topic", nil, "only events of these `topics`; * stands for any text")
 	flags.StringVar(&f.selection.Table, "table", "", "only rows of this outbox `table`")
@@ -117,7 +117,7 @@ func (f *replayFlags) register(cmd *cobra.Command) {
 }
 
 // check validates the flags and fills in the replay options that are derived from them.
-func (f *replayFlags) check(cmd *cobra.Command) error {
+func (f *replayFlags) check(cmd *command) error {
 	count := func(names ...string) (n int) {
 		for _, name := range names {
 			if given(cmd, name) != "" {
@@ -198,7 +198,7 @@ func (f *replayFlags) parseRange(since, until string) error {
 	return nil
 }
 
-func (f *replayFlags) run(ctx context.Context, cmd *cobra.Command, progress *progress) error {
+func (f *replayFlags) run(ctx context.Context, cmd *command, progress *progress) error {
 	messages := textOut(cmd)
 	if f.to == "stdout" {
 		messages = textErr(cmd)
@@ -285,8 +285,8 @@ func (f *replayFlags) summarize(w io.Writer, r *replay.Report, complete bool) {
 	}
 }
 
-func windowCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func windowCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "window",
 		Short: "Show what can be replayed or resumed",
 		Long: "Show the range of LSNs and commit times that the retention slot of each database keeps, and the warnings that a replay of it would give. " +
@@ -294,7 +294,7 @@ func windowCommand() *cobra.Command {
 		Example: "  walferry replay window\n" +
 			"  walferry replay window --database shop --json",
 		Args: noArgs,
-	}
+	})
 	type window struct {
 		Database string `json:"database"`
 		*replay.Window

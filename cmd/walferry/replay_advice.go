@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/walferry/walferry/internal/lib/quote"
@@ -12,7 +11,7 @@ import (
 )
 
 // correctedReplay returns the command line of cmd with a correction, and with all its other flags.
-func correctedReplay(cmd *cobra.Command, c replay.Correction) string {
+func correctedReplay(cmd *command, c replay.Correction) string {
 	words := []string{"walferry replay"}
 	var replaced []string
 	if c.From != 0 {

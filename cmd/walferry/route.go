@@ -12,8 +12,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/sample"
 )
 
-func routeCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func routeCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "route",
 		Short: "Show the record that a sample row would become",
 		Long: "Read a row as a JSON object, and print its topic, key, headers and value as a line of JSON. No server is needed. The position and the " +
@@ -25,13 +25,13 @@ func routeCommand() *cobra.Command {
 			"  psql -Atc 'SELECT row_to_json(o) FROM acme.outbox o LIMIT 1' |\n" +
 			"    walferry route --table acme.outbox --sample -",
 		Args: noArgs,
-	}
+	})
 	var s sample.Sample
 	choiceFlags(cmd)
 	from := cmd.Flags().String("sample", "", "`file` with the row, - for standard input; required")
 	cmd.Flags().StringVar(&s.Table, "table", "", "the row's `schema.table`; default: the only outbox table")
 	cmd.Flags().StringVar(&s.Prefix, "prefix", "", "the sample is a logical message with this `prefix`")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		cfg, db, err := chosenOne(cmd, needsNothing)
 		switch {
 		case err != nil:

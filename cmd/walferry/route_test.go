@@ -36,7 +36,7 @@ func TestTheExamplesOfEvents(t *testing.T) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		cmd, out := routeCommand(), &strings.Builder{}
+		cmd, out := routeCommand(newProcess()), &strings.Builder{}
 		cmd.SilenceUsage = true
 		cmd.SetArgs(append(strings.Fields(flags), "--config", path, "--sample", "-"))
 		cmd.SetIn(strings.NewReader(strings.Replace(row, "… 2,000 bytes …", strings.Repeat("x", 2000), 1)))

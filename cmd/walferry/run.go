@@ -18,8 +18,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/daemon"
 )
 
-func runCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func runCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "run",
 		Short: "Publish the outbox events of every configured database until stopped",
 		Long: "Publish the outbox events of every configured database.\n\n" +
@@ -36,7 +36,7 @@ func runCommand() *cobra.Command {
 			"  walferry run --adopt-slot   # once, for a new broker or another program's slot\n" +
 			"  walferry run --until-lsn \"$(psql -Atc 'select pg_current_wal_lsn()')\"",
 		Args: noArgs,
-	}
+	})
 	configFlag(cmd)
 	adminListenFlag(cmd)
 	until := cmd.Flags().String("until-lsn", "", "exit 0 as soon as everything up to this `LSN` is confirmed, also by another walferry (one database only)")
@@ -45,7 +45,7 @@ func runCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&o.AdoptSlot, "adopt-slot", false, "accept another kind of destination; without a checkpoint, start at the slot's position, and check no earlier event")
 	cmd.Flags().BoolVar(&o.AcceptGap, "accept-gap", false, "continue once after a gap, without its events; to publish them, run walferry repair instead")
 	exits := cmd.Flags().Bool("exit-on-poison", false, "do not wait for a decision about an event that can never be published: exit with 65")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		hangup := hangups()
 		cfg, err := loadForAll(cmd, needsStateIf(*recovers))
 		if err != nil {
@@ -68,7 +68,7 @@ func runCommand() *cobra.Command {
 		ctx, stop := untilSignalled(reuse.Disable(cmd.Context()))
 		defer stop()
 		o.AwaitDecisions = *until == "" && !*exits
-		return run(ctx, cfg, advisorOf(cmd), daemon.Options{
+		return run(ctx, cfg, cmd.advisor, daemon.Options{
 			Bridge: o, Recover: *recovers, Version: version, Commit: commit,
 			Reload: hangup, Load: reloader(cmd, needsStateIf(*recovers), *until != ""),
 		})

@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/reuse"
@@ -22,7 +20,7 @@ var errInterrupted = errors.New("interrupted")
 
 // forEach calls do for one database after the other, and returns all errors. A database that fails must not hide the others, so only a
 // signal ends the loop early, and each call has the whole timeout for itself. The caller prints the results that it has, also after an error.
-func forEach(cmd *cobra.Command, databases []config.Database, timeout time.Duration, do func(context.Context, config.Database) error) error {
+func forEach(cmd *command, databases []config.Database, timeout time.Duration, do func(context.Context, config.Database) error) error {
 	signalled, stop := untilSignalled(cmd.Context())
 	defer stop()
 	var failures []error
@@ -32,10 +30,10 @@ func forEach(cmd *cobra.Command, databases []config.Database, timeout time.Durat
 			break
 		}
 		ctx, cancel := withLimit(signalled, timeout)
-		previous := advisorOf(cmd).turnTo(db.Name)
+		previous := cmd.advisor.turnTo(db.Name)
 		err := do(ctx, db)
 		reuse.CloseIdle(ctx)
-		advisorOf(cmd).turnTo(previous)
+		cmd.advisor.turnTo(previous)
 		cancel()
 		if err != nil {
 			failures = append(failures, &databaseError{database: db.Name, err: err, interrupted: signalled.Err() != nil})

@@ -13,7 +13,7 @@ import (
 )
 
 func TestEachDatabaseHasItsOwnTimeout(t *testing.T) {
-	cmd := &cobra.Command{}
+	cmd := newProcess().newCommand(&cobra.Command{})
 	cmd.SetContext(t.Context())
 	var deadlines []time.Time
 	err := forEach(cmd, []config.Database{{Name: "a"}, {Name: "b"}}, time.Millisecond, func(ctx context.Context, db config.Database) error {
@@ -36,7 +36,7 @@ func TestEachDatabaseHasItsOwnTimeout(t *testing.T) {
 func TestAnInterruptionLeavesOutTheOtherDatabases(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
-	cmd := &cobra.Command{}
+	cmd := newProcess().newCommand(&cobra.Command{})
 	cmd.SetContext(ctx)
 	calls := 0
 	err := forEach(cmd, []config.Database{{Name: "a"}, {Name: "b"}}, noLimit, func(context.Context, config.Database) error {

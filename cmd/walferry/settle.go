@@ -11,8 +11,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/survey"
 )
 
-func settleCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func settleCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "settle",
 		Short: "Declare rows delivered when that cannot be proven",
 		Long: "Record that all current outbox rows count as delivered, except for dead letters. Afterwards `walferry prune` deletes them, and " +
@@ -22,7 +22,7 @@ func settleCommand() *cobra.Command {
 			"While an accepted gap is open, settle refuses unless --gap names it. It then closes the gap too.",
 		Example: "  walferry settle --assume-delivered --database shop",
 		Args:    noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	assume := cmd.Flags().Bool("assume-delivered", false, "accept that a row which was never sent may be deleted; required")
 	gaps := cmd.Flags().StringArray("gap", nil, "also close the accepted gap with this `name`; repeat it for each open gap")

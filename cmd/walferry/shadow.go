@@ -16,8 +16,8 @@ import (
 // errShadowDiffers has the exit code exitDefects.
 var errShadowDiffers = errors.New("the records are not those of Debezium: docs/guides/debezium.md lists the options, and the differences on purpose")
 
-func shadowCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func shadowCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "shadow",
 		Short: "Compare walferry's records with those of a running Debezium",
 		Long: "Read a temporary copy of Debezium's slot, and publish its events to topics with a prefix. Then compare the key, value, headers and " +
@@ -28,7 +28,7 @@ func shadowCommand() *cobra.Command {
 		Example: "  walferry shadow --duration 10m\n" +
 			"  walferry shadow --events 1000 --json",
 		Args: noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	flags := cmd.Flags()
 	o := shadow.Options{Say: func(line string) { printf(textErr(cmd), "%s\n", line) }}
@@ -38,7 +38,7 @@ func shadowCommand() *cobra.Command {
 	flags.DurationVar(&o.Wait, "timeout", time.Minute, "maximum `duration` of the wait for Debezium's records")
 	aliasFlag(cmd, "wait", "timeout")
 	out := jsonFlag[*shadow.Report](cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		if o.Duration <= 0 || o.Events <= 0 {
 			return &usageError{errors.New("--duration and --events must be positive")}
 		}

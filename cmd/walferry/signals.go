@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/mattn/go-isatty"
-	"github.com/spf13/cobra"
 )
 
 // sameRequest is how long after the first stop signal further signals are ignored. Some supervisors signal both a process and its process group.
@@ -44,7 +43,7 @@ func untilSignalled(parent context.Context) (context.Context, context.CancelFunc
 }
 
 // within returns a context that ends with the first SIGTERM or SIGINT, or after timeout. A timeout of 0 means no limit.
-func within(cmd *cobra.Command, timeout time.Duration) (context.Context, context.CancelFunc) {
+func within(cmd *command, timeout time.Duration) (context.Context, context.CancelFunc) {
 	ctx, stop := untilSignalled(cmd.Context())
 	ctx, cancel := withLimit(ctx, timeout)
 	return ctx, func() { cancel(); stop() }

@@ -24,8 +24,8 @@ import (
 	"github.com/walferry/walferry/internal/proof/audit"
 )
 
-func statusCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func statusCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "status",
 		Short: "Show whether events are published, the instances, and the lag",
 		Long: "Show whether the events of each database are being published. Then show its instances, the\n" +
@@ -38,12 +38,12 @@ func statusCommand() *cobra.Command {
 			"or if the audit has found unsent rows.",
 		Example: "  walferry status --config walferry.yaml\n  walferry status --json",
 		Args:    noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	adminListenFlag(cmd)
 	out, timeout := jsonFlag[[]status.Report](cmd), timeoutFlag(cmd, 30*time.Second)
 	ignoreHalt := cmd.Flags().Bool("ignore-halt", false, "show a halted bridge, but fail only if a slot is lost or cannot be read")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		cfg, databases, err := chosen(cmd, needsNothing)
 		if err != nil {
 			return err
@@ -53,13 +53,13 @@ func statusCommand() *cobra.Command {
 		reports := status.Collect(ctx, cfg, databases, version)
 		for _, r := range reports {
 			r.Progress.Next = r.Progress.Next.WithFile(givenFile(cmd))
-			r.Progress.Cure = advisorOf(cmd).target(r.Database).Text(r.Progress.Cure)
+			r.Progress.Cure = cmd.advisor.target(r.Database).Text(r.Progress.Cure)
 		}
 		if out.on {
 			err = out.print(reports)
 		} else {
 			brief := columns(cmd.OutOrStdout()) > 0
-			err = printTable(cmd.OutOrStdout(), func(w io.Writer) error { return printReports(w, advisorOf(cmd), reports, brief) })
+			err = printTable(cmd.OutOrStdout(), func(w io.Writer) error { return printReports(w, cmd.advisor, reports, brief) })
 		}
 		return cmp.Or(err, statusError(reports, *ignoreHalt))
 	}

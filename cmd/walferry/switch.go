@@ -23,8 +23,8 @@ type switchResult struct {
 	Publication string `json:"publication"`
 }
 
-func switchCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func switchCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "switch-to-wal",
 		Short: "Switch from polling to a replication slot",
 		Long: "Switch a database from polling to the WAL while services keep writing. No event is lost or repeated, and events with the same key keep " +
@@ -37,7 +37,7 @@ func switchCommand() *cobra.Command {
 		Example: "  walferry switch-to-wal --dry-run\n" +
 			"  walferry switch-to-wal --admin-dsn postgres://postgres@127.0.0.1/",
 		Args: noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	admin := adminFlags(cmd)
 	var o switchover.Options
@@ -46,7 +46,7 @@ func switchCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "change nothing: check the server, the permissions and the pending rows, and print the next steps")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", time.Minute, "maximum `duration` of each wait; after a timeout, polling continues")
 	result := jsonFlag[switchResult](cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		switch p := o.Publication; {
 		case p == "" || len(p) > 63 || quote.Text(p) != p:
 			return &usageError{errors.New("--publication must be a name of 1 to 63 bytes without control characters")}

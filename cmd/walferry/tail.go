@@ -12,8 +12,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/tail"
 )
 
-func tailCommand() *cobra.Command {
-	cmd := &cobra.Command{
+func tailCommand(p *process) *command {
+	cmd := p.newCommand(&cobra.Command{
 		Use:   "tail",
 		Short: "Show events as they are published",
 		Long: "Print a line for each new event, with its payload, until Ctrl-C. This does not affect consumers.\n\n" +
@@ -23,7 +23,7 @@ func tailCommand() *cobra.Command {
 			"  walferry tail --topic 'outbox.event.order*' --key 42\n" +
 			"  walferry tail --since 10m --count 100 --json",
 		Args: noArgs,
-	}
+	})
 	choiceFlags(cmd)
 	var o tail.Options
 	cmd.Flags().StringSliceVar(&o.Topics, "topic", nil, "only events of these `topics`; * stands for any text")
@@ -31,7 +31,7 @@ func tailCommand() *cobra.Command {
 	since := cmd.Flags().String("since", "", "start at this "+timeUsage)
 	count := cmd.Flags().Uint32("count", 0, "end after this `number` of events")
 	out := jsonLinesFlag[*tail.Event](cmd, "event")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
+	cmd.RunE = func(*cobra.Command, []string) (err error) {
 		if o.Since, err = timeFlag("--since", *since, time.Now()); err != nil {
 			return &usageError{err}
 		}

@@ -24,7 +24,7 @@ type transcript struct {
 }
 
 // runWithTranscript adds --json to cmd, and makes it call run. The outcomes are also printed if that fails.
-func runWithTranscript(cmd *cobra.Command, run func(t *transcript, args []string) error) {
+func runWithTranscript(cmd *command, run func(t *transcript, args []string) error) {
 	t := &transcript{out: jsonFlag[[]*outcome](cmd)}
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		err := run(t, args)

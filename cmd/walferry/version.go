@@ -59,14 +59,14 @@ func versionText() string {
 	return fmt.Sprintf("walferry %s (%s)\n", version, commit)
 }
 
-func versionCommand() *cobra.Command {
+func versionCommand(p *process) *command {
 	type build struct {
 		Version string `json:"version"`
 		Commit  string `json:"commit"`
 	}
-	cmd := &cobra.Command{Use: "version", Short: "Print the version", Example: "  walferry version", Args: noArgs}
+	cmd := p.newCommand(&cobra.Command{Use: "version", Short: "Print the version", Example: "  walferry version", Args: noArgs})
 	out := jsonFlag[build](cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		if !out.on {
 			printRaw(cmd.OutOrStdout(), versionText())
 		}
