@@ -52,7 +52,7 @@ func auditCommand(p *process) *command {
 		err = forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
 			progress := newProgress(db.Name)
 			defer progress.end()
-			o.DB = progress.options(cfg, db)
+			o.DB = cmd.openLogging(progress.stderr(), cfg, db)
 			o.Say = progress.say(textErr(cmd))
 			o.Progress = progress.show
 			if !db.Audit {

@@ -39,7 +39,7 @@ func checkedFile(ctx context.Context, cmd *command, cfg *config.Config, db confi
 		ctx = limited
 		log = io.Discard
 	}
-	check, err := database.CheckFile(ctx, optionsLogging(log, cfg, db), use.requires)
+	check, err := database.CheckFile(ctx, cmd.openLogging(log, cfg, db), use.requires)
 	excused := mustCompare && wiring.LacksAccess(err) // the command may be the one that restores the role or its rights
 	if err != nil && !excused {
 		return nil, bridge.Explain(db.Name, err)

@@ -207,7 +207,7 @@ func onCheckpoints(cmd *command, do func(ctx context.Context, db database.DB, w 
 		return forEach(cmd, databases, *timeout, func(ctx context.Context, db config.Database) error {
 			switch refused := needsWAL(db, noCheckpoints); {
 			case refused == nil:
-				return do(ctx, options(cfg, db), textOut(cmd), strings.Join(args, ""))
+				return do(ctx, cmd.open(cfg, db), textOut(cmd), strings.Join(args, ""))
 			case someStream:
 				printf(textErr(cmd), "left out: %v\n", refused)
 				return nil

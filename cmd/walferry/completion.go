@@ -36,7 +36,7 @@ func (p *process) savedNames(c *cobra.Command, args []string, _ string) (names [
 	}
 	const patience = 3 * time.Second // short, because the user is waiting at a shell prompt
 	err = forEach(cmd, databases, patience, func(ctx context.Context, db config.Database) error {
-		positions, err := replay.ReadPositions(ctx, options(cfg, db))
+		positions, err := replay.ReadPositions(ctx, cmd.open(cfg, db))
 		if err != nil {
 			return err
 		}

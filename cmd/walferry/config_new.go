@@ -81,7 +81,7 @@ func configNewCommand(p *process) *command {
 		if err != nil {
 			return err
 		}
-		o := withAdmin(optionsLogging(io.Discard, cfg, cfg.Databases[0]), administrator)
+		o := withAdmin(cmd.openLogging(io.Discard, cfg, cfg.Databases[0]), administrator)
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
 		if given.DSN != "" {

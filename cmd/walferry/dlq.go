@@ -71,19 +71,19 @@ func dlqAddCommand(p *process) *command {
 		if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnValuesIfKnown}); err != nil {
 			return err
 		}
-		if lost := halt.CheckSlot(ctx, options(cfg, db)); lost != nil {
+		if lost := halt.CheckSlot(ctx, cmd.open(cfg, db)); lost != nil {
 			return &bridge.Error{Database: db.Name, Class: bridge.Fatal, Hint: lost.Hint, Err: lost}
 		}
 		decide := halt.StoreDecision
 		if *discard {
 			decide = halt.StoreDiscardingDecision
 		}
-		n, err := decide(ctx, options(cfg, db), at, scope)
+		n, err := decide(ctx, cmd.open(cfg, db), at, scope)
 		if err != nil {
 			return bridge.Explain(db.Name, err)
 		}
 		printf(textOut(cmd), "%s: event %s of %s (%s) becomes a dead letter in %s%s\n%[1]s: %[7]s\n",
-			db.Name, at, n.Where, n.Reason, options(cfg, db).Letters.Place(), andOthers(n), continues)
+			db.Name, at, n.Where, n.Reason, cmd.open(cfg, db).Letters.Place(), andOthers(n), continues)
 		closeLetter := cmd.advisor.target(db.Name).Command(quote.Command("walferry dlq discard --database %s %s", db.Name, at))
 		switch {
 		case n.WithoutPayload && *discard:
@@ -128,7 +128,7 @@ func dlqSkipCommand(p *process) *command {
 			return err
 		}
 		progress := newProgress(db.Name)
-		o := recovery.Options{DB: progress.options(cfg, db), Say: progress.say(textOut(cmd))}
+		o := recovery.Options{DB: cmd.openLogging(progress.stderr(), cfg, db), Say: progress.say(textOut(cmd))}
 		o.Detail = omit
 		r, err := recovering(progress, o, *report, func(o recovery.Options) (*recovery.Report, error) {
 			return recovery.Skip(ctx, o, at)
@@ -157,7 +157,7 @@ func atPosition(cmd *command, do func(ctx context.Context, cfg *config.Config, d
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
-		at, err := named.Halted(ctx, options(cfg, db))
+		at, err := named.Halted(ctx, cmd.open(cfg, db))
 		if err != nil {
 			return bridge.Explain(db.Name, err)
 		}

@@ -44,7 +44,7 @@ func dlqPurgeCommand(p *process) *command {
 			if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnValues}); err != nil {
 				return err
 			}
-			n, err := deadletter.Purge(ctx, options(cfg, db))
+			n, err := deadletter.Purge(ctx, cmd.open(cfg, db))
 			if err != nil {
 				return bridge.Explain(db.Name, err)
 			}

@@ -108,7 +108,7 @@ func (f retryFlags) run(cmd *command, discard []string, do retryFunc) (r deadlet
 	if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnValues, delivers: delivers}); err != nil {
 		return r, err
 	}
-	o := options(cfg, db)
+	o := cmd.open(cfg, db)
 	positions, err := dlq.Positions(ctx, o, names)
 	if err != nil {
 		return r, bridge.Explain(db.Name, err)

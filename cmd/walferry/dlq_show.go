@@ -55,7 +55,7 @@ func dlqShowCommand(p *process) *command {
 			if out.on {
 				w = io.Discard
 			}
-			s, err := showEvents(ctx, w, cmd.Flag("config").Value.String(), options(cfg, db), name)
+			s, err := showEvents(ctx, w, cmd.Flag("config").Value.String(), cmd.open(cfg, db), name)
 			if s != nil {
 				all = append(all, s)
 			}

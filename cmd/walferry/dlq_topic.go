@@ -114,7 +114,7 @@ func letterLists(cmd *command, topic string) (leading []config.Database, lists m
 		return nil, nil, err
 	}
 	for _, db := range databases {
-		o := options(cfg, db)
+		o := cmd.open(cfg, db)
 		if o.State.Store != "" || !o.Sink.IsKafka() {
 			add(o, o.Letters.Place())
 			continue
@@ -140,8 +140,8 @@ func consumersBroker(cmd *command) (none database.DB, _ error) {
 	if databases, err = need(needsConsumers).some(cmd, cfg, databases); err != nil {
 		return none, err
 	}
-	first := options(cfg, databases[0])
-	if slices.ContainsFunc(databases, func(db config.Database) bool { return !sameServers(first, options(cfg, db)) }) {
+	first := cmd.open(cfg, databases[0])
+	if slices.ContainsFunc(databases, func(db config.Database) bool { return !sameServers(first, cmd.open(cfg, db)) }) {
 		return none, &usageError{fmt.Errorf("the configuration has several brokers: add --database with one of: %s", finding.Some(config.Names(databases)))}
 	}
 	return first, nil

@@ -56,7 +56,7 @@ func dropCommand(p *process) *command {
 				failed = true
 				return t.end(db.Name, err)
 			}
-			o := withAdmin(options(cfg, db), administrator)
+			o := withAdmin(cmd.open(cfg, db), administrator)
 			say := t.say(db.Name)
 			if *tables && failed {
 				say("the tables stay, because a database that could not be dropped may read them")

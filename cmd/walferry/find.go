@@ -56,8 +56,8 @@ func findCommand(p *process) *command {
 		reports := []*find.Report{}
 		errs := &shownErrors{}
 		err = forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
-			o.DB, o.Key = options(cfg, db), key(db)
-			o.Databases = sharingBroker(cfg, db)
+			o.DB, o.Key = cmd.open(cfg, db), key(db)
+			o.Databases = sharingBroker(cmd, cfg, db)
 			report, err := find.Run(ctx, o)
 			if err != nil {
 				return err
@@ -78,10 +78,10 @@ func findCommand(p *process) *command {
 }
 
 // sharingBroker returns the databases that may publish to the broker of db.
-func sharingBroker(cfg *config.Config, db config.Database) (all []database.DB) {
+func sharingBroker(cmd *command, cfg *config.Config, db config.Database) (all []database.DB) {
 	for _, other := range cfg.Databases {
 		if config.MayShareBroker(config.For(cfg, db), config.For(cfg, other)) {
-			all = append(all, options(cfg, other))
+			all = append(all, cmd.open(cfg, other))
 		}
 	}
 	return all

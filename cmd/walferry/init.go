@@ -80,7 +80,7 @@ func initCommand(p *process) *command {
 			if warning := twice[db.Name]; warning != "" {
 				t.say(db.Name)("warning: it " + warning)
 			}
-			o := options(cfg, db)
+			o := cmd.open(cfg, db)
 			o.AcceptGap = *acceptGap
 			o.AdoptSlot = *adoptSlot
 			o.Reporter = t.reporter(db.Name)
@@ -119,7 +119,7 @@ func initCommand(p *process) *command {
 				return err
 			}
 			slots = append(slots, db)
-			next.inspect(ctx, options(cfg, db), *timeout, t.say(db.Name)) // without the administrator, as a bridge starts
+			next.inspect(ctx, cmd.open(cfg, db), *timeout, t.say(db.Name)) // without the administrator, as a bridge starts
 			if db.RetentionSlot() == "" {
 				o.Detail(noRetention)
 			}
@@ -219,7 +219,7 @@ func initDatabase(ctx context.Context, cmd *command, t *transcript, cfg *config.
 	}
 	progress := newProgress(db.Database.Name)
 	say := t.keep(db.Database.Name, progress.say(textOut(cmd)))
-	o := recovery.Options{DB: progress.options(cfg, db.Database), Say: say}
+	o := recovery.Options{DB: cmd.openLogging(progress.stderr(), cfg, db.Database), Say: say}
 	o.Reporter = db.Reporter
 	result, err := recovering(progress, o, report, func(r recovery.Options) (*recovery.Report, error) {
 		r.DB = withAdmin(r.DB, db.Admin)

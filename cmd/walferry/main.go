@@ -75,7 +75,7 @@ func rootCommand(p *process) *cobra.Command {
 func execute(args []string) int {
 	p := newProcess()
 	root := rootCommand(p)
-	defer traceCommands(root)()
+	defer p.traceCommands(root)()
 	root.SetArgs(args)
 	ctx, closeReaders := wiring.ShareReaders(keepalive.Enable(context.Background()))
 	defer closeReaders()

@@ -20,7 +20,7 @@ type need func(database.DB) error
 func (needs need) check(cfg *config.Config, databases []config.Database) (able []config.Database, first error) {
 	differ := slices.ContainsFunc(cfg.Databases, config.HasOwnSections)
 	for _, db := range databases {
-		switch err := needs(options(cfg, db)); {
+		switch err := needs(abilities(cfg, db)); {
 		case err == nil:
 			able = append(able, db)
 		case first != nil:
@@ -40,7 +40,7 @@ func (needs need) some(cmd *command, cfg *config.Config, databases []config.Data
 		return nil, err
 	}
 	for _, db := range databases {
-		if err := needs(options(cfg, db)); err != nil {
+		if err := needs(abilities(cfg, db)); err != nil {
 			printf(textErr(cmd), "left out: database %s: %v\n", db.Name, err)
 		}
 	}

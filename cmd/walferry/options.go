@@ -104,14 +104,9 @@ func chosenOne(cmd *command, needs need) (cfg *config.Config, db config.Database
 	return cfg, databases[0], nil
 }
 
-// options returns the settings that a one-off command needs to work with db. Their logger writes only warnings and errors, to standard error.
-func options(cfg *config.Config, db config.Database) database.DB {
-	return optionsLogging(os.Stderr, cfg, db)
-}
-
-// optionsLogging returns the settings that a one-off command needs to work with db. Their logger writes only warnings and errors, to w.
-func optionsLogging(w io.Writer, cfg *config.Config, db config.Database) database.DB {
-	return wiring.Open(wiring.New(cfg, db, warnings(cfg, w)))
+// abilities returns db for questions about what its source and its broker can do.
+func abilities(cfg *config.Config, db config.Database) database.DB {
+	return wiring.Open(wiring.New(cfg, db, warnings(cfg, os.Stderr)))
 }
 
 // warnings returns a logger that writes only warnings and errors to w.

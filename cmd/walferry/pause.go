@@ -47,7 +47,7 @@ func pauseCommand(p *process) *command {
 			if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnValuesIfKnown}); err != nil {
 				return t.end(db.Name, err)
 			}
-			err := pause.Begin(ctx, options(cfg, db), *reason)
+			err := pause.Begin(ctx, cmd.open(cfg, db), *reason)
 			if err == nil {
 				stored = append(stored, db)
 			}
@@ -57,7 +57,7 @@ func pauseCommand(p *process) *command {
 			return err
 		}
 		waitErr := forEach(cmd, stored, *timeout, func(ctx context.Context, db config.Database) error {
-			o := options(cfg, db)
+			o := cmd.open(cfg, db)
 			if err := pause.AwaitEffect(ctx, o); err != nil {
 				return t.end(db.Name, bridge.Explain(db.Name, err))
 			}
@@ -99,7 +99,7 @@ func resumeCommand(p *process) *command {
 			if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnValuesIfKnown}); err != nil {
 				return t.end(db.Name, err)
 			}
-			o := options(cfg, db)
+			o := cmd.open(cfg, db)
 			before[db.Name] = pause.Hold(ctx, o)
 			ended, err := pause.End(ctx, o)
 			switch {
@@ -118,7 +118,7 @@ func resumeCommand(p *process) *command {
 		waitErr := forEach(cmd, resumed, noLimit, func(ctx context.Context, db config.Database) error {
 			ctx, cancel := context.WithTimeout(ctx, max(time.Until(deadline), min(*wait, oneLook)))
 			defer cancel()
-			switch holder, taken := pause.AwaitBridge(ctx, options(cfg, db), before[db.Name]); {
+			switch holder, taken := pause.AwaitBridge(ctx, cmd.open(cfg, db), before[db.Name]); {
 			case taken:
 				t.say(db.Name)(fmt.Sprintf("resumed: %s is publishing", holder))
 			case holder != "":

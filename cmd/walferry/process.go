@@ -1,14 +1,38 @@
 package main
 
-import "github.com/spf13/cobra"
+import (
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/health/tracing"
+	"github.com/walferry/walferry/internal/impl/wiring"
+)
 
 // process is what the commands of one execution share.
 type process struct {
 	// advisor completes the commands in messages, so that they can be pasted.
 	advisor *advisor
+	// tracer is nil unless the command publishes, and traces are on.
+	tracer *tracing.Tracer
 }
 
 func newProcess() *process { return &process{advisor: &advisor{}} }
+
+// open returns the database with which a one-off command works.
+// It logs only warnings and errors, to standard error.
+func (p *process) open(cfg *config.Config, db config.Database) database.DB {
+	return p.openLogging(os.Stderr, cfg, db)
+}
+
+// openLogging is open with a log that goes to w.
+func (p *process) openLogging(w io.Writer, cfg *config.Config, db config.Database) database.DB {
+	options := wiring.New(cfg, db, warnings(cfg, w))
+	return wiring.Open(wiring.WithTracer(options, p.tracer))
+}
 
 // command is a subcommand, together with the process that runs it.
 type command struct {

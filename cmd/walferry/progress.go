@@ -8,9 +8,6 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize"
-
-	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/database"
 )
 
 // progress displays the progress of a long-running command for one database. On a terminal it updates a status line; otherwise it prints a line
@@ -78,10 +75,8 @@ func (p *progress) pause() (resume func()) {
 	return func() { set(false) }
 }
 
-// options returns the settings that a command needs to work with db, with a logger that prints above the progress line.
-func (p *progress) options(cfg *config.Config, db config.Database) database.DB {
-	return optionsLogging(p.line.above(os.Stderr), cfg, db)
-}
+// stderr returns standard error, for a log that prints above the progress line.
+func (p *progress) stderr() io.Writer { return p.line.above(os.Stderr) }
 
 // say returns a function that prints a message for the user to w, prefixed with the database name.
 func (p *progress) say(w io.Writer) func(string) {

@@ -63,7 +63,7 @@ func pruneCommand(p *process) *command {
 		err = forEach(cmd, databases, noLimit, func(ctx context.Context, db config.Database) error {
 			progress := newProgress(db.Name)
 			defer progress.end()
-			o.DB = withOwner(ctx, progress.options(cfg, db), administrator)
+			o.DB = withOwner(ctx, cmd.openLogging(progress.stderr(), cfg, db), administrator)
 			o.Say = progress.say(textOut(cmd))
 			o.Progress = progress.show
 			r := pruneResult{Database: db.Name, DryRun: o.DryRun, Tables: []prune.Result{}}

@@ -161,7 +161,7 @@ func (f *reconcileFlags) run(cmd *command) (err error) {
 		}
 		progress := newProgress(db.Name)
 		r, err := reconcile.Run(ctx, reconcile.Options{
-			DB: progress.options(cfg, db), Repair: f.repair, MaxRepair: int64(f.maxRepair), Report: report, Memory: int(f.memory), Dir: f.dir,
+			DB: cmd.openLogging(progress.stderr(), cfg, db), Repair: f.repair, MaxRepair: int64(f.maxRepair), Report: report, Memory: int(f.memory), Dir: f.dir,
 			Since: since, Timeout: f.timeout, Progress: progress.show, Say: progress.say(textErr(cmd)),
 		})
 		progress.end()

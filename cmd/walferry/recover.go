@@ -49,7 +49,7 @@ func recoverCommand(p *process) *command {
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
 		progress := newProgress(db.Name)
-		o := recovery.Options{DB: progress.options(cfg, db), Say: progress.say(textOut(cmd)), From: *from, DryRun: *dryRun}
+		o := recovery.Options{DB: cmd.openLogging(progress.stderr(), cfg, db), Say: progress.say(textOut(cmd)), From: *from, DryRun: *dryRun}
 		if !*dryRun {
 			o.Detail = omit
 		}

@@ -42,7 +42,7 @@ func reloadCommand(p *process) *command {
 		defer stop()
 		var opened []database.DB
 		for _, db := range databases {
-			opened = append(opened, options(cfg, db))
+			opened = append(opened, cmd.open(cfg, db))
 		}
 		results := reload.Run(ctx, opened)
 		if out.on {

@@ -107,7 +107,7 @@ func (r *repairing) showing(step func(context.Context, database.DB) (*repair.Res
 	return func(ctx context.Context, db config.Database) error {
 		r.progress = newProgress(db.Name)
 		r.mayHaveSent = false
-		result, err := step(ctx, r.progress.options(r.cfg, db))
+		result, err := step(ctx, r.cmd.openLogging(r.progress.stderr(), r.cfg, db))
 		r.progress.end()
 		switch interrupted := err != nil && ctx.Err() != nil; {
 		case interrupted && r.mayHaveSent:

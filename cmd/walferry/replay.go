@@ -75,7 +75,7 @@ func replayCommand(p *process) *command {
 		}
 		progress := newProgress(db.Name)
 		defer progress.end()
-		f.DB = progress.options(cfg, db)
+		f.DB = cmd.openLogging(progress.stderr(), cfg, db)
 		f.Command = func(c replay.Correction) string { return correctedReplay(cmd, c) }
 		if key := f.key(db); key != nil {
 			f.selection.SetKey(key)

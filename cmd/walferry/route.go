@@ -60,7 +60,7 @@ func routeCommand(p *process) *command {
 		if err != nil {
 			return &usageError{fmt.Errorf("--sample: %w", err)}
 		}
-		return sample.Print(cmd.Context(), optionsLogging(cmd.ErrOrStderr(), cfg, db), s, cmd.OutOrStdout())
+		return sample.Print(cmd.Context(), cmd.openLogging(cmd.ErrOrStderr(), cfg, db), s, cmd.OutOrStdout())
 	}
 	return cmd
 }

@@ -69,7 +69,7 @@ func runCommand(p *process) *command {
 		defer stop()
 		o.AwaitDecisions = *until == "" && !*exits
 		return run(ctx, cfg, cmd.advisor, daemon.Options{
-			Bridge: o, Recover: *recovers, Version: version, Commit: commit,
+			Bridge: o, Recover: *recovers, Version: version, Commit: commit, Tracer: cmd.tracer,
 			Reload: hangup, Load: reloader(cmd, needsStateIf(*recovers), *until != ""),
 		})
 	}
@@ -80,7 +80,7 @@ func runCommand(p *process) *command {
 func run(ctx context.Context, cfg *config.Config, a *advisor, o daemon.Options) error {
 	line := newLiveLine()
 	terminal := line.terminal != nil
-	if slices.ContainsFunc(cfg.Databases, func(db config.Database) bool { return options(cfg, db).Sink.File == "-" }) {
+	if slices.ContainsFunc(cfg.Databases, func(db config.Database) bool { return abilities(cfg, db).Sink.File == "-" }) {
 		line = &liveLine{} // disable the status line, which would mix with the events on standard output
 	}
 	stderr := line.above(os.Stderr)
@@ -115,7 +115,7 @@ func run(ctx context.Context, cfg *config.Config, a *advisor, o daemon.Options) 
 
 // destination names where events are published.
 func destination(cfg *config.Config) string {
-	return distinct(cfg, " or ", func(db config.Database) string { return options(cfg, db).Broker.Traits().Name })
+	return distinct(cfg, " or ", func(db config.Database) string { return abilities(cfg, db).Broker.Traits().Name })
 }
 
 // deliveries lists the values of the option delivery.

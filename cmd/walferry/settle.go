@@ -42,7 +42,7 @@ func settleCommand(p *process) *command {
 		}
 		progress := newProgress(db.Name)
 		say := t.keep(db.Name, progress.say(textOut(cmd)))
-		o := survey.Options{DB: progress.options(cfg, db), Timeout: *timeout, Say: say, Progress: progress.show}
+		o := survey.Options{DB: cmd.openLogging(progress.stderr(), cfg, db), Timeout: *timeout, Say: say, Progress: progress.show}
 		if len(*gaps) > 0 {
 			err = repair.SettleGaps(ctx, o, *gaps)
 		} else {

@@ -51,7 +51,7 @@ func shadowCommand(p *process) *command {
 		}
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
-		o.DB = options(cfg, db)
+		o.DB = cmd.open(cfg, db)
 		report, err := shadow.Run(ctx, o)
 		if err != nil {
 			return err

@@ -69,7 +69,7 @@ func switchCommand(p *process) *command {
 			out = textErr(cmd)
 		}
 		o.Say = sayTo(out, db.Name)
-		o.DB = options(cfg, db)
+		o.DB = cmd.open(cfg, db)
 		o.Reporter = briefly(o.Say)
 		o.DB = withAdmin(o.DB, administrator)
 		ctx, stop := untilSignalled(cmd.Context())

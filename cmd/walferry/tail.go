@@ -42,7 +42,7 @@ func tailCommand(p *process) *command {
 		o.Key = key(db)
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
-		o.DB, o.Count = options(cfg, db), int(*count)
+		o.DB, o.Count = cmd.open(cfg, db), int(*count)
 		o.Say = func(line string) { printf(textErr(cmd), "%s\n", line) }
 		sequenced := o.Broker.Traits().Sequenced
 		o.Show = func(e *tail.Event) error { return printEvent(cmd.OutOrStdout(), e, sequenced) }

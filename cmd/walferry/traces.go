@@ -8,14 +8,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/delivery/tracing"
+	"github.com/walferry/walferry/internal/health/tracing"
 )
 
 // traceCommands gives the commands that publish a tracer, if the environment asks for one. The caller must call end before the process exits.
 // A mistake in the OTEL_* variables fails only `config validate`, because platforms set them for all programs alike.
-func traceCommands(root *cobra.Command) (end func()) {
+func (p *process) traceCommands(root *cobra.Command) (end func()) {
 	traced := []string{"run", "init", "replay", "recover", "reconcile", "repair", "dlq retry", "dlq skip", "switch-to-wal", "config validate"}
-	var tracer *tracing.Tracer
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		name := strings.TrimPrefix(cmd.CommandPath(), root.Name()+" ")
 		if !slices.Contains(traced, name) {
@@ -33,14 +32,13 @@ func traceCommands(root *cobra.Command) (end func()) {
 			log.Warn().Err(err).Msg("traces use defaults in place of these values")
 		}
 		if settings != nil {
-			tracer = tracing.Start(cmd.Context(), settings)
-			cmd.SetContext(tracing.With(cmd.Context(), tracer))
+			p.tracer = tracing.Start(cmd.Context(), settings)
 		}
 		return nil
 	}
 	return func() {
-		if tracer != nil {
-			tracer.Close()
+		if p.tracer != nil {
+			p.tracer.Close()
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/tracing"
 	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -24,6 +25,8 @@ type Settings struct {
 	State      config.State
 	Checkpoint config.Checkpoint
 	Log        zerolog.Logger
+	// Tracer gets a span for each sampled event. It is nil if traces are off.
+	Tracer *tracing.Tracer
 	// Databases is the number of databases in the process, which share its memory equally; 0 means 1.
 	Databases int
 	// Others is true if the configuration has more databases that may publish to the same broker.

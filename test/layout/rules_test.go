@@ -130,7 +130,7 @@ var rules = []rule{
 		why: "it knows rows and events, and nothing of brokers",
 	},
 	{
-		in: "./internal/delivery/tracing/...",
+		in: "./internal/health/tracing/...",
 		only: `github.com/rs/zerolog google.golang.org/protobuf/encoding/protowire
 			./event ./internal/config/input ./internal/lib/retryafter`,
 		why: "it is asked about every event, so it has no SDK, and knows nothing of brokers and databases",

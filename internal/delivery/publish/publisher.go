@@ -79,7 +79,7 @@ type Publisher struct {
 	// message is a buffer for superseded. Its content means nothing between two calls.
 	message route.Message
 
-	// begun is true once trace has looked for a tracer in the context of the first event.
+	// begun is true from the first event on. Spans must be set before that.
 	begun bool
 	// tracer is nil before that, and if traces are off.
 	tracer *tracer

@@ -13,12 +13,12 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/tracing"
+	"github.com/walferry/walferry/internal/health/tracing"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
 
-// Spans says what the spans of a Publisher's events tell. There are spans only if the context of its first event has a tracing.Tracer.
+// Spans says what the spans of a Publisher's events tell. There are spans only if its database has a Tracer.
 type Spans struct {
 	None        bool   // the events reach no consumer
 	Copies      bool   // the events are sent a second time, so they have not waited in the outbox
@@ -38,8 +38,8 @@ type tracer struct {
 	kept    *fallback     // of the current event, if the sink is a broker.Refuser
 }
 
-func newTracer(t *tracing.Tracer, db database.DB) *tracer {
-	t.LogTo(db.Log)
+func newTracer(db database.DB) *tracer {
+	db.Tracer.LogTo(db.Log)
 	db.Offline = true
 	db.Log = zerolog.Nop()
 	cfg := db.RouteConfig()
@@ -47,14 +47,14 @@ func newTracer(t *tracing.Tracer, db database.DB) *tracer {
 	for i, source := range cfg.Sources { // an event whose topic is wrong has a trace too
 		cfg.Sources[i] = route.Source{Topic: route.MustTemplate("any"), Steps: source.Steps}
 	}
-	return &tracer{spans: t, system: config.SinkKey(db.Sink), db: &db, headers: route.New(cfg)}
+	return &tracer{spans: db.Tracer, system: config.SinkKey(db.Sink), db: &db, headers: route.New(cfg)}
 }
 
 // trace starts the spans of an event, and reports whether it has any.
 func (p *Publisher) trace(ctx context.Context, it *Item) bool {
 	if !p.begun {
-		if t := tracing.From(ctx); t != nil && !p.Spans.None {
-			p.tracer = newTracer(t, *p.db)
+		if p.db.Tracer != nil && !p.Spans.None {
+			p.tracer = newTracer(*p.db)
 		}
 		p.begun = true
 	}

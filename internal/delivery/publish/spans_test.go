@@ -15,7 +15,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/tracing"
+	"github.com/walferry/walferry/internal/health/tracing"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
@@ -48,20 +48,21 @@ func tracedRows(tb testing.TB, ratio, options, form string) (next func()) {
 		}
 	}
 	ctx := tb.Context()
+	var tracer *tracing.Tracer
 	if ratio != "" {
 		collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) }))
 		tb.Cleanup(collector.Close)
 		env := map[string]string{"OTEL_EXPORTER_OTLP_ENDPOINT": collector.URL, "OTEL_TRACES_SAMPLER": "traceidratio", "OTEL_TRACES_SAMPLER_ARG": ratio}
 		settings, err := tracing.FromEnvironment(func(name string) string { return env[name] }, "run", "dev")
 		must(err)
-		tracer := tracing.Start(ctx, settings)
+		tracer = tracing.Start(ctx, settings)
 		tb.Cleanup(tracer.Close)
-		ctx = tracing.With(ctx, tracer)
 	}
 	cfg, err := config.Parse("walferry.yaml", fmt.Appendf(nil,
 		"databases: [{name: a, dsn: host=a, slot: a, publication: a, outbox: [{table: outbox, %s}]}]\nkafka: {brokers: 'a:1'}", options), os.LookupEnv)
 	must(err)
 	o := database.DB{Settings: database.Settings{Database: cfg.Databases[0], Kafka: cfg.Kafka, Sink: cfg.Sink, Checkpoint: cfg.Checkpoint}, Classify: kafka.Classify}
+	o.Tracer = tracer
 	open := func(context.Context) (sink.Sink, error) { return &routing{router: route.New(o.RouteConfig())}, nil }
 	out, err := Start(ctx, Options{DB: o, Open: open})
 	must(err)

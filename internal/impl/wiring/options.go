@@ -11,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/health/tracing"
 	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
 	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
@@ -61,6 +62,12 @@ func New(cfg *config.Config, db config.Database, log zerolog.Logger) Options {
 		Database: db, Kafka: own.Kafka, Sink: own.Sink, State: own.State, Checkpoint: own.Checkpoint, ExactlyOnce: own.ExactlyOnce(), Log: log,
 		rest: database.Settings{Others: slices.ContainsFunc(cfg.Databases, sharesBroker), Entries: cfg.Databases, File: cfg},
 	}
+}
+
+// WithTracer returns options whose events are traced by t, which may be nil.
+func WithTracer(o Options, t *tracing.Tracer) Options {
+	o.rest.Tracer = t
+	return o
 }
 
 // WithComparison returns options with which a bridge compares its configuration with the deployment before it takes the source, or waits for it.

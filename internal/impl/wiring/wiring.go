@@ -39,7 +39,9 @@ func Open(o Options) database.DB {
 	}
 	db.ReadDeployment = existing.Read
 	if o.rest.File != nil {
-		db.OpenEntry = func(entry config.Database) database.DB { return Open(New(o.rest.File, entry, o.Log)) }
+		db.OpenEntry = func(entry config.Database) database.DB {
+			return Open(WithTracer(New(o.rest.File, entry, o.Log), o.rest.Tracer))
+		}
 	}
 	db.Owners = []source.Owner{wal.New(db, o.Database.StateName()), poll.NewSource(db)}
 	return db

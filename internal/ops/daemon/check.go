@@ -35,7 +35,7 @@ func (d *Daemon) checkAll(ctx context.Context, cfg *config.Config, steps []step)
 		room <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-room }()
-			o := wiring.Open(shareOf(cfg, s.db, d.o.Bridge.Log))
+			o := wiring.Open(d.shareOf(cfg, s.db, d.o.Bridge.Log))
 			err := d.checkPause(ctx, o, s, steps)
 			if err == nil {
 				err = checkEdit(ctx, o)

@@ -22,6 +22,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/tracing"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/admin"
 	"github.com/walferry/walferry/internal/ops/instance"
@@ -33,6 +34,7 @@ type Options struct {
 	Bridge          bridge.Options
 	Recover         bool // recover a lost slot, and continue
 	Version, Commit string
+	Tracer          *tracing.Tracer // nil if traces are off
 	// Each signal in Reload makes Run call Load, and apply the result. Reload may be nil.
 	Reload <-chan os.Signal
 	Load   func() (*config.Config, error)

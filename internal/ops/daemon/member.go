@@ -48,7 +48,7 @@ const trial = time.Minute
 func (d *Daemon) newMember(cfg *config.Config, db config.Database, first bool) *member {
 	b := d.o.Bridge
 	b.CountDeadLetters = b.Until == 0
-	options := wiring.WithWatch(shareOf(cfg, db, d.o.Bridge.Log))
+	options := wiring.WithWatch(d.shareOf(cfg, db, d.o.Bridge.Log))
 	m := &member{cfg: cfg, db: db, stop: func() {}, ended: make(chan struct{})}
 	b.Options = wiring.WithOtherLeader(wiring.WithComparison(options), m.otherLeader)
 	if d.o.Recover {
@@ -74,12 +74,12 @@ func (d *Daemon) entries() (all []config.Database) {
 
 // open returns the member's database for the work of a command.
 func (d *Daemon) open(m *member) database.DB {
-	return wiring.Open(shareOf(m.cfg, m.db, d.o.Bridge.Log.With().Str("database", m.db.Name).Logger()))
+	return wiring.Open(d.shareOf(m.cfg, m.db, d.o.Bridge.Log.With().Str("database", m.db.Name).Logger()))
 }
 
 // shareOf returns the options of db, with its share of the memory of the process.
-func shareOf(cfg *config.Config, db config.Database, log zerolog.Logger) wiring.Options {
-	options := wiring.New(cfg, db, log)
+func (d *Daemon) shareOf(cfg *config.Config, db config.Database, log zerolog.Logger) wiring.Options {
+	options := wiring.WithTracer(wiring.New(cfg, db, log), d.o.Tracer)
 	options.Databases = len(cfg.Databases)
 	return options
 }

@@ -74,19 +74,6 @@ func (t *Tracer) Close() {
 	t.abort()
 }
 
-type contextKey struct{}
-
-// With returns a context that carries t.
-func With(ctx context.Context, t *Tracer) context.Context {
-	return context.WithValue(ctx, contextKey{}, t)
-}
-
-// From returns the Tracer of ctx, or nil if traces are off.
-func From(ctx context.Context) *Tracer {
-	t, _ := ctx.Value(contextKey{}).(*Tracer)
-	return t
-}
-
 // Event is what spans say about an event. It has neither key nor payload.
 type Event struct {
 	System, Topic string // the kind of broker, and where in it the event goes
