@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"context"
 	"time"
 
 	"github.com/walferry/walferry/internal/lib/wait"
@@ -29,11 +28,11 @@ func (s *schedule) run(task func() error) {
 }
 
 // runWithRests is run for a task that must keep up with the writers. Its own rests do not lengthen the pause after it.
-func (s *schedule) runWithRests(ctx context.Context, task func(context.Context) error) {
-	ctx, rested := wait.CountRests(ctx)
+func (s *schedule) runWithRests(task func(*wait.Rests) error) {
+	var rests wait.Rests
 	began := time.Now()
-	err := task(ctx)
-	s.plan(time.Since(began)-rested(), err)
+	err := task(&rests)
+	s.plan(time.Since(began)-rests.Total(), err)
 }
 
 func (s *schedule) plan(took time.Duration, err error) {

@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,9 +11,9 @@ import (
 func TestThePauseAfterAPruneFollowsItsWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := schedule{first: time.Second, every: time.Hour, rest: 4}
-		s.runWithRests(t.Context(), func(ctx context.Context) error {
-			wait.For(ctx, overhead+time.Minute)
-			wait.Rest(ctx, 10*time.Minute)
+		s.runWithRests(func(rests *wait.Rests) error {
+			wait.For(t.Context(), overhead+time.Minute)
+			rests.Rest(t.Context(), 10*time.Minute)
 			return nil
 		})
 		if got := time.Until(s.next); got != 4*time.Minute {

@@ -131,7 +131,7 @@ func (u *upkeep) run(ctx context.Context) error {
 		case hasTables && u.releasing.due():
 			u.releasing.run(func() error { return u.release(ctx) })
 		case prunes && u.pruning.due() && !auditIsFirst:
-			u.pruning.runWithRests(ctx, u.prune)
+			u.pruning.runWithRests(func(rests *wait.Rests) error { return u.prune(ctx, rests) })
 		case audits:
 			u.audits.runDue(ctx)
 		}
@@ -183,13 +183,13 @@ func (u *upkeep) release(ctx context.Context) error {
 	return err
 }
 
-func (u *upkeep) prune(ctx context.Context) error {
+func (u *upkeep) prune(ctx context.Context, rests *wait.Rests) error {
 	log := u.db.Log
 	db := u.db
 	db.Entries = u.entries()
 	var kept monitor.Kept
 	err := prune.Run(ctx, prune.Options{
-		DB: db, Keep: u.db.Database.Keep, Background: true, Timeout: upkeepTimeout,
+		DB: db, Keep: u.db.Database.Keep, Background: true, Rests: rests, Timeout: upkeepTimeout,
 		Say: func(line string) { log.Info().Str("task", "prune").Msg(line) },
 		Pruned: func(table prune.Result) {
 			for _, rows := range table.Reasons {

@@ -28,6 +28,7 @@ func (p *pass) withTables(ctx context.Context, tables []*pruner, ages func(*prun
 	options := database.AuditOptions(p.DB, p.own, p.wait("prune"))
 	options.Conn = p.conn
 	options.Background = p.Background
+	options.Rests = p.Rests
 	return audit.With(ctx, options, func(ctx context.Context, a *audit.Audit) error {
 		agesOf := func(r *audit.Result) audit.Span { return ages(tables[slices.Index(a.Results(), r)]) }
 		if err := a.CompareEach(ctx, agesOf); err != nil {

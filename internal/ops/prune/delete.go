@@ -12,7 +12,6 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/proof/audit"
 )
 
@@ -55,7 +54,7 @@ func (t *pruner) deleteRows(ctx context.Context, l leaf) error {
 		t.deleted += deleted.Rows
 		t.audit.Subtract(deleted)
 		if t.background { // it rests for as long as it has worked
-			wait.Rest(ctx, time.Since(began))
+			t.rests.Rest(ctx, time.Since(began))
 		}
 		began = time.Now()
 		return nil

@@ -27,6 +27,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -44,6 +45,8 @@ type Options struct {
 	// Background is for a running bridge: it rests between its steps, gives way to writers and to commands, and waits
 	// for a partition that expires soon.
 	Background bool
+	// Rests, if not nil, adds up the rests of a run in the background.
+	Rests *wait.Rests
 	// Progress, if not nil, gets the number of rows that the present stage has read. The total is 0, for unknown.
 	Progress func(stage string, done, total int64)
 }

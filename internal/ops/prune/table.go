@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 )
@@ -30,6 +31,7 @@ type pruner struct {
 	match      table.Match
 	dryRun     bool
 	background bool
+	rests      *wait.Rests
 	checked    func(rows int64)
 
 	// name is the quoted name of the table, with its schema.
@@ -110,6 +112,7 @@ func (p *pass) newPruner(outbox config.Outbox, list *readers.List) *pruner {
 		match:        p.Matches[outbox.Table],
 		dryRun:       p.DryRun,
 		background:   p.Background,
+		rests:        p.Rests,
 		checked:      p.countChecked,
 		name:         pgx.Identifier(strings.SplitN(outbox.Table, ".", 2)).Sanitize(),
 		expired:      database.AgeOf(outbox, p.cutoff).Expired,

@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -33,6 +34,8 @@ type Options struct {
 
 	// Background is for a running bridge: it reads slowly, and gives way to commands.
 	Background bool
+	// Rests, if not nil, adds up the rests between the steps of a slow read.
+	Rests *wait.Rests
 	// NeedsIndex leaves out a table that could only be read in one snapshot.
 	NeedsIndex bool
 	// Progress, if not nil, gets the number of rows that the comparisons have read. The total is 0, for unknown.
@@ -160,6 +163,7 @@ func (a *Audit) load(ctx context.Context) error {
 				conn:    a.options.Conn,
 				connect: a.options.Connect,
 				paced:   a.options.Background,
+				rests:   a.options.Rests,
 				limit:   4 * periodsEach(len(a.options.Tables)),
 			},
 		}

@@ -24,7 +24,8 @@ type scanner struct {
 	conn    *pgx.Conn
 	connect table.Connect
 	paced   bool // if there is an index, it reads in short snapshots, and rests between them
-	limit   int  // of the periods in a result
+	rests   *wait.Rests
+	limit   int // of the periods in a result
 }
 
 func (s *scanner) column(i int) string { return "t." + replication.QuoteIdentifier(s.Columns[i].Name) }
@@ -134,7 +135,7 @@ func (s *scanner) inSteps(ctx context.Context, where string, read func(condition
 		}
 		rest = age + " > " + last
 		firstXID = string(found[0][2])
-		wait.Rest(ctx, steps.after(time.Since(began), isRecent))
+		s.rests.Rest(ctx, steps.after(time.Since(began), isRecent))
 	}
 }
 
