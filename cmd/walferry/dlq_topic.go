@@ -105,8 +105,9 @@ func letterLists(cmd *command, topic string) (leading []config.Database, lists m
 		if err != nil {
 			return nil, nil, err
 		}
-		o.State = config.State{} // the broker is read, wherever the bridge keeps its dead letters
-		add(wiring.Open(wiring.OptionsOf(o.Settings)), letterPlace(o, topic))
+		// The broker is read, wherever the bridge keeps its dead letters.
+		o = wiring.Reopen(o, func(s *database.Settings) { s.State = config.State{} })
+		add(o, letterPlace(o, topic))
 		return leading, lists, nil
 	}
 	cfg, databases, err := chosen(cmd, needsState)

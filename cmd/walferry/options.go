@@ -136,6 +136,5 @@ func logWriter(cfg config.Log, out io.Writer) io.Writer {
 
 // withAdmin returns db with an administrator's connection config, which may be nil. It opens db again, because its store uses that role too.
 func withAdmin(db database.DB, admin *pgx.ConnConfig) database.DB {
-	db.Admin = admin
-	return wiring.Open(wiring.OptionsOf(db.Settings))
+	return wiring.Reopen(db, func(s *database.Settings) { s.Admin = admin })
 }

@@ -103,7 +103,8 @@ func OtherLeader(ctx context.Context, o Options) string {
 	return o.otherLeader(ctx)
 }
 
-// OptionsOf returns the options with which Open returns a database with the settings s.
+// OptionsOf returns the options with which Open returns a database with the settings s. They are for a bridge, which opens
+// its database itself. Other code calls Reopen.
 func OptionsOf(s database.Settings) Options {
 	return Options{
 		Database: s.Database, Kafka: s.Kafka, Sink: s.Sink, State: s.State, Checkpoint: s.Checkpoint, Log: s.Log, Databases: s.Databases,

@@ -47,6 +47,14 @@ func Open(o Options) database.DB {
 	return db
 }
 
+// Reopen returns db with changed settings. Its broker, its store and its source are new, so they use
+// those settings too, and share no connection with db.
+func Reopen(db database.DB, change func(*database.Settings)) database.DB {
+	settings := db.Settings
+	change(&settings)
+	return Open(OptionsOf(settings))
+}
+
 // standIns take the place of what the configuration chooses.
 type standIns struct {
 	broker  broker.Broker

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/tracing"
+	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 )
@@ -88,5 +89,20 @@ func TestOptionsAndSettingsHaveTheSameFields(t *testing.T) {
 		case got.IsZero(), !hasFuncs && !reflect.DeepEqual(got.Interface(), given.Interface()):
 			t.Errorf("%s: got %v, want %v", name, got, given)
 		}
+	}
+}
+
+func TestAReopenedDatabaseHasItsOwnStore(t *testing.T) {
+	db := open(t, `sink: {rabbitmq: {url: "amqp://walferry@localhost"}}`)
+	admin := &pgx.ConnConfig{}
+	reopened := Reopen(db, func(s *database.Settings) { s.Admin = admin })
+
+	before := db.Store.(pgstate.Store)
+	after := reopened.Store.(pgstate.Store)
+	if db.Admin != nil || before.Admin != nil || after.Admin != admin {
+		t.Errorf("the stores log in with %p and %p, want only the second with %p", before.Admin, after.Admin, admin)
+	}
+	if before.Watch == after.Watch {
+		t.Error("the two stores share the connection of their watch")
 	}
 }

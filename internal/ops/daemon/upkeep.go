@@ -86,9 +86,7 @@ func newUpkeep(db database.DB, status func() bridge.Status, entries func() []con
 		searching: schedule{first: first, every: recentEvery},
 		leftovers: leftoverWatch{gauge: gauges.leftovers, database: db.Database.Name},
 	}
-	settings := db.Settings
-	settings.DialPostgres = u.dial
-	u.db = wiring.Open(wiring.OptionsOf(settings))
+	u.db = wiring.Reopen(db, func(s *database.Settings) { s.DialPostgres = u.dial })
 	u.audits = newAudits(u.db, first)
 	u.failover = failoverWatch{schedule: schedule{first: first}, gauge: gauges.failover, db: u.db}
 	return u

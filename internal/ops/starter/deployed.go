@@ -215,14 +215,15 @@ func (f *File) findDeployed(ctx context.Context, db database.DB, catalog *existi
 
 // open returns db with the position of d.
 func (d deployed) open(db database.DB) database.DB {
-	db.Database.Name = d.name
-	db.Database.Slot = d.Slot
-	db.Database.Publication = d.Publication
-	db.Database.Source = config.SourceWAL
-	if d.Slot == "" {
-		db.Database.Source = config.SourcePoll
-	}
-	return wiring.Open(wiring.OptionsOf(db.Settings))
+	return wiring.Reopen(db, func(s *database.Settings) {
+		s.Database.Name = d.name
+		s.Database.Slot = d.Slot
+		s.Database.Publication = d.Publication
+		s.Database.Source = config.SourceWAL
+		if d.Slot == "" {
+			s.Database.Source = config.SourcePoll
+		}
+	})
 }
 
 // compareDestinations finds out whether d publishes to the destination of db, which has its position. It notes that of d.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/ops/recovery"
@@ -116,8 +117,10 @@ func TestRecoverIsInterrupted(t *testing.T) {
 			defer cancel()
 			sent, meanwhile := 0, []world.Content(nil)
 			_, err := w.Commands().Recovering(ctx, recovery.Run, func(o *recovery.Options) {
-				o.Kafka.MaxBuffered, o.Kafka.MaxRecord = 4<<10, 1<<10 // so that not all is sent at once
-				o.DB = wiring.Open(wiring.OptionsOf(o.Settings))
+				o.DB = wiring.Reopen(o.DB, func(s *database.Settings) { // so that not all is sent at once
+					s.Kafka.MaxBuffered = 4 << 10
+					s.Kafka.MaxRecord = 1 << 10
+				})
 				say, note := o.Say, o.Sent
 				o.Say = func(line string) {
 					if strings.Contains(line, "a new slot starts") { // which sends this
