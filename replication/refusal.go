@@ -74,3 +74,13 @@ func (e *RightsError) Unwrap() error { return e.Err }
 func explainRefusal(ctx context.Context, conn *pgx.Conn, err error) error {
 	return nameGrants(ctx, conn, blameWALLevel(ctx, conn, err))
 }
+
+// GrantSQL returns the statement that lets a role create slots. Amazon RDS forbids the REPLICATION attribute, so there it grants rds_replication.
+func GrantSQL(ctx context.Context, conn *pgx.Conn, role string) string {
+	var rds bool
+	err := conn.QueryRow(ctx, `/* walferry:role */ select exists(select from pg_catalog.pg_roles where rolname = 'rds_replication')`).Scan(&rds)
+	if err == nil && rds {
+		return "GRANT rds_replication TO " + QuoteIdentifier(role)
+	}
+	return "ALTER ROLE " + QuoteIdentifier(role) + " LOGIN REPLICATION"
+}

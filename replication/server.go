@@ -1,22 +1,14 @@
 package replication
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
-	"github.com/jackc/pgerrcode"
-	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/pghosts"
-	"github.com/walferry/walferry/internal/lib/pgsession"
 )
 
 // Server holds the identity and settings of a Postgres server.
@@ -90,116 +82,3 @@ var (
 	// ErrOtherServer means that two connections with the same DSN reached different servers. A failover may be in progress.
 	ErrOtherServer = errors.New("two connections of one DSN lead to different servers")
 )
-
-// ConnectSQL opens an ordinary SQL connection with the simple query protocol, and disables any timeouts that are set for the role or database.
-// It refuses a pooler whose clients share sessions.
-func ConnectSQL(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	conn, _, err := pgsession.Connect(ctx, cfg, nil)
-	return conn, err
-}
-
-// ConnectToRead is like ConnectSQL, but the session prints values exactly as the replication stream does. It also applies the given settings.
-func ConnectToRead(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]string) (*pgx.Conn, error) {
-	conn, _, err := pgsession.Connect(ctx, cfg, pgsession.WithTextFormat(settings))
-	return conn, err
-}
-
-// walsenderConn is a replication connection.
-type walsenderConn struct {
-	conn      *pgconn.PgConn
-	pid       string // of the server's process, in the form of Slot.ActivePID
-	timelines Timelines
-}
-
-// connectWalsender opens a replication connection and reads the timeline history. It fails with ErrOtherServer unless it reaches the given server.
-// application is used as application_name, unless the DSN sets one.
-func connectWalsender(ctx context.Context, cfg *pgx.ConnConfig, application string, server Server) (w walsenderConn, err error) {
-	cfg = pghosts.Ordered(ctx, cfg)
-	cfg.RuntimeParams["replication"] = "database"
-	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], application)
-	connect := func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(ctx, &cfg.Config) }
-	if w.conn, err = pghosts.MakingRoom(ctx, cfg, connect); err != nil {
-		return w, fmt.Errorf("connect to Postgres for replication: %w", pgsession.OnOneLine(err))
-	}
-	results, err := pgsession.Apply(ctx, w.conn, pgsession.WithTextFormat(nil), pgsession.PIDSQL)
-	if err == nil {
-		w.pid = string(results[0][0][0])
-		w.timelines, err = readTimelines(ctx, w.conn, server)
-	}
-	if err != nil {
-		pgsession.Close(ctx, w.conn)
-		return walsenderConn{}, err
-	}
-	return w, nil
-}
-
-func readTimelines(ctx context.Context, conn *pgconn.PgConn, server Server) (Timelines, error) {
-	id, err := pglogrepl.IdentifySystem(ctx, conn)
-	if sqlState(err) == pgerrcode.SyntaxError {
-		return nil, hint.Errorf(pgsession.ConnectDirectly, "a pooler or proxy has made the replication connection an ordinary one")
-	}
-	if err != nil {
-		return nil, fmt.Errorf("identify system: %w", err)
-	}
-	if !server.Same(&Server{SystemID: id.SystemID, Timeline: uint32(id.Timeline)}) {
-		return nil, ErrOtherServer
-	}
-	var history pglogrepl.TimelineHistoryResult
-	if id.Timeline > 1 { // timeline 1 has no history file
-		history, err = pglogrepl.TimelineHistory(ctx, conn, id.Timeline)
-		if withheld(err) && !conn.IsClosed() {
-			return withoutHistory(server.Timeline), nil
-		}
-		if err != nil {
-			return nil, fmt.Errorf("read the history of timeline %d: %w", id.Timeline, err)
-		}
-	}
-	return ParseTimelines(server.Timeline, string(history.Content))
-}
-
-// withheld reports whether the server will not answer TIMELINE_HISTORY at another attempt either: it forbids the command, does not support
-// it, or lacks the file.
-func withheld(err error) bool {
-	return match.SQLClass(pgerrcode.SyntaxErrorOrAccessRuleViolation)(err) ||
-		match.SQLState(pgerrcode.FeatureNotSupported, pgerrcode.UndefinedFile, pgerrcode.InternalError)(err)
-}
-
-// ReadTimelines reads the timeline history over a new replication connection. It fails with ErrOtherServer unless it reaches the given server.
-func ReadTimelines(ctx context.Context, cfg *pgx.ConnConfig, server Server) (Timelines, error) {
-	w, err := connectWalsender(ctx, cfg, "walferry", server)
-	if err == nil {
-		pgsession.Close(ctx, w.conn)
-	}
-	return w.timelines, err
-}
-
-// GrantSQL returns the statement that lets a role create slots. Amazon RDS forbids the REPLICATION attribute, so there it grants rds_replication.
-func GrantSQL(ctx context.Context, conn *pgx.Conn, role string) string {
-	var rds bool
-	err := conn.QueryRow(ctx, `/* walferry:role */ select exists(select from pg_catalog.pg_roles where rolname = 'rds_replication')`).Scan(&rds)
-	if err == nil && rds {
-		return "GRANT rds_replication TO " + QuoteIdentifier(role)
-	}
-	return "ALTER ROLE " + QuoteIdentifier(role) + " LOGIN REPLICATION"
-}
-
-// OpenTransactionsError formats an error for a timeout while waiting for open transactions. Its hint explains how to find and end them.
-func OpenTransactionsError(format string, args ...any) error {
-	return hint.Errorf("end them, by pg_terminate_backend(pid) or, in its database, by ROLLBACK PREPARED 'gid': "+
-		"SELECT pid::text AS pid_or_gid, datname, xact_start FROM pg_catalog.pg_stat_activity WHERE backend_xid IS NOT NULL "+
-		"UNION ALL SELECT gid, database, prepared FROM pg_catalog.pg_prepared_xacts ORDER BY xact_start", format, args...)
-}
-
-// QuoteIdentifier quotes name as an SQL identifier.
-func QuoteIdentifier(name string) string { return pgx.Identifier{name}.Sanitize() }
-
-// QuoteLiteral quotes a string as an SQL literal. It assumes that standard_conforming_strings is on.
-func QuoteLiteral(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
-
-// sqlState returns the SQLSTATE of a server's error, or "".
-func sqlState(err error) string {
-	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return pgErr.Code
-	}
-	return ""
-}

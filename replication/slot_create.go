@@ -136,3 +136,10 @@ func (s *Stream) copySlot(ctx context.Context) error {
 	s.cfg.Slot = name
 	return nil
 }
+
+// OpenTransactionsError formats an error for a timeout while waiting for open transactions. Its hint explains how to find and end them.
+func OpenTransactionsError(format string, args ...any) error {
+	return hint.Errorf("end them, by pg_terminate_backend(pid) or, in its database, by ROLLBACK PREPARED 'gid': "+
+		"SELECT pid::text AS pid_or_gid, datname, xact_start FROM pg_catalog.pg_stat_activity WHERE backend_xid IS NOT NULL "+
+		"UNION ALL SELECT gid, database, prepared FROM pg_catalog.pg_prepared_xacts ORDER BY xact_start", format, args...)
+}
