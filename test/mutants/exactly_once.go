@@ -78,8 +78,8 @@ var ofTransactions = []mutant{
 		name:    "gap-of-the-past",
 		repeats: "what was found before an instance was frozen is compared with its successor's checkpoint, and looks like a gap",
 		edits: []edit{{
-			"internal/impl/source/wal/resume.go",
-			"return checkNotStale(ctx, conn, s, c)",
+			"internal/impl/source/wal/session_resume.go",
+			"return s.checkNotStale(ctx, conn, c)",
 			"return nil",
 		}},
 		checker: checker{"./bridge", "TestAFrozenInstanceSeesNoGap"},

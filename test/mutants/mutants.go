@@ -270,7 +270,7 @@ var mutants = []mutant{
 		name:    "sql-connection-leaked",
 		repeats: "an attempt to open the stream that fails leaves its SQL connection open",
 		edits: []edit{{
-			"internal/impl/source/wal/open.go",
+			"internal/impl/source/wal/session_open.go",
 			"_ = sql.Close(ctx) // it only read\n",
 			"\n",
 		}},
@@ -281,7 +281,7 @@ var mutants = []mutant{
 		name:    "no-last-status-update",
 		repeats: "a session that fails does not say what was acknowledged since the last status update: Trendyol/go-pq-cdc#148",
 		edits: []edit{{
-			"internal/impl/source/wal/stop.go",
+			"internal/impl/source/wal/session_stop.go",
 			"_ = s.feedback.Final() // best effort",
 			"// best effort",
 		}},

@@ -3,75 +3,104 @@ package wal
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
 
-// confirmable returns the highest LSN that may be confirmed to Postgres. If checkpoints are enabled, it never exceeds the last one written.
-func (s *session) confirmable() event.LSN {
-	if s.outlet.DB.Store == nil {
-		return s.inflight.Flushed()
-	}
-	if k := s.keeper.Load(); k != nil {
-		return k.Confirmable()
-	}
-	return s.stream.Confirmed
+// checkpoints writes the checkpoints of a session, and so decides which LSN may be confirmed to Postgres.
+type checkpoints struct {
+	outlet   *outlet.Outlet
+	output   *outlet.Session
+	stream   *replication.Stream
+	inflight *replication.Inflight
+	// keeper is nil until the session has resumed, and without a store.
+	keeper atomic.Pointer[checkpoint.Keeper]
 }
 
-// keepCheckpoints writes checkpoints until the function that it returns is called.
-func (s *session) keepCheckpoints(ctx context.Context) (end func()) {
-	k := s.keeper.Load()
+// confirmable returns the highest LSN that may be confirmed to Postgres. The broker has acknowledged all events before it. If there is a store, a written checkpoint also covers it.
+func (c *checkpoints) confirmable() event.LSN {
+	if c.outlet.DB.Store == nil {
+		return c.inflight.Flushed()
+	}
+	if k := c.keeper.Load(); k != nil {
+		return k.Confirmable()
+	}
+	return c.stream.Confirmed
+}
+
+// started reports whether checkpoints can be written.
+func (c *checkpoints) started() bool { return c.keeper.Load() != nil }
+
+// awaitsStore reports whether the session has yet to open its store.
+func (c *checkpoints) awaitsStore() bool { return c.outlet.DB.Store != nil && !c.started() }
+
+// keep writes checkpoints in the background until end is called. If the store does not answer, it is opened again. That is impossible with exactly-once, where the store shares its client with the sink.
+func (c *checkpoints) keep(ctx context.Context, ticker *wait.Ticker, exactlyOnce bool) (end func()) {
+	k := c.keeper.Load()
 	if k == nil {
 		return func() {}
 	}
-	k.NextTick = s.ticks.keeper.Next
-	writing, giveUp := context.WithCancel(context.WithoutCancel(ctx)) // let a write in progress finish, or its outcome would be unknown
-	stop := s.output.Background(ctx, func(ctx context.Context) error {
+	k.NextTick = ticker.Next
+	// A write in progress may finish, or its outcome would be unknown.
+	writing, giveUp := context.WithCancel(context.WithoutCancel(ctx))
+	stop := c.output.Background(ctx, func(ctx context.Context) error {
 		for {
 			err := k.Run(ctx, writing)
-			if !errors.Is(err, checkpoint.ErrUnanswered) || ctx.Err() != nil || s.txn() != nil {
+			if !errors.Is(err, checkpoint.ErrUnanswered) || ctx.Err() != nil || exactlyOnce {
 				return err
 			}
-			s.outlet.DB.Log.Warn().Err(err).Msg("nothing is confirmed until " + s.outlet.DB.Store.Place() + " takes a checkpoint")
-			if err := s.reopenStore(ctx, k); err != nil {
+			c.outlet.DB.Log.Warn().Err(err).Msg("nothing is confirmed until " + c.outlet.DB.Store.Place() + " takes a checkpoint")
+			if err := c.reopenStore(ctx, k); err != nil {
 				return err
 			}
 		}
 	})
 	return func() {
 		defer giveUp()
-		defer time.AfterFunc(s.output.LastWriteTimeout(ctx, context.Cause(ctx)), giveUp).Stop()
+		defer time.AfterFunc(c.output.LastWriteTimeout(ctx, context.Cause(ctx)), giveUp).Stop()
 		stop()
 	}
 }
 
-// reopenStore reopens the checkpoint store, retrying until Kafka answers or ctx ends. Ending the session instead would cause duplicates after every
-// Kafka outage.
-func (s *session) reopenStore(ctx context.Context, k *checkpoint.Keeper) error {
+// reopenStore opens the store again, and tries that until it answers or ctx ends. Ending the session instead would cause duplicates after every outage of Kafka.
+func (c *checkpoints) reopenStore(ctx context.Context, k *checkpoint.Keeper) error {
 	for ; ctx.Err() == nil; wait.For(ctx, time.Second) {
-		err := s.holdsSlot(ctx) // if another instance now holds the slot, opening the checkpoint store would fence it
+		store, err := c.acquireStore(ctx)
 		if err == nil {
-			var store checkpoint.Store
-			if store, err = s.outlet.DB.Store.Acquire(ctx, s.stream.Server.SystemID); err == nil {
-				s.output.Store.Close()
-				s.output.Store = store // no lock needed: only this goroutine uses s.Store until the session has ended
-				return k.Reopen(store)
-			}
+			// Until the session has ended, only this goroutine uses the store.
+			c.output.Store.Close()
+			c.output.Store = store
+			return k.Reopen(store)
 		}
-		if errors.Is(err, replication.ErrStreamEnded) || ctx.Err() == nil && !s.outlet.Retries(err) {
+		lostSlot := errors.Is(err, replication.ErrStreamEnded)
+		isFinal := ctx.Err() == nil && !c.outlet.Retries(err)
+		if lostSlot || isFinal {
 			return err
 		}
 	}
 	return nil
 }
 
-// observe offers a snapshot to the next checkpoints. The publication was intact after it, so the slot sends every row that it sees.
-func (s *session) observe() {
-	if k, slot := s.keeper.Load(), s.checked.Load(); k != nil && slot != nil {
+// acquireStore opens the store, unless another instance has taken over the slot. Opening it would fence that instance.
+func (c *checkpoints) acquireStore(ctx context.Context) (checkpoint.Store, error) {
+	err := c.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return c.stream.CheckSlotHeld(ctx, conn) })
+	if err != nil {
+		return nil, err
+	}
+	return c.outlet.DB.Store.Acquire(ctx, c.stream.Server.SystemID)
+}
+
+// observe offers the snapshot of a slot's state to the next checkpoints. slot may be nil. The publication must have been found intact after that state was read, so that the slot sends every row that the snapshot sees.
+func (c *checkpoints) observe(slot *replication.Slot) {
+	if k := c.keeper.Load(); k != nil && slot != nil {
 		k.Observe(slot)
 	}
 }

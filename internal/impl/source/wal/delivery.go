@@ -26,34 +26,11 @@ type mode interface {
 	drain(ctx context.Context) error
 }
 
-// openDelivery finds out where the session resumes, and opens the sink.
-func (s *session) openDelivery(ctx context.Context) error {
-	if err := s.resume(ctx); err != nil {
-		return err
-	}
-	s.coverage.resumed.Store(true)
-	if err := s.output.RecordDestination(ctx, s.stream.Server.SystemID); err != nil {
-		return err
-	}
-	if err := s.output.LoadPoison(ctx, s.stream.Server.SystemID, s.resumed); err != nil {
-		return err
-	}
-	if err := s.output.NoteIgnoredTopics(ctx); err != nil {
-		return err
-	}
-	s.stream.OnLargeMessage(s.wire.keepLarge)
-	if s.txn() != nil {
-		return nil
-	}
-	opened, err := s.outlet.DB.Broker.Open(ctx, s.output.WithLossWatch(ctx, s.outlet.SinkConfig()))
-	if err != nil {
-		return err
-	}
-	s.output.Sink = opened
-	mode := s.newAtLeastOnce(opened, lingerOf(s.outlet.DB.Broker))
-	s.conn.Start(&mode, flushInterval(mode.linger))
-	s.mode = &mode
-	return nil
+// messageSource is where a session gets its messages: a *replication.Stream, or a *catchup.MessageSource.
+type messageSource interface {
+	Receive() (*replication.Message, error)
+	More() bool
+	MaxReadDelay() time.Duration
 }
 
 // atLeastOnce delivers events without Kafka transactions: an event counts as delivered once the sink acknowledges it.
@@ -65,11 +42,6 @@ type atLeastOnce struct {
 	linger   time.Duration // events belong to a backlog if Stream.MaxReadDelay has reached it
 	unsent   bool          // something was published since the last FlushLinger
 	sentAll  bool          // the last message was a keepalive, which Postgres sends when it has reached the end of the WAL
-}
-
-// newAtLeastOnce returns a mode that reads the session's messages. The other modes embed it.
-func (s *session) newAtLeastOnce(to sink.Sink, linger time.Duration) atLeastOnce {
-	return atLeastOnce{stream: s.messages, conn: s.conn, inflight: s.inflight, sink: to, linger: linger}
 }
 
 func (d *atLeastOnce) receive(context.Context) (*replication.Message, error) {

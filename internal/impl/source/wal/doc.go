@@ -4,13 +4,13 @@
 // The traps of a session:
 //   - pgconn's handshake has no time limit. So all steps up to the open stream share outlet.OpenTimeout.
 //     With the store and the sink, they share outlet.OpeningLimit.
-//   - An instance that was paused would report its successor's progress as a gap. So call checkNotStale first. If the stream has ended,
+//   - An instance that was paused would report its successor's progress as a gap. So call session.checkNotStale first. If the stream has ended,
 //     Stream.TerminalError says why.
 //   - kgo's linger applies to the whole client, so every single event would wait for it. So a session flushes when it has caught up: see flush.go.
 //   - If brokers reject a batch, the error names its first record, even if a later one caused it. So an event is blamed only after it was sent alone.
 //     It needs a chunk of its own too, or its neighbors would be sent again forever: see outlet.Session.Send.
 //   - If Kafka does not answer a checkpoint, a new session would cause duplicates. So with at-least-once, only the store is opened again: see
-//     session.reopenStore.
+//     checkpoints.reopenStore.
 //   - After a failure, Postgres may be waiting to shut down. So the last checkpoint gets little time: see LastWriteTimeout.
 //   - Postgres translates the texts of its errors. So bridge/errors.go knows them by SQLSTATE, source file or function.
 //   - If a connection breaks in the middle of an answer, pgx may return only pgconn.ErrConnClosed. So that is a network error.

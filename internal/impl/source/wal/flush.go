@@ -20,8 +20,8 @@ const (
 	maxFlushInterval = 50 * time.Millisecond
 )
 
-// openStream opens the session's stream on a connection that can flush the sink.
-func (s *session) openStream(ctx context.Context, cfg replication.Config, sql *pgx.Conn) (err error) {
+// openStream opens a stream on a connection that can flush the sink.
+func openStream(ctx context.Context, cfg replication.Config, sql *pgx.Conn) (*replication.Stream, *coalesce.Conn, error) {
 	var last atomic.Pointer[coalesce.Conn] // pgconn may try several hosts, and uses the last connection
 	dial := cfg.Conn.DialFunc
 	cfg.Conn = cfg.Conn.Copy()
@@ -34,9 +34,8 @@ func (s *session) openStream(ctx context.Context, cfg replication.Config, sql *p
 		last.Store(wrapped)
 		return wrapped, nil
 	}
-	s.stream, err = replication.Open(ctx, cfg, sql)
-	s.conn = last.Load()
-	return err
+	stream, err := replication.Open(ctx, cfg, sql)
+	return stream, last.Load(), err
 }
 
 // lingerOf returns how long the sinks of b hold an event to fill a batch.

@@ -6,21 +6,8 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/sink"
 )
-
-// skipPublished reports whether an earlier session has already published the event at p, or its dead letter. If so, it counts the event as skipped.
-func (s *session) skipPublished(p *event.Position) bool {
-	if !s.resumed.Covers(p.CommitLSN, p.Index) {
-		if !halt.Moved(&s.output.Poison, p) {
-			return false
-		}
-		s.counter.totals.NoteUncounted()
-	}
-	s.outlet.Monitor.Skipped.Inc()
-	return true
-}
 
 // feed is a session as its outlet sees it. It implements outlet.Feed.
 type feed struct{ s *session }

@@ -27,14 +27,14 @@ func (r *Runner) Own(o guard.Own, status *monitor.Record) guard.Own {
 		o.Stored = s.inflight.Progress()
 	}
 	switch {
-	case r.outlet.DB.Store != nil && s.keeper.Load() == nil:
+	case s.checkpoints.awaitsStore():
 		o.Waits = guard.Store
 		if time.Since(s.began) < storeMoment {
 			o.Waits = s.failed
 		}
 	case state != monitor.Streaming && state != monitor.Draining, s.inflight.Pending() > 0:
 		o.Waits = guard.Broker
-	case o.Delivered > s.confirmable():
+	case o.Delivered > s.checkpoints.confirmable():
 		o.Waits = guard.Store
 	}
 	return o
@@ -51,19 +51,20 @@ type lastSession struct {
 // storeMoment is how long a healthy store may take to open. Each session begins with that, and the guard looks just then.
 const storeMoment = 2 * time.Second
 
-// holdSlot shows the session to the guard until end is called.
-func (s *session) holdSlot() (end func()) {
-	s.runner.latest.Store(&lastSession{s, s.stream.PID(), time.Now(), cmp.Or(s.runner.latest.Load(), &lastSession{}).failed})
-	s.outlet.Monitor.Update(func(r *monitor.Record) { r.Local.Turn = s.stream.PID() })
-	s.runner.lastCommit.Store(0) // what the last session has acknowledged says nothing about the lag of this one
+// showToGuard makes Own report on a session that holds the slot, until end is called.
+func (r *Runner) showToGuard(s *session) (end func()) {
+	previous := cmp.Or(r.latest.Load(), &lastSession{})
+	r.latest.Store(&lastSession{session: s, pid: s.stream.PID(), began: time.Now(), failed: previous.failed})
+	r.outlet.Monitor.Update(func(record *monitor.Record) { record.Local.Turn = s.stream.PID() })
+	r.lastCommit.Store(0) // what the last session has acknowledged says nothing about the lag of this one
 	return func() {
 		ended := &lastSession{pid: s.stream.PID()}
 		switch {
-		case s.outlet.DB.Store != nil && s.keeper.Load() == nil:
+		case s.checkpoints.awaitsStore():
 			ended.failed = guard.Store
 		case s.output.Sink == nil, s.inflight.Pending() > 0:
 			ended.failed = guard.Broker
 		}
-		s.runner.latest.Store(ended)
+		r.latest.Store(ended)
 	}
 }

@@ -1,43 +1,52 @@
 package wal
 
 import (
-	"slices"
-
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/hint"
 )
 
-// An earlier version published logical messages with config.FormerPrefix by default. If messages.prefix is not configured, the bridge decodes them
-// all the same, so that none is dropped in silence.
+// formerPrefix decides what becomes of logical messages with config.FormerPrefix. An earlier version published those by default. So a bridge decodes them even without messages.prefix, and drops none unnoticed:
+//
+//   - If that version wrote the checkpoint, they are events.
+//   - If the slot was adopted, the first one stops the bridge.
+//   - Otherwise they are only logged and counted, because any role can write one.
+type formerPrefix struct {
+	runner *Runner
+	// isOff is true if no logical message is published.
+	isOff bool
+	// isUnknown is true if no checkpoint tells whether such messages are events.
+	isUnknown bool
+}
 
-// checkSources decides what becomes of such messages. If that version wrote the checkpoint in value, they are events. If the slot was adopted, the first one
-// stops the bridge. Otherwise they are logged and counted, because any role can write one. It fails if there is nothing to publish.
-func (s *session) checkSources(value []byte) error {
-	c, _ := checkpoint.Parse(value)
-	unset, former := s.outlet.DB.Database.Messages[0].Prefix == "", s.outlet.DB.FormerMessages(c)
-	if unset && former && !s.outlet.Streamed {
-		s.outlet.DB.Log.Warn().Msg("logical messages with the prefix " + config.FormerPrefix + " are events because that was the default of an earlier version. Any database role can write them. " +
+// decide reads the stored checkpoint, which may be nil. It fails if the configuration then has nothing to publish.
+func (p *formerPrefix) decide(stored []byte) error {
+	db := &p.runner.outlet.DB
+	c, _ := checkpoint.Parse(stored)
+	isUnset := db.Database.Messages[0].Prefix == ""
+	wasDefault := db.FormerMessages(c)
+	if isUnset && wasDefault && !p.runner.outlet.Streamed {
+		db.Log.Warn().Msg("logical messages with the prefix " + config.FormerPrefix + " are events because that was the default of an earlier version. " +
+			"Any database role can write them. " +
 			"Add `messages: {prefix: " + config.FormerPrefix + "}` to the database in the configuration to keep this, or `messages: {prefix: \"\"}` to end it")
 	}
-	s.asksPrefix = s.outlet.DB.Store != nil && (c == nil || c.UnknownMessages)
-	s.noPrefix = unset && !former
-	if s.noPrefix && len(s.runner.decode.Tables) == 0 {
-		return hint.Errorf("add a table to outbox, or set messages.prefix", "the configuration of database %q names nothing to publish", s.outlet.DB.Database.Name)
+	p.isUnknown = db.Store != nil && (c == nil || c.UnknownMessages)
+	p.isOff = isUnset && !wasDefault
+	if p.isOff && len(p.runner.decode.Tables) == 0 {
+		return hint.Errorf("add a table to outbox, or set messages.prefix", "the configuration of database %q names nothing to publish", db.Database.Name)
 	}
 	return nil
 }
 
-// unconfigured handles such a message that is no event.
-func (s *session) unconfigured(at event.Position) error {
-	if err := s.runner.decode.Guard.Message([]byte(config.FormerPrefix), at); err != nil {
+// skip passes a message with the former prefix while that is off. It fails if the message may be an event.
+func (p *formerPrefix) skip(at event.Position) error {
+	if err := p.runner.decode.Guard.Message([]byte(config.FormerPrefix), at); err != nil {
 		return err
 	}
-	if !s.asksPrefix {
-		s.runner.ignore(config.FormerPrefix, prefixUnset)
+	if !p.isUnknown {
+		p.runner.ignore(config.FormerPrefix, prefixUnset)
 		return nil
 	}
 	return hint.Errorf("add `messages: {prefix: "+config.FormerPrefix+"}` to the database in the configuration if services write events with pg_logical_emit_message, "+
@@ -59,10 +68,3 @@ var (
 		Hint:   "pass true as the first argument of pg_logical_emit_message",
 	}
 )
-
-// ignore reports a message that looks like an event and is not published, unless ignore.prefixes has its prefix.
-func (r *Runner) ignore(prefix string, cause monitor.IgnoreCause) {
-	if !slices.ContainsFunc(r.outlet.DB.Database.Ignore.Prefixes, func(pattern string) bool { return decode.Match(pattern, prefix) }) {
-		r.outlet.Monitor.Ignored(prefix, cause)
-	}
-}

@@ -74,14 +74,6 @@ func logLostWAL(db database.DB, lost checkpoint.Range, timeline uint32) {
 		Msg("events in this LSN range were published, but the new primary does not have their WAL: they may not exist in the database")
 }
 
-// sentOn returns ServerState.Sent for a timeline. With exactly-once, events that the checkpoint does not cover were aborted.
-func (s *session) sentOn(timeline uint32) event.LSN {
-	if s.txn() != nil || s.runner.sent.Timeline != timeline {
-		return 0
-	}
-	return s.runner.sent.CommitLSN
-}
-
 // reportSentAndLost is for a former leader that does not get the slot after a promotion. It alone knows what it has sent
 // after the last checkpoint. If the state is in the same database, the promotion has set that checkpoint back too.
 func (r *Runner) reportSentAndLost(ctx context.Context, conn *pgx.Conn, openErr error) error {

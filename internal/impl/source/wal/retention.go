@@ -215,7 +215,7 @@ func (s retention) retainFrom(now time.Time, end event.LSN) (from event.LSN) {
 	if limits.MaxAge > 0 {
 		from = max(from, s.of.index.last(func(e *checkpoint.Entry) bool { return now.Sub(e.Time) >= limits.MaxAge }).Pos)
 	}
-	return min(from, s.of.confirmable())
+	return min(from, s.of.checkpoints.confirmable())
 }
 
 // sizeLimit returns an LSN that is at least retain.max_bytes before the end of WAL, or 0. It moves only in steps: while it is inside a

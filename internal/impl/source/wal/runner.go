@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -79,7 +80,7 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 		return false, err
 	}
 	defer s.stream.Close(ctx)
-	defer s.holdSlot()()
+	defer r.showToGuard(s)()
 	defer s.output.CloseStore()
 	r.outlet.Monitor.Confirmed.Store(uint64(s.stream.Confirmed)) // after a Postgres restart, this may be lower than the LSN we last confirmed
 	err = s.run(ctx, stop)
@@ -98,6 +99,8 @@ func (r *Runner) begin(fail context.CancelCauseFunc, renew context.CancelFunc) *
 	s := &session{runner: r, outlet: r.outlet, began: time.Now(), coverage: coverage{DB: &r.outlet.DB, fail: fail}}
 	s.output = r.outlet.Begin(feed{s}, fail, renew)
 	s.wire.outlet = s.output
+	s.prefix.runner = r
+	s.report.outlet = r.outlet
 	return s
 }
 
@@ -131,4 +134,85 @@ func (r *Runner) awaitFreeSlot(ctx context.Context) {
 		replication.AwaitFree(ctx, conn, r.outlet.DB.Database.Slot)
 		return nil
 	})
+}
+
+// rowUpdated counts an UPDATE that has changed a published column, and logs the first one.
+func (r *Runner) rowUpdated(table string) {
+	r.outlet.Monitor.Updated.Inc()
+	if !r.sawUpdate {
+		r.sawUpdate = true
+		r.outlet.DB.Log.Warn().Str("table", table).Msg("a published column was updated, but the event has the values of the INSERT: write each row complete, in one INSERT. " +
+			"With the audit on, `walferry status` names the periods of such rows. Further updates are only counted, in walferry_updates_ignored_total")
+	}
+}
+
+// missingSlot returns a *GapError if there is a checkpoint for a slot that does not exist: then the slot was dropped.
+func (r *Runner) missingSlot(ctx context.Context) error {
+	if r.outlet.DB.Store == nil {
+		return nil
+	}
+	c, err := r.outlet.DB.ReadCheckpoint(ctx)
+	if err != nil || c == nil {
+		return err
+	}
+	mayHavePatroni := true
+	err = r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+		// Patroni always names its cluster. The answer only shortens a message, so an error does not matter.
+		_ = conn.QueryRow(ctx, `/* walferry:cluster_name */ select pg_catalog.current_setting('cluster_name') <> '' as named`).Scan(&mayHavePatroni)
+		server, err := replication.ReadServer(ctx, conn)
+		return cmp.Or(err, c.OfCluster(r.outlet.DB.Database.Slot, server.SystemID))
+	})
+	if err != nil {
+		return err
+	}
+	reason := "the slot does not exist any more: it was dropped, or this server never had it"
+	if mayHavePatroni {
+		reason += ". Patroni drops slots that it is not told of, and copies only its permanent ones to standbys (docs/guides/high-availability.md)"
+	}
+	return &replication.GapError{Slot: r.outlet.DB.Database.Slot, From: c.Pos, Reason: reason}
+}
+
+// checkNames fails if a table differs from an entry of outbox only by case or quotes. It warns once of patterns without a table.
+func (r *Runner) checkNames(ctx context.Context, conn *pgx.Conn) error {
+	unmatched, err := r.outlet.DB.Sources().CheckNames(ctx, conn)
+	if len(unmatched) > 0 && !r.named {
+		r.named = true
+		r.outlet.DB.Log.Warn().Strs("patterns", unmatched).Msg("no table matches these patterns of outbox, so nothing is published for them until there is one")
+	}
+	return err
+}
+
+// checkNotPolled is for a slot without a checkpoint. It fails if the slot would take the place of polling, whose pending rows it does not have.
+func (r *Runner) checkNotPolled(ctx context.Context) error {
+	return r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return r.notPolled(ctx, conn) })
+}
+
+// explainMissingTable returns err, or what has become of the table that err says is missing.
+func (r *Runner) explainMissingTable(ctx context.Context, err error) error {
+	if !errors.Is(err, replication.ErrNoTable) {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
+	defer cancel()
+	if r.outlet.DB.Store != nil {
+		values, found := r.outlet.DB.Store.Read(ctx)
+		if found == nil {
+			_, found = r.outlet.DB.Remember(values).RecallNow(ctx)
+		}
+		if match.Of[*hint.Error](found) {
+			return found
+		}
+	}
+	notMigrated := r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return r.outlet.DB.CheckMigrated(ctx, conn) })
+	if errors.Is(notMigrated, replication.ErrNoTable) {
+		return notMigrated
+	}
+	return err
+}
+
+// ignore reports a message that looks like an event and is not published, unless ignore.prefixes has its prefix.
+func (r *Runner) ignore(prefix string, cause monitor.IgnoreCause) {
+	if !slices.ContainsFunc(r.outlet.DB.Database.Ignore.Prefixes, func(pattern string) bool { return decode.Match(pattern, prefix) }) {
+		r.outlet.Monitor.Ignored(prefix, cause)
+	}
 }

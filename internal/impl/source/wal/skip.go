@@ -30,16 +30,16 @@ func (e *passedError) Error() string {
 // after returns the lowest start LSN that skips the given event's transaction. A slot sends transactions that commit at or after the start LSN.
 func after(at *event.Position) event.LSN { return at.CommitLSN + 1 }
 
-// unsendable converts err if it means that Postgres cannot send a change of the open transaction. The result is a *passedError if the operator has
+// explainUnsendable converts err if it means that Postgres cannot send a change of the open transaction. The result is a *passedError if the operator has
 // already skipped the transaction, and otherwise a *halt.TransactionError. Other errors are returned unchanged.
-func (s *session) unsendable(err error) error {
-	t, refused := Unsendable(s.decoder, err)
+func explainUnsendable(err error, decoder *decode.Decoder, resumed replication.Progress) error {
+	t, refused := Unsendable(decoder, err)
 	switch {
 	case !refused:
 		return err
-	case t.Next.CommitLSN == s.resumed.Commit: // an earlier session may have come further, but not to the end
-		t.Next.Index = max(t.Next.Index, s.resumed.Index)
-	case s.resumed.Covers(t.Next.CommitLSN, t.Next.Index):
+	case t.Next.CommitLSN == resumed.Commit: // an earlier session may have come further, but not to the end
+		t.Next.Index = max(t.Next.Index, resumed.Index)
+	case resumed.Covers(t.Next.CommitLSN, t.Next.Index):
 		return source.Restart(&passedError{t.Next})
 	}
 	return &halt.TransactionError{Transaction: t, Err: err}
@@ -103,7 +103,7 @@ func (r *Runner) skip(ctx context.Context, at event.Position, rescue func(contex
 	if err := s.coverage.followTables(ctx, false); err != nil {
 		return err
 	}
-	err = s.keeper.Load().Pass(ctx, after(&at), replication.Transaction{Commit: at.CommitLSN, Time: e.Committed.UnixMicro()})
+	err = s.checkpoints.keeper.Load().Pass(ctx, after(&at), replication.Transaction{Commit: at.CommitLSN, Time: e.Committed.UnixMicro()})
 	if errors.Is(err, checkpoint.ErrFenced) { // Postgres released the slot when the stream failed, so another instance could take over
 		return hint.Errorf("stop what restarts it, and run this again", "another walferry has taken over slot %q meanwhile", s.outlet.DB.Database.Slot)
 	}
@@ -116,15 +116,16 @@ const skipLock = "hashtextextended('walferry skip ' || $1, 0)"
 var errSkipRuns = source.Restart(errors.New("`walferry dlq skip` runs: the transaction is not tried again meanwhile"))
 
 // excludeSkip keeps a bridge from trying a transaction again while a command skips it. The slot cannot do that,
-// because Postgres frees it at the error, and the bridge would then fence the command. conn lasts as long as the session.
-func (s *session) excludeSkip(ctx context.Context, conn *pgx.Conn) error {
-	slot := s.outlet.DB.Database.Slot
-	if s.skips {
+// because Postgres frees it at the error, and the bridge would then fence the command. conn lasts as long as the session,
+// and skips says that this is the session of the command.
+func (r *Runner) excludeSkip(ctx context.Context, conn *pgx.Conn, skips bool) error {
+	slot := r.outlet.DB.Database.Slot
+	if skips {
 		reuse.Forbid(conn)
 		_, err := conn.Exec(ctx, "/* walferry:skip */ select pg_advisory_lock_shared("+skipLock+")", slot)
 		return err
 	}
-	if !s.runner.metUnsendable {
+	if !r.metUnsendable {
 		return nil
 	}
 	var free bool

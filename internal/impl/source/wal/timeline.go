@@ -47,12 +47,3 @@ func (s Slot) CheckTimeline(ctx context.Context, values state.Values, cfg *pgx.C
 func IsOldPrimary(err error) bool {
 	return match.When(func(e *replication.GapError) bool { return e.OtherServer && !e.OtherCluster })(err)
 }
-
-// admit fails if conn leads to a server that the session must not read.
-func (s *session) admit(ctx context.Context, conn *pgx.Conn) error {
-	server, err := replication.ReadServer(ctx, conn)
-	if err != nil {
-		return err
-	}
-	return s.outlet.Admit(ctx, conn, pghosts.Timeline{SystemID: server.SystemID, ID: server.Timeline})
-}

@@ -8,7 +8,6 @@ import (
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
@@ -41,44 +40,6 @@ const (
 type transactor interface {
 	Transact(ctx context.Context, systemID string, events broker.Config) (*kafkastore.Store, *kafkasink.Sink, error)
 }
-
-// openExactlyOnce opens the checkpoint store, and a sink that shares its transactions. Call attach next.
-func (s *session) openExactlyOnce(ctx context.Context) error {
-	t, ok := s.outlet.DB.Store.(transactor)
-	if !ok {
-		return hint.Errorf("set delivery to at_least_once", "events cannot be committed together with checkpoints in %s", s.outlet.DB.Store.Place())
-	}
-	store, kafka, err := t.Transact(ctx, s.stream.Server.SystemID, s.outlet.SinkConfig())
-	if err != nil {
-		return err
-	}
-	if hung := store.Hung; hung != "" {
-		s.outlet.DB.Log.Warn().Str("partitions", hung).Msg("completed a committed transaction whose marker was missing on these partitions (KAFKA-20734)")
-	}
-	if v := store.TransactionVersion; v < kafkastore.SafeTransactionVersion {
-		s.outlet.DB.Log.Warn().Int16("transaction_version", v).Msg(kafkastore.UnsafeTransactions)
-	}
-	s.output.Store = store
-	s.output.Sink = kafka
-	s.mode = &exactlyOnce{
-		atLeastOnce: s.newAtLeastOnce(kafka, max(s.outlet.DB.Kafka.Linger, transactionLinger)),
-		kafka:       kafka,
-		maxEvents:   s.outlet.DB.Limits().Batch,
-		lock:        make(chan struct{}, 1),
-		due:         make(chan struct{}, 1),
-		committed:   make(chan struct{}, 1),
-	}
-	return nil
-}
-
-// txn returns the session's exactly-once delivery, or nil with at-least-once.
-func (s *session) txn() *exactlyOnce {
-	txn, _ := s.mode.(*exactlyOnce)
-	return txn
-}
-
-// txnFailed reports whether an event in the open Kafka transaction has failed, so that the transaction cannot be committed.
-func (s *session) txnFailed() bool { return s.txn() != nil && s.txn().kafka.Failed() != nil }
 
 // attach makes k commit the events together with its checkpoints.
 func (d *exactlyOnce) attach(k *checkpoint.Keeper) {

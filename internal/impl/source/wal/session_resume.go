@@ -1,7 +1,6 @@
 package wal
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/edit"
@@ -19,50 +19,30 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// resume opens the checkpoint store, which fences earlier writers, and decides where the session starts.
+// resume opens the checkpoint store, which fences earlier writers, and decides where the session starts. From then on, checkpoints can be written.
 func (s *session) resume(ctx context.Context) error {
-	memory := s.outlet.DB.Memory()
-	if s.outlet.DB.Store == nil {
-		if err := s.runner.checkNotPolled(ctx); err != nil {
-			return err
-		}
-		if err := s.outlet.CheckFile(ctx); err != nil {
-			return err
-		}
-		memory.Use(s.stream.Server.SystemID, s.stream.WALEnd, s.stream.Publication)
-		return s.checkSources(nil)
+	db := &s.outlet.DB
+	if db.Store == nil {
+		return s.resumeWithoutStore(ctx)
 	}
 	found := checkpoint.ServerState{
-		Slot: s.outlet.DB.Database.Slot, SystemID: s.stream.Server.SystemID, Timelines: s.stream.Timelines,
-		Start: s.stream.Start, WALEnd: s.stream.WALEnd, Membership: s.stream.Publication.Membership,
+		Slot:       db.Database.Slot,
+		SystemID:   s.stream.Server.SystemID,
+		Timelines:  s.stream.Timelines,
+		Start:      s.stream.Start,
+		WALEnd:     s.stream.WALEnd,
+		Membership: s.stream.Publication.Membership,
 	}
-	key := s.outlet.DB.CheckpointKey()
 	if err := s.acquire(ctx); err != nil {
 		return err
 	}
-	if err := s.outlet.CheckFile(ctx); err != nil {
-		return err
-	}
-	recorded := edit.Deployment{InStore: true, Recorded: edit.RecordIn(s.output.Store.Values(), key, found.SystemID), Readers: []edit.Reader{{Slot: found.Slot}}}
-	if err := edit.Compare(s.outlet.File(), recorded).Err(false); err != nil { // another leader may have recorded it since this instance has started
-		return err
-	}
-	if err := s.outlet.SeePause(s.output.Store.Values()).Err(); err != nil {
+	if err := s.checkMayPublish(ctx); err != nil {
 		return err
 	}
 	s.output.RestoreEnds()
-	k := &checkpoint.Keeper{
-		Ends: s.output.Ends, Store: s.output.Store, Key: key, Interval: s.outlet.DB.Checkpoint.Interval,
-		Progress: s.inflight.Progress, Written: s.checkpointed, Kept: s.outlet.DB.IndexKept(), Hurry: s.hurries,
-		EndIsUrgent:        s.output.NamesNewTopic,
-		Waiting:            func() bool { return s.inflight.Pending() > 0 },
-		ConfiguredMessages: s.outlet.DB.Database.PrefixGiven,
-		Membership:         func() replication.Membership { return s.coverage.publication.Load().Membership },
-	}
-	if s.txn() != nil {
-		s.txn().attach(k)
-	}
-	memory.Load(s.output.Store.Values())
+	k := s.newKeeper()
+	db.Memory().Load(s.output.Store.Values())
+
 	last, stored, err := s.lastCheckpoint(ctx)
 	if err != nil {
 		return err
@@ -71,20 +51,107 @@ func (s *session) resume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	laterTimeline := last != nil && last.Timeline < found.Timelines.Current()
-	if laterTimeline {
+	if last != nil && last.Timeline < found.Timelines.Current() {
 		found.Sent = s.sentOn(last.Timeline)
-		if err := RecordLostWAL(ctx, s.outlet.DB, s.output.Store, found); err != nil {
+		if err := s.notePromotion(ctx, found); err != nil {
 			return err
 		}
 	}
-	if laterTimeline && s.outlet.DB.Database.RetentionSlot() != "" {
-		s.runner.promoted.Store(true)
-	}
-	if err := s.checkSources(s.output.Store.Values()[key]); err != nil {
+	if err := s.prefix.decide(s.output.Store.Values()[db.CheckpointKey()]); err != nil {
 		return err
 	}
-	totals := database.NewTotals(s.outlet.DB)
+	k.UnknownMessages = s.prefix.isUnknown
+	evidenceChanged, err := s.resumeEvidence(ctx, k, last, found)
+	if err != nil {
+		return err
+	}
+
+	// Until the checkpoint is proven to be this server's, only the slot's own LSN is confirmed, even if the stream began later.
+	found.Start = s.stream.Confirmed
+	if err := k.Begin(ctx, found, r, rewrite || evidenceChanged); err != nil {
+		return err
+	}
+	s.doubt = r
+	s.runner.trustsSlot = false
+	if r.Doubt == (replication.Transaction{}) {
+		// A gap is accepted only at the start, and not if events go missing later.
+		s.outlet.AcceptsGap = false
+	}
+	s.loadIndex(found)
+	s.resumed = r.From
+	s.checkpoints.keeper.Store(k)
+	s.checkpoints.observe(s.report.checked.Load())
+	return nil
+}
+
+// resumeWithoutStore lets the session start where the slot stands.
+func (s *session) resumeWithoutStore(ctx context.Context) error {
+	if err := s.runner.checkNotPolled(ctx); err != nil {
+		return err
+	}
+	if err := s.outlet.CheckFile(ctx); err != nil {
+		return err
+	}
+	s.outlet.DB.Memory().Use(s.stream.Server.SystemID, s.stream.WALEnd, s.stream.Publication)
+	return s.prefix.decide(nil)
+}
+
+// checkMayPublish fails if the configuration does not fit the deployment, or if the database is paused. The store must be open.
+func (s *session) checkMayPublish(ctx context.Context) error {
+	if err := s.outlet.CheckFile(ctx); err != nil {
+		return err
+	}
+	// Another leader may have recorded its destination since this instance has started.
+	db := &s.outlet.DB
+	recorded := edit.Deployment{
+		InStore:  true,
+		Recorded: edit.RecordIn(s.output.Store.Values(), db.CheckpointKey(), s.stream.Server.SystemID),
+		Readers:  []edit.Reader{{Slot: db.Database.Slot}},
+	}
+	if err := edit.Compare(s.outlet.File(), recorded).Err(false); err != nil {
+		return err
+	}
+	return s.outlet.SeePause(s.output.Store.Values()).Err()
+}
+
+// newKeeper returns the Keeper that writes the checkpoints of the session.
+func (s *session) newKeeper() *checkpoint.Keeper {
+	db := &s.outlet.DB
+	k := &checkpoint.Keeper{
+		Store:              s.output.Store,
+		Key:                db.CheckpointKey(),
+		Interval:           db.Checkpoint.Interval,
+		Kept:               db.IndexKept(),
+		Progress:           s.inflight.Progress,
+		Waiting:            func() bool { return s.inflight.Pending() > 0 },
+		Hurry:              s.hurries,
+		Written:            s.checkpointWritten,
+		Ends:               s.output.Ends,
+		EndIsUrgent:        s.output.NamesNewTopic,
+		ConfiguredMessages: db.Database.PrefixGiven,
+		Membership:         func() replication.Membership { return s.coverage.publication.Load().Membership },
+	}
+	if s.txn() != nil {
+		s.txn().attach(k)
+	}
+	return k
+}
+
+// notePromotion is called if the server is on a later timeline than the checkpoint.
+func (s *session) notePromotion(ctx context.Context, found checkpoint.ServerState) error {
+	if err := RecordLostWAL(ctx, s.outlet.DB, s.output.Store, found); err != nil {
+		return err
+	}
+	if s.outlet.DB.Database.RetentionSlot() != "" {
+		s.runner.promoted.Store(true)
+	}
+	return nil
+}
+
+// resumeEvidence continues the totals, the streak and the memory of tables and prefixes, and lets k store them beside each checkpoint. last may be nil. changed says that they must be stored before the first event.
+func (s *session) resumeEvidence(ctx context.Context, k *checkpoint.Keeper, last *checkpoint.Checkpoint, found checkpoint.ServerState) (changed bool, _ error) {
+	db := &s.outlet.DB
+	totals := database.NewTotals(*db)
 	if !s.runner.trustsSlot {
 		totals.Resume(s.output.Store.Values(), found)
 	}
@@ -92,38 +159,33 @@ func (s *session) resume(ctx context.Context) error {
 	s.coverage.totals.Store(totals)
 	streak, err := s.coverage.resumeStreak(ctx, s.output.Store.Values(), last, found, s.runner.trustsSlot)
 	if err != nil {
-		return err
+		return false, err
 	}
 	if streak.LettersMoved() {
 		totals.Withdraw()
 	}
-	if err := database.UseSources(ctx, s.outlet.DB, s.output.Store.Values(), found, s.stream.Publication); err != nil {
-		return err
+	if err := database.UseSources(ctx, *db, s.output.Store.Values(), found, s.stream.Publication); err != nil {
+		return false, err
 	}
+	memory := db.Memory()
 	k.Beside = totals.Beside(memory.Beside(streak.Beside))
 	k.Changed = totals.Changed
-	if len(s.outlet.DB.Database.Patterns) > 0 { // a command may wait for a new match, and no WAL need follow
+	if len(db.Database.Patterns) > 0 {
+		// A command may wait for a new table of a pattern, and no WAL need follow.
 		k.Changed = func() bool { return totals.Changed() || streak.Changed() }
 	}
-	k.UnknownMessages = s.asksPrefix
-	besideChanged := streak.Changed() || memory.Changed() || totals.Changed()
-	found.Start = s.stream.Confirmed // until the checkpoint is proven to be this server's, confirm only this LSN, even if streaming began later
-	if err := k.Begin(ctx, found, r, rewrite || besideChanged); err != nil {
-		return err
+	return streak.Changed() || memory.Changed() || totals.Changed(), nil
+}
+
+// loadIndex reads the earlier checkpoints of this server, if a retention slot needs them.
+func (s *session) loadIndex(found checkpoint.ServerState) {
+	db := &s.outlet.DB
+	if db.Database.RetentionSlot() == "" {
+		return
 	}
-	s.doubt = r
-	s.runner.trustsSlot = false
-	if r.Doubt == (replication.Transaction{}) {
-		s.outlet.AcceptsGap = false // Options.AcceptGap applies only at startup, not to events that go missing later
-	}
-	if s.outlet.DB.Database.RetentionSlot() != "" {
-		elsewhere := func(e checkpoint.Entry) bool { return !e.On(found.SystemID, found.Timelines) }
-		s.index.set(slices.DeleteFunc(checkpoint.Index(s.output.Store.Values(), key), elsewhere), s.outlet.RetainEvery, s.outlet.DB.IndexKept())
-	}
-	s.resumed = r.From
-	s.keeper.Store(k)
-	s.observe()
-	return nil
+	isElsewhere := func(e checkpoint.Entry) bool { return !e.On(found.SystemID, found.Timelines) }
+	entries := checkpoint.Index(s.output.Store.Values(), db.CheckpointKey())
+	s.index.set(slices.DeleteFunc(entries, isElsewhere), s.outlet.RetainEvery, db.IndexKept())
 }
 
 // acquire opens the checkpoint store. With exactly-once, that opens the sink too.
@@ -173,9 +235,9 @@ func (s *session) resumePoint(ctx context.Context, c *checkpoint.Checkpoint, sto
 	if err == nil && s.runner.trustsSlot {
 		return checkpoint.Resume{From: replication.Progress{Flushed: found.Start}}, true, nil
 	}
-	gap, ok := errors.AsType[*replication.GapError](err)
-	if ok {
-		err := s.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return checkNotStale(ctx, conn, s, c) })
+	gap, isGap := errors.AsType[*replication.GapError](err)
+	if isGap {
+		err := s.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return s.checkNotStale(ctx, conn, c) })
 		if errors.Is(err, replication.ErrStreamEnded) {
 			err = s.stream.TerminalError()
 		}
@@ -187,7 +249,7 @@ func (s *session) resumePoint(ctx context.Context, c *checkpoint.Checkpoint, sto
 		logLostWAL(s.outlet.DB, r.LostWAL, found.Timelines.Current())
 		rewrite = true
 	}
-	if ok && s.outlet.AcceptsGap {
+	if isGap && s.outlet.AcceptsGap {
 		name, err := checkpoint.SaveGap(ctx, s.output.Store, s.outlet.DB.CheckpointKey())
 		if err != nil {
 			return r, false, err
@@ -200,7 +262,8 @@ func (s *session) resumePoint(ctx context.Context, c *checkpoint.Checkpoint, sto
 	if err == nil {
 		err = s.coverage.warnOfAdded(ctx, stored, s.stream.Publication)
 	}
-	return r, rewrite || c.Timeline != found.Timelines.Current() || !maps.Equal(stored, found.Membership), err
+	isOutdated := c.Timeline != found.Timelines.Current() || !maps.Equal(stored, found.Membership)
+	return r, rewrite || isOutdated, err
 }
 
 // prove checks that the checkpoint came from this server and not from a disk clone, which has the same identifiers. It compares the checkpoint's last
@@ -214,7 +277,7 @@ func (s *session) prove(next replication.Transaction) {
 	case ours:
 		s.doubt.Doubt = replication.Transaction{}
 		s.outlet.AcceptsGap = false
-		s.keeper.Load().Trust()
+		s.checkpoints.keeper.Load().Trust()
 	case decided:
 		err := s.doubt.Refuted(s.outlet.DB.Database.Slot, s.stream.Confirmed)
 		if s.outlet.AcceptsGap {
@@ -232,9 +295,17 @@ var errAccepted = source.Restart(errors.New("a gap is accepted"))
 // errOvertaken ends a session whose predecessor had lost the slot without noticing, and has read later WAL by SQL.
 var errOvertaken = source.Restart(errors.New("the former holder of the slot has written a checkpoint since this session began"))
 
+// sentOn returns ServerState.Sent for a timeline. With exactly-once, events that the checkpoint does not cover were aborted.
+func (s *session) sentOn(timeline uint32) event.LSN {
+	if s.txn() != nil || s.runner.sent.Timeline != timeline {
+		return 0
+	}
+	return s.runner.sent.CommitLSN
+}
+
 // checkNotStale fails if what the session has found at its start, such as the end of WAL, is too old to be compared with c.
 // Call it before reporting missing events.
-func checkNotStale(ctx context.Context, conn *pgx.Conn, s *session, c *checkpoint.Checkpoint) error {
+func (s *session) checkNotStale(ctx context.Context, conn *pgx.Conn, c *checkpoint.Checkpoint) error {
 	reached := max(c.Pos, c.OpenCommit)
 	err := s.stream.CheckSlotHeld(ctx, conn) // else c may be that of a successor
 	if err != nil || !c.Time.After(s.began) || reached <= s.stream.WALEnd {
@@ -245,35 +316,4 @@ func checkNotStale(ctx context.Context, conn *pgx.Conn, s *session, c *checkpoin
 		return errOvertaken
 	}
 	return err
-}
-
-// holdsSlot fails if another instance has taken over the slot. Call it before fencing other Kafka producers.
-func (s *session) holdsSlot(ctx context.Context) error {
-	return s.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return s.stream.CheckSlotHeld(ctx, conn) })
-}
-
-// missingSlot returns a *GapError if there is a checkpoint for a slot that does not exist: then the slot was dropped.
-func (r *Runner) missingSlot(ctx context.Context) error {
-	if r.outlet.DB.Store == nil {
-		return nil
-	}
-	c, err := r.outlet.DB.ReadCheckpoint(ctx)
-	if err != nil || c == nil {
-		return err
-	}
-	mayHavePatroni := true
-	err = r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
-		// Patroni always names its cluster. The answer only shortens a message, so an error does not matter.
-		_ = conn.QueryRow(ctx, `/* walferry:cluster_name */ select pg_catalog.current_setting('cluster_name') <> '' as named`).Scan(&mayHavePatroni)
-		server, err := replication.ReadServer(ctx, conn)
-		return cmp.Or(err, c.OfCluster(r.outlet.DB.Database.Slot, server.SystemID))
-	})
-	if err != nil {
-		return err
-	}
-	reason := "the slot does not exist any more: it was dropped, or this server never had it"
-	if mayHavePatroni {
-		reason += ". Patroni drops slots that it is not told of, and copies only its permanent ones to standbys (docs/guides/high-availability.md)"
-	}
-	return &replication.GapError{Slot: r.outlet.DB.Database.Slot, From: c.Pos, Reason: reason}
 }

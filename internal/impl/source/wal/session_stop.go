@@ -32,35 +32,39 @@ func WouldRepeat(err error, class sink.Class) bool {
 func (s *session) confirm(ctx context.Context, err error) error {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.output.LastWriteTimeout(ctx, err))
 	defer cancel()
-	if replication.Reached(s.confirmable(), s.stream.WALEnd) {
+	if replication.Reached(s.checkpoints.confirmable(), s.stream.WALEnd) {
 		s.output.NoteCaughtUp()
 	}
-	s.inflight.EndChunk() // count all acknowledged events as progress, or the next session would redeliver those before a failed one
+	// All acknowledged events count as progress. Otherwise the next session would repeat those before a failed one.
+	s.inflight.EndChunk()
 	var confirmErr error
-	if k := s.keeper.Load(); k != nil && !s.txnFailed() { // the next session aborts a failed Kafka transaction and republishes its events
+	// The next session aborts a failed Kafka transaction, and publishes its events again.
+	if k := s.checkpoints.keeper.Load(); k != nil && !s.txnFailed() {
 		confirmErr = k.Last(last)
 	}
 	if s.outlet.DB.Store == nil && s.inflight.Flushed() > s.stream.Start {
 		s.outlet.Progressed()
 	}
-	if s.keeper.Load() != nil {
+	if s.checkpoints.started() {
 		err = s.output.NotePoison(last, err, firstUndelivered(s.inflight, s.decoder))
 	}
 	timedOut := errors.Is(err, outlet.ErrDrainTimeout)
-	if !s.draining.Load() && !timedOut && s.outlet.Classify(err) != sink.Poison {
+	endsInOrder := s.draining.Load() || timedOut || s.outlet.Classify(err) == sink.Poison
+	if !endsInOrder {
 		_ = s.feedback.Final() // best effort: if it is lost, consumers get duplicates
 		return err
 	}
 	toldErr := s.tellPostgres(last, err) // confirm to Postgres even if the final checkpoint was not written
 	// Stopping inside a Postgres transaction causes duplicates only without checkpoints, which can cover part of a transaction.
-	repeats := timedOut || s.inflight.Pending() > 0 || s.inflight.InTransaction() && s.keeper.Load() == nil
+	repeatsTransaction := s.inflight.InTransaction() && !s.checkpoints.started()
+	repeats := timedOut || s.inflight.Pending() > 0 || repeatsTransaction
 	confirmErr = cmp.Or(confirmErr, toldErr)
 	if confirmErr != nil || repeats {
 		will := "may be delivered a second time"
 		if s.txn() != nil {
 			will = "are delivered"
 		}
-		s.outlet.DB.Log.Warn().AnErr("cause", confirmErr).Stringer("confirmed_lsn", s.confirmable()).
+		s.outlet.DB.Log.Warn().AnErr("cause", confirmErr).Stringer("confirmed_lsn", s.checkpoints.confirmable()).
 			Int64("unacknowledged_events", s.inflight.Pending()).Bool("open_transaction", s.inflight.InTransaction()).
 			Msg("events after the confirmed LSN " + will + " by the next session")
 	}
@@ -73,20 +77,20 @@ func (s *session) confirm(ctx context.Context, err error) error {
 // tellPostgres confirms the final LSN and waits until the slot shows it. After sending an ERROR, Postgres ignores standby status updates, so in that
 // case the slot is advanced over SQL.
 func (s *session) tellPostgres(ctx context.Context, err error) error {
-	ignored := match.Of[*replication.ServerError](err)
-	if ignored && !catchup.AdvancesSafely(&s.stream.Server) {
-		if s.keeper.Load() != nil {
+	streamFailed := match.Of[*replication.ServerError](err)
+	if streamFailed && !catchup.AdvancesSafely(&s.stream.Server) {
+		if s.checkpoints.started() {
 			return nil // the next session skips what the checkpoint covers
 		}
 		return errors.New("this minor version of Postgres can damage a slot that is advanced over SQL")
 	}
-	if !ignored {
+	if !streamFailed {
 		if err := s.feedback.Final(); err != nil {
 			return err
 		}
 	}
 	return s.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
-		if ignored {
+		if streamFailed {
 			replication.AwaitFree(ctx, conn, s.outlet.DB.Database.Slot) // the walsender sends its ERROR before it releases the slot
 		}
 		for {
@@ -94,9 +98,9 @@ func (s *session) tellPostgres(ctx context.Context, err error) error {
 			switch {
 			case err != nil:
 				return err
-			case ignored:
-				return slot.Advance(ctx, conn, s.confirmable())
-			case slot.ConfirmedFlush >= s.confirmable():
+			case streamFailed:
+				return slot.Advance(ctx, conn, s.checkpoints.confirmable())
+			case slot.ConfirmedFlush >= s.checkpoints.confirmable():
 				return nil
 			}
 			wait.For(ctx, 20*time.Millisecond)

@@ -1,0 +1,88 @@
+package wal
+
+import (
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/replication"
+)
+
+const waitsForStandby = "Postgres sends nothing until the standbys that synchronized_standby_slots names have the WAL: start the standby, or take its slot out of that setting"
+
+const waitsForWalsender = "Postgres sends nothing for longer than wal_sender_timeout, but its walsender, pid %s, is busy: before Postgres 16 it says nothing while it decodes " +
+	"a large transaction without events, such as REFRESH MATERIALIZED VIEW or a rewrite of a table; " +
+	"if it uses no CPU, it hangs: SELECT pg_catalog.pg_terminate_backend(%[1]s)"
+
+// ChecksOverdue is how long the checks of slot and publication may fail before a warning.
+const ChecksOverdue = time.Minute
+
+// slotReport shows in the log and in the status what a session's Watch finds. Only the goroutine of the Watch may call its methods.
+type slotReport struct {
+	outlet *outlet.Outlet
+	// latest is the slot's state at the last poll.
+	latest replication.Slot
+	// checked is the slot's state before the last successful check of the publication. Any goroutine may read it.
+	checked atomic.Pointer[replication.Slot]
+	// checkedAt is the time of that check.
+	checkedAt time.Time
+}
+
+// update reports the slot's state after a poll. silent says that the walsender has sent nothing for longer than its timeout.
+func (p *slotReport) update(slot *replication.Slot, silent bool) {
+	// The walsender briefly waits even for a healthy standby. So that counts as an outage only if two polls in a row see it waiting, without progress.
+	waitsAgain := p.latest.WaitsForStandby && slot.WaitsForStandby
+	standbyIsDown := waitsAgain && p.latest.ConfirmedFlush == slot.ConfirmedFlush
+	p.latest = *slot
+
+	var waitsFor, reason string
+	switch {
+	case standbyIsDown:
+		waitsFor = "standby"
+		reason = waitsForStandby
+	case silent:
+		waitsFor = "walsender"
+		reason = fmt.Sprintf(waitsForWalsender, slot.ActivePID)
+	}
+	log := &p.outlet.DB.Log
+	p.outlet.Monitor.Update(func(r *monitor.Record) {
+		switch {
+		case waitsFor != "" && r.WaitsFor != waitsFor:
+			log.Warn().Stringer("confirmed_lsn", slot.ConfirmedFlush).Msg(reason)
+		case waitsFor == "" && r.WaitsFor != "":
+			log.Info().Msg("Postgres sends again")
+		}
+		if slot.Synchronous && !r.Synchronous {
+			log.Warn().Msg(monitor.SynchronousStandby)
+		}
+		r.WaitsFor = waitsFor
+		r.Waits = reason
+		r.Synchronous = slot.Synchronous
+	})
+	p.outlet.Monitor.Watcher.Offer(slot)
+}
+
+// noteChecked records that the slot and the publication were found intact.
+func (p *slotReport) noteChecked() {
+	p.checkedAt = time.Now()
+	p.checked.Store(new(p.latest))
+}
+
+// warnIfOverdue warns if the checks keep failing, for example on a busy server. err is the result of the last one. Publishing continues meanwhile, but a table that leaves the publication would go unnoticed.
+func (p *slotReport) warnIfOverdue(err error) {
+	overdue := time.Since(p.checkedAt) > ChecksOverdue
+	log := &p.outlet.DB.Log
+	p.outlet.Monitor.Update(func(r *monitor.Record) {
+		switch {
+		case overdue && r.UncheckedSince.IsZero():
+			log.Warn().Err(err).Time("since", p.checkedAt).
+				Msg("slot and publication cannot be checked: until they can, it goes unnoticed if a table is taken out of the publication")
+			r.UncheckedSince = p.checkedAt
+		case !overdue && !r.UncheckedSince.IsZero():
+			log.Info().Msg("slot and publication are checked again")
+			r.UncheckedSince = time.Time{}
+		}
+	})
+}
