@@ -31,13 +31,6 @@ type backlogError struct {
 
 func (*backlogError) Error() string { return errDrainFirst.Error() }
 
-// mayDrainFirst reports whether the slot may have events that are older than missing rows, and this attempt may end
-// with errDrainFirst to publish those events.
-func (r *recovery) mayDrainFirst(p plan) bool {
-	mayHaveOlderEvents := p.keepsSlot() && p.publicationChanged
-	return mayHaveOlderEvents && !r.drained && !r.DryRun
-}
-
 // drainSlot lets a bridge publish what the slot has, and then recovers the gap that this bridge has accepted. In the
 // other order, the slot's events would pass as the newest of their keys.
 func (r *recovery) drainSlot(ctx context.Context, backlog *backlogError) (*Report, error) {
@@ -61,7 +54,7 @@ func (r *recovery) drainSlot(ctx context.Context, backlog *backlogError) (*Repor
 	if err != nil {
 		return nil, err
 	}
-	report, err := (&recovery{Options: o, drained: true}).run(ctx)
+	report, err := newRecovery(&request{Options: o, drained: true}).run(ctx)
 	if err == nil && backlog.gap {
 		err = ForgetGap(ctx, o, current.GapName())
 	}

@@ -62,7 +62,7 @@ func (r *searchResult) add(place []byte) error {
 
 // search is one call of find.
 type search struct {
-	*recovery
+	*request
 	rows   *candidates
 	join   join
 	namer  *delivery.Namer
@@ -76,32 +76,6 @@ type search struct {
 
 	// result collects what find returns.
 	result searchResult
-}
-
-// find compares the candidates with their topics. Unless it fails, the caller must close the places of the result.
-func (r *recovery) find(ctx context.Context, rows *candidates) (searchResult, error) {
-	reader, err := r.NewReader(ctx, broker.Patience{Timeout: readTimeout, Say: r.Say})
-	if err != nil {
-		return searchResult{}, err
-	}
-	if reader != nil {
-		defer reader.Close()
-	}
-	s := &search{
-		recovery: r,
-		rows:     rows,
-		join:     newJoin(spill.New("", entryBytes, sorterMemory)),
-		namer:    delivery.NewNamer(r.DB),
-		router:   route.New(r.RouteConfig()),
-		reader:   reader,
-		topics:   map[string]*topic{},
-		result:   searchResult{places: newPlaces(), readBack: reader != nil},
-	}
-	defer func() { _ = s.join.Close() }() // it holds only temporary data
-	if err = s.compare(ctx); err != nil {
-		s.result.places.Close()
-	}
-	return s.result, err
 }
 
 // compare adds the rows and the records to the join, and notes the rows that remain without a record.

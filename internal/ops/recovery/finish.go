@@ -21,20 +21,23 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
+// finisher writes the checkpoint of a recovery, and creates the new slot.
+type finisher struct{ *request }
+
 // writeCheckpoint stores that all candidates are accounted for, and that the slot sends what follows. It returns the
 // LSN at which streaming resumes. All published rows must be acknowledged.
-func (r *recovery) writeCheckpoint(ctx context.Context, store checkpoint.Store, d *deployment, p plan,
+func (f finisher) writeCheckpoint(ctx context.Context, store checkpoint.Store, d *deployment, p plan,
 	snapshot *table.Snapshot, out outcome,
 ) (start event.LSN, err error) {
 	first := delivery.FirstCheckpoint{
 		Server:      d.state,
 		Publication: d.publication,
 		Streak:      p.streak,
-		Adopted:     r.restart && p.keepsSlot() && p.stored == nil,
+		Adopted:     f.restart && p.keepsSlot() && p.stored == nil,
 	}
 	if p.keepsSlot() {
 		first.Resume = *p.kept
-		if err := r.checkSlotUnmoved(ctx, d); err != nil {
+		if err := f.checkSlotUnmoved(ctx, d); err != nil {
 			return 0, err
 		}
 	} else {
@@ -48,7 +51,7 @@ func (r *recovery) writeCheckpoint(ctx context.Context, store checkpoint.Store, 
 	case p.gap && !p.slotHasTheRest:
 		p.streak.Break()
 	}
-	if err := p.streak.Follow(ctx, r.DB, d.publication); err != nil {
+	if err := p.streak.Follow(ctx, f.DB, d.publication); err != nil {
 		return 0, err
 	}
 	p.streak.Recovered(p.bound.since, snapshot.XIDs, !p.keepsSlot(), out.slot.lowestXID)
@@ -58,45 +61,45 @@ func (r *recovery) writeCheckpoint(ctx context.Context, store checkpoint.Store, 
 	}
 
 	// The exceptions are stored before the checkpoint, which says that all older rows are accounted for.
-	if err := ignored.Note(ctx, r.DB); err != nil {
+	if err := ignored.Note(ctx, f.DB); err != nil {
 		return 0, err
 	}
 	if out.leftOut != nil {
-		if err := store.Write(ctx, out.leftOut.Values(r.DB)); err != nil {
+		if err := store.Write(ctx, out.leftOut.Values(f.DB)); err != nil {
 			return 0, fmt.Errorf("record the rows that are left out: %w", err)
 		}
 	}
 
-	if first.Totals, err = r.totals(ctx, store, first, p, snapshot, out); err != nil {
+	if first.Totals, err = f.totals(ctx, store, first, p, snapshot, out); err != nil {
 		return 0, err
 	}
-	if err := first.Write(ctx, r.DB, store); err != nil {
+	if err := first.Write(ctx, f.DB, store); err != nil {
 		return 0, err
 	}
 	start = first.Resume.From.Flushed
-	r.detailf("wrote the checkpoint, at %s, to %s", start, r.Store.Place())
+	f.detailf("wrote the checkpoint, at %s, to %s", start, f.Store.Place())
 	return start, nil
 }
 
 // totals returns the totals that the audit continues with after the recovery, or nil if the audit is off.
-func (r *recovery) totals(ctx context.Context, store checkpoint.Store, first delivery.FirstCheckpoint, p plan,
+func (f finisher) totals(ctx context.Context, store checkpoint.Store, first delivery.FirstCheckpoint, p plan,
 	snapshot *table.Snapshot, out outcome,
 ) (totals *audit.Stream, err error) {
 	// In a new deployment, the candidates are exactly the rows that the slot does not send.
 	isNew := !p.keepsSlot() && p.bound.selectsAll() && p.stored == nil
-	if isNew && r.Where == "" {
+	if isNew && f.Where == "" {
 		err = snapshot.With(func(conn *pgx.Conn) (err error) {
-			totals, err = database.FirstTotals(ctx, r.DB, conn, first.Publication)
+			totals, err = database.FirstTotals(ctx, f.DB, conn, first.Publication)
 			return err
 		})
 	} else {
-		totals = database.NewTotals(r.DB)
+		totals = database.NewTotals(f.DB)
 		storedTotalsHold := !out.streakRefuted && !p.streak.LettersMoved()
 		if storedTotalsHold {
 			totals.Resume(store.Values(), first.Server)
 		}
 		totals.Follow(first.Publication, nil)
-		if r.Where != "" { // the rows that are left out may be in any period of the earlier totals
+		if f.Where != "" { // the rows that are left out may be in any period of the earlier totals
 			totals.NoteUncounted()
 		}
 	}
@@ -106,33 +109,33 @@ func (r *recovery) totals(ctx context.Context, store checkpoint.Store, first del
 
 // persistSlot creates the permanent slot. It must follow writeCheckpoint. In the reverse order, a crash could leave the
 // slot ahead of the checkpoint, which looks like lost events.
-func (r *recovery) persistSlot(ctx context.Context, d *deployment) error {
-	if err := r.dropLostSlot(ctx, d); err != nil {
+func (f finisher) persistSlot(ctx context.Context, d *deployment) error {
+	if err := f.dropLostSlot(ctx, d); err != nil {
 		return err
 	}
-	err := d.creator.Persist(ctx, r.Database.Slot)
+	err := d.creator.Persist(ctx, f.Database.Slot)
 	if duplicateObject := match.SQLState(pgerrcode.DuplicateObject); duplicateObject(err) {
-		return slotChanged("find out who created it, and try again", "slot %q was created again meanwhile", r.Database.Slot)
+		return slotChanged("find out who created it, and try again", "slot %q was created again meanwhile", f.Database.Slot)
 	}
 	if err != nil {
 		return err
 	}
-	r.notef("created slot %s", r.Database.Slot)
+	f.notef("created slot %s", f.Database.Slot)
 	return nil
 }
 
 // restoreRetention creates the slot for replays again, which is usually lost together with the bridge's slot. Events
 // flow without it, so a failure is only a warning.
-func (r *recovery) restoreRetention(ctx context.Context, d *deployment) {
-	if r.backfill || r.Database.RetentionSlot() == "" { // `walferry init` creates that slot itself
+func (f finisher) restoreRetention(ctx context.Context, d *deployment) {
+	if f.backfill || f.Database.RetentionSlot() == "" { // `walferry init` creates that slot itself
 		return
 	}
 	err := d.creator.Drop(ctx) // the server may have no room for a third slot
 	if err == nil {
-		_, err = wal.EnsureRetention(ctx, r.DB, d.pg.conn, d.pg.server, r.note)
+		_, err = wal.EnsureRetention(ctx, f.DB, d.pg.conn, d.pg.server, f.note)
 	}
 	if err != nil {
-		r.notef("warning: no WAL is kept for replays until `walferry init` has created slot %s: %v", r.Database.RetentionSlot(), err)
+		f.notef("warning: no WAL is kept for replays until `walferry init` has created slot %s: %v", f.Database.RetentionSlot(), err)
 	}
 }
 
@@ -144,21 +147,21 @@ func slotChanged(advice, format string, args ...any) error {
 }
 
 // checkSlotUnmoved fails if another process is using the existing slot, or has advanced it during the recovery.
-func (r *recovery) checkSlotUnmoved(ctx context.Context, d *deployment) error {
-	now, err := replication.ReadSlot(ctx, d.pg.conn, r.Database.Slot)
+func (f finisher) checkSlotUnmoved(ctx context.Context, d *deployment) error {
+	now, err := replication.ReadSlot(ctx, d.pg.conn, f.Database.Slot)
 	switch {
 	case err != nil:
 		return err
 	case now.Active || now.ConfirmedFlush != d.slot.ConfirmedFlush:
 		return slotChanged("stop the process that reads it, and try again",
-			"slot %q was used meanwhile: it is at %s, and was at %s", r.Database.Slot, now.ConfirmedFlush, d.slot.ConfirmedFlush)
+			"slot %q was used meanwhile: it is at %s, and was at %s", f.Database.Slot, now.ConfirmedFlush, d.slot.ConfirmedFlush)
 	}
 	return nil
 }
 
 // dropLostSlot drops the slot that Postgres has invalidated, if it still exists.
-func (r *recovery) dropLostSlot(ctx context.Context, d *deployment) error {
-	now, err := replication.ReadSlot(ctx, d.pg.conn, r.Database.Slot)
+func (f finisher) dropLostSlot(ctx context.Context, d *deployment) error {
+	now, err := replication.ReadSlot(ctx, d.pg.conn, f.Database.Slot)
 	if errors.Is(err, replication.ErrNoSlot) {
 		return nil
 	}
@@ -167,11 +170,11 @@ func (r *recovery) dropLostSlot(ctx context.Context, d *deployment) error {
 	}
 	if _, ok := errors.AsType[*replication.SlotLostError](now.Check(d.creator.Server.Database)); !ok {
 		return slotChanged("find out who created it, and try again",
-			"slot %q was created again meanwhile, and is not lost", r.Database.Slot)
+			"slot %q was created again meanwhile, and is not lost", f.Database.Slot)
 	}
-	if _, err := d.pg.conn.Exec(ctx, `/* walferry:drop */ select pg_drop_replication_slot($1)`, r.Database.Slot); err != nil {
-		return fmt.Errorf("drop the lost slot %q: %w", r.Database.Slot, err)
+	if _, err := d.pg.conn.Exec(ctx, `/* walferry:drop */ select pg_drop_replication_slot($1)`, f.Database.Slot); err != nil {
+		return fmt.Errorf("drop the lost slot %q: %w", f.Database.Slot, err)
 	}
-	r.notef("dropped the lost slot %s", r.Database.Slot)
+	f.notef("dropped the lost slot %s", f.Database.Slot)
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/impl/source/wal"
@@ -31,9 +32,12 @@ type primary struct {
 	server replication.Server
 }
 
+// inspector reads what Postgres has before a recovery changes anything.
+type inspector struct{ *request }
+
 // connect connects to Postgres and takes the advisory lock.
-func (r *recovery) connect(ctx context.Context) (*primary, error) {
-	cfg, err := r.ServerConfig(ctx)
+func (i inspector) connect(ctx context.Context) (*primary, error) {
+	cfg, err := i.ServerConfig(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +47,7 @@ func (r *recovery) connect(ctx context.Context) (*primary, error) {
 	}
 	pg := &primary{conn: conn, config: cfg}
 	if pg.server, err = replication.ReadServer(ctx, conn); err == nil {
-		err = ops.Lock(ctx, conn, r.Database.Slot)
+		err = ops.Lock(ctx, conn, i.Database.Slot)
 	}
 	if err != nil {
 		pg.close(ctx)
@@ -79,21 +83,21 @@ type deployment struct {
 func (d *deployment) slotIsIntact() bool { return d.slot != nil && d.lost == nil }
 
 // inspect reads the state of the slot, the publication and the server.
-func (r *recovery) inspect(ctx context.Context, pg *primary) (*deployment, error) {
-	slot, lost, err := r.readSlot(ctx, pg) // first, because the slot may belong to another database
+func (i inspector) inspect(ctx context.Context, pg *primary) (*deployment, error) {
+	slot, lost, err := i.readSlot(ctx, pg) // first, because the slot may belong to another database
 	if err != nil {
 		return nil, err
 	}
-	publication, err := r.readPublication(ctx, pg.conn)
+	publication, err := i.readPublication(ctx, pg.conn)
 	if err != nil {
 		return nil, err
 	}
-	return r.inspectServer(ctx, pg, slot, lost, publication)
+	return i.inspectServer(ctx, pg, slot, lost, publication)
 }
 
 // readSlot returns deployment.slot and deployment.lost. It fails if the slot is in use, or cannot be recovered.
-func (r *recovery) readSlot(ctx context.Context, pg *primary) (*replication.Slot, *replication.SlotLostError, error) {
-	slot, err := replication.ReadSlot(ctx, pg.conn, r.Database.Slot)
+func (i inspector) readSlot(ctx context.Context, pg *primary) (*replication.Slot, *replication.SlotLostError, error) {
+	slot, err := replication.ReadSlot(ctx, pg.conn, i.Database.Slot)
 	if errors.Is(err, replication.ErrNoSlot) {
 		return nil, nil, nil
 	}
@@ -104,7 +108,7 @@ func (r *recovery) readSlot(ctx context.Context, pg *primary) (*replication.Slot
 	unsuitable := match.Of[*hint.Error](err) // stopping the reader of such a slot would not help
 	if slot.Active && !unsuitable {
 		return nil, nil, &hint.Error{
-			Reason: fmt.Sprintf("slot %q is in use by %s", r.Database.Slot, slot.Holder),
+			Reason: fmt.Sprintf("slot %q is in use by %s", i.Database.Slot, slot.Holder),
 			Hint:   "stop that process, and whatever restarts it",
 			Err:    errSlotInUse,
 		}
@@ -116,46 +120,46 @@ func (r *recovery) readSlot(ctx context.Context, pg *primary) (*replication.Slot
 }
 
 // readPublication resolves the table patterns, and fails unless the publication has all outbox tables.
-func (r *recovery) readPublication(ctx context.Context, conn *pgx.Conn) (*replication.Publication, error) {
-	if err := r.Resolve(ctx, conn); err != nil {
+func (i inspector) readPublication(ctx context.Context, conn *pgx.Conn) (*replication.Publication, error) {
+	if err := i.Resolve(ctx, conn); err != nil {
 		return nil, err
 	}
-	if err := r.CheckFit(ctx, conn); err != nil {
+	if err := i.CheckFit(ctx, conn); err != nil {
 		return nil, err
 	}
-	_, published := r.Tables()
-	publication, err := r.CheckPublication(ctx, conn, published)
+	_, published := i.Tables()
+	publication, err := i.CheckPublication(ctx, conn, published)
 	if err != nil {
-		return nil, r.explainMissing(err)
+		return nil, i.explainMissing(err)
 	}
 	return publication, nil
 }
 
 // explainMissing names the command that does what `walferry init` does, and then recovers.
-func (r *recovery) explainMissing(err error) error {
-	if r.backfill || !wal.IsMissing(err) {
+func (i inspector) explainMissing(err error) error {
+	if i.backfill || !wal.IsMissing(err) {
 		return err
 	}
 	gone := &guard.Halt{Reason: err.Error(), Damage: guard.Gone, NeedsMigration: errors.Is(err, replication.ErrNoTable)}
-	return &hint.Error{Reason: gone.Reason, Hint: guard.JudgeHalt(database.DeploymentOf(r.DB), gone).Cure, Err: err}
+	return &hint.Error{Reason: gone.Reason, Hint: guard.JudgeHalt(database.DeploymentOf(i.DB), gone).Cure, Err: err}
 }
 
 // inspectServer opens the replication connection, and reads the timelines and the end of the WAL.
-func (r *recovery) inspectServer(ctx context.Context, pg *primary, slot *replication.Slot,
+func (i inspector) inspectServer(ctx context.Context, pg *primary, slot *replication.Slot,
 	lost *replication.SlotLostError, publication *replication.Publication,
 ) (*deployment, error) {
 	creator, err := replication.NewSlotCreator(ctx, pg.config, pg.server)
 	if err != nil {
 		return nil, err
 	}
-	creator.WithoutFailover = r.Database.SlotWithoutFailover
+	creator.WithoutFailover = i.Database.SlotWithoutFailover
 	end, err := readWALEnd(ctx, pg.conn)
 	if err != nil {
 		creator.Close(ctx)
 		return nil, err
 	}
 	server := checkpoint.ServerState{
-		Slot:       r.Database.Slot,
+		Slot:       i.Database.Slot,
 		SystemID:   pg.server.SystemID,
 		Timelines:  creator.Timelines,
 		Membership: publication.Membership,
@@ -188,4 +192,44 @@ func readWALEnd(ctx context.Context, conn *pgx.Conn) (event.LSN, error) {
 		return 0, fmt.Errorf("read the end of WAL: %w", err)
 	}
 	return event.ParseLSN(end)
+}
+
+// inspectDamaged is inspect. If the publication is missing or incomplete, it continues with the tables that exist, and
+// without the slot.
+func (i inspector) inspectDamaged(ctx context.Context, pg *primary) (*deployment, error) {
+	slot, lost, err := i.readSlot(ctx, pg)
+	if err != nil {
+		return nil, err
+	}
+	publication, err := i.readPublication(ctx, pg.conn)
+	if wal.IsMissing(err) {
+		publication = &replication.Publication{}
+		slot = nil
+		err = i.resolveExisting(ctx, pg.conn)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return i.inspectServer(ctx, pg, slot, lost, publication)
+}
+
+// resolveExisting resolves the table patterns, and removes the tables that do not exist from i.Database.Outbox.
+func (i inspector) resolveExisting(ctx context.Context, conn *pgx.Conn) error {
+	if err := i.ResolveAll(ctx, conn); err != nil {
+		return err
+	}
+	var present []config.Outbox
+	for _, t := range i.Database.Outbox {
+		name := database.Published(i.Table(t)).String()
+		var exists bool
+		err := conn.QueryRow(ctx, `/* walferry:exists */ select to_regclass($1) is not null`, name).Scan(&exists)
+		if err != nil {
+			return fmt.Errorf("look up table %s: %w", name, err)
+		}
+		if exists {
+			present = append(present, t)
+		}
+	}
+	i.Database.Outbox = present
+	return nil
 }

@@ -82,30 +82,6 @@ func (l Losses) withoutRows(db config.Database) string {
 	return "deleted rows"
 }
 
-// losses returns the Losses of a plan. A new slot does not exist yet, so the gap then reaches to the end of the WAL.
-func (r *recovery) losses(ctx context.Context, d *deployment, p plan) (Losses, error) {
-	if r.isFirst(p) {
-		return Losses{}, nil
-	}
-	end := d.state.WALEnd
-	if p.keepsSlot() {
-		end = p.kept.From.Flushed
-	}
-	l, err := readLosses(ctx, r.DB, d.pg.conn, d.state, p.from, end)
-	if c := p.from; c != nil {
-		l.neverHadPrefix = c.ConfiguredMessages && !c.UnknownMessages && !r.Memory().HadPrefix()
-	}
-	return l, err
-}
-
-// adviseReplay prints the replay of a gap that ends at start, unless the user has left rows out: it would send those too.
-func (r *recovery) adviseReplay(l Losses, start event.LSN) {
-	l.retained.To = start
-	if advice := l.Replay(r.Database); advice != "" && r.Where == "" {
-		r.note(advice)
-	}
-}
-
 // AcceptedLosses returns the Losses of the gap that was accepted after checkpoint before. index has the past
 // checkpoints, oldest first. The end of the gap is not stored, so the first later checkpoint takes its place.
 func AcceptedLosses(ctx context.Context, db database.DB, conn *pgx.Conn, before, current *checkpoint.Checkpoint, index []checkpoint.Entry) (Losses, error) {

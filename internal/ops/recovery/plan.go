@@ -4,13 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
@@ -64,77 +70,71 @@ type plan struct {
 
 func (p plan) keepsSlot() bool { return p.kept != nil }
 
+// planner decides which rows are candidates, and whether the slot is kept.
+type planner struct{ *request }
+
 // plan compares the checkpoint with the deployment. It fails if there is nothing to recover, or if it cannot be sure of
 // finding all rows that may be missing.
-func (r *recovery) plan(ctx context.Context, d *deployment) (plan, error) {
-	current, values, err := r.ReadCheckpoints(ctx)
+func (pl planner) plan(ctx context.Context, d *deployment) (plan, error) {
+	current, values, err := pl.ReadCheckpoints(ctx)
 	if err != nil {
 		return plan{}, err
 	}
-	key := r.CheckpointKey()
-	r.DB = r.Remember(values)
-	p := plan{stored: values[key], from: current, streak: delivery.Resume(r.DB, values, d.state), gap: true}
+	key := pl.CheckpointKey()
+	pl.DB = pl.Remember(values)
+	p := plan{stored: values[key], from: current, streak: delivery.Resume(pl.DB, values, d.state), gap: true}
 	if d.lost != nil {
 		p.reason = d.lost.Error()
 	}
-	if r.backfill {
+	if pl.backfill {
 		p.streak.Forget(0)
 		p.bound = bound{why: "every row is a candidate"}
-		p.kept, err = r.slotForBackfill(d, current)
+		p.kept, err = pl.slotForBackfill(d, current)
 		return p, err
 	}
 
 	if current == nil {
 		return plan{}, hint.Errorf("if the slot exists, `walferry repair` writes a checkpoint, and publishes the older rows or leaves them out. "+
 			"If not, `walferry init --backfill` publishes all rows",
-			"%s has no checkpoint %s: it is not known what was published", r.Store.Place(), key)
+			"%s has no checkpoint %s: it is not known what was published", pl.Store.Place(), key)
 	}
 	from := current
-	if r.From != "" {
-		if from, err = ops.SavedCheckpoint(values, key, r.From); err != nil {
+	if pl.From != "" {
+		if from, err = ops.SavedCheckpoint(values, key, pl.From); err != nil {
 			return plan{}, err
 		}
 	}
 	p.from = from
-	r.Memory().Align(from, d.publication)
-	r.Memory().Align(current, d.publication)
+	pl.Memory().Align(from, d.publication)
+	pl.Memory().Align(current, d.publication)
 	p.history = ofHistory(checkpoint.Index(values, key), d.state)
-	if p.bound, err = r.boundOf(d, from, p.history); err != nil {
+	if p.bound, err = pl.boundOf(d, from, p.history); err != nil {
 		return plan{}, err
 	}
-	p.bound.from = r.byCommit(p.bound.from)
+	p.bound.from = pl.byCommit(p.bound.from)
 	p.publicationChanged = from.Membership.Changed(d.state.Membership) != ""
 	if d.slotIsIntact() {
-		return r.keepSlot(p, d.state, from, current)
+		return pl.keepSlot(p, d.state, from, current)
 	}
 	if d.lost == nil {
-		p.reason = fmt.Sprintf("slot %q does not exist, and its checkpoint is at %s", r.Database.Slot, from.Pos)
+		p.reason = fmt.Sprintf("slot %q does not exist, and its checkpoint is at %s", pl.Database.Slot, from.Pos)
 	}
 	return p, nil
 }
 
-// byCommit returns the record time from which topics must be read to find all events that were committed since a time.
-// If a column gives records their time, it returns the zero time, so that whole topics are read.
-func (r *recovery) byCommit(since time.Time) time.Time {
-	if r.OwnTimes() {
-		return time.Time{}
-	}
-	return since
-}
-
 // keepSlot completes a plan for an intact slot. It fails if there is nothing to recover: the slot matches the current
 // checkpoint, and Options.From names no saved checkpoint.
-func (r *recovery) keepSlot(p plan, server checkpoint.ServerState, from, current *checkpoint.Checkpoint) (plan, error) {
+func (pl planner) keepSlot(p plan, server checkpoint.ServerState, from, current *checkpoint.Checkpoint) (plan, error) {
 	resume, err := current.Resume(server)
 	gap, hasGap := errors.AsType[*replication.GapError](err)
 	switch {
 	case hasGap:
 		p.reason = gap.Error()
-	case r.From != "":
-		p.reason = fmt.Sprintf("events after %s may not have been published, says checkpoint %s", from.Pos, r.From)
+	case pl.From != "":
+		p.reason = fmt.Sprintf("events after %s may not have been published, says checkpoint %s", from.Pos, pl.From)
 	default:
 		return plan{}, &hint.Error{
-			Reason: fmt.Sprintf("slot %q is intact and agrees with its checkpoint: there is nothing to recover", r.Database.Slot),
+			Reason: fmt.Sprintf("slot %q is intact and agrees with its checkpoint: there is nothing to recover", pl.Database.Slot),
 			Hint:   "start `walferry run`. To recover an accepted gap: `walferry checkpoint list` shows the checkpoint before it, gap-…, for `walferry recover --from NAME`",
 			Err:    errNothingToRecover,
 		}
@@ -146,13 +146,13 @@ func (r *recovery) keepSlot(p plan, server checkpoint.ServerState, from, current
 }
 
 // checkKeptSlot fails if the slot that would be kept cannot be read.
-func (r *recovery) checkKeptSlot(ctx context.Context, p plan) error {
+func (pl planner) checkKeptSlot(ctx context.Context, p plan) error {
 	if !p.keepsSlot() {
 		return nil
 	}
-	err := wal.CheckSlotAge(ctx, r.DB, false)
+	err := wal.CheckSlotAge(ctx, pl.DB, false)
 	if errors.Is(err, wal.ErrUnchecked) {
-		r.Say("warning: " + err.Error())
+		pl.Say("warning: " + err.Error())
 		return nil
 	}
 	return err
@@ -160,8 +160,8 @@ func (r *recovery) checkKeptSlot(ctx context.Context, p plan) error {
 
 // boundOf selects the outbox rows that may still have been unpublished at checkpoint c. It fails if c does not match
 // this server's WAL history.
-func (r *recovery) boundOf(d *deployment, c *checkpoint.Checkpoint, history []checkpoint.Entry) (bound, error) {
-	if r.From != "" && c.OfCluster(r.Database.Slot, d.state.SystemID) != nil {
+func (pl planner) boundOf(d *deployment, c *checkpoint.Checkpoint, history []checkpoint.Entry) (bound, error) {
+	if pl.From != "" && c.OfCluster(pl.Database.Slot, d.state.SystemID) != nil {
 		return bound{why: "every row is a candidate, because the checkpoint is of the cluster that this one has replaced"}, nil
 	}
 	shared, err := c.CommonHistory(d.state)
@@ -170,7 +170,7 @@ func (r *recovery) boundOf(d *deployment, c *checkpoint.Checkpoint, history []ch
 		if d.slotIsIntact() {
 			next = "run `walferry run --accept-gap`: the slot still has everything after its own position, so nothing is lost"
 		}
-		return bound{}, hint.Errorf(next, "slot %q: %s", r.Database.Slot, gap.Reason)
+		return bound{}, hint.Errorf(next, "slot %q: %s", pl.Database.Slot, gap.Reason)
 	}
 	if err != nil {
 		return bound{}, err
@@ -180,12 +180,12 @@ func (r *recovery) boundOf(d *deployment, c *checkpoint.Checkpoint, history []ch
 
 // widenIfAhead makes every row a candidate if the bound is a transaction that the server has not reached. The stored
 // transaction IDs are then not those of this server, so the streak proves nothing either.
-func (r *recovery) widenIfAhead(p plan, snapshot *table.Snapshot) plan {
+func (pl planner) widenIfAhead(p plan, snapshot *table.Snapshot) plan {
 	if _, next, ok := table.SnapshotLimits(snapshot.XIDs); ok && p.bound.since <= next {
 		return p
 	}
 	p.bound = bound{why: fmt.Sprintf("every row is a candidate, because the checkpoint has transaction %d, which this server has not reached", p.bound.since)}
-	r.note(p.bound.describe(r.Broker))
+	pl.note(p.bound.describe(pl.Broker))
 	p.streak.Forget(0)
 	return p
 }
@@ -204,20 +204,76 @@ func SlotExists(name string) error {
 
 // slotForBackfill returns plan.kept for a backfill. It fails unless the slot and the current checkpoint, which may be
 // nil, allow a backfill.
-func (r *recovery) slotForBackfill(d *deployment, current *checkpoint.Checkpoint) (*checkpoint.Resume, error) {
+func (pl planner) slotForBackfill(d *deployment, current *checkpoint.Checkpoint) (*checkpoint.Resume, error) {
 	var otherCluster error
 	if current != nil {
-		otherCluster = current.OfCluster(r.Database.Slot, d.state.SystemID)
+		otherCluster = current.OfCluster(pl.Database.Slot, d.state.SystemID)
 	}
 	switch {
-	case otherCluster != nil && !r.AcceptGap:
+	case otherCluster != nil && !pl.AcceptGap:
 		return nil, otherCluster
-	case d.slot != nil && otherCluster == nil && !r.restart:
-		return nil, SlotExists(r.Database.Slot)
+	case d.slot != nil && otherCluster == nil && !pl.restart:
+		return nil, SlotExists(pl.Database.Slot)
 	case d.slotIsIntact(): // pg_upgrade has copied the slot, or it was created before the rows were written
 		return &checkpoint.Resume{From: replication.Progress{Flushed: d.slot.ConfirmedFlush}}, nil
-	case current != nil && !r.AcceptGap:
-		return nil, &replication.GapError{Slot: r.Database.Slot, Reason: "there is a checkpoint, but the slot does not exist any more"}
+	case current != nil && !pl.AcceptGap:
+		return nil, &replication.GapError{Slot: pl.Database.Slot, Reason: "there is a checkpoint, but the slot does not exist any more"}
 	}
 	return nil, nil
+}
+
+const (
+	// olderTimeout limits awaitOlderTransactions. Events wait meanwhile, and without its result only pruning does.
+	olderTimeout = 10 * time.Second
+	olderEvery   = 50 * time.Millisecond
+)
+
+// awaitOlderTransactions returns plan.slotHasTheRest for a snapshot that is taken afterwards. A transaction that seems
+// open may have committed before the slot's position, and wait for a synchronous standby. So all open ones must end.
+func (pl planner) awaitOlderTransactions(ctx context.Context, conn *pgx.Conn, p plan) (ended bool, _ error) {
+	fromCurrent := !pl.backfill && pl.From == ""
+	slotIsOnlyAhead := fromCurrent && p.keepsSlot() && !p.publicationChanged
+	if !slotIsOnlyAhead || pl.DryRun {
+		return false, nil
+	}
+	var next string
+	if err := conn.QueryRow(ctx, `/* walferry:next */ select pg_current_xact_id()::text`).Scan(&next); err != nil {
+		return false, fmt.Errorf("read the next transaction ID: %w", err)
+	}
+	pl.detailf("waits up to %s for the transactions that are open now", olderTimeout)
+	for began := time.Now(); time.Since(began) < olderTimeout; wait.For(ctx, olderEvery) {
+		err := conn.QueryRow(ctx, `/* walferry:older */ select pg_snapshot_xmin(pg_current_snapshot()) > $1::xid8`, next).Scan(&ended)
+		if err != nil {
+			return false, fmt.Errorf("look for open transactions: %w", err)
+		}
+		if ended {
+			return true, nil
+		}
+	}
+	pl.note("warning: a transaction is still open. Once it has ended, `walferry repair` checks its rows, and lets older rows be pruned")
+	return false, nil
+}
+
+// checkFormer fails if a table that was removed from the configuration has rows in the gap. The new checkpoint would
+// claim that they are published.
+func (pl planner) checkFormer(ctx context.Context, pg *primary, p plan, snapshot *table.Snapshot) error {
+	_, former, err := database.CheckSources(ctx, pl.DB, pg.conn, pg.server.SystemID)
+	if err != nil {
+		return err
+	}
+	if p.slotUnmoved || pl.drained { // a bridge will get these rows from the slot, or has got them
+		return nil
+	}
+	for _, t := range former {
+		schema, name, _ := strings.Cut(t.Name, ".")
+		n, err := snapshot.Count(ctx, table.Query{Table: decode.Table{Schema: schema, Name: name}, Since: p.bound.since})
+		if err != nil {
+			return err
+		}
+		if n > 0 {
+			return hint.Errorf("to publish them, add it to outbox. To give them up, add it to ignore.tables (docs/guides/migrations.md)",
+				"%s, but %d of its rows may not have been published", t, n)
+		}
+	}
+	return nil
 }

@@ -3,20 +3,14 @@ package recovery
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/replication"
 )
 
 // Forecast is what Run or Restart would find once a deployment is restored.
@@ -48,19 +42,19 @@ func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, e
 	}
 	o.DryRun = true
 	o.AcceptGap = !damage.Continues
-	r := &recovery{Options: o, backfill: !damage.Continues, restart: !damage.Continues}
-	pg, err := r.connect(ctx)
+	r := newRecovery(&request{Options: o, backfill: !damage.Continues, restart: !damage.Continues})
+	pg, err := r.inspector.connect(ctx)
 	if err != nil {
 		return Forecast{}, err
 	}
 	defer pg.close(ctx)
-	d, err := r.inspectDamaged(ctx, pg)
+	d, err := r.inspector.inspectDamaged(ctx, pg)
 	if err != nil {
 		return Forecast{}, err
 	}
 	defer d.creator.Close(ctx)
 
-	p, err := r.plan(ctx, d)
+	p, err := r.planner.plan(ctx, d)
 	if err != nil {
 		return Forecast{}, err
 	}
@@ -72,17 +66,17 @@ func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, e
 	if damage.Unbounded {
 		p.bound = bound{}
 	}
-	switch err := r.checkKeptSlot(ctx, p); {
+	switch err := r.planner.checkKeptSlot(ctx, p); {
 	case errors.Is(err, hint.ErrOlderSlot): // the repair replaces the slot
 		p.kept = nil
 	case err != nil:
 		return Forecast{}, err
 	}
-	losses, err := r.losses(ctx, d, p)
+	losses, err := r.announcer.losses(ctx, d, p)
 	if err != nil {
 		return Forecast{}, err
 	}
-	if err := r.announce(ctx, d, p, losses); err != nil {
+	if err := r.announcer.announce(ctx, d, p, losses); err != nil {
 		return Forecast{}, err
 	}
 
@@ -91,11 +85,11 @@ func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, e
 		return Forecast{}, err
 	}
 	defer snapshot.Close(ctx)
-	p = r.widenIfAhead(p, snapshot)
-	if err := r.checkFormer(ctx, pg, p, snapshot); err != nil {
+	p = r.planner.widenIfAhead(p, snapshot)
+	if err := r.planner.checkFormer(ctx, pg, p, snapshot); err != nil {
 		return Forecast{}, err
 	}
-	out, err := r.publishMissing(ctx, pg, p, snapshot)
+	out, err := r.sender.publishMissing(ctx, pg, p, snapshot)
 	if err == nil && verbose {
 		err = r.checkWrites(ctx, pg, out.writes)
 	}
@@ -115,44 +109,4 @@ func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, e
 		found.Twice = found.Rows
 	}
 	return found, err
-}
-
-// inspectDamaged is inspect. If the publication is missing or incomplete, it continues with the tables that exist, and
-// without the slot.
-func (r *recovery) inspectDamaged(ctx context.Context, pg *primary) (*deployment, error) {
-	slot, lost, err := r.readSlot(ctx, pg)
-	if err != nil {
-		return nil, err
-	}
-	publication, err := r.readPublication(ctx, pg.conn)
-	if wal.IsMissing(err) {
-		publication = &replication.Publication{}
-		slot = nil
-		err = r.resolveExisting(ctx, pg.conn)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return r.inspectServer(ctx, pg, slot, lost, publication)
-}
-
-// resolveExisting resolves the table patterns, and removes the tables that do not exist from r.Database.Outbox.
-func (r *recovery) resolveExisting(ctx context.Context, conn *pgx.Conn) error {
-	if err := r.ResolveAll(ctx, conn); err != nil {
-		return err
-	}
-	var present []config.Outbox
-	for _, t := range r.Database.Outbox {
-		name := database.Published(r.Table(t)).String()
-		var exists bool
-		err := conn.QueryRow(ctx, `/* walferry:exists */ select to_regclass($1) is not null`, name).Scan(&exists)
-		if err != nil {
-			return fmt.Errorf("look up table %s: %w", name, err)
-		}
-		if exists {
-			present = append(present, t)
-		}
-	}
-	r.Database.Outbox = present
-	return nil
 }

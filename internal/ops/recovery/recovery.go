@@ -7,7 +7,7 @@
 //
 // Start reading at recovery.run. It inspects the server (inspect.go), and plans which rows are candidates, that is, may
 // not have been published (plan.go). It looks for their records (find.go), leaves to an intact slot the rows that the
-// slot still has (pending.go), publishes the rest (publish.go), and writes the checkpoint (finish.go).
+// slot still has (pending.go), publishes the rest (sender.go), and writes the checkpoint (finish.go).
 package recovery
 
 import (
@@ -84,7 +84,7 @@ type Report struct {
 
 // Run recovers the lost slot of o.Database. If it is killed, run it again. Its errors are *bridge.Error.
 func Run(ctx context.Context, o Options) (*Report, error) {
-	r := &recovery{Options: o}
+	r := newRecovery(&request{Options: o})
 	report, err := r.run(ctx)
 	if backlog, ok := errors.AsType[*backlogError](err); ok {
 		report, err = r.drainSlot(ctx, backlog)
@@ -95,24 +95,29 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 // Backfill publishes all rows of the outbox tables that no topic has, and creates the slot, which must not exist. Its
 // errors are *bridge.Error.
 func Backfill(ctx context.Context, o Options) (*Report, error) {
-	report, err := (&recovery{Options: o, backfill: true}).run(ctx)
+	report, err := newRecovery(&request{Options: o, backfill: true}).run(ctx)
 	return report, bridge.Explain(o.Database.Name, err)
 }
 
-// recovery says what one call of Run, Backfill, Restart, Preview or Skip is asked to do. The steps return what they
-// find out. They change only the embedded DB: they resolve its table patterns, and give it the memory of earlier
-// configurations.
+// recovery runs the steps of a request. Each kind of step has a type and a file of its own.
 type recovery struct {
-	Options
+	*request
+	inspector inspector
+	planner   planner
+	announcer announcer
+	sender    sender
+	finisher  finisher
+}
 
-	// backfill makes every row a candidate, whatever a checkpoint says.
-	backfill bool
-
-	// restart lets a backfill run although the slot exists. It implies backfill.
-	restart bool
-
-	// drained is true in the second attempt of Run, after drainSlot has published what the slot had.
-	drained bool
+func newRecovery(r *request) *recovery {
+	return &recovery{
+		request:   r,
+		inspector: inspector{r},
+		planner:   planner{r},
+		announcer: announcer{r},
+		sender:    sender{r, backfiller{r}},
+		finisher:  finisher{r},
+	}
 }
 
 // run runs the steps of a recovery. It can be killed at any point and run again, because:
@@ -130,7 +135,7 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 	if r.Store == nil {
 		return nil, state.ErrNone
 	}
-	pg, err := r.connect(ctx)
+	pg, err := r.inspector.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -138,29 +143,29 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 	if err := AwaitNoOtherLeader(ctx, r.Options, pg.conn); err != nil {
 		return nil, err
 	}
-	d, err := r.inspect(ctx, pg)
+	d, err := r.inspector.inspect(ctx, pg)
 	if err != nil {
 		return nil, err
 	}
 	defer d.creator.Close(ctx)
 
-	p, err := r.plan(ctx, d)
+	p, err := r.planner.plan(ctx, d)
 	if err != nil {
 		return nil, err
 	}
 	if p.keepsSlot() {
-		err = r.checkKeptSlot(ctx, p)
+		err = r.planner.checkKeptSlot(ctx, p)
 	} else {
 		err = CheckFreeSlots(ctx, pg.conn, r.Database.Slot)
 	}
 	if err != nil {
 		return nil, err
 	}
-	losses, err := r.losses(ctx, d, p)
+	losses, err := r.announcer.losses(ctx, d, p)
 	if err != nil {
 		return nil, err
 	}
-	if err := r.announce(ctx, d, p, losses); err != nil {
+	if err := r.announcer.announce(ctx, d, p, losses); err != nil {
 		return nil, err
 	}
 
@@ -174,7 +179,7 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 			return nil, err
 		}
 	}
-	if p.slotHasTheRest, err = r.awaitOlderTransactions(ctx, pg.conn, p); err != nil {
+	if p.slotHasTheRest, err = r.planner.awaitOlderTransactions(ctx, pg.conn, p); err != nil {
 		return nil, err
 	}
 	snapshot, err := r.openSnapshot(ctx, d.creator, p)
@@ -182,12 +187,12 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 		return nil, err
 	}
 	defer snapshot.Close(ctx)
-	p = r.widenIfAhead(p, snapshot)
+	p = r.planner.widenIfAhead(p, snapshot)
 	p.slotStart = d.creator.Start
-	if err := r.checkFormer(ctx, pg, p, snapshot); err != nil {
+	if err := r.planner.checkFormer(ctx, pg, p, snapshot); err != nil {
 		return nil, err
 	}
-	out, err := r.publishMissing(ctx, pg, p, snapshot)
+	out, err := r.sender.publishMissing(ctx, pg, p, snapshot)
 	if errors.Is(err, errDrainFirst) {
 		return nil, &backlogError{until: d.slot.ServerLSN, stored: p.stored, gap: p.gap}
 	}
@@ -201,13 +206,13 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 		return &out.report, nil
 	}
 
-	if out.report.Start, err = r.writeCheckpoint(ctx, store, d, p, snapshot, out); err != nil {
+	if out.report.Start, err = r.finisher.writeCheckpoint(ctx, store, d, p, snapshot, out); err != nil {
 		return nil, err
 	}
 	snapshot.Close(ctx)
-	r.adviseReplay(losses, out.report.Start) // at once, because the next run would no longer know where the gap began
+	r.announcer.adviseReplay(losses, out.report.Start) // at once, because the next run would no longer know where the gap began
 	if !p.keepsSlot() {
-		if err := r.persistSlot(ctx, d); err != nil {
+		if err := r.finisher.persistSlot(ctx, d); err != nil {
 			return nil, err
 		}
 	}
@@ -215,7 +220,7 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 	if err := halt.DeletePassed(ctx, r.DB, store.Values(), pg.server.SystemID, out.report.Start); err != nil {
 		r.notef("warning: the note of a halt is outdated, but stays, so restart a halted walferry: %v", err)
 	}
-	r.restoreRetention(ctx, d)
+	r.finisher.restoreRetention(ctx, d)
 	if r.Recovered != nil {
 		r.Recovered()
 	}

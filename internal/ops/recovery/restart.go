@@ -26,7 +26,7 @@ func Restart(ctx context.Context, o Options, leaveOut bool) (*Report, error) {
 	if leaveOut {
 		o.Where = noRow
 	}
-	report, err := (&recovery{Options: o, backfill: true, restart: true}).run(ctx)
+	report, err := newRecovery(&request{Options: o, backfill: true, restart: true}).run(ctx)
 	return report, bridge.Explain(o.Database.Name, err)
 }
 

@@ -79,7 +79,7 @@ func RunBridge(ctx context.Context, b *bridge.Bridge, o Options) error {
 func awaitOtherRecovery(ctx context.Context, o Options) {
 	o.Say("another walferry recovers the slot: waiting for it")
 	for {
-		pg, err := (&recovery{Options: o}).connect(ctx)
+		pg, err := inspector{&request{Options: o}}.connect(ctx)
 		if err == nil {
 			pg.close(ctx)
 		}

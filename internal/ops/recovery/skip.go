@@ -16,7 +16,7 @@ import (
 // Postgres cannot send. First it publishes the transaction's rows that are still in the outbox tables but missing from
 // their topics. If it is killed, run it again. Its errors are *bridge.Error.
 func Skip(ctx context.Context, o Options, at event.Position) (*Report, error) {
-	r := &recovery{Options: o}
+	r := newRecovery(&request{Options: o})
 	var (
 		report Report
 		pg     *primary // its lock must last until SkipTransaction has written the checkpoint
@@ -27,7 +27,7 @@ func Skip(ctx context.Context, o Options, at event.Position) (*Report, error) {
 		}
 	}()
 	rescue := func(ctx context.Context, t decode.Transaction) (err error) {
-		if pg, err = r.connect(ctx); err != nil {
+		if pg, err = r.inspector.connect(ctx); err != nil {
 			return err
 		}
 		report, err = r.publishTransaction(ctx, pg, t)
@@ -49,7 +49,7 @@ func (r *recovery) publishTransaction(ctx context.Context, pg *primary, t decode
 		bound:       bound{from: r.byCommit(t.Committed.Add(-ops.ClockSkew))},
 	}
 	r.tell("transaction %d, committed %s, is skipped from event %s on", t.XID, t.Committed.UTC().Format(time.RFC3339), t.Next)
-	out, err := r.publishMissing(ctx, pg, p, snapshot)
+	out, err := r.sender.publishMissing(ctx, pg, p, snapshot)
 	if err != nil {
 		return out.report, err
 	}
