@@ -8,10 +8,8 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/replication"
 )
 
 // BeforeSlot is Run up to the slot, for a database that is polled so far.
@@ -44,23 +42,6 @@ func CheckBeforeSlot(ctx context.Context, db database.DB) error {
 	return nil
 }
 
-// tryPublication is ensurePublication within the open transaction, and without blocking writers.
-func (s *setup) tryPublication(ctx context.Context) error {
-	name := s.Database.Publication
-	exists, err := s.hasPublication(ctx)
-	if err != nil {
-		return err
-	}
-	if !exists {
-		return searchpath.Exec(ctx, s.owner, publicationSQL(name, s.tables))
-	}
-	missing, err := replication.Unpublished(ctx, s.owner, name, s.tables)
-	for i := 0; i < len(missing) && err == nil; i++ {
-		err = searchpath.Exec(ctx, s.owner, addSQL(name, missing[i]))
-	}
-	return err
-}
-
 // readPolling returns the record of polling under the name of a database that reads the WAL, or nil.
 func (s *target) readPolling(ctx context.Context) (*poll.Record, error) {
 	return poll.Entry{Name: s.Database.Name}.Find(ctx, s.owner)
@@ -80,22 +61,6 @@ func (d *dropping) findCutover(ctx context.Context) error {
 	if err == nil && r != nil && r.Switched != "" {
 		remove := func(ctx context.Context) error { return (poll.Entry{Name: d.Database.Name}).Remove(ctx, d.owner) }
 		d.add("the end of polling in schema walferry_poll", "polling can begin again, with all rows that are not marked", remove)
-	}
-	return err
-}
-
-// checkNotPolled fails if a new slot would take the place of polling: it does not send the rows that are pending.
-func (s *setup) checkNotPolled(ctx context.Context) error {
-	if s.slot != nil && !s.needsCheckpoint {
-		return nil
-	}
-	switched, err := s.hasSwitched(ctx)
-	// The slot is the last step of a switch. If it is missing, the rows since the end of polling may not be published.
-	leavesRowsOut := switched && s.slot == nil && s.backfill == nil
-	if leavesRowsOut && !s.AcceptGap {
-		return hint.Errorf("if it was interrupted, put source: poll back, and run `walferry switch-to-wal` again: it publishes the rows since then. "+
-			"Otherwise `walferry init --backfill` publishes all rows",
-			"`walferry switch-to-wal` has ended polling, and its slot does not exist")
 	}
 	return err
 }

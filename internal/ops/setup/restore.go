@@ -140,22 +140,6 @@ func CountRows(ctx context.Context, db database.DB) (total int64, err error) {
 	return total, err
 }
 
-func (s *setup) countRows(ctx context.Context) (total int64, _ error) {
-	for _, q := range s.Queries() {
-		t := database.Published(q.Table)
-		var n int64
-		exists, err := s.hasTable(ctx, t)
-		if exists {
-			err = searchpath.QueryRow(ctx, s.owner, "/* walferry:count */ select count(*) from "+t.String()).Scan(&n)
-		}
-		if err != nil {
-			return 0, fmt.Errorf("count the rows of table %s: %w", t, err)
-		}
-		total += n
-	}
-	return total, nil
-}
-
 // CheckTablesExist fails with replication.ErrNoTable if a table of the configuration is missing.
 func CheckTablesExist(ctx context.Context, db database.DB) error {
 	return db.WithSQL(ctx, func(conn *pgx.Conn) error {

@@ -18,7 +18,6 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -108,48 +107,12 @@ func (s *target) reportRole(change roleChange) {
 	}
 }
 
-func (s *setup) ensureReplicationRole(ctx context.Context) error { return s.ensureRole(ctx, true) }
-
 // noteSuperuser tells the user if walferry's role is a superuser, and so has more privileges than it needs.
 func (s *target) noteSuperuser(context.Context) error {
 	if s.conn.PgConn().ParameterStatus("is_superuser") == "on" {
 		s.detail("note: the dsn names a superuser. For production, put a dedicated role into the dsn, and run `walferry init` again with --admin-dsn")
 	}
 	return nil
-}
-
-// grantSelect lets walferry's role read the outbox tables, which `walferry repair` needs. REPLICATION already shows it every new row. Events flow
-// without that right, so a failure is only a warning. Without --admin-dsn it does nothing.
-func (s *setup) grantSelect(ctx context.Context) error {
-	if s.Admin == nil {
-		return nil
-	}
-	for _, t := range s.tables {
-		before, err := s.mayRead(ctx, t)
-		if err != nil {
-			return err
-		}
-		if before {
-			continue
-		}
-		sql := grantSQL("SELECT", t, s.role)
-		_ = searchpath.Exec(ctx, s.owner, sql) // only the catalog tells: without a grant option, Postgres may just warn
-		switch granted, err := s.mayRead(ctx, t); {
-		case err != nil:
-			return err
-		case granted:
-			s.granted(fmt.Sprintf("let role %s read table %s", s.role, t))
-		default:
-			s.did(fmt.Sprintf("warning: role %s cannot read table %s, which `walferry repair` needs (hint: as the owner of the table: %s)", s.role, t, sql))
-		}
-	}
-	return nil
-}
-
-func (s *setup) mayRead(ctx context.Context, t replication.Table) (bool, error) {
-	return s.ask(ctx, "the permissions on table "+t.String(), `/* walferry:role */ select has_schema_privilege($3::name, n.oid, 'USAGE')
-		and has_table_privilege($3::name, c.oid, 'SELECT') from pg_catalog.pg_class c join pg_catalog.pg_namespace n on n.oid = relnamespace
-		where `+table.Named("$1", "$2"), t.Schema, t.Name, s.conn.Config().User)
 }
 
 // cannotLogIn reports whether the server rejects the role or its password.

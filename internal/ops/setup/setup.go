@@ -5,18 +5,27 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
-	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/config"
+	"github.com/jackc/pgerrcode"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/replication"
 )
 
-// setup sets up a database whose source is a slot.
+// setup sets up a database whose source is a slot. run lists its steps. This file has the checks that precede any change.
+// The changes follow in setup_tables.go, setup_slot.go and setup_checkpoint.go.
 type setup struct {
 	target
 	backfill func(context.Context) error // if not nil, publishes the existing outbox rows and creates the slot
@@ -80,24 +89,6 @@ func (s *setup) run(ctx context.Context) (err error) {
 	return ops.Steps(ctx, s.createSlot, s.noteOldRows, s.firstCheckpoint, s.endFailover, s.ensureRetention, s.prepareCatchUp, s.noteRisks, s.noteSuperuser)
 }
 
-func (s *setup) checkFreeSlots(ctx context.Context) error {
-	if s.backfill == nil || s.slot != nil {
-		return nil
-	}
-	return recovery.CheckFreeSlots(ctx, s.owner, s.Database.Slot)
-}
-
-func (s *setup) prepareState(ctx context.Context) error {
-	s.unfinished = s.slot != nil && s.needsCheckpoint // an earlier run has left it
-	if err := s.reachBroker(ctx, s.slot == nil); err != nil {
-		return err
-	}
-	if err := s.PrepareCheckpoints(ctx, s.server.SystemID, s.did); err != nil {
-		return err
-	}
-	return s.rehearse(ctx)
-}
-
 // look determines, before anything is changed, whether the slot needs a first checkpoint. It fails if a checkpoint exists but its slot is
 // gone, or if the slot has been read from but has no checkpoint.
 func (s *setup) look(ctx context.Context) (err error) {
@@ -143,55 +134,156 @@ func (s *setup) look(ctx context.Context) (err error) {
 	return nil
 }
 
-// ensureTables creates the outbox tables and the publication if they are missing, and then validates the publication.
-func (s *setup) ensureTables(ctx context.Context) error {
-	if err := s.ResolveAll(ctx, s.owner); err != nil {
-		return err
+// checkNotPolled fails if a new slot would take the place of polling: it does not send the rows that are pending.
+func (s *setup) checkNotPolled(ctx context.Context) error {
+	if s.slot != nil && !s.needsCheckpoint {
+		return nil
 	}
-	tables, published := s.Tables()
-	s.tables = published
-	for i, t := range tables {
-		if err := s.ensureTable(ctx, t, s.Database.Outbox[i]); err != nil {
-			return err
-		}
+	switched, err := s.hasSwitched(ctx)
+	// The slot is the last step of a switch. If it is missing, the rows since the end of polling may not be published.
+	leavesRowsOut := switched && s.slot == nil && s.backfill == nil
+	if leavesRowsOut && !s.AcceptGap {
+		return hint.Errorf("if it was interrupted, put source: poll back, and run `walferry switch-to-wal` again: it publishes the rows since then. "+
+			"Otherwise `walferry init --backfill` publishes all rows",
+			"`walferry switch-to-wal` has ended polling, and its slot does not exist")
 	}
-	if err := s.ensurePublication(ctx); err != nil {
-		return err
-	}
-	if len(s.Database.Patterns) > 0 && (s.slot == nil || len(s.added) > 0) {
-		s.did("note: a future table that matches a pattern must be published before its first row: docs/guides/tenants.md has an event trigger for that")
-	}
-	return s.checkPublication(ctx)
-}
-
-func (s *setup) checkPublication(ctx context.Context) (err error) {
-	if err := s.CheckFit(ctx, s.owner); err != nil {
-		return err
-	}
-	for _, name := range s.Incomplete() {
-		s.did("warning: " + s.Matches[name].Incomplete.Error())
-	}
-	s.publication, err = s.CheckPublication(ctx, s.owner, s.tables)
 	return err
 }
 
-func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.Outbox) error {
-	name := database.Published(t).String()
-	exists, err := s.hasTable(ctx, database.Published(t))
-	switch {
-	case err != nil:
+// checkSources fails before a table is created in the place of one that was renamed, or beside one that is spelled otherwise.
+// It also fails if an external table is missing.
+func (s *setup) checkSources(ctx context.Context) error {
+	unmatched, _, err := database.CheckSources(ctx, s.DB, s.owner, s.server.SystemID)
+	if err != nil {
 		return err
-	case exists, s.Matches[outbox.Table].OID != 0: // a match that has just been dropped is not created again
-		s.detail("table " + name + " exists")
+	}
+	for _, pattern := range unmatched {
+		s.did("warning: no table matches the pattern " + pattern)
+	}
+	return s.checkMigrated(ctx)
+}
+
+// checkStream fails if a new slot could not be read over the DSN, as through a pooler that passes on no streams.
+func (s *setup) checkStream(ctx context.Context) error {
+	if s.slot != nil {
 		return nil
 	}
-	if err := s.checkNewTable(ctx, database.Published(t)); err != nil {
+	cfg, err := s.ServerConfig(ctx)
+	if err != nil {
 		return err
 	}
-	if err := searchpath.Exec(ctx, s.owner, tableSQL(t, outbox, s.server.Version)); err != nil {
-		schema := replication.QuoteIdentifier(t.Schema)
-		return s.explain(fmt.Errorf("create table %s: %w", name, err), "GRANT USAGE, CREATE ON SCHEMA "+schema+" TO "+s.ownerRole())
+	_, err = replication.ProbeStream(ctx, cfg, s.server)
+	// Creating the slot has a better hint for missing rights, and walsenders that are all in use may be free later.
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok && (e.Code == pgerrcode.InsufficientPrivilege || e.Code == pgerrcode.TooManyConnections) {
+		return nil
 	}
-	s.did("created table " + name)
-	return nil
+	return err
+}
+
+// checkSlotAge refuses a slot that existed before, and cannot be read with the publication. It does not renew the slot: that would give up its logical
+// messages, and the slot may be that of Patroni or of another reader.
+func (s *setup) checkSlotAge(ctx context.Context) error {
+	if s.slot == nil {
+		return nil
+	}
+	err := wal.CheckSlotAge(ctx, s.DB, s.needsCheckpoint || s.newPublication)
+	switch unchecked := errors.Is(err, wal.ErrUnchecked); {
+	case unchecked && s.newPublication:
+		err = hint.OlderSlot("slot %q is older than publication %q, which was created just now", s.slot.Name, s.Database.Publication)
+	case unchecked:
+		s.did("warning: " + err.Error())
+		return nil
+	case !errors.Is(err, hint.ErrOlderSlot):
+		return err
+	}
+	if !s.needsCheckpoint {
+		return err
+	}
+	return hint.Errorf(fmt.Sprintf("SELECT pg_catalog.pg_drop_replication_slot(%s); -- if nobody else needs it. Then run `walferry init` again. "+
+		"If Patroni creates the slot again meanwhile, `walferry repair` publishes the older rows", replication.QuoteLiteral(s.slot.Name)), "%v", err)
+}
+
+func (s *setup) checkFreeSlots(ctx context.Context) error {
+	if s.backfill == nil || s.slot != nil {
+		return nil
+	}
+	return recovery.CheckFreeSlots(ctx, s.owner, s.Database.Slot)
+}
+
+// awaitNoOtherLeader keeps a setup on a copy from replacing the checkpoint of the running original.
+func (s *setup) awaitNoOtherLeader(ctx context.Context) error {
+	if replacesCheckpoint := s.needsCheckpoint && !s.firstSlot; !replacesCheckpoint {
+		return nil
+	}
+	return recovery.AwaitNoOtherLeader(ctx, recovery.Options{DB: s.DB, Say: s.did}, s.owner)
+}
+
+func (s *setup) prepareState(ctx context.Context) error {
+	s.unfinished = s.slot != nil && s.needsCheckpoint // an earlier run has left it
+	if err := s.reachBroker(ctx, s.slot == nil); err != nil {
+		return err
+	}
+	if err := s.PrepareCheckpoints(ctx, s.server.SystemID, s.did); err != nil {
+		return err
+	}
+	return s.rehearse(ctx)
+}
+
+// rehearse opens the store as the first checkpoint will. Without a slot there is no bridge that this could fence. A backfill creates its slot last.
+func (s *setup) rehearse(ctx context.Context) error {
+	place := s.Store
+	if s.slot != nil || s.backfill != nil || place == nil {
+		return nil
+	}
+	return s.patiently(ctx, func(ctx context.Context) error {
+		store, err := place.Acquire(ctx, s.server.SystemID)
+		if err == nil {
+			store.Close()
+		}
+		return err
+	})
+}
+
+// failure returns err as a *bridge.Error, whose hint also says whether an unfinished slot stays behind and keeps WAL.
+// That slot is not dropped: it may have events by then, and its checkpoint may be written.
+func (s *setup) failure(ctx context.Context, err error) error {
+	if err == nil {
+		return nil
+	}
+	explained, ok := errors.AsType[*bridge.Error](err)
+	if !ok {
+		explained, _ = errors.AsType[*bridge.Error](bridge.Explain(s.Database.Name, err))
+	}
+	if match.Of[*replication.GapError](err) {
+		if leader := instance.OtherLeader(ctx, s.DB, ""); leader != "" {
+			explained.Hint = guard.IfCopy(leader) + ". Otherwise: " + explained.Hint
+		}
+	}
+	if left := s.slotLeft(ctx); left != "" {
+		if explained.Hint != "" {
+			explained.Hint += ". "
+		}
+		explained.Hint += fmt.Sprintf("Slot %q %s, and makes Postgres keep WAL: run `walferry init` again to finish, or `walferry drop` to remove it", s.Database.Slot, left)
+	}
+	return explained
+}
+
+// slotLeft returns "exists", "may exist" or "". It asks on a new connection, because the failure may have ended ctx or the old one.
+func (s *setup) slotLeft(ctx context.Context) string {
+	if !s.unfinished {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	err := s.WithSQL(ctx, func(conn *pgx.Conn) error {
+		_, err := replication.ReadSlot(ctx, conn, s.Database.Slot)
+		return err
+	})
+	switch {
+	case err == nil:
+		return "exists"
+	case errors.Is(err, replication.ErrNoSlot):
+		return ""
+	}
+	return "may exist"
 }

@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -166,4 +168,57 @@ func (s *target) noteCompression() {
 	if config.CompressesByDefault(s.Kafka) {
 		s.did("note: kafka.compression defaults to lz4. " + config.CompressionRisk + ": consider none")
 	}
+}
+
+// reachBroker has the broker create what it needs. If that is nothing, the store is elsewhere and connects is true, it connects,
+// because no other step does.
+func (s *target) reachBroker(ctx context.Context, connects bool) error {
+	b := s.Broker
+	if prepared, ok := b.(broker.Prepared); ok {
+		return prepared.Prepare(ctx, s.UsedTopics(), s.did)
+	}
+	if failure, failed := errors.AsType[*hint.Error](broker.Reach(ctx, b)); failed { // init may run before the queue exists, or with another role
+		s.did(fmt.Sprintf("warning: %v (hint: %s)", failure, failure.Hint))
+	}
+	if _, remote := b.(broker.Readable); !remote || !connects || s.State.Store == "" {
+		return nil
+	}
+	out, err := b.Open(ctx, s.Publishing())
+	if err == nil {
+		out.Close()
+	}
+	return err
+}
+
+// checkMigrated fails if an external table is missing. It runs before anything is created, because a migration tool may expect an empty database.
+func (s *target) checkMigrated(ctx context.Context) error { return s.CheckMigrated(ctx, s.owner) }
+
+// checkNewTable fails if a table that is to be created cannot be what the user meant. Without a store, nothing remembers a table that was
+// renamed. So any table that the publication lists with the same columns may be that.
+func (s *target) checkNewTable(ctx context.Context, t replication.Table) error {
+	if err := s.checkMigrated(ctx); err != nil {
+		return err
+	}
+	if strings.Contains(t.Schema+t.Name, `"`) {
+		return hint.Errorf("in outbox, write the name without quotes", "table %s.%s does not exist, and would be created with the quotes in its name", t.Schema, t.Name)
+	}
+	if s.Store != nil {
+		return nil
+	}
+	var alike []string
+	err := s.owner.QueryRow(ctx, `/* walferry:alike */ select array_agg(nspname || '.' || relname order by c.oid) from pg_catalog.pg_publication p
+		join pg_catalog.pg_publication_rel on prpubid = p.oid join pg_catalog.pg_class c on c.oid = prrelid join pg_catalog.pg_namespace s on s.oid = relnamespace
+		where pubname = $1 and not puballtables
+			and $2::text[] <@ array(select attname::text from pg_catalog.pg_attribute where attrelid = c.oid)`, s.Database.Publication, t.Columns).Scan(&alike)
+	if err != nil {
+		return fmt.Errorf("read the tables of publication %q: %w", s.Database.Publication, err)
+	}
+	sources := s.Sources()
+	for _, name := range alike {
+		if sources.Unlisted(name) {
+			return hint.Errorf("if the table was renamed, correct outbox.table. Otherwise add "+name+" to outbox, or to ignore.tables",
+				"table %s does not exist, and the publication has %s, which has its columns and is not in outbox", t, name)
+		}
+	}
+	return nil
 }
