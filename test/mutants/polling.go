@@ -77,7 +77,7 @@ var ofPolling = []mutant{
 	{
 		name:    "poll-restore-unnoticed",
 		repeats: "a restored database is polled as if nothing had happened",
-		edits:   []edit{{poll + "restore.go", "case w.Writes > r.Writes:", "case false:"}},
+		edits:   []edit{{poll + "database_check.go", "case w.Writes > r.Writes:", "case false:"}},
 		checker: checker{"./internal/impl/source/poll", "TestWhichProgressBelongsToTheDatabase"},
 		says:    "the witness is newer",
 	},

@@ -39,8 +39,6 @@ type FirstMark struct {
 	Table string `json:"table"` // cluster and OID: a copy of the table has other transaction IDs
 }
 
-func (t *Table) identity() string { return fmt.Sprintf("%s/%d", t.SystemID, t.OID) }
-
 // noteFirstMark adds the FirstMark of a table to l.Places, unless it is there. Call it before rows are marked.
 func (l *Lease) noteFirstMark(ctx context.Context, conn *pgx.Conn, t *Table) error {
 	p := l.Places[t.Name()]

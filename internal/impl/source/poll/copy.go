@@ -2,7 +2,6 @@ package poll
 
 import (
 	"context"
-	"encoding/json"
 
 	"github.com/walferry/walferry/internal/lib/pghosts"
 	"github.com/walferry/walferry/internal/state"
@@ -20,20 +19,6 @@ type progressCopy struct {
 
 func (w progressCopy) timeline() pghosts.Timeline {
 	return pghosts.Timeline{SystemID: w.SystemID, ID: w.Timeline}
-}
-
-// progressCopy returns the stored progress copy. One that is missing or cannot be read is zero.
-func (d *Database) progressCopy(values state.Values) (w progressCopy) {
-	if json.Unmarshal(state.ProgressCopyKey.In(values, d.Key), &w) != nil {
-		return progressCopy{}
-	}
-	return w
-}
-
-func (d *Database) saveCopy(ctx context.Context, notes state.Notes, record string, writes int64) error {
-	w := progressCopy{Version: 1, Record: record, Writes: writes, SystemID: d.timeline.SystemID, Timeline: d.timeline.ID}
-	value, _ := json.Marshal(w) // marshaling strings and numbers cannot fail
-	return notes.Put(ctx, state.ProgressCopyKey.Of(d.Key), value)
 }
 
 // saveCopy writes the progress copy, if there is a Store.

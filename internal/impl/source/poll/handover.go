@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -19,27 +18,6 @@ const asked = ", asked to hand over"
 
 // askEvery is shorter than the pauses of other instances, which may otherwise get the lease first.
 const askEvery = 25 * time.Millisecond
-
-// TakeOver is Acquire, but asks the holder to stop, and waits until it has, or until its lease expires. It tells asks of each holder.
-func (d *Database) TakeOver(ctx context.Context, conn *pgx.Conn, holder string, asks func(holder string)) (*Lease, error) {
-	for {
-		l, err := d.Acquire(ctx, conn, holder)
-		if !errors.Is(err, ErrHeld) {
-			return l, err
-		}
-		rows, err := run(ctx, conn, writing+fmt.Sprintf(`update walferry_poll.pollers set holder = holder || %s
-			where name = %s and expires > clock_timestamp() and strpos(holder, %[1]s) = 0 returning holder`, literal(asked), literal(d.Entry.Name)))
-		if err != nil {
-			return nil, d.Entry.explain(conn, err)
-		}
-		if len(rows) > 0 {
-			asks(strings.TrimSuffix(string(rows[0][0]), asked))
-		}
-		if err := sleep(ctx, askEvery, nil); err != nil {
-			return nil, err
-		}
-	}
-}
 
 // askedSQL returns an SQL condition: TakeOver has asked for the lease. Each write of the keeper evaluates it.
 func (e Entry) askedSQL() string {

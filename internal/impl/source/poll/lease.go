@@ -1,7 +1,6 @@
 package poll
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -33,41 +32,6 @@ type Lease struct {
 
 	db     *Database
 	doubts []string // why Claim has stored a Doubt
-}
-
-// Acquire takes the lease if it is free, has expired, or is that of the same holder. Otherwise it fails with ErrHeld or ErrSwitched.
-// holder must be unique to the process.
-func (d *Database) Acquire(ctx context.Context, conn *pgx.Conn, holder string) (*Lease, error) {
-	return d.take(ctx, conn, holder, "switched is null and (expires <= clock_timestamp() or holder = "+literal(holder)+")")
-}
-
-// Seize takes the lease from any holder, also after Fence. What that holder has published and not stored is published again.
-func (d *Database) Seize(ctx context.Context, conn *pgx.Conn, holder string) (*Lease, error) {
-	return d.take(ctx, conn, holder, "true")
-}
-
-// take makes an epoch that is at least the time, so that none is used again after a restore.
-func (d *Database) take(ctx context.Context, conn *pgx.Conn, holder, condition string) (*Lease, error) {
-	rows, err := run(ctx, conn, writing+fmt.Sprintf(`with taken as (
-			update walferry_poll.pollers set epoch = greatest(epoch + 1, extract(epoch from now()) * 1000000), holder = %s, expires = %s
-			where name = %s and version = %d and %s returning *),
-		noted as (insert into walferry_poll.running select name, epoch, pg_postmaster_start_time() from taken
-			on conflict (name) do update set epoch = excluded.epoch, server_started = excluded.server_started)
-		select to_jsonb(taken) from taken`, literal(holder), d.expires(), literal(d.Entry.Name), version, condition))
-	if err != nil {
-		return nil, d.Entry.explain(conn, err)
-	}
-	if len(rows) == 0 {
-		r, err := d.Entry.Read(ctx, conn)
-		return nil, cmp.Or(err, r.Ended(), ErrHeld)
-	}
-	l := &Lease{db: d}
-	l.Record, err = parseRecord(rows[0][0])
-	return l, err
-}
-
-func (d *Database) expires() string {
-	return fmt.Sprintf("clock_timestamp() + interval '%d ms'", d.Lease.Milliseconds())
 }
 
 // awaitEvery is how often AwaitFree looks at the lease.

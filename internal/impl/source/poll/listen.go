@@ -4,37 +4,14 @@ import (
 	"context"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"golang.org/x/time/rate"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/outlet"
-	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
-	"github.com/walferry/walferry/replication"
 )
 
 // The pause after LISTEN has failed doubles from the first to the second.
 const listenSoon, listenLatest = time.Second, 30 * time.Second
-
-// Listen opens a connection that gets the notifications of Poll.Notify. It refuses a pooler, which would leave the LISTEN to other clients.
-func (d *Database) Listen(ctx context.Context) (*pgx.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
-	defer cancel()
-	cfg, err := d.ConnConfig(ctx)
-	if err != nil {
-		return nil, err
-	}
-	conn, err := searchpath.ConnectSQL(ctx, cfg)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := conn.Exec(ctx, "listen "+replication.QuoteIdentifier(d.Notify)); err != nil {
-		database.Disconnect(ctx, conn)
-		return nil, err
-	}
-	return conn, nil
-}
 
 // listen wakes the reader after each notification, until ctx ends. If that fails, rows only wait for the next poll.
 func (p *Poller) listen(ctx context.Context) {

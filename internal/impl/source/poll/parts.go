@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"hash/fnv"
 	"maps"
 	"slices"
 	"strings"
@@ -27,16 +26,6 @@ func partsSQL(oids string) string {
 	return `(select pg_catalog.json_object_agg(part.oid, coalesce((select g.xmin::text::bigint from pg_catalog.pg_trigger g
 		where tgrelid = part.oid and tgname = '` + stampTrigger + `' and tgenabled in ('O', 'A')), 0)) from pg_catalog.unnest(` + oids + `) part(oid))`
 }
-
-// partsSQL returns an SQL expression for the Parts that the transaction's snapshot sees. Call Describe first.
-func (t *Table) partsSQL() string {
-	if !t.partitioned() {
-		return partsSQL(fmt.Sprintf("array[%d::oid]", t.OID))
-	}
-	return partsSQL(table.Tree(fmt.Sprint(t.OID)))
-}
-
-func (t *Table) partitioned() bool { return t.Kind != "r" }
 
 func parseParts(text []byte) (p Parts, err error) {
 	err = json.Unmarshal(text, &p)
@@ -122,25 +111,6 @@ func (r Rows) whyDoubted() string {
 		return "table " + t.SQLName() + " was rewritten or has an attached partition, and an earlier version of walferry may have passed over rows then"
 	}
 	return ""
-}
-
-// doubtParts gives r another Doubt if there are reasons, and returns those. The Doubt depends only on r and the catalog. So a command that comes
-// before the next poller finds the same as that will store.
-func (d *Database) doubtParts(r *Record) (reasons []string) {
-	hash := fnv.New64a()
-	for i := range d.Tables {
-		t := &d.Tables[i]
-		p := r.Places[t.Name()]
-		if why := t.At(p).whyDoubted(); why != "" {
-			reasons = append(reasons, why)
-			_, _ = fmt.Fprint(hash, t.Parts, p.Done) // a hash has no errors
-		}
-	}
-	if len(reasons) > 0 {
-		earlier, _, _ := strings.Cut(r.Doubt, "/")
-		r.Doubt = fmt.Sprintf("%s/%x", earlier, hash.Sum64())
-	}
-	return reasons
 }
 
 // claimParts notes the present triggers. Progress without Parts counts for the partitions that the table has now.

@@ -25,54 +25,15 @@ package poll
 import (
 	"context"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/pghosts"
 	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/internal/source/edit"
-	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
-
-// Database is a polled database with its tables.
-type Database struct {
-	config.Poll
-	Entry      Entry
-	Tables     []Table
-	ConnConfig func(context.Context) (*pgx.ConnConfig, error)
-	Store      state.Store      // keeps the progress copy; may be nil
-	Key        string           // the keys of the values in Store begin with it
-	SaveEvery  time.Duration    // checkpoint.interval
-	Letters    string           // where dead letters are kept; "" if nowhere
-	File       func() edit.File // returns the configuration's side of edit.Compare
-
-	timeline pghosts.Timeline // of the server; zero until readTimeline has found one
-}
-
-// Connect opens a connection that may pass a pooler. It has a time limit, because a proxy may accept the connection and never answer.
-func (d *Database) Connect(ctx context.Context) (*pgx.Conn, error) { return d.connect(ctx, nil) }
-
-// connect is Connect. If rows is not nil, all that the server sends passes it.
-func (d *Database) connect(ctx context.Context, rows *table.Abridger) (*pgx.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
-	defer cancel()
-	cfg, err := d.ConnConfig(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if rows != nil {
-		cfg = rows.Configure(cfg)
-	}
-	return searchpath.ConnectPooled(ctx, cfg)
-}
 
 // The beginnings of transactions. Statistics do not know which rows are new or pending, so the plans are not left to them.
 var (
@@ -126,20 +87,6 @@ func runAll(ctx context.Context, conn *pgx.Conn, path, sql string) ([]*pgconn.Re
 		return results, nil
 	}
 	return results[1:], nil
-}
-
-// reading returns the beginning of a transaction that reads the table's rows. settings is SQL that precedes its lock.
-func (t *Table) reading(settings string) string {
-	return reading + settings + table.Lock(replication.Table{Schema: t.Query.Table.Schema, Name: t.Query.Table.Name})
-}
-
-// query runs statements that read the table's rows, as one transaction. It returns the rows of the last.
-func (t *Table) query(ctx context.Context, conn *pgx.Conn, settings, sql string) (rows [][][]byte, err error) {
-	err = table.Retry(func() (err error) {
-		rows, err = runWithRolePath(ctx, conn, t.reading(settings)+sql)
-		return err
-	})
-	return rows, err
 }
 
 var literal = replication.QuoteLiteral

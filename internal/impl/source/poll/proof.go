@@ -2,7 +2,6 @@ package poll
 
 import (
 	"context"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -45,19 +44,6 @@ func (s Source) AwaitProof(ctx context.Context, conn *pgx.Conn, w source.Wait, a
 		p, err = from.Proof(ctx)
 	}
 	return now, p, err
-}
-
-// ProofOf is Proof for a database whose tables are described, and whose record has passed Check.
-func (d *Database) ProofOf(r *Record, values state.Values) source.Proof {
-	rows := &source.RowProof{Doubted: r.Doubt != "", Tables: map[string]source.TableProof{}}
-	ofEvents, _, _ := strings.Cut(r.Doubt, "/") // see doubtParts
-	rows.Lost = ofEvents != ""
-	for i := range d.Tables {
-		t := &d.Tables[i]
-		rows.ID, rows.SystemID = r.ID+"/"+t.SystemID+r.Doubt, t.SystemID
-		rows.Tables[t.Name()] = source.TableProof{OID: t.OID, Class: t.At(r.Places[t.Name()]).Class(), Marks: t.Progress.Marks(), HoldsBack: t.holdsBack}
-	}
-	return source.Proof{Values: values, Rows: rows, Polled: true}
 }
 
 // Passed implements source.Source.

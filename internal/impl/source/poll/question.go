@@ -2,14 +2,12 @@ package poll
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"time"
 
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/prepared"
 	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // After a read that has found nothing, a poll first asks whether there is anything to read. That question does not check the lease,
@@ -105,18 +103,4 @@ func (c *cursor) saysNo(answer [][]byte) bool {
 	parts, err := parseParts(answer[answerParts])
 	sameParts := err == nil && maps.Equal(parts, c.parts)
 	return sameParts && isTrue(answer[answerIntact])
-}
-
-// questionSQL selects the present snapshot, and whether a row is pending. With progress by snapshot, it looks only at the transactions that have
-// ended since another snapshot, whose limits it takes as SQL. So the rows of a long transaction are not read again and again.
-func (t *Table) questionSQL(xmax, running string) string {
-	const now = "pg_current_snapshot()"
-	const begin = "/* walferry:question */ select " + now + ", "
-	if t.Progress.Marks() {
-		return begin + t.exists(t.unmarked("t."))
-	}
-	later := fmt.Sprintf("%s >= %s and %[1]s < pg_snapshot_xmax(%[3]s)", t.xid(), xmax, now)
-	anyRow := t.exists(later) + " or " + t.exists(t.xid().endedBy(running, now))
-	intact := t.keepsName() + " and " + table.Intact(t.OID, t.partitioned())
-	return begin + anyRow + ", " + intact + ", " + t.partsSQL()
 }

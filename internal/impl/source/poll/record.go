@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // Record is what a database stores about its polling: a row of walferry_poll.pollers.
@@ -96,16 +95,4 @@ func (r *Record) Ended() error {
 		Err: ErrSwitched, Reason: ErrSwitched.Error(),
 		Hint: "use the configuration with slot and publication. If `walferry switch-to-wal` has not finished, run it again",
 	}
-}
-
-// Queries returns a query for the rows of each table that are not delivered, in the order of polling. With table.Snapshot.ReadAll, they find all that
-// is pending in any snapshot, whatever progress.where says. Call Inspect and Check first. To keep the answer true, hold the lease.
-func (d *Database) Queries(p Places) (queries []table.Query) {
-	for i := range d.Tables {
-		t := &d.Tables[i]
-		q := t.Query
-		q.Where, q.OrderColumn = t.At(p[t.Name()]).unsent(), t.order()
-		queries = append(queries, q)
-	}
-	return queries
 }

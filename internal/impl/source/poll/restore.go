@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
-	"strconv"
 
 	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
@@ -50,85 +48,11 @@ func (e *GapError) Restored() bool { return e.restored }
 // Class implements source.Classified.
 func (e *GapError) Class() (sink.Class, string) { return source.Gap, e.Hint }
 
-// Values returns those of the Store, for Check. They are never nil.
-func (d *Database) Values(ctx context.Context) (values state.Values, err error) {
-	if d.Store != nil {
-		values, err = d.Store.Read(ctx)
-	}
-	if values == nil {
-		values = state.Values{}
-	}
-	return values, err
-}
-
-// Look describes the tables, and returns the Record and the values of the Store. It fails if that is not the progress of these tables any more.
-func (d *Database) Look(ctx context.Context, conn *pgx.Conn) (r Record, values state.Values, err error) {
-	if values, err = d.Values(ctx); err != nil {
-		return r, nil, err
-	}
-	if r, err = d.Entry.Read(ctx, conn); err != nil {
-		return r, values, err
-	}
-	if err := r.Ended(); err != nil {
-		return r, values, err
-	}
-	for i := range d.Tables {
-		if err := d.Tables[i].refresh(ctx, conn); err != nil {
-			return r, values, err
-		}
-		if err := d.Tables[i].checkWhere(ctx, conn); err != nil {
-			return r, values, err
-		}
-	}
-	err = d.Check(ctx, conn, &r, values)
-	return r, values, err
-}
-
 const (
 	ifCopy      = "if this is a copy and the original is in use, give this one a `name` of its own. Otherwise "
 	afterRepair = "after `walferry repair`, walferry publishes all rows that this server has as not delivered. " +
 		"Consumers may have events that it has lost, and may see their ids again"
 )
-
-// Check fails if r is not the progress of these tables and this configuration: with a *GapError if a person may accept that. It moves the progress of
-// renamed tables. values are those of the Store: read them before r, or hold the lease. If they are not known, they are nil. Call Inspect first.
-func (d *Database) Check(ctx context.Context, conn *pgx.Conn, r *Record, values state.Values) error {
-	gaps, err := d.gaps(ctx, conn, r, values)
-	if err != nil || len(gaps) == 0 {
-		return err
-	}
-	return together(gaps)
-}
-
-func (d *Database) gaps(ctx context.Context, conn *pgx.Conn, r *Record, values state.Values) ([]*GapError, error) {
-	d.follow(r.Places)
-	d.doubtParts(r)
-	if d.progressCopy(values).Timeline != 0 { // otherwise the server may refuse to tell it
-		if err := d.readTimeline(ctx, conn); err != nil {
-			return nil, err
-		}
-	}
-	edits, err := d.editGaps(ctx, conn, r, values)
-	if err != nil {
-		return nil, err
-	}
-	gaps := slices.Concat([]*GapError{d.restoreGap(r, values)}, edits, []*GapError{d.storeGap(r, values)})
-	return slices.DeleteFunc(gaps, func(gap *GapError) bool { return gap == nil }), nil
-}
-
-// storeGap is not nil if the store has the name of the one with the dead letters, but no progress copy. The rows of those letters would look delivered.
-func (d *Database) storeGap(r *Record, values state.Values) *GapError {
-	samePlace := r.usedLetters() != "" && r.Letters == d.Letters
-	expectsCopy := r.Witnessed && d.Store != nil && values != nil
-	if !samePlace || !expectsCopy || d.progressCopy(values).Record != "" {
-		return nil
-	}
-	return &GapError{
-		Reason: "the dead letters were kept in " + r.Letters + ", but " + d.Store.Place() + " knows nothing of this database: it is on another server, or was deleted",
-		Hint:   "if the address is wrong, correct it. Otherwise " + hint.Restore,
-		doubts: true,
-	}
-}
 
 // together returns one error for all gaps, because one flag accepts them all.
 func together(gaps []*GapError) *GapError {
@@ -140,45 +64,6 @@ func together(gaps []*GapError) *GapError {
 		all.promoted = false
 	}
 	return &all
-}
-
-// restoreGap is not nil if the database was restored or moved.
-func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
-	for i := range d.Tables {
-		if t := &d.Tables[i]; t.At(r.Places[t.Name()]).moved() {
-			return &GapError{
-				Reason: "table " + t.SQLName() + " was restored, replaced or moved to another cluster since its progress was stored: its transaction IDs may mean something else",
-				Hint:   ifCopy + d.adviceForMoved() + " It needs UPDATE on the table, or --admin-dsn. Rows that were not copied are lost",
-
-				restored: true,
-			}
-		}
-	}
-	const accept = ifCopy + afterRepair
-	switch w := d.progressCopy(values); {
-	case w.Record == "":
-	case w.Record != r.ID:
-		return &GapError{restored: true, Hint: accept, Reason: d.Store.Place() + " knows another progress than this database has: it is another database, or schema walferry_poll was created again"}
-	case d.timeline.Before(w.timeline()):
-		return oldPrimaryGap(w.timeline(), d.timeline)
-	case w.Writes > r.Writes:
-		return &GapError{
-			Reason: "the progress in Postgres is older than its copy in " + d.Store.Place() + ": the server was restored, is a clone, or has lost commits in a failover",
-			Hint:   accept,
-
-			restored: true,
-			promoted: w.timeline().Before(d.timeline),
-		}
-	}
-	return nil
-}
-
-// adviceForMoved names the command that continues with a table that has moved. A repair needs a Store.
-func (d *Database) adviceForMoved() string {
-	if d.Store == nil {
-		return edit.AcceptGap + ", which keeps what is delivered, and has the rest published."
-	}
-	return "`walferry repair` keeps what is delivered, and has the rest published or leaves it out."
 }
 
 // moved reports whether the transaction IDs of the rows may not be those that the Place is about.
@@ -319,19 +204,4 @@ func (l *Lease) SkipOlder(ctx context.Context, conn *pgx.Conn, kept func(*Table)
 		l.Places[t.Name()] = p
 	}
 	return nil
-}
-
-// pendingAfterMove is Rows.Pending for a table that has moved since p was stored.
-//
-// A row that was written here may have any ID, but its order column is above those of all delivered rows. If the table is a new one, whose sequence
-// began again, the row's ID is that of its writer.
-func (t *Table) pendingAfterMove(p Place) string {
-	if p.OID != t.OID { // its partitions have other OIDs too
-		p.Parts, p.NextParts, p.Detached = nil, nil, nil
-	}
-	inNewTable := strconv.FormatBool(p.OID != t.OID)
-	if p.SystemID == t.SystemID { // the former table may be a partition now
-		inNewTable += fmt.Sprintf(" and t.tableoid <> %d::oid", p.OID)
-	}
-	return fmt.Sprintf("(%s or %s > %d or %s and %s::xid = t.xmin)", t.At(p).Pending(), column(t.order()), p.High, inNewTable, column(t.Progress.Column))
 }

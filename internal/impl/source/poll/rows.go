@@ -18,9 +18,6 @@ type Rows struct {
 	place Place
 }
 
-// At returns the table's rows when polling has come as far as p.
-func (t *Table) At(p Place) Rows { return Rows{t, p} }
-
 // Pending returns an SQL condition that is true for the rows of alias t that are not delivered, and that polling would publish. It may be NULL
 // for others. A row whose dead letter is stored counts as delivered. With progress.where, it needs localZone.
 func (r Rows) Pending() string {

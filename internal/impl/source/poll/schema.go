@@ -52,9 +52,6 @@ const stampTrigger, notifyTrigger = "walferry_xid", "walferry_notify"
 // DDL makes the statements that prepare a table for polling. `walferry init` runs them, and hints print them.
 type DDL struct{ table *Table }
 
-// DDL returns the statements for the table.
-func (t *Table) DDL() DDL { return DDL{t} }
-
 // StampSQL creates the trigger that corrects a transaction ID which an INSERT gives, for example in a copy of a row. With an old ID, the row would
 // count as delivered. The function does not run for other rows. pg_restore creates triggers after it has loaded the rows.
 //

@@ -12,7 +12,6 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 )
@@ -77,28 +76,6 @@ func (s Source) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w so
 		}
 	}
 	return err
-}
-
-// behind returns a table with a pending row that a snapshot may see, or nil.
-func (d *Database) behind(ctx context.Context, conn *pgx.Conn, p Places, snapshot string) (*Table, error) {
-	d.follow(p)
-	_, next, _ := table.SnapshotLimits(snapshot)
-	for i := range d.Tables {
-		t := &d.Tables[i]
-		seen := fmt.Sprintf("%s < %d", xmin(), next)
-		if !t.Progress.Marks() {
-			seen = t.xid().visible(literal(snapshot))
-		}
-		place := p[t.Name()]
-		rows, err := t.query(ctx, conn, localZone, fmt.Sprintf("select from %s where %s and %s limit 1", t.from(), t.At(place.simplified(t.Parts)).Pending(), seen))
-		if err != nil {
-			return nil, t.explain(conn, err)
-		}
-		if len(rows) > 0 {
-			return t, nil
-		}
-	}
-	return nil, nil
 }
 
 // RowUse implements source.Source.

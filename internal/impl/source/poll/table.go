@@ -3,6 +3,7 @@ package poll
 import (
 	"cmp"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/walferry/walferry/decode"
@@ -102,4 +103,73 @@ func (t *Table) existsSQL(id rowID) string {
 		place = "t.ctid = " + literal(id.ctid())
 	}
 	return fmt.Sprintf("select from %s where %s and t.xmin = '%d'", t.from(), place, id.xmin)
+}
+
+func (t *Table) identity() string { return fmt.Sprintf("%s/%d", t.SystemID, t.OID) }
+
+func (t *Table) way() *Way {
+	p := &t.Progress
+	return &Way{p.By, p.Column, t.Columns[p.Column].Number, append([]string(nil), p.Pending...), p.NullIsPending, p.Sent, t.order(), p.Where}
+}
+
+// is reports whether p is about this table, under whatever name.
+func (t *Table) is(p Place) bool { return p.OID == t.OID && p.SystemID == t.SystemID }
+
+func (t *Table) partitioned() bool { return t.Kind != "r" }
+
+// partsSQL returns an SQL expression for the Parts that the transaction's snapshot sees. Call Describe first.
+func (t *Table) partsSQL() string {
+	if !t.partitioned() {
+		return partsSQL(fmt.Sprintf("array[%d::oid]", t.OID))
+	}
+	return partsSQL(table.Tree(fmt.Sprint(t.OID)))
+}
+
+// xid returns the column of a table whose progress is kept by snapshot, for the alias t.
+func (t *Table) xid() xidColumn { return xidColumn(column(t.Progress.Column)) }
+
+// where returns progress.where as one SQL expression, or "true". It needs localZone. The line break ends a comment.
+func (t *Table) where() string {
+	if t.Progress.Where == "" {
+		return "true"
+	}
+	return "(" + t.Progress.Where + "\n)"
+}
+
+// heldBack selects the rows that would be pending without progress.where.
+func (t *Table) heldBack() string { return t.unmarked("t.") + " and " + t.where() + " is not true" }
+
+// At returns the table's rows when polling has come as far as p.
+func (t *Table) At(p Place) Rows { return Rows{t, p} }
+
+// DDL returns the statements for the table.
+func (t *Table) DDL() DDL { return DDL{t} }
+
+// questionSQL selects the present snapshot, and whether a row is pending. With progress by snapshot, it looks only at the transactions that have
+// ended since another snapshot, whose limits it takes as SQL. So the rows of a long transaction are not read again and again.
+func (t *Table) questionSQL(xmax, running string) string {
+	const now = "pg_current_snapshot()"
+	const begin = "/* walferry:question */ select " + now + ", "
+	if t.Progress.Marks() {
+		return begin + t.exists(t.unmarked("t."))
+	}
+	later := fmt.Sprintf("%s >= %s and %[1]s < pg_snapshot_xmax(%[3]s)", t.xid(), xmax, now)
+	anyRow := t.exists(later) + " or " + t.exists(t.xid().endedBy(running, now))
+	intact := t.keepsName() + " and " + table.Intact(t.OID, t.partitioned())
+	return begin + anyRow + ", " + intact + ", " + t.partsSQL()
+}
+
+// pendingAfterMove is Rows.Pending for a table that has moved since p was stored.
+//
+// A row that was written here may have any ID, but its order column is above those of all delivered rows. If the table is a new one, whose sequence
+// began again, the row's ID is that of its writer.
+func (t *Table) pendingAfterMove(p Place) string {
+	if p.OID != t.OID { // its partitions have other OIDs too
+		p.Parts, p.NextParts, p.Detached = nil, nil, nil
+	}
+	inNewTable := strconv.FormatBool(p.OID != t.OID)
+	if p.SystemID == t.SystemID { // the former table may be a partition now
+		inNewTable += fmt.Sprintf(" and t.tableoid <> %d::oid", p.OID)
+	}
+	return fmt.Sprintf("(%s or %s > %d or %s and %s::xid = t.xmin)", t.At(p).Pending(), column(t.order()), p.High, inNewTable, column(t.Progress.Column))
 }

@@ -51,16 +51,6 @@ func WasSetBackByPromotion(err error) bool {
 	return match.When(func(e *GapError) bool { return e.promoted })(err)
 }
 
-// readTimeline sets d.timeline. Call Inspect first.
-func (d *Database) readTimeline(ctx context.Context, conn *pgx.Conn) error {
-	id, err := pghosts.ReadTimelineID(ctx, conn.PgConn())
-	d.timeline = pghosts.Timeline{}
-	if id != 0 {
-		d.timeline = pghosts.Timeline{SystemID: d.systemID(), ID: id}
-	}
-	return err
-}
-
 // connect returns a connection to a server that may be polled.
 func (r *Runner) connect(ctx context.Context, db *Database) (*pgx.Conn, error) {
 	conn, err := db.Connect(ctx)

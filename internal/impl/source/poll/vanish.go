@@ -2,19 +2,12 @@ package poll
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/jackc/pgerrcode"
-	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/replication"
 )
 
 // A row that is deleted before a poll reads it leaves no trace, except in Postgres' count of deleted rows. walferry announces its own deletions before
@@ -72,43 +65,6 @@ func (now *Removals) advance(was *Removals) (vanished readers.Removed) {
 	partitions := was.Expected.Partitions + max(now.Announced.Partitions-was.Announced.Partitions, 0)
 	now.Expected = readers.Removed{Rows: max(rows-left.Rows, 0), Partitions: max(partitions-left.Partitions, 0)}
 	return readers.Removed{Rows: max(left.Rows-rows, 0), Partitions: max(left.Partitions-partitions, 0)}
-}
-
-// readRemovals returns the present counts, or nil if the poller is not registered as a reader, so that its own deletions are not announced.
-func (t *Table) readRemovals(ctx context.Context, conn *pgx.Conn, poller string, wasRegistered bool) (*Removals, error) {
-	movesMarked := "false"
-	if t.partitioned() && t.Progress.Marks() {
-		movesMarked = fmt.Sprintf(`exists (select from pg_catalog.pg_partitioned_table join pg_catalog.pg_attribute on attrelid = partrelid
-			where partrelid = part and attname in (%s, %s) and (attnum = any(partattrs::int2[]) or partexprs is not null))`,
-			literal(t.Progress.Column), literal(t.Progress.SentAt))
-	}
-	if !wasRegistered { // a missing table would be an error in the server's log
-		registry, err := run(ctx, conn, "/* walferry:registry */ select "+readers.ExistsSQL)
-		if err != nil || !isTrue(registry[0][0]) {
-			return nil, err
-		}
-	}
-	settings := replication.LocalSettings(map[string]string{"jit": "off", "lock_timeout": "50ms", "statement_timeout": "500ms"})
-	deleted := fmt.Sprintf(`/* walferry:removals */ select json_build_object('deleted', json_object_agg(part, pg_stat_get_tuples_deleted(part)),
-		'marks_delete', bool_or(%s), 'file', min(relfilenode::bigint), 'toast', min(reltoastrelid::bigint), 'uncounted', bool_or(reltuples < 0))
-		from unnest(%s) part, pg_catalog.pg_class c where c.oid = %d::oid;`, movesMarked, table.Tree(fmt.Sprint(t.OID)), t.OID)
-	// The counts are read first, so that the announcements cover them.
-	sql := "set transaction isolation level read committed, read only;" + settings + deleted + readers.AnnouncedSQL(poller, t.OID)
-	results, err := runAll(ctx, conn, searchpath.FixedIfNeeded(conn), sql)
-	if err != nil {
-		return nil, err
-	}
-	counts := results[len(results)-2].Rows
-	announced := results[len(results)-1].Rows
-	if len(announced) == 0 {
-		return nil, nil
-	}
-	r := &Removals{Table: t.identity()}
-	if err := errors.Join(json.Unmarshal(counts[0][0], r), json.Unmarshal(announced[0][0], &r.Announced)); err != nil {
-		return nil, err
-	}
-	r.MarksDelete = r.MarksDelete || t.deletes()
-	return r, nil
 }
 
 // watchRemovals notices rows that have left a table. After an error, the next look covers the same time.

@@ -85,19 +85,6 @@ func (w *watch) look(ctx context.Context, conn *pgx.Conn, t *Table) (ignored int
 	return ignored, nil
 }
 
-// newest follows FROM, and selects the last rows of an index, or else those on the last pages. If the ids are random, that is a random sample.
-func (t *Table) newest() string {
-	for _, name := range []string{t.order(), t.id()} {
-		if t.Columns[name].Indexed {
-			return fmt.Sprintf(" order by %s desc limit %d", column(name), watchRows)
-		}
-	}
-	const pages = 4
-	return fmt.Sprintf(` where t.ctid >= (select pg_catalog.format('(%%s,0)',
-			greatest(max(pg_catalog.pg_relation_size(relid)) / current_setting('block_size')::int - %d, 0))::tid
-		from %s) limit %d`, pages, t.tree(), 4*watchRows)
-}
-
 // Watch notes which rows the tables have, so that Run can tell new ones. Call it before Run, with the same connection.
 func (p *Poller) Watch(ctx context.Context, conn *pgx.Conn) {
 	for i := range p.db.Tables {

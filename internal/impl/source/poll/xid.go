@@ -8,9 +8,6 @@ import (
 // xidColumn is an SQL expression for the column that has the transaction ID of a row. Its methods return conditions that compare it with snapshots.
 type xidColumn string
 
-// xid returns the column of a table whose progress is kept by snapshot, for the alias t.
-func (t *Table) xid() xidColumn { return xidColumn(column(t.Progress.Column)) }
-
 // limits splits a snapshot into its xmax and the array of the transactions that were running.
 func limits(snapshot string) (xmax, running string) {
 	xmax, running = splitSnapshot(snapshot)

@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
@@ -80,16 +81,6 @@ func (t *Table) Describe(ctx context.Context, conn *pgx.Conn) (exists bool, err 
 		return false, fmt.Errorf("look up table %s: %w", t.SQLName(), err)
 	}
 	return len(rows) > 0, nil
-}
-
-// Inspect reads the Catalog of each table. It fails unless the role of conn can poll them all without a loss.
-func (d *Database) Inspect(ctx context.Context, conn *pgx.Conn) error {
-	for i := range d.Tables {
-		if err := d.Tables[i].Inspect(ctx, conn); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // Inspect is Database.Inspect for one table.
@@ -219,38 +210,28 @@ func (t *Table) countedID() bool {
 	return isInteger(t.Columns[t.Query.Table.Columns[decode.RoleID].Name])
 }
 
-// explain turns an error of a statement about the table into one for the user.
-func (t *Table) explain(conn *pgx.Conn, err error) error {
-	e, ok := errors.AsType[*pgconn.PgError](err)
-	role := conn.Config().User
-	switch {
-	case err == nil:
-		return nil
-	case !ok:
-	case table.Rewritten(err):
-		return fmt.Errorf("%w: %s", ErrChanged, e.Message)
-	case e.Code == lostState:
-		return ErrLost
-	case e.Code == pgerrcode.FeatureNotSupported && e.Routine == "get_relation_info",
-		e.Code == pgerrcode.ReadOnlySQLTransaction: // the server is a standby now
-		return ErrLost
-	case e.Code == pgerrcode.InsufficientPrivilege && e.Routine == "check_enable_rls":
-		return &hint.Error{
-			Err: table.ErrForbidden, Reason: "row-level security would hide rows of table " + t.SQLName() + " from walferry's role",
-			Hint: "ALTER ROLE " + replication.QuoteIdentifier(role) + " BYPASSRLS, or use a DSN whose role may see every row",
-		}
-	case e.Code == pgerrcode.InsufficientPrivilege:
-		reason := "walferry's role may not poll table " + t.SQLName() + ": " + e.Message
-		return &hint.Error{Err: errors.Join(table.ErrForbidden, source.ErrAnswered), Reason: reason, Hint: t.DDL().GrantSQL(role)}
-	case e.Code == pgerrcode.UndefinedTable, e.Code == pgerrcode.UndefinedColumn:
-		return fmt.Errorf("%w: %s", ErrChanged, e.Message)
-	case t.Progress.Where != "" && match.SQLClass(pgerrcode.CardinalityViolation, pgerrcode.DataException, pgerrcode.PLpgSQLError)(e):
-		return t.badWhere(e)
-	default:
-		err = replication.Redact(e)
-	}
-	return fmt.Errorf("poll table %s: %w", t.SQLName(), err)
-}
-
 // ErrChanged reports that a table was altered or replaced while it was polled. The next session finds out whether it still fits.
 var ErrChanged = source.Restart(errors.New("a table has changed"))
+
+// checkWhere fails unless progress.where is one condition that Postgres can evaluate without a write. Postgres parses it with and without
+// parentheses, each time as a single statement, so it cannot end the statements that it becomes a part of.
+func (t *Table) checkWhere(ctx context.Context, conn *pgx.Conn) error {
+	if t.Progress.Where == "" {
+		return nil
+	}
+	var batch pgconn.Batch // it is one transaction
+	for _, sql := range []string{
+		"select " + searchpath.OfRoleCall(conn),
+		"select set_config('transaction_read_only', 'on', true), set_config('lock_timeout', '10s', true), set_config('jit', 'off', true)",
+		"select set_config('enable_seqscan', 'off', true)",
+		"explain select from " + t.from() + " where " + t.Progress.Where,
+		"select from " + t.from() + " where " + t.At(Place{}).Pending() + " limit 1",
+	} {
+		batch.ExecParams(sql, nil, nil, nil, nil)
+	}
+	_, err := conn.PgConn().ExecBatch(ctx, &batch).ReadAll()
+	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && !passes(refused) {
+		return t.badWhere(refused)
+	}
+	return t.explainRead(ctx, conn, err)
+}

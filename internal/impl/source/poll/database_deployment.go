@@ -77,9 +77,6 @@ func (r *Record) usedLetters() string {
 	return r.Letters
 }
 
-// systemID identifies the cluster. Describe the tables first.
-func (d *Database) systemID() string { return d.Tables[0].SystemID }
-
 // keepsAny reports whether the configuration has a table that any earlier one has polled, or another table with its name.
 func (d *Database) keepsAny(places Places) bool {
 	for name, p := range places {
@@ -120,26 +117,6 @@ func (d *Database) leftTables(ctx context.Context, conn *pgx.Conn, places Places
 	return left, nil
 }
 
-// editGaps compares the configuration with r, also by the rows. It fails for a refusal that is no gap.
-func (d *Database) editGaps(ctx context.Context, conn *pgx.Conn, r *Record, values state.Values) (gaps []*GapError, _ error) {
-	left, err := d.leftTables(ctx, conn, r.Places)
-	if err != nil {
-		return nil, err
-	}
-	found := d.deployment(r, left, values, d.systemID())
-	if found.Polling.Left, err = leftWithRows(ctx, conn, left); err != nil {
-		return nil, err
-	}
-	if found.Polling.Tables, err = d.polledTables(ctx, conn, r.Places); err != nil {
-		return nil, err
-	}
-	differences := edit.Compare(d.File(), found)
-	for _, refusal := range differences.With(edit.Refused) {
-		gaps = append(gaps, &GapError{Reason: refusal.Reason, Hint: refusal.Next, Configured: true, doubts: refusal.Doubts, foreign: refusal.Foreign})
-	}
-	return gaps, differences.Err(true)
-}
-
 func (d *Database) polledTables(ctx context.Context, conn *pgx.Conn, places Places) (all []edit.PolledTable, _ error) {
 	for i := range d.Tables {
 		t := &d.Tables[i]
@@ -167,14 +144,6 @@ func (d *Database) CheckShared(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	return edit.Compare(d.File(), edit.Deployment{Polling: edit.Polling{Tables: tables}}).Err(false)
-}
-
-// checkLetters fails if the dead letters may be in a place that this configuration does not read.
-func (d *Database) checkLetters(r *Record, values state.Values) error {
-	if gap := d.storeGap(r, values); gap != nil {
-		return gap
-	}
-	return edit.Compare(d.File(), edit.Deployment{Polling: edit.Polling{Letters: r.usedLetters()}}).Err(false)
 }
 
 // moveDestination replaces a recorded destination of another kind. Call it when a person has accepted that change.

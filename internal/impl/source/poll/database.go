@@ -1,0 +1,251 @@
+package poll
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+)
+
+// Database is a polled database with its tables.
+type Database struct {
+	config.Poll
+	Entry      Entry
+	Tables     []Table
+	ConnConfig func(context.Context) (*pgx.ConnConfig, error)
+	Store      state.Store      // keeps the progress copy; may be nil
+	Key        string           // the keys of the values in Store begin with it
+	SaveEvery  time.Duration    // checkpoint.interval
+	Letters    string           // where dead letters are kept; "" if nowhere
+	File       func() edit.File // returns the configuration's side of edit.Compare
+
+	timeline pghosts.Timeline // of the server; zero until readTimeline has found one
+}
+
+// Connect opens a connection that may pass a pooler. It has a time limit, because a proxy may accept the connection and never answer.
+func (d *Database) Connect(ctx context.Context) (*pgx.Conn, error) { return d.connect(ctx, nil) }
+
+// connect is Connect. If rows is not nil, all that the server sends passes it.
+func (d *Database) connect(ctx context.Context, rows *table.Abridger) (*pgx.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
+	defer cancel()
+	cfg, err := d.ConnConfig(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if rows != nil {
+		cfg = rows.Configure(cfg)
+	}
+	return searchpath.ConnectPooled(ctx, cfg)
+}
+
+// Listen opens a connection that gets the notifications of Poll.Notify. It refuses a pooler, which would leave the LISTEN to other clients.
+func (d *Database) Listen(ctx context.Context) (*pgx.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
+	defer cancel()
+	cfg, err := d.ConnConfig(ctx)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := searchpath.ConnectSQL(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := conn.Exec(ctx, "listen "+replication.QuoteIdentifier(d.Notify)); err != nil {
+		database.Disconnect(ctx, conn)
+		return nil, err
+	}
+	return conn, nil
+}
+
+// Inspect reads the Catalog of each table. It fails unless the role of conn can poll them all without a loss.
+func (d *Database) Inspect(ctx context.Context, conn *pgx.Conn) error {
+	for i := range d.Tables {
+		if err := d.Tables[i].Inspect(ctx, conn); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Queries returns a query for the rows of each table that are not delivered, in the order of polling. With table.Snapshot.ReadAll, they find all that
+// is pending in any snapshot, whatever progress.where says. Call Inspect and Check first. To keep the answer true, hold the lease.
+func (d *Database) Queries(p Places) (queries []table.Query) {
+	for i := range d.Tables {
+		t := &d.Tables[i]
+		q := t.Query
+		q.Where, q.OrderColumn = t.At(p[t.Name()]).unsent(), t.order()
+		queries = append(queries, q)
+	}
+	return queries
+}
+
+// systemID identifies the cluster. Describe the tables first.
+func (d *Database) systemID() string { return d.Tables[0].SystemID }
+
+// readTimeline sets d.timeline. Call Inspect first.
+func (d *Database) readTimeline(ctx context.Context, conn *pgx.Conn) error {
+	id, err := pghosts.ReadTimelineID(ctx, conn.PgConn())
+	d.timeline = pghosts.Timeline{}
+	if id != 0 {
+		d.timeline = pghosts.Timeline{SystemID: d.systemID(), ID: id}
+	}
+	return err
+}
+
+// Values returns those of the Store, for Check. They are never nil.
+func (d *Database) Values(ctx context.Context) (values state.Values, err error) {
+	if d.Store != nil {
+		values, err = d.Store.Read(ctx)
+	}
+	if values == nil {
+		values = state.Values{}
+	}
+	return values, err
+}
+
+// progressCopy returns the stored progress copy. One that is missing or cannot be read is zero.
+func (d *Database) progressCopy(values state.Values) (w progressCopy) {
+	if json.Unmarshal(state.ProgressCopyKey.In(values, d.Key), &w) != nil {
+		return progressCopy{}
+	}
+	return w
+}
+
+func (d *Database) saveCopy(ctx context.Context, notes state.Notes, record string, writes int64) error {
+	w := progressCopy{Version: 1, Record: record, Writes: writes, SystemID: d.timeline.SystemID, Timeline: d.timeline.ID}
+	value, _ := json.Marshal(w) // marshaling strings and numbers cannot fail
+	return notes.Put(ctx, state.ProgressCopyKey.Of(d.Key), value)
+}
+
+// Acquire takes the lease if it is free, has expired, or is that of the same holder. Otherwise it fails with ErrHeld or ErrSwitched.
+// holder must be unique to the process.
+func (d *Database) Acquire(ctx context.Context, conn *pgx.Conn, holder string) (*Lease, error) {
+	return d.take(ctx, conn, holder, "switched is null and (expires <= clock_timestamp() or holder = "+literal(holder)+")")
+}
+
+// Seize takes the lease from any holder, also after Fence. What that holder has published and not stored is published again.
+func (d *Database) Seize(ctx context.Context, conn *pgx.Conn, holder string) (*Lease, error) {
+	return d.take(ctx, conn, holder, "true")
+}
+
+// take makes an epoch that is at least the time, so that none is used again after a restore.
+func (d *Database) take(ctx context.Context, conn *pgx.Conn, holder, condition string) (*Lease, error) {
+	rows, err := run(ctx, conn, writing+fmt.Sprintf(`with taken as (
+			update walferry_poll.pollers set epoch = greatest(epoch + 1, extract(epoch from now()) * 1000000), holder = %s, expires = %s
+			where name = %s and version = %d and %s returning *),
+		noted as (insert into walferry_poll.running select name, epoch, pg_postmaster_start_time() from taken
+			on conflict (name) do update set epoch = excluded.epoch, server_started = excluded.server_started)
+		select to_jsonb(taken) from taken`, literal(holder), d.expires(), literal(d.Entry.Name), version, condition))
+	if err != nil {
+		return nil, d.Entry.explain(conn, err)
+	}
+	if len(rows) == 0 {
+		r, err := d.Entry.Read(ctx, conn)
+		return nil, cmp.Or(err, r.Ended(), ErrHeld)
+	}
+	l := &Lease{db: d}
+	l.Record, err = parseRecord(rows[0][0])
+	return l, err
+}
+
+func (d *Database) expires() string {
+	return fmt.Sprintf("clock_timestamp() + interval '%d ms'", d.Lease.Milliseconds())
+}
+
+// TakeOver is Acquire, but asks the holder to stop, and waits until it has, or until its lease expires. It tells asks of each holder.
+func (d *Database) TakeOver(ctx context.Context, conn *pgx.Conn, holder string, asks func(holder string)) (*Lease, error) {
+	for {
+		l, err := d.Acquire(ctx, conn, holder)
+		if !errors.Is(err, ErrHeld) {
+			return l, err
+		}
+		rows, err := run(ctx, conn, writing+fmt.Sprintf(`update walferry_poll.pollers set holder = holder || %s
+			where name = %s and expires > clock_timestamp() and strpos(holder, %[1]s) = 0 returning holder`, literal(asked), literal(d.Entry.Name)))
+		if err != nil {
+			return nil, d.Entry.explain(conn, err)
+		}
+		if len(rows) > 0 {
+			asks(strings.TrimSuffix(string(rows[0][0]), asked))
+		}
+		if err := sleep(ctx, askEvery, nil); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// Backlog returns the database's Record, and whether any row is not delivered. It needs no lease.
+func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits bool, err error) {
+	if r, err = d.Entry.Read(ctx, conn); err != nil {
+		return r, false, err
+	}
+	for i := range d.Tables {
+		t := &d.Tables[i]
+		if p := r.Places[t.Name()]; t.OID == 0 || !p.covers(t.Parts) {
+			if err := t.refresh(ctx, conn); err != nil {
+				return r, false, err
+			}
+		}
+		d.follow(r.Places)
+		// It advances nothing, so it needs no table.Lock: after a rewrite, the next look finds the rows.
+		rows, err := run(ctx, conn, also(reading, toLocalZone, searchpath.OfRoleCall(conn))+"select "+t.At(r.Places[t.Name()]).anyPending())
+		if err != nil {
+			return r, false, t.explainRead(ctx, conn, err)
+		}
+		if isTrue(rows[0][0]) {
+			return r, true, nil
+		}
+	}
+	return r, false, nil
+}
+
+// behind returns a table with a pending row that a snapshot may see, or nil.
+func (d *Database) behind(ctx context.Context, conn *pgx.Conn, p Places, snapshot string) (*Table, error) {
+	d.follow(p)
+	_, next, _ := table.SnapshotLimits(snapshot)
+	for i := range d.Tables {
+		t := &d.Tables[i]
+		seen := fmt.Sprintf("%s < %d", xmin(), next)
+		if !t.Progress.Marks() {
+			seen = t.xid().visible(literal(snapshot))
+		}
+		place := p[t.Name()]
+		rows, err := t.query(ctx, conn, localZone, fmt.Sprintf("select from %s where %s and %s limit 1", t.from(), t.At(place.simplified(t.Parts)).Pending(), seen))
+		if err != nil {
+			return nil, t.explain(conn, err)
+		}
+		if len(rows) > 0 {
+			return t, nil
+		}
+	}
+	return nil, nil
+}
+
+// ProofOf is Proof for a database whose tables are described, and whose record has passed Check.
+func (d *Database) ProofOf(r *Record, values state.Values) source.Proof {
+	rows := &source.RowProof{Doubted: r.Doubt != "", Tables: map[string]source.TableProof{}}
+	ofEvents, _, _ := strings.Cut(r.Doubt, "/") // see doubtParts
+	rows.Lost = ofEvents != ""
+	for i := range d.Tables {
+		t := &d.Tables[i]
+		rows.ID, rows.SystemID = r.ID+"/"+t.SystemID+r.Doubt, t.SystemID
+		rows.Tables[t.Name()] = source.TableProof{OID: t.OID, Class: t.At(r.Places[t.Name()]).Class(), Marks: t.Progress.Marks(), HoldsBack: t.holdsBack}
+	}
+	return source.Proof{Values: values, Rows: rows, Polled: true}
+}
