@@ -12,14 +12,16 @@ import (
 	"github.com/walferry/walferry/internal/lib/pgsession"
 )
 
-// ConnectSQL opens an ordinary SQL connection with the simple query protocol, and disables any timeouts that are set for the role or database.
-// It refuses a pooler whose clients share sessions.
+// ConnectSQL opens an ordinary SQL connection with the simple query protocol,
+// and disables any timeouts that are set for the role or database. It refuses a
+// pooler whose clients share sessions.
 func ConnectSQL(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 	conn, _, err := pgsession.Connect(ctx, cfg, nil)
 	return conn, err
 }
 
-// ConnectToRead is like ConnectSQL, but the session prints values exactly as the replication stream does. It also applies the given settings.
+// ConnectToRead is like ConnectSQL, but the session prints values exactly as
+// the replication stream does. It also applies the given settings.
 func ConnectToRead(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]string) (*pgx.Conn, error) {
 	conn, _, err := pgsession.Connect(ctx, cfg, pgsession.WithTextFormat(settings))
 	return conn, err
@@ -32,7 +34,8 @@ type walsenderConn struct {
 	timelines Timelines
 }
 
-// connectWalsender opens a replication connection and reads the timeline history. It fails with ErrOtherServer unless it reaches the given server.
+// connectWalsender opens a replication connection and reads the timeline
+// history. It fails with ErrOtherServer unless it reaches the given server.
 // application is used as application_name, unless the DSN sets one.
 func connectWalsender(ctx context.Context, cfg *pgx.ConnConfig, application string, server Server) (w walsenderConn, err error) {
 	cfg = pghosts.Ordered(ctx, cfg)

@@ -14,7 +14,8 @@ import (
 	"github.com/walferry/walferry/internal/lib/pgsession"
 )
 
-// ReadTimelines reads the timeline history over a new replication connection. It fails with ErrOtherServer unless it reaches the given server.
+// ReadTimelines reads the timeline history over a new replication connection.
+// It fails with ErrOtherServer unless it reaches the given server.
 func ReadTimelines(ctx context.Context, cfg *pgx.ConnConfig, server Server) (Timelines, error) {
 	w, err := connectWalsender(ctx, cfg, "walferry", server)
 	if err == nil {
@@ -47,8 +48,9 @@ func readTimelines(ctx context.Context, conn *pgconn.PgConn, server Server) (Tim
 	return ParseTimelines(server.Timeline, string(history.Content))
 }
 
-// withheld reports whether the server will not answer TIMELINE_HISTORY at another attempt either: it forbids the command, does not support
-// it, or lacks the file.
+// withheld reports whether the server will not answer TIMELINE_HISTORY at
+// another attempt either: it forbids the command, does not support it, or lacks
+// the file.
 func withheld(err error) bool {
 	return match.SQLClass(pgerrcode.SyntaxErrorOrAccessRuleViolation)(err) ||
 		match.SQLState(pgerrcode.FeatureNotSupported, pgerrcode.UndefinedFile, pgerrcode.InternalError)(err)

@@ -20,10 +20,12 @@ type Server struct {
 	SenderTimeout time.Duration // wal_sender_timeout; 0 if disabled
 }
 
-// Same reports whether s and o have the same system identifier and timeline. A promoted standby thus counts as a different server.
+// Same reports whether s and o have the same system identifier and timeline. A
+// promoted standby thus counts as a different server.
 func (s *Server) Same(o *Server) bool { return s.SystemID == o.SystemID && s.Timeline == o.Timeline }
 
-// ReadServer reads the server's identity and settings, and fails if they do not allow logical replication.
+// ReadServer reads the server's identity and settings, and fails if they do not
+// allow logical replication.
 func ReadServer(ctx context.Context, conn *pgx.Conn) (Server, error) {
 	s, problems, err := InspectServer(ctx, conn)
 	if err == nil && len(problems) > 0 {
@@ -32,7 +34,8 @@ func ReadServer(ctx context.Context, conn *pgx.Conn) (Server, error) {
 	return s, err
 }
 
-// InspectServer is like ReadServer, but returns every problem that prevents logical replication. err is set only if the query fails.
+// InspectServer is like ReadServer, but returns every problem that prevents
+// logical replication. err is set only if the query fails.
 func InspectServer(ctx context.Context, conn *pgx.Conn) (s Server, problems []error, err error) {
 	var walLevel, encoding string
 	var recovery bool
@@ -61,7 +64,8 @@ func InspectServer(ctx context.Context, conn *pgx.Conn) (s Server, problems []er
 	return s, problems, nil
 }
 
-// CheckLocalOnly makes sure that the server can leave out changes with a replication origin.
+// CheckLocalOnly makes sure that the server can leave out changes with a
+// replication origin.
 func (s *Server) CheckLocalOnly() error {
 	if s.Version < 160000 {
 		return hint.Errorf("remove skip_replicated from the configuration", "skip_replicated needs Postgres 16 or later, the server is Postgres %d", s.Version/10000)
@@ -69,16 +73,20 @@ func (s *Server) CheckLocalOnly() error {
 	return nil
 }
 
-// SkipsAddedTables reports whether the server has a Postgres bug that was fixed in May 2025. Once a walsender has skipped a row of an unpublished
-// table, it keeps skipping that table even after it is published. A new walsender sends those later rows.
+// SkipsAddedTables reports whether the server has a Postgres bug that was fixed
+// in May 2025. Once a walsender has skipped a row of an unpublished table, it
+// keeps skipping that table even after it is published. A new walsender sends
+// those later rows.
 func (s *Server) SkipsAddedTables() bool {
 	fixed, ok := map[int]int{14: 18, 15: 13, 16: 9, 17: 5}[s.Version/10000]
 	return ok && s.Version%10000 < fixed
 }
 
 var (
-	// ErrInRecovery means that the server is a standby, but the primary is needed. A failover may be in progress.
+	// ErrInRecovery means that the server is a standby, but the primary is
+	// needed. A failover may be in progress.
 	ErrInRecovery = errors.New("the server is a standby in recovery; walferry reads the primary (list several hosts with target_session_attrs=primary)")
-	// ErrOtherServer means that two connections with the same DSN reached different servers. A failover may be in progress.
+	// ErrOtherServer means that two connections with the same DSN reached
+	// different servers. A failover may be in progress.
 	ErrOtherServer = errors.New("two connections of one DSN lead to different servers")
 )

@@ -11,7 +11,8 @@ import (
 // QuoteIdentifier quotes name as an SQL identifier.
 func QuoteIdentifier(name string) string { return pgx.Identifier{name}.Sanitize() }
 
-// QuoteLiteral quotes a string as an SQL literal. It assumes that standard_conforming_strings is on.
+// QuoteLiteral quotes a string as an SQL literal. It assumes that
+// standard_conforming_strings is on.
 func QuoteLiteral(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
 
 // sqlState returns the SQLSTATE of a server's error, or "".

@@ -20,7 +20,8 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// Recency says whether an event is newer or older than the value that its key has in a compacted topic.
+// Recency says whether an event is newer or older than the value that its key
+// has in a compacted topic.
 type Recency uint8
 
 // The values of Recency.
@@ -30,31 +31,39 @@ const (
 	Older                    // a later event of its key was delivered
 	Undecided                // its key has another record, and nothing tells which is later
 	Vanished                 // its key has no record, but may have had one
-	Unordered                // its key has other events, and their order is not known because rows were updated
+	Unordered                // rows were updated, so the order of its key is not known
 )
 
-// LastValues keeps commands that publish past events from giving a key of a compacted topic an older value. It compares
-// an event with the last record of its key, and with the rows of that key, because compaction removes tombstones too.
-// For other topics it reads nothing. It is not safe for concurrent use.
+// LastValues keeps commands that publish past events from giving a key of a
+// compacted topic an older value. It compares an event with the last record of
+// its key, and with the rows of that key, because compaction removes tombstones
+// too. For other topics it reads nothing. It is not safe for concurrent use.
 type LastValues struct {
 	DB database.DB
-	// Evidence tells which rows are delivered. If it is nil, LastValues opens one while it reads the rows.
+	// Evidence tells which rows are delivered. If it is nil, LastValues opens
+	// one while it reads the rows.
 	Evidence *delivery.Evidence
-	// Say, if not nil, gets a warning for each topic whose settings cannot be read.
+	// Say, if not nil, gets a warning for each topic whose settings cannot be
+	// read.
 	Say func(string)
 	// Before, if not nil, is called before a compacted topic is read.
 	Before func(context.Context) error
-	// Tail is set by a recovery, and is nil otherwise. It says that any Waiting events which the bridge has published
-	// were published in order, and have no time before Tail.
+	// Tail is set by a recovery, and is nil otherwise. The bridge may have
+	// published events after its last checkpoint. Tail says that it has
+	// published those in order, and that none of their records has an earlier
+	// time.
 	Tail *time.Time
 
-	// reader is opened at the first question about a topic. It stays nil if the broker cannot be read back.
+	// reader is opened at the first question about a topic. It stays nil if the
+	// broker cannot be read back.
 	reader broker.Reader
 	namer  *delivery.Namer
-	// topics caches what is known of each topic, by name. It is nil before the first question and after Close.
+	// topics caches what is known of each topic, by name. It is nil before the
+	// first question and after Close.
 	topics map[string]*compactedTopic
-	// ends has an offset for each partition. It begins as the end of the partition from before the rows were read, and
-	// advances as records are read. Restore continues from there.
+	// ends has an offset for each partition. It begins as the end of the
+	// partition from before the rows were read, and advances as records are
+	// read. Restore continues from there.
 	ends broker.Offsets
 	// rows is nil until the first compacted topic is read.
 	rows *rowIndex
@@ -63,30 +72,36 @@ type LastValues struct {
 // compactedTopic is what LastValues knows of a topic.
 type compactedTopic struct {
 	broker.Topic
-	// records has a lastRecord for each record, under its keyOf. It is nil until the topic is read.
+	// records has a lastRecord for each record, under its keyOf. It is nil
+	// until the topic is read.
 	records *spill.Table
-	// warned is true once the user was told that the topic's settings cannot be read.
+	// warned is true once the user was told that the topic's settings cannot be
+	// read.
 	warned bool
 }
 
-// lastRecord describes a record of a compacted topic. It is sorted by its binary form, so NotOffset must be the first
-// field.
+// lastRecord describes a record of a compacted topic. It is sorted by its
+// binary form, so NotOffset must be the first field.
 type lastRecord struct {
-	// NotOffset is the complement of the offset, so that the latest record of a key sorts first.
+	// NotOffset is the complement of the offset, so that the latest record of a
+	// key sorts first.
 	NotOffset uint64
-	// Digests identify the record's event. They are zero if the record is not from this database.
+	// Digests identify the record's event. They are zero if the record is not
+	// from this database.
 	Digests eventDigests
 	// Time is the record's timestamp, in Unix milliseconds.
 	Time int64
-	// Cluster, Timeline, Commit and Index are the event's position, with a digest in place of the system identifier.
-	// Commit is 0 if the record has no position in the WAL.
+	// Cluster, Timeline, Commit and Index are the event's position, with a
+	// digest in place of the system identifier. Commit is 0 if the record has
+	// no position in the WAL.
 	Cluster  delivery.Digest
 	Timeline uint32
 	Commit   event.LSN
 	Index    uint64
 	// Streamed is false if a command has published the record: see isStreamed.
 	Streamed bool
-	// Fresh is true if the record arrived after the reading of the rows began, so that its row may not have been read.
+	// Fresh is true if the record arrived after the reading of the rows began,
+	// so that its row may not have been read.
 	Fresh bool
 }
 
@@ -106,7 +121,8 @@ func (v *LastValues) topic(ctx context.Context, name string) (t *compactedTopic,
 	t = &compactedTopic{}
 	if v.reader != nil {
 		if t.Topic, err = v.reader.Describe(ctx, name); err != nil {
-			if class, _, _ := v.DB.Classify(err); class != sink.Fatal { // the sink reports a topic that is forbidden
+			// The sink reports a topic that is forbidden.
+			if class, _, _ := v.DB.Classify(err); class != sink.Fatal {
 				return nil, err
 			}
 		}
@@ -133,7 +149,8 @@ func (v *LastValues) Compacts(ctx context.Context, topic string) (bool, error) {
 	return t.Compacted, nil
 }
 
-// Judge returns the Recency of ev. m is its message, and known is its State so far.
+// Judge says whether ev is newer or older than the value that its key has. m is
+// the message of ev, and known is its state so far.
 func (v *LastValues) Judge(ctx context.Context, ev *decode.Event, m *route.Message, known delivery.State) (Recency, error) {
 	t, err := v.topic(ctx, m.Topic)
 	if err != nil || !t.Compacted || m.Key == nil {
@@ -163,8 +180,10 @@ func (v *LastValues) Judge(ctx context.Context, ev *decode.Event, m *route.Messa
 	return history.recency(), err
 }
 
-// Rule returns the RepairDecision on a row whose topic may be compacted. A doubt is no reason to publish there: only the last
-// record of its key tells. lost says that the topic never had the event, although it is recorded as delivered.
+// Rule corrects the RepairDecision on a row whose topic may be compacted.
+// There, a doubt is no reason to publish: only the last record of the key
+// tells. lost is true if the topic never had the event, although it is recorded
+// as delivered.
 func (v *LastValues) Rule(ctx context.Context, r delivery.RepairDecision, ev *decode.Event, m *route.Message) (_ delivery.RepairDecision, lost bool, _ error) {
 	if r.State.Withheld() || r.Settled {
 		return r, false, nil
@@ -194,8 +213,8 @@ func (v *LastValues) Rule(ctx context.Context, r delivery.RepairDecision, ev *de
 	return delivery.RepairDecision{State: known}, false, err
 }
 
-// NeverHad reports whether a compacted topic certainly never had a record with the key of m, for example because it was
-// created again.
+// NeverHad reports whether a compacted topic certainly never had a record with
+// the key of m, for example because it was created again.
 func (v *LastValues) NeverHad(ctx context.Context, m *route.Message) (bool, error) {
 	t, err := v.topic(ctx, m.Topic)
 	if err != nil || !t.Compacted || m.Key == nil {
@@ -219,23 +238,25 @@ func (v *LastValues) WhyUnordered(topic string) string {
 
 func keyOf(m *route.Message) delivery.Digest { return delivery.DigestOf([]byte(m.Topic), m.Key) }
 
-// eventDigests are two ways to find the row of a record. Identity is the result of Namer.Identity, and is exact. ID is
-// the result of Named, and still matches after the configured format has changed.
+// eventDigests are two ways to find the row of a record. Identity is the result
+// of Namer.Identity, and is exact. ID is the result of Named, and still matches
+// after the configured format has changed.
 type eventDigests struct{ Identity, ID delivery.Digest }
 
 func (v *LastValues) digestsOf(m *route.Message) eventDigests {
 	return eventDigests{Identity: v.namer.Identity(m), ID: delivery.Named(m)}
 }
 
-// isStreamed reports whether a record is from a running bridge or another writer, and not from a command.
+// isStreamed reports whether a record is from a running bridge or another
+// writer, and not from a command.
 func isStreamed(s *broker.Stored) bool {
 	_, replayed := s.Header(event.HeaderReplay)
 	_, fromTable := s.Header(event.HeaderSource)
 	return !replayed && !fromTable
 }
 
-// read indexes the records of a topic, unless it has done so. Before the first topic, it indexes the rows of the outbox
-// tables.
+// read indexes the records of a topic, unless it has done so. Before the first
+// topic, it indexes the rows of the outbox tables.
 func (v *LastValues) read(ctx context.Context, name string, t *compactedTopic) (err error) {
 	if t.records != nil {
 		return nil
@@ -256,7 +277,8 @@ func (v *LastValues) read(ctx context.Context, name string, t *compactedTopic) (
 			v.rows, err = v.readRows(ctx)
 			return err
 		})
-		if err != nil && !errors.Is(err, table.ErrForbidden) { // without the right to read rows, the records decide
+		// Without the right to read rows, the records decide.
+		if err != nil && !errors.Is(err, table.ErrForbidden) {
 			return err
 		}
 	}
@@ -282,7 +304,8 @@ func (v *LastValues) read(ctx context.Context, name string, t *compactedTopic) (
 	})
 }
 
-// Close closes the connections, and removes the temporary files. If it is used again, it reads everything again.
+// Close closes the connections, and removes the temporary files. If it is used
+// again, it reads everything again.
 func (v *LastValues) Close() {
 	for _, t := range v.topics {
 		if t.records != nil {

@@ -9,7 +9,8 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 )
 
-// keyHistory is what is known about an event for a compacted topic, and about the other events of its key.
+// keyHistory is what is known about an event for a compacted topic, and about
+// the other events of its key.
 type keyHistory struct {
 	// event is what a command wants to publish.
 	event *decode.Event
@@ -17,33 +18,42 @@ type keyHistory struct {
 	state delivery.State
 	// digests identify the event.
 	digests eventDigests
-	// row is the event's row. It is nil if the row was not found, as for a logical message.
+	// row is the event's row. It is nil if the row was not found, as for a
+	// logical message.
 	row *rankedRow
 
 	// lastRecord is the last record of the key, or nil if the topic has none.
 	lastRecord *lastRecord
 	// rowOfLastRecord is nil if that row was not found.
 	rowOfLastRecord *rankedRow
-	// newestRow is the newest row of the key that was or may yet be sent, or nil.
+	// newestRow is the newest row of the key that was or may yet be sent, or
+	// nil.
 	newestRow *rankedRow
-	// newestDeliveredRow is the newest row of the key that counts as delivered, or nil.
+	// newestDeliveredRow is the newest row of the key that counts as delivered,
+	// or nil.
 	newestDeliveredRow *rankedRow
 
-	// recordsAreGone is true if compaction or retention has removed records of the topic, so that a missing record proves nothing.
+	// recordsAreGone is true if compaction or retention has removed records of
+	// the topic, so that a missing record proves nothing.
 	recordsAreGone bool
 	// keysExpire is true if retention may delete even the last record of a key.
 	keysExpire bool
-	// neverStreamed is true if the topic would still have the event, had the bridge sent it. See LastValues.Tail.
+	// neverStreamed is true if the topic would still have the event, had the
+	// bridge sent it. See LastValues.Tail.
 	neverStreamed bool
-	// orderIsUnknown is true if updates or a rewrite may have made the ranks of the rows wrong.
+	// orderIsUnknown is true if updates or a rewrite may have made the ranks of
+	// the rows wrong.
 	orderIsUnknown bool
-	// timesFromColumn is true if the time of a record may come from a column, and so says nothing about its commit.
+	// timesFromColumn is true if the time of a record may come from a column,
+	// and so says nothing about its commit.
 	timesFromColumn bool
-	// checkpoints are earlier checkpoints, which tell the transactions that had ended before an LSN.
+	// checkpoints are earlier checkpoints, which tell the transactions that had
+	// ended before an LSN.
 	checkpoints []checkpoint.Entry
 }
 
-// recency uses the most exact evidence that there is: first the last record of the key, then the order of the rows.
+// recency uses the most exact evidence that there is: first the last record of
+// the key, then the order of the rows.
 func (h *keyHistory) recency() Recency {
 	last := h.lastRecord
 	if last == nil {
@@ -61,7 +71,9 @@ func (h *keyHistory) recency() Recency {
 		return h.recencyByPosition()
 	case h.orderIsUnknown:
 		return Unordered
-	case h.neverStreamed && last.Streamed: // the bridge has stopped before the event, even if its transaction ID is lower
+	case h.neverStreamed && last.Streamed:
+		// The bridge has stopped before the event, even if its transaction ID
+		// is lower.
 		return Newer
 	case h.isBefore(h.rowOfLastRecord), h.laterRowWasDelivered():
 		return Older
@@ -71,7 +83,8 @@ func (h *keyHistory) recency() Recency {
 	return h.recencyWithoutRow()
 }
 
-// recencyByPosition decides if the event and the last record of its key are from the same WAL.
+// recencyByPosition decides if the event and the last record of its key are
+// from the same WAL.
 func (h *keyHistory) recencyByPosition() Recency {
 	last := event.Position{Timeline: h.lastRecord.Timeline, CommitLSN: h.lastRecord.Commit, Index: h.lastRecord.Index}
 	if delivery.SinceEvent(h.event).IsBefore(last) {
@@ -93,7 +106,8 @@ func (h *keyHistory) recencyWithoutRecord() Recency {
 		return Older
 	case !h.recordsAreGone: // the key never had a record
 		return Newer
-	case h.state == delivery.Delivered && !h.keysExpire: // only a tombstone can have removed the event's record
+	case h.state == delivery.Delivered && !h.keysExpire:
+		// Only a tombstone can have removed the event's record.
 		return Older
 	case awaitsLaterTombstone: // it may have been delivered, although nothing proves that yet
 		return Undecided
@@ -103,7 +117,8 @@ func (h *keyHistory) recencyWithoutRecord() Recency {
 	return Newer
 }
 
-// recencyWithoutRow decides if the last record of the key is a logical message, or its row is deleted.
+// recencyWithoutRow decides if the last record of the key is a logical message,
+// or its row is deleted.
 func (h *keyHistory) recencyWithoutRow() Recency {
 	last := h.lastRecord
 	sameCluster := len(h.checkpoints) > 0 && last.Cluster == delivery.DigestOf([]byte(h.checkpoints[0].SystemID))
@@ -123,17 +138,21 @@ func (h *keyHistory) recencyWithoutRow() Recency {
 	return Undecided
 }
 
-// laterRowWasDelivered reports whether a delivered row of the key supersedes the event. That does not count if a delivered event is sent to a topic
-// that has lost no record: the topic may have been created again, so only its records tell.
+// laterRowWasDelivered reports whether a delivered row of the key supersedes
+// the event. That does not count if a delivered event is sent to a topic that
+// has lost no record: the topic may have been created again, so only its
+// records tell.
 func (h *keyHistory) laterRowWasDelivered() bool {
 	refillsTopic := h.state == delivery.Delivered && !h.recordsAreGone
 	return h.isBefore(h.newestDeliveredRow) && !refillsTopic
 }
 
-// isBefore reports whether the event is known to be older than a row, which may be nil.
+// isBefore reports whether the event is known to be older than a row, which may
+// be nil.
 func (h *keyHistory) isBefore(other *rankedRow) bool { return h.compareWith(other) < 0 }
 
-// compareWith returns a negative number if the event is before a row, a positive one if it is after it, and 0 if it is the row or nothing tells.
+// compareWith returns a negative number if the event is before a row, a
+// positive one if it is after it, and 0 if it is the row or nothing tells.
 func (h *keyHistory) compareWith(other *rankedRow) int {
 	switch {
 	case other == nil:

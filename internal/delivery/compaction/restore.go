@@ -12,12 +12,14 @@ import (
 	"github.com/walferry/walferry/internal/lib/spill"
 )
 
-// restoreID is the value of event.HeaderReplay in the records that Restore repeats.
+// restoreID is the value of event.HeaderReplay in the records that Restore
+// repeats.
 const restoreID = "restored"
 
-// Restore must be called when the events that were judged are acknowledged. The bridge may have published a newer value
-// of a key after its topic was read, and before the command's event arrived. Restore finds such records, and appends
-// them once more.
+// Restore repairs a race with the running bridge. The bridge may have published
+// a newer value of a key after the topic was read, and before the command's own
+// event arrived. Restore finds such records, and appends them once more. Call
+// it when the command's events are acknowledged.
 func (v *LastValues) Restore(ctx context.Context) error {
 	for name, t := range v.topics {
 		if t.records == nil {
@@ -30,8 +32,9 @@ func (v *LastValues) Restore(ctx context.Context) error {
 	return nil
 }
 
-// restoreTopic repeats the overwritten records of a topic until there are none. One round is not enough, because a
-// repeated record may overwrite an even newer value.
+// restoreTopic repeats the overwritten records of a topic until there are none.
+// One round is not enough, because a repeated record may overwrite an even
+// newer value.
 func (v *LastValues) restoreTopic(ctx context.Context, name string) error {
 	for {
 		unread := broker.Range{Topics: []string{name}, From: maps.Clone(v.ends)}
@@ -58,8 +61,8 @@ type recordPlace struct {
 	offset    int64
 }
 
-// overwritten returns partition and offset of each key's last streamed record in a range, if a command's record follows
-// it.
+// overwritten returns partition and offset of each key's last streamed record
+// in a range, if a command's record follows it.
 func (v *LastValues) overwritten(ctx context.Context, r broker.Range) (map[recordPlace]bool, error) {
 	var entry struct {
 		Key       delivery.Digest
@@ -81,7 +84,8 @@ func (v *LastValues) overwritten(ctx context.Context, r broker.Range) (map[recor
 	if err != nil {
 		return nil, err
 	}
-	// The records of each key come newest first. If the newest is from a command, the next streamed one is wanted.
+	// The records of each key come newest first. If the newest is from a
+	// command, the next streamed one is wanted.
 	overwritten := map[recordPlace]bool{}
 	searching := false
 	entry.Key = delivery.Digest{}

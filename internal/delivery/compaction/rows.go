@@ -15,44 +15,51 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// rowIndex has the rows that go to compacted topics. `walferry prune` keeps all rows of a key for as long as one of its
-// events is not resolved.
+// rowIndex has the rows that go to compacted topics. `walferry prune` keeps all
+// rows of a key for as long as one of its events is not resolved.
 type rowIndex struct {
 	*spill.Table
 	// index has the earlier checkpoints of the streak's cluster and timeline.
 	index []checkpoint.Entry
-	// byXID is true if some table can be sorted only by transaction ID, which may differ from the order of commits.
+	// byXID is true if some table can be sorted only by transaction ID, which
+	// may differ from the order of commits.
 	byXID bool
 	// ownTimes is the result of database.Settings.OwnTimes.
 	ownTimes bool
-	// updated says, by topic, why the order of the rows is not known. It is "" if no table of the topic is in doubt.
+	// updated says, by topic, why the order of the rows is not known. It is ""
+	// if no table of the topic is in doubt.
 	updated map[string]string
 }
 
 // rankedRow is a row with its place in the order of all rows.
 type rankedRow struct {
-	// Sort decides which of the rows under one digest is found, namely that with the lowest Sort. It is Rank where the
-	// oldest row is wanted, and the complement of Rank for the newest.
+	// Sort decides which of the rows under one digest is found, namely that
+	// with the lowest Sort. It is Rank where the oldest row is wanted, and the
+	// complement of Rank for the newest.
 	Sort uint64
 	// Rank is the row's place in the order of all rows, from 1 on.
 	Rank uint64
 	// XID is the row's xmin.
 	XID uint64
-	// Tombstone is true if the row's record has no value, and so deletes its key.
+	// Tombstone is true if the row's record has no value, and so deletes its
+	// key.
 	Tombstone bool
-	// Rewritten is true if a rewrite may have set XID. Rank then says nothing among the rows with that XID.
+	// Rewritten is true if a rewrite may have set XID. Rank then says nothing
+	// among the rows with that XID.
 	Rewritten bool
 }
 
-// newestDeliveredOf returns the digest under which a rowIndex has the newest delivered row of a key. The newest row
-// that is not withheld is under the key itself.
+// newestDeliveredOf returns the digest under which a rowIndex has the newest
+// delivered row of a key. The newest row that is not withheld is under the key
+// itself.
 func newestDeliveredOf(key delivery.Digest) delivery.Digest { return delivery.DigestOf(key[:]) }
 
-// oldestRewrittenOf returns the digest under which a rowIndex has the oldest rewritten row of a key.
+// oldestRewrittenOf returns the digest under which a rowIndex has the oldest
+// rewritten row of a key.
 func oldestRewrittenOf(key delivery.Digest) delivery.Digest { return delivery.DigestOf(key[:], nil) }
 
-// readRows indexes the rows that go to compacted topics. If a table cannot be read, it returns the index so far
-// together with the error.
+// readRows indexes the rows that go to compacted topics. If a table cannot be
+// read, it returns the index so far together with the error.
 func (v *LastValues) readRows(ctx context.Context) (_ *rowIndex, err error) {
 	db := v.DB
 	evidence := v.Evidence
@@ -103,8 +110,8 @@ func (v *LastValues) readRows(ctx context.Context) (_ *rowIndex, err error) {
 	return rows, err
 }
 
-// whyUpdated explains, by schema.table, that the order of a table's rows is not known. An UPDATE makes a row look like
-// the newest.
+// whyUpdated explains, by schema.table, that the order of a table's rows is not
+// known. An UPDATE makes a row look like the newest.
 func whyUpdated(ctx context.Context, snapshot *table.Snapshot, queries []table.Query) (map[string]string, error) {
 	why := map[string]string{}
 	for _, q := range queries {
@@ -124,8 +131,8 @@ func whyUpdated(ctx context.Context, snapshot *table.Snapshot, queries []table.Q
 	return why, nil
 }
 
-// message fills m if ev goes to a compacted topic. A row that is poison today may have been delivered, so it gets its
-// plain key and id.
+// message fills m if ev goes to a compacted topic. A row that is poison today
+// may have been delivered, so it gets its plain key and id.
 func (v *LastValues) message(ctx context.Context, router *route.Router, m *route.Message, ev *decode.Event) (compacted bool, _ error) {
 	name, _ := router.Topic(ev)
 	if name == "" {
@@ -142,8 +149,8 @@ func (v *LastValues) message(ctx context.Context, router *route.Router, m *route
 	return err == nil, err
 }
 
-// add stores a row in the state s under each digest by which look may ask for it. newest.Sort must be the complement of
-// its rank.
+// add stores a row with the state s under each digest by which look may ask for
+// it. newest.Sort must be the complement of its rank.
 func (x *rowIndex) add(key delivery.Digest, n eventDigests, s delivery.State, newest rankedRow) error {
 	err := put(x.Table, n.Identity, &newest)
 	if s == delivery.LeftOut { // most likely a polling relay has sent it
@@ -181,7 +188,8 @@ func (x *rowIndex) look(key delivery.Digest, h *keyHistory) (err error) {
 	if h.lastRecord != nil {
 		h.rowOfLastRecord = find(h.lastRecord.Digests.Identity, h.lastRecord.Digests.ID)
 	}
-	// A rewrite loses the order of a key's rows. That matters if the key has several rewritten rows, and no later row.
+	// A rewrite loses the order of a key's rows. That matters if the key has
+	// several rewritten rows, and no later row.
 	rowRewritten := h.row != nil && h.row.Rewritten
 	newestRewritten := h.newestRow != nil && h.newestRow.Rewritten
 	if rowRewritten && newestRewritten {

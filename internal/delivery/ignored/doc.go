@@ -6,7 +6,8 @@
 //
 //  1. A session calls Follow, and a command calls Note. Both store new rules.
 //  2. When the configuration no longer has an entry, it "lifts" that rule. The
-//     next session ends the rule, and records the transaction ID of that moment.
+//     next session ends the rule, and records the transaction ID of that
+//     moment.
 //  3. Former finds the older rows that the rule matches, and prune keeps them.
 //  4. A replay of those rows, or `walferry settle`, removes the rule.
 //

@@ -12,15 +12,18 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// Former finds the rows that a stored rule may have left out, and that the configuration no longer ignores.
-// Such a row may as well have been sent before the rule was added. A nil *Former has no rows. It is not safe
-// for concurrent use.
+// Former finds the rows that a stored rule may have left out, and that the
+// configuration no longer ignores. Such a row may as well have been sent before
+// the rule was added. A nil *Former has no rows. It is not safe for concurrent
+// use.
 type Former struct {
 	db database.DB
-	// rules are the stored rules that the configuration lifts. There is at least one.
+	// rules are the stored rules that the configuration lifts. There is at
+	// least one.
 	rules []formerRule
-	// inEffect is true if a session has run with the present configuration, and so has ended these rules. Until then
-	// the bridge may still ignore events, so no rule may be removed.
+	// inEffect is true if a session has run with the present configuration, and
+	// so has ended these rules. Until then the bridge may still ignore events,
+	// so no rule may be removed.
 	inEffect bool
 	// tables caches the results of Table, by schema.table.
 	tables map[string]*FormerTable
@@ -30,9 +33,11 @@ type formerRule struct {
 	storedRule
 	// storedAt is the rule's key in the store.
 	storedAt string
-	// value is the rule as it was read. It shows whether another process has changed the rule since.
+	// value is the rule as it was read. It shows whether another process has
+	// changed the rule since.
 	value []byte
-	// messages is true if the rule may have left out logical messages, which have no rows.
+	// messages is true if the rule may have left out logical messages, which
+	// have no rows.
 	messages bool
 }
 
@@ -69,7 +74,8 @@ func ReadFormer(ctx context.Context, db database.DB) (*Former, error) {
 	return FormerIn(db, values), err
 }
 
-// Pattern returns an entry of ignore.topics that may have left out a row, going by its transaction ID, or "".
+// Pattern returns an entry of ignore.topics that may have left out a row, going
+// by its transaction ID, or "".
 func (f *Former) Pattern(row *table.Row) string {
 	if f == nil || row.Unsent {
 		return ""
@@ -79,22 +85,25 @@ func (f *Former) Pattern(row *table.Row) string {
 	return pattern
 }
 
-// Topic returns the present topic of a row, and whether a rule matches the row, whatever its age.
+// Topic returns the present topic of a row, and whether a rule matches the row,
+// whatever its age.
 func (f *Former) Topic(row *table.Row) (topic string, matches bool) {
 	topic, pattern := f.Table(row.Table()).match(&row.Event, func(int) bool { return true })
 	return topic, pattern != ""
 }
 
-// Settle records a person's word that the events are not needed.
+// Settle removes the rules, because a person has declared that their events are
+// not needed.
 func (f *Former) Settle(ctx context.Context) error {
 	return f.update(ctx, func(formerRule) []byte { return nil })
 }
 
-// maxReplayed is how many topics a rule remembers, so that it fits into one record.
+// maxReplayed is how many topics a rule remembers, so that it fits into one
+// record.
 const maxReplayed = 500
 
-// Replayed records that all rows of some topics were published. all says that no other row is left. The rows must have
-// been read after f.
+// Replayed records that all rows of some topics were published. all says that
+// no other row is left. The rows must have been read after f.
 func (f *Former) Replayed(ctx context.Context, topics []string, all bool) error {
 	return f.update(ctx, func(rule formerRule) []byte {
 		if all && !rule.messages {
@@ -106,7 +115,8 @@ func (f *Former) Replayed(ctx context.Context, topics []string, all bool) error 
 	})
 }
 
-// ForgetIfEmpty removes the rules if they have no rows, so that nobody looks for these again.
+// ForgetIfEmpty removes the rules if they have no rows, so that nobody looks
+// for these again.
 func (f *Former) ForgetIfEmpty(ctx context.Context) error {
 	if f == nil {
 		return nil
@@ -118,8 +128,8 @@ func (f *Former) ForgetIfEmpty(ctx context.Context) error {
 	return f.Replayed(ctx, nil, true)
 }
 
-// update replaces each rule that nobody has changed meanwhile. It does nothing while the bridge may ignore other events
-// than the configuration does.
+// update replaces each rule that nobody has changed meanwhile. It does nothing
+// while the bridge may ignore other events than the configuration does.
 func (f *Former) update(ctx context.Context, replace func(formerRule) []byte) error {
 	if f == nil || !f.inEffect {
 		return nil

@@ -18,10 +18,10 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// Events describes the events that ignore.topics may have left out, and that the configuration no longer
-// ignores.
+// Events describes the events that ignore.topics may have left out, and that
+// the configuration no longer ignores.
 type Events struct {
-	Rows     int64    `json:"rows"`                       // the rows that stay until they are replayed or settled
+	Rows     int64    `json:"rows"`                       // they stay until a replay or a settle
 	Topics   []string `json:"topics,omitempty"`           // up to 20 of their topics
 	Messages bool     `json:"logical_messages,omitempty"` // logical messages may have been left out too
 	Error    string   `json:"error,omitempty"`            // why not all rows could be counted
@@ -34,7 +34,8 @@ const (
 	countTimeout   = 5 * time.Second
 )
 
-// Report counts the rows, and says what to do about them. It returns nil if nothing is left to do.
+// Report counts the rows, and says what to do about them. It returns nil if
+// nothing is left to do.
 func (f *Former) Report(ctx context.Context) *Events {
 	if f == nil {
 		return nil
@@ -66,7 +67,7 @@ func (f *Former) Report(ctx context.Context) *Events {
 	return found
 }
 
-// count reads all tables.
+// count adds the rows of all tables to found.
 func (f *Former) count(ctx context.Context, found *Events) error {
 	db := f.db
 	snapshot, err := db.OpenTables(ctx)
@@ -111,8 +112,8 @@ func (t *FormerTable) count(ctx context.Context, conn *pgx.Conn, name replicatio
 	return err
 }
 
-// Add adds rows of a topic to found. Any writer may have chosen the topic, so it is named only if it is legal, and safe
-// in a printed command.
+// Add adds rows of a topic to found. Any writer may have chosen the topic, so
+// it is named only if it is legal, and safe in a printed command.
 func (f *Former) Add(found *Events, topic string, rows int64) {
 	found.Rows += rows
 	i, known := slices.BinarySearch(found.Topics, topic)

@@ -26,7 +26,8 @@ const HowToSend = "`walferry replay --from-table --in-place --topic PATTERN` pub
 // storedRule is a value of state.IgnoreRules.
 type storedRule struct {
 	config.IgnoreRule
-	// Until is a transaction ID above those of all rows that the rule has left out. It is 0 until the rule ends.
+	// Until is a transaction ID above those of all rows that the rule has left
+	// out. It is 0 until the rule ends.
 	Until uint64 `json:"until,omitempty"`
 	// Ended is that moment by Postgres' clock, if it is known.
 	Ended time.Time `json:"ended,omitzero"`
@@ -44,6 +45,8 @@ func (r storedRule) key(settings database.Settings) string {
 	return state.IgnoreRules.Key(name).Of(settings.CheckpointKey())
 }
 
+// lifted returns the tables and prefixes for which the configuration now
+// publishes events that the rule has left out.
 func (r storedRule) lifted(settings database.Settings) []config.TopicNaming {
 	return r.Lifted(settings.Database.Ignore.Topics, settings.TopicNamings())
 }
@@ -62,14 +65,16 @@ func configuredRules(settings database.Settings) state.Values {
 	return rules
 }
 
-// unstoredRules returns those of configuredRules that values lacks, or has as ended.
+// unstoredRules returns those of configuredRules that values lacks, or has as
+// ended.
 func unstoredRules(settings database.Settings, values state.Values) state.Values {
 	rules := configuredRules(settings)
 	maps.DeleteFunc(rules, func(key string, value []byte) bool { return bytes.Equal(value, values[key]) })
 	return rules
 }
 
-// storedRules returns the rules in values, by their keys. One that cannot be read may have left out any row.
+// storedRules returns the rules in values, by their keys. One that cannot be
+// read may have left out any row.
 func storedRules(settings database.Settings, values state.Values) map[string]storedRule {
 	base := settings.CheckpointKey()
 	rules := map[string]storedRule{}
@@ -84,7 +89,7 @@ func storedRules(settings database.Settings, values state.Values) map[string]sto
 		Version int               `json:"version"`
 		Until   map[string]uint64 `json:"until"` // by pattern
 	}
-	_ = json.Unmarshal(state.IgnoredKey.In(values, base), &earlier) // only release 360d06b3 writes it
+	_ = json.Unmarshal(state.IgnoredKey.In(values, base), &earlier) // only version 0.5.0 writes it
 	for pattern, until := range earlier.Until {
 		rule := ruleOf(settings, pattern)
 		rule.Until = until
@@ -93,8 +98,9 @@ func storedRules(settings database.Settings, values state.Values) map[string]sto
 	return rules
 }
 
-// Changes compares ignore.topics with the rules that are in effect. added has the patterns that may leave out
-// events which were published so far, and lifted those that have left out events which may be published now. With
+// Changes compares ignore.topics with the rules that are in effect. added has
+// the patterns that may leave out events which were published so far, and
+// lifted those that have left out events which may be published now. With
 // another topic or allowed_topics, a pattern can be in both.
 func Changes(settings database.Settings, values state.Values) (added, lifted []string) {
 	var inEffect []storedRule
@@ -128,8 +134,9 @@ func RulesInEffect(settings database.Settings, values state.Values) (rules []con
 	return rules
 }
 
-// Follow returns what a session must write before its first event: the rules that are new, and the end of
-// those that are lifted. The result is empty if nothing has changed.
+// Follow returns what a session must store before its first event: the rules
+// that are new, and the end of those that the configuration has lifted. The
+// result is empty if nothing has changed.
 func Follow(ctx context.Context, db database.DB, values state.Values) (state.Values, error) {
 	wanted := configuredRules(db.Settings)
 	wanted[state.IgnoredKey.Of(db.CheckpointKey())] = nil
@@ -156,7 +163,8 @@ func Follow(ctx context.Context, db database.DB, values state.Values) (state.Val
 	return wanted, nil
 }
 
-// Note stores the entries of ignore.topics. A command calls it before it records rows as accounted for.
+// Note stores the entries of ignore.topics. A command calls it before it
+// records rows as accounted for.
 func Note(ctx context.Context, db database.DB) error {
 	if len(db.Database.Ignore.Topics) == 0 || db.Store == nil {
 		return nil

@@ -14,7 +14,8 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// FormerTable applies a Former to the rows of one table. A nil *FormerTable has no rows.
+// FormerTable applies a Former to the rows of one table. A nil *FormerTable has
+// no rows.
 type FormerTable struct {
 	of      *Former
 	outbox  config.Outbox
@@ -63,7 +64,8 @@ func (f *Former) newTable(name string) *FormerTable {
 	return t
 }
 
-// use notes the columns that a topic is made of. ok is false if one of them is not configured.
+// use notes the columns that a topic is made of. ok is false if one of them is
+// not configured.
 func (t *FormerTable) use(naming config.TopicNaming) (source route.Source, ok bool) {
 	if !maps.Equal(naming.Columns, config.TopicColumns(naming.Topic, t.outbox.Columns)) {
 		return source, false
@@ -84,7 +86,8 @@ func (t *FormerTable) use(naming config.TopicNaming) (source route.Source, ok bo
 	return source, true
 }
 
-// match returns the present topic of an event, and the pattern of a rule that may have left it out, or "".
+// match returns the present topic of an event, and the pattern of a rule that
+// may have left it out, or "".
 func (t *FormerTable) match(ev *decode.Event, isOlder func(rule int) bool) (topic, pattern string) {
 	if t == nil {
 		return "", ""
@@ -110,10 +113,11 @@ func (s formerSource) ignored(pattern string, ev *decode.Event) bool {
 	return named && config.Ignores([]string{pattern}, s.Allowed, topic)
 }
 
-// SQL returns two result columns, which are the arguments of Has for a row. t must not be nil.
+// SQL returns two result columns, which are the arguments of Has for a row. t
+// must not be nil.
 //
-// An UPDATE, a rewrite, a wraparound or a move gives a row another transaction ID. So its age can also show that it is
-// older than the end of a rule.
+// An UPDATE, a rewrite, a wraparound or a move gives a row another transaction
+// ID. So its age can also show that it is older than the end of a rule.
 func (t *FormerTable) SQL() string {
 	var values, older []string
 	for _, i := range t.used {
@@ -121,7 +125,9 @@ func (t *FormerTable) SQL() string {
 	}
 	for _, rule := range t.of.rules {
 		xid := table.FullXID("xmin", "(select "+table.SnapshotXmax+")")
-		if rule.Ended.IsZero() { // nothing would reveal a wraparound, so the row may be of the first epoch
+		// Nothing would reveal a wraparound, so the row may be of the first
+		// epoch.
+		if rule.Ended.IsZero() {
 			xid = "xmin::text::bigint"
 		}
 		condition := "true"
@@ -136,7 +142,8 @@ func (t *FormerTable) SQL() string {
 	return fmt.Sprintf("array[%s]::text[], array[%s]", strings.Join(values, ", "), strings.Join(older, ", "))
 }
 
-// Has reports whether a row may have been left out, and returns its present topic.
+// Has reports whether a row may have been left out, and returns its present
+// topic.
 func (t *FormerTable) Has(values [][]byte, older []bool) (topic string, has bool) {
 	if t == nil {
 		return "", false

@@ -15,13 +15,15 @@ import (
 // Duplicates says which delivered rows a recovery may publish again.
 const Duplicates = "duplicates are possible: old rows that look new after an update or a wraparound, and delivered events that their topic no longer has"
 
-// RareDuplicates is enough of a warning if Forecast.Exact is true. Even then, an update can make a delivered row look new.
+// RareDuplicates is enough of a warning if Forecast.Exact is true. Even then,
+// an update can make a delivered row look new.
 const RareDuplicates = "duplicates are possible, and their rows may have been changed or erased since"
 
 // announcer tells the user what a recovery does, and what it cannot recover.
 type announcer struct{ *request }
 
-// announce tells the user what will be published, what cannot be recovered, and what a new slot has to wait for.
+// announce tells the user what will be published, what cannot be recovered, and
+// what a new slot has to wait for.
 func (a announcer) announce(ctx context.Context, d *deployment, p plan, losses Losses) error {
 	if p.reason != "" && !a.Announced {
 		a.Say(p.reason)
@@ -63,8 +65,9 @@ func (a announcer) announce(ctx context.Context, d *deployment, p plan, losses L
 	return a.nameOpenTransactions(ctx, d.pg.conn)
 }
 
-// nameOpenTransactions names the old transactions that a new slot has to wait for. Postgres may hide the age of a
-// transaction from the role, so only transactions that are still open a second later are named.
+// nameOpenTransactions names the old transactions that a new slot has to wait
+// for. Postgres may hide the age of a transaction from the role, so only
+// transactions that are still open a second later are named.
 func (a announcer) nameOpenTransactions(ctx context.Context, conn *pgx.Conn) error {
 	const named = 5
 	before, err := guard.OpenTransactions(ctx, conn, named)
@@ -85,7 +88,8 @@ func (a announcer) nameOpenTransactions(ctx context.Context, conn *pgx.Conn) err
 	return err
 }
 
-// losses returns the Losses of a plan. A new slot does not exist yet, so the gap then reaches to the end of the WAL.
+// losses returns the Losses of a plan. A new slot does not exist yet, so the
+// gap then reaches to the end of the WAL.
 func (a announcer) losses(ctx context.Context, d *deployment, p plan) (Losses, error) {
 	if a.isFirst(p) {
 		return Losses{}, nil
@@ -101,7 +105,8 @@ func (a announcer) losses(ctx context.Context, d *deployment, p plan) (Losses, e
 	return l, err
 }
 
-// adviseReplay prints the replay of a gap that ends at start, unless the user has left rows out: it would send those too.
+// adviseReplay prints the replay of a gap that ends at start, unless the user
+// has left rows out: it would send those too.
 func (a announcer) adviseReplay(l Losses, start event.LSN) {
 	l.retained.To = start
 	if advice := l.Replay(a.Database); advice != "" && a.Where == "" {

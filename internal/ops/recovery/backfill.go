@@ -15,11 +15,12 @@ import (
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
-// backfiller does what only a backfill needs. It leaves rows out, and warns of rows that the user may not want to publish.
+// backfiller does what only a backfill needs. It leaves rows out, and warns of
+// rows that the user may not want to publish.
 type backfiller struct{ *request }
 
-// leaveOut finds the rows that the condition of a backfill leaves out. writeCheckpoint stores them, so that no later
-// command takes them for lost.
+// leaveOut finds the rows that the condition of a backfill leaves out.
+// writeCheckpoint stores them, so that no later command takes them for lost.
 func (b backfiller) leaveOut(ctx context.Context, snapshot *table.Snapshot, queries []table.Query, systemID string) (*delivery.LeftOutRows, error) {
 	var others []table.Query
 	var total int64
@@ -59,8 +60,9 @@ func (b backfiller) leaveOut(ctx context.Context, snapshot *table.Snapshot, quer
 	return leftOut, err
 }
 
-// showLeftOut lists the statuses of the rows that the condition of q leaves out. If the condition meets no row, it also
-// lists the values in the columns of the condition. It never shows payloads or keys.
+// showLeftOut lists the statuses of the rows that the condition of q leaves
+// out. If the condition meets no row, it also lists the values in the columns
+// of the condition. It never shows payloads or keys.
 func (b backfiller) showLeftOut(ctx context.Context, snapshot *table.Snapshot, q table.Query) error {
 	met, err := snapshot.Count(ctx, q)
 	if err != nil {
@@ -91,9 +93,10 @@ func (b backfiller) showLeftOut(ctx context.Context, snapshot *table.Snapshot, q
 	})
 }
 
-// checkRelay looks for the work of a polling relay, if a backfill without a condition is about to publish rows. Records
-// without an id cannot be matched with rows. Other producers write such records too, so it fails only if a table also
-// has a status.
+// checkRelay looks for the work of a polling relay, if a backfill without a
+// condition is about to publish rows. Records without an id cannot be matched
+// with rows. Other producers write such records too, so it fails only if a
+// table also has a status.
 func (b backfiller) checkRelay(ctx context.Context, c *candidates, found searchResult) error {
 	plainBackfill := b.backfill && !b.restart && b.Where == ""
 	if !plainBackfill || found.missing == 0 {
@@ -119,8 +122,9 @@ func (b backfiller) checkRelay(ctx context.Context, c *candidates, found searchR
 	return nil
 }
 
-// warnOfRepeats says how many rows a backfill is about to publish although a bridge may have sent them. A backfill
-// relies on no earlier proof, so each row without a record counts. A repair has its own question.
+// warnOfRepeats says how many rows a backfill is about to publish although a
+// bridge may have sent them. A backfill relies on no earlier proof, so each row
+// without a record counts. A repair has its own question.
 func (b backfiller) warnOfRepeats(p plan, missing int64) {
 	overCheckpoint := b.backfill && !b.restart && p.stored != nil
 	if overCheckpoint && missing > 0 {
@@ -144,7 +148,8 @@ func (b backfiller) warnOfTombstones(ctx context.Context, snapshot *table.Snapsh
 	if condition == "" {
 		return nil
 	}
-	q.Where = condition + " and (" + cmp.Or(q.Where, "true") + "\n)" // the user's condition may end with a comment
+	// The user's condition may end with a comment.
+	q.Where = condition + " and (" + cmp.Or(q.Where, "true") + "\n)"
 	n, err := snapshot.Count(ctx, q)
 	for _, item := range tables[0].DescribeTombstones(rule, n) {
 		b.Say("warning: " + item.Sentence())
@@ -152,7 +157,8 @@ func (b backfiller) warnOfTombstones(ctx context.Context, snapshot *table.Snapsh
 	return err
 }
 
-// warnOfOrder tells the user at once if updates may have changed the order of the rows of q.
+// warnOfOrder tells the user at once if updates may have changed the order of
+// the rows of q.
 func (b backfiller) warnOfOrder(ctx context.Context, snapshot *table.Snapshot, q table.Query) error {
 	return snapshot.With(func(conn *pgx.Conn) error {
 		warning, err := orderWarning(ctx, conn, q)
@@ -163,7 +169,8 @@ func (b backfiller) warnOfOrder(ctx context.Context, snapshot *table.Snapshot, q
 	})
 }
 
-// checkEarlierLeftOutRows fails if an earlier backfill has left out rows that cannot be recognized in this cluster.
+// checkEarlierLeftOutRows fails if an earlier backfill has left out rows that
+// cannot be recognized in this cluster.
 func checkEarlierLeftOutRows(streak *delivery.Streak, systemID string) error {
 	m, err := streak.LeftOutRows()
 	if m == nil || m.ByContent() || m.SystemID == systemID {

@@ -24,8 +24,9 @@ import (
 // finisher writes the checkpoint of a recovery, and creates the new slot.
 type finisher struct{ *request }
 
-// writeCheckpoint stores that all candidates are accounted for, and that the slot sends what follows. It returns the
-// LSN at which streaming resumes. All published rows must be acknowledged.
+// writeCheckpoint stores that all candidates are accounted for, and that the
+// slot sends what follows. It returns the LSN at which streaming resumes. All
+// published rows must be acknowledged.
 func (f finisher) writeCheckpoint(ctx context.Context, store checkpoint.Store, d *deployment, p plan,
 	snapshot *table.Snapshot, out outcome,
 ) (start event.LSN, err error) {
@@ -60,7 +61,8 @@ func (f finisher) writeCheckpoint(ctx context.Context, store checkpoint.Store, d
 		return 0, err
 	}
 
-	// The exceptions are stored before the checkpoint, which says that all older rows are accounted for.
+	// The exceptions are stored before the checkpoint, which says that all
+	// older rows are accounted for.
 	if err := ignored.Note(ctx, f.DB); err != nil {
 		return 0, err
 	}
@@ -81,11 +83,13 @@ func (f finisher) writeCheckpoint(ctx context.Context, store checkpoint.Store, d
 	return start, nil
 }
 
-// totals returns the totals that the audit continues with after the recovery, or nil if the audit is off.
+// totals returns the totals that the audit continues with after the recovery,
+// or nil if the audit is off.
 func (f finisher) totals(ctx context.Context, store checkpoint.Store, first delivery.FirstCheckpoint, p plan,
 	snapshot *table.Snapshot, out outcome,
 ) (totals *audit.Stream, err error) {
-	// In a new deployment, the candidates are exactly the rows that the slot does not send.
+	// In a new deployment, the candidates are exactly the rows that the slot
+	// does not send.
 	isNew := !p.keepsSlot() && p.bound.selectsAll() && p.stored == nil
 	if isNew && f.Where == "" {
 		err = snapshot.With(func(conn *pgx.Conn) (err error) {
@@ -107,8 +111,9 @@ func (f finisher) totals(ctx context.Context, store checkpoint.Store, first deli
 	return totals, err
 }
 
-// persistSlot creates the permanent slot. It must follow writeCheckpoint. In the reverse order, a crash could leave the
-// slot ahead of the checkpoint, which looks like lost events.
+// persistSlot creates the permanent slot. It must follow writeCheckpoint. In
+// the reverse order, a crash could leave the slot ahead of the checkpoint,
+// which looks like lost events.
 func (f finisher) persistSlot(ctx context.Context, d *deployment) error {
 	if err := f.dropLostSlot(ctx, d); err != nil {
 		return err
@@ -124,8 +129,9 @@ func (f finisher) persistSlot(ctx context.Context, d *deployment) error {
 	return nil
 }
 
-// restoreRetention creates the slot for replays again, which is usually lost together with the bridge's slot. Events
-// flow without it, so a failure is only a warning.
+// restoreRetention creates the slot for replays again, which is usually lost
+// together with the bridge's slot. Events flow without it, so a failure is only
+// a warning.
 func (f finisher) restoreRetention(ctx context.Context, d *deployment) {
 	if f.backfill || f.Database.RetentionSlot() == "" { // `walferry init` creates that slot itself
 		return
@@ -139,14 +145,16 @@ func (f finisher) restoreRetention(ctx context.Context, d *deployment) {
 	}
 }
 
-// errSlotChanged says that another instance, or Patroni, has used or created the slot during the recovery.
+// errSlotChanged says that another instance, or Patroni, has used or created
+// the slot during the recovery.
 var errSlotChanged = errors.New("the slot has changed")
 
 func slotChanged(advice, format string, args ...any) error {
 	return &hint.Error{Reason: fmt.Sprintf(format, args...), Hint: advice, Err: errSlotChanged}
 }
 
-// checkSlotUnmoved fails if another process is using the existing slot, or has advanced it during the recovery.
+// checkSlotUnmoved fails if another process is using the existing slot, or has
+// advanced it during the recovery.
 func (f finisher) checkSlotUnmoved(ctx context.Context, d *deployment) error {
 	now, err := replication.ReadSlot(ctx, d.pg.conn, f.Database.Slot)
 	switch {
@@ -159,7 +167,8 @@ func (f finisher) checkSlotUnmoved(ctx context.Context, d *deployment) error {
 	return nil
 }
 
-// dropLostSlot drops the slot that Postgres has invalidated, if it still exists.
+// dropLostSlot drops the slot that Postgres has invalidated, if it still
+// exists.
 func (f finisher) dropLostSlot(ctx context.Context, d *deployment) error {
 	now, err := replication.ReadSlot(ctx, d.pg.conn, f.Database.Slot)
 	if errors.Is(err, replication.ErrNoSlot) {

@@ -22,7 +22,8 @@ import (
 
 // primary is the connection of a recovery to Postgres.
 type primary struct {
-	// conn holds the advisory lock that excludes other recoveries and repairs of the slot.
+	// conn holds the advisory lock that excludes other recoveries and repairs
+	// of the slot.
 	conn *pgx.Conn
 
 	// config has the settings of conn, for further connections.
@@ -64,19 +65,24 @@ func (pg *primary) close(ctx context.Context) {
 type deployment struct {
 	pg *primary
 
-	// slot is nil if the replication slot does not exist, or if Preview cannot read it for lack of a publication.
+	// slot is nil if the replication slot does not exist, or if Preview cannot
+	// read it for lack of a publication.
 	slot *replication.Slot
 
-	// lost says why Postgres has invalidated the slot. It is nil if the slot is intact, or does not exist.
+	// lost says why Postgres has invalidated the slot. It is nil if the slot is
+	// intact, or does not exist.
 	lost *replication.SlotLostError
 
-	// publication is never nil. It is empty if Preview has found the publication missing or incomplete.
+	// publication is never nil. It is empty if Preview has found the
+	// publication missing or incomplete.
 	publication *replication.Publication
 
-	// state is what checkpoints are compared with. Its Start is the confirmed LSN of slot, or 0 if slot is nil.
+	// state is what checkpoints are compared with. Its Start is the confirmed
+	// LSN of slot, or 0 if slot is nil.
 	state checkpoint.ServerState
 
-	// creator is the replication connection that makes the new slot. The caller of inspect must close it.
+	// creator is the replication connection that makes the new slot. The caller
+	// of inspect must close it.
 	creator *replication.SlotCreator
 }
 
@@ -95,7 +101,8 @@ func (i inspector) inspect(ctx context.Context, pg *primary) (*deployment, error
 	return i.inspectServer(ctx, pg, slot, lost, publication)
 }
 
-// readSlot returns deployment.slot and deployment.lost. It fails if the slot is in use, or cannot be recovered.
+// readSlot returns deployment.slot and deployment.lost. It fails if the slot is
+// in use, or cannot be recovered.
 func (i inspector) readSlot(ctx context.Context, pg *primary) (*replication.Slot, *replication.SlotLostError, error) {
 	slot, err := replication.ReadSlot(ctx, pg.conn, i.Database.Slot)
 	if errors.Is(err, replication.ErrNoSlot) {
@@ -119,7 +126,8 @@ func (i inspector) readSlot(ctx context.Context, pg *primary) (*replication.Slot
 	return slot, nil, err
 }
 
-// readPublication resolves the table patterns, and fails unless the publication has all outbox tables.
+// readPublication resolves the table patterns, and fails unless the publication
+// has all outbox tables.
 func (i inspector) readPublication(ctx context.Context, conn *pgx.Conn) (*replication.Publication, error) {
 	if err := i.Resolve(ctx, conn); err != nil {
 		return nil, err
@@ -135,7 +143,8 @@ func (i inspector) readPublication(ctx context.Context, conn *pgx.Conn) (*replic
 	return publication, nil
 }
 
-// explainMissing names the command that does what `walferry init` does, and then recovers.
+// explainMissing names the command that does what `walferry init` does, and
+// then recovers.
 func (i inspector) explainMissing(err error) error {
 	if i.backfill || !wal.IsMissing(err) {
 		return err
@@ -144,7 +153,8 @@ func (i inspector) explainMissing(err error) error {
 	return &hint.Error{Reason: gone.Reason, Hint: guard.JudgeHalt(database.DeploymentOf(i.DB), gone).Cure, Err: err}
 }
 
-// inspectServer opens the replication connection, and reads the timelines and the end of the WAL.
+// inspectServer opens the replication connection, and reads the timelines and
+// the end of the WAL.
 func (i inspector) inspectServer(ctx context.Context, pg *primary, slot *replication.Slot,
 	lost *replication.SlotLostError, publication *replication.Publication,
 ) (*deployment, error) {
@@ -171,8 +181,8 @@ func (i inspector) inspectServer(ctx context.Context, pg *primary, slot *replica
 	return &deployment{pg: pg, slot: slot, lost: lost, publication: publication, state: server, creator: creator}, nil
 }
 
-// CheckFreeSlots fails unless the server has room for a temporary slot and for its permanent copy, which takes the place
-// of a lost slot of that name.
+// CheckFreeSlots fails unless the server has room for a temporary slot and for
+// its permanent copy, which takes the place of a lost slot of that name.
 func CheckFreeSlots(ctx context.Context, conn *pgx.Conn, slot string) error {
 	var free, needed int
 	err := conn.QueryRow(ctx, `/* walferry:free */ select current_setting('max_replication_slots')::int - count(*) as free,
@@ -194,8 +204,8 @@ func readWALEnd(ctx context.Context, conn *pgx.Conn) (event.LSN, error) {
 	return event.ParseLSN(end)
 }
 
-// inspectDamaged is inspect. If the publication is missing or incomplete, it continues with the tables that exist, and
-// without the slot.
+// inspectDamaged is inspect. If the publication is missing or incomplete, it
+// continues with the tables that exist, and without the slot.
 func (i inspector) inspectDamaged(ctx context.Context, pg *primary) (*deployment, error) {
 	slot, lost, err := i.readSlot(ctx, pg)
 	if err != nil {
@@ -213,7 +223,8 @@ func (i inspector) inspectDamaged(ctx context.Context, pg *primary) (*deployment
 	return i.inspectServer(ctx, pg, slot, lost, publication)
 }
 
-// resolveExisting resolves the table patterns, and removes the tables that do not exist from i.Database.Outbox.
+// resolveExisting resolves the table patterns, and removes the tables that do
+// not exist from i.Database.Outbox.
 func (i inspector) resolveExisting(ctx context.Context, conn *pgx.Conn) error {
 	if err := i.ResolveAll(ctx, conn); err != nil {
 		return err

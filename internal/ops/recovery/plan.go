@@ -22,49 +22,61 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// plan says which rows are candidates, and whether the slot is kept. The plan of Skip has only a bound and a
-// transaction.
+// plan says which rows are candidates, and whether the slot is kept. The plan
+// of Skip has only a bound and a transaction.
 type plan struct {
-	// bound selects the candidates, and the records that they are compared with.
+	// bound selects the candidates, and the records that they are compared
+	// with.
 	bound bound
 
-	// transaction, if not nil, limits the candidates to the rows of the transaction that Skip passes.
+	// transaction, if not nil, limits the candidates to the rows of the
+	// transaction that Skip passes.
 	transaction *table.Transaction
 
-	// reason tells the user why a recovery is needed. A backfill has a reason only if the slot is lost.
+	// reason tells the user why a recovery is needed. A backfill has a reason
+	// only if the slot is lost.
 	reason string
 
-	// stored is the value of the current checkpoint in the store, or nil if there is no checkpoint.
+	// stored is the value of the current checkpoint in the store, or nil if
+	// there is no checkpoint.
 	stored []byte
 
 	// from is the checkpoint before the gap, or nil if there is no checkpoint.
 	from *checkpoint.Checkpoint
 
-	// history has the past checkpoints of this server's cluster and timelines, oldest first. It is nil in a backfill.
+	// history has the past checkpoints of this server's cluster and timelines,
+	// oldest first. It is nil in a backfill.
 	history []checkpoint.Entry
 
-	// streak continues the stored streak. writeCheckpoint adds the recovered rows to it, and stores it.
+	// streak continues the stored streak. writeCheckpoint adds the recovered
+	// rows to it, and stores it.
 	streak *delivery.Streak
 
-	// kept is where streaming resumes on the existing slot. It is nil if a new slot is created.
+	// kept is where streaming resumes on the existing slot. It is nil if a new
+	// slot is created.
 	kept *checkpoint.Resume
 
-	// gap says that no slot continues the current checkpoint. It is false if a bridge has already accepted the gap that
-	// Options.From names.
+	// gap says that no slot continues the current checkpoint. It is false if a
+	// bridge has already accepted the gap that Options.From names.
 	gap bool
 
-	// slotUnmoved says that the slot is kept, and still has all WAL since the checkpoint that is recovered from.
+	// slotUnmoved says that the slot is kept, and still has all WAL since the
+	// checkpoint that is recovered from.
 	slotUnmoved bool
 
-	// publicationChanged says that the publication may have left out rows. Otherwise the rows that a kept slot lacks
-	// are all from before its position. After such a change, they may also be between or after its events.
+	// publicationChanged says that the publication may have left out rows.
+	// Otherwise the rows that a kept slot lacks are all from before its
+	// position. After such a change, they may also be between or after its
+	// events.
 	publicationChanged bool
 
-	// slotHasTheRest says that the slot is kept, and sends each transaction that the snapshot does not see. The recovery
-	// accounts for the others, so the streak has no break.
+	// slotHasTheRest says that the slot is kept, and sends each transaction
+	// that the snapshot does not see. The recovery accounts for the others, so
+	// the streak has no break.
 	slotHasTheRest bool
 
-	// slotStart is the start of the new slot, once that exists. It is 0 if the slot is kept.
+	// slotStart is the start of the new slot, once that exists. It is 0 if the
+	// slot is kept.
 	slotStart event.LSN
 }
 
@@ -73,8 +85,9 @@ func (p plan) keepsSlot() bool { return p.kept != nil }
 // planner decides which rows are candidates, and whether the slot is kept.
 type planner struct{ *request }
 
-// plan compares the checkpoint with the deployment. It fails if there is nothing to recover, or if it cannot be sure of
-// finding all rows that may be missing.
+// plan compares the checkpoint with the deployment. It fails if there is
+// nothing to recover, or if it cannot be sure of finding all rows that may be
+// missing.
 func (pl planner) plan(ctx context.Context, d *deployment) (plan, error) {
 	current, values, err := pl.ReadCheckpoints(ctx)
 	if err != nil {
@@ -122,8 +135,9 @@ func (pl planner) plan(ctx context.Context, d *deployment) (plan, error) {
 	return p, nil
 }
 
-// keepSlot completes a plan for an intact slot. It fails if there is nothing to recover: the slot matches the current
-// checkpoint, and Options.From names no saved checkpoint.
+// keepSlot completes a plan for an intact slot. It fails if there is nothing to
+// recover: the slot matches the current checkpoint, and Options.From names no
+// saved checkpoint.
 func (pl planner) keepSlot(p plan, server checkpoint.ServerState, from, current *checkpoint.Checkpoint) (plan, error) {
 	resume, err := current.Resume(server)
 	gap, hasGap := errors.AsType[*replication.GapError](err)
@@ -158,8 +172,8 @@ func (pl planner) checkKeptSlot(ctx context.Context, p plan) error {
 	return err
 }
 
-// boundOf selects the outbox rows that may still have been unpublished at checkpoint c. It fails if c does not match
-// this server's WAL history.
+// boundOf selects the outbox rows that may still have been unpublished at
+// checkpoint c. It fails if c does not match this server's WAL history.
 func (pl planner) boundOf(d *deployment, c *checkpoint.Checkpoint, history []checkpoint.Entry) (bound, error) {
 	if pl.From != "" && c.OfCluster(pl.Database.Slot, d.state.SystemID) != nil {
 		return bound{why: "every row is a candidate, because the checkpoint is of the cluster that this one has replaced"}, nil
@@ -178,8 +192,9 @@ func (pl planner) boundOf(d *deployment, c *checkpoint.Checkpoint, history []che
 	return newBound(c, shared, d.state, history), nil
 }
 
-// widenIfAhead makes every row a candidate if the bound is a transaction that the server has not reached. The stored
-// transaction IDs are then not those of this server, so the streak proves nothing either.
+// widenIfAhead makes every row a candidate if the bound is a transaction that
+// the server has not reached. The stored transaction IDs are then not those of
+// this server, so the streak proves nothing either.
 func (pl planner) widenIfAhead(p plan, snapshot *table.Snapshot) plan {
 	if _, next, ok := table.SnapshotLimits(snapshot.XIDs); ok && p.bound.since <= next {
 		return p
@@ -193,7 +208,8 @@ func (pl planner) widenIfAhead(p plan, snapshot *table.Snapshot) plan {
 // ErrSlotExists is in each result of SlotExists.
 var ErrSlotExists = errors.New("the slot exists")
 
-// SlotExists returns the error that rejects `walferry init --backfill` because the replication slot already exists.
+// SlotExists returns the error that rejects `walferry init --backfill` because
+// the replication slot already exists.
 func SlotExists(name string) error {
 	return &hint.Error{
 		Reason: fmt.Sprintf("slot %q exists already: what it does not send was decided when it was made", name),
@@ -202,8 +218,8 @@ func SlotExists(name string) error {
 	}
 }
 
-// slotForBackfill returns plan.kept for a backfill. It fails unless the slot and the current checkpoint, which may be
-// nil, allow a backfill.
+// slotForBackfill returns plan.kept for a backfill. It fails unless the slot
+// and the current checkpoint, which may be nil, allow a backfill.
 func (pl planner) slotForBackfill(d *deployment, current *checkpoint.Checkpoint) (*checkpoint.Resume, error) {
 	var otherCluster error
 	if current != nil {
@@ -214,7 +230,9 @@ func (pl planner) slotForBackfill(d *deployment, current *checkpoint.Checkpoint)
 		return nil, otherCluster
 	case d.slot != nil && otherCluster == nil && !pl.restart:
 		return nil, SlotExists(pl.Database.Slot)
-	case d.slotIsIntact(): // pg_upgrade has copied the slot, or it was created before the rows were written
+	case d.slotIsIntact():
+		// pg_upgrade has copied the slot, or it was created before the rows
+		// were written.
 		return &checkpoint.Resume{From: replication.Progress{Flushed: d.slot.ConfirmedFlush}}, nil
 	case current != nil && !pl.AcceptGap:
 		return nil, &replication.GapError{Slot: pl.Database.Slot, Reason: "there is a checkpoint, but the slot does not exist any more"}
@@ -223,13 +241,16 @@ func (pl planner) slotForBackfill(d *deployment, current *checkpoint.Checkpoint)
 }
 
 const (
-	// olderTimeout limits awaitOlderTransactions. Events wait meanwhile, and without its result only pruning does.
+	// olderTimeout limits awaitOlderTransactions. Events wait meanwhile, and
+	// without its result only pruning does.
 	olderTimeout = 10 * time.Second
 	olderEvery   = 50 * time.Millisecond
 )
 
-// awaitOlderTransactions returns plan.slotHasTheRest for a snapshot that is taken afterwards. A transaction that seems
-// open may have committed before the slot's position, and wait for a synchronous standby. So all open ones must end.
+// awaitOlderTransactions returns plan.slotHasTheRest for a snapshot that is
+// taken afterwards. A transaction that seems open may have committed before the
+// slot's position, and wait for a synchronous standby. So all open ones must
+// end.
 func (pl planner) awaitOlderTransactions(ctx context.Context, conn *pgx.Conn, p plan) (ended bool, _ error) {
 	fromCurrent := !pl.backfill && pl.From == ""
 	slotIsOnlyAhead := fromCurrent && p.keepsSlot() && !p.publicationChanged
@@ -254,8 +275,8 @@ func (pl planner) awaitOlderTransactions(ctx context.Context, conn *pgx.Conn, p 
 	return false, nil
 }
 
-// checkFormer fails if a table that was removed from the configuration has rows in the gap. The new checkpoint would
-// claim that they are published.
+// checkFormer fails if a table that was removed from the configuration has rows
+// in the gap. The new checkpoint would claim that they are published.
 func (pl planner) checkFormer(ctx context.Context, pg *primary, p plan, snapshot *table.Snapshot) error {
 	_, former, err := database.CheckSources(ctx, pl.DB, pg.conn, pg.server.SystemID)
 	if err != nil {

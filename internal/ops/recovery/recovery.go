@@ -1,13 +1,17 @@
-// Package recovery publishes rows of the outbox tables that a lost slot has not sent, and creates a new slot:
-// `walferry recover`. For a database that never had a slot it publishes all rows: `walferry init --backfill`.
+// Package recovery publishes rows of the outbox tables that a lost slot has not
+// sent, and creates a new slot: `walferry recover`. For a database that never
+// had a slot it publishes all rows: `walferry init --backfill`.
 //
-// A new slot has a start LSN and an exported snapshot. Transactions visible in the snapshot committed before that LSN;
-// all others commit after it. So recovery publishes the visible rows that the topics lack, and the new slot streams
-// everything later.
+// A new slot has a start LSN and an exported snapshot. Transactions visible in
+// the snapshot committed before that LSN; all others commit after it. So
+// recovery publishes the visible rows that the topics lack, and the new slot
+// streams everything later.
 //
-// Start reading at recovery.run. It inspects the server (inspect.go), and plans which rows are candidates, that is, may
-// not have been published (plan.go). It looks for their records (find.go), leaves to an intact slot the rows that the
-// slot still has (pending.go), publishes the rest (sender.go), and writes the checkpoint (finish.go).
+// Start reading at recovery.run. It inspects the server (inspect.go), and plans
+// which rows are candidates, that is, may not have been published (plan.go). It
+// looks for their records (find.go), leaves to an intact slot the rows that the
+// slot still has (pending.go), publishes the rest (sender.go), and writes the
+// checkpoint (finish.go).
 package recovery
 
 import (
@@ -33,20 +37,24 @@ import (
 // Options say what is recovered, and how.
 type Options struct {
 	database.DB
-	// From, if set, names a saved checkpoint to recover from. Missing rows after it are published even if the slot
-	// matches the current checkpoint, as it does after a gap was accepted.
+	// From, if set, names a saved checkpoint to recover from. Missing rows
+	// after it are published even if the slot matches the current checkpoint,
+	// as it does after a gap was accepted.
 	From string
-	// Where, if set, is an SQL condition. A backfill publishes only the rows that meet it, and records the others as
-	// left out.
+	// Where, if set, is an SQL condition. A backfill publishes only the rows
+	// that meet it, and records the others as left out.
 	Where string
-	// Bounded makes it an ErrUnbounded if there are rows, and the checkpoint does not tell which of them were
-	// published.
+	// Bounded makes it an ErrUnbounded if there are rows, and the checkpoint
+	// does not tell which of them were published.
 	Bounded bool
-	// Counted, if not nil, is the number of rows that the user expects. If more are missing, the recovery says so first.
+	// Counted, if not nil, is the number of rows that the user expects. If more
+	// are missing, the recovery says so first.
 	Counted *int64
-	// AckTimeout is how long the broker may acknowledge no row; 0 means publish.Timeout.
+	// AckTimeout is how long the broker may acknowledge no row; 0 means
+	// publish.Timeout.
 	AckTimeout time.Duration
-	// Instance is the ID of this process among the instances, or "" in a command.
+	// Instance is the ID of this process among the instances, or "" in a
+	// command.
 	Instance string
 	// Recovered, if not nil, is called after each recovery that has succeeded.
 	Recovered func()
@@ -54,16 +62,21 @@ type Options struct {
 	DryRun bool
 	// Say is called with each line of text for the user.
 	Say func(string)
-	// Note, if not nil, takes the place of Say for changes and caveats, which can wait until the result is known.
+	// Note, if not nil, takes the place of Say for changes and caveats, which
+	// can wait until the result is known.
 	Note func(string)
-	// NoteDetail, if not nil, takes the place of Note for lines that only explain how the recovery works.
+	// NoteDetail, if not nil, takes the place of Note for lines that only
+	// explain how the recovery works.
 	NoteDetail func(string)
-	// Announced says that the caller tells the user why a recovery is needed, and of Losses.Caveats and Duplicates.
+	// Announced says that the caller tells the user why a recovery is needed,
+	// and of Losses.Caveats and Duplicates.
 	Announced bool
-	// Progress, if not nil, is called about once per row with the progress of the current recovery stage.
+	// Progress, if not nil, is called about once per row with the progress of
+	// the current recovery stage.
 	Progress func(stage string, done, total int64)
-	// Sent, if not nil, is called for each published row once the broker has acknowledged it. The calls come from
-	// another goroutine, one at a time. If Sent returns an error, the recovery stops.
+	// Sent, if not nil, is called for each published row once the broker has
+	// acknowledged it. The calls come from another goroutine, one at a time. If
+	// Sent returns an error, the recovery stops.
 	Sent func(Sent) error
 }
 
@@ -75,14 +88,15 @@ type Report struct {
 	Candidates int64            // rows that may not have been published
 	Missing    int64            // rows that were not found in their topic, and that no slot will send
 	Sent       int64            // rows that were published
-	Lost       int64            // rows that `walferry dlq skip` could not publish from the skipped transaction
+	Lost       int64            // rows that `walferry dlq skip` could not publish
 	Topics     map[string]int64 // published rows by topic
 	First      Sent             // the first and the last published row, if Sent > 0
 	Last       Sent
 	Start      event.LSN // the LSN at which streaming resumes after the recovery
 }
 
-// Run recovers the lost slot of o.Database. If it is killed, run it again. Its errors are *bridge.Error.
+// Run recovers the lost slot of o.Database. If it is killed, run it again. Its
+// errors are *bridge.Error.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	r := newRecovery(&request{Options: o})
 	report, err := r.run(ctx)
@@ -92,14 +106,15 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	return report, bridge.Explain(o.Database.Name, err)
 }
 
-// Backfill publishes all rows of the outbox tables that no topic has, and creates the slot, which must not exist. Its
-// errors are *bridge.Error.
+// Backfill publishes all rows of the outbox tables that no topic has, and
+// creates the slot, which must not exist. Its errors are *bridge.Error.
 func Backfill(ctx context.Context, o Options) (*Report, error) {
 	report, err := newRecovery(&request{Options: o, backfill: true}).run(ctx)
 	return report, bridge.Explain(o.Database.Name, err)
 }
 
-// recovery runs the steps of a request. Each kind of step has a type and a file of its own.
+// recovery runs the steps of a request. Each kind of step has a type and a file
+// of its own.
 type recovery struct {
 	*request
 	inspector inspector
@@ -120,17 +135,25 @@ func newRecovery(r *request) *recovery {
 	}
 }
 
-// run runs the steps of a recovery. It can be killed at any point and run again, because:
+// run runs the steps of a recovery. It can be killed at any point and run
+// again, because:
 //
-//   - Until the checkpoint is written, the only change is that rows are published. The next run selects at least the same rows,
-//     and finds the published ones in the topics.
-//   - The new checkpoint is at the new slot's start LSN. All earlier rows are published by then, so the checkpoint is valid even
-//     without a slot. The next run selects rows by the checkpoint's snapshot, and so misses no row that commits later.
-//   - The permanent slot is created last. Next to an older checkpoint, it would look as if another process had advanced it.
-//   - Until then a temporary slot retains the WAL. Postgres drops that slot when its connection ends.
+//   - Until the checkpoint is written, the only change is that rows are
+//     published. The next run selects at least the same rows, and finds the
+//     published ones in the topics.
+//   - The new checkpoint is at the new slot's start LSN. All earlier rows are
+//     published by then, so the checkpoint is valid even without a slot. The
+//     next run selects rows by the checkpoint's snapshot, and so misses no row
+//     that commits later.
+//   - The permanent slot is created last. Next to an older checkpoint, it would
+//     look as if another process had advanced it.
+//   - Until then a temporary slot retains the WAL. Postgres drops that slot
+//     when its connection ends.
 //
-// No bridge publishes during a recovery: on this server it cannot stream without a slot, and one on another server is
-// awaited. Earlier checkpoint writers are fenced before the topics are read, which also aborts their open Kafka transactions.
+// No bridge publishes during a recovery: on this server it cannot stream
+// without a slot, and one on another server is awaited. Earlier checkpoint
+// writers are fenced before the topics are read, which also aborts their open
+// Kafka transactions.
 func (r *recovery) run(ctx context.Context) (*Report, error) {
 	if r.Store == nil {
 		return nil, state.ErrNone
@@ -210,13 +233,16 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 		return nil, err
 	}
 	snapshot.Close(ctx)
-	r.announcer.adviseReplay(losses, out.report.Start) // at once, because the next run would no longer know where the gap began
+	// This is said at once, because the next run would no longer know where the
+	// gap began.
+	r.announcer.adviseReplay(losses, out.report.Start)
 	if !p.keepsSlot() {
 		if err := r.finisher.persistSlot(ctx, d); err != nil {
 			return nil, err
 		}
 	}
-	// A halted bridge continues once its note is gone, so the slot must exist by then.
+	// A halted bridge continues once its note is gone, so the slot must exist
+	// by then.
 	if err := halt.DeletePassed(ctx, r.DB, store.Values(), pg.server.SystemID, out.report.Start); err != nil {
 		r.notef("warning: the note of a halt is outdated, but stays, so restart a halted walferry: %v", err)
 	}
@@ -227,8 +253,9 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 	return &out.report, nil
 }
 
-// fence fences all other writers of the checkpoint. This also aborts a transaction that an exactly-once bridge has left
-// open. It fails if the checkpoint is no longer the value that the plan was made for.
+// fence fences all other writers of the checkpoint. This also aborts a
+// transaction that an exactly-once bridge has left open. It fails if the
+// checkpoint is no longer the value that the plan was made for.
 func (r *recovery) fence(ctx context.Context, systemID string, planned []byte) (checkpoint.Store, error) {
 	store, err := r.Store.Acquire(ctx, systemID)
 	if err != nil {
@@ -242,8 +269,8 @@ func (r *recovery) fence(ctx context.Context, systemID string, planned []byte) (
 	return store, nil
 }
 
-// openSnapshot creates a temporary slot and opens its exported snapshot. In a dry run, or if the existing slot is kept,
-// it opens an ordinary snapshot.
+// openSnapshot creates a temporary slot and opens its exported snapshot. In a
+// dry run, or if the existing slot is kept, it opens an ordinary snapshot.
 func (r *recovery) openSnapshot(ctx context.Context, creator *replication.SlotCreator, p plan) (*table.Snapshot, error) {
 	if !p.keepsSlot() && !r.DryRun {
 		say := r.Say

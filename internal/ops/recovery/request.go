@@ -6,32 +6,39 @@ import (
 	"github.com/walferry/walferry/internal/lib/plural"
 )
 
-// request says what one call of Run, Backfill, Restart, Preview or Skip is asked to do. All steps share it, and return what they find out. They change only the embedded DB: they resolve its table patterns, and give it the memory of earlier configurations.
+// request says what one call of Run, Backfill, Restart, Preview or Skip is
+// asked to do. All steps share it, and return what they find out. They change
+// only the embedded DB: they resolve its table patterns, and give it the memory
+// of earlier configurations.
 type request struct {
 	Options
 
 	// backfill makes every row a candidate, whatever a checkpoint says.
 	backfill bool
 
-	// restart lets a backfill run although the slot exists. It implies backfill.
+	// restart lets a backfill run although the slot exists. It implies
+	// backfill.
 	restart bool
 
-	// drained is true in the second attempt of Run, after drainSlot has published what the slot had.
+	// drained is true in the second attempt of Run, after drainSlot has
+	// published what the slot had.
 	drained bool
 }
 
 // isFirst reports whether this is the backfill that sets a deployment up.
 func (r *request) isFirst(p plan) bool { return r.backfill && !r.restart && p.stored == nil }
 
-// mayDrainFirst reports whether the slot may have events that are older than missing rows, and this attempt may end
-// with errDrainFirst to publish those events.
+// mayDrainFirst reports whether the slot may have events that are older than
+// missing rows, and this attempt may end with errDrainFirst to publish those
+// events.
 func (r *request) mayDrainFirst(p plan) bool {
 	mayHaveOlderEvents := p.keepsSlot() && p.publicationChanged
 	return mayHaveOlderEvents && !r.drained && !r.DryRun
 }
 
-// byCommit returns the record time from which topics must be read to find all events that were committed since a time.
-// If a column gives records their time, it returns the zero time, so that whole topics are read.
+// byCommit returns the record time from which topics must be read to find all
+// events that were committed since a time. If a column gives records their
+// time, it returns the zero time, so that whole topics are read.
 func (r *request) byCommit(since time.Time) time.Time {
 	if r.OwnTimes() {
 		return time.Time{}
@@ -59,7 +66,8 @@ func (r *request) detailf(format string, args ...any) {
 	r.NoteDetail(plural.Sprintf(format, args...))
 }
 
-// The stage names passed to Options.Progress. Each is printed after a count, as in "120 rows read".
+// The stage names passed to Options.Progress. Each is printed after a count, as
+// in "120 rows read".
 const (
 	stageCandidates = "rows read"
 	stageTopics     = "records read"

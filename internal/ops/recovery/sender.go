@@ -19,25 +19,30 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// candidates are the rows of a snapshot that may not have been published, with what is recorded about them.
+// candidates are the rows of a snapshot that may not have been published, with
+// what is recorded about them.
 type candidates struct {
 	plan     plan
 	snapshot *table.Snapshot
 
-	// queries select the candidates, with one query for each outbox table. They return count rows.
+	// queries select the candidates, with one query for each outbox table. They
+	// return count rows.
 	queries []table.Query
 	count   int64
 
-	// tables has the result of the only scan of each outbox table. The queries come from there.
+	// tables has the result of the only scan of each outbox table. The queries
+	// come from there.
 	tables []table.Located
 
 	// evidence tells the state of a row by the streak and the dead letters.
 	evidence *delivery.Evidence
 
-	// leftOut has the rows that Options.Where excludes, which are not candidates. It is nil without a condition.
+	// leftOut has the rows that Options.Where excludes, which are not
+	// candidates. It is nil without a condition.
 	leftOut *delivery.LeftOutRows
 
-	// findings collects the rows that are read and published, to correct the totals. It is nil if the audit is off.
+	// findings collects the rows that are read and published, to correct the
+	// totals. It is nil if the audit is off.
 	findings *audit.Findings
 }
 
@@ -46,7 +51,8 @@ type outcome struct {
 	// report lacks only its Start.
 	report Report
 
-	// leftOut and findings come from the candidates. They are stored with the checkpoint.
+	// leftOut and findings come from the candidates. They are stored with the
+	// checkpoint.
 	leftOut  *delivery.LeftOutRows
 	findings *audit.Findings
 
@@ -64,10 +70,12 @@ type sender struct {
 	backfiller backfiller
 }
 
-// publishMissing finds and publishes the candidates that are missing from their topics. A dry run only counts them.
-// After an error, the report of the outcome has the counts so far.
+// publishMissing finds and publishes the candidates that are missing from their
+// topics. A dry run only counts them. After an error, the report of the outcome
+// has the counts so far.
 func (s sender) publishMissing(ctx context.Context, pg *primary, p plan, snapshot *table.Snapshot) (out outcome, err error) {
-	// A table that was created just before the snapshot has rows that the new slot does not send.
+	// A table that was created just before the snapshot has rows that the new
+	// slot does not send.
 	if err := s.Resolve(ctx, pg.conn); err != nil {
 		return out, err
 	}
@@ -166,7 +174,8 @@ func (s sender) queries(p plan) []table.Query {
 	return queries
 }
 
-// locate finds and counts the candidates, and tells the user in which order they would be sent.
+// locate finds and counts the candidates, and tells the user in which order
+// they would be sent.
 func (s sender) locate(ctx context.Context, snapshot *table.Snapshot, queries []table.Query) (tables []table.Located, _ error) {
 	var total int64
 	isBackfill := s.backfill && !s.restart
@@ -202,7 +211,8 @@ func (s sender) locate(ctx context.Context, snapshot *table.Snapshot, queries []
 	return tables, nil
 }
 
-// find compares the candidates with their topics. Unless it fails, the caller must close the places of the result.
+// find compares the candidates with their topics. Unless it fails, the caller
+// must close the places of the result.
 func (s sender) find(ctx context.Context, rows *candidates) (searchResult, error) {
 	reader, err := s.NewReader(ctx, broker.Patience{Timeout: readTimeout, Say: s.Say})
 	if err != nil {
@@ -228,8 +238,9 @@ func (s sender) find(ctx context.Context, rows *candidates) (searchResult, error
 	return one.result, err
 }
 
-// leaveToSlot returns the places of the missing rows that the kept slot will send, and that no other missing row must
-// follow. Unless it fails, the caller must close left.
+// leaveToSlot returns the places of the missing rows that the kept slot will
+// send, and that no other missing row must follow. Unless it fails, the caller
+// must close left.
 func (s sender) leaveToSlot(ctx context.Context, c *candidates, found searchResult) (left *spill.Table, share slotShare, err error) {
 	left = newPlaces()
 	defer func() {
@@ -276,9 +287,10 @@ func (s sender) leaveToSlot(ctx context.Context, c *candidates, found searchResu
 			share.lowestXID = min(cmp.Or(share.lowestXID, row.XID), row.XID)
 			return left.Add(placeOf(row))
 		case idInSlot || c.plan.publicationChanged:
-			// This row is in its topic before the slot sends anything, and may be later than the rows that were left so
-			// far. So the recovery publishes those rows too. Any other missing row is from before the slot's position,
-			// and may come first.
+			// This row is in its topic before the slot sends anything, and may
+			// be later than the rows that were left so far. So the recovery
+			// publishes those rows too. Any other missing row is from before
+			// the slot's position, and may come first.
 			share = slotShare{twice: share.twice + share.rows}
 			left.Close()
 			left = newPlaces()
@@ -299,7 +311,8 @@ func (s sender) leaveToSlot(ctx context.Context, c *candidates, found searchResu
 	return left, share, nil
 }
 
-// acknowledged counts the rows that the broker has acknowledged, for the Report.
+// acknowledged counts the rows that the broker has acknowledged, for the
+// Report.
 type acknowledged struct {
 	rows        int64
 	byTopic     map[string]int64
@@ -315,11 +328,13 @@ func (a *acknowledged) add(s Sent) {
 	a.byTopic[tally.Name(a.byTopic, s.Topic)]++
 }
 
-// publish sends the missing rows that are not left to the slot, in order, and waits for their acknowledgements. total
-// is their number. It returns what was acknowledged, also after an error.
+// publish sends the missing rows that are not left to the slot, in order, and
+// waits for their acknowledgements. total is their number. It returns what was
+// acknowledged, also after an error.
 //
-// It uses no Kafka transaction, even with exactly-once delivery, so consumers see the records immediately. If the
-// process is killed, the next run finds them in the topics.
+// It uses no Kafka transaction, even with exactly-once delivery, so consumers
+// see the records immediately. If the process is killed, the next run finds
+// them in the topics.
 func (s sender) publish(ctx context.Context, server replication.Server, c *candidates, found searchResult,
 	leftToSlot *spill.Table, total int64,
 ) (*acknowledged, error) {
@@ -327,7 +342,8 @@ func (s sender) publish(ctx context.Context, server replication.Server, c *candi
 	if total == 0 {
 		return acked, nil
 	}
-	// Usually the missing rows follow all that the bridge has published. In these cases they may be older.
+	// Usually the missing rows follow all that the bridge has published. In
+	// these cases they may be older.
 	late := c.plan.publicationChanged || found.rewritten || s.From != ""
 	lastValues := &compaction.LastValues{DB: s.DB, Evidence: c.evidence, Say: s.Say}
 	defer lastValues.Close()
@@ -338,8 +354,8 @@ func (s sender) publish(ctx context.Context, server replication.Server, c *candi
 		lastValues.Tail = &c.plan.bound.from
 	}
 	if !late && found.readBack {
-		// The events before a dead letter were found in their topics. So a missing row follows the dead letter,
-		// whatever its transaction ID is.
+		// The events before a dead letter were found in their topics. So a
+		// missing row follows the dead letter, whatever its transaction ID is.
 		c.evidence.Keys.Passed()
 	}
 	rowSender := survey.Sender{
@@ -381,7 +397,8 @@ func (s sender) publish(ctx context.Context, server replication.Server, c *candi
 	return acked, nil
 }
 
-// sinkConfig configures a sink that adds each acknowledged row to acked, and calls Options.Progress and Options.Sent.
+// sinkConfig configures a sink that adds each acknowledged row to acked, and
+// calls Options.Progress and Options.Sent.
 func (s sender) sinkConfig(acked *acknowledged, total int64, fail func(error)) broker.Config {
 	cfg := s.PublishingRows()
 	cfg.Created = func(topic string) { s.note("created topic " + topic) }
@@ -398,8 +415,8 @@ func (s sender) sinkConfig(acked *acknowledged, total int64, fail func(error)) b
 	return delivery.Noting(s.DB, cfg)
 }
 
-// countPublished notes for the totals a row that is about to be published, unless the bridge has already counted it as
-// delivered or as a dead letter.
+// countPublished notes for the totals a row that is about to be published,
+// unless the bridge has already counted it as delivered or as a dead letter.
 func (c *candidates) countPublished(row *table.Row) error {
 	if c.findings == nil {
 		return nil

@@ -1,4 +1,5 @@
-// Package setup creates what a bridge needs in Postgres: the outbox tables, the publication and the replication slot.
+// Package setup creates what a bridge needs in Postgres: the outbox tables, the
+// publication and the replication slot.
 package setup
 
 import (
@@ -24,29 +25,44 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// setup sets up a database whose source is a slot. run lists its steps. This file has the checks that precede any change.
-// The changes follow in setup_tables.go, setup_slot.go and setup_checkpoint.go.
+// setup sets up a database whose source is a slot. run lists its steps. This
+// file has the checks that precede any change. The changes follow in
+// setup_tables.go, setup_slot.go and setup_checkpoint.go.
 type setup struct {
 	target
-	backfill func(context.Context) error // if not nil, publishes the existing outbox rows and creates the slot
-	omits    bool                        // the user wants none of the existing rows published
+	// backfill, if not nil, publishes the existing outbox rows and creates the
+	// slot.
+	backfill func(context.Context) error
+	// omits is true if the user wants none of the existing rows published.
+	omits bool
 
-	slot            *replication.Slot // nil if the slot did not exist when the setup began
-	needsCheckpoint bool              // the slot's first checkpoint must be written to Kafka
-	unfinished      bool              // a failure from here on may leave a slot that no bridge reads
-	snapshot        string            // a pg_current_snapshot() from before the slot was created, "" if none is known
-	publication     *replication.Publication
-	newPublication  bool                  // this run has created it
-	leftOutRows     *delivery.LeftOutRows // the rows that are left out, or nil
-	firstSlot       bool                  // no earlier slot has left a checkpoint
-	tables          []replication.Table
-	added           []replication.Table // the outbox tables that this run added to the publication
+	// slot is nil if the slot did not exist when the setup began.
+	slot *replication.Slot
+	// needsCheckpoint is true if the slot's first checkpoint must be written.
+	needsCheckpoint bool
+	// unfinished is true once a failure may leave a slot that no bridge reads.
+	unfinished bool
+	// snapshot is a pg_current_snapshot() from before the slot was created, or
+	// "" if none is known.
+	snapshot    string
+	publication *replication.Publication
+	// newPublication is true if this run has created the publication.
+	newPublication bool
+	// leftOutRows has the rows that are left out, or is nil.
+	leftOutRows *delivery.LeftOutRows
+	// firstSlot is true if no earlier slot has left a checkpoint.
+	firstSlot bool
+	tables    []replication.Table
+	// added has the outbox tables that this run has added to the publication.
+	added []replication.Table
 }
 
-// Run creates whichever of these are missing, in order: the checkpoint topic, the outbox tables, the publication, the slot and its first
-// checkpoint. The slot comes after the publication, because it cannot decode WAL that is older than the publication. Run performs the
-// same checks as a bridge, and calls did with one line per action. If it fails, run it again. If a checkpoint exists but its slot is
-// gone, Run creates a new slot only if db.AcceptGap is set.
+// Run creates whichever of these are missing, in order: the checkpoint topic,
+// the outbox tables, the publication, the slot and its first checkpoint. The
+// slot comes after the publication, because it cannot decode WAL that is older
+// than the publication. Run performs the same checks as a bridge, and calls did
+// with one line per action. If it fails, run it again. If a checkpoint exists
+// but its slot is gone, Run creates a new slot only if db.AcceptGap is set.
 func Run(ctx context.Context, db database.DB, did func(string)) error {
 	if db.Database.Polls() {
 		return Poll(ctx, db, false, did)
@@ -54,13 +70,15 @@ func Run(ctx context.Context, db database.DB, did func(string)) error {
 	return (&setup{target: target{DB: db, did: did}}).run(ctx)
 }
 
-// LeaveOut is Run for a user who wants none of the existing rows published. It records them as left out, so that they raise no alarm, and no repair
+// LeaveOut is Run for a user who wants none of the existing rows published. It
+// records them as left out, so that they raise no alarm, and no repair
 // publishes them. After an earlier slot, it is the same as Run.
 func LeaveOut(ctx context.Context, db database.DB, did func(string)) error {
 	return (&setup{target: target{DB: db, did: did}, omits: true}).run(ctx)
 }
 
-// Backfill sets up the database like Run, and also publishes the existing outbox rows. The slot must not exist yet. Actions are reported to o.Say.
+// Backfill sets up the database like Run, and also publishes the existing
+// outbox rows. The slot must not exist yet. Actions are reported to o.Say.
 func Backfill(ctx context.Context, o recovery.Options) (report *recovery.Report, err error) {
 	err = (&setup{target: target{DB: o.DB, did: o.Say}, backfill: func(ctx context.Context) error {
 		report, err = recovery.Backfill(ctx, o)
@@ -72,7 +90,8 @@ func Backfill(ctx context.Context, o recovery.Options) (report *recovery.Report,
 func (s *setup) run(ctx context.Context) (err error) {
 	defer func() { err = s.failure(ctx, err) }()
 	defer s.close(ctx)
-	// Prepare the store before creating the slot: a slot retains WAL as soon as it exists, even if no bridge can start.
+	// Prepare the store before creating the slot: a slot retains WAL as soon as
+	// it exists, even if no bridge can start.
 	err = ops.Steps(ctx, s.connect, s.checkEdit, s.look, s.checkNotPolled, s.checkSources, s.checkNamesakes, s.checkFreeSlots,
 		s.awaitNoOtherLeader, s.ensureReplicationRole, s.checkStream, s.prepareState,
 		s.ensureTables, s.checkSlotAge, s.warnOfTables, s.grantSelect, s.prepareUpkeep)
@@ -89,8 +108,9 @@ func (s *setup) run(ctx context.Context) (err error) {
 	return ops.Steps(ctx, s.createSlot, s.noteOldRows, s.firstCheckpoint, s.endFailover, s.ensureRetention, s.prepareCatchUp, s.noteRisks, s.noteSuperuser)
 }
 
-// look determines, before anything is changed, whether the slot needs a first checkpoint. It fails if a checkpoint exists but its slot is
-// gone, or if the slot has been read from but has no checkpoint.
+// look determines, before anything is changed, whether the slot needs a first
+// checkpoint. It fails if a checkpoint exists but its slot is gone, or if the
+// slot has been read from but has no checkpoint.
 func (s *setup) look(ctx context.Context) (err error) {
 	s.slot, err = replication.ReadSlot(ctx, s.owner, s.Database.Slot)
 	if err != nil && !errors.Is(err, replication.ErrNoSlot) {
@@ -134,13 +154,15 @@ func (s *setup) look(ctx context.Context) (err error) {
 	return nil
 }
 
-// checkNotPolled fails if a new slot would take the place of polling: it does not send the rows that are pending.
+// checkNotPolled fails if a new slot would take the place of polling: it does
+// not send the rows that are pending.
 func (s *setup) checkNotPolled(ctx context.Context) error {
 	if s.slot != nil && !s.needsCheckpoint {
 		return nil
 	}
 	switched, err := s.hasSwitched(ctx)
-	// The slot is the last step of a switch. If it is missing, the rows since the end of polling may not be published.
+	// The slot is the last step of a switch. If it is missing, the rows since
+	// the end of polling may not be published.
 	leavesRowsOut := switched && s.slot == nil && s.backfill == nil
 	if leavesRowsOut && !s.AcceptGap {
 		return hint.Errorf("if it was interrupted, put source: poll back, and run `walferry switch-to-wal` again: it publishes the rows since then. "+
@@ -150,8 +172,9 @@ func (s *setup) checkNotPolled(ctx context.Context) error {
 	return err
 }
 
-// checkSources fails before a table is created in the place of one that was renamed, or beside one that is spelled otherwise.
-// It also fails if an external table is missing.
+// checkSources fails before a table is created in the place of one that was
+// renamed, or beside one that is spelled otherwise. It also fails if an
+// external table is missing.
 func (s *setup) checkSources(ctx context.Context) error {
 	unmatched, _, err := database.CheckSources(ctx, s.DB, s.owner, s.server.SystemID)
 	if err != nil {
@@ -163,7 +186,8 @@ func (s *setup) checkSources(ctx context.Context) error {
 	return s.checkMigrated(ctx)
 }
 
-// checkStream fails if a new slot could not be read over the DSN, as through a pooler that passes on no streams.
+// checkStream fails if a new slot could not be read over the DSN, as through a
+// pooler that passes on no streams.
 func (s *setup) checkStream(ctx context.Context) error {
 	if s.slot != nil {
 		return nil
@@ -173,15 +197,18 @@ func (s *setup) checkStream(ctx context.Context) error {
 		return err
 	}
 	_, err = replication.ProbeStream(ctx, cfg, s.server)
-	// Creating the slot has a better hint for missing rights, and walsenders that are all in use may be free later.
+	// Creating the slot has a better hint for missing rights, and walsenders
+	// that are all in use may be free later.
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok && (e.Code == pgerrcode.InsufficientPrivilege || e.Code == pgerrcode.TooManyConnections) {
 		return nil
 	}
 	return err
 }
 
-// checkSlotAge refuses a slot that existed before, and cannot be read with the publication. It does not renew the slot: that would give up its logical
-// messages, and the slot may be that of Patroni or of another reader.
+// checkSlotAge refuses an existing slot that is older than the publication, and
+// so cannot be read with it. It does not replace the slot: that would give up
+// its logical messages, and the slot may belong to Patroni or to another
+// reader.
 func (s *setup) checkSlotAge(ctx context.Context) error {
 	if s.slot == nil {
 		return nil
@@ -210,7 +237,8 @@ func (s *setup) checkFreeSlots(ctx context.Context) error {
 	return recovery.CheckFreeSlots(ctx, s.owner, s.Database.Slot)
 }
 
-// awaitNoOtherLeader keeps a setup on a copy from replacing the checkpoint of the running original.
+// awaitNoOtherLeader keeps a setup on a copy of a database from replacing the
+// checkpoint of the original, while a bridge still runs there.
 func (s *setup) awaitNoOtherLeader(ctx context.Context) error {
 	if replacesCheckpoint := s.needsCheckpoint && !s.firstSlot; !replacesCheckpoint {
 		return nil
@@ -229,7 +257,10 @@ func (s *setup) prepareState(ctx context.Context) error {
 	return s.rehearse(ctx)
 }
 
-// rehearse opens the store as the first checkpoint will. Without a slot there is no bridge that this could fence. A backfill creates its slot last.
+// rehearse opens the store as the first checkpoint will, so that a missing
+// right is found before a slot keeps WAL. Without a slot, there is no bridge
+// that this could fence. A backfill needs no rehearsal, because it creates its
+// slot last.
 func (s *setup) rehearse(ctx context.Context) error {
 	place := s.Store
 	if s.slot != nil || s.backfill != nil || place == nil {
@@ -244,8 +275,9 @@ func (s *setup) rehearse(ctx context.Context) error {
 	})
 }
 
-// failure returns err as a *bridge.Error, whose hint also says whether an unfinished slot stays behind and keeps WAL.
-// That slot is not dropped: it may have events by then, and its checkpoint may be written.
+// failure returns err as a *bridge.Error, whose hint also says whether an
+// unfinished slot stays behind and keeps WAL. That slot is not dropped: it may
+// have events by then, and its checkpoint may be written.
 func (s *setup) failure(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
@@ -268,7 +300,8 @@ func (s *setup) failure(ctx context.Context, err error) error {
 	return explained
 }
 
-// slotLeft returns "exists", "may exist" or "". It asks on a new connection, because the failure may have ended ctx or the old one.
+// slotLeft returns "exists", "may exist" or "". It asks on a new connection,
+// because the failure may have ended ctx or the old one.
 func (s *setup) slotLeft(ctx context.Context) string {
 	if !s.unfinished {
 		return ""

@@ -24,7 +24,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// firstCheckpoint writes the slot's first checkpoint to Kafka, if one is needed.
+// firstCheckpoint writes the slot's first checkpoint to the store, if one is
+// needed.
 func (s *setup) firstCheckpoint(ctx context.Context) error {
 	if !s.needsCheckpoint {
 		return nil
@@ -32,7 +33,8 @@ func (s *setup) firstCheckpoint(ctx context.Context) error {
 	return s.patiently(ctx, s.writeCheckpoint)
 }
 
-// patiently repeats a write to the store after temporary errors, for example while brokers load their transaction state.
+// patiently repeats a write to the store after temporary errors, for example
+// while brokers load their transaction state.
 func (s *setup) patiently(ctx context.Context, write func(context.Context) error) error {
 	for waits := false; ; waits = true {
 		err := write(ctx)
@@ -51,8 +53,9 @@ func (s *setup) patiently(ctx context.Context, write func(context.Context) error
 	}
 }
 
-// writeCheckpoint writes a checkpoint at the slot's start LSN, before anything is streamed. If an earlier slot left a checkpoint, that
-// one is first saved under a name, for `walferry recover --from`.
+// writeCheckpoint writes a checkpoint at the slot's start LSN, before anything
+// is streamed. If an earlier slot left a checkpoint, that one is first saved
+// under a name, for `walferry recover --from`.
 func (s *setup) writeCheckpoint(ctx context.Context) error {
 	slot, err := replication.ReadSlot(ctx, s.conn, s.Database.Slot)
 	if err != nil {
@@ -72,10 +75,13 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 		if kept, err = checkpoint.SaveGap(ctx, store, key); err != nil {
 			return err
 		}
-	} else if err := ignored.Note(ctx, s.DB); err != nil { // beside a checkpoint, a rule that is not stored counts as an edit
+	} else if err := ignored.Note(ctx, s.DB); err != nil {
+		// Beside a checkpoint, a rule that is not stored would count as an
+		// edit.
 		return err
 	}
-	timelines, _ := replication.ParseTimelines(s.server.Timeline, "") // cannot fail: the timeline history is empty
+	// An empty history cannot fail to parse.
+	timelines, _ := replication.ParseTimelines(s.server.Timeline, "")
 	start := slot.ConfirmedFlush
 	server := checkpoint.ServerState{
 		Slot: slot.Name, SystemID: s.server.SystemID, Timelines: timelines, Start: start, WALEnd: slot.SnapshotLSN, Membership: s.publication.Membership,
@@ -87,12 +93,16 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	}
 	resume := checkpoint.Resume{From: replication.Progress{Flushed: start}, Snapshot: s.snapshot}
 	first := delivery.FirstCheckpoint{Server: server, Publication: s.publication, Resume: resume, Streak: streak}
-	if s.leftOutRows != nil && s.leftOutRows.Rows > 0 { // before the checkpoint, with which a second run would not look again
+	// These are stored first, because a second run that finds a checkpoint does
+	// not look for them.
+	if s.leftOutRows != nil && s.leftOutRows.Rows > 0 {
 		if err := store.Write(ctx, s.leftOutRows.Values(s.DB)); err != nil {
 			return fmt.Errorf("record the rows that are left out: %w", err)
 		}
 	}
-	if kept == "" && s.leftOutRows == nil { // otherwise the tables may have rows that are neither counted nor unsent
+	// After a gap, or with left-out rows, the tables may have rows that are
+	// neither counted nor unsent.
+	if kept == "" && s.leftOutRows == nil {
 		if first.Totals, err = database.FirstTotals(ctx, s.DB, s.conn, s.publication); err != nil {
 			return err
 		}
@@ -114,8 +124,9 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	return s.noteForeignSlot(ctx)
 }
 
-// noteForeignSlot says that init has taken a slot which it has not created. A crash resets the statistics by which checkUnread
-// recognizes the slot of another program.
+// noteForeignSlot warns that init has adopted a slot which may belong to
+// another program. checkUnread may have missed that, because a crash resets the
+// statistics that it reads.
 func (s *setup) noteForeignSlot(ctx context.Context) error {
 	if s.slot == nil {
 		return nil
@@ -137,8 +148,9 @@ func (s *setup) recordLostWAL(ctx context.Context, store checkpoint.Store, slot 
 	return wal.RecordLostWAL(ctx, s.DB, store, server)
 }
 
-// noteOldRows tells the user which outbox tables have rows that are too old for the slot to send. It runs after the slot is created,
-// because slot creation may wait for transactions that write such rows.
+// noteOldRows tells the user which outbox tables have rows that are too old for
+// the slot to send. It runs after the slot is created, because slot creation
+// may wait for transactions that write such rows.
 func (s *setup) noteOldRows(ctx context.Context) error {
 	tables := s.added
 	if s.slot == nil || s.needsCheckpoint {
@@ -158,7 +170,8 @@ func (s *setup) noteOldRows(ctx context.Context) error {
 		if s.leftOutRows, err = s.listOlder(ctx); err == nil && !s.leftOutRows.ByContent() {
 			next += ". They are known only by their transactions: settle or delete them before you update them, rewrite the table or move the database"
 		}
-	case s.Store != nil && s.AcceptGap && !s.firstSlot: // another line names the command for an accepted gap
+	case s.Store != nil && s.AcceptGap && !s.firstSlot:
+		// Another line names the command for an accepted gap.
 	case s.Store != nil && s.Broker.Traits().OneWriter:
 		next = ". To publish them, run the bridge once, stop it, and run `walferry repair`. If consumers do not need them, run `walferry settle --assume-delivered`"
 	case s.Store != nil:
@@ -170,7 +183,9 @@ func (s *setup) noteOldRows(ctx context.Context) error {
 	return err
 }
 
-// keepsGap reports whether the setup keeps a checkpoint that no bridge can continue, and that rules out no row.
+// keepsGap reports whether a repair must precede the next start, and will
+// consider every row. That is so if the stored checkpoint stays, but no bridge
+// can continue from it.
 func (s *setup) keepsGap(ctx context.Context) bool {
 	if s.needsCheckpoint {
 		return false
@@ -179,12 +194,14 @@ func (s *setup) keepsGap(ctx context.Context) bool {
 	return d != nil && d.Continues && d.Unbounded
 }
 
-// withRows returns one message for each table that has rows, or that may have rows which the connected role cannot read.
+// withRows returns one message for each table that has rows, or that may have
+// rows which the connected role cannot read.
 func (s *setup) withRows(ctx context.Context, tables []replication.Table) (found []string, err error) {
 	if _, err := s.owner.Exec(ctx, "set lock_timeout = '10s'"); err != nil {
 		return nil, fmt.Errorf("set lock_timeout: %w", err)
 	}
-	defer func() { _, _ = s.owner.Exec(ctx, "set lock_timeout = 0") }() // reset the timeout: creating a slot may need to wait longer for locks
+	// Reset the timeout: creating a slot may need to wait longer for locks.
+	defer func() { _, _ = s.owner.Exec(ctx, "set lock_timeout = 0") }()
 	for _, t := range tables {
 		name := t.String()
 		ask := func(sql string, args ...any) (yes bool) {
@@ -235,8 +252,9 @@ func (s *setup) countRows(ctx context.Context) (total int64, _ error) {
 	return total, nil
 }
 
-// listOlder returns the list of the rows that the slot does not send, as a backfill whose condition is false would. It knows them by their content if
-// they are few, and the role may read them.
+// listOlder returns the rows that are too old for the slot, as left-out rows.
+// It identifies them by their content if they are few and the role may read
+// them, and otherwise by their transaction IDs.
 func (s *setup) listOlder(ctx context.Context) (*delivery.LeftOutRows, error) {
 	bound, err := s.firstSent(ctx)
 	if err != nil {
@@ -253,7 +271,8 @@ func (s *setup) listOlder(ctx context.Context) (*delivery.LeftOutRows, error) {
 	return s.listByTransaction(ctx, bound)
 }
 
-// firstSent returns a transaction ID below which the slot sends no row. Creating a slot waits for the transactions that are open.
+// firstSent returns a transaction ID below which the slot sends no row.
+// Creating a slot waits for the transactions that are open.
 func (s *setup) firstSent(ctx context.Context) (bound uint64, err error) {
 	if _, xmax, ok := table.SnapshotLimits(s.snapshot); ok {
 		return xmax, nil
@@ -266,7 +285,8 @@ func (s *setup) firstSent(ctx context.Context) (bound uint64, err error) {
 	return bound, nil
 }
 
-// listByContent returns nil if there are too many rows.
+// listByContent lists the rows below a transaction ID by their content. It
+// returns nil if there are too many.
 func (s *setup) listByContent(ctx context.Context, bound uint64) (*delivery.LeftOutRows, error) {
 	db := s.DB
 	snapshot, err := db.OpenTables(ctx)
@@ -298,6 +318,7 @@ func (s *setup) listByContent(ctx context.Context, bound uint64) (*delivery.Left
 	return m, nil
 }
 
+// listByTransaction lists the rows below a transaction ID without reading them.
 func (s *setup) listByTransaction(ctx context.Context, bound uint64) (*delivery.LeftOutRows, error) {
 	m := delivery.NewLeftOutRows(s.server.SystemID, "", delivery.MaxNamed+1)
 	for _, q := range s.Queries() {
@@ -316,8 +337,10 @@ func (s *setup) listByTransaction(ctx context.Context, bound uint64) (*delivery.
 	return m, nil
 }
 
-// OlderRows describes the outbox tables that already have rows, which a new slot would never send. If the slot exists, it returns
-// nothing. It makes no changes, and fails on the same preliminary checks as Run. advice is that of recovery.RelayAdvice.
+// OlderRows describes the outbox tables that already have rows, which a new
+// slot would never send. If the slot exists, it returns nothing. It makes no
+// changes, and fails on the same preliminary checks as Run. advice is that of
+// recovery.RelayAdvice.
 func OlderRows(ctx context.Context, db database.DB) (found []string, advice string, err error) {
 	s := &setup{target: target{DB: db, did: func(string) {}}}
 	defer s.close(ctx)

@@ -16,8 +16,10 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// createSlot creates the bridge's slot if it does not exist. Slot creation waits for open transactions, which may alter the publication.
-// If one does, createSlot recreates the slot, because the first checkpoint must describe the publication as of the slot's start.
+// createSlot creates the bridge's slot if it does not exist. Slot creation
+// waits for open transactions, which may alter the publication. If one does,
+// createSlot recreates the slot, because the first checkpoint must describe the
+// publication as of the slot's start.
 func (s *setup) createSlot(ctx context.Context) error {
 	for {
 		if err := s.ensureSlot(ctx, s.Database.Slot); err != nil || s.slot != nil {
@@ -34,8 +36,10 @@ func (s *setup) createSlot(ctx context.Context) error {
 	}
 }
 
-// ensureSlot creates the named slot if it does not exist, which waits for all open transactions. Just before that, it stores a snapshot
-// in s.snapshot. Every transaction visible in that snapshot committed before the slot's start LSN.
+// ensureSlot creates the named slot if it does not exist, which waits for all
+// open transactions. Just before that, it stores a snapshot in s.snapshot.
+// Every transaction visible in that snapshot committed before the slot's start
+// LSN.
 func (s *setup) ensureSlot(ctx context.Context, name string) error {
 	_, err := replication.ReadSlot(ctx, s.conn, name)
 	switch {
@@ -48,12 +52,15 @@ func (s *setup) ensureSlot(ctx context.Context, name string) error {
 	if err := s.conn.QueryRow(ctx, `/* walferry:before */ select pg_current_snapshot()::text`).Scan(&s.snapshot); err != nil {
 		return fmt.Errorf("read the present snapshot: %w", err)
 	}
-	if !strings.HasSuffix(s.snapshot, ":") { // a snapshot lists the open transactions after its last colon
+	// A snapshot lists the open transactions after its last colon.
+	if !strings.HasSuffix(s.snapshot, ":") {
 		s.did("waits for transactions that are open, to create slot " + name)
 	}
 	if _, err := s.conn.Exec(ctx, slotSQL(name, s.server.Version, !s.Database.SlotWithoutFailover)); err != nil {
 		if ctx.Err() != nil {
-			<-s.conn.PgConn().CleanupDone() // wait until pgconn cancels the statement, or Postgres would still create a slot that nobody reads
+			// Wait until pgconn cancels the statement, or Postgres would still
+			// create a slot that nobody reads.
+			<-s.conn.PgConn().CleanupDone()
 			return replication.OpenTransactionsError("slot %q was not created in time: it waits for transactions that were open before", name)
 		}
 		return s.explain(fmt.Errorf("create slot %q: %w", name, err), replication.GrantSQL(ctx, s.owner, s.conn.Config().User))
@@ -62,8 +69,9 @@ func (s *setup) ensureSlot(ctx context.Context, name string) error {
 	return nil
 }
 
-// slotSQL returns the statement that creates a logical slot, for the given server_version_num. With failover, Postgres 17 and later
-// can synchronize the slot to standbys.
+// slotSQL returns the statement that creates a logical slot, for the given
+// server_version_num. With failover, Postgres 17 and later can synchronize the
+// slot to standbys.
 func slotSQL(name string, version int, failover bool) string {
 	if failover && version >= 170000 {
 		return fmt.Sprintf("SELECT pg_catalog.pg_create_logical_replication_slot(%s, 'pgoutput', temporary => false, twophase => false, failover => true)",
@@ -72,8 +80,9 @@ func slotSQL(name string, version int, failover bool) string {
 	return fmt.Sprintf("SELECT pg_catalog.pg_create_logical_replication_slot(%s, 'pgoutput')", replication.QuoteLiteral(name))
 }
 
-// checkUnread fails if the slot has been read from. Only for an unread slot may a first checkpoint claim that everything before it is
-// published. Such a slot is left by a failed `walferry init`, or by a DBA who creates it by hand.
+// checkUnread fails if the slot has been read from. Only for an unread slot may
+// a first checkpoint claim that everything before it is published. Such a slot
+// is left by a failed `walferry init`, or by a DBA who creates it by hand.
 func (s *setup) checkUnread(ctx context.Context) error {
 	read, err := s.slot.WasRead(ctx, s.owner)
 	if err == nil && read {
@@ -82,7 +91,8 @@ func (s *setup) checkUnread(ctx context.Context) error {
 	return err
 }
 
-// slotCreator opens a replication connection, for what SQL cannot do with slots.
+// slotCreator opens a replication connection, for what SQL cannot do with
+// slots.
 func (s *setup) slotCreator(ctx context.Context) (*replication.SlotCreator, error) {
 	cfg, err := s.ServerConfig(ctx)
 	if err != nil {
@@ -95,8 +105,9 @@ func (s *setup) slotCreator(ctx context.Context) (*replication.SlotCreator, erro
 	return creator, err
 }
 
-// endFailover applies slot_without_failover to slots that were created before it was set. They keep their positions. Without the option,
-// slots stay as they are: somebody else may have made them.
+// endFailover applies slot_without_failover to slots that were created before
+// it was set. They keep their positions. Without the option, slots stay as they
+// are: somebody else may have made them.
 func (s *setup) endFailover(ctx context.Context) error {
 	if !s.Database.SlotWithoutFailover {
 		return nil
@@ -132,7 +143,8 @@ func (s *setup) endFailoverOf(ctx context.Context, name string) error {
 	return err
 }
 
-// ensureRetention creates the slot that retains WAL for replays, if one is configured, and says what can be replayed. Publishing does not need that
+// ensureRetention creates the slot that retains WAL for replays, if one is
+// configured, and says what can be replayed. Publishing does not need that
 // slot, so a server without room for it is only a warning.
 func (s *setup) ensureRetention(ctx context.Context) error {
 	name := s.Database.RetentionSlot()
@@ -153,7 +165,8 @@ func (s *setup) ensureRetention(ctx context.Context) error {
 	return s.describeRetention(ctx, name)
 }
 
-// describeRetention says how far back a replay reaches and what that costs, and warns of settings that are in its way.
+// describeRetention says how far back a replay reaches and what that costs, and
+// warns of settings that are in its way.
 func (s *setup) describeRetention(ctx context.Context, name string) error {
 	slot, err := replication.ReadSlot(ctx, s.conn, name)
 	if err != nil {
@@ -181,8 +194,9 @@ func (s *setup) describeRetention(ctx context.Context, name string) error {
 	return err
 }
 
-// prepareCatchUp lets the role bound its readers, if there is an administrator. It tells the user what a catch-up still lacks: without it,
-// the bridge works all the same.
+// prepareCatchUp lets the role limit the temporary files of a catch-up, if
+// there is an administrator who can grant that. It tells the user what a
+// catch-up still lacks. The bridge also works without one.
 func (s *setup) prepareCatchUp(ctx context.Context) error {
 	if !s.Database.CatchesUp() {
 		return nil
@@ -193,7 +207,8 @@ func (s *setup) prepareCatchUp(ctx context.Context) error {
 			return err
 		}
 		if missing {
-			if err := searchpath.Exec(ctx, s.owner, catchup.GrantSQL(role)); err == nil { // or else the note has the statement
+			// If the grant fails, the note below has the statement.
+			if err := searchpath.Exec(ctx, s.owner, catchup.GrantSQL(role)); err == nil {
 				s.granted("let role " + s.role + " set temp_file_limit, to catch up")
 			}
 		}

@@ -25,7 +25,8 @@ import (
 
 func (s *setup) ensureReplicationRole(ctx context.Context) error { return s.ensureRole(ctx, true) }
 
-// ensureTables creates the outbox tables and the publication if they are missing, and then validates the publication.
+// ensureTables creates the outbox tables and the publication if they are
+// missing, and then validates the publication.
 func (s *setup) ensureTables(ctx context.Context) error {
 	if err := s.ResolveAll(ctx, s.owner); err != nil {
 		return err
@@ -52,7 +53,8 @@ func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.O
 	switch {
 	case err != nil:
 		return err
-	case exists, s.Matches[outbox.Table].OID != 0: // a match that has just been dropped is not created again
+	case exists, s.Matches[outbox.Table].OID != 0:
+		// A match that has just been dropped is not created again.
 		s.detail("table " + name + " exists")
 		return nil
 	}
@@ -103,7 +105,9 @@ func (s *setup) ensurePublication(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, t := range s.added { // a bridge with an older configuration must find the note at the table's first row
+	// A bridge with an older configuration must find the note at the table's
+	// first row.
+	for _, t := range s.added {
 		if err := s.publish(ctx, note+addSQL(name, t), []replication.Table{t}); err != nil {
 			return s.explainPublish(ctx, fmt.Errorf("add %s to publication %q: %w", t, name, err), []replication.Table{t},
 				"only the owner of publication "+quoted+" can add a table to it")
@@ -119,7 +123,8 @@ func (s *setup) hasPublication(ctx context.Context) (bool, error) {
 		`/* walferry:exists */ select exists(select from pg_catalog.pg_publication where pubname = $1)`, name)
 }
 
-// tryPublication is ensurePublication within the open transaction, and without blocking writers.
+// tryPublication is ensurePublication within the open transaction, and without
+// blocking writers.
 func (s *setup) tryPublication(ctx context.Context) error {
 	name := s.Database.Publication
 	exists, err := s.hasPublication(ctx)
@@ -136,8 +141,10 @@ func (s *setup) tryPublication(ctx context.Context) error {
 	return err
 }
 
-// publish runs sql, which adds the tables to a publication, while the tables are locked against writes. If the database has no slot yet,
-// no lock is needed: a new slot starts after all transactions that were open at its creation.
+// publish runs sql, which adds the tables to a publication, while the tables
+// are locked against writes. If the database has no slot yet, no lock is
+// needed: a new slot starts after all transactions that were open at its
+// creation.
 func (s *setup) publish(ctx context.Context, sql string, tables []replication.Table) error {
 	slots, err := s.ask(ctx, "slots", `/* walferry:exists */ select exists(select from pg_catalog.pg_replication_slots where database = current_database())`)
 	if err != nil {
@@ -168,7 +175,8 @@ func (s *setup) publish(ctx context.Context, sql string, tables []replication.Ta
 	}
 }
 
-// explainPublish adds a hint to a permission error from CREATE or ALTER PUBLICATION. ifOwner is the hint for a role that owns the tables.
+// explainPublish adds a hint to a permission error from CREATE or ALTER
+// PUBLICATION. ifOwner is the hint for a role that owns the tables.
 func (s *setup) explainPublish(ctx context.Context, err error, tables []replication.Table, ifOwner string) error {
 	for _, t := range tables {
 		if owned, askErr := s.owns(ctx, t); askErr == nil && !owned {
@@ -182,9 +190,10 @@ func (s *setup) grantCreateSQL() string {
 	return "GRANT CREATE ON DATABASE " + replication.QuoteIdentifier(s.server.Database) + " TO " + s.ownerRole()
 }
 
-// noteSources writes the tables and the prefixes of logical messages into lines of the publication's comment, if the role may. Nothing else
-// in Postgres shows what walferry reads, and Writer.Check of the package outbox looks for these lines. So does a bridge before it skips
-// the rows of a table.
+// noteSources writes the tables and the prefixes of logical messages into lines
+// of the publication's comment, if the role may. Nothing else in Postgres shows
+// what walferry reads, and Writer.Check of the package outbox looks for these
+// lines. So does a bridge before it skips the rows of a table.
 func (s *setup) noteSources(ctx context.Context) error {
 	sql, err := s.noteSQL(ctx)
 	if err != nil || sql == "" {
@@ -196,7 +205,8 @@ func (s *setup) noteSources(ctx context.Context) error {
 	return nil
 }
 
-// noteSQL returns the statement of noteSources, or "" if the comment is up to date or the role may not change it.
+// noteSQL returns the statement of noteSources, or "" if the comment is up to
+// date or the role may not change it.
 func (s *setup) noteSQL(ctx context.Context) (string, error) {
 	var comment string
 	var owned bool
@@ -221,8 +231,10 @@ func (s *setup) noteSQL(ctx context.Context) (string, error) {
 	return "COMMENT ON PUBLICATION " + name + " IS " + replication.QuoteLiteral(noted) + ";", nil
 }
 
-// grantSelect lets walferry's role read the outbox tables, which `walferry repair` needs. REPLICATION already shows it every new row. Events flow
-// without that right, so a failure is only a warning. Without --admin-dsn it does nothing.
+// grantSelect lets walferry's role read the outbox tables, which
+// `walferry repair` needs. REPLICATION already shows it every new row. Events
+// flow without that right, so a failure is only a warning. Without --admin-dsn
+// it does nothing.
 func (s *setup) grantSelect(ctx context.Context) error {
 	if s.Admin == nil {
 		return nil
@@ -236,7 +248,9 @@ func (s *setup) grantSelect(ctx context.Context) error {
 			continue
 		}
 		sql := grantSQL("SELECT", t, s.role)
-		_ = searchpath.Exec(ctx, s.owner, sql) // only the catalog tells: without a grant option, Postgres may just warn
+		// Only the catalog tells: without a grant option, Postgres may just
+		// warn.
+		_ = searchpath.Exec(ctx, s.owner, sql)
 		switch granted, err := s.mayRead(ctx, t); {
 		case err != nil:
 			return err

@@ -16,7 +16,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// ReadServer is replication.ReadServer for polling, which needs no logical WAL. It leaves Timeline 0: some providers refuse the functions of the WAL.
+// ReadServer is replication.ReadServer for polling, which needs no logical WAL.
+// It leaves Timeline 0: some providers refuse the functions of the WAL.
 func ReadServer(ctx context.Context, conn *pgx.Conn) (s replication.Server, err error) {
 	var standby bool
 	err = conn.QueryRow(ctx, `select (select system_identifier::text from pg_control_system()), current_setting('server_version_num')::int,
@@ -62,7 +63,8 @@ func (d *Database) Advise(ctx context.Context, conn *pgx.Conn, t *Table) (found 
 	return found
 }
 
-// indexed asks the planner whether it can find the pending rows without reading others, and sort them without reading all.
+// indexed asks the planner whether it can find the pending rows without reading
+// others, and sort them without reading all.
 func (t *Table) indexed(ctx context.Context, conn *pgx.Conn) (bool, error) {
 	plan := func(rest string) (string, error) {
 		rows, err := runWithRolePath(ctx, conn, reading+alongIndex+"explain (format yaml) select t.xmin from "+t.from()+rest)
@@ -84,15 +86,17 @@ func (t *Table) indexed(ctx context.Context, conn *pgx.Conn) (bool, error) {
 	if !strings.Contains(sorted, filter) || !t.Columns[t.order()].Partial {
 		return !strings.Contains(sorted, filter), nil
 	}
-	found, err := plan(where) // while most rows are pending, the planner may prefer an index of all rows
+	// While most rows are pending, the planner may prefer an index of all rows.
+	found, err := plan(where)
 	return !strings.Contains(found, filter), err
 }
 
-// bloated is the number of dead rows from which on diagnoseTable warns, if they are also a fifth of the table.
+// bloated is the number of dead rows from which on diagnoseTable warns, if they
+// are also a fifth of the table.
 const bloated = 10_000
 
-// countingTime returns how long diagnoseTable may count the rows of one table. It leaves time for the other tables and
-// checks.
+// countingTime returns how long diagnoseTable may count the rows of one table.
+// It leaves time for the other tables and checks.
 func (d *Database) countingTime(ctx context.Context) time.Duration {
 	const usual = 3 * time.Second
 	deadline, ok := ctx.Deadline()
@@ -104,7 +108,8 @@ func (d *Database) countingTime(ctx context.Context) time.Duration {
 	return max(min(share, left/2), time.Millisecond) // 0 would mean no limit
 }
 
-// diagnoseTable is Advise with what takes longer, or passes.
+// diagnoseTable returns the findings of Advise, and those that only doctor
+// needs, because they are slow or temporary.
 func (d *Database) diagnoseTable(ctx context.Context, conn *pgx.Conn, t *Table) finding.List {
 	found, name := d.Advise(ctx, conn, t), t.SQLName()
 	found.Take(t.diagnoseUnique(ctx, conn))
@@ -142,8 +147,10 @@ func (d *Database) diagnoseTable(ctx context.Context, conn *pgx.Conn, t *Table) 
 	return found
 }
 
-// releasedSQL selects the unique indexes in which a mark may make room for another row. $1 says that rows are deleted, $2 has the columns that a
-// mark sets, and $3 those that identify a row. An index with one of the latter, or with a counter, refuses no later event.
+// releasedSQL returns the query for the indexes of diagnoseUnique: those in
+// which a mark may make room for another row. $1 says that rows are deleted, $2
+// has the columns that a mark sets, and $3 those that identify a row. An index
+// with one of the latter, or with a counter, refuses no later event.
 func (t *Table) releasedSQL() string {
 	return `select c.relname::text from ` + t.tree() + `
 		join pg_catalog.pg_index i on i.indrelid = tree.relid
@@ -162,14 +169,17 @@ func (t *Table) releasedSQL() string {
 		order by 1`
 }
 
-// diagnoseUnique notes the indexes by which a row that is published, but still pending, may suppress the next event of its key.
+// diagnoseUnique reports unique indexes that can make a service drop an event.
+// Between its publishing and its mark, a row is still pending. Such an index
+// may then refuse the next event of the same key.
 func (t *Table) diagnoseUnique(ctx context.Context, conn *pgx.Conn) (found finding.List) {
 	if !t.Progress.Marks() {
 		return nil
 	}
 	marked := []string{t.Progress.Column, t.Progress.SentAt}
 	identifying := []string{t.id(), t.order()}
-	rows, _ := conn.Query(ctx, t.releasedSQL(), t.deletes(), marked, identifying) // CollectRows returns the error
+	// CollectRows returns the error.
+	rows, _ := conn.Query(ctx, t.releasedSQL(), t.deletes(), marked, identifying)
 	names, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
 		found.Add(finding.Note, "unique", "the indexes of table "+t.SQLName()+" were not checked", err.Error())

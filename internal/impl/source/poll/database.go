@@ -24,24 +24,32 @@ import (
 )
 
 // Database is a polled database with its tables.
+//
+// This file connects, takes the lease, and reads the stored progress.
+// database_check.go compares that progress with the tables, and
+// database_deployment.go compares it with the configuration.
 type Database struct {
 	config.Poll
 	Entry      Entry
 	Tables     []Table
 	ConnConfig func(context.Context) (*pgx.ConnConfig, error)
-	Store      state.Store      // keeps the progress copy; may be nil
-	Key        string           // the keys of the values in Store begin with it
-	SaveEvery  time.Duration    // checkpoint.interval
-	Letters    string           // where dead letters are kept; "" if nowhere
-	File       func() edit.File // returns the configuration's side of edit.Compare
+	// Store keeps a copy of the progress outside the database, by which a
+	// restore is noticed. It may be nil.
+	Store     state.Store
+	Key       string           // the keys of the values in Store begin with it
+	SaveEvery time.Duration    // checkpoint.interval
+	Letters   string           // where dead letters are kept; "" if nowhere
+	File      func() edit.File // returns the configuration's side of edit.Compare
 
 	timeline pghosts.Timeline // of the server; zero until readTimeline has found one
 }
 
-// Connect opens a connection that may pass a pooler. It has a time limit, because a proxy may accept the connection and never answer.
+// Connect opens a connection that may pass a pooler. It has a time limit,
+// because a proxy may accept the connection and never answer.
 func (d *Database) Connect(ctx context.Context) (*pgx.Conn, error) { return d.connect(ctx, nil) }
 
-// connect is Connect. If rows is not nil, all that the server sends passes it.
+// connect is Connect. If rows is not nil, it shortens rows that are too large
+// as they arrive.
 func (d *Database) connect(ctx context.Context, rows *table.Abridger) (*pgx.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
 	defer cancel()
@@ -55,7 +63,8 @@ func (d *Database) connect(ctx context.Context, rows *table.Abridger) (*pgx.Conn
 	return searchpath.ConnectPooled(ctx, cfg)
 }
 
-// Listen opens a connection that gets the notifications of Poll.Notify. It refuses a pooler, which would leave the LISTEN to other clients.
+// Listen opens a connection that gets the notifications of Poll.Notify. It
+// refuses a pooler, which would leave the LISTEN to other clients.
 func (d *Database) Listen(ctx context.Context) (*pgx.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
 	defer cancel()
@@ -74,7 +83,8 @@ func (d *Database) Listen(ctx context.Context) (*pgx.Conn, error) {
 	return conn, nil
 }
 
-// Inspect reads the Catalog of each table. It fails unless the role of conn can poll them all without a loss.
+// Inspect reads the Catalog of each table. It fails unless the role of conn can
+// poll them all without a loss.
 func (d *Database) Inspect(ctx context.Context, conn *pgx.Conn) error {
 	for i := range d.Tables {
 		if err := d.Tables[i].Inspect(ctx, conn); err != nil {
@@ -84,8 +94,10 @@ func (d *Database) Inspect(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// Queries returns a query for the rows of each table that are not delivered, in the order of polling. With table.Snapshot.ReadAll, they find all that
-// is pending in any snapshot, whatever progress.where says. Call Inspect and Check first. To keep the answer true, hold the lease.
+// Queries returns a query for each table, which selects its undelivered rows in
+// the order of polling. It includes the rows that progress.where holds back.
+// Call Inspect and Check first. The answer stays true only while the caller
+// holds the lease.
 func (d *Database) Queries(p Places) (queries []table.Query) {
 	for i := range d.Tables {
 		t := &d.Tables[i]
@@ -109,7 +121,7 @@ func (d *Database) readTimeline(ctx context.Context, conn *pgx.Conn) error {
 	return err
 }
 
-// Values returns those of the Store, for Check. They are never nil.
+// Values reads all values of the Store, for Check. The result is never nil.
 func (d *Database) Values(ctx context.Context) (values state.Values, err error) {
 	if d.Store != nil {
 		values, err = d.Store.Read(ctx)
@@ -120,7 +132,8 @@ func (d *Database) Values(ctx context.Context) (values state.Values, err error) 
 	return values, err
 }
 
-// progressCopy returns the stored progress copy. One that is missing or cannot be read is zero.
+// progressCopy returns the copy of the progress that the Store has. It is zero
+// if it is missing or cannot be read.
 func (d *Database) progressCopy(values state.Values) (w progressCopy) {
 	if json.Unmarshal(state.ProgressCopyKey.In(values, d.Key), &w) != nil {
 		return progressCopy{}
@@ -128,24 +141,30 @@ func (d *Database) progressCopy(values state.Values) (w progressCopy) {
 	return w
 }
 
+// saveCopy stores a copy of the progress: the ID of the Record, and how often
+// it was written.
 func (d *Database) saveCopy(ctx context.Context, notes state.Notes, record string, writes int64) error {
 	w := progressCopy{Version: 1, Record: record, Writes: writes, SystemID: d.timeline.SystemID, Timeline: d.timeline.ID}
 	value, _ := json.Marshal(w) // marshaling strings and numbers cannot fail
 	return notes.Put(ctx, state.ProgressCopyKey.Of(d.Key), value)
 }
 
-// Acquire takes the lease if it is free, has expired, or is that of the same holder. Otherwise it fails with ErrHeld or ErrSwitched.
-// holder must be unique to the process.
+// Acquire takes the lease if it is free, has expired, or is that of the same
+// holder. Otherwise it fails with ErrHeld or ErrSwitched. holder must be unique
+// to the process.
 func (d *Database) Acquire(ctx context.Context, conn *pgx.Conn, holder string) (*Lease, error) {
 	return d.take(ctx, conn, holder, "switched is null and (expires <= clock_timestamp() or holder = "+literal(holder)+")")
 }
 
-// Seize takes the lease from any holder, also after Fence. What that holder has published and not stored is published again.
+// Seize takes the lease from any holder, also after Fence. What that holder has
+// published and not stored is published again.
 func (d *Database) Seize(ctx context.Context, conn *pgx.Conn, holder string) (*Lease, error) {
 	return d.take(ctx, conn, holder, "true")
 }
 
-// take makes an epoch that is at least the time, so that none is used again after a restore.
+// take takes the lease if its row meets an SQL condition. The new epoch is at
+// least the present time in microseconds, so that no epoch is used again after
+// a restore.
 func (d *Database) take(ctx context.Context, conn *pgx.Conn, holder, condition string) (*Lease, error) {
 	rows, err := run(ctx, conn, writing+fmt.Sprintf(`with taken as (
 			update walferry_poll.pollers set epoch = greatest(epoch + 1, extract(epoch from now()) * 1000000), holder = %s, expires = %s
@@ -165,11 +184,14 @@ func (d *Database) take(ctx context.Context, conn *pgx.Conn, holder, condition s
 	return l, err
 }
 
+// expires returns an SQL expression for the end of a lease that begins now.
 func (d *Database) expires() string {
 	return fmt.Sprintf("clock_timestamp() + interval '%d ms'", d.Lease.Milliseconds())
 }
 
-// TakeOver is Acquire, but asks the holder to stop, and waits until it has, or until its lease expires. It tells asks of each holder.
+// TakeOver is Acquire, but asks the holder to stop. It waits until the holder
+// has stopped, or its lease has expired. It calls asks with the name of each
+// holder that it asks.
 func (d *Database) TakeOver(ctx context.Context, conn *pgx.Conn, holder string, asks func(holder string)) (*Lease, error) {
 	for {
 		l, err := d.Acquire(ctx, conn, holder)
@@ -190,7 +212,8 @@ func (d *Database) TakeOver(ctx context.Context, conn *pgx.Conn, holder string, 
 	}
 }
 
-// Backlog returns the database's Record, and whether any row is not delivered. It needs no lease.
+// Backlog returns the database's Record, and whether any row is not delivered.
+// It needs no lease.
 func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits bool, err error) {
 	if r, err = d.Entry.Read(ctx, conn); err != nil {
 		return r, false, err
@@ -203,7 +226,8 @@ func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits
 			}
 		}
 		d.follow(r.Places)
-		// It advances nothing, so it needs no table.Lock: after a rewrite, the next look finds the rows.
+		// This read advances no progress, so it needs no table.Lock. If a
+		// rewrite hides the rows, the next read finds them.
 		rows, err := run(ctx, conn, also(reading, toLocalZone, searchpath.OfRoleCall(conn))+"select "+t.At(r.Places[t.Name()]).anyPending())
 		if err != nil {
 			return r, false, t.explainRead(ctx, conn, err)
@@ -215,7 +239,8 @@ func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits
 	return r, false, nil
 }
 
-// behind returns a table with a pending row that a snapshot may see, or nil.
+// behind returns a table that still has a pending row which a snapshot may see,
+// or nil.
 func (d *Database) behind(ctx context.Context, conn *pgx.Conn, p Places, snapshot string) (*Table, error) {
 	d.follow(p)
 	_, next, _ := table.SnapshotLimits(snapshot)
@@ -237,7 +262,8 @@ func (d *Database) behind(ctx context.Context, conn *pgx.Conn, p Places, snapsho
 	return nil, nil
 }
 
-// ProofOf is Proof for a database whose tables are described, and whose record has passed Check.
+// ProofOf returns what tells the delivered rows of each table from the others.
+// The tables must be described, and r must have passed Check.
 func (d *Database) ProofOf(r *Record, values state.Values) source.Proof {
 	rows := &source.RowProof{Doubted: r.Doubt != "", Tables: map[string]source.TableProof{}}
 	ofEvents, _, _ := strings.Cut(r.Doubt, "/") // see doubtParts

@@ -19,7 +19,8 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// Look describes the tables, and returns the Record and the values of the Store. It fails if that is not the progress of these tables any more.
+// Look describes the tables, and returns the Record and the values of the
+// Store. Like Check, it fails if the Record no longer belongs to these tables.
 func (d *Database) Look(ctx context.Context, conn *pgx.Conn) (r Record, values state.Values, err error) {
 	if values, err = d.Values(ctx); err != nil {
 		return r, nil, err
@@ -42,8 +43,12 @@ func (d *Database) Look(ctx context.Context, conn *pgx.Conn) (r Record, values s
 	return r, values, err
 }
 
-// Check fails if r is not the progress of these tables and this configuration: with a *GapError if a person may accept that. It moves the progress of
-// renamed tables. values are those of the Store: read them before r, or hold the lease. If they are not known, they are nil. Call Inspect first.
+// Check fails if r is not the progress of these tables and this configuration.
+// The error is a *GapError if a person may accept the difference. The progress
+// of a renamed table moves to its new name.
+//
+// values are those of the Store, or nil if they are not known. Read them before
+// r, or hold the lease. Call Inspect first.
 func (d *Database) Check(ctx context.Context, conn *pgx.Conn, r *Record, values state.Values) error {
 	gaps, err := d.gaps(ctx, conn, r, values)
 	if err != nil || len(gaps) == 0 {
@@ -52,6 +57,7 @@ func (d *Database) Check(ctx context.Context, conn *pgx.Conn, r *Record, values 
 	return together(gaps)
 }
 
+// gaps returns each reason why polling cannot simply continue from r.
 func (d *Database) gaps(ctx context.Context, conn *pgx.Conn, r *Record, values state.Values) ([]*GapError, error) {
 	d.follow(r.Places)
 	d.doubtParts(r)
@@ -68,7 +74,9 @@ func (d *Database) gaps(ctx context.Context, conn *pgx.Conn, r *Record, values s
 	return slices.DeleteFunc(gaps, func(gap *GapError) bool { return gap == nil }), nil
 }
 
-// storeGap is not nil if the store has the name of the one with the dead letters, but no progress copy. The rows of those letters would look delivered.
+// storeGap detects a store that was replaced by an empty one of the same name.
+// Its dead letters are gone, and their rows would look delivered. It returns
+// nil if there is no sign of that.
 func (d *Database) storeGap(r *Record, values state.Values) *GapError {
 	samePlace := r.usedLetters() != "" && r.Letters == d.Letters
 	expectsCopy := r.Witnessed && d.Store != nil && values != nil
@@ -82,7 +90,8 @@ func (d *Database) storeGap(r *Record, values state.Values) *GapError {
 	}
 }
 
-// restoreGap is not nil if the database was restored or moved.
+// restoreGap detects a database that was restored or moved. It returns nil if
+// there is no sign of that.
 func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
 	for i := range d.Tables {
 		if t := &d.Tables[i]; t.At(r.Places[t.Name()]).moved() {
@@ -113,7 +122,8 @@ func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
 	return nil
 }
 
-// adviceForMoved names the command that continues with a table that has moved. A repair needs a Store.
+// adviceForMoved names the command that continues with a table that has moved.
+// A repair needs a Store.
 func (d *Database) adviceForMoved() string {
 	if d.Store == nil {
 		return edit.AcceptGap + ", which keeps what is delivered, and has the rest published."
@@ -121,7 +131,8 @@ func (d *Database) adviceForMoved() string {
 	return "`walferry repair` keeps what is delivered, and has the rest published or leaves it out."
 }
 
-// editGaps compares the configuration with r, also by the rows. It fails for a refusal that is no gap.
+// editGaps returns the edits of the configuration that may lose events, and
+// that a person may accept. It fails for an edit that is always refused.
 func (d *Database) editGaps(ctx context.Context, conn *pgx.Conn, r *Record, values state.Values) (gaps []*GapError, _ error) {
 	left, err := d.leftTables(ctx, conn, r.Places)
 	if err != nil {
@@ -141,7 +152,8 @@ func (d *Database) editGaps(ctx context.Context, conn *pgx.Conn, r *Record, valu
 	return gaps, differences.Err(true)
 }
 
-// checkLetters fails if the dead letters may be in a place that this configuration does not read.
+// checkLetters fails if the dead letters may be in a place that this
+// configuration does not read.
 func (d *Database) checkLetters(r *Record, values state.Values) error {
 	if gap := d.storeGap(r, values); gap != nil {
 		return gap
@@ -149,7 +161,8 @@ func (d *Database) checkLetters(r *Record, values state.Values) error {
 	return edit.Compare(d.File(), edit.Deployment{Polling: edit.Polling{Letters: r.usedLetters()}}).Err(false)
 }
 
-// follow moves the Place of each renamed table to its present name. Call Describe first.
+// follow moves the Place of each renamed table to its present name. Call
+// Describe first.
 func (d *Database) follow(places Places) {
 	for i := range d.Tables {
 		t := &d.Tables[i]
@@ -166,8 +179,12 @@ func (d *Database) follow(places Places) {
 	}
 }
 
-// findRival looks for a poller with another name that would take rows of a table from this one, or the reverse. Of two that mark, each would publish
-// some of the rows, and not know the other's dead letters. One that deletes does not wait for one that polls by snapshot.
+// findRival looks for a poller with another name that competes for the rows of
+// a table. If two pollers mark rows, each publishes only some of them, and does
+// not know the other's dead letters. A poller that deletes rows does not wait
+// for one that polls by snapshot.
+//
+// does says what the rival does to the rows, for a message.
 func (d *Database) findRival(ctx context.Context, conn *pgx.Conn, t *Table) (name, does string, _ error) {
 	var rival string // the condition on the other's Place
 	switch {
@@ -190,8 +207,11 @@ func (d *Database) findRival(ctx context.Context, conn *pgx.Conn, t *Table) (nam
 	return string(rows[0][0]), does, nil
 }
 
-// doubtParts gives r another Doubt if there are reasons, and returns those. The Doubt depends only on r and the catalog. So a command that comes
-// before the next poller finds the same as that will store.
+// doubtParts looks for partitions whose rows may wrongly count as delivered. If
+// there are any, it gives r a new Doubt, and returns the reasons.
+//
+// The new Doubt depends only on r and the catalog. So a command that runs
+// before the next poller computes the value which that poller will store.
 func (d *Database) doubtParts(r *Record) (reasons []string) {
 	hash := fnv.New64a()
 	for i := range d.Tables {
@@ -209,7 +229,8 @@ func (d *Database) doubtParts(r *Record) (reasons []string) {
 	return reasons
 }
 
-// Doubt notes that rows which count as delivered may not be. It needs no lease.
+// Doubt records that rows which count as delivered may have been lost. It needs
+// no lease.
 func (d *Database) Doubt(ctx context.Context) error {
 	conn, err := d.Connect(ctx)
 	if err != nil {
@@ -220,7 +241,8 @@ func (d *Database) Doubt(ctx context.Context) error {
 	return d.Entry.explain(conn, err)
 }
 
-// replaced returns the tables that are gone, or whose stored progress is that of another table or cluster.
+// replaced returns the tables that are gone, or whose stored progress is that
+// of another table or cluster.
 func (d *Database) replaced(ctx context.Context, conn *pgx.Conn, r *Record) (tables []*Table, err error) {
 	for i := range d.Tables {
 		if _, err := d.Tables[i].Describe(ctx, conn); err != nil {
@@ -237,7 +259,8 @@ func (d *Database) replaced(ctx context.Context, conn *pgx.Conn, r *Record) (tab
 	return tables, nil
 }
 
-// AnyReplaced reports whether a table that was polled is gone, restored or replaced.
+// AnyReplaced reports whether a table that was polled is gone, restored or
+// replaced.
 func (d *Database) AnyReplaced(ctx context.Context, conn *pgx.Conn) (bool, error) {
 	r, err := d.Entry.Read(ctx, conn)
 	if err != nil {
@@ -247,7 +270,8 @@ func (d *Database) AnyReplaced(ctx context.Context, conn *pgx.Conn) (bool, error
 	return len(tables) > 0, err
 }
 
-// ForgetReplaced deletes the progress of such tables, so that SkipOlder takes them for new ones.
+// ForgetReplaced deletes the progress of the tables that were replaced, so that
+// SkipOlder takes them for new ones.
 func (d *Database) ForgetReplaced(ctx context.Context, conn *pgx.Conn) error {
 	lease, err := d.Seize(ctx, conn, "walferry repair")
 	if err != nil {
@@ -264,7 +288,8 @@ func (d *Database) ForgetReplaced(ctx context.Context, conn *pgx.Conn) error {
 	return lease.Save(ctx, conn)
 }
 
-// Preview counts the rows that polling publishes once a repair has accepted the gap. It also names the tables that have progress of their own.
+// Preview counts the rows that polling publishes once a repair has accepted the
+// gap. It also names the tables that have progress of their own.
 func (d *Database) Preview(ctx context.Context, conn *pgx.Conn) (pending source.RowCount, recorded []string, err error) {
 	r, err := d.Entry.Read(ctx, conn)
 	if err != nil && !errors.Is(err, ErrNotSetUp) {

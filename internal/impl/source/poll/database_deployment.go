@@ -13,9 +13,12 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// This file collects the facts for edit.Compare, and turns its refusals into gaps.
+// This file collects the facts for edit.Compare, and turns its refusals into
+// gaps.
 
-// Deployment returns the facts that do not depend on the rows. It needs no Record, and no right on the tables. values are those of the Store.
+// Deployment returns the facts for edit.Compare that do not depend on the rows.
+// It needs no Record, and no right on the tables. values are those of the
+// Store.
 func (d *Database) Deployment(ctx context.Context, conn *pgx.Conn, values state.Values, systemID string) (edit.Deployment, error) {
 	r, err := d.Entry.Find(ctx, conn)
 	if err != nil {
@@ -54,7 +57,8 @@ func (d *Database) deployment(r *Record, left []leftTable, values state.Values, 
 	return found
 }
 
-// UnsentSQL returns a condition for the rows t of a table that are not delivered. It is false for a table without progress.
+// UnsentSQL returns a condition for the rows t of a table that are not
+// delivered. It is false for a table without progress.
 func (d *Database) UnsentSQL(ctx context.Context, conn *pgx.Conn, name string) (string, error) {
 	const none = "false"
 	i := slices.IndexFunc(d.Tables, func(t Table) bool { return t.Name() == name })
@@ -69,7 +73,8 @@ func (d *Database) UnsentSQL(ctx context.Context, conn *pgx.Conn, name string) (
 	return t.At(r.Places[name]).unsent(), nil
 }
 
-// usedLetters returns the place of the dead letters, or "" if there can be none.
+// usedLetters returns the place of the dead letters, or "" if there can be
+// none.
 func (r *Record) usedLetters() string {
 	if r.Writes == 0 {
 		return ""
@@ -77,7 +82,8 @@ func (r *Record) usedLetters() string {
 	return r.Letters
 }
 
-// keepsAny reports whether the configuration has a table that any earlier one has polled, or another table with its name.
+// keepsAny reports whether the configuration still has any table that was
+// polled before, or another table with the same name.
 func (d *Database) keepsAny(places Places) bool {
 	for name, p := range places {
 		if slices.ContainsFunc(d.Tables, func(t Table) bool { return t.is(p) || t.Name() == name }) {
@@ -87,7 +93,8 @@ func (d *Database) keepsAny(places Places) bool {
 	return false
 }
 
-// leftTable is a table that exists, that the last configuration has polled, and that this one does not have.
+// leftTable is a table that exists, that the last configuration has polled, and
+// that this one does not have.
 type leftTable struct {
 	table    *Table // has its present name
 	polledAs string
@@ -132,7 +139,8 @@ func (d *Database) polledTables(ctx context.Context, conn *pgx.Conn, places Plac
 	return all, nil
 }
 
-// CheckShared is the part of Check that needs no Record, and no Inspect.
+// CheckShared fails if another poller competes for the rows of a table. Unlike
+// Check, it needs no Record and no Inspect.
 func (d *Database) CheckShared(ctx context.Context, conn *pgx.Conn) error {
 	for i := range d.Tables {
 		if _, err := d.Tables[i].Describe(ctx, conn); err != nil {
@@ -146,7 +154,8 @@ func (d *Database) CheckShared(ctx context.Context, conn *pgx.Conn) error {
 	return edit.Compare(d.File(), edit.Deployment{Polling: edit.Polling{Tables: tables}}).Err(false)
 }
 
-// moveDestination replaces a recorded destination of another kind. Call it when a person has accepted that change.
+// moveDestination replaces a recorded destination of another kind. Call it when
+// a person has accepted that change.
 func (l *Lease) moveDestination(ctx context.Context, values state.Values) error {
 	d := l.db
 	record := d.File().Record

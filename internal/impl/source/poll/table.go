@@ -14,6 +14,10 @@ import (
 )
 
 // Table is a polled table.
+//
+// This file has the fragments of SQL about it. Unless a comment says otherwise,
+// they refer to the table by the alias t. table_inspect.go reads its catalog,
+// and table_read.go its rows.
 type Table struct {
 	Query    table.Query // for all of its rows
 	Progress config.ProgressOptions
@@ -39,7 +43,8 @@ func (t *Table) exists(condition string) string {
 	return "exists (select from " + t.from() + " where " + condition + ")"
 }
 
-// keepsName returns an SQL expression that is true unless the name is now that of another table.
+// keepsName returns an SQL expression that is true unless the name is now that
+// of another table.
 func (t *Table) keepsName() string {
 	return fmt.Sprintf("%s::regclass::oid = %d::oid", literal(t.SQLName()), t.OID)
 }
@@ -53,12 +58,13 @@ func (t *Table) order() string {
 
 func (t *Table) id() string { return t.Query.Table.Columns[decode.RoleID].Name }
 
-// idHash is an SQL expression for the row with the alias t.
+// idHash returns an SQL expression for a hash of a row's id.
 func (t *Table) idHash() string {
 	return "pg_catalog.hashtextextended(pg_catalog.format('%s', " + column(t.id()) + "), 0)"
 }
 
-// tree is an item for FROM. Its column relid has the table and its partitions.
+// tree returns an item for a FROM clause. Its column relid lists the table and
+// its partitions.
 func (t *Table) tree() string {
 	return fmt.Sprintf("(select %d::oid as relid union select relid::oid from pg_catalog.pg_partition_tree(%[1]d::oid)) tree", t.OID)
 }
@@ -68,7 +74,9 @@ func column(name string) string { return "t." + replication.QuoteIdentifier(name
 // equals returns the operator that compares a column with a value.
 func (t *Table) equals(name string) string { return searchpath.Equals(t.Columns[name].Kind) }
 
-// unmarked is unsent for a table whose rows are marked or deleted. It has the form that people give their partial indexes.
+// unmarked returns the condition for rows that are not sent yet, if sent rows
+// are marked or deleted. It has the form that people give their partial
+// indexes, so that Postgres uses these.
 func (t *Table) unmarked(alias string) string {
 	p := &t.Progress
 	name := alias + replication.QuoteIdentifier(p.Column)
@@ -96,7 +104,8 @@ func (t *Table) unmarked(alias string) string {
 	return "(" + strings.Join(either, " OR ") + ")"
 }
 
-// existsSQL selects a row if that version of it is still the present one.
+// existsSQL returns a query that finds a row only if it has not changed since
+// it was read.
 func (t *Table) existsSQL(id rowID) string {
 	place := fmt.Sprintf("%s = %d", column(t.order()), id.place)
 	if t.Progress.Marks() {
@@ -105,8 +114,11 @@ func (t *Table) existsSQL(id rowID) string {
 	return fmt.Sprintf("select from %s where %s and t.xmin = '%d'", t.from(), place, id.xmin)
 }
 
+// identity names the table by its cluster and its OID, which survive a rename.
 func (t *Table) identity() string { return fmt.Sprintf("%s/%d", t.SystemID, t.OID) }
 
+// way returns the settings that decide which rows count as delivered. They are
+// stored, so that a change is noticed.
 func (t *Table) way() *Way {
 	p := &t.Progress
 	return &Way{p.By, p.Column, t.Columns[p.Column].Number, append([]string(nil), p.Pending...), p.NullIsPending, p.Sent, t.order(), p.Where}
@@ -117,7 +129,8 @@ func (t *Table) is(p Place) bool { return p.OID == t.OID && p.SystemID == t.Syst
 
 func (t *Table) partitioned() bool { return t.Kind != "r" }
 
-// partsSQL returns an SQL expression for the Parts that the transaction's snapshot sees. Call Describe first.
+// partsSQL returns an SQL expression for the Parts that the transaction's
+// snapshot sees. Call Describe first.
 func (t *Table) partsSQL() string {
 	if !t.partitioned() {
 		return partsSQL(fmt.Sprintf("array[%d::oid]", t.OID))
@@ -125,10 +138,13 @@ func (t *Table) partsSQL() string {
 	return partsSQL(table.Tree(fmt.Sprint(t.OID)))
 }
 
-// xid returns the column of a table whose progress is kept by snapshot, for the alias t.
+// xid returns the column of a table whose progress is kept by snapshot, for the
+// alias t.
 func (t *Table) xid() xidColumn { return xidColumn(column(t.Progress.Column)) }
 
-// where returns progress.where as one SQL expression, or "true". It needs localZone. The line break ends a comment.
+// where returns progress.where as one SQL expression, or "true". The
+// transaction must have run localZone. A line break follows the user's text,
+// which may end with a comment.
 func (t *Table) where() string {
 	if t.Progress.Where == "" {
 		return "true"
@@ -136,7 +152,8 @@ func (t *Table) where() string {
 	return "(" + t.Progress.Where + "\n)"
 }
 
-// heldBack selects the rows that would be pending without progress.where.
+// heldBack returns the condition for rows that would be pending without
+// progress.where.
 func (t *Table) heldBack() string { return t.unmarked("t.") + " and " + t.where() + " is not true" }
 
 // At returns the table's rows when polling has come as far as p.
@@ -145,8 +162,12 @@ func (t *Table) At(p Place) Rows { return Rows{t, p} }
 // DDL returns the statements for the table.
 func (t *Table) DDL() DDL { return DDL{t} }
 
-// questionSQL selects the present snapshot, and whether a row is pending. With progress by snapshot, it looks only at the transactions that have
-// ended since another snapshot, whose limits it takes as SQL. So the rows of a long transaction are not read again and again.
+// questionSQL returns the query of an idle poller. It selects the present
+// snapshot, and whether any row is pending.
+//
+// With progress by snapshot, it looks only at the transactions that have ended
+// since an earlier snapshot. So the rows of a long transaction are not read
+// again and again. xmax and running are SQL for the limits of that snapshot.
 func (t *Table) questionSQL(xmax, running string) string {
 	const now = "pg_current_snapshot()"
 	const begin = "/* walferry:question */ select " + now + ", "
@@ -159,10 +180,12 @@ func (t *Table) questionSQL(xmax, running string) string {
 	return begin + anyRow + ", " + intact + ", " + t.partsSQL()
 }
 
-// pendingAfterMove is Rows.Pending for a table that has moved since p was stored.
+// pendingAfterMove is Rows.Pending for a table that was moved or restored since
+// p was stored.
 //
-// A row that was written here may have any ID, but its order column is above those of all delivered rows. If the table is a new one, whose sequence
-// began again, the row's ID is that of its writer.
+// A row that was written since then may have any transaction ID, but its order
+// column is above those of all delivered rows. A new table may have begun its
+// sequence again, but then the row has the transaction ID of its writer.
 func (t *Table) pendingAfterMove(p Place) string {
 	if p.OID != t.OID { // its partitions have other OIDs too
 		p.Parts, p.NextParts, p.Detached = nil, nil, nil

@@ -34,9 +34,11 @@ type Catalog struct {
 	Stamped    bool // the trigger of StampSQL is enabled, also in each partition
 	StampsAll  bool // it fires whatever session_replication_role is
 	Notifies   bool // the trigger of NotifySQL is enabled
-	Migrated   bool // it or a partition has another file than at first, or a partition was attached after its creation
-	Parts      Parts
-	Columns    map[string]Column
+	// Migrated is true if the table or a partition was rewritten, or if a
+	// partition was attached after its creation.
+	Migrated bool
+	Parts    Parts
+	Columns  map[string]Column
 }
 
 // Column is what Postgres says about a column.
@@ -69,7 +71,8 @@ var catalogSQL = `select json_build_object('SystemID', (select system_identifier
 		from pg_attribute join pg_type y on y.oid = atttypid where attrelid = c.oid and attnum > 0 and not attisdropped))
 	from pg_class c join pg_namespace s on s.oid = relnamespace where nspname = %s and relname = %s`
 
-// Describe reads the table's Catalog. It needs no right on the table, and reports whether that exists.
+// Describe reads the table's Catalog. It needs no right on the table, and
+// reports whether that exists.
 func (t *Table) Describe(ctx context.Context, conn *pgx.Conn) (exists bool, err error) {
 	rows, err := run(ctx, conn, "set local jit = off;"+fmt.Sprintf(catalogSQL, literal(t.Query.Table.Schema), literal(t.Query.Table.Name)))
 	if err == nil && len(rows) > 0 {
@@ -135,7 +138,8 @@ func (t *Table) refresh(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// Fits fails unless the table's kind and columns allow polling. Call Describe first.
+// Fits fails unless the table's kind and columns allow polling. Call Describe
+// first.
 func (t *Table) Fits() error {
 	name, p := t.SQLName(), &t.Progress
 	switch {
@@ -210,11 +214,14 @@ func (t *Table) countedID() bool {
 	return isInteger(t.Columns[t.Query.Table.Columns[decode.RoleID].Name])
 }
 
-// ErrChanged reports that a table was altered or replaced while it was polled. The next session finds out whether it still fits.
+// ErrChanged reports that a table was altered or replaced while it was polled.
+// The next session finds out whether it still fits.
 var ErrChanged = source.Restart(errors.New("a table has changed"))
 
-// checkWhere fails unless progress.where is one condition that Postgres can evaluate without a write. Postgres parses it with and without
-// parentheses, each time as a single statement, so it cannot end the statements that it becomes a part of.
+// checkWhere fails unless progress.where is one condition that Postgres can
+// evaluate without a write. Postgres parses it twice, with and without
+// parentheses, each time as a single statement. So it cannot break out of the
+// statements that include it.
 func (t *Table) checkWhere(ctx context.Context, conn *pgx.Conn) error {
 	if t.Progress.Where == "" {
 		return nil

@@ -19,12 +19,14 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// reading returns the beginning of a transaction that reads the table's rows. settings is SQL that precedes its lock.
+// reading returns the beginning of a transaction that reads the table's rows.
+// settings is SQL that precedes its lock.
 func (t *Table) reading(settings string) string {
 	return reading + settings + table.Lock(replication.Table{Schema: t.Query.Table.Schema, Name: t.Query.Table.Name})
 }
 
-// query runs statements that read the table's rows, as one transaction. It returns the rows of the last.
+// query runs statements that read the table's rows, as one transaction. It
+// returns the rows of the last.
 func (t *Table) query(ctx context.Context, conn *pgx.Conn, settings, sql string) (rows [][][]byte, err error) {
 	err = table.Retry(func() (err error) {
 		rows, err = runWithRolePath(ctx, conn, t.reading(settings)+sql)
@@ -33,10 +35,12 @@ func (t *Table) query(ctx context.Context, conn *pgx.Conn, settings, sql string)
 	return rows, err
 }
 
-// ErrLocked means that a table cannot be read, because another transaction has locked it.
+// ErrLocked means that a table cannot be read, because another transaction has
+// locked it.
 var ErrLocked = errors.New("a polled table is locked")
 
-// explainRead is explain, but names who holds a lock that the read has waited for in vain.
+// explainRead is explain for a read. If the read has timed out at a lock, the
+// error names the holder of that lock.
 func (t *Table) explainRead(ctx context.Context, conn *pgx.Conn, err error) error {
 	if !isLocked(err) {
 		return t.explain(conn, err)
@@ -90,7 +94,9 @@ func (t *Table) badWhere(refused *pgconn.PgError) error {
 	}
 }
 
-// hasRow reports whether a row meets a condition of an earlier configuration. known is false if that does not fit the table or the role any more.
+// hasRow reports whether any row meets a condition from an earlier
+// configuration. known is false if that condition no longer works with this
+// table or this role.
 func (t *Table) hasRow(ctx context.Context, conn *pgx.Conn, condition string) (has, known bool, err error) {
 	rows, err := t.query(ctx, conn, localZone+"set local lock_timeout = '10s';", "select exists (select from "+t.from()+" where "+condition+")")
 	if match.SQLClass(pgerrcode.SyntaxErrorOrAccessRuleViolation, pgerrcode.DataException)(err) {
@@ -122,7 +128,9 @@ func (t *Table) holdsBack(ctx context.Context, conn *pgx.Conn, row *table.Row) (
 	return n > 0, err
 }
 
-// newest follows FROM, and selects the last rows of an index, or else those on the last pages. If the ids are random, that is a random sample.
+// newest returns the end of a query, after its FROM clause, that selects a
+// sample of recent rows. These are the last rows of an index, or else those on
+// the last pages. If the ids are random, so is the sample.
 func (t *Table) newest() string {
 	for _, name := range []string{t.order(), t.id()} {
 		if t.Columns[name].Indexed {
@@ -135,7 +143,9 @@ func (t *Table) newest() string {
 		from %s) limit %d`, pages, t.tree(), 4*watchRows)
 }
 
-// readRemovals returns the present counts, or nil if the poller is not registered as a reader, so that its own deletions are not announced.
+// readRemovals returns how many rows Postgres has counted as deleted, and how
+// many deletions walferry has announced. It returns nil if the poller is not
+// registered as a reader, because its own deletions are not announced then.
 func (t *Table) readRemovals(ctx context.Context, conn *pgx.Conn, poller string, wasRegistered bool) (*Removals, error) {
 	movesMarked := "false"
 	if t.partitioned() && t.Progress.Marks() {

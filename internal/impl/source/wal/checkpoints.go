@@ -15,7 +15,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// checkpoints writes the checkpoints of a session, and so decides which LSN may be confirmed to Postgres.
+// checkpoints writes the checkpoints of a session, and so decides which LSN may
+// be confirmed to Postgres.
 type checkpoints struct {
 	outlet   *outlet.Outlet
 	output   *outlet.Session
@@ -25,7 +26,9 @@ type checkpoints struct {
 	keeper atomic.Pointer[checkpoint.Keeper]
 }
 
-// confirmable returns the highest LSN that may be confirmed to Postgres. The broker has acknowledged all events before it. If there is a store, a written checkpoint also covers it.
+// confirmable returns the highest LSN that may be confirmed to Postgres. The
+// broker has acknowledged all events before it. If there is a store, a written
+// checkpoint also covers it.
 func (c *checkpoints) confirmable() event.LSN {
 	if c.outlet.DB.Store == nil {
 		return c.inflight.Flushed()
@@ -42,7 +45,9 @@ func (c *checkpoints) started() bool { return c.keeper.Load() != nil }
 // awaitsStore reports whether the session has yet to open its store.
 func (c *checkpoints) awaitsStore() bool { return c.outlet.DB.Store != nil && !c.started() }
 
-// keep writes checkpoints in the background until end is called. If the store does not answer, it is opened again. That is impossible with exactly-once, where the store shares its client with the sink.
+// keep writes checkpoints in the background until end is called. If the store
+// does not answer, it is opened again. That is impossible with exactly-once,
+// where the store shares its client with the sink.
 func (c *checkpoints) keep(ctx context.Context, ticker *wait.Ticker, exactlyOnce bool) (end func()) {
 	k := c.keeper.Load()
 	if k == nil {
@@ -70,7 +75,9 @@ func (c *checkpoints) keep(ctx context.Context, ticker *wait.Ticker, exactlyOnce
 	}
 }
 
-// reopenStore opens the store again, and tries that until it answers or ctx ends. Ending the session instead would cause duplicates after every outage of Kafka.
+// reopenStore opens the store again, and tries that until it answers or ctx
+// ends. Ending the session instead would cause duplicates after every outage of
+// Kafka.
 func (c *checkpoints) reopenStore(ctx context.Context, k *checkpoint.Keeper) error {
 	for ; ctx.Err() == nil; wait.For(ctx, time.Second) {
 		store, err := c.acquireStore(ctx)
@@ -89,7 +96,8 @@ func (c *checkpoints) reopenStore(ctx context.Context, k *checkpoint.Keeper) err
 	return nil
 }
 
-// acquireStore opens the store, unless another instance has taken over the slot. Opening it would fence that instance.
+// acquireStore opens the store, unless another instance has taken over the
+// slot. Opening it would fence that instance.
 func (c *checkpoints) acquireStore(ctx context.Context) (checkpoint.Store, error) {
 	err := c.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return c.stream.CheckSlotHeld(ctx, conn) })
 	if err != nil {
@@ -98,7 +106,9 @@ func (c *checkpoints) acquireStore(ctx context.Context) (checkpoint.Store, error
 	return c.outlet.DB.Store.Acquire(ctx, c.stream.Server.SystemID)
 }
 
-// observe offers the snapshot of a slot's state to the next checkpoints. slot may be nil. The publication must have been found intact after that state was read, so that the slot sends every row that the snapshot sees.
+// observe offers the snapshot of a slot's state to the next checkpoints. slot
+// may be nil. The publication must have been found intact after that state was
+// read, so that the slot sends every row that the snapshot sees.
 func (c *checkpoints) observe(slot *replication.Slot) {
 	if k := c.keeper.Load(); k != nil && slot != nil {
 		k.Observe(slot)

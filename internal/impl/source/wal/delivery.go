@@ -11,37 +11,49 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// mode moves events from Postgres to the sink. Its implementations atLeastOnce and exactlyOnce match the values of the option `delivery`. Only
-// the session's goroutine calls it.
+// mode moves events from Postgres to the sink. Its implementations atLeastOnce
+// and exactlyOnce match the values of the option `delivery`. Only the session's
+// goroutine calls it.
 type mode interface {
-	// receive returns the next message from Postgres. It flushes the events that linger in an incomplete batch, unless they belong to a backlog.
+	// receive returns the next message from Postgres. It flushes the events
+	// that linger in an incomplete batch, unless they belong to a backlog.
 	receive(ctx context.Context) (*replication.Message, error)
-	// publish registers an event as in flight and hands it to the given sink. at is when the event was received.
+	// publish registers an event as in flight and hands it to the given sink.
+	// at is when the event was received.
 	publish(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error
-	// awaitAcks waits until all published events are acknowledged, so that the next event starts a new batch or Kafka transaction.
+	// awaitAcks waits until all published events are acknowledged, so that the
+	// next event starts a new batch or Kafka transaction.
 	awaitAcks(ctx context.Context) error
 	// end must be called after the last call of receive, and before drain.
 	end()
-	// drain waits until all published events are acknowledged and, with exactly-once, committed.
+	// drain waits until all published events are acknowledged and, with
+	// exactly-once, committed.
 	drain(ctx context.Context) error
 }
 
-// messageSource is where a session gets its messages: a *replication.Stream, or a *catchup.MessageSource.
+// messageSource is where a session gets its messages: a *replication.Stream, or
+// a *catchup.MessageSource.
 type messageSource interface {
 	Receive() (*replication.Message, error)
 	More() bool
 	MaxReadDelay() time.Duration
 }
 
-// atLeastOnce delivers events without Kafka transactions: an event counts as delivered once the sink acknowledges it.
+// atLeastOnce delivers events without Kafka transactions: an event counts as
+// delivered once the sink acknowledges it.
 type atLeastOnce struct {
 	stream   messageSource
 	conn     *coalesce.Conn // of the stream; its reads flush the sink
 	inflight *replication.Inflight
 	sink     sink.Sink
-	linger   time.Duration // events belong to a backlog if Stream.MaxReadDelay has reached it
-	unsent   bool          // something was published since the last FlushLinger
-	sentAll  bool          // the last message was a keepalive, which Postgres sends when it has reached the end of the WAL
+	// linger is how long the sink holds an event to fill a batch. Events belong
+	// to a backlog if the stream's MaxReadDelay has reached it.
+	linger time.Duration
+	// unsent is true if an event was published since the last FlushLinger.
+	unsent bool
+	// sentAll is true if the last message was a keepalive. Postgres sends one
+	// when it has reached the end of the WAL.
+	sentAll bool
 }
 
 func (d *atLeastOnce) receive(context.Context) (*replication.Message, error) {

@@ -14,9 +14,11 @@ import (
 )
 
 const (
-	// flushesPerLinger is how often a steady load is flushed in the time of one linger.
+	// flushesPerLinger is how often a steady load is flushed in the time of one
+	// linger.
 	flushesPerLinger = 4
-	// maxFlushInterval limits the wait that this adds to an event, because a linger may be a minute.
+	// maxFlushInterval limits the wait that this adds to an event, because a
+	// linger may be a minute.
 	maxFlushInterval = 50 * time.Millisecond
 )
 
@@ -46,12 +48,14 @@ func lingerOf(b broker.Broker) time.Duration {
 	return 0
 }
 
-// flushInterval returns the least time between two flushes of a session that has caught up.
+// flushInterval returns the least time between two flushes of a session that
+// has caught up.
 func flushInterval(linger time.Duration) time.Duration {
 	return min(linger/flushesPerLinger, maxFlushInterval)
 }
 
-// Pending implements coalesce.Output. Until a backlog has ended, its events need no flush, because they wait for the linger.
+// Pending implements coalesce.Output. Until a backlog has ended, its events
+// need no flush, because they wait for the linger.
 func (d *atLeastOnce) Pending() bool {
 	if !d.unsent {
 		return false
@@ -61,7 +65,8 @@ func (d *atLeastOnce) Pending() bool {
 	return inTime || d.sentAll
 }
 
-// Partial implements coalesce.Output. Postgres sends a transaction only after its commit, so the rest follows at once.
+// Partial implements coalesce.Output. Postgres sends a transaction only after
+// its commit, so the rest follows at once.
 func (d *atLeastOnce) Partial() bool { return d.inflight.InTransaction() }
 
 // Flush implements coalesce.Output.

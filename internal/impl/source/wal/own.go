@@ -8,7 +8,8 @@ import (
 	"github.com/walferry/walferry/internal/health/monitor"
 )
 
-// Own implements outlet.Runner.
+// Own implements outlet.Runner. It tells the guard how far the session has
+// come, and whether it waits for the broker or for the store.
 func (r *Runner) Own(o guard.Own, status *monitor.Record) guard.Own {
 	state := status.State
 	s := r.latest.Load()
@@ -48,15 +49,19 @@ type lastSession struct {
 	failed   guard.Side // Store or Broker, if the last session that has ended was waiting for it
 }
 
-// storeMoment is how long a healthy store may take to open. Each session begins with that, and the guard looks just then.
+// storeMoment is how long a healthy store may take to open. During that time,
+// the guard is told what the previous session was waiting for.
 const storeMoment = 2 * time.Second
 
-// showToGuard makes Own report on a session that holds the slot, until end is called.
+// showToGuard makes Own report on a session that holds the slot, until end is
+// called.
 func (r *Runner) showToGuard(s *session) (end func()) {
 	previous := cmp.Or(r.latest.Load(), &lastSession{})
 	r.latest.Store(&lastSession{session: s, pid: s.stream.PID(), began: time.Now(), failed: previous.failed})
 	r.outlet.Monitor.Update(func(record *monitor.Record) { record.Local.Turn = s.stream.PID() })
-	r.lastCommit.Store(0) // what the last session has acknowledged says nothing about the lag of this one
+	// What the last session has acknowledged says nothing about the lag of this
+	// one.
+	r.lastCommit.Store(0)
 	return func() {
 		ended := &lastSession{pid: s.stream.PID()}
 		switch {

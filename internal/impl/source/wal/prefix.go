@@ -8,20 +8,25 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 )
 
-// formerPrefix decides what becomes of logical messages with config.FormerPrefix. An earlier version published those by default. So a bridge decodes them even without messages.prefix, and drops none unnoticed:
+// formerPrefix decides what becomes of logical messages with
+// config.FormerPrefix. An earlier version published those by default. So a
+// bridge decodes them even without messages.prefix, and drops none unnoticed:
 //
 //   - If that version wrote the checkpoint, they are events.
 //   - If the slot was adopted, the first one stops the bridge.
-//   - Otherwise they are only logged and counted, because any role can write one.
+//   - Otherwise they are only logged and counted, because any role can write
+//     one.
 type formerPrefix struct {
 	runner *Runner
 	// isOff is true if no logical message is published.
 	isOff bool
-	// isUnknown is true if no checkpoint tells whether such messages are events.
+	// isUnknown is true if no checkpoint tells whether such messages are
+	// events.
 	isUnknown bool
 }
 
-// decide reads the stored checkpoint, which may be nil. It fails if the configuration then has nothing to publish.
+// decide reads the stored checkpoint, which may be nil. It fails if the
+// configuration then has nothing to publish.
 func (p *formerPrefix) decide(stored []byte) error {
 	db := &p.runner.outlet.DB
 	c, _ := checkpoint.Parse(stored)
@@ -40,7 +45,8 @@ func (p *formerPrefix) decide(stored []byte) error {
 	return nil
 }
 
-// skip passes a message with the former prefix while that is off. It fails if the message may be an event.
+// skip passes a message with the former prefix while that is off. It fails if
+// the message may be an event.
 func (p *formerPrefix) skip(at event.Position) error {
 	if err := p.runner.decode.Guard.Message([]byte(config.FormerPrefix), at); err != nil {
 		return err

@@ -22,30 +22,53 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// Runner publishes the events of a slot, in one session after another. Its fields survive a restart of the stream. It implements outlet.Runner.
+// Runner publishes the events of a slot, in one session after another. Its
+// fields survive a restart of the stream. It implements outlet.Runner.
 type Runner struct {
 	outlet *outlet.Outlet
-	// notPolled fails with source.ErrStillPolled if polling has not handed the database over.
+	// notPolled fails with source.ErrStillPolled if polling has not handed the
+	// database over.
 	notPolled func(context.Context, *pgx.Conn) error
 
-	decode  decode.Config               // each session fills in the server's system identifier, table OIDs and timelines
+	// decode is completed by each session, with the server's system identifier,
+	// the OIDs of the tables and the timelines.
+	decode  decode.Config
 	catchUp *catchup.Tracker            // nil with catch_up: off
 	latest  atomic.Pointer[lastSession] // nil before the first session
 
-	metUnsendable bool // a session has ended at a transaction that Postgres could not send
+	// metUnsendable is true once a session has ended at a transaction that
+	// Postgres could not send.
+	metUnsendable bool
 
-	sent       event.Position  // the last transaction whose events were handed to the sink, acknowledged or not
-	passed     *event.Position // a transaction that the operator has skipped; the next session starts after it
-	trustsSlot bool            // the next session ignores the checkpoint, because it belongs to another copy of the server
-	walsender  string          // PID of the last session's walsender, which may briefly still hold the slot
-	named      bool            // the patterns without a table have been logged
-	sawUpdate  bool            // so has the warning about updated rows
-	promoted   atomic.Bool     // a session has begun on a later timeline than its checkpoint, and the retention slot was not seen since
-	replacing  atomic.Bool     // a session has dropped a lost retention slot, and a new one was not seen since
-	lastCommit atomic.Int64    // commit time (Unix microseconds) of the last acknowledged transaction; session.tick resets it to 0
+	// sent is the last transaction whose events were handed to the sink,
+	// whether they are acknowledged or not.
+	sent event.Position
+	// passed is a transaction that the operator has skipped. The next session
+	// starts after it.
+	passed *event.Position
+	// trustsSlot makes the next session ignore the checkpoint, because that
+	// belongs to another copy of the server.
+	trustsSlot bool
+	// walsender is the process ID of the last session's walsender, which may
+	// still hold the slot for a moment.
+	walsender string
+	// named is true once the patterns without a table have been logged.
+	named bool
+	// sawUpdate is true once the warning about updated rows has been logged.
+	sawUpdate bool
+	// promoted is true if a session has begun on a later timeline than its
+	// checkpoint, and the retention slot was not seen since.
+	promoted atomic.Bool
+	// replacing is true if a session has dropped a lost retention slot, and a
+	// new one was not seen since.
+	replacing atomic.Bool
+	// lastCommit is the commit time of the last acknowledged transaction, in
+	// Unix microseconds. session.tick resets it to 0.
+	lastCommit atomic.Int64
 }
 
-// NewRunner returns the runner of the slot of out's database. It connects to nothing.
+// NewRunner returns the runner of the slot of out's database. It connects to
+// nothing.
 func NewRunner(out *outlet.Outlet, checkNotPolled func(context.Context, *pgx.Conn) error) *Runner {
 	r := &Runner{outlet: out, notPolled: checkNotPolled, decode: out.DB.Decoding(true)}
 	if out.DB.Database.CatchesUp() {
@@ -82,7 +105,9 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 	defer s.stream.Close(ctx)
 	defer r.showToGuard(s)()
 	defer s.output.CloseStore()
-	r.outlet.Monitor.Confirmed.Store(uint64(s.stream.Confirmed)) // after a Postgres restart, this may be lower than the LSN we last confirmed
+	// After a Postgres restart, this may be lower than the LSN we last
+	// confirmed.
+	r.outlet.Monitor.Confirmed.Store(uint64(s.stream.Confirmed))
 	err = s.run(ctx, stop)
 	if passed, ok := errors.AsType[*passedError](err); ok {
 		r.passed = &passed.at
@@ -113,7 +138,8 @@ func (*Runner) AwaitChange(context.Context, event.Position) bool { return false 
 // CatchUp implements outlet.Runner.
 func (r *Runner) CatchUp(leads bool) *monitor.CatchUp { return r.catchUp.Status(leads) }
 
-// Succeed implements outlet.Runner. The walsender of the earlier one may still hold the slot.
+// Succeed implements outlet.Runner. After a reload, it takes over what the
+// earlier Runner knows. The walsender of that one may still hold the slot.
 func (r *Runner) Succeed(earlier outlet.Runner) {
 	was, ok := earlier.(*Runner)
 	if !ok {
@@ -127,16 +153,19 @@ func (r *Runner) Succeed(earlier outlet.Runner) {
 	r.replacing.Store(was.replacing.Load())
 }
 
-// awaitFreeSlot waits until no instance holds the slot, or ctx ends. It polls on one connection: each attempt to open the stream would
-// cost the server two processes.
+// awaitFreeSlot waits until no instance holds the slot, or ctx ends. It polls
+// on one connection: each attempt to open the stream would cost the server two
+// processes.
 func (r *Runner) awaitFreeSlot(ctx context.Context) {
-	_ = r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { // if the connection fails, the next session reports it
+	// If the connection fails, the next session reports it.
+	_ = r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
 		replication.AwaitFree(ctx, conn, r.outlet.DB.Database.Slot)
 		return nil
 	})
 }
 
-// rowUpdated counts an UPDATE that has changed a published column, and logs the first one.
+// rowUpdated counts an UPDATE that has changed a published column, and logs the
+// first one.
 func (r *Runner) rowUpdated(table string) {
 	r.outlet.Monitor.Updated.Inc()
 	if !r.sawUpdate {
@@ -146,7 +175,8 @@ func (r *Runner) rowUpdated(table string) {
 	}
 }
 
-// missingSlot returns a *GapError if there is a checkpoint for a slot that does not exist: then the slot was dropped.
+// missingSlot returns a *GapError if there is a checkpoint for a slot that does
+// not exist: then the slot was dropped.
 func (r *Runner) missingSlot(ctx context.Context) error {
 	if r.outlet.DB.Store == nil {
 		return nil
@@ -157,7 +187,8 @@ func (r *Runner) missingSlot(ctx context.Context) error {
 	}
 	mayHavePatroni := true
 	err = r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
-		// Patroni always names its cluster. The answer only shortens a message, so an error does not matter.
+		// Patroni always names its cluster. The answer only shortens a message,
+		// so an error does not matter.
 		_ = conn.QueryRow(ctx, `/* walferry:cluster_name */ select pg_catalog.current_setting('cluster_name') <> '' as named`).Scan(&mayHavePatroni)
 		server, err := replication.ReadServer(ctx, conn)
 		return cmp.Or(err, c.OfCluster(r.outlet.DB.Database.Slot, server.SystemID))
@@ -172,7 +203,8 @@ func (r *Runner) missingSlot(ctx context.Context) error {
 	return &replication.GapError{Slot: r.outlet.DB.Database.Slot, From: c.Pos, Reason: reason}
 }
 
-// checkNames fails if a table differs from an entry of outbox only by case or quotes. It warns once of patterns without a table.
+// checkNames fails if a table differs from an entry of outbox only by case or
+// quotes. It warns once of patterns without a table.
 func (r *Runner) checkNames(ctx context.Context, conn *pgx.Conn) error {
 	unmatched, err := r.outlet.DB.Sources().CheckNames(ctx, conn)
 	if len(unmatched) > 0 && !r.named {
@@ -182,12 +214,14 @@ func (r *Runner) checkNames(ctx context.Context, conn *pgx.Conn) error {
 	return err
 }
 
-// checkNotPolled is for a slot without a checkpoint. It fails if the slot would take the place of polling, whose pending rows it does not have.
+// checkNotPolled is for a slot without a checkpoint. It fails if the slot would
+// take the place of polling, whose pending rows it does not have.
 func (r *Runner) checkNotPolled(ctx context.Context) error {
 	return r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return r.notPolled(ctx, conn) })
 }
 
-// explainMissingTable returns err, or what has become of the table that err says is missing.
+// explainMissingTable returns err, or what has become of the table that err
+// says is missing.
 func (r *Runner) explainMissingTable(ctx context.Context, err error) error {
 	if !errors.Is(err, replication.ErrNoTable) {
 		return err
@@ -210,7 +244,8 @@ func (r *Runner) explainMissingTable(ctx context.Context, err error) error {
 	return err
 }
 
-// ignore reports a message that looks like an event and is not published, unless ignore.prefixes has its prefix.
+// ignore reports a message that looks like an event and is not published,
+// unless ignore.prefixes has its prefix.
 func (r *Runner) ignore(prefix string, cause monitor.IgnoreCause) {
 	if !slices.ContainsFunc(r.outlet.DB.Database.Ignore.Prefixes, func(pattern string) bool { return decode.Match(pattern, prefix) }) {
 		r.outlet.Monitor.Ignored(prefix, cause)

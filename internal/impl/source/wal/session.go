@@ -22,11 +22,15 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// session is one connection to the slot, from START_REPLICATION to the first error or the stop. It repairs nothing: after an error it is discarded, and the next session resumes from the slot and its checkpoint.
+// session is one connection to the slot, from START_REPLICATION to the first
+// error or the stop. It repairs nothing: after an error it is discarded, and
+// the next session resumes from the slot and its checkpoint.
 //
-// This file has what a session does while it streams. The phases before and after that are in session_open.go, session_resume.go and session_stop.go.
+// This file has what a session does while it streams. The phases before and
+// after that are in session_open.go, session_resume.go and session_stop.go.
 type session struct {
-	// These two outlive the session. Whatever the next session of this process must know is kept in one of them.
+	// These two outlive the session. Whatever the next session of this process
+	// must know is kept in one of them.
 	runner *Runner        // what concerns the slot
 	outlet *outlet.Outlet // what each source has, such as the configuration and the monitor
 
@@ -53,25 +57,34 @@ type session struct {
 	coverage coverage
 	ticks    ticks
 
-	// resumed is what earlier sessions have published. If Postgres sends it again, it is skipped.
+	// resumed is what earlier sessions have published. If Postgres sends it
+	// again, it is skipped.
 	resumed replication.Progress
-	// doubt.Doubt is not zero until the checkpoint is proven to belong to this server. See prove.
+	// doubt.Doubt is not zero until the checkpoint is proven to belong to this
+	// server. See prove.
 	doubt checkpoint.Resume
 
-	// index has earlier checkpoints, which tell the retention slot how old an LSN is.
+	// index has earlier checkpoints, which tell the retention slot how old an
+	// LSN is.
 	index timeIndex
-	// lastSent is the latest commit time of an event that was not ignored, in Unix microseconds.
+	// lastSent is the latest commit time of an event that was not ignored, in
+	// Unix microseconds.
 	lastSent atomic.Int64
 	// confirmedAtPoll is what had been confirmed at the last poll of the slot.
 	confirmedAtPoll event.LSN
-	// draining is true once the session only waits for its last acknowledgements.
+	// draining is true once the session only waits for its last
+	// acknowledgements.
 	draining atomic.Bool
-	// disconnected is true while the Watch has no connection. The server may then be shutting down.
+	// disconnected is true while the Watch has no connection. The server may
+	// then be shutting down.
 	disconnected atomic.Bool
 }
 
-// run publishes events until stop is done or something fails. The Feedback goroutine (the stream's only writer) and the Watch goroutine start before
-// Kafka is contacted, so Postgres never waits for Kafka. They stop after the sink closes and before the final standby status update.
+// run publishes events until stop is done or something fails.
+//
+// Feedback and the Watch start before the broker is contacted, so that Postgres
+// never waits for the broker. They stop after the sink is closed, and before
+// the last LSN is confirmed.
 func (s *session) run(ctx, stop context.Context) error {
 	end := s.startBackground(ctx)
 	defer context.AfterFunc(ctx, s.stream.Interrupt)()
@@ -83,13 +96,15 @@ func (s *session) run(ctx, stop context.Context) error {
 	return s.confirm(ctx, err)
 }
 
-// startBackground starts the goroutines that confirm LSNs to Postgres and monitor the slot. They run until end is called.
+// startBackground starts the goroutines that confirm LSNs to Postgres and
+// monitor the slot. They run until end is called.
 func (s *session) startBackground(ctx context.Context) (end func()) {
 	return s.output.Background(ctx, s.feedback.Run, s.watch.Run)
 }
 
-// publish opens the sink and runs the Loop. After a stop request, or an error that the next session may hit again, it waits for
-// outstanding acknowledgements.
+// publish opens the sink and runs the Loop. After a stop request, or an error
+// that the next session may hit again, it waits for outstanding
+// acknowledgements.
 func (s *session) publish(ctx, stop context.Context) error {
 	opening, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -127,7 +142,8 @@ func (s *session) publish(ctx, stop context.Context) error {
 	s.draining.Store(true)
 	s.ticks.wake()
 	if err != nil {
-		s.output.DrainWithin(ctx) // start the drain_timeout timer; if err is nil, a stop request starts it
+		// This starts drain_timeout. Without an error, a stop request does.
+		s.output.DrainWithin(ctx)
 	}
 	if drained := s.mode.drain(ctx); err == nil && drained != nil {
 		err = cmp.Or(context.Cause(ctx), drained)
@@ -135,13 +151,17 @@ func (s *session) publish(ctx, stop context.Context) error {
 	return err // even if err is not nil, the events before the failure have been drained
 }
 
-// drainsAfter reports whether the events before an error are still delivered. That is needed if the next session may fail at the same place, and possible unless the sink has failed.
+// drainsAfter reports whether the events before an error are still delivered.
+// That is needed if the next session may fail at the same place, and possible
+// unless the sink has failed.
 func (s *session) drainsAfter(err error) bool {
 	return WouldRepeat(err, s.outlet.Classify(err)) && s.output.Sink.Failed() == nil
 }
 
-// pump runs the Loop with the session as its Handler. It uses one goroutine, and returns nil once stop is done and no transaction is open.
-// Other goroutines do the rest: the sink acknowledges the event, the Keeper writes a checkpoint, and Feedback confirms it to Postgres.
+// pump reads the stream, and publishes its events. It returns nil once stop is
+// done and no transaction is open. Other goroutines do the rest: the sink
+// acknowledges an event, the Keeper writes a checkpoint, and Feedback confirms
+// that to Postgres.
 func (s *session) pump(ctx, stop context.Context) error {
 	defer s.mode.end()
 	loop := Loop{Stream: s.stream, Decoder: s.decoder, Inflight: s.inflight, Receive: s.receive}
@@ -171,7 +191,8 @@ func (s *session) Event(ctx context.Context, m *replication.Message, ev *decode.
 	return err
 }
 
-// skipPublished reports whether an earlier session has already published the event at p, or its dead letter. If so, it counts the event as skipped.
+// skipPublished reports whether an earlier session has already published the
+// event at p, or its dead letter. If so, it counts the event as skipped.
 func (s *session) skipPublished(p *event.Position) bool {
 	if !s.resumed.Covers(p.CommitLSN, p.Index) {
 		if !halt.Moved(&s.output.Poison, p) {
@@ -195,7 +216,8 @@ func (s *session) Ignored() {
 	}
 }
 
-// receive returns the next message. Even a keepalive is work: it may be progress, or ask for a reply.
+// receive returns the next message, and wakes the loops that look for progress.
+// It does so even for a keepalive, which may be progress, or ask for a reply.
 func (s *session) receive(ctx context.Context) (*replication.Message, error) {
 	m, err := s.mode.receive(ctx)
 	s.ticks.wake()
@@ -208,7 +230,8 @@ func (s *session) txn() *exactlyOnce {
 	return txn
 }
 
-// txnFailed reports whether an event in the open Kafka transaction has failed, so that the transaction cannot be committed.
+// txnFailed reports whether an event in the open Kafka transaction has failed,
+// so that the transaction cannot be committed.
 func (s *session) txnFailed() bool { return s.txn() != nil && s.txn().kafka.Failed() != nil }
 
 // The methods below are called by the other goroutines of the session.
@@ -216,7 +239,8 @@ func (s *session) txnFailed() bool { return s.txn() != nil && s.txn().kafka.Fail
 // tick updates status and metrics. Feedback calls it ten times a second.
 func (s *session) tick(confirmed event.LSN) {
 	s.outlet.Monitor.Confirmed.Store(uint64(confirmed))
-	// Even in a backlog, there may briefly be no event in flight. Then the lag is measured from the last acknowledged transaction.
+	// Even in a backlog, there may briefly be no event in flight. Then the lag
+	// is measured from the last acknowledged transaction.
 	pending := s.inflight.Pending()
 	oldest := cmp.Or(s.inflight.Oldest(), s.runner.lastCommit.Swap(0))
 	// Until the session streams, it may still find a gap.
@@ -229,7 +253,8 @@ func (s *session) tick(confirmed event.LSN) {
 	}
 }
 
-// checkpointWritten is called after checkpoint c has been written, and updates the status.
+// checkpointWritten is called after checkpoint c has been written, and updates
+// the status.
 func (s *session) checkpointWritten(c *checkpoint.Checkpoint) {
 	s.ticks.feedback.Wake()
 	s.coverage.replaceStaleWalsender(c)
@@ -244,17 +269,20 @@ func (s *session) checkpointWritten(c *checkpoint.Checkpoint) {
 	})
 }
 
-// transactionAcknowledged is called when all events of a transaction are acknowledged.
+// transactionAcknowledged is called when all events of a transaction are
+// acknowledged.
 func (s *session) transactionAcknowledged(commit time.Time) {
 	s.runner.lastCommit.Store(commit.UnixMicro())
 	if onlyIgnored := commit.UnixMicro() > s.lastSent.Load(); onlyIgnored {
 		return
 	}
-	// Clamp at 0: the clock skew between Postgres and this host may exceed the latency.
+	// Clamp at 0: the clock skew between Postgres and this host may exceed the
+	// latency.
 	s.outlet.Monitor.CommitToAck.Observe(max(0, s.output.Sink.LastAck().Sub(commit).Seconds()))
 }
 
-// hurries reports whether to write checkpoints without delay: the session is draining, Options.Until is reached, or Postgres may be shutting down.
+// hurries reports whether to write checkpoints without delay: the session is
+// draining, Options.Until is reached, or Postgres may be shutting down.
 func (s *session) hurries() bool {
 	until := s.outlet.Until
 	if s.draining.Load() || s.disconnected.Load() {
@@ -265,7 +293,8 @@ func (s *session) hurries() bool {
 
 // isBusy reports whether the loops have work although no message arrives.
 func (s *session) isBusy() bool {
-	shortInterval := s.outlet.DB.Store != nil && s.outlet.DB.Checkpoint.Interval < time.Second // idle ticks are too coarse for it
+	// Idle ticks are too coarse for it.
+	shortInterval := s.outlet.DB.Store != nil && s.outlet.DB.Checkpoint.Interval < time.Second
 	return s.inflight.Pending() > 0 || s.hurries() || shortInterval
 }
 
@@ -277,7 +306,9 @@ func (s *session) slotPolled(slot *replication.Slot) {
 	}
 }
 
-// followCatchUp ends the session if its walsender was terminated during a catch-up. Such a walsender holds the slot until its error is read, and takes no confirmation meanwhile.
+// followCatchUp ends the session if its walsender was terminated during a
+// catch-up. Such a walsender holds the slot until its error is read, and takes
+// no confirmation meanwhile.
 func (s *session) followCatchUp(slot *replication.Slot) {
 	s.runner.catchUp.SeeSlot(slot)
 	ignoresConfirmations := slot.ConfirmedFlush < s.confirmedAtPoll
@@ -288,7 +319,8 @@ func (s *session) followCatchUp(slot *replication.Slot) {
 	s.confirmedAtPoll = event.LSN(s.outlet.Monitor.Confirmed.Load())
 }
 
-// publicationChecked is called by the Watch with the result of each check of the slot and the publication.
+// publicationChecked is called by the Watch with the result of each check of
+// the slot and the publication.
 func (s *session) publicationChecked(err error) {
 	if err == nil {
 		s.report.noteChecked()
@@ -300,13 +332,16 @@ func (s *session) publicationChecked(err error) {
 	s.report.warnIfOverdue(err)
 }
 
-// watchConnected is called by the Watch when it loses its connection, and when it has a new one.
+// watchConnected is called by the Watch when it loses its connection, and when
+// it has a new one.
 func (s *session) watchConnected(yes bool) {
 	s.disconnected.Store(!yes)
 	s.ticks.wake()
 }
 
-// ticks pace the two loops of a session that look for progress. Whatever gives them work calls wake.
+// ticks pace the two loops of a session that look for progress: Feedback and
+// the Keeper. They slow down while nothing happens, so code that gives them
+// work calls wake.
 type ticks struct{ feedback, keeper wait.Ticker }
 
 func (t *ticks) wake() {

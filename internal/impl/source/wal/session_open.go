@@ -21,7 +21,9 @@ import (
 // WatchInterval is how often a session checks its slot and publication.
 const WatchInterval = 5 * time.Second
 
-// open connects to Postgres, takes the slot, and sets up all of the session except its store and its sink. The slot comes first because it is the lock between instances: only its holder may write to the broker.
+// open connects to Postgres, takes the slot, and sets up all of the session
+// except its store and its sink. The slot comes first because it is the lock
+// between instances: only its holder may write to the broker.
 func (s *session) open(ctx context.Context) error {
 	cfg, err := s.outlet.DB.ServerConfig(ctx)
 	if err != nil {
@@ -45,7 +47,8 @@ func (s *session) open(ctx context.Context) error {
 	return nil
 }
 
-// checkServer fails if the session must not read the server of conn, or not now.
+// checkServer fails if the session must not read the server of conn, or not
+// now.
 func (s *session) checkServer(ctx context.Context, conn *pgx.Conn) error {
 	server, err := replication.ReadServer(ctx, conn)
 	if err != nil {
@@ -66,7 +69,8 @@ func (s *session) takeSlot(ctx context.Context, server *pgx.ConnConfig, sql *pgx
 	db := &s.outlet.DB
 	r := s.runner
 	_, tables := db.Tables()
-	// Patterns need no columns yet, because the table of a new tenant may get them later.
+	// Patterns need no columns yet, because the table of a new tenant may get
+	// them later.
 	for _, pattern := range r.decode.Tables[len(tables):] {
 		tables = append(tables, replication.Table{Schema: pattern.Schema, Name: pattern.Name})
 	}
@@ -95,14 +99,16 @@ func (s *session) takeSlot(ctx context.Context, server *pgx.ConnConfig, sql *pgx
 	return nil
 }
 
-// reportNoSlot is called with the error of a stream that did not open. It reports who has the slot, and the events that a promotion has lost.
+// reportNoSlot is called with the error of a stream that did not open. It
+// reports who has the slot, and the events that a promotion has lost.
 func (s *session) reportNoSlot(ctx context.Context, sql *pgx.Conn, cause error) {
 	if s.outlet.Classify(cause) == source.Standby {
 		slot, err := replication.ReadSlot(ctx, sql, s.outlet.DB.Database.Slot)
 		if err == nil && slot.ActivePID != s.runner.walsender {
 			s.outlet.Monitor.StandBy(slot.Holder, "the slot is active elsewhere, waiting for it")
 		}
-		// If the slot is still held at the next attempt, its holder is reported even if that is our own old walsender.
+		// If the slot is still held at the next attempt, its holder is reported
+		// even if that is our own old walsender.
 		s.runner.walsender = ""
 	}
 	if err := s.runner.reportSentAndLost(ctx, sql, cause); err != nil && ctx.Err() == nil {
@@ -124,7 +130,8 @@ func (s *session) setUpDecoder(ctx context.Context) {
 	s.wire.decoder = s.decoder
 }
 
-// formerSources returns what keeps the session's decoder from skipping the events of a former source.
+// formerSources returns what keeps the session's decoder from skipping the
+// events of a former source.
 func (s *session) formerSources(ctx context.Context) *known.FormerSources {
 	ctx = context.WithoutCancel(ctx) // the decoder outlives the opening of the session
 	joined := &joinedTables{db: &s.outlet.DB}
@@ -139,7 +146,8 @@ func (s *session) formerSources(ctx context.Context) *known.FormerSources {
 	}
 }
 
-// setUpConfirmations connects the way back: from the broker's acknowledgements to the checkpoint, and from there to Postgres.
+// setUpConfirmations connects the way back: from the broker's acknowledgements
+// to the checkpoint, and from there to Postgres.
 func (s *session) setUpConfirmations() {
 	hooks := replication.Hooks{Failed: s.output.Fail, Finished: s.transactionAcknowledged}
 	s.inflight = replication.NewInflight(s.stream.Start, s.outlet.DB.Limits().Chunks, hooks)
@@ -215,12 +223,14 @@ func (s *session) openDelivery(ctx context.Context) error {
 	return nil
 }
 
-// newAtLeastOnce returns a mode that reads the session's messages. The other modes embed it.
+// newAtLeastOnce returns a mode that reads the session's messages. The other
+// modes embed it.
 func (s *session) newAtLeastOnce(to sink.Sink, linger time.Duration) atLeastOnce {
 	return atLeastOnce{stream: s.messages, conn: s.conn, inflight: s.inflight, sink: to, linger: linger}
 }
 
-// openExactlyOnce opens the checkpoint store, and a sink that shares its transactions. Call attach next.
+// openExactlyOnce opens the checkpoint store, and a sink that shares its
+// transactions. Call attach next.
 func (s *session) openExactlyOnce(ctx context.Context) error {
 	t, ok := s.outlet.DB.Store.(transactor)
 	if !ok {

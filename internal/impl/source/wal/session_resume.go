@@ -19,7 +19,8 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// resume opens the checkpoint store, which fences earlier writers, and decides where the session starts. From then on, checkpoints can be written.
+// resume opens the checkpoint store, which fences earlier writers, and decides
+// where the session starts. From then on, checkpoints can be written.
 func (s *session) resume(ctx context.Context) error {
 	db := &s.outlet.DB
 	if db.Store == nil {
@@ -66,7 +67,8 @@ func (s *session) resume(ctx context.Context) error {
 		return err
 	}
 
-	// Until the checkpoint is proven to be this server's, only the slot's own LSN is confirmed, even if the stream began later.
+	// Until the checkpoint is proven to be this server's, only the slot's own
+	// LSN is confirmed, even if the stream began later.
 	found.Start = s.stream.Confirmed
 	if err := k.Begin(ctx, found, r, rewrite || evidenceChanged); err != nil {
 		return err
@@ -74,7 +76,8 @@ func (s *session) resume(ctx context.Context) error {
 	s.doubt = r
 	s.runner.trustsSlot = false
 	if r.Doubt == (replication.Transaction{}) {
-		// A gap is accepted only at the start, and not if events go missing later.
+		// A gap is accepted only at the start, and not if events go missing
+		// later.
 		s.outlet.AcceptsGap = false
 	}
 	s.loadIndex(found)
@@ -96,12 +99,14 @@ func (s *session) resumeWithoutStore(ctx context.Context) error {
 	return s.prefix.decide(nil)
 }
 
-// checkMayPublish fails if the configuration does not fit the deployment, or if the database is paused. The store must be open.
+// checkMayPublish fails if the configuration does not fit the deployment, or if
+// the database is paused. The store must be open.
 func (s *session) checkMayPublish(ctx context.Context) error {
 	if err := s.outlet.CheckFile(ctx); err != nil {
 		return err
 	}
-	// Another leader may have recorded its destination since this instance has started.
+	// Another leader may have recorded its destination since this instance has
+	// started.
 	db := &s.outlet.DB
 	recorded := edit.Deployment{
 		InStore:  true,
@@ -137,7 +142,8 @@ func (s *session) newKeeper() *checkpoint.Keeper {
 	return k
 }
 
-// notePromotion is called if the server is on a later timeline than the checkpoint.
+// notePromotion is called if the server is on a later timeline than the
+// checkpoint.
 func (s *session) notePromotion(ctx context.Context, found checkpoint.ServerState) error {
 	if err := RecordLostWAL(ctx, s.outlet.DB, s.output.Store, found); err != nil {
 		return err
@@ -148,7 +154,9 @@ func (s *session) notePromotion(ctx context.Context, found checkpoint.ServerStat
 	return nil
 }
 
-// resumeEvidence continues the totals, the streak and the memory of tables and prefixes, and lets k store them beside each checkpoint. last may be nil. changed says that they must be stored before the first event.
+// resumeEvidence continues the totals, the streak and the memory of tables and
+// prefixes, and lets k store them beside each checkpoint. last may be nil.
+// changed says that they must be stored before the first event.
 func (s *session) resumeEvidence(ctx context.Context, k *checkpoint.Keeper, last *checkpoint.Checkpoint, found checkpoint.ServerState) (changed bool, _ error) {
 	db := &s.outlet.DB
 	totals := database.NewTotals(*db)
@@ -171,13 +179,15 @@ func (s *session) resumeEvidence(ctx context.Context, k *checkpoint.Keeper, last
 	k.Beside = totals.Beside(memory.Beside(streak.Beside))
 	k.Changed = totals.Changed
 	if len(db.Database.Patterns) > 0 {
-		// A command may wait for a new table of a pattern, and no WAL need follow.
+		// A command may wait for a new table of a pattern, and no WAL need
+		// follow.
 		k.Changed = func() bool { return totals.Changed() || streak.Changed() }
 	}
 	return streak.Changed() || memory.Changed() || totals.Changed(), nil
 }
 
-// loadIndex reads the earlier checkpoints of this server, if a retention slot needs them.
+// loadIndex reads the earlier checkpoints of this server, if a retention slot
+// needs them.
 func (s *session) loadIndex(found checkpoint.ServerState) {
 	db := &s.outlet.DB
 	if db.Database.RetentionSlot() == "" {
@@ -188,7 +198,8 @@ func (s *session) loadIndex(found checkpoint.ServerState) {
 	s.index.set(slices.DeleteFunc(entries, isElsewhere), s.outlet.RetainEvery, db.IndexKept())
 }
 
-// acquire opens the checkpoint store. With exactly-once, that opens the sink too.
+// acquire opens the checkpoint store. With exactly-once, that opens the sink
+// too.
 func (s *session) acquire(ctx context.Context) (err error) {
 	if s.outlet.DB.ExactlyOnce {
 		return s.openExactlyOnce(ctx)
@@ -197,7 +208,9 @@ func (s *session) acquire(ctx context.Context) (err error) {
 	return err
 }
 
-// lastCheckpoint returns the stored checkpoint, made comparable with the publication, or nil. stored is its original membership.
+// lastCheckpoint returns the stored checkpoint, or nil. Its list of tables is
+// adapted, so that it can be compared with the publication. stored is that list
+// as it was read.
 func (s *session) lastCheckpoint(ctx context.Context) (c *checkpoint.Checkpoint, stored replication.Membership, err error) {
 	values := s.output.Store.Values()
 	value := values[s.outlet.DB.CheckpointKey()]
@@ -214,7 +227,8 @@ func (s *session) lastCheckpoint(ctx context.Context) (c *checkpoint.Checkpoint,
 	return c, stored, nil
 }
 
-// resumePoint returns where the session starts according to the stored checkpoint, and whether a new checkpoint must be written first.
+// resumePoint returns where the session starts according to the stored
+// checkpoint, and whether a new checkpoint must be written first.
 func (s *session) resumePoint(ctx context.Context, c *checkpoint.Checkpoint, stored replication.Membership, found checkpoint.ServerState,
 ) (r checkpoint.Resume, rewrite bool, err error) {
 	if c == nil {
@@ -224,7 +238,9 @@ func (s *session) resumePoint(ctx context.Context, c *checkpoint.Checkpoint, sto
 		if err := s.runner.checkNotPolled(ctx); err != nil {
 			return r, false, err
 		}
-		if err := s.output.NoteIgnoredTopics(ctx); err != nil { // beside a checkpoint, a rule that is not stored counts as an edit
+		// Beside a checkpoint, a rule that is not stored would count as an
+		// edit.
+		if err := s.output.NoteIgnoredTopics(ctx); err != nil {
 			return r, false, err
 		}
 		s.outlet.DB.Log.Warn().Stringer("confirmed_lsn", found.Start).Msg("adopted a slot without a checkpoint; what it skipped before is not known")
@@ -266,9 +282,11 @@ func (s *session) resumePoint(ctx context.Context, c *checkpoint.Checkpoint, sto
 	return r, rewrite || isOutdated, err
 }
 
-// prove checks that the checkpoint came from this server and not from a disk clone, which has the same identifiers. It compares the checkpoint's last
-// transaction with next, from the stream. Until they match, no progress is confirmed or checkpointed. If the checkpoint came from a clone, the
-// session ends, because it may have skipped events that were never published.
+// prove checks that the checkpoint came from this server and not from a disk
+// clone, which has the same identifiers. It compares the checkpoint's last
+// transaction with next, from the stream. Until they match, no progress is
+// confirmed or checkpointed. If the checkpoint came from a clone, the session
+// ends, because it may have skipped events that were never published.
 func (s *session) prove(next replication.Transaction) {
 	if s.doubt.Doubt == (replication.Transaction{}) {
 		return
@@ -288,14 +306,18 @@ func (s *session) prove(next replication.Transaction) {
 	}
 }
 
-// errAccepted ends a session whose checkpoint belongs to another copy of the server, if Options.AcceptGap allows that. The
-// next session ignores the checkpoint.
+// errAccepted ends a session whose checkpoint belongs to another copy of the
+// server, if Options.AcceptGap allows that. The next session ignores the
+// checkpoint.
 var errAccepted = source.Restart(errors.New("a gap is accepted"))
 
-// errOvertaken ends a session whose predecessor had lost the slot without noticing, and has read later WAL by SQL.
+// errOvertaken ends a session whose predecessor had lost the slot without
+// noticing, and has read later WAL by SQL.
 var errOvertaken = source.Restart(errors.New("the former holder of the slot has written a checkpoint since this session began"))
 
-// sentOn returns ServerState.Sent for a timeline. With exactly-once, events that the checkpoint does not cover were aborted.
+// sentOn returns the commit LSN of the last transaction that this process has
+// handed to the sink on a timeline, or 0. With exactly-once it is always 0,
+// because events that no checkpoint covers were aborted.
 func (s *session) sentOn(timeline uint32) event.LSN {
 	if s.txn() != nil || s.runner.sent.Timeline != timeline {
 		return 0
@@ -303,8 +325,9 @@ func (s *session) sentOn(timeline uint32) event.LSN {
 	return s.runner.sent.CommitLSN
 }
 
-// checkNotStale fails if what the session has found at its start, such as the end of WAL, is too old to be compared with c.
-// Call it before reporting missing events.
+// checkNotStale fails if what the session has found at its start, such as the
+// end of the WAL, is too old to be compared with c. That happens if the process
+// was frozen meanwhile. Call it before a gap is reported.
 func (s *session) checkNotStale(ctx context.Context, conn *pgx.Conn, c *checkpoint.Checkpoint) error {
 	reached := max(c.Pos, c.OpenCommit)
 	err := s.stream.CheckSlotHeld(ctx, conn) // else c may be that of a successor

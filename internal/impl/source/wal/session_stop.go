@@ -20,25 +20,30 @@ import (
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
-// WouldRepeat reports whether the next session may hit err again at the same WAL position. If so, all earlier events must be published now, or they
-// never will be. It is false for a broken connection, and when another instance has taken over the slot.
+// WouldRepeat reports whether the next session may hit err again at the same
+// WAL position. If so, all earlier events must be published now, or they never
+// will be. It is false for a broken connection, and when another instance has
+// taken over the slot.
 func WouldRepeat(err error, class sink.Class) bool {
 	atSamePlace := match.Of[*replication.ServerError](err) || match.Of[*joinedError](err) || match.Is(kafkasink.ErrTopicChanged, schema.ErrUnavailable)(err)
 	stops := class != sink.Retry && class != source.Standby
 	return atSamePlace || stops
 }
 
-// confirm writes the session's final checkpoint and confirms its LSN. If the stream is intact, it waits until Postgres has stored that LSN.
+// confirm writes the session's final checkpoint and confirms its LSN. If the
+// stream is intact, it waits until Postgres has stored that LSN.
 func (s *session) confirm(ctx context.Context, err error) error {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.output.LastWriteTimeout(ctx, err))
 	defer cancel()
 	if replication.Reached(s.checkpoints.confirmable(), s.stream.WALEnd) {
 		s.output.NoteCaughtUp()
 	}
-	// All acknowledged events count as progress. Otherwise the next session would repeat those before a failed one.
+	// All acknowledged events count as progress. Otherwise the next session
+	// would repeat those before a failed one.
 	s.inflight.EndChunk()
 	var confirmErr error
-	// The next session aborts a failed Kafka transaction, and publishes its events again.
+	// The next session aborts a failed Kafka transaction, and publishes its
+	// events again.
 	if k := s.checkpoints.keeper.Load(); k != nil && !s.txnFailed() {
 		confirmErr = k.Last(last)
 	}
@@ -54,8 +59,10 @@ func (s *session) confirm(ctx context.Context, err error) error {
 		_ = s.feedback.Final() // best effort: if it is lost, consumers get duplicates
 		return err
 	}
-	toldErr := s.tellPostgres(last, err) // confirm to Postgres even if the final checkpoint was not written
-	// Stopping inside a Postgres transaction causes duplicates only without checkpoints, which can cover part of a transaction.
+	// Confirm to Postgres even if the final checkpoint was not written.
+	toldErr := s.tellPostgres(last, err)
+	// Stopping inside a Postgres transaction causes duplicates only without
+	// checkpoints, which can cover part of a transaction.
 	repeatsTransaction := s.inflight.InTransaction() && !s.checkpoints.started()
 	repeats := timedOut || s.inflight.Pending() > 0 || repeatsTransaction
 	confirmErr = cmp.Or(confirmErr, toldErr)
@@ -74,8 +81,9 @@ func (s *session) confirm(ctx context.Context, err error) error {
 	return err
 }
 
-// tellPostgres confirms the final LSN and waits until the slot shows it. After sending an ERROR, Postgres ignores standby status updates, so in that
-// case the slot is advanced over SQL.
+// tellPostgres confirms the final LSN and waits until the slot shows it. After
+// sending an ERROR, Postgres ignores standby status updates, so in that case
+// the slot is advanced over SQL.
 func (s *session) tellPostgres(ctx context.Context, err error) error {
 	streamFailed := match.Of[*replication.ServerError](err)
 	if streamFailed && !catchup.AdvancesSafely(&s.stream.Server) {
@@ -91,7 +99,8 @@ func (s *session) tellPostgres(ctx context.Context, err error) error {
 	}
 	return s.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
 		if streamFailed {
-			replication.AwaitFree(ctx, conn, s.outlet.DB.Database.Slot) // the walsender sends its ERROR before it releases the slot
+			// The walsender sends its ERROR before it releases the slot.
+			replication.AwaitFree(ctx, conn, s.outlet.DB.Database.Slot)
 		}
 		for {
 			slot, err := replication.ReadSlot(ctx, conn, s.outlet.DB.Database.Slot)
@@ -111,7 +120,8 @@ func (s *session) tellPostgres(ctx context.Context, err error) error {
 	})
 }
 
-// firstUndelivered returns the commit time of the first event that is read and not acknowledged, or the zero time.
+// firstUndelivered returns the commit time of the first event that is read and
+// not acknowledged, or the zero time.
 func firstUndelivered(inflight *replication.Inflight, decoder *decode.Decoder) time.Time {
 	if oldest := inflight.Oldest(); oldest != 0 {
 		return time.UnixMicro(oldest)

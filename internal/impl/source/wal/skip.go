@@ -20,24 +20,29 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// passedError reports that Postgres failed to send a transaction that the operator has already skipped. The next session starts after it.
+// passedError reports that Postgres failed to send a transaction that the
+// operator has already skipped. The next session starts after it.
 type passedError struct{ at event.Position }
 
 func (e *passedError) Error() string {
 	return fmt.Sprintf("the transaction that commits at %s, which Postgres cannot send, is skipped", e.at.CommitLSN)
 }
 
-// after returns the lowest start LSN that skips the given event's transaction. A slot sends transactions that commit at or after the start LSN.
+// after returns the lowest start LSN that skips the given event's transaction.
+// A slot sends transactions that commit at or after the start LSN.
 func after(at *event.Position) event.LSN { return at.CommitLSN + 1 }
 
-// explainUnsendable converts err if it means that Postgres cannot send a change of the open transaction. The result is a *passedError if the operator has
-// already skipped the transaction, and otherwise a *halt.TransactionError. Other errors are returned unchanged.
+// explainUnsendable converts err if it means that Postgres cannot send a change
+// of the open transaction. The result is a *passedError if the operator has
+// already skipped the transaction, and otherwise a *halt.TransactionError.
+// Other errors are returned unchanged.
 func explainUnsendable(err error, decoder *decode.Decoder, resumed replication.Progress) error {
 	t, refused := Unsendable(decoder, err)
 	switch {
 	case !refused:
 		return err
-	case t.Next.CommitLSN == resumed.Commit: // an earlier session may have come further, but not to the end
+	case t.Next.CommitLSN == resumed.Commit:
+		// An earlier session may have come further, but not to the end.
 		t.Next.Index = max(t.Next.Index, resumed.Index)
 	case resumed.Covers(t.Next.CommitLSN, t.Next.Index):
 		return source.Restart(&passedError{t.Next})
@@ -45,9 +50,10 @@ func explainUnsendable(err error, decoder *decode.Decoder, resumed replication.P
 	return &halt.TransactionError{Transaction: t, Err: err}
 }
 
-// SkipTransaction moves the checkpoint past a transaction that Postgres cannot send from the given position onward. Earlier events are already
-// published; the rescue callback publishes as much of the rest as it can. On failure, the only effect is what rescue has published. The slot must not
-// be in use.
+// SkipTransaction moves the checkpoint past a transaction that Postgres cannot
+// send from the given position onward. Earlier events are already published;
+// the rescue callback publishes as much of the rest as it can. On failure, the
+// only effect is what rescue has published. The slot must not be in use.
 func (r *Runner) SkipTransaction(ctx context.Context, at event.Position, rescue func(context.Context, decode.Transaction) error) error {
 	if _, err := halt.At(ctx, r.outlet.DB, at); err != nil {
 		return err
@@ -58,12 +64,15 @@ func (r *Runner) SkipTransaction(ctx context.Context, at event.Position, rescue 
 		if !ok {
 			return err
 		}
-		r.passed = &earlier.at // the stream failed at an earlier transaction that was also skipped; retry from after it
+		// The stream failed at an earlier transaction that was also skipped;
+		// retry from after it.
+		r.passed = &earlier.at
 		r.awaitFreeSlot(ctx)
 	}
 }
 
-// skip makes one attempt at SkipTransaction, in a session that starts where the bridge would. It does not advance the slot's confirmed LSN.
+// skip makes one attempt at SkipTransaction, in a session that starts where the
+// bridge would. It does not advance the slot's confirmed LSN.
 func (r *Runner) skip(ctx context.Context, at event.Position, rescue func(context.Context, decode.Transaction) error) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -104,7 +113,9 @@ func (r *Runner) skip(ctx context.Context, at event.Position, rescue func(contex
 		return err
 	}
 	err = s.checkpoints.keeper.Load().Pass(ctx, after(&at), replication.Transaction{Commit: at.CommitLSN, Time: e.Committed.UnixMicro()})
-	if errors.Is(err, checkpoint.ErrFenced) { // Postgres released the slot when the stream failed, so another instance could take over
+	// Postgres released the slot when the stream failed, so another instance
+	// could take over.
+	if errors.Is(err, checkpoint.ErrFenced) {
 		return hint.Errorf("stop what restarts it, and run this again", "another walferry has taken over slot %q meanwhile", s.outlet.DB.Database.Slot)
 	}
 	return err
@@ -115,9 +126,10 @@ const skipLock = "hashtextextended('walferry skip ' || $1, 0)"
 
 var errSkipRuns = source.Restart(errors.New("`walferry dlq skip` runs: the transaction is not tried again meanwhile"))
 
-// excludeSkip keeps a bridge from trying a transaction again while a command skips it. The slot cannot do that,
-// because Postgres frees it at the error, and the bridge would then fence the command. conn lasts as long as the session,
-// and skips says that this is the session of the command.
+// excludeSkip keeps a bridge from trying a transaction again while a command
+// skips it. The slot cannot do that, because Postgres frees it at the error,
+// and the bridge would then fence the command. conn lasts as long as the
+// session, and skips says that this is the session of the command.
 func (r *Runner) excludeSkip(ctx context.Context, conn *pgx.Conn, skips bool) error {
 	slot := r.outlet.DB.Database.Slot
 	if skips {
@@ -139,7 +151,8 @@ func (r *Runner) excludeSkip(ctx context.Context, conn *pgx.Conn, skips bool) er
 	return err
 }
 
-// lookout is a mode that publishes nothing. SkipTransaction uses it to verify that Postgres still fails to send the change at the position.
+// lookout is a mode that publishes nothing. SkipTransaction uses it to verify
+// that Postgres still fails to send the change at the position.
 type lookout struct {
 	atLeastOnce
 	at event.Position

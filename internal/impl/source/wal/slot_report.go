@@ -16,23 +16,28 @@ const waitsForWalsender = "Postgres sends nothing for longer than wal_sender_tim
 	"a large transaction without events, such as REFRESH MATERIALIZED VIEW or a rewrite of a table; " +
 	"if it uses no CPU, it hangs: SELECT pg_catalog.pg_terminate_backend(%[1]s)"
 
-// ChecksOverdue is how long the checks of slot and publication may fail before a warning.
+// ChecksOverdue is how long the checks of slot and publication may fail before
+// a warning.
 const ChecksOverdue = time.Minute
 
-// slotReport shows in the log and in the status what a session's Watch finds. Only the goroutine of the Watch may call its methods.
+// slotReport shows in the log and in the status what a session's Watch finds.
+// Only the goroutine of the Watch may call its methods.
 type slotReport struct {
 	outlet *outlet.Outlet
 	// latest is the slot's state at the last poll.
 	latest replication.Slot
-	// checked is the slot's state before the last successful check of the publication. Any goroutine may read it.
+	// checked is the slot's state before the last successful check of the
+	// publication. Any goroutine may read it.
 	checked atomic.Pointer[replication.Slot]
 	// checkedAt is the time of that check.
 	checkedAt time.Time
 }
 
-// update reports the slot's state after a poll. silent says that the walsender has sent nothing for longer than its timeout.
+// update reports the slot's state after a poll. silent says that the walsender
+// has sent nothing for longer than its timeout.
 func (p *slotReport) update(slot *replication.Slot, silent bool) {
-	// The walsender briefly waits even for a healthy standby. So that counts as an outage only if two polls in a row see it waiting, without progress.
+	// The walsender briefly waits even for a healthy standby. So that counts as
+	// an outage only if two polls in a row see it waiting, without progress.
 	waitsAgain := p.latest.WaitsForStandby && slot.WaitsForStandby
 	standbyIsDown := waitsAgain && p.latest.ConfirmedFlush == slot.ConfirmedFlush
 	p.latest = *slot
@@ -70,7 +75,9 @@ func (p *slotReport) noteChecked() {
 	p.checked.Store(new(p.latest))
 }
 
-// warnIfOverdue warns if the checks keep failing, for example on a busy server. err is the result of the last one. Publishing continues meanwhile, but a table that leaves the publication would go unnoticed.
+// warnIfOverdue warns if the checks keep failing, for example on a busy server.
+// err is the result of the last one. Publishing continues meanwhile, but a
+// table that leaves the publication would go unnoticed.
 func (p *slotReport) warnIfOverdue(err error) {
 	overdue := time.Since(p.checkedAt) > ChecksOverdue
 	log := &p.outlet.DB.Log

@@ -14,29 +14,44 @@ import (
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
-// exactlyOnce delivers events in Kafka transactions. Events count as delivered once checkpoint.Keeper commits them together with their checkpoint.
-// The session and Keeper goroutines share the open transaction: only the one that holds the lock may change it.
+// exactlyOnce delivers events in Kafka transactions. Events count as delivered
+// once checkpoint.Keeper commits them together with their checkpoint. The
+// session and Keeper goroutines share the open transaction: only the one that
+// holds the lock may change it.
 type exactlyOnce struct {
 	atLeastOnce
-	kafka     *kafkasink.Sink
-	maxEvents int           // maximum number of events per Kafka transaction
-	uncut     int           // events since the last Cut, with the ignored ones, which take room in inflight too
-	lock      chan struct{} // a mutex, full while held; waiting for a sync.Mutex would stop the fake clock in simulations
-	held      bool          // whether the session goroutine holds the lock
-	due       chan struct{} // asks checkpoint.Keeper to commit the open Kafka transaction
-	committed chan struct{} // tells the session goroutine that a Kafka transaction was committed
+	kafka *kafkasink.Sink
+	// maxEvents limits the events of one Kafka transaction.
+	maxEvents int
+	// uncut counts the events since the last Cut. That includes ignored events,
+	// because they take room in inflight too.
+	uncut int
+	// lock is a mutex, which is full while it is held. A wait for a sync.Mutex
+	// would stop the fake clock of a simulation.
+	lock chan struct{}
+	// held is true while the session's goroutine has the lock.
+	held bool
+	// due asks the checkpoint.Keeper to commit the open Kafka transaction.
+	due chan struct{}
+	// committed tells the session's goroutine that a Kafka transaction was
+	// committed.
+	committed chan struct{}
 }
 
 const (
-	// maxTransactionBytes and maxTransactionTime limit a Kafka transaction, because consumers see its events only after the commit. The byte limit
-	// does not affect memory use: records are reused once the brokers acknowledge them.
+	// maxTransactionBytes and maxTransactionTime limit a Kafka transaction,
+	// because consumers see its events only after the commit. The byte limit
+	// does not affect memory use: records are reused once the brokers
+	// acknowledge them.
 	maxTransactionBytes = 64 << 20
 	maxTransactionTime  = time.Second
-	// transactionLinger is the minimum producer linger with exactly-once. In a backlog, events wait for the Kafka commit anyway.
+	// transactionLinger is the minimum producer linger with exactly-once. In a
+	// backlog, events wait for the Kafka commit anyway.
 	transactionLinger = 20 * time.Millisecond
 )
 
-// transactor is a state.Store that can commit events together with a checkpoint.
+// transactor is a state.Store that can commit events together with a
+// checkpoint.
 type transactor interface {
 	Transact(ctx context.Context, systemID string, events broker.Config) (*kafkastore.Store, *kafkasink.Sink, error)
 }
@@ -53,15 +68,17 @@ func (d *exactlyOnce) receive(context.Context) (*replication.Message, error) {
 	return m, err
 }
 
-// next returns the next message from Postgres. While waiting it releases d.lock, so that checkpoint.Keeper can commit the Kafka transaction.
+// next returns the next message from Postgres. While waiting it releases
+// d.lock, so that checkpoint.Keeper can commit the Kafka transaction.
 func (d *exactlyOnce) next() (*replication.Message, error) {
 	if d.held && d.stream.More() {
 		return d.stream.Receive()
 	}
 	if d.Pending() && !d.stream.More() {
 		d.sink.FlushLinger()
-		// Do not request a Kafka commit in the middle of a Postgres transaction, whose COMMIT is about to arrive. Otherwise its end LSN would not be
-		// checkpointed until the next Kafka transaction.
+		// Do not request a Kafka commit in the middle of a Postgres
+		// transaction, whose COMMIT is about to arrive. Otherwise its end LSN
+		// would not be checkpointed until the next Kafka transaction.
 		d.unsent = d.inflight.InTransaction()
 		if !d.unsent {
 			wait.Wake(d.due)
@@ -82,7 +99,8 @@ func (d *exactlyOnce) publish(ctx context.Context, to sink.Sink, ev *decode.Even
 
 func (d *exactlyOnce) awaitAcks(ctx context.Context) error { return d.waitForRoom(ctx, 1, 1) }
 
-// waitForRoom requests commits until the open Kafka transaction is below the given numbers of events and bytes.
+// waitForRoom requests commits until the open Kafka transaction is below the
+// given numbers of events and bytes.
 func (d *exactlyOnce) waitForRoom(ctx context.Context, events, bytes int) error {
 	for d.kafka.Full(events, bytes) || d.uncut >= d.maxEvents {
 		d.release()
@@ -105,7 +123,8 @@ func (d *exactlyOnce) drain(ctx context.Context) error {
 	return err
 }
 
-// commit asks checkpoint.Keeper to commit the Kafka transaction now instead of at its next interval, and waits for the commit.
+// commit asks checkpoint.Keeper to commit the Kafka transaction now instead of
+// at its next interval, and waits for the commit.
 func (d *exactlyOnce) commit(ctx context.Context) error {
 	wait.Wake(d.due)
 	select {
@@ -116,7 +135,8 @@ func (d *exactlyOnce) commit(ctx context.Context) error {
 	}
 }
 
-// acquire takes d.lock for the session goroutine. checkpoint.Keeper holds that lock only briefly, and never while waiting for the brokers.
+// acquire takes d.lock for the session goroutine. checkpoint.Keeper holds that
+// lock only briefly, and never while waiting for the brokers.
 func (d *exactlyOnce) acquire() {
 	d.lock <- struct{}{}
 	d.held = true
