@@ -90,11 +90,11 @@ func (e *Engine[R]) turn(w *worker[R]) {
 }
 
 // failed decides what follows an error of the handler.
-func (e *Engine[R]) failed(w *worker[R], items []*Item[R], before setback, way *passage[R], err error) {
+func (e *Engine[R]) failed(w *worker[R], items []*Item[R], before setback, path *callPath[R], err error) {
 	p := w.partition
 	attempts := before.failures + 1
-	if way == nil {
-		way = new(passage[R])
+	if path == nil {
+		path = new(callPath[R])
 	}
 	// A handler of batches that keeps asking for a delay is in an outage too. Splitting its batches further would only multiply the calls.
 	_, delayed := subscribe.Delay(err)
@@ -107,7 +107,7 @@ func (e *Engine[R]) failed(w *worker[R], items []*Item[R], before setback, way *
 	}
 	if p.ctx.Err() == nil {
 		newKey := before.stalls == 0 && (unavailable || len(items) > 1)
-		w.holder = e.learn(way, cause, newKey)
+		w.holder = e.recordResult(path, cause, newKey)
 		if w.holder != nil {
 			return
 		}

@@ -27,11 +27,11 @@ var outcomes = [...]subscribe.Outcome{scope.Nothing: subscribe.Handled, scope.Du
 // call gives items to the handler, and notes the result in them and in the worker. That is deferred, so it also follows runtime.Goexit.
 func (e *Engine[R]) call(w *worker[R], items []*Item[R], before setback) {
 	p := w.partition
-	var way *passage[R]
+	var path *callPath[R]
 	if e.hasPauses.Load() {
-		way = new(passage[R])
-		if !e.enter(way, subject{}) {
-			w.holder = way.refuser
+		path = new(callPath[R])
+		if !e.admit(path, wholeHandler) {
+			w.holder = path.refusedBy
 			return
 		}
 	}
@@ -43,8 +43,8 @@ func (e *Engine[R]) call(w *worker[R], items []*Item[R], before setback) {
 	}
 	var s *scope.Scope
 	optionNeedsScope := e.cfg.Batches || e.cfg.Timeout > 0 || len(e.cfg.Hooks) > 0
-	if way != nil || optionNeedsScope {
-		s, way = e.scopeFor(len(items), way)
+	if path != nil || optionNeedsScope {
+		s, path = e.scopeFor(len(items), path)
 	}
 	err := errExited
 	defer func() {
@@ -53,12 +53,12 @@ func (e *Engine[R]) call(w *worker[R], items []*Item[R], before setback) {
 		}
 		s.End(err)
 		if err != nil {
-			e.failed(w, items, before, way, err)
+			e.failed(w, items, before, path, err)
 			return
 		}
 		w.reached = true
-		if way != nil && e.hasPauses.Load() {
-			e.learn(way, nil, false)
+		if path != nil && e.hasPauses.Load() {
+			e.recordResult(path, nil, false)
 		}
 		for i, it := range items {
 			p.source.Finish(it.Record)
@@ -74,16 +74,16 @@ func (e *Engine[R]) call(w *worker[R], items []*Item[R], before setback) {
 	err = p.source.Call(&w.call)
 }
 
-// scopeFor returns the scope of a call, and its passage, which may be new. A batch has events of many routes, so it pauses as a whole.
-func (e *Engine[R]) scopeFor(size int, way *passage[R]) (*scope.Scope, *passage[R]) {
-	if way == nil {
-		way = new(passage[R])
+// scopeFor returns the scope of a call, and its path, which may be new. A batch has events of many routes, so it pauses as a whole.
+func (e *Engine[R]) scopeFor(size int, path *callPath[R]) (*scope.Scope, *callPath[R]) {
+	if path == nil {
+		path = new(callPath[R])
 	}
 	s := &scope.Scope{Timeout: e.cfg.Timeout, Size: size}
 	if !e.cfg.Batches {
-		s.Gate = func(route scope.Route) bool { return e.enter(way, subject{true, route}) }
+		s.Gate = func(route scope.Route) bool { return e.admit(path, target{isRoute: true, route: route}) }
 	}
-	return s, way
+	return s, path
 }
 
 func (e *Engine[R]) report(at Origin, o subscribe.Outcome, err error) {

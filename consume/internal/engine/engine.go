@@ -100,8 +100,8 @@ type Engine[R any] struct {
 	usedByChosen time.Duration
 	// workers has all workers so far, at most Config.Concurrency. idle has those of them that have no goroutine now.
 	workers, idle []*worker[R]
-	// pauses has an entry for each subject that has found something unavailable, and has not got further since.
-	pauses map[subject]*pause[R]
+	// pauses has an entry for each target that has found something unavailable, and has not got further since.
+	pauses map[target]*pause[R]
 	// mayIsolate is false if no partition isolates its records, so that workers need not search for one.
 	mayIsolate bool
 	// alone is the worker that has an isolated record, or nil. No other turn begins meanwhile.
@@ -118,7 +118,7 @@ func New[R any](cfg Config) *Engine[R] {
 	return &Engine[R]{
 		Log: &Journal{log: cfg.Log.With("group", cfg.Group), lines: map[string]*line{}, types: map[string]bool{}},
 		cfg: cfg, seed: maphash.MakeSeed(), health: health{verdict: errNotRunning}, created: time.Now(),
-		partitions: map[*Partition[R]]bool{}, pauses: map[subject]*pause[R]{},
+		partitions: map[*Partition[R]]bool{}, pauses: map[target]*pause[R]{},
 	}
 }
 

@@ -165,7 +165,7 @@ func (e *Engine[R]) endTurn(w *worker[R]) {
 		case l.first == nil:
 			p.retire(l)
 		case p.stopping.Load(): // the next assignment gets its records again
-		case w.holder != nil && w.holder.closed():
+		case w.holder != nil && w.holder.blocks():
 			p.setBack(l, l.setback, true)
 			w.holder.held = append(w.holder.held, heldLane[R]{p, l})
 		case i == 0 && w.after != nil:
