@@ -31,7 +31,7 @@ const headerDeleted = "deleted"
 const headerAdded = "added"
 
 func isStub(r *kgo.Record) bool {
-	return header(r, "slot") != "" && header(r, "closed") != "" && len(r.Value) > 0
+	return header(r, headerSlot) != "" && header(r, headerClosed) != "" && len(r.Value) > 0
 }
 
 // Purge implements state.Letters.
@@ -80,12 +80,12 @@ func (q Letters) readFirst(ctx context.Context, visit func(*kgo.Record) error) e
 
 // indexStubs returns the offsets of the stubs of all databases, by name.
 func (q Letters) indexStubs(ctx context.Context) (*spill.Table, error) {
-	stubs := spill.NewTable(len(name{})+8, len(name{}))
+	stubs := spill.NewTable(len(letterHash{})+8, len(letterHash{}))
 	err := q.readFirst(ctx, func(r *kgo.Record) error {
 		if !isStub(r) {
 			return nil
 		}
-		of := nameOf(r)
+		of := letterHashOf(r)
 		return stubs.Add(of[:], binary.BigEndian.AppendUint64(nil, ^uint64(r.Offset))) // the last sorts first
 	})
 	if err != nil {
@@ -97,7 +97,7 @@ func (q Letters) indexStubs(ctx context.Context) (*spill.Table, error) {
 
 // lastStub returns the offset of the last stub of the letter that r belongs to, or -1.
 func lastStub(stubs *spill.Table, r *kgo.Record) (int64, error) {
-	of := nameOf(r)
+	of := letterHashOf(r)
 	value, err := stubs.First(of[:])
 	if value == nil {
 		return -1, err
@@ -122,8 +122,8 @@ func (q Letters) addStubs(ctx context.Context, client *kgo.Client, stub func(*st
 			return err
 		}
 		r.Value = stub(l)
-		add(r, headerAdded, l.Time.Format(time.RFC3339Nano))
-		add(r, "closed", string(l.Outcome))
+		addHeader(r, headerAdded, l.Time.Format(time.RFC3339Nano))
+		addHeader(r, headerClosed, string(l.Outcome))
 		client.Produce(ctx, r, sent.Promise())
 		return nil
 	})
@@ -133,7 +133,7 @@ func (q Letters) addStubs(ctx context.Context, client *kgo.Client, stub func(*st
 // replacedUntil returns the offset before which stubs replace all records, or 0 if nothing is to be deleted. It counts the database's letters.
 func (q Letters) replacedUntil(ctx context.Context, stubs *spill.Table) (end int64, n state.Purged, err error) {
 	needed := false
-	split := parts{}
+	split := joiner{}
 	err = q.readFirst(ctx, func(r *kgo.Record) error {
 		at, err := lastStub(stubs, r)
 		needed = needed || at < 0
@@ -144,10 +144,10 @@ func (q Letters) replacedUntil(ctx context.Context, stubs *spill.Table) (end int
 		if !needed {
 			end, count = r.Offset+1, &n.Letters
 		}
-		if header(r, "database") != q.Database || header(r, "slot") != q.Slot || header(r, "closed") != "" {
+		if header(r, headerDatabase) != q.Database || header(r, headerSlot) != q.Slot || header(r, headerClosed) != "" {
 			return nil
 		}
-		if _, complete := split.add(nameOf(r), r, state.HeadBytes); complete {
+		if _, complete := split.add(letterHashOf(r), r, state.HeadBytes); complete {
 			*count++
 		}
 		return nil
@@ -190,7 +190,7 @@ func (q Letters) moveStubs(ctx context.Context, client *kgo.Client, stubs *spill
 	if err = cmp.Or(sent.Err(), err); err != nil || last == nil {
 		return err
 	}
-	add(last, headerDeleted, fmt.Sprintf("%d %d %d", start, end, expired))
+	addHeader(last, headerDeleted, fmt.Sprintf("%d %d %d", start, end, expired))
 	return client.ProduceSync(ctx, last).FirstErr()
 }
 

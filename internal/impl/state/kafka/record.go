@@ -15,23 +15,59 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// maxID is the maximum size in bytes of a dead letter's event ID header. Any role can write an ID that would exceed the topic's size limit.
+// This file is the stored form of a dead letter in Kafka:
+//
+//   - The record's key is the position of the event.
+//   - Its value is the event as Postgres has sent it.
+//   - Its headers have everything else. A header without a value is left out.
+//
+// A later record with the same identity and headerClosed closes the letter. A
+// letter that is too large for one record has several: see parts.go.
+
+// The headers of a dead letter. In a record, each name follows headerPrefix.
+const (
+	headerPrefix = "walferry-"
+
+	// These say which event the letter is.
+	headerPosition = "position"
+	headerDatabase = "database"
+	headerSlot     = "slot"
+	headerWhere    = "where" // its table, or the prefix of its logical message
+	headerID       = "id"
+	headerIDHash   = "id-sha256" // only if headerID is cut
+
+	// These say why it has failed, and how to decode it again.
+	headerKind      = "kind"
+	headerReason    = "reason"
+	headerCommitted = "committed"
+	headerXID       = "xid"
+	headerKeyHash   = "key-sha256"
+	headerColumns   = "columns"
+	headerTypes     = "types"
+
+	headerClosed = "closed" // a state.Outcome
+	headerPart   = "part"   // such as 2/3
+)
+
+// maxID limits headerID, in bytes. Any role can write an event whose id alone
+// would exceed the size limit of the topic.
 const maxID = 1 << 10
 
-// record returns the Kafka record of l. It shares the bytes of l.WAL.
+// record returns the record that stores l. It shares the bytes of l.WAL.
 func (q Letters) record(l *state.Letter) *kgo.Record {
 	r := q.identity(l)
 	r.Value = l.WAL
-	add(r, "kind", string(l.Kind))
-	add(r, "reason", l.Reason)
-	add(r, "committed", l.Committed.UTC().Format(time.RFC3339Nano))
-	add(r, "xid", strconv.FormatUint(uint64(l.XID), 10))
-	add(r, "key-sha256", l.KeyHash)
+	addHeader(r, headerKind, string(l.Kind))
+	addHeader(r, headerReason, l.Reason)
+	addHeader(r, headerCommitted, l.Committed.UTC().Format(time.RFC3339Nano))
+	addHeader(r, headerXID, strconv.FormatUint(uint64(l.XID), 10))
+	addHeader(r, headerKeyHash, l.KeyHash)
 	if l.Columns != nil {
-		columns, _ := json.Marshal(l.Columns) // marshaling strings and numbers cannot fail
+		// Marshaling strings and numbers cannot fail.
+		columns, _ := json.Marshal(l.Columns)
 		types, _ := json.Marshal(l.Types)
-		add(r, "columns", string(columns))
-		add(r, "types", string(types))
+		addHeader(r, headerColumns, string(columns))
+		addHeader(r, headerTypes, string(types))
 	}
 	return r
 }
@@ -39,92 +75,83 @@ func (q Letters) record(l *state.Letter) *kgo.Record {
 // tombstone returns the record that closes l.
 func (q Letters) tombstone(l *state.Letter, how state.Outcome) *kgo.Record {
 	r := q.identity(l)
-	add(r, "closed", string(how))
+	addHeader(r, headerClosed, string(how))
 	return r
 }
 
-// identity returns a record with the key and the headers that say which event l is.
+// identity returns a record that says only which event l is.
 func (q Letters) identity(l *state.Letter) *kgo.Record {
-	r := &kgo.Record{Topic: q.Topic, Key: l.Position.AppendText(nil)}
-	add(r, "position", string(r.Key))
-	add(r, "database", q.Database)
-	add(r, "slot", q.Slot)
-	add(r, "where", l.Where)
-	id, hash := l.ID, l.IDHash
+	id := l.ID
+	idHash := l.IDHash
 	if len(id) > maxID {
-		id, hash = id[:maxID], state.Hash([]byte(id))
+		idHash = state.Hash([]byte(id))
+		id = id[:maxID]
 	}
-	add(r, "id-sha256", hash)
-	add(r, "id", id)
+	r := &kgo.Record{Topic: q.Topic, Key: l.Position.AppendText(nil)}
+	addHeader(r, headerPosition, string(r.Key))
+	addHeader(r, headerDatabase, q.Database)
+	addHeader(r, headerSlot, q.Slot)
+	addHeader(r, headerWhere, l.Where)
+	addHeader(r, headerIDHash, idHash)
+	addHeader(r, headerID, id)
 	return r
 }
 
-func add(r *kgo.Record, name, value string) {
-	if value != "" {
-		r.Headers = append(r.Headers, kgo.RecordHeader{Key: "walferry-" + name, Value: []byte(value)})
-	}
-}
-
-func header(r *kgo.Record, name string) string {
-	value, _ := kafka.Header(r, "walferry-"+name)
-	return string(value)
-}
-
-// name is the same for all records of a dead letter. The position alone is not enough: a restored server uses positions again.
-type name [16]byte
-
-func nameOf(r *kgo.Record) name {
-	id := header(r, "id")
-	parts := []string{header(r, "database"), header(r, "slot"), string(r.Key), header(r, "where"), id[:min(len(id), maxID)]}
-	sum := sha256.Sum256([]byte(strings.Join(parts, "\x00")))
-	return name(sum[:])
-}
-
-// parse returns the dead letter that r is a part of, without WAL. A header that is missing or cannot be read leaves its field empty, and a
-// retry then says why the letter stays open.
-func parse(r *kgo.Record) *state.Letter {
-	xid, _ := strconv.ParseUint(header(r, "xid"), 10, 32)
+// parseLetter returns the dead letter that r belongs to, without its WAL.
+//
+// It never fails, so that one damaged record cannot hide the other letters. A
+// header that is missing or cannot be read leaves its field empty. A retry then
+// says why the letter stays open.
+func parseLetter(r *kgo.Record) *state.Letter {
 	l := &state.Letter{
-		XID: uint32(xid), Where: header(r, "where"), ID: header(r, "id"), IDHash: header(r, "id-sha256"), KeyHash: header(r, "key-sha256"),
-		Kind: route.Kind(header(r, "kind")), Reason: header(r, "reason"), Database: header(r, "database"), Time: r.Timestamp.UTC(),
+		Database: header(r, headerDatabase),
+		Where:    header(r, headerWhere),
+		ID:       header(r, headerID),
+		IDHash:   header(r, headerIDHash),
+		KeyHash:  header(r, headerKeyHash),
+		Kind:     route.Kind(header(r, headerKind)),
+		Reason:   header(r, headerReason),
+		Time:     r.Timestamp.UTC(),
 	}
+	// A purge writes a record again, and keeps its first time in a header.
 	if added, err := time.Parse(time.RFC3339Nano, header(r, headerAdded)); err == nil {
 		l.Time = added
 	}
+	xid, _ := strconv.ParseUint(header(r, headerXID), 10, 32)
+	l.XID = uint32(xid)
 	l.Position, _ = event.ParsePosition(string(r.Key))
-	l.Committed, _ = time.Parse(time.RFC3339Nano, header(r, "committed"))
-	_ = json.Unmarshal([]byte(header(r, "columns")), &l.Columns)
-	_ = json.Unmarshal([]byte(header(r, "types")), &l.Types)
+	l.Committed, _ = time.Parse(time.RFC3339Nano, header(r, headerCommitted))
+	_ = json.Unmarshal([]byte(header(r, headerColumns)), &l.Columns)
+	_ = json.Unmarshal([]byte(header(r, headerTypes)), &l.Types)
 	return l
 }
 
-// parts joins the records of dead letters that were split.
-type parts map[name]*joined
+// letterHash is the same for all records of one dead letter. Their key alone
+// would not do, because a restored server uses positions again.
+type letterHash [16]byte
 
-type joined struct {
-	wal       []byte
-	n         int
-	oversized bool // wal has only the first part
+func letterHashOf(r *kgo.Record) letterHash {
+	id := header(r, headerID)
+	identity := []string{
+		header(r, headerDatabase),
+		header(r, headerSlot),
+		string(r.Key),
+		header(r, headerWhere),
+		id[:min(len(id), maxID)],
+	}
+	sum := sha256.Sum256([]byte(strings.Join(identity, "\x00")))
+	return letterHash(sum[:])
 }
 
-// add takes the next record of a dead letter, and reports whether that completes the letter. It does not join parts that exceed the limit.
-func (p parts) add(of name, r *kgo.Record, limit state.ReadLimit) (_ joined, complete bool) {
-	number, all, split := strings.Cut(header(r, "part"), "/")
-	if !split {
-		return joined{wal: r.Value}, true
+// addHeader adds a header to r, unless value is empty.
+func addHeader(r *kgo.Record, name, value string) {
+	if value != "" {
+		r.Headers = append(r.Headers, kgo.RecordHeader{Key: headerPrefix + name, Value: []byte(value)})
 	}
-	if number == "1" || p[of] == nil { // a crash may have left the first parts of an earlier attempt
-		count, _ := strconv.Atoi(all)                                          // without a number, the letter is never complete
-		p[of] = &joined{oversized: limit.Exceeded((count - 1) * len(r.Value))} // only the last part is shorter
-	}
-	b := p[of]
-	b.n++
-	if b.n == 1 || !b.oversized {
-		b.wal = append(b.wal, r.Value...)
-	}
-	if number != all {
-		return joined{}, false
-	}
-	delete(p, of)
-	return *b, strconv.Itoa(b.n) == all
+}
+
+// header returns the value of a header, or "" if r has none.
+func header(r *kgo.Record, name string) string {
+	value, _ := kafka.Header(r, headerPrefix+name)
+	return string(value)
 }

@@ -71,15 +71,15 @@ func (q Letters) Expired(ctx context.Context) (offsets int64, err error) {
 }
 
 // read visits each tombstone of the database, and the last part of each of its letters.
-func (q Letters) read(ctx context.Context, limit state.ReadLimit, visit func(of name, r *kgo.Record, event joined) error) error {
-	open := parts{}
+func (q Letters) read(ctx context.Context, limit state.ReadLimit, visit func(of letterHash, r *kgo.Record, event joinedValue) error) error {
+	open := joiner{}
 	return q.withReader(ctx, func(reader *kafka.Reader) error {
 		return reader.Read(ctx, []string{q.Topic}, time.Time{}, func(r *kgo.Record) error {
-			database := header(r, "database")
-			if header(r, "slot") == "" || q.Database != "" && (database != q.Database || header(r, "slot") != q.Slot) {
+			database := header(r, headerDatabase)
+			if header(r, headerSlot) == "" || q.Database != "" && (database != q.Database || header(r, headerSlot) != q.Slot) {
 				return nil
 			}
-			of := nameOf(r)
+			of := letterHashOf(r)
 			if event, complete := open.add(of, r, limit); complete {
 				return visit(of, r, event)
 			}
@@ -90,15 +90,15 @@ func (q Letters) read(ctx context.Context, limit state.ReadLimit, visit func(of 
 
 // Scan implements state.Letters. It reads the topic twice: first to index where each letter stands first, and how it was closed.
 func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) error {
-	const nameBytes, placeBytes = len(name{}), 12
+	const nameBytes, placeBytes = len(letterHash{}), 12
 	outcomes := []state.Outcome{state.Open, state.Discarded, state.Superseded, state.Published}
 	place := func(r *kgo.Record) []byte {
 		return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, uint32(r.Partition)), uint64(r.Offset))
 	}
 	index := spill.NewTable(nameBytes+2+placeBytes, nameBytes) // so a letter sorts first, then its stub, then its tombstone
 	defer index.Close()
-	err := q.read(ctx, state.HeadBytes, func(of name, r *kgo.Record, _ joined) error {
-		outcome := max(0, slices.Index(outcomes, state.Outcome(header(r, "closed")))) // an unknown outcome closes nothing
+	err := q.read(ctx, state.HeadBytes, func(of letterHash, r *kgo.Record, _ joinedValue) error {
+		outcome := max(0, slices.Index(outcomes, state.Outcome(header(r, headerClosed)))) // an unknown outcome closes nothing
 		order := []byte{byte(outcome), 1}
 		if isStub(r) {
 			order[1] = 0
@@ -108,14 +108,14 @@ func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) erro
 	if err != nil || index.Empty() {
 		return err
 	}
-	return q.read(ctx, q.Limit, func(of name, r *kgo.Record, event joined) error {
+	return q.read(ctx, q.Limit, func(of letterHash, r *kgo.Record, event joinedValue) error {
 		var l *state.Letter
 		for entry, err := range index.Find(of[:]) {
 			if err != nil || l == nil && !bytes.HasSuffix(entry, place(r)) {
 				return err
 			}
 			if l == nil {
-				l = parse(r)
+				l = parseLetter(r)
 			}
 			l.WAL = event.wal
 			l.Outcome = outcomes[entry[nameBytes]]
