@@ -6,87 +6,121 @@ import (
 	"slices"
 )
 
-// Table takes fixed-width records in any order, and then finds them by their leading bytes, the key. It creates temporary files only if the
-// records exceed tableMemory. It is not safe for concurrent use.
-type Table struct {
-	key    int
-	sorter *Sorter
-	index  *Index // nil before the first Find, and if all records fit in memory
-	record []byte
-}
-
+// tableMemory is how much memory a Table uses before it moves to disk.
 const tableMemory = 2 << 20
 
-// NewTable returns a Table for records of width bytes, whose first key bytes are the key.
-func NewTable(width, key int) *Table { return &Table{key: key, sorter: New("", width, tableMemory)} }
+// Table is a map from a key to several values, which may be larger than memory.
+// A record is a key followed by a value, and all records have the same size.
+//
+// A Table is used in two phases. First Add takes the records, in any order. The
+// first lookup then sorts them, and no record may be added after it. A small
+// table is searched in memory, and a large one in a temporary file.
+//
+// It is not safe for concurrent use.
+type Table struct {
+	keyBytes int
+	// sorter collects the records. If they fit into memory, they stay there.
+	sorter *Sorter
+	// onDisk has the sorted records of a large table, from the first lookup on.
+	onDisk *Index
+	// lastAdded is the buffer in which Add joins the parts of a record.
+	lastAdded []byte
+}
 
-// Add adds the record that consists of these parts. It must not be called after Find.
+// NewTable returns a Table for records of recordBytes, whose first keyBytes are
+// the key.
+func NewTable(recordBytes, keyBytes int) *Table {
+	const systemTempDir = ""
+	return &Table{keyBytes: keyBytes, sorter: New(systemTempDir, recordBytes, tableMemory)}
+}
+
+// Add adds the record that consists of these parts. It panics after a lookup.
 func (t *Table) Add(parts ...[]byte) error {
-	t.record = t.record[:0]
+	t.lastAdded = t.lastAdded[:0]
 	for _, part := range parts {
-		t.record = append(t.record, part...)
+		t.lastAdded = append(t.lastAdded, part...)
 	}
-	return t.sorter.Add(t.record)
+	return t.sorter.Add(t.lastAdded)
 }
 
 // Empty reports whether no record was added.
-func (t *Table) Empty() bool { return t.record == nil }
+func (t *Table) Empty() bool { return t.lastAdded == nil }
 
-// Find yields the records that have the key, in ascending order. Each is valid only until the next iteration. An error ends the sequence.
+// Find yields the whole records that have the key, in ascending order. Each is
+// valid only until the next iteration. An error ends the sequence.
 func (t *Table) Find(key []byte) iter.Seq2[[]byte, error] {
-	if err := t.seal(); err != nil {
+	if err := t.sortOnce(); err != nil {
 		return func(yield func([]byte, error) bool) { yield(nil, err) }
 	}
-	if t.index != nil {
-		return t.index.Find(key)
+	if t.onDisk != nil {
+		return t.onDisk.Find(key)
 	}
+	return t.findInMemory(key)
+}
+
+func (t *Table) findInMemory(key []byte) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
-		s := t.sorter
-		i, _ := slices.BinarySearchFunc(s.order, key, func(p place, key []byte) int { return bytes.Compare(s.at(p.record)[:t.key], key) })
-		for _, p := range s.order[i:] {
-			if record := s.at(p.record); !bytes.HasPrefix(record, key) || !yield(record, nil) {
+		sorted := t.sorter.order
+		first, _ := slices.BinarySearchFunc(sorted, key, func(p place, key []byte) int {
+			record := t.sorter.at(p.record)
+			return bytes.Compare(record[:t.keyBytes], key)
+		})
+		for _, p := range sorted[first:] {
+			record := t.sorter.at(p.record)
+			if !bytes.HasPrefix(record, key) {
+				return
+			}
+			if !yield(record, nil) {
 				return
 			}
 		}
 	}
 }
 
-// First returns what follows the key in its lowest record, or nil if no record has it. The result is valid until the next lookup.
+// First returns the lowest value of a key, or nil if no record has that key.
+// The result is valid until the next lookup.
 func (t *Table) First(key []byte) ([]byte, error) {
 	for record, err := range t.Find(key) {
 		if err != nil {
 			return nil, err
 		}
-		return record[t.key:], nil
+		return record[t.keyBytes:], nil
 	}
 	return nil, nil
 }
 
-// seal sorts the records, once.
-func (t *Table) seal() error {
-	s := t.sorter
-	if s.sorted {
+// sortOnce ends the phase in which records are added.
+func (t *Table) sortOnce() error {
+	if t.sorter.sorted {
 		return nil
 	}
-	if s.sorted = true; s.file == nil {
-		s.sort()
-		return nil
+	t.sorter.sorted = true
+	if t.sorter.file != nil {
+		return t.moveToDisk()
 	}
-	t.index = NewIndex("", s.width, t.key)
-	for record, err := range s.Sorted() {
-		if err == nil {
-			err = t.index.Add(record)
-		}
+	t.sorter.sort()
+	return nil
+}
+
+// moveToDisk merges the sorter's runs into an Index, and frees the sorter.
+func (t *Table) moveToDisk() error {
+	t.onDisk = NewIndex(t.sorter.dir, t.sorter.width, t.keyBytes)
+	for record, err := range t.sorter.Sorted() {
 		if err != nil {
 			return err
 		}
+		if err := t.onDisk.Add(record); err != nil {
+			return err
+		}
 	}
-	return s.Close()
+	return t.sorter.Close()
 }
 
-// Close discards the records. The files are unlinked already, so a failure to close them has no consequence.
+// Close discards the records. The temporary files are unlinked already, so a
+// failure to close them has no consequence.
 func (t *Table) Close() {
-	if _ = t.sorter.Close(); t.index != nil {
-		_ = t.index.Close()
+	_ = t.sorter.Close()
+	if t.onDisk != nil {
+		_ = t.onDisk.Close()
 	}
 }

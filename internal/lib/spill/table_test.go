@@ -31,7 +31,7 @@ func TestTableFindsInMemoryAndOnDisk(t *testing.T) {
 				t.Fatalf("key %d of %d: %v, first %v, %v, want %v", n, keys, got, first, err, want)
 			}
 		}
-		if onDisk := table.index != nil; onDisk != (keys > 100) || table.Empty() != (keys == 0) {
+		if onDisk := table.onDisk != nil; onDisk != (keys > 100) || table.Empty() != (keys == 0) {
 			t.Errorf("%d keys: on disk %t, empty %t", keys, onDisk, table.Empty())
 		}
 		table.Close()
