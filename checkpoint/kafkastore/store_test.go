@@ -110,6 +110,26 @@ func TestWriterIsFencedInTheMiddleOfATransaction(t *testing.T) {
 	})
 }
 
+// Until it is fenced, the earlier writer can still commit. Open must find that checkpoint.
+func TestOpenReadsWhatWasWrittenUpToTheFence(t *testing.T) {
+	onCheckpoints(t, func(t *testing.T, r *checkpointRig) {
+		old := r.open()
+		r.write(old, one("early"))
+		r.kafka.ControlKey(int16(kmsg.InitProducerID), func(kmsg.Request) (kmsg.Response, error, bool) {
+			r.kafka.DropControl()
+			r.kafka.SleepControl(func() {
+				if err := old.Write(t.Context(), one("last")); err != nil {
+					t.Errorf("before the fence: %v", err)
+				}
+			})
+			return nil, nil, false
+		})
+		if got := string(r.open().Values()[checkpointKey]); got != "last" {
+			t.Errorf("the newer writer starts from the checkpoint %q, want the last one", got)
+		}
+	})
+}
+
 // An aborted transaction at the end of the topic is ignored.
 func TestAbortedCheckpointIsNotRead(t *testing.T) {
 	onCheckpoints(t, func(t *testing.T, r *checkpointRig) {
