@@ -372,20 +372,46 @@ func TestAnAcceptedGapSurvivesAFailedWrite(t *testing.T) {
 	})
 }
 
-// What was on its way when a primary died may be in Kafka: lost WAL is reported up to there. Exactly-once has aborted it, and
-// what was sent on another timeline says nothing.
+// promote lets the primary die, and replaces it with a standby that has its WAL up to an LSN.
+func (r *rig) promote(upTo event.LSN) {
+	r.pg.Close()
+	synctest.Wait()
+	r.pg = walsender.New(walsender.Config{
+		Slot:          "walferry",
+		SystemID:      "7000",
+		Start:         upTo,
+		Timeline:      2,
+		History:       map[int32]string{2: fmt.Sprintf("1\t%s\tno recovery target specified\n", upTo)},
+		SenderTimeout: r.senderTimeout,
+	})
+	r.t.Cleanup(r.pg.Close)
+	r.answerSQL()
+	r.server(2)
+}
+
+// Events that were on their way when a primary died may be in Kafka, although no checkpoint covers them.
+// So the report of the lost WAL reaches up to the last of them.
 func TestLostWALIsReportedAsFarAsItWasSent(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newCheckpointedRig(t, time.Second)
 		r.start()
-		r.commit(outboxRow(0))
-		last := r.commit(outboxRow(1), outboxRow(2))
+		replicated := r.commit(outboxRow(0))
+		sleep(5 * time.Second)
+		release := r.holdProduce()
+		r.commit(outboxRow(1))
+		last := r.commit(outboxRow(2), outboxRow(3))
 		sleep(time.Second)
-		if err := r.finish(); err != nil {
-			t.Fatal(err)
+		r.promote(replicated.EndLSN)
+		sleep(time.Minute)
+		release()
+		r.finishAfter(time.Minute)
+
+		report := fmt.Sprintf(`"from":"%s","to":"%s","timeline":2`, replicated.EndLSN, last.CommitLSN)
+		if !strings.Contains(r.log.String(), report) {
+			t.Errorf("the log lacks %s:\n%s", report, r.log)
 		}
-		if want := (event.Position{Timeline: 1, CommitLSN: last.CommitLSN}); r.bridge.source.Sent() != want {
-			t.Errorf("sent %+v, want %+v", r.bridge.source.Sent(), want)
+		if c := r.checkpoint(); c.Timeline != 2 {
+			t.Errorf("the checkpoint is on timeline %d, want the new one", c.Timeline)
 		}
 	})
 }
@@ -429,14 +455,18 @@ func TestTheHurryEndsWithItsReason(t *testing.T) {
 			}
 		}
 		sleep(20 * time.Second)
-		r.commit(outboxRow(0))
+		first := r.commit(outboxRow(0))
 		sleep(2 * time.Second) // there was none for long: this checkpoint is written at once
-		c := r.commit(outboxRow(1))
+		second := r.commit(outboxRow(1))
 		sleep(3 * time.Second)
-		if got := r.pg.Confirmed(); got >= c.EndLSN {
-			t.Errorf("confirmed %s within three seconds, of ten", got)
+		if got := r.pg.Confirmed(); got != first.EndLSN {
+			t.Errorf("confirmed %s after three seconds of ten, want only the first event, %s", got, first.EndLSN)
 		}
-		_ = r.finish()
+		sleep(10 * time.Second)
+		if got := r.pg.Confirmed(); got != second.EndLSN {
+			t.Errorf("confirmed %s after the interval, want %s", got, second.EndLSN)
+		}
+		r.finishAfter(time.Second)
 	})
 }
 

@@ -60,8 +60,8 @@ var ofTransactions = []mutant{
 				"s.values = values",
 			},
 		},
-		checker: checker{"./test/sim", "TestZombies"},
-		says:    "order:",
+		checker: checker{"./checkpoint/kafkastore", "TestOpenReadsWhatWasWrittenUpToTheFence"},
+		says:    "starts from the checkpoint",
 	},
 	{
 		name:    "marker-of-one-transaction",

@@ -289,6 +289,39 @@ var mutants = []mutant{
 		says:    "the failed session left the slot at",
 	},
 	{
+		name:    "endless-hurry",
+		repeats: "checkpoints are written without their interval after the watch has once lost its connection",
+		edits: []edit{{
+			"internal/impl/source/wal/session.go",
+			"s.disconnected.Store(!yes)",
+			"s.disconnected.CompareAndSwap(false, !yes)",
+		}},
+		checker: checker{"./bridge", "TestTheHurryEndsWithItsReason"},
+		says:    "after three seconds of ten",
+	},
+	{
+		name:    "nothing-confirmed",
+		repeats: "checkpoints are written, but their LSN is never confirmed",
+		edits: []edit{{
+			"internal/impl/source/wal/checkpoints.go",
+			"return k.Confirmable()",
+			"return min(k.Confirmable(), c.stream.Confirmed)",
+		}},
+		checker: checker{"./bridge", "TestTheHurryEndsWithItsReason"},
+		says:    "after the interval",
+	},
+	{
+		name:    "sent-wal-unreported",
+		repeats: "after a promotion, the events that were sent and not acknowledged are missing from the report of lost WAL",
+		edits: []edit{{
+			"internal/impl/source/wal/session_resume.go",
+			"return s.runner.sent.CommitLSN",
+			"return 0",
+		}},
+		checker: checker{"./bridge", "TestLostWALIsReportedAsFarAsItWasSent"},
+		says:    "the log lacks",
+	},
+	{
 		name:    "no-open-timeout",
 		repeats: "a Postgres that accepts connections and says nothing holds a session up for ever",
 		edits: []edit{{
