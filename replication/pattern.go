@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/prepared"
+	"github.com/walferry/walferry/internal/lib/quote"
 )
 
 // Match is a table whose name matches a pattern.
@@ -37,9 +38,8 @@ const matchSQL = `/* walferry:match */ select nspname::text, relname::text, n::i
 // publication need not exist.
 func MatchTables(ctx context.Context, conn *pgx.Conn, publication string, patterns []string) ([]Match, error) {
 	var schemas, names []string
-	like := strings.NewReplacer(`\`, `\\`, `_`, `\_`, `%`, `\%`, `*`, `%`)
 	for _, pattern := range patterns {
-		schema, name, _ := strings.Cut(like.Replace(pattern), ".")
+		schema, name, _ := strings.Cut(quote.Like(pattern), ".")
 		schemas, names = append(schemas, schema), append(names, name)
 	}
 	rows, _ := prepared.Query(ctx, conn, matchSQL, publication, schemas, names) // CollectRows returns any query error

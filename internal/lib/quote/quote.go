@@ -1,4 +1,5 @@
-// Package quote keeps text that users have chosen from being interpreted: by a terminal, or by the shell that a printed command is pasted into.
+// Package quote keeps text that users have chosen from being interpreted: by a terminal, by the shell
+// that a printed command is pasted into, or by LIKE.
 package quote
 
 import (
@@ -129,3 +130,9 @@ type argument struct {
 func (a argument) Format(f fmt.State, verb rune) {
 	_, _ = io.WriteString(f, a.quote(fmt.Sprintf(fmt.FormatString(f, verb), a.value))) // f is a buffer
 }
+
+// Like turns a pattern in which * stands for any text into a pattern for SQL's LIKE.
+// All other characters match only themselves.
+func Like(pattern string) string { return likeEscapes.Replace(pattern) }
+
+var likeEscapes = strings.NewReplacer(`\`, `\\`, `_`, `\_`, `%`, `\%`, `*`, `%`)

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -16,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/route"
 )
 
@@ -69,12 +69,11 @@ func testEvents(ctx context.Context, db database.DB, found *finding.List) (event
 // payloadTypes returns the type of the payload for each table. Where that is unknown, it is jsonb.
 func payloadTypes(ctx context.Context, db database.DB, tables []decode.Table) ([]uint32, error) {
 	types := slices.Repeat([]uint32{decode.JSONBOID}, len(tables))
-	like := strings.NewReplacer("*", "%", "%", `\%`, "_", `\_`, `\`, `\\`).Replace
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	return types, db.WithSQL(ctx, func(conn *pgx.Conn) error {
 		for i, t := range tables {
-			err := conn.QueryRow(ctx, payloadTypeSQL, like(t.Schema), like(t.Name), t.Columns[decode.RolePayload].Name).Scan(&types[i])
+			err := conn.QueryRow(ctx, payloadTypeSQL, quote.Like(t.Schema), quote.Like(t.Name), t.Columns[decode.RolePayload].Name).Scan(&types[i])
 			if err != nil && !errors.Is(err, pgx.ErrNoRows) {
 				return err
 			}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -46,11 +47,12 @@ func (c *Config) CheckNames(ctx context.Context, conn *pgx.Conn) (unmatched []st
 	if len(c.Tables) == 0 {
 		return nil, nil
 	}
-	like, escape := map[string]bool{}, strings.NewReplacer(`\`, `\\`, `_`, `\_`, `%`, `\%`, `*`, `%`)
+	like := map[string]bool{}
 	named := map[string]bool{}
 	for _, e := range c.Tables {
 		_, name, _ := strings.Cut(e.Table, ".")
-		like[escape.Replace(strings.ReplaceAll(name, `"`, ""))], named[e.Table] = true, true
+		like[quote.Like(strings.ReplaceAll(name, `"`, ""))] = true
+		named[e.Table] = true
 	}
 	tables, err := query(ctx, conn, namesSQL, slices.Sorted(maps.Keys(like)))
 	if err != nil {

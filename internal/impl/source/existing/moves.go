@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/ignored"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
 )
@@ -84,8 +84,6 @@ const emptiedSQL = `/* walferry:emptied */ select coalesce(sum(n_tup_del) > 0 an
 	join pg_catalog.pg_namespace s on s.oid = relnamespace
 	where nspname || '.' || c.relname like $1`
 
-var likePattern = strings.NewReplacer(`\`, `\\`, `_`, `\_`, `%`, `\%`, `*`, `%`)
-
 // movesBetween returns the moves of events without rows, in both directions.
 func movesBetween(ctx context.Context, conn *pgx.Conn, a, b topicEdit) (moves []edit.Move, _ error) {
 	for _, way := range []struct{ from, to topicEdit }{{a, b}, {b, a}} {
@@ -96,7 +94,7 @@ func movesBetween(ctx context.Context, conn *pgx.Conn, a, b topicEdit) (moves []
 				continue
 			}
 			var emptied bool
-			if err := conn.QueryRow(ctx, emptiedSQL, likePattern.Replace(source.Name)).Scan(&emptied); err != nil {
+			if err := conn.QueryRow(ctx, emptiedSQL, quote.Like(source.Name)).Scan(&emptied); err != nil {
 				return nil, fmt.Errorf("read the statistics of table %s: %w", source.Name, err)
 			}
 			if emptied {
