@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 
 // Kind classifies a decoded pgoutput message.
@@ -339,7 +340,4 @@ func (d *Decoder) Attributes(wal []byte) (names []string, types []Type) {
 	return nil, nil
 }
 
-// pgEpoch is the Postgres epoch, 2000-01-01 UTC, in Unix microseconds.
-const pgEpoch = 946684800 * 1_000_000
-
-func pgTime(micros uint64) time.Time { return time.UnixMicro(int64(micros) + pgEpoch) }
+func pgTime(micros uint64) time.Time { return time.UnixMicro(int64(micros) + pgoutput.Epoch) }

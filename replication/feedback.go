@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pglogrepl"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 
 // Feedback confirms LSNs to Postgres, and is the only writer to the replication socket. It never waits for Stream.Receive or Kafka, so a stalled
@@ -113,7 +114,7 @@ func appendUpdate(b []byte, lsn, flush event.LSN, now time.Time, reply bool) []b
 	for _, position := range [...]event.LSN{lsn, flush, lsn} { // write, flush, apply
 		b = binary.BigEndian.AppendUint64(b, uint64(position))
 	}
-	b = binary.BigEndian.AppendUint64(b, uint64(now.UnixMicro()-pgEpoch))
+	b = binary.BigEndian.AppendUint64(b, uint64(now.UnixMicro()-pgoutput.Epoch))
 	if reply {
 		return append(b, 1)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 
 // Message is one message from the walsender. It and its Data are valid only until the next Stream.Receive.
@@ -124,11 +125,8 @@ func (s *Stream) control(kind byte, body []byte) error {
 	return fmt.Errorf("unexpected message %q in a replication stream", kind)
 }
 
-// pgEpoch is 2000-01-01 in microseconds of Unix time.
-const pgEpoch = 946684800 * 1_000_000
-
 // SetCommitTime tells the stream when the current transaction was committed, by the server's clock.
-func (s *Stream) SetCommitTime(commit time.Time) { s.commit.Store(commit.UnixMicro() - pgEpoch) }
+func (s *Stream) SetCommitTime(commit time.Time) { s.commit.Store(commit.UnixMicro() - pgoutput.Epoch) }
 
 // MaxReadDelay returns how long the next read may be delayed to let more data accumulate. It is 0 when we are caught up. During a backlog it is an
 // eighth of the lag, which bounds the added latency. The lag is the time from a transaction's commit until the server sent it, by the server's clock.

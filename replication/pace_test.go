@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/jackc/pglogrepl"
+
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 
 // far is a server that has sent all it has to send, perSegment bytes a segment.
@@ -134,7 +136,7 @@ func TestNoCommitIsDelayed(t *testing.T) {
 
 func xLogData(sent time.Time) []byte {
 	b := append([]byte{'d', 0, 0, 0, 30, pglogrepl.XLogDataByteID}, make([]byte, 16)...)
-	b = binary.BigEndian.AppendUint64(b, uint64(sent.UnixMicro()-pgEpoch))
+	b = binary.BigEndian.AppendUint64(b, uint64(sent.UnixMicro()-pgoutput.Epoch))
 	return append(b, 'B')
 }
 

@@ -69,14 +69,14 @@ var rules = []rule{
 	},
 	{
 		in:   "./decode/...",
-		only: "./event ./internal/lib/jsondepth ./internal/lib/jsonscan",
+		only: "./event ./internal/lib/jsondepth ./internal/lib/jsonscan ./internal/lib/pgoutput",
 		why:  "it has pure functions of bytes, without I/O, a logger or a driver",
 	},
 	{
 		in: "./replication/...",
 		only: `github.com/jackc/pgerrcode github.com/jackc/pglogrepl github.com/jackc/pgx/v5/... golang.org/x/sys/unix ./event
 			./internal/lib/coalesce ./internal/lib/hint ./internal/lib/keepalive ./internal/lib/match ./internal/lib/pghosts ./internal/lib/pgsession
-			./internal/lib/prepared ./internal/lib/quote`,
+			./internal/lib/pgoutput ./internal/lib/prepared ./internal/lib/quote`,
 		why: "it knows LSNs, and nothing of outbox rows and brokers",
 	},
 	{

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// postgresEpoch is 2000-01-01 UTC in microseconds since 1970.
-const postgresEpoch = 946_684_800_000_000
+// Epoch is the time from which Postgres counts, 2000-01-01 UTC, in microseconds since 1970.
+const Epoch = 946_684_800_000_000
 
 // Relation describes a table as the plugin announces it before the first row of that table.
 type Relation struct {
@@ -161,7 +161,7 @@ func AppendMessage(b []byte, transactional bool, lsn uint64, prefix string, cont
 // AppendTime encodes t as Postgres sends times; digits below the microsecond are dropped. The replication protocol
 // around pgoutput uses the same format.
 func AppendTime(b []byte, t time.Time) []byte {
-	return binary.BigEndian.AppendUint64(b, uint64(t.UnixMicro()-postgresEpoch))
+	return binary.BigEndian.AppendUint64(b, uint64(t.UnixMicro()-Epoch))
 }
 
 func appendOldRow(b []byte, old OldRow) []byte {
