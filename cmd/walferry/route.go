@@ -53,7 +53,7 @@ func routeCommand(p *process) *command {
 			if cmd.Flag("config").Value.String() == fromStdin {
 				return &usageError{errors.New("standard input cannot have both the configuration and the sample")}
 			}
-			s.JSON, err = config.ReadAtMost("standard input", cmd.InOrStdin(), limit)
+			s.JSON, err = input.ReadAtMost("standard input", cmd.InOrStdin(), int64(limit), limit.String())
 		default:
 			s.JSON, err = readSample(*from, limit)
 		}
@@ -71,5 +71,5 @@ func readSample(path string, limit config.Size) ([]byte, error) {
 		return nil, err
 	}
 	defer func() { _ = file.Close() }() // it was only read
-	return config.ReadAtMost(path, file, limit)
+	return input.ReadAtMost(path, file, int64(limit), limit.String())
 }

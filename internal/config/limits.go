@@ -3,8 +3,6 @@ package config
 import (
 	"cmp"
 	"fmt"
-	"io"
-	"os"
 	"strings"
 
 	"github.com/goccy/go-yaml/lexer"
@@ -24,21 +22,10 @@ const (
 	maxErrors = 100
 )
 
-func tooLarge(limit Size) error { return fmt.Errorf("too large: the limit is %s", limit) }
-
-// ReadAtMost returns the bytes of a file unchanged. It refuses a file above the limit without reading the rest.
-func ReadAtMost(path string, file io.Reader, limit Size) ([]byte, error) {
-	data, err := io.ReadAll(io.LimitReader(file, int64(limit)+1))
-	if len(data) > int(limit) {
-		return nil, &os.PathError{Op: "read", Path: path, Err: tooLarge(limit)}
-	}
-	return data, err
-}
-
 // CheckSize returns an error if data is too large to be parsed as a configuration.
 func CheckSize(data []byte) error {
 	if len(data) > int(maxFile) {
-		return tooLarge(maxFile)
+		return fmt.Errorf("too large: the limit is %s", maxFile)
 	}
 	marks := 0
 	for _, c := range data {

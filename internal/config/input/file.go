@@ -1,6 +1,7 @@
 package input
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -22,9 +23,16 @@ func ReadFile(path string) ([]byte, error) {
 
 // Read is ReadFile for a file that is open, such as standard input.
 func Read(path string, file io.Reader) ([]byte, error) {
-	data, err := io.ReadAll(io.LimitReader(file, MaxFile+1))
-	if len(data) > MaxFile {
-		return nil, &os.PathError{Op: "read", Path: path, Err: fmt.Errorf("too large: the limit is %dMiB", MaxFile>>20)}
-	}
+	data, err := ReadAtMost(path, file, MaxFile, fmt.Sprintf("%dMiB", MaxFile>>20))
 	return Decode(data), err
+}
+
+// ReadAtMost returns the bytes of a file unchanged. It refuses a file above the limit without
+// reading the rest. limitText is the limit as the user would write it.
+func ReadAtMost(path string, file io.Reader, limit int64, limitText string) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(file, limit+1))
+	if int64(len(data)) > limit {
+		return nil, &os.PathError{Op: "read", Path: path, Err: errors.New("too large: the limit is " + limitText)}
+	}
+	return data, err
 }
