@@ -3,13 +3,12 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/lib/wrap"
 )
 
 // helpWidth is the number of columns that the help may use.
@@ -68,7 +67,7 @@ func helpText(cmd *cobra.Command) string {
 	}
 	codes := ""
 	for _, e := range exitCodes {
-		codes += wrapHelp(fmt.Sprintf("  %2d  ", e.code), e.meaning)
+		codes += wrap.Paragraph(fmt.Sprintf("  %2d  ", e.code), e.meaning, helpWidth)
 	}
 	section("Exit codes", codes)
 	return b.String() + "\nRun `walferry COMMAND --help` for the details of a command.\n"
@@ -80,7 +79,7 @@ func isGroup(cmd *cobra.Command) bool { return cmd.HasSubCommands() && cmd.Flag(
 func commandList(cmd *cobra.Command, group string) (list string) {
 	for _, sub := range cmd.Commands() {
 		if sub.GroupID == group && (sub.IsAvailableCommand() || sub.Name() == "help") {
-			list += wrapHelp(fmt.Sprintf("  %-*s  ", sub.NamePadding(), sub.Name()), sub.Short)
+			list += wrap.Paragraph(fmt.Sprintf("  %-*s  ", sub.NamePadding(), sub.Name()), sub.Short, helpWidth)
 		}
 	}
 	return list
@@ -93,27 +92,8 @@ func reflow(text string) string {
 		if strings.Contains("\n"+p, "\n ") {
 			paragraphs[i] = p + "\n"
 		} else {
-			paragraphs[i] = wrapHelp("", p)
+			paragraphs[i] = wrap.Paragraph("", p, helpWidth)
 		}
 	}
 	return strings.Join(paragraphs, "\n")
-}
-
-// unbroken matches a word, which includes any command in backquotes.
-var unbroken = regexp.MustCompile("(`[^`\n]{1,60}`|\\S)+")
-
-// wrapHelp breaks text into lines. The first begins with label, and the others are indented as far.
-func wrapHelp(label, text string) (lines string) {
-	line := label
-	for i, word := range unbroken.FindAllString(text, -1) {
-		switch {
-		case i == 0:
-		case utf8.RuneCountInString(line+word) >= helpWidth:
-			lines, line = lines+line+"\n", strings.Repeat(" ", len(label))
-		default:
-			line += " "
-		}
-		line += word
-	}
-	return lines + line + "\n"
 }

@@ -30,11 +30,23 @@ func breakLine(line string, width int) string {
 	if length(line) <= width {
 		return line
 	}
-	var b strings.Builder
 	head, indent := margin(line, width)
+	return fill(head, pieces(line[len(head):]), indent, width)
+}
+
+// Paragraph fills lines with the words of a text that users have no part in, such as a help text.
+// The first line begins with label, and the others are indented as far.
+func Paragraph(label, text string, width int) string {
+	oneLine := strings.Join(strings.Fields(text), " ")
+	return fill(label, word.FindAllString(oneLine, -1), length(label), width) + "\n"
+}
+
+// fill writes the pieces after head, and indents each later line.
+func fill(head string, pieces []string, indent, width int) string {
+	var b strings.Builder
 	b.WriteString(head)
 	column := length(head)
-	for i, piece := range pieces(line[len(head):]) {
+	for i, piece := range pieces {
 		if i == 0 || column+length(piece) <= width {
 			b.WriteString(piece)
 			column += length(piece)
@@ -44,7 +56,7 @@ func breakLine(line string, width int) string {
 		column = indent + length(piece)
 		start := indent
 		if column > width { // it gets a line of its own, with all the room
-			start = hanging
+			start = min(indent, hanging)
 		}
 		b.WriteString("\n" + strings.Repeat(" ", start) + piece)
 	}
