@@ -92,13 +92,14 @@ linters:
     generated: strict
     rules:
       # A test needs no doc comments. It has no caller to take a
-      # context from where t.Context() is already over, as in t.Cleanup. The same holds for the harness world.
+      # context from where t.Context() is already over, as in t.Cleanup. It may let time pass.
+      # The same holds for the harness world.
       - path: _test\.go$|^internal/testkit/world/
         linters: [revive]
         text: ^(exported|package-comments)
       - path: _test\.go$|^internal/testkit/world/
         linters: [forbidigo]
-        text: (context\.Background|fmt\.Print)
+        text: (context\.Background|fmt\.Print|time\.Sleep)
       - path: _test\.go$|^internal/testkit/world/
         linters: [errcheck]
         text: \b(Close|Setenv|Unsetenv)\b
