@@ -165,7 +165,8 @@ func (w *wal) write(ctx context.Context, s spec) error {
 		if err := w.exec(ctx, fmt.Sprintf("CALL fill('%s', %d, %d, %d, %d)", f.kind, rows, f.txns, f.per, s.filler)); err != nil {
 			return err
 		}
-		if rows += f.txns * f.per; s.restarts > 0 && (i+1)%s.restarts == 0 {
+		rows += f.txns * f.per
+		if s.restarts > 0 && (i+1)%s.restarts == 0 {
 			if err := w.exec(ctx, "SELECT pg_log_standby_snapshot()"); err != nil {
 				return err
 			}

@@ -88,7 +88,8 @@ type trial struct {
 }
 
 func (t trial) must(err error) {
-	if t.Helper(); err != nil {
+	t.Helper()
+	if err != nil {
 		t.Fatal(err)
 	}
 }
@@ -299,7 +300,8 @@ func partsOf(r *kgo.Record) map[string]string {
 		parts["partition"] = fmt.Sprint(r.Partition)
 	}
 	for _, h := range r.Headers {
-		if parts["headers"] += h.Key + " "; h.Key != format.HeaderRunID {
+		parts["headers"] += h.Key + " "
+		if h.Key != format.HeaderRunID {
 			parts["header "+h.Key] = show(h.Value)
 		}
 	}
@@ -334,7 +336,8 @@ func (t trial) compare(c *connector, theirs, ours map[string]*kgo.Record) {
 		}
 		counts[verdict]++
 	}
-	if t.Logf("%s: %v", c.name, counts); len(ours) != generatedRows || counts["equal"] < generatedRows/2 {
+	t.Logf("%s: %v", c.name, counts)
+	if len(ours) != generatedRows || counts["equal"] < generatedRows/2 {
 		t.Errorf("%s: %d of %d rows have a record, and %d are equal", c.name, len(ours), generatedRows, counts["equal"])
 	}
 }

@@ -104,7 +104,8 @@ func TestSchedule(t *testing.T) {
 	if long < 3500 || long > 3900 {
 		t.Errorf("%d gaps are longer than the mean, want about 1/e of 10,000", long)
 	}
-	if b.contestant = direct; !slices.Equal(b.schedule(), due) {
+	b.contestant = direct
+	if !slices.Equal(b.schedule(), due) {
 		t.Error("another contestant of the round has another schedule")
 	}
 }

@@ -169,7 +169,8 @@ func checkSwitched(t *testing.T, h *harness, written int64) {
 				}
 			}
 			if before, again := ids[n]; again {
-				if twice++; before != id {
+				twice++
+				if before != id {
 					t.Errorf("event %d came with the ids %s and %s", n, before, id)
 				}
 				return

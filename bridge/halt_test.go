@@ -91,14 +91,16 @@ func TestANoteThatCannotBeStoredIsWrittenLater(t *testing.T) {
 		})
 		r.start()
 		at := first(r.commit(walsender.Message("outbox", nil), outboxRow(0)))
-		if sleep(30 * time.Second); r.poisoned().Note != nil {
+		sleep(30 * time.Second)
+		if r.poisoned().Note != nil {
 			t.Fatal("the brokers have taken the note")
 		}
 		accepts.Store(true)
 		sleep(brokersRetry)
 		r.mustHalt(at)
 		r.decide(at)
-		if r.finishAfter(10 * time.Second); !slices.Equal(r.delivered(), ids(0, 0)) {
+		r.finishAfter(10 * time.Second)
+		if !slices.Equal(r.delivered(), ids(0, 0)) {
 			t.Errorf("delivered %v", r.delivered())
 		}
 	})

@@ -22,7 +22,8 @@ func TestAStopBetweenSessionsWarnsOnlyOfUndrainedEvents(t *testing.T) {
 			}
 			r.start()
 			r.commit(outboxRow(0))
-			if sleep(10 * time.Second); drained {
+			sleep(10 * time.Second)
+			if drained {
 				put((&Pause{Since: time.Now()}).Bytes())
 			}
 			r.pg.Close()

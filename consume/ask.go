@@ -122,7 +122,8 @@ func fetchCommits(ctx context.Context, client *kgo.Client, topic string) (all []
 			if t.Topic != topic {
 				break
 			}
-			if err = cmp.Or(err, kerr.ErrorForCode(p.ErrorCode)); p.Offset >= 0 {
+			err = cmp.Or(err, kerr.ErrorForCode(p.ErrorCode))
+			if p.Offset >= 0 {
 				commits[place{topic, p.Partition}] = p.Offset
 			}
 		}

@@ -217,7 +217,8 @@ func (s *assignments) status() (all []subscribe.Status) {
 	defer s.mu.Unlock()
 	for _, a := range s.all {
 		status := a.partition.Status()
-		if now, _ := a.progress(); a.cursor.Next >= 0 {
+		now, _ := a.progress()
+		if a.cursor.Next >= 0 {
 			status.Frontier = now.Offset
 		}
 		if next := max(a.cursor.Next, a.cursor.Found.Until); a.end == 0 || a.end > 0 && next >= 0 {

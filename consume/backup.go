@@ -39,7 +39,8 @@ func clip[T any](field *[]T) []T {
 func (b *backup) restore(r kgo.Record) *kgo.Record {
 	rest := b.bytes
 	next := func(field *[]byte) {
-		if n := len(*field); *field != nil {
+		n := len(*field)
+		if *field != nil {
 			*field, rest = rest[:n], rest[n:]
 		}
 	}

@@ -128,7 +128,8 @@ func TestMemoryWithAStuckKey(t *testing.T) {
 	}
 	runtime.GC()
 	var memory runtime.MemStats
-	if runtime.ReadMemStats(&memory); memory.HeapAlloc > 20<<20 {
+	runtime.ReadMemStats(&memory)
+	if memory.HeapAlloc > 20<<20 {
 		t.Errorf("%d MB are in use after 100 MB", memory.HeapAlloc>>20)
 	}
 	close(stuck)

@@ -77,7 +77,8 @@ func newWorld(t *testing.T, seed uint64) *world {
 		MinBackoff: time.Millisecond, MaxBackoff: time.Duration(1+w.random.IntN(100)) * time.Millisecond,
 		Group: "g", Topics: []string{"t"}, DeadLetters: "dead", Attempts: w.random.IntN(4), Log: slog.New(slog.DiscardHandler),
 	}
-	if w.limit = metadataLimit; seed%2 == 0 {
+	w.limit = metadataLimit
+	if seed%2 == 0 {
 		w.limit = 60 + w.random.IntN(200)
 	}
 	keys := 1 + w.random.IntN(12)
@@ -101,7 +102,8 @@ func newWorld(t *testing.T, seed uint64) *world {
 func (w *world) start() *member {
 	m := &member{w: w, at: map[place]int64{}}
 	c, err := New(w.cfg, func(ctx context.Context, r *kgo.Record) error { return m.handle(ctx, []*kgo.Record{r}) })
-	if cfg := w.cfg; w.seed%3 == 0 {
+	if w.seed%3 == 0 {
+		cfg := w.cfg
 		cfg.BatchSize = 2 + int(w.seed%29)
 		c, err = NewBatch(cfg, m.handle)
 	}
@@ -130,7 +132,8 @@ func (m *member) bury(_ context.Context, letter *kgo.Record, answer func(*kgo.Re
 		answer(letter, errors.New("refused"))
 		return
 	}
-	if w.intact(at, r.Offset, r); w.faults[at][r.Offset] < w.cfg.Attempts {
+	w.intact(at, r.Offset, r)
+	if w.faults[at][r.Offset] < w.cfg.Attempts {
 		w.t.Errorf("%v: offset %d is a dead letter after %d faults of its own, want %d", at, r.Offset, w.faults[at][r.Offset], w.cfg.Attempts)
 	}
 	w.handled[at][r.Offset]++
@@ -264,7 +267,8 @@ func (m *member) release(all []place, patience time.Duration) {
 	m.commit(all)
 	m.engine.forget(all)
 	for _, at := range all {
-		if delete(m.at, at); m.w.commits[at].offset < 0 {
+		delete(m.at, at)
+		if m.w.commits[at].offset < 0 {
 			m.w.t.Errorf("%v: the group does not know where it stands after an assignment", at)
 		}
 	}

@@ -68,12 +68,14 @@ func TestSkippedEventsEndNoOutage(t *testing.T) {
 			for second := range int64(60) {
 				all := records(second*40, second*40+40)
 				for _, r := range all {
-					if r.Headers = []kgo.RecordHeader{{Key: "type", Value: []byte("foreign")}}; r.Offset%every == 0 {
+					r.Headers = []kgo.RecordHeader{{Key: "type", Value: []byte("foreign")}}
+					if r.Offset%every == 0 {
 						r.Headers[0].Value = []byte("mine")
 					}
 				}
 				c.assigned.receive(orders, all)
-				if synctest.Wait(); second > 0 && (c.Ready() != nil) != isOutage {
+				synctest.Wait()
+				if second > 0 && (c.Ready() != nil) != isOutage {
 					wrong++
 				}
 				<-time.After(time.Second)
@@ -100,7 +102,8 @@ func TestOneKeyPausesNoOther(t *testing.T) {
 		c.assigned.receive(orders, records(0, 1))
 		<-time.After(time.Minute)
 		c.assigned.receive(orders, records(1, 10))
-		if synctest.Wait(); c.Status()[0].Unfinished != 1 {
+		synctest.Wait()
+		if c.Status()[0].Unfinished != 1 {
 			t.Errorf("got %+v, want the other keys to be handled immediately", c.Status())
 		}
 		c.assigned.stop([]place{orders}, ErrRevoked, 0)
@@ -166,7 +169,8 @@ func TestTheTimeoutBeginsAgain(t *testing.T) {
 				return nil
 			}))
 			c.assigned.receive(orders, []*kgo.Record{{Headers: []kgo.RecordHeader{{Key: "id", Value: []byte("1")}}}})
-			if synctest.Wait(); errors.Is(want, ErrRevoked) {
+			synctest.Wait()
+			if errors.Is(want, ErrRevoked) {
 				c.assigned.stop([]place{orders}, ErrRevoked, lasts)
 			}
 			if got := <-causes; !errors.Is(got, want) || time.Since(start) != lasts {
@@ -186,7 +190,8 @@ func TestValuesOfTheRecordsContext(t *testing.T) {
 		got <- ctx.Value(key{}) == "trace" && context.Cause(ctx) == nil
 		return nil
 	})
-	if c.assigned.receive(orders, []*kgo.Record{{Context: ended}}); !<-got {
+	c.assigned.receive(orders, []*kgo.Record{{Context: ended}})
+	if !<-got {
 		t.Error("want the values of the record's context, and not its end")
 	}
 }
@@ -205,7 +210,8 @@ func TestSerialModeEnds(t *testing.T) {
 		c.assigned.receive(orders, records(0, 5100))
 		synctest.Wait()
 		wasSerial := c.engine.IsSerial()
-		if <-time.After(2 * time.Millisecond); !wasSerial || slow.Load() != 10 {
+		<-time.After(2 * time.Millisecond)
+		if !wasSerial || slow.Load() != 10 {
 			t.Errorf("got %d handlers, want 10; the engine was serial: %v", slow.Load(), wasSerial)
 		}
 		c.assigned.stop([]place{orders}, ErrRevoked, 0)
@@ -229,7 +235,8 @@ func TestEarlierCallEndsNoOutage(t *testing.T) {
 		synctest.Wait()
 		before := calls.Load()
 		close(late)
-		if synctest.Wait(); before != outageKeys || calls.Load() != before {
+		synctest.Wait()
+		if before != outageKeys || calls.Load() != before {
 			t.Errorf("got %d calls, and then %d, want %d both times", before, calls.Load(), outageKeys)
 		}
 		c.assigned.stop([]place{orders}, ErrRevoked, 0)
@@ -242,7 +249,8 @@ func TestNotReadyWhileAllHandlersHang(t *testing.T) {
 		c.assigned.receive(orders, records(0, 3))
 		go c.engine.Watch(t.Context(), "Kafka", nil, func(context.Context) error { return nil })
 		for i, hangs := range []bool{false, false, true, false} {
-			if synctest.Wait(); (c.Ready() != nil) != hangs {
+			synctest.Wait()
+			if (c.Ready() != nil) != hangs {
 				t.Errorf("after %d s: want hanging to be %v", 25*i, hangs)
 			}
 			<-time.After(25 * time.Second)

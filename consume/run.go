@@ -41,7 +41,8 @@ func (c *Consumer) Run(ctx context.Context) error {
 	var background sync.WaitGroup
 	background.Go(func() { c.keep(ctx) })
 	background.Go(func() { c.watch(ctx) })
-	if err = c.poll(ctx); refused.Load() != nil {
+	err = c.poll(ctx)
+	if refused.Load() != nil {
 		err = *refused.Load()
 	}
 	cancel()
@@ -142,7 +143,8 @@ func (c *Consumer) poll(ctx context.Context) error {
 		if err == nil && ctx.Err() == nil {
 			fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 				for records := range slices.Chunk(p.Records, slice) {
-					if c.assigned.receive(place{p.Topic, p.Partition}, records); most > slice {
+					c.assigned.receive(place{p.Topic, p.Partition}, records)
+					if most > slice {
 						runtime.Gosched() // the worker takes them while they are in the CPU's cache
 					}
 				}

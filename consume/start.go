@@ -54,7 +54,8 @@ func (s *starter) adjust(ctx context.Context, all offsets) (_ offsets, err error
 	for topic, partitions := range all {
 		for err := s.locate(ctx, topic, partitions, starts); err != nil; err = s.locate(ctx, topic, partitions, starts) {
 			s.health.starting(err)
-			if engine.Wait(ctx, 250*time.Millisecond); ctx.Err() != nil {
+			engine.Wait(ctx, 250*time.Millisecond)
+			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
 		}

@@ -20,7 +20,8 @@ func (d *Decoder) Abridge(part []byte, rest int) []byte {
 	if rest > 0 {
 		return nil
 	}
-	if d.large = nil; a.broken || a.drop > 0 {
+	d.large = nil
+	if a.broken || a.drop > 0 {
 		return a.out[:1] // the original is malformed; return only its type byte, which Decode rejects too
 	}
 	d.content, d.omitted, d.dropped = a.json, a.omitted, a.dropped
@@ -90,7 +91,8 @@ func (a *abridger) kind() {
 
 func (a *abridger) relation() {
 	rel := a.d.relations[binary.BigEndian.Uint32(a.out[1:])]
-	if a.next = nil; rel != nil && rel.source >= 0 && !a.d.lacksColumn(rel) {
+	a.next = nil
+	if rel != nil && rel.source >= 0 && !a.d.lacksColumn(rel) {
 		a.columns, a.omitted = rel.columns, make([]int, len(rel.layout.Columns))
 		a.copy(3, a.column) // the tuple type (1 byte) and the number of columns (2 bytes)
 	}
@@ -107,7 +109,8 @@ func (a *abridger) column() {
 
 // value checks the byte that gives a column value's kind. Only a text value ('t') is followed by a length and data.
 func (a *abridger) value() {
-	if a.next = a.column; a.out[len(a.out)-1] == 't' {
+	a.next = a.column
+	if a.out[len(a.out)-1] == 't' {
 		a.copy(4, a.text)
 	}
 }

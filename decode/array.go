@@ -129,7 +129,8 @@ func (d *Decoder) arrayRow() (err error) {
 		*l.fields[i], l.Types[i] = value, Type{oid, -1}
 		valid = valid && (oid == ByteaOID || utf8.Valid(value))
 	}
-	if err = d.finishEvent(Message, nil); !valid {
+	err = d.finishEvent(Message, nil)
+	if !valid {
 		err = d.contract("", "the content is not valid UTF-8: array_send writes text in the client_encoding of its session")
 	}
 	for _, i := range [...]int{RoleAggregateID, RolePayload} {

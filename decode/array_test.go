@@ -31,7 +31,8 @@ func eventsOf(t *testing.T, wal []byte, part int) (lines string) {
 	cfg := decode.Config{Messages: []decode.Messages{{Prefix: "out*", Members: decode.DefaultColumns()}}, MaxRecord: 1 << 20}
 	d := decode.NewDecoder(cfg)
 	feed(t, d, pgoutput.AppendBegin(nil, 0x2000, commitTime, 7))
-	if rest := len(wal); part > 0 {
+	rest := len(wal)
+	if part > 0 {
 		for b := range slices.Chunk(wal, part) {
 			rest -= len(b)
 			wal = d.Abridge(b, rest)

@@ -127,7 +127,8 @@ type Layout struct {
 func NewLayout(t Table, ev *Event) *Layout {
 	l := &Layout{Schema: t.Schema, Table: t.Name, Columns: t.Columns, Types: make([]Type, len(t.Columns)), ev: ev}
 	for i, c := range t.Columns {
-		if l.fields = append(l.fields, new([]byte)); i < StandardRoles {
+		l.fields = append(l.fields, new([]byte))
+		if i < StandardRoles {
 			l.fields[i] = ev.field(i)
 		}
 		if first := t.Columns.Index(c.Name); 0 <= first && first < i {

@@ -214,7 +214,8 @@ func (g *grammar) value(c byte) state {
 	case c == '"':
 		return g.text(inComma)
 	case (c == '{' || c == '[') && len(g.open) < jsondepth.Max:
-		if g.open = append(g.open, c); c == '{' {
+		g.open = append(g.open, c)
+		if c == '{' {
 			return inMember
 		}
 		return inElement

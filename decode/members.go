@@ -88,7 +88,8 @@ func (m *members) text(part []byte) (n int) {
 			n += plain
 			continue
 		}
-		if g.step(part[n]); g.state == inText { // an escape is complete
+		g.step(part[n])
+		if g.state == inText { // an escape is complete
 			m.keep(g.char)
 		}
 		n++

@@ -111,7 +111,8 @@ func (w *Writer) parseTopic() string {
 
 func (w *Writer) topicOf(row []any) (topic string) {
 	for _, p := range w.topic {
-		if topic += p.text; p.column >= 0 {
+		topic += p.text
+		if p.column >= 0 {
 			value, _ := row[p.column].(string)
 			topic += value
 		}
@@ -125,7 +126,8 @@ func (w *Writer) checkTopic(row []any) error {
 		if p.column < 0 {
 			continue
 		}
-		if used = append(used, w.columns[p.column]); row[p.column] == nil || row[p.column] == "" {
+		used = append(used, w.columns[p.column])
+		if row[p.column] == nil || row[p.column] == "" {
 			return fmt.Errorf("%s is empty, and Config.Topic needs it", w.columns[p.column])
 		}
 	}

@@ -35,7 +35,8 @@ func (w *Writer) Records(ctx context.Context, db Querier) (records []Record, err
 	}
 	fields := make([]string, len(w.columns))
 	for i, column := range w.columns {
-		if fields[i] = (pgx.Identifier{column}).Sanitize(); column == "" {
+		fields[i] = (pgx.Identifier{column}).Sanitize()
+		if column == "" {
 			fields[i] = "NULL"
 		} else if i != rolePayload || !w.cfg.Binary {
 			fields[i] = "convert_to(" + fields[i] + "::text, 'UTF8')"

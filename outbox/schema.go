@@ -22,7 +22,8 @@ func (w *Writer) Schema() string {
 		if w.columns[role] == "" {
 			continue
 		}
-		if sql += ",\n  " + w.column(role) + " varchar(255)"; role != roleKey || !w.cfg.AllowNullKey {
+		sql += ",\n  " + w.column(role) + " varchar(255)"
+		if role != roleKey || !w.cfg.AllowNullKey {
 			sql += " NOT NULL"
 		}
 	}

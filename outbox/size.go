@@ -14,8 +14,10 @@ func (w *Writer) sizeWithoutPayload(row []any) (size int) {
 		size = 1024 // names of attributes, time, source and media type
 	}
 	for i, value := range row {
-		if text, _ := value.(string); i != roleAggregateType && i != rolePayload {
-			if size += len(text); formatted {
+		text, _ := value.(string)
+		if i != roleAggregateType && i != rolePayload {
+			size += len(text)
+			if formatted {
 				size += escapedSize(text)
 			}
 		}

@@ -148,7 +148,8 @@ func runModel(seed uint64, steps int) error {
 			f.Keepalive(walEnd)
 			m.keepalive(walEnd)
 		case 6:
-			if f.EndChunk(); f.InTransaction() {
+			f.EndChunk()
+			if f.InTransaction() {
 				m.txns[len(m.txns)-1].endChunk()
 			}
 		}

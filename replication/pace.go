@@ -39,7 +39,8 @@ func (c *paced) reading(reads bool) {
 	if c.stalled {
 		limit = readAgain
 	}
-	if c.changed++; reads != c.stalled {
+	c.changed++
+	if reads != c.stalled {
 		c.changed = 0
 	}
 	if c.changed >= limit && c.fixBuffer != nil {

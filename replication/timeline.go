@@ -25,7 +25,8 @@ func (t Timelines) Known() bool { return len(t) == 0 || t[0].id != 0 }
 // Of returns the timeline that lsn lies on.
 func (t Timelines) Of(lsn event.LSN) (id uint32) {
 	for _, l := range t {
-		if id = l.id; lsn < l.end {
+		id = l.id
+		if lsn < l.end {
 			break
 		}
 	}

@@ -33,7 +33,8 @@ func (n *Notes) Put(ctx context.Context, key string, value []byte) (err error) {
 	if n.client == nil {
 		alive, stop := context.WithCancel(context.WithoutCancel(ctx))
 		n.client, err = cfg.newClient(alive, kgo.RequiredAcks(kgo.AllISRAcks()), kgo.ProducerLinger(0), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-		if n.stop = stop; err != nil {
+		n.stop = stop
+		if err != nil {
 			stop()
 			return err
 		}

@@ -50,8 +50,9 @@ func TestWatchdog(t *testing.T) {
 		if output, err := exec.Command("/bin/sh", "-c", watchdog, "sh", fmt.Sprint(server.Process.Pid), remove).CombinedOutput(); err != nil {
 			t.Errorf("%v: %s", err, output)
 		}
-		if err := server.Wait(); server.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGQUIT {
-			t.Errorf("keep %v: the server ended with %v, want SIGQUIT", keep, err)
+		ended := server.Wait()
+		if server.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGQUIT {
+			t.Errorf("keep %v: the server ended with %v, want SIGQUIT", keep, ended)
 		}
 		if _, err := os.Stat(dir); errors.Is(err, os.ErrNotExist) == keep {
 			t.Errorf("keep %v: its directory: %v", keep, err)

@@ -56,7 +56,8 @@ func (r *run) replay(ctx context.Context, db database.DB) error {
 	}
 	proof := r.ledger.Check(again)
 	r.screen.say("replay    %s", proof)
-	if r.report(proof); !proof.Holds() {
+	r.report(proof)
+	if !proof.Holds() {
 		return errNotProved
 	}
 	return nil

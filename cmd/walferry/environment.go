@@ -92,7 +92,8 @@ func readConfig(path, entry string) (cfg *config.Config, err error) {
 		cfg, err = config.LoadFor(entry, path)
 	}
 	if address, set := os.LookupEnv(adminListenVariable); set && err == nil {
-		if cfg.Admin.Listen = address; !config.IsListen(address) {
+		cfg.Admin.Listen = address
+		if !config.IsListen(address) {
 			return nil, fmt.Errorf(`--admin-listen and %s must be host:port such as 127.0.0.1:9400, or "" to turn it off, not %s`, adminListenVariable, shown(address))
 		}
 	}

@@ -21,7 +21,8 @@ import (
 func parseAsInFiles(cmd *cobra.Command) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if f.Value.Type() == "duration" {
-			if f.Value = (durationValue{f.Value}); f.DefValue == "0s" {
+			f.Value = (durationValue{f.Value})
+			if f.DefValue == "0s" {
 				f.DefValue = "0" // pflag leaves only this default out of the help
 			}
 		}

@@ -160,7 +160,8 @@ func (r Reader) Read(m Message) (Event, error) {
 	e.RawID = cmp.Or(rawID, e.ID)
 	e.Type = cmp.Or(e.Type, e.Headers[cmp.Or(r.TypeHeader, "eventType")], e.Headers[cmp.Or(r.TypeHeader, "type")])
 	e.Version = cmp.Or(e.Version, e.Headers[cmp.Or(r.VersionHeader, "eventVersion")], e.Headers[cmp.Or(r.VersionHeader, "version")])
-	if e.Tombstone = e.Data == nil; claimed {
+	e.Tombstone = e.Data == nil
+	if claimed {
 		e.ClaimCheck = &ClaimCheck{Database: e.Headers["walferry-database"]}
 		if json.Unmarshal(e.Data, e.ClaimCheck) != nil || e.ClaimCheck.ID == "" {
 			return Event{}, errors.New("event: the message has the header walferry-claim-check, but no reference to a row")

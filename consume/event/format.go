@@ -48,7 +48,8 @@ func text(value []byte) []byte {
 
 // embed sets the data from a JSON value.
 func (e *Event) embed(value []byte) {
-	if e.Data = value; bytes.HasPrefix(value, []byte(`"`)) {
+	e.Data = value
+	if bytes.HasPrefix(value, []byte(`"`)) {
 		e.Data, e.quoted = text(value), value
 	}
 }

@@ -36,7 +36,8 @@ func pausedHolder(t *testing.T, sent func(token int64) int64) string {
 		for errors.Is(err, ErrStale) {
 			err = With(ctx, client, "document", time.Second, func(token int64) error {
 				text, err := document.Read(sent(token))
-				if pause(); err != nil {
+				pause()
+				if err != nil {
 					return err
 				}
 				return document.Write(sent(token), text+letter)

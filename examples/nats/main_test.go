@@ -78,7 +78,8 @@ sink: {nats: {url: '` + cluster.URL() + `'}}`)
 	_, err = dead.Info(t.Context())
 	s.Check(err)
 	letter, err := dead.GetMsg(t.Context(), 1)
-	if s.Check(err); dead.CachedInfo().State.Msgs != 1 || string(letter.Data) != `"no object"` {
+	s.Check(err)
+	if dead.CachedInfo().State.Msgs != 1 || string(letter.Data) != `"no object"` {
 		t.Errorf("got %d dead letters, the first with %s, want only the event that always fails", dead.CachedInfo().State.Msgs, letter.Data)
 	}
 }

@@ -69,7 +69,8 @@ func TestRecipes(t *testing.T) {
 			}
 		})
 		var rows int
-		if must(db.Get(&rows, "SELECT count(*) FROM invoices WHERE cents = $1", i)); rows != 1 || len(written) != 1 {
+		must(db.Get(&rows, "SELECT count(*) FROM invoices WHERE cents = $1", i))
+		if rows != 1 || len(written) != 1 {
 			t.Errorf("%s: got %d rows and %d events, want one of each", name, rows, len(written))
 		}
 	}

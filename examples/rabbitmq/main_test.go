@@ -81,7 +81,8 @@ sink: {rabbitmq: {url: %q}}`, rabbit.URL()))
 	s.Check(err)
 	site.Await(t, "the dead letter", func() error {
 		letter, ok, err := channel.Get(deadLetters, true)
-		if s.Check(err); !ok {
+		s.Check(err)
+		if !ok {
 			return errors.New("the queue is empty")
 		}
 		if string(letter.Body) != `"no object"` {

@@ -86,7 +86,8 @@ func TestOneClaimWins(t *testing.T) {
 			}
 		})
 	}
-	if wg.Wait(); calls.Load() != 100 {
+	wg.Wait()
+	if calls.Load() != 100 {
 		t.Errorf("%d calls for 100 events", calls.Load())
 	}
 	if left := client.TTL(t.Context(), "inbox:"+t.Name()+":0").Val(); left < 7*24*time.Hour {

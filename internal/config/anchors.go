@@ -29,7 +29,8 @@ type aliases struct {
 // withoutAliases returns root without anchors, aliases and merge keys, or nil after an error.
 func (d *document) withoutAliases(root ast.Node) ast.Node {
 	a := aliases{document: d, anchors: map[string]anchored{}}
-	if root = a.resolve(root); len(d.errs) > 0 {
+	root = a.resolve(root)
+	if len(d.errs) > 0 {
 		return nil
 	}
 	return root
@@ -84,7 +85,8 @@ func (a *aliases) mapping(n *ast.MappingNode) {
 			entry.Key = key
 		}
 		a.total.values-- // a key is no value
-		if entry.Value = a.resolve(entry.Value); entry.Key.Type() == ast.MergeKeyType {
+		entry.Value = a.resolve(entry.Value)
+		if entry.Key.Type() == ast.MergeKeyType {
 			merged = append(merged, a.merged(entry)...)
 		} else {
 			own = append(own, entry)

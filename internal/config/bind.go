@@ -111,7 +111,8 @@ func (d binder) entry(entry *ast.MappingValueNode, path string, v reflect.Value)
 	where := cmp.Or(path, theFile)
 	var keys []string
 	for _, f := range fields(v) {
-		if keys = append(keys, f.key); f.key != name {
+		keys = append(keys, f.key)
+		if f.key != name {
 			continue
 		}
 		if at := join(path, name); d.isFirst(entry, at, name, where) {

@@ -30,7 +30,8 @@ func (d binder) secrets(n ast.Node, path string, into **Secrets) {
 		n = &whole
 	}
 	var texts map[string]string
-	if d.texts(n, path, &texts); len(texts) == 0 {
+	d.texts(n, path, &texts)
+	if len(texts) == 0 {
 		return
 	}
 	all := Secrets{}

@@ -77,7 +77,8 @@ func (n *nesting) step(t *token.Token) *level {
 	case token.SequenceStartType, token.MappingStartType:
 		*n = append(*n, level{brace: t.Type == token.MappingStartType, depth: n.top().depth + 1, path: n.top().path})
 	case token.CollectEntryType:
-		if n.leave(0); n.top().brace {
+		n.leave(0)
+		if n.top().brace {
 			n.top().keys = max(n.top().keys, 1) + 1
 		}
 	case token.SequenceEndType, token.MappingEndType:

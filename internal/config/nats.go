@@ -176,7 +176,8 @@ func (l *NATSLogin) readKey(key, path string, withJWT bool) error {
 		return nil
 	}
 	jwt, err := nkeys.ParseDecoratedJWT(content)
-	if l.JWT = Secret(jwt); err != nil || !strings.HasPrefix(jwt, "eyJ") {
+	l.JWT = Secret(jwt)
+	if err != nil || !strings.HasPrefix(jwt, "eyJ") {
 		return &keyError{key, errors.New("names a file without a JWT: if it has only a seed, use nkey_file")}
 	}
 	return nil

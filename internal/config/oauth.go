@@ -43,7 +43,8 @@ func (o *OAuth) Load() (client *http.Client, secret string, err error) {
 
 // LoadOAuth is [OAuth.Load] for the section at a YAML path.
 func LoadOAuth(path string, o *OAuth) (client *http.Client, secret string, err error) {
-	if secret = o.ClientSecret.Reveal(); o.ClientSecretFile != "" {
+	secret = o.ClientSecret.Reveal()
+	if o.ClientSecretFile != "" {
 		secret, err = readSecret(path+".client_secret_file", o.ClientSecretFile)
 	}
 	if err == nil {

@@ -69,7 +69,8 @@ func (o *Settings) resolveOrder(ctx context.Context, conn *pgx.Conn) error {
 	var schemas, names []string
 	var indexes []int
 	for i, t := range o.Database.Outbox {
-		if schema, name, _ := strings.Cut(t.Table, "."); t.OrderColumn == config.OwnOrder && t.Progress.By == "" {
+		schema, name, _ := strings.Cut(t.Table, ".")
+		if t.OrderColumn == config.OwnOrder && t.Progress.By == "" {
 			schemas, names, indexes = append(schemas, schema), append(names, name), append(indexes, i)
 		}
 	}

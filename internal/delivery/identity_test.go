@@ -38,7 +38,8 @@ func TestIdentitiesDiffer(t *testing.T) {
 		{"t", "k", "i", "NULL"},
 	} {
 		m := &route.Message{Topic: parts[0], Key: []byte(parts[1]), Value: []byte(parts[3])}
-		if m.Add(event.HeaderID, []byte(parts[2])); parts[3] == "NULL" {
+		m.Add(event.HeaderID, []byte(parts[2]))
+		if parts[3] == "NULL" {
 			m.Value = nil
 		}
 		id := namer.Identity(m)

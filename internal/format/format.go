@@ -52,7 +52,8 @@ func appendVersion(b, version []byte) []byte {
 }
 
 func setJSON(m *route.Message, value []byte) error {
-	if m.Value = value; !utf8.Valid(value) {
+	m.Value = value
+	if !utf8.Valid(value) {
 		return route.Reject(route.Format, "a value is not valid UTF-8, which JSON needs")
 	}
 	return nil

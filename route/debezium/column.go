@@ -163,7 +163,8 @@ func arrayOf(element *column) *column {
 			} else if match[0] != "NULL" {
 				item, ok = element.read(match[0])
 			}
-			if v.items = append(v.items, item); !ok {
+			v.items = append(v.items, item)
+			if !ok {
 				break
 			}
 		}

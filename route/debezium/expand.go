@@ -37,7 +37,8 @@ func (e *expansion) infer(v *value) *schema {
 	}
 	s := &e.schemas.take(1)[0]
 	s.kind, s.pathName = v.kind, v.kind == object
-	if v.inferred = s; v.kind == array {
+	v.inferred = s
+	if v.kind == array {
 		s.items = e.element(v.items)
 		return s
 	}

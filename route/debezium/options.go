@@ -118,7 +118,8 @@ func Parse(block map[string]string, fail func(key, problem string)) *Options {
 		if value != "" && !o.Allows(value) {
 			fail(o.Name, "must be one of "+strings.ReplaceAll(o.Values, "|", ", "))
 		}
-		if all[o.Name] = value; o.Values != "" {
+		all[o.Name] = value
+		if o.Values != "" {
 			all[o.Name] = strings.ToLower(value)
 		}
 	}

@@ -71,7 +71,8 @@ func (p *parser) value(depth int) value {
 		return value{kind: double, text: number}
 	}
 	n, err := strconv.ParseInt(number, 10, 64)
-	if p.failed = p.failed || err != nil; n != int64(int32(n)) {
+	p.failed = p.failed || err != nil
+	if n != int64(int32(n)) {
 		return value{kind: long, text: number}
 	}
 	if n == 0 {
@@ -105,7 +106,8 @@ func (p *parser) container(k kind, end byte, depth int) value {
 			i, items = len(items), append(items, value{})
 		}
 		items[i] = p.value(depth)
-		if items[i].name = name; places == nil && len(items) > few {
+		items[i].name = name
+		if places == nil && len(items) > few {
 			places = map[string]int{}
 		}
 		for places != nil && len(places) < len(items) {

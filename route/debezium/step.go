@@ -90,7 +90,8 @@ func (s *step) apply(ctx context.Context, m *route.Message, ev *decode.Event) (e
 			}
 		}
 	}
-	if m.Value = s.payload(); m.Claimed {
+	m.Value = s.payload()
+	if m.Claimed {
 		s.rescue(m)
 	}
 	return s.err
@@ -149,7 +150,8 @@ func (s *step) read(i int) (of *schema, v value) {
 	if s.columns == nil {
 		return s.member(b, s.ev.Layout.Types[i].OID)
 	}
-	if of = &s.columns[i].schema; b != nil {
+	of = &s.columns[i].schema
+	if b != nil {
 		var ok bool
 		if v, ok = s.columns[i].read(string(b)); !ok {
 			v, s.err = value{}, route.InColumn(s.ev, i,

@@ -63,10 +63,12 @@ func TestCatalogIsAskedOnceAndOnlyForSchemas(t *testing.T) {
 		t.Errorf("without schemas: asked %d times, %v", r.asked, err)
 	}
 	r = newRig(t, JSONSchema, true, false)
-	if r.err = io.EOF; !errors.Is(r.fill("{}"), io.EOF) {
+	r.err = io.EOF
+	if !errors.Is(r.fill("{}"), io.EOF) {
 		t.Error("the error of the catalog is lost")
 	}
-	if r.err = nil; errors.Join(r.fill("{}"), r.fill("{}")) != nil || r.asked != 2 {
+	r.err = nil
+	if errors.Join(r.fill("{}"), r.fill("{}")) != nil || r.asked != 2 {
 		t.Errorf("asked %d times, want once with an error and once without", r.asked)
 	}
 }

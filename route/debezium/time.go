@@ -93,7 +93,8 @@ func interval(s string) (string, bool) {
 	var micros int64
 	for ; len(words) > 1; words = words[2:] {
 		n, err := strconv.ParseInt(words[0], 10, 64)
-		if micros += n * lengths[strings.TrimSuffix(words[1], "s")]; err != nil {
+		micros += n * lengths[strings.TrimSuffix(words[1], "s")]
+		if err != nil {
 			return "", false
 		}
 	}

@@ -60,7 +60,8 @@ func (w *writer) schema(s *schema, path []byte) {
 	}
 	w.put(`{"type":"` + s.kind.String() + `"`)
 	if s.kind == array {
-		if w.put(`,"items":`); s.items.kind == array {
+		w.put(`,"items":`)
+		if s.items.kind == array {
 			path = nil
 		}
 		w.schema(s.items, path)
@@ -118,7 +119,8 @@ func (w *writer) json(s *schema, v *value, quote func([]byte, string) []byte) {
 		w.put("{")
 		for i, rest := 0, v.items; i < len(s.fields) && len(w.b) <= w.limit; i++ {
 			w.separate(i, ",")
-			if w.b = append(quote(w.b, s.fields[i].name), ':'); len(rest) == 0 || rest[0].name != s.fields[i].name {
+			w.b = append(quote(w.b, s.fields[i].name), ':')
+			if len(rest) == 0 || rest[0].name != s.fields[i].name {
 				w.put("null")
 				continue
 			}
@@ -175,7 +177,8 @@ func appendString(b []byte, s string) []byte {
 		for i < len(s) && s[i] >= ' ' && s[i] != '"' && s[i] != '\\' && s[i] < 0xed {
 			i++
 		}
-		if b = append(b, s[start:i]...); i == len(s) {
+		b = append(b, s[start:i]...)
+		if i == len(s) {
 			return append(b, '"')
 		}
 		c := s[i]

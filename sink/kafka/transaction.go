@@ -79,7 +79,8 @@ func (k *Sink) AwaitNewTopics(ctx context.Context) error {
 	if !k.txn.commitsNewTopic {
 		return nil
 	}
-	if err := k.Flush(ctx); k.Failed() == nil {
+	err := k.Flush(ctx)
+	if k.Failed() == nil {
 		return err
 	}
 	return nil

@@ -62,7 +62,8 @@ func (s *session) settle(n int) (first int) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), 4*patience)
 	defer cancel()
-	if err := s.Flush(ctx); ctx.Err() != nil {
+	err := s.Flush(ctx)
+	if ctx.Err() != nil {
 		s.t.Fatalf("the sink neither stores its events nor fails: %v", err)
 	}
 	s.Close()

@@ -69,7 +69,8 @@ func testOrder(t *testing.T, f Features, d Destination) {
 	s.mustPublish(0, n)
 	s.mustFlush(n)
 	stored := d.Stored(t, topicOf(cfg, "order"))
-	if mustStore(t, f, stored, 0, n); len(stored) != n {
+	mustStore(t, f, stored, 0, n)
+	if len(stored) != n {
 		t.Errorf("%d events are stored, want %d", len(stored), n)
 	}
 }
@@ -234,7 +235,8 @@ func testLostAnswer(t *testing.T, f Features, d Destination) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	err := s.Flush(ctx)
-	if s.mustHaveEnded(11); !lost() {
+	s.mustHaveEnded(11)
+	if !lost() {
 		t.Fatal("no answer was lost: this test shows nothing")
 	}
 	if f.Deduplicates != (err == nil) || err != s.ends[10] { //nolint:errorlint // the very same error
@@ -253,7 +255,8 @@ func testLostAnswer(t *testing.T, f Features, d Destination) {
 	}
 	next.mustFlush(20 - first)
 	stored := d.Stored(t, topicOf(cfg, "order"))
-	if mustStore(t, f, stored, 0, 20); f.Deduplicates && len(stored) != 20 {
+	mustStore(t, f, stored, 0, 20)
+	if f.Deduplicates && len(stored) != 20 {
 		t.Errorf("%d events are stored, want 20", len(stored))
 	}
 }

@@ -85,7 +85,8 @@ func TestGoAPIOfTheFirstRelease(t *testing.T) {
 		if how != "removed" {
 			how = "changed"
 		}
-		if found.add("%s: %s", name, how); !listed[name+": "+how] {
+		found.add("%s: %s", name, how)
+		if !listed[name+": "+how] {
 			t.Errorf("broken since %s: %s", first.name, message)
 		}
 	}

@@ -33,7 +33,8 @@ func (w *world) records(topic string) (all []*kgo.Record) {
 		fetches := client.PollFetches(ctx)
 		check(w.T, fetches.Err())
 		for _, r := range fetches.Records() {
-			if next = r.Offset + 1; !r.Attrs.IsControl() {
+			next = r.Offset + 1
+			if !r.Attrs.IsControl() {
 				all = append(all, r)
 			}
 		}
@@ -56,7 +57,8 @@ func (w *world) state() map[string]string {
 	values := map[string]string{}
 	for _, r := range w.records("state") {
 		key := strings.TrimPrefix(string(r.Key), w.stateKey())
-		if values[key] = string(r.Value); r.Value == nil {
+		values[key] = string(r.Value)
+		if r.Value == nil {
 			delete(values, key)
 		}
 	}
@@ -88,7 +90,8 @@ func (w *world) delivered(ids ...string) {
 	got, want := map[string]string{}, map[string]string{}
 	for _, r := range w.records("events") {
 		id := header(r, "id")
-		if got[string(r.Key)] += " " + id; string(r.Value) != payload(id) {
+		got[string(r.Key)] += " " + id
+		if string(r.Value) != payload(id) {
 			w.Errorf("event %.20s: got the payload %s, want %s", id, r.Value, payload(id))
 		}
 	}

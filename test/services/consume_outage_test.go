@@ -130,7 +130,8 @@ func TestPostgresAway(t *testing.T) {
 		members[i].awaitReady(t)
 		members[i].stop(t)
 		lines := strings.Count(logs[i].String(), "\n")
-		if t.Logf("%d log lines for %v:\n%s", lines, *outage, &logs[i]); lines == 0 || lines > 20 {
+		t.Logf("%d log lines for %v:\n%s", lines, *outage, &logs[i])
+		if lines == 0 || lines > 20 {
 			t.Error("want 1 to 20 log lines")
 		}
 	}

@@ -124,7 +124,8 @@ func TestTooLargeForTheRetryTopic(t *testing.T) {
 		return nil
 	})
 	s.awaitCommit(s.name, 1)
-	if m.stop(t); !slices.Equal(sizes, []int{100_000, 100_000}) {
+	m.stop(t)
+	if !slices.Equal(sizes, []int{100_000, 100_000}) {
 		t.Errorf("the handler got values of %v bytes, want the complete one twice", sizes)
 	}
 }

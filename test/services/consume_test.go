@@ -201,7 +201,8 @@ func TestSmallMetadata(t *testing.T) {
 	s.produce(0, 1000, 1000)
 	var calls atomic.Int64
 	m = s.start(consume.Config{CommitInterval: time.Hour}, func(_ context.Context, r *kgo.Record) error {
-		if calls.Add(1); r.Offset%2 == 1 {
+		calls.Add(1)
+		if r.Offset%2 == 1 {
 			return subscribe.RetryAfter(time.Hour, errors.New("stuck"))
 		}
 		return nil

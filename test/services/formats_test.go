@@ -131,7 +131,8 @@ func createTrips(t *testing.T, db *database, all map[string]trip) (string, map[s
 		if !strings.Contains(c.options, "TOPIC") {
 			c.options += ", topic: TOPIC"
 		}
-		if options := strings.Replace(c.options, "TOPIC", "$."+name, 1); c.payload == "message" {
+		options := strings.Replace(c.options, "TOPIC", "$."+name, 1)
+		if c.payload == "message" {
 			cfg.Table, cfg.MessagePrefix = "", name
 			messages = append(messages, fmt.Sprintf("{prefix: %s, %s}", name, options))
 		} else {

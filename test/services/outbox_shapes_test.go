@@ -193,7 +193,8 @@ func TestWrittenIsWhatIsPublished(t *testing.T) {
 			inner, err := db.conn.Begin(t.Context())
 			must(t, err)
 			tx := &outboxtest.Tx{Tx: inner}
-			if must(t, w.Write(t.Context(), tx, placed("\x00\xff"), tombstone, placed(""))); commit {
+			must(t, w.Write(t.Context(), tx, placed("\x00\xff"), tombstone, placed("")))
+			if commit {
 				must(t, tx.Commit(t.Context()))
 			}
 			_ = tx.Rollback(t.Context())

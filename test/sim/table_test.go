@@ -164,7 +164,8 @@ func (t *table) parseSnapshot(text string) snapshot {
 		return s
 	}
 	for i, field := range strings.FieldsFunc(text, func(r rune) bool { return r == ':' || r == ',' }) {
-		if xid, _ := strconv.ParseInt(field, 10, 64); i == 1 {
+		xid, _ := strconv.ParseInt(field, 10, 64)
+		if i == 1 {
 			s.xmax = xid
 		} else if i > 1 {
 			s.running = append(s.running, xid)

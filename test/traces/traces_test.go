@@ -125,7 +125,8 @@ func TestEachWayToCarryATrace(t *testing.T) {
 				insert(s, 1, "order", fmt.Sprintf(c.value, traceparent(1)))
 			}
 			send := collector.await("run", 1, 2)[1]
-			if p.Stop(); send.Name() != "send "+s.Name || send.TraceState().AsRaw() != c.state || len(collector.of("run", 9)) > 0 {
+			p.Stop()
+			if send.Name() != "send "+s.Name || send.TraceState().AsRaw() != c.state || len(collector.of("run", 9)) > 0 {
 				t.Errorf("got %s", collector.received())
 			}
 		})
@@ -175,7 +176,8 @@ func TestSettingsThatChooseNoSpan(t *testing.T) {
 		insert(s, i, "order", traceparent(i))
 		s.Do(0, "run --until-lsn "+s.Query("SELECT pg_current_wal_lsn()"))
 	}
-	if c.await("run", 3, 2); strings.Count(c.received(), `"spanId"`) != 2 {
+	c.await("run", 3, 2)
+	if strings.Count(c.received(), `"spanId"`) != 2 {
 		t.Errorf("got %s, want only the spans of the last run", c.received())
 	}
 	s.Env = append(env, "OTEL_EXPORTER_OTLP_PROTOCOL=grpc")
@@ -211,7 +213,8 @@ func TestASilentCollectorDelaysNeitherEventsNorTheEnd(t *testing.T) {
 	p := s.Run()
 	s.Exec(`INSERT INTO outbox SELECT n, 'order', n, 'Placed', '{}', $1 FROM generate_series(1, 20000) n`, traceparent(1))
 	s.CaughtUp()
-	if p.Stop(); !strings.Contains(p.Output(), `"dropped_spans"`) {
+	p.Stop()
+	if !strings.Contains(p.Output(), `"dropped_spans"`) {
 		t.Error("the log does not say that spans were dropped")
 	}
 }

@@ -188,7 +188,8 @@ func FuzzPosition(f *testing.F) {
 func FuzzDecode(f *testing.F) {
 	f.Add("pässword 🔑\r\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		if input.Decode([]byte(text)); !utf8.ValidString(text) {
+		input.Decode([]byte(text))
+		if !utf8.ValidString(text) {
 			return
 		}
 		var little, big []byte

@@ -78,7 +78,8 @@ func TestABusyTokenEndpointIsLeftAlone(t *testing.T) {
 		t.Errorf("got %q and %v after %d requests, want the old token after 1", got, err, requests.Load())
 	}
 	b.busy.Load().until = time.Now()
-	if _, _ = b.Token(t.Context()); requests.Load() != 2 {
+	_, _ = b.Token(t.Context())
+	if requests.Load() != 2 {
 		t.Errorf("got %d requests after the wait, want 2", requests.Load())
 	}
 }

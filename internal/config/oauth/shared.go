@@ -72,7 +72,8 @@ func (s *Shared) fetch(ctx context.Context) {
 	close(s.fetching)
 	s.fetching = nil
 	s.answered = time.Now()
-	if s.err = err; err != nil {
+	s.err = err
+	if err != nil {
 		return
 	}
 	s.token = t.AccessToken

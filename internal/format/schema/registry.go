@@ -208,7 +208,8 @@ func (c Config) Check(ctx context.Context, topic string) ([]string, error) {
 		return subjects, err
 	}
 	l := lookup{Config: c, query: query{version: c.Version}, client: client, subject: subject, shown: subject}
-	if l.Framed = false; l.version == 0 {
+	l.Framed = false
+	if l.version == 0 {
 		latest, err := client.SchemaByVersion(ctx, subject, -1)
 		if err != nil {
 			return nil, explain(ctx, err)

@@ -93,7 +93,8 @@ func (f *framer) step(ctx context.Context, m *route.Message, ev *decode.Event) e
 func (f *framer) query(m *route.Message, ev *decode.Event) (query, error) {
 	q := query{topic: m.Topic, version: f.Version}
 	if f.usesType {
-		if q.eventType = ev.Type; !isName(ev.Type) {
+		q.eventType = ev.Type
+		if !isName(ev.Type) {
 			return q, route.InColumn(ev, decode.RoleType,
 				route.Reject(route.Format, "its type cannot name a schema: it must be 1 to %d of a-z A-Z 0-9 . _ -", maxType))
 		}
@@ -110,7 +111,8 @@ func (f *framer) query(m *route.Message, ev *decode.Event) (query, error) {
 		}
 	case version != nil:
 		n, err := strconv.ParseUint(string(version), 10, 31)
-		if q.version = int(n); err != nil || n == 0 {
+		q.version = int(n)
+		if err != nil || n == 0 {
 			return q, route.InColumn(ev, roleVersion, route.Reject(route.Format, "its version is not a positive whole number"))
 		}
 	case f.Version == 0:

@@ -24,7 +24,8 @@ type subject struct {
 // update notes the present cause. It reports whether a warning is due, and whether the last cause has just ended.
 func (s *subject) update(cause string, now time.Time) (warn, over bool) {
 	warn, over = cause != "" && (cause != s.cause || now.Sub(s.warned) >= remindEvery), cause == "" && s.cause != ""
-	if s.cause = cause; warn {
+	s.cause = cause
+	if warn {
 		s.warned = now
 	}
 	return warn, over

@@ -63,12 +63,14 @@ func TestWhoStalls(t *testing.T) {
 		"a halt":                     {func(_ int, s *Sample) { s.Own, s.Slot.Active = Own{Halted: true}, false }, Bridge, "halted"},
 		"sessions that do not start": {func(_ int, s *Sample) { s.Own, s.Slot.Active = Own{}, false }, Bridge, "last error"},
 		"sessions that the broker ends": {func(second int, s *Sample) {
-			if s.Own.Waits = Broker; second%10 == 0 {
+			s.Own.Waits = Broker
+			if second%10 == 0 {
 				s.Own.Session, s.Own.Waits, s.Slot.Active, s.Slot.ActivePID = false, "", false, ""
 			}
 		}, Broker, "repair the broker"},
 		"instances that take turns while the store is away": {func(second int, s *Sample) {
-			if s.Own.Waits, s.Slot.ActivePID = Store, fmt.Sprint(second); second%15 == 0 {
+			s.Own.Waits, s.Slot.ActivePID = Store, fmt.Sprint(second)
+			if second%15 == 0 {
 				s.Own.Walsender = s.Slot.ActivePID
 			} else {
 				s.Own = Own{}
@@ -116,7 +118,8 @@ func TestNoFalseAlarm(t *testing.T) {
 			s.Slot.ServerLSN, s.Own.Waits, s.Own.Partial.Acknowledged = start+mib, Broker, 1+int64(second/20)
 		},
 		"a large transaction, seen by a standby that reads the checkpoint now and then": func(second int, s *Sample) {
-			if s.Slot.ServerLSN, s.Own = start+mib, (Own{}); second%15 == 0 {
+			s.Slot.ServerLSN, s.Own = start+mib, (Own{})
+			if second%15 == 0 {
 				s.Stored = replication.Progress{Commit: start, Index: uint64(second)}
 			}
 		},

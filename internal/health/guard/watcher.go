@@ -119,7 +119,8 @@ func (w *Watcher) Run(ctx context.Context) error {
 			return nil
 		}
 		w.report.Store(report)
-		if w.stall = nil; report.Progress.Is(Stalled) {
+		w.stall = nil
+		if report.Progress.Is(Stalled) {
 			w.stall = report
 		}
 		w.journal.note(report, time.Now())

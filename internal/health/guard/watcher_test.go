@@ -19,7 +19,8 @@ func TestAStallOutlastsAReload(t *testing.T) {
 			w := NewWatcher(Target{Slot: "s", Patience: Patience(0)}, func() Own { return Own{Walsender: "77"} }, zerolog.Nop())
 			looks := 10
 			if earlier != nil {
-				if w.Succeed(earlier); w.Report().Progress.Side != OldWalsender {
+				w.Succeed(earlier)
+				if w.Report().Progress.Side != OldWalsender {
 					t.Fatalf("got %+v before the first look", w.Report())
 				}
 				looks = 1

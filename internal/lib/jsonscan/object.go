@@ -19,7 +19,8 @@ func Valid(b []byte) bool {
 func Members(room []Member, object []byte) (members []Member, ok bool) {
 	if members, ok = usual(room[:0], object); !ok {
 		var all map[string]json.RawMessage
-		if members = members[:0]; json.Unmarshal(object, &all) != nil {
+		members = members[:0]
+		if json.Unmarshal(object, &all) != nil {
 			return nil, false
 		}
 		for name, value := range all {

@@ -120,7 +120,8 @@ func SkipString(b []byte, i int) (end int, escaped bool) {
 			return Invalid, false
 		default:
 			r, size := utf8.DecodeRune(b[i:])
-			if i += size; r == utf8.RuneError && size == 1 {
+			i += size
+			if r == utf8.RuneError && size == 1 {
 				return Invalid, false
 			}
 		}

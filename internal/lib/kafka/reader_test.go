@@ -157,7 +157,8 @@ func TestOpenTransactionOfSomebodyElse(t *testing.T) {
 	var waited []int32
 	ended := make(chan error, 1)
 	reader := r.reader(ReaderOptions{Timeout: 500 * time.Millisecond, Waits: func(name string, p int32, offset int64) {
-		if waited = append(waited, p); name != topic || offset != 3 {
+		waited = append(waited, p)
+		if name != topic || offset != 3 {
 			t.Errorf("waits in %s at %d, want %s at 3", name, offset, topic)
 		}
 		if len(waited) == 2 {
@@ -170,7 +171,8 @@ func TestOpenTransactionOfSomebodyElse(t *testing.T) {
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}
-	if slices.Sort(waited); !slices.Equal(waited, []int32{0, 1}) {
+	slices.Sort(waited)
+	if !slices.Equal(waited, []int32{0, 1}) {
 		t.Errorf("told of partitions %d, want each once", waited)
 	}
 }

@@ -102,7 +102,8 @@ func servePage(views func() []view, past *histories, metrics prometheus.Gatherer
 			}
 			self = s.Instances.Find(func(i instance.Instance) bool { return i.Self })
 			c.Topics = topics[s.Database]
-			if cards = append(cards, c); c.Mood == "bad" {
+			cards = append(cards, c)
+			if c.Mood == "bad" {
 				bad = append(bad, s.Database)
 			}
 		}

@@ -65,7 +65,8 @@ func (d *Daemon) checkPause(ctx context.Context, db database.DB, s step, steps [
 		}
 		ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 		p, err := db.ReadPause(ctx)
-		if cancel(); err != nil || p != nil {
+		cancel()
+		if err != nil || p != nil {
 			return err
 		}
 		return hint.Errorf("run `walferry resume --config FORMER_FILE`, and reload again",

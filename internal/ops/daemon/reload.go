@@ -105,7 +105,8 @@ func plan(members []*member, cfg *config.Config) []step {
 	for {
 		total, largest := 0.0, 0
 		for i, s := range steps {
-			if total += share(s); share(s) > share(steps[largest]) {
+			total += share(s)
+			if share(s) > share(steps[largest]) {
 				largest = i
 			}
 		}
@@ -141,7 +142,8 @@ func (d *Daemon) apply(ctx context.Context, cfg *config.Config, steps []step) (s
 	}
 	next := make([]*member, len(steps))
 	for i, s := range steps {
-		if next[i] = s.old; s.keeps() {
+		next[i] = s.old
+		if s.keeps() {
 			continue
 		}
 		m, line := d.newMember(cfg, s.db, false), log.Info().Str("database", s.db.Name)
@@ -152,7 +154,8 @@ func (d *Daemon) apply(ctx context.Context, cfg *config.Config, steps []step) (s
 			line.Msg("the bridge starts again: " + s.restart)
 		default:
 			line.Strs("keys", s.changes).Msg("the bridge starts again with the new configuration")
-			if m.fallback = s.old; s.old.onTrial() {
+			m.fallback = s.old
+			if s.old.onTrial() {
 				m.fallback = s.old.fallback
 			}
 		}

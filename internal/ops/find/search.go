@@ -162,7 +162,8 @@ func (s *search) partitions(ctx context.Context) (likely, others []broker.Partit
 	}
 	if s.event.row != nil {
 		t, err := s.reader.Describe(ctx, s.event.Topic)
-		if s.thinned = t.Compacted; err != nil {
+		s.thinned = t.Compacted
+		if err != nil {
 			return nil, nil, err
 		}
 	}
@@ -191,7 +192,8 @@ func (s *search) glance(ctx context.Context, partitions []broker.Partition, like
 		if likely && s.starts[p] > 0 && (s.starts[p] >= s.ends[p] || seen.n > 0 && seen.first.offset <= s.starts[p]) {
 			s.expired = true // nothing older is left
 		}
-		if windows[p] = seen; !seen.complete {
+		windows[p] = seen
+		if !seen.complete {
 			unread = append(unread, p)
 		}
 	}
@@ -324,7 +326,8 @@ func (s *search) read(ctx context.Context, p broker.Partition, since time.Time, 
 		}
 		return nil
 	})
-	if seen.complete = err == nil; err != nil && !errors.Is(err, errEnough) {
+	seen.complete = err == nil
+	if err != nil && !errors.Is(err, errEnough) {
 		return seen, fmt.Errorf("after %d records: %w", s.report.Read, err)
 	}
 	if seen.complete && (since.IsZero() && offset <= s.starts[p] || seen.n > 0 && seen.first.offset <= s.starts[p]) {
@@ -355,7 +358,8 @@ func (s *search) keep(k *broker.Stored) {
 		record.Position = at.String()
 	}
 	if e.Topic == "" {
-		if e.Topic = k.Topic; k.Key != nil {
+		e.Topic = k.Topic
+		if k.Key != nil {
 			e.Key = new(string(k.Key))
 		}
 	}

@@ -97,7 +97,8 @@ type section yaml.MapSlice
 // set adds a key, unless the value is empty.
 func (s *section) set(key string, value any) {
 	if inner, ok := value.(section); ok {
-		if value = yaml.MapSlice(inner); len(inner) == 0 {
+		value = yaml.MapSlice(inner)
+		if len(inner) == 0 {
 			return
 		}
 	}

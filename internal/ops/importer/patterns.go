@@ -111,7 +111,8 @@ func concatenations(parts []*syntax.Regexp, wider *bool) []string {
 	names := []string{""}
 	for _, part := range parts {
 		heads, tails := names, spell(part, wider)
-		if names = nil; len(heads)*len(tails) > maxSpellings {
+		names = nil
+		if len(heads)*len(tails) > maxSpellings {
 			tails, *wider = []string{"*"}, true
 		}
 		for _, head := range heads {

@@ -175,7 +175,8 @@ func (im *importer) expand(key, text, example string) string {
 			}
 			im.notef("%s has a placeholder that walferry cannot resolve: it reads the environment variable %s instead", key, name)
 		}
-		if example = cmp.Or(im.examples[name], example); match != text && strings.Contains(text, "}:") {
+		example = cmp.Or(im.examples[name], example)
+		if match != text && strings.Contains(text, "}:") {
 			example = "1" // valid as a host and as a port
 		}
 		im.examples[name] = example

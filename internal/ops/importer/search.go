@@ -49,10 +49,12 @@ func define(name string, values map[string]string) (found []definition) {
 		}
 	}
 	ofWorker.fromDebeziumImage(values)
-	if maps.Copy(plain, ofServer); plain.class() != "" {
+	maps.Copy(plain, ofServer)
+	if plain.class() != "" {
 		found, plain = append(found, definition{settings: plain, name: cmp.Or(values["name"], name)}), settings{}
 	}
-	if maps.Copy(plain, ofWorker); len(plain.forRecords()) > 0 {
+	maps.Copy(plain, ofWorker)
+	if len(plain.forRecords()) > 0 {
 		found = append(found, definition{settings: plain, name: name, worker: true})
 	}
 	return found

@@ -427,7 +427,8 @@ func TestDefectsFindTheirRowsAgain(t *testing.T) {
 						t.Fatal(err)
 					}
 					var f defect
-					if unpack(b, f.fields()); f.otherOffset != int64(n) || f.offset != int64(found) {
+					unpack(b, f.fields())
+					if f.otherOffset != int64(n) || f.offset != int64(found) {
 						t.Fatalf("row %d has %+v", n, f)
 					}
 					found++

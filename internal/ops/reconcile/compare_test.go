@@ -127,7 +127,8 @@ func (p *past) prune() {
 // expire deletes the first records of partitions.
 func (p *past) expire() {
 	for i := range p.start {
-		if n := len(p.records[i]); p.rng.IntN(3) > 0 {
+		n := len(p.records[i])
+		if p.rng.IntN(3) > 0 {
 			p.start[i] = p.rng.Int64N(int64(n) + 1)
 			if p.rng.IntN(2) == 0 {
 				p.start[i] /= 4
@@ -255,7 +256,8 @@ func (p *past) compare(t *testing.T, memory int) (found map[string]bool, counts 
 	}
 	for partition, records := range p.records {
 		for offset, h := range records {
-			if e := p.events[h.event]; int64(offset) >= p.start[partition] && !h.gone {
+			if int64(offset) >= p.start[partition] && !h.gone {
+				e := p.events[h.event]
 				k := record{
 					id: ids(e.id), partition: int32(partition), offset: int64(offset), content: uint64(e.id), key: uint64(e.key),
 					at: position{7, 1, e.commit, e.index}, positioned: true, replayed: h.replayed, repaired: h.repaired, fullCount: e.key%len(p.records) == partition,

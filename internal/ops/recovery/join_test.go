@@ -51,7 +51,8 @@ func TestJoin(t *testing.T) {
 			got = append(got, string(place))
 			return nil
 		}), j.Close())
-		if slices.Sort(got); err != nil || !slices.Equal(got, want) {
+		slices.Sort(got)
+		if err != nil || !slices.Equal(got, want) {
 			t.Errorf("with %d bytes: %d rows are missing, %v, want %d", memory, len(got), err, len(want))
 		}
 	}

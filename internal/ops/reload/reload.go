@@ -152,7 +152,8 @@ func (c *call) run(ctx context.Context, anybody bool) Result {
 	}
 	for began := time.Now(); ctx.Err() == nil && c.waits(time.Since(began), anybody); {
 		wait.For(ctx, lookEvery)
-		if err := c.follow(ctx); ctx.Err() == nil {
+		err := c.follow(ctx)
+		if ctx.Err() == nil {
 			c.err = err
 		}
 	}

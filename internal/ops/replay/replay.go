@@ -170,7 +170,8 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 	}
 	err = r.pump(ctx)
 	if _, refused := errors.AsType[*hint.Error](err); err == nil || refused {
-		if flushErr := r.flush(ctx); err == nil {
+		flushErr := r.flush(ctx)
+		if err == nil {
 			err = flushErr
 		}
 	}

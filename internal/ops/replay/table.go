@@ -112,7 +112,8 @@ func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, former *
 	}
 	var read int64
 	return snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
-		if read++; r.Progress != nil {
+		read++
+		if r.Progress != nil {
 			r.Progress(r.report.Events, float64(read)/float64(total))
 		}
 		if selected, err := r.selectsRow(row); !selected {

@@ -53,7 +53,8 @@ type inRange struct {
 }
 
 func (h *inRange) Reached(next replication.Transaction) error {
-	if h.progress(); next.Commit >= h.span.To || next.Time != 0 && h.span.endedBefore(time.UnixMicro(next.Time)) {
+	h.progress()
+	if next.Commit >= h.span.To || next.Time != 0 && h.span.endedBefore(time.UnixMicro(next.Time)) {
 		return wal.ErrEnd
 	}
 	return nil
@@ -86,7 +87,8 @@ func (h *inRange) Event(ctx context.Context, m *replication.Message, ev *decode.
 func (h *inRange) Committed(end event.LSN) error {
 	h.report.Transactions += min(h.events, 1)
 	h.at, h.events = end, 0
-	if h.progress(); end >= h.span.To {
+	h.progress()
+	if end >= h.span.To {
 		return wal.ErrEnd
 	}
 	return nil

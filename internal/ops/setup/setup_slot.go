@@ -201,7 +201,8 @@ func (s *setup) prepareCatchUp(ctx context.Context) error {
 	if !s.Database.CatchesUp() {
 		return nil
 	}
-	if role := s.conn.Config().User; s.Admin != nil && s.server.Version >= 150000 {
+	role := s.conn.Config().User
+	if s.Admin != nil && s.server.Version >= 150000 {
 		missing, err := s.ask(ctx, "role "+s.role, `/* walferry:role */ select not has_parameter_privilege($1, 'temp_file_limit', 'SET')`, role)
 		if err != nil {
 			return err

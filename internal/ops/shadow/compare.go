@@ -70,7 +70,8 @@ func summarize(k *broker.Stored) *summary {
 		if h.Key == event.HeaderReplay {
 			continue
 		}
-		if names = fmt.Appendf(names, "%q", h.Key); h.Key != debezium.HeaderRunID {
+		names = fmt.Appendf(names, "%q", h.Key)
+		if h.Key != debezium.HeaderRunID {
 			values = fmt.Appendf(values, "%x", hash(h.Value))
 		}
 	}
@@ -144,7 +145,8 @@ func (r *run) compare(ctx context.Context) error {
 	}
 	for end, pause := time.Now().Add(r.Wait), time.Second; err == nil; pause *= 2 { // each turn reads the topics again
 		last := !time.Now().Before(end)
-		if err = r.each(ctx, r.Prefix, c.match); last || !slices.ContainsFunc(c.pairs, func(p *pair) bool { return p.theirs == nil }) {
+		err = r.each(ctx, r.Prefix, c.match)
+		if last || !slices.ContainsFunc(c.pairs, func(p *pair) bool { return p.theirs == nil }) {
 			break
 		}
 		select {

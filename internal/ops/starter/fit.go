@@ -139,7 +139,8 @@ func (f *fitting) chooseRoles(ctx context.Context) error {
 	f.choosePartition(ctx)
 	f.columns[decode.RoleID], f.columns[decode.RoleAggregateType], f.columns[decode.RolePayload] = id.Name, aggregate.Name, payload.Name
 	f.columns[decode.Role("headers")], f.columns[decode.Role("tracecontext")] = headers.Name, trace.Name
-	if f.typeColumn = kind.Name; kind.Name != "" {
+	f.typeColumn = kind.Name
+	if kind.Name != "" {
 		f.columns[decode.RoleType] = kind.Name
 	}
 	if payload.Name == "" {
@@ -304,7 +305,8 @@ func (f *fitting) chooseTopic(ctx context.Context, topic, aggregate, kind, key c
 			f.unused = append(f.unused, topic)
 		}
 	case topic.Name != "":
-		if f.Topic, from = "{"+topic.Name+"}", topic; !f.namesTopics(ctx, "", topic) {
+		f.Topic, from = "{"+topic.Name+"}", topic
+		if !f.namesTopics(ctx, "", topic) {
 			f.say("warning", "walferry halts at such a row: choose another topic with --topic")
 		}
 	case aggregate.Name != "" && f.namesTopics(ctx, "outbox.event.", aggregate):

@@ -58,7 +58,8 @@ func (s *Stream) Follow(p *replication.Publication, bases map[Key]Basis) {
 		}
 	}
 	for oid, name := range p.Names {
-		if key := KeyOf(name); s.names[oid] != name {
+		if s.names[oid] != name {
+			key := KeyOf(name)
 			s.move(keyOfOID(oid), key)
 			s.begin(key, oid, s.sourceOf(name), bases[key])
 		}

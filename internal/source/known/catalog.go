@@ -90,7 +90,8 @@ func (m *Memory) Adopt(ctx context.Context, systemID string, now replication.Mem
 			}
 			number, _, listed := strings.Cut(m.stored.Membership[name], "/")
 			oid, _ := strconv.ParseUint(number, 10, 32) // 0 finds nothing
-			if names, rows, oids = append(names, name), append(rows, 0), append(oids, uint32(oid)); listed {
+			names, rows, oids = append(names, name), append(rows, 0), append(oids, uint32(oid))
+			if listed {
 				rows[len(rows)-1], oids[len(oids)-1] = uint32(oid), 0
 			}
 		}

@@ -106,7 +106,8 @@ func (m *Memory) edit(change func()) {
 	defer m.mu.Unlock()
 	before := m.encode()
 	change()
-	if m.index(); !slices.Equal(before, m.encode()) {
+	m.index()
+	if !slices.Equal(before, m.encode()) {
 		m.encoded, m.changed = nil, true
 	}
 }
@@ -155,7 +156,8 @@ func (m *Memory) usePeriods(walEnd event.LSN) {
 			continue
 		}
 		p.Tables = slices.DeleteFunc(p.Tables, func(name string) bool { return uses[name] != nil && maps.Equal(uses[name], p.Uses) })
-		if p.Until = walEnd; len(p.Tables) > 0 {
+		p.Until = walEnd
+		if len(p.Tables) > 0 {
 			ended = append(ended, p)
 		}
 	}
@@ -266,7 +268,8 @@ func (m *Memory) Beside(other func(*checkpoint.Checkpoint) state.Values) func(*c
 		values := maps.Clone(other(c))
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.changed = false; m.encoded == nil {
+		m.changed = false
+		if m.encoded == nil {
 			m.encoded = state.Values{state.SourcesKey.Of(m.key): m.encode()}
 			if m.unreadable != nil {
 				m.encoded[state.AsideKey(m.unreadable).Of(m.key)] = m.unreadable

@@ -98,7 +98,8 @@ func FuzzLoad(f *testing.F) {
 		if aside := len(stored) == 2; aside != (m.unreadable != nil) {
 			t.Errorf("stored %q: a value that cannot be read must be kept, and no other", stored)
 		}
-		if m.Load(stored); m.unreadable != nil {
+		m.Load(stored)
+		if m.unreadable != nil {
 			t.Errorf("it cannot read its own value %s", m.unreadable)
 		}
 	})

@@ -67,7 +67,8 @@ func (k *kafkaReader) Read(ctx context.Context) (records []Record, err error) {
 		err = errors.Join(err, fmt.Errorf("consumer: topic %s, partition %d: %w", topic, partition, cause))
 	})
 	fetches.EachRecord(func(r *kgo.Record) {
-		if k.next[r.Partition] = r.Offset + 1; !r.Attrs.IsControl() {
+		k.next[r.Partition] = r.Offset + 1
+		if !r.Attrs.IsControl() {
 			records = append(records, Record{
 				Place: fmt.Sprintf("%s[%d]@%d", r.Topic, r.Partition, r.Offset),
 				Key:   string(r.Key), ID: header(r, idHeader), Position: header(r, positionHeader), Value: r.Value,

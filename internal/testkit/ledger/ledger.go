@@ -95,7 +95,8 @@ func (l *Ledger[E]) Check(delivered []E) (p Proof[E]) {
 		if o != Committed {
 			continue
 		}
-		if p.Committed++; !seen[e] {
+		p.Committed++
+		if !seen[e] {
 			p.Lost = append(p.Lost, e)
 		}
 	}

@@ -162,7 +162,8 @@ func (p *Proxy) send(ctx context.Context, r Request, fault Fault) (status int, a
 	}
 	failedThere, _ := answer["Failed"].([]any)
 	answer["Failed"] = append(failed, failedThere...)
-	if stored, _ := answer["Successful"].([]any); fault.Checksum != "" {
+	stored, _ := answer["Successful"].([]any)
+	if fault.Checksum != "" {
 		for _, entry := range stored {
 			entry.(object)["MD5OfMessageBody"] = fault.Checksum
 		}

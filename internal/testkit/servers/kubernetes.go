@@ -111,7 +111,8 @@ func (s *APIServer) ready(ctx context.Context, certificate string) error {
 	if err != nil {
 		return err
 	}
-	if _ = answer.Body.Close(); answer.StatusCode != http.StatusOK {
+	_ = answer.Body.Close()
+	if answer.StatusCode != http.StatusOK {
 		return errors.New(answer.Status)
 	}
 	return nil

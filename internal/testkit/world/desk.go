@@ -28,7 +28,8 @@ func (d *Desk) CompactTo(want string) {
 	Await(d.T, "compaction", func() error {
 		<-tick
 		p.Append(&kgo.Record{Topic: d.Prefix + ".t", Key: []byte("filler"), Value: filler})
-		if p.Flush(); d.Values() != want {
+		p.Flush()
+		if d.Values() != want {
 			return fmt.Errorf("the topic has %q, want %q", d.Values(), want)
 		}
 		return nil

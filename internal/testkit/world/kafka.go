@@ -113,7 +113,8 @@ func (k Kafka) MustHaveRecords(want ...string) []*kgo.Record {
 	for _, r := range records {
 		line := strings.TrimPrefix(r.Topic, k.w.Prefix+".")
 		for _, b := range [][]byte{r.Key, r.Value} {
-			if line += " " + string(b); b == nil {
+			line += " " + string(b)
+			if b == nil {
 				line += "<nil>"
 			}
 		}

@@ -67,7 +67,8 @@ func (l *LoadLedger) Next(key int) Ref { return Ref{key, int(l.counts[key].Add(1
 
 // SettleAs notes what became of the events of one transaction.
 func (l *LoadLedger) SettleAs(o Outcome, refs ...Ref) {
-	if l.Settle(o, refs...); o == Committed {
+	l.Settle(o, refs...)
+	if o == Committed {
 		l.txns.Add(1)
 	}
 }

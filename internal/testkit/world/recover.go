@@ -87,7 +87,8 @@ func (r Recovered) MustSend(t *testing.T, want []Content) {
 		countsRepeats := strings.Contains(line, "because there is a checkpoint already")
 		return strings.Contains(line, "warning: ") && !strings.Contains(line, "events that the database has lost") && !countsRepeats
 	}
-	if said := strings.Join(r.Said, "\n"); slices.ContainsFunc(r.Said, isNeedless) {
+	said := strings.Join(r.Said, "\n")
+	if slices.ContainsFunc(r.Said, isNeedless) {
 		t.Errorf("it warned without need:\n%s", said)
 	}
 }

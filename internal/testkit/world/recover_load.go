@@ -64,7 +64,8 @@ func LosingSlots(t *testing.T, version string, n int, random *rand.Rand) (events
 				t.Errorf("round %d: event %s was sent, and is %d times in the topics", round, id, seen[id])
 			}
 		}
-		if slices.Sort(r.SentIDs); len(slices.Compact(r.SentIDs)) != int(r.Report.Sent) {
+		slices.Sort(r.SentIDs)
+		if len(slices.Compact(r.SentIDs)) != int(r.Report.Sent) {
 			t.Errorf("round %d: the report has %d of %d rows", round, len(r.SentIDs), r.Report.Sent)
 		}
 		missing := 0

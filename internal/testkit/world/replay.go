@@ -52,7 +52,8 @@ func ReplayingUnderLoad(t *testing.T, admin string, n int, random *rand.Rand) (e
 		})
 		r := replayedRange{prefix: fmt.Sprintf("r%d.", round), killed: random.IntN(3) == 0}
 		ask := replay.Request{FromName: fmt.Sprintf("save-%d", random.IntN(round+1))}
-		if to := w.Commands().Window().To; random.IntN(2) == 0 {
+		to := w.Commands().Window().To
+		if random.IntN(2) == 0 {
 			ask.ToLSN = to
 		}
 		confirmed := w.Postgres().Confirmed()

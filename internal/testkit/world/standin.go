@@ -96,7 +96,8 @@ func (k *StandIn) Ends(line string, code int, texts ...string) string {
 			k.T.Errorf("`walferry %s` does not say %q", line, text)
 		}
 	}
-	if k.MustNotSay(stdout+stderr, SecretPassword, SecretKey, "X-Amz-", "auth=Bearer"); k.T.Failed() {
+	k.MustNotSay(stdout+stderr, SecretPassword, SecretKey, "X-Amz-", "auth=Bearer")
+	if k.T.Failed() {
 		k.T.FailNow()
 	}
 	return stdout + stderr

@@ -34,7 +34,8 @@ func (r *run) kill(ctx context.Context) error {
 		share := float64(r.orders) / float64(len(names))
 		r.nextKill.Store(int64(share * float64(i+1)))
 		for at := int64(share * (float64(i) + random.Float64())); r.placed.Load() < at; {
-			if service.Sleep(ctx, 50*time.Millisecond); ctx.Err() != nil {
+			service.Sleep(ctx, 50*time.Millisecond)
+			if ctx.Err() != nil {
 				return ctx.Err()
 			}
 		}

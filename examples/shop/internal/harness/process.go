@@ -68,7 +68,8 @@ func (p *Process) start(ctx context.Context) error {
 		return fmt.Errorf("start %s: %w: see %s.log", p.Name, err, base)
 	}
 	go func() {
-		if <-ended; alive.Err() == nil {
+		<-ended
+		if alive.Err() == nil {
 			p.OnExit(fmt.Errorf("%s has ended by itself (%v): see %s.log", p.Name, cmd.ProcessState, base))
 		}
 	}()

@@ -148,7 +148,8 @@ func (e *envelope) describe(m *route.Message) {
 func (e *envelope) copyHeaders(m *route.Message, names []string, convert func([]byte) string) {
 	for _, name := range names {
 		isPresent := slices.ContainsFunc(e.attributes, func(a attribute) bool { return a.name == name })
-		if value, _ := m.Header(name); !isPresent {
+		value, _ := m.Header(name)
+		if !isPresent {
 			e.add(name, convert(value))
 		}
 	}

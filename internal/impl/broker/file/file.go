@@ -28,7 +28,8 @@ func (b Broker) Open(_ context.Context, cfg broker.Config) (sink.Sink, error) {
 	}
 	s, observe := &receipts{acked: cfg.Acked}, cfg.Observe
 	cfg.Observe = func(topic string, bytes int, latency time.Duration) {
-		if s.topic = topic; observe != nil {
+		s.topic = topic
+		if observe != nil {
 			observe(topic, bytes, latency)
 		}
 	}

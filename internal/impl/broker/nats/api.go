@@ -31,7 +31,8 @@ func (c *Conn) persist(ctx context.Context, try func(context.Context) error) err
 	for wait := firstTry; ; {
 		once, cancel := context.WithTimeout(limited, wait)
 		err := try(once)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return nil
 		}
 		if errors.Is(err, context.DeadlineExceeded) {

@@ -113,7 +113,8 @@ func logIn(o *nats.Options, login config.NATSLogin) {
 	if login.Key == nil {
 		return
 	}
-	if o.SignatureCB = login.Key.Sign; login.JWT != "" {
+	o.SignatureCB = login.Key.Sign
+	if login.JWT != "" {
 		o.UserJWT = func() (string, error) { return login.JWT.Reveal(), nil }
 	} else {
 		o.Nkey, _ = login.Key.PublicKey() // every seed has one

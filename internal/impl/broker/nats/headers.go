@@ -80,8 +80,10 @@ func (e *encoder) encode(fields []field, m *route.Message, id []byte, cloudEvent
 			e.add(bindingType, mediaType, true)
 		}
 	}
-	if escaped := !isPlain(m.Key); m.Key != nil {
-		if e.add(headerKey, m.Key, escaped); escaped {
+	escaped := !isPlain(m.Key)
+	if m.Key != nil {
+		e.add(headerKey, m.Key, escaped)
+		if escaped {
 			listed = append(listed, headerKey)
 		}
 	}
@@ -96,7 +98,8 @@ func (e *encoder) encode(fields []field, m *route.Message, id []byte, cloudEvent
 	if m.Value == nil {
 		e.fields = append(e.fields, field{headerTombstone, "true"})
 	}
-	if slices.Sort(listed); listed != nil {
+	slices.Sort(listed)
+	if listed != nil {
 		e.fields = append(e.fields, field{headerEncoded, strings.Join(slices.Compact(listed), " ")})
 	}
 	return e.fields

@@ -46,7 +46,8 @@ func FuzzHeaders(f *testing.F) {
 			t.Fatal(err)
 		}
 		var back route.Message
-		if decodeMessage(&back, &Message{Header: header}, cloudEvents); show(back) != show(m) {
+		decodeMessage(&back, &Message{Header: header}, cloudEvents)
+		if show(back) != show(m) {
 			t.Errorf("got %s from %q, want %s", show(back), fields, show(m))
 		}
 	})

@@ -59,7 +59,8 @@ type scan struct {
 func (s *scan) done() bool { return s.To != 0 && s.From > s.To }
 
 func (s *scan) take(m *Message) error {
-	if s.From = m.Sequence + 1; m.Time.Before(s.Since) || s.To != 0 && m.Sequence > s.To {
+	s.From = m.Sequence + 1
+	if m.Time.Before(s.Since) || s.To != 0 && m.Sequence > s.To {
 		return nil
 	}
 	s.Since = time.Time{}
@@ -97,7 +98,8 @@ func (s *scan) consume(ctx context.Context) error {
 	}()
 	request, _ := json.Marshal(map[string]any{"batch": pageMessages, "max_bytes": pageBytes + s.MaxPayload(), "no_wait": true})
 	for delivered, before := uint64(0), uint64(1); delivered != before && !s.done(); {
-		if before = delivered; s.nc.PublishRequest(s.address(jetstream.DefaultAPIPrefix+"CONSUMER.MSG.NEXT."+name), sub.Subject, request) != nil {
+		before = delivered
+		if s.nc.PublishRequest(s.address(jetstream.DefaultAPIPrefix+"CONSUMER.MSG.NEXT."+name), sub.Subject, request) != nil {
 			return nil
 		}
 		if more, err := s.page(ctx, sub, &delivered); !more || err != nil {

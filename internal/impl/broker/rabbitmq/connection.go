@@ -119,7 +119,8 @@ func (c *connection) call(ctx context.Context, methods func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, callLimit)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = c.socket.Close() })
-	if err := methods(); stop() {
+	err := methods()
+	if stop() {
 		return err
 	}
 	return fmt.Errorf("no answer: %w", context.Cause(ctx))

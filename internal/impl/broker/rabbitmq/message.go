@@ -170,7 +170,8 @@ func adaptHeaders(m *route.Message) error {
 			kept.Add(h.Key, h.Value)
 		}
 	}
-	if m.Headers = kept.Headers; m.Key != nil {
+	m.Headers = kept.Headers
+	if m.Key != nil {
 		m.Add(config.RabbitKeyHeader, m.Key)
 	}
 	if m.Value == nil {

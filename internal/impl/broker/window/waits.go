@@ -26,7 +26,8 @@ func (w *waits) refuse(reason *string, why string) {
 	if w.refused[*reason]--; w.refused[*reason] <= 0 {
 		delete(w.refused, *reason)
 	}
-	if *reason = why; why != "" {
+	*reason = why
+	if why != "" {
 		w.refused[why]++
 	}
 }

@@ -101,7 +101,8 @@ func TestRandomAnswersKeepTheOrderOfEachKey(t *testing.T) {
 				}
 				i := random.IntN(len(out))
 				m := out[i]
-				if out = slices.Delete(out, i, i+1); random.IntN(4) == 0 {
+				out = slices.Delete(out, i, i+1)
+				if random.IntN(4) == 0 {
 					r.Again(m, time.Duration(random.IntN(9))*time.Millisecond, fmt.Sprint("reason ", random.IntN(3)))
 					continue
 				}
@@ -127,7 +128,8 @@ func TestARefusalEndsWhatWaitsAndNotWhatWasSent(t *testing.T) {
 		r.Fail(a, refused)
 		r.Ack(b, 7)
 		e, ok := errors.AsType[*sink.PublishError](r.Flush(t.Context()))
-		if synctest.Wait(); !ok || e.ID != "0" || len(r.sent) > 0 || !errors.Is(r.publish(4, "c"), refused) {
+		synctest.Wait()
+		if !ok || e.ID != "0" || len(r.sent) > 0 || !errors.Is(r.publish(4, "c"), refused) {
 			t.Fatalf("got %v, and %d more messages", e, len(r.sent))
 		}
 		for n := range 4 {
@@ -153,7 +155,8 @@ func TestAnAnswerIsOverdueOnlyWhileTheBrokerIsNotBlocked(t *testing.T) {
 		if err := r.Flush(t.Context()); !errors.Is(err, ErrUnanswered) || time.Since(start) < time.Minute {
 			t.Fatalf("got %v after %v", err, time.Since(start))
 		}
-		if r.Ack(<-r.sent, -1); r.ends[0] == nil {
+		r.Ack(<-r.sent, -1)
+		if r.ends[0] == nil {
 			t.Error("a late answer counts")
 		}
 	})

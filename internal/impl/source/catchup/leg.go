@@ -105,7 +105,8 @@ func (l *Leg) Next(interrupt <-chan struct{}) (*replication.Message, error) {
 	}
 	end := b.ends[l.next]
 	l.next++
-	if l.message = (replication.Message{Data: b.data[start:end:end], At: b.at}); end-start > l.ReadBuffer {
+	l.message = (replication.Message{Data: b.data[start:end:end], At: b.at})
+	if end-start > l.ReadBuffer {
 		l.message.Data = l.Abridge(l.message.Data, 0)
 	}
 	return &l.message, nil

@@ -85,7 +85,8 @@ func (l *Leg) read(ctx context.Context, reader *conn, to event.LSN, r *result) e
 	var unsent error
 	for rows.NextRow() && reader.warning == nil {
 		b.data = append(b.data, rows.Values()[0]...)
-		if b.ends = append(b.ends, len(b.data)); len(b.data) < l.ReadBuffer/2 {
+		b.ends = append(b.ends, len(b.data))
+		if len(b.data) < l.ReadBuffer/2 {
 			continue
 		}
 		if unsent = r.send(ctx, b); unsent != nil {

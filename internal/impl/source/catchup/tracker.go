@@ -96,7 +96,8 @@ func (t *Tracker) moved(l *Leg, at event.LSN) {
 		t.at, t.status.Readers, t.status.Refused, t.status.Hint = l.From, int(l.readers.Load()), "", ""
 	}
 	t.status.Read += distance(t.at, at)
-	if t.at = at; t.since.IsZero() {
+	t.at = at
+	if t.since.IsZero() {
 		t.since, t.first = time.Now(), t.left(at)
 		t.Log.Info().Int("readers", t.status.Readers).Str("wal", humanize.IBytes(uint64(t.first))).Msg("catching up")
 	}
@@ -109,14 +110,16 @@ const longestWait = 32
 func (t *Tracker) ended(at event.LSN, supplied bool, why error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.wait = min(max(1, 2*t.wait), longestWait); supplied && why == nil { // an attempt in vain may cost Postgres a range of work
+	t.wait = min(max(1, 2*t.wait), longestWait) // an attempt in vain may cost Postgres a range of work
+	if supplied && why == nil {
 		t.wait = 0
 	}
 	next := at + event.LSN(t.wait*t.After)
 	if e, ok := errors.AsType[*rangeError](why); ok {
 		next = max(next, e.until)
 	}
-	if t.notBefore.Store(uint64(next)); why == nil || why.Error() == t.status.Refused {
+	t.notBefore.Store(uint64(next))
+	if why == nil || why.Error() == t.status.Refused {
 		return
 	}
 	t.status.Refused, t.status.Hint = why.Error(), ""

@@ -21,11 +21,13 @@ func TestAttemptsInVainComeLessOften(t *testing.T) {
 			t.Fatalf("the next attempt is not %d MiB later", wait)
 		}
 	}
-	if tracker.ended(at, false, &rangeError{at + 100*mib, errPinned}); tracker.due(at + 99*mib) {
+	tracker.ended(at, false, &rangeError{at + 100*mib, errPinned})
+	if tracker.due(at + 99*mib) {
 		t.Error("an attempt is due in the range that has failed")
 	}
 	tracker.See(at, at)
-	if tracker.See(at+mib, at); !tracker.due(at) || tracker.Status(true).Refused != "" {
+	tracker.See(at+mib, at)
+	if !tracker.due(at) || tracker.Status(true).Refused != "" {
 		t.Errorf("a new backlog waits for the last one: %+v", tracker.Status(true))
 	}
 }

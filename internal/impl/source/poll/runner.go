@@ -83,7 +83,8 @@ func (r *Runner) session(stop context.Context) (published bool, err error) {
 	if s.poller.Status().CaughtUp {
 		s.NoteCaughtUp()
 	}
-	if n := s.poller.Status().Unacknowledged; errors.Is(err, outlet.ErrDrainTimeout) {
+	n := s.poller.Status().Unacknowledged
+	if errors.Is(err, outlet.ErrDrainTimeout) {
 		r.DB.Log.Warn().Int64("unacknowledged_events", n).Msg("events that are not acknowledged may be delivered a second time by the next session")
 		return true, nil
 	}

@@ -92,7 +92,8 @@ func (q Letters) Expired(ctx context.Context) (gone int64, err error) {
 			if err != nil {
 				return err
 			}
-			if gone = int64(info.State.LastSeq-info.State.Msgs) - purged; birth != nil && !slices.Equal(birth.Data, birthOf(info)) {
+			gone = int64(info.State.LastSeq-info.State.Msgs) - purged
+			if birth != nil && !slices.Equal(birth.Data, birthOf(info)) {
 				gone += info.Created.UnixMicro()
 			}
 		}

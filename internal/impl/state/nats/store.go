@@ -178,7 +178,8 @@ func (r *reading) update(ctx context.Context, s Store, c *natsbroker.Conn, bucke
 	// Without an end, because a key that is written meanwhile moves there.
 	return c.Scan(ctx, bucket, natsbroker.Span{Filter: s.subject("values", ">"), From: r.next}, func(m *natsbroker.Message) error {
 		key := lastToken(m.Subject)
-		if r.values[key], r.next = append([]byte{}, m.Data...), m.Sequence+1; m.Header.Get(operation) != "" {
+		r.values[key], r.next = append([]byte{}, m.Data...), m.Sequence+1
+		if m.Header.Get(operation) != "" {
 			delete(r.values, key)
 		}
 		return nil
@@ -255,7 +256,8 @@ func headerFor(bucket *jetstream.StreamInfo, value []byte) nats.Header {
 	if value != nil {
 		return h
 	}
-	if h.Set(operation, "DEL"); markersExpire(bucket) {
+	h.Set(operation, "DEL")
+	if markersExpire(bucket) {
 		h.Set(jetstream.MsgTTLHeader, markerLife)
 	}
 	return h

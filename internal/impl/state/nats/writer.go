@@ -81,7 +81,8 @@ func (w *writer) Write(ctx context.Context, values map[string][]byte) error {
 			}
 			return fmt.Errorf("write %q to %s: %w", key, w.store.Place(), err)
 		}
-		if w.values[key] = value; value == nil {
+		w.values[key] = value
+		if value == nil {
 			delete(w.values, key)
 		}
 	}

@@ -72,7 +72,8 @@ func (w *writer) Write(ctx context.Context, values map[string][]byte) error {
 		return err
 	}
 	for key, value := range values {
-		if w.values[key] = value; value == nil {
+		w.values[key] = value
+		if value == nil {
 			delete(w.values, key)
 		}
 	}

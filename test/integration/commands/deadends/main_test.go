@@ -67,7 +67,8 @@ func newShopOn(t *testing.T, c cell, open func(*site.Site) site.Broker) *shop {
 	s := site.New(t)
 	d := &shop{Deployment: &site.Deployment{Site: s, Source: c.source, Broker: open(s)}, cell: c}
 	d.Exec(migration)
-	if keys := (site.Keys{Table: "order_column: seq"}); c.source == switched {
+	keys := (site.Keys{Table: "order_column: seq"})
+	if c.source == switched {
 		d.setUpSwitched(keys)
 	} else {
 		d.SetUp(keys)

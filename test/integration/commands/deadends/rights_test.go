@@ -72,7 +72,8 @@ func TestRepairNamesItsOwnFlagForAMissingRight(t *testing.T) {
 			s.write(1)
 			s.Do(1, "run", "`walferry repair`")
 			s.Do(1, "repair --yes --backfill", "this command with `--admin-dsn")
-			if said := s.Do(0, "repair --yes --backfill"+asAdmin); strings.Contains(s.Said(), "a gap is accepted") {
+			said := s.Do(0, "repair --yes --backfill"+asAdmin)
+			if strings.Contains(s.Said(), "a gap is accepted") {
 				t.Errorf("repair logs the bridge that it runs:\n%s", said)
 			}
 			s.flowsAgain()

@@ -54,7 +54,8 @@ func (d *desk) pruneAllAfter(command string) {
 	d.T.Helper()
 	site.Await(d.T, "prune to delete all rows", func() error {
 		d.Do(0, command)
-		if said := d.Do(0, "prune --keep 1ms"); d.Query("SELECT count(*) FROM outbox") != "0" {
+		said := d.Do(0, "prune --keep 1ms")
+		if d.Query("SELECT count(*) FROM outbox") != "0" {
 			return errors.New(said)
 		}
 		return nil

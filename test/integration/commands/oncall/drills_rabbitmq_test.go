@@ -43,7 +43,8 @@ func startRabbit(t *testing.T) broker {
 			withQueue(d, func(ch *amqp.Channel) {
 				for {
 					m, ok, err := ch.Get(d.Name, true)
-					if d.Check(err); !ok {
+					d.Check(err)
+					if !ok {
 						return
 					}
 					ids = append(ids, m.MessageId)

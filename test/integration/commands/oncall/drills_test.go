@@ -96,7 +96,8 @@ func (d *drill) start() (all []*site.Process) {
 func (d *drill) took(what string, limit time.Duration) {
 	d.T.Helper()
 	took := time.Since(d.began).Round(time.Second)
-	if d.T.Logf("%s after %s", what, took); took > limit {
+	d.T.Logf("%s after %s", what, took)
+	if took > limit {
 		d.T.Errorf("that is later than %s", limit)
 	}
 }
@@ -135,8 +136,10 @@ func (d *drill) firing() map[string]string {
 	d.Check(err)
 	found := map[string]string{}
 	for _, a := range alerts {
-		if text := a.Annotations["summary"] + ". " + a.Annotations["description"]; a.Labels["job"] == d.job && a.State == "firing" {
-			if found[a.Labels["alertname"]] = text; strings.Contains(text, "error expanding") {
+		text := a.Annotations["summary"] + ". " + a.Annotations["description"]
+		if a.Labels["job"] == d.job && a.State == "firing" {
+			found[a.Labels["alertname"]] = text
+			if strings.Contains(text, "error expanding") {
 				d.T.Errorf("%s: %s", a.Labels["alertname"], text)
 			}
 		}
@@ -199,7 +202,8 @@ func frozenBroker(d *drill, b broker) {
 		var got []guard.Judgement
 		for _, witness = range all {
 			if p := statusOf(witness).Progress; p != nil {
-				if got = append(got, *p); p.Side == guard.Broker || p.Side == guard.Store && b.keepsState {
+				got = append(got, *p)
+				if p.Side == guard.Broker || p.Side == guard.Store && b.keepsState {
 					return nil
 				}
 			}
@@ -347,7 +351,8 @@ func (d *drill) staysHealthy(duration time.Duration, all []*site.Process) map[gu
 			seen[s.Progress.Verdict]++
 		}
 	}
-	if d.T.Logf("%s: no alert in %s; verdicts %v", d.job, duration, seen); seen[guard.Flowing] == 0 {
+	d.T.Logf("%s: no alert in %s; verdicts %v", d.job, duration, seen)
+	if seen[guard.Flowing] == 0 {
 		d.T.Error("no instance has seen events move")
 	}
 	return seen

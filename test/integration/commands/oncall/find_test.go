@@ -115,14 +115,16 @@ func TestFindReadsLittle(t *testing.T) {
 				id := d.Query("SELECT id FROM outbox WHERE payload::text = $1", fmt.Sprint(n))
 				for range 2 { // with its row, and without
 					r := d.find("delivered", id)
-					if most = max(most, r.Read); r.Events[0].Records[0].Offset != int64(n) {
+					most = max(most, r.Read)
+					if r.Events[0].Records[0].Offset != int64(n) {
 						t.Errorf("got %+v, want offset %d", r.Events[0].Records, n)
 					}
 					d.Exec("DELETE FROM outbox WHERE id = $1", id)
 				}
 			}
 			most = max(most, d.find("unknown", neverWritten, "--all").Read)
-			if t.Logf("of %d records, find has read at most %d", *events, most); most > int64(max(*events/20, 12_000)) {
+			t.Logf("of %d records, find has read at most %d", *events, most)
+			if most > int64(max(*events/20, 12_000)) {
 				t.Errorf("that is too many")
 			}
 			if got := d.find("unknown", "--all "+neverWritten, "the broker has no record of it").Read; got != int64(*events) {

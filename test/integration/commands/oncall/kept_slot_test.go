@@ -29,7 +29,8 @@ func TestRowsArePrunedAfterARecoveryOnARecreatedSlot(t *testing.T) {
 	s.CaughtUp()
 	s.Do(0, "reconcile")
 	s.Exec("SELECT pg_sleep(1)")
-	if said := s.Do(0, "prune --keep 1s"); s.Query("SELECT count(*) FROM outbox") != "0" {
+	said := s.Do(0, "prune --keep 1s")
+	if s.Query("SELECT count(*) FROM outbox") != "0" {
 		t.Errorf("rows remain: %s", said)
 	}
 }

@@ -108,7 +108,8 @@ func TestDashboardQueriesReturnData(t *testing.T) {
 		}
 	}
 	for _, v := range dashboard.Templating.List {
-		if metric, _, _ := strings.Cut(strings.TrimPrefix(v.Query, "label_values("), ","); v.Type == "query" {
+		metric, _, _ := strings.Cut(strings.TrimPrefix(v.Query, "label_values("), ",")
+		if v.Type == "query" {
 			queries[metric] = v.Query
 		}
 	}

@@ -121,7 +121,8 @@ func cures() map[string]cure {
 			s.Exec("SELECT pg_create_physical_replication_slot('gone')")
 			s.Check(s.pg.SetConf(s.T.Context(), map[string]string{"synchronized_standby_slots": "gone"}))
 			site.Await(s.T, "the walsender to wait", func() error {
-				if s.write("order"); statusOf(p).WaitsFor != "standby" {
+				s.write("order")
+				if statusOf(p).WaitsFor != "standby" {
 					return errors.New("it does not")
 				}
 				return nil

@@ -97,7 +97,8 @@ func (s *scene) lead() *site.Process {
 	s.T.Helper()
 	p := s.Run()
 	p.AwaitState("streaming")
-	if s.write("order"); !s.polls {
+	s.write("order")
+	if !s.polls {
 		s.CaughtUp()
 	}
 	return p

@@ -18,7 +18,8 @@ func TestTheLastSinceCounts(t *testing.T) {
 		find := "find " + id + " --topic " + d.topic() + " --key a"
 		d.Do(0, find+" --since 1ms --since 1h", "offset 0")
 		tooLate := d.Start(strings.Fields(find + " --since 1h --since 1ms")...)
-		if tooLate.Wait(); strings.Contains(tooLate.Output(), "offset 0") {
+		tooLate.Wait()
+		if strings.Contains(tooLate.Output(), "offset 0") {
 			d.T.Errorf("the first --since has counted: %s", tooLate.Output())
 		}
 	}, onKafka)

@@ -50,7 +50,8 @@ func TestAPreparedTransactionIsNamed(t *testing.T) {
 	var statement string
 	site.Await(t, "the transaction to be old", func() error {
 		_, rest, found := strings.Cut(s.Do(0, "status"), "and type `")
-		if statement, _, _ = strings.Cut(rest, "`"); !found {
+		statement, _, _ = strings.Cut(rest, "`")
+		if !found {
 			return io.EOF
 		}
 		return nil

@@ -15,7 +15,8 @@ func TestEachCommandWarnsOfAnAdministratorWithoutTLS(t *testing.T) {
 	s := site.On(t, site.Postgres(t, servers.PostgresOptions{}))
 	d := &site.Deployment{Site: s, Source: site.WAL, Broker: brokers.Webhook(s)}
 	d.Use()
-	if s.Do(0, "init --admin-dsn "+s.DSN); strings.Contains(s.Said(), warning) {
+	s.Do(0, "init --admin-dsn "+s.DSN)
+	if strings.Contains(s.Said(), warning) {
 		t.Error("got a warning for a loopback address")
 	}
 	remote := strings.Replace(s.DSN, "127.0.0.1", "0.0.0.0", 1) // the same server, but no loopback address

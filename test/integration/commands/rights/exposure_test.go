@@ -43,7 +43,8 @@ func TestTheAdminPortShowsNoEventAndNoPassword(t *testing.T) {
 		}
 		answer, err := http.Post("http://"+p.Admin+path, "", nil)
 		s.Check(err)
-		if answer.Body.Close(); answer.StatusCode != http.StatusMethodNotAllowed {
+		answer.Body.Close()
+		if answer.StatusCode != http.StatusMethodNotAllowed {
 			t.Errorf("POST %s: got %s, want it refused", path, answer.Status)
 		}
 	}

@@ -92,7 +92,8 @@ func (s *shop) limited(line string, parts ...string) {
 	s.Env = append(admin[:len(admin):len(admin)], "DSN="+s.DSNOf(s.Name), "KAFKA_USER="+s.user)
 	p := s.Start(strings.Fields(line)...)
 	s.Env = admin
-	if p.Exit(0, parts...); refused.MatchString(p.Output()) {
+	p.Exit(0, parts...)
+	if refused.MatchString(p.Output()) {
 		s.T.Errorf("%s was refused something", line)
 	}
 }

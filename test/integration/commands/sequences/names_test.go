@@ -73,7 +73,8 @@ func renameSchema(w *world, pick int) {
 	})
 	write(w.db.tables[0], false)
 	w.bridge.await("the bridge follows the table", w.db.source.confirmed)
-	if events := write(t, w.options[postgres15]); w.options[postgres15] {
+	events := write(t, w.options[postgres15])
+	if w.options[postgres15] {
 		w.gaps.unsent = append(w.gaps.unsent, events...)
 	}
 	w.story.tally["schemas renamed under the bridge"]++

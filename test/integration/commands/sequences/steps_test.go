@@ -165,7 +165,8 @@ func cleanUp(w *world) {
 				retry(w, func() int { return e.N })
 			}
 		}
-		if output := retry(w, func() int { return 0 }); len(w.observer.letters) > 0 {
+		output := retry(w, func() int { return 0 })
+		if len(w.observer.letters) > 0 {
 			w.story.abort(stuck, "dead letters are left whose cause is corrected\n%s", output)
 		}
 		reconcile(w, false)

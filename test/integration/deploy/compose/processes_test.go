@@ -33,7 +33,8 @@ type service struct {
 func (s service) mounts() map[string]string {
 	files := map[string]string{}
 	for _, volume := range s.Volumes {
-		if parts := strings.Split(volume, ":"); strings.HasPrefix(volume, ".") {
+		parts := strings.Split(volume, ":")
+		if strings.HasPrefix(volume, ".") {
 			files[parts[1]] = filepath.Join(root, parts[0])
 		}
 	}

@@ -109,7 +109,8 @@ func TestInstallUpgradeUninstall(t *testing.T) {
 	c.Exec("GRANT SELECT ON outbox TO " + c.Name)
 	for _, command := range []string{"reconcile", "prune"} {
 		pod := get[struct{ Spec struct{ JobTemplate job } }](c, batch+"cronjobs/shop-walferry-"+command).Spec.JobTemplate.Spec.Template
-		if c.run(pod).Exit(0); selects(budget, pod.Metadata.Labels) || selects(service.Spec.Selector, pod.Metadata.Labels) {
+		c.run(pod).Exit(0)
+		if selects(budget, pod.Metadata.Labels) || selects(service.Spec.Selector, pod.Metadata.Labels) {
 			t.Errorf("the pod of %s counts as an instance", command)
 		}
 	}

@@ -78,7 +78,8 @@ func newCluster(t *testing.T) *cluster {
 func (c *cluster) call(method, path, body string, result any) error {
 	request, err := http.NewRequestWithContext(c.T.Context(), method, c.api.URL+path, strings.NewReader(body))
 	c.Check(err)
-	if request.Header.Set("Content-Type", "application/yaml"); method == http.MethodPatch {
+	request.Header.Set("Content-Type", "application/yaml")
+	if method == http.MethodPatch {
 		request.Header.Set("Content-Type", "application/merge-patch+json")
 	}
 	answer, err := c.api.Do(request)
@@ -156,7 +157,8 @@ func (c *cluster) run(pod template, command ...string) *site.Process {
 				files = secret(volume.Secret.SecretName)
 			case volume.ConfigMap.Name != "":
 				for name, text := range get[struct{ Data map[string]string }](c, core+"configmaps/"+volume.ConfigMap.Name).Data {
-					if files[name] = []byte(move(text)); !strings.Contains(move(text), "SITE_ADMIN") {
+					files[name] = []byte(move(text))
+					if !strings.Contains(move(text), "SITE_ADMIN") {
 						c.T.Fatalf("got %s, want admin.listen :9400", text)
 					}
 				}

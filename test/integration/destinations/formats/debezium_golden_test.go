@@ -77,7 +77,8 @@ func (l goldenLine) sql() string {
 	}
 	var names, values []string
 	for name, value := range l.Row {
-		if names, values = append(names, name), append(values, "NULL"); value != nil {
+		names, values = append(names, name), append(values, "NULL")
+		if value != nil {
 			values[len(values)-1] = replication.QuoteLiteral(*value)
 		}
 	}
@@ -101,7 +102,8 @@ func (l goldenLine) wanted(w *world.World) (r *kgo.Record, reason string) {
 	r = l.recorded()
 	edit := func(b *[]byte, pairs ...string) { *b = []byte(strings.NewReplacer(pairs...).Replace(string(*b))) }
 	nullFor := func(b *[]byte, text string) {
-		if edit(b, `"payload":"`+text+`"`, `"payload":null`); string(*b) == text {
+		edit(b, `"payload":"`+text+`"`, `"payload":null`)
+		if string(*b) == text {
 			*b = nil
 		} else if string(*b) == `"`+text+`"` {
 			*b = []byte("null")
@@ -260,11 +262,13 @@ func TestDebeziumGoldenRows(t *testing.T) {
 		presets[strings.TrimSuffix(filepath.Base(file), ".properties")] = map[string]goldenLine{}
 	}
 	for _, l := range goldenLines(t) {
-		if presets[l.Preset][l.Case] = l; written[l.Case] {
+		presets[l.Preset][l.Case] = l
+		if written[l.Case] {
 			continue
 		}
 		sql := l.sql()
-		if written[l.Case] = true; l.Then != "" {
+		written[l.Case] = true
+		if l.Then != "" {
 			beginCase(w, "")
 			w.Exec(sql)
 			sql = l.Then
@@ -286,7 +290,8 @@ func TestDebeziumGoldenRows(t *testing.T) {
 		}
 	}
 	const want = "map[NULL for a default:11 a message outside of a transaction:1 data that Debezium loses:26 equal:654 no equivalent:14 unstable order:4]"
-	if t.Log(len(presets), "presets:", counts); fmt.Sprint(counts) != want {
+	t.Log(len(presets), "presets:", counts)
+	if fmt.Sprint(counts) != want {
 		t.Errorf("got %v, want %s", counts, want)
 	}
 }

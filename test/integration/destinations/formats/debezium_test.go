@@ -50,7 +50,8 @@ func TestDebeziumGoldenRowsThroughKafka(t *testing.T) {
 			o.AdoptSlot = true
 			bridge := w.Start(o)
 			result, defects := w.Commands().Reconcile(false) // waits for the bridge, and builds each record again from the table
-			if bridge.Drain(); len(defects) > 0 || result.Total.Records != int64(len(lines)) || len(lines) < 10 {
+			bridge.Drain()
+			if len(defects) > 0 || result.Total.Records != int64(len(lines)) || len(lines) < 10 {
 				t.Errorf("%d rows: %+v, %+v", len(lines), result.Total, defects)
 			}
 			records := map[string]*kgo.Record{}

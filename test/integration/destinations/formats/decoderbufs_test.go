@@ -87,8 +87,10 @@ func writeNumbered(w *world.World) (more, end func()) {
 	}
 	var done bool
 	end = func() {
-		if stop(); !done {
-			if done = true; errors.Join(<-ended, <-ended) != nil {
+		stop()
+		if !done {
+			done = true
+			if errors.Join(<-ended, <-ended) != nil {
 				w.T.Error("a writer has failed")
 			}
 		}
@@ -141,7 +143,8 @@ func testSwitchFromDecoderbufs(t *testing.T, admin string) {
 	more()
 	world.Await(t, "Debezium to pass the new slot", func() error {
 		confirmed = append(confirmed, readOldSlot(w, true)...)
-		if err := w.Conn.QueryRow(t.Context(), steps[1]).Scan(&passed); !passed {
+		err := w.Conn.QueryRow(t.Context(), steps[1]).Scan(&passed)
+		if !passed {
 			return fmt.Errorf("it has not: %w", err)
 		}
 		return nil

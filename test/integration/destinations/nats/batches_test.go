@@ -77,7 +77,8 @@ func TestBusyKeyNeedsFewRoundTripsAlsoAfterACrash(t *testing.T) {
 		between := new(wire)
 		trips := between.countRoundTrips()
 		w.burst(between, busy(n)).flush().Close()
-		if w.holdsBusy(n); trips.Load() > int64(n/5) {
+		w.holdsBusy(n)
+		if trips.Load() > int64(n/5) {
 			t.Errorf("%d events took %d round trips", n, trips.Load())
 		}
 	}
@@ -91,7 +92,8 @@ func TestEventsThatWereStoredSinglyAreNotRepeatedSingly(t *testing.T) {
 	w.stream(nil)
 	trips := between.countRoundTrips()
 	w.burst(between, busy(200)).flush().Close()
-	if w.holdsBusy(200); trips.Load() > 100 {
+	w.holdsBusy(200)
+	if trips.Load() > 100 {
 		t.Errorf("200 events took %d round trips", trips.Load())
 	}
 }

@@ -31,7 +31,8 @@ sink: {nats: {url: '` + w.URL() + `', stream: {name: ` + w.name + `}}}`)
 	tail.AwaitOutput(w.name + ".order")
 	site.Await(t, "prune to delete the repaired rows", func() error {
 		s.Do(0, "reconcile --repair")
-		if said := s.Do(0, "prune --keep 1ms"); s.Query("SELECT count(*) FROM outbox") != "0" {
+		said := s.Do(0, "prune --keep 1ms")
+		if s.Query("SELECT count(*) FROM outbox") != "0" {
 			return errors.New(said)
 		}
 		return nil

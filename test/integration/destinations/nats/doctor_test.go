@@ -36,7 +36,8 @@ func TestDoctorExplainsAStream(t *testing.T) {
 		"note: only ":                                           func(c *c) { c.Subjects = []string{c.Name + ".order"} },
 	} {
 		w := shared(t)
-		if w.stream(edit); strings.Contains(want, "full") {
+		w.stream(edit)
+		if strings.Contains(want, "full") {
 			_, err := w.js.Publish(t.Context(), w.name+".order", nil)
 			must(t, err)
 		}

@@ -43,7 +43,8 @@ func TestIDDropsOnlyTheRepeatsOfABridge(t *testing.T) {
 			cfg.Resumes = !test.command
 			test.both(ev)
 			open(t, b, cfg).send(ev).flush().Close()
-			if test.second(ev); test.database != "" {
+			test.second(ev)
+			if test.database != "" {
 				b.Database = test.database
 			}
 			open(t, b, cfg).send(ev).flush()
@@ -74,7 +75,8 @@ func TestConsumedMessageIsNotRepeated(t *testing.T) {
 	w.consume(stream, 1)
 	open(t, w.broker(), w.config()).send(order("a", 1)).flush()
 	info, err := stream.Info(t.Context())
-	if must(t, err); info.State.LastSeq != 1 {
+	must(t, err)
+	if info.State.LastSeq != 1 {
 		t.Errorf("the stream has got %d messages, want 1", info.State.LastSeq)
 	}
 }

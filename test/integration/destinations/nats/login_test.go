@@ -98,7 +98,8 @@ func TestTokenFileIsReadAgain(t *testing.T) {
 	bridge.AwaitOutput("Authorization Violation")
 	must(t, os.WriteFile(path, []byte(secret), 0o600))
 	insert(s, 1, 1)
-	if w.awaitMessages(1); strings.Contains(s.Said(), secret) {
+	w.awaitMessages(1)
+	if strings.Contains(s.Said(), secret) {
 		t.Error("walferry has printed the token")
 	}
 }

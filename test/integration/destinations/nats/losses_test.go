@@ -139,7 +139,8 @@ func TestGoneMessagesAreNotMissing(t *testing.T) {
 			test.remove(w, stream)
 			s.Start("reconcile", "--repair").Wait()
 			info, err := stream.Info(t.Context())
-			if must(t, err); info.State.LastSeq != 30 || name == "consumed" && info.State.Msgs != 18 {
+			must(t, err)
+			if info.State.LastSeq != 30 || name == "consumed" && info.State.Msgs != 18 {
 				t.Errorf("after a repair the stream has %+v", info.State)
 			}
 			counts(s, 0, "", map[string]int{"rows": 30, "records": test.left, "missing": 0})

@@ -30,7 +30,8 @@ func TestCrashBetweenTheKeysOfOneWrite(t *testing.T) {
 		want, next := state.Values{key: []byte("old"), key + "/t/old": []byte("old")}, state.Values{}
 		must(t, first.Write(t.Context(), maps.Clone(want)))
 		for i, k := range order {
-			if next[k] = []byte("new"); strings.HasSuffix(k, "/old") {
+			next[k] = []byte("new")
+			if strings.HasSuffix(k, "/old") {
 				next[k] = nil
 			}
 			if i < written {
@@ -63,7 +64,8 @@ func TestCrashBetweenTheKeysOfOneWrite(t *testing.T) {
 		receive(t, late)() // it is fenced
 		receive(t, answer)
 		got, err := store.Read(t.Context())
-		if must(t, err); !maps.EqualFunc(got, want, bytes.Equal) || !maps.EqualFunc(second.Values(), want, bytes.Equal) {
+		must(t, err)
+		if !maps.EqualFunc(got, want, bytes.Equal) || !maps.EqualFunc(second.Values(), want, bytes.Equal) {
 			t.Errorf("after %d keys: got %q, then %q, want %q", written, second.Values(), got, want)
 		}
 	}
@@ -86,7 +88,8 @@ func TestBucketIsAKeyValueBucket(t *testing.T) {
 	kv, err := w.js.KeyValue(t.Context(), w.name+"_checkpoints")
 	must(t, err)
 	entry, err := kv.Get(t.Context(), "v1.shop/slot.values.shop/slot/t/7")
-	if must(t, err); entry.Value()[0] != 7 {
+	must(t, err)
+	if entry.Value()[0] != 7 {
 		t.Errorf("a client gets %q", entry.Value()[:1])
 	}
 }
@@ -109,7 +112,8 @@ func TestDeletedLettersCountAsExpired(t *testing.T) {
 	changed := func(step string) {
 		t.Helper()
 		n, err := state.Expired(t.Context(), d.Letters)
-		if must(t, err); seen[n] != "" || (n == 0) != (len(seen) == 0) {
+		must(t, err)
+		if seen[n] != "" || (n == 0) != (len(seen) == 0) {
 			t.Errorf("%s: got %d, after %v", step, n, seen)
 		}
 		seen[n] = step

@@ -65,7 +65,8 @@ func TestSubjectThatMovesToAnotherStream(t *testing.T) {
 	must(t, err)
 	w.stream(nil)
 	s.send(order("a", 2)).flush()
-	if w.holds("a2"); s.lost() != "" {
+	w.holds("a2")
+	if s.lost() != "" {
 		t.Errorf("it reports the loss %s", s.lost())
 	}
 }
@@ -143,10 +144,12 @@ func TestInitLeavesOtherStreamsAlone(t *testing.T) {
 	if c := stream.CachedInfo().Config; !slices.Equal(c.Subjects, []string{"a.>", "b"}) || c.Discard != jetstream.DiscardNew || c.Replicas != 3 {
 		t.Errorf("got %+v", c)
 	}
-	if b.Stream.Name = "theirs"; !strings.Contains(prepare("c.*"), "does not change stream theirs") {
+	b.Stream.Name = "theirs"
+	if !strings.Contains(prepare("c.*"), "does not change stream theirs") {
 		t.Errorf("got %q for a stream of others", prepare("c.*"))
 	}
-	if b = own(t, servers.NATSOptions{}).broker(); !strings.Contains(prepare("*.events"), "no stream can take all subjects of the form *.events") {
+	b = own(t, servers.NATSOptions{}).broker()
+	if !strings.Contains(prepare("*.events"), "no stream can take all subjects of the form *.events") {
 		t.Errorf("got %q for a topic without a fixed start", prepare("*.events"))
 	}
 }

@@ -47,7 +47,8 @@ func TestAnAlarmIsAStateAndBlocksNoStop(t *testing.T) {
 		return nil
 	})
 	checkMemory(t, p)
-	if p.Stop(); strings.Contains(p.Output(), "has not answered") {
+	p.Stop()
+	if strings.Contains(p.Output(), "has not answered") {
 		t.Error("the bridge has connected again during the alarm")
 	}
 	p = w.Run()

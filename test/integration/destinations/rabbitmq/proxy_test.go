@@ -64,7 +64,8 @@ func (p *proxy) serve(client net.Conn, addr string) {
 		if frame[0] == method && bytes.HasPrefix(frame[header:], basicAck) {
 			p.paused.RLock()
 			cut := p.cut.CompareAndSwap(true, false)
-			if p.paused.RUnlock(); cut {
+			p.paused.RUnlock()
+			if cut {
 				return
 			}
 			if p.swallow.Load() {

@@ -156,7 +156,8 @@ func TestAFullQueueKeepsTheOrderAndFloodsNoOther(t *testing.T) {
 	for _, d := range w.await("small", keys*each) {
 		var n int
 		_, err := fmt.Sscan(string(d.Body), &n)
-		if check(t, err); n/keys != last[n%keys] {
+		check(t, err)
+		if n/keys != last[n%keys] {
 			t.Fatalf("event %d comes after %d others of its key", n, last[n%keys])
 		}
 		last[n%keys]++

@@ -38,7 +38,8 @@ func TestPostgresStateByAnAdministrator(t *testing.T) {
 	if _, err := os.Stat(f.Cfg.Sink.File + ".checkpoint"); !os.IsNotExist(err) || !hasStateSchema(f.World) {
 		t.Errorf("the copy of the checkpoint must be gone (%v), and the schema must stay", err)
 	}
-	if f.ends("drop --yes --tables"+admin, 0, "dropped dead letters"); hasStateSchema(f.World) {
+	f.ends("drop --yes --tables"+admin, 0, "dropped dead letters")
+	if hasStateSchema(f.World) {
 		t.Error("the schema is still there")
 	}
 }
@@ -76,7 +77,8 @@ func TestPostgresStateOnAnotherServer(t *testing.T) {
 	neighbor.ends("init", 0)
 	f.ends("drop --yes --tables", 0)
 	neighbor.catchUp()
-	if neighbor.ends("drop --yes --tables", 0); hasStateSchema(other) {
+	neighbor.ends("drop --yes --tables", 0)
+	if hasStateSchema(other) {
 		t.Error("the schema is still there")
 	}
 }

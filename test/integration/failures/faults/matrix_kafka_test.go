@@ -130,7 +130,8 @@ func (f *faultRun) withoutMajority(lost []*servers.Broker, all *servers.Cluster,
 	took := f.recovered(w, time.Now(), w.Postgres().InsertLSN())
 	f.note("outage %s, VmHWM %d MiB at a third and %d at the end, lag %d MiB", short(time.Since(began)-took), middle>>20, peak>>20, s.ConfirmedLag>>20)
 	f.within("to catch up", took, 60*time.Second)
-	if duplicates := f.verify(l); !f.exactlyOnce() && !f.fellSilent(c) {
+	duplicates := f.verify(l)
+	if !f.exactlyOnce() && !f.fellSilent(c) {
 		mustStayOneSession(f.T, c, duplicates)
 	}
 }
@@ -195,7 +196,8 @@ func (f *faultRun) mustHaveNoHole(w *world.World, topic string) {
 	type partition struct{ ids, want []string }
 	partitions, home, seen := map[int32]*partition{}, map[string]int32{}, map[string]bool{}
 	w.EachRecord(func(r *kgo.Record) {
-		if id := world.Header(r, "id"); r.Topic == topic {
+		id := world.Header(r, "id")
+		if r.Topic == topic {
 			home[string(r.Key)] = r.Partition
 			p := partitions[r.Partition]
 			if p == nil {

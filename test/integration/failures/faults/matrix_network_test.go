@@ -250,7 +250,8 @@ func (a *answers) take() (code int16, after bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	code, after = a.code, a.after
-	if a.code = 0; code != 0 {
+	a.code = 0
+	if code != 0 {
 		a.given++
 	}
 	return code, after

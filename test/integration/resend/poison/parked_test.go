@@ -187,7 +187,8 @@ func TestOpenDeadLettersAreShownForAsLongAsTheyExist(t *testing.T) {
 	for range 2 {
 		r = d.Start(o)
 		d.CaughtUp()
-		if shows(2, 1); r.Bridge.Status().Events != 0 {
+		shows(2, 1)
+		if r.Bridge.Status().Events != 0 {
 			t.Errorf("%d events count as published", r.Bridge.Status().Events)
 		}
 		r.Drain()

@@ -113,7 +113,8 @@ func TestPrunePartitions(t *testing.T) {
 			t.Error(err)
 		}
 		writer.Close(t.Context())
-		if r.Drain(); len(w.Records()) != 7 {
+		r.Drain()
+		if len(w.Records()) != 7 {
 			t.Errorf("%d records, want 7", len(w.Records()))
 		}
 	}

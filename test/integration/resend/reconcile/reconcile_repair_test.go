@@ -36,7 +36,8 @@ func refusesToRepair(w *world.World, edit func(*reconcile.Options), parts ...str
 	}
 	w.T.Log(err)
 	records = 0
-	if w.EachRecord(count); records != before {
+	w.EachRecord(count)
+	if records != before {
 		w.T.Errorf("%d records were published", records-before)
 	}
 	return world.ParseReport(w.T, &text)

@@ -83,7 +83,8 @@ func TestRecoverFindsWhatIsPublished(t *testing.T) {
 	r, err := w.Commands().Recovering(t.Context(), recovery.Run, func(o *recovery.Options) {
 		say := o.Say
 		o.Say = func(line string) {
-			if say(line); strings.Contains(line, "waiting for an open transaction") {
+			say(line)
+			if strings.Contains(line, "waiting for an open transaction") {
 				finishSoon()
 			}
 		}
@@ -126,7 +127,8 @@ func TestRecoverIsInterrupted(t *testing.T) {
 					if strings.Contains(line, "a new slot starts") { // which sends this
 						meanwhile = w.Order("k", `"meanwhile"`)
 					}
-					if say(line); strings.Contains(line, at) {
+					say(line)
+					if strings.Contains(line, at) {
 						cancel()
 					}
 				}

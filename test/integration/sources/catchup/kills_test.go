@@ -34,7 +34,8 @@ func TestKills(t *testing.T) {
 					return nil
 				})
 				<-time.After(time.Duration(dice.IntN(200)) * time.Millisecond)
-				if p.Kill(); strings.Contains(p.Output(), "catching up") && !strings.Contains(p.Output(), "caught up") {
+				p.Kill()
+				if strings.Contains(p.Output(), "catching up") && !strings.Contains(p.Output(), "caught up") {
 					during++
 				}
 				l.AwaitQuery("0", copies)

@@ -111,7 +111,8 @@ func TestTheStreamTakesOver(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			l := newLab(t, newest, test.settings, small, toFile)
-			if l.write(10); test.during != nil {
+			l.write(10)
+			if test.during != nil {
 				test.during(l)
 			}
 			l.write(20)
@@ -203,7 +204,8 @@ func TestReplay(t *testing.T) {
 	want := replay("catch_up: off", " --to-lsn "+middle)
 	l.Exec("ALTER SYSTEM SET log_replication_commands = on")
 	l.Exec("SELECT pg_reload_conf()")
-	if l.same(replay(small, " --to-lsn "+middle), want); strings.Contains(l.pg.Log(), "received replication command: START_REPLICATION") {
+	l.same(replay(small, " --to-lsn "+middle), want)
+	if strings.Contains(l.pg.Log(), "received replication command: START_REPLICATION") {
 		t.Errorf("the replay has used the stream:\n%s", l.pg.Log())
 	}
 	l.AwaitQuery("0", copies)

@@ -85,7 +85,8 @@ func (s *stalled) awaitStatus(pattern string, flags ...string) {
 	s.T.Helper()
 	site.Await(s.T, "the status", func() error {
 		p := s.Start(append([]string{"status"}, flags...)...)
-		if p.Wait(); !regexp.MustCompile(pattern).MatchString(p.Output()) {
+		p.Wait()
+		if !regexp.MustCompile(pattern).MatchString(p.Output()) {
 			return fmt.Errorf("no %s in %s", pattern, p.Output())
 		}
 		return nil

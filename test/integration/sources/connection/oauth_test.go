@@ -78,7 +78,8 @@ func testTokenRotation(t *testing.T, broker *servers.Broker) {
 		before := len(r.Log.String())
 		world.Await(t, text, func() error {
 			emitSecret(w, "order")
-			if written++; !strings.Contains(r.Log.String()[before:], text) {
+			written++
+			if !strings.Contains(r.Log.String()[before:], text) {
 				return errors.New("it is not in the log")
 			}
 			return nil

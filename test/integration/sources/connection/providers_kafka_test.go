@@ -110,7 +110,8 @@ func TestBrokersThatThrottleWithAnError(t *testing.T) {
 			hasty := k.RefuseRecords(kerr.PolicyViolation, func(r *kmsg.ProduceRequest) bool { return r.TimeoutMillis != 60_000 })
 			k.Kafka = "request_timeout: 60s"
 			k.Insert("k", "3")
-			if k.CatchUp(); hasty.Hits() > 0 {
+			k.CatchUp()
+			if hasty.Hits() > 0 {
 				t.Errorf("%d requests had another timeout", hasty.Hits())
 			}
 		})

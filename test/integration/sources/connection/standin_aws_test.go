@@ -185,7 +185,8 @@ var bearerToken = regexp.MustCompile("auth=Bearer ([^\x01]*)")
 // msk makes a cluster check the tokens of clients that log in, and ask for another after a while.
 func (a *awsAccount) msk(k *world.StandIn) {
 	world.Answer(k, func(r *kmsg.SASLHandshakeRequest, response *kmsg.SASLHandshakeResponse) bool {
-		if response.SupportedMechanisms = []string{"OAUTHBEARER"}; r.Mechanism != "OAUTHBEARER" {
+		response.SupportedMechanisms = []string{"OAUTHBEARER"}
+		if r.Mechanism != "OAUTHBEARER" {
 			response.ErrorCode = kerr.UnsupportedSaslMechanism.Code
 		}
 		return true

@@ -81,7 +81,8 @@ func (b *brokers) run(ctx context.Context) {
 	}
 	defer b.client.Close()
 	b.admin = kadm.NewClient(b.client)
-	if b.checkSeeds(ctx); !b.Answered {
+	b.checkSeeds(ctx)
+	if !b.Answered {
 		return
 	}
 	for _, check := range []func(context.Context) error{b.checkBrokers, b.checkFeatures, b.checkTopics, b.checkQuotas, b.checkGrowth} {

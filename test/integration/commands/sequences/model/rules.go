@@ -184,7 +184,8 @@ func (m *Model) judgeState(e *Event, o Observation) {
 		m.violate(Lost, "%s is neither delivered nor a dead letter", e)
 	}
 	if !e.gone && !slices.Contains(o.Rows, e.N) {
-		if e.gone = true; !m.settled(e) && !(m.Deletes && e.open) {
+		e.gone = true
+		if !m.settled(e) && !(m.Deletes && e.open) {
 			m.violate(Pruned, "the row of %s was deleted, but no topic has it (dead letter: %t, lost with its topic: %t)", e, e.open, e.lost)
 		}
 	}
