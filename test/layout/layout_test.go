@@ -1,5 +1,5 @@
-// Package layout checks the imports of all packages, the folders of internal against the file map in DESIGN.md,
-// and those of test against its index.
+// Package layout checks the imports of all packages, the headers of their if statements, the folders
+// of internal against the file map in DESIGN.md, and those of test against its index.
 package layout
 
 import (
