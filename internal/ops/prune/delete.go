@@ -107,7 +107,7 @@ func (t *pruner) step(ctx context.Context, l leaf, from string) (deleted audit.R
 		return err
 	})
 	chosen := int64(len(places))
-	if err == nil && chosen > 0 {
+	if err == nil && chosen > 0 && l.HasTriggers { // a foreign key works through triggers
 		err = t.checkCascades(ctx, l)
 	}
 	if err != nil || t.dryRun || len(places) == 0 {
@@ -123,8 +123,14 @@ func (t *pruner) step(ctx context.Context, l leaf, from string) (deleted audit.R
 	// below the horizon.
 	sql := `/* walferry:prune */ delete from only ` + l.Name + ` as t where ctid = any(` + ctids + `)` + oldAndPassed
 	deleted, err = t.delete(ctx, sql)
-	if err == nil {
-		stay.notDeleted = chosen - deleted.Rows
+	if err != nil {
+		return deleted, stay, err
 	}
-	return deleted, stay, err
+	// A foreign key may be newer than the check above. Now the locks of the DELETE keep out
+	// further ones, and an error rolls it back.
+	if err := t.checkCascades(ctx, l); err != nil {
+		return audit.Removal{}, stay, err
+	}
+	stay.notDeleted = chosen - deleted.Rows
+	return deleted, stay, nil
 }

@@ -99,9 +99,6 @@ var cascadesSQL = `/* walferry:cascades */ with recursive reached(relation, fk) 
 // checkCascades fails if a DELETE from a leaf would also delete rows of an outbox table.
 // Nobody has judged those rows, and they may be unsent.
 func (t *pruner) checkCascades(ctx context.Context, l leaf) error {
-	if !l.HasTriggers { // a foreign key works through triggers
-		return nil
-	}
 	cascades, err := queryAll[cascade](ctx, t.conn, cascadesSQL, l.OID)
 	i := slices.IndexFunc(cascades, func(c cascade) bool { return t.others.list.IsOutbox(c.Table) })
 	if err != nil || i < 0 {

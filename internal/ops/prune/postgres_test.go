@@ -101,7 +101,7 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 		add(len(slices.DeleteFunc(rows, func(r *modelRow) bool { return selects(sql, r) })), false)
 	case "readers":
 		add(false, walsender.JSON("{}"), int(s.nextXID))
-	case "dependents": // nothing depends on a partition
+	case "dependents", "cascades": // nothing depends on a partition or on a row
 	case "slots", "pollers": // there is no other reader
 	case "unnoted":
 		add(walsender.JSON("[]"))

@@ -209,3 +209,18 @@ func TestNoCascadeReachesAnOutbox(t *testing.T) {
 		})
 	}
 }
+
+func TestACascadeThatIsAddedDuringAPruneReachesNoOutbox(t *testing.T) {
+	t.Parallel()
+	o := newAgedOutbox(t, servers.NewestPostgres, "id")
+	o.create()
+	o.Exec("ALTER TABLE outbox ADD PRIMARY KEY (id), ADD cause uuid")
+	o.configure()
+	o.insert(1, 9*day, 0)
+	addCascade := func() {
+		o.Exec("ALTER TABLE outbox ADD FOREIGN KEY (cause) REFERENCES outbox ON DELETE CASCADE")
+		o.Exec("INSERT INTO outbox (id, cause) SELECT " + o.value(0) + ", id FROM outbox")
+	}
+	o.pruneAroundTo(1, "walferry:prune", addCascade, "would also delete rows of outbox table public.outbox")
+	o.expectRows("outbox", 2)
+}
