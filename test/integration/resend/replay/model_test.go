@@ -80,7 +80,7 @@ func TestReplaysAgreeWithAModel(t *testing.T) {
 // commit writes a transaction into a partition, and rolls back another.
 func (m *model) commit(partition string) {
 	number := len(m.boundaries)
-	time.Sleep(2 * time.Millisecond) //nolint:forbidigo // the resolution of a UUIDv7
+	time.Sleep(2 * time.Millisecond) // the resolution of a UUIDv7
 	m.boundaries = append(m.boundaries, boundary{m.Query("SELECT pg_current_wal_insert_lsn()"), now()})
 	sql := ""
 	for range 1 + m.random.IntN(4) {

@@ -83,7 +83,7 @@ func TestAReplayWarnsIfTheBridgeWasBehind(t *testing.T) {
 
 	d.Do(0, "pause")
 	bridge.AwaitState("paused")
-	time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute))) //nolint:forbidigo // the index has one entry for each minute
+	time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute))) // the index has one entry for each minute
 	d.Write("a3", "a4")
 	paused := now()
 	if got := jsonOf(d, "replay --dry-run --since "+healthy+" --until "+paused); got.Events != 1 || !got.warns("if the bridge is behind") {
