@@ -1,5 +1,5 @@
-// Package checkpoint says what a checkpoint is and when it is written. A checkpoint is the progress of a bridge, stored outside of
-// Postgres before it is confirmed there. Postgres may forget confirmed LSNs in a crash, and cannot tell a slot from a later one of the
+// Package checkpoint says what a checkpoint is and when it is written. A checkpoint is the progress of a bridge, stored apart from
+// the slot before it is confirmed there. Postgres may forget confirmed LSNs in a crash, and cannot tell a slot from a later one of the
 // same name. The checkpoint keeps duplicates few and makes gaps visible.
 //
 // Its traps:

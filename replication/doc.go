@@ -5,11 +5,14 @@
 // Loop.Run in internal/impl/source/wal/loop.go joins this package with decode and sink: it receives each message of a Stream, decodes it, and
 // has its event published.
 //
-// Only Inflight decides which LSN may be confirmed, and only Feedback sends that LSN to the server.
+// Inflight computes the LSN up to which all events are acknowledged, and no later one is ever
+// confirmed. A bridge also waits until a checkpoint covers it: see checkpoints.confirmable in
+// internal/impl/source/wal. Feedback then sends that LSN. If the stream has failed, Postgres no
+// longer reads it, so a session that ends may call Slot.Advance instead.
 //
 // The traps of connections:
 //   - A pooler hands our settings and locks to the application. So nothing is set in a session before pgsession has ruled one out.
-//   - A proxy may drop start-up parameters, such as row_security=off, and invent the process ID. So session.go trusts neither.
+//   - A proxy may drop start-up parameters, such as row_security=off, and invent the process ID. So pgsession trusts neither.
 //   - With several hosts in the DSN, or after a promotion, a new SQL connection may reach another server than the stream. See Server.Same.
 //   - Any error on a connection drops its temporary slot. So send nothing that may fail on it: see SlotCreator.
 //   - The text of an error of SQLSTATE class 22 quotes data, which must not reach the log. See Redact.

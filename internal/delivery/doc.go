@@ -1,17 +1,22 @@
 // Package delivery decides whether an outbox row may be deleted, and whether a
 // repair must publish it.
 //
-// Begin with Decide in rule.go, which is the whole rule for deletion. It is a
-// pure function of the Facts about one row. A row may be deleted if its
-// delivery is proven, and nothing else needs it. Either of two proofs will do:
+// Begin with Decide in rule.go. It is a pure function of the Facts about one
+// row. A row may be deleted if its delivery is proven, and nothing else needs
+// it. Either of two proofs will do:
 //
 //   - The totals (package audit) count the rows that were published. They prove
 //     a period of time in which the table has exactly those rows.
 //   - The Streak has the ranges of transactions that the bridge has streamed
 //     without a break. With polling, the row's own mark takes its place.
 //
-// All other files collect the Facts, through an Evidence. See docs/adr/0019 for
-// the reasons.
+// All other files collect the Facts, through an Evidence. docs/adr/0019 has the
+// reasons.
+//
+// Package prune deletes the rows. It asks Decide only about those that are
+// older than keep, and that the bridge has passed. The one deletion that does
+// not ask is that of a poller with `progress: {by: delete}`, which deletes a
+// row in place of marking it as sent.
 //
 // # Files
 //

@@ -16,7 +16,7 @@ type Facts struct {
 	// NotSent is true if polling has not sent the row, because it is pending, held back, or of another status.
 	NotSent bool
 	// LeftOut is true if the user has excluded the row from publishing, and has not yet allowed its deletion with
-	// `walferry settle`. A row whose State is LeftOut may be deleted once this field is false.
+	// `walferry settle`. The State of such a row remains LeftOut after that, but no longer keeps it.
 	LeftOut bool
 	// MayBeLeftOut is true if the row cannot be told from a left-out row, or if it is not certain that its mark is from
 	// another relay. Only the totals can then release the row.
@@ -78,12 +78,12 @@ func (f PruneDecision) String() string {
 		IsInAlarm:       "alarm",
 		IsNotPassed:     "not_passed",
 		IsUnproven:      "unproven",
-		IsForCompaction: "evidence",
+		IsForCompaction: "evidence", // a released name, which has nothing to do with type Evidence
 		IsUnreleased:    "other_reader",
 	}[f]
 }
 
-// Decide is the rule of docs/adr/0019. The first case that applies decides.
+// Decide says whether a row may be deleted. The first case that applies decides.
 func Decide(f Facts) PruneDecision {
 	switch {
 	// These reasons keep a row whatever proves its delivery.

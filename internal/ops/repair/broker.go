@@ -11,7 +11,7 @@ import (
 )
 
 // RestoreBroker creates what the broker has lost, such as a stream. Call it before Run, which would wait for a bridge
-// that cannot publish.
+// that cannot publish. It does nothing for Kafka, whose sink creates topics itself.
 func RestoreBroker(ctx context.Context, cfg *config.Config, o Options) error {
 	prepared, needsObjects := o.Broker.(broker.Prepared)
 	checked, canTell := o.Broker.(broker.Checked)

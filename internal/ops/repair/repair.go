@@ -1,8 +1,3 @@
-// Package repair publishes the outbox rows that may be missing, on any broker: `walferry repair`. If the broker can be
-// read back, package reconcile looks for their records first. Otherwise a survey.Survey sends all rows that
-// delivery.Decide leaves in doubt.
-//
-// If the bridge cannot start, Inspect finds out why, and Restore corrects that.
 package repair
 
 import (
