@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"errors"
 
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
+
 
 func TestARepairPrintsItsChangesAndOneStep(t *testing.T) {
 	t.Parallel()
@@ -102,6 +104,13 @@ func TestAnErrorIsPrintedOnce(t *testing.T) {
 		p.AwaitState("streaming")
 		o.Check(o.pg.Stop("immediate"))
 		p.AwaitState("waiting", "connection refused")
+		// An attempt that the stop has cut off has a second cause, which is rightly printed.
+		site.Await(t, "an attempt after the stop", func() error {
+			if last := fmt.Sprint(p.Status()["last_error"]); !strings.HasSuffix(last, "connection refused") || strings.Contains(last, "; ") {
+				return errors.New(last)
+			}
+			return nil
+		})
 		o.Env = []string{"SITE_ADMIN=" + p.Admin}
 		o.checkOnce("connection refused")
 	})
