@@ -102,6 +102,9 @@ func TestAReturnToTheOldPrimaryOnPurpose(t *testing.T) {
 		c.Check(c.standby.Stop("fast"))
 		c.DSN = c.primary.DSN(c.Name)
 		if c.Source.Polls {
+			// The old primary still has the lease from before its crash. Until that expires,
+			// a repair must assume that its holder polls there.
+			c.AwaitQuery("0", "SELECT count(*) FROM walferry_poll.pollers WHERE expires > clock_timestamp()")
 			c.Do(1, "status", "walferry repair")
 			c.Do(0, "repair --yes")
 		} else {
@@ -164,6 +167,7 @@ func TestTwoServersWithOneTimelineNumber(t *testing.T) {
 	c.Do(1, "repair --yes", "two primaries")
 	c.Check(drill.Stop("fast"))
 	c.expectLast("a2")
+	leader.AwaitState("streaming") // a recovery writes its checkpoint after it has published
 	leader.Stop()
 
 	// Now the history of the checkpoint's timeline tells them apart.
