@@ -207,7 +207,8 @@ var rules = []struct {
 		"The server needs IAM authentication, and for replication the parameter rds.iam_auth_for_replication = 1"},
 	{match.SQLClass(pgerrcode.InvalidAuthorizationSpecification), Fatal, "check user, password, client certificate and pg_hba.conf; " +
 		"a replication connection matches lines of its database, not `replication`. " +
-		"If this server lacks the role, `walferry repair --admin-dsn postgres://ADMIN@HOST/` creates it"},
+		"If the role does not exist, `walferry init --admin-dsn postgres://ADMIN@HOST/` creates it. " +
+		"If walferry has run before, as after a move, use `walferry repair --admin-dsn postgres://ADMIN@HOST/` instead"},
 	{match.SQLState(pgerrcode.InvalidCatalogName), mayPass, "the database of the DSN does not exist"},
 	{databaseRefuses(pgerrcode.ObjectNotInPrerequisiteState), mayPass, "the database allows no connections: if that lasts, set its ALLOW_CONNECTIONS to true"},
 	{databaseRefuses(pgerrcode.InsufficientPrivilege), mayPass, "GRANT the role CONNECT on the database"},

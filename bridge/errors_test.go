@@ -182,7 +182,7 @@ func TestRefusedTopics(t *testing.T) {
 		{"as the broker says", kerr.InvalidConfig, Fatal, create},
 		{"as the broker says", kerr.InvalidReplicationFactor, Fatal, create},
 		{"as the broker says", kerr.InvalidPartitions, Fatal, create},
-		{"as the broker says", kerr.TopicAuthorizationFailed, Fatal, "grant the client WRITE"},
+		{"as the broker says", kerr.TopicAuthorizationFailed, Fatal, "grant the client CREATE"},
 		{"as the broker says", kerr.NotController, Retry, ""},
 	})
 	fenced := &kafka.CreateError{Message: "All brokers are currently fenced.", Err: kerr.InvalidReplicationFactor}

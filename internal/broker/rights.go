@@ -8,3 +8,9 @@ type Authorizing interface {
 	// and the topics of events have it already. unchecked names what cannot be known without publishing, or is empty.
 	MayPublish(ctx context.Context, prefix string, topics []string) (unchecked string, err error)
 }
+
+// ReadAuthorizing is a Readable broker whose client needs a right of its own to read events back.
+type ReadAuthorizing interface {
+	// Unreadable returns the topics of some patterns for which the client is known to lack that right.
+	Unreadable(ctx context.Context, patterns []string) ([]string, error)
+}

@@ -10,7 +10,11 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/repair"
 )
@@ -52,6 +56,10 @@ func (d *Daemon) runAndRecover(ctx context.Context, m *member) error {
 	o.Progress = func(stage string, done, total int64) {
 		progress.Do(func() { o.Log.Info().Int64("done", done).Int64("total", total).Msg("recovering: " + stage) })
 	}
+	defer wait.Background(ctx, func(error) {}, func(ctx context.Context) error {
+		warnIfUnreadable(ctx, m, o.DB)
+		return nil
+	})()
 	enabled.Set(1)
 	m.recovers.Store(true)
 	defer m.recovers.Store(false)
@@ -60,6 +68,29 @@ func (d *Daemon) runAndRecover(ctx context.Context, m *member) error {
 		enabled.Set(0)
 	}
 	return err
+}
+
+// warnIfUnreadable warns if a recovery could not read the topics of events.
+// It asks once the bridge streams, so that it neither delays a start nor adds to the connections of a standby.
+func warnIfUnreadable(ctx context.Context, m *member, db database.DB) {
+	b, canTell := db.Broker.(broker.ReadAuthorizing)
+	if !canTell || db.Database.Polls() {
+		return
+	}
+	for m.bridge.Status().State != bridge.Streaming {
+		wait.For(ctx, time.Second)
+		if ctx.Err() != nil {
+			return
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	topics, _ := b.Unreadable(ctx, db.UsedTopics()) // the bridge reports a broker that does not answer
+	if len(topics) > 0 {
+		db.Log.Warn().Str("topics", finding.Some(topics)).
+			Str("hint", "grant the client READ on them; `walferry doctor` lists all that is missing").
+			Msg("--recover cannot recover a lost slot, because it may not read the topics of events")
+	}
 }
 
 // adviseWaiting replaces the advice to repair in the status of an instance that does so itself.

@@ -106,6 +106,9 @@ func (p *postgres) checkSource(ctx context.Context, timeout time.Duration) {
 		if line := missingHBA(err, p.Config); line != "" {
 			p.ReplaceCure(pghosts.AdviseLogin(err, "add a line to pg_hba.conf, above those that reject: "+line), "SELECT pg_catalog.pg_reload_conf();")
 		}
+		if wiring.LacksAccess(err) {
+			p.checkStoreWithoutRole(ctx)
+		}
 		return
 	}
 	defer func() { _ = p.Conn.Close(context.WithoutCancel(ctx)) }() // the connection was only used for reading
@@ -120,6 +123,15 @@ func (p *postgres) checkSource(ctx context.Context, timeout time.Duration) {
 	p.agreeWithVerdict(ctx)
 	if ctx.Err() == nil && !p.Conn.IsClosed() {
 		p.checkReaders(ctx)
+	}
+}
+
+// checkStoreWithoutRole checks Kafka's transactions before walferry's role exists, so that one request to Kafka's administrator is enough.
+// The transactional ID has the system identifier, which is not known yet. An ACL for the documented prefix covers any.
+func (p *postgres) checkStoreWithoutRole(ctx context.Context) {
+	_, inPostgres := p.DB.Store.(state.Tables)
+	if p.DB.Store != nil && !inPostgres && p.DB.Sink.IsKafka() {
+		p.List = append(p.List, p.DB.Store.Check(ctx, "0", p.Broker).List...)
 	}
 }
 

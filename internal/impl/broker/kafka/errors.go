@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/config/oauth"
+	"github.com/walferry/walferry/internal/impl/broker/kafka/checks"
 	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/sink"
@@ -28,10 +29,14 @@ func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
 		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 	}
 	switch {
-	case is(kerr.TopicAuthorizationFailed, kerr.ClusterAuthorizationFailed):
-		return sink.Fatal, "grant the client WRITE, DESCRIBE and, for kafka.topics.create, CREATE on the topic; " +
-			"READ and DESCRIBE_CONFIGS as well on checkpoint.topic; and IDEMPOTENT_WRITE on clusters before 2.8; " +
-			"commands that read events back, such as `walferry repair`, need READ and DESCRIBE_CONFIGS on all topics of events", true
+	case match.Of[readDeniedError](err):
+		return sink.Fatal, "grant the client READ and DESCRIBE_CONFIGS on the topics of events; " + checks.SeeACLs, true
+	case is(kerr.TopicAuthorizationFailed) && match.Of[*kafka.CreateError](err):
+		return sink.Fatal, "grant the client CREATE on the topic, or create it yourself; " + checks.SeeACLs, true
+	case is(kerr.TopicAuthorizationFailed):
+		return sink.Fatal, "grant the client WRITE, DESCRIBE and what else `walferry doctor` finds missing; " + checks.SeeACLs, true
+	case is(kerr.ClusterAuthorizationFailed):
+		return sink.Fatal, "grant the client WRITE, DESCRIBE and CREATE on its topics, and before Kafka 2.8 also IDEMPOTENT_WRITE on the cluster", true
 	case is(kerr.TransactionalIDAuthorizationFailed):
 		return sink.Fatal, "grant the client WRITE on transactional IDs with the prefix walferry. If it may have no transactions, " + kafka.StateElsewhere, true
 	case is(kerr.UnsupportedForMessageFormat, kerr.UnsupportedCompressionType):
@@ -50,6 +55,11 @@ func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
 	}
 	return "", "", false
 }
+
+// readDeniedError is the brokers' refusal to let a command read a topic of events.
+type readDeniedError struct{ error }
+
+func (e readDeniedError) Unwrap() error { return e.error }
 
 // IsTransient reports whether another attempt may succeed, unless err also has a cause that says otherwise, such as a bad certificate.
 func IsTransient(err error) bool {

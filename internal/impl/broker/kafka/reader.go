@@ -3,11 +3,13 @@ package kafka
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/broker"
@@ -100,14 +102,20 @@ func (r *reader) Read(ctx context.Context, what broker.Range, visit func(*broker
 		what.Progress = func(int64, int64) {}
 	}
 	s, least := &broker.Stored{}, func(p kafka.Partition) int64 { return what.From[broker.Partition(p)] }
-	return r.ReadFrom(ctx, what.Topics, what.Since, least, func(k *kgo.Record) error {
+	var visitErr error
+	err := r.ReadFrom(ctx, what.Topics, what.Since, least, func(k *kgo.Record) error {
 		s.Offset = k.Offset
 		s.Message = route.Message{Topic: k.Topic, Partition: k.Partition, Time: k.Timestamp, Key: k.Key, Value: k.Value, Headers: s.Headers[:0]}
 		for _, h := range k.Headers {
 			s.Add(h.Key, h.Value)
 		}
-		return visit(s)
+		visitErr = visit(s)
+		return visitErr
 	}, what.Progress)
+	if visitErr == nil && errors.Is(err, kerr.TopicAuthorizationFailed) {
+		return readDeniedError{err}
+	}
+	return err
 }
 
 func (r *reader) Partition(key []byte, n int) int32 {

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/walferry/walferry/internal/impl/broker/kafka/checks"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/kafka"
 )
@@ -51,4 +52,18 @@ func (b Broker) mayWrite(ctx context.Context, topics []string) error {
 		}
 	}
 	return nil
+}
+
+// Unreadable implements broker.ReadAuthorizing.
+func (b Broker) Unreadable(ctx context.Context, patterns []string) ([]string, error) {
+	options, err := b.Client()
+	if err != nil {
+		return nil, err
+	}
+	client, err := kafka.NewClient(ctx, options...)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	return checks.Unreadable(ctx, client, patterns)
 }

@@ -85,7 +85,7 @@ func (b *brokers) run(ctx context.Context) {
 	if !b.Answered {
 		return
 	}
-	for _, check := range []func(context.Context) error{b.checkBrokers, b.checkFeatures, b.checkTopics, b.checkQuotas, b.checkGrowth} {
+	for _, check := range []func(context.Context) error{b.checkBrokers, b.checkFeatures, b.checkTopics, b.checkReadBack, b.checkQuotas, b.checkGrowth} {
 		if err := check(ctx); err != nil {
 			b.Fail("brokers", "not everything could be checked", err)
 		}

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/checkpoint/kafkastore"
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/kafka"
@@ -28,13 +28,15 @@ type use struct {
 	why     string
 	missing finding.Status // the severity to report if the topic is missing and cannot be created, or if an ACL is missing
 	topic   kafka.NewTopic // the name and settings that walferry would create the topic with
-	rights  []kmsg.ACLOperation
+	rights  operations     // that `walferry run` needs
+	wanted  operations     // that commands need too, or that make walferry safer
 }
 
 func checkpoints(name string) use {
 	return use{
 		"checkpoint topic", "without it walferry does not start", finding.Failure, kafkastore.NewTopic(name),
-		[]kmsg.ACLOperation{kmsg.ACLOperationRead, kmsg.ACLOperationWrite, kmsg.ACLOperationDescribe, kmsg.ACLOperationDescribeConfigs},
+		operations{kmsg.ACLOperationRead, kmsg.ACLOperationWrite, kmsg.ACLOperationDescribe, kmsg.ACLOperationDescribeConfigs},
+		nil,
 	}
 }
 
@@ -42,7 +44,8 @@ func deadLetters(name string) use {
 	return use{
 		"dead-letter topic", "without it an event that can never be published cannot be moved out of the way, and `walferry repair` reads it",
 		finding.Warning, kafkasink.DeadLetterTopic(name),
-		[]kmsg.ACLOperation{kmsg.ACLOperationRead, kmsg.ACLOperationWrite, kmsg.ACLOperationDescribe},
+		operations{kmsg.ACLOperationRead, kmsg.ACLOperationWrite, kmsg.ACLOperationDescribe},
+		operations{kmsg.ACLOperationDescribeConfigs},
 	}
 }
 
@@ -50,7 +53,8 @@ func (b *brokers) events(name string) use {
 	return use{
 		"event topic", "events go to it", finding.Failure,
 		kafka.NewTopic{Name: name, Partitions: int32(b.kafka.Topics.Partitions)},
-		[]kmsg.ACLOperation{kmsg.ACLOperationWrite, kmsg.ACLOperationDescribe},
+		operations{kmsg.ACLOperationWrite, kmsg.ACLOperationDescribe},
+		operations{kmsg.ACLOperationRead, kmsg.ACLOperationDescribeConfigs},
 	}
 }
 
@@ -63,7 +67,7 @@ func (b *brokers) checkTopics(ctx context.Context) error {
 	if name := b.Config.Checkpoint.Topic; name != "" {
 		uses[name] = checkpoints(name)
 	}
-	all, err := b.describe(ctx, nil)
+	all, err := describe(ctx, b.client, nil)
 	if err != nil {
 		return err
 	}
@@ -76,7 +80,7 @@ func (b *brokers) checkTopics(ctx context.Context) error {
 	if len(names) == 0 { // no names would mean all topics
 		return nil
 	}
-	found, err := b.describe(ctx, names)
+	found, err := describe(ctx, b.client, names)
 	if err != nil {
 		return err
 	}
@@ -87,14 +91,14 @@ func (b *brokers) checkTopics(ctx context.Context) error {
 		topic, u := found[name], uses[name]
 		switch err := kerr.ErrorForCode(topic.ErrorCode); {
 		case errors.Is(err, kerr.UnknownTopicOrPartition):
-			b.missing(ctx, u)
+			b.missing(ctx, u, u.rights.lackedOn(topic))
 			exist--
 			continue
 		case errors.Is(err, kerr.TopicAuthorizationFailed):
-			b.grant(u, u.rights)
+			b.reportHidden(u)
 			continue
 		}
-		b.checkRights(u, topic.AuthorizedOperations)
+		b.reportLacking(u, u.rights.lackedOn(topic))
 		described, _ := configs.On(name, nil)
 		values := kafka.ConfigValues(described)
 		b.checkReplicas(u, topic.Partitions, values)
@@ -125,11 +129,10 @@ func (b *brokers) addPattern(ctx context.Context, uses map[string]use, pattern s
 		return
 	}
 	found := false
-	if pattern != "*" { // a bare * would also match other applications' topics
-		for name := range all {
-			if _, known := uses[name]; !known && decode.Match(pattern, name) && config.MayPublish(b.Config, name) {
-				uses[name], found = b.events(name), true
-			}
+	for _, name := range existing(pattern, all) {
+		if _, known := uses[name]; !known && config.MayPublish(b.Config, name) {
+			uses[name] = b.events(name)
+			found = true
 		}
 	}
 	if b.kafka.Topics.Create {
@@ -140,7 +143,7 @@ func (b *brokers) addPattern(ctx context.Context, uses map[string]use, pattern s
 // checkNewTopic asks the brokers whether they would create the topic for a new aggregate type. found is true if existing topics match pattern.
 func (b *brokers) checkNewTopic(ctx context.Context, pattern string, found bool) {
 	const name, why = "new event topic", "an event of a new aggregate type stops walferry until its topic exists"
-	err := b.wouldCreate(ctx, b.events(strings.ReplaceAll(pattern, "*", "doctor")).topic)
+	err := b.wouldCreate(ctx, b.events(exampleOf(pattern)).topic)
 	if e, ok := errors.AsType[*kafka.CreateError](err); ok {
 		e.Topic.Name = strings.ReplaceAll(pattern, "*", "NAME") // nobody needs the topic that was tried
 	}
@@ -150,7 +153,8 @@ func (b *brokers) checkNewTopic(ctx context.Context, pattern string, found bool)
 	case !isDenied(err):
 		b.Fail(name, why, err)
 	default:
-		b.Add(finding.Failure, name, "the client has no right to create "+pattern, why, "grant the client CREATE, WRITE and DESCRIBE on these topics")
+		b.Add(finding.Failure, name, "the client has no right to create "+pattern, why,
+			"grant the client CREATE, WRITE, READ and DESCRIBE_CONFIGS on these topics ("+SeeACLs+")")
 	}
 	if found { // other event topics exist, so an operator may be creating them all by hand
 		b.Regrade(finding.Note)
@@ -170,13 +174,13 @@ func isDenied(err error) bool {
 }
 
 // describe returns the metadata of the named topics, keyed by name. If names is nil, it describes all topics.
-func (b *brokers) describe(ctx context.Context, names []string) (map[string]kmsg.MetadataResponseTopic, error) {
+func describe(ctx context.Context, client *kgo.Client, names []string) (map[string]kmsg.MetadataResponseTopic, error) {
 	request := kmsg.NewPtrMetadataRequest()
 	request.IncludeTopicAuthorizedOperations = true
 	for _, name := range names {
 		request.Topics = append(request.Topics, kmsg.MetadataRequestTopic{Topic: &name})
 	}
-	response, err := request.RequestWith(ctx, b.client)
+	response, err := request.RequestWith(ctx, client)
 	if err != nil {
 		return nil, fmt.Errorf("look up topics: %w", err)
 	}
@@ -189,39 +193,18 @@ func (b *brokers) describe(ctx context.Context, names []string) (map[string]kmsg
 	return found, nil
 }
 
-// missing reports a topic that does not exist, unless the brokers would create it for us.
-func (b *brokers) missing(ctx context.Context, u use) {
+// missing reports a topic that does not exist, unless the brokers would create it, and the client could use it. lacking are the other rights that the client does not have.
+func (b *brokers) missing(ctx context.Context, u use, lacking operations) {
 	switch err := b.wouldCreate(ctx, u.topic); {
-	case err == nil:
-		b.OK(u.name, "%s does not exist yet; walferry creates it", u.topic.Name)
 	case isDenied(err):
-		b.grant(u, []kmsg.ACLOperation{kmsg.ACLOperationCreate})
-	default:
+		lacking = append(operations{kmsg.ACLOperationCreate}, lacking...)
+	case err != nil:
 		b.Fail(u.name, u.why, err)
 		b.Regrade(u.missing)
+	case len(lacking) == 0:
+		b.OK(u.name, "%s does not exist yet; walferry creates it", u.topic.Name)
 	}
-}
-
-// checkRights reports the ACL operations that walferry needs on a topic but that the bit set allowed lacks. Old brokers do not send that set.
-func (b *brokers) checkRights(u use, allowed int32) {
-	if allowed == math.MinInt32 {
-		return
-	}
-	lacking := slices.DeleteFunc(slices.Clone(u.rights), func(op kmsg.ACLOperation) bool { return allowed&(1<<op) != 0 })
-	if len(lacking) > 0 {
-		b.grant(u, lacking)
-	}
-}
-
-// grant reports that the Kafka client lacks ACLs on a topic, and suggests granting them.
-func (b *brokers) grant(u use, rights []kmsg.ACLOperation) {
-	b.Sealed = b.Sealed || u.topic.Name == b.Config.Checkpoint.Topic
-	var names []string
-	for _, op := range rights {
-		names = append(names, op.String())
-	}
-	missing := strings.Join(names, ", ")
-	b.Add(u.missing, u.name, fmt.Sprintf("the client has no right to %s on %s", missing, u.topic.Name), u.why, "grant the client "+missing+" on "+u.topic.Name)
+	b.reportLacking(u, lacking)
 }
 
 // checkReplicas reports partitions that currently reject writes, and topics that may lose events if one broker fails.
