@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -29,16 +30,16 @@ func (t *TLS) load(path string) (*tls.Config, error) {
 		}
 		config.RootCAs = x509.NewCertPool()
 		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, &keyError{path + ".ca_file", errors.New("holds no PEM certificate")}
+			return nil, &keyError{path + ".ca_file", cmp.Or(input.CheckPEM(pem), errors.New("holds no PEM certificate"))}
 		}
 	}
 	switch {
 	case t.CertFile == "" && t.KeyFile == "":
 		return config, nil
 	case t.KeyFile == "":
-		return nil, &keyError{path + ".key_file", errors.New("is required with cert_file")}
+		return nil, cmp.Or(checkPEM(path+".cert_file", t.CertFile), error(&keyError{path + ".key_file", errors.New("is required with cert_file")}))
 	case t.CertFile == "":
-		return nil, &keyError{path + ".cert_file", errors.New("is required with key_file")}
+		return nil, cmp.Or(checkPEM(path+".key_file", t.KeyFile), error(&keyError{path + ".cert_file", errors.New("is required with key_file")}))
 	}
 	certificate, err := loadKeyPair(path, t.CertFile, t.KeyFile)
 	if err != nil {
@@ -59,9 +60,19 @@ func loadKeyPair(section, certFile, keyFile string) (pair tls.Certificate, _ err
 		return pair, &keyError{section + ".key_file", err}
 	}
 	if pair, err = tls.X509KeyPair(certificate, key); err != nil {
-		return pair, &keyError{section + ".cert_file", fmt.Errorf("and key_file cannot be used: %w", err)}
+		err = &keyError{section + ".cert_file", fmt.Errorf("and key_file cannot be used: %w", err)}
+		return pair, cmp.Or(checkPEM(section+".cert_file", certFile), checkPEM(section+".key_file", keyFile), err)
 	}
 	return pair, nil
+}
+
+// checkPEM fails if the file of a key is a keystore, or is encrypted.
+func checkPEM(key, file string) error {
+	data, _ := input.ReadSecretFile(file) // a file that cannot be read has no known format
+	if err := input.CheckPEM(data); err != nil {
+		return &keyError{key, err}
+	}
+	return nil
 }
 
 const (
