@@ -30,6 +30,9 @@ var exitCodes = []struct {
 	{exitConfig, "The configuration is wrong, or does not support the command."},
 }
 
+// moreGroup is the group whose commands the help lists only by name.
+const moreGroup = "More"
+
 // addGroup adds commands that the help lists under one title.
 func addGroup(root *cobra.Command, title string, commands ...*command) {
 	root.AddGroup(&cobra.Group{ID: title, Title: title})
@@ -77,10 +80,15 @@ func helpText(cmd *cobra.Command) string {
 func isGroup(cmd *cobra.Command) bool { return cmd.HasSubCommands() && cmd.Flag("config") == nil }
 
 func commandList(cmd *cobra.Command, group string) (list string) {
+	var names []string
 	for _, sub := range cmd.Commands() {
 		if sub.GroupID == group && (sub.IsAvailableCommand() || sub.Name() == "help") {
+			names = append(names, sub.Name())
 			list += wrap.Paragraph(fmt.Sprintf("  %-*s  ", sub.NamePadding(), sub.Name()), sub.Short, helpWidth)
 		}
+	}
+	if group == moreGroup {
+		return wrap.Paragraph("  ", strings.Join(names, ", "), helpWidth)
 	}
 	return list
 }

@@ -25,12 +25,22 @@ func nameOf(cmd *cobra.Command) string {
 }
 
 func TestHelp(t *testing.T) {
-	root := walferry(t).exits(0).says("\n  walferry init\n", "[flags]\n\nEveryday commands:\n  config ", "\nExit codes:\n", "\n  66  ")
+	root := walferry(t).exits(0).says("\n  walferry init\n", "[flags]\n\nSet up:\n  config ", "\nExit codes:\n", "\n  66  ")
 	if again := walferry(t, "--help").exits(0); again.stdout != root.stdout {
 		t.Error("walferry and walferry --help differ")
 	}
 	if _, rest, found := strings.Cut(root.stdout, "\nCommands:"); found {
 		t.Errorf("commands without a group:%s", rest)
+	}
+	_, groups, _ := strings.Cut(root.stdout, "\nSet up:")
+	groups, _, _ = strings.Cut(groups, "\nFlags:")
+	for _, cmd := range rootCommand(newProcess()).Commands() {
+		if cmd.IsAvailableCommand() && !strings.Contains(groups, " "+cmd.Name()) {
+			t.Errorf("the help hides %s", cmd.Name())
+		}
+	}
+	if _, more, _ := strings.Cut(groups, "\nMore:\n"); !strings.Contains(more, "recover") || strings.Count(more, "\n") > 2 {
+		t.Errorf("want recover among the other names, on two lines:\n%s", more)
 	}
 	for _, cmd := range allCommands(rootCommand(newProcess()))[1:] {
 		s := walferry(t, strings.Fields(nameOf(cmd)+" --help")...).exits(0).says("Usage:\n  "+cmd.CommandPath(), "Examples:\n  "+cmd.CommandPath())

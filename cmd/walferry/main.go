@@ -55,16 +55,16 @@ func rootCommand(p *process) *cobra.Command {
 	root.SetVersionTemplate(versionText())
 	root.SetFlagErrorFunc(flagError)
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) { printRaw(cmd.OutOrStdout(), helpText(cmd)) })
-	addGroup(root, "Everyday commands",
-		configCommand(p), initCommand(p), runCommand(p), reloadCommand(p),
-		statusCommand(p), doctorCommand(p), tailCommand(p), findCommand(p),
-		dlqCommand(p), repairCommand(p), replayCommand(p), pruneCommand(p))
-	addGroup(root, "Set up and remove", routeCommand(p), shadowCommand(p), switchCommand(p), dropCommand(p))
-	addGroup(root, "Control and check", pauseCommand(p), resumeCommand(p), healthcheckCommand(p), auditCommand(p), reconcileCommand(p))
-	addGroup(root, "Rarely needed", recoverCommand(p), checkpointCommand(p), settleCommand(p))
-	addGroup(root, "Other", versionCommand(p), poisonCommand(p), idleCommand(p))
-	root.SetHelpCommandGroupID("Other")
-	root.SetCompletionCommandGroupID("Other")
+	addGroup(root, "Set up", configCommand(p), initCommand(p), runCommand(p), dropCommand(p))
+	addGroup(root, "Look", statusCommand(p), doctorCommand(p), tailCommand(p), findCommand(p))
+	addGroup(root, "Send again", replayCommand(p), checkpointCommand(p), repairCommand(p), dlqCommand(p))
+	addGroup(root, moreGroup,
+		reloadCommand(p), pauseCommand(p), resumeCommand(p), pruneCommand(p),
+		auditCommand(p), reconcileCommand(p), recoverCommand(p), settleCommand(p),
+		routeCommand(p), shadowCommand(p), switchCommand(p), healthcheckCommand(p),
+		versionCommand(p), poisonCommand(p), idleCommand(p))
+	root.SetHelpCommandGroupID(moreGroup)
+	root.SetCompletionCommandGroupID(moreGroup)
 	root.CompletionOptions.SetDefaultShellCompDirective(cobra.ShellCompDirectiveNoFileComp)
 	completeFiles(root)
 	parseAsInFiles(root)

@@ -130,7 +130,7 @@ func overall(reports []status.Report) string {
 }
 
 // printVerdict prints whether events move, and who moves them.
-func printVerdict(w io.Writer, r status.Report, errs *shownErrors) {
+func printVerdict(w, effects io.Writer, r status.Report, errs *shownErrors) {
 	verdict := errs.once(r.Progress.Sentence())
 	if text := danger(r); text != "" {
 		verdict += "; " + text
@@ -157,7 +157,7 @@ func printVerdict(w io.Writer, r status.Report, errs *shownErrors) {
 		printf(w, "  instance\t%s\n", i)
 	}
 	if r.Unlisted != "" {
-		printf(w, "  instances\tunknown: %s\n", errs.once(r.Unlisted))
+		printf(effects, "  instances\tunknown: %s\n", errs.once(r.Unlisted))
 	}
 	for _, warning := range r.Warnings {
 		printf(w, "  warning\t%s\n", warning)
@@ -171,7 +171,9 @@ func isHealthy(r status.Report) bool {
 	return leads && urgency(r) == 0 && !parksKeys && r.HeldBackBy == nil && len(r.Errors) == 0
 }
 
-// printReports prints a table. If brief is true, a healthy database lacks the details, which help only to find the cause of a problem.
+// printReports prints a table. If brief is true, it leaves out the details, which help only to find
+// the cause of a problem, unless there is a problem and its cause is not known. While the broker is
+// down, it also leaves out what has only failed because of that.
 func printReports(out io.Writer, a *advisor, reports []status.Report, brief bool) error {
 	table := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
 	if len(reports) > 1 {
@@ -180,19 +182,18 @@ func printReports(out io.Writer, a *advisor, reports []status.Report, brief bool
 	urgentFirst := func(a, b status.Report) int { return cmp.Compare(urgency(b), urgency(a)) }
 	for _, r := range slices.SortedStableFunc(slices.Values(reports), urgentFirst) {
 		w := a.text(table, r.Database)
-		details := w
-		if brief && isHealthy(r) {
-			details = io.Discard
-		}
+		blamesBroker := r.Progress.Alarming() && r.Progress.Side == guard.Broker
+		details := unless(brief && (isHealthy(r) || blamesBroker), w)
+		effects := unless(brief && blamesBroker, w)
 		errs := &shownErrors{} // for each database, so that its verdict can be read alone
-		printVerdict(w, r, errs)
+		printVerdict(w, effects, r, errs)
 		if s := r.Slot; s != nil {
 			printf(details, "  slot\t%s\tactive %t, wal_status %s %s\n", s.Name, s.Active, s.WALStatus, s.InvalidationReason)
 			if s.Holder != "" {
 				printf(details, "  held by\t%s\n", s.Holder)
 			}
 			printf(details, "  confirmed_flush_lsn\t%s\t%s behind\n", s.ConfirmedFlushLSN, humanize.IBytes(uint64(s.ConfirmedLagBytes)))
-			printf(details, "  restart_lsn\t%s\t%s of WAL kept\n", s.RestartLSN, humanize.IBytes(uint64(s.RestartLagBytes)))
+			printf(unless(brief && isHealthy(r), w), "  restart_lsn\t%s\t%s of WAL kept\n", s.RestartLSN, humanize.IBytes(uint64(s.RestartLagBytes)))
 		}
 		if p := r.Polling; p != nil {
 			printf(w, "  polling\t%s\tlease: %s\n", plural.Sprintf("%s {row waits|rows wait}", p.Waiting), cmp.Or(p.Holder, "free"))
@@ -211,14 +212,14 @@ func printReports(out io.Writer, a *advisor, reports []status.Report, brief bool
 			printf(w, "  pause\t%s\n", r.Pause)
 		}
 		if u := r.Undelivered; u == nil {
-			printf(w, "  dead letters\tunknown\n")
+			printf(effects, "  dead letters\tunknown\n")
 		} else {
 			printf(details, "  dead letters\t%s open\t%s\n", humanize.Comma(u.DeadLetters), plural.Sprintf("%d parked key{|s}", u.ParkedKeys))
 		}
 		if left := r.FormerlyIgnored; left != nil {
 			printf(w, "  left out\t%s\n  next\t%s\n", left.Reason, left.Hint)
 		}
-		printUpkeep(w, details, r)
+		printUpkeep(w, details, effects, r)
 		for _, l := range r.Leftovers {
 			printf(w, "  leftover\t%s\n", l)
 		}
@@ -229,6 +230,14 @@ func printReports(out io.Writer, a *advisor, reports []status.Report, brief bool
 	return table.Flush()
 }
 
+// unless returns w, or a writer that discards if omitted is true.
+func unless(omitted bool, w io.Writer) io.Writer {
+	if omitted {
+		return io.Discard
+	}
+	return w
+}
+
 // printError prints a result of shownErrors.once, unless that says nothing new.
 func printError(w io.Writer, label, text string) {
 	if text != seeAbove {
@@ -237,7 +246,7 @@ func printError(w io.Writer, label, text string) {
 }
 
 // printUpkeep prints the results of the options audit and keep.
-func printUpkeep(w, details io.Writer, r status.Report) {
+func printUpkeep(w, details, effects io.Writer, r status.Report) {
 	if r.Audit != nil {
 		printf(w, "  audit\t%s\n", r.Audit)
 		for _, line := range r.Audit.Details() {
@@ -257,7 +266,7 @@ func printUpkeep(w, details io.Writer, r status.Report) {
 	kept := pruned.Remaining()
 	switch {
 	case pruned.Failed():
-		printf(w, "  pruned\tfailed %s: %s\n", ago(pruned.Time), pruned.Error)
+		printf(effects, "  pruned\tfailed %s: %s\n", ago(pruned.Time), pruned.Error)
 	case kept.Rows > 0:
 		printf(w, "  pruned\t%s\n", plural.Sprintf("not all: %d {row that is|rows that are} older than keep remained %s", kept.Rows, ago(pruned.Time)))
 	default:
