@@ -128,7 +128,7 @@ func checkpointSaveCommand(p *process) *command {
 				"Set retain.max_bytes, run `walferry init` and `walferry reload`, and then save the checkpoint again with --replace to replay all events\n",
 				db.Database.Name, name)
 		} else {
-			printf(textErr(cmd), "%s: retain keeps its WAL %s\n", db.Database.Name, retainedFor(db.Database.Retain))
+			printf(textErr(cmd), "%s: you can replay from here for %s\n", db.Database.Name, retainedFor(db.Database.Retain))
 		}
 		return out.line(namedCheckpoint{db.Database.Name, name, c})
 	})
@@ -137,14 +137,15 @@ func checkpointSaveCommand(p *process) *command {
 
 // retainedFor says how long the WAL after a new checkpoint is kept.
 func retainedFor(r config.Retain) string {
-	var bounds []string
-	if r.MaxAge > 0 {
-		bounds = append(bounds, "for "+strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(r.MaxAge.String()))
+	age := strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(r.MaxAge.String())
+	size := r.MaxBytes.String() + " of WAL"
+	switch {
+	case r.MaxBytes == 0:
+		return age
+	case r.MaxAge == 0:
+		return "the next " + size
 	}
-	if r.MaxBytes > 0 {
-		bounds = append(bounds, fmt.Sprintf("until the server has written %v more", r.MaxBytes))
-	}
-	return strings.Join(bounds, ", but only ")
+	return age + " or " + size + ", whichever ends first"
 }
 
 func checkpointForgetCommand(p *process) *command {

@@ -190,6 +190,8 @@ func (d validator) checkpoint(c *Config, entries []int) {
 	}
 	switch {
 	case c.State.Store != "":
+	case c.Sink.File == "-": // standard output is for a trial
+		return
 	case c.Sink.File != "":
 		d.warnf("sink.file", "has no checkpoints: walferry does not notice %s%s", unnoticed, repeats)
 		return

@@ -46,6 +46,8 @@ type setup struct {
 	// "" if none is known.
 	snapshot    string
 	publication *replication.Publication
+	// newTable is true if this run has created an outbox table.
+	newTable bool
 	// newPublication is true if this run has created the publication.
 	newPublication bool
 	// leftOutRows has the rows that are left out, or is nil.

@@ -118,7 +118,8 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	if kept != "" {
 		return nil
 	}
-	if !s.Database.PrefixGiven {
+	// Services that get their first table now have written no logical messages.
+	if !s.Database.PrefixGiven && !s.newTable {
 		s.did("logical messages are not published, because messages.prefix is not set")
 	}
 	return s.noteForeignSlot(ctx)

@@ -66,6 +66,7 @@ func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.O
 		return s.explain(fmt.Errorf("create table %s: %w", name, err), "GRANT USAGE, CREATE ON SCHEMA "+schema+" TO "+s.ownerRole())
 	}
 	s.did("created table " + name)
+	s.newTable = true
 	return nil
 }
 

@@ -27,7 +27,8 @@ const (
 
 // isBookkeeping reports whether the column only records what has happened to a row.
 func (c Column) isBookkeeping() bool {
-	return c.Counted || c.Key || c.Kind == "xid8" || len(Columns{c}.Named(bookkeepingNames)) > 0
+	isOurs := c.Kind == "xid8" || c.Name == config.OwnOrder
+	return c.Counted || c.Key || isOurs || len(Columns{c}.Named(bookkeepingNames)) > 0
 }
 
 // Use is what a configuration does with a table.

@@ -16,7 +16,7 @@ func (f *File) chooseCompression(inspected bool) []Line {
 	case d != nil, mayContinueEnvironment:
 		f.compression = ""
 		return []Line{{"note", unknown + "lz4, the default. If its last file had kafka.compression, copy that: " + config.CompressionRisk}}
-	case !inspected:
+	case !inspected && !f.unreachable: // notInspected has the one note about a database that was not reached
 		return []Line{{"note", unknown + "compression: none. If it replaces a file without that key, set lz4, or the topics need more disk"}}
 	}
 	return nil

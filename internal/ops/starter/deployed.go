@@ -93,10 +93,10 @@ func (f *File) ChooseNames(ctx context.Context, db database.DB) []Line {
 func (f *File) notInspected() []Line {
 	const reason = "the database could not be inspected. "
 	if f.named {
-		return []Line{{"note", reason + "If it has a deployment with this name, this file may lack that one's slot: write it again with --admin-dsn"}}
+		return []Line{{"note", reason + "If it already has an outbox table or a walferry, write this file again with --admin-dsn"}}
 	}
 	return []Line{{"note", reason + "If another walferry uses it, this file may take that one's events: " +
-		"write it again with --admin-dsn, or with a --name of its own"}}
+		"write it again with --admin-dsn, or with a --name of its own. Add --table if your application has created the outbox"}}
 }
 
 // chooseByDestination continues the deployment that has the file's table and destination.

@@ -16,15 +16,13 @@ import (
 // table external, so that `walferry drop --tables` leaves it. Call ChooseNames first.
 func (f *File) ChooseExternal(ctx context.Context, db database.DB) []Line {
 	_, published := db.Tables()
-	if len(published) == 0 { // the tables of a pattern are never dropped
+	// The tables of a pattern are never dropped. notInspected has the note about an unreachable database.
+	if len(published) == 0 || f.unreachable {
 		return nil
 	}
 	outbox := db.Database.Outbox[0]
 	flag := quote.Command("--table %s", outbox.Table)
 	unknown := []Line{{"note", fmt.Sprintf("if your application has created %s, write this file again with %s", outbox.Table, flag)}}
-	if f.unreachable {
-		return unknown
-	}
 	var tables []*shape.Table
 	err := look(ctx, db, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		tables, err = shape.Read(ctx, conn, published[0])

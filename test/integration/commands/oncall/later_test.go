@@ -51,7 +51,7 @@ func followLaterRecipe(s *site.Site) *laterRecipe {
 	s.Exec("ALTER TABLE outbox_later ALTER id SET DEFAULT uuidv7('-30 days'), ALTER walferry_order SET DEFAULT now() - interval '30 days'")
 	entry = r.replace(r.replace(entry, "databases:", ""), "keep: 7d", "keep: 1m")
 	s.Configure(r.replace(file, "\nkafka:", entry+"kafka:"))
-	if said := s.Do(0, "init"+asAdmin); strings.Contains(said, "later: warning") {
+	if said := s.Do(0, "init"+asAdmin); strings.Contains(said, "later: warning") || strings.Contains(said, "walferry_order") {
 		s.T.Errorf("init warns of the recipe:\n%s", said)
 	}
 	r.bridge.Reload("applied")

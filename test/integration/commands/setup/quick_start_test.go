@@ -42,6 +42,10 @@ func TestQuickStartOfTheREADME(t *testing.T) {
 	}
 	bridge.Stop()
 
+	if strings.Contains(bridge.Stderr(), `"level":"warn"`) {
+		t.Errorf("the trial has a warning:\n%s", bridge.Stderr())
+	}
+
 	var got, want map[string]any
 	r.check(json.Unmarshal([]byte(masked(bridge.Stdout())), &got))
 	r.check(json.Unmarshal([]byte(masked(r.blocks(introduction, "json", 1)[0])), &want))

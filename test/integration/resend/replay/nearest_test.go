@@ -47,7 +47,7 @@ func TestARefusalPrintsTheNearestRange(t *testing.T) {
 	t.Parallel()
 	d := toFile(t, site.WAL, "off")
 	d.SetUp(site.Keys{Database: "retain: {max_bytes: 1GiB, max_age: 24h}"})
-	d.Do(0, "checkpoint save start", "keeps its WAL for 24h, but only until the server has written 1GiB more")
+	d.Do(0, "checkpoint save start", "replay from here for 24h or 1GiB of WAL, whichever ends first")
 	d.Write("a1", "b1")
 	d.Exec(site.InsertOutbox, "it's $HOME", `"c1"`)
 	drain(d)
