@@ -75,8 +75,11 @@ func (q Letters) read(ctx context.Context, limit state.ReadLimit, visit func(of 
 	open := joiner{}
 	return q.withReader(ctx, func(reader *kafka.Reader) error {
 		return reader.Read(ctx, []string{q.Topic}, time.Time{}, func(r *kgo.Record) error {
-			database := header(r, headerDatabase)
-			if header(r, headerSlot) == "" || q.Database != "" && (database != q.Database || header(r, headerSlot) != q.Slot) {
+			slot := header(r, headerSlot)
+			isLetter := slot != ""
+			isOurs := header(r, headerDatabase) == q.Database && slot == q.Slot
+			isWanted := isOurs || q.Database == ""
+			if !isLetter || !isWanted {
 				return nil
 			}
 			of := letterHashOf(r)

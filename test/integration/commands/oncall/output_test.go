@@ -1,15 +1,14 @@
 package oncall
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
-	"errors"
 
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
-
 
 func TestARepairPrintsItsChangesAndOneStep(t *testing.T) {
 	t.Parallel()
