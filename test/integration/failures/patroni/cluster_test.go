@@ -49,21 +49,28 @@ func (s *stack) logOf(node int) string {
 const restarted = "database system was shut down in recovery"
 
 // history counts what has happened to standby servers so far.
-type history struct{ restarts, rewinds int }
+type history struct{ restarts, rewinds, earlyCopies int }
 
 func (s *stack) history() history {
 	logs := s.logOf(0) + s.logOf(1)
-	return history{restarts: strings.Count(logs, restarted), rewinds: strings.Count(logs, "pg_rewind exit code=0")}
+	return history{
+		restarts:    strings.Count(logs, restarted),
+		rewinds:     strings.Count(logs, "pg_rewind exit code=0"),
+		earlyCopies: strings.Count(logs, "Failed to advance logical replication slot '"+s.Name+"': UndefinedFile"),
+	}
 }
 
 // expectRestarts allows one restart of a standby server for each copy that Patroni has to make. pg_rewind removes all slots, and
 // Patroni may also run it after a switchover.
+//
+// A new standby server has no WAL from before its base backup. If Patroni copies the slot of the
+// events before its restart_lsn has reached that backup, it has to copy it again.
 func (s *stack) expectRestarts(before history, newCopy bool) {
 	s.T.Helper()
 	now := s.history()
 	allowed := now.rewinds - before.rewinds
 	if newCopy {
-		allowed++
+		allowed += 1 + now.earlyCopies - before.earlyCopies
 	}
 	if !s.patroniCopies {
 		allowed = 0
