@@ -2,10 +2,12 @@ package bridge
 
 import (
 	"errors"
+	"strings"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -35,6 +37,9 @@ func lookUpPoison(err error) (_ classification, ok bool) {
 	case poison.Kind == route.Unroutable:
 		advice.Before = "if topic or allowed_topics is wrong, fix it, and reload or restart walferry. " +
 			"If this destination does not need the topic, add it to ignore.topics instead. Otherwise "
+		if plain := halt.Explain(poison.Reason); plain != "" {
+			advice.Before = plain + ". If" + strings.TrimPrefix(advice.Before, "if")
+		}
 	case poison.Kind == route.TooLarge:
 		advice.After = "; or raise max_record, if that is the limit"
 	case poison.Reason == broker.EndsConnection:

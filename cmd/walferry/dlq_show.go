@@ -195,6 +195,9 @@ func printNotes(w io.Writer, db string, p *bridge.Poisoned, inEffect bool) {
 	if n.NotDiverted != "" {
 		printf(w, "  policy  %s\n", n.NotDiverted)
 	}
+	if plain := halt.Explain(n.Reason); plain != "" {
+		printf(w, "  hint    %s\n", plain)
+	}
 	if halt.HasNoDestination(n) {
 		printf(w, "  hint    if this destination does not need the topic, add it to ignore.topics and reload walferry\n")
 	}

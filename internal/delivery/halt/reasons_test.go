@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/repo"
+	"github.com/walferry/walferry/route"
 )
 
 // After `dlq add --same-reason`, the stored decision covers later events by the text of their
@@ -193,4 +194,18 @@ func constantText(node ast.Node) (text string, ok bool) {
 		return left + right, leftIsText && rightIsText
 	}
 	return "", false
+}
+
+func TestExplainNamesTheIllegalCharacter(t *testing.T) {
+	for topic, want := range map[string]string{
+		"order line": "a topic name cannot contain a space",
+		"a/b":        "a topic name cannot contain '/'",
+		"it's":       `a topic name cannot contain '\''`,
+		"__order":    "",
+	} {
+		reason := "its values do not make a legal topic name: " + route.IllegalTopic(topic)
+		if got := Explain(reason); got != want {
+			t.Errorf("%s: got %q, want %q", reason, got, want)
+		}
+	}
 }

@@ -14,6 +14,20 @@ func HasNoDestination(n *PoisonNote) bool {
 	return strings.Contains(n.Reason, "not among allowed_topics") || strings.HasSuffix(n.Reason, " takes its topic")
 }
 
+// Explain says a reason in plain words, or returns "" if it needs no explanation.
+func Explain(reason string) string {
+	found := illegalCharacter.FindStringSubmatch(reason)
+	switch {
+	case found == nil:
+		return ""
+	case found[1] == "' '":
+		return "a topic name cannot contain a space"
+	}
+	return "a topic name cannot contain " + found[1]
+}
+
+var illegalCharacter = regexp.MustCompile(`topic name: ('.+') is none of a-z`)
+
 // IsInternal reports whether n is about a transaction that Postgres has failed to send with an internal error.
 func IsInternal(n *PoisonNote) bool { return n.XID != 0 && internalError.MatchString(n.Reason) }
 
