@@ -207,7 +207,7 @@ databases:
       # Prefixes of logical messages.
       prefixes: []
       # Topics, such as `[outbox.event.audit*]`. Their events are not published, and their rows are marked and deleted like
-      # delivered ones. `"*"` stands for all except allowed_topics. See docs/guides/tables.md.
+      # delivered ones. `"*"` stands for all except allowed_topics. See docs/reference/tables.md.
       topics: []
 
     # Says that a tool such as Patroni copies the slot, so the leader checks its copies on every version of Postgres. Slots are then created
@@ -549,7 +549,7 @@ state:
   aws_region: ""
 
 # at_least_once or exactly_once. With the latter, events and their checkpoint are committed in one Kafka transaction. See
-# docs/guides/kafka.md.
+# docs/guides/exactly-once.md.
 delivery: at_least_once
 
 # Checkpoints limit the duplicates after a crash, and reveal a slot that was recreated or moved.

@@ -103,7 +103,7 @@ func ExampleConsumer_Status_keyHash() {
 	// Output: 73475cb40a568e8d
 }
 
-// In a service, once is events.For(pool, "billing") of the package inbox, and the transaction is a pgx.Tx. docs/guides/consume.md has that program.
+// In a service, once is events.For(pool, "billing") of the package inbox, and the transaction is a pgx.Tx. docs/guides/go.md has that program.
 func ExampleWithInbox() {
 	type transaction struct{ eventID string }
 	once := func(_ context.Context, id string, fn func(transaction) error) (bool, error) {

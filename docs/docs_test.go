@@ -18,7 +18,7 @@ import (
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	found := make(map[string]string)
-	for _, pattern := range []string{"../*.md", "*.md", "*/*.md", "../examples/*/*.md"} {
+	for _, pattern := range []string{"../*.md", "../*/*.md", "*.md", "*/*.md", "../examples/*/*.md", "../deploy/helm/*/*.md"} {
 		paths, err := filepath.Glob(pattern)
 		if err != nil {
 			t.Fatal(err)

@@ -56,12 +56,32 @@ func TestMessagesNameCurrentPages(t *testing.T) {
 	}
 }
 
+// Alerts and messages of 0.9.0 lead to these places, so a redirect of the site is not enough.
+func TestReleasedMessagesFindTheirPlaces(t *testing.T) {
+	all := pages(t)
+	for page, heading := range map[string]string{
+		"guides/debezium.md":   "The switch from decoderbufs",
+		"guides/install.md":    "Remove",
+		"guides/kafka.md":      "The checkpoint topic",
+		"guides/moving.md":     "Run a copy beside the original",
+		"guides/production.md": "Go to production",
+		"guides/providers.md":  "Connections",
+		"guides/records.md":    "Reshape events with a trigger",
+		"guides/tables.md":     "Use an existing table",
+		"guides/upgrade.md":    "From 0.8.0 or earlier",
+	} {
+		if !strings.Contains(all[page], "# "+heading+"\n") {
+			t.Errorf("%s lacks the heading %q", page, heading)
+		}
+	}
+}
+
 func TestTroubleshootingQuotesRealMessages(t *testing.T) {
 	var code strings.Builder
 	for _, text := range shipped(t) {
 		code.WriteString(text)
 	}
-	_, section, _ := strings.Cut(pages(t)["guides/troubleshooting.md"], "## By error text")
+	_, section, _ := strings.Cut(pages(t)["reference/errors.md"], "## By error text")
 	rows := regexp.MustCompile("(?m)^\\| `([^|]+)` \\|").FindAllStringSubmatch(section, -1)
 	if len(rows) == 0 {
 		t.Fatal("found no table of messages")

@@ -1,5 +1,5 @@
 // Package saga keeps the databases of several services consistent, with sagas, TCC (try, confirm, cancel) and timers. It needs only
-// Postgres and the broker that walferry publishes to. The manual is docs/guides/sagas.md.
+// Postgres and the broker that walferry publishes to. The manual is saga/README.md.
 //
 // Each service creates one [Engine], and runs it. The coordinator of a saga calls [Define], and each participant calls [Serve].
 //

@@ -44,7 +44,7 @@ const (
 	waiting Status = "waiting"  // Do has returned NotYet
 )
 
-// subject is what commands and replies have in common. docs/reference/saga-protocol.md describes these formats for other languages.
+// subject is what commands and replies have in common. saga/PROTOCOL.md describes these formats for other languages.
 type subject struct {
 	Version int       `json:"version"`
 	Saga    string    `json:"saga"`

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// world is a coordinator, a model of its participants as docs/reference/saga-protocol.md describes them, and all messages so far. Each message may arrive
+// world is a coordinator, a model of its participants as saga/PROTOCOL.md describes them, and all messages so far. Each message may arrive
 // at any time, any number of times, or never.
 type world struct {
 	progress

@@ -81,7 +81,7 @@ func TestNoAdviceLeadsWithALoss(t *testing.T) {
 		t.Error("the wrong order passes")
 	}
 	root := filepath.Join("..", "..")
-	for _, folder := range []string{"bridge", "cmd", "internal", "docs/guides", "docs/reference", "docs/runbooks.md"} {
+	for _, folder := range []string{"bridge", "cmd", "internal", "docs/guides", "docs/reference", "docs/runbooks.md", "deploy/helm"} {
 		err := filepath.WalkDir(filepath.Join(root, folder), func(path string, _ fs.DirEntry, err error) error {
 			for _, text := range adviceIn(t, path) {
 				if leadsWithALoss(text) {

@@ -28,11 +28,11 @@ func runCommand(p *process) *command {
 			"`walferry reload` or SIGHUP reloads the file. An invalid file changes nothing, and unchanged databases are not interrupted.\n\n" +
 			"If an event can never be published, the bridge of its database halts before it. It continues after a decision with\n" +
 			"`walferry dlq`. With --exit-on-poison or --until-lsn, that bridge ends instead. When all have ended, walferry exits with 65.\n\n" +
-			"With --recover, walferry recovers a slot that is lost or was dropped, and continues. docs/guides/production.md says where that is exact.\n" +
+			"With --recover, walferry recovers a slot that is lost or was dropped, and continues. docs/guides/high-availability.md says where that is exact.\n" +
 			"Rows that were deleted meanwhile and logical messages are lost, and the log says so. It also survives a reset of the database\n" +
 			"if the outbox is empty. Otherwise it exits, and `walferry repair` asks whether to publish the rows.",
 		Example: "  walferry run --config walferry.yaml\n" +
-			"  walferry run --recover      # a lost slot needs no person\n" +
+			"  walferry run --recover      # replace a lost slot automatically\n" +
 			"  walferry run --adopt-slot   # once, for a new broker or another program's slot\n" +
 			"  walferry run --until-lsn \"$(psql -Atc 'select pg_current_wal_lsn()')\"",
 		Args: noArgs,

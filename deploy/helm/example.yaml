@@ -1,4 +1,4 @@
-# Values for the chart beside this file. The Secrets must exist: see docs/guides/install.md.
+# Values for the chart beside this file. The Secrets must exist: see walferry/README.md.
 config:
   databases:
     - name: shop

@@ -14,7 +14,7 @@
 #   kubectl exec POD -- walferry dlq show
 #
 # If the slot is lost, the pods exit with 66 or 67. Scale them to 0, run `walferry repair` where you ran init,
-# and scale them up again: see docs/guides/resend.md.
+# and scale them up again: see docs/guides/on-call.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:

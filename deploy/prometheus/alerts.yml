@@ -70,7 +70,7 @@ groups:
             $labels.cluster $labels.namespace $labels.job $labels.database | query | sortByLabel "side" }} {{ .Labels.side }}{{ end }}.
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferrystalled
           runbook: >-
-            `walferry status` names the side that stalls, and the cure. Nothing is lost meanwhile.
+            `walferry status` says what walferry is waiting for, and what to do. Nothing is lost meanwhile.
 
       - alert: WalferryBlocked
         expr: max by (cluster, namespace, job, database) (walferry_state{state="blocked"}) == 1
@@ -134,7 +134,7 @@ groups:
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryslotfilling
           runbook: >-
             Raise max_slot_wal_keep_size now if the disk has the space: a reload is enough. `walferry status` has the time that is left,
-            and names the transaction that holds the slot back, or the side that stalls.
+            and names the transaction that holds the slot back, or what walferry is waiting for.
 
       - alert: WalferrySlotHeldBack
         expr: >-

@@ -79,7 +79,7 @@ tests:
             exp_annotations:
               summary: "shop: events wait, and nothing moves"
               description: "The side that stalls: old_walsender other_instance."
-              runbook: "`walferry status` names the side that stalls, and the cure. Nothing is lost meanwhile."
+              runbook: "`walferry status` says what walferry is waiting for, and what to do. Nothing is lost meanwhile."
               runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferrystalled
 
   - name: a halt does not page twice

@@ -33,7 +33,13 @@ func TestEachFormerPageLeadsToASectionOfTheSite(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		page := read(strings.TrimSuffix(to.Path, "/") + ".md")
+		if file, outside := strings.CutPrefix(to.String(), repository); outside {
+			if _, err := os.Stat(file); err != nil {
+				t.Errorf("%s leads to %s: %v", former, to, err)
+			}
+			continue
+		}
+		page := strings.NewReplacer(":", "", "'", "").Replace(read(strings.TrimSuffix(to.Path, "/") + ".md"))
 		heading := "# " + strings.ReplaceAll(to.Fragment, "-", " ")
 		if !strings.Contains(strings.ToLower(page), heading) {
 			t.Errorf("%s leads to %s, which does not exist", former, to)

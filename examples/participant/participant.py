@@ -1,4 +1,4 @@
-"""A participant of a saga, as docs/reference/saga-protocol.md describes it.
+"""A participant of a saga, as saga/PROTOCOL.md describes it.
 
 It needs Python 3.11, psycopg 3, an outbox, and the tables of that page. It works with the client of any broker:
 

@@ -32,7 +32,7 @@ var rule = []struct {
 	{"walferry has not reached it yet.", func(f Facts) bool { return f.State == Waiting }, IsNotPassed},
 	{"The totals of its period agree, and nothing else needs it.", func(f Facts) bool { return byTotals(f) && !needed(f) }, Done},
 	{
-		"The totals cannot tell, and neither the streak nor a mark proves its delivery.",
+		"Neither the audit nor walferry's record of sent rows covers this row.",
 		func(f Facts) bool {
 			return !byTotals(f) && (f.State == Unknown || f.State == NeverSent || f.State == HeldBack)
 		}, IsUnproven,

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// billing is the program of docs/guides/consume.md. Its role, group and topic have the name of the stream.
+// billing is the consumer of docs/guides/go.md. Its role, group and topic have the name of the stream.
 type billing struct {
 	*database
 	events *stream
@@ -26,7 +26,7 @@ func newBilling(t *testing.T) *billing {
 	b.exec(box.Schema())
 	b.exec("CREATE TABLE invoices (order_id text, isolation text DEFAULT current_setting('transaction_isolation'))")
 	b.exec("CREATE ROLE " + b.name + " LOGIN IN ROLE pg_read_all_data, pg_write_all_data")
-	program := strings.NewReplacer("billing", b.events.name, "outbox.event.order", b.events.name).Replace(sagaManual(t, "guides/consume.md", "go")[0])
+	program := strings.NewReplacer("billing", b.events.name, "outbox.event.order", b.events.name).Replace(sagaManual(t, "docs/guides/go.md", "go")[1])
 	must(t, os.WriteFile(b.binary+".go", []byte(program), 0o600))
 	if output, err := exec.CommandContext(t.Context(), "go", "build", "-o", b.binary, b.binary+".go").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, output)
@@ -68,7 +68,7 @@ func TestTheLocksOfAFrozenMemberEnd(t *testing.T) {
 			RETURN NULL;
 		END $$;
 		CREATE TRIGGER pay AFTER INSERT ON invoices FOR EACH ROW EXECUTE FUNCTION pay()`)
-	for _, block := range sagaManual(t, "guides/consume.md", "sql") {
+	for _, block := range sagaManual(t, "docs/guides/consume.md", "sql") {
 		if strings.HasPrefix(block, "ALTER ROLE") {
 			b.exec(regexp.MustCompile(`\bbilling\b`).ReplaceAllString(block, b.name))
 		}

@@ -90,7 +90,7 @@ func TestTheManualsDeadLetterTopicKeepsItsRecords(t *testing.T) {
 	s := newStream(t, 1)
 	broker, err := site.SharedBroker()
 	must(t, err)
-	options, _, _ := strings.Cut(manual(t, "docs/guides/consume.md", "kafka-topics.sh --bootstrap-server HOST:9092"), "\n")
+	options, _, _ := strings.Cut(manual(t, "docs/guides/go.md", "kafka-topics.sh --bootstrap-server HOST:9092"), "\n")
 	options = strings.ReplaceAll(options, "billing", s.name)
 	const tool = "org.apache.kafka.tools.TopicCommand"
 	_, err = broker.Tool(t.Context(), tool, strings.Fields(options)...)

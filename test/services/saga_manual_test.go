@@ -25,7 +25,7 @@ import (
 	"github.com/walferry/walferry/saga/sagatest"
 )
 
-// This file has the code of docs/guides/sagas.md.
+// This file has the code of saga/README.md.
 
 type Order struct {
 	ID, User, Item string
@@ -167,7 +167,7 @@ func storeAnswer(ctx context.Context, tx pgx.Tx, await *saga.Barrier[Order], id,
 func TestSagaWithTheProviderOfTheManual(t *testing.T) {
 	t.Parallel()
 	ctx, db := t.Context(), newDatabase(t, newest, "")
-	db.exec(sagaManual(t, "guides/sagas.md", "sql")[0])
+	db.exec(sagaManual(t, "saga/README.md", "sql")[0])
 	pool, writer := db.newPool(), newWriter(t, outbox.Config{})
 	var router subscribe.Router
 	network := sagatest.New(t)
@@ -296,7 +296,7 @@ func TestSagaServiceOfTheManual(t *testing.T) {
 	t.Parallel()
 	db := newDatabase(t, newest, "")
 	bridge := db.init("outbox: [{table: public.outbox, headers: {eventType: type}}]")
-	pool, messages := db.newPool(), sagaManual(t, "reference/saga-protocol.md", "json")
+	pool, messages := db.newPool(), sagaManual(t, "saga/PROTOCOL.md", "json")
 	sagatest.New(t).Add(saga.Config{DB: pool, Outbox: newWriter(t, outbox.Config{})}, nil) // creates the tables
 	db.exec("CREATE TABLE accounts AS SELECT 'ann' AS id, 100 AS cents")
 	db.exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('payment', '42', 'purchase.charge.do', $1)", messages[0])
@@ -318,7 +318,7 @@ func TestSagaServiceOfTheManual(t *testing.T) {
 
 // sagaManual returns the code blocks of a page in a language.
 func sagaManual(t *testing.T, name, language string) (blocks []string) {
-	page, err := os.ReadFile("../../docs/" + name)
+	page, err := os.ReadFile("../../" + name)
 	must(t, err)
 	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		blocks = append(blocks, match[1])
@@ -335,8 +335,8 @@ func TestSagaManualHasThisCode(t *testing.T) {
 	words := func(code string) string { return strings.Join(strings.Fields(code), " ") }
 	shop, err := os.ReadFile("../../examples/shop/topup/payment.go")
 	must(t, err)
-	equal(t, "the shop has the manual's table", strings.Contains(string(shop), sagaManual(t, "guides/sagas.md", "sql")[0]), true)
-	for _, block := range sagaManual(t, "guides/sagas.md", "go") {
+	equal(t, "the shop has the manual's table", strings.Contains(string(shop), sagaManual(t, "saga/README.md", "sql")[0]), true)
+	for _, block := range sagaManual(t, "saga/README.md", "go") {
 		block = strings.ReplaceAll(block, " kafka.", " onkafka.") // this package has a variable of that name
 		if !strings.Contains(words(string(source)), words(block)) {
 			t.Errorf("no test runs this code of the manual:\n%s", block)

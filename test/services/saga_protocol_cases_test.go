@@ -35,7 +35,7 @@ const (
 	otherStart = "2020-03-01T09:30:00.126Z"
 )
 
-// protocolCases has a case for each rule of docs/reference/saga-protocol.md.
+// protocolCases has a case for each rule of saga/PROTOCOL.md.
 func protocolCases() map[string][]protocolTurn {
 	const (
 		receipt  = ` {"Receipt":"r"}`

@@ -34,7 +34,7 @@ type participantRequest struct {
 // newProtocolDatabase has the tables of the protocol page.
 func newProtocolDatabase(t *testing.T) *database {
 	db := newDatabase(t, newest, "")
-	db.exec(sagaManual(t, "reference/saga-protocol.md", "sql")[0])
+	db.exec(sagaManual(t, "saga/PROTOCOL.md", "sql")[0])
 	db.exec(newWriter(t, outbox.Config{}).Schema())
 	db.exec("CREATE TABLE calls (n serial, id text, call text); CREATE TABLE script AS SELECT '' AS behaviour")
 	return db

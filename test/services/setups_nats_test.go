@@ -118,7 +118,7 @@ func (r *trial) onJetStream(opts servers.NATSOptions) *jetStream {
 	r.t.Helper()
 	j := r.startNATS(opts)
 	command := regexp.MustCompile(`nats stream add (\S+) --subjects (\S+) --discard new --max-bytes (\d+)MB --defaults`).
-		FindStringSubmatch(manual(r.t, "docs/guides/consume.md", "### Choose the broker"))
+		FindStringSubmatch(manual(r.t, "docs/guides/go.md", "### Choose the broker"))
 	if command == nil {
 		r.t.Fatal("the manual has no command that creates the stream for dead letters")
 	}

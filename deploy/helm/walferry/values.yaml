@@ -48,7 +48,7 @@ init:
     requests: {cpu: 100m, memory: 64Mi}
     limits: {memory: 512Mi}
 
-# The job in which you run commands while no instance runs: docs/guides/install.md.
+# The job in which you run commands while no instance runs: README.md.
 command:
   activeDeadlineSeconds: 21600
   resources:

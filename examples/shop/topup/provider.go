@@ -1,6 +1,6 @@
 package topup
 
-// docs/guides/sagas.md tells users to copy this file, so it imports nothing of the shop.
+// saga/README.md tells users to copy this file, so it imports nothing of the shop.
 
 import (
 	"bytes"

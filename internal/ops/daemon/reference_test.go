@@ -68,7 +68,7 @@ func TestReference(t *testing.T) {
 		"Each instance serves these metrics at `/metrics`, with those of the Go runtime. A gauge is absent while its value is unknown or does not apply.\n\n"+
 		"| Metric | Type | Labels | Description |\n|---|---|---|---|\n"+strings.Join(m.rows, "")+
 		"\nThe states are "+strings.Join(states, ", ")+".\n"+
-		"The guides explain the [verdicts](../guides/operate.md#check-the-status) and the [sides](../runbooks.md#walferrystalled).\n\n"+
+		"The guides explain the [verdicts](../guides/on-call.md) and the [sides](../runbooks.md#walferrystalled).\n\n"+
 		"## walferry reconcile\n\nWith `--metrics`, the command writes these gauges to a file. Each has the label `database`.\n\n"+
 		"| Metric | Description |\n|---|---|\n"+reconcileRows(t))
 }

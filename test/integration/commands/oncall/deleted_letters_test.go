@@ -51,7 +51,7 @@ func TestTheRowsOfDeletedLettersStay(t *testing.T) {
 	}
 }
 
-// This is the check in docs/guides/upgrade.md.
+// This is the check in docs/reference/earlier-versions.md.
 func TestLettersThatWereDeletedBeforeTheUpgrade(t *testing.T) {
 	d := deskApart(t, onKafka)
 	d.Binary = site.Release(t, "72e1db4f") // 0.7.0

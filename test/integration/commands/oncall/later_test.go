@@ -61,10 +61,9 @@ func followLaterRecipe(s *site.Site) *laterRecipe {
 
 // readRecipe sets the service's statements, and returns the other blocks.
 func (r *laterRecipe) readRecipe() (table, entry string) {
-	page, err := os.ReadFile(repo.Path("docs/guides/write-events.md"))
+	page, err := os.ReadFile(repo.Path("docs/guides/later.md"))
 	r.Check(err)
-	_, section, _ := strings.Cut(string(page), "\n## Publish an event later\n")
-	section, _, _ = strings.Cut(section, "\n## ")
+	section := string(page)
 	blocks := regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(section, -1)
 	if len(blocks) != 4 || strings.Count(blocks[2][1], ";") != 3 {
 		r.T.Fatalf("want a table, an entry, three statements and a DELETE in:\n%s", section)

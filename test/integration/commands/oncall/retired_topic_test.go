@@ -304,9 +304,10 @@ func TestADeletedTopicIsRetiredByTheRunbook(t *testing.T) {
 	d.write("order", "a", "2")
 	d.Do(0, "reconcile")
 	d.expire("order")
-	page, err := os.ReadFile(repo.Path("docs/runbooks.md"))
+	page, err := os.ReadFile(repo.Path("docs/guides/migrations.md"))
 	d.Check(err)
 	_, steps, _ := strings.Cut(string(page), "\n## Retire a topic\n")
+	steps, _, _ = strings.Cut(steps, "\n## ")
 	commands := regexp.MustCompile("(?m)^\\d\\. Run `walferry (.*?)`").FindAllStringSubmatch(steps, -1)
 	if len(commands) != 2 {
 		t.Fatalf("got the commands %q, want one before the deletion and one after it", commands)

@@ -2,10 +2,12 @@ package setup
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
+	"maps"
 	"net/http"
-	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -13,6 +15,11 @@ import (
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
+
+// trialWithoutKafka returns the commands that begin that trial, and those that end it.
+func (r *reader) trialWithoutKafka() []string {
+	return r.blocks(r.section(r.read(manual+"tutorial/demo.md"), "Without Kafka"), "sh", 2)
+}
 
 // Three commands lead from the README's INSERT to its record, on a server without logical replication and with an ordinary role.
 // Only the DSN is changed, and the address of the status page, which may be in use.
@@ -26,7 +33,7 @@ func TestQuickStartOfTheREADME(t *testing.T) {
 
 	readme := r.read(repo.Path("README.md"))
 	introduction, _, _ := strings.Cut(readme, "\n## ")
-	scripts := r.blocks(r.section(readme, "Try it without Kafka"), "sh", 2)
+	scripts := r.trialWithoutKafka()
 	commands := strings.Split(strings.TrimSpace(scripts[0]), "\n")
 	if len(commands) != 3 {
 		t.Fatalf("got the commands %q, want three", commands)
@@ -46,11 +53,17 @@ func TestQuickStartOfTheREADME(t *testing.T) {
 		t.Errorf("the trial has a warning:\n%s", bridge.Stderr())
 	}
 
-	var got, want map[string]any
-	r.check(json.Unmarshal([]byte(masked(bridge.Stdout())), &got))
-	r.check(json.Unmarshal([]byte(masked(r.blocks(introduction, "json", 1)[0])), &want))
-	if !reflect.DeepEqual(got, want) {
-		t.Errorf("got the record %v, want %v, as the README says", got, want)
+	var record struct {
+		Topic, Key, Value string
+		Headers           map[string]string
+	}
+	r.check(json.Unmarshal([]byte(bridge.Stdout()), &record))
+	got := fmt.Sprintf("topic %s\nkey %s\nvalue %s\nheaders", record.Topic, record.Key, record.Value)
+	for _, name := range slices.Sorted(maps.Keys(record.Headers)) {
+		got += " " + name + "=" + record.Headers[name]
+	}
+	if want := r.blocks(introduction, "text", 1)[0]; masked(got) != masked(want) {
+		t.Errorf("got the record\n%s\nwant, as the README says,\n%s", got, want)
 	}
 
 	r.run(scripts[1])
@@ -64,14 +77,15 @@ func TestQuickStartWithTheWALAndKafka(t *testing.T) {
 	t.Parallel()
 	r := newReader(t)
 	readme := r.read(repo.Path("README.md"))
-	scripts := r.blocks(r.section(readme, "From the WAL to Kafka"), "sh", 2)
+	section := r.section(readme, "Quick start")
+	scripts := r.blocks(section, "sh", 1)
 	first := regexp.MustCompile(`--dsn .*`).ReplaceAllLiteralString(scripts[0], `--dsn "$DSN" --brokers "$KAFKA"`)
 	bridge := site.Launch(t, r.shell("set -e\n"+strings.Replace(first, "walferry run", "exec walferry run", 1)), io.Discard)
 	bridge.AwaitOutput("streaming")
 	_, err := r.db.Exec(t.Context(), r.blocks(readme, "sql", 1)[0])
 	r.check(err)
 	r.expect("walferry replay --from start --dry-run", "...\nshop: would replay 1 event ...\n...\n") // waits for the checkpoint
-	site.Launch(t, r.shell("set -e\n"+scripts[1]), io.Discard).Exit(0, `key=42 {"total": 99.5}`, "1 to replay.outbox.event.order")
+	r.followText("```console\n" + r.blocks(section, "console", 1)[0] + "```")
 	bridge.Stop()
 	r.run("walferry drop --tables --yes")
 }
@@ -82,7 +96,7 @@ func TestTheCleanupOfTheREADMELeavesTheApplicationsTable(t *testing.T) {
 	s.Exec(ownTable)
 	s.Exec(site.InsertOutbox, "a", "1")
 	r := &reader{T: t, dir: s.Dir, env: []string{"PATH=" + pathWithWalferry(t)}}
-	scripts := r.blocks(r.section(r.read(repo.Path("README.md")), "Try it without Kafka"), "sh", 2)
+	scripts := r.trialWithoutKafka()
 	commands := strings.Split(regexp.MustCompile(`postgres://\S+`).ReplaceAllLiteralString(scripts[0], "'"+s.DSN+"'"), "\n")
 	configNew := site.Launch(t, r.shell(commands[0]), io.Discard)
 	configNew.Exit(0)

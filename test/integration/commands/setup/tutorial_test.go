@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,7 +20,10 @@ import (
 
 var manual = repo.Path("docs/")
 
-// The tutorial is followed step by step, in a terminal. Before its last section, the commands that the guides show with their output run too.
+// steps matches what a page tells its reader to do.
+var steps = regexp.MustCompile("(?s)```(\\w+)\n(.*?)```|Press Ctrl-C")
+
+// The tutorial is followed step by step, in a terminal. Before its last section, the commands that the topics show with their output run too.
 func TestTutorial(t *testing.T) {
 	for _, columns := range []int{80, 100} {
 		t.Run(fmt.Sprint(columns, " columns"), func(t *testing.T) { followTutorial(newReader(t), columns) })
@@ -28,7 +32,6 @@ func TestTutorial(t *testing.T) {
 
 func followTutorial(r *reader, columns int) {
 	inTerminal := func(command, want string) { r.expectOnScreen(columns, command, want) }
-	steps := regexp.MustCompile("(?s)```(\\w+)\n(.*?)```|Press Ctrl-C")
 	lessons, cleanUp, _ := strings.Cut(r.read(manual+"tutorial/first-events.md"), "\n## Clean up\n")
 	r.follow(steps, lessons, inTerminal)
 	_, _ = r.onScreen(columns, "walferry doctor")                             // only its layout is checked here
@@ -39,7 +42,9 @@ func followTutorial(r *reader, columns int) {
 	r.check(err)
 	guides := ""
 	for _, path := range paths {
-		guides += r.read(path)
+		if !slices.Contains(mainPath, filepath.Base(path)) {
+			guides += r.read(path)
+		}
 	}
 	r.follow(regexp.MustCompile("(?s)```(console)\n(.*?)```"), guides, r.expect)
 	r.follow(steps, cleanUp, inTerminal)
@@ -51,6 +56,7 @@ type reader struct {
 	dir    string
 	env    []string
 	db     *pgx.Conn
+	kafka  *servers.Broker
 	bridge *site.Process // in the second terminal
 }
 
@@ -59,6 +65,7 @@ func newReader(t *testing.T) *reader {
 	kafka, err := servers.Kafka(t.Context(), servers.KafkaOptions{})
 	r.check(err)
 	t.Cleanup(func() { _ = kafka.Close() })
+	r.kafka = kafka
 	site.On(t, pg).Exec("CREATE DATABASE shop")
 	r.db, err = pgx.Connect(t.Context(), pg.DSN("shop"))
 	r.check(err)
@@ -142,17 +149,30 @@ func (r *reader) follow(steps *regexp.Regexp, text string, expect func(command, 
 				_, err := r.db.Exec(r.Context(), statement)
 				r.check(err)
 			}
-		case code == "walferry run\n":
-			r.bridge = site.Launch(r.T, r.shell("exec walferry run"), io.Discard)
+		case strings.HasPrefix(code, "walferry run"):
+			r.start(code)
 		case step[0] == "Press Ctrl-C":
-			r.bridge.Stop()
-			site.Await(r.T, "the end of the walsender", func() error {
-				return r.db.QueryRow(r.Context(), "SELECT WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE active)").Scan()
-			})
+			r.stop()
 		case !strings.HasPrefix(code, "export DSN="):
 			r.Fatalf("cannot follow %s", step[0])
 		}
 	}
+}
+
+// start starts the bridge in the second terminal.
+func (r *reader) start(command string) {
+	r.bridge = site.Launch(r.T, r.shell("exec "+command), io.Discard)
+}
+
+func (r *reader) stop() {
+	r.bridge.Stop()
+	r.awaitFreeSlots()
+}
+
+func (r *reader) awaitFreeSlots() {
+	site.Await(r.T, "the end of the walsender", func() error {
+		return r.db.QueryRow(r.Context(), "SELECT WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE active)").Scan()
+	})
 }
 
 // expect runs a command, and compares its output in a pipe.

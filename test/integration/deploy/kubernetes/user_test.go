@@ -107,14 +107,14 @@ func (u *user) deploy(flags string) string {
 // manual returns the first block of the guide that has a text.
 func (u *user) manual(text string) string {
 	u.T.Helper()
-	guide, err := os.ReadFile(filepath.Join(u.cluster.root, "docs/guides/install.md"))
+	guide, err := os.ReadFile(filepath.Join(u.cluster.root, "deploy/helm/walferry/README.md"))
 	u.Check(err)
 	for _, block := range regexp.MustCompile("(?s)```(?:sh|yaml)\n(.*?)```").FindAllStringSubmatch(string(guide), -1) {
 		if strings.Contains(block[1], text) {
 			return block[1]
 		}
 	}
-	u.T.Fatalf("install.md has no block with %q", text)
+	u.T.Fatalf("the chart's README has no block with %q", text)
 	return ""
 }
 

@@ -27,9 +27,9 @@ var numberedEvent = regexp.MustCompile(`event-([a-z]+)-(\d{6})`)
 
 const insertNumbered = "INSERT INTO outbox VALUES (gen_random_uuid(), 'order', $1::text, 'T', 'event-' || $1 || '-' || to_char($2::int, 'FM000000'))"
 
-// switchSteps returns the blocks of code in the section of docs/guides/debezium.md, for the world's slots.
+// switchSteps returns the blocks of code in the section of docs/reference/debezium.md, for the world's slots.
 func switchSteps(w *world.World) (steps []string) {
-	page, err := os.ReadFile(repo.Path("docs/guides/debezium.md"))
+	page, err := os.ReadFile(repo.Path("docs/reference/debezium.md"))
 	if err != nil {
 		w.T.Fatal(err)
 	}
@@ -107,7 +107,7 @@ func writeNumbered(w *world.World) (more, end func()) {
 	}, end
 }
 
-// The steps are those of docs/guides/debezium.md. With postgresql-15-decoderbufs in a server that WALFERRY_TEST_POSTGRES names, add -plugin decoderbufs.
+// The steps are those of docs/reference/debezium.md. With postgresql-15-decoderbufs in a server that WALFERRY_TEST_POSTGRES names, add -plugin decoderbufs.
 func TestSwitchFromDecoderbufs(t *testing.T) {
 	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, testSwitchFromDecoderbufs)

@@ -52,7 +52,7 @@ func TestUpgrade(t *testing.T) {
 }
 
 func (s *stack) followUpgradeGuide() {
-	steps := s.blocks("upgrade.md", "Patroni", 2)
+	steps := s.blocks("../reference/earlier-versions.md", "Patroni", 2)
 	s.configure(withoutFailover)
 	for _, p := range s.instances {
 		s.Env = []string{"SITE_ADMIN=" + p.Admin}

@@ -135,7 +135,7 @@ func TestSynchronousStandby(t *testing.T) {
 	}
 }
 
-// While a COMMIT waits for its synchronous standby, consumers have the event, and cannot see the row yet. docs/guides/consume.md warns of that.
+// While a COMMIT waits for its synchronous standby, consumers have the event, and cannot see the row yet. docs/reference/readers.md warns of that.
 func TestAnEventArrivesBeforeItsRowIsVisible(t *testing.T) {
 	world.Parallel(t)
 	pg := world.OwnPostgres(t, servers.NewestPostgres, servers.PostgresOptions{Settings: map[string]string{"synchronous_standby_names": "absent", "synchronous_commit": "local"}})

@@ -17,14 +17,24 @@ import (
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
-// snippets returns the blocks of code in a page of the docs. Each has the whole block, its language, and its code.
-func snippets(t *testing.T, page string) [][]string {
+// snippets returns the blocks of code in pages, or in their sections, which are given as page#Heading.
+// Each has the whole block, its language, and its code.
+func snippets(t *testing.T, places ...string) (blocks [][]string) {
 	t.Helper()
-	text, err := os.ReadFile(repo.Path("docs/guides/" + page))
-	if err != nil {
-		t.Fatal(err)
+	for _, place := range places {
+		page, heading, inSection := strings.Cut(place, "#")
+		content, err := os.ReadFile(repo.Path(page))
+		if err != nil {
+			t.Fatal(err)
+		}
+		text := string(content)
+		if inSection {
+			_, text, _ = strings.Cut(text, "\n## "+heading+"\n")
+			text, _, _ = strings.Cut(text, "\n## ")
+		}
+		blocks = append(blocks, regexp.MustCompile("(?s)```([a-z]+)\n(.*?)```").FindAllStringSubmatch(text, -1)...)
 	}
-	return regexp.MustCompile("(?s)```([a-z]+)\n(.*?)```").FindAllStringSubmatch(string(text), -1)
+	return blocks
 }
 
 // runProgram runs a program against the world's database. `make test-all PART=interop` fetches the drivers.
@@ -58,11 +68,11 @@ func runProgram(w *world.World, language, program string) {
 	}
 }
 
-// Each program of docs/guides/consume.md gets an event twice, and handles it once. test/services runs the page's Go and SQL.
+// Each of the manual's handlers gets an event twice, and handles it once. test/services runs those in Go and SQL.
 func TestSnippetsOfConsume(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec("CREATE TABLE invoices (order_id text)")
-	for _, snippet := range snippets(t, "consume.md") {
+	for _, snippet := range snippets(t, "docs/guides/consume.md", "examples/README.md#Handle an event once") {
 		switch language, program := snippet[1], snippet[2]; {
 		case strings.HasPrefix(program, "CREATE TABLE"):
 			w.Exec(program)
@@ -75,14 +85,13 @@ func TestSnippetsOfConsume(t *testing.T) {
 	}
 }
 
-// Each program of docs/guides/write-events.md writes an order and its event, and the event is published.
+// Each of the manual's writers writes an order and its event, and the event is published.
 func TestSnippetsOfWriteEvents(t *testing.T) {
 	w := world.New(t, world.Newest(t), func(c *config.Config) { c.Databases[0].Messages[0].Prefix = "outbox" })
-	for _, snippet := range snippets(t, "write-events.md") {
-		if strings.Contains(snippet[2], "outbox_later") { // test/integration/commands/oncall follows that recipe
-			continue
-		}
+	places := []string{"docs/guides/write-events.md", "docs/guides/go.md#Write events", "examples/README.md#Write events", "docs/guides/messages.md"}
+	for _, snippet := range snippets(t, places...) {
 		switch language, program := snippet[1], snippet[2]; language {
+		case "console": // TestMainPath compares the output
 		case "sql":
 			w.Exec(strings.ReplaceAll(program, "your_service", "CURRENT_USER"))
 		case "yaml": // options of an outbox table

@@ -56,7 +56,7 @@ func (s *saas) wantKept(tenant, text string) {
 	}
 }
 
-// This is the check in docs/guides/upgrade.md.
+// This is the check in docs/reference/earlier-versions.md.
 func TestASchemaThatWasRenamedBeforeTheUpgrade(t *testing.T) {
 	s := startRouted(t, "15", "audit: true")
 	s.bridge.Stop()

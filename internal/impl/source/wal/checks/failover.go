@@ -30,7 +30,7 @@ func (c *checker) checkFailover(ctx context.Context) error {
 	if db.SlotWithoutFailover && db.RetentionSlot() != "" {
 		c.Add(finding.Note, "retain", "is set beside slot_without_failover",
 			"if Patroni copies the retention slot, it restarts a new standby server again and again. If not, that slot keeps all WAL on a former primary",
-			"with Patroni, remove retain and the entries for "+db.RetentionSlot()+", and drop that slot on every server (docs/guides/upgrade.md)")
+			"with Patroni, remove retain and the entries for "+db.RetentionSlot()+", and drop that slot on every server (docs/reference/earlier-versions.md#patroni)")
 	}
 	allHosts, err := c.DB.ConnConfig()
 	if err != nil {
