@@ -77,7 +77,10 @@ func (im *importer) advices() []advice {
 		{"*.value.placeholder", "", false, "only updates have such values, and walferry publishes inserts"},
 		{"publish.via.partition.root", "true", false, "list a partitioned table by its own name, not by those of its partitions"},
 		{"database.ssl*", "", false, "add sslrootcert, sslcert and sslkey to the dsn, as PEM files"},
-		{"producer.ssl.*.location producer.ssl.*.certificate*", "", false, "give certificates and keys to kafka.tls, as PEM files"},
+		{
+			"producer.ssl.*.location producer.ssl.*.certificate*", "", false,
+			"give kafka.tls a ca_file, cert_file and key_file in PEM. docs/guides/kafka.md#convert-a-keystore converts Java's files",
+		},
 		{"producer.max.request.size", "", false, "set kafka.max_record to that size, or an event above 1020 KiB halts the bridge"},
 
 		{"*.converter" + overridden, "", true, "Debezium's image ignores it, and goes by KEY_CONVERTER and VALUE_CONVERTER, or JSON without them; so does walferry"},

@@ -67,8 +67,10 @@ func destinationRows() []Row {
 		anyEdit("outbox.topic sink.rabbitmq.exchange sink.webhook.topics sink.sqs.topics sink.sns.topics",
 			step("the backlog is routed by the new value too, and an event whose new topic is ignored is skipped. "+
 				"Prepare the consumers first; `walferry init` creates a missing stream or exchange")),
-		anyEdit("kafka.partitioner outbox.bytea_key outbox.columns.aggregateid outbox.columns.partition outbox.order_column",
+		anyEdit("kafka.partitioner outbox.bytea_key outbox.columns.aggregateid outbox.columns.partition",
 			step("events may overtake earlier ones of their key. Pause walferry until the consumers have read those")),
+		anyEdit("outbox.order_column", step("with the WAL, only repairs, backfills and replays use the new order. "+
+			"With polling, events may overtake earlier ones of their key, so pause walferry until the consumers have read those")),
 		anyEdit("delivery", step("exactly_once holds only for consumers that read committed records, and only once all instances have it")),
 		{
 			Keys: []string{"sink.nats.atomic_batches"},

@@ -2,6 +2,7 @@ package setup
 
 import (
 	"io"
+	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -55,4 +56,25 @@ value.converter=org.apache.kafka.connect.storage.StringConverter`)
 	r.sql("INSERT INTO outboxevent VALUES (gen_random_uuid(), 'order', '42', 'OrderPlaced', '{}')")
 	r.followText(rest)
 	r.expect("walferry find --key 42", "shop: ...: delivered\n...\n")
+
+	next := r.section(page, "Next steps")
+	r.addMarkedKeys(r.blocks(next, "yaml", 1)[0])
+	r.env = append(r.env, "ADMIN_DSN="+r.db.Config().ConnString())
+	r.followText(regexp.MustCompile("(?s)```yaml.*?```").ReplaceAllString(next, ""))
+	r.sql("INSERT INTO outboxevent VALUES (gen_random_uuid(), 'order', '43', 'OrderPlaced', '{}')")
+	r.expect("walferry find --key 43", "shop: ...: delivered\n...\n")
+	r.run("walferry audit; walferry doctor")
+	r.expect("walferry prune --keep 1ms", "...deleted 3 rows...\n")
+}
+
+// addMarkedKeys puts each line that ends with "# add" below the unmarked line before it.
+func (r *reader) addMarkedKeys(example string) {
+	file := r.read(filepath.Join(r.dir, "walferry.yaml"))
+	for _, match := range regexp.MustCompile(`(.*\n)((?:.* # add\n)+)`).FindAllStringSubmatch(example, -1) {
+		if !strings.Contains(file, match[1]) {
+			r.Fatalf("the imported file lacks %q:\n%s", match[1], file)
+		}
+		file = strings.Replace(file, match[1], match[0], 1)
+	}
+	r.save("walferry.yaml", file)
 }
