@@ -32,7 +32,7 @@ type Leftover struct {
 
 // The values of Leftover.Caution.
 const (
-	mayBePaused   = "the owner may only be paused or stopped, and dropping its slot loses the events that it has not published"
+	mayBePaused   = "the owner may only be paused, halted or stopped, and dropping its slot loses the events that it has not published"
 	servesReplays = "its owner may only be paused, or still have retain. Dropping it loses the events that `walferry replay` could repeat"
 	onlyByName    = mayBePaused + ". Only the name suggests that it is a walferry, so ask who has created the slot"
 	ofOriginal    = mayBePaused + ". This database seems to be a copy of that one, so leave the slot to its owner"

@@ -276,7 +276,7 @@ groups:
           description: The slot is not in the configuration, and nobody reads it. Its WAL fills the disk of Postgres.
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryleftoverslot
           runbook: >-
-            Its owner may only be paused or stopped, and dropping the slot loses that owner's events.
+            Its owner may only be paused, halted or stopped, and dropping the slot loses that owner's events.
             If it was given up, `walferry status` has the SQL that removes it.
 
       - alert: WalferrySlotAtRisk
