@@ -30,11 +30,12 @@ func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
 	}
 	switch {
 	case match.Of[readDeniedError](err):
-		return sink.Fatal, "grant the client READ and DESCRIBE_CONFIGS on the topics of events; " + checks.SeeACLs, true
+		return sink.Fatal, "grant the client READ and DESCRIBE_CONFIGS on all topics of events; " + checks.SeeACLs, true
 	case is(kerr.TopicAuthorizationFailed) && match.Of[*kafka.CreateError](err):
 		return sink.Fatal, "grant the client CREATE on the topic, or create it yourself; " + checks.SeeACLs, true
 	case is(kerr.TopicAuthorizationFailed):
-		return sink.Fatal, "grant the client WRITE, DESCRIBE and what else `walferry doctor` finds missing; " + checks.SeeACLs, true
+		return sink.Fatal, "grant the client WRITE, DESCRIBE on that topic, and READ and DESCRIBE_CONFIGS as well on checkpoint.topic. " +
+			"To read events back, it needs READ and DESCRIBE_CONFIGS on all topics of events; " + checks.SeeACLs, true
 	case is(kerr.ClusterAuthorizationFailed):
 		return sink.Fatal, "grant the client WRITE, DESCRIBE and CREATE on its topics, and before Kafka 2.8 also IDEMPOTENT_WRITE on the cluster", true
 	case is(kerr.TransactionalIDAuthorizationFailed):

@@ -33,7 +33,7 @@ func testReconcileWithACLs(t *testing.T, broker *servers.Broker) {
 	refused := func(topic string) {
 		t.Helper()
 		_, err := reconcile.Run(t.Context(), reconcile.Options{DB: w.Open(), Memory: 1 << 20, Timeout: world.Patience})
-		want := "need READ and DESCRIBE_CONFIGS on all topics of events"
+		want := "READ and DESCRIBE_CONFIGS on all topics of events"
 		if topic == own.DeadLetterTopic {
 			want = "grant the client READ on topic " + topic
 		}
