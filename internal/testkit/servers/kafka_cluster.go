@@ -43,6 +43,24 @@ type KafkaOptions struct {
 	archiveAtExit string // see ArchiveKafkaClasses
 }
 
+// ProductionKafka returns the options of a broker that checks ACLs. Its listener LOGIN
+// has TLS, and takes the user walferry by SCRAM-SHA-512. The certificate and its key are PEM.
+func ProductionKafka(certificate, key, password string) KafkaOptions {
+	const listener = "listener.name.login."
+	return KafkaOptions{
+		Listeners:  map[string]string{"LOGIN": "SASL_SSL"},
+		FormatArgs: []string{"--add-scram", "SCRAM-SHA-512=[name=walferry,password=" + password + "]"},
+		Properties: map[string]string{
+			"authorizer.class.name":                     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+			listener + "sasl.enabled.mechanisms":        "SCRAM-SHA-512",
+			listener + "scram-sha-512.sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required;",
+			listener + "ssl.keystore.type":              "PEM",
+			listener + "ssl.keystore.certificate.chain": certificate,
+			listener + "ssl.keystore.key":               key,
+		},
+	}
+}
+
 // listeners returns the security protocol of every listener.
 func (o KafkaOptions) listeners() map[string]string {
 	all := map[string]string{plaintext: "PLAINTEXT", controller: "PLAINTEXT"}

@@ -85,20 +85,8 @@ func newProduction(t *testing.T, m *servers.Monitor) *production {
 
 // startKafka grants the ACLs of docs/guides/kafka.md.
 func (p *production) startKafka(certificate certs.KeyPair) {
-	const listener = "listener.name.login."
 	var err error
-	p.kafka, err = servers.Kafka(p.T.Context(), servers.KafkaOptions{
-		Listeners:  map[string]string{"LOGIN": "SASL_SSL"},
-		FormatArgs: []string{"--add-scram", "SCRAM-SHA-512=[name=walferry,password=" + secret + "]"},
-		Properties: map[string]string{
-			"authorizer.class.name":                     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-			listener + "sasl.enabled.mechanisms":        "SCRAM-SHA-512",
-			listener + "scram-sha-512.sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required;",
-			listener + "ssl.keystore.type":              "PEM",
-			listener + "ssl.keystore.certificate.chain": certificate.Cert,
-			listener + "ssl.keystore.key":               certificate.Key,
-		},
-	})
+	p.kafka, err = servers.Kafka(p.T.Context(), servers.ProductionKafka(certificate.Cert, certificate.Key, secret))
 	p.Check(err)
 	p.T.Cleanup(func() { _ = p.kafka.Close() })
 	p.allow(kadm.NewACLs().Topics("outbox.event."), kadm.OpWrite, kadm.OpDescribeConfigs, kadm.OpCreate)

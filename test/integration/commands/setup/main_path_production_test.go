@@ -7,8 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -17,38 +15,14 @@ import (
 // newOperator returns a reader whose servers need TLS and a password, and whose Kafka checks ACLs.
 // The replacer puts their addresses into the manual.
 func newOperator(t *testing.T) (*reader, *strings.Replacer) {
-	r := &reader{T: t, dir: t.TempDir()}
 	ca := certs.NewAuthority("production")
 	certificate := ca.Server()
 	pg := site.PostgresOf(t, "18", servers.PostgresOptions{Password: "secret"})
 	r.check(pg.SetTLS(t.Context(), certificate.Cert, certificate.Key, ""))
-	site.On(t, pg).Exec("CREATE DATABASE shop")
-	var err error
-	r.db, err = pgx.Connect(t.Context(), pg.DSN("shop"))
-	r.check(err)
-	t.Cleanup(func() { _ = r.db.Close(t.Context()) })
-
-	const listener = "listener.name.login."
-	r.kafka, err = servers.Kafka(t.Context(), servers.KafkaOptions{
-		Listeners:  map[string]string{"LOGIN": "SASL_SSL"},
-		FormatArgs: []string{"--add-scram", "SCRAM-SHA-512=[name=walferry,password=for-kafka]"},
-		Properties: map[string]string{
-			"authorizer.class.name":                     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-			"super.users":                               "User:ANONYMOUS",
-			listener + "sasl.enabled.mechanisms":        "SCRAM-SHA-512",
-			listener + "scram-sha-512.sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required;",
-			listener + "ssl.keystore.type":              "PEM",
-			listener + "ssl.keystore.certificate.chain": certificate.Cert,
-			listener + "ssl.keystore.key":               certificate.Key,
-		},
-	})
-	r.check(err)
-	t.Cleanup(func() { _ = r.kafka.Close() })
-
+	r := newReaderOn(t, pg, servers.ProductionKafka(certificate.Cert, certificate.Key, "for-kafka"))
 	r.save("ca.pem", ca.Pem)
 	r.save("kafka.password", "for-kafka\n")
 	r.save("postgres.password", "a/b@c%d\n")
-	r.env = []string{"PATH=" + pathWithWalferry(t), "WALFERRY_ADMIN_LISTEN=" + servers.HeldAddr(t)}
 	return r, strings.NewReplacer(
 		"/etc/walferry/", "",
 		"@db/", fmt.Sprintf("@127.0.0.1:%d/", pg.Port()),

@@ -61,8 +61,12 @@ type reader struct {
 }
 
 func newReader(t *testing.T) *reader {
-	r, pg := &reader{T: t, dir: t.TempDir()}, site.Postgres(t, servers.PostgresOptions{})
-	kafka, err := servers.Kafka(t.Context(), servers.KafkaOptions{})
+	return newReaderOn(t, site.Postgres(t, servers.PostgresOptions{}), servers.KafkaOptions{})
+}
+
+func newReaderOn(t *testing.T, pg *servers.PG, options servers.KafkaOptions) *reader {
+	r := &reader{T: t, dir: t.TempDir()}
+	kafka, err := servers.Kafka(t.Context(), options)
 	r.check(err)
 	t.Cleanup(func() { _ = kafka.Close() })
 	r.kafka = kafka
