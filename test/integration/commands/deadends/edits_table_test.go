@@ -43,6 +43,7 @@ var changes = []change{
 	{key: "sink.webhook.url", from: "'$BROKER'", to: "'$SPARE'", only: on("webhook")},
 	{key: "outbox.topic", from: "'$NAME.{aggregatetype}'", to: "'$NAME.new.{aggregatetype}'"},
 	{key: "outbox.columns.aggregateid", to: "aggregatetype"},
+	{key: "outbox.order_column", from: "seq", to: "created", only: streams},
 	{key: "delivery", to: "exactly_once", only: streamsTo("kafka")},
 	{key: "sink.nats.atomic_batches", to: "true", only: on("nats")},
 

@@ -31,6 +31,7 @@ func commands(t *testing.T) []string {
 
 var (
 	subcommands = regexp.MustCompile(`(?m)^  ([a-z][a-z-]*)  +[A-Z]`)
+	onlyNamed   = regexp.MustCompile(`(?s)\nMore:\n(.*?)\n\n`)
 	ownOption   = regexp.MustCompile(`(?m)^ +(-\w, )?--config `)
 )
 
@@ -44,19 +45,30 @@ func commandsBelow(binary, command string) (all []string, err error) {
 		return nil, fmt.Errorf("walferry %s --help: %s", command, child.Output())
 	}
 	help := []byte(child.Stdout())
-	below := subcommands.FindAllSubmatch(help, -1)
+	below := namesIn(child.Stdout())
 	if below == nil || command == "completion" { // its subcommands are the names of shells
 		return []string{command}, nil
 	}
 	if ownOption.Match(help) { // as replay, it is more than a group
 		all = append(all, command)
 	}
-	for _, line := range below {
-		more, err := commandsBelow(binary, strings.TrimSpace(command+" "+string(line[1])))
+	for _, name := range below {
+		more, err := commandsBelow(binary, strings.TrimSpace(command+" "+name))
 		if err != nil {
 			return nil, err
 		}
 		all = append(all, more...)
 	}
 	return all, nil
+}
+
+// namesIn returns the commands that a help lists, with a description or without one.
+func namesIn(help string) (names []string) {
+	for _, match := range subcommands.FindAllStringSubmatch(help, -1) {
+		names = append(names, match[1])
+	}
+	if match := onlyNamed.FindStringSubmatch(help); match != nil {
+		names = append(names, strings.Fields(strings.ReplaceAll(match[1], ",", ""))...)
+	}
+	return names
 }

@@ -45,7 +45,7 @@ admin: {listen: ""}
 			t.Errorf("stdout has %q", out)
 		}
 	}
-	if n := strings.Count(c.Stderr(), "sink.file has no checkpoints"); n != 1 {
-		t.Errorf("%d warnings of what is missing without checkpoints, want 1", n)
+	if n := strings.Count(c.Stderr(), "sink.file has no checkpoints"); n != 0 {
+		t.Errorf("%d warnings of what is missing without checkpoints, want none for standard output", n)
 	}
 }
