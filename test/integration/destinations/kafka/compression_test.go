@@ -85,7 +85,7 @@ func TestAnUnknownCodecIsPrinted(t *testing.T) {
 	s.expectCodec(kgo.CodecLz4)
 
 	s.DSN = s.DSNOf("nobody")
-	s.generate("", "is not known, so this file has compression: none")
+	s.generate("", "compression: none", "again with --admin-dsn") // the one note about a database that was not reached
 	s.Env = append(s.Env, "WALFERRY_DSN="+s.DSN, "WALFERRY_BROKERS="+s.addr)
 	s.generate("", "is not known, so this file has lz4")
 }

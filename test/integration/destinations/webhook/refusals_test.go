@@ -137,9 +137,10 @@ func TestAnEndpointThatRefusesEverythingKeepsItsBacklog(t *testing.T) {
 		h.awaitLetters("5 refused")
 		h.SetJudge(nil)
 		h.awaitEvents(295)
+		h.pass("z1") // a retry refuses letters that the checkpoint has not passed
 		h.Do(0, "dlq retry", "5 published")
-		if got := len(h.Events()); got != 300 {
-			h.T.Errorf("got %d events, want 300", got)
+		if got := len(h.Events()); got != 301 {
+			h.T.Errorf("got %d events, want 301", got)
 		}
 	})
 }
