@@ -376,6 +376,8 @@ func TestAnAcceptedGapSurvivesAFailedWrite(t *testing.T) {
 func (r *rig) promote(upTo event.LSN) {
 	r.pg.Close()
 	synctest.Wait()
+	r.promoting.Lock()
+	defer r.promoting.Unlock()
 	r.pg = walsender.New(walsender.Config{
 		Slot:          "walferry",
 		SystemID:      "7000",

@@ -33,6 +33,7 @@ import (
 type rig struct {
 	t             *testing.T
 	pg            *walsender.Server
+	promoting     sync.Mutex // held while pg is replaced
 	kafka         *kfake.Cluster
 	network       *kfake.VirtualNetwork
 	options       Options
@@ -153,7 +154,10 @@ kafka:
 	r.options.Checkpoint = config.Checkpoint{} // only some tests have them
 	r.options.Dial = r.dialKafka
 	r.options.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := r.pg.Dial(ctx, network, addr)
+		r.promoting.Lock()
+		pg := r.pg
+		r.promoting.Unlock()
+		conn, err := pg.Dial(ctx, network, addr)
 		if r.dialed.Add(1) == 2 { // the first is that of the watch
 			conn = muteConn{conn, &r.streamMuted}
 		}
