@@ -2,6 +2,7 @@ package servers
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -134,10 +135,18 @@ func (b *Broker) format(ctx context.Context, cluster string, args []string) erro
 	return nil
 }
 
-// Tool runs one of Kafka's command line tools, by its class, with --bootstrap-server and the arguments. It returns what it printed.
+// Tool runs one of Kafka's command line tools, by its class, with --bootstrap-server and the
+// arguments. It returns what the tool printed, without its log, whose lines depend on timing. If
+// the tool fails, the error has the log.
 func (b *Broker) Tool(ctx context.Context, class string, args ...string) (string, error) {
-	output, err := runCommand(ctx, b.command(quickCompiler(), class, append([]string{"--bootstrap-server", b.Addr()}, args...)...), nil)
-	return output, err
+	log := "tool-" + rand.Text() + ".log"
+	options := append(quickCompiler(), "-Dorg.slf4j.simpleLogger.logFile="+b.scratch.path(log))
+	tool := b.command(options, class, append([]string{"--bootstrap-server", b.Addr()}, args...)...)
+	output, err := runCommand(ctx, tool, nil)
+	if err != nil {
+		return output, fmt.Errorf("run %s: %w; its log ends with:\n%s", class, err, b.scratch.tail(log))
+	}
+	return output, nil
 }
 
 // ID returns the node id of the broker, which is its number in the cluster from 1.

@@ -102,21 +102,24 @@ func (s *scratch) openLog() (*os.File, error) {
 }
 
 // logTail returns the last whole lines of the server's log, at most 8 KiB.
-func (s *scratch) logTail() string {
+func (s *scratch) logTail() string { return s.tail("server.log") }
+
+// tail returns the last whole lines of a log in the scratch, at most 8 KiB.
+func (s *scratch) tail(name string) string {
 	const size = 8 << 10
-	file, err := os.Open(s.path("server.log"))
+	file, err := os.Open(s.path(name))
 	if err != nil {
-		return fmt.Sprintf("(no server log: %v)", err)
+		return fmt.Sprintf("(no log: %v)", err)
 	}
 	defer file.Close() //nolint:errcheck // only read
 	info, err := file.Stat()
 	if err != nil {
-		return fmt.Sprintf("(no server log: %v)", err)
+		return fmt.Sprintf("(no log: %v)", err)
 	}
 	start := max(0, info.Size()-size)
 	tail, err := io.ReadAll(io.NewSectionReader(file, start, size))
 	if err != nil {
-		return fmt.Sprintf("(no server log: %v)", err)
+		return fmt.Sprintf("(no log: %v)", err)
 	}
 	if start == 0 {
 		return string(tail)

@@ -57,9 +57,8 @@ func TestMainPathOfAService(t *testing.T) {
 	arguments := strings.Fields(strings.TrimPrefix(command, `$ kafka-console-consumer.sh --bootstrap-server "$KAFKA"`))
 	output, err := r.kafka.Tool(t.Context(), "org.apache.kafka.tools.consumer.ConsoleConsumer", arguments...)
 	r.check(err)
-	withoutLog := regexp.MustCompile(`(?m)^(.* \[main\] INFO |\*).*\n`).ReplaceAllString(output, "")
-	if !shows(want, withoutLog) {
-		t.Errorf("the consumer prints\n%s\nwant\n%s", withoutLog, want)
+	if !shows(want, output) {
+		t.Errorf("the consumer prints\n%s\nwant\n%s", output, want)
 	}
 
 	r.stop()

@@ -3,6 +3,7 @@ package servers_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -120,6 +121,26 @@ func TestKafka(t *testing.T) {
 	roundTrip(t, seeds, "t", "c", "a", "b", "c")
 	if err := broker.Start(t.Context()); err == nil {
 		t.Error("start a running broker: got no error")
+	}
+}
+
+func TestKafkaToolKeepsItsLogOutOfItsOutput(t *testing.T) {
+	t.Parallel()
+	broker := startKafka(t, 1, servers.KafkaOptions{}).Brokers[0]
+	seeds := []string{broker.Addr()}
+	createTopic(t, seeds, "t", nil)
+	roundTrip(t, seeds, "t", "a", "a")
+
+	const consumer = "org.apache.kafka.tools.consumer.ConsoleConsumer"
+	got, err := broker.Tool(t.Context(), consumer, "--topic", "t", "--from-beginning", "--max-messages", "1")
+	if want := "a\nProcessed a total of 1 messages\n"; err != nil || got != want {
+		t.Errorf("got %q and the error %v, want %q", got, err, want)
+	}
+
+	_, err = broker.Tool(t.Context(), "org.apache.kafka.tools.TopicCommand", "--create", "--topic", "t")
+	const logged = "ERROR org.apache.kafka.tools.TopicCommand"
+	if err == nil || !strings.Contains(err.Error(), logged) {
+		t.Errorf("create a topic twice: got the error %v, want one with %q", err, logged)
 	}
 }
 
