@@ -56,7 +56,7 @@ func TestCommandsAndFlags(t *testing.T) {
 
 // A later release may hide a deprecated command or flag, so the comparison with the latest one does not cover these.
 func TestCommandsAndFlagsOfEarlierReleases(t *testing.T) {
-	eachOf(t, thatRun(first, third, fourth, fifth, sixth, seventh, eighth), func(t *testing.T, old *version) {
+	eachOf(t, thatRun(first, third, fourth, fifth, sixth, seventh, eighth, ninth), func(t *testing.T, old *version) {
 		commands := old.commands(t)
 		for _, missing := range old.usage(t, commands).missingIn(today.usage(t, commands)) {
 			t.Errorf("broken since %s: %s", old.name, missing)

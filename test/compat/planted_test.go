@@ -31,7 +31,7 @@ var planted = newVersion("planted", func() (string, error) {
 		{"consume/natsjs/bucket.go", `Bucket = "walferry_consumers"`, `Bucket = "consumers"`},
 		{"consume/rabbitmq/*.go", "QueueArguments", "Arguments"},
 		{"consume/webhook/*.go", "MaxBody", "BodyLimit"},
-		{"cmd/walferry/main.go", "shadowCommand(), ", ""},
+		{"cmd/walferry/main.go", "shadowCommand(p), ", ""},
 		{"cmd/walferry/run.go", `"accept-gap"`, `"allow-gap"`},
 		{"cmd/walferry/main.go", "exitConfig = 78", "exitConfig = 77"},
 		{"internal/config/config.go", `yaml:"skip_replicated"`, `yaml:"skip"`},

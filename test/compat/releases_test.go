@@ -23,7 +23,8 @@ var (
 	seventh  = release("72e1db4f")
 	eighth   = release("143742aa")
 	ninth    = release("5a1ea29a")
-	releases = []*version{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth}
+	tenth    = release("da4b2144")
+	releases = []*version{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth, tenth}
 	latest   = releases[len(releases)-1]
 	today    = newVersion("today", func() (string, error) { return filepath.Abs("../..") })
 )

@@ -27,6 +27,7 @@ var knownKeys = map[*version]*regexp.Regexp{
 	seventh: regexp.MustCompile(`^(` + keysOfSeventh + `)$`),
 	eighth:  regexp.MustCompile(`^(` + keysOfEighth + `)$`),
 	ninth:   regexp.MustCompile(`^(` + keysOfNinth + `)$`),
+	tenth:   regexp.MustCompile(`^(` + keysOfNinth + `)$`), // it has no new key
 }
 
 // eachRollback runs a parallel subtest for each release that users may go back to, with each delivery.
