@@ -87,6 +87,8 @@ type Server struct {
 	healed    chan struct{} // closed by Heal; nil without a partition
 	stalled   []*pipeEnd    // connections in the partition, ended ones included
 
+	sync synchronous
+
 	recordEnds    []event.LSN // of all records of the WAL
 	restartPoints []event.LSN
 	read          event.LSN // how far the WAL was both read with the slot and confirmed
@@ -117,6 +119,8 @@ func New(config Config) *Server {
 		pid: 4000, xid: 700, walEnd: config.Start, confirmed: config.Start, held: -1,
 	}
 	s.cond.L = &s.mu
+	s.sync.running = map[uint32]event.LSN{}
+	s.handlers["commits"] = s.answerCommits
 	return s
 }
 
@@ -229,6 +233,7 @@ func (s *Server) Crash() {
 func (s *Server) Shutdown() {
 	s.mu.Lock()
 	s.state = stopping
+	clear(s.sync.running)
 	if s.holder == nil {
 		s.state = down
 	}
@@ -261,6 +266,7 @@ func (s *Server) Start(confirmed event.LSN) {
 // goDown cuts everything; mu is held.
 func (s *Server) goDown() {
 	s.state = down
+	clear(s.sync.running)
 	for c := range s.live {
 		c.client.cutAfter(0)
 		c.drop()

@@ -211,6 +211,7 @@ func (c *Session) greet(startup map[string]string) {
 	for _, name := range []string{"server_version", "server_encoding", "client_encoding", "standard_conforming_strings"} {
 		c.Send(&pgproto3.ParameterStatus{Name: name, Value: s.config.Settings[name]})
 	}
+	c.Send(&pgproto3.ParameterStatus{Name: "application_name", Value: c.Startup()["application_name"]})
 	c.Send(&pgproto3.BackendKeyData{ProcessID: c.pid, SecretKey: []byte{1, 2, 3, 4}},
 		&pgproto3.ReadyForQuery{TxStatus: 'I'})
 }

@@ -212,6 +212,7 @@ func (c *Session) standbyMessage(data []byte) {
 	st.heard, st.asked, st.told = update.At, false, 0
 	st.write, st.flush = update.Write, update.Flush
 	s.confirmed = max(s.confirmed, update.Flush)
+	s.sync.statusUpdate(c.startup["application_name"], update.Flush)
 	s.read = max(s.read, min(s.confirmed, st.sent))
 	s.cond.Broadcast()
 }

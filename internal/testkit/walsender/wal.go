@@ -110,6 +110,9 @@ func (s *Server) GroupCommit(txs ...Tx) []Committed {
 		c := Committed{Xid: s.xid, CommitTime: now, CommitLSN: s.walEnd, EndLSN: s.walEnd + commitRecord}
 		s.walEnd, s.recordEnds = c.EndLSN, append(s.recordEnds, c.EndLSN)
 		s.wal = append(s.wal, frame(c, changes[i]))
+		if s.state == up { // a shutdown cancels each wait
+			s.sync.commit(c)
+		}
 		committed[i] = c
 	}
 	s.cond.Broadcast()
