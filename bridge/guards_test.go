@@ -41,7 +41,7 @@ func TestASessionBeginsWhereTheSlotStandsOnceItIsOurs(t *testing.T) {
 		if len(updates) == 0 {
 			t.Fatal("no status update in 11 s: this test shows nothing")
 		}
-		if got, want := updates[0].Flush, r.pg.Confirmed(); got != want {
+		if got, want := updates[0].Write, r.pg.Confirmed(); got != want {
 			t.Errorf("the session began at %s, the slot stood at %s when it became ours", got, want)
 		}
 		release()

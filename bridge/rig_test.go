@@ -232,7 +232,7 @@ func (r *rig) slot(walStatus, invalidation string) {
 
 // slotRow is the answer about a slot, whose last columns are the same in all tests.
 func (r *rig) slotRow(values ...any) walsender.Result {
-	return walsender.Answer(append(values, "pid 1 application somebody", r.waitsForStandby.Load(), r.busy.Load(), "walferry/walferry", "", 0, -1, 0)...)
+	return walsender.Answer(append(values, "pid 1 application somebody", r.waitsForStandby.Load(), r.busy.Load(), "walferry/walferry", r.pg.StandbyNames(), 0, -1, 0)...)
 }
 
 // start runs the bridge until finish, or the end of the test.
@@ -286,7 +286,7 @@ func (r *rig) checkUpdates() {
 	r.seen.add(r.pg.WALEnd())
 	var last event.LSN
 	for i, u := range r.pg.Updates() {
-		if u.Flush == 0 && u.Write == last && u.Apply == last && last != 0 { // says that we are no synchronous standby
+		if u.Flush == 0 && u.Write == u.Apply && u.Write >= last && r.seen.sent[u.Write] { // it confirms nothing
 			continue
 		}
 		if u.Write != u.Flush || u.Flush != u.Apply {

@@ -10,13 +10,15 @@ import (
 	"time"
 
 	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
+	"github.com/walferry/walferry/internal/lib/wait"
 )
 
-// Feedback confirms LSNs to Postgres, and is the only writer to the replication socket. It never waits for Stream.Receive or Kafka, so a stalled
-// broker cannot make the connection exceed wal_sender_timeout.
+// Feedback confirms LSNs to Postgres, and is the only writer to the replication socket. It never waits for Stream.Receive, Kafka or a
+// query, so a stalled broker cannot make the connection exceed wal_sender_timeout.
 type Feedback struct {
 	Stream *Stream
 	// Confirmable returns the LSN that may be confirmed. It never decreases.
@@ -26,8 +28,12 @@ type Feedback struct {
 	// NextTick, if not nil, returns the channel of the next tick. By default there is one every 100 ms.
 	NextTick func() <-chan time.Time
 
-	silent atomic.Bool
+	silent    atomic.Bool
+	confirmed event.LSN // by the last status update with a flush position
 }
+
+// Confirmed returns the last LSN that was confirmed to Postgres. Do not call it while Run runs.
+func (f *Feedback) Confirmed() event.LSN { return max(f.confirmed, f.Stream.Confirmed) }
 
 // Silent reports whether the server has sent nothing for longer than wal_sender_timeout, as happens while its walsender is busy decoding.
 func (f *Feedback) Silent() bool { return f.silent.Load() }
@@ -38,6 +44,10 @@ const (
 	feedbackInterval = 100 * time.Millisecond
 	heartbeatMax     = 10 * time.Second
 	silenceDefault   = time.Minute
+	// heldPauseMax limits the pause between two questions about an LSN that an open transaction holds.
+	heldPauseMax = time.Second
+	// finalPatience is how long FinalOn waits for open transactions.
+	finalPatience = 500 * time.Millisecond
 )
 
 // ErrSilent means that the server no longer responds, although the connection still appears to be open.
@@ -47,6 +57,8 @@ var ErrSilent = errors.New("the server is silent")
 // at least three times per wal_sender_timeout. If Receive gets nothing for wal_sender_timeout although the heartbeats request a reply, Run fails
 // with ErrSilent, unless the walsender is busy. Before Postgres 16, a walsender does not reply while it decodes a transaction without events,
 // such as a REFRESH MATERIALIZED VIEW.
+//
+// While synchronous_standby_names is not empty, a tool may change it to * at any time, so Stream.Commits must clear each confirmation.
 func (f *Feedback) Run(ctx context.Context) error {
 	silence := cmp.Or(f.Stream.Server.SenderTimeout, silenceDefault)
 	heartbeat := min(silence/3, heartbeatMax)
@@ -55,7 +67,10 @@ func (f *Feedback) Run(ctx context.Context) error {
 	tick := time.NewTicker(feedbackInterval)
 	defer tick.Stop()
 
-	sent, now := f.Stream.Confirmed, time.Now()
+	clearance := clearance{commits: f.Stream.Commits, cleared: make(chan event.LSN)}
+	defer clearance.end()
+
+	now := time.Now()
 	lastSent, lastHeard, heard := now, now, f.Stream.frames.reads.Load()
 	for {
 		next := tick.C
@@ -65,6 +80,15 @@ func (f *Feedback) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case now = <-next:
+		case lsn := <-clearance.cleared:
+			clearance.end()
+			if lsn != 0 {
+				if err := f.send(update{lsn: lsn, confirms: true}, silence); err != nil {
+					return err
+				}
+				lastSent = time.Now()
+			}
+			continue
 		}
 		if ctx.Err() != nil {
 			return nil
@@ -85,28 +109,121 @@ func (f *Feedback) Run(ctx context.Context) error {
 			}
 			due = silence * 2 / 3 // send less often: a busy walsender reads nothing, and its receive buffer holds about 1,500 status updates
 		}
-		lsn := f.Confirmable()
-		if asked := f.Stream.asked.Swap(false); asked || lsn != sent || now.Sub(lastSent) >= due {
-			if err := f.Stream.send(lsn, quiet >= heartbeat, silence); err != nil {
+		asked := f.Stream.asked.Swap(false)
+		mustSpeak := asked || now.Sub(lastSent) >= due
+		u := update{lsn: f.Confirmable(), reply: quiet >= heartbeat}
+		// If the list names walferry, a COMMIT before the confirmed LSN may still wait for it.
+		repeats := mustSpeak && f.Stream.Commits.List() == NamesIt
+		if u.lsn > f.Confirmed() || repeats {
+			// During a shutdown, the walsender asks for a reply only when all ordinary sessions have ended.
+			noCommitWaits := f.Stream.Commits.List() == EmptyList || asked && f.Stream.Commits.shuttingDown.Load()
+			u.confirms = noCommitWaits
+			if !noCommitWaits {
+				clearance.begin(ctx, u.lsn)
+			}
+		}
+		if u.confirms || mustSpeak {
+			if err := f.send(u, silence); err != nil {
 				return err
 			}
-			sent, lastSent = lsn, now
+			lastSent = now
 		}
-		f.Tick(sent)
+		f.Tick(f.Confirmed())
 	}
 }
 
-// Final sends the last status update, after Run has returned.
-func (f *Feedback) Final() error { return f.Stream.send(f.Confirmable(), true, time.Second) }
+// Final sends the last status update, after Run has returned. Unless synchronous_standby_names is
+// empty, that confirms nothing, and FinalOn must follow.
+func (f *Feedback) Final() error {
+	confirms := f.Stream.Commits.List() == EmptyList
+	return f.send(update{lsn: f.Confirmable(), confirms: confirms, reply: true}, time.Second)
+}
 
-// confirmation encodes two standby status updates as CopyData. The first confirms lsn, as write, flush and apply position. All three are equal,
-// because a library that replaces a zero flush position with the write position could otherwise confirm too much. The second has no flush position,
-// so it confirms nothing and stops Postgres from treating us as a synchronous standby (syncrep.c). Otherwise, with synchronous_standby_names = '*',
-// every COMMIT in the cluster would wait for Kafka, even with a real standby.
-func confirmation(lsn event.LSN, now time.Time, reply bool) []byte {
+// FinalOn confirms what Final has left, and asks Postgres on sql for that. Under *, an open
+// transaction may keep Confirmed before Confirmable, which is no error.
+func (f *Feedback) FinalOn(ctx context.Context, sql *pgx.Conn) error {
+	lsn := f.Confirmable()
+	if lsn <= f.Confirmed() {
+		return nil
+	}
+	if err := f.Stream.checkSameServer(ctx, sql); err != nil {
+		return err
+	}
+	for began := time.Now(); ; wait.For(ctx, finalPatience/20) {
+		safe, err := f.Stream.Commits.confirmable(ctx, sql, lsn)
+		if safe != 0 {
+			err = f.send(update{lsn: safe, confirms: true, reply: true}, time.Second)
+		}
+		if err != nil || safe == lsn || time.Since(began) >= finalPatience {
+			return err
+		}
+	}
+}
+
+func (f *Feedback) send(u update, timeout time.Duration) error {
+	err := f.Stream.send(u, timeout)
+	if err == nil && u.confirms {
+		f.confirmed = u.lsn
+	}
+	return err
+}
+
+// clearance asks Commits what may be confirmed, on a goroutine of its own.
+type clearance struct {
+	commits *Commits
+	// cleared gets the answer, which is 0 if nothing may be confirmed. Call end then.
+	cleared chan event.LSN
+	cancel  func() // nil unless a question is open
+	asked   time.Time
+}
+
+// begin asks about lsn, unless it is too early for another question.
+func (c *clearance) begin(ctx context.Context, lsn event.LSN) {
+	if c.cancel != nil || time.Since(c.asked) < min(c.commits.heldFor()/4, heldPauseMax) {
+		return
+	}
+	c.asked = time.Now()
+	c.cancel = wait.Background(ctx, func(error) {}, func(ctx context.Context) error {
+		var safe event.LSN
+		// Without an answer, nothing is confirmed. The Watch reports a connection that stays away.
+		_ = c.commits.pool.use(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+			safe, err = c.commits.confirmable(ctx, conn, lsn)
+			return err
+		})
+		select {
+		case c.cleared <- safe:
+		case <-ctx.Done():
+		}
+		return nil
+	})
+}
+
+func (c *clearance) end() {
+	if c.cancel != nil {
+		c.cancel()
+		c.cancel = nil
+	}
+}
+
+// update is a standby status update.
+type update struct {
+	lsn event.LSN
+	// confirms makes lsn the flush position. Without one, the update moves no slot and releases no
+	// COMMIT (syncrep.c), but its write position still lets Postgres shut down (WalSndDone).
+	confirms bool
+	reply    bool // it asks for a keepalive
+}
+
+// encode returns u as CopyData. A confirmation has two messages. The first has lsn as write, flush
+// and apply position. The second has no flush position, so that Postgres stops treating us as a
+// synchronous standby. Otherwise, under *, every COMMIT would wait for Kafka, even with a real standby.
+func (u update) encode(now time.Time) []byte {
 	b := make([]byte, 0, 2*39)
-	b = appendUpdate(b, lsn, lsn, now, reply)
-	return appendUpdate(b, lsn, 0, now, false)
+	if !u.confirms {
+		return appendUpdate(b, u.lsn, 0, now, u.reply)
+	}
+	b = appendUpdate(b, u.lsn, u.lsn, now, u.reply)
+	return appendUpdate(b, u.lsn, 0, now, false)
 }
 
 func appendUpdate(b []byte, lsn, flush event.LSN, now time.Time, reply bool) []byte {

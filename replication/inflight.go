@@ -30,7 +30,7 @@ import (
 //
 // A failed event never leaves the window. So by I4 and I5 Flushed never moves past it.
 //
-// One goroutine calls Begin, Add, Withdraw, EndChunk, Commit, Keepalive, InTransaction and Submitted. Any goroutine may call Flushed, Pending,
+// One goroutine calls Begin, Add, Withdraw, EndChunk, Commit, Abandon, Keepalive, InTransaction and Submitted. Any goroutine may call Flushed, Pending,
 // Oldest, Progress, Partial and the functions that Add returns.
 type Inflight struct {
 	hooks     Hooks
@@ -254,6 +254,9 @@ func (f *Inflight) Commit(end event.LSN) error {
 	f.EndChunk()
 	return nil
 }
+
+// Abandon closes the open transaction, to which no event was added. The stream must end then.
+func (f *Inflight) Abandon() { f.open = false }
 
 // Keepalive advances the confirmable LSN to a keepalive's walEnd, if no transaction is open or in flight. The server has sent everything before it.
 func (f *Inflight) Keepalive(walEnd event.LSN) {

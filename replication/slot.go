@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgerrcode"
@@ -35,8 +33,10 @@ type Slot struct {
 	WaitsForStandby bool
 	// Busy is true if the walsender is not waiting for WAL, for the client or for a standby. It is then either decoding or hung.
 	Busy bool
-	// Synchronous is true if synchronous_standby_names matches the walsender's application_name, so that each COMMIT may wait for Kafka.
+	// Synchronous is true if synchronous_standby_names has the walsender's application_name, so that each COMMIT may wait for Kafka.
 	Synchronous bool
+	// Wildcard is true if that list has * instead. An open transaction then delays confirmations: see Accept.
+	Wildcard bool
 	// Snapshot is the result of pg_current_snapshot(), and SnapshotLSN is pg_current_wal_insert_lsn() read just afterwards. So every transaction
 	// visible in Snapshot committed before SnapshotLSN. Both are unset on a standby.
 	Snapshot    string
@@ -50,14 +50,27 @@ type Slot struct {
 
 	plugin, kind, database string
 	twoPhase               bool
+	standbyNames           string    // synchronous_standby_names
+	accepted               event.LSN // see Accept
 	at                     time.Time // when the slot was queried
 }
 
 // RestartLag returns how many bytes of WAL the server retains for the slot. It measures disk usage.
 func (s *Slot) RestartLag() int64 { return lag(s.ServerLSN, s.RestartLSN) }
 
-// ConfirmedLag returns how many bytes of WAL lie after the slot's confirmed_flush_lsn. It measures delivery lag.
-func (s *Slot) ConfirmedLag() int64 { return lag(s.ServerLSN, s.ConfirmedFlush) }
+// ConfirmedLag returns how many bytes of WAL lie after the slot's Position. It measures delivery lag.
+func (s *Slot) ConfirmedLag() int64 { return lag(s.ServerLSN, s.Position()) }
+
+// Position returns how far the slot's reader has come: confirmed_flush_lsn, or what Accept has taken.
+func (s *Slot) Position() event.LSN { return max(s.ConfirmedFlush, s.accepted) }
+
+// Accept takes an LSN that the slot's reader would have confirmed without the wildcard, such as that of
+// its checkpoint. It does nothing unless s.Wildcard is true.
+func (s *Slot) Accept(lsn event.LSN) {
+	if s.Wildcard {
+		s.accepted = lsn
+	}
+}
 
 func lag(end, at event.LSN) int64 {
 	if at == 0 || at > end {
@@ -115,7 +128,7 @@ func (e *GapError) Error() string {
 // ReadSlot reads the slot's state. It fails with ErrNoSlot when there is none.
 func ReadSlot(ctx context.Context, conn *pgx.Conn, name string) (*Slot, error) {
 	s := Slot{Name: name, at: time.Now()}
-	var application, standbys string
+	var application string
 	// to_jsonb tolerates missing columns: conflicting is new in Postgres 16, invalidation_reason in 17. pg_stat_replication has more walsender
 	// details than pg_stat_activity, but without pg_read_all_stats a role sees only the pid there, even for its own walsender.
 	err := prepared.QueryRow(ctx, conn, `/* walferry:slot */ select coalesce(plugin::text, ''), slot_type, coalesce(database::text, ''),
@@ -135,14 +148,16 @@ func ReadSlot(ctx context.Context, conn *pgx.Conn, name string) (*Slot, error) {
 		from pg_catalog.pg_replication_slots s left join pg_catalog.pg_stat_activity on pid = active_pid where slot_name = $1`, name).
 		Scan(&s.plugin, &s.kind, &s.database, &s.Active, &s.ActivePID, &s.RestartLSN, &s.ConfirmedFlush,
 			&s.WALStatus, &s.SafeWALSize, &s.InvalidationReason, &s.twoPhase, &s.ServerLSN, &s.Snapshot, &s.SnapshotLSN,
-			&s.Holder, &s.WaitsForStandby, &s.Busy, &application, &standbys, &s.CatalogAge, &s.KeepLimit, &s.IdleLimit)
+			&s.Holder, &s.WaitsForStandby, &s.Busy, &application, &s.standbyNames, &s.CatalogAge, &s.KeepLimit, &s.IdleLimit)
 	if errors.Is(err, pgx.ErrNoRows) {
 		err = ErrNoSlot
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read slot %q: %w", name, explainRefusal(ctx, conn, err))
 	}
-	s.Synchronous = IsStandby(standbys, application)
+	list := ParseStandbyList(s.standbyNames, application)
+	s.Synchronous = list == NamesIt
+	s.Wildcard = list == Wildcard
 	return &s, nil
 }
 
@@ -246,22 +261,4 @@ func poll(ctx context.Context, done func() bool) {
 		case <-tick:
 		}
 	}
-}
-
-var (
-	quorum      = regexp.MustCompile(`(?i)^\s*(?:(?:first|any)\s+)?\d+\s*\(`)
-	standbyName = regexp.MustCompile(`"(?:[^"]|"")*"|[^\s,()"]+`)
-)
-
-// IsStandby reports whether an application_name matches names, a value of synchronous_standby_names. It follows Postgres' rules (syncrep.c).
-func IsStandby(names, application string) bool {
-	for _, name := range standbyName.FindAllString(quorum.ReplaceAllString(names, ""), -1) {
-		if strings.HasPrefix(name, `"`) {
-			name = strings.ReplaceAll(name[1:len(name)-1], `""`, `"`)
-		}
-		if name == "*" || strings.EqualFold(name, application) {
-			return true
-		}
-	}
-	return false
 }

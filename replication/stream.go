@@ -46,6 +46,8 @@ type Stream struct {
 	// Start is the LSN at which streaming started, at or after Confirmed. For a temporary slot copy that is not streaming yet, it is the
 	// earliest LSN that StartAt accepts.
 	Start event.LSN
+	// Commits says when an event may be published.
+	Commits *Commits
 
 	cfg     Config
 	conn    *pgconn.PgConn
@@ -99,6 +101,8 @@ func Open(ctx context.Context, cfg Config, sql *pgx.Conn) (*Stream, error) {
 	if err := s.connect(ctx); err != nil {
 		return nil, err
 	}
+	s.Commits = &Commits{application: s.conn.ParameterStatus("application_name"), pool: newPool()}
+	s.Commits.seeList(slot.standbyNames)
 	if cfg.Copy != "" {
 		err = s.copySlot(ctx)
 	} else {
@@ -210,6 +214,15 @@ func (s *Stream) CheckSlotHeld(ctx context.Context, sql *pgx.Conn) error {
 	return err
 }
 
+// checkSameServer fails with ErrOtherServer if sql does not lead to the stream's server.
+func (s *Stream) checkSameServer(ctx context.Context, sql *pgx.Conn) error {
+	server, err := ReadServer(ctx, sql)
+	if err == nil && !server.Same(&s.Server) {
+		return ErrOtherServer
+	}
+	return err
+}
+
 func (s *Stream) holds(slot *Slot) bool { return slot.ActivePID == s.PID() }
 
 // PID returns the process ID of the stream's walsender, in the form of Slot.ActivePID.
@@ -254,17 +267,17 @@ func (s *Stream) Resume() { s.setReadDeadline(time.Time{}) }
 func (s *Stream) setReadDeadline(t time.Time)  { _ = s.conn.Conn().SetReadDeadline(t) }
 func (s *Stream) setWriteDeadline(t time.Time) { _ = s.conn.Conn().SetWriteDeadline(t) }
 
-// send writes a standby status update that confirms everything before lsn.
+// send writes a standby status update.
 //
 // It bypasses pgconn's write buffer, which a pgconn goroutine may still be using after a failed Receive.
-func (s *Stream) send(lsn event.LSN, reply bool, timeout time.Duration) error {
+func (s *Stream) send(u update, timeout time.Duration) error {
 	now := time.Now()
 	if s.lapsed(now) {
 		return fmt.Errorf("slot %q: %w", s.cfg.Slot, ErrPaused)
 	}
 	s.setWriteDeadline(now.Add(timeout))
-	if _, err := s.conn.Conn().Write(confirmation(lsn, now, reply)); err != nil {
-		return fmt.Errorf("confirm %s to slot %q: %w", lsn, s.cfg.Slot, err)
+	if _, err := s.conn.Conn().Write(u.encode(now)); err != nil {
+		return fmt.Errorf("confirm %s to slot %q: %w", u.lsn, s.cfg.Slot, err)
 	}
 	s.updated.Store(&now)
 	return nil

@@ -19,7 +19,7 @@ import (
 func TestConfirmation(t *testing.T) {
 	now := time.Date(2026, 3, 8, 13, 0, 0, 123456000, time.UTC)
 	for _, reply := range []bool{false, true} {
-		b := confirmation(0x16B374D848, now, reply)
+		b := update{lsn: 0x16B374D848, confirms: true, reply: reply}.encode(now)
 		backend := pgproto3.NewBackend(bytes.NewReader(b), nil)
 		if err := backend.SetAuthType(0); err != nil {
 			t.Fatal(err)
@@ -100,7 +100,7 @@ func TestWhatComesBehindAPauseIsNotOurs(t *testing.T) {
 					t.Fatalf("%v, want %v", err, c.want)
 				}
 				if c.want != nil { // nor is it ours again by a late status update
-					if err := s.send(0, false, time.Second); !errors.Is(err, c.want) {
+					if err := s.send(update{}, time.Second); !errors.Is(err, c.want) {
 						t.Errorf("%v, want %v", err, c.want)
 					}
 				}

@@ -14,14 +14,19 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pghosts"
 	"github.com/walferry/walferry/internal/lib/pgsession"
 	"github.com/walferry/walferry/internal/lib/prepared"
+	"github.com/walferry/walferry/internal/lib/wait"
 )
 
 // Watch polls a Stream's slot, walsender and publication over an ordinary SQL connection. For a temporary slot copy, it skips the publication.
 //
 // It also detects a fast shutdown. Postgres then closes ordinary connections immediately, but waits indefinitely for replication clients to confirm
 // everything. So losing the SQL connection is the only sign of the shutdown.
+//
+// Between two polls, it lends its connection to Stream.Commits.
 type Watch struct {
 	Conn   *pgx.Conn // owned by Run, which may replace the connection and closes it on return
 	Stream *Stream
@@ -67,6 +72,7 @@ const (
 // if the publication no longer covers the outbox tables, or a *GapError if it was altered between polls.
 func (w *Watch) Run(ctx context.Context) error {
 	defer func() { pgsession.Close(context.WithoutCancel(ctx), w.Conn.PgConn()) }()
+	defer wait.Background(ctx, func(error) {}, w.keepSpare)()
 	for ctx.Err() == nil {
 		err := w.check(ctx)
 		if w.Conn.IsClosed() && ctx.Err() == nil {
@@ -89,6 +95,7 @@ func (w *Watch) check(ctx context.Context) error {
 	slot, err := ReadSlot(polling, w.Conn, w.Stream.cfg.Slot)
 	if err == nil {
 		w.Stream.slot.Store(slot)
+		w.Stream.Commits.seeList(slot.standbyNames)
 		w.Report(slot)
 	}
 	checksCatalog := err == nil && w.mayHaveChanged(slot)
@@ -99,6 +106,7 @@ func (w *Watch) check(ctx context.Context) error {
 		}
 	}
 	cancel()
+	w.pool().noteError(err)
 	_, invalid := errors.AsType[*hint.Error](err)
 	_, gap := errors.AsType[*GapError](err)
 	if invalid || gap {
@@ -118,8 +126,57 @@ func (w *Watch) check(ctx context.Context) error {
 	busy := cmp.Or(w.Stream.Server.SenderTimeout, silenceDefault) / 3 // poll often enough for Feedback to know whether the walsender is busy
 	due, cancel := context.WithTimeout(ctx, min(w.Interval, busy))
 	defer cancel()
-	_, _ = w.Conn.WaitForNotification(due) // no notification is ever sent: this waits for the timeout or a lost connection
+	for due.Err() == nil && !w.Conn.IsClosed() {
+		if isWanted := w.idle(due); isWanted {
+			w.pool().polling.lend(due, w.Conn)
+		}
+	}
 	return nil
+}
+
+func (w *Watch) pool() *pool { return w.Stream.Commits.pool }
+
+// idle waits until ctx ends, or the connection is lost or wanted.
+func (w *Watch) idle(ctx context.Context) (isWanted bool) {
+	ctx, cancel := context.WithCancel(ctx)
+	wanted := make(chan bool)
+	go func() {
+		select {
+		case <-w.pool().polling.wanted:
+			cancel()
+			wanted <- true
+		case <-ctx.Done():
+			wanted <- false
+		}
+	}()
+	_, err := w.Conn.WaitForNotification(ctx) // no notification is ever sent
+	w.pool().noteError(err)
+	cancel()
+	return <-wanted
+}
+
+// keepSpare opens a second connection whenever one is wanted, and lends it for a while. Other
+// connections of the process may displace it. It returns nil when ctx ends.
+func (w *Watch) keepSpare(ctx context.Context) error {
+	for spare := &w.pool().spare; ; wait.For(ctx, sparePause) {
+		select {
+		case <-spare.wanted:
+		case <-ctx.Done():
+			return nil
+		}
+		// After a refusal, questions wait for the connection of the polls.
+		_ = pghosts.Optional(ctx, w.Stream.cfg.Conn, func(ctx context.Context) error {
+			conn, err := w.dial(ctx)
+			if err != nil {
+				return err
+			}
+			defer pgsession.Close(context.WithoutCancel(ctx), conn.PgConn())
+			for opened := time.Now(); time.Since(opened) < spareFor && ctx.Err() == nil && !conn.IsClosed(); {
+				spare.lend(ctx, conn)
+			}
+			return nil
+		})
+	}
 }
 
 // mayHaveChanged reports whether the catalog must be checked again. It changes only by a commit, which also changes the snapshot.
@@ -164,14 +221,14 @@ func (w *Watch) compare(ctx context.Context, slot *Slot, p *Publication) error {
 func (w *Watch) reconnect(ctx context.Context) (err error) {
 	lost := time.Now()
 	poll(ctx, func() bool {
-		if err = w.connect(ctx); err == nil {
+		err = w.connect(ctx)
+		shuttingDown := w.pool().noteAttempt(err) && w.Stream.Commits.List() != EmptyList
+		w.Stream.Commits.shuttingDown.Store(shuttingDown)
+		if err == nil {
 			return true
 		}
 		w.Checked(err)
-		// 57P03 is cannot_connect_now. ErrInRecovery and ErrOtherServer mean that we reached another host of the DSN, so our server is gone. Other
-		// errors, such as too many connections, do not indicate a shutdown.
-		down := sqlState(err) == pgerrcode.CannotConnectNow || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, ErrInRecovery) || errors.Is(err, ErrOtherServer)
-		if down && time.Since(lost) >= w.Grace {
+		if (isDown(err) || shuttingDown) && time.Since(lost) >= w.Grace {
 			err = fmt.Errorf("slot %q: %w", w.Stream.cfg.Slot, ErrServerShutdown)
 			return true
 		}
@@ -180,22 +237,34 @@ func (w *Watch) reconnect(ctx context.Context) (err error) {
 	return err
 }
 
+// isDown reports whether the error of an attempt to connect says that the stream's server is down.
+// ErrInRecovery and ErrOtherServer mean that another host of the DSN has answered. Other errors,
+// such as too many connections, do not indicate a shutdown.
+func isDown(err error) bool {
+	return sqlState(err) == pgerrcode.CannotConnectNow || match.Is(syscall.ECONNREFUSED, ErrInRecovery, ErrOtherServer)(err)
+}
+
 func (w *Watch) connect(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-	defer cancel()
-	conn, err := w.Connect(ctx)
+	conn, err := w.dial(ctx)
 	if err != nil {
-		return err
-	}
-	server, err := ReadServer(ctx, conn)
-	if err == nil && !server.Same(&w.Stream.Server) {
-		err = ErrOtherServer
-	}
-	if err != nil {
-		_ = conn.Close(ctx) // the connection was only used for reading, so a close error is harmless
 		return err
 	}
 	w.Conn = conn
 	w.snapshot = ""
 	return nil
+}
+
+// dial opens a connection to the stream's server.
+func (w *Watch) dial(ctx context.Context) (*pgx.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	conn, err := w.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := w.Stream.checkSameServer(ctx, conn); err != nil {
+		_ = conn.Close(ctx) // the connection was only used for reading, so a close error is harmless
+		return nil, err
+	}
+	return conn, nil
 }

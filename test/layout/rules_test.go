@@ -76,7 +76,7 @@ var rules = []rule{
 		in: "./replication/...",
 		only: `github.com/jackc/pgerrcode github.com/jackc/pglogrepl github.com/jackc/pgx/v5/... golang.org/x/sys/unix ./event
 			./internal/lib/coalesce ./internal/lib/hint ./internal/lib/keepalive ./internal/lib/match ./internal/lib/pghosts ./internal/lib/pgsession
-			./internal/lib/pgoutput ./internal/lib/prepared ./internal/lib/quote`,
+			./internal/lib/pgoutput ./internal/lib/prepared ./internal/lib/quote ./internal/lib/wait`,
 		why: "it knows LSNs, and nothing of outbox rows and brokers",
 	},
 	{

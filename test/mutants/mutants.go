@@ -81,8 +81,8 @@ var mutants = []mutant{
 		repeats: "the flush position is left 0, for which a library puts the write position: ConduitIO/conduit-connector-postgres#313, Trendyol/go-pq-cdc#81",
 		edits: []edit{{
 			"replication/feedback.go",
-			"b = appendUpdate(b, lsn, lsn, now, reply)",
-			"b = appendUpdate(b, lsn, 0, now, reply)",
+			"b = appendUpdate(b, u.lsn, u.lsn, now, u.reply)",
+			"b = appendUpdate(b, u.lsn, 0, now, u.reply)",
 		}},
 		checker: checker{"./replication", "TestConfirmation"},
 		says:    "position 1 is 0/0",
@@ -126,8 +126,8 @@ var mutants = []mutant{
 		repeats: "no status update while a full buffer blocks the reader: MaterializeInc/materialize#6835, PeerDB-io/peerdb#4324",
 		edits: []edit{{
 			"replication/feedback.go",
-			"asked || lsn != sent || now.Sub(lastSent) >= due {",
-			"f.Stream.frames.waiting.Load() && (asked || lsn != sent || now.Sub(lastSent) >= due) {",
+			"if u.confirms || mustSpeak {",
+			"if f.Stream.frames.waiting.Load() && (u.confirms || mustSpeak) {",
 		}},
 		checker: checker{"./bridge", "TestPostgresKeepsASessionThatReadsNothing"},
 		says:    "the server gave up a session",
@@ -276,6 +276,36 @@ var mutants = []mutant{
 		}},
 		checker: checker{"./bridge", "TestAnAttemptThatFailsClosesItsConnections"},
 		says:    "connections are still open",
+	},
+	{
+		name: "event-before-its-commit",
+		edits: []edit{{
+			"replication/commits.go",
+			"return c.List().delaysEvents() && !c.snapshot.shows(xid, commit)",
+			"return false",
+		}},
+		checker: checker{"./bridge", "TestAnEventWaitsForItsCommit"},
+		says:    "while the COMMIT waits",
+	},
+	{
+		name: "confirmation-in-place-of-a-standby",
+		edits: []edit{{
+			"replication/commits.go",
+			"if list != Wildcard || s.showsAllBefore(s.nextXID) {",
+			"if list != Wildcard || s.showsAllBefore(s.xmax) {",
+		}},
+		checker: checker{"./bridge", "TestUnderTheWildcardAConfirmationReleasesNoCommit"},
+		says:    "in place of the standby",
+	},
+	{
+		name: "heartbeat-in-place-of-a-standby",
+		edits: []edit{{
+			"replication/feedback.go",
+			"if !u.confirms {",
+			"if false {",
+		}},
+		checker: checker{"./bridge", "TestUnderTheWildcardAConfirmationReleasesNoCommit"},
+		says:    "in place of the standby",
 	},
 	{
 		name:    "no-last-status-update",

@@ -314,6 +314,9 @@ func (h *history) appended(at place, b *batch, r *kmsg.Record) {
 		h.world.violate("phantom: event %s was produced without a stream", e.id)
 		return
 	}
+	if h.world.pg.Waits(e.txn.Xid) {
+		h.world.violate("phantom: %v got event %s, whose COMMIT waits for the standby server", at, e.id)
+	}
 	events := h.partitions[at]
 	next, ok := s.due[at]
 	if !ok {
@@ -386,23 +389,27 @@ func (h *history) statusUpdate(u walsender.StatusUpdate) {
 		return
 	}
 	h.settle()
+	// Without a flush position, an update moves no slot. But its write position lets Postgres shut down.
+	confirms := u.Flush != 0
 	switch last := s.confirmed; {
-	case u.Flush == 0 && u.Write == last && u.Apply == last && last != 0: // says that the client is no synchronous standby
-		return
-	case u.Write != u.Flush || u.Flush != u.Apply:
+	case !confirms && u.Write == u.Apply && u.Write == last:
+	case u.Write != u.Apply, confirms && u.Write != u.Flush:
 		h.world.violate("ack: write %s, flush %s, apply %s", u.Write, u.Flush, u.Apply)
-	case u.Flush < last:
-		h.world.violate("ack: %s is confirmed after %s", u.Flush, last)
-	case !h.places[u.Flush]:
-		h.world.violate("ack: %s is confirmed, where no record begins or ends", u.Flush)
-	case h.world.profile.interval > 0 && u.Flush > s.start && (h.checkpoint == nil || u.Flush > h.checkpoint.Pos):
-		h.world.violate("checkpoint: %s is confirmed, the checkpoint is at %v", u.Flush, h.checkpoint)
-	case u.Flush > max(u.Sent, s.start, h.world.decodedFor(s)):
-		h.world.violate("ack: %s is confirmed, the server has sent up to %s", u.Flush, u.Sent)
-	case !h.safe(u.Flush):
+	case u.Write < last:
+		h.world.violate("ack: %s is confirmed after %s", u.Write, last)
+	case !h.places[u.Write]:
+		h.world.violate("ack: %s is confirmed, where no record begins or ends", u.Write)
+	case h.world.profile.interval > 0 && u.Write > s.start && (h.checkpoint == nil || u.Write > h.checkpoint.Pos):
+		h.world.violate("checkpoint: %s is confirmed, the checkpoint is at %v", u.Write, h.checkpoint)
+	case u.Write > max(u.Sent, s.start, h.world.decodedFor(s)):
+		h.world.violate("ack: %s is confirmed, the server has sent up to %s", u.Write, u.Sent)
+	case !h.safe(u.Write):
 		t := h.txns[h.whole]
 		h.world.violate("ack: %s is confirmed, but of the transaction %s to %s %d of %d events are not in Kafka",
-			u.Flush, t.CommitLSN, t.EndLSN, t.missing, len(t.events))
+			u.Write, t.CommitLSN, t.EndLSN, t.missing, len(t.events))
+	}
+	if !confirms {
+		return
 	}
 	s.confirmed = u.Flush
 	if n := len(h.confirmed); n == 0 || h.confirmed[n-1] < u.Flush {
@@ -457,7 +464,14 @@ func (h *history) orderly(p *process) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.settle()
-	if confirmed := h.world.pg.Confirmed(); s.sent > confirmed {
+	confirmed := h.world.pg.Confirmed()
+	if h.world.mayHoldConfirmations() {
+		if h.checkpoint == nil { // only that prevents duplicates then
+			return
+		}
+		confirmed = h.checkpoint.Pos
+	}
+	if s.sent > confirmed {
 		h.world.violate("duplicates: process %d stopped in order, but sent events up to %s and confirmed %s", p.n, s.sent, confirmed)
 	}
 }
@@ -468,6 +482,9 @@ func (h *history) complete(confirmed lsn) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.settle()
+	if n := h.world.pg.ReleasedByClients(); n > 0 {
+		h.world.violate("ack: status updates have released %d COMMITs in place of the standby server", n)
+	}
 	for _, t := range h.txns {
 		if t.EndLSN <= confirmed && t.missing > 0 {
 			h.world.violate("loss: of the transaction %s to %s %d of %d events are not in Kafka", t.CommitLSN, t.EndLSN, t.missing, len(t.events))

@@ -45,6 +45,7 @@ var (
 	partition        = fault{name: "network to Postgres swallowed packets", breaks: true, plan: planPartition}
 	terminated       = fault{name: "walsender terminated", breaks: true, only: slots, plan: planTerminated}
 	slotTaken        = fault{name: "slot taken by another client", breaks: true, only: slots, plan: planSlotTaken}
+	standbyDown      = fault{name: "synchronous standby server down", only: slots, plan: planStandbyDown}
 	sigterm          = fault{name: "SIGTERM", plan: planSigterm}
 	sigkill          = fault{name: "SIGKILL", plan: planSigkill}
 	huge             = fault{name: "huge transaction"}
@@ -65,7 +66,7 @@ var faults = []*fault{
 	&cutPostgres, &cutKafka, &lostResponse, &notLeader, &batchFailed, &batchRefused, &errorAfterAppend, &slowAcks,
 	&brokersDown, &keepalive, &crash, &wentBack, &shutdown, &partition, &terminated, &slotTaken, &sigterm, &sigkill,
 	&huge, &ballast, &equalLSNs, &lostCommit, &freeze, &takenOver, &lateTaken, &lateRefused, &lateEnd, &lateInit,
-	&leg, &legEnded, &legBroken,
+	&leg, &legEnded, &legBroken, &standbyDown,
 	&linkCut, &linksCut, &messageLost, &answerLost, &messageRefused, &storedRefused, &messageFailed, &brokerBlocks, &overtaken, &lateMessage, &writeUnanswered,
 	&batchStored, &batchSplit,
 	&hiddenCrash, &commitUnanswered, &markFailed, &rowLocked, &tableLocked, &commitLost, &writeFenced, &leaseTakenOver, &lateCommit, &deadLetter,
@@ -284,6 +285,15 @@ func planShutdown(w *world, r *rand.Rand, f *fault) {
 		<-time.After(down)
 		w.restart(0)
 	})
+}
+
+func planStandbyDown(w *world, r *rand.Rand, f *fault) {
+	if w.profile.standbyNames == "" {
+		return
+	}
+	w.struck(f)
+	w.pg.StopStandby()
+	w.during(upTo(r, 8*time.Second), w.pg.StartStandby)
 }
 
 func planPartition(w *world, r *rand.Rand, f *fault) {

@@ -29,6 +29,7 @@ type profile struct {
 	linger        time.Duration
 	senderTimeout time.Duration // wal_sender_timeout
 	toldTimeout   time.Duration // what the bridge is told of it
+	standbyNames  string        // synchronous_standby_names
 	keepalives    bool          // one after each COMMIT
 	latency       time.Duration // of the brokers' answers, on average
 	brokers       int

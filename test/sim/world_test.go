@@ -119,6 +119,7 @@ const (
 	streamCatchUp
 	streamPadding
 	streamPath
+	streamStandbyNames
 	streamWire uint64 = 1 << 16
 )
 
@@ -141,6 +142,7 @@ func newWorld(t *testing.T, seed uint64, f focus, log zerolog.Logger) *world {
 	w.profile.onlyFault = f.fault
 	w.profile.catchUp = newCatchUp(w.random(streamCatchUp))
 	w.profile.choosePath(w.random(streamPath), f.path)
+	w.profile.standbyNames = pick(w.random(streamStandbyNames), "", "", "standby", "*")
 	w.operators = newOperators(w)
 	w.load = newLoad(w.random(streamLoad), w.profile, w.struck)
 	w.history = newHistory(w, walStart)
@@ -159,6 +161,7 @@ func newWorld(t *testing.T, seed uint64, f focus, log zerolog.Logger) *world {
 		server.OnQuery = w.table.transact
 	}
 	w.pg = walsender.New(server)
+	w.pg.SetStandbyNames(w.profile.standbyNames)
 	w.answerSQL()
 	var err error
 	w.config, err = config.Parse("sim.yaml", []byte(fmt.Sprintf(`
@@ -223,7 +226,7 @@ func (w *world) answerSQL() {
 		}
 		return []any{
 			"pgoutput", "logical", "shop", w.pg.ActivePID() != "", w.pg.ActivePID(), restart, at, "reserved", -1, "", false, w.pg.WALEnd(), "100:100:", w.pg.WALEnd(),
-			"pid 1 application somebody", false, false, "walferry/walferry", "", 0, -1, 0,
+			"pid 1 application somebody", false, false, "walferry/walferry", w.profile.standbyNames, 0, -1, 0,
 		}
 	})
 }
@@ -358,6 +361,13 @@ func (w *world) brokersAreDown() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.noBrokers
+}
+
+// mayHoldConfirmations reports whether a COMMIT that waits may have delayed a confirmation.
+func (w *world) mayHoldConfirmations() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.profile.standbyNames == "*" && w.strikes[&standbyDown] > 0
 }
 
 // struck counts a fault that has had an effect.

@@ -10,6 +10,7 @@
 //   - confirmed_flush_lsn stands still inside of a large transaction, while the checkpoint moves. Before its first event, nothing moves.
 //   - The checkpoint moves by hundreds of events, which a slow broker acknowledges in minutes. So Own.Partial counts too.
 //   - WAL without events may stay unconfirmed for 30 s: see checkpoint.Keeper. And flushed WAL may end inside of a record for 15 s.
+//   - With * in synchronous_standby_names, an open transaction holds confirmed_flush_lsn back. So use Slot.Position, after Slot.Accept.
 //   - Every role sees pid, application and transaction ID of each session, but the start of its transaction only with pg_read_all_stats.
 //
 // test/integration/commands/oncall has its drills.
@@ -41,8 +42,8 @@ type Report struct {
 type Own struct {
 	Walsender string // pid of the walsender of its last session
 	Session   bool   // that session still runs
-	Waits     Side   // Broker, Store or Postgres, if that session waits for one of them
-	Why       string // if it waits for Postgres
+	Waits     Side   // Broker, Store, Standby or Postgres, if that session waits for one of them
+	Why       string // if it waits for Standby or Postgres
 	Reader    string // pid of the process of a catch-up that the session waits for, instead of its walsender
 	// Delivered is the LSN up to which the broker has the events. It may not be confirmed yet.
 	Delivered event.LSN
@@ -82,7 +83,7 @@ func (s *Sample) waits() bool {
 	if s.Rows != nil {
 		return s.Rows.Wait
 	}
-	return !replication.Reached(s.Slot.ConfirmedFlush, s.Slot.ServerLSN)
+	return !replication.Reached(s.Slot.Position(), s.Slot.ServerLSN)
 }
 
 // place changes when something is confirmed.
@@ -90,7 +91,7 @@ func (s *Sample) place() uint64 {
 	if s.Rows != nil {
 		return uint64(s.Rows.Writes)
 	}
-	return uint64(s.Slot.ConfirmedFlush)
+	return uint64(s.Slot.Position())
 }
 
 // invalidated reports whether Postgres has given the slot up.

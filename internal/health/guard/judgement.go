@@ -23,7 +23,7 @@ const (
 	Walsender    Side = "walsender"      // of this instance's session
 	OldWalsender Side = "old_walsender"  // of a session of this instance that has ended
 	Other        Side = "other_instance" // or its walsender
-	Standby      Side = "standby_server" // of synchronized_standby_slots
+	Standby      Side = "standby_server" // of synchronous_standby_names or synchronized_standby_slots
 	Postgres     Side = "postgres"       // it holds up polling or a catch-up, or has lost the slot
 	Broker       Side = "broker"
 	Store        Side = "store"

@@ -85,6 +85,7 @@ func (t Target) sampleWhileStill(ctx context.Context, conn *pgx.Conn, slot *repl
 			l.Problem = "the slot cannot be read: " + err.Error()
 			return nil, false
 		}
+		now.Accept(slot.Position()) // the caller reads the checkpoint again
 		taken := now.Active && !slot.Active
 		if taken || now.ConfirmedFlush != slot.ConfirmedFlush {
 			l.Moves = true

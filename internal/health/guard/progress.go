@@ -144,6 +144,10 @@ func blame(recent []Sample) *Judgement {
 	switch {
 	case last.Own.Halted:
 		return stalled(Bridge, hasHalted, action(readLog))
+	case last.Own.Waits == Standby:
+		return stalled(Standby, last.Own.Why, action(startStandby))
+	case last.Own.Waits == Postgres:
+		return stalled(Postgres, last.Own.Why, action(correctPostgres))
 	case waits == Broker && !foreign:
 		return stalled(Broker, unacknowledged, action(repairBroker))
 	case waits == Store && !foreign:

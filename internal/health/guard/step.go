@@ -74,7 +74,7 @@ const (
 	repairBroker    = "repair the broker, or the network to it; " + continues
 	correctPostgres = "correct that in Postgres; " + continues
 	readLog         = "correct the cause of the last error in the log; " + continues
-	startStandby    = "start the standby, or take its slot out of that setting"
+	startStandby    = "start the standby, or take it out of that setting"
 )
 
 func action(text string) advice { return advice{Step{Action: text}, text} }

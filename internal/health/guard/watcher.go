@@ -159,6 +159,7 @@ func (w *Watcher) look(ctx context.Context, slot *replication.Slot) *Report {
 			}
 			return blindReport(what + " cannot be read: " + err.Error())
 		}
+		w.target.AcceptCheckpoint(ctx, slot)
 	}
 	w.samples = append(w.samples, Sample{At: time.Now(), Slot: *slot, Rows: rows, Own: w.own()})
 	s := &w.samples[len(w.samples)-1]
@@ -212,6 +213,16 @@ func (t Target) checkpoint(ctx context.Context) *checkpoint.Checkpoint {
 		return nil
 	}
 	return c
+}
+
+// AcceptCheckpoint lets the checkpoint stand in for a confirmation that an open transaction may delay.
+func (t Target) AcceptCheckpoint(ctx context.Context, slot *replication.Slot) {
+	if !slot.Wildcard {
+		return
+	}
+	if c := t.checkpoint(ctx); c != nil {
+		slot.Accept(c.Pos)
+	}
 }
 
 // works reports whether a busy walsender decodes. Without an answer, it may.

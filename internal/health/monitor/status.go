@@ -60,7 +60,7 @@ type Status struct {
 	LastError      string    `json:"last_error,omitempty"`
 	LastErrorAt    time.Time `json:"last_error_at,omitzero"`
 	Holder         string    `json:"holder,omitempty"`         // the client that holds the slot while this instance is on standby
-	WaitsFor       string    `json:"waits_for,omitempty"`      // what is holding up Postgres' stream: "standby" or "walsender"; with polling, "postgres"
+	WaitsFor       string    `json:"waits_for,omitempty"`      // what holds the events up in Postgres: "standby", "walsender" or "postgres"
 	UncheckedSince time.Time `json:"unchecked_since,omitzero"` // last successful check of slot and publication; zero unless overdue
 	Lost           string    `json:"lost,omitempty"`           // describes the broker's latest loss of acknowledged events since startup, until it is repaired
 	WALStatus      string    `json:"wal_status,omitempty"`
@@ -86,7 +86,7 @@ type Status struct {
 	Ignored *IgnoredMessages `json:"ignored_messages,omitempty"`
 	// IgnoredEvents counts the events that ignore.topics has left out since the start of the process.
 	IgnoredEvents int64 `json:"ignored_events,omitempty"`
-	// Synchronous is true if synchronous_standby_names matches walferry, so that Postgres treats it as a synchronous standby.
+	// Synchronous is true if synchronous_standby_names names walferry, so that Postgres treats it as a synchronous standby.
 	Synchronous bool `json:"synchronous_standby,omitempty"`
 	// BusyKey is nil unless the order of one key limits the speed.
 	BusyKey *broker.BusyKey `json:"busy_key,omitempty"`
@@ -107,7 +107,7 @@ const stalledAfter = 30 * time.Second
 
 // SynchronousStandby is the warning shown when Postgres treats walferry as a synchronous standby.
 const SynchronousStandby = "synchronous_standby_names takes walferry for a standby: " + SynchronousHarm + "; " +
-	"name the standbys instead of *: ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby1)'; SELECT pg_catalog.pg_reload_conf()"
+	"take walferry's name out of that setting"
 
 // SynchronousHarm describes the consequences when Postgres treats walferry as a synchronous standby.
 const SynchronousHarm = "a COMMIT in any database may wait for Kafka, or return before a real standby has it"

@@ -27,7 +27,7 @@ type Output interface {
 	Flush()
 }
 
-// Conn is a connection whose Read flushes an Output before it waits for input. Start, Stop and FlushIfDue belong to the reading goroutine.
+// Conn is a connection whose Read flushes an Output before it waits for input. Start, Stop, FlushIfDue and Hold belong to the reading goroutine.
 type Conn struct {
 	net.Conn
 	socket socket
@@ -37,6 +37,7 @@ type Conn struct {
 	nextFlush    time.Time // the earliest time of the next flush
 	pendingSince time.Time // zero if no output is pending
 	steady       bool      // the last flushes were delayed, so single packets need not wake the reader
+	held         bool      // the reader has called Hold since its last Read
 
 	mu           sync.Mutex
 	userDeadline time.Time
@@ -65,11 +66,18 @@ func (c *Conn) Start(output Output, interval time.Duration) {
 // Stop ends all flushes and waits. The caller must flush what is still pending.
 func (c *Conn) Stop() {
 	c.output = nil
+	c.held = false
 	c.setSteady(false)
 }
 
 // Read implements net.Conn.
 func (c *Conn) Read(b []byte) (int, error) {
+	if c.held {
+		c.held = false
+		if c.steady && c.socket.hasInput() { // it has arrived during the pause, and belongs to the same flush
+			return c.Conn.Read(b)
+		}
+	}
 	for {
 		due, waits := c.FlushIfDue()
 		if !waits {
@@ -88,7 +96,23 @@ func (c *Conn) Read(b []byte) (int, error) {
 
 // FlushIfDue flushes the pending output if it may. If waits is true, the reader must call it again by the time due. Read does all that, so only
 // a reader that pauses before its reads needs this method.
-func (c *Conn) FlushIfDue() (due time.Time, waits bool) {
+func (c *Conn) FlushIfDue() (due time.Time, waits bool) { return c.flushIfDue(true) }
+
+// Hold is FlushIfDue for a reader that cannot use its input yet, and is about to pause. A pause
+// until the returned time delays no flush. That time is zero if the reader should continue at once.
+func (c *Conn) Hold() (due time.Time) {
+	if c.output == nil {
+		return time.Time{}
+	}
+	c.held = true
+	if due, waits := c.flushIfDue(false); waits {
+		return due
+	}
+	return time.Time{}
+}
+
+// flushIfDue implements FlushIfDue. reads says that the reader can take the rest of a partial unit.
+func (c *Conn) flushIfDue(reads bool) (due time.Time, waits bool) {
 	if c.output == nil || !c.output.Pending() {
 		c.pendingSince = time.Time{}
 		return c.nextFlush, c.steady
@@ -102,7 +126,8 @@ func (c *Conn) FlushIfDue() (due time.Time, waits bool) {
 		return c.nextFlush, true
 	}
 	latest := c.pendingSince.Add(c.interval)
-	if !c.steady && c.output.Partial() && now.Before(latest) { // or else the rest of the unit would wait for a whole interval
+	awaitsRest := reads && !c.steady && c.output.Partial()
+	if awaitsRest && now.Before(latest) { // or else the rest of the unit would wait for a whole interval
 		return latest, true
 	}
 	c.output.Flush()

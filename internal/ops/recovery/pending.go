@@ -93,7 +93,7 @@ func (p *pending) read(ctx context.Context, db database.DB) error {
 		return err
 	}
 	defer end()
-	return slot.Run(ctx, ctx, p)
+	return slot.Loop.Run(ctx, ctx, p) // it publishes nothing, so it need not wait for a COMMIT
 }
 
 func (p *pending) Reached(next replication.Transaction) error {

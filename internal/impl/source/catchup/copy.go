@@ -87,15 +87,21 @@ func (c *conn) horizon(ctx context.Context, slot string) (end event.LSN, guarded
 // freeTimeout limits FreeWAL. What it has freed by then stays free.
 const freeTimeout = 10 * time.Second
 
-// FreeWAL moves the restart_lsn of a slot that nobody reads after its confirmed_flush_lsn, which does not change. That is ten times as fast
-// as the next walsender, which does the same if FreeWAL fails. ended is the pid of a walsender that is about to leave the slot, or "".
-func (c Config) FreeWAL(ctx context.Context, conn *pgx.Conn, name, ended string) {
+// FreeWAL moves the restart_lsn of a slot that nobody reads after its confirmed_flush_lsn. That is ten times as fast as the next walsender,
+// which does the same if FreeWAL fails. ended is the pid of a walsender that is about to leave the slot, or "".
+//
+// confirmable, if not 0, is confirmed first. Unlike a status update, that releases no COMMIT.
+func (c Config) FreeWAL(ctx context.Context, conn *pgx.Conn, name, ended string, confirmable event.LSN) {
 	slot, err := replication.ReadSlot(ctx, conn, name)
 	for began := time.Now(); err == nil && slot.Active && slot.ActivePID == ended && time.Since(began) < time.Second; {
 		<-time.After(5 * time.Millisecond)
 		slot, err = replication.ReadSlot(ctx, conn, name)
 	}
-	if err != nil || slot.Active || distance(slot.RestartLSN, slot.ConfirmedFlush) < c.leastRange()/4 {
+	if err != nil || slot.Active {
+		return
+	}
+	to := max(slot.ConfirmedFlush, confirmable)
+	if distance(slot.RestartLSN, to) < c.leastRange()/4 {
 		return
 	}
 	server, err := replication.ReadServer(ctx, conn)
@@ -103,7 +109,7 @@ func (c Config) FreeWAL(ctx context.Context, conn *pgx.Conn, name, ended string)
 		return
 	}
 	_, err = conn.Exec(ctx, fmt.Sprintf(`/* walferry:free */ set local statement_timeout = %d; select pg_replication_slot_advance($1, $2::pg_lsn)`,
-		freeTimeout.Milliseconds()), name, slot.ConfirmedFlush.String())
+		freeTimeout.Milliseconds()), name, to.String())
 	if err != nil {
 		c.Log.Debug().Err(err).Msg("the walsender will free the confirmed WAL")
 	}

@@ -48,7 +48,7 @@ func (t *Tracker) start(stream *replication.Stream) {
 // SeeSlot takes note of a poll of the slot. Any goroutine may call it.
 func (t *Tracker) SeeSlot(slot *replication.Slot) {
 	t.limited.Store(slot.KeepLimit >= 0)
-	t.See(slot.ServerLSN, slot.ConfirmedFlush)
+	t.See(slot.ServerLSN, slot.Position())
 }
 
 // Awaited returns the pid of the process that a leg waits for, or "". t may be nil.

@@ -7,7 +7,6 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/catchup"
-	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -30,7 +29,7 @@ func (c *Copy) CatchUp(ctx context.Context, cfg catchup.Config, to event.LSN, sa
 	}
 	source := catchup.Source{Stream: c.Stream, Slot: c.slot.Config.Copy, From: from, To: to, Abridge: c.Decoder.Abridge}
 	h := &hurry{copy: c, leg: cfg.Begin(ctx, source), say: say}
-	ends := []func(){h.leg.Close, wait.Background(ctx, fail, beside...)}
+	ends := []func(){h.leg.Close, c.watch(ctx, fail, beside...)}
 	h.stream = func(from event.LSN) error {
 		end, err := c.startAt(ctx, from, fail)
 		if err == nil {

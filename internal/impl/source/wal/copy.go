@@ -2,6 +2,7 @@ package wal
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -44,25 +45,70 @@ func (c *Copy) Seek(from event.LSN, fail func(error)) {
 
 // Start starts the stream. Until end is called, it answers keepalives, watches Postgres, and runs the functions beside. fail gets their errors.
 func (c *Copy) Start(ctx context.Context, fail func(error), beside ...func(context.Context) error) (end func(), err error) {
-	return c.startAt(ctx, c.Inflight.Flushed(), fail, beside...)
+	endStream, err := c.startAt(ctx, c.Inflight.Flushed(), fail)
+	if err != nil {
+		return nil, err
+	}
+	endWatch := c.watch(ctx, fail, beside...)
+	return func() {
+		endStream()
+		endWatch()
+	}, nil
 }
 
-func (c *Copy) startAt(ctx context.Context, from event.LSN, fail func(error), beside ...func(context.Context) error) (end func(), err error) {
+// startAt starts the stream, and answers its keepalives until end is called.
+func (c *Copy) startAt(ctx context.Context, from event.LSN, fail func(error)) (end func(), err error) {
 	if err := c.Stream.StartAt(ctx, from); err != nil {
 		return nil, err
 	}
 	// Nobody continues from the copy, so WAL can be confirmed as soon as its events are published.
 	feedback := &replication.Feedback{Stream: c.Stream, Confirmable: c.Inflight.Flushed, Tick: func(event.LSN) {}}
+	unhook := context.AfterFunc(ctx, c.Stream.Interrupt)
+	stop := wait.Background(ctx, fail, feedback.Run)
+	return func() {
+		unhook()
+		stop()
+	}, nil
+}
+
+// watch watches Postgres, and runs the functions beside, until end is called.
+func (c *Copy) watch(ctx context.Context, fail func(error), beside ...func(context.Context) error) (end func()) {
 	// Postgres waits for its walsenders when it shuts down, so watch for a shutdown and end immediately.
 	watch := &replication.Watch{
 		Conn: c.conn, Stream: c.Stream, Connect: c.connect, Interval: 5 * time.Second,
 		Report: func(*replication.Slot) {}, Checked: func(error) {}, Connected: func(bool) {},
 	}
-	unhook, stop := context.AfterFunc(ctx, c.Stream.Interrupt), wait.Background(ctx, fail, append(beside, feedback.Run, watch.Run)...)
-	return func() {
-		unhook()
-		stop()
-	}, nil
+	return wait.Background(ctx, fail, append(beside, watch.Run)...)
+}
+
+// Run is Loop.Run, but h gets an event only when other sessions can see its transaction.
+func (c *Copy) Run(ctx, stop context.Context, h Handler) error {
+	c.Stream.Commits.Waits = func(w *replication.CommitWait) {
+		if w != nil {
+			c.slot.db.Log.Warn().Msg(waitOfCommit(w).reason)
+		}
+	}
+	return c.Loop.Run(ctx, stop, visibleOnly{Handler: h, commits: c.Stream.Commits, stop: stop})
+}
+
+// visibleOnly holds the events of a Handler back until their transactions are visible.
+type visibleOnly struct {
+	Handler
+	commits *replication.Commits
+	stop    context.Context
+}
+
+func (v visibleOnly) Event(ctx context.Context, m *replication.Message, ev *decode.Event, broken error) error {
+	if commit := ev.Position.CommitLSN; !v.commits.Visible(ev.XID, commit) {
+		err := v.commits.Await(ctx, v.stop, ev.XID, commit, func() time.Time { return time.Time{} })
+		if errors.Is(err, replication.ErrInterrupted) {
+			return ErrEnd
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return v.Handler.Event(ctx, m, ev, broken)
 }
 
 func (c *Copy) connect(ctx context.Context) (*pgx.Conn, error) {

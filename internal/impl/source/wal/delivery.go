@@ -24,6 +24,9 @@ type mode interface {
 	// awaitAcks waits until all published events are acknowledged, so that the
 	// next event starts a new batch or Kafka transaction.
 	awaitAcks(ctx context.Context) error
+	// hold calls await, which waits for the COMMIT of the next event. Earlier
+	// events are delivered meanwhile.
+	hold(await func(idle func() time.Time) error) error
 	// end must be called after the last call of receive, and before drain.
 	end()
 	// drain waits until all published events are acknowledged and, with
@@ -83,6 +86,8 @@ func (d *atLeastOnce) awaitAcks(ctx context.Context) error {
 	d.inflight.EndChunk() // if the next event fails, those before it must count as published
 	return d.sink.Flush(ctx)
 }
+
+func (d *atLeastOnce) hold(await func(idle func() time.Time) error) error { return await(d.idle) }
 
 func (d *atLeastOnce) end() { d.conn.Stop() }
 

@@ -54,6 +54,19 @@ func flushInterval(linger time.Duration) time.Duration {
 	return min(linger/flushesPerLinger, maxFlushInterval)
 }
 
+// idle flushes the sink before the session pauses for a COMMIT. Under a steady
+// load it returns the time of the next flush, so that each flush costs one
+// question to Postgres.
+func (d *atLeastOnce) idle() (until time.Time) {
+	if due := d.conn.Hold(); time.Now().Before(due) {
+		return due
+	}
+	if d.unsent { // in a backlog too
+		d.Flush()
+	}
+	return time.Time{}
+}
+
 // Pending implements coalesce.Output. Until a backlog has ended, its events
 // need no flush, because they wait for the linger.
 func (d *atLeastOnce) Pending() bool {

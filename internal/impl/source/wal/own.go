@@ -35,6 +35,12 @@ func (r *Runner) Own(o guard.Own, status *monitor.Record) guard.Own {
 		}
 	case state != monitor.Streaming && state != monitor.Draining, s.inflight.Pending() > 0:
 		o.Waits = guard.Broker
+	case status.WaitsFor == "standby":
+		o.Waits = guard.Standby
+		o.Why = status.Waits
+	case status.WaitsFor == "postgres":
+		o.Waits = guard.Postgres
+		o.Why = status.Waits
 	case o.Delivered > s.checkpoints.confirmable():
 		o.Waits = guard.Store
 	}

@@ -46,6 +46,10 @@ type Runner struct {
 	// passed is a transaction that the operator has skipped. The next session
 	// starts after it.
 	passed *event.Position
+	// legEnd is not nil if the last session has ended a leg of a catch-up, and
+	// an open transaction has delayed its confirmation. The next session starts
+	// there, or it would read the same leg again.
+	legEnd *legEnd
 	// trustsSlot makes the next session ignore the checkpoint, because that
 	// belongs to another copy of the server.
 	trustsSlot bool
@@ -65,6 +69,13 @@ type Runner struct {
 	// lastCommit is the commit time of the last acknowledged transaction, in
 	// Unix microseconds. session.tick resets it to 0.
 	lastCommit atomic.Int64
+}
+
+// legEnd is the LSN that a session would have confirmed to its server.
+type legEnd struct {
+	server   replication.Server
+	lsn      event.LSN
+	timeline uint32 // of lsn
 }
 
 // NewRunner returns the runner of the slot of out's database. It connects to
@@ -111,6 +122,9 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 	err = s.run(ctx, stop)
 	if passed, ok := errors.AsType[*passedError](err); ok {
 		r.passed = &passed.at
+	}
+	if lsn := s.checkpoints.confirmable(); s.endsLeg && lsn > s.feedback.Confirmed() {
+		r.legEnd = &legEnd{server: s.stream.Server, lsn: lsn, timeline: s.stream.Timelines.Of(lsn)}
 	}
 	r.metUnsendable = r.metUnsendable || match.Of[*halt.TransactionError](err)
 	if at := s.inflight.Submitted().Last.Commit; at != 0 {

@@ -36,6 +36,8 @@ type session struct {
 
 	began time.Time
 	skips bool // it belongs to `walferry dlq skip`
+	// stop is that of pump. It also ends the wait for a COMMIT.
+	stop context.Context
 
 	// The path of an event, in its order.
 	conn        *coalesce.Conn // of the stream
@@ -72,6 +74,8 @@ type session struct {
 	lastSent atomic.Int64
 	// confirmedAtPoll is what had been confirmed at the last poll of the slot.
 	confirmedAtPoll event.LSN
+	// endsLeg is true if the session ends because a leg of a catch-up is over.
+	endsLeg bool
 	// draining is true once the session only waits for its last
 	// acknowledgements.
 	draining atomic.Bool
@@ -134,6 +138,7 @@ func (s *session) publish(ctx, stop context.Context) error {
 	switch {
 	case errors.Is(err, catchup.ErrOver): // the next session follows at once, so the state stays
 		err = nil
+		s.endsLeg = true
 	case err != nil && !s.drainsAfter(err):
 		return err
 	default:
@@ -164,6 +169,7 @@ func (s *session) drainsAfter(err error) bool {
 // that to Postgres.
 func (s *session) pump(ctx, stop context.Context) error {
 	defer s.mode.end()
+	s.stop = stop
 	loop := Loop{Stream: s.stream, Decoder: s.decoder, Inflight: s.inflight, Receive: s.receive}
 	err := loop.Run(ctx, stop, s)
 	return explainUnsendable(err, s.decoder, s.resumed)
@@ -183,10 +189,28 @@ func (s *session) Event(ctx context.Context, m *replication.Message, ev *decode.
 	case s.prefix.isOff && ev.Layout.Table == "":
 		return s.prefix.skip(ev.Position)
 	}
+	if !s.stream.Commits.Visible(ev.XID, ev.Position.CommitLSN) {
+		if err := s.awaitCommit(ctx, ev); err != nil {
+			return err
+		}
+	}
 	s.wire.message = m
 	state, err := s.output.Publisher.Publish(ctx, &publish.Item{Event: ev, At: m.At, Broken: broken})
 	if committed := ev.Committed.UnixMicro(); state != delivery.Ignored && committed > s.lastSent.Load() {
 		s.lastSent.Store(committed)
+	}
+	return err
+}
+
+// awaitCommit waits until other sessions can see the transaction of ev. At a
+// stop, it leaves that transaction to the next session.
+func (s *session) awaitCommit(ctx context.Context, ev *decode.Event) error {
+	err := s.mode.hold(func(idle func() time.Time) error {
+		return s.stream.Commits.Await(ctx, s.stop, ev.XID, ev.Position.CommitLSN, idle)
+	})
+	if errors.Is(err, replication.ErrInterrupted) {
+		s.inflight.Abandon()
+		return ErrEnd
 	}
 	return err
 }
@@ -248,7 +272,7 @@ func (s *session) tick(confirmed event.LSN) {
 	if !checked || s.isBusy() {
 		s.ticks.wake()
 	}
-	if until := s.outlet.Until; until != 0 && replication.Reached(confirmed, until) && checked {
+	if until := s.outlet.Until; until != 0 && replication.Reached(s.checkpoints.confirmable(), until) && checked {
 		s.outlet.Finish()
 	}
 }
@@ -300,6 +324,7 @@ func (s *session) isBusy() bool {
 
 // slotPolled is called by the Watch with the slot's state after each poll.
 func (s *session) slotPolled(slot *replication.Slot) {
+	slot.Accept(s.checkpoints.confirmable())
 	s.report.update(slot, s.feedback.Silent())
 	if s.runner.catchUp != nil {
 		s.followCatchUp(slot)

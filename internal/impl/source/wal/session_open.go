@@ -33,9 +33,12 @@ func (s *session) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = s.checkServer(ctx, sql)
+	server, err := replication.ReadServer(ctx, sql)
 	if err == nil {
-		err = s.takeSlot(ctx, cfg, sql)
+		err = s.checkServer(ctx, sql, server)
+	}
+	if err == nil {
+		err = s.takeSlot(ctx, cfg, sql, server)
 	}
 	if err != nil {
 		_ = sql.Close(ctx) // it only read
@@ -49,11 +52,7 @@ func (s *session) open(ctx context.Context) error {
 
 // checkServer fails if the session must not read the server of conn, or not
 // now.
-func (s *session) checkServer(ctx context.Context, conn *pgx.Conn) error {
-	server, err := replication.ReadServer(ctx, conn)
-	if err != nil {
-		return err
-	}
+func (s *session) checkServer(ctx context.Context, conn *pgx.Conn, server replication.Server) error {
 	timeline := pghosts.Timeline{SystemID: server.SystemID, ID: server.Timeline}
 	if err := s.outlet.Admit(ctx, conn, timeline); err != nil {
 		return err
@@ -65,7 +64,7 @@ func (s *session) checkServer(ctx context.Context, conn *pgx.Conn) error {
 }
 
 // takeSlot opens the stream.
-func (s *session) takeSlot(ctx context.Context, server *pgx.ConnConfig, sql *pgx.Conn) (err error) {
+func (s *session) takeSlot(ctx context.Context, conn *pgx.ConnConfig, sql *pgx.Conn, server replication.Server) (err error) {
 	db := &s.outlet.DB
 	r := s.runner
 	_, tables := db.Tables()
@@ -75,20 +74,25 @@ func (s *session) takeSlot(ctx context.Context, server *pgx.ConnConfig, sql *pgx
 		tables = append(tables, replication.Table{Schema: pattern.Schema, Name: pattern.Name})
 	}
 	cfg := replication.Config{
-		Conn:        server,
+		Conn:        conn,
 		Slot:        db.Database.Slot,
 		Publication: db.Database.Publication,
 		Tables:      tables,
 		LocalOnly:   db.Database.SkipReplicated,
 		ReadBuffer:  db.Limits().Read,
 	}
+	if at := r.legEnd; at != nil && at.server.Same(&server) {
+		cfg.Start = at.lsn
+		cfg.Timeline = at.timeline
+	}
+	r.legEnd = nil
+	if r.catchUp != nil {
+		r.catchUp.FreeWAL(ctx, sql, db.Database.Slot, r.walsender, cfg.Start)
+	}
 	if at := r.passed; at != nil {
 		cfg.Start = after(at)
 		cfg.Timeline = at.Timeline
 		r.passed = nil
-	}
-	if r.catchUp != nil {
-		r.catchUp.FreeWAL(ctx, sql, db.Database.Slot, r.walsender)
 	}
 	s.stream, s.conn, err = openStream(ctx, cfg, sql)
 	if err != nil {
@@ -163,6 +167,7 @@ func (s *session) setUpConfirmations() {
 // setUpWatch gives sql to the Watch, which checks the slot and the publication.
 func (s *session) setUpWatch(sql *pgx.Conn) {
 	s.report.checkedAt = time.Now()
+	s.stream.Commits.Waits = s.report.commitWaits
 	s.watch = &replication.Watch{
 		Conn:      sql,
 		Stream:    s.stream,

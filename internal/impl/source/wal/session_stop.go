@@ -64,7 +64,7 @@ func (s *session) confirm(ctx context.Context, err error) error {
 	// Stopping inside a Postgres transaction causes duplicates only without
 	// checkpoints, which can cover part of a transaction.
 	repeatsTransaction := s.inflight.InTransaction() && !s.checkpoints.started()
-	repeats := timedOut || s.inflight.Pending() > 0 || repeatsTransaction
+	repeats := timedOut || s.inflight.Pending() > 0 || repeatsTransaction || s.repeatsHeld()
 	confirmErr = cmp.Or(confirmErr, toldErr)
 	if confirmErr != nil || repeats {
 		will := "may be delivered a second time"
@@ -79,6 +79,14 @@ func (s *session) confirm(ctx context.Context, err error) error {
 		return nil
 	}
 	return err
+}
+
+// repeatsHeld reports whether the next session repeats events because an open
+// transaction has delayed their confirmation. A checkpoint prevents that.
+func (s *session) repeatsHeld() bool {
+	mayBeHeld := s.stream.Commits.List() == replication.Wildcard
+	isUnconfirmed := s.inflight.Progress().Last.Commit >= s.feedback.Confirmed()
+	return mayBeHeld && isUnconfirmed && !s.checkpoints.started() && !s.endsLeg
 }
 
 // tellPostgres confirms the final LSN and waits until the slot shows it. After
@@ -101,6 +109,8 @@ func (s *session) tellPostgres(ctx context.Context, err error) error {
 		if streamFailed {
 			// The walsender sends its ERROR before it releases the slot.
 			replication.AwaitFree(ctx, conn, s.outlet.DB.Database.Slot)
+		} else if err := s.feedback.FinalOn(ctx, conn); err != nil {
+			return err
 		}
 		for {
 			slot, err := replication.ReadSlot(ctx, conn, s.outlet.DB.Database.Slot)
@@ -109,7 +119,7 @@ func (s *session) tellPostgres(ctx context.Context, err error) error {
 				return err
 			case streamFailed:
 				return slot.Advance(ctx, conn, s.checkpoints.confirmable())
-			case slot.ConfirmedFlush >= s.checkpoints.confirmable():
+			case slot.ConfirmedFlush >= s.feedback.Confirmed():
 				return nil
 			}
 			wait.For(ctx, 20*time.Millisecond)

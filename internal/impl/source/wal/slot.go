@@ -137,7 +137,10 @@ func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w sour
 	remind := w.Reminder()
 	for {
 		slot, err := s.read(ctx, conn, server)
-		if err != nil || replication.Reached(slot.ConfirmedFlush, lsn) {
+		if err != nil {
+			return err
+		}
+		if passed, err := hasPassed(ctx, s.db, conn, slot, lsn); passed || err != nil {
 			return err
 		}
 		if !slot.Active && w.WhileFree != nil {
@@ -146,7 +149,7 @@ func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w sour
 			}
 		}
 		if first == 0 {
-			first = slot.ConfirmedFlush
+			first = slot.Position()
 			if !slot.Active && w.Say != nil && s.staysFree(ctx, conn) {
 				w.Say(fmt.Sprintf("nobody reads slot %q: start `walferry run`. %s waits for it up to %s. If it is running, `walferry status` says why it has halted",
 					slot.Name, w.Command, w.Timeout))
@@ -156,7 +159,7 @@ func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w sour
 			remind()
 		}
 		if w.Progress != nil {
-			w.Progress(int64(slot.ConfirmedFlush-first)>>10, int64(lsn-first)>>10)
+			w.Progress(int64(slot.Position()-first)>>10, int64(lsn-first)>>10)
 		}
 		select {
 		case <-ctx.Done():
@@ -175,7 +178,7 @@ func timedOut(w source.Wait, slot *replication.Slot, lsn event.LSN) error {
 		next, who = "start `walferry run`, then run `walferry "+w.Command+"` again. If it is running, `walferry status` says why it has halted", "nobody reads it"
 	}
 	return hint.Errorf(next, "slot %q has not confirmed %s within %s, so the broker may not have all rows yet: it is at %s, %s before that, and %s",
-		slot.Name, lsn, w.Timeout, slot.ConfirmedFlush, humanize.IBytes(uint64(lsn-slot.ConfirmedFlush)), who)
+		slot.Name, lsn, w.Timeout, slot.Position(), humanize.IBytes(uint64(lsn-slot.Position())), who)
 }
 
 // Target implements source.Source.

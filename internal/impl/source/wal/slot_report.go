@@ -1,10 +1,12 @@
 package wal
 
 import (
+	"cmp"
 	"fmt"
 	"sync/atomic"
 	"time"
 
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/replication"
@@ -16,12 +18,16 @@ const waitsForWalsender = "Postgres sends nothing for longer than wal_sender_tim
 	"a large transaction without events, such as REFRESH MATERIALIZED VIEW or a rewrite of a table; " +
 	"if it uses no CPU, it hangs: SELECT pg_catalog.pg_terminate_backend(%[1]s)"
 
+const waitsForCommit = "events wait, because the COMMIT of transaction %d waits for a standby server of synchronous_standby_names"
+
+const waitsForAnswer = "events wait, because Postgres has a synchronous standby server, and walferry cannot ask whether their COMMIT has returned: %v"
+
 // ChecksOverdue is how long the checks of slot and publication may fail before
 // a warning.
 const ChecksOverdue = time.Minute
 
 // slotReport shows in the log and in the status what a session's Watch finds.
-// Only the goroutine of the Watch may call its methods.
+// Only the goroutine of the Watch may call its methods, except commitWaits.
 type slotReport struct {
 	outlet *outlet.Outlet
 	// latest is the slot's state at the last poll.
@@ -31,6 +37,26 @@ type slotReport struct {
 	checked atomic.Pointer[replication.Slot]
 	// checkedAt is the time of that check.
 	checkedAt time.Time
+	// byWalsender and byCommit say what holds events up. The lock of the
+	// monitor guards them.
+	byWalsender, byCommit holdUp
+}
+
+// holdUp is what events wait for in Postgres. It is zero if they do not wait.
+type holdUp struct {
+	waitsFor string // see monitor.Status.WaitsFor
+	reason   string
+}
+
+// waitOfCommit describes w, which may be nil.
+func waitOfCommit(w *replication.CommitWait) holdUp {
+	switch {
+	case w == nil:
+		return holdUp{}
+	case w.Err != nil:
+		return holdUp{"postgres", fmt.Sprintf(waitsForAnswer, w.Err)}
+	}
+	return holdUp{"standby", fmt.Sprintf(waitsForCommit, w.XID)}
 }
 
 // update reports the slot's state after a poll. silent says that the walsender
@@ -42,31 +68,44 @@ func (p *slotReport) update(slot *replication.Slot, silent bool) {
 	standbyIsDown := waitsAgain && p.latest.ConfirmedFlush == slot.ConfirmedFlush
 	p.latest = *slot
 
-	var waitsFor, reason string
+	var found holdUp
 	switch {
 	case standbyIsDown:
-		waitsFor = "standby"
-		reason = waitsForStandby
+		found = holdUp{"standby", waitsForStandby}
 	case silent:
-		waitsFor = "walsender"
-		reason = fmt.Sprintf(waitsForWalsender, slot.ActivePID)
+		found = holdUp{"walsender", fmt.Sprintf(waitsForWalsender, slot.ActivePID)}
 	}
-	log := &p.outlet.DB.Log
 	p.outlet.Monitor.Update(func(r *monitor.Record) {
-		switch {
-		case waitsFor != "" && r.WaitsFor != waitsFor:
-			log.Warn().Stringer("confirmed_lsn", slot.ConfirmedFlush).Msg(reason)
-		case waitsFor == "" && r.WaitsFor != "":
-			log.Info().Msg("Postgres sends again")
-		}
+		p.byWalsender = found
+		p.show(r)
 		if slot.Synchronous && !r.Synchronous {
-			log.Warn().Msg(monitor.SynchronousStandby)
+			p.outlet.DB.Log.Warn().Msg(monitor.SynchronousStandby)
 		}
-		r.WaitsFor = waitsFor
-		r.Waits = reason
 		r.Synchronous = slot.Synchronous
 	})
 	p.outlet.Monitor.Watcher.Offer(slot)
+}
+
+// commitWaits implements replication.Commits.Waits.
+func (p *slotReport) commitWaits(w *replication.CommitWait) {
+	p.outlet.Monitor.Update(func(r *monitor.Record) {
+		p.byCommit = waitOfCommit(w)
+		p.show(r)
+	})
+}
+
+// show writes what events wait for to r, and logs a change.
+func (p *slotReport) show(r *monitor.Record) {
+	now := cmp.Or(p.byCommit, p.byWalsender)
+	log := &p.outlet.DB.Log
+	switch {
+	case now.waitsFor != "" && r.WaitsFor != now.waitsFor:
+		log.Warn().Stringer("confirmed_lsn", event.LSN(p.outlet.Monitor.Confirmed.Load())).Msg(now.reason)
+	case now.waitsFor == "" && r.WaitsFor != "":
+		log.Info().Msg("Postgres sends again")
+	}
+	r.WaitsFor = now.waitsFor
+	r.Waits = now.reason
 }
 
 // noteChecked records that the slot and the publication were found intact.

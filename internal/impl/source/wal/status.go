@@ -25,6 +25,7 @@ func (s Slot) Status(ctx context.Context, running *monitor.Status) (status sourc
 			look.Dropped = errors.Is(err, replication.ErrNoSlot) && s.hadSlot(ctx)
 			return err
 		}
+		s.Target().AcceptCheckpoint(ctx, slot)
 		status.Slot = statusOf(slot)
 		look.Invalidated = status.Slot.Lost()
 		look.Holder = status.Slot.Holder

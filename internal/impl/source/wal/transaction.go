@@ -97,6 +97,19 @@ func (d *exactlyOnce) publish(ctx context.Context, to sink.Sink, ev *decode.Even
 	return d.waitForRoom(ctx, d.maxEvents, maxTransactionBytes)
 }
 
+// hold releases d.lock, so that checkpoint.Keeper can commit the earlier events.
+func (d *exactlyOnce) hold(await func(idle func() time.Time) error) error {
+	d.release()
+	defer d.acquire()
+	return await(func() time.Time {
+		if d.unsent {
+			d.Flush()
+			wait.Wake(d.due)
+		}
+		return time.Time{}
+	})
+}
+
 func (d *exactlyOnce) awaitAcks(ctx context.Context) error { return d.waitForRoom(ctx, 1, 1) }
 
 // waitForRoom requests commits until the open Kafka transaction is below the

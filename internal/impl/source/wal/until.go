@@ -32,13 +32,17 @@ func (r *Runner) awaitOtherReader(ctx context.Context, conn *pgx.Conn) error {
 		if err != nil || !slot.Active {
 			return err
 		}
-		if !replication.Reached(slot.ConfirmedFlush, r.outlet.Until) {
+		passed, err := hasPassed(ctx, r.outlet.DB, conn, slot, r.outlet.Until)
+		if err != nil {
+			return err
+		}
+		if !passed {
 			continue
 		}
 		if err := r.checkPublished(ctx, conn, slot); err != nil {
 			return err
 		}
-		r.outlet.DB.Log.Info().Str("holder", slot.Holder).Stringer("confirmed_lsn", slot.ConfirmedFlush).Msg("the slot's holder has confirmed the LSN")
+		r.outlet.DB.Log.Info().Str("holder", slot.Holder).Stringer("confirmed_lsn", slot.Position()).Msg("the slot's holder has confirmed the LSN")
 		r.outlet.Finish()
 		return nil
 	}

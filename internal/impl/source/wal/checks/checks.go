@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgerrcode"
@@ -14,7 +13,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
-	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/replication"
 )
@@ -54,7 +52,7 @@ func Diagnose(ctx context.Context, d *diagnosis.Database) {
 	c.checkServer(len(problems) == 0)
 	c.CheckVersion(server.Version)
 	for _, check := range []func(context.Context) error{
-		c.checkReplication, c.checkPlugin, c.checkStandbys, c.checkPublication, c.checkTables, c.checkRows, c.checkPayloads,
+		c.checkReplication, c.checkPlugin, c.checkSynchronous, c.checkStandbys, c.checkPublication, c.checkTables, c.checkRows, c.checkPayloads,
 		c.checkStore, c.checkSources, c.checkSlot, c.checkRetention, c.checkTransactions, c.checkSlotAge, c.checkFailover, c.checkCatchUp,
 	} {
 		if err := check(ctx); err != nil {
@@ -68,19 +66,15 @@ type settings struct {
 	role        string
 	connections int // the role's CONNECTION LIMIT; -1 means unlimited
 	synchronous string
-	standbys    string // application names of the connected physical standbys, formatted for synchronous_standby_names
-	maxWAL      int64  // max_wal_size in bytes
+	maxWAL      int64 // max_wal_size in bytes
 	encoding    string
 }
 
 func (c *checker) readSettings(ctx context.Context) error {
 	s := &c.settings
 	err := c.Conn.QueryRow(ctx, `select current_user::text, (select rolconnlimit from pg_catalog.pg_roles where rolname = current_user),
-		current_setting('synchronous_standby_names'), (select coalesce(string_agg(distinct quote_ident(application_name), ', '), '')
-			from pg_catalog.pg_stat_replication r left join pg_catalog.pg_replication_slots on active_pid = r.pid
-			where coalesce(slot_type, 'physical') = 'physical'),
-		pg_size_bytes(current_setting('max_wal_size')), current_setting('server_encoding')`).
-		Scan(&s.role, &s.connections, &s.synchronous, &s.standbys, &s.maxWAL, &s.encoding)
+		current_setting('synchronous_standby_names'), pg_size_bytes(current_setting('max_wal_size')), current_setting('server_encoding')`).
+		Scan(&s.role, &s.connections, &s.synchronous, &s.maxWAL, &s.encoding)
 	if err != nil {
 		return fmt.Errorf("read the server's settings: %w", err)
 	}
@@ -142,26 +136,8 @@ func (c *checker) checkReplication(ctx context.Context) (err error) {
 	return nil
 }
 
-// checkStandbys checks whether synchronous_standby_names makes commits wait for walferry, and whether synchronized_standby_slots stalls walferry.
+// checkStandbys checks whether synchronized_standby_slots stalls walferry.
 func (c *checker) checkStandbys(ctx context.Context) error {
-	names := c.settings.synchronous
-	application := cmp.Or(c.Config.RuntimeParams["application_name"], "walferry/"+c.DB.Database.Slot)
-	const name = "synchronous_standby_names"
-	switch {
-	case replication.IsStandby(names, application):
-		c.Add(finding.Warning, name, fmt.Sprintf("is %s, which takes walferry for a standby", names), monitor.SynchronousHarm, "take "+application+" out of "+name)
-		if !strings.Contains(names, "*") {
-			break
-		}
-		others := "" // if no standby is connected, suggest an empty list: nothing else would confirm a COMMIT
-		if c.settings.standbys != "" {
-			others = strings.Replace(names, "*", c.settings.standbys, 1)
-		}
-		c.ReplaceCure("ALTER SYSTEM SET "+name+" = "+replication.QuoteLiteral(others)+"; -- or the names of your standbys: 'FIRST 1 (standby1)'", reload)
-	case names != "":
-		c.Add(finding.Note, name, "is "+names,
-			"an event may arrive before its transaction is visible: a consumer that reads the database and finds no row must try again")
-	}
 	var down, up string
 	err := c.Conn.QueryRow(ctx, `select coalesce(string_agg(name, ', ') filter (where active is not true), ''), coalesce(string_agg(name, ', ') filter (where active), '')
 		from unnest(string_to_array(translate(current_setting('synchronized_standby_slots', true), ' "', ''), ',')) name left join pg_catalog.pg_replication_slots on slot_name = name
