@@ -117,7 +117,7 @@
         TestAServiceThatDeletesItsEventsAtOnceIsTold TestATableMayHaveAnotherNameForAWhile
         TestATableThatJoinsUnderARunningLeaderLosesNothing TestAnAlarmFollowsItsRows TestAnAlarmOutlastsDeletionsAndNewTotals
         TestAnAlarmStaysWhenItsRowsAreDeleted TestAnAlteredColumnHidesNoSurplus TestAnotherReadersDeadLetterHoldsOnlyItsRow
-        TestBackfillAndRecoveryCorrectTheTotals TestCommitsThatWaitForAStandbyAreNoAlarm
+        TestBackfillAndRecoveryCorrectTheTotals
         TestConfigNewTurnsTheAuditOnOnlyIfItCanWork TestErasedRowsAreChangedAndNotUnsent TestHarmlessChangesAreNoAlarm
         TestInitAddsNoReaderBesideAPollerThatDeletes TestKeepDeletesWithTheRightsThatInitGives
         TestKillsAndPrunesUnderLoadLeaveAllVerified TestNoCommandWaitsForAHaltedBridge TestNoRowsAreReadForAReaderWithoutItsSlot
@@ -147,6 +147,7 @@
       tests: >-
         TestOnlyWhatIsCommittedArrives TestPayloadsOfAMillionBytes TestRecordsHaveTheTimeOfTheirCommit
         TestRowsAndMessagesInCommitOrder TestSettingsOfTheRoleDoNotChangeBytes TestValuesKeepTheirBytes TestWalsenderContract
+    - {in: test/integration/sources/synchronous, tests: TestTheListChangesWhileCommitsWait}
     - {in: test/integration/sources/tenants, tests: TestLaterRowsGetTheNewNameOfTheirSchema/15 TestTheTriggerOfTheGuide}
     - {in: test/services, tests: TestHandle TestKilledConsumer TestKilledRunner TestSagaFaults TestWrite}
 
@@ -213,7 +214,7 @@
 
 - name: sources
   level: regression
-  about: The stream, tables, polling, catching up, tenants and connections
+  about: The stream, tables, polling, catching up, synchronous standby servers, tenants and connections
   needs: [servers]
   flags: -parallel 4
   runs:
@@ -496,7 +497,8 @@
         test/integration/failures/outage test/integration/resend/audit test/integration/resend/poison
         test/integration/resend/reconcile test/integration/resend/recovery test/integration/resend/replay
         test/integration/scale/bounds test/integration/sources/catchup test/integration/sources/connection
-        test/integration/sources/polling test/integration/sources/stream test/integration/sources/tables
+        test/integration/sources/polling test/integration/sources/stream test/integration/sources/synchronous
+        test/integration/sources/tables
       race: true
 
 - name: versions
@@ -612,5 +614,6 @@
     - {in: test/integration/scale/distance, tags: speed, run: TestTimes}
     - {in: test/integration/scale/volume, tags: speed, run: TestTimes TestKeepUnderLoad TestCost}
     - {in: test/integration/commands/oncall test/integration/sources/polling test/integration/scale/bounds, tags: speed, run: TestCost}
+    - {in: test/integration/sources/synchronous, tags: speed, run: TestCost}
     - {in: test/traces, tags: speed, run: TestCost}
     - {in: test/integration/destinations/webhook, tags: speed, run: TestPace, flags: -parallel 4}

@@ -258,7 +258,7 @@ func TestDoctorFindsAndCuresPostgres(t *testing.T) {
 			t.Error(all)
 		}
 	})
-	t.Run("a standby takes the place of walferry", func(t *testing.T) {
+	t.Run("the wildcard with a standby", func(t *testing.T) {
 		p := ill(t, nil)
 		p.Setup()
 		p.asWalferry()
@@ -275,10 +275,7 @@ func TestDoctorFindsAndCuresPostgres(t *testing.T) {
 			}
 			return nil
 		})
-		p.mustCure(0, "synchronous_standby_names: is FIRST 1 (*)")
-		if got, want := p.Query("SHOW synchronous_standby_names"), "FIRST 1 (standby1)"; got != want {
-			t.Errorf("synchronous_standby_names is %s, want %s", got, want)
-		}
+		p.Commands().MustBeHealthy()
 		p.Exec("ALTER SYSTEM RESET synchronous_standby_names")
 		p.Exec("SELECT pg_reload_conf()")
 	})

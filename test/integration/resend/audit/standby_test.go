@@ -7,11 +7,12 @@ import (
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-// The slot sends a transaction whose commit waits for a synchronous standby, but no query sees its rows.
+// If the list names walferry, it publishes a transaction whose commit waits, and whose rows no query sees.
 func TestCommitsThatWaitForAStandbyAreNoAlarm(t *testing.T) {
 	t.Parallel()
-	settings := map[string]string{"synchronous_standby_names": "absent", "synchronous_commit": "local"}
-	s := newShop(site.On(t, site.Postgres(t, servers.PostgresOptions{Settings: settings})), site.WAL)
+	pg := site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"synchronous_commit": "local"}})
+	s := newShop(site.On(t, pg), site.WAL)
+	s.Check(pg.SetConf(t.Context(), map[string]string{"synchronous_standby_names": `FIRST 2 (absent, "walferry/` + s.Name + `")`}))
 	s.create("")
 	s.start()
 	s.send(1, 5)

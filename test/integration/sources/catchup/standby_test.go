@@ -47,3 +47,54 @@ func TestNothingIsPublishedThatTheStandbyLacks(t *testing.T) {
 		})
 	}
 }
+
+func TestACatchUpWaitsForACommit(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, newest, map[string]string{"synchronous_standby_names": "absent", "synchronous_commit": "local"}, small, toFile)
+	l.write(20)
+	visible := l.seq
+	writer := l.Connect()
+	returned := make(chan error, 1)
+	go func(insert string) {
+		_, err := writer.Exec(t.Context(), "SET synchronous_commit = on;"+insert)
+		returned <- err
+	}(l.insert(1, 10))
+	const waiting = " FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+	l.AwaitQuery("1", "SELECT count(*)"+waiting)
+	l.write(2)
+
+	p := l.Run()
+	site.Await(t, "the wait for the standby", func() error {
+		waitsFor := p.Status()["waits_for"]
+		got := strings.Count(l.published(), "\n")
+		if got > visible {
+			t.Fatalf("got %d events while a COMMIT waits, want %d", got, visible)
+		}
+		if waitsFor != "standby" || got < visible {
+			return fmt.Errorf("got %d events, and a wait for %v", got, waitsFor)
+		}
+		return nil
+	})
+	if readers, _ := catchUpOf(p, "readers").(float64); readers == 0 {
+		t.Error("the event waits in the stream, so this test shows nothing")
+	}
+	l.Exec("SELECT pg_cancel_backend(pid)" + waiting)
+	l.Check(<-returned)
+	l.CaughtUp()
+	p.Stop()
+	l.same(l.published(), l.streamed())
+}
+
+// The confirmation of a leg is held, and there is no checkpoint that would skip it the next time.
+func TestUnderTheWildcardAnOpenTransactionRepeatsNoLeg(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, newest, map[string]string{"synchronous_standby_names": "*", "synchronous_commit": "local"}, small, toPipe)
+	l.write(100)
+	open := l.Connect()
+	_, err := open.Exec(t.Context(), "BEGIN; INSERT INTO business VALUES (1)")
+	l.Check(err)
+	p := l.Start("run", "--until-lsn", l.end())
+	p.Exit(0, "catching up")
+	l.Check(open.Close(t.Context()))
+	l.same(p.Stdout(), l.streamed())
+}

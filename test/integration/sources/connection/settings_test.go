@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
@@ -108,7 +107,7 @@ func TestSynchronousStandby(t *testing.T) {
 					return nil
 				})
 			}
-			names("*", true)
+			names("*", false)
 			world.Await(t, "the real standby to count", func() error {
 				const states = "SELECT string_agg(sync_state, ' ' ORDER BY application_name = 'standby') FROM pg_stat_replication"
 				if got := w.Query(states); got != "async sync" {
@@ -124,39 +123,14 @@ func TestSynchronousStandby(t *testing.T) {
 				}
 				return nil
 			})
+			names(`FIRST 1 (standby, "walferry/`+w.Prefix+`")`, true)
 			names("FIRST 1 (standby)", false)
 			w.AwaitCaughtUp()
 			r.Drain()
 			w.MustPublish("order", want)
-			if n := strings.Count(r.Log.String(), bridge.SynchronousStandby[:40]); n != 1 {
+			if n := strings.Count(r.Log.String(), "takes walferry for a standby"); n != 1 {
 				t.Errorf("%d warnings, want 1", n)
 			}
 		})
-	}
-}
-
-// While a COMMIT waits for its synchronous standby, consumers have the event, and cannot see the row yet. docs/reference/readers.md warns of that.
-func TestAnEventArrivesBeforeItsRowIsVisible(t *testing.T) {
-	world.Parallel(t)
-	pg := world.OwnPostgres(t, servers.NewestPostgres, servers.PostgresOptions{Settings: map[string]string{"synchronous_standby_names": "absent", "synchronous_commit": "local"}})
-	w := world.New(t, pg.DSN("postgres"), nil)
-	r := w.Run("")
-	writer, err := pgconn.Connect(t.Context(), w.DSN())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer writer.Close(t.Context())
-	commit := writer.Exec(t.Context(), "SET synchronous_commit = on; INSERT INTO outbox (aggregatetype, aggregateid, type) VALUES ('order', 'k', 'T')")
-	world.Await(t, "the event", func() error {
-		if r.Bridge.Status().Events == 0 {
-			return errors.New("none is acknowledged")
-		}
-		return nil
-	})
-	if rows := w.Query("SELECT count(*)::text FROM outbox"); rows != "0" {
-		t.Errorf("%s rows are visible, want none yet", rows)
-	}
-	if err := errors.Join(pg.SetConf(t.Context(), map[string]string{"synchronous_standby_names": ""}), commit.Close()); err != nil {
-		t.Error(err)
 	}
 }
