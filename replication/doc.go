@@ -24,6 +24,7 @@
 //   - pgconn turns a canceled context into a deadline for reads and writes, which cuts off a status update. So use Stream.Interrupt, and no such
 //     context. After Stream.Resume, check the context again: an interrupt between the two is lost.
 //   - The slot's previous holder may move it until START_REPLICATION has succeeded. So Stream.start reads it again.
+//   - Postgres sends a transaction whose COMMIT still waits for a synchronous standby. So call Commits.Await before its first event.
 //   - Postgres 18 only warns when it skips a publication, although events are then missing. So that warning is an error.
 //   - A clock read can cost more than decoding an event. So there is one for each read from the network: see Message.At.
 //
@@ -31,6 +32,7 @@
 //   - pgconn's write buffer belongs to the goroutine that reads. So Stream.send writes to the net.Conn.
 //   - While Postgres shuts down, it answers each reply with another keepalive. So Feedback replies only if asked, and at most every 100 ms.
 //   - If synchronous_standby_names is *, every COMMIT would wait for the broker. So an update without a flush position follows each confirmation.
+//   - The confirmation itself would release the COMMITs that wait for a real standby. See Commits.
 //   - Before version 16, Postgres is silent while it decodes a large transaction without events, and a new session would repeat that work. So ask
 //     Slot.Busy before you take it for dead.
 //   - After a pause of the process, reads bring stale data and writes succeed locally, while another instance may hold the slot. See Stream.lapsed.

@@ -139,7 +139,7 @@ func (c *Coordinator[T]) handleReply(ctx context.Context, e event.Event) error {
 	if err == nil {
 		err = c.handle(ctx, r.subject, "reply "+string(r.Result), func(row *sagaRow) error { return subscribe.Permanent(c.apply(row, r)) })
 	}
-	// With a synchronous standby, a command is published before its saga is visible. So the reply for a young saga is tried again.
+	// A command can be published before its saga is visible. So the reply for a young saga is tried again.
 	if errors.Is(err, ErrNotFound) && time.Since(r.Started) > minKeep {
 		err = subscribe.Permanent(fmt.Errorf("%w: it has expired, or the database was restored", err))
 	}

@@ -41,7 +41,7 @@
 // while later steps are in doubt makes the saga stuck too.
 //
 // If a failover loses Start after its command was published, the step takes effect without a saga, and only the dead
-// letter of its reply shows that. synchronized_standby_slots prevents it. Without a synchronous standby, a failover can
+// letter of its reply shows that. A synchronous standby prevents it. Without one, a failover can
 // also lose a Cancel that has succeeded, so cancel again.
 //
 // A promoted server that is restarted before an [Engine.Run] has seen it may look like a restarted primary: see "Changes and restores".

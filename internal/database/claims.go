@@ -36,7 +36,7 @@ func (c *claims) gone(ctx context.Context, ev *decode.Event) (gone bool, err err
 	}
 	t := replication.Table{Schema: ev.Layout.Schema, Name: ev.Layout.Table}
 	id := replication.QuoteIdentifier(ev.Layout.Columns[decode.RoleID].Name)
-	// Postgres may send a transaction before other sessions see it: for a moment, or until a synchronous standby has it.
+	// Postgres may send a transaction before other sessions see it: for a moment, or while its COMMIT waits for walferry itself.
 	sql := fmt.Sprintf(`/* walferry:claim */ select not exists (select from %s where %s = $1),
 		pg_visible_in_snapshot(greatest(3, %s)::text::xid8, pg_current_snapshot()) or pg_current_wal_insert_lsn() < $3::pg_lsn or $2::bigint = 0
 		from (select %s) as x(n)`, t, id, table.RunningXID("$2", "x.n"), table.SnapshotXmax)

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// A commit that waits for a synchronous standby is in the WAL, so the bridge counts its rows, but no query sees them
-// yet. If they were taken for deleted, they would later look unsent. Only a privileged role can see what a transaction
+// If synchronous_standby_names names walferry, the bridge counts the rows of a commit that still waits, and that no query
+// sees yet. If they were taken for deleted, they would later look unsent. Only a privileged role can see what a transaction
 // waits for, so any writer that lasts may be such a commit.
 
 // A writer is a transaction that may have written to a table or partition.

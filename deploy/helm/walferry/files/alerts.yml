@@ -196,12 +196,12 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.database }}: Postgres sends nothing, it waits for a standby"
-          description: A standby that synchronized_standby_slots names does not have the WAL, so no event of {{ $labels.database }} is delivered.
+          summary: "{{ $labels.database }}: events wait for a standby server"
+          description: A standby of synchronous_standby_names or synchronized_standby_slots does not have the WAL, so no event of {{ $labels.database }} is delivered.
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferrywaitsforstandby
           runbook: >-
-            Start the standby, or find out why it lags (pg_stat_replication). If it is permanently gone, take its slot out of
-            synchronized_standby_slots (a reload is enough): from then on a promotion may lose what was delivered.
+            Start the standby, or find out why it lags (pg_stat_replication). If it is permanently gone, take it out of the setting
+            that `walferry status` names (a reload is enough): from then on a promotion may lose what was delivered.
 
       - alert: WalferryFailoverUnsafe
         # The range bridges a restart or a takeover. Postgres needs a few minutes to complete a new copy.
@@ -233,11 +233,10 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.database }}: a COMMIT may wait for the broker"
-          description: synchronous_standby_names takes walferry for a standby, in most cases because it is *. That concerns all databases of the server.
+          description: synchronous_standby_names has the name of walferry, so Postgres takes it for a standby. That concerns all databases of the server.
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferrysynchronousstandby
           runbook: >-
-            Name the standbys: ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby1)'; SELECT pg_catalog.pg_reload_conf().
-            Their names are in pg_stat_replication (application_name).
+            Take the name that `walferry doctor` prints out of synchronous_standby_names (a reload is enough).
 
       - alert: WalferryStuck
         # Not by bytes of WAL: of many databases the one that is stuck may be a quiet one.
