@@ -127,6 +127,11 @@ func answering(url string) func(context.Context) error {
 // Addr returns the host and port of a node's Postgres.
 func (c *PatroniCluster) Addr(node int) string { return c.nodes[node].ports[0].addr() }
 
+// IsSynchronous returns nil if Patroni counts a node as a synchronous standby.
+func (c *PatroniCluster) IsSynchronous(ctx context.Context, node int) error {
+	return answering("http://" + c.nodes[node].ports[1].addr() + "/synchronous")(ctx)
+}
+
 // InstallScript saves a program that all nodes can run, and returns its path.
 func (c *PatroniCluster) InstallScript(name, text string) (string, error) {
 	path := c.etcd.path(name)
@@ -136,6 +141,21 @@ func (c *PatroniCluster) InstallScript(name, text string) (string, error) {
 // SignalEtcd sends etcd a signal.
 func (c *PatroniCluster) SignalEtcd(signal syscall.Signal) error {
 	return c.etcd.process.signal(signal)
+}
+
+// SignalPatroni sends a signal to a node's Patroni, but not to its Postgres.
+func (c *PatroniCluster) SignalPatroni(node int, signal syscall.Signal) error {
+	return c.nodes[node].process.signal(signal)
+}
+
+// ExpireLeader removes the lock of a primary that has crashed, as etcd would do after the ttl.
+func (c *PatroniCluster) ExpireLeader(ctx context.Context) error {
+	endpoint := "--endpoints=" + c.etcd.ports[0].addr()
+	cmd := c.etcd.command(filepath.Join(c.bin, "etcdctl"), endpoint, "del", "/service/test/leader")
+	if output, err := runCommand(ctx, cmd, c.etcd.account); err != nil {
+		return fmt.Errorf("etcdctl del: %w\n%s", err, output)
+	}
+	return nil
 }
 
 // Crash kills a node's Patroni, and its Postgres, which is not a child of that.
@@ -166,12 +186,18 @@ func (c *PatroniCluster) Rejoin(ctx context.Context, node int) error {
 	return c.startNode(ctx, node, "/replica")
 }
 
+// Revive starts a node that has crashed, and returns when its Postgres runs, in either role.
+func (c *PatroniCluster) Revive(ctx context.Context, node int) error {
+	return c.startNode(ctx, node, "/health")
+}
+
 // Control runs patronictl with --force, and gives it the input.
 func (c *PatroniCluster) Control(ctx context.Context, input string, args ...string) error {
 	cmd := c.nodes[0].command(filepath.Join(c.bin, "patronictl"), slices.Concat([]string{"--config-file=patroni.yaml"}, args, []string{"--force"})...)
 	cmd.Stdin = strings.NewReader(input)
 	output, err := runCommand(ctx, cmd, c.nodes[0].account)
-	if err == nil && strings.Contains(strings.ToLower(output), "failed") { // its exit code does not tell
+	said := strings.ReplaceAll(strings.ToLower(output), "successfully failed over", "")
+	if err == nil && strings.Contains(said, "failed") { // its exit code does not tell
 		err = errors.New("it has failed")
 	}
 	if err != nil {
