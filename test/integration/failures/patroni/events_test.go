@@ -21,8 +21,11 @@ const (
 	insertOrder  = "WITH added AS (" + site.InsertOutbox + " RETURNING payload) INSERT INTO orders SELECT payload::json FROM added"
 )
 
-func (s *stack) keptEvents() (events []site.Event) {
-	s.Check(json.Unmarshal([]byte(s.Query("SELECT coalesce(json_agg(event), '[]') FROM orders")), &events))
+func (s *stack) keptEvents() []site.Event { return rowsOf(s.Site, "orders") }
+
+// rowsOf returns what a Load has written into the column event of a table.
+func rowsOf(at *site.Site, table string) (events []site.Event) {
+	at.Check(json.Unmarshal([]byte(at.Query("SELECT coalesce(json_agg(event), '[]') FROM "+table)), &events))
 	return events
 }
 
@@ -60,10 +63,13 @@ func (s *stack) awaitDelivery() {
 }
 
 // undoneCommits returns the events whose commit was confirmed, but which the database lacks.
-func (s *stack) undoneCommits() []site.Event {
+func (s *stack) undoneCommits() []site.Event { return undoneRows(s.load, s.Site, "orders") }
+
+// undoneRows returns the rows of a load whose commit was confirmed, but which its table lacks.
+func undoneRows(load *site.Load, at *site.Site, table string) []site.Event {
 	var confirmed ledger.Ledger[site.Event]
-	confirmed.Settle(ledger.Committed, s.load.Check(nil).Lost...) // before the table is read, because the writers go on
-	return confirmed.Check(s.keptEvents()).Lost
+	confirmed.Settle(ledger.Committed, load.Check(nil).Lost...) // before the table is read, because the writers go on
+	return confirmed.Check(rowsOf(at, table)).Lost
 }
 
 // prove stops the writers, and compares their commits with the database and with Kafka.
