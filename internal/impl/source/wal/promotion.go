@@ -28,12 +28,17 @@ func RecordLostWAL(ctx context.Context, db database.DB, store checkpoint.Store, 
 	server.Start = 0                               // a slot that is ahead of the checkpoint would hide the range
 	resume, _ := state.Resume(db.Store, c, server) // the caller deals with a gap
 	lost := resume.LostWAL
-	hadNoEvent := max(server.Sent, lastPublished(db, store.Values(), c)) < lost.From
-	if lost == (checkpoint.Range{}) || hadNoEvent {
+	if !mayHaveHadEvents(db, store.Values(), c, server.Sent, lost) {
 		return nil
 	}
 	found := state.LostWAL{SystemID: c.SystemID, Timeline: c.Timeline, From: lost.From, To: lost.To}
 	return addLostWAL(db, store.Values(), found, func(key string, value []byte) error { return store.Write(ctx, state.Values{key: value}) })
+}
+
+// mayHaveHadEvents reports whether events of a lost range, which may be empty, can have been published. sent is that of
+// checkpoint.ServerState.
+func mayHaveHadEvents(db database.DB, values state.Values, c *checkpoint.Checkpoint, sent event.LSN, lost checkpoint.Range) bool {
+	return lost != (checkpoint.Range{}) && max(sent, lastPublished(db, values, c)) >= lost.From
 }
 
 // lastPublished returns an upper limit for the commit LSNs of the events that the store knows to be published on c's timeline.

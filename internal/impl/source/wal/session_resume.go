@@ -261,9 +261,9 @@ func (s *session) resumePoint(ctx context.Context, c *checkpoint.Checkpoint, sto
 			return r, false, err
 		}
 	}
-	if r.LostWAL != (checkpoint.Range{}) {
+	rewrite = r.LostWAL != (checkpoint.Range{})
+	if mayHaveHadEvents(s.outlet.DB, s.output.Store.Values(), c, found.Sent, r.LostWAL) {
 		logLostWAL(s.outlet.DB, r.LostWAL, found.Timelines.Current())
-		rewrite = true
 	}
 	if isGap && s.outlet.AcceptsGap {
 		name, err := checkpoint.SaveGap(ctx, s.output.Store, s.outlet.DB.CheckpointKey())

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -75,6 +76,11 @@ func TestSynchronousMode(t *testing.T) {
 	invoices.Stop()
 	s.prove()
 	s.expectNoLoss(invoices)
+	for i, p := range s.instances {
+		if strings.Contains(p.Output(), "does not have their WAL") {
+			t.Errorf("instance %d reports lost events, although the lost WAL had none", i)
+		}
+	}
 }
 
 // awaitSynchronousStandby waits until Patroni would promote the standby server by itself.
