@@ -186,7 +186,7 @@ func TestAStandbyThatIsAwayIsNamed(t *testing.T) {
 		if s := r.bridge.Status(); s.WaitsFor != "" || scrape(t, registry)[metric] != "0" {
 			t.Errorf("waits for %q, metric %q", s.WaitsFor, scrape(t, registry)[metric])
 		}
-		for _, line := range []string{"Postgres sends nothing until", "Postgres sends again"} {
+		for _, line := range []string{"Postgres sends nothing until", "events no longer wait for Postgres"} {
 			if n := strings.Count(r.log.String(), line); n != 1 {
 				t.Errorf("%q is logged %d times, want once", line, n)
 			}

@@ -316,6 +316,10 @@ func TestACrashOfPostgresDrainsNothing(t *testing.T) {
 		r.commit(outboxRow(0))
 		sleep(10 * time.Millisecond)
 		r.pg.Crash()
+		sleep(time.Second)
+		if s := r.bridge.Status(); s.State == Streaming || strings.Contains(s.LastError, "shutting down") {
+			t.Errorf("a second after the crash: got the state %s and the error %q", s.State, s.LastError)
+		}
 		r.mustHaveVisible(0, "after the crash")
 		r.finishAfter(0)
 	})

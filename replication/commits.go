@@ -23,7 +23,7 @@ import (
 // the stream may call Visible and Await.
 type Commits struct {
 	// Waits, if not nil, is called when an event has waited for seconds, when the cause changes, and
-	// with nil at the end of that wait.
+	// with nil when that event may be published.
 	Waits func(*CommitWait)
 
 	application  string       // of the walsender
@@ -91,10 +91,9 @@ func (c *Commits) isHidden(xid uint32, commit event.LSN) bool {
 // the wait ends then, unless the standby was missing already.
 func (c *Commits) Await(ctx, stop context.Context, xid uint32, commit event.LSN, idle func() time.Time) error {
 	w := commitWait{began: time.Now(), report: c.Waits}
-	defer w.end()
 	// A snapshot of a moment ago has not shown the transaction, so the next would hardly do so.
 	pauses := time.Since(c.snapshotAt) < shortestPause
-	for ; c.isHidden(xid, commit); pauses = true {
+	for drains := false; !drains && c.isHidden(xid, commit); pauses = true {
 		if pauses {
 			w.pause(ctx, stop, idle())
 		}
@@ -106,10 +105,10 @@ func (c *Commits) Await(ctx, stop context.Context, xid uint32, commit event.LSN,
 		case !c.shuttingDown.Load():
 			w.note(xid, c.refresh(ctx))
 		case !w.lacksStandby():
-			c.visible = commit
-			return nil
+			drains = true
 		}
 	}
+	w.end()
 	c.visible = commit
 	return nil
 }

@@ -110,7 +110,7 @@ func (f *Feedback) Run(ctx context.Context) error {
 			due = silence * 2 / 3 // send less often: a busy walsender reads nothing, and its receive buffer holds about 1,500 status updates
 		}
 		asked := f.Stream.asked.Swap(false)
-		mustSpeak := asked || now.Sub(lastSent) >= due
+		mustSpeak := f.Stream.doubted.Swap(false) || asked || now.Sub(lastSent) >= due
 		u := update{lsn: f.Confirmable(), reply: quiet >= heartbeat}
 		// If the list names walferry, a COMMIT before the confirmed LSN may still wait for it.
 		repeats := mustSpeak && f.Stream.Commits.List() == NamesIt

@@ -35,8 +35,8 @@ type Slot struct {
 	Busy bool
 	// Synchronous is true if synchronous_standby_names has the walsender's application_name, so that each COMMIT may wait for Kafka.
 	Synchronous bool
-	// Wildcard is true if that list has * instead. An open transaction then delays confirmations: see Accept.
-	Wildcard bool
+	// Standbys is what that list means for the walsender. With Wildcard, an open transaction delays confirmations: see Accept.
+	Standbys StandbyList
 	// Snapshot is the result of pg_current_snapshot(), and SnapshotLSN is pg_current_wal_insert_lsn() read just afterwards. So every transaction
 	// visible in Snapshot committed before SnapshotLSN. Both are unset on a standby.
 	Snapshot    string
@@ -65,9 +65,9 @@ func (s *Slot) ConfirmedLag() int64 { return lag(s.ServerLSN, s.Position()) }
 func (s *Slot) Position() event.LSN { return max(s.ConfirmedFlush, s.accepted) }
 
 // Accept takes an LSN that the slot's reader would have confirmed without the wildcard, such as that of
-// its checkpoint. It does nothing unless s.Wildcard is true.
+// its checkpoint. It does nothing unless s.Standbys is Wildcard.
 func (s *Slot) Accept(lsn event.LSN) {
-	if s.Wildcard {
+	if s.Standbys == Wildcard {
 		s.accepted = lsn
 	}
 }
@@ -155,9 +155,8 @@ func ReadSlot(ctx context.Context, conn *pgx.Conn, name string) (*Slot, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read slot %q: %w", name, explainRefusal(ctx, conn, err))
 	}
-	list := ParseStandbyList(s.standbyNames, application)
-	s.Synchronous = list == NamesIt
-	s.Wildcard = list == Wildcard
+	s.Standbys = ParseStandbyList(s.standbyNames, application)
+	s.Synchronous = s.Standbys == NamesIt
 	return &s, nil
 }
 

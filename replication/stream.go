@@ -60,6 +60,7 @@ type Stream struct {
 	commit  atomic.Int64              // time of the current transaction's commit, in microseconds since 2000 by the server's clock
 	sent    int64                     // when the server sent the last XLogData message, in microseconds since 2000
 	asked   atomic.Bool               // the server has asked for a status update
+	doubted atomic.Bool               // the server may have crashed, which a status update reveals while nobody reads
 	slot    atomic.Pointer[Slot]      // the slot's state at Watch's latest poll
 }
 

@@ -228,6 +228,10 @@ func (w *Watch) reconnect(ctx context.Context) (err error) {
 			return true
 		}
 		w.Checked(err)
+		mayHaveCrashed := !shuttingDown && time.Since(lost) < pollTimeout
+		if mayHaveCrashed && w.Stream.Commits.List().delaysEvents() { // an event waits, so no read would fail
+			w.Stream.doubted.Store(true)
+		}
 		if (isDown(err) || shuttingDown) && time.Since(lost) >= w.Grace {
 			err = fmt.Errorf("slot %q: %w", w.Stream.cfg.Slot, ErrServerShutdown)
 			return true

@@ -75,6 +75,8 @@ type Sample struct {
 	Blind bool
 	// Works is true if the walsender was busy, and a closer look has not shown that it hangs. That look is taken only when patience runs out.
 	Works bool
+	// CommitWaits is true if a COMMIT had waited for a synchronous standby for seconds. That is asked only while the store does not answer.
+	CommitWaits bool
 	// Oldest is the oldest open transaction of the server. It is nil if there is none, or if it was not asked for.
 	Oldest *Transaction
 }

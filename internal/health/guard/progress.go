@@ -141,6 +141,7 @@ func blame(recent []Sample) *Judgement {
 	}
 	kept := last.Slot.Active && !slices.ContainsFunc(recent, func(s Sample) bool { return s.Slot.ActivePID != pid })
 	foreign := kept && !last.ours() // instances whose sessions all fail take turns
+	commitWaits := slices.ContainsFunc(recent, func(s Sample) bool { return s.CommitWaits })
 	switch {
 	case last.Own.Halted:
 		return stalled(Bridge, hasHalted, action(readLog))
@@ -150,6 +151,8 @@ func blame(recent []Sample) *Judgement {
 		return stalled(Postgres, last.Own.Why, action(correctPostgres))
 	case waits == Broker && !foreign:
 		return stalled(Broker, unacknowledged, action(repairBroker))
+	case commitWaits && !foreign:
+		return stalled(Standby, "the checkpoint waits for a standby server of synchronous_standby_names", action(startStandby))
 	case waits == Store && !foreign:
 		return stalled(Store, "the store does not take the checkpoint", action("repair the server that keeps the checkpoints; "+continues))
 	case !kept:

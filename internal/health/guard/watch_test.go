@@ -59,7 +59,13 @@ func TestWhoStalls(t *testing.T) {
 		"sessions that repeat the same events": {func(second int, s *Sample) {
 			s.Own.Waits, s.Own.Partial.Acknowledged = Broker, 100-int64(second%20)
 		}, Broker, "repair the broker"},
-		"a standby server":           {func(_ int, s *Sample) { s.Slot.WaitsForStandby = true }, Standby, "start the standby"},
+		"a standby server": {func(_ int, s *Sample) { s.Slot.WaitsForStandby = true }, Standby, "start the standby"},
+		"a COMMIT that waits": {func(_ int, s *Sample) {
+			s.Own.Waits, s.Own.Why = Standby, "a COMMIT waits"
+		}, Standby, "start the standby"},
+		"a checkpoint that waits": {func(second int, s *Sample) {
+			s.Own.Waits, s.CommitWaits = Store, second%20 == 0
+		}, Standby, "start the standby"},
 		"a halt":                     {func(_ int, s *Sample) { s.Own, s.Slot.Active = Own{Halted: true}, false }, Bridge, "halted"},
 		"sessions that do not start": {func(_ int, s *Sample) { s.Own, s.Slot.Active = Own{}, false }, Bridge, "last error"},
 		"sessions that the broker ends": {func(second int, s *Sample) {

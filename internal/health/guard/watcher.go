@@ -177,6 +177,9 @@ func (w *Watcher) look(ctx context.Context, slot *replication.Slot) *Report {
 	if s.Slot.Busy && s.At.Sub(w.samples[stillSince(w.samples)].At) >= w.target.Patience-lateAfter {
 		s.Works = w.works(ctx, s.Slot.ActivePID)
 	}
+	if w.mayAwaitStandby(s) {
+		s.CommitWaits = w.commitWaits(ctx)
+	}
 	if suspectsTransaction(w.samples) {
 		s.Oldest = w.oldest(ctx)
 	}
@@ -217,7 +220,7 @@ func (t Target) checkpoint(ctx context.Context) *checkpoint.Checkpoint {
 
 // AcceptCheckpoint lets the checkpoint stand in for a confirmation that an open transaction may delay.
 func (t Target) AcceptCheckpoint(ctx context.Context, slot *replication.Slot) {
-	if !slot.Wildcard {
+	if slot.Standbys != replication.Wildcard {
 		return
 	}
 	if c := t.checkpoint(ctx); c != nil {
@@ -235,6 +238,24 @@ func (w *Watcher) works(ctx context.Context, pid string) (yes bool) {
 		w.journal.log.Debug().Err(err).Msg("it is unknown whether the walsender works")
 	}
 	return yes || err != nil
+}
+
+// mayAwaitStandby reports whether a store in Postgres may be silent for lack of a synchronous standby.
+func (w *Watcher) mayAwaitStandby(s *Sample) bool {
+	still := s.At.Sub(w.samples[stillSince(w.samples)].At)
+	return s.Own.Waits == Store && s.Slot.Standbys != replication.EmptyList && still >= askStoreAfter
+}
+
+// commitWaits returns Sample.CommitWaits. Each role sees what its own sessions wait for, such as those of the store.
+func (w *Watcher) commitWaits(ctx context.Context) (yes bool) {
+	err := w.query(ctx, func(ctx context.Context) error {
+		return w.conn.QueryRow(ctx, `/* walferry:syncrep */ select exists (select from pg_catalog.pg_stat_activity
+			where wait_event = 'SyncRep' and query_start < now() - interval '2 seconds')`).Scan(&yes)
+	})
+	if err != nil {
+		w.journal.log.Debug().Err(err).Msg("it is unknown whether a COMMIT waits for a standby")
+	}
+	return yes
 }
 
 // oldest returns the oldest open transaction for the last sample, or nil.

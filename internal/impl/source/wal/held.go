@@ -15,7 +15,7 @@ import (
 // checkpoint takes its place in slot.
 func hasPassed(ctx context.Context, db database.DB, conn *pgx.Conn, slot *replication.Slot, lsn event.LSN) (bool, error) {
 	isConfirmed := replication.Reached(slot.ConfirmedFlush, lsn)
-	if isConfirmed || !slot.Wildcard || db.Store == nil {
+	if isConfirmed || slot.Standbys != replication.Wildcard || db.Store == nil {
 		return isConfirmed, nil
 	}
 	c, err := db.ReadCheckpoint(ctx)

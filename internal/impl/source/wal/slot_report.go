@@ -102,7 +102,7 @@ func (p *slotReport) show(r *monitor.Record) {
 	case now.waitsFor != "" && r.WaitsFor != now.waitsFor:
 		log.Warn().Stringer("confirmed_lsn", event.LSN(p.outlet.Monitor.Confirmed.Load())).Msg(now.reason)
 	case now.waitsFor == "" && r.WaitsFor != "":
-		log.Info().Msg("Postgres sends again")
+		log.Info().Msg("events no longer wait for Postgres")
 	}
 	r.WaitsFor = now.waitsFor
 	r.Waits = now.reason

@@ -230,7 +230,12 @@ func TestTheStateOnTheSameServerWaitsToo(t *testing.T) {
 	c.Exec("SET synchronous_commit = local;" + insert("a1"))
 	returned := c.commit(c.Site, insert("a2"))
 	c.awaitWait(p, "standby", "a1")
-	c.AwaitDo(1, "status", "standby")
+	c.AwaitDo(1, "status", "standby_server")
+	// The session gives its checkpoint up, and the next one waits for the store.
+	c.AwaitDo(1, "status", "standby_server", "the checkpoint waits for a standby server")
+	if got := c.gauge(p, "waits_for_standby"); got != "1" {
+		t.Errorf("got the gauge %q, want 1", got)
+	}
 	pause := c.Start("pause")
 	c.AwaitQuery("true", "SELECT count(*) >= 2"+waiting+" AND application_name LIKE 'walferry%'") // the checkpoint and the pause
 	if c.Query("SELECT confirmed_flush_lsn > $1 FROM pg_replication_slots WHERE slot_name = $2", before, c.Name) == "true" {
