@@ -1,6 +1,9 @@
 package bridge
 
 import (
+	"context"
+	"io"
+	"net"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -292,7 +295,7 @@ func TestAShutdownOfPostgresDrainsUnlessAnEventWaited(t *testing.T) {
 				r.commit(outboxRow(0))
 				sleep(waited)
 				r.pg.Shutdown()
-				sleep(6 * time.Second)
+				sleep(2 * time.Second)
 				if r.pg.Holder() != nil {
 					t.Error("the shutdown still waits for walferry")
 				}
@@ -304,6 +307,93 @@ func TestAShutdownOfPostgresDrainsUnlessAnEventWaited(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Behind a proxy that drains, pg_terminate_backend looks like a shutdown.
+func TestASuspectedShutdownPublishesNothing(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		r := newRig(t, time.Minute, nil)
+		var draining atomic.Bool
+		dial := r.options.DialPostgres
+		r.options.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if draining.Load() {
+				return nil, io.ErrUnexpectedEOF
+			}
+			return dial(ctx, network, addr)
+		}
+		r.bridge = New(r.options)
+		r.pg.SetStandbyNames("*")
+		r.start()
+		sleep(2 * time.Second)
+		draining.Store(true)
+		r.pg.Sessions()[0].Terminate() // that of the watch
+		r.pg.StopStandby()
+		r.commit()
+		sleep(time.Minute)
+		if r.pg.Holder() == nil {
+			t.Error("the stream has ended, although no event waits")
+		}
+
+		r.commit(outboxRow(0))
+		r.mustHaveVisible(0, "without an answer")
+		if r.pg.Holder() != nil || r.pg.ReleasedByClients() != 0 {
+			t.Error("walferry would delay a real shutdown, or has released a COMMIT")
+		}
+		r.finishAfter(0)
+	})
+}
+
+func TestAShutdownEndsEvenWithoutItsSigns(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		r := newRig(t, time.Minute, func(_ *walsender.Config, cfg *config.Config) { cfg.Databases[0].ShutdownGrace = time.Hour })
+		r.pg.SetStandbyNames("standby")
+		r.start()
+		sleep(2 * time.Second)
+		r.seen.add(r.pg.AdvanceWAL(100))
+		r.pg.Sessions()[0].Cut() // that of the watch
+		r.pg.Shutdown()
+		sleep(3 * time.Second)
+		if r.pg.Holder() != nil {
+			t.Error("the shutdown still waits for walferry")
+		}
+		r.finishAfter(0)
+	})
+}
+
+func TestAFullServerKeepsNoConfirmationBack(t *testing.T) {
+	t.Run("at a stop", func(t *testing.T) {
+		bubble(t, func(t *testing.T) {
+			var full atomic.Bool
+			r := newRig(t, time.Minute, refuseLogins(&full))
+			r.pg.SetStandbyNames("standby")
+			r.start()
+			sleep(2 * time.Second)
+			full.Store(true)
+			last := r.commit(outboxRow(0))
+			r.finishAfter(10 * time.Millisecond)
+			if r.pg.Confirmed() != last.EndLSN {
+				t.Errorf("the slot is at %s, want %s", r.pg.Confirmed(), last.EndLSN)
+			}
+		})
+	})
+	t.Run("if the list names walferry", func(t *testing.T) {
+		bubble(t, func(t *testing.T) {
+			var full atomic.Bool
+			r := newRig(t, time.Minute, refuseLogins(&full))
+			r.pg.SetStandbyNames(`"walferry/walferry"`)
+			r.pg.StopStandby()
+			r.start()
+			sleep(2 * time.Second)
+			full.Store(true)
+			r.pg.Sessions()[0].Terminate() // that of the watch
+			last := r.commit(outboxRow(0))
+			sleep(time.Second)
+			if r.pg.Waits(last.Xid) {
+				t.Error("the COMMIT still waits for walferry")
+			}
+			r.finishAfter(0)
+		})
+	})
 }
 
 // What is left in the socket after a crash may be the very transactions that the standby lacks.

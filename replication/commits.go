@@ -3,6 +3,7 @@ package replication
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -26,10 +27,10 @@ type Commits struct {
 	// with nil when that event may be published.
 	Waits func(*CommitWait)
 
-	application  string       // of the walsender
-	list         atomic.Int32 // the StandbyList, as last seen
-	shuttingDown atomic.Bool  // the server has ended all ordinary sessions
-	pool         *pool
+	application string                   // of the walsender
+	list        atomic.Int32             // the StandbyList, as last seen
+	shutdown    atomic.Pointer[shutdown] // nil unless there are signs of one
+	pool        *pool
 
 	// These belong to the goroutine that reads the stream.
 	visible    event.LSN // commit LSN of the last transaction that was found visible
@@ -72,11 +73,16 @@ func (c *Commits) Visible(xid uint32, commit event.LSN) bool {
 	if commit == c.visible {
 		return true
 	}
-	if c.isHidden(xid, commit) && !c.shuttingDown.Load() {
+	if c.isHidden(xid, commit) && !c.isShuttingDown() {
 		return false
 	}
 	c.visible = commit
 	return true
+}
+
+func (c *Commits) isShuttingDown() bool {
+	signs := c.shutdown.Load()
+	return signs != nil && signs.isCertain
 }
 
 func (c *Commits) isHidden(xid uint32, commit event.LSN) bool {
@@ -88,7 +94,8 @@ func (c *Commits) isHidden(xid uint32, commit event.LSN) bool {
 // which the pause does no harm.
 //
 // While Postgres shuts down, nobody can ask it, and it waits for its standbys to get all WAL. So
-// the wait ends then, unless the standby was missing already.
+// the wait ends then. It fails with ErrServerShutdown instead if the standby was missing already, or
+// if a shutdown stays a suspicion.
 func (c *Commits) Await(ctx, stop context.Context, xid uint32, commit event.LSN, idle func() time.Time) error {
 	w := commitWait{began: time.Now(), report: c.Waits}
 	// A snapshot of a moment ago has not shown the transaction, so the next would hardly do so.
@@ -97,15 +104,17 @@ func (c *Commits) Await(ctx, stop context.Context, xid uint32, commit event.LSN,
 		if pauses {
 			w.pause(ctx, stop, idle())
 		}
-		switch {
+		switch signs := c.shutdown.Load(); {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case stop.Err() != nil:
 			return ErrInterrupted
-		case !c.shuttingDown.Load():
+		case signs == nil, !signs.isCertain && time.Now().Before(signs.deadline):
 			w.note(xid, c.refresh(ctx))
-		case !w.lacksStandby():
+		case signs.isCertain && !w.lacksStandby():
 			drains = true
+		default:
+			return fmt.Errorf("transaction %d is left for the next session: %w", xid, ErrServerShutdown)
 		}
 	}
 	w.end()

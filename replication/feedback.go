@@ -3,17 +3,14 @@ package replication
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/lib/wait"
 )
 
@@ -44,8 +41,6 @@ const (
 	feedbackInterval = 100 * time.Millisecond
 	heartbeatMax     = 10 * time.Second
 	silenceDefault   = time.Minute
-	// heldPauseMax limits the pause between two questions about an LSN that an open transaction holds.
-	heldPauseMax = time.Second
 	// finalPatience is how long FinalOn waits for open transactions.
 	finalPatience = 500 * time.Millisecond
 )
@@ -82,7 +77,7 @@ func (f *Feedback) Run(ctx context.Context) error {
 		case now = <-next:
 		case lsn := <-clearance.cleared:
 			clearance.end()
-			if lsn != 0 {
+			if lsn >= f.Confirmed() {
 				if err := f.send(update{lsn: lsn, confirms: true}, silence); err != nil {
 					return err
 				}
@@ -111,17 +106,8 @@ func (f *Feedback) Run(ctx context.Context) error {
 		}
 		asked := f.Stream.asked.Swap(false)
 		mustSpeak := f.Stream.doubted.Swap(false) || asked || now.Sub(lastSent) >= due
-		u := update{lsn: f.Confirmable(), reply: quiet >= heartbeat}
-		// If the list names walferry, a COMMIT before the confirmed LSN may still wait for it.
-		repeats := mustSpeak && f.Stream.Commits.List() == NamesIt
-		if u.lsn > f.Confirmed() || repeats {
-			// During a shutdown, the walsender asks for a reply only when all ordinary sessions have ended.
-			noCommitWaits := f.Stream.Commits.List() == EmptyList || asked && f.Stream.Commits.shuttingDown.Load()
-			u.confirms = noCommitWaits
-			if !noCommitWaits {
-				clearance.begin(ctx, u.lsn)
-			}
-		}
+		u := clearance.update(ctx, turn{now: now, confirmable: f.Confirmable(), confirmed: f.Confirmed(), asked: asked, mustSpeak: mustSpeak})
+		u.reply = quiet >= heartbeat
 		if u.confirms || mustSpeak {
 			if err := f.send(u, silence); err != nil {
 				return err
@@ -132,26 +118,25 @@ func (f *Feedback) Run(ctx context.Context) error {
 	}
 }
 
-// Final sends the last status update, after Run has returned. Unless synchronous_standby_names is
-// empty, that confirms nothing, and FinalOn must follow.
+// Final sends the last status update, after Run has returned. It does nothing unless
+// synchronous_standby_names is empty, so FinalOn must follow.
 func (f *Feedback) Final() error {
-	confirms := f.Stream.Commits.List() == EmptyList
-	return f.send(update{lsn: f.Confirmable(), confirms: confirms, reply: true}, time.Second)
+	if f.Stream.Commits.List() != EmptyList {
+		return nil
+	}
+	return f.send(update{lsn: f.Confirmable(), confirms: true, reply: true}, time.Second)
 }
 
 // FinalOn confirms what Final has left, and asks Postgres on sql for that. Under *, an open
 // transaction may keep Confirmed before Confirmable, which is no error.
 func (f *Feedback) FinalOn(ctx context.Context, sql *pgx.Conn) error {
 	lsn := f.Confirmable()
-	if lsn <= f.Confirmed() {
-		return nil
-	}
 	if err := f.Stream.checkSameServer(ctx, sql); err != nil {
 		return err
 	}
 	for began := time.Now(); ; wait.For(ctx, finalPatience/20) {
 		safe, err := f.Stream.Commits.confirmable(ctx, sql, lsn)
-		if safe != 0 {
+		if safe > f.Confirmed() {
 			err = f.send(update{lsn: safe, confirms: true, reply: true}, time.Second)
 		}
 		if err != nil || safe == lsn || time.Since(began) >= finalPatience {
@@ -166,74 +151,4 @@ func (f *Feedback) send(u update, timeout time.Duration) error {
 		f.confirmed = u.lsn
 	}
 	return err
-}
-
-// clearance asks Commits what may be confirmed, on a goroutine of its own.
-type clearance struct {
-	commits *Commits
-	// cleared gets the answer, which is 0 if nothing may be confirmed. Call end then.
-	cleared chan event.LSN
-	cancel  func() // nil unless a question is open
-	asked   time.Time
-}
-
-// begin asks about lsn, unless it is too early for another question.
-func (c *clearance) begin(ctx context.Context, lsn event.LSN) {
-	if c.cancel != nil || time.Since(c.asked) < min(c.commits.heldFor()/4, heldPauseMax) {
-		return
-	}
-	c.asked = time.Now()
-	c.cancel = wait.Background(ctx, func(error) {}, func(ctx context.Context) error {
-		var safe event.LSN
-		// Without an answer, nothing is confirmed. The Watch reports a connection that stays away.
-		_ = c.commits.pool.use(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-			safe, err = c.commits.confirmable(ctx, conn, lsn)
-			return err
-		})
-		select {
-		case c.cleared <- safe:
-		case <-ctx.Done():
-		}
-		return nil
-	})
-}
-
-func (c *clearance) end() {
-	if c.cancel != nil {
-		c.cancel()
-		c.cancel = nil
-	}
-}
-
-// update is a standby status update.
-type update struct {
-	lsn event.LSN
-	// confirms makes lsn the flush position. Without one, the update moves no slot and releases no
-	// COMMIT (syncrep.c), but its write position still lets Postgres shut down (WalSndDone).
-	confirms bool
-	reply    bool // it asks for a keepalive
-}
-
-// encode returns u as CopyData. A confirmation has two messages. The first has lsn as write, flush
-// and apply position. The second has no flush position, so that Postgres stops treating us as a
-// synchronous standby. Otherwise, under *, every COMMIT would wait for Kafka, even with a real standby.
-func (u update) encode(now time.Time) []byte {
-	b := make([]byte, 0, 2*39)
-	if !u.confirms {
-		return appendUpdate(b, u.lsn, 0, now, u.reply)
-	}
-	b = appendUpdate(b, u.lsn, u.lsn, now, u.reply)
-	return appendUpdate(b, u.lsn, 0, now, false)
-}
-
-func appendUpdate(b []byte, lsn, flush event.LSN, now time.Time, reply bool) []byte {
-	b = append(b, 'd', 0, 0, 0, 38, pglogrepl.StandbyStatusUpdateByteID)
-	for _, position := range [...]event.LSN{lsn, flush, lsn} { // write, flush, apply
-		b = binary.BigEndian.AppendUint64(b, uint64(position))
-	}
-	b = binary.BigEndian.AppendUint64(b, uint64(now.UnixMicro()-pgoutput.Epoch))
-	if reply {
-		return append(b, 1)
-	}
-	return append(b, 0)
 }

@@ -7,11 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/wait"
 )
 
@@ -20,9 +17,6 @@ import (
 // long, for example at a table's lock, the Watch opens a spare one.
 type pool struct {
 	polling, spare shelf
-	// terminated is true if the server has ended the polling connection on purpose, and has not
-	// answered since.
-	terminated atomic.Bool
 	// refusal is why the last attempt to connect has failed, or nil.
 	refusal atomic.Pointer[error]
 }
@@ -62,9 +56,6 @@ func (p *pool) use(ctx context.Context, do func(context.Context, *pgx.Conn) erro
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout) // on timeout, pgx closes the connection
 	defer cancel()
 	err = do(ctx, conn)
-	if from == &p.polling {
-		p.noteError(err)
-	}
 	isLost := conn.IsClosed()
 	from.conn <- conn
 	if isLost {
@@ -92,27 +83,6 @@ func (p *pool) borrow(ctx context.Context) (*pgx.Conn, *shelf, error) {
 	wait.Wake(p.spare.wanted)
 	refusal := cmp.Or(p.refusal.Load(), new(error))
 	return nil, nil, cmp.Or(*refusal, errNoConnection)
-}
-
-// noteError takes the result of a use of the polling connection, which may be nil.
-func (p *pool) noteError(err error) {
-	if match.SQLState(pgerrcode.AdminShutdown)(err) {
-		p.terminated.Store(true)
-	}
-}
-
-// noteAttempt takes the result of an attempt to replace the polling connection, and reports whether
-// Postgres shuts down in order. After a crash it refuses connections too, but it has ended none
-// with an error.
-func (p *pool) noteAttempt(err error) (shuttingDown bool) {
-	p.refusal.Store(&err)
-	// A proxy may close the connection in place of the refusal, or answer with an error of its own.
-	closedByProxy := match.Of[*pgconn.ConnectError](err) && sqlState(err) == ""
-	refusedByProxy := match.SQLClass(pgerrcode.ConnectionException)(err)
-	if !isDown(err) && !closedByProxy && !refusedByProxy {
-		p.terminated.Store(false)
-	}
-	return p.terminated.Load()
 }
 
 // lend leaves conn on the shelf for a moment.

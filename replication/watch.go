@@ -7,14 +7,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"syscall"
 	"time"
 
-	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pghosts"
 	"github.com/walferry/walferry/internal/lib/pgsession"
 	"github.com/walferry/walferry/internal/lib/prepared"
@@ -28,8 +25,10 @@ import (
 //
 // Between two polls, it lends its connection to Stream.Commits.
 type Watch struct {
-	Conn   *pgx.Conn // owned by Run, which may replace the connection and closes it on return
-	Stream *Stream
+	Conn *pgx.Conn // owned by Run, which may replace the connection and closes it on return
+	// KeepsConn makes Run leave Conn to the caller instead. It may be closed already.
+	KeepsConn bool
+	Stream    *Stream
 	// Connect opens a new SQL connection to replace Conn. It reloads the credentials each time.
 	Connect func(context.Context) (*pgx.Conn, error)
 	// Interval is the longest time between two polls.
@@ -58,9 +57,6 @@ type Watch struct {
 	checked  time.Time // when that was
 }
 
-// ErrServerShutdown means that Postgres is shutting down and the grace period, Watch.Grace, has expired.
-var ErrServerShutdown = errors.New("the server is shutting down")
-
 const (
 	pollTimeout    = 5 * time.Second  // limits one poll of the slot and the publication
 	matchedTimeout = time.Minute      // limits Replaced and Matched, which may have to look at hundreds of tables
@@ -71,7 +67,9 @@ const (
 // Run polls until ctx is done. If the server rejects ordinary connections for w.Grace, Run fails with ErrServerShutdown. It fails with a *hint.Error
 // if the publication no longer covers the outbox tables, or a *GapError if it was altered between polls.
 func (w *Watch) Run(ctx context.Context) error {
-	defer func() { pgsession.Close(context.WithoutCancel(ctx), w.Conn.PgConn()) }()
+	if !w.KeepsConn {
+		defer func() { pgsession.Close(context.WithoutCancel(ctx), w.Conn.PgConn()) }()
+	}
 	defer wait.Background(ctx, func(error) {}, w.keepSpare)()
 	for ctx.Err() == nil {
 		err := w.check(ctx)
@@ -106,7 +104,6 @@ func (w *Watch) check(ctx context.Context) error {
 		}
 	}
 	cancel()
-	w.pool().noteError(err)
 	_, invalid := errors.AsType[*hint.Error](err)
 	_, gap := errors.AsType[*GapError](err)
 	if invalid || gap {
@@ -149,8 +146,7 @@ func (w *Watch) idle(ctx context.Context) (isWanted bool) {
 			wanted <- false
 		}
 	}()
-	_, err := w.Conn.WaitForNotification(ctx) // no notification is ever sent
-	w.pool().noteError(err)
+	_, _ = w.Conn.WaitForNotification(ctx) // no notification is ever sent
 	cancel()
 	return <-wanted
 }
@@ -220,32 +216,30 @@ func (w *Watch) compare(ctx context.Context, slot *Slot, p *Publication) error {
 // reconnect retries until it has a new SQL connection. If the server is still down after w.Grace, it fails with ErrServerShutdown.
 func (w *Watch) reconnect(ctx context.Context) (err error) {
 	lost := time.Now()
+	commits := w.Stream.Commits
+	if pgsession.WasTerminated(w.Conn) {
+		commits.shutdown.Store(&shutdown{deadline: lost.Add(max(w.Grace, pollTimeout))})
+	}
 	poll(ctx, func() bool {
 		err = w.connect(ctx)
-		shuttingDown := w.pool().noteAttempt(err) && w.Stream.Commits.List() != EmptyList
-		w.Stream.Commits.shuttingDown.Store(shuttingDown)
+		commits.pool.refusal.Store(new(err))
+		signs := commits.shutdown.Load().after(err)
+		commits.shutdown.Store(signs)
 		if err == nil {
 			return true
 		}
 		w.Checked(err)
-		mayHaveCrashed := !shuttingDown && time.Since(lost) < pollTimeout
-		if mayHaveCrashed && w.Stream.Commits.List().delaysEvents() { // an event waits, so no read would fail
+		mayHaveCrashed := signs == nil && time.Since(lost) < pollTimeout
+		if mayHaveCrashed && commits.List().delaysEvents() { // while an event waits, no read would fail
 			w.Stream.doubted.Store(true)
 		}
-		if (isDown(err) || shuttingDown) && time.Since(lost) >= w.Grace {
+		if isDown(err) && time.Since(lost) >= w.Grace {
 			err = fmt.Errorf("slot %q: %w", w.Stream.cfg.Slot, ErrServerShutdown)
 			return true
 		}
 		return false
 	})
 	return err
-}
-
-// isDown reports whether the error of an attempt to connect says that the stream's server is down.
-// ErrInRecovery and ErrOtherServer mean that another host of the DSN has answered. Other errors,
-// such as too many connections, do not indicate a shutdown.
-func isDown(err error) bool {
-	return sqlState(err) == pgerrcode.CannotConnectNow || match.Is(syscall.ECONNREFUSED, ErrInRecovery, ErrOtherServer)(err)
 }
 
 func (w *Watch) connect(ctx context.Context) error {

@@ -80,7 +80,7 @@ var mutants = []mutant{
 		name:    "flush-left-zero",
 		repeats: "the flush position is left 0, for which a library puts the write position: ConduitIO/conduit-connector-postgres#313, Trendyol/go-pq-cdc#81",
 		edits: []edit{{
-			"replication/feedback.go",
+			"replication/update.go",
 			"b = appendUpdate(b, u.lsn, u.lsn, now, u.reply)",
 			"b = appendUpdate(b, u.lsn, 0, now, u.reply)",
 		}},
@@ -300,7 +300,7 @@ var mutants = []mutant{
 	{
 		name: "heartbeat-in-place-of-a-standby",
 		edits: []edit{{
-			"replication/feedback.go",
+			"replication/update.go",
 			"if !u.confirms {",
 			"if false {",
 		}},
@@ -312,7 +312,7 @@ var mutants = []mutant{
 		repeats: "a session that fails does not say what was acknowledged since the last status update: Trendyol/go-pq-cdc#148",
 		edits: []edit{{
 			"internal/impl/source/wal/session_stop.go",
-			"_ = s.feedback.Final() // best effort",
+			"_ = s.sendFinal(last) // best effort",
 			"// best effort",
 		}},
 		checker: checker{"./bridge", "TestASessionThatFailsConfirmsWhatWasAcknowledged"},

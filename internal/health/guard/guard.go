@@ -110,6 +110,11 @@ func (s *Sample) rests() bool { return s.Own.Paused && !s.Slot.Active }
 // ours reports whether the slot's holder is, or was, the walsender of this instance.
 func (s *Sample) ours() bool { return s.Slot.Active && s.Slot.ActivePID == s.Own.Walsender }
 
+// mayBeHeldElsewhere reports whether another process reads the slot, and may delay its confirmations for an open transaction.
+func (s *Sample) mayBeHeldElsewhere() bool {
+	return s.Slot.Standbys == replication.Wildcard && s.Slot.Active && !s.ours()
+}
+
 // Patience returns how long WAL may wait in a healthy bridge that writes a checkpoint each interval.
 func Patience(interval time.Duration) time.Duration {
 	return max(interval, 30*time.Second) + 10*time.Second

@@ -75,6 +75,8 @@ func (f *Facts) bySamples(w *Watch) *Judgement {
 		return f.paused()
 	case !last.waits():
 		return flowing()
+	case f.NoStore && last.mayBeHeldElsewhere():
+		return unknown("with * in synchronous_standby_names and no checkpoint, only the slot's holder knows how far it has come")
 	case patient:
 		j := withinPatience(samples, first)
 		j.Seconds = waited.Seconds()

@@ -38,6 +38,20 @@ func watch(seconds int, edit func(second int, s *Sample)) (reports []Report) {
 	return reports
 }
 
+func TestWithoutAStoreAHeldConfirmationOfAnotherInstanceIsNoStall(t *testing.T) {
+	var samples []Sample
+	for second := range int64(100) {
+		slot := replication.Slot{Active: true, ActivePID: "78", ConfirmedFlush: start, ServerLSN: start + mib, Standbys: replication.Wildcard}
+		samples = append(samples, Sample{At: time.Unix(second, 0), Slot: slot})
+	}
+	for noStore, want := range map[bool]Verdict{true: Unknown, false: Stalled} {
+		got := reportOf(Deployment{NoStore: noStore}, &Watch{Samples: samples, Patience: Patience(time.Second)}).Progress
+		if got.Verdict != want {
+			t.Errorf("without a store: %t: got %+v, want %s", noStore, got, want)
+		}
+	}
+}
+
 func TestWhoStalls(t *testing.T) {
 	for name, test := range map[string]struct {
 		edit func(second int, s *Sample)

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -64,8 +65,21 @@ func ForSQL(ctx context.Context, cfg *pgx.ConnConfig) *pgx.ConnConfig {
 	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], "walferry")
 	cfg.StatementCacheCapacity = min(cfg.StatementCacheCapacity, cachedStatements)
 	cfg.DescriptionCacheCapacity = min(cfg.DescriptionCacheCapacity, cachedStatements)
+	staysOpen := cfg.OnPgError
+	cfg.OnPgError = func(conn *pgconn.PgConn, err *pgconn.PgError) bool {
+		if err.Code == pgerrcode.AdminShutdown {
+			conn.CustomData()[terminatedKey] = true
+		}
+		return staysOpen == nil || staysOpen(conn, err)
+	}
 	return cfg
 }
+
+const terminatedKey = "walferry/terminated"
+
+// WasTerminated reports whether Postgres has ended a connection of ForSQL for a shutdown, or for
+// pg_terminate_backend. It does not matter which statement has got that error.
+func WasTerminated(conn *pgx.Conn) bool { return conn.PgConn().CustomData()[terminatedKey] != nil }
 
 // OnOneLine returns the error of a failed connection in a shorter form.
 func OnOneLine(err error) error { return &connectError{err} }

@@ -14,10 +14,10 @@ import (
 
 // untimed turns off the settings that end long or idle sessions. A walsender needs that too: it decodes each transaction in a transaction
 // of its own, and transaction_timeout would end the stream if that takes long. tcp_user_timeout would end a connection whose socket stays full,
-// because the broker is slow or a catch-up runs.
+// because the broker is slow or a catch-up runs. default_transaction_deferrable would let each query wait for the services' open transactions.
 var untimed = map[string]string{
 	"statement_timeout": "0", "lock_timeout": "0", "transaction_timeout": "0", "idle_session_timeout": "0", "idle_in_transaction_session_timeout": "0",
-	"tcp_user_timeout": "0",
+	"tcp_user_timeout": "0", "default_transaction_deferrable": "off",
 }
 
 // textFormat holds the session settings that control how Postgres prints values. They make the output independent of role and database defaults.

@@ -111,7 +111,7 @@ func (w *schemaWatch) replaceWalsender(slot *replication.Slot) {
 	if w.until == 0 {
 		w.until = slot.ServerLSN
 	}
-	if replication.Reached(slot.ConfirmedFlush, w.until) {
+	if replication.Reached(slot.Position(), w.until) {
 		w.coverage.fail(errRenamedSchema)
 	}
 }

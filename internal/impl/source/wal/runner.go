@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/catchup"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pgsession"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
@@ -46,10 +47,10 @@ type Runner struct {
 	// passed is a transaction that the operator has skipped. The next session
 	// starts after it.
 	passed *event.Position
-	// legEnd is not nil if the last session has ended a leg of a catch-up, and
-	// an open transaction has delayed its confirmation. The next session starts
-	// there, or it would read the same leg again.
-	legEnd *legEnd
+	// held is not nil if the last session has ended only to get a new walsender,
+	// and an open transaction has delayed its confirmation. The next session
+	// starts there, or it would meet the same cause again.
+	held *heldPosition
 	// trustsSlot makes the next session ignore the checkpoint, because that
 	// belongs to another copy of the server.
 	trustsSlot bool
@@ -71,8 +72,8 @@ type Runner struct {
 	lastCommit atomic.Int64
 }
 
-// legEnd is the LSN that a session would have confirmed to its server.
-type legEnd struct {
+// heldPosition is the LSN that a session would have confirmed to its server.
+type heldPosition struct {
 	server   replication.Server
 	lsn      event.LSN
 	timeline uint32 // of lsn
@@ -114,6 +115,7 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 		return false, err
 	}
 	defer s.stream.Close(ctx)
+	defer func() { pgsession.Close(context.WithoutCancel(ctx), s.watch.Conn.PgConn()) }()
 	defer r.showToGuard(s)()
 	defer s.output.CloseStore()
 	// After a Postgres restart, this may be lower than the LSN we last
@@ -123,8 +125,10 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 	if passed, ok := errors.AsType[*passedError](err); ok {
 		r.passed = &passed.at
 	}
-	if lsn := s.checkpoints.confirmable(); s.endsLeg && lsn > s.feedback.Confirmed() {
-		r.legEnd = &legEnd{server: s.stream.Server, lsn: lsn, timeline: s.stream.Timelines.Of(lsn)}
+	replacesWalsender := s.endsLeg || match.Is(errRenamedSchema, errStaleWalsender)(err)
+	if replacesWalsender && s.isHeld() {
+		lsn := s.checkpoints.confirmable()
+		r.held = &heldPosition{server: s.stream.Server, lsn: lsn, timeline: s.stream.Timelines.Of(lsn)}
 	}
 	r.metUnsendable = r.metUnsendable || match.Of[*halt.TransactionError](err)
 	if at := s.inflight.Submitted().Last.Commit; at != 0 {

@@ -208,9 +208,13 @@ func (s *session) awaitCommit(ctx context.Context, ev *decode.Event) error {
 	err := s.mode.hold(func(idle func() time.Time) error {
 		return s.stream.Commits.Await(ctx, s.stop, ev.XID, ev.Position.CommitLSN, idle)
 	})
-	if errors.Is(err, replication.ErrInterrupted) {
+	switch {
+	case errors.Is(err, replication.ErrInterrupted):
 		s.inflight.Abandon()
 		return ErrEnd
+	case errors.Is(err, replication.ErrServerShutdown): // earlier events still get their shutdown_grace
+		s.output.DrainWithin(ctx)
+		return cmp.Or(s.mode.awaitAcks(ctx), err)
 	}
 	return err
 }

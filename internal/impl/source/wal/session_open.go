@@ -81,11 +81,11 @@ func (s *session) takeSlot(ctx context.Context, conn *pgx.ConnConfig, sql *pgx.C
 		LocalOnly:   db.Database.SkipReplicated,
 		ReadBuffer:  db.Limits().Read,
 	}
-	if at := r.legEnd; at != nil && at.server.Same(&server) {
+	if at := r.held; at != nil && at.server.Same(&server) {
 		cfg.Start = at.lsn
 		cfg.Timeline = at.timeline
 	}
-	r.legEnd = nil
+	r.held = nil
 	if r.catchUp != nil {
 		r.catchUp.FreeWAL(ctx, sql, db.Database.Slot, r.walsender, cfg.Start)
 	}
@@ -170,6 +170,7 @@ func (s *session) setUpWatch(sql *pgx.Conn) {
 	s.stream.Commits.Waits = s.report.commitWaits
 	s.watch = &replication.Watch{
 		Conn:      sql,
+		KeepsConn: !s.skips, // for the last confirmation
 		Stream:    s.stream,
 		Connect:   s.outlet.DB.ConnectToAnyHost,
 		Interval:  WatchInterval,

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/format/schema"
 	"github.com/walferry/walferry/internal/impl/source/catchup"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pgsession"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
@@ -56,7 +57,7 @@ func (s *session) confirm(ctx context.Context, err error) error {
 	timedOut := errors.Is(err, outlet.ErrDrainTimeout)
 	endsInOrder := s.draining.Load() || timedOut || s.outlet.Classify(err) == sink.Poison
 	if !endsInOrder {
-		_ = s.feedback.Final() // best effort: if it is lost, consumers get duplicates
+		_ = s.sendFinal(last) // best effort: if it is lost, consumers get duplicates
 		return err
 	}
 	// Confirm to Postgres even if the final checkpoint was not written.
@@ -81,12 +82,31 @@ func (s *session) confirm(ctx context.Context, err error) error {
 	return err
 }
 
+// sendFinal sends the last status update. If Postgres must be asked first, it
+// prefers the connection of the Watch, because the server may be full.
+func (s *session) sendFinal(ctx context.Context) error {
+	err := s.feedback.Final()
+	if err != nil || !s.isHeld() {
+		return err
+	}
+	if !s.watch.Conn.IsClosed() {
+		return s.feedback.FinalOn(ctx, s.watch.Conn)
+	}
+	return s.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return s.feedback.FinalOn(ctx, conn) })
+}
+
+// isHeld reports whether the session has confirmed less than it could, for the
+// sake of a synchronous standby.
+func (s *session) isHeld() bool {
+	hasStandby := s.stream.Commits.List() != replication.EmptyList
+	return hasStandby && s.checkpoints.confirmable() > s.feedback.Confirmed()
+}
+
 // repeatsHeld reports whether the next session repeats events because an open
 // transaction has delayed their confirmation. A checkpoint prevents that.
 func (s *session) repeatsHeld() bool {
-	mayBeHeld := s.stream.Commits.List() == replication.Wildcard
 	isUnconfirmed := s.inflight.Progress().Last.Commit >= s.feedback.Confirmed()
-	return mayBeHeld && isUnconfirmed && !s.checkpoints.started() && !s.endsLeg
+	return s.isHeld() && isUnconfirmed && !s.checkpoints.started() && !s.endsLeg
 }
 
 // tellPostgres confirms the final LSN and waits until the slot shows it. After
@@ -101,16 +121,15 @@ func (s *session) tellPostgres(ctx context.Context, err error) error {
 		return errors.New("this minor version of Postgres can damage a slot that is advanced over SQL")
 	}
 	if !streamFailed {
-		if err := s.feedback.Final(); err != nil {
+		if err := s.sendFinal(ctx); err != nil {
 			return err
 		}
 	}
+	pgsession.Close(ctx, s.watch.Conn.PgConn()) // to make room for the next
 	return s.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
 		if streamFailed {
 			// The walsender sends its ERROR before it releases the slot.
 			replication.AwaitFree(ctx, conn, s.outlet.DB.Database.Slot)
-		} else if err := s.feedback.FinalOn(ctx, conn); err != nil {
-			return err
 		}
 		for {
 			slot, err := replication.ReadSlot(ctx, conn, s.outlet.DB.Database.Slot)

@@ -2,6 +2,7 @@ package wal
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -27,6 +28,9 @@ func (r *Runner) standBy(ctx context.Context) error {
 // awaitOtherReader waits until the slot is free or ctx ends. It ends Run if the slot's holder has published everything up to Options.Until.
 func (r *Runner) awaitOtherReader(ctx context.Context, conn *pgx.Conn) error {
 	defer state.Hurry(ctx, r.outlet.DB.Store)()
+	explain := sync.OnceFunc(func() {
+		r.outlet.DB.Log.Info().Msg("with * in synchronous_standby_names and no checkpoint, the wait for the slot's holder lasts until the open transactions have ended")
+	})
 	for ; ; wait.For(ctx, 250*time.Millisecond) {
 		slot, err := replication.ReadSlot(ctx, conn, r.outlet.DB.Database.Slot)
 		if err != nil || !slot.Active {
@@ -37,6 +41,9 @@ func (r *Runner) awaitOtherReader(ctx context.Context, conn *pgx.Conn) error {
 			return err
 		}
 		if !passed {
+			if r.outlet.DB.Store == nil && slot.Standbys == replication.Wildcard {
+				explain()
+			}
 			continue
 		}
 		if err := r.checkPublished(ctx, conn, slot); err != nil {

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/testkit/servers"

@@ -168,6 +168,18 @@ func TestAReplayWaitsForTheCommit(t *testing.T) {
 	}
 }
 
+func TestADeferrableRoleWaitsForNoOpenTransaction(t *testing.T) {
+	c := newCluster(t, newest, "s1", brokers.Kafka)
+	c.usePlainRole()
+	c.Exec(`ALTER ROLE plain SET default_transaction_isolation = serializable;
+		ALTER ROLE plain SET default_transaction_read_only = on; ALTER ROLE plain SET default_transaction_deferrable = on`)
+	c.Run().AwaitState("streaming")
+	_, err := c.Connect().Exec(t.Context(), "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT 1")
+	c.Check(err)
+	c.Write("a1")
+	c.Expect("a1")
+}
+
 func TestAFullServer(t *testing.T) {
 	c := newCluster(t, newest, "s1", brokers.Kafka)
 	c.usePlainRole()

@@ -109,6 +109,7 @@ func TestTheListChangesWhileCommitsWait(t *testing.T) {
 // Without a broker that can be read back, tail streams from a copy of the slot.
 func TestACopyOfTheSlotReleasesNoCommit(t *testing.T) {
 	c := newCluster(t, newest, "*", brokers.Webhook)
+	c.Exec("ALTER DATABASE " + c.Name + " SET wal_sender_timeout = '6s'")
 	other := c.otherDatabase()
 	tail := c.Start("tail")
 	tail.AwaitOutput("following")
@@ -116,7 +117,7 @@ func TestACopyOfTheSlotReleasesNoCommit(t *testing.T) {
 	returned := c.commit(other, "INSERT INTO accounts VALUES (1)")
 	c.Write("a1")
 	tail.AwaitOutput("a1")
-	c.AwaitQuery("true", "SELECT write_lsn >= $1 FROM pg_stat_replication", c.Query("SELECT pg_current_wal_lsn()"))
+	c.awaitUpdates()
 	mustWait(t, returned)
 }
 

@@ -75,6 +75,25 @@ func TestASchemaThatWasRenamedBeforeTheUpgrade(t *testing.T) {
 	s.expectOf("z", "b1 b2 y1")
 }
 
+// Under *, the open transaction keeps the slot before the rename.
+func TestAHeldConfirmationKeepsNoFormerName(t *testing.T) {
+	s := startRouted(t, "15", "audit: true")
+	s.Exec("ALTER SYSTEM SET synchronous_commit = local")
+	s.Exec("ALTER SYSTEM SET synchronous_standby_names = '*'")
+	s.Exec("SELECT pg_reload_conf()")
+	s.bridge.Stop()
+	_, err := s.Connect().Exec(t.Context(), "BEGIN; SELECT pg_current_xact_id()")
+	s.Check(err)
+	s.stream()
+	s.as("app", emitSQL("b", "b2"))
+	s.expectOf("b", "b1 b2")
+	s.as("app", renameSQL)
+	s.awaitSessions(2)
+	s.as("app", emitSQL("z", "y1"))
+	s.expectOf("z", "y1")
+	s.awaitSessions(2)
+}
+
 func TestLaterRowsGetTheNewNameOfTheirSchema(t *testing.T) {
 	for _, version := range servers.PostgresVersions() {
 		t.Run(version, func(t *testing.T) {
