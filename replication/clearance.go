@@ -78,7 +78,7 @@ func (c *clearance) begin(ctx context.Context, lsn event.LSN) {
 	c.begun = time.Now()
 	c.cancel = wait.Background(ctx, func(error) {}, func(ctx context.Context) error {
 		var safe event.LSN
-		err := c.commits.pool.use(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		err := c.commits.pool.use(ctx, false, func(ctx context.Context, conn *pgx.Conn) (err error) {
 			safe, err = c.commits.confirmable(ctx, conn, lsn)
 			return err
 		})

@@ -110,7 +110,7 @@ func (c *Commits) Await(ctx, stop context.Context, xid uint32, commit event.LSN,
 		case stop.Err() != nil:
 			return ErrInterrupted
 		case signs == nil, !signs.isCertain && time.Now().Before(signs.deadline):
-			w.note(xid, c.refresh(ctx))
+			w.note(xid, c.refresh(ctx, w.isUrgent()))
 		case signs.isCertain && !w.lacksStandby():
 			drains = true
 		default:
@@ -123,8 +123,8 @@ func (c *Commits) Await(ctx, stop context.Context, xid uint32, commit event.LSN,
 }
 
 // refresh replaces the snapshot of Await.
-func (c *Commits) refresh(ctx context.Context) error {
-	return c.pool.use(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+func (c *Commits) refresh(ctx context.Context, urgent bool) error {
+	return c.pool.use(ctx, urgent, func(ctx context.Context, conn *pgx.Conn) error {
 		s, err := readSnapshot(ctx, conn)
 		if err != nil {
 			return err
@@ -147,6 +147,10 @@ type commitWait struct {
 }
 
 func (w *commitWait) lacksStandby() bool { return w.lastAnswer.Sub(w.firstAnswer) >= standbyDelay }
+
+// isUrgent reports whether the next question is worth a further connection. It is not while the standby
+// is known to be missing, because the sessions whose COMMITs wait fill the server then.
+func (w *commitWait) isUrgent() bool { return time.Since(w.lastAnswer) >= reportAfter/2 }
 
 func (w *commitWait) pause(ctx, stop context.Context, until time.Time) {
 	pause := min(time.Since(w.began)/8, longestPause)

@@ -14,7 +14,7 @@ import (
 
 // pool lets Commits use the SQL connections of a Watch. The usual one is that of the polls, which
 // is idle most of the time, so a synchronous standby costs the server no connection. If a poll takes
-// long, for example at a table's lock, the Watch opens a spare one.
+// long while an event waits, for example with thousands of tables, the Watch opens a spare one.
 type pool struct {
 	polling, spare shelf
 	// refusal is why the last attempt to connect has failed, or nil.
@@ -31,7 +31,7 @@ type shelf struct {
 const (
 	// lendFor is how long a connection stays on its shelf. Its owner does not notice its loss meanwhile.
 	lendFor = 250 * time.Millisecond
-	// borrowTimeout limits the wait for a connection. A spare one is opened after that.
+	// borrowTimeout limits the wait for a connection.
 	borrowTimeout = 100 * time.Millisecond
 	// spareFor is how long a spare connection stays open.
 	spareFor = time.Minute
@@ -47,9 +47,10 @@ func newShelf() shelf {
 	return shelf{conn: make(chan *pgx.Conn, 1), wanted: make(chan struct{}, 1), closed: make(chan struct{}, 1)}
 }
 
-// use calls do with a connection to the stream's server.
-func (p *pool) use(ctx context.Context, do func(context.Context, *pgx.Conn) error) error {
-	conn, from, err := p.borrow(ctx)
+// use calls do with a connection to the stream's server. If it gets none, and the question is urgent,
+// a spare connection is opened for the next call.
+func (p *pool) use(ctx context.Context, urgent bool, do func(context.Context, *pgx.Conn) error) error {
+	conn, from, err := p.borrow(ctx, urgent)
 	if err != nil {
 		return err
 	}
@@ -64,7 +65,7 @@ func (p *pool) use(ctx context.Context, do func(context.Context, *pgx.Conn) erro
 	return err
 }
 
-func (p *pool) borrow(ctx context.Context) (*pgx.Conn, *shelf, error) {
+func (p *pool) borrow(ctx context.Context, urgent bool) (*pgx.Conn, *shelf, error) {
 	select {
 	case conn := <-p.polling.conn:
 		return conn, &p.polling, nil
@@ -80,7 +81,9 @@ func (p *pool) borrow(ctx context.Context) (*pgx.Conn, *shelf, error) {
 		return nil, nil, context.Cause(ctx)
 	case <-time.After(borrowTimeout):
 	}
-	wait.Wake(p.spare.wanted)
+	if urgent {
+		wait.Wake(p.spare.wanted)
+	}
 	refusal := cmp.Or(p.refusal.Load(), new(error))
 	return nil, nil, cmp.Or(*refusal, errNoConnection)
 }

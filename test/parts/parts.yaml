@@ -227,6 +227,8 @@
       alone: true
       tests: >-
         TestHugeRowBecomesAClaimCheckInBoundedMemory TestHugeRowHaltsInBoundedMemory TestTheQuestionNoticesAnotherTableOrTrigger
+    # On a busy machine, polls are so slow that spare connections open.
+    - {in: test/integration/sources/synchronous, alone: true, tests: TestFiftyEntriesNeedNoFurtherConnection}
 
 - name: destinations
   level: regression

@@ -223,7 +223,8 @@ func TestFiftyEntriesNeedNoFurtherConnection(t *testing.T) {
 	c.stopStandby()
 	returned := c.commit(c.Site, strings.Join(inserts, ";"))
 	c.awaitWait(p, "standby", "")
-	c.AwaitQuery(fmt.Sprint(entries), "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'walferry'")
+	// The guard has one of its own while it looks for the cause of a stall.
+	c.AwaitQuery(fmt.Sprint(entries), "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'walferry' AND query !~ 'walferry:transactions'")
 	mustWait(t, returned)
 	c.startStandby()
 	c.Check(<-returned)

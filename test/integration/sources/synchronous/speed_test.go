@@ -24,7 +24,7 @@ import (
 
 var (
 	base  = flag.String("base", "da4b2144", "the commit to compare with")
-	pairs = flag.Int("pairs", 7, "how often each version is measured")
+	pairs = flag.Int("pairs", 4, "how often each version is measured; with a backlog, four times as often")
 	rate  = flag.Int("rate", 1000, "events a second in the steady load")
 )
 
@@ -32,11 +32,11 @@ var (
 type figures map[string]float64
 
 // compare measures today's walferry and the base in turns, after a run that warms the servers up.
-func compare(t *testing.T, release string, job func(binary string) figures) {
+func compare(t *testing.T, release string, pairs int, job func(binary string) figures) {
 	samples := site.Samples{}
 	defer samples.Log(t)
 	job(release)
-	for pair := range *pairs {
+	for pair := range pairs {
 		binaries := []string{release, site.Binary(t)}
 		if pair%2 == 1 {
 			slices.Reverse(binaries)
@@ -68,26 +68,35 @@ func TestCost(t *testing.T) {
 				c.standby = c.addStandby("s1")
 				c.setNames(names)
 			}
-			t.Run("backlog", func(t *testing.T) { compare(t, release, c.backlog) })
-			t.Run("steady", func(t *testing.T) { compare(t, release, c.steady) })
+			// The backlog comes last, because the Site's own slot stays before it.
+			t.Run("steady", func(t *testing.T) { compare(t, release, *pairs, c.steady) })
+			t.Run("backlog", func(t *testing.T) { compare(t, release, 4**pairs, c.backlog()) })
 		})
 	}
 }
 
-// backlog publishes transactions of one event each, which is the worst case for a check of each.
-func (c *cluster) backlog(binary string) figures {
+// backlog writes transactions of one event each, which is the worst case for a check of each. Each
+// run of the job publishes them from a new copy of the slot.
+func (c *cluster) backlog() (job func(binary string) figures) {
 	const events = 300_000
-	c.Binary = binary
-	c.Exec("TRUNCATE outbox; CHECKPOINT")
-	c.Do(0, "run --until-lsn "+c.Query("SELECT pg_current_wal_lsn()"))
 	c.Exec(fmt.Sprintf(`DO $$ BEGIN SET synchronous_commit = off; FOR n IN 1..%d LOOP
 		INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('backlog', n %% 1000, 'placed', to_jsonb(repeat('x', 200)));
 		COMMIT; END LOOP; RESET synchronous_commit; END $$`, events))
 	end := c.Query("SELECT pg_logical_emit_message(true, 'end', '')")
 	c.AwaitQuery("true", "SELECT coalesce(min(replay_lsn) >= $1, true) FROM pg_stat_replication", end)
-	began := time.Now()
-	c.Do(0, "run --until-lsn "+end)
-	return figures{"events a second": events / time.Since(began).Seconds()}
+	runs := 0
+	return func(binary string) figures {
+		runs++
+		slot := fmt.Sprint(c.Name, "_", runs)
+		c.Exec("SELECT pg_copy_logical_replication_slot($1, $2)", c.Name, slot)
+		defer c.Exec("SELECT pg_drop_replication_slot($1)", slot)
+		c.Configure(fmt.Sprintf("databases: [{name: %[1]s, dsn: '$DSN', slot: %[1]s, publication: p, outbox: [{table: outbox, topic: $NAME.backlog}]}]\n%s\n",
+			slot, c.Broker.Keys().Top))
+		c.Binary = binary
+		began := time.Now()
+		c.Do(0, "run --adopt-slot --until-lsn "+end)
+		return figures{"events a second": events / time.Since(began).Seconds()}
+	}
 }
 
 // steady measures the time from the return of each COMMIT to a consumer, and walferry's CPU time.
