@@ -262,8 +262,12 @@ func (s *session) resumePoint(ctx context.Context, c *checkpoint.Checkpoint, sto
 		}
 	}
 	rewrite = r.LostWAL != (checkpoint.Range{})
-	if mayHaveHadEvents(s.outlet.DB, s.output.Store.Values(), c, found.Sent, r.LostWAL) {
+	switch {
+	case mayHaveHadEvents(s.outlet.DB, s.output.Store.Values(), c, found.Sent, r.LostWAL):
 		logLostWAL(s.outlet.DB, r.LostWAL, found.Timelines.Current())
+	case rewrite:
+		s.outlet.DB.Log.Warn().Stringer("from", r.LostWAL.From).Stringer("to", r.LostWAL.To).Uint32("timeline", found.Timelines.Current()).
+			Msg("a promotion has discarded the WAL of this LSN range, in which no published event is known")
 	}
 	if isGap && s.outlet.AcceptsGap {
 		name, err := checkpoint.SaveGap(ctx, s.output.Store, s.outlet.DB.CheckpointKey())

@@ -125,7 +125,7 @@ func TestAFormerLeaderReportsLostEvents(t *testing.T) {
 
 func TestLostWALWithoutEventsIsOnlyLogged(t *testing.T) {
 	t.Parallel()
-	for logged, hasSlot := range map[string]bool{"does not have their WAL": true, "has discarded the WAL": false} {
+	for logged, hasSlot := range map[string]bool{"no published event is known": true, "has discarded the WAL": false} {
 		t.Run(logged, func(t *testing.T) {
 			c := newCluster(t, brokers.Kafka)
 			p := c.lead("--recover")
