@@ -53,7 +53,6 @@ func TestAConfirmationReleasesNoCommit(t *testing.T) {
 			p := c.Run()
 			c.Write("a1")
 			c.CaughtUp()
-			c.Do(0, "doctor")
 
 			c.stopStandby()
 			returned := c.commit(other, "INSERT INTO accounts VALUES (1)")
@@ -73,6 +72,7 @@ func TestAConfirmationReleasesNoCommit(t *testing.T) {
 			c.Check(<-returned)
 			c.CaughtUp()
 			c.Expect("a1 a2")
+			c.Do(0, "doctor")
 			if got := c.gauge(p, "synchronous_standby"); got != "0" {
 				t.Errorf("got the gauge %q, want 0", got)
 			}
