@@ -49,6 +49,9 @@ func (s *session) resume(ctx context.Context) error {
 		return err
 	}
 	r, rewrite, err := s.resumePoint(ctx, last, stored, found)
+	if r.LostWAL != (checkpoint.Range{}) {
+		s.logLost(last, r.LostWAL)
+	}
 	if err != nil {
 		return err
 	}
@@ -140,6 +143,18 @@ func (s *session) newKeeper() *checkpoint.Keeper {
 		s.txn().attach(k)
 	}
 	return k
+}
+
+// logLost logs the WAL that a promotion has taken from checkpoint c.
+func (s *session) logLost(c *checkpoint.Checkpoint, lost checkpoint.Range) {
+	db := s.outlet.DB
+	timeline := s.stream.Timelines.Current()
+	if mayHaveHadEvents(db, s.output.Store.Values(), c, s.sentOn(c.Timeline), lost) {
+		logLostWAL(db, lost, timeline)
+		return
+	}
+	db.Log.Warn().Stringer("from", lost.From).Stringer("to", lost.To).Uint32("timeline", timeline).
+		Msg("a promotion has discarded the WAL of this LSN range, in which no published event is known")
 }
 
 // notePromotion is called if the server is on a later timeline than the
@@ -262,13 +277,6 @@ func (s *session) resumePoint(ctx context.Context, c *checkpoint.Checkpoint, sto
 		}
 	}
 	rewrite = r.LostWAL != (checkpoint.Range{})
-	switch {
-	case mayHaveHadEvents(s.outlet.DB, s.output.Store.Values(), c, found.Sent, r.LostWAL):
-		logLostWAL(s.outlet.DB, r.LostWAL, found.Timelines.Current())
-	case rewrite:
-		s.outlet.DB.Log.Warn().Stringer("from", r.LostWAL.From).Stringer("to", r.LostWAL.To).Uint32("timeline", found.Timelines.Current()).
-			Msg("a promotion has discarded the WAL of this LSN range, in which no published event is known")
-	}
 	if isGap && s.outlet.AcceptsGap {
 		name, err := checkpoint.SaveGap(ctx, s.output.Store, s.outlet.DB.CheckpointKey())
 		if err != nil {
