@@ -100,6 +100,7 @@ func (p *process) freeze(z *freezing) {
 	for wire := range p.live {
 		wire.freeze(z.thawed)
 	}
+	p.frozen = time.Now()
 	w.tracef("process %d is frozen for %s, at request %d until request %d", p.n, z.length, z.at, z.until)
 	w.mu.Unlock()
 	w.struck(z.fault)
@@ -164,7 +165,11 @@ func (w *world) behind(s *stream) (next *stream, late time.Duration) {
 	if s == nil || s.next == nil {
 		return nil, 0
 	}
-	return s.next, min(time.Since(s.next.began), time.Since(s.process.thawed))
+	awakeUntil := time.Now()
+	if s.process.freezing != nil { // a request that it has sent earlier may still arrive
+		awakeUntil = s.process.frozen
+	}
+	return s.next, min(awakeUntil.Sub(s.next.began), awakeUntil.Sub(s.process.thawed))
 }
 
 // precede reports whether a stream began before another one.

@@ -84,6 +84,7 @@ type process struct {
 	slowed  int  // strikes of slowAcks, likewise
 
 	freezing *freezing // nil unless it is frozen
+	frozen   time.Time // the last time
 	thawed   time.Time // the last time
 	sigterm  bool      // it came while the process was frozen
 }
