@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/deletion"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/ops/shape"
 	"github.com/walferry/walferry/replication"
@@ -28,7 +29,8 @@ const exposedSQL = `/* walferry:exposed */ select n::int - 1, string_agg(quote_i
 	group by n order by n`
 
 // InspectTables returns what `walferry init` and `walferry doctor` both warn of: outbox tables that are open to the web, lack a column that only
-// some commands need, or have one that the configuration does not follow. Resolve the patterns of db first.
+// some commands need, have one that the configuration does not follow, or have a cascade that prevents pruning.
+// Resolve the patterns of db first.
 func InspectTables(ctx context.Context, db database.DB, conn *pgx.Conn) (found finding.List, err error) {
 	_, tables := db.Tables()
 	var schemas, names, times, orders []string
@@ -62,8 +64,12 @@ func InspectTables(ctx context.Context, db database.DB, conn *pgx.Conn) (found f
 	if err != nil {
 		return nil, fmt.Errorf("read the permissions and columns of the outbox tables: %w", err)
 	}
+	cascades, err := deletion.Review(ctx, conn, db.Settings)
+	if err != nil {
+		return nil, err
+	}
 	reviewed, err := reviewTables(ctx, db, conn)
-	return append(found, reviewed...), err
+	return slices.Concat(found, cascades, reviewed), err
 }
 
 // countingTime is how long reviewTables goes on to count the rows of further tables. A pattern may match thousands.

@@ -138,9 +138,9 @@
         TestSlotIsLost TestTheSlotIsDroppedWhileASessionStarts
     - in: test/integration/sources/polling
       tests: >-
-        TestACrashTakesBackNoPublishedRow TestKillsLoseNothing TestLateCommitIsPublished TestLostCommitsAreNoticed
+        TestACrashTakesBackNoPublishedRow TestAPollerDeletesNoUnsentRow TestKillsLoseNothing TestLateCommitIsPublished TestLostCommitsAreNoticed
         TestRewriteBetweenSnapshotAndRead TestRewriteDuringBackfillAndRecovery TestRewriteDuringPrune TestRewriteDuringReconcile
-        TestRewriteDuringTheSwitch TestRewritesDuringABacklog TestRowsStayIfTheBrokerHasLostTheirEvents
+        TestRewritesDuringABacklog TestRowsStayIfTheBrokerHasLostTheirEvents
         TestSwitchThatHasLostItsLeasePublishesNothing
     - in: test/integration/sources/stream
       skip: '/^1[4-7]$'

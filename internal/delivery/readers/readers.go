@@ -208,15 +208,6 @@ func Withdrawn(before, now []Entry) bool {
 // Shared reports whether another reader reads a table.
 func (l *List) Shared(table string) bool { return len(l.Others(table, "")) > 0 }
 
-// IsOutbox reports whether this database or another known reader reads a table.
-func (l *List) IsOutbox(table string) bool {
-	entries := slices.Concat(l.entries, l.expected)
-	for name := range l.own {
-		entries = append(entries, Entry{Outbox: name})
-	}
-	return slices.ContainsFunc(entries, func(e Entry) bool { return e.reads(table, 0) })
-}
-
 // Polled reports whether any reader polls a table.
 func (l *List) Polled(table string) bool {
 	return slices.ContainsFunc(l.entries, func(e Entry) bool { return e.Polls && e.reads(table, l.own[table]) })

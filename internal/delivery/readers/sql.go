@@ -68,6 +68,15 @@ func deleteSQL(reader string) string {
 // ExistsSQL is true if the table exists. It needs no right.
 const ExistsSQL = `exists (select from pg_catalog.pg_tables where schemaname = 'walferry_readers' and tablename = 'tables')`
 
+// ReadableSQL is true if the table exists, and the role may read it.
+const ReadableSQL = `exists (select from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace
+	where nspname = 'walferry_readers' and relname = 'tables' and has_schema_privilege(s.oid, 'USAGE') and has_table_privilege(c.oid, 'SELECT'))`
+
+// TablesSQL is an array of the tables and patterns of all readers. A table that was renamed is in it with both names.
+const TablesSQL = `array(select outbox from ` + tableName + `
+	union select nspname || '.' || relname from ` + tableName + `
+		join pg_catalog.pg_class c on c.oid = relation::oid join pg_catalog.pg_namespace s on s.oid = relnamespace)`
+
 const lookUpSQL = `/* walferry:readers */ select ` + ExistsSQL + ` as has_list,
 	(select coalesce(json_object_agg(name, coalesce(c.oid::bigint, 0)), '{}') from unnest($1::text[]) as name
 		left join (pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace and relkind in ('r', 'p')) on name = nspname || '.' || relname) as own,

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/deletion"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -107,28 +108,27 @@ func (t *pruner) step(ctx context.Context, l leaf, from string) (deleted audit.R
 		return err
 	})
 	chosen := int64(len(places))
-	if err == nil && chosen > 0 && l.HasTriggers { // a foreign key works through triggers
-		err = t.checkCascades(ctx, l)
-	}
-	if err != nil || t.dryRun || len(places) == 0 {
-		return audit.Removal{Rows: chosen}, stay, err
-	}
-
-	if err := t.others.announce(ctx, readers.Removed{Rows: chosen}); err != nil {
+	if err != nil || chosen == 0 {
 		return deleted, stay, err
 	}
+
 	// The subquery hides the length of the array from the planner, which then chooses a scan by ctid.
 	ctids := `(select '{"` + strings.Join(places, `","`) + `"}'::tid[])::tid[]`
 	// The DELETE repeats the condition, because a new row may have taken the place of a chosen row. Such a row is not
 	// below the horizon.
 	sql := `/* walferry:prune */ delete from only ` + l.Name + ` as t where ctid = any(` + ctids + `)` + oldAndPassed
-	deleted, err = t.delete(ctx, sql)
+	err = t.guard.Run(ctx, t.conn, l.removal(deletion.Delete), func() (_ int64, err error) {
+		if t.dryRun {
+			deleted.Rows = chosen
+			return 0, nil
+		}
+		if err := t.others.announce(ctx, readers.Removed{Rows: chosen}); err != nil {
+			return 0, err
+		}
+		deleted, err = t.delete(ctx, sql)
+		return deleted.Rows, err
+	})
 	if err != nil {
-		return deleted, stay, err
-	}
-	// A foreign key may be newer than the check above. Now the locks of the DELETE keep out
-	// further ones, and an error rolls it back.
-	if err := t.checkCascades(ctx, l); err != nil {
 		return audit.Removal{}, stay, err
 	}
 	stay.notDeleted = chosen - deleted.Rows

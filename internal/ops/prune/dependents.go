@@ -2,13 +2,8 @@ package prune
 
 import (
 	"context"
-	"slices"
 
 	"github.com/jackc/pgx/v5"
-
-	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/quote"
-	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // This file reads from the catalog what else a removal would affect.
@@ -70,46 +65,6 @@ func (t *pruner) readDependents(ctx context.Context, leaves []leaf) (map[uint32]
 
 // isReferencedSQL is the condition that a foreign key of another table refers to c.
 const isReferencedSQL = `exists (select from pg_catalog.pg_constraint where confrelid = c.oid and conrelid <> c.oid)`
-
-// cascade is a foreign key through which a DELETE reaches another table.
-type cascade struct {
-	// Table is that table, or an ancestor of it, as schema.table.
-	Table string
-
-	// Constraint and OnTable are the quoted names of the key as it was created.
-	Constraint, OnTable string
-}
-
-// cascadesSQL returns each cascade of a DELETE from the leaf $1, also the indirect ones.
-// Postgres copies a foreign key for each partition on either side.
-var cascadesSQL = `/* walferry:cascades */ with recursive reached(relation, fk) as (
-		select $1::oid, 0::oid
-		union select part, fk.oid
-		from reached join pg_catalog.pg_constraint fk on fk.confrelid = relation and fk.confdeltype = 'c',
-			unnest(` + table.Tree("fk.conrelid") + `) as part),
-	origins(relation, fk) as (
-		select relation, fk from reached where fk <> 0
-		union select relation, conparentid from origins join pg_catalog.pg_constraint on oid = fk where conparentid <> 0)
-	select distinct nspname || '.' || relname as table, quote_ident(conname) as constraint, conrelid::regclass::text as on_table
-	from origins join pg_catalog.pg_constraint original on original.oid = fk and conparentid = 0
-		join pg_catalog.pg_class c on c.oid in (select relation union select relid from pg_partition_ancestors(relation))
-		join pg_catalog.pg_namespace s on s.oid = relnamespace
-	order by 1, 2, 3`
-
-// checkCascades fails if a DELETE from a leaf would also delete rows of an outbox table.
-// Nobody has judged those rows, and they may be unsent.
-func (t *pruner) checkCascades(ctx context.Context, l leaf) error {
-	cascades, err := queryAll[cascade](ctx, t.conn, cascadesSQL, l.OID)
-	i := slices.IndexFunc(cascades, func(c cascade) bool { return t.others.list.IsOutbox(c.Table) })
-	if err != nil || i < 0 {
-		return err
-	}
-	c := cascades[i]
-	drop := quote.SQL("ALTER TABLE " + c.OnTable + " DROP CONSTRAINT " + c.Constraint)
-	return hint.Errorf("remove that foreign key: `"+drop+"`",
-		"prune table %s: its old rows stay, because ON DELETE CASCADE would also delete rows of outbox table %s, which may be unsent",
-		t.name, quote.Text(c.Table))
-}
 
 // readCatalog runs a query of the catalog in a transaction of its own.
 func readCatalog[Row any](ctx context.Context, t *pruner, sql string, args ...any) (all []Row, err error) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/delivery/deletion"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 )
@@ -48,7 +49,7 @@ func (t *pruner) truncate(ctx context.Context, l leaf) error {
 			return err
 		}
 		// If TRUNCATE waited for its stronger lock, it could deadlock with an application.
-		if err := searchpath.Exec(ctx, t.conn, "lock table "+l.Name+" nowait; truncate "+l.Name); err != nil {
+		if err := t.removeAll(ctx, l.removal(deletion.Truncate), "lock table "+l.Name+" nowait; truncate "+l.Name); err != nil {
 			return err
 		}
 		return t.others.checkReleases(ctx, tx)
@@ -99,11 +100,16 @@ func (t *pruner) dropIfEmpty(ctx context.Context, l leaf) error {
 		if now.pages > 0 {
 			return errRowsStay
 		}
-		if err := searchpath.Exec(ctx, t.conn, "drop table "+l.Name); err != nil {
+		if err := t.removeAll(ctx, l.removal(deletion.Drop), "drop table "+l.Name); err != nil {
 			return err
 		}
 		return t.others.checkReleases(ctx, tx)
 	})
+}
+
+// removeAll runs the SQL of a TRUNCATE or a DROP in the open transaction.
+func (t *pruner) removeAll(ctx context.Context, r deletion.Removal, sql string) error {
+	return t.guard.Run(ctx, t.conn, r, func() (int64, error) { return 0, searchpath.Exec(ctx, t.conn, sql) })
 }
 
 // storage has the present values of leaf.File and leaf.Pages.

@@ -3,6 +3,7 @@ package prune
 import (
 	"context"
 
+	"github.com/walferry/walferry/internal/delivery/deletion"
 	"github.com/walferry/walferry/internal/proof/audit"
 )
 
@@ -29,9 +30,10 @@ type leaf struct {
 
 	// File is the relfilenode, which changes when a rewrite gives the rows other places.
 	File uint32
+}
 
-	// HasTriggers includes the triggers of foreign keys.
-	HasTriggers bool
+func (l leaf) removal(s deletion.Statement) deletion.Removal {
+	return deletion.Removal{Statement: s, Name: l.Name, OID: l.OID}
 }
 
 func (t *pruner) leaves(ctx context.Context) ([]leaf, error) {
@@ -45,8 +47,7 @@ func (t *pruner) leaves(ctx context.Context) ([]leaf, error) {
 			case when by_age then ` + onBound(upperBound, t.overdue) + ` is true else false end as overdue,
 			` + t.sortsByAge() + ` as sorts_by_age,
 			` + indexOrderSQL() + ` as index,
-			c.relfilenode as file,
-			c.relhastriggers as has_triggers
+			c.relfilenode as file
 		from pg_catalog.pg_class c left join pg_partition_tree($1::regclass) tree on tree.relid = c.oid,
 			lateral (select tree.level > 0 and ` + rangeOfAge("tree.parentrelid") + ` as by_age) partitioning
 		where c.relkind = 'r' and (tree.isleaf or c.oid = $1::regclass) order by name`

@@ -63,7 +63,7 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 		tag = match[1]
 	}
 	switch tag {
-	case "begin", "commit", "rollback", "savepoint", "select", "set", "lock", "do", "adopt", "explain", "untime":
+	case "begin", "commit", "rollback", "savepoint", "select", "set", "lock", "before", "do", "adopt", "explain", "untime":
 	case "owner":
 		add(true)
 	case "settings":
@@ -91,9 +91,9 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 		add(map[bool]string{true: "{100,101,102}", false: "{}"}[len(s.rows) == 0])
 		result.OIDs[0] = bigints
 	case "leaves":
-		add(leafNames[expiredLeaf], "outbox", expiredLeaf, 0, 1, true, false, true, true, 0, expiredLeaf, false)
-		add(leafNames[presentLeaf], "outbox", presentLeaf, 0, 1, false, false, false, true, 0, presentLeaf, false)
-		result.Columns = strings.Fields("name parent oid link pages expired young overdue sorts_by_age index file has_triggers")
+		add(leafNames[expiredLeaf], "outbox", expiredLeaf, 0, 1, true, false, true, true, 0, expiredLeaf)
+		add(leafNames[presentLeaf], "outbox", presentLeaf, 0, 1, false, false, false, true, 0, presentLeaf)
+		result.Columns = strings.Fields("name parent oid link pages expired young overdue sorts_by_age index file")
 	case "locked":
 		remaining := slices.DeleteFunc(rows, func(r *modelRow) bool { return r.leaf != expiredLeaf || slices.Contains(s.removed, r) })
 		add(expiredLeaf, min(len(remaining), 1))
@@ -101,11 +101,11 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 		add(len(slices.DeleteFunc(rows, func(r *modelRow) bool { return selects(sql, r) })), false)
 	case "readers":
 		add(false, walsender.JSON("{}"), int(s.nextXID))
-	case "dependents", "cascades": // nothing depends on a partition or on a row
+	case "dependents": // nothing depends on a partition
 	case "slots", "pollers": // there is no other reader
 	case "unnoted":
 		add(walsender.JSON("[]"))
-	case "listed", "polled":
+	case "listed", "polled", "watched":
 		add(false)
 	case "left":
 		add(0, 0)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/deletion"
 	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -27,6 +28,7 @@ type pruner struct {
 	conn       *pgx.Conn
 	connect    table.Connect
 	judge      *judge
+	guard      deletion.Guard
 	outbox     config.Outbox
 	match      table.Match
 	dryRun     bool
@@ -97,17 +99,19 @@ type pruner struct {
 // newPruners returns a pruner for each outbox table. If list is nil, they disregard other readers, and must remove
 // nothing.
 func (p *pass) newPruners(list *readers.List) (tables []*pruner) {
+	guard := deletion.NewGuard(p.Settings)
 	for _, outbox := range p.Database.Outbox {
-		tables = append(tables, p.newPruner(outbox, list))
+		tables = append(tables, p.newPruner(outbox, guard, list))
 	}
 	return tables
 }
 
-func (p *pass) newPruner(outbox config.Outbox, list *readers.List) *pruner {
+func (p *pass) newPruner(outbox config.Outbox, guard deletion.Guard, list *readers.List) *pruner {
 	t := &pruner{
 		conn:         p.conn,
 		connect:      p.ConnectSQL,
 		judge:        p.judge,
+		guard:        guard,
 		outbox:       outbox,
 		match:        p.Matches[outbox.Table],
 		dryRun:       p.DryRun,

@@ -14,6 +14,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/deletion"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/searchpath"
@@ -84,7 +85,7 @@ func (m marker) markSQL(conn *pgx.Conn, rows []rowID, then string) string {
 		marked as ($change locked g where $same returning $pending as pending),
 		rest as materialized (select n, file, exists (select from $table where $same offset 0) as present from given g where n not in (select n from locked))
 		select pg_catalog.array_agg(id) as ids, pg_catalog.array_agg((relation, place)::text) as places,
-			(select bool_or(pending) from marked) as pending,
+			(select bool_or(pending) from marked) as pending, set_config('walferry.marked_rows', (select count(*) from marked)::text, true) as marked_rows,
 			set_config('walferry.marked', pg_catalog.json_build_object('IDs', pg_catalog.array_agg(hash),
 				'Locked', array(select n - 1 from rest where present order by n),
 				'Rest', array(select n - 1 from rest),
@@ -100,9 +101,14 @@ func (m marker) markSQL(conn *pgx.Conn, rows []rowID, then string) string {
 			raise 'rows are still pending after walferry has marked them' using errcode = '$state';
 		end if;
 	end`)
+	mark := searchpath.WithRole(conn, "do "+literal(body))
+	if t.deletes() {
+		removal := deletion.Removal{Statement: deletion.Delete, Name: t.SQLName(), OID: t.OID}
+		mark = removal.BeforeSQL() + mark + t.guard.AfterSQL(removal, "current_setting('walferry.marked_rows')")
+	}
 	xmins, places, files := arrays(rows)
 	return also(markSettings, setLocal("walferry.xmins", xmins), setLocal("walferry.places", places), setLocal("walferry.files", files)) +
-		searchpath.WithRole(conn, "do "+literal(body)) + then + " select current_setting('walferry.marked')"
+		mark + then + " select current_setting('walferry.marked')"
 }
 
 // markSettings precede a mark. lock_timeout is below the default of deadlock_timeout, so that a trigger's lock gives way to a service.
@@ -190,6 +196,8 @@ func (m marker) describeFailure(cause error) string {
 	switch {
 	case !ok:
 		return text + " cannot be marked: " + cause.Error()
+	case deletion.Refusal(e) != nil:
+		return text + " stay, because " + e.Message
 	case e.Code == noEffectState:
 		return text + " are still pending after they were marked"
 	case e.Code == pgerrcode.LockNotAvailable && !isRaised(e):
@@ -206,19 +214,22 @@ func (m marker) describeFailure(cause error) string {
 func (k *keeper) giveUp(ctx context.Context, t *Table, cause error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finishTimeout)
 	defer cancel()
-	reason := marker{t}.describeFailure(cause)
+	reason, refusal := marker{t}.describeFailure(cause), deletion.Refusal(cause)
 	if conn, err := k.db.Connect(ctx); err == nil {
 		defer database.Disconnect(ctx, conn)
 		present := *t
 		if unfit, ok := errors.AsType[*hint.Error](present.Inspect(ctx, conn)); ok { // such as a missing right, for which it has a better hint
 			return unfit
 		}
-		if names := (marker{t}).reactions(ctx, conn); names != "" {
+		if names := (marker{t}).reactions(ctx, conn); names != "" && refusal == nil {
 			reason += "; a mark runs " + names
 		}
 	}
 	cure := "correct outbox.progress, or the table's constraint, trigger or rule"
-	if match.NameMissingInFunction(cause) {
+	switch {
+	case refusal != nil:
+		cure = refusal.Hint
+	case match.NameMissingInFunction(cause):
 		cure = hint.SetSearchPath
 	}
 	return hint.Errorf(cure+": until then each start publishes these rows again", "%s", reason)

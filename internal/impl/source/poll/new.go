@@ -2,6 +2,7 @@ package poll
 
 import (
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/deletion"
 	"github.com/walferry/walferry/internal/source/edit"
 )
 
@@ -11,9 +12,10 @@ func New(db database.DB) *Database {
 	d.File = func() edit.File { return database.FileOf(db) }
 	d.SaveEvery = db.Checkpoint.Interval
 	d.Letters = database.LettersPlace(db)
+	guard := deletion.NewGuard(db.Settings)
 	for i, q := range db.Queries() {
 		outbox := db.Database.Outbox[i]
-		d.Tables = append(d.Tables, Table{Query: q, Progress: outbox.Progress, External: outbox.External})
+		d.Tables = append(d.Tables, Table{Query: q, Progress: outbox.Progress, External: outbox.External, guard: guard})
 	}
 	return d
 }

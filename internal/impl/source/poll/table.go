@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery/deletion"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
@@ -24,6 +25,7 @@ type Table struct {
 	External bool // see config.Outbox
 	Catalog       // Database.Inspect fills it in
 
+	guard  deletion.Guard
 	future bool // a row has a transaction ID that this cluster has not reached
 }
 

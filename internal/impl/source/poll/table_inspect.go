@@ -110,6 +110,11 @@ func (t *Table) Inspect(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return t.explain(conn, err)
 	}
+	if t.deletes() {
+		if err := t.guard.CheckCascades(ctx, conn, t.OID); err != nil {
+			return err
+		}
+	}
 	return t.checkWhere(ctx, conn)
 }
 

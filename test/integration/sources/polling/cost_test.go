@@ -22,7 +22,7 @@ import (
 )
 
 var (
-	base   = flag.String("base", "72e1db4f", "the commit to compare with")
+	base   = flag.String("base", "da4b2144", "the commit to compare with")
 	rounds = flag.Int("rounds", 3, "how often to measure each cost")
 )
 
@@ -299,21 +299,27 @@ func TestCostInLatency(t *testing.T) {
 func TestCostInSpeed(t *testing.T) {
 	const rows = 100_000
 	b := newBench(t)
-	for _, way := range []way{bySnapshot, byStatus} {
-		publish := func(binary string) float64 {
-			w := b.deploy(t, binary, "", way, "")
-			w.Exec(`ALTER TABLE outbox SET (autovacuum_enabled = off)`)
-			w.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
-				SELECT 'order', i % 10000, 'placed', to_json(repeat('x', 200)) FROM generate_series(1, $1) i`, rows)
-			began := time.Now()
-			p := w.Run()
-			for p.Status()["events"] != float64(rows) && !p.Ended() {
-				<-time.After(10 * time.Millisecond)
+	const attachments = "CREATE TABLE attachments (event uuid PRIMARY KEY REFERENCES outbox ON DELETE CASCADE)"
+	for _, c := range []struct {
+		way
+		sql string
+	}{{way: bySnapshot}, {way: byStatus}, {way: byDelete}, {way{"cascade", byDelete.keys}, attachments}} {
+		t.Run(c.name, func(t *testing.T) {
+			publish := func(binary string) float64 {
+				w := b.deploy(t, binary, "", c.way, "")
+				w.Exec(`ALTER TABLE outbox SET (autovacuum_enabled = off);` + c.sql)
+				w.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
+					SELECT 'order', i % 10000, 'placed', to_json(repeat('x', 200)) FROM generate_series(1, $1) i`, rows)
+				began := time.Now()
+				p := w.Run()
+				for p.Status()["events"] != float64(rows) && !p.Ended() {
+					<-time.After(10 * time.Millisecond)
+				}
+				defer p.Stop()
+				return rows / time.Since(began).Seconds()
 			}
-			defer p.Stop()
-			return rows / time.Since(began).Seconds()
-		}
-		publish("base") // a new Kafka is slow
-		b.inPairs(way.name+", events a second", publish)
+			publish("base") // a new Kafka is slow
+			b.inPairs(c.name+", events a second", publish)
+		})
 	}
 }

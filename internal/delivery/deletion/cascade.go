@@ -1,0 +1,106 @@
+package deletion
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/replication"
+)
+
+// cascade is a foreign key through which a DELETE reaches an outbox table.
+// All names are quoted.
+type cascade struct {
+	// From is the table of the DELETE, and Reached the outbox table.
+	From, Reached string
+
+	// Key is the foreign key as it was created, on the table Owner.
+	Key, Owner string
+}
+
+func (c cascade) String() string {
+	return fmt.Sprintf("a DELETE from table %s would also delete rows of outbox table %s, which may be unsent: foreign key %s has ON DELETE CASCADE",
+		quote.Text(c.From), quote.Text(c.Reached), quote.Text(c.Key))
+}
+
+func (c cascade) dropSQL() string {
+	return quote.SQL("ALTER TABLE " + c.Owner + " DROP CONSTRAINT " + c.Key)
+}
+
+// cascadesSQL returns the cascades from the tables that a condition on pg_class selects, also the indirect ones.
+//
+// It follows the triggers that carry them out, which a key lacks if it is NOT ENFORCED.
+// Postgres copies a foreign key for each partition on either side.
+func cascadesSQL(tables string) string {
+	return `/* walferry:cascades */ with recursive reached(start, relation, fk) as (
+			select c.oid, part, 0::oid
+			from pg_class c join pg_namespace s on s.oid = relnamespace, unnest(` + table.Tree("c.oid") + `) as part
+			where ` + tables + `
+			union select start, part, fk.oid
+			from reached join pg_trigger on tgrelid = relation and tgfoid = '"RI_FKey_cascade_del"'::regproc and tgenabled <> 'D'
+				join pg_constraint fk on fk.oid = tgconstraint, unnest(` + table.Tree("fk.conrelid") + `) as part),
+		origins(start, relation, fk) as (
+			select * from reached where fk <> 0 and ` + isOutboxSQL("relation") + `
+			union select start, relation, conparentid from origins join pg_constraint on oid = fk where conparentid <> 0)
+		select coalesce(json_agg(found order by "from", reached, key), '[]') from (
+			select distinct start::regclass::text as "from", coalesce(pg_partition_root(relation), relation)::regclass::text as reached,
+				quote_ident(conname) as key, conrelid::regclass::text as owner
+			from origins join pg_constraint on oid = fk and conparentid = 0) found`
+}
+
+// cascades runs cascadesSQL in one message, which may pass a pooler.
+func (g Guard) cascades(ctx context.Context, conn *pgx.Conn, tables string) (found []cascade, _ error) {
+	// Postgres overestimates queries of the catalog, and would compile them.
+	settings := "select set_config('jit', 'off', true), " + g.configuredSQL() + ";"
+	results, err := conn.PgConn().Exec(ctx, searchpath.Fixed+settings+do("begin "+addListed+" end")+cascadesSQL(tables)).ReadAll()
+	if err != nil {
+		return nil, fmt.Errorf("read the foreign keys that refer to outbox tables: %w", err)
+	}
+	err = json.Unmarshal(results[len(results)-1].Rows[0][0], &found)
+	return found, err
+}
+
+// CheckCascades fails with a *hint.Error if a DELETE from a table or partition would reach an outbox table.
+func (g Guard) CheckCascades(ctx context.Context, conn *pgx.Conn, relation uint32) error {
+	found, err := g.cascades(ctx, conn, fmt.Sprintf("c.oid = %d::oid", relation))
+	if err != nil || len(found) == 0 {
+		return err
+	}
+	return hint.Errorf("remove that foreign key: `"+found[0].dropSQL()+"`", "%s", found[0])
+}
+
+// maxReported is how many cascades Review reports. A pattern may match thousands of tables.
+const maxReported = 10
+
+// Review reports the cascades at which pruning would stop. Resolve the patterns first.
+// It leaves out the tables from which a poller deletes, because that refuses to start.
+func Review(ctx context.Context, conn *pgx.Conn, settings database.Settings) (found finding.List, _ error) {
+	var pruned []string
+	for _, t := range settings.Database.Outbox {
+		if t.Progress.By != config.ByDelete {
+			pruned = append(pruned, replication.QuoteLiteral(t.Table))
+		}
+	}
+	if pruned == nil {
+		return nil, nil
+	}
+	status := finding.Note
+	if settings.Database.Keep > 0 {
+		status = finding.Warning
+	}
+	cascades, err := NewGuard(settings).cascades(ctx, conn, "nspname || '.' || relname in ("+strings.Join(pruned, ", ")+")")
+	for _, c := range cascades[:min(len(cascades), maxReported)] {
+		found.Add(status, "cascade", c.String(), "`walferry prune` and the option keep refuse to delete its rows", c.dropSQL()+";")
+	}
+	return found, err
+}
