@@ -44,6 +44,9 @@ func checkedFile(ctx context.Context, cmd *command, cfg *config.Config, db confi
 	if err != nil && !excused {
 		return nil, bridge.Explain(db.Name, err)
 	}
+	if use.delivers && check.Undeliverable != nil {
+		return nil, bridge.Explain(db.Name, check.Undeliverable)
+	}
 	warn := sayTo(textErr(cmd), db.Name)
 	for _, line := range check.Warnings() {
 		warn(line)

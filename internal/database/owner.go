@@ -50,8 +50,11 @@ type FileCheck struct {
 	Differences edit.Differences
 	// Uncompared is the error of the comparison, or nil.
 	Uncompared error
-	// Elsewhere says that the file is known to have another destination than the last leader.
+	// Elsewhere says that the file is known to have another destination than the last leader. The broker from which the file reads the
+	// deployment's checkpoint is none, whatever its address is.
 	Elsewhere bool
+	// Undeliverable is not nil if Elsewhere is true, and that leader still leads. It refuses a command that records deliveries.
+	Undeliverable error
 	// LikeLeader says that the file is known to publish to the same place as the last leader, and in the same way.
 	LikeLeader bool
 }
@@ -128,11 +131,19 @@ func compareFile(ctx context.Context, db DB, conn *pgx.Conn) FileCheck {
 	file := FileOf(db)
 	check := FileCheck{Differences: edit.Compare(file, found)}
 	if was := found.Recorded; was != nil {
+		_, inPostgres := db.Store.(state.Tables)
+		hasCheckpoint := found.InStore || file.Polls // a poller's record is always from the file's store
+		if hasCheckpoint && !inPostgres {            // one broker may have several addresses
+			file.Record.Address = was.Address
+		}
 		// The other facts are left out, because they may cause warnings for the leader's own file.
 		edits := edit.Compare(file, edit.Deployment{InStore: true, Recorded: was})
 		isEdited := slices.ContainsFunc(edits, func(d edit.Difference) bool { return d.Effect != edit.Harmless })
 		check.Elsewhere = was.Kind != file.Record.Kind || was.Address != file.Record.Address
 		check.LikeLeader = !check.Elsewhere && !isEdited
+	}
+	if check.Elsewhere {
+		check.Undeliverable = edit.RefuseDelivery(file, found)
 	}
 	return check
 }

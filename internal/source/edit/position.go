@@ -47,7 +47,7 @@ func compareDestination(f File, d Deployment) Differences {
 	if was == nil {
 		return nil
 	}
-	reason := fmt.Sprintf("%s publishes to %s, and this file has %s", f.position(), was, f.Record)
+	reason := f.otherDestination(was)
 	addressesKnown := was.Address != "" && f.Record.Address != ""
 	switch {
 	case was.Kind != f.Record.Kind && f.AdoptSlot:
@@ -62,15 +62,38 @@ func compareDestination(f File, d Deployment) Differences {
 			Next:   howToMove(f, d) + ". " + f.ifSecond(),
 		}}
 	case addressesKnown && was.Address != f.Record.Address:
-		if was.Hosts == f.Record.Hosts {
-			reason = fmt.Sprintf("%s publishes to %s, and this file has another path there", f.position(), was)
-		}
 		return Differences{{
 			Effect: NeedsStep, Warns: true, Reason: reason,
 			Next: "once a bridge runs with this file, waiting and later events go only to the new address. If the destination has moved, that is right. " + f.ifSecond(),
 		}}
 	}
 	return nil
+}
+
+// otherDestination says how the file's destination differs from the recorded one.
+func (f File) otherDestination(was *Record) string {
+	if was.Kind == f.Record.Kind && was.Hosts == f.Record.Hosts {
+		return fmt.Sprintf("%s publishes to %s, and this file has another path there", f.position(), was)
+	}
+	return fmt.Sprintf("%s publishes to %s, and this file has %s", f.position(), was, f.Record)
+}
+
+// RefuseDelivery is for a file with another destination than the recorded one. It returns why a command must not record what it publishes
+// as delivered. Without a leader it returns nil, because the destination may have moved.
+func RefuseDelivery(f File, d Deployment) error {
+	leads := func(r Reader) bool {
+		if f.Polls {
+			return r.Active && r.Slot == "" && r.Names[0] == f.Name
+		}
+		return r.Active && r.Slot == f.Slot
+	}
+	if !slices.ContainsFunc(d.Readers, leads) {
+		return nil
+	}
+	return Difference{
+		Reason: f.otherDestination(d.Recorded) + ": nothing was published, because the events would count as delivered without reaching the running walferry's destination",
+		Next:   "use the file of the running walferry. If the destination has moved, first restart walferry with this file",
+	}.Err()
 }
 
 // howToMove names the command that gives a position to another kind of destination.

@@ -3,6 +3,7 @@ package edits
 import (
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -98,7 +99,7 @@ func expectRowForEachCommand(t *testing.T) {
 
 func TestFileCheckOfEachCommand(t *testing.T) {
 	expectRowForEachCommand(t)
-	each(t, "wal-nats poll-nats", func(d *site.Deployment) {
+	each(t, "wal-natspg poll-natspg", func(d *site.Deployment) {
 		d.Use(site.Keys{Database: "audit: true"})
 		address := d.Broker.Address()
 		file := edited(d, address, strings.Replace(address, "127.0.0.1", "localhost", 1))
@@ -122,6 +123,82 @@ func TestFileCheckOfEachCommand(t *testing.T) {
 			if got != row.want {
 				d.T.Errorf("walferry %s: got the reaction %d, want %d:\n%s", row.command, got, row.want, p.Output())
 			}
+		}
+	})
+}
+
+// The other address leads to the same server, but nothing shows that.
+func TestEachCommandThatDeliversRefusesAnotherAddressThanTheLeaders(t *testing.T) {
+	each(t, "wal-natspg poll-natspg", func(d *site.Deployment) {
+		d.Use(site.Keys{Database: "audit: true"})
+		d.Run().AwaitState("streaming")
+		address := d.Broker.Address()
+		file := edited(d, address, strings.Replace(address, "127.0.0.1", "localhost", 1))
+		for _, row := range commandRows {
+			fitsSource := row.polls == d.Source.Polls || row.command == "repair"
+			if row.want == delivers && fitsSource {
+				d.Do(1, row.command+" "+row.args+file, otherAddress, "nothing was published")
+			}
+		}
+		d.Do(0, "reconcile"+file, otherAddress, "tables and topics agree")
+	})
+}
+
+func TestNoDeliveryElsewhereWhileAnInstanceLeads(t *testing.T) {
+	each(t, "wal-webhook poll-webhook", func(d *site.Deployment) {
+		keys := site.Keys{Table: "on_poison: dead_letter"}
+		own := d.Broker
+		other := brokers.Webhook(d.Site)
+		d.Broker = other
+		d.Use(keys)
+		file := edited(d)
+		d.Broker = own
+		d.Use(keys, site.Keys{Sink: "max_record: 1KiB"})
+		bridge := d.Run()
+		d.Write("b1!", "a2")
+		d.Expect("a1 a2")
+		d.AwaitDo(0, "dlq list", d.IDOf("b1!"))
+
+		d.Do(1, "dlq retry"+file, "nothing was published", "restart walferry with this file")
+		d.Do(1, "repair --yes"+file, "nothing was published")
+		if got := len(other.Messages()); got != 0 {
+			d.T.Fatalf("the other destination has %d events, want none", got)
+		}
+
+		// The destination has moved, and the hint is followed.
+		bridge.Stop()
+		d.Broker = other
+		d.Use(keys)
+		d.Run().AwaitState("streaming")
+		d.Do(0, "dlq retry", "1 published")
+		d.Expect("b1!")
+	})
+}
+
+func TestTheBrokerWithTheCheckpointIsNoOtherDestination(t *testing.T) {
+	each(t, "wal-kafka wal-nats poll-nats", func(d *site.Deployment) {
+		address := d.Broker.Address()
+		file := edited(d, address, strings.Replace(address, "127.0.0.1", "localhost", 1))
+		d.Run().AwaitState("streaming")
+		d.Do(0, "repair --yes"+file, "no row is missing")
+		d.Do(0, "dlq retry"+file, "0 published")
+		if strings.Contains(d.Said(), countAsDelivered) {
+			d.T.Error("got the warning for another destination")
+		}
+	})
+}
+
+func TestALostSlotIsRepairedToAMovedWebhook(t *testing.T) {
+	each(t, "wal-webhook", func(d *site.Deployment) {
+		d.AwaitQuery("false", "SELECT active::text FROM pg_replication_slots WHERE slot_name = $1", d.Name)
+		d.Write("b1")
+		d.Exec("SELECT pg_drop_replication_slot($1)", d.Name)
+		d.Broker = brokers.Webhook(d.Site)
+		d.Use()
+		d.Do(0, "repair --yes", otherAddress, countAsDelivered)
+		isMissed := func(m site.Message) bool { return m.Text() == "b1" }
+		if !slices.ContainsFunc(d.Broker.Messages(), isMissed) {
+			d.T.Error("the new address does not have b1")
 		}
 	})
 }

@@ -16,7 +16,21 @@ func TestMain(m *testing.M) { os.Exit(site.Main(m)) }
 // gapCode is the exit code for a refusal that polling accepts with --accept-gap.
 const gapCode = 67
 
-var destinations = map[string]func(*site.Site) site.Broker{"kafka": brokers.Kafka, "nats": brokers.JetStream, "webhook": brokers.Webhook}
+var destinations = map[string]func(*site.Site) site.Broker{
+	"kafka":   brokers.Kafka,
+	"nats":    brokers.JetStream,
+	"natspg":  func(s *site.Site) site.Broker { return stateInPostgres{brokers.JetStream(s)} },
+	"webhook": brokers.Webhook,
+}
+
+// stateInPostgres is a broker that does not keep the checkpoint, so that only its address identifies it.
+type stateInPostgres struct{ site.Broker }
+
+func (b stateInPostgres) Keys() site.Keys {
+	keys := b.Broker.Keys()
+	keys.Top = "state: {store: postgres}"
+	return keys
+}
 
 // each runs a test for cells such as wal-kafka. Its deployment has published a1, and is stopped.
 func each(t *testing.T, cells string, test func(*site.Deployment)) {
