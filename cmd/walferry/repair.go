@@ -36,7 +36,7 @@ func repairCommand(p *process) *command {
 			"In that case too, it counts the rows first. If there is no record of which rows were delivered, " +
 			"it asks whether to publish them, or needs --backfill or --no-backfill.\n\n" +
 			"Otherwise walferry must be running, except with sink.file, where it must be stopped. This needs SELECT on the tables. " +
-			"The exit code is 68 if rows are still in doubt afterwards.",
+			"The exit code is 68 if rows are still in doubt afterwards, or with --dry-run if they would be.",
 		Example: "  walferry repair --dry-run\n" +
 			"  walferry repair --database shop --yes\n" +
 			"  walferry repair --no-backfill --yes   # after a restore into staging",

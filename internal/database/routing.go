@@ -101,11 +101,6 @@ func (o Settings) RouteConfig() route.Config {
 	return cfg
 }
 
-// SharesIDs reports whether several tables may publish to one topic, so that two events there may have the same id.
-func (o Settings) SharesIDs() bool {
-	return o.Others || len(o.Database.Outbox) > 1 || len(o.Database.Patterns) > 0
-}
-
 // OwnTimes reports whether a record's time may come from a column. Otherwise it is the time of its commit, or later.
 func (o Settings) OwnTimes() bool {
 	return slices.ContainsFunc(o.Database.Sources(), func(r *config.Routing) bool {

@@ -29,8 +29,6 @@ type Settings struct {
 	Tracer *tracing.Tracer
 	// Databases is the number of databases in the process, which share its memory equally; 0 means 1.
 	Databases int
-	// Others is true if the configuration has more databases that may publish to the same broker.
-	Others bool
 	// Entries are all databases of the configuration, if they are known.
 	Entries []config.Database
 	// File is the configuration that Database is from, or nil.

@@ -77,6 +77,15 @@ func (e *Evidence) AwaitUpdates(ctx context.Context, db database.DB, say func(st
 	return !maps.Equal(before, e.partsRelyingOnCounts()) || !maps.Equal(unchanged, e.loss.partsRelyingOnCounts()), err
 }
 
+// AwaitStatistics gives the sessions time to report their updates. One that stays in a transaction may still not have.
+func AwaitStatistics(ctx context.Context, db database.DB) error {
+	wait.For(ctx, reportDelay)
+	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
+		_, err := awaitIdle(ctx, conn)
+		return err
+	})
+}
+
 // partsRelyingOnCounts returns the parts, by OID, whose rows count as delivered only because no update was counted.
 func (e *Evidence) partsRelyingOnCounts() map[uint32]part {
 	parts := map[uint32]part{}

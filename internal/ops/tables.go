@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/deletion"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/ops/shape"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -136,4 +137,20 @@ func wrongColumn(t replication.Table, progress string, isTime bool, column, kind
 	f.Found = fmt.Sprintf("table %s has no column %q", t, column)
 	f.Cure = []string{f.Cure[0] + ", or add the column:", fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s %s", t, replication.QuoteIdentifier(column), definition)}
 	return f
+}
+
+// Updated returns database.UpdatedTables for the tables of the queries, as a set.
+func Updated(ctx context.Context, snapshot *table.Snapshot, queries []table.Query) (map[string]bool, error) {
+	var names []string
+	for _, q := range queries {
+		names = append(names, q.Table.Schema+"."+q.Table.Name)
+	}
+	updated := map[string]bool{}
+	return updated, snapshot.With(func(conn *pgx.Conn) error {
+		found, err := database.UpdatedTables(ctx, conn, names...)
+		for _, name := range found {
+			updated[name] = true
+		}
+		return err
+	})
 }

@@ -185,7 +185,7 @@ func (d *Database) checkIDs(ctx context.Context) error {
 		}
 		return nil
 	})
-	if len(counted) > 0 && d.DB.SharesIDs() {
+	if len(counted) > 0 {
 		d.Add(finding.Note, "ids", "other tables may use the ids of "+finding.Some(counted),
 			"if they share a topic, a consumer that skips known ids drops events; walferry tells them apart by their content",
 			"use UUIDs, or give each table a topic of its own")

@@ -3,7 +3,6 @@ package wiring
 import (
 	"context"
 	"net"
-	"slices"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -55,12 +54,9 @@ type Options struct {
 // New returns the options for one of the configuration's databases.
 func New(cfg *config.Config, db config.Database, log zerolog.Logger) Options {
 	own := config.For(cfg, db)
-	sharesBroker := func(other config.Database) bool {
-		return other.Name != db.Name && config.MayShareBroker(own, config.For(cfg, other))
-	}
 	return Options{
 		Database: db, Kafka: own.Kafka, Sink: own.Sink, State: own.State, Checkpoint: own.Checkpoint, ExactlyOnce: own.ExactlyOnce(), Log: log,
-		rest: database.Settings{Others: slices.ContainsFunc(cfg.Databases, sharesBroker), Entries: cfg.Databases, File: cfg},
+		rest: database.Settings{Entries: cfg.Databases, File: cfg},
 	}
 }
 

@@ -72,7 +72,7 @@ func TestEachBrokerHasTheReleasedPlaces(t *testing.T) {
 func TestOptionsAndSettingsHaveTheSameFields(t *testing.T) {
 	want := database.Settings{
 		Database: config.Database{Name: "shop", Source: config.SourcePoll}, Kafka: config.Kafka{Compression: "gzip"}, Sink: config.Sink{File: "f"},
-		State: config.State{Store: config.StorePostgres}, Checkpoint: config.Checkpoint{Topic: "t"}, Log: zerolog.Nop(), Databases: 2, Others: true,
+		State: config.State{Store: config.StorePostgres}, Checkpoint: config.Checkpoint{Topic: "t"}, Log: zerolog.Nop(), Databases: 2,
 		ExactlyOnce: true, AcceptGap: true, AdoptSlot: true, IgnoresPause: true, Offline: true, Admin: &pgx.ConnConfig{}, Dial: new(net.Dialer).DialContext,
 		DialPostgres: new(net.Dialer).DialContext, Traits: source.Traits{Pooled: true, ReadsTables: true}, Resolved: 1,
 		File: &config.Config{}, Entries: []config.Database{{Name: "partner"}}, MissingOrder: map[string]bool{"public.outbox": true},

@@ -30,6 +30,7 @@ type row struct {
 	key       []byte
 	named     delivery.Digest
 	identity  delivery.Digest // zero if named is enough
+	updated   bool            // its table has updates, so a record with another identity may be its own
 	time      time.Time       // the record's, if it is known
 	notBefore time.Time       // its transaction had not committed then; may be zero
 }
@@ -65,6 +66,10 @@ func (r *run) readRows(ctx context.Context) error {
 			queries = append(queries, q)
 		}
 	}
+	updated, err := ops.Updated(ctx, snapshot, queries)
+	if err != nil {
+		return err
+	}
 	namer, index := delivery.NewNamer(o), checkpoint.Index(r.values, o.CheckpointKey())
 	router := route.New(o.PublishingRows().Route)
 	ignoring, former := o.Ignoring(), ignored.FormerIn(o, r.values)
@@ -83,6 +88,7 @@ func (r *run) readRows(ctx context.Context) error {
 			}
 			if !t.HasUUID() && !m.Claimed {
 				e.row.identity = namer.Identity(m)
+				e.row.updated = updated[t.Table()]
 			}
 		}
 		if ignoring.Row(t) {

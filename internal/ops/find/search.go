@@ -53,7 +53,7 @@ type search struct {
 	expired bool                      // records of its time are deleted
 	thinned bool                      // its topic may have lost it to compaction
 
-	differing bool // a record has the id and the key of the row, and other content
+	differing bool // a record has the id and the key of the row, and other content that an update may explain
 }
 
 // outcome is what a search that has found nothing can say.
@@ -348,7 +348,9 @@ func (s *search) matches(k *broker.Stored) bool {
 		return false
 	}
 	same := r.identity == delivery.Digest{} || s.namer.Identity(m) == r.identity
-	s.differing = s.differing || !same
+	if !same && r.updated {
+		s.differing = true
+	}
 	return same
 }
 

@@ -144,6 +144,7 @@ func (w *run) poison(t *table.Row, broken *table.RowError) error {
 	w.account.owe(t.Table(), t.XID, diverts)
 	if diverts {
 		w.account.divertible++
+		w.comparison.findings.Plan(t.Event.Source, minute)
 		w.comparison.toReport.Add(t.TableOID, t.Tuple)
 		w.comparison.toRepair.Add(t.TableOID, t.Tuple)
 	} else {

@@ -86,6 +86,9 @@ type comparison struct {
 	// mayRepeat counts the missing rows that consumers may have got from a record that is gone.
 	mayRepeat int64
 
+	// withForeign counts the rows whose id has only foreign records.
+	withForeign int64
+
 	// newestMissing is the highest transaction ID of the missing rows, or 0 if no row is missing.
 	newestMissing uint64
 }
@@ -95,6 +98,9 @@ type ordering struct {
 	// slack is commitSlack if the rank of a row is its commit time, and otherwise 0. Ranks that differ by no more than
 	// slack do not prove an order.
 	slack uint64
+
+	// updated says that the table has updates. The marks of polling are updates too.
+	updated bool
 
 	// undated says that xmin does not tell when a row was inserted, because of updates or wraparound.
 	undated bool
@@ -202,7 +208,7 @@ func each(s *spill.Sorter, step func() error, visit func([]byte) error) error {
 // defect counts a mismatch of row r, and keeps it for the report and the repair.
 func (c *comparison) defect(f *defect, r *row) error {
 	if f.kind == Different {
-		if r.mayShareID { // the record may be that of another table, so it does not show that the id was sent
+		if r.owns != ownsAlways { // the record may be that of another producer, so it does not show that the id was sent
 			c.doubtUnless(r.state, int(r.source), r.minute)
 		}
 		for _, name := range c.partNames(f.parts) {
@@ -279,6 +285,7 @@ func (c *comparison) judgeAbsence(r *row, certain bool) error {
 	}
 	c.newestMissing = max(c.newestMissing, r.xid)
 	c.owed(r, true)
+	c.findings.Plan(int(r.source), r.minute)
 	return c.defect(&defect{kind: Missing, topic: r.topic, partition: r.partition, offset: -1, otherOffset: -1}, r)
 }
 

@@ -50,8 +50,8 @@ type row struct {
 	// mayRepeat says that consumers may have the event even if its topic certainly lacks it.
 	mayRepeat bool
 
-	// mayShareID says that the id is not a UUID, and that another table or database may use it in the same topic.
-	mayShareID bool
+	// owns says whether a record with the row's id and other content is the row's own.
+	owns ownership
 
 	// minute is the row's age for doubtUnless, or noDoubt. It matters only in a repair with the audit on.
 	minute audit.Minute
@@ -160,7 +160,7 @@ const (
 
 func (r *row) fields() []any {
 	return []any{
-		r.id[:], rowSide, &r.relation, &r.tuple, &r.topic, &r.content, &r.key, &r.xid, &r.partition, &r.rank, &r.source, (*uint8)(&r.state), &r.mayShareID,
+		r.id[:], rowSide, &r.relation, &r.tuple, &r.topic, &r.content, &r.key, &r.xid, &r.partition, &r.rank, &r.source, (*uint8)(&r.state), (*uint8)(&r.owns),
 		(*int32)(&r.minute), &r.inDoubt, &r.settled, &r.mayRepeat, &r.changed, r.payload[:], r.tiebreak[:],
 	}
 }

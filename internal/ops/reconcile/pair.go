@@ -1,7 +1,5 @@
 package reconcile
 
-import "github.com/walferry/walferry/internal/delivery"
-
 // pair groups the outbox rows and records by topic and event id, and compares them within each group.
 func (c *comparison) pair(step func() error) error {
 	e := &group{comparison: c}
@@ -40,7 +38,7 @@ type group struct {
 	// differing counts the records whose content matches no row, apart from the ambiguous records.
 	differing int
 
-	// ambiguous has the records whose content matches no row, and that may belong to another table with the same id.
+	// ambiguous has the records whose content matches no row, and that may belong to another table or producer.
 	// They are counted as pruned, unless end gives them to a row.
 	ambiguous []record
 
@@ -104,7 +102,7 @@ func (e *group) record(k *record) error {
 		}
 	}
 	switch {
-	case !same && t.mayShareID:
+	case !same && t.owns != ownsAlways:
 		counts.Pruned++
 		if len(e.ambiguous) < maxGroup {
 			e.ambiguous = append(e.ambiguous, *k)
@@ -262,15 +260,13 @@ func (e *group) end() error {
 			if t.state.Owed() {
 				e.owed(&t.row, false)
 			}
-			kind := Different
-			if updateExplains(&t.row, &e.ambiguous[0]) {
-				kind = Updated
-			}
-			if err := e.report(kind, t, &e.ambiguous[0]); err != nil {
+			if err := e.reportAmbiguous(t); err != nil {
 				return err
 			}
-			e.ambiguous = e.ambiguous[1:]
 		default:
+			if len(e.ambiguous) > 0 && !t.state.Withheld() {
+				e.withForeign++
+			}
 			s := suspect{row: t.row, missing: true}
 			if err := e.add(e.suspects, suspectWidth, s.fields()); err != nil {
 				return err
@@ -278,12 +274,4 @@ func (e *group) end() error {
 		}
 	}
 	return nil
-}
-
-// ownsAmbiguous reports whether a record with the id of t and other content counts as t's. It does if the topic must
-// have a record of t. It also does if t may have been updated, so that a repair does not publish the update.
-func (e *group) ownsAmbiguous(t *groupRow) bool {
-	mustHaveRecord := t.state == delivery.Delivered && !t.inDoubt && !t.settled && e.topics[t.topic].complete()
-	mayBeUpdated := t.state.Owed() && e.sources[t.source].undated
-	return len(e.ambiguous) > 0 && (mustHaveRecord || mayBeUpdated)
 }

@@ -97,10 +97,12 @@ func (w *run) checkXIDs(ctx context.Context, source int, oldest uint64) error {
 	name := w.tables[source].Table
 	_, next, _ := table.SnapshotLimits(w.pg.snapshot.XIDs)
 	const so = "so their age is unknown. If anything has expired from a topic, none of its rows is called missing"
+	marks := w.recorded.polled && w.o.Database.Outbox[source].Progress.Marks()
+	s.updated = updates > 0 || marks // a mark is an update
 	switch {
-	case w.recorded.polled && (updates > 0 || w.o.Database.Outbox[source].Progress.Marks()): // a mark is an update
+	case s.updated && w.recorded.polled:
 		s.undated = true
-	case updates > 0:
+	case s.updated:
 		s.undated = true
 		w.hints = append(w.hints, plural.Sprintf("rows of table %s were updated (%d time{|s}, says pg_stat_all_tables.n_tup_upd), %s. Do not update rows of an outbox. "+
 			"Once that has stopped, and those rows are deleted: %s", name, updates, so, reset))
@@ -121,17 +123,16 @@ func (w *run) row(ctx context.Context, t *table.Row, k *route.Message) (*row, er
 		w.content.compareHeader(h.Key)
 	}
 	r := &row{
-		id:         w.content.identity(k.Topic, k.ID()),
-		source:     uint16(t.Event.Source),
-		topic:      number,
-		partition:  w.partitionOf(k, len(w.comparison.topics[number].partitions)),
-		relation:   t.TableOID,
-		tuple:      t.Tuple,
-		content:    w.content.whole(k),
-		key:        w.content.key(k),
-		parts:      w.content.parts(k),
-		xid:        t.XID,
-		mayShareID: w.sharesIDs && !t.HasUUID(),
+		id:        w.content.identity(k.Topic, k.ID()),
+		source:    uint16(t.Event.Source),
+		topic:     number,
+		partition: w.partitionOf(k, len(w.comparison.topics[number].partitions)),
+		relation:  t.TableOID,
+		tuple:     t.Tuple,
+		content:   w.content.whole(k),
+		key:       w.content.key(k),
+		parts:     w.content.parts(k),
+		xid:       t.XID,
 	}
 	switch w.pg.snapshot.Order(w.queries[t.Event.Source]) {
 	case table.ByColumn:
@@ -149,6 +150,7 @@ func (w *run) row(ctx context.Context, t *table.Row, k *route.Message) (*row, er
 	}
 	r.minute = w.see(t, decision, facts)
 	r.mayRepeat = w.mayRepeat(t, facts)
+	r.owns = w.ownershipOf(t, facts)
 	if err := w.noteChange(r, t, decision.State); err != nil {
 		return nil, err
 	}

@@ -2,9 +2,10 @@
 // back, Kafka or JetStream. It can also publish the missing rows.
 //
 // It takes a snapshot of the tables, and waits until the bridge has passed everything that the snapshot sees. Then it
-// reads the rows (read.go) and their topics (topics.go), and pairs rows with records (pair.go). expiry.go decides which
-// rows must have a record, and order.go whether records are in order. account.go asks the rule of delivery about each
-// row, and stores the result. The bridge can run meanwhile. Only a repair publishes anything.
+// reads the rows (read.go) and their topics (topics.go), and pairs rows with records (pair.go). foreign.go tells the
+// records of other producers from those of updated rows, expiry.go decides which rows must have a record, and order.go
+// whether records are in order. account.go asks the rule of delivery about each row, and stores the result. The bridge
+// can run meanwhile. Only a repair publishes anything.
 package reconcile
 
 import (
@@ -101,9 +102,6 @@ type run struct {
 	// queries select its rows, and tables has their counts. Both have one element for each outbox table.
 	queries []table.Query
 	tables  []TableResult
-
-	// sharesIDs says that several tables or databases may use the same id in a topic.
-	sharesIDs bool
 
 	// recorded is what walferry has recorded about the rows.
 	recorded *recorded
@@ -257,7 +255,6 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 		since:        since,
 		queries:      queries,
 		tables:       tables,
-		sharesIDs:    o.SharesIDs(),
 		recorded:     known,
 		totals:       totals,
 		changes:      changes,
@@ -288,10 +285,14 @@ func (w *run) reconcile(ctx context.Context, awaitedUpdates bool) (outcome, erro
 		return outcome{}, &needsWholeError{"a row since " + since + ", or one without an age, has no record from that time"}
 	}
 	if !awaitedUpdates {
+		if err := w.confirmNoUpdates(ctx); err != nil {
+			return outcome{}, err
+		}
 		if err := w.awaitUpdatesLate(ctx); err != nil {
 			return outcome{}, err
 		}
 	}
+	w.noteForeign()
 	refused, err := w.ask(ctx)
 	if err != nil {
 		return outcome{}, err

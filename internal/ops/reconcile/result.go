@@ -32,6 +32,8 @@ type Result struct {
 	// Unresolved counts the rows of Topics that are not known to be delivered, and that a repair does not publish. Some
 	// may be Different.
 	Unresolved int64 `json:"-"`
+	// StaysInAlarm is how many unsent rows the audit would still count after a repair that has not published yet.
+	StaysInAlarm int64 `json:"-"`
 
 	skipped error
 }
@@ -98,7 +100,7 @@ type Counts struct {
 	Discarded     int64 `json:"discarded"`
 	Blocked       int64 `json:"blocked"` // not valid events, and neither delivered nor dead letters
 
-	Pruned   int64 `json:"pruned"`   // records whose row was deleted, is newer than the table snapshot, or is not among the compared rows
+	Pruned   int64 `json:"pruned"`   // records whose row was deleted, is newer than the table snapshot, is not among the compared rows, or is another producer's
 	Replayed int64 `json:"replayed"` // records written by `walferry replay`
 	Foreign  int64 `json:"foreign"`  // records without an event id header, which other producers wrote
 	Repaired int64 `json:"repaired"` // missing rows that --repair published
@@ -196,6 +198,8 @@ func (w *run) result() *Result {
 		Hints:      w.hints,
 		Differs:    w.comparison.differing,
 		Unresolved: w.account.unresolved,
+
+		StaysInAlarm: w.comparison.findings.StaysInAlarm(w.totals.PeriodStates),
 
 		Since:        w.o.Since.UTC(),
 		RecordsSince: w.since.records.UTC(),

@@ -126,7 +126,7 @@ func (w *run) mayHaveMissingRows() bool {
 		if !t.compacted { // otherwise compaction.LastValues has read the whole topic
 			withoutRecord += t.counts.Recorded
 		}
-		if w.sharesIDs { // the record may be that of an older row of another table
+		if len(w.queries) > 1 { // the record may be that of an older row of another table
 			withoutRecord += t.counts.Different
 		}
 		if withoutRecord > 0 {

@@ -21,9 +21,11 @@ type coveredRow struct {
 	// table and id name the row for the user.
 	table, id string
 
-	// topic, key and idHeader identify the record of the row.
-	topic         string
-	key, idHeader []byte
+	topic string
+
+	// digest identifies the record of the row. It is delivery.Named if anyValue is true, and otherwise Namer.Identity.
+	digest   delivery.Digest
+	anyValue bool
 
 	// recorded says that the row is recorded as delivered.
 	recorded bool
@@ -32,11 +34,12 @@ type coveredRow struct {
 	found bool
 }
 
-// see notes whether a record is that of the row. The value is not compared, because an earlier configuration may have
-// had another format.
-func (c *coveredRow) see(k *broker.Stored) {
-	same := k.Topic == c.topic && bytes.Equal(k.Key, c.key) && bytes.Equal(k.ID(), c.idHeader)
-	if !same {
+// see notes whether a record is that of the row. id is the Namer.Identity of the record.
+func (c *coveredRow) see(id delivery.Digest, k *broker.Stored) {
+	if c.anyValue {
+		id = delivery.Named(&k.Message)
+	}
+	if id != c.digest {
 		return
 	}
 	if replay, _ := k.Header(event.HeaderReplay); !bytes.HasSuffix(replay, []byte(ops.Selective)) {
@@ -61,8 +64,8 @@ func (s *search) checkCovered(ctx context.Context, covered *coveredRow) (refuted
 		return false, err
 	}
 	from := s.byCommit(earliestRecord(covered.xid, s.rows.plan.history))
-	err = s.readTopics(ctx, []string{t.name}, from, func(_ delivery.Digest, k *broker.Stored) error {
-		covered.see(k)
+	err = s.readTopics(ctx, []string{t.name}, from, func(id delivery.Digest, k *broker.Stored) error {
+		covered.see(id, k)
 		if covered.found {
 			return errFound
 		}
@@ -110,9 +113,12 @@ func (s *search) newestCovered(ctx context.Context) (covered coveredRow, err err
 			table:    row.Table(),
 			id:       string(row.Event.ID),
 			topic:    m.Topic,
-			key:      m.Key,
-			idHeader: m.ID(),
+			digest:   s.namer.Identity(m),
+			anyValue: s.ownsOtherValue(row),
 			recorded: known == delivery.Delivered,
+		}
+		if covered.anyValue { // an earlier configuration may have had another format
+			covered.digest = delivery.Named(m)
 		}
 		return errFound
 	}

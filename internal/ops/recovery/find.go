@@ -74,12 +74,18 @@ type search struct {
 	// topics has the topics that were described so far, by topic.name. It stays empty if reader is nil.
 	topics map[string]*topic
 
+	// updated has the outbox tables that have updates.
+	updated map[string]bool
+
 	// result collects what find returns.
 	result searchResult
 }
 
 // compare adds the rows and the records to the join, and notes the rows that remain without a record.
-func (s *search) compare(ctx context.Context) error {
+func (s *search) compare(ctx context.Context) (err error) {
+	if s.updated, err = ops.Updated(ctx, s.rows.snapshot, s.rows.queries); err != nil {
+		return err
+	}
 	seen, err := s.readCandidates(ctx)
 	if err != nil {
 		return err
@@ -120,6 +126,12 @@ func (s *search) compare(ctx context.Context) error {
 			s.result.missing, s.Broker.Traits().Name)
 	}
 	return nil
+}
+
+// ownsOtherValue reports whether a record with the key and the id of a delivered row is that row's, whatever its value
+// is. Any producer may use an id that is not a UUID, so then only an update explains another value.
+func (s *search) ownsOtherValue(row *table.Row) bool {
+	return row.HasUUID() || s.updated[row.Table()]
 }
 
 // scan is what readCandidates has seen. It decides what else must be read.
@@ -215,7 +227,7 @@ func (s *search) addCandidate(ctx context.Context, seen *scan, row *table.Row, m
 	switch {
 	case !decision.Publishes(t.complete):
 		needs = nothing
-	case !decision.InDoubt:
+	case !decision.InDoubt && s.ownsOtherValue(row):
 		// The row is recorded as delivered, perhaps in the format of another configuration. So it is sent again only if
 		// no record has its key and id, whatever the value is.
 		needs = nothing
@@ -261,7 +273,7 @@ func (s *search) readRecords(ctx context.Context, seen scan, covered *coveredRow
 		from = time.Time{}
 	}
 	return s.readTopics(ctx, slices.Sorted(maps.Keys(s.topics)), from, func(id delivery.Digest, k *broker.Stored) error {
-		covered.see(k)
+		covered.see(id, k)
 		side, write := s.writeOf(k)
 		if err := s.join.record(id, side, write); err != nil {
 			return err

@@ -195,14 +195,19 @@ func (r *repair) readBack(ctx context.Context) error {
 	})
 	r.compared = found
 	r.skipped = reconcile.Skipped(found)
-	if err != nil && !errors.Is(err, database.ErrSkipped) {
+	counted := errors.Is(r.refused, errDryRun) && found != nil
+	if err != nil && !counted && !errors.Is(err, database.ErrSkipped) {
 		return err
 	}
-	c := &found.Total
+	c := found.Total
 	r.result.Published = c.Repaired
+	if r.DryRun {
+		c.Blocked -= r.result.Rows - c.Missing // these would become dead letters
+		r.result.Remaining = found.StaysInAlarm
+	}
 	// An unresolved row either has no record, and is counted as unknown, or has a record with other content.
 	differing := max(found.Unresolved-c.Unknown, 0)
-	r.result.Remaining = c.Unknown + c.Blocked + differing
+	r.result.Remaining = max(r.result.Remaining, c.Unknown+c.Blocked+differing)
 	say := func(n int64, text string) {
 		if n > 0 {
 			r.Say(plural.Sprintf("%d row{|s} "+text, n))
@@ -214,6 +219,9 @@ func (r *repair) readBack(ctx context.Context) error {
 		"`walferry reconcile --report` names {it|them} for a replay. If {it was|they were} only updated: `walferry settle --assume-delivered`")
 	say(c.Unknown, "cannot be published safely, for example because a compacted topic may have a newer value. "+
 		"If consumers do not need {it|them}: `walferry settle --assume-delivered`")
+	if r.DryRun {
+		say(found.StaysInAlarm, "would stay in the audit's alarm: `walferry audit` names the period")
+	}
 	return nil
 }
 

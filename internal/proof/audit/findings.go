@@ -21,6 +21,8 @@ type tableFindings struct {
 	seen periods
 	// published has the sums of the rows that the command has sent. The bridge does not count these.
 	published periods
+	// planned counts the rows that the command is about to send.
+	planned periods
 }
 
 // NewFindings returns empty findings for the tables that a command reads.
@@ -59,6 +61,30 @@ func (f *Findings) Doubt(source int, at Minute) {
 	if f != nil {
 		f.add(&f.found[source].seen, period{Span: at.span(), notes: notes{flags: doubted}})
 	}
+}
+
+// Plan notes that the command is about to publish a row of a table and a minute.
+func (f *Findings) Plan(source int, at Minute) {
+	if f != nil && at >= undated {
+		f.add(&f.found[source].planned, period{Span: at.span(), sum: sum{rows: 1}})
+	}
+}
+
+// StaysInAlarm returns how many rows remain unsent after the planned ones, in the periods whose alarm Correct would not
+// end.
+func (f *Findings) StaysInAlarm(states *PeriodStates) (n int64) {
+	if f == nil || states == nil {
+		return 0
+	}
+	for source, all := range states.periods {
+		found := f.found[source]
+		for _, p := range all {
+			if seen := found.seen.in(p.Span); seen.has(doubted) {
+				n += max(p.unsent-found.planned.in(p.Span).rows, 0)
+			}
+		}
+	}
+	return n
 }
 
 // Publish notes that the command has published a row that was missing, or has made a dead letter of it.

@@ -33,8 +33,10 @@ type Row struct {
 // Table returns schema.table.
 func (r *Row) Table() string { return r.Event.Layout.Schema + "." + r.Event.Layout.Table }
 
-// HasUUID reports whether the row's id has the type uuid. Other ids may be counted, so that another table has them too.
-func (r *Row) HasUUID() bool { return r.Event.Layout.Types[decode.RoleID].OID == pgtype.UUIDOID }
+// HasUUID reports whether the row's id is a UUID, also as text. Other ids may be counted, so that another table or producer has them too.
+func (r *Row) HasUUID() bool {
+	return r.Event.Layout.Types[decode.RoleID].OID == pgtype.UUIDOID || uuid.Match(r.Event.ID)
+}
 
 // RowError reports an outbox row that cannot become an event. Its message contains names, the row's location and its
 // id, but no other value.

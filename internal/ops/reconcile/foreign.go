@@ -1,0 +1,93 @@
+package reconcile
+
+import (
+	"context"
+	"slices"
+
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
+)
+
+// Any producer on a topic may use an id that is not a UUID. So a record with such an id and other content is a row's own
+// only if the row may have been updated. Otherwise it is foreign, and counts as a record without a row.
+
+// ownership says whether a record with a row's id and other content is that row's own.
+type ownership uint8
+
+const (
+	ownsAlways    ownership = iota // the id is a UUID
+	ownsAsChanged                  // the audit has found changed rows in the period
+	ownsIfUpdated                  // the audit is off or does not know the period, so ordering.updated decides
+	ownsNever                      // the audit knows the period, and has not found the row changed
+)
+
+func (w *run) ownershipOf(t *table.Row, f delivery.Facts) ownership {
+	period := w.changes.Of(t)
+	identifiedAsUnchanged := f.Row == audit.Verified || f.Row == audit.Surplus
+	switch {
+	case t.HasUUID():
+		return ownsAlways
+	case w.changes.MayBeChanged(t) && !identifiedAsUnchanged:
+		return ownsAsChanged
+	case period == audit.Verified, period == audit.Surplus:
+		return ownsNever
+	}
+	return ownsIfUpdated
+}
+
+// ownsAmbiguous reports whether an ambiguous record counts as that of t, which has no other record. A repair then does
+// not publish the update.
+func (e *group) ownsAmbiguous(t *groupRow) bool {
+	needsRecord := !t.state.Withheld() && !t.settled
+	mayBeUpdated := t.owns == ownsAsChanged || t.owns == ownsIfUpdated && e.sources[t.source].updated
+	return len(e.ambiguous) > 0 && needsRecord && mayBeUpdated
+}
+
+// reportAmbiguous gives one of the ambiguous records to t. It prefers a record that an update explains.
+func (e *group) reportAmbiguous(t *groupRow) error {
+	kind := Updated
+	i := slices.IndexFunc(e.ambiguous, func(k record) bool { return updateExplains(&t.row, &k) })
+	if i < 0 {
+		kind = Different
+		i = 0
+	}
+	own := e.ambiguous[i]
+	e.ambiguous = slices.Delete(e.ambiguous, i, i+1)
+	return e.report(kind, t, &own)
+}
+
+// missesRowWithForeign reports whether a row may count as missing because a record with its id counts as foreign.
+func (c *comparison) missesRowWithForeign() bool { return c.withForeign > 0 && c.total().Missing > 0 }
+
+// confirmNoUpdates returns errUpdated if a record may have counted as foreign only because Postgres' statistics lag.
+func (w *run) confirmNoUpdates(ctx context.Context) error {
+	var unchanged []string
+	for i, s := range w.comparison.sources {
+		if !s.updated {
+			unchanged = append(unchanged, w.tables[i].Table)
+		}
+	}
+	if len(unchanged) == 0 || !w.comparison.missesRowWithForeign() {
+		return nil
+	}
+	w.o.beginStage(StageUpdates)
+	if err := delivery.AwaitStatistics(ctx, w.o.DB); err != nil {
+		return err
+	}
+	updated, err := database.UpdatedTables(ctx, w.pg.conn, unchanged...)
+	if len(updated) > 0 {
+		return errUpdated
+	}
+	return err
+}
+
+// noteForeign explains why rows are missing although their topics have their ids.
+func (w *run) noteForeign() {
+	if w.comparison.missesRowWithForeign() {
+		w.hints = append(w.hints, plural.Sprintf("the {id|ids} of %d row{|s} {is|are} in the topics only with other content, which counts as another producer's. "+
+			"A record from before a change of the format looks the same", w.comparison.withForeign))
+	}
+}
