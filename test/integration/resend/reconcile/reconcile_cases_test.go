@@ -205,6 +205,7 @@ func reconcileEveryKind(t *testing.T, admin string) {
 		{Key: "walferry-id", Value: []byte("dead elsewhere")},
 	}})
 	p.Flush()
+	countAnUpdate(w)
 	w.Postgres().ConfirmAll()
 
 	want := []string{

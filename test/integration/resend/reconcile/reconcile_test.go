@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -42,11 +43,35 @@ func eachOutboxRow(w *world.World, visit func(n int, key, payload string)) {
 	}
 }
 
+// countAnUpdate gives the outbox an update. Without one, a record with other content would count as another producer's, because the ids
+// are no UUIDs.
+func countAnUpdate(w *world.World) {
+	w.T.Helper()
+	ctx := w.T.Context()
+	conn, err := pgx.ConnectConfig(ctx, w.Conn.Config())
+	if err == nil {
+		_, err = conn.Exec(ctx, "BEGIN; UPDATE outbox SET id = id WHERE id = (SELECT min(id) FROM outbox); ROLLBACK")
+		err = errors.Join(err, conn.Close(ctx)) // a session reports its counts when it ends
+	}
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	world.Await(w.T, "the statistics", func() error {
+		var updates int
+		err := w.Conn.QueryRow(ctx, "SELECT pg_stat_get_tuples_updated('outbox'::regclass)").Scan(&updates)
+		if err == nil && updates == 0 {
+			return errors.New("no update is counted")
+		}
+		return err
+	})
+}
+
 // plantDefects publishes the rows of a filled outbox, but for so many defects of each kind, and returns what a report must
 // say of them: kind and id.
 func plantDefects(w *world.World, topic string, rows, keys, each int, random *rand.Rand) (want []string) {
 	w.T.Helper()
 	const none, missing, duplicated, different, swapped = 0, 1, 2, 3, 4
+	countAnUpdate(w)
 	defects := make([]byte, rows)
 	for kind := byte(missing); kind <= swapped; kind++ {
 		for planted := 0; planted < each; {
