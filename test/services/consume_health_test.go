@@ -129,7 +129,7 @@ func TestARefusedLoginEndsRun(t *testing.T) {
 // Amazon MSK refuses a login with the code of a wrong password if too many come at once.
 func TestAThrottledLoginDoesNotEndRun(t *testing.T) {
 	t.Parallel()
-	cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
+	cluster, err := kfake.NewCluster(kfake.NumBrokers(3))
 	must(t, err)
 	t.Cleanup(cluster.Close)
 	cluster.ControlKey(int16(kmsg.SASLHandshake), func(request kmsg.Request) (kmsg.Response, error, bool) {
@@ -151,6 +151,8 @@ func TestAThrottledLoginDoesNotEndRun(t *testing.T) {
 	login := kgo.SASL(plain.Auth{User: "billing", Pass: "right"}.AsMechanism())
 	m := s.start(consume.Config{}, new(tally).handle, login, kgo.MetadataMinAge(100*time.Millisecond))
 	m.awaitReady(t)
+	s.produce(0, 10, 1)
+	s.awaitCommit(s.name, 10)
 	m.stop(t)
 }
 

@@ -2,7 +2,9 @@ package kafka
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
+	"errors"
 	"net"
 	"sync/atomic"
 
@@ -24,6 +26,20 @@ func (ThrottledError) Temporary() bool { return true }
 // ThrottledHint is the advice for a ThrottledError that lasts.
 const ThrottledHint = "MSK limits new connections with IAM, to four a second on kafka.t3.small: " +
 	"look for clients that reconnect often, or choose a larger broker"
+
+// WhileThrottled repeats do until it ends without a ThrottledError, or ctx ends. It is for a request to one broker, which kgo repeats once after a
+// throttled login, and never if an open connection had to log in again. That request was not sent. The client's dialer makes the pauses.
+func WhileThrottled(ctx context.Context, do func() error) error {
+	err := do()
+	for errors.Is(err, ThrottledError{}) && ctx.Err() == nil {
+		next := do()
+		if next != nil && ctx.Err() != nil {
+			return WithCause(ctx, err)
+		}
+		err = next
+	}
+	return err
+}
 
 // NoticeThrottling returns conn, but a throttled login ends with a ThrottledError, after a call of throttled.
 // kgo has no hook that could change the error of a login, and it never repeats a refused one.

@@ -92,9 +92,6 @@ func (b Broker) Client() (ClientOptions, error) {
 		return nil, &config.SecretsError{Err: err}
 	}
 	dial := c.dialer.dialer(b.Kafka.TLS.Load)
-	if c.sasl != nil {
-		dial = c.throttle.pace(dial)
-	}
 	if b.contact != nil && !b.contact.Made() {
 		dial = b.contact.Watch(dial)
 		opts = append(opts, kgo.WithHooks(b.contact))
@@ -102,8 +99,12 @@ func (b Broker) Client() (ClientOptions, error) {
 			opts = append(opts, kgo.WithLogger(afterContact{c.log, b.contact}))
 		}
 	}
-	opts = append(opts, seeds.Options(b.Kafka.Brokers, dial)...)
-	return append(opts, kgo.SASL(c.sasl...)), nil
+	seedOpts, dial := seeds.Options(b.Kafka.Brokers, dial)
+	if c.sasl != nil {
+		dial = c.throttle.pace(dial) // around the seeds' dialer, which would take the pause for the silence of the broker
+	}
+	opts = append(opts, seedOpts...)
+	return append(opts, kgo.Dialer(dial), kgo.SASL(c.sasl...)), nil
 }
 
 // Sharing lets all who have the same brokers and the same login share a reader of the checkpoint topic. names are the databases of the process.

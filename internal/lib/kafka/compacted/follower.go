@@ -110,6 +110,9 @@ func (f *follower) catchUp(ctx context.Context, opts []kgo.Opt) error {
 		}
 		f.disconnect()
 		if ctx.Err() != nil {
+			if errors.Is(err, kafka.ThrottledError{}) {
+				failure = err
+			}
 			break
 		}
 		if !located && errors.Is(err, kerr.UnknownTopicOrPartition) {

@@ -41,7 +41,7 @@ type term struct {
 	epoch   int32
 }
 
-// leader is a connection to the leader of the partition, for one term. It repeats no request, so that a broker's restart is always noticed.
+// leader is a connection to the leader of the partition, for one term. It repeats no request that was sent, so that a broker's restart is always noticed.
 // After an error it must be closed.
 type leader struct {
 	term
@@ -70,6 +70,20 @@ func (l *leader) close() {
 	l.client.Close()
 }
 
+// to returns the way to one broker.
+func (l *leader) to(broker int32) kmsg.Requestor { return patient{l.client.Broker(int(broker))} }
+
+// patient waits for a throttled login. An error would close all connections of the leader, and the next one would need still more logins.
+type patient struct{ *kgo.Broker }
+
+func (p patient) Request(ctx context.Context, request kmsg.Request) (response kmsg.Response, err error) {
+	err = kafka.WhileThrottled(ctx, func() (err error) {
+		response, err = p.Broker.Request(ctx, request)
+		return err
+	})
+	return response, err
+}
+
 // locate asks any broker for the present term.
 func (l *leader) locate(ctx context.Context) (err error) {
 	l.term, err = l.ask(ctx, l.client)
@@ -81,7 +95,7 @@ func (l *leader) confirm(ctx context.Context) error {
 	now, answered := l.askWitness(ctx)
 	var err error
 	if !answered { // the topic can be read without that replica
-		now, err = l.ask(ctx, l.client.Broker(int(l.broker)))
+		now, err = l.ask(ctx, l.to(l.broker))
 	}
 	if err == nil && now != l.term {
 		return errMoved
@@ -95,7 +109,7 @@ func (l *leader) askWitness(ctx context.Context) (now term, answered bool) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 	defer cancel()
-	now, err := l.ask(ctx, l.client.Broker(int(l.witness)))
+	now, err := l.ask(ctx, l.to(l.witness))
 	return now, err == nil
 }
 
@@ -125,7 +139,7 @@ func (l *leader) offset(ctx context.Context, bound int64) (int64, error) {
 	partition.Timestamp = bound
 	request := kmsg.NewPtrListOffsetsRequest()
 	request.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: l.topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{partition}}}
-	response, err := request.RequestWith(ctx, l.client.Broker(int(l.broker)))
+	response, err := request.RequestWith(ctx, l.to(l.broker))
 	if err != nil {
 		return 0, err
 	}
@@ -163,7 +177,7 @@ func (l *leader) fetch(ctx context.Context, from int64, limit int32) (fetched, e
 	request.Topics = []kmsg.FetchRequestTopic{{Topic: l.topic, TopicID: l.topicID, Partitions: []kmsg.FetchRequestTopicPartition{partition}}}
 	parsing := kgo.ProcessFetchPartitionOpts{KeepControlRecords: true, Offset: from}
 	for {
-		response, err := request.RequestWith(ctx, l.client.Broker(int(l.broker)))
+		response, err := request.RequestWith(ctx, l.to(l.broker))
 		if err == nil {
 			err = kerr.ErrorForCode(response.ErrorCode)
 		}

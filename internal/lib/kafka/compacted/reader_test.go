@@ -20,23 +20,23 @@ const topic = "checkpoints"
 // rig is a Reader of a fake Kafka, in fake time. Its topic keeps tombstones for ten minutes.
 type rig struct {
 	*testing.T
-	kafka  *kfake.Cluster
-	client []kgo.Opt
-	reader *Reader
-	passes atomic.Int64 // the fetches from offset 0
-	delay  atomic.Int64 // of each fetch, in seconds
+	kafka   *kfake.Cluster
+	network kfake.VirtualNetwork
+	client  []kgo.Opt
+	reader  *Reader
+	passes  atomic.Int64 // the fetches from offset 0
+	delay   atomic.Int64 // of each fetch, in seconds
 }
 
 func onRig(t *testing.T, test func(r *rig)) {
 	synctest.Test(t, func(t *testing.T) {
-		var network kfake.VirtualNetwork
 		r := &rig{T: t, reader: NewReader(t.Context(), topic)}
 		var err error
-		r.kafka, err = kfake.NewCluster(kfake.Ports(9092, 9093, 9094), kfake.ListenFn(network.Listen))
+		r.kafka, err = kfake.NewCluster(kfake.Ports(9092, 9093, 9094), kfake.ListenFn(r.network.Listen))
 		r.check(err)
 		defer r.kafka.Close()
 		defer r.reader.Close()
-		r.client = []kgo.Opt{kgo.SeedBrokers(r.kafka.ListenAddrs()...), kgo.Dialer(network.DialContext), kgo.FetchMaxPartitionBytes(1)}
+		r.client = []kgo.Opt{kgo.SeedBrokers(r.kafka.ListenAddrs()...), kgo.Dialer(r.network.DialContext), kgo.FetchMaxPartitionBytes(1)}
 		r.kafka.ControlKey(int16(kmsg.Fetch), func(request kmsg.Request) (kmsg.Response, error, bool) {
 			if request.(*kmsg.FetchRequest).Topics[0].Partitions[0].FetchOffset == 0 {
 				r.passes.Add(1)

@@ -22,10 +22,10 @@ func Share(ctx context.Context) (_ context.Context, end func()) {
 	return context.WithValue(ctx, contextKey{}, NewProbes(alive)), end
 }
 
-// Options returns the options for clients that use a Dialer.
-func Options(seeds []string, dial DialFunc) []kgo.Opt {
+// Options returns the options for clients that use a Dialer, and the function that they must get as their kgo.Dialer.
+func Options(seeds []string, dial DialFunc) ([]kgo.Opt, DialFunc) {
 	c := &clients{seeds: seeds, dial: dial}
-	return []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.Dialer(c.dialContext), kgo.RetryBackoffFn(c.backoff)}
+	return []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.RetryBackoffFn(c.backoff)}, c.dialContext
 }
 
 // clients is the state of one result of Options.

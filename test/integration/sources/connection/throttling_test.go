@@ -66,6 +66,33 @@ func TestAnyLoginMayBeThrottled(t *testing.T) {
 	}
 }
 
+// reconcile waits for the bridge, so one runs. Its logins count too.
+func TestReconcileEndsIfEverySecondLoginIsThrottled(t *testing.T) {
+	world.Parallel(t)
+	k, account := onAWSWith(t, 3)
+	k.Ends("init", 0)
+	run := k.Cli("run")
+	k.Insert("k", "1")
+	k.AwaitValues("1")
+	var logins atomic.Int64
+	account.throttles.Store(new(func() bool { return logins.Add(1)%2 == 1 }))
+	k.Insert("k", "2")
+	k.Ends("reconcile", 0)
+	k.AwaitValues("1 2")
+	account.throttles.Store(nil)
+	run.Terminate()
+}
+
+// doctor asks each broker itself, and kgo repeats such a request only once.
+func TestDoctorWaitsForSeveralThrottledLogins(t *testing.T) {
+	world.Parallel(t)
+	k, account := onAWS(t)
+	k.Ends("init", 0)
+	var logins atomic.Int64
+	account.throttles.Store(new(func() bool { return logins.Add(1) <= 6 }))
+	k.MustNotSay(k.Ends("doctor", 0), "Too many connects")
+}
+
 func TestLastingThrottlingIsNotBlamedOnThePolicy(t *testing.T) {
 	world.Parallel(t)
 	k, account := onAWS(t)

@@ -97,18 +97,20 @@ func (b *brokers) run(ctx context.Context) {
 
 // ask queries the brokers concurrently and stores their features in b. It returns one error, or nil, per broker.
 func (b *brokers) ask(ctx context.Context, brokers []*kgo.Broker) []error {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
-	defer cancel()
 	errs := make([]error, len(brokers))
 	features := make([]kafka.Features, len(brokers))
 	var wg sync.WaitGroup
 	for i, broker := range brokers {
 		wg.Go(func() {
-			err := kafka.Greet(ctx, broker)
-			if err == nil {
-				features[i], err = kafka.ReadFeatures(ctx, broker)
-			}
-			errs[i] = kafka.WithCause(ctx, err)
+			errs[i] = kafka.WhileThrottled(ctx, func() error {
+				ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+				defer cancel()
+				err := kafka.Greet(ctx, broker)
+				if err == nil {
+					features[i], err = kafka.ReadFeatures(ctx, broker)
+				}
+				return kafka.WithCause(ctx, err)
+			})
 		})
 	}
 	wg.Wait()
