@@ -58,8 +58,12 @@ func (d *brokerDialer) dialer(load func() (*tls.Config, error)) func(ctx context
 			return nil, &config.SecretsError{Err: err}
 		}
 		conn, err := d.dial(ctx, network, addr)
-		if err = d.note(ctx, addr, err); err != nil || c == nil {
-			return conn, err
+		if err = d.note(ctx, addr, err); err != nil {
+			return nil, err
+		}
+		conn = &renewingConn{Conn: conn}
+		if c == nil {
+			return conn, nil
 		}
 		if c.ServerName == "" {
 			c.ServerName, _, _ = net.SplitHostPort(addr)
