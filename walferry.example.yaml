@@ -287,8 +287,8 @@ kafka:
   linger: 20ms
 
   # The limit for the bytes in flight, at least four times max_record. The databases of a process get equal shares, each with room
-  # for one record. A request carries a quarter of a share, so raise it if the brokers are far away. Each KiB above the default also
-  # allows one more record in flight, which takes about another KiB of memory.
+  # for one record. Raise it if the brokers are far away. Each KiB above the default also allows one more record in flight. Kafka gets
+  # more than 8MiB only while it acknowledges within two seconds. A full buffer can take three times its size in memory.
   max_buffered: 8MiB
 
   # The limit for key, value and headers of one record, 1KiB to 64MiB. Keep it a little below max.message.bytes of every topic.

@@ -36,11 +36,12 @@ const (
 	// requestShare limits a produce request to MaxBuffered/requestShare bytes. kgo builds each request in a separate buffer, so sending all buffered
 	// records in one request would double memory use.
 	requestShare = 4
+	// usualRequest limits a produce request however large the buffer is, unless the largest record needs more. kgo has five in flight to a broker.
+	usualRequest = 4 << 20
 	// requestMax is Kafka's default of socket.request.max.bytes: brokers close the connection after a larger request.
 	requestMax = 100 << 20
-	// requestOverhead reserves bytes for the client ID and topic name in a single-batch produce request. recordOverhead is what kgo adds per record
-	// until it knows the broker's version. If a batch plus these overheads exceeded the maximum request size, kgo would never send it.
-	requestOverhead, recordOverhead = 4 << 10, 40
+	// requestOverhead reserves bytes for the client ID and topic name in a single-batch produce request.
+	requestOverhead = 4 << 10
 	// BatchOverhead is the number of bytes reserved for framing a single-record batch: the 61-byte batch header, a few
 	// varints, header keys and lengths.
 	BatchOverhead = 1 << 10
@@ -58,18 +59,12 @@ func (k *Sink) maxBatch(topic string) int32 {
 	return limit
 }
 
-// maxRequest returns the maximum size of a produce request in bytes, before compression.
+// maxRequest returns the maximum size of a produce request in bytes, before compression. kgo has one limit for small and large records. If that is
+// high, flight keeps the requests of small records from reaching it on a slow link.
 func maxRequest(cfg Config) int {
-	least := cfg.Route.MaxRecord + BatchOverhead + requestOverhead + cfg.MaxBufferedRecords*recordOverhead
-	return min(max(cfg.MaxBuffered/requestShare, least), cmp.Or(cfg.MaxRequest, requestMax))
-}
-
-// maxRecords returns how many records may be unacknowledged, so that every batch fits into Config.MaxRequest with its overheads.
-func maxRecords(cfg Config) int {
-	if cfg.MaxRequest == 0 {
-		return cfg.MaxBufferedRecords
-	}
-	return min(cfg.MaxBufferedRecords, (cfg.MaxRequest-cfg.Route.MaxRecord-BatchOverhead-requestOverhead)/recordOverhead)
+	usual := min(cfg.MaxBuffered/requestShare, usualRequest)
+	largestRecord := cfg.Route.MaxRecord + BatchOverhead + requestOverhead
+	return min(max(usual, largestRecord), cmp.Or(cfg.MaxRequest, requestMax))
 }
 
 // LZ4 returns an option that compresses in 64 KiB blocks without a content checksum, like Kafka's Java client. Batches already have a checksum.

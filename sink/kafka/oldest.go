@@ -46,11 +46,14 @@ func (k *Sink) watchOldest(ctx context.Context) {
 		}
 		oldest := k.records.oldest()
 		isEvent := oldest.number != 0 && !oldest.isLetter
+		queueMoves := k.flight != nil && k.flight.dequeued.Swap(false) // partitions take turns, so the oldest record may be the last to go
 		switch {
 		case oldest.number != number:
 			number = oldest.number
 			since = time.Now()
 			k.cfg.Waiting(nil, time.Time{})
+		case queueMoves:
+			since = time.Now()
 		case isEvent && time.Since(since) >= waitingFrom:
 			k.cfg.Waiting(&oldest.ref, oldest.committed)
 		}

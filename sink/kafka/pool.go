@@ -18,20 +18,22 @@ import (
 // record is a Kafka record plus the state that its produce callback needs. Once it is acknowledged, the pool reuses it and its buffer.
 type record struct {
 	kgo.Record
-	headers   [3]kgo.RecordHeader // backing array for Record.Headers
-	bytes     []byte              // key, value and header values
-	topic     *topic
-	window    *window // nil unless the topic has one
-	position  event.Position
-	source    int
-	at        time.Time // when the event was received; Record.Timestamp cannot serve, because kgo rounds it
-	committed time.Time
-	isLetter  bool
-	number    atomic.Uint64 // not 0 while the client has the record, if Config.Waiting is set; see pool.oldest
-	done      func(error)
-	promise   func(*kgo.Record, error) // the kgo produce callback; allocated once and reused with this record
-	index     int                      // in the pool
-	small     [smallBuffer]byte        // backing array for bytes, if they fit
+	headers     [3]kgo.RecordHeader // backing array for Record.Headers
+	bytes       []byte              // key, value and header values
+	topic       *topic
+	window      *window   // nil unless the topic has one
+	flightBytes int64     // what it counts in Sink.flight, or 0
+	sent        time.Time // when it entered Sink.flight
+	position    event.Position
+	source      int
+	at          time.Time // when the event was received; Record.Timestamp cannot serve, because kgo rounds it
+	committed   time.Time
+	isLetter    bool
+	number      atomic.Uint64 // not 0 while the client has the record, if Config.Waiting is set; see pool.oldest
+	done        func(error)
+	promise     func(*kgo.Record, error) // the kgo produce callback; allocated once and reused with this record
+	index       int                      // in the pool
+	small       [smallBuffer]byte        // backing array for bytes, if they fit
 }
 
 func (r *record) ref() route.EventRef {
@@ -59,8 +61,8 @@ const blockSize = 64
 
 type block [blockSize]record
 
-// smallBuffer is the size of the buffer that is part of each record. A process has at most 16,384 records, so these buffers total at most 8
-// MiB, the default of kafka.max_buffered.
+// smallBuffer is the size of the buffer that is part of each record. With the default of kafka.max_buffered, a process has at most 16,384
+// records, so these buffers total at most those 8 MiB.
 const smallBuffer = 512
 
 // get takes a record from the pool, which grows if it has none.

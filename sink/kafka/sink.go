@@ -30,8 +30,7 @@ type Config struct {
 	Screen bool
 	// MaxBufferedRecords limits the number of unacknowledged records, because each takes memory besides its bytes.
 	MaxBufferedRecords int
-	// MaxRequest, if not 0, limits the bytes of a produce request. It must be well above Route.MaxRecord: the difference limits the number of
-	// unacknowledged records too.
+	// MaxRequest, if not 0, limits the bytes of a produce request. It must be at least 5 KiB above Route.MaxRecord.
 	MaxRequest int
 	Create     kafka.Creation
 	Topics     *Topics // topic state shared by the sinks of consecutive sessions; if nil, the sink creates its own
@@ -42,7 +41,7 @@ type Config struct {
 	// Using, if not nil, is called with the name and the ID of a topic before the first record goes to it. If it fails, so does Publish.
 	Using func(ctx context.Context, topic, id string) error
 	// Waiting, if not nil, is called serially while the oldest event has not been acknowledged for 10 seconds, and with nil when it has been.
-	// committed is that of the event. It must be quick.
+	// Time in the queue of a large buffer does not count. committed is that of the event. It must be quick.
 	Waiting func(oldest *route.EventRef, committed time.Time)
 }
 
@@ -68,6 +67,7 @@ type Sink struct {
 	requests atomic.Int64                      // produce requests in flight
 	due      atomic.Bool                       // FlushLinger has requested a flush, which waits for a produce response
 	records  pool
+	flight   *flight      // nil unless Config.MaxBuffered is above leastFlight
 	produced uint64       // how many records the client has got
 	endWatch func()       // ends watchOldest
 	txn      *transaction // nil if the sink does not use Kafka transactions
@@ -113,11 +113,10 @@ func newSink(ctx context.Context, cfg Config) *Sink {
 	if cfg.Topics == nil {
 		cfg.Topics = NewTopics()
 	}
-	cfg.MaxBufferedRecords = maxRecords(cfg)
 	cfg.Create.Recent = new(kafka.RecentReplicas)
 	k := &Sink{
 		cfg: cfg, close: func() {}, expired: expired, router: route.New(cfg.Route), records: pool{keep: cfg.MaxBuffered}, topics: map[string]*topic{},
-		turn: make(chan struct{}, 1),
+		turn: make(chan struct{}, 1), flight: newFlight(cfg.MaxBuffered),
 	}
 	k.records.finish = k.finish
 	k.endWatch = func() {}
@@ -125,6 +124,7 @@ func newSink(ctx context.Context, cfg Config) *Sink {
 }
 
 // Publish implements sink.Sink. It blocks while MaxBuffered bytes are unacknowledged, or max.message.bytes of a topic where that is low.
+// Above 8 MiB, it also blocks while the brokers take more than two seconds for a record.
 // It calls done(nil) once all in-sync replicas have the record or, for a transactional sink, once the Kafka transaction is committed.
 func (k *Sink) Publish(ctx context.Context, ev *decode.Event, at time.Time, done func(error)) error {
 	if err := k.failed.Load(); err != nil {
@@ -160,11 +160,16 @@ func (k *Sink) produce(ctx context.Context, r *record) {
 // send hands r to the client. If ctx has ended, the client fails r without buffering it, and its Flush does not wait for such a record. So send
 // waits for the failure, or else Flush could report success, and a later record could overtake r.
 func (k *Sink) send(ctx context.Context, r *record) {
+	var err error
 	if r.window != nil {
-		if err := k.enterWindow(ctx, r); err != nil {
-			k.afterCallbacks(ctx, func() { k.finish(r, err) })
-			return
-		}
+		err = k.enterWindow(ctx, r)
+	}
+	if k.flight != nil && err == nil {
+		err = k.enterFlight(ctx, r)
+	}
+	if err != nil {
+		k.afterCallbacks(ctx, func() { k.finish(r, err) })
+		return
 	}
 	k.client.Produce(ctx, &r.Record, r.promise)
 	if ctx.Err() != nil {
@@ -221,9 +226,11 @@ func (k *Sink) finish(r *record, err error) {
 		}
 		r.done(failure)
 		r.leaveWindow()
+		k.leaveFlight(r)
 		return // do not return the record to the pool: a failed client may still reference it
 	}
 	r.leaveWindow()
+	k.leaveFlight(r)
 	k.cfg.Topics.acknowledged(r)
 	if k.cfg.Observe != nil {
 		k.cfg.Observe(r.Topic, len(r.bytes), k.LastAck().Sub(r.at))

@@ -145,19 +145,20 @@ func TestTheSmallestBufferTakesTheLargestRecord(t *testing.T) {
 // A request has room for the largest record, and is none that a broker refuses.
 func TestRequestsAreBounded(t *testing.T) {
 	const record = 1020 << 10
-	overhead := func(records int) int { return BatchOverhead + requestOverhead + records*recordOverhead }
-	for _, test := range []struct{ buffered, records, record, want int }{
-		{8 << 20, 16 << 10, record, 2 << 20},
-		{64 << 20, 16 << 10, record, 16 << 20},
-		{4 << 10, 16 << 10, 1 << 10, 1<<10 + overhead(16<<10)},
-		{256 << 20, 16 << 10, 64 << 20, 64<<20 + overhead(16<<10)},
-		{1 << 20, 800, record, record + overhead(800)},
-		{17 << 30, 16 << 10, record, 100 << 20},
+	const overhead = BatchOverhead + requestOverhead
+	for _, test := range []struct{ buffered, record, limit, want int }{
+		{8 << 20, record, 0, 2 << 20},
+		{64 << 20, record, 0, 4 << 20},
+		{17 << 30, record, 0, 4 << 20},
+		{4 << 10, 1 << 10, 0, 1<<10 + overhead},
+		{256 << 20, 64 << 20, 0, 64<<20 + overhead},
+		{1 << 20, record, 0, record + overhead},
+		{8 << 20, 900 << 10, 1e6, 1e6},
 	} {
 		if got := maxRequest(Config{
-			Config: sink.Config{MaxBuffered: test.buffered, Route: route.Config{MaxRecord: test.record}}, MaxBufferedRecords: test.records,
+			Config: sink.Config{MaxBuffered: test.buffered, Route: route.Config{MaxRecord: test.record}}, MaxRequest: test.limit,
 		}); got != test.want {
-			t.Errorf("max_buffered %d, %d records, max_record %d: requests of %d bytes, want %d", test.buffered, test.records, test.record, got, test.want)
+			t.Errorf("max_buffered %d, max_record %d, max_request %d: requests of %d bytes, want %d", test.buffered, test.record, test.limit, got, test.want)
 		}
 	}
 }

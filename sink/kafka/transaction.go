@@ -56,11 +56,14 @@ func NewTransactional(ctx context.Context, cfg Config) (*Sink, []kgo.Opt) {
 func (k *Sink) Use(client *kgo.Client) { k.client = client }
 
 // Full reports whether the Kafka transaction being filled has reached the given number of events or bytes. While the previous transaction is being
-// committed, both limits are capped at half of the client's buffer, or of a low max.message.bytes.
+// committed, both limits are capped at half of what may be in flight, or of a low max.message.bytes.
 func (k *Sink) Full(events, bytes int) bool {
 	t := k.txn
 	if t.cut {
 		events, bytes = min(events, k.cfg.MaxBufferedRecords/2), min(bytes, k.cfg.MaxBuffered/2)
+		if k.flight != nil { // the next transaction must not outlast its timeout
+			bytes = min(bytes, int(k.flight.limit.Load())/2)
+		}
 	}
 	return len(t.done)-t.events >= events || t.bytes >= bytes || t.fillsWindow
 }
@@ -110,6 +113,9 @@ func (k *Sink) Committed() {
 	t.cut, t.events = false, 0
 	t.commitsNewTopic = false
 	t.acknowledged.Store(0)
+	if k.flight != nil {
+		k.flight.makeRoom(t.held) // the caller must not wait for the brokers here
+	}
 	for _, r := range t.held {
 		k.produce(r.Context, r)
 	}
