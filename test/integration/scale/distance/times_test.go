@@ -18,7 +18,7 @@ import (
 )
 
 var (
-	base  = flag.String("base", "5a1ea29a", "the commit to compare with")
+	base  = flag.String("base", "da4b2144", "the commit to compare with")
 	pairs = flag.Int("pairs", 3, "how often each version is measured")
 )
 
@@ -236,11 +236,8 @@ func (c *comparison) busyEntry(t *testing.T) {
 	}
 	c.measure(t, func(binary string) figures {
 		r.Binary = binary
-		events := 500_000
-		if binary == c.release { // it would take minutes
-			events = 50_000
-		}
-		alone := rate(1, 500_000, site.Keys{})
+		const events = 500_000
+		alone := rate(1, events, site.Keys{})
 		among := rate(20, events, site.Keys{Sink: "max_buffered: 340MiB"})
 		return figures{"events a second, alone": alone, "events a second, among twenty": among, "share of the rate alone": among / alone}
 	})
