@@ -373,4 +373,48 @@ var mutants = []mutant{
 		checker: checker{"./sink/kafka", "TestFlushLingerWaitsForTheRequestInFlight"},
 		says:    "want a second request with all that came meanwhile",
 	},
+	{
+		name:    "request-grows-with-the-buffer",
+		repeats: "a raised max_buffered makes requests that never pass a slow link",
+		edits: []edit{{
+			"sink/kafka/client.go",
+			"min(cfg.MaxBuffered/requestShare, usualRequest)",
+			"cfg.MaxBuffered / requestShare",
+		}},
+		checker: checker{"./sink/kafka", "TestRequestsAreBounded"},
+		says:    "want 4194304",
+	},
+	{
+		name:    "queue-on-a-slow-link",
+		repeats: "a large buffer stays in use although the broker does not keep up",
+		edits: []edit{{
+			"sink/kafka/flight.go",
+			"f.limit.Store(leastFlight)\n\t\tf.dequeued",
+			"f.dequeued",
+		}},
+		checker: checker{"./sink/kafka", "TestALargeBufferIsUsedWhileTheBrokersKeepUp"},
+		says:    "to a slow broker",
+	},
+	{
+		name:    "write-timeout-from-the-start",
+		repeats: "a large record never passes a slow link",
+		edits: []edit{{
+			"internal/impl/broker/kafka/writes.go",
+			"c.timeout > 0",
+			"false",
+		}},
+		checker: checker{"./internal/impl/broker/kafka", "TestAWriteTimesOutOnlyWithoutProgress"},
+		says:    "i/o timeout",
+	},
+	{
+		name:    "throttled-login-closes-all",
+		repeats: "each throttled login makes the reader of the checkpoints need more logins",
+		edits: []edit{{
+			"internal/lib/kafka/compacted/leader.go",
+			"patient{l.client.Broker(int(broker))}",
+			"l.client.Broker(int(broker))",
+		}},
+		checker: checker{"./internal/lib/kafka/compacted", "TestAThrottledLoginClosesNoOtherConnection"},
+		says:    "throttles logins",
+	},
 }
