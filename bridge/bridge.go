@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -56,8 +55,7 @@ type Bridge struct {
 	pause   pauseView
 	// established says that the bridge has been a standby, or that it succeeds one that has worked.
 	established bool
-	// failedSessions counts the sessions that a server's error has ended since the last progress. See isProvisional.
-	failedSessions atomic.Int32
+	failed      failedSessions
 	// retryPause is how long a halt at an internal error of Postgres waits for its next session.
 	retryPause time.Duration
 
@@ -119,11 +117,12 @@ func New(o Options) *Bridge {
 	b.out.Classify = classForOutlet
 	b.out.Retries = func(err error) bool { return b.classify(err).class == Retry }
 	b.out.IsProvisional = b.isProvisional
-	b.out.Progressed = func() { b.failedSessions.Store(0) }
+	b.out.Progressed = b.failed.reset
 	b.out.CheckFile = b.checkFile
 	b.out.OtherLeader = func(ctx context.Context) string { return wiring.OtherLeader(ctx, o.Options) }
 	b.source = wiring.Runner(b.out)
 	m.Watcher = guard.NewWatcher(db.Source().Target(), b.own, o.Log)
+	m.Watcher.Compared = b.forgiveWhileIdle
 	o.Metrics.add(b)
 	return b
 }
@@ -151,6 +150,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 		began := time.Now()
 		sessions := b.monitor.Record().Sessions
 		confirmed, err := b.runSession(stop)
+		hasLed := b.out.Leads.Swap(false)
 		b.established = b.established || b.Status().State == OnStandby
 		if stop.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) {
 			break
@@ -161,7 +161,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 		}
 		v := b.classify(err)
 		if b.isProvisional(err) {
-			b.failedSessions.Add(1)
+			b.countProvisional(hasLed)
 			v = provisional
 		}
 		b.countFailure(v.class, sessions)

@@ -67,7 +67,7 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 		r.Local.ForeignFile = errors.Is(err, edit.ErrRefused)
 	})
 	b.keepHalt(err)
-	b.failedSessions.Store(0)
+	b.failed.reset()
 	return &Error{b.options.Database.Name, v.class, v.hint, err}
 }
 

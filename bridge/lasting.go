@@ -3,6 +3,7 @@ package bridge
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -31,11 +32,58 @@ var provisional = classification{
 	hint:  fmt.Sprintf("the error may pass: walferry gives up only after %d sessions have failed without progress", sessionsUntilLasting),
 }
 
+// failedSessions counts the sessions that a server's error has ended. Progress forgives them all.
+// It is safe for concurrent use.
+type failedSessions struct {
+	asStandby atomic.Int32 // standing by forgives these too
+	others    atomic.Int32
+}
+
+func (f *failedSessions) count() int32 { return f.asStandby.Load() + f.others.Load() }
+
+func (f *failedSessions) reset() {
+	f.asStandby.Store(0)
+	f.others.Store(0)
+}
+
+// countProvisional counts a failed session. hasLed says that it has held the source.
+func (b *Bridge) countProvisional(hasLed bool) {
+	sawLeader := b.monitor.Record().Holder != ""
+	if sawLeader && !hasLed {
+		b.failed.asStandby.Add(1)
+	} else {
+		b.failed.others.Add(1)
+	}
+}
+
+// reachesEachTable is how long another instance must poll until its progress counts for all tables.
+// The stored progress does not tell which have advanced, but a broken one would have ended its session.
+const reachesEachTable = 10 * time.Minute
+
+// forgiveWhileIdle is guard.Watcher.Compared. It forgives the errors of a bridge that has stood by
+// or paused from one look to the next.
+//
+// Two instances that fail in turn see each other hold the source, perhaps for long.
+// So a leader's error needs the progress of the other instance.
+func (b *Bridge) forgiveWhileIdle(earlierLook time.Time, progressed bool) {
+	r := b.monitor.Record()
+	standsBy := r.State == OnStandby && !b.out.Leads.Load() // the state lasts until its own session is open
+	db := &b.options.Database
+	mayLackATable := db.Polls() && len(db.Outbox) > 1 && time.Since(r.Since) < reachesEachTable
+	switch {
+	case r.Since.After(earlierLook):
+	case standsBy && progressed && !mayLackATable:
+		b.failed.reset()
+	case standsBy, r.State == Paused:
+		b.failed.asStandby.Store(0)
+	}
+}
+
 // isProvisional reports whether another session follows, although the class of err says to stop or to halt.
 // The answer is the same at the end of the failed session and after it.
 func (b *Bridge) isProvisional(err error) bool {
 	somebodyWaits := b.options.Until != 0
-	hasLasted := b.failedSessions.Load()+1 >= sessionsUntilLasting
+	hasLasted := b.failed.count()+1 >= sessionsUntilLasting
 	if !b.hasWorked() || somebodyWaits || hasLasted {
 		return false
 	}

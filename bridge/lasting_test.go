@@ -66,7 +66,7 @@ func TestWhatResetsTheCountOfSessions(t *testing.T) {
 	}
 }
 
-func TestStandingByAndOutagesNeitherCountNorReset(t *testing.T) {
+func TestAMomentAsAStandbyAndOutagesNeitherCountNorReset(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRefusingRig(t, false)
 		r.startStreaming()
@@ -86,6 +86,111 @@ func TestStandingByAndOutagesNeitherCountNorReset(t *testing.T) {
 			t.Errorf("it has ended after %d answers, want %d", given.Load(), len(answers))
 		}
 		_ = r.finish()
+	})
+}
+
+// rival returns another instance on the server of r. It has a Kafka of its own, and no checkpoints.
+func (r *refusingRig) rival() *rig {
+	other := newRig(r.t, time.Minute, nil)
+	other.pg.Close()
+	other.pg = r.pg
+	return other
+}
+
+// pauseFor pauses the bridge without its store.
+func (r *refusingRig) pauseFor(d time.Duration) {
+	r.bridge.pause.set(&Pause{})
+	sleep(d)
+	if state := r.bridge.Status().State; state != Paused {
+		r.t.Errorf("the state is %s during the pause", state)
+	}
+	r.bridge.pause.set(nil)
+}
+
+func TestOnlyProgressForgivesALeader(t *testing.T) {
+	for name, between := range map[string]func(*refusingRig){
+		"a pause": func(r *refusingRig) { r.pauseFor(time.Minute) },
+		"another leader without progress": func(r *refusingRig) {
+			r.refuse.Store(nil)
+			other := r.rival()
+			other.noKafka.Store(true)
+			other.start()
+			sleep(25 * time.Second)
+			if state := r.bridge.Status().State; state != OnStandby {
+				r.t.Errorf("the state is %s beside the other leader", state)
+			}
+			r.refuseAt(pgerrcode.InternalError, forever, atRow(1))
+			other.stop()
+			<-other.ended
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				r := newRefusingRig(t, false)
+				r.startStreaming()
+				r.refuseAt(pgerrcode.InternalError, forever, atRow(1))
+				r.commit(outboxRow(1))
+				sleep(7 * time.Second) // two sessions have failed
+				between(r)
+				sleep(4 * time.Second)
+				r.mustBe("halts")
+				_ = r.finish()
+			})
+		})
+	}
+}
+
+func TestStandingByAndAPauseForgiveAStandby(t *testing.T) {
+	for name, between := range map[string]func(*refusingRig){
+		"standing by": func(*refusingRig) { sleep(20 * time.Second) },
+		"a pause":     func(r *refusingRig) { r.pauseFor(20 * time.Second) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				r := &refusingRig{rig: newRig(t, time.Minute, nil)} // no store undoes its pause
+				leader := r.rival()
+				release := leader.holdProduce() // so that it has no progress
+				defer release()
+				leader.start()
+				leader.commit(outboxRow(0))
+				sleep(time.Second)
+				r.start()
+				sleep(time.Second)
+				for range 2 {
+					r.pg.Handle("server", func(string) walsender.Result {
+						return walsender.Result{Err: walsender.Error(pgerrcode.ObjectNotInPrerequisiteState, "not now")}
+					})
+					for began := time.Now(); r.bridge.Status().State == OnStandby && time.Since(began) < time.Minute; {
+						sleep(time.Second)
+					}
+					sleep(betweenSessions)
+					if n := r.bridge.failed.count(); n != 2 || r.outcome() != "runs" {
+						t.Fatalf("%d errors count, want 2; the outcome is %s", n, r.outcome())
+					}
+					r.server(1)
+					between(r)
+					sleep(time.Second)
+				}
+				r.stop()
+				if err := <-r.ended; err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}
+
+// A standby that takes over keeps its state until its session is open.
+func TestAnErrorWhileASessionOpensIsThatOfALeader(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		r := newRefusingRig(t, false)
+		r.bridge.monitor.StandBy("somebody", "standing by")
+		r.bridge.countProvisional(true)
+		sleep(time.Minute)
+		r.bridge.forgiveWhileIdle(time.Now(), false)
+		if n := r.bridge.failed.count(); n != 1 {
+			t.Errorf("%d errors count, want 1", n)
+		}
 	})
 }
 

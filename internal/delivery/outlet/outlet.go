@@ -76,6 +76,8 @@ type Outlet struct {
 	AcceptsGap bool
 	// Streamed is true once a session has connected to Postgres and the sink, which shows that the credentials were valid.
 	Streamed bool
+	// Leads is set by a session that has taken the source, and cleared by the bridge after it. Any goroutine may read it.
+	Leads atomic.Bool
 	// Unnoted is true if the note of the last halt could not be stored.
 	Unnoted bool
 

@@ -32,6 +32,10 @@ type Target struct {
 // Watcher samples a slot and keeps it from idling out, whatever its bridge does.
 // It has a connection only while no session offers what it needs.
 type Watcher struct {
+	// Compared, if not nil, is called after each look that follows another one. progressed says that
+	// the source's holder has stored progress since that look, or had caught up. Set it before Run.
+	Compared func(earlierLook time.Time, progressed bool)
+
 	target  Target
 	own     func() Own
 	offered chan *replication.Slot
@@ -182,6 +186,9 @@ func (w *Watcher) look(ctx context.Context, slot *replication.Slot) *Report {
 	}
 	if suspectsTransaction(w.samples) {
 		s.Oldest = w.oldest(ctx)
+	}
+	if n := len(w.samples); n > 1 && w.Compared != nil {
+		w.Compared(w.samples[n-2].At, unstoredSince(w.samples[n-2:]) > 0)
 	}
 	lag := w.meter.add(s)
 	retained := w.retained(ctx, s)

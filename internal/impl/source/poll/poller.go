@@ -77,7 +77,7 @@ func NewPoller(l *Lease, stored state.Values) *Poller {
 	n, wake := len(l.db.Tables), func() chan struct{} { return make(chan struct{}, 1) }
 	p := &Poller{
 		db: l.db, lease: l, held: l.held(), copiedWrites: -1, batches: make(chan *batch, 1), used: make(chan *values, 3),
-		queue:    queue{acked: wake(), room: wake(), unmarked: make([][]rowID, n)},
+		queue:    queue{acked: wake(), room: wake(), unmarked: make([][]rowID, n), works: make([]bool, n)},
 		notified: wake(), renewed: wake(), flushed: wake(), saveNow: make(chan chan struct{}),
 		started: time.Now(), locked: make([]timedWait, n), unmarkable: make([]timedWait, n),
 		Followed: func() state.Values { return nil },

@@ -18,6 +18,7 @@ type queue struct {
 	mu       sync.Mutex
 	batches  []*batch
 	unmarked [][]rowID // by table: acknowledged rows that are not marked yet
+	works    []bool    // by table: its progress has advanced, or it had nothing to deliver
 }
 
 // push adds a batch. An empty one only carries a snapshot, so it is left out while others wait: the next has a later one.
@@ -102,6 +103,7 @@ func (q *queue) take(tables []Table, places Places) (rows int, final *batch) {
 			q.unmarked[b.table] = append(q.unmarked[b.table], b.rows[from:b.passed]...)
 		default:
 			places[t.Name()] = b.advance(places[t.Name()])
+			q.works[b.table] = q.works[b.table] || b.passed > from
 		}
 		if b.passed < len(b.rows) {
 			break
@@ -140,8 +142,24 @@ func (q *queue) toMark(table int) []rowID {
 func (q *queue) marked(table int, left []rowID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.works[table] = q.works[table] || len(left) < len(q.unmarked[table])
 	q.unmarked[table] = left
 	wait.Wake(q.room)
+}
+
+// foundEnd notes that a read has found the end of a table. That proves nothing while some of its rows are in flight.
+func (q *queue) foundEnd(table int) {
+	isDelivered := q.rowsOf(table) == 0
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.works[table] = q.works[table] || isDelivered
+}
+
+// hasWorked reports whether the progress of a table has advanced, or it had nothing to deliver.
+func (q *queue) hasWorked(table int) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.works[table]
 }
 
 // oldest returns since when the first row in the queue is known to wait, or the zero time.

@@ -51,7 +51,7 @@ func TestOnlyRowsBeforeTheFirstUnacknowledgedOneArePassed(t *testing.T) {
 	tables := []Table{{}, {Progress: config.ProgressOptions{By: config.ByStatus}}}
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		q, places := &queue{unmarked: make([][]rowID, 2)}, Places{}
+		q, places := &queue{unmarked: make([][]rowID, 2), works: make([]bool, 2)}, Places{}
 		rows := pushWindows(q, random)
 		q.push(&batch{final: true})
 		for _, next := range random.Perm(len(rows)) {
@@ -80,7 +80,7 @@ func TestOnlyRowsBeforeTheFirstUnacknowledgedOneArePassed(t *testing.T) {
 
 func TestTheReaderWaitsWhileTooManyRowsAreNotMarked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := &queue{room: make(chan struct{}, 1), unmarked: [][]rowID{make([]rowID, 2*markedAhead-2)}}
+		q := &queue{room: make(chan struct{}, 1), unmarked: [][]rowID{make([]rowID, 2*markedAhead-2)}, works: make([]bool, 1)}
 		q.push(newBatch(0, 1, 2))
 		if err := q.awaitRoom(t.Context(), 0, 2, false); err != nil {
 			t.Fatal(err)

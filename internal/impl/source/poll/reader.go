@@ -187,6 +187,9 @@ func (r *reader) poll(ctx context.Context, c *cursor) error {
 	}
 	b.open.Store(int64(len(b.rows)))
 	r.queue.push(b)
+	if c.ended && !more {
+		r.queue.foundEnd(c.index)
+	}
 	if len(b.rows) == 0 {
 		return nil
 	}

@@ -60,6 +60,7 @@ func (r *Runner) session(stop context.Context) (published bool, err error) {
 		return false, err
 	}
 	defer func() { _ = conn.Close(ctx) }() // it has no open transaction
+	r.Leads.Store(true)
 	r.Monitor.Update(func(m *monitor.Record) { m.Local.Turn = r.holder })
 	s := &session{runner: r}
 	s.Session = r.Begin(s, fail, renew)
@@ -77,7 +78,7 @@ func (r *Runner) session(stop context.Context) (published bool, err error) {
 	writes := lease.Writes
 	err = s.poller.Run(ctx, stop, conn, s)
 	end()
-	if lease.Writes > writes {
+	if lease.Writes > writes && s.poller.everyTableWorks() {
 		r.Progressed()
 	}
 	if s.poller.Status().CaughtUp {

@@ -33,6 +33,18 @@ func (p *Poller) Status() Status {
 	return s
 }
 
+// everyTableWorks reports whether the poller has got on in each table that Postgres does not hold up.
+// Progress in one table says nothing about an error in another.
+func (p *Poller) everyTableWorks() bool {
+	for i := range p.locked {
+		isHeldUp := p.locked[i].overdue() != "" || p.unmarkable[i].overdue() != ""
+		if !p.queue.hasWorked(i) && !isHeldUp {
+			return false
+		}
+	}
+	return true
+}
+
 // patience is how long Postgres may hold the poller up before the status says so. It leaves time for the next look, within five seconds.
 const patience = 5*time.Second - wait.IdlePeriod
 

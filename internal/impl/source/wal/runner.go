@@ -114,6 +114,7 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 		}
 		return false, err
 	}
+	r.outlet.Leads.Store(true)
 	defer s.stream.Close(ctx)
 	defer func() { pgsession.Close(context.WithoutCancel(ctx), s.watch.Conn.PgConn()) }()
 	defer r.showToGuard(s)()

@@ -13,17 +13,25 @@ import (
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-// relayed returns a deployment that is set up, and whose walferry reaches Postgres through a relay.
-func relayed(t *testing.T, source site.Source) (*site.Deployment, *relay) {
+// behindRelay returns a deployment without a configuration, and a relay to its Postgres.
+func behindRelay(t *testing.T, source site.Source) (*site.Deployment, *relay) {
 	t.Helper()
 	t.Parallel()
 	d := &site.Deployment{Site: site.New(t), Source: source}
 	d.Broker = brokers.Kafka(d.Site)
 	r := &relay{}
-	direct := d.DSN
-	address, err := url.Parse(direct)
+	address, err := url.Parse(d.DSN)
 	d.Check(err)
-	d.DSN = strings.Replace(direct, address.Host, r.listen(t, address.Host), 1)
+	r.dsn = strings.Replace(d.DSN, address.Host, r.listen(t, address.Host), 1)
+	return d, r
+}
+
+// relayed returns a deployment that is set up, and whose walferry reaches Postgres through a relay.
+func relayed(t *testing.T, source site.Source) (*site.Deployment, *relay) {
+	t.Helper()
+	d, r := behindRelay(t, source)
+	direct := d.DSN
+	d.DSN = r.dsn
 	d.SetUp()
 	d.DSN = direct
 	return d, r

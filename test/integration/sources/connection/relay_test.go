@@ -28,6 +28,7 @@ type relay struct {
 	RefusesWith   string
 	Ignores       string // queries that contain it are rolled back
 
+	dsn  string      // set by behindRelay
 	down atomic.Bool // clients get Neon's error for a server that it cannot reach
 
 	starts, rows passingError // of START_REPLICATION, and of a row or a change that contains its text
