@@ -115,6 +115,9 @@ func lookUp(err error) classification {
 	if e, ok := errors.AsType[*pghosts.TwoPrimariesError](err); ok {
 		return classification{class: Retry, hint: e.Hint()}
 	}
+	if e, ok := errors.AsType[*pghosts.UndecidedError](err); ok {
+		return classification{class: Retry, hint: e.Hint()}
+	}
 	if v, ok := lookUpPoison(err); ok {
 		return v
 	}

@@ -32,15 +32,17 @@ func (o Settings) UseServer(ctx context.Context, conn *pgx.Conn, server pghosts.
 		return err
 	}
 	choice := o.choiceFor(ctx, cfg)
-	if !choice.FoundPrimary() { // one answers now
+	if !choice.Chosen().Primary { // one answers now
 		choice.Spare(conn.PgConn())
 		choice.Doubt()
 		if _, err := o.ServerConfig(ctx); err != nil {
 			return err
 		}
 	}
-	isOtherServer := choice.FoundPrimary() && choice.Server().Timeline != server
-	if isOtherServer {
+	chosen := choice.Chosen()
+	isOtherPrimary := chosen.Primary && chosen.Timeline != server
+	isOtherFullHost := chosen.IsBusy() && chosen.Host != pghosts.HostOf(conn.PgConn())
+	if isOtherPrimary || isOtherFullHost {
 		return replication.ErrOtherServer
 	}
 	choice.Reached(conn.PgConn(), server)
@@ -75,18 +77,19 @@ func (o Settings) LookAtHosts(ctx context.Context) pghosts.Answers {
 	if err != nil || !pghosts.HasSeveral(cfg) {
 		return nil
 	}
-	return pghosts.Look(ctx, cfg)
+	return o.choiceFor(ctx, cfg).Recall(pghosts.Look(ctx, cfg))
 }
 
 // chooseServer is a pghosts.Decider.
 func (o Settings) chooseServer(ctx context.Context, cfg *pgx.ConnConfig, last pghosts.Answer) (pghosts.Answer, error) {
-	inquiry := pghosts.Ask(ctx, cfg, last.Host)
+	choice := o.choiceFor(ctx, cfg)
+	inquiry := choice.Ask(ctx, cfg, last.Host)
 	first, found := inquiry.First(func(a pghosts.Answer) bool { return a.Primary || a.Host == last.Host && a.IsBusy() })
 	if !found || first.IsBusy() {
 		return first, nil
 	}
 	if o.ReadHistory == nil { // only this process knows which server it has read
-		latest := o.choiceFor(ctx, cfg).Latest()
+		latest := choice.Latest()
 		if newer, found := inquiry.First(func(a pghosts.Answer) bool { return a.Primary && !a.Timeline.Before(latest) }); found {
 			return newer, nil
 		}
@@ -108,16 +111,18 @@ func (o Settings) chooseServer(ctx context.Context, cfg *pgx.ConnConfig, last pg
 	if current, found := inquiry.First(isOnIt); found {
 		return current, nil
 	}
-	if busy, found := inquiry.All().Busy(); found { // it may be on that timeline
-		return busy, nil
-	}
 	successors := slices.DeleteFunc(inquiry.All().Primaries(), func(a pghosts.Answer) bool {
 		return !history.Timeline.Before(a.Timeline) || !wasOnIt(a)
 	})
-	switch len(successors) {
-	case 0: // only old primaries answer, which a session refuses
+	busy, mayBeOnIt := inquiry.All().Busy()
+	switch {
+	case mayBeOnIt && len(successors) > 0:
+		return pghosts.Answer{}, &pghosts.UndecidedError{Full: busy, Later: successors[0]}
+	case mayBeOnIt:
+		return busy, nil
+	case len(successors) == 0: // only old primaries answer, which a session refuses
 		return first, nil
-	case 1:
+	case len(successors) == 1:
 		return successors[0], nil
 	}
 	return pghosts.Answer{}, successors.TwoPrimaries()

@@ -166,6 +166,11 @@ func (all Answers) Busy() (a Answer, found bool) {
 	return Answer{}, false
 }
 
+// Confirm reports whether the host of own still leads to a primary on its timeline.
+func (all Answers) Confirm(own Answer) bool {
+	return slices.ContainsFunc(all, func(a Answer) bool { return a.Primary && a.Host == own.Host && a.Timeline == own.Timeline })
+}
+
 // MovedFrom returns a primary on a later timeline, if no host leads to own any more.
 // The host that has led there must have answered or left the DSN, because it may do so still.
 func (all Answers) MovedFrom(own Answer) (later Answer, moved bool) {
@@ -198,4 +203,20 @@ func (e *TwoPrimariesError) Hint() string {
 		"If it is %[1]s, as during a drill, shut %[2]s down. "+
 		"You can also take the other server out of the DSN, and reload. "+
 		"Then `walferry status` says whether more is needed", e.Earlier.Name(), e.Later.Name())
+}
+
+// UndecidedError says that a promoted server answers, while a full host may still be the primary.
+type UndecidedError struct {
+	Full, Later Answer
+}
+
+func (e *UndecidedError) Error() string {
+	return fmt.Sprintf("%s is a primary on the later timeline %d, but %s has no free connection, and may still be the primary: %v",
+		e.Later.Name(), e.Later.Timeline.ID, e.Full.Name(), e.Full.Err)
+}
+
+// Hint says what to do for either case.
+func (e *UndecidedError) Hint() string {
+	return fmt.Sprintf("free a connection on %[1]s. If the services write to %[2]s, you can also take %[1]s out of the DSN, and reload",
+		e.Full.Name(), e.Later.Name())
 }

@@ -82,3 +82,29 @@ func TestAnEntryWaitsForItsServerBeforeItChangesToARival(t *testing.T) {
 		expect(rival, rival.Host)
 	})
 }
+
+func TestOnlyAHostThatWasLastAStandbyServerMayBeFull(t *testing.T) {
+	standby := Answer{Host: "a"}
+	full := Answer{Host: "a", Err: &pgconn.PgError{Code: "53300"}}
+	down := Answer{Host: "a", Err: errors.New("refused")}
+	promotedAddress := primary("a", 2, "1")
+	promotedAddress.ip = "127.0.0.2"
+	for name, c := range map[string]struct {
+		earlier Answers
+		blocks  bool
+	}{
+		"never seen":                 {nil, true},
+		"another host was a standby": {Answers{{Host: "b"}}, true},
+		"a standby":                  {Answers{standby}, false},
+		"a standby that restarted":   {Answers{standby, down, full}, false},
+		"promoted":                   {Answers{standby, primary("a", 2, "1")}, true},
+		"one address is promoted":    {Answers{standby, promotedAddress}, true},
+		"a former primary":           {Answers{primary("a", 1, "1"), standby}, false},
+	} {
+		var choice Choice
+		choice.Recall(c.earlier)
+		if _, blocks := choice.Recall(Answers{full}).Busy(); blocks != c.blocks {
+			t.Errorf("%s: got blocks %t, want %t", name, blocks, c.blocks)
+		}
+	}
+}

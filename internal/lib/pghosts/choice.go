@@ -28,6 +28,8 @@ type Choice struct {
 	hasRival bool
 	missed   time.Time // since when only such a rival answers, or zero
 	open     map[*pgconn.PgConn]net.Conn
+	// standbys has the Name of each host whose last answer was not that of a primary.
+	standbys map[string]bool
 }
 
 // decision is one call of a Decider.
@@ -157,11 +159,14 @@ func (c *Choice) Doubt() {
 	}
 }
 
-// FoundPrimary reports whether the present decision is for a server that has answered.
-func (c *Choice) FoundPrimary() bool {
+// Chosen returns the answer for which the present decision is, or the zero Answer.
+func (c *Choice) Chosen() Answer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.decision.isMade() && c.decision.chosen.Primary
+	if !c.decision.isMade() {
+		return Answer{}
+	}
+	return c.decision.chosen
 }
 
 // Spare keeps conn open if the entry changes its server, until Reached is called for it.
@@ -171,13 +176,19 @@ func (c *Choice) Spare(conn *pgconn.PgConn) {
 	delete(c.open, conn)
 }
 
-// Reached notes that the entry uses the server of conn. If it had another, all other connections are closed.
+// Reached makes the server of conn the decision. If the entry had another, all other connections are closed.
 func (c *Choice) Reached(conn *pgconn.PgConn, timeline Timeline) {
+	server := Answer{Host: HostOf(conn), Primary: true, Timeline: timeline}
 	c.Spare(conn)
-	info := conn.ConnectionInfo()
-	host := hostOf(&pgconn.FallbackConfig{Host: info.Host, Port: info.Port})
-	c.settle(Answer{Host: host, Primary: true, Timeline: timeline})
+	c.settle(server)
 	c.track(conn)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.standbys, server.Host)
+	if earlier := c.decision; earlier.isMade() { // its callers may still read it
+		c.decision = &decision{hosts: earlier.hosts, made: earlier.made, chosen: server}
+	}
 }
 
 func (c *Choice) settle(server Answer) {
@@ -192,6 +203,33 @@ func (c *Choice) settle(server Answer) {
 	if !server.Timeline.Before(c.latest) {
 		c.latest = server.Timeline
 	}
+}
+
+// Recall remembers which hosts are standby servers. It returns found, in which a full host
+// that was last seen as a standby server has that answer again.
+func (c *Choice) Recall(found Answers) (recalled Answers) {
+	for _, a := range found {
+		recalled = append(recalled, c.recall(a))
+	}
+	return recalled
+}
+
+func (c *Choice) recall(a Answer) Answer {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.standbys == nil {
+		c.standbys = map[string]bool{}
+	}
+	switch {
+	case a.Primary:
+		delete(c.standbys, a.Name())
+		delete(c.standbys, a.Host) // Ask does not tell the addresses of a host apart
+	case a.Err == nil:
+		c.standbys[a.Name()] = true
+	case a.IsBusy() && c.standbys[a.Name()]:
+		a.Err = nil
+	}
+	return a
 }
 
 // See notes the result of a look. An entry without a server, such as one that is paused from its start, takes the only primary.

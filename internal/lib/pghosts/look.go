@@ -64,7 +64,8 @@ type Inquiry struct {
 }
 
 // Ask begins to ask all hosts. The answers are in the order of the DSN, except that the host first leads, if the DSN has it.
-func Ask(ctx context.Context, cfg *pgx.ConnConfig, first string) *Inquiry {
+// They have passed Recall.
+func (c *Choice) Ask(ctx context.Context, cfg *pgx.ConnConfig, first string) *Inquiry {
 	all := hosts(withFirst(cfg, first))
 	q := &Inquiry{answers: make(Answers, len(all))}
 	for i, host := range all {
@@ -72,7 +73,7 @@ func Ask(ctx context.Context, cfg *pgx.ConnConfig, first string) *Inquiry {
 		q.arrived = append(q.arrived, arrived)
 		go func() {
 			defer close(arrived)
-			q.answers[i] = ask(ctx, Only(cfg, host))
+			q.answers[i] = c.recall(ask(ctx, Only(cfg, host)))
 		}()
 	}
 	return q

@@ -1,6 +1,6 @@
 // Package pghosts deals with the hosts of a DSN.
 //
-// Look and Ask find out where each host leads. A Choice keeps all connections of an entry with one server.
+// Look and Choice.Ask find out where each host leads. A Choice keeps all connections of an entry with one server.
 //
 // Connect shortens the wait for silent hosts. pgx waits for each of them in turn, at every connection. Here they use up their
 // connect_timeout together, and a process remembers the host that has answered.
@@ -75,8 +75,7 @@ func connectOnce(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 		return pgx.ConnectConfig(ctx, Ordered(ctx, cfg))
 	}
 	if err == nil && time.Since(began) >= cfg.ConnectTimeout {
-		reached := conn.PgConn().ConnectionInfo()
-		prefer(ctx, cfg, hostOf(&pgconn.FallbackConfig{Host: reached.Host, Port: reached.Port}))
+		prefer(ctx, cfg, HostOf(conn.PgConn()))
 	}
 	return conn, err
 }
@@ -160,6 +159,12 @@ func HasSeveral(cfg *pgx.ConnConfig) bool { return len(hosts(cfg)) > 1 }
 // ways returns the attempts that pgx makes. A host may have one with TLS and one without.
 func ways(cfg *pgx.ConnConfig) []*pgconn.FallbackConfig {
 	return append([]*pgconn.FallbackConfig{{Host: cfg.Host, Port: cfg.Port, TLSConfig: cfg.TLSConfig}}, cfg.Fallbacks...)
+}
+
+// HostOf returns the host that conn has reached, as Answer.Host has it.
+func HostOf(conn *pgconn.PgConn) string {
+	info := conn.ConnectionInfo()
+	return hostOf(&pgconn.FallbackConfig{Host: info.Host, Port: info.Port})
 }
 
 func hostOf(way *pgconn.FallbackConfig) string { return fmt.Sprintf("%s:%d", way.Host, way.Port) }

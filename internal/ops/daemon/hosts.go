@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -52,18 +53,16 @@ func (w *hostWatch) run(ctx context.Context) error {
 func (w *hostWatch) look(ctx context.Context) {
 	w.rounds++
 	groups := w.groups(ctx)
-	found := wait.Each(groups, func(group []watched) pghosts.Answers {
-		// The entries take turns, so that one whose login fails does not blind the others.
-		return pghosts.Look(ctx, group[w.rounds%len(group)].cfg)
-	})
+	found := wait.Each(groups, func(group []watched) []pghosts.Answers { return w.lookFor(ctx, group) })
 	if ctx.Err() != nil {
 		return
 	}
 	alarms := map[string]bool{}
 	for i, group := range groups {
-		for _, entry := range group {
-			w.follow(entry, found[i])
-			alarms[entry.name] = w.alarm(entry.name, found[i])
+		for j, entry := range group {
+			answers := entry.choice.Recall(found[i][j])
+			w.follow(entry, answers)
+			alarms[entry.name] = w.alarm(entry.name, answers)
 		}
 	}
 	for name := range w.alarms {
@@ -74,7 +73,24 @@ func (w *hostWatch) look(ctx context.Context) {
 	w.alarms = alarms
 }
 
-// groups returns the entries that can share a look. A pooler may have several clusters behind one address.
+// lookFor returns the answers for each entry of a group. They share one look while nothing changes.
+// An entry checks a change with its own DSN, because a pooler may choose the server by database or role.
+func (w *hostWatch) lookFor(ctx context.Context, group []watched) []pghosts.Answers {
+	// The entries take turns, so that one whose login fails does not blind the others.
+	looker := group[w.rounds%len(group)]
+	shared := pghosts.Look(ctx, looker.cfg)
+	return wait.Each(group, func(entry watched) pghosts.Answers {
+		changesServer := len(shared.Primaries()) > 0 && !shared.Confirm(entry.choice.Server())
+		changesAlarm := (shared.TwoPrimaries() != nil) != w.alarms[entry.name]
+		if entry.name != looker.name && (changesServer || changesAlarm) {
+			return pghosts.Look(ctx, entry.cfg)
+		}
+		return shared
+	})
+}
+
+// groups returns the entries that can share a look. A pooler may have several clusters behind one address,
+// also copies of one cluster.
 func (w *hostWatch) groups(ctx context.Context) [][]watched {
 	groups := map[string][]watched{}
 	for _, m := range w.members() {
@@ -87,7 +103,7 @@ func (w *hostWatch) groups(ctx context.Context) [][]watched {
 		if hidesTimeline := own.Primary && own.Timeline.ID == 0; hidesTimeline {
 			continue
 		}
-		key := pghosts.LookKey(cfg) + " " + own.Timeline.SystemID
+		key := fmt.Sprint(pghosts.LookKey(cfg), own.Timeline)
 		groups[key] = append(groups[key], watched{m.db.Name, cfg, choice})
 	}
 	return slices.Collect(maps.Values(groups))
