@@ -10,10 +10,10 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/quote"
-	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -37,36 +37,50 @@ func (c cascade) dropSQL() string {
 	return quote.SQL("ALTER TABLE " + c.Owner + " DROP CONSTRAINT " + c.Key)
 }
 
-// cascadesSQL returns the cascades from the tables that a condition on pg_class selects, also the indirect ones.
+// reachedSQL begins a query. Its table has each relation that a DELETE reaches,
+// from the tables that a condition on pg_class selects. fk is 0 for those tables and their partitions.
 //
-// It follows the triggers that carry them out, which a key lacks if it is NOT ENFORCED.
-// Postgres copies a foreign key for each partition on either side.
-func cascadesSQL(tables string) string {
-	return `/* walferry:cascades */ with recursive reached(start, relation, fk) as (
-			select c.oid, part, 0::oid
-			from pg_class c join pg_namespace s on s.oid = relnamespace, unnest(` + table.Tree("c.oid") + `) as part
-			where ` + tables + `
-			union select start, part, fk.oid
-			from reached join pg_trigger on tgrelid = relation and tgfoid = '"RI_FKey_cascade_del"'::regproc and tgenabled <> 'D'
-				join pg_constraint fk on fk.oid = tgconstraint, unnest(` + table.Tree("fk.conrelid") + `) as part),
-		origins(start, relation, fk) as (
-			select * from reached where fk <> 0 and ` + isOutboxSQL("relation") + `
-			union select start, relation, conparentid from origins join pg_constraint on oid = fk where conparentid <> 0)
-		select coalesce(json_agg(found order by "from", reached, key), '[]') from (
-			select distinct start::regclass::text as "from", coalesce(pg_partition_root(relation), relation)::regclass::text as reached,
-				quote_ident(conname) as key, conrelid::regclass::text as owner
-			from origins join pg_constraint on oid = fk and conparentid = 0) found`
+// It follows the triggers that carry out a cascade, which a key lacks if it is NOT ENFORCED.
+func reachedSQL(tables string) string {
+	return `with recursive reached(start, relation, fk) as (
+		select c.oid, part, 0::oid
+		from pg_class c join pg_namespace s on s.oid = relnamespace, unnest(` + table.Tree("c.oid") + `) as part
+		where ` + tables + `
+		union select start, part, fk.oid
+		from reached join pg_trigger on tgrelid = relation and tgfoid = '"RI_FKey_cascade_del"'::regproc and tgenabled <> 'D'
+			join pg_constraint fk on fk.oid = tgconstraint, unnest(` + table.Tree("fk.conrelid") + `) as part)`
 }
 
-// cascades runs cascadesSQL in one message, which may pass a pooler.
-func (g Guard) cascades(ctx context.Context, conn *pgx.Conn, tables string) (found []cascade, _ error) {
-	// Postgres overestimates queries of the catalog, and would compile them.
-	settings := "select set_config('jit', 'off', true), " + g.configuredSQL() + ";"
-	results, err := conn.PgConn().Exec(ctx, searchpath.Fixed+settings+do("begin "+addListed+" end")+cascadesSQL(tables)).ReadAll()
-	if err != nil {
-		return nil, fmt.Errorf("read the foreign keys that refer to outbox tables: %w", err)
+// intoOutboxesSQL follows reachedSQL, and returns the cascades as JSON.
+// Postgres copies a foreign key for each partition on either side.
+var intoOutboxesSQL = `, origins(start, relation, fk) as (
+		select * from reached where fk <> 0 and ` + isOutboxSQL("relation") + `
+		union select start, relation, conparentid from origins join pg_constraint on oid = fk where conparentid <> 0)
+	select coalesce(json_agg(found order by "from", reached, key), '[]') from (
+		select distinct start::regclass::text as "from", coalesce(pg_partition_root(relation), relation)::regclass::text as reached,
+			quote_ident(conname) as key, conrelid::regclass::text as owner
+		from origins join pg_constraint on oid = fk and conparentid = 0) found`
+
+// cascades returns the cascades from the tables that a condition on pg_class selects, also the indirect ones.
+func (g Guard) cascades(ctx context.Context, conn *pgx.Conn, tables string) (found []cascade, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("read the foreign keys that refer to outbox tables: %w", err)
+		}
+	}()
+	reached := "/* walferry:cascades */ " + reachedSQL(tables)
+	row, err := queryRow(ctx, conn, reached+" select exists (select from reached where fk <> 0), "+readers.ReadableSQL)
+	if err != nil || !isTrue(row[0]) {
+		return nil, err
 	}
-	err = json.Unmarshal(results[len(results)-1].Rows[0][0], &found)
+	outboxes := "select " + g.configuredSQL() + ";"
+	if isTrue(row[1]) {
+		outboxes += "select " + addListedSQL + ";"
+	}
+	if row, err = queryRow(ctx, conn, outboxes+reached+intoOutboxesSQL); err != nil {
+		return nil, err
+	}
+	err = json.Unmarshal(row[0], &found)
 	return found, err
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -51,26 +52,21 @@ func (r Removal) mayRunCodeSQL() string {
 	return "exists (select from pg_event_trigger)"
 }
 
-// BeforeSQL returns the statements that precede the removal. If it may run code, they note Postgres' counts of deleted rows.
-// The lock is the one that a DELETE takes. It keeps out new triggers, rules and foreign keys.
+// BeforeSQL returns the statements that precede the removal. If it may run code, they note Postgres' counts of deleted rows,
+// and select true. The lock is the one that a DELETE takes. It keeps out new triggers, rules and foreign keys.
 func (r Removal) BeforeSQL() string {
-	return "/* walferry:before */ lock table " + r.Name + " in row exclusive mode;" + do(`begin
-		if `+r.mayRunCodeSQL()+` then
-			perform set_config('walferry.counts', coalesce(jsonb_object_agg(oid, deleted), '{}')::text, true)
-			from (select oid, pg_stat_get_xact_tuples_deleted(oid) as deleted from pg_class where relkind = 'r' offset 0) counts
-			where deleted > 0;
-		end if;
-	end`)
+	const counts = `select coalesce(jsonb_object_agg(oid, deleted), '{}')::text
+		from (select oid, pg_stat_get_xact_tuples_deleted(oid) as deleted from pg_class where relkind = 'r' offset 0) tables
+		where deleted > 0`
+	return "lock table " + r.Name + " in row exclusive mode;" +
+		"/* walferry:before */ select set_config('walferry.counts', case when " + r.mayRunCodeSQL() + " then (" + counts + ") else '' end, true) <> '';"
 }
-
-// countsSQL is the result of BeforeSQL. It is NULL if the removal runs no code.
-const countsSQL = "nullif(current_setting('walferry.counts', true), '')::jsonb"
 
 // checkBlock fails if the transaction has removed other outbox rows than its own.
 // Its locks tell which tables it has written. A table that it has truncated has a new row in pg_class, without an estimate of its rows.
 // No table of the application has an OID below 16384.
 var checkBlock = `declare
-		counts jsonb := ` + countsSQL + `;
+		counts jsonb := nullif(current_setting('walferry.counts'), '');
 		written oid[];
 		truncated oid[];
 		harmed text;
@@ -87,7 +83,9 @@ var checkBlock = `declare
 		if '$statement' = 'TRUNCATE' then
 			truncated := array_remove(truncated, $oid);
 		end if;
-		` + addListed + `
+		if ` + readers.ReadableSQL + ` then
+			perform ` + addListedSQL + `;
+		end if;
 		with effects as (
 			select relation, relation = any(` + table.Tree("$oid") + `) as is_own, relation = any(truncated) as is_truncated,
 				pg_stat_get_xact_tuples_deleted(relation) - coalesce((counts ->> relation::text)::bigint, 0) as deleted
@@ -132,7 +130,7 @@ func (g Guard) AfterSQL(r Removal, ownRows string) string {
 	).Replace(checkBlock)
 	values := fmt.Sprintf("select set_config('walferry.own_rows', (%s)::text, true), set_config('walferry.table', %s, true), %s;",
 		ownRows, replication.QuoteLiteral(r.Name), g.configuredSQL())
-	return values + do(block)
+	return values + "do " + replication.QuoteLiteral(block) + ";"
 }
 
 // Refusal returns the error of AfterSQL with its advice, or nil if err is another one.
@@ -147,11 +145,11 @@ func Refusal(err error) *hint.Error {
 // Run calls remove between BeforeSQL and AfterSQL, in the open transaction of conn. Roll that back after an error.
 // A DELETE must also pass CheckCascades. remove returns the number of rows that a DELETE has deleted itself.
 func (g Guard) Run(ctx context.Context, conn *pgx.Conn, r Removal, remove func() (ownRows int64, _ error)) error {
-	results, err := conn.PgConn().Exec(ctx, "set local jit = off;"+r.BeforeSQL()+"/* walferry:watched */ select "+countsSQL+" is not null").ReadAll()
+	row, err := queryRow(ctx, conn, r.BeforeSQL())
 	if err != nil {
 		return err
 	}
-	mayRunCode := string(results[len(results)-1].Rows[0][0]) == "t"
+	mayRunCode := isTrue(row[0])
 	if mayRunCode && r.Statement == Delete {
 		if err := g.CheckCascades(ctx, conn, r.OID); err != nil {
 			return err

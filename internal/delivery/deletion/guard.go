@@ -11,11 +11,15 @@
 package deletion
 
 import (
+	"context"
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -39,7 +43,7 @@ func NewGuard(settings database.Settings) Guard {
 	return g
 }
 
-// configuredSQL returns an SQL expression that passes the configured tables to addListed.
+// configuredSQL returns an SQL expression that passes the configured tables to isOutboxSQL.
 func (g Guard) configuredSQL() string {
 	names := make([]string, len(g.configured))
 	for i, name := range g.configured {
@@ -48,10 +52,8 @@ func (g Guard) configuredSQL() string {
 	return "set_config('walferry.outboxes', array[" + strings.Join(names, ", ") + "]::text[]::text, true)"
 }
 
-// addListed is PL/pgSQL that adds the tables of other deployments, for isOutboxSQL.
-const addListed = `if ` + readers.ReadableSQL + ` then
-		perform set_config('walferry.outboxes', (current_setting('walferry.outboxes')::text[] || ` + readers.TablesSQL + `)::text, true);
-	end if;`
+// addListedSQL is an SQL expression that adds the tables of other deployments. It requires readers.ReadableSQL.
+const addListedSQL = `set_config('walferry.outboxes', (current_setting('walferry.outboxes')::text[] || ` + readers.TablesSQL + `)::text, true)`
 
 // isOutboxSQL returns the condition that a relation is an outbox table, or a partition of one.
 // For LIKE, it escapes each character of a pattern but the star.
@@ -63,5 +65,14 @@ func isOutboxSQL(relation string) string {
 					from unnest(current_setting('walferry.outboxes')::text[]) as pattern where strpos(pattern, '*') > 0))))`
 }
 
-// do returns a statement that runs a block of PL/pgSQL.
-func do(block string) string { return "do " + replication.QuoteLiteral(block) + ";" }
+// queryRow sends statements as one message, which may pass a pooler, and returns the row of the last.
+// Postgres overestimates queries of the catalog, and would compile them.
+func queryRow(ctx context.Context, conn *pgx.Conn, sql string) ([][]byte, error) {
+	results, err := conn.PgConn().Exec(ctx, searchpath.Fixed+"set local jit = off;"+sql).ReadAll()
+	if err != nil {
+		return nil, err
+	}
+	return results[len(results)-1].Rows[0], nil
+}
+
+func isTrue(value []byte) bool { return string(value) == "t" }

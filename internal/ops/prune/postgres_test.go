@@ -63,7 +63,7 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 		tag = match[1]
 	}
 	switch tag {
-	case "begin", "commit", "rollback", "savepoint", "select", "set", "lock", "before", "do", "adopt", "explain", "untime":
+	case "begin", "commit", "rollback", "savepoint", "select", "set", "lock", "do", "adopt", "explain", "untime":
 	case "owner":
 		add(true)
 	case "settings":
@@ -105,7 +105,7 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 	case "slots", "pollers": // there is no other reader
 	case "unnoted":
 		add(walsender.JSON("[]"))
-	case "listed", "polled", "watched":
+	case "listed", "polled", "before":
 		add(false)
 	case "left":
 		add(0, 0)
