@@ -120,13 +120,15 @@ func TestRecoverFindsRecordsWithATimeOfTheirOwn(t *testing.T) {
 	d.MustHave("1 2 3")
 }
 
+// With another id than a UUID, the earlier record might be that of another producer.
 func TestRecoverDoesNotRepeatARowInAnotherFormat(t *testing.T) {
 	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: halt", "")
+	d.Exec("ALTER TABLE a.outbox ALTER id TYPE uuid USING NULL; ALTER TABLE b.outbox ALTER id TYPE uuid USING NULL")
 	d.Stream()
 	d.Do(0, "checkpoint save before")
-	d.Write("a", "1, 'k', 1")
-	d.Write("b", "2, 'k', 2")
+	d.Write("a", "gen_random_uuid(), 'k', 1")
+	d.Write("b", "gen_random_uuid(), 'k', 2")
 	d.Do(0, "reconcile --repair")
 	d.Stop()
 	d.Configure("format: envelope", "")
