@@ -417,4 +417,37 @@ var mutants = []mutant{
 		checker: checker{"./internal/lib/kafka/compacted", "TestAThrottledLoginClosesNoOtherConnection"},
 		says:    "throttles logins",
 	},
+	{
+		name:    "standing-by-forgives-a-leader",
+		repeats: "two instances that fail in turn go on for ever",
+		edits: []edit{{
+			"bridge/lasting.go",
+			"case standsBy && progressed:",
+			"case standsBy:",
+		}},
+		checker: checker{"./bridge", "TestOnlyProgressForgivesALeader"},
+		says:    "runs, want halts",
+	},
+	{
+		name:    "errors-of-a-standby-add-up",
+		repeats: "a standby ends at its third error, although weeks lie between them",
+		edits: []edit{{
+			"bridge/lasting.go",
+			"if sawLeader && !hasLed {",
+			"if sawLeader && false {",
+		}},
+		checker: checker{"./bridge", "TestStandingByAndAPauseForgiveAStandby"},
+		says:    "errors count, want 2",
+	},
+	{
+		name:    "any-full-host-is-a-standby",
+		repeats: "a primary that is only full loses its entry to a drill",
+		edits: []edit{{
+			"internal/lib/pghosts/choice.go",
+			"case a.IsBusy() && c.standbys[a.Name()]:",
+			"case a.IsBusy():",
+		}},
+		checker: checker{"./internal/lib/pghosts", "TestOnlyAHostThatWasLastAStandbyServerMayBeFull"},
+		says:    "never seen",
+	},
 }
