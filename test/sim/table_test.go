@@ -260,7 +260,7 @@ func (t *table) execute(p *process, sql string) (result walsender.Result, wrote 
 	case strings.Contains(sql, "/* walferry:own */"): // as behind a pooler
 	case begins("/* walferry:cascades */"):
 		return walsender.Answer(false, false), false
-	case begins("lock table "), strings.Contains(sql, "walferry.counts"), strings.Contains(sql, "walferry.outboxes"): // there is no key or trigger to guard against
+	case begins("lock table "), strings.Contains(sql, "walferry.before"), strings.Contains(sql, "walferry.outboxes"): // there is no key or trigger to guard against
 	case begins("select set_config("):
 		return t.configure(newParser(t, sql[len("select"):])), false
 	case begins("/* walferry:routing */"):

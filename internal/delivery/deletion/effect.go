@@ -52,50 +52,51 @@ func (r Removal) mayRunCodeSQL() string {
 	return "exists (select from pg_event_trigger)"
 }
 
-// BeforeSQL returns the statements that precede the removal. If it may run code, they note Postgres' counts of deleted rows,
+// tablesSQL has the count of deleted rows and the file of each table. TRUNCATE gives a table another file.
+// No table of the application has an OID below 16384.
+const tablesSQL = `(select oid, xmin, pg_stat_get_xact_tuples_deleted(oid) as deleted, relfilenode as file
+	from pg_class where relkind = 'r' and oid >= 16384 offset 0) tables`
+
+// BeforeSQL returns the statements that precede the removal. If it may run code, they note the unusual rows of tablesSQL,
 // and select true. The lock is the one that a DELETE takes. It keeps out new triggers, rules and foreign keys.
 func (r Removal) BeforeSQL() string {
-	const counts = `select coalesce(jsonb_object_agg(oid, deleted), '{}')::text
-		from (select oid, pg_stat_get_xact_tuples_deleted(oid) as deleted from pg_class where relkind = 'r' offset 0) tables
-		where deleted > 0`
+	const note = `select coalesce(jsonb_object_agg(oid, array[deleted, file::bigint]), '{}')::text from ` + tablesSQL + ` where deleted > 0 or file <> oid`
 	return "lock table " + r.Name + " in row exclusive mode;" +
-		"/* walferry:before */ select set_config('walferry.counts', case when " + r.mayRunCodeSQL() + " then (" + counts + ") else '' end, true) <> '';"
+		"/* walferry:before */ select set_config('walferry.before', case when " + r.mayRunCodeSQL() + " then (" + note + ") else '' end, true) <> '';"
 }
 
+// isOwnVersionSQL is the condition that this transaction has written a recent row of pg_class. It sees no such row of a running one.
+var isOwnVersionSQL = "pg_xact_status((" + table.RunningXID("xmin", table.SnapshotXmax) + ")::text::xid8) = 'in progress'"
+
 // checkBlock fails if the transaction has removed other outbox rows than its own.
-// Its locks tell which tables it has written. A table that it has truncated has a new row in pg_class, without an estimate of its rows.
-// No table of the application has an OID below 16384.
 var checkBlock = `declare
-		counts jsonb := nullif(current_setting('walferry.counts'), '');
-		written oid[];
-		truncated oid[];
+		noted jsonb := nullif(current_setting('walferry.before'), '');
 		harmed text;
+		written oid[];
 		causes text;
 	begin
-		if counts is null then
+		if noted is null then
 			return;
-		end if;
-		select array_agg(distinct c.oid),
-			array_agg(c.oid) filter (where mode = 'AccessExclusiveLock' and relkind = 'r' and age(c.xmin) <= 0 and reltuples < 0)
-		into written, truncated
-		from pg_locks join pg_class c on c.oid = relation
-		where pid = pg_backend_pid() and mode in ('RowExclusiveLock', 'AccessExclusiveLock') and relkind in ('r', 'p', 'v') and c.oid >= 16384;
-		if '$statement' = 'TRUNCATE' then
-			truncated := array_remove(truncated, $oid);
 		end if;
 		if ` + readers.ReadableSQL + ` then
 			perform ` + addListedSQL + `;
 		end if;
-		with effects as (
-			select relation, relation = any(` + table.Tree("$oid") + `) as is_own, relation = any(truncated) as is_truncated,
-				pg_stat_get_xact_tuples_deleted(relation) - coalesce((counts ->> relation::text)::bigint, 0) as deleted
-			from unnest(written) as relation)
+		with effects as materialized (
+			select * from (
+				select oid as relation, deleted - coalesce((noted -> oid::text ->> 0)::bigint, 0) as deleted,
+					case when file <> coalesce((noted -> oid::text ->> 1)::oid, oid) then ` + isOwnVersionSQL + ` end as is_truncated
+				from ` + tablesSQL + `) compared
+			where deleted > 0 or is_truncated and ('$statement', relation) <> ('TRUNCATE', $oid)),
+		own as (select * from effects where relation = any(` + table.Tree("$oid") + `))
 		select min(coalesce(pg_partition_root(relation), relation)::regclass::text) into harmed from effects
-		where case when is_own then is_truncated or (select sum(deleted) from effects where is_own) > current_setting('walferry.own_rows')::bigint
-			when is_truncated or deleted > 0 then ` + isOutboxSQL("relation") + ` end;
+		where case when relation in (select relation from own)
+			then is_truncated or (select sum(deleted) from own) > current_setting('walferry.own_rows')::bigint
+			else ` + isOutboxSQL("relation") + ` end;
 		if harmed is null and current_setting('track_counts')::boolean then
 			return;
 		end if;
+		written := array(` + reachedSQL("c.oid = $oid") + ` select relation from reached
+			union select oid from ` + tablesSQL + ` where deleted > 0 or pg_stat_get_xact_tuples_updated(oid) > 0);
 		causes := (` + causesSQL + `);
 		if harmed is not null then
 			raise 'a $statement of table % would also delete rows of outbox table %, which may be unsent: it runs %', $name, harmed, coalesce(causes, 'a foreign key')

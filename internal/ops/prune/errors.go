@@ -27,6 +27,8 @@ func (t *pruner) explain(ctx context.Context, err error) error {
 	switch code := refused.Code; {
 	case match.NameMissingInFunction(err):
 		next = hint.SetSearchPath
+	case code == pgerrcode.InsufficientPrivilege && strings.Contains(refused.Message, "plpgsql"):
+		next = "GRANT USAGE ON LANGUAGE plpgsql to the role that prunes"
 	case code == pgerrcode.InsufficientPrivilege:
 		next = t.missingRight(ctx)
 	case code == pgerrcode.UndefinedColumn, code == pgerrcode.UndefinedFunction:

@@ -128,7 +128,7 @@ func TestNoTriggerOrRuleDeletesAYoungRow(t *testing.T) {
 			"rule tidy of table public.outbox_1", "DROP RULE tidy ON outbox_1",
 		},
 		"a trigger that truncates": {
-			jobs + onRemoval("trigger", "TRUNCATE public.jobs; ALTER TABLE public.jobs DROP CONSTRAINT IF EXISTS jobs_event_fkey; TRUNCATE public.outbox_rest") +
+			jobs + onRemoval("trigger", "ALTER TABLE jobs DROP CONSTRAINT IF EXISTS jobs_event_fkey; TRUNCATE outbox_rest; ANALYZE outbox_rest") +
 				"CREATE CONSTRAINT TRIGGER tidy AFTER DELETE ON outbox_1 INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION act()",
 			"trigger tidy of table public.outbox_1", "DROP TRIGGER tidy ON outbox_1",
 		},
@@ -186,6 +186,11 @@ func TestPruneRunsWhatDeletesNoOtherOutboxRow(t *testing.T) {
 				"CREATE EVENT TRIGGER count ON sql_drop EXECUTE FUNCTION act()",
 			"drops", 3,
 		},
+		"an event trigger that adds a partition": {
+			onRemoval("event_trigger", "CREATE TABLE IF NOT EXISTS later PARTITION OF outbox FOR VALUES FROM ('f0000000000070000000000000000000') TO (MAXVALUE)") +
+				"CREATE EVENT TRIGGER rotate ON sql_drop EXECUTE FUNCTION act()",
+			partitionsLeft, 2,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -199,4 +204,24 @@ func TestPruneRunsWhatDeletesNoOtherOutboxRow(t *testing.T) {
 			o.expectRows(c.left, c.rows)
 		})
 	}
+}
+
+func TestPruneWithoutPLpgSQL(t *testing.T) {
+	t.Parallel()
+	o := newAgedOutbox(t, servers.NewestPostgres, "id")
+	o.create()
+	o.Exec("REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC; ALTER TABLE outbox ADD PRIMARY KEY (id)")
+	o.configure()
+	o.own("outbox")
+	o.withBridge(func(*site.Process) {
+		o.insert(1, 9*day, 0)
+		o.Do(0, "prune --keep 7d", "deleted 1 row")
+
+		o.Exec("CREATE TABLE jobs (event uuid REFERENCES outbox ON DELETE CASCADE)")
+		o.insert(1, 9*day, 0)
+		o.Do(0, "doctor")
+		o.Do(1, "prune --keep 7d", "GRANT USAGE ON LANGUAGE plpgsql")
+		o.Exec("GRANT USAGE ON LANGUAGE plpgsql TO " + o.Name)
+		o.Do(0, "prune --keep 7d", "deleted 1 row")
+	})
 }
