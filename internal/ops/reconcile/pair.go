@@ -266,6 +266,7 @@ func (e *group) end() error {
 		default:
 			if len(e.ambiguous) > 0 && !t.state.Withheld() {
 				e.withForeign++
+				t.mayRepeat = true // the record may be the row's, in a former format
 			}
 			s := suspect{row: t.row, missing: true}
 			if err := e.add(e.suspects, suspectWidth, s.fields()); err != nil {

@@ -104,8 +104,8 @@ func (s *search) newestCovered(ctx context.Context) (covered coveredRow, err err
 		return covered, nil
 	}
 	visit := func(row *table.Row, m *route.Message, _ *table.RowError) error {
-		known, err := s.rows.evidence.Row(row)
-		if err != nil || m == nil || known.Withheld() {
+		facts, err := s.rows.evidence.Facts(row, delivery.Findings{})
+		if err != nil || m == nil || facts.State.Withheld() {
 			return err
 		}
 		covered = coveredRow{
@@ -114,8 +114,8 @@ func (s *search) newestCovered(ctx context.Context) (covered coveredRow, err err
 			id:       string(row.Event.ID),
 			topic:    m.Topic,
 			digest:   s.namer.Identity(m),
-			anyValue: s.ownsOtherValue(row),
-			recorded: known == delivery.Delivered,
+			anyValue: facts.Settled || s.ownsOtherValue(row),
+			recorded: facts.State == delivery.Delivered,
 		}
 		if covered.anyValue { // an earlier configuration may have had another format
 			covered.digest = delivery.Named(m)

@@ -244,3 +244,23 @@ func TestADryRunForeseesAnAlarmThatStays(t *testing.T) {
 	s.Do(exitUnsent, "repair --dry-run", "1 row would stay in the audit's alarm")
 	s.Do(exitUnsent, "repair --yes", "the audit still has an alarm")
 }
+
+func TestSettledRowsInAFormerFormatOutlastALostSlot(t *testing.T) {
+	t.Parallel()
+	s := newService(t, site.WAL, false)
+	s.start(s.Topic(), "a1", "a2")
+	s.CaughtUp()
+	s.bridge.Stop()
+	s.keys.Table += ", format: envelope"
+	s.publishTo(s.Topic())
+	s.bridge = s.Run()
+	s.bridge.AwaitState("streaming")
+	s.Do(0, "repair --dry-run", "2 rows will be published, of which 2 may be repeats")
+	s.Do(0, "settle --assume-delivered")
+
+	s.loseSlot()
+	s.Do(0, "repair --yes")
+	s.Run().AwaitState("streaming")
+	s.Do(0, "repair --yes")
+	s.expect("a1 a2")
+}
