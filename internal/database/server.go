@@ -95,7 +95,7 @@ func (o Settings) chooseServer(ctx context.Context, cfg *pgx.ConnConfig, last pg
 		}
 		return first, nil
 	}
-	if inquiry.EndsSoon() && hasOnePrimary(inquiry.All()) {
+	if inquiry.EndsSoon() && hasOnePrimary(inquiry.All().Unrecalled()) {
 		return first, nil
 	}
 
@@ -114,7 +114,13 @@ func (o Settings) chooseServer(ctx context.Context, cfg *pgx.ConnConfig, last pg
 	successors := slices.DeleteFunc(inquiry.All().Primaries(), func(a pghosts.Answer) bool {
 		return !history.Timeline.Before(a.Timeline) || !wasOnIt(a)
 	})
-	busy, mayBeOnIt := inquiry.All().Busy()
+	answers := inquiry.All()
+	latest := choice.Latest()
+	hasMissedPromotion := !latest.Comparable(history.Timeline) || latest.Before(history.Timeline)
+	if hasMissedPromotion { // it may have been that of a host which this process knows as a standby server
+		answers = answers.Unrecalled()
+	}
+	busy, mayBeOnIt := answers.Busy()
 	switch {
 	case mayBeOnIt && len(successors) > 0:
 		return pghosts.Answer{}, &pghosts.UndecidedError{Full: busy, Later: successors[0]}

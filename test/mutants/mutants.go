@@ -422,8 +422,8 @@ var mutants = []mutant{
 		repeats: "two instances that fail in turn go on for ever",
 		edits: []edit{{
 			"bridge/lasting.go",
-			"case standsBy && progressed:",
-			"case standsBy:",
+			"case standsBy && progressed &&",
+			"case standsBy &&",
 		}},
 		checker: checker{"./bridge", "TestOnlyProgressForgivesALeader"},
 		says:    "runs, want halts",

@@ -66,6 +66,7 @@ type Answer struct {
 
 	started string // when the primary was started, which tells it from a server with the same timeline
 	ip      string // "" unless the host's name has several addresses
+	full    error  // the Err that Choice.Recall has replaced
 }
 
 // IsBusy reports whether a server runs there, but has no free connection.
@@ -164,6 +165,15 @@ func (all Answers) Busy() (a Answer, found bool) {
 		return all[i], true
 	}
 	return Answer{}, false
+}
+
+// Unrecalled returns the answers as they were before Choice.Recall.
+func (all Answers) Unrecalled() Answers {
+	given := slices.Clone(all)
+	for i, a := range all {
+		given[i].Err = cmp.Or(a.Err, a.full)
+	}
+	return given
 }
 
 // Confirm reports whether the host of own still leads to a primary on its timeline.

@@ -93,13 +93,15 @@ func TestOnlyAHostThatWasLastAStandbyServerMayBeFull(t *testing.T) {
 		earlier Answers
 		blocks  bool
 	}{
-		"never seen":                 {nil, true},
-		"another host was a standby": {Answers{{Host: "b"}}, true},
-		"a standby":                  {Answers{standby}, false},
-		"a standby that restarted":   {Answers{standby, down, full}, false},
-		"promoted":                   {Answers{standby, primary("a", 2, "1")}, true},
-		"one address is promoted":    {Answers{standby, promotedAddress}, true},
-		"a former primary":           {Answers{primary("a", 1, "1"), standby}, false},
+		"never seen":                   {nil, true},
+		"another host was a standby":   {Answers{{Host: "b"}}, true},
+		"a standby":                    {Answers{standby}, false},
+		"a standby that restarted":     {Answers{standby, down, full}, false},
+		"promoted":                     {Answers{standby, primary("a", 2, "1")}, true},
+		"one address is promoted":      {Answers{standby, promotedAddress}, true},
+		"seen at one of its addresses": {Answers{{Host: "a", ip: "::1", Err: down.Err}, {Host: "a", ip: "127.0.0.1"}}, false},
+		"another address was full":     {Answers{{Host: "a", ip: "::1", Err: full.Err}, {Host: "a", ip: "127.0.0.1"}}, true},
+		"a former primary":             {Answers{primary("a", 1, "1"), standby}, false},
 	} {
 		var choice Choice
 		choice.Recall(c.earlier)

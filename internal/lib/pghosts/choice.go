@@ -211,6 +211,12 @@ func (c *Choice) Recall(found Answers) (recalled Answers) {
 	for _, a := range found {
 		recalled = append(recalled, c.recall(a))
 	}
+	for _, a := range recalled { // Ask does not tell the addresses of a host apart
+		mayBePrimary := func(b Answer) bool { return b.Host == a.Host && (b.Primary || b.IsBusy()) }
+		if a.Err == nil && !slices.ContainsFunc(recalled, mayBePrimary) {
+			c.recall(Answer{Host: a.Host})
+		}
+	}
 	return recalled
 }
 
@@ -223,11 +229,11 @@ func (c *Choice) recall(a Answer) Answer {
 	switch {
 	case a.Primary:
 		delete(c.standbys, a.Name())
-		delete(c.standbys, a.Host) // Ask does not tell the addresses of a host apart
+		delete(c.standbys, a.Host)
 	case a.Err == nil:
 		c.standbys[a.Name()] = true
 	case a.IsBusy() && c.standbys[a.Name()]:
-		a.Err = nil
+		a.Err, a.full = nil, a.Err
 	}
 	return a
 }

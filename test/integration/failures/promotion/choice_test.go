@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -64,6 +65,44 @@ func TestAFullStandbyServerBlocksNoFailover(t *testing.T) {
 		c.AwaitDo(0, "status", "flowing")
 		c.AwaitDo(0, "doctor")
 		expectRunning(leader)
+	})
+}
+
+// The second instance knows the new primary only as a standby server, and finds it full during a drill.
+func TestAnInstanceThatHasMissedAFailoverFollowsNoDrill(t *testing.T) {
+	withEachSource(t, func(c *cluster) {
+		c.Exec("CREATE ROLE tight LOGIN REPLICATION IN ROLE pg_read_all_data, pg_write_all_data")
+		edit(c.Site, c.Path, "//postgres@", "//tight@")
+		c.awaitReplay()
+		c.proxy.SetUpstream(addressOf(c.standby))
+		c.useHosts(addressOf(c.primary), addressOf(c.standby), c.proxy.Listener.Addr().String())
+		leader := c.lead("--recover")
+		second := c.standBy("--recover")
+		c.awaitReplay()
+		second.Signal(syscall.SIGSTOP)
+		c.failOver()
+		c.Write("a2")
+		c.expectLast("a2")
+		leader.AwaitState("streaming") // so the checkpoint is on the new timeline
+		leader.Stop()
+
+		drill, err := c.standby.Standby(c.T.Context(), servers.StandbyOptions{Slot: "standby2"})
+		c.Check(err)
+		c.T.Cleanup(func() { _ = drill.Close() })
+		c.proxy.SetUpstream(addressOf(drill))
+		c.Check(drill.Promote(c.T.Context()))
+		c.on(drill).Write("x1")
+		c.Exec("ALTER ROLE tight CONNECTION LIMIT 0")
+		second.Signal(syscall.SIGCONT)
+		second.AwaitOutput("may still be the primary")
+		c.Exec("ALTER ROLE tight CONNECTION LIMIT -1")
+		c.Write("a3")
+		c.expectLast("a3")
+		for _, m := range c.Broker.Messages() {
+			if m.Text() == "x1" {
+				c.T.Error("the event of the drill was published")
+			}
+		}
 	})
 }
 
