@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -109,13 +110,29 @@ func TestOneEntryOfThreeOutlastsAnError(t *testing.T) {
 	run.AwaitOutput("the error may pass")
 	d.Write("a1")
 	d.Expect("a1")
-	d.Do(0, "status")
+	d.AwaitDo(0, "status") // it reads the instance's stored record, which may be older than the event
 	for _, other := range []string{"_b", "_c"} {
 		if n := run.Metric(fmt.Sprintf(`walferry_session_restarts_total{class="retry",database="%s"}`, d.Name+other)); n != "0" {
 			t.Errorf("%s restarts of entry %s", n, other)
 		}
 	}
 	run.Stop()
+}
+
+// expectWithRepeats is Expect for two instances. Postgres frees the slot at an error, so the standby may fence the leader
+// before its last checkpoint, and then repeats an event.
+func expectWithRepeats(d *site.Deployment, want string) {
+	d.T.Helper()
+	site.Await(d.T, "the events", func() error {
+		var texts []string
+		for _, m := range d.Broker.Messages() {
+			texts = append(texts, m.Text())
+		}
+		if got := strings.Join(slices.Compact(texts), " "); got != want {
+			return fmt.Errorf("got %s, want %s", got, want)
+		}
+		return nil
+	})
 }
 
 func TestTwoInstancesOutlastAnInternalError(t *testing.T) {
@@ -128,12 +145,12 @@ func TestTwoInstancesOutlastAnInternalError(t *testing.T) {
 	writeFive(d)
 	first.AwaitState("failed", "XX000")
 	second.AwaitState("failed", "XX000")
-	d.Expect("a1")
+	expectWithRepeats(d, "a1")
 	mustAdviseInOrder(t, d.Do(0, "dlq show"), "server's log", "restart", "dlq skip")
 	mustAdviseInOrder(t, d.Do(1, "status"), "server's log", "restart", "dlq skip")
 
 	r.rows.set("", "", 0)
-	d.Expect(five)
+	expectWithRepeats(d, five)
 	site.Await(t, "a leader and a standby", func() error {
 		states := fmt.Sprint(first.Status()["state"], " ", second.Status()["state"])
 		if states != "streaming standby" && states != "standby streaming" {
