@@ -121,7 +121,7 @@ func TestOnlyProgressForgivesALeader(t *testing.T) {
 			}
 			r.refuseAt(pgerrcode.InternalError, forever, atRow(1))
 			other.stop()
-			<-other.ended
+			_ = <-other.ended // it has no broker
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

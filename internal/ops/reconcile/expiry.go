@@ -2,7 +2,6 @@ package reconcile
 
 import (
 	"math"
-	"slices"
 )
 
 // partition holds what is needed to decide whether a record may have expired from a partition. It is filled in after
@@ -88,11 +87,6 @@ func (t *topic) mustHold(partition int32, xid uint64) bool {
 		}
 	}
 	return true
-}
-
-// complete reports whether the topic has every record that it was given.
-func (t *topic) complete() bool {
-	return !t.compacted && !slices.ContainsFunc(t.partitions, func(p partition) bool { return p.start > 0 })
 }
 
 // wrapped reports whether transaction ID wraparound may make a table's rows look 2^32 transactions newer than they are.
