@@ -215,6 +215,7 @@ func (c *comparison) start(t *testing.T) {
 func (c *comparison) busyEntry(t *testing.T) {
 	r := newRemote(t, largePostgres(t), 20, c.broker)
 	r.setUp(site.Keys{})
+	r.Exec("ALTER TABLE outbox SET (autovacuum_enabled = off)")
 	r.insert(1, 0)
 	r.configure(r.databases[:1], site.Keys{})
 	r.drain()
@@ -231,6 +232,7 @@ func (c *comparison) busyEntry(t *testing.T) {
 			}
 			return nil
 		})
+		r.Exec("CHECKPOINT") // or one would fall into the same run of each pair
 		r.insert(events, 0)
 		return float64(events) / time.Since(receive(r, consumer, events)).Seconds()
 	}
