@@ -42,7 +42,7 @@ type Removal struct {
 // mayRunCodeSQL returns the condition that a trigger, a rule or a foreign key may act on the statement.
 func (r Removal) mayRunCodeSQL() string {
 	const onDelete, onTruncate = 8, 32 // bits of tgtype
-	triggers := fmt.Sprintf("exists (select from pg_trigger where tgrelid = any(%s) and tgtype & ", table.Tree(fmt.Sprint(r.OID)))
+	triggers := fmt.Sprintf("exists (select from pg_trigger where tgrelid = any(array(select relid::oid from pg_partition_tree(%d::oid)) || %[1]d::oid) and tgtype & ", r.OID)
 	switch r.Statement {
 	case Delete:
 		return fmt.Sprintf("%s%d <> 0) or (select relhasrules from pg_class where oid = %d::oid)", triggers, onDelete, r.OID)
@@ -70,14 +70,11 @@ var isOwnVersionSQL = "pg_xact_status((" + table.RunningXID("xmin", table.Snapsh
 
 // checkBlock fails if the transaction has removed other outbox rows than its own.
 var checkBlock = `declare
-		noted jsonb := nullif(current_setting('walferry.before'), '');
+		noted jsonb := current_setting('walferry.before');
 		harmed text;
 		written oid[];
 		causes text;
 	begin
-		if noted is null then
-			return;
-		end if;
 		if ` + readers.ReadableSQL + ` then
 			perform ` + addListedSQL + `;
 		end if;
@@ -131,8 +128,11 @@ func (g Guard) AfterSQL(r Removal, ownRows string) string {
 	).Replace(checkBlock)
 	values := fmt.Sprintf("select set_config('walferry.own_rows', (%s)::text, true), set_config('walferry.table', %s, true), %s;",
 		ownRows, replication.QuoteLiteral(r.Name), g.configuredSQL())
-	return values + "do " + replication.QuoteLiteral(block) + ";"
+	// Postgres would parse the whole block even if its first statement returned.
+	return values + do("begin if current_setting('walferry.before') <> '' then execute "+replication.QuoteLiteral(do(block))+"; end if; end")
 }
+
+func do(block string) string { return "do " + replication.QuoteLiteral(block) + ";" }
 
 // Refusal returns the error of AfterSQL with its advice, or nil if err is another one.
 func Refusal(err error) *hint.Error {
