@@ -121,7 +121,9 @@ func TestOnlyProgressForgivesALeader(t *testing.T) {
 			}
 			r.refuseAt(pgerrcode.InternalError, forever, atRow(1))
 			other.stop()
-			_ = <-other.ended // it has no broker
+			if err := <-other.ended; err != nil {
+				r.t.Log("the other leader, which has no broker:", err)
+			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

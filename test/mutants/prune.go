@@ -43,7 +43,7 @@ var ofPrune = []mutant{
 	{
 		name:    "prune-dry-run-deletes",
 		repeats: "--dry-run deletes rows",
-		edits:   []edit{{prune + "delete.go", "err != nil || t.dryRun || len(places) == 0", "err != nil || len(places) == 0"}},
+		edits:   []edit{{prune + "delete.go", "if t.dryRun {\n\t\t\tdeleted.Rows", "if false {\n\t\t\tdeleted.Rows"}},
 		checker: byPollingsModel,
 		says:    "is deleted by a dry run",
 	},
@@ -71,7 +71,7 @@ var ofPrune = []mutant{
 	{
 		name:    "proof-trusts-late-counts",
 		repeats: "prune does not wait until Postgres has counted an update",
-		edits:   []edit{{delivery + "updates.go", "\twait.For(ctx, reportDelay)\n", ""}},
+		edits:   []edit{{delivery + "updates.go", "\twait.For(ctx, reportDelay)\n\terr =", "\terr ="}},
 		checker: bySlotsModel,
 		says:    "is deleted, and is not delivered",
 	},
