@@ -274,8 +274,8 @@ kafka:
     # that is down counts if other topics have replicas on it.
     replication_factor: 0
 
-  # none, gzip, snappy, lz4 or zstd. `walferry config new` writes none, because some clients cannot read lz4 without a codec.
-  compression: lz4
+  # none, gzip, snappy, lz4 or zstd. lz4 can save two thirds of the disk, but some clients need a codec for it.
+  compression: none
 
   # The hash that chooses the partition of a key: murmur2 as in the Java client and Debezium, crc32 as in librdkafka, or fnv1a as
   # in Sarama and kafka-go's Hash. Unlike librdkafka, crc32 sends the empty key to partition 0.

@@ -20,16 +20,14 @@ func configNewCommand(p *process) *command {
 		Use:   "new",
 		Short: "Write a short configuration file to start with",
 		Long: "Write a short configuration file. An existing file is not replaced. walferry.example.yaml describes all options.\n\n" +
-			"The file publishes the type of each event in the header eventType. It keeps 24 hours of WAL for replays, but at most about 1 GiB. " +
-			"A new deployment does not compress its records, and one that is continued keeps its codec.\n\n" +
+			"The file publishes the type of each event in the header eventType. It keeps 24 hours of WAL for replays, but at most about 1 GiB.\n\n" +
 			"If you already have an outbox table, pass --table: walferry inspects it and chooses the columns. " +
 			"The table is then external: your migrations create and index it, and walferry never does. If walferry's role does not exist yet, " +
 			"add --admin-dsn. Without --table, an existing table outbox is external too, unless it has the columns and defaults that init creates.\n\n" +
 			"In a script, pass --name. With the same name, the new file reuses the slot, also at another address. Each destination needs its own name. " +
 			"Without --name, if the database can be reached and has a deployment, a file for the same table and destination gets its name, slot and publication. " +
 			"Any other file begins a second deployment, while the first one keeps its unsent events and its WAL.\n\n" +
-			"Keys that you added by hand are not carried over. Let a script also set kafka.compression, which cannot be copied before the first run " +
-			"or if Kafka needs a login. For a webhook, set WALFERRY_WEBHOOK_SECRET, or each call generates a new secret. " +
+			"Keys that you added or changed by hand are not carried over. For a webhook, set WALFERRY_WEBHOOK_SECRET, or each call generates a new secret. " +
 			"If the database cannot be reached, the file gets the default slot name, which init refuses if the deployment has another slot.\n\n" +
 			"WALFERRY_DSN, WALFERRY_BROKERS, WALFERRY_TABLE and WALFERRY_TOPIC are the defaults of the flags with those names.",
 		Example: "  walferry config new --name shop --dsn \"$DSN\" --brokers kafka:9092\n" +

@@ -149,8 +149,8 @@ type Kafka struct {
 	// ClientID names the client in the logs and quotas of the brokers. Default walferry.
 	ClientID string `yaml:"client_id" default:"walferry"`
 	Topics   Topics `yaml:"topics"`
-	// Compression is none, gzip, snappy, lz4 or zstd. Default lz4.
-	Compression string `yaml:"compression" default:"lz4" enum:"none|gzip|snappy|lz4|zstd"`
+	// Compression is none, gzip, snappy, lz4 or zstd. Default none.
+	Compression string `yaml:"compression" default:"none" enum:"none|gzip|snappy|lz4|zstd"`
 	// Partitioner is the hash of a key that chooses its partition: murmur2, as in Kafka's Java client, crc32, as in librdkafka, or fnv1a,
 	// as in Sarama. Default murmur2.
 	Partitioner string `yaml:"partitioner" default:"murmur2" enum:"murmur2|crc32|fnv1a"`
@@ -180,7 +180,7 @@ type Kafka struct {
 	// SchemaRegistry is needed by sources that have a [Schema].
 	SchemaRegistry SchemaRegistry `yaml:"schema_registry"`
 
-	compressionUnset bool // see CompressesByDefault
+	compressionUnset bool // see KeyHashes
 }
 
 // Checkpoint configures where and how often the publishing progress of all databases is stored in Kafka.

@@ -77,7 +77,7 @@ func TestMinimumHasDefaults(t *testing.T) {
 			CatchUp: CatchUp{Mode: "off", Readers: 2, After: 128 << 20},
 		}},
 		Kafka: Kafka{
-			Brokers: []string{"127.0.0.1:9092"}, ClientID: "walferry", Topics: Topics{Create: true}, Compression: "lz4", compressionUnset: true, Partitioner: "murmur2", Linger: 20 * time.Millisecond, RequestTimeout: 10 * time.Second,
+			Brokers: []string{"127.0.0.1:9092"}, ClientID: "walferry", Topics: Topics{Create: true}, Compression: "none", compressionUnset: true, Partitioner: "murmur2", Linger: 20 * time.Millisecond, RequestTimeout: 10 * time.Second,
 			MaxBuffered: 8 << 20, MaxRecord: 1020 << 10, PositionHeader: "walferry-position", DeadLetterTopic: "walferry.dead-letters",
 		},
 		Sink:       Sink{NATS: natsDefaults, RabbitMQ: RabbitMQ{Exchange: "walferry", OnUnroutable: "wait", ConfirmTimeout: 30 * time.Second}},

@@ -87,7 +87,7 @@ func (d validator) destination(c *Config, entries []int) {
 	}
 	kafkaRules(d).kafka(&c.Kafka)
 	_, hasCodec := d.nodes["kafka.compression"]
-	c.Kafka.compressionUnset = c.Sink.IsKafka() && !hasCodec
+	c.Kafka.compressionUnset = !hasCodec
 	d.must(isTopic(c.Kafka.DeadLetterTopic), "kafka.dead_letter_topic", "be "+topicName)
 	if c.Kafka.DeadLetterTopic == c.Checkpoint.Topic && c.Checkpoint.Topic != "" {
 		d.errorf("kafka.dead_letter_topic", "must differ from checkpoint.topic")

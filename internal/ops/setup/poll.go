@@ -80,7 +80,6 @@ func (s *pollSetup) ensureSchema(ctx context.Context) error {
 	created, err := s.db.Entry.Register(ctx, s.conn)
 	if created {
 		s.did("created the progress of polling in schema walferry_poll")
-		s.noteCompression()
 	}
 	return err
 }

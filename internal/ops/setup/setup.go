@@ -101,9 +101,6 @@ func (s *setup) run(ctx context.Context) (err error) {
 		return err
 	}
 	s.unfinished = s.unfinished || s.slot == nil
-	if s.slot == nil && (s.firstSlot || s.Store == nil) {
-		s.noteCompression()
-	}
 	if s.backfill != nil {
 		return ops.Steps(ctx, s.backfill, s.endFailover, s.ensureRetention, s.prepareCatchUp, s.noteRisks)
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
@@ -160,14 +159,6 @@ func (e rightError) Error() string { return e.reason }
 // AdminHint implements hint.NeedsAdmin.
 func (e rightError) AdminHint(command string) (string, bool) {
 	return e.do + "; -- or let an administrator do it: " + command, true
-}
-
-// noteCompression is for a new deployment. A batch that a consumer cannot read stays in its topic, so the note must
-// come before the first one.
-func (s *target) noteCompression() {
-	if config.CompressesByDefault(s.Kafka) {
-		s.did("note: kafka.compression defaults to lz4. " + config.CompressionRisk + ": consider none")
-	}
 }
 
 // reachBroker has the broker create what it needs. If that is nothing, the store is elsewhere and connects is true, it connects,

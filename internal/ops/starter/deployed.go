@@ -38,8 +38,7 @@ type deployed struct {
 	name        string // the file's own if that of a slot is not known
 	setUp       bool   // `walferry init` has noted its tables; a slot may also have been created for this file by hand
 	relation    relation
-	destination string       // "" if it is not known
-	recorded    *edit.Record // nil if it is not known
+	destination string // "" if it is not known
 }
 
 func (d deployed) String() string {
@@ -75,7 +74,7 @@ func (f *File) ChooseNames(ctx context.Context, db database.DB) []Line {
 	})
 	if err != nil {
 		f.unreachable = true
-		return append(f.notInspected(), f.chooseCompression(false)...)
+		return f.notInspected()
 	}
 	all := f.findDeployed(ctx, db, catalog)
 	var lines []Line
@@ -83,11 +82,9 @@ func (f *File) ChooseNames(ctx context.Context, db database.DB) []Line {
 		lines = f.notInspected()
 	}
 	if f.named {
-		lines = append(lines, f.chooseByName(catalog, all)...)
-	} else {
-		lines = append(lines, f.chooseByDestination(db, catalog, all)...)
+		return append(lines, f.chooseByName(catalog, all)...)
 	}
-	return append(lines, f.chooseCompression(catalog.Forbidden == nil)...)
+	return append(lines, f.chooseByDestination(db, catalog, all)...)
 }
 
 func (f *File) notInspected() []Line {
@@ -107,9 +104,6 @@ func (f *File) chooseByDestination(db database.DB, catalog *existing.Catalog, al
 	closest := closestOf(all)
 	own := f.ownNames(db, catalog, all, closest.relation)
 	sameSource := f.Polls == (closest.Slot == "")
-	if closest.relation >= undecided {
-		f.continued = &closest
-	}
 	switch {
 	case closest.relation == otherService:
 		f.take(own)
@@ -234,7 +228,6 @@ func (d *deployed) compareDestinations(ctx context.Context, db database.DB) rela
 		return err
 	})
 	file := database.FileOf(db)
-	d.recorded = found.Recorded
 	d.destination = d.StateIn
 	if found.Recorded != nil {
 		d.destination = found.Recorded.String()

@@ -55,7 +55,6 @@ func (f *File) chooseByName(catalog *existing.Catalog, all []deployed) []Line {
 	const ifSecond = "For a second deployment, choose another --name"
 	d := closestOf(meant)
 	d.name = f.Name
-	f.continued = &d
 	if sameSource := f.Polls == (d.Slot == ""); !sameSource {
 		return []Line{{"warning", fmt.Sprintf("%s, and this file has another source. To switch, see docs/guides/polling.md. %s", d, ifSecond)}}
 	}

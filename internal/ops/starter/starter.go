@@ -23,10 +23,8 @@ type File struct {
 	database                string // in Postgres
 	named                   bool   // the user has chosen Name
 	slot, publication       string
-	sink, url               string    // "" for Kafka; the url of a file is its path
-	secret                  string    // signs requests
-	compression             string    // "" for the default
-	continued               *deployed // nil for a new deployment
+	sink, url               string // "" for Kafka; the url of a file is its path
+	secret                  string // signs requests
 	columns                 config.Columns
 	typeColumn              string // "" if the table has none
 	orderColumn, timeColumn string
@@ -47,7 +45,6 @@ func New(dsn, brokers, table, topic string) *File {
 	}
 	f.slot = slotOf(f.Name)
 	f.publication = "walferry"
-	f.compression = "none"
 	for role, c := range decode.DefaultColumns() {
 		f.columns[role] = c.Name
 	}
@@ -102,7 +99,9 @@ func (f *File) YAML() string {
 	case "":
 		b.WriteString("kafka:\n")
 		line(2, "brokers", f.Brokers)
-		b.WriteString(f.compressionYAML())
+		if !f.fromEnvironment {
+			b.WriteString("  compression: none # lz4 can save two thirds of the disk, but some clients need a codec for it: docs/reference/readers.md\n")
+		}
 	case "file":
 		b.WriteString("sink:\n")
 		line(2, "file", f.url)

@@ -39,10 +39,6 @@ func Run(ctx context.Context, o Options) finding.Broker {
 	b := &brokers{Options: o, kafka: o.Config.Kafka}
 	b.Name, b.Complete = "Kafka", b.complete
 	b.run(ctx)
-	if b.Answered && config.CompressesByDefault(b.kafka) {
-		b.Add(finding.Note, "compression", "kafka.compression is not set, so it is lz4", config.CompressionRisk,
-			"set it to none, or to lz4 if all consumers can read that (docs/reference/readers.md)")
-	}
 	return b.Broker
 }
 
