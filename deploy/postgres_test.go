@@ -25,7 +25,9 @@ func TestOutboxSQLIsWhatInitPrints(t *testing.T) {
 		t.Fatal(err)
 	}
 	rest := strings.Join(statements(printed), ";")
-	for _, statement := range statements(read(t, filepath.Join("postgres", "outbox.sql"))) {
+	// The file has a shorter block for the roles of a web API, which a test on a server runs.
+	file := regexp.MustCompile(`(?s)DO \$\$.*\$\$;`).ReplaceAllString(read(t, filepath.Join("postgres", "outbox.sql")), "")
+	for _, statement := range statements(file) {
 		var found bool
 		if _, rest, found = strings.Cut(rest, statement); !found {
 			t.Errorf("postgres/outbox.sql has %s, which `walferry init --print` has not, or earlier:\n%s", statement, printed)

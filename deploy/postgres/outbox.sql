@@ -12,6 +12,13 @@ CREATE TABLE public.outbox (
     walferry_order timestamptz DEFAULT clock_timestamp() -- sorts the rows in a recovery
 );
 
+-- With Supabase or PostgREST, default privileges may open the table to web clients.
+DO $$ DECLARE web name; BEGIN
+    FOR web IN SELECT rolname FROM pg_roles WHERE rolname IN ('anon', 'authenticated', 'web_anon') LOOP
+        EXECUTE 'REVOKE ALL ON public.outbox FROM PUBLIC, ' || web;
+    END LOOP;
+END $$;
+
 -- Only inserts are events: deleting old rows costs nothing on the wire.
 CREATE PUBLICATION walferry FOR TABLE public.outbox
     WITH (publish = 'insert', publish_via_partition_root = true);

@@ -13,18 +13,19 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/deletion"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/webroles"
 	"github.com/walferry/walferry/internal/ops/shape"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 
-// exposedSQL finds the tables that the roles of an HTTP API, Supabase's or PostgREST's, may use without row-level security. Default privileges give them
-// each new table. The last column says that the right is that of PUBLIC.
+// exposedSQL finds the tables that the roles of a web API may use without row-level security.
+// The last column says that the right is that of PUBLIC.
 const exposedSQL = `/* walferry:exposed */ select n::int - 1, string_agg(quote_ident(rolname), ', ' order by rolname),
 		bool_or(has_table_privilege('public', c.oid, 'SELECT, INSERT, UPDATE, DELETE'))
 	from unnest($1::name[], $2::name[]) with ordinality as w(schema, name, n)
 	join pg_catalog.pg_namespace s on nspname = schema join pg_catalog.pg_class c on relnamespace = s.oid and relname = name
-	join pg_catalog.pg_roles r on rolname in ('anon', 'authenticated', 'web_anon')
+	join pg_catalog.pg_roles r on rolname = any(` + webroles.NamesSQL + `)
 	where not relrowsecurity and has_schema_privilege(r.oid, s.oid, 'USAGE')
 		and (has_any_column_privilege(r.oid, c.oid, 'SELECT, INSERT, UPDATE') or has_table_privilege(r.oid, c.oid, 'DELETE'))
 	group by n order by n`

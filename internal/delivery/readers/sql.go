@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/lib/webroles"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -20,7 +21,7 @@ const tableName = "walferry_readers.tables"
 
 // SchemaSQL creates the table if it is missing. Any role may read it, because a role that cannot register must still
 // respect the others. It has a primary key, because a publication FOR ALL TABLES would otherwise forbid updates.
-const SchemaSQL = `DO $walferry$ BEGIN
+var SchemaSQL = `DO $walferry$ BEGIN
   PERFORM pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('walferry_readers', 0));
   IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname OPERATOR(pg_catalog.=) 'walferry_readers') THEN
     CREATE SCHEMA walferry_readers;
@@ -33,7 +34,7 @@ const SchemaSQL = `DO $walferry$ BEGIN
       passed bigint NOT NULL DEFAULT 0, held bigint[] NOT NULL DEFAULT '{}', why pg_catalog.text NOT NULL DEFAULT '', withdrawals bigint NOT NULL DEFAULT 0,
       deleted_rows bigint NOT NULL DEFAULT 0, dropped_partitions bigint NOT NULL DEFAULT 0, PRIMARY KEY (reader, outbox)
     );
-    GRANT USAGE ON SCHEMA walferry_readers TO PUBLIC;
+` + webroles.RevokeSQL(tableName) + `    GRANT USAGE ON SCHEMA walferry_readers TO PUBLIC;
     GRANT SELECT ON walferry_readers.tables TO PUBLIC;
   END IF;
 END $walferry$;

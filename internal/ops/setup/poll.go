@@ -16,6 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/lib/webroles"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
@@ -96,11 +97,13 @@ func (s *pollSetup) ensurePolledTables(ctx context.Context) error {
 func (s *pollSetup) ensurePolledTable(ctx context.Context, t *poll.Table, outbox config.Outbox) error {
 	name := t.SQLName()
 	run := func(report func(string), line, sql, right string) error {
-		if err := searchpath.Exec(ctx, s.owner, lockInitSQL+"set local lock_timeout = '10s';"+sql); err != nil {
+		revoked, err := webroles.Exec(ctx, s.owner, lockInitSQL+"set local lock_timeout = '10s';"+sql)
+		if err != nil {
 			return s.explain(fmt.Errorf("set up table %s: %w", name, err), right)
 		}
 		report(line)
-		_, err := t.Describe(ctx, s.owner)
+		s.sayRevoked(name, revoked)
+		_, err = t.Describe(ctx, s.owner)
 		return err
 	}
 	exists, err := t.Describe(ctx, s.owner)
@@ -218,8 +221,7 @@ func polledTableSQL(t *poll.Table, outbox config.Outbox, version int) string {
 			create += ",\n  " + replication.QuoteIdentifier(name) + " " + cmp.Or(columns[name], "timestamptz")
 		}
 	}
-	return do(fmt.Sprintf("IF pg_catalog.to_regclass(%s) IS NULL THEN\n%s\n);\n%s%s\nEND IF;",
-		replication.QuoteLiteral(t.SQLName()), create, indexes, t.DDL().IndexSQL("")))
+	return createSQL(t.SQLName(), create+"\n);\n"+indexes+t.DDL().IndexSQL(""))
 }
 
 // do returns a DO statement with that body.

@@ -23,7 +23,7 @@ import (
 // run in a transaction, and Postgres cannot create a slot in a transaction that has written data.
 var script = template.Must(template.New("").Funcs(template.FuncMap{
 	"literal": replication.QuoteLiteral, "identifier": replication.QuoteIdentifier,
-	"tableSQL": tableSQL, "lockSQL": lockSQL, "publicationSQL": publicationSQL, "addSQL": addSQL, "noteSQL": printedNoteSQL,
+	"tableSQL": streamedTableSQL, "lockSQL": lockSQL, "publicationSQL": publicationSQL, "addSQL": addSQL, "noteSQL": printedNoteSQL,
 	"roleSQL": roleSQL, "readSQL": readSQL, "optional": optional, "externalSQL": externalSQL,
 }).Parse(`{{$role := identifier .Conn.User}}{{$database := identifier .Conn.Database -}}
 -- Database {{.Name}}: run this in database {{$database}} on {{.Conn.Host}}, or in a migration, as the owner of the outbox tables, who may create publications.
@@ -39,8 +39,7 @@ var script = template.Must(template.New("").Funcs(template.FuncMap{
 {{if $outbox.External}}{{externalSQL (index $.Published $i)}}{{else -}}
 -- The default of {{(index $t.Columns 0).Name}} is a UUIDv7. On Postgres 18 and later, uuidv7() is the same and shorter.
 -- If a publication covers all tables or this schema, create the table at its subscribers first.
-{{tableSQL $t $outbox 140000}};
-{{end}}{{end}}
+{{tableSQL $t $outbox 140000}}{{end}}{{end}}
 DO {{.PublicationBlock}};
 {{range .Patterns}}
 -- Each table of {{.Table}} must be published before its first row, and walferry needs SELECT on it for a recovery.

@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/impl/source/existing"
 	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/lib/webroles"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -61,11 +62,13 @@ func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.O
 	if err := s.checkNewTable(ctx, database.Published(t)); err != nil {
 		return err
 	}
-	if err := searchpath.Exec(ctx, s.owner, tableSQL(t, outbox, s.server.Version)); err != nil {
+	revoked, err := webroles.Exec(ctx, s.owner, streamedTableSQL(t, outbox, s.server.Version))
+	if err != nil {
 		schema := replication.QuoteIdentifier(t.Schema)
 		return s.explain(fmt.Errorf("create table %s: %w", name, err), "GRANT USAGE, CREATE ON SCHEMA "+schema+" TO "+s.ownerRole())
 	}
 	s.did("created table " + name)
+	s.sayRevoked(name, revoked)
 	s.newTable = true
 	return nil
 }

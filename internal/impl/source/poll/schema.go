@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/webroles"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -14,7 +15,7 @@ const version = 1
 
 // SchemaSQL creates the tables of polling if they are missing. They have primary keys, because a publication FOR ALL TABLES would otherwise
 // forbid updates.
-const SchemaSQL = `DO $walferry$ BEGIN
+var SchemaSQL = `DO $walferry$ BEGIN
   PERFORM pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('walferry_poll', 0));
   IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname OPERATOR(pg_catalog.=) 'walferry_poll') THEN
     CREATE SCHEMA walferry_poll;
@@ -31,7 +32,7 @@ const SchemaSQL = `DO $walferry$ BEGIN
     -- Writer.Check of the Go package outbox reads this, with the role of a service.
     CREATE VIEW walferry_poll.tables AS SELECT key AS outbox, switched IS NOT NULL AS switched
       FROM walferry_poll.pollers, pg_catalog.jsonb_each(progress) WHERE value OPERATOR(pg_catalog.@>) '{"polled": true}';
-    GRANT USAGE ON SCHEMA walferry_poll TO PUBLIC;
+` + webroles.RevokeSQL("walferry_poll.pollers", "walferry_poll.running", "walferry_poll.tables") + `    GRANT USAGE ON SCHEMA walferry_poll TO PUBLIC;
     GRANT SELECT ON walferry_poll.tables TO PUBLIC;
   END IF;
 END $walferry$;

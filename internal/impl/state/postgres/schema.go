@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgerrcode"
 
+	"github.com/walferry/walferry/internal/lib/webroles"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -17,10 +18,10 @@ const version = 1
 // tablesSQL creates what is missing. It needs CREATE on the database only if the schema is missing. In each table, owner is the key of a database's
 // checkpoint. Each has a primary key, because a publication FOR ALL TABLES would otherwise forbid updates. What comes from an event is bytea,
 // because it need not be valid in the database's encoding.
-const tablesSQL = untilVersionSQL + "    INSERT INTO walferry_state.version VALUES (1);\n" + afterVersionSQL
+var tablesSQL = untilVersionSQL + "    INSERT INTO walferry_state.version VALUES (1);\n" + afterVersionSQL
 
 // EmptyTablesSQL creates the tables at a subscriber, which may copy the row of the version from its publisher.
-const EmptyTablesSQL = untilVersionSQL + afterVersionSQL
+var EmptyTablesSQL = untilVersionSQL + afterVersionSQL
 
 const untilVersionSQL = `DO $walferry$ BEGIN
   PERFORM pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('walferry_state', 0));
@@ -32,7 +33,7 @@ const untilVersionSQL = `DO $walferry$ BEGIN
     CREATE TABLE walferry_state.version (version integer PRIMARY KEY);
 `
 
-const afterVersionSQL = `    CREATE TABLE walferry_state.writers (owner pg_catalog.text, job pg_catalog.text, epoch bigint NOT NULL, PRIMARY KEY (owner, job));
+var afterVersionSQL = `    CREATE TABLE walferry_state.writers (owner pg_catalog.text, job pg_catalog.text, epoch bigint NOT NULL, PRIMARY KEY (owner, job));
     CREATE TABLE walferry_state.checkpoints (owner pg_catalog.text, key pg_catalog.text, value pg_catalog.bytea NOT NULL, PRIMARY KEY (owner, key));
     CREATE TABLE walferry_state.dead_letters (
       owner pg_catalog.text, number bigint GENERATED ALWAYS AS IDENTITY, name pg_catalog.bytea NOT NULL,
@@ -41,7 +42,7 @@ const afterVersionSQL = `    CREATE TABLE walferry_state.writers (owner pg_catal
       source pg_catalog.bytea NOT NULL, id pg_catalog.bytea NOT NULL, reason pg_catalog.bytea NOT NULL, details pg_catalog.bytea NOT NULL, wal pg_catalog.bytea,
       PRIMARY KEY (owner, number), UNIQUE (name)
     );
-  END IF;
+` + webroles.RevokeSQL("walferry_state.version", "walferry_state.writers", "walferry_state.checkpoints", "walferry_state.dead_letters") + `  END IF;
 END $walferry$;
 `
 

@@ -37,6 +37,7 @@ func TestATableThatIsOpenToTheWeb(t *testing.T) {
 		w := world.Bare(t, admin, "", nil)
 		w.Exec("CREATE ROLE anon; ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO anon")
 		t.Cleanup(func() { w.Postgres().DropRole("anon") })
+		w.Exec(world.OutboxTable)
 		if said := strings.Join(w.Commands().Init(), "\n"); !strings.Contains(said, `warning: "public"."outbox" is open to anon`) {
 			t.Errorf("init says %s", said)
 		}
