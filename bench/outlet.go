@@ -92,8 +92,9 @@ func (k kafkaOutlet) remove(ctx context.Context, topic string) error {
 func (k kafkaOutlet) addr() string         { return k.Addr() }
 func (k kafkaOutlet) walferryKeys() string { return kafkaKeys(k.Addr()) }
 
+// kafkaKeys has the codec that the peers are given.
 func kafkaKeys(broker string) string {
-	return fmt.Sprintf("kafka: {brokers: [%q], tls: {enabled: false}}\n", broker)
+	return fmt.Sprintf("kafka: {brokers: [%q], compression: lz4, tls: {enabled: false}}\n", broker)
 }
 
 func (k kafkaOutlet) debeziumKeys(string) string {

@@ -73,7 +73,7 @@ func TestSwitchFromDebeziumAndBack(t *testing.T) {
 	config := filepath.Join(h.bed.dir, "walferry.yaml")
 	must(os.WriteFile(config, fmt.Appendf(nil, `databases:
   - {name: shop, dsn: %q, slot: %s, publication: walferry, outbox: [{table: public.outbox, topic: %s}], messages: {prefix: ""}}
-kafka: {brokers: [%q], tls: {enabled: false}}
+kafka: {brokers: [%q], compression: lz4, tls: {enabled: false}}
 admin: {listen: ""}
 `, w.dsn(), switched, switched, h.bed.kafka.Addr()), 0o600))
 

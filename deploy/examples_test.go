@@ -42,7 +42,8 @@ func TestExamplesHaveTheKeysOfANewFile(t *testing.T) {
 	} {
 		has := keysIn(t, example)
 		for _, key := range keysIn(t, starter.New("", "", "", "").YAML()) {
-			if !slices.Contains(has, key) {
+			showsDefault := key == ".kafka.compression"
+			if !slices.Contains(has, key) && !showsDefault {
 				t.Errorf("the example for %s lacks %s", name, key)
 			}
 		}

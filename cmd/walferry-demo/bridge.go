@@ -44,7 +44,6 @@ databases:
 	kafkaConfig = `
 kafka:
   brokers: ${BROKERS}
-  compression: none # lz4 can save two thirds of the disk, but some clients need a codec for it
 checkpoint:
   topic: ${TOPICS}-checkpoints
 `

@@ -21,7 +21,6 @@ databases:
 
 kafka:
   brokers: kafka:9092
-  compression: none # lz4 can save two thirds of the disk, but some clients need a codec for it
 
 admin:
   listen: :9400 # inside the container; compose publishes it on the loopback only

@@ -16,7 +16,6 @@ config:
         max_age: 24h
   kafka:
     brokers: kafka:9092
-    compression: none # lz4 can save two thirds of the disk, but some clients need a codec for it
 secrets: [walferry]
 init:
   adminDSN: {name: walferry-admin, key: dsn}

@@ -38,7 +38,6 @@ data:
           max_age: 24h
     kafka:
       brokers: kafka:9092
-      compression: none # lz4 can save two thirds of the disk, but some clients need a codec for it
     admin:
       listen: :9400 # for the kubelet and Prometheus; keep it inside the cluster
 ---

@@ -50,6 +50,9 @@ func eachTagged(t types.Type, key, path string, outer []types.Type, visit func(p
 	}
 }
 
+// newDefaults are the keys whose default differs from that of the latest release. Each has a step in the upgrade guide.
+var newDefaults = []string{".kafka.compression"}
+
 // The binary must accept the released example, which has every key. The tags have the defaults and the possible values.
 func TestConfigurationKeys(t *testing.T) {
 	t.Parallel()
@@ -64,7 +67,8 @@ func TestConfigurationKeys(t *testing.T) {
 			}
 			eachTagged(s, "yaml", "", nil, func(path string, tag reflect.StructTag) {
 				f.add("key %s", path)
-				if !strings.Contains(tag.Get("yaml"), ",required") {
+				hasNewDefault := slices.Contains(newDefaults, strings.TrimPrefix(path, ".databases"))
+				if !strings.Contains(tag.Get("yaml"), ",required") && !hasNewDefault {
 					f.add("key %s has the default %q", path, tag.Get("default"))
 				}
 				for _, value := range strings.Fields(strings.ReplaceAll(tag.Get("enum"), "|", " ")) {

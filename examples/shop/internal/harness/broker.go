@@ -31,7 +31,7 @@ func (r *run) startBroker(ctx context.Context) error {
 	if err := r.startKafka(ctx); err != nil {
 		return err
 	}
-	r.sinkKeys = fmt.Sprintf("kafka:\n  brokers: %q\n  compression: none # some clients cannot read lz4", r.cfg.Broker)
+	r.sinkKeys = fmt.Sprintf("kafka:\n  brokers: %q", r.cfg.Broker)
 	return r.createTopics(ctx)
 }
 

@@ -84,7 +84,7 @@ func codecOfManual(s *site.Site) string {
 }
 
 func TestInteropBacklogWithoutExtras(t *testing.T) {
-	for name, deploy := range map[string]func(*testing.T) *site.Site{"generated": generatedSite, "imported": importedSite} {
+	for name, deploy := range map[string]func(*testing.T) *site.Site{"generated": generatedSite, "imported": importedSite, "smallest": smallestSite} {
 		t.Run(name, func(t *testing.T) {
 			s := deploy(t)
 			backlog := publishOrders(s, backlogEvents)

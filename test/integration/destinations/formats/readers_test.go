@@ -43,6 +43,16 @@ func generatedSite(t *testing.T) *site.Site {
 	return s
 }
 
+// smallestSite returns an initialized deployment whose file has only the required keys.
+func smallestSite(t *testing.T) *site.Site {
+	t.Helper()
+	s := site.New(t)
+	s.Configure("databases: [{name: $NAME, dsn: '$DSN', slot: $NAME, publication: p, outbox: [{table: outbox, topic: $NAME.order}]}]\n" +
+		"kafka: {brokers: '" + site.Kafka(t)[0] + "'}")
+	s.Do(0, "init")
+	return s
+}
+
 // importedSite returns an initialized deployment whose file comes from a connector without compression.type.
 func importedSite(t *testing.T) *site.Site {
 	t.Helper()

@@ -1,115 +1,78 @@
 package kafka
 
 import (
-	"os"
-	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
-	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-// scripted is a deployment whose file comes from `config new`.
-type scripted struct {
-	*site.Site
-	addr string
+// useKafkaKeys writes the smallest file, with more keys for the section kafka.
+func useKafkaKeys(s *site.Site, addr, keys string) {
+	s.Configure("databases: [{name: $NAME, dsn: '$DSN', slot: $NAME, publication: p, outbox: [{table: outbox, topic: $NAME.order}]}]\n" +
+		"kafka: {brokers: '" + addr + "', " + keys + "}")
 }
 
-func newScripted(t *testing.T) scripted {
-	s := site.New(t)
-	server, err := sharedServer()
-	s.Check(err)
-	s.Env = append(s.Env, "WALFERRY_ADMIN_LISTEN="+servers.HeldAddr(t))
-	return scripted{s, server.Addr()}
-}
-
-// generate returns a new file. The command must print each of the parts.
-func (s scripted) generate(flags string, parts ...string) string {
-	s.T.Helper()
-	return s.Do(0, "config new --config - --dsn "+s.DSN+" --brokers "+s.addr+" --topic "+s.Name+".order "+flags, parts...)
-}
-
-func (s scripted) use(file string) { s.Check(os.WriteFile(s.Path, []byte(file), 0o600)) }
-
-// expectCodec publishes an event that shrinks well, and checks the codec of its batch.
-func (s scripted) expectCodec(want kgo.CompressionCodecType) {
+// expectCodec writes an event that shrinks well, waits for its delivery, and checks the codec of its batch.
+func expectCodec(s *site.Site, addr string, want kgo.CompressionCodecType) {
 	s.T.Helper()
 	s.Exec(site.InsertOutbox, "a", `"`+strings.Repeat("x", 2000)+`"`)
-	bridge := s.Run()
-	s.AwaitDo(0, "find "+s.Query("SELECT max(id::text) FROM outbox"), "delivered")
-	bridge.Stop()
+	s.CaughtUp()
 	var got []kgo.CompressionCodecType
-	brokers.ReadKafka(s.T, []string{s.addr}, brokers.Topic(s.Name+".order"), func(r *kgo.Record) {
+	brokers.ReadKafka(s.T, []string{addr}, brokers.Topic(s.Name+".order"), func(r *kgo.Record) {
 		got = append(got, kgo.CompressionCodecType(r.Attrs.CompressionType()))
 	})
-	if !slices.Equal(slices.Compact(got), []kgo.CompressionCodecType{want}) {
-		s.T.Errorf("got batches with the codecs %v, want only %v", got, want)
+	rows := s.Query("SELECT count(*)::text FROM outbox")
+	if strconv.Itoa(len(got)) != rows || got[len(got)-1] != want {
+		s.T.Errorf("got records with the codecs %v, want %s records, and the last with %v", got, rows, want)
 	}
 }
 
-func TestARegeneratedFileKeepsItsCodec(t *testing.T) {
+// The release 0.10.0 has the default lz4. Each version takes over from the other, with the same file.
+func TestTheCodecOfAnUnchangedFile(t *testing.T) {
 	t.Parallel()
+	former := site.Release(t, "da4b2144")
 	for name, c := range map[string]struct {
-		flags, line string
-		want        kgo.CompressionCodecType
+		keys        string
+		before, now kgo.CompressionCodecType
 	}{
-		"as generated": {"", "compression: none", kgo.CodecNone},
-		"polling":      {"--source poll", "compression: none", kgo.CodecNone},
-		"edited":       {"", "compression: gzip", kgo.CodecGzip},
-		"without key":  {"", "", kgo.CodecLz4},
+		"without the key": {"", kgo.CodecLz4, kgo.CodecNone},
+		"lz4":             {"compression: lz4", kgo.CodecLz4, kgo.CodecLz4},
+		"none":            {"compression: none", kgo.CodecNone, kgo.CodecNone},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newScripted(t)
-			s.use(strings.Replace(s.generate(c.flags), "compression: none", c.line, 1))
+			s := site.New(t)
+			server, err := sharedServer()
+			s.Check(err)
+			useKafkaKeys(s, server.Addr(), c.keys)
+			s.Binary = former
 			s.Do(0, "init")
-			s.expectCodec(c.want)
-			for _, flags := range []string{c.flags, c.flags + " --name " + s.Name} {
-				s.use(s.generate(flags, "continues that deployment"))
-				s.expectCodec(c.want)
-			}
-		})
-	}
-}
+			leader := s.Run()
+			expectCodec(s, server.Addr(), c.before)
 
-func TestAnUnknownCodecIsPrinted(t *testing.T) {
-	t.Parallel()
-	s := newScripted(t)
-	s.use(s.generate(""))
-	s.Do(0, "init")
-	s.use(s.generate("", "is not known, so this file has lz4"))
-	s.expectCodec(kgo.CodecLz4)
-
-	s.DSN = s.DSNOf("nobody")
-	s.generate("", "compression: none", "again with --admin-dsn") // the one note about a database that was not reached
-	s.Env = append(s.Env, "WALFERRY_DSN="+s.DSN, "WALFERRY_BROKERS="+s.addr)
-	s.generate("", "is not known, so this file has lz4")
-}
-
-func TestOnlyTheDefaultCodecGetsANote(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct{ flags, line string }{
-		"default": {},
-		"polling": {flags: "--source poll"},
-		"chosen":  {line: "compression: lz4"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			s := newScripted(t)
-			s.use(strings.Replace(s.generate(c.flags), "compression: none", c.line, 1))
-			notes := func(command string) bool {
-				p := s.Start(command)
-				p.Wait()
-				return strings.Contains(p.Output(), "KafkaJS") && strings.Contains(p.Output(), "lz4")
+			takeOver := func(binary string, want kgo.CompressionCodecType) {
+				s.Binary = binary
+				s.Do(0, "doctor")
+				standby := s.Start("run")
+				standby.AwaitState("standby")
+				leader.Stop()
+				leader = standby
+				expectCodec(s, server.Addr(), want)
 			}
-			got := []bool{notes("init"), notes("init"), notes("doctor")}
-			if want := []bool{c.line == "", false, c.line == ""}; !slices.Equal(got, want) {
-				t.Errorf("got a note from init, init and doctor: %v, want %v", got, want)
+			takeOver("", c.now)
+			takeOver(former, c.before)
+			leader.Stop()
+			if strings.Contains(s.Said(), "these changes") {
+				t.Errorf("the file counts as edited:\n%s", s.Said())
 			}
+			s.Binary = ""
+			useKafkaKeys(s, server.Addr(), "compression: gzip")
+			s.Do(0, "doctor", "these changes are harmless: kafka.compression")
 		})
 	}
 }

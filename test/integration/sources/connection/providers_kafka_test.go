@@ -37,12 +37,11 @@ func TestBrokersWithoutCompression(t *testing.T) {
 	world.Parallel(t)
 	k := world.NewStandIn(t, 1)
 	k.RefuseRecords(kerr.UnsupportedForMessageFormat, isCompressed)
-	k.Kafka = "compression: none"
 	k.Ends("init", 0)
 	k.Insert("k", compressible)
-	k.Kafka = ""
+	k.Kafka = "compression: lz4"
 	k.Ends("run --until-lsn "+k.Postgres().WALEnd(), 1, "set kafka.compression")
-	k.Kafka = "compression: none"
+	k.Kafka = ""
 	k.CatchUp()
 	k.AwaitValues(compressible)
 	k.Ends("checkpoint save "+strings.Repeat("a", 60), 0)
