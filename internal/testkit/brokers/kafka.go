@@ -53,6 +53,17 @@ func (k kafka) Keys() site.Keys {
 	}
 }
 
+// WithLZ4 names the codec of a Kafka, so that a measurement does not depend on the default of a release.
+func WithLZ4(kafka site.Broker) site.Broker { return withLZ4{kafka} }
+
+type withLZ4 struct{ site.Broker }
+
+func (k withLZ4) Keys() site.Keys {
+	keys := k.Broker.Keys()
+	keys.Top = strings.Replace(keys.Top, "kafka: {", "kafka: {compression: lz4, ", 1)
+	return keys
+}
+
 func (k kafka) Address() string { return strings.Join(k.seeds, ",") }
 
 func (kafka) Listen() {}

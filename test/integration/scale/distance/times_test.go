@@ -65,7 +65,7 @@ func (k distantKafka) Keys() site.Keys {
 }
 
 func (c *comparison) broker(s *site.Site) site.Broker {
-	return distantKafka{brokers.KafkaTopicOn(s, c.kafka, ""), c.kafka.Addr(), c.toKafka.Addr()}
+	return distantKafka{brokers.WithLZ4(brokers.KafkaTopicOn(s, c.kafka, "")), c.kafka.Addr(), c.toKafka.Addr()}
 }
 
 func largePostgres(t *testing.T) *servers.PG {

@@ -37,7 +37,7 @@ func newBusyShop(t *testing.T, bounds []time.Time, keys site.Keys) shop {
 
 func newBusyShopOn(t *testing.T, pg *servers.PG, bounds []time.Time, keys site.Keys) shop {
 	on := site.On(t, pg)
-	s := shop{&site.Deployment{Site: on, Source: site.WAL, Broker: brokers.Kafka(on)}}
+	s := shop{&site.Deployment{Site: on, Source: site.WAL, Broker: brokers.WithLZ4(brokers.Kafka(on))}}
 	sql := shopTable
 	if len(bounds) > 0 {
 		sql += " PARTITION BY RANGE (id)"

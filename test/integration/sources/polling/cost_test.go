@@ -88,7 +88,7 @@ func (b bench) newWorld(t *testing.T, binary, name, poll string) *world {
 	w := toKafka(site.On(t, b.pg))
 	w.Binary = b.binaries[binary]
 	w.Env = []string{"PGAPPNAME=" + name}
-	w.sink = strings.Replace(w.sink, ", interval: 100ms", "", 1)
+	w.sink = strings.NewReplacer(", interval: 100ms", "", "kafka: {", "kafka: {compression: lz4, ").Replace(w.sink)
 	w.poll = poll
 	return w
 }

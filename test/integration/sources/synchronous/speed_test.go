@@ -61,7 +61,7 @@ func TestCost(t *testing.T) {
 		t.Run("list="+names, func(t *testing.T) {
 			c := &cluster{primary: site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"autovacuum": "off", "max_wal_size": "4GB"}})}
 			s := site.On(t, c.primary)
-			c.Deployment = &site.Deployment{Site: s, Source: site.WAL, Broker: brokers.Kafka(s)}
+			c.Deployment = &site.Deployment{Site: s, Source: site.WAL, Broker: brokers.WithLZ4(brokers.Kafka(s))}
 			c.SetUp()
 			c.edit("interval: 100ms", "")
 			if names != "" {
