@@ -68,7 +68,6 @@ func (im *importer) advices() []advice {
 			"errors.tolerance event.processing.failure.handling.mode", "none|fail", false,
 			"walferry skips no event: it halts, or with on_poison: dead_letter moves the event to a topic",
 		},
-		{"exactly.once.support exactly.once.source.support transaction.boundary", "disabled", false, "set delivery: exactly_once"},
 		{"heartbeat.* topic.heartbeat.*", "0", false, "walferry advances an idle slot without heartbeats, and writes no topic of them"},
 		{
 			"signal.data.collection snapshot.select.statement.overrides* snapshot.include.collection.list", "", false,
@@ -76,12 +75,13 @@ func (im *importer) advices() []advice {
 		},
 		{"*.value.placeholder", "", false, "only updates have such values, and walferry publishes inserts"},
 		{"publish.via.partition.root", "true", false, "list a partitioned table by its own name, not by those of its partitions"},
-		{"database.ssl*", "", false, "add sslrootcert, sslcert and sslkey to the dsn, as PEM files"},
+		{"database.sslrootcert database.sslcert database.sslkey database.sslfactory", "", false, "walferry reads only unencrypted PEM files: convert it, and add sslrootcert, sslcert or sslkey to the dsn"},
 		{
 			"producer.ssl.*.location producer.ssl.*.certificate*", "", false,
-			"give kafka.tls a ca_file, cert_file and key_file in PEM. docs/guides/kafka.md#convert-a-keystore converts Java's files",
+			"only the paths of unencrypted PEM files are imported: give kafka.tls a ca_file, cert_file and key_file. " +
+				"docs/guides/kafka.md#convert-a-keystore converts Java's files",
 		},
-		{"producer.max.request.size", "", false, "set kafka.max_record to that size, or an event above 1020 KiB halts the bridge"},
+		{"producer.max.request.size", "", false, "its value cannot be imported: set kafka.max_record to that size, or an event above 1020 KiB halts the bridge"},
 
 		{"*.converter" + overridden, "", true, "Debezium's image ignores it, and goes by KEY_CONVERTER and VALUE_CONVERTER, or JSON without them; so does walferry"},
 		{"*.decimal.format", "base64", true, "walferry writes decimals in base64"},
@@ -90,8 +90,8 @@ func (im *importer) advices() []advice {
 		{"value.converter.delegate.converter.type", "", false, "walferry has no delegate: it sends a payload that is no bytea as its text"},
 		{"key.converter.* value.converter.* header.converter.*", "", true, "walferry's converters do not have this option"},
 		{transforms, "", true, "the transform has no such option in Debezium 3.6, and walferry ignores it"},
-		{"topic.creation.enable", "true", true, "walferry creates missing topics, unless you set kafka.topics.create: false"},
-		{"topic.creation.*", "", true, "walferry creates missing topics with the brokers' defaults: create them yourself, and set kafka.topics.create: false"},
+		{"topic.creation.enable", "true", false, "walferry creates no topics either, and does not let the brokers do so: `walferry doctor` names those that it needs"},
+		{"topic.creation.*", "", true, "walferry has no such option, so it creates no topics: create them yourself, also those that `walferry doctor` names"},
 		{"topic.naming.strategy", `io\.debezium\.schema\.SchemaTopicNamingStrategy`, true, "walferry names topics and schemas as the default strategy does"},
 		{"topic.*", "", true, "walferry names topics by the router's options only"},
 	}

@@ -12,12 +12,13 @@ func TestAnImportKeepsTheCodec(t *testing.T) {
 		connector, worker, want string
 		noted                   bool
 	}{
-		"neither":                {worker: worker, want: "none"},
+		"neither":                {worker: worker, want: ""},
+		"none":                   {worker: worker + "producer.compression.type=none\n", want: ""},
 		"worker":                 {worker: ofWorker, want: "gzip"},
 		"both":                   {connector: ofConnector, worker: ofWorker, want: "lz4"},
-		"only a connector":       {connector: ofConnector, want: "lz4"},
-		"unknown worker":         {want: "none", noted: true},
-		"of the internal topics": {worker: worker + "compression.type=zstd\n", want: "none"},
+		"only a connector":       {connector: ofConnector, want: "lz4", noted: true},
+		"unknown worker":         {want: "", noted: true},
+		"of the internal topics": {worker: worker + "compression.type=zstd\n", want: ""},
 		"without override":       {connector: "producer.compression.type=lz4\n", worker: ofWorker, want: "gzip"},
 	} {
 		in := Input{Connector: []byte(connector + c.connector)}
@@ -29,7 +30,9 @@ func TestAnImportKeepsTheCodec(t *testing.T) {
 			t.Fatal(err)
 		}
 		notes := strings.Join(r.Notes, "\n")
-		if !strings.Contains(r.YAML, "compression: "+c.want) || strings.Contains(notes, "kafka.compression is none") != c.noted {
+		_, codec, _ := strings.Cut(r.YAML, "compression: ")
+		codec, _, _ = strings.Cut(codec, "\n")
+		if codec != c.want || strings.Contains(notes, "the worker's compression") != c.noted {
 			t.Errorf("%s: got\n%s%s\nwant %s, and a note: %t", name, r.YAML, notes, c.want, c.noted)
 		}
 		if !strings.Contains(notes, "no WAL is kept for replays") {

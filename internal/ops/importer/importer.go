@@ -36,6 +36,7 @@ type Result struct {
 type importer struct {
 	Result
 	server   bool
+	usesTLS  bool              // for Kafka
 	settings map[string]string // by their names in a connector of Kafka Connect; those of the producer begin with producer.
 	names    map[string]string // for each setting that is not translated yet, its name in the file
 	worker   settings
@@ -66,29 +67,48 @@ func Import(in Input) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
+	kafka := im.kafka(in.Brokers)
 	var root section
+	root.set("delivery", im.delivery())
 	root.set("databases", []yaml.MapSlice{yaml.MapSlice(database)})
-	root.set("kafka", im.kafka(in.Brokers))
+	root.set("kafka", kafka)
+	if err := im.validate(root); err != nil {
+		return nil, err
+	}
+	// The certificates follow the validation, because their files may exist only where walferry will run.
+	database.update("dsn", func(dsn any) any { return strings.TrimSpace(fmt.Sprint(dsn) + im.postgresTLS()) })
+	if im.usesTLS {
+		kafka.update("tls", func(any) any { return yaml.MapSlice(im.kafkaTLS()) })
+	}
+	if im.YAML, err = root.text(); err != nil {
+		return nil, err
+	}
 	im.rest()
+	if !im.server && im.worker == nil {
+		im.notef("the worker's compression, size of records, certificates and exactly-once are not imported: name its file with --worker")
+	}
 	im.notef("no WAL is kept for replays. To keep some after the switch, add retain: {max_bytes: 1GiB, max_age: 24h} to the database, " +
 		"and run `walferry init` and `walferry reload`")
 	slices.Sort(im.Differences)
 	im.Differences = slices.Compact(im.Differences) // an option may be for several converters
-	text, err := yaml.MarshalWithOptions(yaml.MapSlice(root), yaml.IndentSequence(true))
-	if err != nil {
-		return nil, err
-	}
-	im.YAML = "# Written by `walferry config from-debezium`. docs/guides/debezium.md has the next steps.\n" + string(text)
-	if _, err := config.Parse("result", []byte(im.YAML), func(name string) (string, bool) {
-		example, ok := im.examples[name]
-		return example, ok
-	}); err != nil {
-		return nil, errors.Join(errors.New("the settings do not give a valid configuration:"), err) //nolint:revive,staticcheck // the heading of a list
-	}
 	if len(im.examples) > 0 {
 		im.notef("set these environment variables for walferry: %s", strings.Join(slices.Sorted(maps.Keys(im.examples)), ", "))
 	}
 	return &im.Result, nil
+}
+
+func (im *importer) validate(root section) error {
+	text, err := root.text()
+	if err != nil {
+		return err
+	}
+	if _, err := config.Parse("result", []byte(text), func(name string) (string, bool) {
+		example, ok := im.examples[name]
+		return example, ok
+	}); err != nil {
+		return errors.Join(errors.New("the settings do not give a valid configuration:"), err) //nolint:revive,staticcheck // the heading of a list
+	}
+	return nil
 }
 
 // section is a YAML mapping that keeps its order.
@@ -105,6 +125,21 @@ func (s *section) set(key string, value any) {
 	if value != "" {
 		*s = append(*s, yaml.MapItem{Key: key, Value: value})
 	}
+}
+
+// update changes the value of a key, also in the sections that contain s.
+func (s *section) update(key string, change func(any) any) {
+	for i, item := range *s {
+		if item.Key == key {
+			(*s)[i].Value = change(item.Value)
+		}
+	}
+}
+
+// text returns s as a configuration file.
+func (s *section) text() (string, error) {
+	text, err := yaml.MarshalWithOptions(yaml.MapSlice(*s), yaml.IndentSequence(true))
+	return "# Written by `walferry config from-debezium`. docs/guides/debezium.md has the next steps.\n" + string(text), err
 }
 
 func (im *importer) notef(format string, args ...any) {
@@ -141,12 +176,17 @@ func (im *importer) database(name string) (db section, err error) {
 	slot, publication := im.slot()
 	db.set("slot", slot)
 	db.set("publication", publication)
+	onPoison, traceColumn := im.onPoison(), im.traceColumn()
 	sources := func(key string, names []string) (all []yaml.MapSlice) {
 		for _, name := range names {
 			source := section{{Key: key, Value: name}}
 			if key == "table" {
 				source.set("external", true)
+				var columns section
+				columns.set("tracecontext", traceColumn)
+				source.set("columns", columns)
 			}
+			source.set("on_poison", onPoison)
 			source.set("debezium", yaml.MapSlice(block))
 			all = append(all, yaml.MapSlice(source))
 		}
@@ -167,6 +207,22 @@ func (im *importer) database(name string) (db section, err error) {
 	db.set("messages", sources("prefix", prefixes))
 	im.notef("logical messages are published only if they are transactional, and if their prefix matches in upper and lower case too")
 	return db, err
+}
+
+// onPoison returns dead_letter if Debezium continues after an event that fails, and otherwise "".
+func (im *importer) onPoison() (policy string) {
+	for key, continues := range map[string][]string{"errors.tolerance": {"all"}, "event.processing.failure.handling.mode": {"warn", "skip", "ignore"}} {
+		if slices.Contains(continues, strings.ToLower(im.settings[key])) {
+			im.take(key)
+			policy = config.DeadLetter
+		}
+	}
+	return policy
+}
+
+// traceColumn returns the column that the router is told to take a row's trace from, or "".
+func (im *importer) traceColumn() string {
+	return im.value(im.transformPrefixes[0]+"tracing.span.context.field", "x")
 }
 
 // slot returns Debezium's slot and publication or, if walferry cannot read that slot, the names for new ones.
@@ -193,10 +249,8 @@ func (im *importer) dsn() string {
 		{"user", "user", "x"},
 		{"sslmode", "sslmode", "require"},
 	} {
-		if value := im.value("database."+p[1], p[2]); strings.ContainsAny(value, " \t\n'\\$") {
-			pairs = append(pairs, p[0]+"='"+strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value)+"'")
-		} else if value != "" {
-			pairs = append(pairs, p[0]+"="+value)
+		if value := im.value("database."+p[1], p[2]); value != "" {
+			pairs = append(pairs, dsnPair(p[0], value))
 		}
 	}
 	if mode := im.take("snapshot.mode"); mode != "no_data" && mode != "never" {
@@ -205,55 +259,9 @@ func (im *importer) dsn() string {
 	return strings.Join(pairs, " ")
 }
 
-var (
-	jaasOption = regexp.MustCompile(`\b(username|password)\s*=\s*(?:"([^"\\]*)"|'([^'\\]*)')`)
-	// notInAddress matches what Kafka's client ignores in a list of brokers: protocols, spaces and a last comma.
-	notInAddress = regexp.MustCompile(`\b[\w.%-]+://|\s|,\s*$`)
-)
-
-// compression returns the codec of the connector's producer, which its consumers are known to read.
-func (im *importer) compression() string {
-	codec := im.value("producer.compression.type", "none")
-	workerUnknown := !im.server && im.worker == nil
-	if codec == "" && workerUnknown {
-		im.notef("kafka.compression is none, as in Kafka's own producer. If the worker sets producer.compression.type, name its file with --worker")
+func dsnPair(key, value string) string {
+	if strings.ContainsAny(value, " \t\n'\\$") {
+		return key + "='" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"
 	}
-	return cmp.Or(codec, "none")
-}
-
-func (im *importer) kafka(brokers string) (kafka section) {
-	own := im.take("producer.bootstrap.servers")
-	brokers = im.expand("kafka.brokers", cmp.Or(brokers, own, "${KAFKA_BROKERS}"), "x:9092")
-	kafka.set("brokers", notInAddress.ReplaceAllString(brokers, ""))
-	kafka = append(kafka, yaml.MapItem{Key: "position_header", Value: ""})
-	kafka.set("compression", im.compression())
-	var topics, sasl section
-	for _, key := range []string{"partitions", "replication.factor"} {
-		if value := im.value("topic.creation.default."+key, "1"); value != "-1" {
-			topics.set(strings.ReplaceAll(key, ".", "_"), value)
-		}
-	}
-	kafka.set("topics", topics)
-	protocol := strings.ToUpper(im.take("producer.security.protocol"))
-	if strings.Contains(protocol, "$") {
-		im.differsf("security.protocol is a placeholder: set kafka.tls and kafka.sasl yourself")
-		return kafka
-	}
-	kafka.set("tls", map[string]bool{"enabled": strings.HasSuffix(protocol, "SSL")})
-	switch mechanism := im.take("producer.sasl.mechanism"); {
-	case !strings.HasPrefix(protocol, "SASL"):
-	case mechanism == "PLAIN" || strings.HasPrefix(mechanism, "SCRAM-"):
-		login := map[string]string{}
-		for _, option := range jaasOption.FindAllStringSubmatch(im.take("producer.sasl.jaas.config"), -1) {
-			login[option[1]] = option[2] + option[3]
-		}
-		sasl.set("mechanism", mechanism)
-		for _, key := range []string{"username", "password"} {
-			sasl.set(key, im.expand("kafka."+key, cmp.Or(login[key], "${KAFKA_"+strings.ToUpper(key)+"}"), "x"))
-		}
-	default:
-		im.differsf("sasl.mechanism is neither PLAIN nor SCRAM: set kafka.sasl yourself")
-	}
-	kafka.set("sasl", sasl)
-	return kafka
+	return key + "=" + value
 }

@@ -55,7 +55,6 @@ func TestOptionsThatShapeRecordsOrTopicsAreDifferences(t *testing.T) {
 		"topic.creation.default.cleanup.policy=compact",
 		"topic.creation.groups=big",
 		"topic.creation.big.partitions=9",
-		"topic.creation.enable=false",
 		"topic.delimiter=_",
 		"topic.naming.strategy=Own",
 		"value.converter.schemas.enable=false",
@@ -77,8 +76,8 @@ func TestOptionsThatShapeRecordsOrTopicsAreDifferences(t *testing.T) {
 	}
 	expectAll(t, connector, worker, tests)
 	expectAll(t, connector, worker+"key.converter.encoding=UTF-16\ntopic.creation.enable=false\nexactly.once.source.support=enabled", map[string]string{
-		"":                              "differences [key.converter.encoding:|topic.creation.enable:|set delivery: exactly_once",
-		"key.converter=StringConverter": "differences [topic.creation.enable:",
+		"":                              "differences [key.converter.encoding:|create: false|delivery: exactly_once",
+		"key.converter=StringConverter": "differences []|topic.creation.enable: walferry creates no topics",
 	})
 }
 
