@@ -184,7 +184,7 @@ func (r *rig) answerSQL() {
 		r.pg.Handle(tag, func(string) walsender.Result { return walsender.Answer(values...) })
 	}
 	r.server(1)
-	row("publication", "16390/700", true, true, 180001, true)
+	row("publication", "16390/700", true, true, 180001, true, false)
 	row("settings", "statement_timeout", "0")
 	row("set", "")
 	row("skip", true)

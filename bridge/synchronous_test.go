@@ -271,7 +271,7 @@ func TestASlowCheckOfTheCatalogDelaysNoEvent(t *testing.T) {
 		sleep(time.Second)
 		r.pg.Handle("publication", func(string) walsender.Result {
 			<-time.After(4 * time.Second)
-			return walsender.Answer("16390/700", true, true, 180001, true)
+			return walsender.Answer("16390/700", true, true, 180001, true, false)
 		})
 		r.migrations.Add(1)
 		sleep(4500 * time.Millisecond) // into the next poll

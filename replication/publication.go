@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -97,13 +98,19 @@ func InspectPublication(ctx context.Context, conn *pgx.Conn, name string, tables
 	if !pub.inserts {
 		problems = append(problems, hint.Errorf("ALTER PUBLICATION "+QuoteIdentifier(name)+" SET (publish = 'insert');", "publication %q does not publish inserts", name))
 	}
+	var ofCitus map[int]error
+	if pub.hasCitus && len(tables) > 0 {
+		if ofCitus, err = inspectCitus(ctx, conn, tables); err != nil {
+			return nil, nil, err
+		}
+	}
 	p = &Publication{Membership: Membership{publicationKey: pub.row}, Names: map[uint32]string{}, Updates: pub.updates}
 	for i, t := range tables {
 		found := &pub.tables[i]
 		if t.matched && found.oid == 0 { // it was dropped a moment ago
 			continue
 		}
-		if err := found.check(pub, t); err != nil {
+		if err := cmp.Or(ofCitus[i], found.check(pub, t)); err != nil {
 			problems = append(problems, err)
 			continue
 		}
@@ -140,6 +147,7 @@ type publication struct {
 	row              string // "oid/xmin" of the pg_publication row, used to detect changes
 	inserts, updates bool
 	viaRoot          bool
+	hasCitus         bool        // the database has that extension
 	version          int         // server_version_num
 	tables           []cataloged // catalog data of the requested tables
 	includeSQL       string      // ends the exclusion of those tables; "" if none is excluded
@@ -185,8 +193,8 @@ const tablesSQL = `/* walferry:tables */ with p as (select *, to_jsonb(p)->>'pub
 func readPublication(ctx context.Context, conn *pgx.Conn, name string, tables []Table) (*publication, error) {
 	p := &publication{name: name}
 	err := prepared.QueryRow(ctx, conn, `/* walferry:publication */ select concat_ws('/', oid, xmin), pubinsert, pubviaroot,
-		current_setting('server_version_num')::int, pubupdate from pg_catalog.pg_publication where pubname = $1`, name).
-		Scan(&p.row, &p.inserts, &p.viaRoot, &p.version, &p.updates)
+		current_setting('server_version_num')::int, pubupdate, `+hasCitusSQL+` from pg_catalog.pg_publication where pubname = $1`, name).
+		Scan(&p.row, &p.inserts, &p.viaRoot, &p.version, &p.updates, &p.hasCitus)
 	if err == nil && len(tables) > 0 {
 		sql := tablesSQL
 		if p.version < 150000 { // Postgres 14 cannot publish schemas, and has no pg_publication_namespace

@@ -206,7 +206,7 @@ func (w *world) answerSQL() {
 	row("server", func() []any {
 		return []any{"7000", 1, 180001, "logical", false, "UTF8", "shop", int(w.profile.toldTimeout)}
 	})
-	row("publication", func() []any { return []any{"16390/700", true, true, 180001, true} })
+	row("publication", func() []any { return []any{"16390/700", true, true, 180001, true, false} })
 	row("settings", func() []any { return []any{"statement_timeout", "0"} })
 	row("set", func() []any { return []any{""} })
 	row("routing", func() []any { return []any{1000, 1} })
