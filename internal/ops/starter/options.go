@@ -10,6 +10,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/replication"
 )
 
 // chooseAudit turns the audit off if the table does not allow one. Otherwise an alert would fire until the table is changed.
@@ -51,6 +52,9 @@ const leastWALLimit = 2 << 30
 func (f *fitting) reviewServer(ctx context.Context) error {
 	if f.Polls {
 		return nil
+	}
+	if err := replication.CheckCitus(ctx, f.conn, f.table.Name); err != nil {
+		return err
 	}
 	var (
 		decodes   bool
