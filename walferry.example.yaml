@@ -532,7 +532,7 @@ sink:
 # Where checkpoints and dead letters are kept. See docs/guides/state.md.
 state:
   # With postgres, they are in the schema walferry_state; leave out checkpoint.topic then. By default they are in Kafka or
-  # JetStream. RabbitMQ, SQS, SNS and webhooks always use postgres, and a file has no store.
+  # JetStream. RabbitMQ, SQS, SNS and webhooks always use postgres, and a file has only FILE.checkpoint.
   store: ""
 
   # The database for the state. The default is the database of the events.

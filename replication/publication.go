@@ -61,6 +61,13 @@ func (m Membership) Changed(now Membership) string {
 	return ""
 }
 
+// SamePublication reports whether m and now are of the same publication, which may have been altered.
+func (m Membership) SamePublication(now Membership) bool {
+	was, _, _ := strings.Cut(m[publicationKey], "/")
+	is, _, _ := strings.Cut(now[publicationKey], "/")
+	return was == is
+}
+
 // CheckPublication verifies that every insert into the given tables is published, with all required columns and under the table's own name.
 func CheckPublication(ctx context.Context, conn *pgx.Conn, name string, tables []Table) (*Publication, error) {
 	p, err := checkPublication(ctx, conn, name, tables)

@@ -62,7 +62,11 @@ func initCommand(p *process) *command {
 		if err := checkInitFlags(cmd, *backfill, *noBackfill, *where); err != nil {
 			return err
 		}
-		cfg, databases, err := chosen(cmd, needsStateIf(*backfill))
+		needs := needsNothing
+		if *backfill {
+			needs = needsCheckpoint
+		}
+		cfg, databases, err := chosen(cmd, needs)
 		if err != nil {
 			return err
 		}
@@ -106,7 +110,7 @@ func initCommand(p *process) *command {
 				older = olderPublished
 			case *noBackfill:
 				older = olderLeftOut
-			case !*acceptGap && needsState(o) == nil:
+			case !*acceptGap && needsCheckpoint(o) == nil:
 				if older, err = askForBackfill(ctx, cmd, o, *timeout); err != nil {
 					return finish(err)
 				}

@@ -254,10 +254,9 @@ kafka:
 
 func TestCommandsThatNeedKafka(t *testing.T) {
 	path := write(t, "databases: [{name: shop, dsn: 'postgres://walferry@127.0.0.1/shop', slot: s, publication: p}]\nsink: {file: events.ndjson}\n")
-	walferry(t, "config", "validate", "--config", path).exits(0, "sink.file has no checkpoints")
+	walferry(t, "config", "validate", "--config", path).exits(0)
 	for _, command := range [][]string{
 		{"run", "--recover"},
-		{"init", "--backfill"},
 		{"recover"},
 		{"reconcile"},
 		{"replay", "--from-time", "1h"},
@@ -270,7 +269,7 @@ func TestCommandsThatNeedKafka(t *testing.T) {
 		{"dlq", "skip", "7000/1/0/1/0"},
 	} {
 		s := walferry(t, append(command, "--config", path)...).exits(exitConfig)
-		want := "walferry: this needs Kafka or `state: {store: postgres}`, but the configuration has sink.file alone: there are no checkpoints and no dead letters\n"
+		want := "walferry: this needs Kafka or `state: {store: postgres}`, but the configuration has sink.file alone: there is no store for checkpoints and dead letters\n"
 		if command[0] == "reconcile" {
 			want = "walferry: this reads events back, which is not possible with sink.file: there are no topics to read\n"
 		}

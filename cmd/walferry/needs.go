@@ -52,9 +52,17 @@ func needsNothing(database.DB) error { return nil }
 // needsState asks for a place that can keep checkpoints and dead letters.
 func needsState(db database.DB) error {
 	if db.Letters == nil {
-		return errors.New("this needs Kafka or `state: {store: postgres}`, but the configuration has sink.file alone: there are no checkpoints and no dead letters")
+		return errors.New("this needs Kafka or `state: {store: postgres}`, but the configuration has sink.file alone: there is no store for checkpoints and dead letters")
 	}
 	return nil
+}
+
+// needsCheckpoint is needsState for a command that can also work with the checkpoint beside a file.
+func needsCheckpoint(db database.DB) error {
+	if db.Sidecar != "" {
+		return nil
+	}
+	return needsState(db)
 }
 
 func needsStateIf(needed bool) need {

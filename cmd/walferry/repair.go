@@ -54,7 +54,7 @@ func repairCommand(p *process) *command {
 		if r.backfill && r.noBackfill {
 			return &usageError{errors.New("choose one of --backfill and --no-backfill")}
 		}
-		cfg, databases, err := chosen(cmd, needsState)
+		cfg, databases, err := chosen(cmd, needsCheckpoint)
 		if err != nil {
 			return err
 		}
@@ -132,6 +132,9 @@ func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result
 	if err != nil {
 		return nil, err
 	}
+	if db, err = r.withStore(ctx, db); err != nil {
+		return nil, err
+	}
 	say := r.progress.say(textOut(r.cmd))
 	db.Reporter = briefly(say)
 	o := repair.Restoration{
@@ -180,6 +183,14 @@ func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result
 	return result, nil
 }
 
+// withStore gives a file without a store the checkpoint beside it.
+func (r *repairing) withStore(ctx context.Context, db database.DB) (database.DB, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	db, err := db.WithSidecarStore(ctx)
+	return db, bridge.Explain(db.Database.Name, err)
+}
+
 func (r *repairing) inspect(ctx context.Context, db database.DB) (*source.Damage, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
@@ -189,6 +200,9 @@ func (r *repairing) inspect(ctx context.Context, db database.DB) (*source.Damage
 
 func (r *repairing) publish(ctx context.Context, db database.DB) (*repair.Result, error) {
 	say := r.progress.say(textOut(r.cmd))
+	if err := needsState(db); err != nil {
+		return nil, &configError{fmt.Errorf("the slot shows no gap. To look for other missing rows, %w", err)}
+	}
 	if r.noBackfill {
 		say("--no-backfill leaves no row out, because nothing needs to be restored")
 		return &repair.Result{Database: db.Database.Name, DryRun: r.dryRun}, nil

@@ -244,7 +244,8 @@ func TestWarnings(t *testing.T) {
 		{"second host", text("host=localhost,db sslmode=disable", "[localhost:9092]", ""), []string{"walferry.yaml:3:10: databases[0].dsn" + unsafeDSN}},
 		{"require", text("postgres://u@db/d?sslmode=require", "[localhost:9092]", ""), nil},
 		{"plain", text("host=localhost", "[localhost:9092, kafka:9092]", ""), []string{plain}},
-		{"file", strings.Replace(minimum, "kafka:\n  brokers: [127.0.0.1:9092]", "sink:\n  file: events.ndjson", 1), []string{
+		{"file", strings.Replace(minimum, "kafka:\n  brokers: [127.0.0.1:9092]", "sink:\n  file: events.ndjson", 1), nil},
+		{"device", strings.Replace(minimum, "kafka:\n  brokers: [127.0.0.1:9092]", "sink:\n  file: /dev/stdout", 1), []string{
 			"walferry.yaml:9:9: sink.file has no checkpoints: walferry does not notice if events are skipped because the slot was recreated or moved; a crash of Postgres repeats more events",
 		}},
 		{"no checkpoints", minimum + "checkpoint: {topic: ''}\n", []string{

@@ -14,7 +14,7 @@ import (
 // State says where checkpoints, decisions and dead letters are kept if the sink cannot keep them.
 type State struct {
 	// Store is postgres for tables in the schema walferry_state. A sink.file must then be a path. Default "": Kafka keeps the state of its
-	// events, which needs transactions and compaction, and a file has none.
+	// events, which needs transactions and compaction, and a file has only its checkpoint, in FILE.checkpoint.
 	Store string `yaml:"store" enum:"postgres"`
 	// DSN, DSNFile, Password and PasswordFile lead to the database of those tables, like the options of [Database]. Default: the database of the events.
 	DSN          Secret `yaml:"dsn"`
@@ -89,6 +89,9 @@ func (d validator) state(c *Config) {
 		d.errorf("state.aws_iam", "needs state.dsn or state.dsn_file, and so does state.aws_region")
 	}
 }
+
+// IsFile reports whether a sink.file is set, and is a regular file or will become one.
+func IsFile(path string) bool { return path != "" && !IsStream(path) }
 
 // IsStream reports whether a sink.file is an output of the process, a pipe or a device.
 func IsStream(path string) bool {

@@ -185,12 +185,15 @@ func (d kafkaRules) kafka(k *Kafka) {
 
 func (d validator) checkpoint(c *Config, entries []int) {
 	unnoticed, repeats := "if events are skipped because the slot was recreated or moved", "; a crash of Postgres repeats more events"
-	if !slices.ContainsFunc(entries, func(i int) bool { return !c.Databases[i].Polls() }) {
+	readsSlot := slices.ContainsFunc(entries, func(i int) bool { return !c.Databases[i].Polls() })
+	if !readsSlot {
 		unnoticed, repeats = "if the database is restored from a physical backup", ""
 	}
 	switch {
 	case c.State.Store != "":
 	case c.Sink.File == "-": // standard output is for a trial
+		return
+	case readsSlot && IsFile(c.Sink.File): // its checkpoint is beside it
 		return
 	case c.Sink.File != "":
 		d.warnf("sink.file", "has no checkpoints: walferry does not notice %s%s", unnoticed, repeats)

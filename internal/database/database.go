@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/source/known"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/state/sidecar"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -23,6 +24,8 @@ type DB struct {
 	Broker  broker.Broker
 	Store   state.Store   // nil without checkpoints
 	Letters state.Letters // nil without a place for dead letters
+	// Sidecar has the checkpoint of a slot that is published to a file without a Store. Otherwise it is "".
+	Sidecar sidecar.File
 
 	// NewSource returns the source for the tables that a DB has now. Call Source.
 	NewSource func(DB) source.Source

@@ -15,7 +15,7 @@ import (
 
 // DeploymentOf returns the facts that decide which commands can be advised.
 func DeploymentOf(db DB) guard.Deployment {
-	return guard.Deployment{Database: db.Database.Name, Slot: db.Database.Slot, NoStore: db.Store == nil}
+	return guard.Deployment{Database: db.Database.Name, Slot: db.Database.Slot, NoStore: db.Store == nil, HasSidecar: db.Sidecar != ""}
 }
 
 // Inspect is source.Source.Inspect on a connection of its own. It fails for a configuration that is refused, which only looks like damage.

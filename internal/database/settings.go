@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state/sidecar"
 )
 
 // Settings are what the configuration says about one database. With them alone, only Postgres can be reached.
@@ -41,6 +42,8 @@ type Settings struct {
 	AdoptSlot bool
 	// IgnoresPause lets the bridge that a repair runs publish during a pause, as the rest of the repair does.
 	IgnoresPause bool
+	// CommandStore is set by DB.WithSidecarStore, so that the bridge that a repair runs has the same store.
+	CommandStore *sidecar.Store
 	// Offline is set by `walferry route`, which has no servers. A format that would ask one uses placeholders, and says so with a warning in Log.
 	Offline bool
 	// Admin, if not nil, is an administrator's connection config. `walferry init` and `walferry drop` use it for statements that need ownership.

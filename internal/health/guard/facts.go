@@ -24,6 +24,8 @@ type Deployment struct {
 	Database string // its name in the configuration
 	Slot     string // "" with polling
 	NoStore  bool   // there are no checkpoints, so neither `walferry repair` nor `walferry dlq` works
+	// HasSidecar says that `walferry repair` closes a gap in spite of NoStore, by the checkpoint beside the file.
+	HasSidecar bool
 }
 
 // Watch is what a Watcher has seen. It has samples, unless Problem or Dropped is set.

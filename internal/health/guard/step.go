@@ -104,7 +104,7 @@ func (d Deployment) resume() advice {
 }
 
 func (d Deployment) replaceSlot() advice {
-	if d.NoStore {
+	if d.NoStore && !d.HasSidecar {
 		return d.acceptGap()
 	}
 	return d.run(" publishes what the outbox tables still hold, and makes a new slot. Delete no rows until then", "repair")
@@ -137,7 +137,7 @@ func (d Deployment) afterHalt(h *Halt) advice {
 		return advice{Step{Action: hint.IfForeignSlot, Command: d.command("init", "--adopt-slot")}, hint.AdoptSlot}
 	case h.Damage == NeverSetUp, h.Damage == Incomplete:
 		next = advice{Step{Command: d.command("init")}, h.Hint}
-	case d.NoStore:
+	case d.NoStore && !d.HasSidecar:
 		next = d.acceptGap()
 	case h.Damage == Gap:
 		next = advice{Step{Command: d.command("repair")}, h.Hint}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
+	"github.com/walferry/walferry/internal/state/sidecar"
 )
 
 // WithWatch returns a copy of o whose stores in Postgres share one connection for what they repeat: see state.Followed.
@@ -25,7 +26,7 @@ func (o Options) postgresState() pgstate.Store {
 		},
 	}
 	if o.Sink.File != "" {
-		s.CopyPath = o.Sink.File + ".checkpoint"
+		s.CopyPath = string(sidecar.Of(o.Sink.File))
 	}
 	if o.State.Elsewhere() {
 		s.Config, s.Admin, s.Elsewhere = o.State.ConnConfig, nil, true

@@ -23,6 +23,7 @@ import (
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/state/sidecar"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -30,8 +31,13 @@ import (
 func Open(o Options) database.DB {
 	db := database.DB{Settings: o.settings(), Broker: brokerOf(o), NewSource: sourceOf(&o.Database).open, Classify: ClassifySink}
 	db.Store, db.Letters = stateOf(o)
+	if db.CommandStore != nil {
+		db.Store = db.CommandStore
+	}
 	if s := o.standIns; s != nil {
 		db.Broker, db.Store, db.Letters = s.broker, s.store, s.letters
+	} else if db.Store == nil && !o.Database.Polls() && config.IsFile(o.Sink.File) {
+		db.Sidecar = sidecar.Of(o.Sink.File)
 	}
 	db.ReadHistory = nil
 	if db.CheckpointDecides() {

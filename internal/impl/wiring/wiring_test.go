@@ -14,6 +14,7 @@ import (
 	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state/sidecar"
 )
 
 func open(t *testing.T, destination string) database.DB {
@@ -77,7 +78,7 @@ func TestOptionsAndSettingsHaveTheSameFields(t *testing.T) {
 		DialPostgres: new(net.Dialer).DialContext, Traits: source.Traits{Pooled: true, ReadsTables: true}, Resolved: 1,
 		File: &config.Config{}, Entries: []config.Database{{Name: "partner"}}, MissingOrder: map[string]bool{"public.outbox": true},
 		Reporter: database.Reporter{Detail: func(string) {}}, Matches: map[string]table.Match{"a.outbox": {OID: 1}},
-		ReadHistory: database.DB{}.History, Tracer: &tracing.Tracer{},
+		ReadHistory: database.DB{}.History, Tracer: &tracing.Tracer{}, CommandStore: &sidecar.Store{},
 	}
 	before, after := reflect.ValueOf(want), reflect.ValueOf(OptionsOf(want).settings())
 	for i := range before.NumField() {

@@ -159,6 +159,9 @@ func (d *dropping) checkFile(ctx context.Context) error {
 func (d *dropping) findCheckpoints(ctx context.Context) error {
 	store := d.Store
 	if store == nil {
+		if c, _ := d.ReadSidecar(ctx, d.owner); c != nil { // one that cannot be read stays
+			d.add("checkpoint "+string(d.Sidecar), "walferry will not know what is published", func(context.Context) error { return d.Sidecar.Remove() })
+		}
 		return nil
 	}
 	what := "checkpoints " + d.CheckpointKey() + " in " + store.Place()

@@ -40,6 +40,8 @@ type setup struct {
 	slot *replication.Slot
 	// needsCheckpoint is true if the slot's first checkpoint must be written.
 	needsCheckpoint bool
+	// dropsSidecar is true if the checkpoint beside the file is given up.
+	dropsSidecar bool
 	// unfinished is true once a failure may leave a slot that no bridge reads.
 	unfinished bool
 	// snapshot is a pg_current_snapshot() from before the slot was created, or
@@ -83,6 +85,9 @@ func LeaveOut(ctx context.Context, db database.DB, did func(string)) error {
 // outbox rows. The slot must not exist yet. Actions are reported to o.Say.
 func Backfill(ctx context.Context, o recovery.Options) (report *recovery.Report, err error) {
 	err = (&setup{target: target{DB: o.DB, did: o.Say}, backfill: func(ctx context.Context) error {
+		if o.DB, err = o.WithSidecarStore(ctx); err != nil {
+			return err
+		}
 		report, err = recovery.Backfill(ctx, o)
 		return err
 	}}).run(ctx)
@@ -121,7 +126,7 @@ func (s *setup) look(ctx context.Context) (err error) {
 		}
 	}
 	if s.Store == nil {
-		return nil
+		return s.lookAtSidecar(ctx)
 	}
 	c, values, err := s.ReadCheckpoints(ctx)
 	if err != nil {
@@ -151,6 +156,20 @@ func (s *setup) look(ctx context.Context) (err error) {
 		return s.checkUnread(ctx)
 	}
 	return nil
+}
+
+// lookAtSidecar fails if the slot is gone, and there is a checkpoint beside the
+// file. A setup writes no checkpoint there, because the bridge may run on
+// another machine.
+func (s *setup) lookAtSidecar(ctx context.Context) error {
+	switch {
+	case s.slot != nil || s.Sidecar == "":
+		return nil
+	case s.AcceptGap:
+		s.dropsSidecar = true
+		return nil
+	}
+	return s.CheckSidecar(ctx, s.owner, nil)
 }
 
 // checkNotPolled fails if a new slot would take the place of polling: it does

@@ -27,6 +27,9 @@ import (
 // firstCheckpoint writes the slot's first checkpoint to the store, if one is
 // needed.
 func (s *setup) firstCheckpoint(ctx context.Context) error {
+	if s.dropsSidecar && s.Sidecar.CheckWritable() == nil {
+		return s.Sidecar.Remove()
+	}
 	if !s.needsCheckpoint {
 		return nil
 	}

@@ -225,7 +225,7 @@ func (s *setup) noteSQL(ctx context.Context) (string, error) {
 	lines := slices.DeleteFunc(strings.Split(comment, "\n"), func(line string) bool {
 		return comment == "" || strings.HasPrefix(line, readers.NoteLabel(s.Database.Slot)) || strings.HasPrefix(line, stateLabel)
 	})
-	if _, inPostgres := s.Store.(state.Tables); s.Store != nil && !inPostgres {
+	if _, inPostgres := s.Store.(state.Tables); s.Store != nil && !inPostgres && s.CommandStore == nil {
 		lines = append(lines, stateLabel+config.SinkKey(s.Sink))
 	}
 	noted := strings.Join(append(lines, notesOf(s.Database)...), "\n")

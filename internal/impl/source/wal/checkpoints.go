@@ -22,15 +22,15 @@ type checkpoints struct {
 	output   *outlet.Session
 	stream   *replication.Stream
 	inflight *replication.Inflight
-	// keeper is nil until the session has resumed, and without a store.
+	// keeper is nil until the session has resumed, and if it writes no checkpoints.
 	keeper atomic.Pointer[checkpoint.Keeper]
 }
 
 // confirmable returns the highest LSN that may be confirmed to Postgres. The
-// broker has acknowledged all events before it. If there is a store, a written
-// checkpoint also covers it.
+// broker has acknowledged all events before it. If there is a store or a
+// sidecar, a written checkpoint also covers it.
 func (c *checkpoints) confirmable() event.LSN {
-	if c.outlet.DB.Store == nil {
+	if c.outlet.DB.Store == nil && c.outlet.DB.Sidecar == "" {
 		return c.inflight.Flushed()
 	}
 	if k := c.keeper.Load(); k != nil {
@@ -39,8 +39,9 @@ func (c *checkpoints) confirmable() event.LSN {
 	return c.stream.Confirmed
 }
 
-// started reports whether checkpoints can be written.
-func (c *checkpoints) started() bool { return c.keeper.Load() != nil }
+// started reports whether checkpoints can be written to a store, from which the
+// next session resumes.
+func (c *checkpoints) started() bool { return c.outlet.DB.Store != nil && c.keeper.Load() != nil }
 
 // awaitsStore reports whether the session has yet to open its store.
 func (c *checkpoints) awaitsStore() bool { return c.outlet.DB.Store != nil && !c.started() }

@@ -83,6 +83,15 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 		}
 	}
 	if db.Store == nil {
+		switch err := db.CheckSidecar(ctx, conn, slot); {
+		case match.Of[*replication.GapError](err):
+			d.Cause = err
+			d.Kind = guard.Gap
+			d.Gap = true
+			return d, nil
+		case err != nil:
+			return nil, err
+		}
 		return s.inspectWithoutStore(ctx, conn, d, unusable)
 	}
 	stored, values, err := db.ReadCheckpoints(ctx)

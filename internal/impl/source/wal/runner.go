@@ -178,6 +178,9 @@ func (r *Runner) Succeed(earlier outlet.Runner) {
 func (r *Runner) awaitFreeSlot(ctx context.Context) {
 	// If the connection fails, the next session reports it.
 	_ = r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+		if r.outlet.DB.Sidecar != "" {
+			_ = r.followLeader(ctx, conn) // a checkpoint that stays is reported at the takeover
+		}
 		replication.AwaitFree(ctx, conn, r.outlet.DB.Database.Slot)
 		return nil
 	})

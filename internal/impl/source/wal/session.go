@@ -322,7 +322,7 @@ func (s *session) hurries() bool {
 // isBusy reports whether the loops have work although no message arrives.
 func (s *session) isBusy() bool {
 	// Idle ticks are too coarse for it.
-	shortInterval := s.outlet.DB.Store != nil && s.outlet.DB.Checkpoint.Interval < time.Second
+	shortInterval := (s.outlet.DB.Store != nil || s.outlet.DB.Sidecar != "") && s.outlet.DB.Checkpoint.Interval < time.Second
 	return s.inflight.Pending() > 0 || s.hurries() || shortInterval
 }
 

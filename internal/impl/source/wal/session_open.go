@@ -60,6 +60,9 @@ func (s *session) checkServer(ctx context.Context, conn *pgx.Conn, server replic
 	if err := s.runner.excludeSkip(ctx, conn, s.skips); err != nil {
 		return err
 	}
+	if err := s.runner.checkSidecar(ctx, conn); err != nil {
+		return err
+	}
 	return s.runner.checkNames(ctx, conn)
 }
 

@@ -26,14 +26,7 @@ func (s *session) resume(ctx context.Context) error {
 	if db.Store == nil {
 		return s.resumeWithoutStore(ctx)
 	}
-	found := checkpoint.ServerState{
-		Slot:       db.Database.Slot,
-		SystemID:   s.stream.Server.SystemID,
-		Timelines:  s.stream.Timelines,
-		Start:      s.stream.Start,
-		WALEnd:     s.stream.WALEnd,
-		Membership: s.stream.Publication.Membership,
-	}
+	found := s.serverState()
 	if err := s.acquire(ctx); err != nil {
 		return err
 	}
@@ -90,6 +83,18 @@ func (s *session) resume(ctx context.Context) error {
 	return nil
 }
 
+// serverState returns what the stream has found at its start.
+func (s *session) serverState() checkpoint.ServerState {
+	return checkpoint.ServerState{
+		Slot:       s.outlet.DB.Database.Slot,
+		SystemID:   s.stream.Server.SystemID,
+		Timelines:  s.stream.Timelines,
+		Start:      s.stream.Start,
+		WALEnd:     s.stream.WALEnd,
+		Membership: s.stream.Publication.Membership,
+	}
+}
+
 // resumeWithoutStore lets the session start where the slot stands.
 func (s *session) resumeWithoutStore(ctx context.Context) error {
 	if err := s.runner.checkNotPolled(ctx); err != nil {
@@ -99,7 +104,10 @@ func (s *session) resumeWithoutStore(ctx context.Context) error {
 		return err
 	}
 	s.outlet.DB.Memory().Use(s.stream.Server.SystemID, s.stream.WALEnd, s.stream.Publication)
-	return s.prefix.decide(nil)
+	if err := s.prefix.decide(nil); err != nil || s.outlet.DB.Sidecar == "" {
+		return err
+	}
+	return s.resumeSidecar(ctx)
 }
 
 // checkMayPublish fails if the configuration does not fit the deployment, or if

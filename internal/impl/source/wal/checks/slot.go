@@ -104,6 +104,10 @@ func (c *checker) checkSlot(ctx context.Context) error {
 		c.failToRecover("slot", why, err)
 		return nil
 	}
+	if err := c.DB.CheckSidecar(ctx, c.Conn, slot); err != nil {
+		c.failToRecover("slot", why, err)
+		return nil
+	}
 	var stored *checkpoint.Checkpoint
 	if c.Readable {
 		if stored, err = c.DB.ReadCheckpoint(ctx); err != nil {
