@@ -160,7 +160,7 @@
     - {in: test/integration/commands/edits, tests: TestAnotherSlotIsRefused}
     - {in: test/integration/commands/setup, tests: TestQuickStartWithTheWALAndKafka}
     - {in: test/integration/destinations/addresses, tests: TestPostgres}
-    - {in: test/integration/destinations/kafka, tests: TestABacklogFitsALowLimit TestARegeneratedFileKeepsItsCodec/as_generated}
+    - {in: test/integration/destinations/kafka, tests: TestABacklogFitsALowLimit TestTheCodecOfAnUnchangedFile/without_the_key}
     - {in: test/integration/resend/repair, tests: TestGivingWay/at_a_low_rate}
 
 - name: failover
