@@ -102,7 +102,7 @@ func (db *Database) RetentionName() string { return db.Slot + retentionSuffix }
 const retentionSuffix = "_retain"
 
 // Retain configures how much already published WAL is kept for `walferry replay`. A second slot, named <slot>_retain, keeps that WAL. walferry
-// advances this slot as soon as either limit is exceeded. If neither limit is set, there is no such slot. The WAL takes disk space, and the slot
+// advances this slot as soon as either limit is exceeded. If neither limit is set, no such slot is created. The WAL takes disk space, and the slot
 // prevents VACUUM from removing old catalog rows. Retain requires [Checkpoint].
 type Retain struct {
 	// MaxBytes limits the size of the WAL kept for replays, measured from the retention slot to the end of WAL. Default 0B: no limit.

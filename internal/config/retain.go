@@ -1,10 +1,21 @@
 package config
 
 import (
+	"cmp"
 	"strings"
+	"time"
 
 	"github.com/dustin/go-humanize"
 )
+
+// RetainLimits returns the limits of the retention slot. Without retain, they are those that `walferry config new` writes,
+// and apply to a slot that an earlier or a newer configuration has created.
+func (db *Database) RetainLimits() Retain {
+	return cmp.Or(db.Retain, Retain{MaxBytes: 1 << 30, MaxAge: 24 * time.Hour})
+}
+
+// MayHaveRetention reports whether Postgres can have a slot named RetentionName. It would cut a longer name to that of another slot.
+func (db *Database) MayHaveRetention() bool { return len(db.RetentionName()) <= maxIdentifier }
 
 // MainSlot is the inverse of Database.RetentionName. It returns other names as they are.
 func MainSlot(name string) string { return strings.TrimSuffix(name, retentionSuffix) }

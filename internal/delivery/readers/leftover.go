@@ -33,7 +33,6 @@ type Leftover struct {
 // The values of Leftover.Caution.
 const (
 	mayBePaused   = "the owner may only be paused, halted or stopped, and dropping its slot loses the events that it has not published"
-	servesReplays = "its owner may only be paused, or still have retain. Dropping it loses the events that `walferry replay` could repeat"
 	onlyByName    = mayBePaused + ". Only the name suggests that it is a walferry, so ask who has created the slot"
 	ofOriginal    = mayBePaused + ". This database seems to be a copy of that one, so leave the slot to its owner"
 )
@@ -183,6 +182,15 @@ func (v *inventory) isRecorded(slot string) bool {
 	return v.list.Has(slotName(slot)) || strings.Contains(v.comments, "\n"+NoteLabel(slot))
 }
 
+// IsRecorded reports whether a deployment in the database of conn has a slot as that of its events.
+func IsRecorded(ctx context.Context, conn *pgx.Conn, db *config.Database, slot string) (bool, error) {
+	v := &inventory{}
+	if err := v.readRecords(ctx, conn, db); err != nil {
+		return false, fmt.Errorf("look up the owner of slot %q: %w", slot, err)
+	}
+	return v.isRecorded(slot), nil
+}
+
 // mainOf returns the name of the slot for which s retains WAL, or else that of s.
 func (v *inventory) mainOf(s serverSlot) string {
 	if v.isRecorded(s.Name) {
@@ -219,9 +227,7 @@ func (v *inventory) judge(main string, slots []serverSlot) (_ Leftover, isLeftov
 	// The first releases have recorded nothing, and the records of another database cannot be read from here.
 	hasGeneratedName := main == "walferry" || main == "walferry_"+first.Database || len(slots) > 1
 	switch {
-	case retainWasRemoved && first.Here:
-		return describe(slots[len(slots)-1:], servesReplays).withDrop(), true
-	case inUse:
+	case retainWasRemoved && first.Here, inUse: // the leader keeps its retention slot within limits
 		return Leftover{}, false
 	case !first.Here && (v.isRecorded(main) || retainWasRemoved):
 		return describe(slots, ofOriginal), true

@@ -17,9 +17,7 @@ func (p *postgres) checkLeftovers(ctx context.Context) []readers.Leftover {
 		p.Add(finding.Note, "leftover slot", "unknown: "+finding.Line(err), "a slot that nobody reads fills the disk")
 	}
 	for _, l := range leftovers {
-		if checkedBySource := l.Slots[0] == db.RetentionName(); !checkedBySource {
-			p.List = append(p.List, l.Finding())
-		}
+		p.List = append(p.List, l.Finding())
 	}
 	return leftovers
 }

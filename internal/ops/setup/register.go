@@ -122,9 +122,7 @@ func (d *dropping) noteOthers(ctx context.Context) error {
 	others := list.Except(d.Neighbours())
 	for _, l := range leftovers {
 		others = slices.DeleteFunc(others, l.IsReader)
-		if isDroppedNow := l.Slots[0] == d.Database.RetentionName(); !isDroppedNow {
-			d.did("warning: " + l.String())
-		}
+		d.did("warning: " + l.String())
 	}
 	for _, reader := range others {
 		d.did(reader + " stays: it is a reader of this database that the configuration does not have")

@@ -160,7 +160,7 @@ func (s *setup) ensureRetention(ctx context.Context) error {
 	case !created:
 		s.detail("slot " + name + " exists")
 	case s.slot != nil && s.slot.Active:
-		s.did("if retain is new in the configuration, run `walferry reload`: nothing advances slot " + name + " until then")
+		s.did("if retain is new in the configuration, run `walferry reload` to apply its limits")
 	}
 	return s.describeRetention(ctx, name)
 }

@@ -128,11 +128,7 @@ func recordRows() []Row {
 func upkeepRows() []Row {
 	deletes := step("delivered rows of that age are deleted, and cannot be replayed. `walferry init` grants the right to delete them")
 	return []Row{
-		{
-			Keys:   under("retain", "max_bytes max_age"),
-			Add:    step("`walferry init` creates the retention slot, unless it exists"),
-			Remove: step("without either limit, the retention slot is not needed, and `walferry status` says how to drop it"),
-		},
+		{Keys: under("retain", "max_bytes max_age"), Add: step("`walferry init` creates the retention slot, unless it exists")},
 		{Keys: []string{"keep"}, Add: deletes, Change: deletes},
 	}
 }

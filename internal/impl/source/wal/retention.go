@@ -30,49 +30,32 @@ type retention struct {
 
 // run periodically advances the slot that keeps WAL for replays, if there is one, until ctx ends. Errors never end the session.
 func (s retention) run(ctx context.Context) error {
-	if s.outlet.DB.Database.RetentionSlot() == "" {
-		return nil
-	}
 	var replaced replacements
 	for step := s.watchedStep(); ctx.Err() == nil; step = s.awaitAdvance(ctx, step) {
-		status := &monitor.RetentionStatus{Slot: s.outlet.DB.Database.RetentionName()}
-		checking, cancel := context.WithTimeout(ctx, advanceTimeout)
-		err := s.outlet.DB.WithSQL(checking, func(conn *pgx.Conn) error { return s.advanceOrReplace(checking, conn, status, &replaced) })
-		cancel()
-		if ctx.Err() != nil {
+		configured := s.outlet.DB.Database.RetentionSlot() != ""
+		if !configured && !s.awaitOrphan(ctx) {
 			return nil
 		}
-		if err != nil {
+		status := &monitor.RetentionStatus{Slot: s.outlet.DB.Database.RetentionName()}
+		checking, cancel := context.WithTimeout(ctx, advanceTimeout)
+		err := s.outlet.DB.WithSQL(checking, func(conn *pgx.Conn) error {
+			if configured {
+				return s.advanceOrReplace(checking, conn, status, &replaced)
+			}
+			return s.advanceOrphan(checking, conn, status)
+		})
+		cancel()
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case !configured && errors.Is(err, replication.ErrNoSlot):
+			status = nil
+		case err != nil:
 			status.Problem = err.Error()
 		}
 		s.reportRetention(status)
 	}
 	return nil
-}
-
-// orphanWatch returns a function for replication.Watch.Polled. It reports a slot for replays that exists although this process runs without the
-// `retain` option. That happens if the option was turned off, or was turned on after the process started.
-func (s retention) orphanWatch() func(context.Context, *pgx.Conn) {
-	if s.outlet.DB.Database.RetentionSlot() != "" {
-		return nil
-	}
-	var checked time.Time
-	return func(ctx context.Context, conn *pgx.Conn) {
-		if time.Since(checked) < s.outlet.RetainEvery {
-			return
-		}
-		checked = time.Now()
-		ctx, cancel := context.WithTimeout(ctx, WatchInterval)
-		defer cancel()
-		status := &monitor.RetentionStatus{Slot: s.outlet.DB.Database.RetentionName()}
-		switch err := s.checkOrphan(ctx, conn, status); {
-		case errors.Is(err, replication.ErrNoSlot):
-			s.reportRetention(nil)
-		case status.From != "": // otherwise the query has failed
-			status.Problem = err.Error()
-			s.reportRetention(status)
-		}
-	}
 }
 
 // awaitAdvance waits until the retention slot is due again: after Options.RetainEvery, or as soon as the WAL has left a step. It returns the
@@ -89,7 +72,7 @@ func (r *Runner) awaitAdvance(ctx context.Context, step event.LSN) event.LSN {
 // watchedStep returns the step of the end of WAL that the Watcher has seen last.
 func (r *Runner) watchedStep() event.LSN {
 	end := cmp.Or(r.outlet.Monitor.Watcher.Report(), &guard.Report{}).ServerLSN
-	return stepOf(r.outlet.DB.Database.Retain, end)
+	return stepOf(r.outlet.DB.Database.RetainLimits(), end)
 }
 
 // Maintain implements outlet.Runner. It applies retain.max_bytes while no session streams, until ctx ends. Otherwise a pause,
@@ -97,15 +80,23 @@ func (r *Runner) watchedStep() event.LSN {
 //
 // It leaves a lost slot to the next session, because no instance leads now. The slot of the events stands still, so its copy begins no later then.
 func (r *Runner) Maintain(ctx context.Context) error {
-	if r.outlet.DB.Database.RetentionSlot() == "" || r.outlet.DB.Database.Retain.MaxBytes == 0 {
+	if r.outlet.DB.Database.RetainLimits().MaxBytes == 0 {
 		return nil
 	}
-	for step := r.awaitAdvance(ctx, r.watchedStep()); ctx.Err() == nil; step = r.awaitAdvance(ctx, step) {
+	for step := r.watchedStep(); ctx.Err() == nil; {
+		former := step
+		step = r.awaitAdvance(ctx, step)
 		if state := r.outlet.Monitor.Record().State; state == monitor.Streaming || state == monitor.Draining || state == monitor.OnStandby {
 			continue
 		}
+		// Without retain there is rarely such a slot, so it is only worth a connection when the WAL has grown.
+		hasGrown := 0 < former && former < step
+		if r.outlet.DB.Database.RetentionSlot() == "" && !hasGrown {
+			continue
+		}
 		limited, cancel := context.WithTimeout(ctx, advanceTimeout)
-		if err := r.outlet.DB.WithSQL(limited, func(conn *pgx.Conn) error { return r.advanceToSize(limited, conn) }); err != nil {
+		err := r.outlet.DB.WithSQL(limited, func(conn *pgx.Conn) error { return r.advanceToSize(limited, conn) })
+		if err != nil && !errors.Is(err, replication.ErrNoSlot) {
 			r.outlet.DB.Log.Debug().Err(err).Msg("the retention slot could not be advanced")
 		}
 		cancel()
@@ -123,11 +114,16 @@ func (r *Runner) advanceToSize(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
-	slot, err := replication.ReadSlot(ctx, conn, r.outlet.DB.Database.RetentionSlot())
+	var slot *replication.Slot
+	if name := r.outlet.DB.Database.RetentionSlot(); name != "" {
+		slot, err = replication.ReadSlot(ctx, conn, name)
+	} else {
+		slot, err = ReadOrphan(ctx, r.outlet.DB.Settings, conn, &server)
+	}
 	if err != nil {
 		return err
 	}
-	to := min(sizeLimit(r.outlet.DB.Database.Retain, slot.ServerLSN), events.ConfirmedFlush)
+	to := min(sizeLimit(r.outlet.DB.Database.RetainLimits(), slot.ServerLSN), events.ConfirmedFlush)
 	if err := cmp.Or(events.Check(server.Database), slot.Check(server.Database)); err != nil || !freesWAL(slot, events, to) {
 		return err
 	}
@@ -163,7 +159,7 @@ func (s retention) advanceOrReplace(ctx context.Context, conn *pgx.Conn, status 
 	return cmp.Or(err, replaced.check(time.Now()))
 }
 
-// advanceRetention advances the retention slot as far as retain.max_bytes and max_age require, but never past unpublished events.
+// advanceRetention checks and advances the slot that retain has asked for.
 func (s retention) advanceRetention(ctx context.Context, conn *pgx.Conn, status *monitor.RetentionStatus) error {
 	slot, err := readRetention(ctx, conn, status.Slot, s.of.stream.Server.Database)
 	if err != nil {
@@ -171,6 +167,12 @@ func (s retention) advanceRetention(ctx context.Context, conn *pgx.Conn, status 
 	}
 	s.promoted.Store(false)
 	s.replacing.Store(false)
+	err = s.advance(ctx, conn, slot, status)
+	return cmp.Or(err, RetentionRisk(slot, s.outlet.DB.Database.Retain, s.outlet.RetainEvery))
+}
+
+// advance advances the retention slot as far as its limits require, but never past unpublished events. It updates slot.
+func (s retention) advance(ctx context.Context, conn *pgx.Conn, slot *replication.Slot, status *monitor.RetentionStatus) error {
 	events, err := replication.ReadSlot(ctx, conn, s.outlet.DB.Database.Slot)
 	if err != nil {
 		return err
@@ -182,26 +184,12 @@ func (s retention) advanceRetention(ctx context.Context, conn *pgx.Conn, status 
 			return lost
 		}
 		if advanced, readErr := replication.ReadSlot(ctx, conn, status.Slot); readErr == nil { // for its restart_lsn
-			slot = advanced
+			*slot = *advanced
 		}
 	}
 	describe(status, slot)
 	status.FromTime = s.of.index.last(func(e *checkpoint.Entry) bool { return e.Pos <= slot.ConfirmedFlush }).Time
-	return cmp.Or(err, RetentionRisk(slot, s.outlet.DB.Database.Retain, s.outlet.RetainEvery))
-}
-
-// checkOrphan looks for a leftover retention slot that nothing advances. It returns an error with advice if there is one, and ErrNoSlot if not.
-func (s retention) checkOrphan(ctx context.Context, conn *pgx.Conn, status *monitor.RetentionStatus) error {
-	slot, err := replication.ReadSlot(ctx, conn, status.Slot)
-	if err != nil {
-		return err
-	}
-	if slot.Active || slot.Check(s.of.stream.Server.Database) != nil { // something else is using the slot, or it retains no WAL
-		return replication.ErrNoSlot
-	}
-	describe(status, slot)
-	return fmt.Errorf("nothing advances slot %[1]q, because this process runs without retain: Postgres keeps all WAL after it, until the disk is full. "+
-		"If the configuration has retain now, run `walferry reload`. If not, and nothing else reads the slot: SELECT pg_catalog.pg_drop_replication_slot('%[1]s')", slot.Name)
+	return err
 }
 
 func describe(r *monitor.RetentionStatus, slot *replication.Slot) {
@@ -210,7 +198,7 @@ func describe(r *monitor.RetentionStatus, slot *replication.Slot) {
 
 // retainFrom returns the LSN before which no WAL has to be kept. end is the end of WAL.
 func (s retention) retainFrom(now time.Time, end event.LSN) (from event.LSN) {
-	limits := s.outlet.DB.Database.Retain
+	limits := s.outlet.DB.Database.RetainLimits()
 	from = sizeLimit(limits, end)
 	if limits.MaxAge > 0 {
 		from = max(from, s.of.index.last(func(e *checkpoint.Entry) bool { return now.Sub(e.Time) >= limits.MaxAge }).Pos)

@@ -66,6 +66,9 @@ type session struct {
 	// server. See prove.
 	doubt checkpoint.Resume
 
+	// orphanSeen has a value if the Watch has seen a retention slot, although
+	// retain is not set.
+	orphanSeen chan struct{}
 	// index has earlier checkpoints, which tell the retention slot how old an
 	// LSN is.
 	index timeIndex

@@ -209,16 +209,17 @@ func (s *session) resumeEvidence(ctx context.Context, k *checkpoint.Keeper, last
 	return streak.Changed() || memory.Changed() || totals.Changed(), nil
 }
 
-// loadIndex reads the earlier checkpoints of this server, if a retention slot
-// needs them.
+// loadIndex reads the earlier checkpoints of this server, for the age of a
+// retention slot.
 func (s *session) loadIndex(found checkpoint.ServerState) {
 	db := &s.outlet.DB
+	every := s.outlet.RetainEvery
 	if db.Database.RetentionSlot() == "" {
-		return
+		every *= 10 // only an orphan would need the entries
 	}
 	isElsewhere := func(e checkpoint.Entry) bool { return !e.On(found.SystemID, found.Timelines) }
 	entries := checkpoint.Index(s.output.Store.Values(), db.CheckpointKey())
-	s.index.set(slices.DeleteFunc(entries, isElsewhere), s.outlet.RetainEvery, db.IndexKept())
+	s.index.set(slices.DeleteFunc(entries, isElsewhere), every, db.IndexKept())
 }
 
 // acquire opens the checkpoint store. With exactly-once, that opens the sink

@@ -228,9 +228,6 @@ func TestDoctorFindsAndCuresPostgres(t *testing.T) {
 			p.DrainAll()
 			p.Cfg.Checkpoint.Topic = p.Prefix + ".checkpoints"
 		}, []string{"has no checkpoint"}},
-		{"retention slot is left", func(p *patient) {
-			p.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", p.Prefix+"_retain")
-		}, []string{"retention slot: retain is off"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			p := ill(t, nil)

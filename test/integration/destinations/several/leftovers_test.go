@@ -120,8 +120,8 @@ func TestLeftoverSlotsOfAChangedEntry(t *testing.T) {
 
 	shop.Source = site.WAL
 	configure(shop)
-	s.Do(1, "doctor", expectLeftovers(s, "$_shop_retain")...)
-	removeLeftovers(s, "$_shop_retain")
+	expectLeftovers(s, "")
+	s.Do(0, "doctor", "although retain is not set")
 	s.Run()
 	shop.Write("a1")
 	shop.Expect("a1")

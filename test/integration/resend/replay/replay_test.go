@@ -210,8 +210,8 @@ func TestRetentionSlotDiesAlone(t *testing.T) {
 	})
 }
 
-// Without retain nothing advances a retention slot, and it fills the disk: the bridge says so until it is gone. The same if `walferry init`
-// creates one for a configuration that is newer than the bridge's.
+// Without retain, the status and the metrics show a retention slot until it is gone. The same if `walferry init` creates one for a
+// configuration that is newer than the bridge's.
 func TestRetentionSlotThatIsLeft(t *testing.T) {
 	world.Parallel(t)
 	w := world.Retained(t, world.Newest(t), nil)
@@ -225,17 +225,13 @@ func TestRetentionSlotThatIsLeft(t *testing.T) {
 		t.Helper()
 		world.Await(t, "the slot to be noticed", func() error {
 			s := r.Bridge.Status().Retention
-			if s == nil || !strings.Contains(s.Problem, "run `walferry reload`") ||
-				!strings.Contains(s.Problem, "pg_drop_replication_slot('"+w.Prefix+"_retain')") || s.WAL == 0 {
+			if s == nil || s.Problem != "" || s.WAL == 0 {
 				return fmt.Errorf("the status is %+v", s)
 			}
 			return nil
 		})
 	}
 	awaitNoticed()
-	if !strings.Contains(r.Log.String(), "nothing advances slot") {
-		t.Error("the log does not say it")
-	}
 	gauges := func() (n int) {
 		families, err := registry.Gather()
 		if err != nil {

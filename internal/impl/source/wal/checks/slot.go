@@ -225,35 +225,45 @@ func (c *checker) checkCheckpoint(ctx context.Context, slot *replication.Slot, s
 	return c.CheckDelivery(ctx, slot.Active, "bridge")
 }
 
+// checkOrphan is checkRetention for a configuration without retain.
+func (c *checker) checkOrphan(ctx context.Context) {
+	switch slot, err := wal.ReadOrphan(ctx, c.DB.Settings, c.Conn, &c.server); {
+	case errors.Is(err, replication.ErrNoSlot):
+		c.OK("retention slot", "no WAL is kept for replays, because retain is not set")
+	case err != nil:
+		c.Add(finding.Warning, "retention slot", finding.Line(err), "a slot that nobody advances fills the disk")
+	default:
+		c.OK("retention slot", "%s keeps %s of WAL although retain is not set, and may need %s",
+			slot.Name, humanize.IBytes(uint64(slot.RestartLag())), config.RetainCost(c.DB.Database.RetainLimits()))
+	}
+}
+
 // checkRetention checks the slot that keeps WAL for replays.
 func (c *checker) checkRetention(ctx context.Context) error {
 	const why = "`walferry replay` needs the WAL that it keeps"
-	name, wanted := c.DB.Database.RetentionName(), c.DB.Database.RetentionSlot() != ""
+	name := c.DB.Database.RetentionSlot()
+	if name == "" {
+		c.checkOrphan(ctx)
+		return nil
+	}
 	slot, err := replication.ReadSlot(ctx, c.Conn, name)
 	missing := errors.Is(err, replication.ErrNoSlot)
 	if err == nil {
 		err = slot.Check(c.server.Database)
 	}
 	var unreadable error
-	if wanted && err == nil {
+	if err == nil {
 		unreadable = wal.CheckWAL(ctx, c.Conn, name)
 	}
 	loss, lost := errors.AsType[*replication.SlotLostError](cmp.Or(err, unreadable))
 	switch {
-	case wanted && missing:
+	case missing:
 		c.Add(finding.Warning, "retention slot", fmt.Sprintf("slot %s does not exist", name), why, "walferry init")
-	case wanted && lost:
+	case lost:
 		c.Add(finding.Warning, "retention slot", fmt.Sprintf("slot %s is lost (%s)", name, loss.Reason),
 			why+". A walferry that streams replaces it by itself", "walferry init")
-	case wanted && err != nil:
+	case err != nil:
 		return err
-	case missing:
-		c.OK("retention slot", "no WAL is kept for replays, because retain is not set")
-	case err != nil || !wanted && slot.Active: // there is no usable retention slot, or another process is using it
-	case !wanted:
-		c.Add(finding.Warning, "retention slot", fmt.Sprintf("retain is off, and slot %s keeps %s of WAL", name, humanize.IBytes(uint64(slot.RestartLag()))),
-			"nobody reads the slot, and its WAL fills the disk. But an instance that still has retain may only be paused, and would lose its replays",
-			fmt.Sprintf("SELECT pg_catalog.pg_drop_replication_slot(%s); -- its events are published", replication.QuoteLiteral(name)))
 	default:
 		if err := wal.RetentionRisk(slot, c.DB.Database.Retain, wal.RetainEvery); err != nil {
 			c.Add(finding.Warning, "retention slot", err.Error(), why)
