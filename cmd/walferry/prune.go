@@ -31,7 +31,7 @@ func pruneCommand(p *process) *command {
 		Long: "Delete outbox rows that are older than --keep, in small transactions, and drop partitions that can hold only such rows. The age of a " +
 			"row comes from its id, if that is a UUIDv7, or from outbox.time_column.\n\n" +
 			"Rows of open dead letters are kept, and so are rows that are not known to be delivered. The output says what to do about them. After a " +
-			"gap, nothing is deleted.\n\n" +
+			"gap, nothing is deleted. Closed dead letters of that age lose their payloads as by `walferry dlq purge`, if walferry has the right.\n\n" +
 			"walferry must be running. The role needs SELECT and DELETE on the tables, and must own partitioned tables. " +
 			"Otherwise, pass the DSN of the tables' owner as --admin-dsn. Do not use a superuser, because the triggers of the tables run with that role.",
 		Example: "  walferry prune --keep 7d --dry-run\n" +

@@ -7,6 +7,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -50,4 +51,26 @@ func AgeOfUUID(outbox config.Outbox, cutoff time.Time) Age {
 	age.Dated = "get_byte(pg_catalog.uuid_send(" + column + "), 6) >> 4 = 7"
 	age.Old = column + " < " + age.Limit + " and " + age.Dated
 	return age
+}
+
+// AgeType is the name of the type that tells the age of a row, such as "date".
+type AgeType string
+
+// AgeTypeSQL is an expression for the AgeType of the row t of pg_type. A domain has the output function of its base type.
+const AgeTypeSQL = `case typoutput::text
+	when 'timestamptz_out' then 'timestamp with time zone' when 'timestamp_out' then 'timestamp without time zone' when 'date_out' then 'date'
+	else coalesce(nullif(typbasetype, 0), t.oid)::regtype::text end`
+
+// LacksZone reports whether the age is a local time. Each writer chooses its own time zone, so the server's setting does not tell which.
+func (t AgeType) LacksZone() bool { return t == "timestamp without time zone" || t == "date" }
+
+// LowestAge returns the lowest age, read as UTC, of a row that is written at a time. So a row with a lower age is older in every time zone.
+func (t AgeType) LowestAge(at time.Time) time.Time {
+	if t.LacksZone() {
+		at = at.Add(-audit.MaxBehindUTC)
+	}
+	if t == "date" {
+		at = at.Truncate(24 * time.Hour)
+	}
+	return at
 }

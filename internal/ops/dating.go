@@ -20,8 +20,8 @@ const ClockSkew = 10 * time.Minute
 // Dating has the SQL that tells when the rows of one table were written.
 type Dating struct {
 	outbox config.Outbox
-	// ageType is the type of the column with the age of a row. It is "" if the role can read no such column.
-	ageType string
+	// AgeType is "" if the role can read no column with the age of a row.
+	database.AgeType
 	// Rewritten is a condition: the row's xmin is that of an ALTER TABLE, and so says nothing about its event.
 	Rewritten string
 }
@@ -30,7 +30,7 @@ type Dating struct {
 // transaction gives it a new file, and changes a column or makes a new TOAST table.
 func datingSQL() string {
 	return `/* walferry:dating */ select
-		coalesce((select coalesce(nullif(typbasetype, 0), t.oid)::regtype::text
+		coalesce((select ` + database.AgeTypeSQL + `
 			from pg_catalog.pg_attribute join pg_catalog.pg_type t on t.oid = atttypid
 			where attrelid = to_regclass($1) and attname = $2 and has_column_privilege(attrelid, attnum, 'SELECT')), ''),
 		array(select distinct a.xmin::text
@@ -44,7 +44,7 @@ func ReadDating(ctx context.Context, snapshot *table.Snapshot, outbox config.Out
 	name := database.Published(q.Table).String()
 	var rewriters string
 	err := snapshot.With(func(conn *pgx.Conn) error {
-		return conn.QueryRow(ctx, datingSQL(), name, database.AgeOf(outbox, time.Time{}).Column).Scan(&d.ageType, &rewriters)
+		return conn.QueryRow(ctx, datingSQL(), name, database.AgeOf(outbox, time.Time{}).Column).Scan(&d.AgeType, &rewriters)
 	})
 	if err != nil {
 		return d, fmt.Errorf("look up what tells the age of the rows of %s: %w", name, err)
@@ -56,7 +56,7 @@ func ReadDating(ctx context.Context, snapshot *table.Snapshot, outbox config.Out
 // age returns the conditions that compare the rows with a time. Both are false for a table that has no dates.
 func (d Dating) age(cutoff time.Time) database.Age {
 	byID := d.outbox.TimeColumn == ""
-	switch d.ageType {
+	switch d.AgeType {
 	case "uuid":
 		if byID {
 			return database.AgeOfUUID(d.outbox, cutoff)
@@ -77,11 +77,6 @@ func (d Dating) Dated() string { return d.age(time.Time{}).Dated }
 // Before is the condition that a row's age is before a time. It is never NULL.
 func (d Dating) Before(at time.Time) string { return "((" + d.age(at).Old + ") is true)" }
 
-// LacksZone reports whether the age is a local time. Each writer chooses its own time zone, so the server's setting does not tell which.
-func (d Dating) LacksZone() bool {
-	return d.ageType == "timestamp without time zone" || d.ageType == "date"
-}
-
 // MaybeBefore is like Before, but also holds for a local time that is before at in some time zone.
 func (d Dating) MaybeBefore(at time.Time) string {
 	if d.LacksZone() {
@@ -92,17 +87,6 @@ func (d Dating) MaybeBefore(at time.Time) string {
 
 // WrittenBefore is like Before, but a local time must be before at in every time zone, and a date with its whole day.
 func (d Dating) WrittenBefore(at time.Time) string { return d.Before(d.LowestAge(at)) }
-
-// LowestAge returns the lowest age, read as UTC, of a row that is written at a time.
-func (d Dating) LowestAge(at time.Time) time.Time {
-	if d.LacksZone() {
-		at = at.Add(-audit.MaxBehindUTC)
-	}
-	if d.ageType == "date" {
-		at = at.Truncate(24 * time.Hour)
-	}
-	return at
-}
 
 // HasAge reports whether the table has a column whose type can tell the age of a row.
 func (d Dating) HasAge() bool { return d.Dated() != "false" }
@@ -115,7 +99,7 @@ func (d Dating) NotBefore(at time.Time) string {
 	switch {
 	case d.outbox.TimeColumn != "":
 		return fmt.Sprintf("not (%s) or %s is null", age.Old, column)
-	case d.ageType == "uuid":
+	case d.AgeType == "uuid":
 		return column + " >= " + age.Limit
 	}
 	return "not " + d.Before(at)

@@ -88,8 +88,9 @@ type Letters interface {
 	Version(ctx context.Context) (string, error)
 	// Retry opens a sink with cfg, for the events of open letters. It fences or excludes any other Retry of the database.
 	Retry(ctx context.Context, systemID string, cfg broker.Config) (Retry, error)
-	// Purge replaces the WAL of each closed letter with what stub returns, which is a Letter.Stub. All else stays, except for the place of such a
-	// letter in the order of Scan. It is no expiry. If it is interrupted, a closed letter may be visited twice until the next Purge.
+	// Purge replaces the WAL of each closed letter with what stub returns, which is a Letter.Stub, or nil to leave the letter. All else stays,
+	// except for the place of such a letter in the order of Scan. It is no expiry. If it is interrupted, a closed letter may be visited twice until
+	// the next Purge.
 	Purge(ctx context.Context, stub func(*Letter) []byte) (Purged, error)
 }
 

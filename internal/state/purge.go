@@ -1,12 +1,29 @@
 package state
 
-import "slices"
+import (
+	"context"
+	"slices"
+)
 
 // Purged is the result of Letters.Purge.
 type Purged struct {
 	Letters int // have lost their event
 	// Held counts closed letters that still have it, because the store can delete only its oldest records, and one of those is needed.
 	Held int
+}
+
+// PurgeChecker is implemented by Letters whose server may refuse Purge.
+type PurgeChecker interface {
+	// MayPurge reports whether the server is known to allow Purge. It changes nothing, while a refused Purge may leave stubs behind.
+	MayPurge(ctx context.Context) (bool, error)
+}
+
+// MayPurge is PurgeChecker.MayPurge for any Letters.
+func MayPurge(ctx context.Context, letters Letters) (bool, error) {
+	if c, ok := letters.(PurgeChecker); ok {
+		return c.MayPurge(ctx)
+	}
+	return true, nil
 }
 
 // stubMark is no kind of pgoutput message or tuple. So a version that knows no stubs takes one for an event that it cannot read, and goes by its id.

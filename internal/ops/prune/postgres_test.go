@@ -75,6 +75,8 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 	case "topics": // the scene notes its only topic itself
 	case "now":
 		add(walsender.JSON(`"2000-01-01T00:00:00+00:00"`))
+	case "agetype":
+		add("timestamp with time zone")
 	case "busy":
 		add("{}")
 		result.OIDs[0] = bigints

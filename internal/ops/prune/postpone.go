@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/replication"
 )
@@ -30,12 +29,12 @@ func (p *pass) partitionWait(outbox config.Outbox) time.Duration {
 
 // postpone leaves the old rows of a partition alone if it can be dropped soon, which costs Postgres much less than to
 // delete them. It moves the table's cutoff back to the newest row before that partition. So the rows count as young:
-// they are neither compared nor reported as kept.
-func (t *pruner) postpone(ctx context.Context, wait time.Duration) error {
+// they are neither compared nor reported as kept. old is the cutoff of the pass.
+func (t *pruner) postpone(ctx context.Context, old time.Time, wait time.Duration) error {
 	if wait == 0 {
 		return nil
 	}
-	start, index, err := t.expiringPartition(ctx, wait)
+	start, index, err := t.expiringPartition(ctx, old.Add(wait))
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil
 	}
@@ -54,12 +53,12 @@ func (t *pruner) postpone(ctx context.Context, wait time.Duration) error {
 	return nil
 }
 
-// expiringPartition finds the partition that contains the cutoff, if it expires within a time and the role may drop it.
+// expiringPartition finds the partition that contains the cutoff, if it has expired at a later cutoff and the role may drop it.
 // A partition that a foreign key refers to is not worth the wait.
 // start is its lower bound, or "" for MINVALUE. It looks only at the first level, where no other partition has rows of
 // the same ages. Without such a partition, it returns pgx.ErrNoRows.
-func (t *pruner) expiringPartition(ctx context.Context, within time.Duration) (start string, index audit.IndexOrder, err error) {
-	expiredThen := database.AgeOf(t.outbox, t.cutoff.Add(within)).Expired
+func (t *pruner) expiringPartition(ctx context.Context, later time.Time) (start string, index audit.IndexOrder, err error) {
+	expiredThen := t.expiredAt(later)
 	containsCutoff := onBound(lowerBound, t.expired) + " is not false and not " + onBound(upperBound, t.expired)
 	sql := `/* walferry:expiring */ select coalesce(` + lowerBound + `, ''), ` + indexOrderSQL() + `
 		from pg_catalog.pg_inherits join pg_catalog.pg_class c on c.oid = inhrelid

@@ -51,12 +51,14 @@ type Options struct {
 	Progress func(stage string, done, total int64)
 }
 
-// Run prunes the outbox tables of one database. If it is interrupted, it can be run again. Its errors are
-// *bridge.Error.
+// Run prunes the outbox tables of one database, and then its closed dead letters. If it is interrupted, it can be run
+// again. Its errors are *bridge.Error.
 func Run(ctx context.Context, o Options) error {
 	if len(o.Database.Outbox)+len(o.Database.Patterns) == 0 {
-		o.Say("no outbox table is configured, so there is nothing to prune")
-		return nil
+		if !o.Background {
+			o.Say("no outbox table is configured, so there are no rows to prune")
+		}
+		return bridge.Explain(o.Database.Name, o.purgeLetters(ctx, time.Now().Add(-o.Keep), false))
 	}
 	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(own *pgx.Conn) error {
 		if err := o.Resolve(ctx, own); err != nil {
@@ -67,7 +69,11 @@ func Run(ctx context.Context, o Options) error {
 			return err
 		}
 		defer p.close(ctx)
-		return p.prune(ctx)
+		err = p.prune(ctx)
+		if ctx.Err() != nil || errors.Is(err, audit.ErrGaveWay) {
+			return err
+		}
+		return errors.Join(err, p.purgeLetters(ctx, p.cutoff, true))
 	}))
 }
 
@@ -199,7 +205,7 @@ func (p *pass) prune(ctx context.Context) error {
 	list.Expect(p.Neighbours())
 	tables := p.newPruners(list)
 	for _, t := range tables {
-		t.failure = t.postpone(ctx, p.partitionWait(t.outbox))
+		t.failure = p.findOld(ctx, t)
 	}
 	old := func(t *pruner) audit.Span { return audit.Until(t.cutoff) }
 	return p.withTables(ctx, tables, old, p.remove)

@@ -39,8 +39,11 @@ type pruner struct {
 	// name is the quoted name of the table, with its schema.
 	name string
 
-	// cutoff is the time before which a row is old: that of the pass, or an earlier one after postpone. The comparison
-	// with the totals reaches up to it. age has the SQL conditions that compare a row with it.
+	// ageType is that of outbox.time_column, or "".
+	ageType database.AgeType
+
+	// cutoff is the age, read as UTC, before which a row is old: that of the pass, or an earlier one for local times or
+	// after postpone. The comparison with the totals reaches up to it. age has the SQL conditions that compare a row with it.
 	cutoff time.Time
 	age    database.Age
 
@@ -56,7 +59,7 @@ type pruner struct {
 	// allDelivered is the result of pass.allDelivered.
 	allDelivered bool
 
-	// failure is the error of postpone. The table is then not pruned.
+	// failure is the error of pass.findOld. The table is then not pruned.
 	failure error
 
 	// belowHorizon is an SQL condition that selects the rows of the transactions below pass.horizon.
@@ -119,17 +122,40 @@ func (p *pass) newPruner(outbox config.Outbox, guard deletion.Guard, list *reade
 		rests:        p.Rests,
 		checked:      p.countChecked,
 		name:         pgx.Identifier(strings.SplitN(outbox.Table, ".", 2)).Sanitize(),
-		expired:      database.AgeOf(outbox, p.cutoff).Expired,
-		overdue:      database.AgeOf(outbox, p.cutoff.Add(-p.partitionWait(outbox))).Expired,
 		present:      database.AgeOf(outbox, p.cutoff.Add(p.Keep)).Limit,
 		belowHorizon: belowSQL(p.horizon),
 		patience:     patienceOfWriters(p.serverVersion),
 	}
-	t.setCutoff(p.cutoff)
+	p.setCutoffs(t)
 	if list != nil {
 		t.others = newSharing(list, p.own, outbox.Table, p.systemID)
 	}
 	return t
+}
+
+// findOld decides which rows of a table are old enough to be removed.
+func (p *pass) findOld(ctx context.Context, t *pruner) error {
+	if column := t.outbox.TimeColumn; column != "" {
+		const sql = `/* walferry:agetype */ select coalesce((select ` + database.AgeTypeSQL + `
+			from pg_catalog.pg_attribute join pg_catalog.pg_type t on t.oid = atttypid where attrelid = to_regclass($1) and attname = $2::text), '')`
+		if err := t.conn.QueryRow(ctx, sql, t.name, column).Scan(&t.ageType); err != nil {
+			return fmt.Errorf("look up the type of column %q: %w", column, err)
+		}
+		p.setCutoffs(t)
+	}
+	return t.postpone(ctx, p.cutoff, p.partitionWait(t.outbox))
+}
+
+// setCutoffs gives a table the cutoff of the pass, as the type of its age requires.
+func (p *pass) setCutoffs(t *pruner) {
+	t.expired = t.expiredAt(p.cutoff)
+	t.overdue = t.expiredAt(p.cutoff.Add(-p.partitionWait(t.outbox)))
+	t.setCutoff(t.ageType.LowestAge(p.cutoff))
+}
+
+// expiredAt returns the database.Age.Expired for the rows that were written before a time.
+func (t *pruner) expiredAt(at time.Time) string {
+	return database.AgeOf(t.outbox, t.ageType.LowestAge(at)).Expired
 }
 
 // belowSQL returns the condition that a row was written by a transaction below a recent one.

@@ -106,8 +106,10 @@ func (q *Letters) Purge(_ context.Context, stub func(*state.Letter) []byte) (n s
 	defer q.mu.Unlock()
 	for i := range q.letters {
 		if l := &q.letters[i]; l.Outcome != state.Open && !l.IsPurged() {
-			l.WAL = stub(l)
-			n.Letters++
+			if wal := stub(l); wal != nil {
+				l.WAL = wal
+				n.Letters++
+			}
 		}
 	}
 	return n, nil

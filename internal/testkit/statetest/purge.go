@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"reflect"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -67,6 +68,15 @@ func purgesLetters(t *testing.T, p Place) {
 	p.Neighbor.add(t, letter(1))
 	p.add(t, letter(2), letter(3), letter(4))
 	p.close(t, map[uint64]state.Outcome{0: state.Published, 1: state.Discarded, 2: state.Superseded, 4: state.Published})
+	before := p.scan(t)
+	may, err := state.MayPurge(t.Context(), p.Letters)
+	if !may || err != nil {
+		t.Errorf("MayPurge returns %t and %v", may, err)
+	}
+	n, err := p.Letters.Purge(t.Context(), func(*state.Letter) []byte { return nil })
+	if n != (state.Purged{}) || err != nil || !reflect.DeepEqual(p.scan(t), before) {
+		t.Errorf("a purge that selects no letter returns %+v and %v, or has changed one", n, err)
+	}
 	n, purged := p.purge(t)
 	if n.Letters+n.Held != 4 || n.Letters != len(purged) || n.Letters < 2 {
 		t.Errorf("the purge returns %+v, and has purged %v", n, purged)
@@ -88,5 +98,33 @@ func purgesLetters(t *testing.T, p Place) {
 	p.add(t, row) // as after a crash
 	if letters := p.scan(t); len(letters) != 5 || slices.ContainsFunc(letters, func(l state.Letter) bool { return l.Outcome == state.Open }) {
 		t.Errorf("a purged letter is open again, or counts twice: %d letters", len(letters))
+	}
+}
+
+// The upkeep of several databases may purge at the same moment. That must not look like an expiry, or no row would be pruned any more.
+func purgesTogether(t *testing.T, p Place) {
+	const letters = 20
+	databases := []Database{p.Database, p.Neighbor}
+	for _, d := range databases {
+		outcomes := map[uint64]state.Outcome{}
+		for i := range letters {
+			d.add(t, letter(i))
+			outcomes[uint64(i)] = state.Discarded
+		}
+		d.close(t, outcomes)
+	}
+	var purges sync.WaitGroup
+	for _, d := range databases {
+		purges.Go(func() {
+			if _, err := d.Letters.Purge(t.Context(), stub); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	purges.Wait()
+	for _, d := range databases {
+		if _, purged := d.purge(t); len(purged) != letters {
+			t.Errorf("%d letters are purged, want %d", len(purged), letters)
+		}
 	}
 }

@@ -39,6 +39,7 @@ func Run(t *testing.T, place func(*testing.T) Place) {
 		{"keeps letters whole", keepsLettersWhole},
 		{"closes letters", closesLetters},
 		{"purges letters", purgesLetters},
+		{"purges beside another database", purgesTogether},
 		{"one retry at a time", oneRetry},
 	} {
 		t.Run(test.name, func(t *testing.T) { test.run(t, place(t)) })

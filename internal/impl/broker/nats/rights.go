@@ -2,8 +2,11 @@ package nats
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/nats-io/nats.go"
 )
 
 // MayPublish implements broker.Authorizing. It sends messages that the server only traces.
@@ -38,4 +41,21 @@ func (b Broker) MayPublish(ctx context.Context, prefix string, topics []string) 
 		return "the permission and the storage to create the stream of the replay, if it is missing", nil
 	}
 	return "", nil
+}
+
+// MayCall reports whether JetStream answers a method of its API. The method must refuse an empty request.
+// It has a connection of its own, which a missing permission ends.
+func (b Broker) MayCall(ctx context.Context, method string) (bool, error) {
+	c, err := b.Connect(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer c.Close()
+	switch err := c.call(ctx, method, nil, new(struct{})); {
+	case errors.Is(err, nats.ErrPermissionViolation), errors.Is(err, errUnanswered): // a leaf node drops what it may not pass on
+		return false, nil
+	case err != nil && Code(err) == 0:
+		return false, err
+	}
+	return true, nil
 }

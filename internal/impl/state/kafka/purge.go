@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/kafka"
@@ -32,6 +33,32 @@ const headerAdded = "added"
 
 func isStub(r *kgo.Record) bool {
 	return header(r, headerSlot) != "" && header(r, headerClosed) != "" && len(r.Value) > 0
+}
+
+// MayPurge implements state.PurgeChecker. It first asks for the client's permissions, so that the brokers log no denial.
+func (q Letters) MayPurge(ctx context.Context) (bool, error) {
+	opts, err := q.Store.Broker.Client()
+	if err != nil {
+		return false, err
+	}
+	client, err := kafka.NewClient(ctx, opts...)
+	if err != nil {
+		return false, err
+	}
+	defer client.Close()
+	request := kmsg.NewPtrMetadataRequest()
+	request.IncludeTopicAuthorizedOperations = true
+	request.Topics = []kmsg.MetadataRequestTopic{{Topic: &q.Topic}}
+	response, err := request.RequestWith(ctx, client)
+	if err != nil {
+		return false, fmt.Errorf("look up the permissions on %s: %w", q.Place(), err)
+	}
+	const needed = 1<<kmsg.ACLOperationWrite | 1<<kmsg.ACLOperationDelete
+	if len(response.Topics) != 1 || response.Topics[0].AuthorizedOperations&needed != needed {
+		return false, nil
+	}
+	// This deletes nothing. It fails for a compacted topic, and on brokers that cannot delete records.
+	return q.deleteBefore(ctx, client, 0) == nil, ctx.Err()
 }
 
 // Purge implements state.Letters.
@@ -121,7 +148,9 @@ func (q Letters) addStubs(ctx context.Context, client *kgo.Client, stub func(*st
 		if at, err := lastStub(stubs, r); at >= 0 || err != nil {
 			return err
 		}
-		r.Value = stub(l)
+		if r.Value = stub(l); r.Value == nil {
+			return nil
+		}
 		addHeader(r, headerAdded, l.Time.Format(time.RFC3339Nano))
 		addHeader(r, headerClosed, string(l.Outcome))
 		client.Produce(ctx, r, sent.Promise())

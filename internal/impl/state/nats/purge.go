@@ -3,6 +3,7 @@ package nats
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"strconv"
 	"time"
 
@@ -16,8 +17,24 @@ import (
 // headerAdded is the header of a purged letter. It has the time of the original.
 const headerAdded = "walferry-added"
 
+// headerAddition tells one addition to the number of purged messages from another.
+const headerAddition = "walferry-addition"
+
 // purgedSubject is that of the number of messages that Purge has deleted, for all databases. Expired does not count those.
 func (q Letters) purgedSubject() string { return q.root() + "v1.purged" }
+
+// MayPurge implements state.PurgeChecker.
+func (q Letters) MayPurge(ctx context.Context) (may bool, err error) {
+	err = q.Store.with(ctx, func(c *natsbroker.Conn) error {
+		info, err := c.Info(ctx, q.stream())
+		may = info != nil && !info.Config.DenyDelete
+		return err
+	})
+	if err != nil || !may {
+		return false, err
+	}
+	return q.Store.Broker.MayCall(ctx, "STREAM.MSG.DELETE."+q.stream())
+}
 
 // Purge implements state.Letters. It stores the stub of a letter, deletes the original, and then counts the deletion. If it is killed before that,
 // the deletion looks like an expiry, which only causes doubt.
@@ -27,7 +44,9 @@ func (q Letters) Purge(ctx context.Context, stub func(*state.Letter) []byte) (n 
 			if !l.NeedsPurge() {
 				return nil
 			}
-			l.WAL = stub(l)
+			if l.WAL = stub(l); l.WAL == nil {
+				return nil
+			}
 			data, err := encodeLetter(l)
 			if err != nil {
 				return err
@@ -71,26 +90,31 @@ func (q Letters) deleteLetter(ctx context.Context, c *natsbroker.Conn, m *natsbr
 	return n, nil
 }
 
-// countPurged adds to the number of purged messages. If another purge writes at the same moment, the addition is lost, which only causes doubt.
+// countPurged adds to the number of purged messages. The purges of other databases may do so at the same moment.
 func (q Letters) countPurged(ctx context.Context, c *natsbroker.Conn, more int64) error {
 	if more == 0 {
 		return nil
 	}
-	n, sequence, err := q.purged(ctx, c)
-	if err != nil {
-		return err
+	addition := rand.Text()
+	for {
+		n, last, err := q.purged(ctx, c)
+		if err != nil || last.Header.Get(headerAddition) == addition { // only the acknowledgement was lost
+			return err
+		}
+		header := nats.Header{jetstream.ExpectedLastSubjSeqHeader: {strconv.FormatUint(last.Sequence, 10)}, headerAddition: {addition}}
+		_, err = c.Put(ctx, q.purgedSubject(), header, strconv.AppendInt(nil, n+more, 10))
+		if natsbroker.Code(err) != jetstream.JSErrCodeStreamWrongLastSequence {
+			return err
+		}
 	}
-	header := nats.Header{jetstream.ExpectedLastSubjSeqHeader: {strconv.FormatUint(sequence, 10)}}
-	_, err = c.Put(ctx, q.purgedSubject(), header, strconv.AppendInt(nil, n+more, 10))
-	return unlessThere(err)
 }
 
-// purged returns the number of purged messages, and the sequence of the message that says so.
-func (q Letters) purged(ctx context.Context, c *natsbroker.Conn) (n int64, sequence uint64, err error) {
+// purged returns the number of purged messages, and the message that says so. That is empty before the first purge.
+func (q Letters) purged(ctx context.Context, c *natsbroker.Conn) (n int64, _ natsbroker.Message, _ error) {
 	last, err := c.Last(ctx, q.stream(), q.purgedSubject())
 	if last == nil {
-		return 0, 0, err
+		return 0, natsbroker.Message{}, err
 	}
 	n, _ = strconv.ParseInt(string(last.Data), 10, 64) // a number that cannot be read explains no deletion
-	return n, last.Sequence, nil
+	return n, *last, nil
 }

@@ -6,6 +6,14 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
+// MayPurge implements state.PurgeChecker.
+func (q Letters) MayPurge(ctx context.Context) (may bool, err error) {
+	link := q.Store.link()
+	defer link.Close()
+	err = link.query(ctx, `select has_column_privilege('walferry_state.dead_letters', 'wal', 'UPDATE')`, nil, []any{&may}, nil)
+	return may, err
+}
+
 // Purge implements state.Letters.
 func (q Letters) Purge(ctx context.Context, stub func(*state.Letter) []byte) (n state.Purged, err error) {
 	const batch = 500
@@ -28,7 +36,11 @@ func (q Letters) Purge(ctx context.Context, stub func(*state.Letter) []byte) (n 
 		if !l.NeedsPurge() {
 			return nil
 		}
-		names, stubs = append(names, q.Store.nameOf(l)), append(stubs, stub(l))
+		wal := stub(l)
+		if wal == nil {
+			return nil
+		}
+		names, stubs = append(names, q.Store.nameOf(l)), append(stubs, wal)
 		if len(names) < batch {
 			return nil
 		}

@@ -185,6 +185,9 @@ func uses() map[string]func(*shop) {
 			s.limited("prune --keep 1ms --dry-run")
 			s.limited("prune --keep 1ms")
 			s.AwaitQuery("1", "SELECT count(*) FROM outbox")
+			s.Do(0, "dlq discard 0199c2b0-7c2e-7000-8000-000000000002")
+			s.limited("prune --keep 1ms") // it may not purge
+			s.Do(0, "dlq purge", "of 1 closed")
 		},
 		"dlq discard": func(s *shop) { s.limited("dlq discard 0199c2b0-7c2e-7000-8000-000000000002", "1 discarded") },
 		"dlq purge": func(s *shop) {

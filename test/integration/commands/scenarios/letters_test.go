@@ -164,3 +164,32 @@ func lettersOfConsumers(c *cell) {
 	c.Do(0, "dlq replay "+topic+" --group "+c.Name)
 	c.ExpectIn(c.Name+".replay", "a1")
 }
+
+// prune purges a dead letter only when it is closed and old. What stays of it still tells that its row was discarded.
+func purgeByAge(c *cell) {
+	c.SetUp(letters, small)
+	c.Run()
+	c.Write("a1!", "b1!", "c1")
+	c.awaitDelivered("c1")
+	id := c.IDOf("a1!")
+	c.AwaitDo(0, "dlq discard "+id)
+	if said := c.Do(0, "prune --keep 1h"); strings.Contains(said, "closed dead letter") {
+		c.T.Errorf("prune has purged a young dead letter: %s", said)
+	}
+	c.Do(0, "prune --keep 1ms --dry-run", "would delete the events of 1 closed")
+	c.Do(0, "prune --keep 1ms", "deleted the events of 1 closed")
+	c.Do(0, "dlq purge", "the events of 0 closed")
+	c.Do(0, "find "+id, ": discarded")
+	c.pruneUntil("b1!")
+	c.Write("d1!")
+	c.AwaitDo(0, "dlq list", ": 2\n")
+	c.AwaitDo(0, "dlq discard "+c.IDOf("d1!"))
+	c.pruneUntil("b1!") // with Kafka, the open letter is in the way of the purge
+
+	c.Use(letters)
+	c.Do(0, "dlq retry", "1 published")
+	c.Expect("b1! c1")
+	c.Do(0, "prune --keep 1ms", "deleted the events of")
+	c.Do(0, "dlq purge", "the events of 0 closed")
+	c.pruneUntil("")
+}

@@ -47,6 +47,7 @@ var table = []scenario{
 	{"bad rows", []string{"dlq show", "dlq add", "dlq discard"}, nil, badRows},
 	{"namesakes", []string{"dlq discard", "replay"}, nil, namesakes},
 	{"purge", []string{"dlq purge"}, nil, purge},
+	{"purge by age", []string{"prune"}, nil, purgeByAge},
 	{"deleted letters", []string{"prune", "settle"}, nil, deletedLetters},
 	{"skip", []string{"dlq skip row/1"}, []need{transactions}, skip},
 	{"letters of consumers", []string{"dlq list billing", "dlq replay billing --group billing"}, []need{consuming}, lettersOfConsumers},

@@ -3,6 +3,7 @@ package audit
 import (
 	"fmt"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/servers"
@@ -169,4 +170,63 @@ func TestRowsThatATriggerKeepsAreReported(t *testing.T) {
 		s.Exec("DROP TRIGGER refuse ON outbox")
 		s.pruneUntil("0")
 	})
+}
+
+// The writer is 12 hours behind UTC, so its rows look that much older than they are.
+func TestPruneAllowsForAnyTimeZone(t *testing.T) {
+	t.Parallel()
+	const (
+		zone   = "SET timezone = 'Etc/GMT+12';"
+		hours  = "INSERT INTO outbox (type, at) SELECT h, now() - h * interval '1 hour' FROM unnest('{0,5,7,31}'::int[]) h;"
+		left   = "SELECT string_agg(type, ' ' ORDER BY type::int) FROM outbox"
+		ranges = ` PARTITION BY RANGE (at); CREATE TABLE rest PARTITION OF outbox DEFAULT;
+			CREATE TABLE early PARTITION OF outbox FOR VALUES FROM (MINVALUE) TO (now() - interval '390 minutes');
+			CREATE TABLE late PARTITION OF outbox FOR VALUES FROM (now() - interval '390 minutes') TO (now() + interval '1 hour')`
+		// Only the row of 30 hours is sure to be older than 6 hours: the date of the other has not ended everywhere by then.
+		days = `INSERT INTO outbox (type, at) VALUES (6, now() - interval '6 hours'), (30, now() - interval '30 hours')`
+	)
+	for name, c := range map[string]struct{ ageType, partitions, rows, want string }{
+		"timestamptz": {"timestamptz", "", hours, "0 5"},
+		"timestamp":   {"timestamp", "", hours, "0 5"},
+		"domain":      {"nested", "", hours, "0 5"},
+		"partitions":  {"timestamp", ranges, hours, "0 5"},
+		"date":        {"date", "", days, "6"},
+	} {
+		for _, by := range []string{"prune", "keep"} {
+			t.Run(name+"/"+by, func(t *testing.T) {
+				t.Parallel()
+				s := newShop(site.New(t), site.WAL)
+				s.Exec(zone + `CREATE DOMAIN plain AS timestamp; CREATE DOMAIN nested AS plain;
+					CREATE TABLE outbox (id uuid NOT NULL DEFAULT gen_random_uuid(), seq bigserial, aggregatetype text DEFAULT 'order',
+					aggregateid text DEFAULT 'k', type text, payload json DEFAULT '1', at ` + c.ageType + ")" + c.partitions)
+				s.start()
+				s.Exec(zone + c.rows)
+				s.CaughtUp()
+				if by == "keep" {
+					s.bridge.Stop()
+					s.Use(audited, timed, site.Keys{Database: "keep: 6h"})
+					s.stream()
+				}
+				site.Await(t, "the old rows to go", func() error {
+					if by == "prune" {
+						s.Do(0, "prune --keep 6h")
+					}
+					got := s.Query(left)
+					if !strings.HasPrefix(got, c.want) {
+						t.Fatalf("the rows that are left are %q hours old, want %q", got, c.want)
+					}
+					if got != c.want {
+						return fmt.Errorf("the rows that are left are %q hours old, want %q", got, c.want)
+					}
+					return nil
+				})
+				if name == "partitions" {
+					s.AwaitQuery("true", "SELECT to_regclass('early') IS NULL AND to_regclass('late') IS NOT NULL")
+				}
+				if got := s.audit(0); got.Unknown != 0 {
+					t.Errorf("the audit has found %+v", got)
+				}
+			})
+		}
+	}
 }
