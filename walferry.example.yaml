@@ -147,7 +147,7 @@ databases:
         # an identity column, which is safer if the clock can jump back. With the WAL, a table may lack the column walferry_order.
         order_column: ""
 
-        # The column with the age of a row, for pruning and the audit: a timestamptz, or a timestamp or date in UTC. Without it, the
+        # The column with the age of a row, for pruning and the audit: a timestamptz, a timestamp or a date. Without it, the
         # id must be a UUIDv7. `walferry init` adds it to a new table.
         time_column: ""
 
@@ -228,7 +228,7 @@ databases:
     # docs/guides/verify.md.
     audit: false
     # Delete delivered rows that are older than this, such as 7d, as `walferry prune` does; at least 1m. It needs SELECT and DELETE.
-    # 0s deletes nothing.
+    # Closed dead letters of that age lose their payloads, if walferry has the right to purge them. 0s deletes nothing.
     keep: 0s
 
     # How long a stop waits for the broker to acknowledge the events in flight. 0s does not wait.
@@ -237,8 +237,8 @@ databases:
     # How long a fast shutdown of Postgres may wait for the same reason. 0s does not delay it.
     shutdown_grace: 5s
 
-    # How much WAL the retention slot keeps for `walferry replay`. The first limit that is reached applies. Without either, there is
-    # no such slot. `walferry config new` writes 1GiB and 24h.
+    # How much WAL the retention slot keeps for `walferry replay`. The first limit that is reached applies. Without either, no such
+    # slot is created. `walferry config new` writes 1GiB and 24h, and those also limit a slot that exists without retain.
     retain:
       # The size, such as 10GiB. 0B sets no limit.
       max_bytes: 0B
@@ -446,9 +446,9 @@ sink:
       name: walferry
       # How long a message is kept; 0s: no limit.
       max_age: 168h
-      # The size that the servers reserve. While the stream is full, events wait. 0B sets no limit. The default is reduced to half
-      # of the account's unreserved storage, but any other value must fit.
-      max_bytes: 4GiB
+      # The size that the servers reserve. While the stream is full, events wait. 0B sets no limit. Without this key, the stream
+      # gets up to half of the room that the account or the servers have.
+      # max_bytes: 100GiB
       # How long the stream drops an event that is sent again after a crash.
       duplicate_window: 2m
     # The replicas of new streams and of the bucket. 0 means three in a cluster whose account allows that, and otherwise one.

@@ -51,14 +51,34 @@ type NATSStream struct {
 	Name string `yaml:"name" default:"walferry"`
 	// MaxAge is how long a message is kept. Default 168h; 0s: no limit.
 	MaxAge time.Duration `yaml:"max_age" default:"168h"`
-	// MaxBytes is the size at which the stream takes no more, and events wait. The servers reserve that much. Default 4GiB; 0B: no limit.
+	// MaxBytes is the size at which the stream takes no more, and events wait. The servers reserve that much. 0B: no limit.
+	// Without the key, the stream gets up to half of the room that JetStream has: see HasDefaultSize. The value in the tag is then
+	// unused, but stored hashes and fingerprints depend on it.
 	MaxBytes Size `yaml:"max_bytes" default:"4GiB"`
 	// DuplicateWindow is how long the stream drops an event that is sent again after a crash. Default 2m.
 	DuplicateWindow time.Duration `yaml:"duplicate_window" default:"2m"`
+
+	sizeUnset bool // see HasDefaultSize
 }
 
-// HasDefaultSize reports whether MaxBytes is the default, which is reduced if JetStream has less room.
-func (s NATSStream) HasDefaultSize() bool { return s.MaxBytes == defaults[NATSStream]().MaxBytes }
+// HasDefaultSize reports whether the configuration leaves the size to walferry.
+func (s NATSStream) HasDefaultSize() bool {
+	return s.sizeUnset && s.MaxBytes == defaults[NATSStream]().MaxBytes
+}
+
+// DefaultSized counts the streams of c whose size is left to walferry. c may be nil.
+func DefaultSized(c *Config) int {
+	if c == nil {
+		return 0
+	}
+	streams := map[[3]string]bool{}
+	for _, db := range c.Databases {
+		if n := For(c, db).Sink.NATS; n.Stream.HasDefaultSize() {
+			streams[[3]string{strings.Join(n.Servers(), ","), n.Domain, n.Stream.Name}] = true
+		}
+	}
+	return len(streams)
+}
 
 // NATSLogin is what a connection to NATS needs. At most one way to log in is set.
 type NATSLogin struct {
@@ -301,5 +321,7 @@ func (d natsRules) natsStreams(c *Config) {
 	window := n.Stream.DuplicateWindow
 	d.must(window >= time.Second, natsPath+".stream.duplicate_window", "be at least 1s")
 	d.must(n.Stream.MaxAge == 0 || n.Stream.MaxAge >= window, natsPath+".stream.max_age", "be at least duplicate_window, which is %v, or 0s", window)
+	_, hasSize := d.nodes[natsPath+".stream.max_bytes"]
+	n.Stream.sizeUnset = !hasSize
 	d.must(n.Stream.MaxBytes == 0 || n.Stream.MaxBytes > c.Kafka.MaxRecord, natsPath+".stream.max_bytes", "be above sink.max_record, or 0B")
 }

@@ -111,3 +111,17 @@ func FuzzNATSURL(f *testing.F) {
 		}
 	})
 }
+
+// Release 0.10.0 had the default 4GiB, and has stored no hash for it.
+func TestTheSizeOfAStreamKeepsItsHash(t *testing.T) {
+	for _, test := range []struct {
+		stream            string
+		isDefault, hashed bool
+	}{{"", true, false}, {"max_bytes: 4GiB", false, false}, {"max_bytes: 0B", false, false}, {"max_bytes: 5GiB", false, true}} {
+		c := parse(t, withNATS("url: h, stream: {"+test.stream+"}", ""))
+		_, hashed := KeyHashes(Alone(c, c.Databases[0]))["sink.nats.stream.max_bytes"]
+		if isDefault := c.Sink.NATS.Stream.HasDefaultSize(); isDefault != test.isDefault || hashed != test.hashed {
+			t.Errorf("%+v: got the default: %t, and a hash: %t", test, isDefault, hashed)
+		}
+	}
+}

@@ -35,6 +35,8 @@ func readExample(text string) *exampleKey {
 	text = regexp.MustCompile(`(?s)  # A second destination .*?\n\n`).ReplaceAllString(text, "")
 	// An endpoint has required keys, so the example shows it in comments.
 	text = regexp.MustCompile(`(?m)^  # [- ] `).ReplaceAllString(text, "      ")
+	// So it does with a key that has no fixed default.
+	text = regexp.MustCompile(`# max_bytes: \w+\n`).ReplaceAllString(text, "max_bytes:\n")
 	open, comment := []*exampleKey{{indent: -1}}, ""
 	for line := range strings.Lines(text) {
 		content := strings.TrimLeft(line, " -")
@@ -67,7 +69,7 @@ func (k *exampleKey) describe(t *testing.T, page *strings.Builder, prefix string
 		}
 		switch {
 		case key.keys != nil:
-		case strings.Contains(key.comment, "Required"):
+		case strings.Contains(key.comment, "Required"), key.value == "":
 			fmt.Fprintf(page, "| `%s` | | %s |\n", key.name, key.description())
 		default:
 			fmt.Fprintf(page, "| `%s` | `%s` | %s |\n", key.name, key.value, key.description())

@@ -31,10 +31,10 @@ var jetStreamSetups = map[string]func(*trial){
 		r.delivers()
 	},
 	"max_bytes_required": withinLimits(servers.NATSOptions{Config: account("max_bytes_required: true, disk_max_stream_bytes: 100MB")},
-		"at most 100MiB (reduced from 4GiB"),
+		"at most 100MiB"),
 	"small streams":        withinLimits(servers.NATSOptions{Config: account("max_bytes_required: true, disk_max_stream_bytes: 10MB")}, "at most 10MiB"),
 	"limit of the account": withinLimits(servers.NATSOptions{Config: account("max_file: 5GB")}, "of 5.0 GiB are reserved"),
-	"limit of the server":  withinLimits(servers.NATSOptions{JetStream: "max_file_store: 1GB"}, "reduced from 4GiB"),
+	"limit of the server":  withinLimits(servers.NATSOptions{JetStream: "max_file_store: 1GB"}, "MiB\n"),
 	"cluster with limits":  withinLimits(servers.NATSOptions{Nodes: 3, Config: account("max_bytes_required: true, max_file: 2GB")}, "replicas: 3"),
 	"permissions":          withTheDocumentedPermissions,
 	"domain":               throughALeafNode,

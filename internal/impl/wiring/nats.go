@@ -7,6 +7,7 @@ import (
 
 func (o Options) nats() natsbroker.Broker {
 	b := natsbroker.Broker{NATS: o.Sink.NATS, Database: o.CheckpointKey(), Topics: o.settings().UsedTopics(), MaxRecords: o.Limits().Records, Log: o.Log, Dial: o.Dial}
+	b.DefaultSized = config.DefaultSized(o.rest.File)
 	b.Refusals = new(natsbroker.Refusals)
 	routes := o.RouteConfig().Sources
 	for i, r := range o.Database.Sources() {

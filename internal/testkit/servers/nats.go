@@ -68,7 +68,7 @@ func NATS(ctx context.Context, opts NATSOptions) (_ *NATSCluster, err error) {
 
 func (c *NATSCluster) configuration(n *NATSNode, opts NATSOptions) []byte {
 	// JetStream reserves the limit of each stream, and by default has only a part of the free space to give.
-	text := fmt.Appendf(nil, "server_name: %s\nlisten: %q\nhttp: %q\njetstream {\nstore_dir: %q\nmax_file_store: 100T\n%s\n}\n%s\n",
+	text := fmt.Appendf(nil, "server_name: %s\nlisten: %q\nhttp: %q\njetstream {\nstore_dir: %q\nmax_file_store: 100000T\n%s\n}\n%s\n",
 		n.name, n.client.addr(), n.monitor.addr(), n.scratch.path("data"), opts.JetStream, opts.Config)
 	if len(c.Nodes) == 1 {
 		return text

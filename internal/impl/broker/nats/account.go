@@ -16,7 +16,24 @@ const (
 	requiredSize = 256 << 20
 	// leastSize is the smallest size to which a stream is reduced.
 	leastSize = 2 << 20
+	// mostRoom is the most room that walferry looks for on servers.
+	mostRoom = 16 << 40
+	// modestSize is what a stream gets if the room cannot be measured, or if many streams share it.
+	modestSize = 4 << 30
 )
+
+// sizing says how a new stream gets its size. If it is zero, the stream gets the size that it asks for, or less if there is little room.
+type sizing struct {
+	// exact says that the user has chosen the size for this stream, so it must not get less.
+	exact bool
+	// parts, unless it is 0, makes the room decide the size: see account.partOf.
+	parts int64
+	// mayCall is Broker.MayCall. It is needed with parts.
+	mayCall func(ctx context.Context, method string) (bool, error)
+}
+
+// inMiB rounds the size of a stream down.
+func inMiB(size int64) int64 { return max(leastSize, size>>20<<20) }
 
 // account is what JetStream allows the streams that have a certain number of replicas, and what they use.
 type account struct {
@@ -68,13 +85,34 @@ func (a account) room() int64 {
 	return max(0, a.Limits.MaxStore-int64(a.ReservedStore)) / a.copies
 }
 
+// free is room without what streams use beyond their reservations. It is at most mostRoom.
+func (a account) free() int64 {
+	a.ReservedStore = max(a.ReservedStore, a.Store)
+	return min(a.room(), mostRoom)
+}
+
+// partOf returns the size of a stream that may have one of so many parts of some room. It gets less in an account with many streams,
+// because ten deployments that each took half would leave a thousandth to the next.
+func (a account) partOf(room, parts int64) int64 {
+	equalShare := room / int64(max(1, a.Streams))
+	return inMiB(min(room/parts, max(equalShare, modestSize)))
+}
+
+// knowsRoom reports whether free is no guess.
+func (a account) knowsRoom() bool {
+	return a.Limits.MaxStore >= 0 && (a.copies == 1 || a.ReservedStore == 0)
+}
+
 // fit returns the size of a new stream that should have want bytes; 0 means no limit. Unless want is exact, it leaves room for later streams.
-func (a account) fit(want int64, exact bool) (int64, error) {
+func (a account) fit(want int64, how sizing) (int64, error) {
 	most := a.room()
 	if a.Limits.StoreMaxStreamBytes > 0 {
 		most = min(most, a.Limits.StoreMaxStreamBytes)
 	}
-	share := func(parts int64) int64 { return max(leastSize, min(most, a.room()/parts)>>20<<20) }
+	if how.parts > 0 {
+		want = a.partOf(a.free(), how.parts)
+	}
+	share := func(parts int64) int64 { return inMiB(min(most, a.room()/parts)) }
 	switch {
 	case a.Limits.MaxStreams > 0 && a.Streams >= a.Limits.MaxStreams:
 		return 0, Fatalf("raise the account's max_streams, or delete a stream; with state.store: postgres, walferry needs two fewer",
@@ -83,9 +121,9 @@ func (a account) fit(want int64, exact bool) (int64, error) {
 		return 0, nil
 	case most < leastSize && (want <= 0 || want > most):
 		return 0, Fatalf("raise the account's limit for file storage, or make another stream smaller", "the account has no room: %v", a)
-	case exact && (want <= 0 || want > most):
+	case how.exact && (want <= 0 || want > most):
 		return 0, Fatalf("leave out sink.nats.stream.max_bytes, or set it to a size that fits", "sink.nats.stream.max_bytes does not fit the account: %v", a)
-	case exact:
+	case how.exact:
 		return want, nil
 	case want <= 0:
 		return min(requiredSize, share(8)), nil
@@ -113,54 +151,4 @@ func (a account) String() string {
 		limits = append(limits, fmt.Sprintf("%d of %d streams exist", a.Streams, a.Limits.MaxStreams))
 	}
 	return strings.Join(limits, "; ")
-}
-
-// Create creates a stream on disk that never deletes a message to make room for another. It gets less than cfg.MaxBytes if the account or the
-// servers lack the room. If the stream exists by now, it is left as it is.
-func (c *Conn) Create(ctx context.Context, cfg jetstream.StreamConfig) (*jetstream.StreamInfo, error) {
-	return c.create(ctx, cfg, false)
-}
-
-// create is Create. If exact is true, it fails rather than change the size.
-func (c *Conn) create(ctx context.Context, cfg jetstream.StreamConfig, exact bool) (*jetstream.StreamInfo, error) {
-	limits, err := c.accountInfo(ctx)
-	if err != nil {
-		return nil, err
-	}
-	cfg.Storage, cfg.Discard, cfg.Replicas = jetstream.FileStorage, jetstream.DiscardNew, c.newReplicas(limits)
-	info, err := c.createWithin(ctx, limits, cfg, exact)
-	if Code(err) == codeNoCluster && c.replicas == 0 {
-		cfg.Replicas = 1
-		info, err = c.createWithin(ctx, limits, cfg, exact)
-	}
-	if err == nil {
-		return info, nil
-	}
-	if !passes(err) {
-		found, _ := c.Info(ctx, cfg.Name) // another process may have been faster; otherwise the first error says more
-		if found != nil {
-			return found, nil
-		}
-	}
-	return nil, fmt.Errorf("create stream %s: %w", cfg.Name, err)
-}
-
-func (c *Conn) createWithin(ctx context.Context, limits *jetstream.AccountInfo, cfg jetstream.StreamConfig, exact bool) (*jetstream.StreamInfo, error) {
-	a, err := accountFor(limits, cfg.Replicas)
-	if err != nil {
-		return nil, err
-	}
-	if cfg.MaxBytes, err = a.fit(cfg.MaxBytes, exact); err != nil {
-		return nil, err
-	}
-	for {
-		info := new(jetstream.StreamInfo)
-		err := c.call(ctx, "STREAM.CREATE."+cfg.Name, cfg, info)
-		full := Code(err) == codeNoStorage || Code(err) == codeNoPeers && strings.Contains(err.Error(), "insufficient storage")
-		if !full || exact || cfg.MaxBytes <= leastSize {
-			return info, err
-		}
-		// A client cannot read the servers' own limit. That is often a power of two, which halving would use up entirely.
-		cfg.MaxBytes = max(leastSize, cfg.MaxBytes/3>>20<<20)
-	}
 }

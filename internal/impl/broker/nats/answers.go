@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -132,8 +133,7 @@ func lasting(long bool, why string) string {
 func (l *link) refused(m *message, stream string, refusal *jetstream.APIError) {
 	switch code := refusal.ErrorCode; {
 	case code == codeNotStored, code == codeAccountFull, code == codeServerFull:
-		l.out.Again(m, backOff(m), fmt.Sprintf("stream %s is full (%s): raise its limits or those of its account and server, or let messages expire or be consumed",
-			stream, refusal.Description))
+		l.out.Again(m, backOff(m), fmt.Sprintf("stream %s is full (%s): %s", stream, refusal.Description, howToMakeRoom(stream, refusal, m.Data.known.named(stream))))
 	case passes(refusal):
 		l.out.Again(m, backOff(m), lasting(m.Tries > 6, fmt.Sprintf("stream %s answers: %s", stream, refusal.Description)))
 	default:
@@ -142,6 +142,28 @@ func (l *link) refused(m *message, stream string, refusal *jetstream.APIError) {
 		}
 		l.out.Fail(m, explain(fmt.Errorf("stream %s: %w", stream, refusal)))
 	}
+}
+
+// howToMakeRoom says what helps against a refusal for lack of room. t is nil if the stream is unknown.
+func howToMakeRoom(stream string, refusal *jetstream.APIError, t *target) string {
+	var raise string
+	switch {
+	case refusal.ErrorCode == codeAccountFull:
+		raise = "raise the account's limit for storage"
+	case refusal.ErrorCode == codeServerFull:
+		raise = "raise the servers' max_file_store"
+	case strings.Contains(refusal.Description, "maximum bytes"):
+		raise = fmt.Sprintf("raise its limit with `nats stream edit %s --max-bytes SIZE`, which the account and the servers must have room for", stream)
+	case strings.Contains(refusal.Description, "maximum messages"):
+		raise = fmt.Sprintf("raise its limit with `nats stream edit %s`", stream)
+	default:
+		return "see the log of its servers, and check their disks"
+	}
+	if t != nil && t.Config.Retention != jetstream.LimitsPolicy {
+		return raise + ", or let its consumers catch up"
+	}
+	return fmt.Sprintf("%s. Consuming frees nothing, but `nats stream purge %s --seq SEQUENCE` deletes the messages before a sequence: "+
+		"choose one that all consumers have passed", raise, stream)
 }
 
 // expire sends messages again that got no answer, until the connection ends. If the first try is stored after all, the id drops the later of the two.

@@ -31,13 +31,14 @@ import (
 // Broker implements broker.Broker, broker.Prepared, broker.Checked and broker.Readable.
 type Broker struct {
 	config.NATS
-	Database    string    // the key of the database's checkpoint
-	Topics      []string  // patterns for the topics of its events
-	CloudEvents []string  // patterns for the topics that may get CloudEvents
-	MaxRecords  int       // limits the number of unacknowledged messages
-	Refusals    *Refusals // may be nil
-	Log         zerolog.Logger
-	Dial        func(ctx context.Context, network, addr string) (net.Conn, error) // may be nil
+	Database     string    // the key of the database's checkpoint
+	Topics       []string  // patterns for the topics of its events
+	CloudEvents  []string  // patterns for the topics that may get CloudEvents
+	MaxRecords   int       // limits the number of unacknowledged messages
+	DefaultSized int       // the number of streams in the configuration that share the room
+	Refusals     *Refusals // may be nil
+	Log          zerolog.Logger
+	Dial         func(ctx context.Context, network, addr string) (net.Conn, error) // may be nil
 }
 
 // Traits implements broker.Broker.

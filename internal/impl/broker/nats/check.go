@@ -81,7 +81,7 @@ func (c *Conn) checkAccount(ctx context.Context, found *finding.List, limits *je
 		if info != nil {
 			continue
 		}
-		size, err := planned.fit(int64(want.MaxBytes), want.exact)
+		size, err := planned.fit(int64(want.MaxBytes), want.sizing)
 		if err != nil {
 			return fmt.Errorf("stream %s is missing: %w", want.Name, err)
 		}

@@ -17,10 +17,17 @@ const ownKey = "walferry"
 // wantedStream is a stream for events that may have to be created.
 type wantedStream struct {
 	config.NATSStream
-	exact bool // the user has chosen MaxBytes for this stream, so it must not get less
+	sizing
 }
 
-func (b Broker) liveStream() wantedStream { return wantedStream{b.Stream, !b.Stream.HasDefaultSize()} }
+// liveStream returns the stream of the configuration.
+func (b Broker) liveStream() wantedStream {
+	if !b.Stream.HasDefaultSize() {
+		return wantedStream{b.Stream, sizing{exact: true}}
+	}
+	// Together, the streams of all entries leave half of the room.
+	return wantedStream{b.Stream, sizing{parts: 2 * int64(max(1, b.DefaultSized)), mayCall: b.MayCall}}
+}
 
 // Prepare implements broker.Prepared.
 func (b Broker) Prepare(ctx context.Context, topics []string, did func(string)) error {
@@ -38,7 +45,8 @@ func (b Broker) providePrefixed(ctx context.Context, c *Conn, prefix string) err
 	for _, pattern := range b.Topics {
 		topics = append(topics, prefix+pattern)
 	}
-	stream := wantedStream{NATSStream: b.Stream}
+	stream := b.liveStream()
+	stream.exact = false
 	stream.Name += "_" + strings.Trim(strings.ReplaceAll(prefix, ".", "_"), "_-")
 	return c.provide(ctx, stream, topics, func(what string) { b.Log.Info().Msg(what) })
 }
@@ -95,7 +103,7 @@ func (c *Conn) createForEvents(ctx context.Context, want wantedStream, subjects,
 	info, err := c.create(ctx, jetstream.StreamConfig{
 		Name: want.Name, Description: "Events, published by walferry", Subjects: subjects, Metadata: map[string]string{ownKey: "1"},
 		MaxAge: want.MaxAge, MaxBytes: int64(want.MaxBytes), Duplicates: want.DuplicateWindow, AllowAtomicPublish: account.API.Level >= batchLevel,
-	}, want.exact)
+	}, want.sizing)
 	if err != nil {
 		return err
 	}
@@ -103,7 +111,7 @@ func (c *Conn) createForEvents(ctx context.Context, want wantedStream, subjects,
 		return c.provide(ctx, want, patterns, did)
 	}
 	what := fmt.Sprintf("created stream %s for %s: %s", want.Name, strings.Join(subjects, ", "), describe(&info.Config))
-	if info.Config.MaxBytes > 0 && info.Config.MaxBytes < int64(want.MaxBytes) {
+	if want.parts == 0 && info.Config.MaxBytes > 0 && info.Config.MaxBytes < int64(want.MaxBytes) {
 		what += fmt.Sprintf(" (reduced from %v to fit JetStream's limits)", want.MaxBytes)
 	}
 	did(what)

@@ -98,7 +98,7 @@ func TestInitAndRunWithEachStore(t *testing.T) {
 			w := shared(t)
 			s := w.site("", "", rest)
 			s.Env = append(s.Env, "XDG_STATE_HOME="+s.Dir)
-			s.Do(0, "init", "created stream "+w.name+" for "+w.name+".>: file storage, replicas: 1, keeps messages for 168h0m0s, at most 4GiB")
+			s.Do(0, "init", "created stream "+w.name+" for "+w.name+".>: file storage, replicas: 1, keeps messages for 168h0m0s, at most ")
 			bridge, load := s.Run(), s.Load(site.InsertOutbox, 200)
 			bridge.AwaitState("streaming")
 			s.AwaitQuery("true", "SELECT count(*) > 50 FROM outbox")
