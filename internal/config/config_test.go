@@ -112,7 +112,7 @@ func TestExampleShowsEveryKeyAndItsDefault(t *testing.T) {
 	binder{d}.bind(d.parse(data), "", reflect.ValueOf(new(Config)).Elem(), "")
 	for _, key := range keys("", reflect.ValueOf(new(Config)).Elem()) {
 		isOwnSection := slices.Contains(sectionKeys, strings.TrimPrefix(key, "databases[0].")) // shown at the top of the file
-		hasNoFixedDefault := key == "sink.nats.stream.max_bytes" // shown in a comment
+		hasNoFixedDefault := key == "sink.nats.stream.max_bytes"                               // shown in a comment
 		if _, ok := d.nodes[key]; !ok && !isShared(key) && !isOwnSection && !hasNoFixedDefault {
 			t.Errorf("%s does not show %s", path, key)
 		}

@@ -32,9 +32,9 @@ type Leftover struct {
 
 // The values of Leftover.Caution.
 const (
-	mayBePaused   = "the owner may only be paused, halted or stopped, and dropping its slot loses the events that it has not published"
-	onlyByName    = mayBePaused + ". Only the name suggests that it is a walferry, so ask who has created the slot"
-	ofOriginal    = mayBePaused + ". This database seems to be a copy of that one, so leave the slot to its owner"
+	mayBePaused = "the owner may only be paused, halted or stopped, and dropping its slot loses the events that it has not published"
+	onlyByName  = mayBePaused + ". Only the name suggests that it is a walferry, so ask who has created the slot"
+	ofOriginal  = mayBePaused + ". This database seems to be a copy of that one, so leave the slot to its owner"
 )
 
 // Finding describes the slots. It is no warning, because `walferry doctor` must not fail while another deployment is
