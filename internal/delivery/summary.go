@@ -11,6 +11,9 @@ import (
 // from a later one with the same id. It has the shape and the digest of the standard columns, whose order does not
 // depend on the configuration. It is stored, so it must not change.
 func (o *Opener) Stub(l *state.Letter) []byte {
+	if l.IsPurged() { // a store may ask again if another purge has just moved the stub
+		return slices.Clone(l.WAL)
+	}
 	for ev := range o.Events(l) { //nolint:errcheck // an event that is broken counts too
 		if ev != nil && ev.Layout.Table != "" {
 			shape := shapeOf(ev)[:decode.StandardRoles]
