@@ -65,6 +65,5 @@ var changes = []change{
 	{key: "outbox.allow_null_key", from: "true"},
 	{key: "outbox.park_keys", from: "true"},
 	{key: "retain.max_bytes", to: "1GiB", only: streams},
-	{key: "retain.max_bytes", from: "1GiB", only: streams},
 	{key: "keep", to: "1h"},
 }
