@@ -143,8 +143,9 @@ databases:
           framed: false
 
         # A sequence or timestamp column that orders the rows of a key when they are read from the table, as by polling and
-        # `walferry repair`. `walferry init` adds it to a new table: as a timestamp if its name is walferry_order, and otherwise as
-        # an identity column, which is safer if the clock can jump back. With the WAL, a table may lack the column walferry_order.
+        # `walferry repair`. Without it, commands use commit times, walferry_order or a column that a sequence fills, and polling
+        # that marks rows uses walferry_order or the id. `walferry init` gives each new table the timestamp walferry_order, and adds
+        # another column that this key names as an identity column, which is safer if the clock can jump back.
         order_column: ""
 
         # The column with the age of a row, for pruning and the audit: a timestamptz, a timestamp or a date. Without it, the

@@ -73,5 +73,5 @@ func withWayOutOf(err error, class Class, first string) classification {
 const (
 	setAside       = "on_poison: dead_letter sets it aside, and with park_keys keeps the order. "
 	correctRow     = "correct the row or delete it, which affects all destinations"
-	updateReorders = ". Without outbox.order_column, an UPDATE makes the row the newest of its key"
+	updateReorders = ". Unless a column sorts the rows, an UPDATE makes the row the newest of its key"
 )

@@ -23,8 +23,7 @@ func recoverCommand(p *process) *command {
 		Long: "Use `walferry repair` unless you need --from or --report. It does the same, and also restores a missing publication or checkpoint.\n\n" +
 			"Recover from a slot that was invalidated, dropped, left behind by a failover, or moved ahead of its checkpoint. The command publishes " +
 			"the missing rows, and creates the slot and the retention slot again. Then start `walferry run`.\n\n" +
-			"Only rows that are still in an outbox table can be published. For deleted rows and logical messages, it prints a replay if the retention slot has them. Events with the same key are " +
-			"sure to keep their order only with outbox.order_column or track_commit_timestamp.\n\n" +
+			"Only rows that are still in an outbox table can be published. For deleted rows and logical messages, it prints a replay if the retention slot has them.\n\n" +
 			"Stop `walferry run` first. The role needs SELECT on the outbox tables. If the command is interrupted, run it again.\n\n" +
 			"To recover a gap that was skipped with --accept-gap, pass its checkpoint to --from. `walferry checkpoint list` shows the name.",
 		Example: "  walferry recover --from gap-20261130-174500 --dry-run\n" +

@@ -120,7 +120,7 @@ type Outbox struct {
 	External bool `yaml:"external" fingerprint:"omitzero"`
 	Routing
 	// OrderColumn names a column, such as a sequence or a timestamp, that orders rows with the same Kafka key. Spell it exactly as in the catalog.
-	// Only what queries the table uses it, such as polling and `walferry repair`. Default "": none.
+	// Only what queries the table uses it, such as polling and `walferry repair`. Default "": walferry chooses, as docs/reference/resend.md says.
 	OrderColumn string `yaml:"order_column"`
 	// TimeColumn is the column that tells `walferry prune` the age of a row, exactly as in the catalog. Default "": the ID, a UUIDv7, tells it.
 	TimeColumn string `yaml:"time_column"`

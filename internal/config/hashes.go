@@ -84,6 +84,17 @@ func KeyHashes(c Config) map[string]string {
 	return hashes
 }
 
+// OrderColumnIn returns the outbox.order_column that a result of [KeyHashes] stands for. found is false if it is none of the candidates.
+func OrderColumnIn(hashes map[string]string, candidates []string) (name string, found bool) {
+	hash, isSet := hashes["outbox.order_column"]
+	for _, candidate := range candidates {
+		if shortHash(fmt.Appendln(nil, candidate)) == hash {
+			return candidate, true
+		}
+	}
+	return "", !isSet
+}
+
 func hashKeys(c Config) map[string]string {
 	db := c.Databases[0]
 	db.Outbox = slices.Concat(db.Outbox, db.Patterns)

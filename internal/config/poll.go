@@ -63,9 +63,14 @@ func (p *ProgressOptions) Marks() bool { return p.By != "" && p.By != BySnapshot
 // SnapshotOrder is the default of [Outbox.OrderColumn] if progress is kept by snapshot.
 const SnapshotOrder = "seq"
 
-// OwnOrder is the [Outbox.OrderColumn] of a new configuration. That is written without a look at the table, so with the WAL the column is
-// optional: `walferry init` gives it to a new table, and a table that lacks it has no order column.
+// OwnOrder is the order column that `walferry init` gives a new table.
 const OwnOrder = "walferry_order"
+
+// InfersOrder reports whether the table's columns decide how commands sort its rows. With the WAL, a table may lack OwnOrder even if
+// OrderColumn names it: such a file may have been written without a look at the table.
+func (t *Outbox) InfersOrder() bool {
+	return t.OrderColumn == "" || t.OrderColumn == OwnOrder && t.Progress.By == ""
+}
 
 // Polls reports whether events are found by queries, instead of in the WAL.
 func (db *Database) Polls() bool { return db.Source == SourcePoll }

@@ -62,9 +62,8 @@ type Settings struct {
 	Resolved int
 	// Matches describes those entries, by schema.table.
 	Matches map[string]table.Match
-	// MissingOrder has the tables whose order_column Resolve has cleared, because they lack config.OwnOrder. The value is true if there is a sign
-	// that the column was dropped.
-	MissingOrder map[string]bool
+	// Orders has what Resolve has found for the tables with config.Outbox.InfersOrder, by schema.table. See OrderOf.
+	Orders map[string]Order
 }
 
 // Neighbours returns the other entries of the configuration that name the same Postgres database.

@@ -6,19 +6,20 @@ import (
 	"slices"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
 )
 
-// Ranks tells where outbox.order_column puts the rows of dead letters. Unlike a transaction ID, that survives an UPDATE
+// Ranks tells where the order column puts the rows of dead letters. Unlike a transaction ID, that survives an UPDATE
 // and a rewrite. Call Want, then Read, then Of. It is not safe for concurrent use.
 type Ranks struct {
 	db     database.DB
 	opener *Opener
-	// ordered is true for each decode.Event.Source that is a table with an order column.
-	ordered []bool
+	// unordered has the tables without an order column, by schema.table. Read fills it.
+	unordered map[string]bool
 	// keys is the set of the keys that Want has asked for.
 	keys *spill.Table
 	// rows has the rank of each row of those keys. Read fills it.
@@ -36,16 +37,14 @@ type Rank struct {
 // NewRanks returns Ranks that want no key.
 func NewRanks(db database.DB, opener *Opener) *Ranks {
 	const width = len(Digest{})
-	r := &Ranks{db: db, opener: opener, keys: spill.NewTable(width+1, width), rows: spill.NewTable(width+8, width)}
-	r.ordered = make([]bool, len(db.Database.Sources()))
-	for i, t := range slices.Concat(db.Database.Outbox, db.Database.Patterns) {
-		r.ordered[i] = t.OrderColumn != ""
-	}
-	return r
+	return &Ranks{db: db, opener: opener, unordered: map[string]bool{}, keys: spill.NewTable(width+1, width), rows: spill.NewTable(width+8, width)}
 }
 
-// Possible reports whether any table has an order column.
-func (r *Ranks) Possible() bool { return slices.Contains(r.ordered, true) }
+// Promised reports whether the configuration names an order column.
+func (r *Ranks) Promised() bool {
+	names := func(t config.Outbox) bool { return t.OrderColumn != "" }
+	return slices.ContainsFunc(r.db.Database.Outbox, names) || slices.ContainsFunc(r.db.Database.Patterns, names)
+}
 
 // Want makes Read look for the rows with the key of l.
 func (r *Ranks) Want(l *state.Letter) error {
@@ -71,8 +70,17 @@ func (r *Ranks) read(ctx context.Context) error {
 		return err
 	}
 	defer snapshot.Close(ctx)
-	queries := slices.DeleteFunc(db.Queries(), func(q table.Query) bool { return q.OrderColumn == "" })
-	if len(queries) == 0 { // see config.OwnOrder
+	var queries []table.Query
+	for i, q := range db.Queries() {
+		outbox := db.Database.Outbox[i]
+		isUnreadable := db.OrderOf(outbox).Inferred && q.Match.Unfit != nil
+		if q.OrderColumn == "" || isUnreadable {
+			r.unordered[outbox.Table] = true
+		} else {
+			queries = append(queries, q)
+		}
+	}
+	if len(queries) == 0 {
 		return nil
 	}
 	if r.comparable, err = snapshot.Comparable(ctx, queries); err != nil {
@@ -97,7 +105,7 @@ func (r *Ranks) read(ctx context.Context) error {
 // Of returns the rank of the row of l.
 func (r *Ranks) Of(l *state.Letter) (rank Rank, _ error) {
 	key, name, ok := r.identify(l)
-	if !ok {
+	if !ok || r.unordered[r.opener.Where(l)] {
 		return rank, nil
 	}
 	rank.Series = key
@@ -122,10 +130,11 @@ func (r *Ranks) Close() {
 	r.rows.Close()
 }
 
-// identify returns the rowNames of l. ok is false unless l has a key, and is from a table with an order column.
+// identify returns the rowNames of l. ok is false unless l has a key, and is from a table.
 func (r *Ranks) identify(l *state.Letter) (key, name Digest, ok bool) {
-	for ev := range r.opener.Events(l) { //nolint:errcheck // an event that is broken has a row too
-		if ev != nil && ev.AggregateID != nil && r.ordered[ev.Source] {
+	tables := len(r.db.Database.Outbox) + len(r.db.Database.Patterns) // the other sources are logical messages
+	for ev := range r.opener.Events(l) {                              //nolint:errcheck // an event that is broken has a row too
+		if ev != nil && ev.AggregateID != nil && ev.Source < tables {
 			key, name = r.opener.rowNames(r.opener.Where(l), ev)
 			return key, name, true
 		}

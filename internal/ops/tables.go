@@ -38,7 +38,7 @@ func InspectTables(ctx context.Context, db database.DB, conn *pgx.Conn) (found f
 	var schemas, names, times, orders []string
 	for i, t := range tables {
 		schemas, names = append(schemas, t.Schema), append(names, t.Name)
-		times, orders = append(times, db.Database.Outbox[i].TimeColumn), append(orders, db.Database.Outbox[i].OrderColumn)
+		times, orders = append(times, db.Database.Outbox[i].TimeColumn), append(orders, db.OrderOf(db.Database.Outbox[i]).Column)
 	}
 	var (
 		i                   int

@@ -9,6 +9,8 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -80,8 +82,9 @@ func (v *LastValues) readRows(ctx context.Context) (_ *rowIndex, err error) {
 	router := route.New(db.RouteConfig())
 	m := &route.Message{}
 	rank := uint64(0)
-	rows.byXID = slices.ContainsFunc(queries, func(q table.Query) bool { return snapshot.Order(q) == table.ByXID })
-	updated, err := whyUpdated(ctx, snapshot, queries)
+	proven := withProvenOrder(db, queries)
+	rows.byXID = slices.ContainsFunc(proven, func(q table.Query) bool { return snapshot.Order(q) == table.ByXID })
+	updated, err := whyUpdated(ctx, snapshot, proven)
 	if err != nil {
 		return rows, err
 	}
@@ -98,7 +101,7 @@ func (v *LastValues) readRows(ctx context.Context) (_ *rowIndex, err error) {
 		if err != nil {
 			return err
 		}
-		rewritten := snapshot.Order(queries[row.Event.Source]) != table.ByColumn && evidence.Rewritten(row)
+		rewritten := snapshot.Order(proven[row.Event.Source]) != table.ByColumn && evidence.Rewritten(row)
 		return rows.add(keyOf(m), v.digestsOf(m), s, rankedRow{
 			Sort:      ^rank,
 			Rank:      rank,
@@ -108,6 +111,19 @@ func (v *LastValues) readRows(ctx context.Context) (_ *rowIndex, err error) {
 		})
 	})
 	return rows, err
+}
+
+// withProvenOrder returns the queries without their inferred sequences, which do
+// not prove that a value is the newest: ALTER TABLE numbers the rows of a new
+// serial column by their places.
+func withProvenOrder(db database.DB, queries []table.Query) []table.Query {
+	queries = slices.Clone(queries)
+	for i, q := range queries {
+		if db.OrderOf(db.Database.Outbox[q.Source]).Inferred && q.OrderColumn != config.OwnOrder {
+			queries[i].OrderColumn = ""
+		}
+	}
+	return queries
 }
 
 // whyUpdated explains, by schema.table, that the order of a table's rows is not

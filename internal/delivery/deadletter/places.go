@@ -14,7 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// The transaction ID of a row that was found late may be that of an UPDATE or a rewrite. So outbox.order_column
+// The transaction ID of a row that was found late may be that of an UPDATE or a rewrite. So the order column
 // corrects the order of byTransaction: the letter of such a row moves as far as is needed to agree with the other
 // letters of its key. No other letter moves.
 
@@ -50,9 +50,6 @@ func (r *retry) findPlaces(ctx context.Context, queue state.Letters) (*places, e
 	p := &places{keys: spill.NewTable(len(letterName{})+sortKeyBytes, len(letterName{}))}
 	ranks := delivery.NewRanks(r.db, r.opener)
 	defer ranks.Close()
-	if !ranks.Possible() {
-		return p, nil
-	}
 	err := queue.Scan(ctx, func(l *state.Letter) error {
 		if _, late := publish.FoundLate(l.Position); late && l.Outcome == state.Open {
 			return ranks.Want(l)
@@ -63,8 +60,9 @@ func (r *retry) findPlaces(ctx context.Context, queue state.Letters) (*places, e
 		return p, err
 	}
 	found, err := ranks.Read(ctx)
-	if errors.Is(err, table.ErrForbidden) {
-		r.db.Log.Warn().Err(err).Msg("rows that were found late are retried by transaction ID, because order_column cannot be read")
+	onlyInferredFails := err != nil && ctx.Err() == nil && !ranks.Promised()
+	if errors.Is(err, table.ErrForbidden) || onlyInferredFails {
+		r.db.Log.Warn().Err(err).Msg("rows that were found late are retried by transaction ID, because the order column cannot be read")
 		return p, nil
 	}
 	if !found {

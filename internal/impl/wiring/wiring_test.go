@@ -76,7 +76,7 @@ func TestOptionsAndSettingsHaveTheSameFields(t *testing.T) {
 		State: config.State{Store: config.StorePostgres}, Checkpoint: config.Checkpoint{Topic: "t"}, Log: zerolog.Nop(), Databases: 2,
 		ExactlyOnce: true, AcceptGap: true, AdoptSlot: true, IgnoresPause: true, Offline: true, Admin: &pgx.ConnConfig{}, Dial: new(net.Dialer).DialContext,
 		DialPostgres: new(net.Dialer).DialContext, Traits: source.Traits{Pooled: true, ReadsTables: true}, Resolved: 1,
-		File: &config.Config{}, Entries: []config.Database{{Name: "partner"}}, MissingOrder: map[string]bool{"public.outbox": true},
+		File: &config.Config{}, Entries: []config.Database{{Name: "partner"}}, Orders: map[string]database.Order{"public.outbox": {Column: "n"}},
 		Reporter: database.Reporter{Detail: func(string) {}}, Matches: map[string]table.Match{"a.outbox": {OID: 1}},
 		ReadHistory: database.DB{}.History, Tracer: &tracing.Tracer{}, CommandStore: &sidecar.Store{},
 	}

@@ -103,6 +103,7 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 		add(len(slices.DeleteFunc(rows, func(r *modelRow) bool { return selects(sql, r) })), false)
 	case "readers":
 		add(false, walsender.JSON("{}"), int(s.nextXID))
+	case "order": // no column sorts the rows
 	case "dependents": // nothing depends on a partition
 	case "slots", "pollers": // there is no other reader
 	case "unnoted":

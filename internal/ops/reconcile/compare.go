@@ -109,6 +109,10 @@ type ordering struct {
 	// which could show that this order is right.
 	polled bool
 
+	// inferred says that the configuration does not name the order column. Writers may then commit in another order
+	// than that of the ranks, so these prove no defect.
+	inferred bool
+
 	// parks says that park_keys is set, which promises that a retry of dead letters keeps the order.
 	parks bool
 }

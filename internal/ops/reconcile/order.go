@@ -101,7 +101,11 @@ func (o *orders) check(s *suspect, of ordering) (before int64, late, known bool)
 	}
 	switch {
 	case !s.command:
-		before, known = o.streamed.check(s, of.slack)
+		judged := *s
+		if of.inferred {
+			judged.row.rank = 0
+		}
+		before, known = o.streamed.check(&judged, of.slack)
 		return before, overtaken >= 0 && (s.positioned || o.all.byCommand), known
 	case s.retried && s.positioned && of.parks:
 		return overtaken, false, true

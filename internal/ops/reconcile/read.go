@@ -37,7 +37,8 @@ func (w *run) totalRows() (total int64) {
 // checkXIDs.
 func (o *Options) orderings(snapshot *table.Snapshot, queries []table.Query, polled bool) (sources []ordering) {
 	for i, q := range queries {
-		s := ordering{polled: polled, parks: o.Database.Outbox[i].ParkKeys}
+		outbox := o.Database.Outbox[i]
+		s := ordering{polled: polled, inferred: o.OrderOf(outbox).Inferred, parks: outbox.ParkKeys}
 		if snapshot.Order(q) == table.ByCommit {
 			s.slack = commitSlack
 		}

@@ -44,9 +44,38 @@ func PollIfNew(ctx context.Context, db database.DB, skipOlder bool, did func(str
 
 func (s *pollSetup) run(ctx context.Context) error {
 	defer s.close(ctx)
-	err := ops.Steps(ctx, s.connect, s.checkEdit, s.checkMigrated, s.checkNamesakes,
+	err := ops.Steps(ctx, s.connect, s.checkEdit, s.checkMigrated, s.checkNamesakes, s.checkOrder,
 		s.ensureAccess, s.ensureSchema, s.ensurePolledTables, s.warnOfTables, s.prepareUpkeep, s.begin, s.noteSuperuser)
 	return bridge.Explain(s.Database.Name, err)
+}
+
+// checkOrder refuses a new deployment if a table is known to be polled in a wrong order. It precedes all changes, so that the
+// deployment stays new.
+func (s *pollSetup) checkOrder(ctx context.Context) error {
+	for i := range s.db.Tables {
+		t := &s.db.Tables[i]
+		exists, err := t.Describe(ctx, s.owner)
+		if err != nil {
+			return err
+		}
+		if !exists {
+			continue
+		}
+		if wrong := t.CheckOrder(ctx, s.owner); wrong != nil && s.isNew(ctx) {
+			return wrong
+		}
+	}
+	return nil
+}
+
+// isNew reports whether no table was ever polled under this name. After a restore, only the store knows of that.
+func (s *pollSetup) isNew(ctx context.Context) bool {
+	r, err := s.db.Entry.Find(ctx, s.owner)
+	if err != nil || r != nil && len(r.Places) > 0 {
+		return false
+	}
+	values, _ := s.db.Values(ctx) // the store of a new deployment may not exist yet
+	return state.Empty(values, s.CheckpointKey())
 }
 
 // ensureAccess makes sure that walferry can use Postgres and the broker.
@@ -215,13 +244,15 @@ func polledTableSQL(t *poll.Table, outbox config.Outbox, version int) string {
 	default:
 		columns[p.Column] = "text"
 	}
-	create := strings.TrimSuffix(tableSQL(t.Query.Table, outbox, version), "\n)")
+	var more []string
 	for _, name := range []string{p.Column, p.SentAt} {
 		if name != "" {
-			create += ",\n  " + replication.QuoteIdentifier(name) + " " + cmp.Or(columns[name], "timestamptz")
+			more = append(more, replication.QuoteIdentifier(name)+" "+cmp.Or(columns[name], "timestamptz"))
 		}
 	}
-	return createSQL(t.SQLName(), create+"\n);\n"+indexes+t.DDL().IndexSQL(""))
+	ordered := *t
+	ordered.Query.OrderColumn = cmp.Or(outbox.OrderColumn, config.OwnOrder)
+	return createSQL(t.SQLName(), tableSQL(t.Query.Table, outbox, version, more...)+";\n"+indexes+ordered.DDL().IndexSQL(""))
 }
 
 // do returns a DO statement with that body.

@@ -24,10 +24,10 @@ const uuidv7 = `pg_catalog.encode(pg_catalog.set_bit(pg_catalog.set_bit(overlay(
 // replication, and the sequences of two tables cannot be compared.
 const ownOrderSQL = "timestamptz DEFAULT pg_catalog.clock_timestamp()"
 
-// tableSQL returns the statement that creates an outbox table, for the given server_version_num.
+// tableSQL returns the statement that creates an outbox table, for the given server_version_num. more has the definitions of further columns.
 //
 // The payload column is json, not jsonb: Postgres stores json exactly as written, and needs less CPU to output it.
-func tableSQL(t decode.Table, outbox config.Outbox, version int) string {
+func tableSQL(t decode.Table, outbox config.Outbox, version int, more ...string) string {
 	var columns []string
 	for i, column := range t.Columns {
 		if t.Columns.Index(column.Name) != i { // there is no such column, or it has an earlier role too
@@ -45,14 +45,13 @@ func tableSQL(t decode.Table, outbox config.Outbox, version int) string {
 		}
 		columns = append(columns, pgx.Identifier{column.Name}.Sanitize()+" "+kind)
 	}
-	if name := outbox.TimeColumn; name != "" {
+	if name := outbox.TimeColumn; name != "" && name != config.OwnOrder {
 		columns = withColumn(columns, name, ops.TimeColumnSQL)
 	}
-	if name := outbox.OrderColumn; name == config.OwnOrder && outbox.Progress.By == "" {
-		columns = withColumn(columns, name, ownOrderSQL)
-	} else if name != "" {
-		columns = withColumn(columns, name, ops.OrderColumnSQL)
+	if !outbox.InfersOrder() {
+		columns = withColumn(columns, outbox.OrderColumn, ops.OrderColumnSQL)
 	}
+	columns = withColumn(append(columns, more...), config.OwnOrder, ownOrderSQL)
 	sql := fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (\n  %s\n)", database.Published(t), strings.Join(columns, ",\n  "))
 	if version < 180000 {
 		sql = strings.Replace(sql, "uuidv7()", uuidv7, 1)

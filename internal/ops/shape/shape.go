@@ -25,6 +25,7 @@ type Column struct {
 	Default  string // the expression, also that of its domain; "" if there is none
 	Nullable bool
 	Counted  bool // a sequence fills it
+	Rounded  bool // it is a timestamp with less than microseconds
 	Key      bool // it is the primary key
 	KeyPart  bool // it is one of several columns of the primary key
 }
@@ -110,6 +111,7 @@ const columnsSQL = `/* walferry:columns */ select n::int - 1, c.oid, relkind = '
 		regexp_replace(typoutput::text, '_?out$', ''),
 		coalesce(pg_catalog.pg_get_expr(adbin, adrelid), pg_catalog.pg_get_expr(typdefaultbin, 0), ''), not (attnotnull or typnotnull),
 		attidentity <> '' or pg_catalog.pg_get_expr(adbin, adrelid) like 'nextval(%' is true,
+		typcategory = 'D' and atttypmod between 0 and 5,
 		(conkey operator(pg_catalog.=) array[attnum]) is true, (attnum = any(conkey) and pg_catalog.cardinality(conkey) > 1) is true
 	from unnest($1::name[], $2::name[]) with ordinality as w(schema, name, n)
 	join pg_catalog.pg_namespace s on nspname = schema join pg_catalog.pg_class c on relnamespace = s.oid and relname = name and relkind in ('r', 'p')
@@ -130,7 +132,7 @@ func Read(ctx context.Context, conn *pgx.Conn, names ...replication.Table) ([]*T
 	for _, name := range names {
 		tables, schemas, entries = append(tables, &Table{Name: name, conn: conn}), append(schemas, name.Schema), append(entries, name.Name)
 	}
-	targets := []any{&i, &oid, &partitioned, &c.Name, &c.SQL, &c.Kind, &c.Default, &c.Nullable, &c.Counted, &c.Key, &c.KeyPart}
+	targets := []any{&i, &oid, &partitioned, &c.Name, &c.SQL, &c.Kind, &c.Default, &c.Nullable, &c.Counted, &c.Rounded, &c.Key, &c.KeyPart}
 	_, err := searchpath.ForEachRow(ctx, conn, columnsSQL, []any{schemas, entries}, targets, func() error {
 		if strings.HasPrefix(c.Default, "NULL::") { // Postgres stores DEFAULT NULL if the type has a length
 			c.Default = ""

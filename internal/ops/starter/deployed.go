@@ -38,7 +38,8 @@ type deployed struct {
 	name        string // the file's own if that of a slot is not known
 	setUp       bool   // `walferry init` has noted its tables; a slot may also have been created for this file by hand
 	relation    relation
-	destination string // "" if it is not known
+	destination string       // "" if it is not known
+	recorded    *edit.Record // nil if it is not known
 }
 
 func (d deployed) String() string {
@@ -159,6 +160,10 @@ func (f *File) take(d deployed) {
 	f.Name = d.name
 	f.slot = d.Slot
 	f.publication = d.Publication
+	if d.setUp {
+		f.continued = &d
+		f.keepOrder(config.OwnOrder)
+	}
 }
 
 func look(ctx context.Context, db database.DB, do func(context.Context, *pgx.Conn) error) error {
@@ -228,6 +233,7 @@ func (d *deployed) compareDestinations(ctx context.Context, db database.DB) rela
 		return err
 	})
 	file := database.FileOf(db)
+	d.recorded = found.Recorded
 	d.destination = d.StateIn
 	if found.Recorded != nil {
 		d.destination = found.Recorded.String()

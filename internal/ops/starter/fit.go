@@ -78,7 +78,6 @@ func (f *fitting) run(ctx context.Context) ([]Line, error) {
 	if err := f.chooseRoles(ctx); err != nil {
 		return nil, err
 	}
-	f.fitted = true
 	f.external = true
 	if c := all.Named(shape.CreationNames).First(); c.IsTime() || c.Kind == "date" {
 		f.timeColumn = c.Name
@@ -176,37 +175,6 @@ func (f *fitting) prepareBackfill(ctx context.Context) error {
 		f.say("warning", "%s", warning)
 	}
 	return err
-}
-
-// chooseWALOrder names the column by which a backfill or a repair sorts rows. It takes the creation time only if rows are updated, because
-// their transactions are otherwise more exact.
-func (f *fitting) chooseWALOrder(ctx context.Context) error {
-	f.orderColumn = f.table.Columns.InsertOrder().Name
-	if f.orderColumn != "" {
-		return nil
-	}
-	if updated, err := f.table.IsUpdated(ctx); !updated {
-		return err
-	}
-	f.orderColumn = f.table.Columns.CreationTime().Name
-	switch {
-	case f.columns[decode.RoleAggregateID] == "": // records without a key have no order
-	case f.orderColumn == "":
-		f.say("warning", "%s", f.table.NoOrderWarning())
-	default:
-		f.say("note", "a backfill or a repair sorts rows by %s", f.describeOrder())
-	}
-	return nil
-}
-
-// describeOrder names an order column that no sequence fills, and its risk.
-func (f *fitting) describeOrder() string {
-	text := "column " + f.orderColumn + ", which no sequence fills: events of a key keep their order only if its values rise"
-	if c := f.table.Columns.Get(f.orderColumn); c.Key && c.IsInteger() {
-		return text
-	}
-	return text + ". now() is the start of the transaction, so one that began earlier sorts first even if it commits later. " +
-		"If the table has a version that rises with each event of a key, name that in order_column"
 }
 
 // usage returns what the file does with the table.

@@ -41,7 +41,6 @@ func (f *fitting) chooseProgress(ctx context.Context) error {
 		p.SentAt = f.use(when).Name
 		f.say("progress", "column %s gets the time of the delivery", when.Name)
 	}
-	f.chooseOrder()
 	switch {
 	case p.By == config.BySnapshot:
 		f.say("progress", "by the transaction in column %s: rows are not written to", c.Name)
@@ -62,6 +61,9 @@ func (f *fitting) chooseProgress(ctx context.Context) error {
 		} else {
 			f.say("warning", "column %s could say which rows are sent, and is not used: if it does, choose it with --progress-column", other.SQL)
 		}
+	}
+	if err := f.choosePollOrder(ctx); err != nil {
+		return err
 	}
 	f.chooseCondition(ctx)
 	return nil
@@ -114,18 +116,6 @@ func (f *fitting) chooseCondition(ctx context.Context) {
 		f.say("warning", "%s. Later events of a key pass a row that is held back. If the relay did not do this, remove the condition", text)
 	}
 	f.Progress.Where = strings.Join(conditions, " AND ")
-}
-
-// chooseOrder names a column by which the rows of a poll are sorted, if no sequence fills one.
-func (f *fitting) chooseOrder() {
-	all := f.table.Columns
-	if f.orderColumn = all.Where(func(c column) bool { return c.Counted }).First().Name; f.orderColumn != "" {
-		return
-	}
-	f.orderColumn = all.Where(func(c column) bool { return c.Key && c.IsInteger() }).First().Name
-	if f.orderColumn = cmp.Or(f.orderColumn, f.timeColumn, all.CreationTime().Name); f.orderColumn != "" {
-		f.say("warning", "rows are published in the order of %s", f.describeOrder())
-	}
 }
 
 // chooseValues sets the values of a status, and says where each is from.

@@ -23,13 +23,13 @@ type File struct {
 	database                string // in Postgres
 	named                   bool   // the user has chosen Name
 	slot, publication       string
-	sink, url               string // "" for Kafka; the url of a file is its path
-	secret                  string // signs requests
+	sink, url               string    // "" for Kafka; the url of a file is its path
+	secret                  string    // signs requests
+	continued               *deployed // nil for a new deployment
 	columns                 config.Columns
 	typeColumn              string // "" if the table has none
 	orderColumn, timeColumn string
 	nullKeys, byteaKey      bool
-	fitted                  bool   // the columns are those of a table that the application has created
 	external                bool   // the application has created the table
 	unreachable             bool   // ChooseNames could not inspect the database
 	fromEnvironment         bool   // it stands for WALFERRY_DSN and WALFERRY_BROKERS, whose meaning an upgrade must not change
@@ -85,11 +85,7 @@ func (f *File) YAML() string {
 	if f.byteaKey {
 		b.WriteString("        bytea_key: bytes # the default is hex, the text that Postgres prints\n")
 	}
-	if f.Polls || f.fitted {
-		line(8, "order_column", literal(f.orderColumn))
-	} else {
-		line(8, "order_column", config.OwnOrder)
-	}
+	line(8, "order_column", literal(f.orderColumn))
 	line(8, "time_column", f.timeColumn)
 	b.WriteString(f.progressYAML() + f.poisonOffer())
 	if !f.Polls && !f.stateless() && !f.noRetention {

@@ -46,10 +46,8 @@ func (d *Database) Advise(ctx context.Context, conn *pgx.Conn, t *Table) (found 
 		found.Add(finding.Warning, "index", "table "+name+" has no index for its rows that are not delivered",
 			"each poll reads the whole table, or sorts all rows that wait", t.DDL().IndexSQL(how))
 	}
-	if !t.Ordered() {
-		found.Add(finding.Warning, "order", "table "+name+" has no order_column, and its id is not a number",
-			"rows that wait together are published in the order of their ids, which may not be that in which they were written",
-			"set outbox.order_column to a column from a sequence, or else to a time")
+	if wrong := t.CheckOrder(ctx, conn); wrong != nil { // only a new deployment is refused
+		found.Add(finding.Warning, "order", wrong.Reason, "consumers may end with an old state", wrong.Hint)
 	}
 	if !t.Progress.Marks() && !t.StampsAll {
 		found.Add(finding.Note, "trigger", "trigger "+stampTrigger+" of table "+name+" does not fire with session_replication_role = replica",

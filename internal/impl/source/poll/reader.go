@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 )
@@ -252,6 +253,8 @@ func (c *cursor) orderBy() string {
 		return order
 	case c.countedID():
 		return order + ", " + column(id)
+	case c.order() == config.OwnOrder: // rows that are older than the column have one value
+		order += ", pg_catalog.age(t.xmin) desc"
 	}
 	return order + ", t.cmin::text::bigint, t.ctid"
 }

@@ -55,6 +55,14 @@ func (t *Table) deletes() bool { return t.Progress.By == config.ByDelete }
 
 // order returns the name of the column that sorts the rows.
 func (t *Table) order() string {
+	if t.sortsByOwnOrder() {
+		return config.OwnOrder
+	}
+	return t.configuredOrder()
+}
+
+// configuredOrder is order as far as the configuration tells it.
+func (t *Table) configuredOrder() string {
 	return cmp.Or(t.Query.OrderColumn, t.Query.Table.Columns[decode.RoleID].Name)
 }
 
@@ -123,7 +131,7 @@ func (t *Table) identity() string { return fmt.Sprintf("%s/%d", t.SystemID, t.OI
 // stored, so that a change is noticed.
 func (t *Table) way() *Way {
 	p := &t.Progress
-	return &Way{p.By, p.Column, t.Columns[p.Column].Number, append([]string(nil), p.Pending...), p.NullIsPending, p.Sent, t.order(), p.Where}
+	return &Way{p.By, p.Column, t.Columns[p.Column].Number, append([]string(nil), p.Pending...), p.NullIsPending, p.Sent, t.configuredOrder(), p.Where}
 }
 
 // is reports whether p is about this table, under whatever name.

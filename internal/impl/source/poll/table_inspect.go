@@ -47,6 +47,7 @@ type Column struct {
 	Type     string // of a domain: its own name
 	Kind     string // for searchpath.Equals
 	Category string // typcategory
+	Default  string // the expression, or ""
 	NotNull  bool
 	Unique   bool // by an index of its own, for all rows
 	Indexed  bool // it is the first column of a B-tree index of all rows
@@ -63,6 +64,7 @@ var catalogSQL = `select json_build_object('SystemID', (select system_identifier
 	'StampsAll', exists (select from pg_trigger where tgrelid = c.oid and tgname = '` + stampTrigger + `' and tgenabled = 'A'),
 	'Notifies', exists (select from pg_trigger where tgrelid = c.oid and tgname = '` + notifyTrigger + `' and tgenabled in ('O', 'A')),
 	'Columns', (select json_object_agg(attname, json_build_object('Number', attnum, 'Type', typname,
+			'Default', (select pg_get_expr(adbin, 0) from pg_attrdef where (adrelid, adnum) = (attrelid, attnum) and attgenerated = ''),
 			'Kind', regexp_replace(typoutput::text, '_?out$', ''), 'Category', typcategory, 'NotNull', attnotnull, 'Unique', exists (
 			select from pg_index where indrelid = c.oid and indisunique and indisvalid and indnkeyatts = 1 and indkey[0] = attnum and indpred is null),
 			'Indexed', typcategory <> 'A' and exists (select from pg_index join pg_class i on i.oid = indexrelid join pg_am m on m.oid = i.relam
@@ -211,9 +213,6 @@ func (t *Table) fitsSnapshot() error {
 }
 
 func isInteger(c Column) bool { return slices.Contains([]string{"int2", "int4", "int8"}, c.Type) }
-
-// Ordered reports whether anything is known about the order of the rows.
-func (t *Table) Ordered() bool { return t.Query.OrderColumn != "" || t.countedID() }
 
 func (t *Table) countedID() bool {
 	return isInteger(t.Columns[t.Query.Table.Columns[decode.RoleID].Name])

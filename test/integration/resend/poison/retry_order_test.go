@@ -68,3 +68,20 @@ func TestARetryPlacesLateRowsByTheOrderColumn(t *testing.T) {
 		})
 	}
 }
+
+func TestARetryPlacesLateRowsByAnInferredColumn(t *testing.T) {
+	world.Parallel(t)
+	d := world.NewDesk(t, world.Parking, world.SmallRecords)
+	d.Write("a", "1, 'k', "+world.TooBig)
+	d.Stream()
+	d.LateTenant("2, 'k', 2", "3, 'k', 3")
+	d.Exec("ALTER TABLE c.outbox ADD n serial")
+	d.Write("c", "4, 'k', 4")
+	d.Postgres().Update("UPDATE c.outbox SET at = at WHERE id = 2")
+	d.Stream()
+	d.Do(68, "reconcile --repair")
+	d.Configure(world.Parking, "")
+	d.Stream()
+	d.Do(0, "dlq retry")
+	d.MustHave("BBB 2 3 4")
+}

@@ -61,6 +61,9 @@ func TestTwoClustersOfOneName(t *testing.T) {
 	production.MustPublish("order", want)
 }
 
+// movedTable has the columns of the table that `walferry init` creates.
+const movedTable = world.OutboxTable + "; ALTER TABLE outbox ADD walferry_order timestamptz DEFAULT clock_timestamp()"
+
 // dumpAndRestore does what pg_dump and psql do: all rows have one transaction ID then.
 func dumpAndRestore(from, to *world.World) {
 	to.T.Helper()
@@ -68,7 +71,7 @@ func dumpAndRestore(from, to *world.World) {
 	if _, err := from.Conn.PgConn().CopyTo(to.T.Context(), &dump, "COPY outbox TO STDOUT"); err != nil {
 		to.T.Fatal(err)
 	}
-	to.Exec(world.OutboxTable)
+	to.Exec(movedTable)
 	if _, err := to.Conn.PgConn().CopyFrom(to.T.Context(), &dump, "COPY outbox FROM STDIN"); err != nil {
 		to.T.Fatal(err)
 	}
@@ -106,7 +109,7 @@ func TestMovingToAnotherServer(t *testing.T) {
 	for name, move := range map[string]func(from, to *world.World){
 		"dump and restore": dumpAndRestore,
 		"logical replication": func(from, to *world.World) {
-			to.Exec(world.OutboxTable)
+			to.Exec(movedTable)
 			from.Exec("CREATE PUBLICATION blue FOR TABLE outbox")
 			to.Exec("CREATE SUBSCRIPTION " + to.Prefix + " CONNECTION '" + from.DSN() + "' PUBLICATION blue")
 			world.Await(t, "the rows to be there", func() error {

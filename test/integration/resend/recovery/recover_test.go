@@ -39,7 +39,7 @@ func TestRecoverADroppedSlot(t *testing.T) {
 		if err != nil || dry.Missing != 3 || len(dry.SentIDs) != 0 {
 			t.Errorf("dry run: %+v, %v", dry, err)
 		}
-		dry.MustSay(t, "cannot publish deleted rows and logical messages", "by transaction ID", "found 3 rows in no topic")
+		dry.MustSay(t, "cannot publish deleted rows and logical messages", "by the order column", "found 3 rows in no topic")
 		w.MustPublish("order", before)
 
 		done := make(chan world.Recovered)

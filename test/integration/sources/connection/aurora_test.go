@@ -50,7 +50,7 @@ func TestEachCommandOfAPollerWorksWithoutTheFunctionsOfTheWAL(t *testing.T) {
 					t.Errorf("%s exits with %d:\n%s", command, code, p.Output())
 				}
 			}
-			d.Start("doctor").Wait() // it warns of the order of the ids with Marking
+			d.Start("doctor").Wait()
 			d.Do(0, "reconcile --json", `"lsn": "0/0"`)
 			d.Do(0, "prune --keep 1s")
 			run.Stop()

@@ -53,10 +53,11 @@ func TestThePrintedBackfillKeepsARetriedRowInItsPlace(t *testing.T) {
 func TestTheOrderColumnOfATableWithoutAStatus(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ column, sql, want string }{
-		"attempts":      {"attempts int", "", "created_at"},
-		"updated":       {"phase int", "UPDATE events SET phase = 1 WHERE payload = '1'", "created_at"},
-		"sequence":      {"place serial", "", "place"},
-		"never updated": {"phase int", "", ""},
+		"attempts":                 {"attempts int", "", "created_at"},
+		"updated":                  {"phase int", "UPDATE events SET phase = 1 WHERE payload = '1'", "created_at"},
+		"sequence":                 {"place serial", "", ""},
+		"updated, with a sequence": {"place serial, attempts int", "", "place"},
+		"never updated":            {"phase int", "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := withEventsOfAKey(site.New(t), creationTime+", "+c.column)
@@ -71,7 +72,7 @@ func TestTheOrderColumnOfATableWithoutAStatus(t *testing.T) {
 
 func TestPollingFindsTheCreationTimeToo(t *testing.T) {
 	t.Parallel()
-	w := withEventsOfAKey(site.New(t), "processed_on_utc timestamp, occurred_on_utc timestamp DEFAULT now()")
+	w := withEventsOfAKey(site.New(t), "processed_on_utc timestamp, occurred_on_utc timestamp DEFAULT statement_timestamp()")
 	w.configNew("events", "--source poll", "in the order of column occurred_on_utc")
 	w.Do(0, "init")
 	w.run()
@@ -140,7 +141,12 @@ func TestAVersionOrdersATransactionThatBeganEarlier(t *testing.T) {
 			w.Check(err)
 			w.Check(early.Commit(t.Context()))
 
-			w.configNew("events", "--source "+source, "now() is the start of the transaction", "kafka.partitioner")
+			says := "now() is the start of the transaction"
+			if source == "poll" { // config new refuses now()
+				w.Exec("ALTER TABLE events ALTER created_at DROP DEFAULT")
+				says = "only if its values rise"
+			}
+			w.configNew("events", "--source "+source, says, "kafka.partitioner")
 			w.edit("order_column: created_at", "order_column: aggregate_version")
 			w.Do(0, setUp)
 			w.run()

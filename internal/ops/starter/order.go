@@ -1,0 +1,120 @@
+package starter
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/source/poll"
+	"github.com/walferry/walferry/internal/lib/hint"
+)
+
+// keepOrder takes the order_column of the deployment that the file continues, so that the file is no edit.
+// It reports false if there is none, or if its column is not among the candidates.
+func (f *File) keepOrder(candidates ...string) (kept bool) {
+	if f.continued == nil || f.continued.recorded == nil {
+		return false
+	}
+	f.orderColumn, kept = config.OrderColumnIn(f.continued.recorded.Keys, candidates)
+	return kept
+}
+
+func (f *fitting) keepsOrder() bool {
+	candidates := []string{config.OwnOrder}
+	for _, c := range f.table.Columns {
+		candidates = append(candidates, c.Name)
+	}
+	return f.keepOrder(candidates...)
+}
+
+// hasKey reports whether the records have a key. Others have no order.
+func (f *fitting) hasKey() bool { return f.columns[decode.RoleAggregateID] != "" }
+
+// chooseWALOrder names the column by which a backfill or a repair sorts rows, if these are updated. Then neither their transactions nor
+// their commit times give an order. Other tables need no order_column.
+func (f *fitting) chooseWALOrder(ctx context.Context) error {
+	if f.keepsOrder() {
+		return nil
+	}
+	if updated, err := f.table.IsUpdated(ctx); !updated {
+		return err
+	}
+	f.orderColumn = f.table.Columns.InsertOrder().Name
+	if f.orderColumn != "" {
+		return nil
+	}
+	f.orderColumn = f.table.Columns.CreationTime().Name
+	switch {
+	case !f.hasKey():
+	case f.orderColumn == "":
+		f.say("warning", "%s", f.table.NoOrderWarning())
+	default:
+		f.say("note", "a backfill or a repair sorts rows by %s. now() is the start of the transaction, so one that began earlier sorts first "+
+			"even if it commits later. If the table has a version that rises with each event of a key, name that in order_column", f.describeOrder())
+	}
+	return nil
+}
+
+// describeOrder names an order column that no sequence fills, and its risk.
+func (f *fitting) describeOrder() string {
+	name := cmp.Or(f.orderColumn, f.columns[decode.RoleID])
+	return "column " + name + ", which no sequence fills: events of a key keep their order only if its values rise"
+}
+
+// transactionStart matches the functions that return the start of the transaction, as Postgres prints them.
+var transactionStart = regexp.MustCompile(`\b(now\(\)|transaction_timestamp\(\)|(CURRENT_TIMESTAMP|LOCALTIMESTAMP)(\(\d\))?|CURRENT_DATE)`)
+
+// choosePollOrder names the column by which the rows of a poll are sorted, unless that is the id.
+// For a new deployment, it fails if that order is known to be wrong.
+func (f *fitting) choosePollOrder(ctx context.Context) error {
+	if f.keepsOrder() {
+		return nil
+	}
+	all := f.table.Columns
+	f.orderColumn = all.Where(func(c column) bool { return c.Counted }).First().Name
+	if f.Progress.Marks() {
+		f.orderColumn = cmp.Or(f.orderColumn, all.Get(config.OwnOrder).Name)
+	}
+	if f.orderColumn != "" {
+		return nil
+	}
+	c := cmp.Or(all.Where(func(c column) bool { return c.Key && c.IsInteger() }).First(), all.Get(f.timeColumn), all.CreationTime())
+	f.orderColumn = c.Name
+	if !f.hasKey() {
+		return nil
+	}
+	id := all.Get(f.columns[decode.RoleID])
+	ids := poll.IDs{Default: id.Default, Sample: f.table.Sample(ctx, id)}
+	isStart := transactionStart.MatchString(c.Default)
+	isUnfit := c.Name == "" || c.Kind == "date" || isStart
+	switch {
+	case isUnfit && ids.TimeOrdered():
+		f.orderColumn = ""
+	case f.continued == nil && isUnfit && (isStart || ids.Random()):
+		return f.wrongOrder(c)
+	case c.Rounded || !strings.Contains(c.Default, "clock_timestamp()"):
+		f.say("warning", "rows are published in the order of %s", f.describeOrder())
+	}
+	return nil
+}
+
+// wrongOrder refuses a table whose only time is c. That may have no name.
+func (f *fitting) wrongOrder(c column) error {
+	const rest = " then run this command again. If a column such as a version rises with each event of a key, " +
+		"you can instead write the file by hand, and name that in order_column"
+	table := f.table.Name
+	cure := database.AddOrderSQL(table)
+	if !transactionStart.MatchString(c.Default) {
+		return hint.Errorf(cure+rest, "table %s has random ids and no column with an order, so polling would shuffle the events of a key", table)
+	}
+	if c.Kind != "date" && !c.Rounded {
+		cure = fmt.Sprintf("ALTER TABLE %s ALTER COLUMN %s SET DEFAULT %s;", table, c.SQL, transactionStart.ReplaceAllString(c.Default, "clock_timestamp()"))
+	}
+	return hint.Errorf(cure+rest, "column %s of table %s has the default %s, which is the start of the transaction, "+
+		"so polling could publish an event before an earlier one of its key", c.SQL, table, c.Default)
+}
