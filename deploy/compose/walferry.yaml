@@ -9,7 +9,6 @@ databases:
       - table: public.outbox
         topic: outbox.event.{aggregatetype}
         headers: {eventType: type}
-        order_column: walferry_order
         columns: {tracecontext: tracecontext} # for the profile observe
     messages: # the shop writes some of its events with pg_logical_emit_message
       prefix: outbox

@@ -10,7 +10,6 @@ config:
         - table: public.outbox
           topic: outbox.event.{aggregatetype}
           headers: {eventType: type}
-          order_column: walferry_order
       retain: # WAL that Postgres keeps for `walferry replay`, in the slot walferry_retain
         max_bytes: 1GiB
         max_age: 24h

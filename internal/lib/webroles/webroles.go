@@ -19,7 +19,8 @@ const NamesSQL = `'{anon,authenticated,web_anon}'::pg_catalog.name[]`
 // RevokeSQL returns a block of PL/pgSQL that closes new tables of one schema to these roles. Their names are quoted.
 // If such a role exists, PUBLIC loses its rights too. Other roles keep theirs.
 func RevokeSQL(tables ...string) string {
-	return fmt.Sprintf(`DECLARE -- Supabase and PostgREST serve web clients with these roles.
+	return fmt.Sprintf(`-- Web clients of Supabase and PostgREST get no default privileges.
+DECLARE
   grantees pg_catalog.text;
   tables pg_catalog.text := %s;
 BEGIN
