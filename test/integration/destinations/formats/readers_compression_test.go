@@ -95,6 +95,18 @@ func TestInteropBacklogWithoutExtras(t *testing.T) {
 	}
 }
 
+func TestInteropARepairWithTheSmallestFile(t *testing.T) {
+	s := smallestSite(t)
+	ids := publishOrders(s, 1)
+	s.AwaitQuery("false", "SELECT active FROM pg_replication_slots WHERE slot_name = $1", s.Name)
+	s.Exec("SELECT pg_drop_replication_slot($1)", s.Name)
+	ids = append(ids, insertOrders(s, backlogEvents)...)
+	s.Do(0, "repair --yes")
+	for _, client := range kafkaClients {
+		client.mustRead(s, withoutExtras, ids)
+	}
+}
+
 // stoppedByLZ4 returns a deployment whose clients have read one event, and then failed at a compressed backlog, although
 // the file says `compression: none` again.
 func stoppedByLZ4(t *testing.T) (s *site.Site, handled, unread []string) {

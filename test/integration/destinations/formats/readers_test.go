@@ -88,6 +88,13 @@ func importedSite(t *testing.T) *site.Site {
 // IDs in order.
 func publishOrders(s *site.Site, n int) []string {
 	s.T.Helper()
+	ids := insertOrders(s, n)
+	s.Run("--admin-listen", world.FreeAddr(s.T), "--until-lsn", s.Query("SELECT pg_current_wal_lsn()")).Exit(0)
+	return ids
+}
+
+func insertOrders(s *site.Site, n int) []string {
+	s.T.Helper()
 	const insert = `WITH inserted AS (
 		INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
 		SELECT 'order', '42', 'OrderPlaced', jsonb_build_object('total', 99, 'note', repeat('fragile ', 50))
@@ -95,6 +102,5 @@ func publishOrders(s *site.Site, n int) []string {
 	) SELECT array_agg(id::text) FROM inserted`
 	var ids []string
 	s.Check(s.Connect().QueryRow(s.T.Context(), insert, n).Scan(&ids))
-	s.Run("--admin-listen", world.FreeAddr(s.T), "--until-lsn", s.Query("SELECT pg_current_wal_lsn()")).Exit(0)
 	return ids
 }
