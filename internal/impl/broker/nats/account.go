@@ -28,8 +28,6 @@ type sizing struct {
 	exact bool
 	// parts, unless it is 0, makes the room decide the size: see account.partOf.
 	parts int64
-	// mayCall is Broker.MayCall. It is needed with parts.
-	mayCall func(ctx context.Context, method string) (bool, error)
 }
 
 // inMiB rounds the size of a stream down.
@@ -96,11 +94,6 @@ func (a account) free() int64 {
 func (a account) partOf(room, parts int64) int64 {
 	equalShare := room / int64(max(1, a.Streams))
 	return inMiB(min(room/parts, max(equalShare, modestSize)))
-}
-
-// knowsRoom reports whether free is no guess.
-func (a account) knowsRoom() bool {
-	return a.Limits.MaxStore >= 0 && (a.copies == 1 || a.ReservedStore == 0)
 }
 
 // fit returns the size of a new stream that should have want bytes; 0 means no limit. Unless want is exact, it leaves room for later streams.

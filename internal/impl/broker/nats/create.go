@@ -3,7 +3,9 @@ package nats
 import (
 	"context"
 	"fmt"
+	"math"
 	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 )
@@ -29,7 +31,7 @@ func (c *Conn) create(ctx context.Context, cfg jetstream.StreamConfig, how sizin
 	if err == nil {
 		return info, nil
 	}
-	if !passes(err) && info == nil {
+	if !passes(err) {
 		found, _ := c.Info(ctx, cfg.Name) // another process may have been faster; otherwise the first error says more
 		if found != nil {
 			return found, nil
@@ -50,63 +52,52 @@ func (c *Conn) createWithin(ctx context.Context, limits *jetstream.AccountInfo, 
 		return c.createAsIs(ctx, cfg)
 	}
 	if how.parts > 0 {
-		if a.knowsRoom() {
-			if info, err := c.createAsIs(ctx, cfg); !lacksRoom(err) {
-				return info, err
-			}
-		}
-		mayShrink, err := how.mayCall(ctx, "STREAM.UPDATE."+cfg.Name)
-		if err != nil {
+		room, isKnown, err := c.measureRoom(ctx, cfg)
+		switch {
+		case err != nil:
 			return nil, err
+		case isKnown:
+			cfg.MaxBytes = min(cfg.MaxBytes, a.partOf(room, how.parts))
+		case a.Limits.MaxStore < 0:
+			cfg.MaxBytes = min(cfg.MaxBytes, modestSize)
 		}
-		if mayShrink {
-			return c.createByMeasuring(ctx, a, cfg, how.parts)
-		}
-		cfg.MaxBytes = min(cfg.MaxBytes, modestSize)
 	}
-	// The servers' own limit is often a power of two, which halving would use up entirely.
-	return c.createLargest(ctx, cfg, func(size int64) int64 { return size / 3 })
-}
-
-// createByMeasuring creates a stream with one part of the room, but with at most cfg.MaxBytes.
-//
-// A client cannot read the limit of the servers, and learns it only by their refusals. So the stream first gets the largest size that they accept,
-// and is then made smaller. If only that fails, the result has both the stream and the error.
-func (c *Conn) createByMeasuring(ctx context.Context, a account, cfg jetstream.StreamConfig, parts int64) (*jetstream.StreamInfo, error) {
-	most := cfg.MaxBytes
-	cfg.MaxBytes = inMiB(a.free())
-	if limit := a.Limits.StoreMaxStreamBytes; limit > 0 && limit < cfg.MaxBytes {
-		cfg.MaxBytes = limit
-	}
-	first := cfg.MaxBytes
-	ctx = context.WithoutCancel(ctx) // an interruption would leave the stream too large; each request has a limit of its own
-	info, err := c.createLargest(ctx, cfg, func(size int64) int64 { return size / 4 * 3 })
-	if err != nil {
-		return nil, err
-	}
-	size := most
-	if info.Config.MaxBytes < first {
-		size = min(most, a.partOf(info.Config.MaxBytes, parts))
-	}
-	if size == info.Config.MaxBytes {
-		return info, nil
-	}
-	cfg.MaxBytes = size
-	if err := c.call(ctx, "STREAM.UPDATE."+cfg.Name, cfg, info); err != nil {
-		return info, Fatalf(fmt.Sprintf("run `nats stream edit %s --max-bytes %d`", cfg.Name, size), "it has reserved most of JetStream's room: %w", err)
-	}
-	return info, nil
-}
-
-// createLargest creates a stream, and makes it smaller as long as JetStream lacks the room.
-func (c *Conn) createLargest(ctx context.Context, cfg jetstream.StreamConfig, smaller func(size int64) int64) (*jetstream.StreamInfo, error) {
 	for {
 		info, err := c.createAsIs(ctx, cfg)
 		if !lacksRoom(err) || cfg.MaxBytes <= leastSize {
 			return info, err
 		}
-		cfg.MaxBytes = inMiB(smaller(cfg.MaxBytes))
+		// The servers' own limit is often a power of two, which halving would use up entirely.
+		cfg.MaxBytes = inMiB(min(cfg.MaxBytes/3, modestSize))
 	}
+}
+
+// measureRoom returns about the largest size that a new stream could have, up to mostRoom. It reserves nothing.
+//
+// A client cannot read the limits of the servers. But a single server checks the size of a new stream before its other
+// settings, so its refusals of an invalid stream tell which sizes fit. A cluster checks in the other order. Only a
+// reservation would show its room, and a cluster that has granted too much cannot make a stream smaller again.
+func (c *Conn) measureRoom(ctx context.Context, cfg jetstream.StreamConfig) (room int64, isKnown bool, _ error) {
+	cfg.Duplicates = -time.Second
+	cfg.MaxBytes = math.MaxInt64 / 2
+	if _, err := c.createAsIs(ctx, cfg); !lacksRoom(err) {
+		if Code(err) == 0 || passes(err) {
+			return 0, false, err
+		}
+		return 0, false, nil
+	}
+	for tooLarge := int64(mostRoom); tooLarge-room > leastSize+room/64; {
+		cfg.MaxBytes = (room + tooLarge) / 2
+		switch _, err := c.createAsIs(ctx, cfg); {
+		case lacksRoom(err):
+			tooLarge = cfg.MaxBytes
+		case Code(err) == codeInvalidStream:
+			room = cfg.MaxBytes
+		default:
+			return 0, false, err
+		}
+	}
+	return room, true, nil
 }
 
 func (c *Conn) createAsIs(ctx context.Context, cfg jetstream.StreamConfig) (*jetstream.StreamInfo, error) {

@@ -33,18 +33,19 @@ func IsBadLogin(err error) bool {
 
 // The codes of JetStream's errors that its client has no name for.
 const (
-	codeAccountFull jetstream.ErrorCode = 10002
-	codeNoPeers     jetstream.ErrorCode = 10005
-	codeUnavailable jetstream.ErrorCode = 10008
-	codeServerFull  jetstream.ErrorCode = 10023
-	codeNoStorage   jetstream.ErrorCode = 10047
-	codeNoCluster   jetstream.ErrorCode = 10074
-	codeNotStored   jetstream.ErrorCode = 10077 // a limit of the stream, or any other failure of its store
-	codeSealed      jetstream.ErrorCode = 10109
-	codeOffline     jetstream.ErrorCode = 10118
-	codeIDInProcess jetstream.ErrorCode = 10158
-	codeNotReady    jetstream.ErrorCode = 10163
-	codeTooFast     jetstream.ErrorCode = 10167
+	codeAccountFull   jetstream.ErrorCode = 10002
+	codeNoPeers       jetstream.ErrorCode = 10005
+	codeUnavailable   jetstream.ErrorCode = 10008
+	codeServerFull    jetstream.ErrorCode = 10023
+	codeNoStorage     jetstream.ErrorCode = 10047
+	codeInvalidStream jetstream.ErrorCode = 10052
+	codeNoCluster     jetstream.ErrorCode = 10074
+	codeNotStored     jetstream.ErrorCode = 10077 // a limit of the stream, or any other failure of its store
+	codeSealed        jetstream.ErrorCode = 10109
+	codeOffline       jetstream.ErrorCode = 10118
+	codeIDInProcess   jetstream.ErrorCode = 10158
+	codeNotReady      jetstream.ErrorCode = 10163
+	codeTooFast       jetstream.ErrorCode = 10167
 )
 
 // Code returns the code of JetStream's answer in err, or 0.

@@ -26,7 +26,7 @@ func (b Broker) liveStream() wantedStream {
 		return wantedStream{b.Stream, sizing{exact: true}}
 	}
 	// Together, the streams of all entries leave half of the room.
-	return wantedStream{b.Stream, sizing{parts: 2 * int64(max(1, b.DefaultSized)), mayCall: b.MayCall}}
+	return wantedStream{b.Stream, sizing{parts: 2 * int64(max(1, b.DefaultSized))}}
 }
 
 // Prepare implements broker.Prepared.

@@ -51,15 +51,16 @@ func TestANewStreamTakesUpToHalfOfTheRoom(t *testing.T) {
 		taken       int64 // by another stream
 		least, most int64
 	}{
-		"large server":          {options{JetStream: large}, "", 0, 37 * gib, 50 * gib},
+		"large server":          {options{JetStream: large}, "", 0, 48 * gib, 50 * gib},
 		"small server":          {options{JetStream: small}, "", 0, gib, 5 * gib / 2},
 		"beside a reservation":  {options{JetStream: large}, "", 80 * gib, 4 * gib, 10 * gib},
 		"account":               {options{JetStream: large, Config: limited("max_file: 40GB")}, "", 0, 20 * gib, 20 * gib},
 		"limit for each stream": {options{JetStream: large, Config: limited("disk_max_stream_bytes: 10GB")}, "", 0, 10 * gib, 10 * gib},
-		"cluster":               {options{Nodes: 3, JetStream: large}, "", 0, 37 * gib, 50 * gib},
+		"cluster":               {options{Nodes: 3, JetStream: large}, "", 0, 4 * gib, 4 * gib},
 		// The account counts each replica, but reports the reservation of only one.
 		"account in a cluster": {options{Nodes: 3, JetStream: large, Config: limited("max_file: 60GB")}, "", 14 * gib, 2 * gib, 3 * gib},
-		"no right to shrink":   {options{JetStream: large, Config: denying("$JS.API.STREAM.UPDATE.>")}, asWalferry, 0, 4 * gib, 4 * gib},
+		"no right to update":   {options{JetStream: large, Config: denying("$JS.API.STREAM.UPDATE.>")}, asWalferry, 0, 48 * gib, 50 * gib},
+		"used account":         {options{JetStream: small, Config: limited("max_file: 4GB")}, "", 2 * gib, gib / 2, gib},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -70,7 +71,7 @@ func TestANewStreamTakesUpToHalfOfTheRoom(t *testing.T) {
 			s := w.site(c.keys, "", "")
 			s.Do(0, "init")
 			w.expectSize(w.name, c.least, c.most)
-			w.reserve("later", c.most) // the room that the measurement has taken is free again
+			w.reserve("later", c.most)
 			s.Run()
 			insert(s, 1, 3)
 			w.awaitMessages(3)
@@ -87,10 +88,12 @@ func TestANewStreamTakesHalfOfItsTier(t *testing.T) {
 	w.expectSize(w.name, 15*gib, 15*gib)
 }
 
+// entry is a database with a stream of its own. It takes a name, the URL, and keys of the stream.
+const entry = "- {name: %[1]s, dsn: '$DSN', slot: $NAME_%[1]s, publication: p, outbox: [{table: outbox, topic: '%[1]s.{aggregatetype}'}], " +
+	"sink: {nats: {url: '%[2]s', stream: {name: %[1]s, %[3]s}}}}\n"
+
 func TestStreamsShareTheRoom(t *testing.T) {
 	t.Parallel()
-	const entry = "- {name: %[1]s, dsn: '$DSN', slot: $NAME_%[1]s, publication: p, outbox: [{table: outbox, topic: '%[1]s.{aggregatetype}'}], " +
-		"sink: {nats: {url: '%[2]s', stream: {name: %[1]s, %[3]s}}}}\n"
 	t.Run("of one file", func(t *testing.T) {
 		t.Parallel()
 		w, s := own(t, servers.NATSOptions{Config: limited("max_file: 600GB")}), site.New(t)
@@ -117,6 +120,25 @@ func TestStreamsShareTheRoom(t *testing.T) {
 			s.Do(0, "drop --yes")
 		}
 	})
+}
+
+func TestSeveralInitsAtOnce(t *testing.T) {
+	t.Parallel()
+	for _, nodes := range []int{1, 3} {
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
+			t.Parallel()
+			w := own(t, servers.NATSOptions{Nodes: nodes, JetStream: "max_file_store: 100GB"})
+			var inits []*site.Process
+			for i := range 4 {
+				s := site.New(t)
+				s.Configure("databases:\n" + fmt.Sprintf(entry, fmt.Sprint("team", i), w.URL(), ""))
+				inits = append(inits, s.Start("init"))
+			}
+			for _, p := range inits {
+				p.Exit(0)
+			}
+		})
+	}
 }
 
 // The advice of a full stream is followed with the requests that the commands of `nats` send.
