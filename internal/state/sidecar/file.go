@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -16,8 +17,10 @@ import (
 // File is the path of a checkpoint.
 type File string
 
+const suffix = ".checkpoint"
+
 // Of returns the File beside a file of events.
-func Of(events string) File { return File(events + ".checkpoint") }
+func Of(events string) File { return File(events + suffix) }
 
 // Read returns the checkpoint, or nil if the file does not exist.
 func (f File) Read() (*checkpoint.Checkpoint, error) {
@@ -46,11 +49,21 @@ func (f File) Write(value []byte) error {
 	if err != nil {
 		return err
 	}
+	f.keepOwner(out)
 	_, err = out.Write(value)
 	if err := errors.Join(err, out.Sync(), out.Close()); err != nil {
 		return err
 	}
 	return os.Rename(string(next), string(f))
+}
+
+// keepOwner gives a new checkpoint to the owner of the events, if this process may. In a directory
+// like /tmp, that user could not replace a file of root.
+func (f File) keepOwner(next *os.File) {
+	var events unix.Stat_t
+	if unix.Stat(strings.TrimSuffix(string(f), suffix), &events) == nil {
+		_ = next.Chown(int(events.Uid), -1)
+	}
 }
 
 // Remove removes the file if it exists.

@@ -214,30 +214,53 @@ func TestAStreamHasNoCheckpoint(t *testing.T) {
 	}
 }
 
-func TestAFileInAReadOnlyDirectory(t *testing.T) {
-	f := newPlainFile(t)
-	dir, err := os.MkdirTemp("", "walferry") // other users cannot reach a t.TempDir
+// moveTo copies the deployment to a directory that other users can reach, and gives that a mode.
+func (f plainFile) moveTo(mode os.FileMode, names ...string) {
+	dir, err := os.MkdirTemp("", "walferry")
 	f.Check(err)
-	t.Cleanup(func() { _ = errors.Join(os.Chmod(dir, 0o700), os.RemoveAll(dir)) })
-	for _, from := range []string{f.Binary, f.Path, f.path("events"), f.path("events.checkpoint")} {
+	f.T.Cleanup(func() { _ = errors.Join(os.Chmod(dir, 0o700), os.RemoveAll(dir)) })
+	for _, from := range append(names, f.Binary, f.Path) {
 		content, err := os.ReadFile(from)
 		to := filepath.Join(dir, filepath.Base(from))
 		f.Check(errors.Join(err, os.WriteFile(to, content, 0o600), os.Chmod(to, 0o777)))
 	}
-	f.Check(os.Chmod(dir, 0o555))
+	f.Check(os.Chmod(dir, mode))
 	f.Dir = dir
+}
+
+// catchUpAs runs the bridge after moveTo. A test that runs as root takes the given user.
+func (f plainFile) catchUpAs(user uint32, says ...string) {
+	f.T.Helper()
+	cmd := exec.Command(f.path(filepath.Base(f.Binary)), "run", "--config", filepath.Base(f.Path), f.untilNow())
+	cmd.Dir = f.Dir
+	cmd.Env = []string{"SITE_ADMIN=127.0.0.1:0"}
+	if os.Geteuid() == 0 {
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: user, Gid: user}}
+	}
+	site.Launch(f.T, cmd, io.Discard).Exit(0, says...)
+	f.awaitFreeSlot()
+}
+
+const root, service = 0, 65532
+
+func TestAFileInAReadOnlyDirectory(t *testing.T) {
+	f := newPlainFile(t)
+	f.moveTo(0o555, f.path("events"), f.path("events.checkpoint"))
 	for _, text := range []string{"a2", "a3"} { // at the second start, the checkpoint is outdated
 		f.write(text)
-		cmd := exec.Command(f.path(filepath.Base(f.Binary)), "run", "--config", filepath.Base(f.Path), f.untilNow())
-		cmd.Dir = dir
-		cmd.Env = []string{"SITE_ADMIN=127.0.0.1:0"}
-		if os.Geteuid() == 0 {
-			cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65532, Gid: 65532}}
-		}
-		site.Launch(t, cmd, io.Discard).Exit(0, "no checkpoint can be kept")
-		f.awaitFreeSlot()
+		f.catchUpAs(service, "no checkpoint can be kept")
 	}
 	f.expect("events", "a1 a2 a3")
+}
+
+func TestRootLeavesTheCheckpointToItsOwner(t *testing.T) {
+	f := newPlainFile(t)
+	f.moveTo(0o777 | os.ModeSticky)
+	for i, user := range []uint32{service, root, service} {
+		f.write(fmt.Sprint("a", i+2))
+		f.catchUpAs(user)
+	}
+	f.expect("events", "a2 a3 a4")
 }
 
 // takeTurns lets two instances lead in turn. Each stands by while the other publishes an event.
