@@ -34,6 +34,9 @@ func (im *importer) kafkaTLS() section {
 // postgresTLS returns the parameters of the DSN that name certificates, each after a space.
 func (im *importer) postgresTLS() (parameters string) {
 	var names []string
+	if im.settings["database.sslmode"] == "disable" {
+		return ""
+	}
 	if im.mayBePEM("database.sslrootcert") {
 		names = append(names, "sslrootcert")
 	}

@@ -101,6 +101,9 @@ func (im *importer) topics() (topics section) {
 			topics.set(strings.ReplaceAll(key, ".", "_"), value)
 		}
 	}
+	if im.settings["topic.creation.default.cleanup.policy"] == "delete" { // Kafka's own default
+		im.take("topic.creation.default.cleanup.policy")
+	}
 	creates := !strings.EqualFold(im.settings["topic.creation.enable"], "false")
 	for key := range im.names {
 		isOption := strings.HasPrefix(key, "topic.creation.") && key != "topic.creation.enable"

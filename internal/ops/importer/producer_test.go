@@ -48,6 +48,7 @@ func TestKnownValuesAreWritten(t *testing.T) {
 		"event.processing.failure.handling.mode=warn":   "on_poison: dead_letter" + clean,
 		"transforms.o.tracing.span.context.field=span":  "tracecontext: span" + clean,
 		"topic.creation.default.cleanup.policy=compact": "create: false",
+		"topic.creation.default.cleanup.policy=delete":  clean,
 
 		sasl + "AWS_MSK_IAM": "mechanism: AWS_MSK_IAM" + clean,
 		sasl + "GSSAPI":      "set kafka.sasl yourself",
@@ -71,10 +72,11 @@ func TestCertificatesInPEMAreImported(t *testing.T) {
 		own + both + ssl + "key.password=hunter2": notKafka,
 		tls + ssl + "truststore.location=/a.jks":  notKafka,
 
-		"database.sslrootcert=" + ca:                             "sslrootcert=" + ca + "|unused []",
-		"database.sslcert=" + both + "\ndatabase.sslkey=" + both: "sslcert=" + both + " sslkey=" + both,
-		"database.sslcert=" + both + "\ndatabase.sslkey=" + der:  "database.sslkey: walferry reads only",
-		"database.sslcert=/a.crt\ndatabase.sslkey=/a.key":        "database.sslkey: walferry reads only",
+		"database.sslmode=disable\ndatabase.sslrootcert=/gone.crt": "sslmode=disable\n",
+		"database.sslrootcert=" + ca:                               "sslrootcert=" + ca + "|unused []",
+		"database.sslcert=" + both + "\ndatabase.sslkey=" + both:   "sslcert=" + both + " sslkey=" + both,
+		"database.sslcert=" + both + "\ndatabase.sslkey=" + der:    "database.sslkey: walferry reads only",
+		"database.sslcert=/a.crt\ndatabase.sslkey=/a.key":          "database.sslkey: walferry reads only",
 	})
 
 	// The import may run on another machine than walferry.
