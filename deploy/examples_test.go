@@ -42,8 +42,8 @@ func TestExamplesHaveTheKeysOfANewFile(t *testing.T) {
 	} {
 		has := keysIn(t, example)
 		for _, key := range keysIn(t, starter.New("", "", "", "").YAML()) {
-			showsDefault := key == ".kafka.compression"
-			if !slices.Contains(has, key) && !showsDefault {
+			hasSafeDefault := key == ".kafka.compression" || key == ".databases.outbox.order_column"
+			if !slices.Contains(has, key) && !hasSafeDefault {
 				t.Errorf("the example for %s lacks %s", name, key)
 			}
 		}

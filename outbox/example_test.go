@@ -92,7 +92,8 @@ func ExampleWriter_Schema() {
 	//   aggregateid varchar(255) NOT NULL,
 	//   type varchar(255) NOT NULL,
 	//   payload json,
-	//   "tenant" text
+	//   "tenant" text,
+	//   walferry_order timestamptz DEFAULT clock_timestamp()
 	// )
 }
 

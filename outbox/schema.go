@@ -31,7 +31,7 @@ func (w *Writer) Schema() string {
 	for _, header := range w.cfg.Headers {
 		sql += ",\n  " + pgx.Identifier{header}.Sanitize() + " text"
 	}
-	return sql + "\n)"
+	return sql + ",\n  walferry_order timestamptz DEFAULT clock_timestamp()\n)"
 }
 
 // PartitionedSchema is [Writer.Schema] for a table that is partitioned by the time in the IDs, so that old events can be removed a partition

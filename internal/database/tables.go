@@ -12,7 +12,10 @@ import (
 // Queries returns a query for all rows of each outbox table. Call Resolve first.
 func (o Settings) Queries() (queries []table.Query) {
 	for i, t := range o.Database.Outbox {
-		queries = append(queries, table.Query{Table: o.Table(t), Source: i, OrderColumn: o.OrderOf(t).Column, Large: LargeRows(o), Match: o.Matches[t.Table]})
+		order := o.OrderOf(t)
+		queries = append(queries, table.Query{
+			Table: o.Table(t), Source: i, OrderColumn: order.Column, Inferred: order.Inferred, Large: LargeRows(o), Match: o.Matches[t.Table],
+		})
 	}
 	return queries
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/webroles"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/ops/shape"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -58,14 +59,26 @@ func (s *pollSetup) checkOrder(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if !exists {
+		if !exists || t.SortingID() == "" {
 			continue
 		}
-		if wrong := t.CheckOrder(ctx, s.owner); wrong != nil && s.isNew(ctx) {
-			return wrong
+		if err := s.checkIDs(ctx, t); err != nil && s.isNew(ctx) {
+			return err
 		}
 	}
 	return nil
+}
+
+// checkIDs fails if the ids of a table are known to have no order.
+func (s *pollSetup) checkIDs(ctx context.Context, t *poll.Table) error {
+	if wrong, isSure := t.CheckOrder(ctx, s.owner); isSure {
+		return wrong
+	}
+	tables, err := shape.Read(ctx, s.owner, database.Published(t.Query.Table))
+	if err != nil {
+		return err
+	}
+	return tables[0].CheckCache(ctx, t.SortingID())
 }
 
 // isNew reports whether no table was ever polled under this name. After a restore, only the store knows of that.

@@ -120,8 +120,9 @@ const cacheSQL = `/* walferry:cache */ select format('%I.%I', nspname, relname),
 	join pg_catalog.pg_sequence on seqrelid = relid join pg_catalog.pg_class c on c.oid = relid join pg_catalog.pg_namespace s on s.oid = relnamespace
 	where attrelid = $1 and attname = $2 and seqcache > 1 limit 1`
 
-// reviewCache reports an order column whose numbers sessions take in advance.
-func (t *Table) reviewCache(ctx context.Context, found *finding.List, c Column) error {
+// CheckCache returns a *hint.Error if sessions take the numbers of a column in advance, so that these have no order.
+func (t *Table) CheckCache(ctx context.Context, name string) error {
+	c := t.Columns.Get(name)
 	if !c.Counted {
 		return nil
 	}
@@ -133,8 +134,18 @@ func (t *Table) reviewCache(ctx context.Context, found *finding.List, c Column) 
 	case err != nil:
 		return fmt.Errorf("read the sequence of column %s of table %s: %w", c.SQL, t.Name, err)
 	}
-	found.Add(finding.Warning, "order", fmt.Sprintf("column %s of %s sorts the rows, and its sequence has CACHE %d", c.SQL, t.Name, cache),
-		"each session takes numbers in advance, so events of a key that are read from the table may change places", "ALTER SEQUENCE "+sequence+" CACHE 1;")
+	return hint.Errorf("ALTER SEQUENCE "+sequence+" CACHE 1;", "column %s of %s sorts the rows, and its sequence has CACHE %d", c.SQL, t.Name, cache)
+}
+
+// reviewCache reports a result of CheckCache.
+func (t *Table) reviewCache(ctx context.Context, found *finding.List, c Column) error {
+	err := t.CheckCache(ctx, c.Name)
+	wrong, isWrong := errors.AsType[*hint.Error](err)
+	if !isWrong {
+		return err
+	}
+	found.Add(finding.Warning, "order", wrong.Reason,
+		"each session takes numbers in advance, so events of a key that are read from the table may change places", wrong.Hint)
 	return nil
 }
 

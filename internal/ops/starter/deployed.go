@@ -162,7 +162,6 @@ func (f *File) take(d deployed) {
 	f.publication = d.Publication
 	if d.setUp {
 		f.continued = &d
-		f.keepOrder(config.OwnOrder)
 	}
 }
 

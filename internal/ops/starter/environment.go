@@ -40,7 +40,6 @@ func FromEnvironment(env func(string) (string, bool)) (*config.Config, error) {
 		return nil, errors.New(brokersVariable + " is the URL of a webhook, which needs " + secretVariable)
 	}
 	f.fromEnvironment = true
-	f.orderColumn = config.OwnOrder // its hash is stored
 	cfg, err := config.Parse("the environment", []byte(f.YAML()), env)
 	if problems, ok := errors.AsType[config.Errors](err); ok { // nobody has seen the lines that they name
 		err = nil

@@ -78,6 +78,7 @@ func (f *fitting) run(ctx context.Context) ([]Line, error) {
 	if err := f.chooseRoles(ctx); err != nil {
 		return nil, err
 	}
+	f.fitted = true
 	f.external = true
 	if c := all.Named(shape.CreationNames).First(); c.IsTime() || c.Kind == "date" {
 		f.timeColumn = c.Name

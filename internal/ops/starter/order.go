@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"regexp"
-	"strings"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
@@ -14,39 +13,32 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 )
 
-// keepOrder takes the order_column of the deployment that the file continues, so that the file is no edit.
-// It reports false if there is none, or if its column is not among the candidates.
-func (f *File) keepOrder(candidates ...string) (kept bool) {
+// keepsOrder takes the order_column of the deployment that the file continues, so that the file is no edit.
+// It reports false if there is none, or if the table lacks its column.
+func (f *fitting) keepsOrder() (kept bool) {
 	if f.continued == nil || f.continued.recorded == nil {
 		return false
 	}
-	f.orderColumn, kept = config.OrderColumnIn(f.continued.recorded.Keys, candidates)
-	return kept
-}
-
-func (f *fitting) keepsOrder() bool {
-	candidates := []string{config.OwnOrder}
+	var names []string
 	for _, c := range f.table.Columns {
-		candidates = append(candidates, c.Name)
+		names = append(names, c.Name)
 	}
-	return f.keepOrder(candidates...)
+	f.orderColumn, kept = config.OrderColumnIn(f.continued.recorded.Keys, names)
+	return kept
 }
 
 // hasKey reports whether the records have a key. Others have no order.
 func (f *fitting) hasKey() bool { return f.columns[decode.RoleAggregateID] != "" }
 
-// chooseWALOrder names the column by which a backfill or a repair sorts rows, if these are updated. Then neither their transactions nor
-// their commit times give an order. Other tables need no order_column.
+// chooseWALOrder names the column by which a backfill or a repair sorts rows. It takes the creation time only if rows are updated, because
+// their transactions are otherwise more exact.
 func (f *fitting) chooseWALOrder(ctx context.Context) error {
-	if f.keepsOrder() {
+	f.orderColumn = f.table.Columns.InsertOrder().Name
+	if f.orderColumn != "" {
 		return nil
 	}
 	if updated, err := f.table.IsUpdated(ctx); !updated {
 		return err
-	}
-	f.orderColumn = f.table.Columns.InsertOrder().Name
-	if f.orderColumn != "" {
-		return nil
 	}
 	f.orderColumn = f.table.Columns.CreationTime().Name
 	switch {
@@ -66,8 +58,18 @@ func (f *fitting) describeOrder() string {
 	return "column " + name + ", which no sequence fills: events of a key keep their order only if its values rise"
 }
 
-// transactionStart matches the functions that return the start of the transaction, as Postgres prints them.
-var transactionStart = regexp.MustCompile(`\b(now\(\)|transaction_timestamp\(\)|(CURRENT_TIMESTAMP|LOCALTIMESTAMP)(\(\d\))?|CURRENT_DATE)`)
+// now matches the functions that return the start of the transaction, as Postgres prints them.
+const now = `(now\(\)|transaction_timestamp\(\)|(CURRENT_TIMESTAMP|LOCALTIMESTAMP)(\(\d\))?|CURRENT_DATE)`
+
+var (
+	transactionStart = regexp.MustCompile(`\b` + now)
+	// wholeTime matches a default that is one of those or the clock, in any time zone, and not rounded.
+	wholeTime = regexp.MustCompile(`^\(*(timezone\('[^']*'::text, )?(` + now + `|clock_timestamp\(\))( AT TIME ZONE '[^']*'::text)?\)*$`)
+)
+
+func hasMicroseconds(c column) bool {
+	return c.IsTime() && !c.Rounded && wholeTime.MatchString(c.Default)
+}
 
 // choosePollOrder names the column by which the rows of a poll are sorted, unless that is the id.
 // For a new deployment, it fails if that order is known to be wrong.
@@ -75,8 +77,12 @@ func (f *fitting) choosePollOrder(ctx context.Context) error {
 	if f.keepsOrder() {
 		return nil
 	}
+	isChecked := f.hasKey() && f.continued == nil
 	all := f.table.Columns
 	f.orderColumn = all.Where(func(c column) bool { return c.Counted }).First().Name
+	if f.orderColumn != "" && isChecked {
+		return f.table.CheckCache(ctx, f.orderColumn)
+	}
 	if f.Progress.Marks() {
 		f.orderColumn = cmp.Or(f.orderColumn, all.Get(config.OwnOrder).Name)
 	}
@@ -91,15 +97,20 @@ func (f *fitting) choosePollOrder(ctx context.Context) error {
 	id := all.Get(f.columns[decode.RoleID])
 	ids := poll.IDs{Default: id.Default, Sample: f.table.Sample(ctx, id)}
 	isStart := transactionStart.MatchString(c.Default)
-	isUnfit := c.Name == "" || c.Kind == "date" || isStart
+	isCoarse := c.Name == "" || c.Kind == "date"
 	switch {
-	case isUnfit && ids.TimeOrdered():
+	case hasMicroseconds(c) && !isStart:
+		return nil
+	case ids.Rise() && (isCoarse || isStart):
 		f.orderColumn = ""
-	case f.continued == nil && isUnfit && (isStart || ids.Random()):
+		return nil
+	case ids.TimeOrdered() && isCoarse:
+		f.orderColumn = ""
+	case ids.TimeOrdered(): // they may be random within a millisecond, so a time keeps the events of a transaction in better order
+	case isChecked && (isStart || isCoarse && ids.Random()):
 		return f.wrongOrder(c)
-	case c.Rounded || !strings.Contains(c.Default, "clock_timestamp()"):
-		f.say("warning", "rows are published in the order of %s", f.describeOrder())
 	}
+	f.say("warning", "rows are published in the order of %s", f.describeOrder())
 	return nil
 }
 
@@ -112,7 +123,7 @@ func (f *fitting) wrongOrder(c column) error {
 	if !transactionStart.MatchString(c.Default) {
 		return hint.Errorf(cure+rest, "table %s has random ids and no column with an order, so polling would shuffle the events of a key", table)
 	}
-	if c.Kind != "date" && !c.Rounded {
+	if hasMicroseconds(c) {
 		cure = fmt.Sprintf("ALTER TABLE %s ALTER COLUMN %s SET DEFAULT %s;", table, c.SQL, transactionStart.ReplaceAllString(c.Default, "clock_timestamp()"))
 	}
 	return hint.Errorf(cure+rest, "column %s of table %s has the default %s, which is the start of the transaction, "+

@@ -30,6 +30,7 @@ type File struct {
 	typeColumn              string // "" if the table has none
 	orderColumn, timeColumn string
 	nullKeys, byteaKey      bool
+	fitted                  bool   // the columns are those of a table that the application has created
 	external                bool   // the application has created the table
 	unreachable             bool   // ChooseNames could not inspect the database
 	fromEnvironment         bool   // it stands for WALFERRY_DSN and WALFERRY_BROKERS, whose meaning an upgrade must not change
@@ -85,7 +86,11 @@ func (f *File) YAML() string {
 	if f.byteaKey {
 		b.WriteString("        bytea_key: bytes # the default is hex, the text that Postgres prints\n")
 	}
-	line(8, "order_column", literal(f.orderColumn))
+	if f.Polls || f.fitted {
+		line(8, "order_column", literal(f.orderColumn))
+	} else {
+		line(8, "order_column", config.OwnOrder) // unlike commit times, it outlasts updates and rewrites
+	}
 	line(8, "time_column", f.timeColumn)
 	b.WriteString(f.progressYAML() + f.poisonOffer())
 	if !f.Polls && !f.stateless() && !f.noRetention {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/walferry/walferry/decode"
 )
 
 // mergeSQL returns a SELECT statement for the rows of all queries, because events of one key may be in several tables.
@@ -43,8 +45,8 @@ func (s *Snapshot) mergeSQL(queries []Query, values bool) string {
 	if !sorts {
 		return union(branches)
 	}
-	return fmt.Sprintf("select %s from %s as u(%[1]s, k1, k2) order by k1, k2, c%[3]d, c%d, c%d",
-		strings.Join(names, ", "), union(branches), number, tableOID, ctid)
+	return fmt.Sprintf("select %s from %s as u(%[1]s, k1, k2) order by k1%[3]s, k2, c%d, c%d, c%d",
+		strings.Join(names, ", "), union(branches), queries[0].nulls(), number, tableOID, ctid)
 }
 
 // Comparable reports whether ReadAll sorts the rows of different tables by their order columns.
@@ -75,7 +77,12 @@ func (s *Snapshot) sortKeys(q Query, byColumn bool) string {
 	case q.OrderColumn == "":
 		return written + ", 0::bigint"
 	}
-	return fmt.Sprintf("pg_catalog.max(%s) over (%s), row_number() over (%[2]s)", written, s.orderBy(q)) // no row overtakes one before it in its table
+	// No row overtakes one before it in this window. An updated row therefore holds back all later ones.
+	window := s.orderBy(q)
+	if q.Inferred {
+		window = "partition by " + TextSQL(column(q.Table.Columns[decode.RoleAggregateID].Name)) + ` collate "C"` + window
+	}
+	return fmt.Sprintf("pg_catalog.max(%s) over (%s), row_number() over (%[2]s)", written, window)
 }
 
 // union returns the UNION ALL of statements as a balanced tree. A list of thousands would exceed Postgres' stack.

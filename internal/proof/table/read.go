@@ -28,6 +28,9 @@ type Query struct {
 	MaxBytes    int    // if not 0, selects only rows whose configured columns have at most so many bytes as text
 	Class       string // an SQL expression for Row.Class; "" if there is none
 	Large       Large  // limits what is read of a row. Of several queries that are read together, the first decides
+	// Inferred says that nobody has named OrderColumn. Its NULLs then sort first, as rows that are older than the column, and
+	// among several tables it orders only the rows of one key.
+	Inferred bool
 	// Of, if not nil, restricts the query to the rows written by this transaction.
 	Of *Transaction
 	// Broken is called for each row that cannot become an event, instead of Read's visit callback. If Broken is nil,

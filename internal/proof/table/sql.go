@@ -136,9 +136,17 @@ func (s *Snapshot) orderBy(q Query) string {
 		}, order...)
 	}
 	if q.OrderColumn != "" {
-		order = append([]string{column(q.OrderColumn)}, order...)
+		order = append([]string{column(q.OrderColumn) + q.nulls()}, order...)
 	}
 	return " order by " + strings.Join(order, ", ")
+}
+
+// nulls says where the NULLs of the order column sort.
+func (q *Query) nulls() string {
+	if q.Inferred {
+		return " nulls first"
+	}
+	return ""
 }
 
 func (s *Snapshot) countSQL(q Query, only bool) string { return "select count(*)" + s.from(q, only) }

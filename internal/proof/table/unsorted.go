@@ -71,8 +71,11 @@ func (s *Snapshot) rankSQL(q Query, orderType uint32) string {
 	if s.CommitTimes { // as in orderBy, rows without a commit time come first: an ID is far below a time in microseconds
 		written = "coalesce(" + commitMicros + ", " + written + ")"
 	}
-	const nullsLast int64 = math.MaxInt64
-	return fmt.Sprintf("encode(coalesce(%s, int8send(%d)) || int8send(%s) || cidsend(t.cmin), 'hex')", value, nullsLast, written)
+	null := int64(math.MaxInt64)
+	if q.Inferred {
+		null = -null
+	}
+	return fmt.Sprintf("encode(coalesce(%s, int8send(%d)) || int8send(%s) || cidsend(t.cmin), 'hex')", value, null, written)
 }
 
 // rankDigits is the length of a value of rankSQL.

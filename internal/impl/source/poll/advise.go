@@ -46,7 +46,7 @@ func (d *Database) Advise(ctx context.Context, conn *pgx.Conn, t *Table) (found 
 		found.Add(finding.Warning, "index", "table "+name+" has no index for its rows that are not delivered",
 			"each poll reads the whole table, or sorts all rows that wait", t.DDL().IndexSQL(how))
 	}
-	if wrong := t.CheckOrder(ctx, conn); wrong != nil { // only a new deployment is refused
+	if wrong, _ := t.CheckOrder(ctx, conn); wrong != nil { // only a new deployment is refused
 		found.Add(finding.Warning, "order", wrong.Reason, "consumers may end with an old state", wrong.Hint)
 	}
 	if !t.Progress.Marks() && !t.StampsAll {

@@ -16,6 +16,7 @@ func New(db database.DB) *Database {
 	for i, q := range db.Queries() {
 		outbox := db.Database.Outbox[i]
 		q.OrderColumn = outbox.OrderColumn // Table.order has its own default
+		q.Inferred = false
 		d.Tables = append(d.Tables, Table{Query: q, Progress: outbox.Progress, External: outbox.External, guard: guard})
 	}
 	return d

@@ -186,8 +186,10 @@ func TestDevelopSetsUpWithoutAWarning(t *testing.T) {
 	d.run(configNew)
 	site.Launch(t, d.shell(initialize), io.Discard).ExitBriefly()
 	file := d.read(filepath.Join(d.dir, "walferry.yaml"))
-	if !strings.Contains(file, "  audit: true") || strings.Contains(file, "order_column") {
-		t.Errorf("got this file, want audit: true, and no order_column:\n%s", file)
+	for _, option := range []string{"audit: true", "order_column: walferry_order"} {
+		if !strings.Contains(file, "  "+option) {
+			t.Errorf("got this file, want %s:\n%s", option, file)
+		}
 	}
 	d.write("seed")
 	d.shop.AwaitQuery("7", `SELECT substr(id::text, 15, 1) FROM outbox

@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -169,10 +168,6 @@ func TestADroppedOrderColumnIsAWarning(t *testing.T) {
 	a.Do(0, "init")
 	a.publishes("a1")
 	a.Exec("ALTER TABLE outbox DROP COLUMN walferry_order")
-	a.Do(0, "init --json", "note: no column gives the order")
-	file, err := os.ReadFile(a.Path)
-	a.Check(err)
-	a.Check(os.WriteFile(a.Path, regexp.MustCompile(`(?m)^ +- table: .*$`).ReplaceAll(file, []byte("$0\n        order_column: walferry_order")), 0o600))
 	const missing = "column walferry_order, which outbox.order_column names, is missing in public.outbox"
 	a.Do(0, "init", "warning: "+missing)
 	const fileSQL = "SELECT pg_relation_filenode('outbox')"

@@ -173,6 +173,45 @@ func TestEachTableOfAPatternHasItsOwnOrder(t *testing.T) {
 	s.Do(0, "reconcile")
 }
 
+func TestAnUpdateDelaysNoOtherKey(t *testing.T) {
+	t.Parallel()
+	s := onFileWithStore(site.New(t))
+	s.createTable("outbox_a", "id bigserial")
+	s.createTable("outbox_b", "id bigserial")
+	s.configure("table: 'public.outbox_*'")
+	s.Do(0, "init")
+	s.loseSlot()
+	s.Exec(strings.Replace(s.insertSQL("outbox_a", "other"), "'1'", "'9'", 1))
+	s.Exec(s.insertSQL("outbox_a", "placed"))
+	s.Exec(s.insertSQL("outbox_b", "paid"))
+	s.Exec("UPDATE outbox_a SET type = 'seen' WHERE aggregateid = '9'")
+	s.Do(0, "repair --yes")
+	s.expect("placed paid other")
+}
+
+func TestRowsFromBeforeTheOrderColumnComeFirst(t *testing.T) {
+	t.Parallel()
+	for _, tables := range [][]string{{"outbox_a"}, {"outbox_a", "outbox_b"}} {
+		t.Run(strings.Join(tables, " and "), func(t *testing.T) {
+			t.Parallel()
+			s := onKafka(site.New(t))
+			for _, name := range tables {
+				s.createTable(name, "id uuid DEFAULT gen_random_uuid()")
+			}
+			s.configure("table: 'public.outbox_*'")
+			s.Do(0, "init")
+			s.loseSlot()
+			s.Exec(s.insertSQL("outbox_a", "placed"))
+			for _, name := range tables {
+				s.Exec("ALTER TABLE " + name + " ADD walferry_order timestamptz, ALTER walferry_order SET DEFAULT clock_timestamp()")
+			}
+			s.shipAfterWaiting("outbox_a")
+			s.Do(0, "repair --yes")
+			s.expect("placed paid shipped")
+		})
+	}
+}
+
 func TestCommitTimesGoBeforeAnInferredColumn(t *testing.T) {
 	t.Parallel()
 	pg := site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"track_commit_timestamp": "on"}})

@@ -420,7 +420,7 @@ func TestReplayFromTable(t *testing.T) {
 	if err != nil || report.Events != 2 || !report.Complete {
 		t.Fatalf("%+v, %v; want 2 events", report, err)
 	}
-	if text := strings.Join(said, "\n"); !strings.Contains(text, "Deleted rows and logical messages are missing") || !strings.Contains(text, "not the order of their commits") {
+	if text := strings.Join(said, "\n"); !strings.Contains(text, "Deleted rows and logical messages are missing") || !strings.Contains(text, "by the order column") {
 		t.Errorf("it says %q", text)
 	}
 	copies := w.Kafka().Replayed()

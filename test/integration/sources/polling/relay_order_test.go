@@ -53,11 +53,10 @@ func TestThePrintedBackfillKeepsARetriedRowInItsPlace(t *testing.T) {
 func TestTheOrderColumnOfATableWithoutAStatus(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ column, sql, want string }{
-		"attempts":                 {"attempts int", "", "created_at"},
-		"updated":                  {"phase int", "UPDATE events SET phase = 1 WHERE payload = '1'", "created_at"},
-		"sequence":                 {"place serial", "", ""},
-		"updated, with a sequence": {"place serial, attempts int", "", "place"},
-		"never updated":            {"phase int", "", ""},
+		"attempts":      {"attempts int", "", "created_at"},
+		"updated":       {"phase int", "UPDATE events SET phase = 1 WHERE payload = '1'", "created_at"},
+		"sequence":      {"place serial", "", "place"},
+		"never updated": {"phase int", "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := withEventsOfAKey(site.New(t), creationTime+", "+c.column)

@@ -1,6 +1,7 @@
 package polling
 
 import (
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -29,12 +30,12 @@ func (w *world) refusedConfigNew(says string) string {
 	return p.Output()
 }
 
-// cure runs the ALTER TABLE in an output, which must not rewrite the table.
+// cure runs the statement in an output, which must not rewrite the table.
 func (w *world) cure(output string) {
 	w.T.Helper()
 	const fileSQL = "SELECT pg_relation_filenode('outbox')"
 	before := w.Query(fileSQL)
-	statement := regexp.MustCompile(`ALTER TABLE [^;]*;`).FindString(output)
+	statement := regexp.MustCompile(`ALTER (TABLE|SEQUENCE) [^;]*;`).FindString(output)
 	if statement == "" {
 		w.T.Fatalf("got no statement in %s", output)
 	}
@@ -76,6 +77,7 @@ func TestTheStartOfATransactionIsRefusedUntilItIsCured(t *testing.T) {
 	t.Parallel()
 	for _, definition := range []string{
 		"timestamptz DEFAULT now()", "timestamp DEFAULT (now() AT TIME ZONE 'utc')", "timestamp(0) DEFAULT CURRENT_TIMESTAMP", "date DEFAULT CURRENT_DATE",
+		"timestamptz DEFAULT date_trunc('second', now())", "bigint DEFAULT extract(epoch FROM now())",
 	} {
 		t.Run(definition, func(t *testing.T) {
 			t.Parallel()
@@ -88,6 +90,37 @@ func TestTheStartOfATransactionIsRefusedUntilItIsCured(t *testing.T) {
 			w.Do(0, "init")
 			w.run()
 			w.expect("0 1 2 3")
+		})
+	}
+}
+
+func TestASequenceWithACacheIsRefusedUntilItIsCured(t *testing.T) {
+	t.Parallel()
+	w := withOutbox(t, "id bigint GENERATED ALWAYS AS IDENTITY (CACHE 50) PRIMARY KEY")
+	w.configure(markedOnly).Do(1, "init", "CACHE 50")
+	w.Check(os.Remove(w.Path))
+	w.cure(w.refusedConfigNew("CACHE 50"))
+	w.configNew("outbox", "--source poll")
+	w.Do(0, "init")
+	other := w.session(insert(0))
+	w.Exec(insert(1))
+	other.do(insert(2))
+	w.run()
+	w.expect("0 1 2")
+}
+
+func TestTimeOrderedIDsDoNotShuffleATransaction(t *testing.T) {
+	t.Parallel()
+	const coarse = "(lpad(to_hex((extract(epoch FROM clock_timestamp()) * 1000)::bigint), 12, '0') || '7' || substr(replace(gen_random_uuid()::text, '-', ''), 14))::uuid"
+	for name, ids := range map[string]string{"rising": "uuidv7()", "random within a millisecond": coarse} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := withOutbox(t, "id uuid PRIMARY KEY DEFAULT "+ids+", "+creationTime)
+			w.Exec(insert(0, 1, 2, 3, 4, 5, 6, 7, 8, 9))
+			w.configNew("outbox", "--source poll")
+			w.Do(0, "init")
+			w.run()
+			w.expect(tenEvents)
 		})
 	}
 }
