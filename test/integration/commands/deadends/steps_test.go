@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/receiver"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
+	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 // takeStep runs the next step of status exactly as it is given, with these further arguments. It must be this subcommand.
@@ -156,35 +157,55 @@ type lonelyFile struct{ site.Broker }
 
 func (f lonelyFile) Keys() site.Keys { return site.Keys{Sink: f.Broker.Keys().Sink} }
 
-func TestWithoutAStoreNoStepIsARepair(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		source site.Source
-		fault  func(*shop)
-	}{
-		"a dropped slot":   {site.WAL, (*shop).dropSlot},
-		"a replaced table": {site.Polling, func(s *shop) { s.Exec("DROP TABLE outbox; " + migration) }},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			s := newShopOn(t, cell{c.source, "file"}, func(s *site.Site) site.Broker { return lonelyFile{brokers.File(s)} })
-			s.Exec("DELETE FROM outbox")
-			c.fault(s)
-			p := s.Run()
-			p.Wait()
-			if last := lastLine(p.Output()); !strings.Contains(last, "`walferry init") || strings.Contains(last, "`walferry repair") {
-				t.Errorf("run says: %s", last)
-			}
-			s.takeStep("init")
-			s.Run().AwaitState("streaming")
-			s.write(1)
-			s.awaitRows()
-		})
-	}
+func newLonelyShop(t *testing.T, source site.Source) *shop {
+	return newShopOn(t, cell{source, "file"}, func(s *site.Site) site.Broker { return lonelyFile{brokers.File(s)} })
 }
 
-func TestWithoutAStoreALostSlotIsDroppedFirst(t *testing.T) {
+func TestWithoutAStoreNoStepOfAPollerIsARepair(t *testing.T) {
 	t.Parallel()
+	s := newLonelyShop(t, site.Polling)
+	s.Exec("DROP TABLE outbox; " + migration)
+	p := s.Run()
+	p.Wait()
+	if last := lastLine(p.Output()); !strings.Contains(last, "`walferry init") || strings.Contains(last, "`walferry repair") {
+		t.Errorf("run says: %s", last)
+	}
+	s.takeStep("init")
+	s.Run().AwaitState("streaming")
+	s.write(1)
+	s.awaitRows()
+}
+
+func TestWithoutAStoreADroppedSlotIsRepaired(t *testing.T) {
+	t.Parallel()
+	s := newLonelyShop(t, site.WAL)
+	s.dropSlot()
+	s.write(1)
+	s.Do(67, "run", "`walferry repair`")
+	s.takeStep("repair", "--yes")
+	s.flowsAgain()
+}
+
+func TestWithoutAStoreALostSlotIsRepaired(t *testing.T) {
+	t.Parallel()
+	s := shopWithALostSlot(t)
+	s.takeStep("repair", "--yes")
+	s.flowsAgain()
+}
+
+func TestWithAStreamALostSlotIsDroppedFirst(t *testing.T) {
+	t.Parallel()
+	s := shopWithALostSlot(t)
+	world.ReplaceInFile(t, s.Path, s.Broker.Keys().Sink, "file: /dev/null")
+	next := s.askStatus()
+	s.Do(66, "run", next.SQL)
+	s.Exec(next.SQL)
+	s.Bare(next.Command[1:]...).Exit(0)
+	s.Run().AwaitState("streaming")
+}
+
+// shopWithALostSlot returns a shop with a lonelyFile, whose server has removed the WAL of its slot.
+func shopWithALostSlot(t *testing.T) *shop {
 	pg := site.Postgres(t, servers.PostgresOptions{})
 	s := &shop{Deployment: &site.Deployment{Site: site.On(t, pg), Source: site.WAL}}
 	s.Broker = lonelyFile{brokers.File(s.Site)}
@@ -202,11 +223,7 @@ func TestWithoutAStoreALostSlotIsDroppedFirst(t *testing.T) {
 	})
 	s.Exec("ALTER SYSTEM RESET max_slot_wal_keep_size")
 	s.Exec("SELECT pg_reload_conf()")
-	next := s.askStatus()
-	s.Do(66, "run", next.SQL)
-	s.Exec(next.SQL)
-	s.Bare(next.Command[1:]...).Exit(0)
-	s.flowsAgain()
+	return s
 }
 
 func TestRepairAsksInATerminal(t *testing.T) {

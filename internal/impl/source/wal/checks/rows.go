@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
 	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
@@ -47,7 +48,8 @@ func (c *checker) checkRows(ctx context.Context) error {
 			hidden = append(hidden, published[i].String())
 		}
 		if updates > 0 {
-			c.updated(published[i], updates, partitioned, slices.DeleteFunc(columns, func(name string) bool { return tables[i].Columns.Index(name) >= 0 }))
+			explainsNothing := func(name string) bool { return tables[i].Columns.Index(name) >= 0 || name == config.OwnOrder }
+			c.updated(published[i], updates, partitioned, slices.DeleteFunc(columns, explainsNothing))
 		}
 		return nil
 	})
