@@ -79,24 +79,17 @@ func (r *Runner) watchedStep() event.LSN {
 // a halt or an outage would add its backlog to the WAL that is kept for replays.
 //
 // It leaves a lost slot to the next session, because no instance leads now. The slot of the events stands still, so its copy begins no later then.
+// It also leaves an orphan alone: that adds a fixed amount to the backlog, and the next leader may have larger limits.
 func (r *Runner) Maintain(ctx context.Context) error {
-	if r.outlet.DB.Database.RetainLimits().MaxBytes == 0 {
+	if r.outlet.DB.Database.RetentionSlot() == "" || r.outlet.DB.Database.Retain.MaxBytes == 0 {
 		return nil
 	}
-	for step := r.watchedStep(); ctx.Err() == nil; {
-		former := step
-		step = r.awaitAdvance(ctx, step)
+	for step := r.awaitAdvance(ctx, r.watchedStep()); ctx.Err() == nil; step = r.awaitAdvance(ctx, step) {
 		if state := r.outlet.Monitor.Record().State; state == monitor.Streaming || state == monitor.Draining || state == monitor.OnStandby {
 			continue
 		}
-		// Without retain there is rarely such a slot, so it is only worth a connection when the WAL has grown.
-		hasGrown := 0 < former && former < step
-		if r.outlet.DB.Database.RetentionSlot() == "" && !hasGrown {
-			continue
-		}
 		limited, cancel := context.WithTimeout(ctx, advanceTimeout)
-		err := r.outlet.DB.WithSQL(limited, func(conn *pgx.Conn) error { return r.advanceToSize(limited, conn) })
-		if err != nil && !errors.Is(err, replication.ErrNoSlot) {
+		if err := r.outlet.DB.WithSQL(limited, func(conn *pgx.Conn) error { return r.advanceToSize(limited, conn) }); err != nil {
 			r.outlet.DB.Log.Debug().Err(err).Msg("the retention slot could not be advanced")
 		}
 		cancel()
@@ -114,16 +107,11 @@ func (r *Runner) advanceToSize(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
-	var slot *replication.Slot
-	if name := r.outlet.DB.Database.RetentionSlot(); name != "" {
-		slot, err = replication.ReadSlot(ctx, conn, name)
-	} else {
-		slot, err = ReadOrphan(ctx, r.outlet.DB.Settings, conn, &server)
-	}
+	slot, err := replication.ReadSlot(ctx, conn, r.outlet.DB.Database.RetentionSlot())
 	if err != nil {
 		return err
 	}
-	to := min(sizeLimit(r.outlet.DB.Database.RetainLimits(), slot.ServerLSN), events.ConfirmedFlush)
+	to := min(sizeLimit(r.outlet.DB.Database.Retain, slot.ServerLSN), events.ConfirmedFlush)
 	if err := cmp.Or(events.Check(server.Database), slot.Check(server.Database)); err != nil || !freesWAL(slot, events, to) {
 		return err
 	}

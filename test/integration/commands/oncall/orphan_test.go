@@ -40,7 +40,6 @@ func TestRetentionSlotWithoutRetainKeepsOneGiB(t *testing.T) {
 		s.edit(key, "")
 		bridge.Reload("applied")
 	}
-	begin := paused.Query(orphanPosition, paused.Name)
 
 	// These slots have only the name of a retention slot: one is that of a stopped deployment, and another program has read the other.
 	besideStopped, besideRead := newScene(t, options{pg: pg}), newScene(t, options{pg: pg})
@@ -59,18 +58,21 @@ func TestRetentionSlotWithoutRetainKeepsOneGiB(t *testing.T) {
 	besideStopped.lead()
 	besideRead.lead()
 
-	// The backlog of a pause does not add to what the slot keeps.
+	// No instance leads during a pause, and another one may have retain.
 	paused.write("order")
 	paused.Exec("SELECT pg_switch_wal(), pg_log_standby_snapshot()")
 	paused.write("order")
 	paused.CaughtUp()
 	paused.Do(0, "pause")
+	atPause := paused.Query(orphanPosition, paused.Name)
 
 	removed.passWAL(1280)
 	removed.awaitOrphanLimit()
 	removed.Do(0, "status")
 	removed.Do(0, "doctor", "although retain is not set")
-	paused.AwaitQuery("true", "SELECT ("+orphanPosition+") <> $2", paused.Name, begin)
+	if got := paused.Query(orphanPosition, paused.Name); got != atPause {
+		t.Errorf("the slot has moved from %s to %s during a pause", atPause, got)
+	}
 	paused.Do(0, "resume")
 	paused.awaitOrphanLimit()
 
