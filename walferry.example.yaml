@@ -448,7 +448,7 @@ sink:
       # How long a message is kept; 0s: no limit.
       max_age: 168h
       # The size that the servers reserve. While the stream is full, events wait. 0B sets no limit. Without this key, the stream
-      # gets up to half of the room that the account or a single server has. In a cluster whose account has no limit, it gets 4GiB.
+      # gets a part of the room that JetStream has: see docs/guides/nats.md.
       # max_bytes: 100GiB
       # How long the stream drops an event that is sent again after a crash.
       duplicate_window: 2m

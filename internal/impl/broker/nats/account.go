@@ -96,6 +96,17 @@ func (a account) partOf(room, parts int64) int64 {
 	return inMiB(min(room/parts, max(equalShare, modestSize)))
 }
 
+// partOfMeasured is partOf for a result of measureRoom. Of a server's own room, it takes less: by default that is computed from the
+// free disk at each start, and some versions do not load a stream whose size no longer fits.
+func (a account) partOfMeasured(room, parts int64) int64 {
+	part := a.partOf(room, parts)
+	isRoomOfAccount := a.Limits.MaxStore >= 0 && a.free() < room+room/16
+	if isRoomOfAccount {
+		return part
+	}
+	return min(part, max(a.partOf(room, 4*parts), modestSize))
+}
+
 // fit returns the size of a new stream that should have want bytes; 0 means no limit. Unless want is exact, it leaves room for later streams.
 func (a account) fit(want int64, how sizing) (int64, error) {
 	most := a.room()

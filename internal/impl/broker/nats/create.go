@@ -57,7 +57,7 @@ func (c *Conn) createWithin(ctx context.Context, limits *jetstream.AccountInfo, 
 		case err != nil:
 			return nil, err
 		case isKnown:
-			cfg.MaxBytes = min(cfg.MaxBytes, a.partOf(room, how.parts))
+			cfg.MaxBytes = min(cfg.MaxBytes, a.partOfMeasured(room, how.parts))
 		case a.Limits.MaxStore < 0:
 			cfg.MaxBytes = min(cfg.MaxBytes, modestSize)
 		}

@@ -99,7 +99,7 @@ func explain(err error) error {
 		return broker.NewError(sink.Retry, "JetStream must be enabled, and a majority of its servers must run: `nats server report jetstream` shows them. "+
 			"Through a leaf node, sink.nats.domain must name their domain", err)
 	case code == codeNoStorage, code == codeNoPeers:
-		return fatal("lower sink.nats.stream.max_bytes or sink.nats.replicas, or give JetStream more servers or a higher max_file_store")
+		return fatal("give JetStream a higher max_file_store or more servers. For a new stream, you can also lower sink.nats.stream.max_bytes or sink.nats.replicas")
 	case code == codeNoCluster:
 		return fatal("leave out sink.nats.replicas, or connect to a cluster")
 	case code == codeSealed:

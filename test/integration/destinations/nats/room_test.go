@@ -2,6 +2,7 @@ package nats
 
 import (
 	"fmt"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
+	testworld "github.com/walferry/walferry/internal/testkit/world"
 )
 
 const gib = 1 << 30
@@ -51,7 +53,7 @@ func TestANewStreamTakesUpToHalfOfTheRoom(t *testing.T) {
 		taken       int64 // by another stream
 		least, most int64
 	}{
-		"large server":          {options{JetStream: large}, "", 0, 48 * gib, 50 * gib},
+		"large server":          {options{JetStream: large}, "", 0, 12 * gib, 13 * gib},
 		"small server":          {options{JetStream: small}, "", 0, gib, 5 * gib / 2},
 		"beside a reservation":  {options{JetStream: large}, "", 80 * gib, 4 * gib, 10 * gib},
 		"account":               {options{JetStream: large, Config: limited("max_file: 40GB")}, "", 0, 20 * gib, 20 * gib},
@@ -59,7 +61,7 @@ func TestANewStreamTakesUpToHalfOfTheRoom(t *testing.T) {
 		"cluster":               {options{Nodes: 3, JetStream: large}, "", 0, 4 * gib, 4 * gib},
 		// The account counts each replica, but reports the reservation of only one.
 		"account in a cluster": {options{Nodes: 3, JetStream: large, Config: limited("max_file: 60GB")}, "", 14 * gib, 2 * gib, 3 * gib},
-		"no right to update":   {options{JetStream: large, Config: denying("$JS.API.STREAM.UPDATE.>")}, asWalferry, 0, 48 * gib, 50 * gib},
+		"no right to update":   {options{JetStream: large, Config: denying("$JS.API.STREAM.UPDATE.>")}, asWalferry, 0, 12 * gib, 13 * gib},
 		"used account":         {options{JetStream: small, Config: limited("max_file: 4GB")}, "", 2 * gib, gib / 2, gib},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -139,6 +141,21 @@ func TestSeveralInitsAtOnce(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A server computes its limit from the free disk at each start.
+func TestAServerMayRestartWithLessRoom(t *testing.T) {
+	t.Parallel()
+	w := own(t, servers.NATSOptions{JetStream: "max_file_store: 100GB"})
+	w.site("", "", "").Do(0, "init")
+	node := w.Nodes[0]
+	must(t, node.Stop())
+	testworld.ReplaceInFile(t, filepath.Join(filepath.Dir(node.DataDir()), "server.conf"), "100GB", "20GB")
+	must(t, w.Start(t.Context()))
+	site.Await(t, "room for another stream", func() error {
+		_, err := w.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "other", MaxBytes: gib})
+		return err
+	})
 }
 
 // The advice of a full stream is followed with the requests that the commands of `nats` send.
