@@ -82,7 +82,7 @@ func TestRowsOfOneCopy(t *testing.T) {
 		for i := range rows {
 			fmt.Fprintf(&input, "00000000-0000-0000-0000-%012d\torder\tkey %d\tT\t%d\n", i, i%7, i)
 		}
-		if _, err := w.Conn.PgConn().CopyFrom(t.Context(), strings.NewReader(input.String()), "COPY outbox FROM STDIN"); err != nil {
+		if _, err := w.Conn.PgConn().CopyFrom(t.Context(), strings.NewReader(input.String()), "COPY outbox (id, aggregatetype, aggregateid, type, payload) FROM STDIN"); err != nil {
 			t.Fatal(err)
 		}
 		w.DrainAll()
