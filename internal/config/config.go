@@ -180,7 +180,7 @@ type Kafka struct {
 	// SchemaRegistry is needed by sources that have a [Schema].
 	SchemaRegistry SchemaRegistry `yaml:"schema_registry"`
 
-	compressionUnset bool // see KeyHashes
+	compressionUnset bool // see withFirstDefaults
 }
 
 // Checkpoint configures where and how often the publishing progress of all databases is stored in Kafka.

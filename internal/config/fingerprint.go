@@ -15,7 +15,7 @@ import (
 // It is shown without a login, and a weak password can be found from its hash. So no secret goes into it, and nothing that may contain one or differ
 // from host to host: addresses, logins and paths.
 func Fingerprint(c *Config, db Database) string {
-	sum := sha256.Sum256(appendSettings(nil, reflect.ValueOf(Alone(c, db))))
+	sum := sha256.Sum256(appendSettings(nil, reflect.ValueOf(withFirstDefaults(Alone(c, db)))))
 	return hex.EncodeToString(sum[:4])
 }
 

@@ -64,17 +64,22 @@ func Address(c Config) (hosts, hash string) {
 	return strings.Join(slices.Compact(shown), ", "), shortHash(fmt.Append(nil, whole))
 }
 
+const firstCompression = "lz4"
+
+// withFirstDefaults gives each missing key the default that it had first. Hashes are stored, so those of a file must stay when a default changes.
+func withFirstDefaults(c Config) Config {
+	if c.Kafka.compressionUnset {
+		c.Kafka.Compression = firstCompression
+	}
+	return c
+}
+
 // KeyHashes returns a short hash for each key of a result of [Alone], such as "outbox.topic". One hash covers the values of all
 // entries of a list. It leaves out empty values and most defaults, and like [Fingerprint] also secrets, logins and paths.
-//
-// The hashes are stored, so a file must keep them when a default changes. Such a key has no hash if it is missing,
-// or if it has its first default.
 func KeyHashes(c Config) map[string]string {
-	if c.Kafka.compressionUnset {
-		c.Kafka.Compression = ""
-	}
+	c = withFirstDefaults(c)
 	standard := defaults[Config]()
-	standard.Kafka.Compression = "lz4"
+	standard.Kafka.Compression = firstCompression
 	standard.Databases = []Database{defaults[Database]()}
 	standard.Databases[0].Outbox = []Outbox{defaults[Outbox]()}
 	ofDefaults := hashKeys(standard)

@@ -87,7 +87,6 @@ func TestEntryTakesTheSectionsThatItLacks(t *testing.T) {
 func TestFingerprintOfAnEarlierFileStays(t *testing.T) {
 	hermetic(t)
 	cfg := parse(t, entriesFile(toKafka, "", ""))
-	cfg.Kafka.Compression = "lz4" // its default
 	if got, want := Fingerprint(cfg, cfg.Databases[1]), "b3fcea26"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

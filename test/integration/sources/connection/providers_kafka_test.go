@@ -55,7 +55,7 @@ func TestBrokersWithoutCompression(t *testing.T) {
 	if err := errors.Join(k.Cluster.CreateTopic(letter.Topic, 1, nil), client.ProduceSync(t.Context(), letter).FirstErr()); err != nil {
 		t.Fatal(err)
 	}
-	k.Kafka += ", max_request: 1MB, max_record: 900KiB"
+	k.Kafka = "max_request: 1MB, max_record: 900KiB"
 	k.Ends("dlq replay billing.dead --group billing", 0)
 }
 
