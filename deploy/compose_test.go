@@ -232,6 +232,7 @@ func TestComposeConfigIsWhatANewUserGets(t *testing.T) {
 		db, want := got.Databases[0], fresh.Databases[0]
 		want.Slot, want.Publication, want.Messages, want.PrefixGiven = db.Slot, db.Publication, db.Messages, true
 		db.Outbox[0].Columns = want.Outbox[0].Columns // the profile observe has one more
+		want.Outbox[0].OrderColumn = ""               // the examples let walferry find it
 		if !reflect.DeepEqual(db, want) {
 			t.Errorf("service %s: got\n%+v, want\n%+v", name, db, want)
 		}

@@ -1,4 +1,4 @@
-# walferry in docker-compose.yml: what `walferry config new` writes, plus logical messages and a column for traces.
+# walferry in docker-compose.yml: the set-up of `walferry config new`, plus logical messages and a column for traces.
 databases:
   - name: shop
     dsn: ${WALFERRY_DSN}
