@@ -63,15 +63,14 @@ func (db DB) CompareSidecar(c *checkpoint.Checkpoint, slot *replication.Slot) er
 		return nil
 	}
 	gap := &replication.GapError{Slot: db.Database.Slot, From: c.Pos}
-	const repair = "`walferry repair` publishes what the outbox tables still hold"
 	if slot == nil {
 		gap.Reason = fmt.Sprintf("%s has a checkpoint, but the slot does not exist any more", db.Sidecar)
-		return &sidecarGap{gap, repair + ", and creates a new slot. If the slot had another name, go back to that. " +
-			"To give up those events: `walferry init --accept-gap`"}
+		return &sidecarGap{gap, "if the slot had another name, go back to that. " +
+			"`walferry repair` publishes what the outbox tables still hold, and creates a new slot. To give up those events: `walferry init --accept-gap`"}
 	}
 	gap.To = slot.ConfirmedFlush
 	gap.Reason = fmt.Sprintf("it is ahead of the checkpoint in %s; it was recreated, or somebody has advanced it", db.Sidecar)
-	return &sidecarGap{gap, repair + ". To give up those events: `walferry run --accept-gap`. " +
+	return &sidecarGap{gap, "`walferry repair` publishes what the outbox tables still hold. To give up those events: `walferry run --accept-gap`. " +
 		"If walferry 0.10.0 or an instance with another disk has read the slot last, nothing is missing: delete " + string(db.Sidecar)}
 }
 
