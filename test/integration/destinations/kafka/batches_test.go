@@ -38,6 +38,7 @@ func (n tenant) expectInOrder(events int) {
 
 func TestABacklogFitsALowLimit(t *testing.T) {
 	eachDelivery(t, func(_ *testing.T, n tenant) {
+		n.configure("compression: lz4")
 		n.limitTopic()
 		n.insert(1, 2500, incompressible(1000))
 		n.insert(2501, 2502, "repeat('fits only compressed', 20000)")
