@@ -52,7 +52,7 @@ type NATSStream struct {
 	// MaxAge is how long a message is kept. Default 168h; 0s: no limit.
 	MaxAge time.Duration `yaml:"max_age" default:"168h"`
 	// MaxBytes is the size at which the stream takes no more, and events wait. The servers reserve that much. 0B: no limit.
-	// Without the key, the stream gets up to half of the room that JetStream has: see HasDefaultSize. The value in the tag is then
+	// Without the key, the stream gets a part of the room that JetStream has: see HasDefaultSize. The value in the tag is then
 	// unused, but stored hashes and fingerprints depend on it.
 	MaxBytes Size `yaml:"max_bytes" default:"4GiB"`
 	// DuplicateWindow is how long the stream drops an event that is sent again after a crash. Default 2m.

@@ -98,6 +98,8 @@ func (f *fitting) choosePollOrder(ctx context.Context) error {
 	ids := poll.IDs{Default: id.Default, Sample: f.table.Sample(ctx, id)}
 	isStart := transactionStart.MatchString(c.Default)
 	isCoarse := c.Name == "" || c.Kind == "date"
+	hasOnlyRandomIDs := isCoarse && ids.Random()
+	isKnownWrong := isStart || hasOnlyRandomIDs
 	switch {
 	case hasMicroseconds(c) && !isStart:
 		return nil
@@ -107,7 +109,7 @@ func (f *fitting) choosePollOrder(ctx context.Context) error {
 	case ids.TimeOrdered() && isCoarse:
 		f.orderColumn = ""
 	case ids.TimeOrdered(): // they may be random within a millisecond, so a time keeps the events of a transaction in better order
-	case isChecked && (isStart || isCoarse && ids.Random()):
+	case isChecked && isKnownWrong:
 		return f.wrongOrder(c)
 	}
 	f.say("warning", "rows are published in the order of %s", f.describeOrder())

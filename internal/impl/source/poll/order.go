@@ -46,7 +46,9 @@ func (ids IDs) Rise() bool { return risingDefault.MatchString(ids.Default) && !i
 
 // mayShuffle reports whether ids are, or have been, random. Time-ordered ones may be so within a millisecond.
 func (ids IDs) mayShuffle() bool {
-	return ids.Random() || ids.haveVersion("4") || ids.TimeOrdered() && strings.Contains(ids.Default, "gen_random_uuid")
+	hasRandomRows := ids.haveVersion("4")
+	endsRandomly := ids.TimeOrdered() && strings.Contains(ids.Default, "gen_random_uuid")
+	return ids.Random() || hasRandomRows || endsRandomly
 }
 
 // Random reports whether the ids are known to have no order. The default counts only without rows, because a service may not use it.
