@@ -12,10 +12,8 @@ import (
 )
 
 // WithInbox returns a [Handler] that handles each event once in effect. handle gets the database transaction that also stores the event's
-// ID, the header id. It is not called for duplicates. A record without that header fails with a [subscribe.Permanent] error.
-//
-// IDs must be unique across all topics of the consumer, as UUIDs are. With serial IDs from two outbox tables, different events would count as
-// duplicates: give each table its own consumer name.
+// [event.Message.InboxKey]: the header id, with a hash if it is a serial ID. It is not called for duplicates. A record without that header
+// fails with a [subscribe.Permanent] error.
 //
 // A failure before handle is called, and an outage that the inbox has confirmed, are [subscribe.Unavailable]. [Config.Timeout] begins again when handle
 // is called, so the wait for a connection does not shorten it.
@@ -30,7 +28,7 @@ func WithInbox[Tx any](
 	return func(ctx context.Context, r *kgo.Record) error {
 		return subscribe.WithInbox(once, func(ctx context.Context, tx Tx, _ event.Message) error {
 			return handle(ctx, tx, clone(r)) // after a deadlock the inbox calls handle again, so each call gets a copy
-		})(ctx, event.Message{Headers: map[string]string{"id": header(r, "id")}})
+		})(ctx, event.Message{Headers: map[string]string{"id": Message(r).InboxKey()}}) // a key is its own key
 	}
 }
 
@@ -43,7 +41,7 @@ func WithInboxBatch[Tx any](
 	return func(ctx context.Context, records []*kgo.Record) error {
 		ids := make([]string, len(records))
 		for i, r := range records {
-			ids[i] = header(r, "id")
+			ids[i] = Message(r).InboxKey()
 		}
 		duplicates, err := subscribe.InInbox(ctx, once, ids, func(ctx context.Context, tx Tx, fresh []int) error {
 			copies := make([]*kgo.Record, len(fresh))

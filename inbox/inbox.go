@@ -2,7 +2,7 @@
 // memory of its ID are committed in one transaction, or neither is. It cannot undo what happens outside of the database, such as a payment or
 // an e-mail. Those may happen again, so give the event's ID to the other side as its idempotency key.
 //
-// Create the table with [Inbox.Schema], and call [Inbox.Handle] for each event. [Inbox.Maintain] deletes old IDs. The ID is the Kafka header id.
+// Create the table with [Inbox.Schema], and call [Inbox.Handle] for each event. [Inbox.Maintain] deletes old IDs.
 // Commit the offset after Handle has returned without an error, whether the event was new or not.
 //
 // Two consumers may get the same event at the same time. One of them then waits until the other's transaction has ended. If that was
@@ -10,6 +10,10 @@
 // error, nothing is decided, and the event must be handled again before those after it.
 //
 // An ID that one of Debezium's JSON converters has wrapped is the same event as the bare ID.
+//
+// Pass InboxKey of the package consume/event as the ID, as subscribe.WithInbox does. It adds a hash to a serial ID,
+// which another outbox table may use too. The header id alone is enough only if it is unique, as a UUID is.
+// A serial ID that was handled without its hash makes every event with that ID a duplicate.
 //
 // [Inbox.HandleBatch] handles many events in one transaction. [Inbox.HandleSQL] is for database/sql, and [ForTx] is for GORM and sqlx. The
 // table must have the key (consumer, id), or these calls fail. Call [Inbox.Check] at startup to find that out early.
@@ -152,12 +156,14 @@ func (b Inbox) explain(action string, err error) error {
 	case "42P10", "23505", "55000": // no such key, a conflict in another key, a deferrable key
 		remedy = "; " + b.needsKey()
 	case "42804": // datatype mismatch
-		remedy = "; batches need IDs as text: ALTER TABLE " + b.name() + " ALTER id TYPE text"
+		remedy = "; batches need IDs as text: " + b.alterToText()
 	case "42P01", "3F000": // undefined table or schema
 		remedy = "; run Inbox.Schema in a migration"
 	}
 	return fmt.Errorf("inbox: %s: %w%s", action, err, remedy)
 }
+
+func (b Inbox) alterToText() string { return "ALTER TABLE " + b.name() + " ALTER id TYPE text" }
 
 // name returns the quoted name of the table.
 func (b Inbox) name() string { return b.nameWith("") }

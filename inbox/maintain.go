@@ -25,7 +25,7 @@ type Querier interface {
 	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
 }
 
-// Maintain forgets the events that were handled longer ago than keep, and returns how many. Call it once a day, from any number of instances:
+// Maintain forgets the events that were handled longer ago than keep, and returns how many rows that were. Call it once a day, from any number of instances:
 // one does it, the others return at once. It deletes at most 14,000 events a second, so that [Inbox.Handle] hardly notices. If it
 // fails or is never called, events are still handled once, and the table grows. It needs Postgres 14 or later.
 //
@@ -91,9 +91,12 @@ func (m *maintenance) deleteRows(ctx context.Context, name string) error {
 		return err
 	}
 	// The table is read by physical position, from beginning to end. An index of time would cost each event more.
+	// A serial ID goes in the same step as its key, because alone it would hide other events.
 	step := `WITH turn AS MATERIALIZED (SELECT pg_try_advisory_xact_lock($1::bigint) AS mine),
 		gone AS (DELETE FROM ` + name + ` WHERE (SELECT mine FROM turn) AND ctid >= $2::text::tid AND ctid < $3::text::tid
-			AND handled_at < now() - make_interval(secs => $4::float8) RETURNING 1)
+			AND handled_at < now() - make_interval(secs => $4::float8) RETURNING consumer, id::text),
+		serial AS (DELETE FROM ` + name + ` WHERE handled_at < now() - make_interval(secs => $4::float8)
+			AND (consumer, id::text) IN (SELECT consumer, split_part(id, '#', 1) FROM gone WHERE id ~ '` + serialKey + `'))
 		SELECT mine, (SELECT count(*) FROM gone) FROM turn`
 	for page := int64(0); page < pages; page += stepPages {
 		var mine bool

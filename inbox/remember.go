@@ -18,11 +18,23 @@ func (b Inbox) insert() string {
 	return "INSERT INTO " + b.name() + " (consumer, id) VALUES ($1, $2)" + onConflict
 }
 
-// rememberOne stores an ID, and reports whether it is new.
+// rememberOne stores an ID or a key, and reports whether it is new.
 func (b Inbox) rememberOne(s session, consumer, id string) (fresh bool, err error) {
 	if err := check(consumer, id); err != nil {
 		return false, err
 	}
+	entries := []entry{newEntry(id)}
+	entries[0].fresh, err = b.rememberID(s, consumer, entries[0].id)
+	if err == nil {
+		err = b.rememberKeys(s, consumer, entries)
+	}
+	if err != nil {
+		return false, b.explain("remember an event", err)
+	}
+	return entries[0].fresh, nil
+}
+
+func (b Inbox) rememberID(s session, consumer, id string) (fresh bool, err error) {
 	known, err := b.underOtherSchemas(s, consumer, id)
 	fresh = len(known) == 0
 	for _, form := range forms(id) {
@@ -34,24 +46,46 @@ func (b Inbox) rememberOne(s session, consumer, id string) (fresh bool, err erro
 			fresh, err = false, b.confirm(s, consumer, "$2", "$2::text", form, 1)
 		}
 	}
-	if err != nil {
-		return false, b.explain("remember an event", err)
-	}
-	return fresh, nil
+	return fresh, err
 }
 
-// remember stores IDs, and returns the indexes of those that are new.
+// remember stores IDs or keys, and returns the indexes of those that are new.
 func (b Inbox) remember(ctx context.Context, tx pgx.Tx, consumer string, ids []string) (fresh []int, err error) {
 	if err := check(consumer, ids...); err != nil {
 		return nil, err
 	}
-	known, err := b.underOtherSchemas(pgxSession(ctx, tx), consumer, ids...)
-	var isNew map[string]bool
+	entries := make([]entry, len(ids))
+	for i, id := range ids {
+		entries[i] = newEntry(id)
+	}
+	err = b.rememberIDs(ctx, tx, consumer, entries)
 	if err == nil {
-		isNew, err = b.insertAll(ctx, tx, consumer, ids)
+		err = b.rememberKeys(pgxSession(ctx, tx), consumer, entries)
 	}
 	if err != nil {
 		return nil, b.explain("remember events", err)
+	}
+	for i, e := range entries {
+		if e.fresh {
+			fresh = append(fresh, i)
+		}
+	}
+	return fresh, nil
+}
+
+// rememberIDs stores the IDs of the entries, and marks the first entry of each new ID as fresh.
+func (b Inbox) rememberIDs(ctx context.Context, tx pgx.Tx, consumer string, entries []entry) error {
+	ids := make([]string, len(entries))
+	for i, e := range entries {
+		ids[i] = e.id
+	}
+	known, err := b.underOtherSchemas(pgxSession(ctx, tx), consumer, ids...)
+	if err != nil {
+		return err
+	}
+	isNew, err := b.insertAll(ctx, tx, consumer, ids)
+	if err != nil {
+		return err
 	}
 	for i, id := range ids {
 		unseen := !slices.Contains(known, id)
@@ -59,11 +93,9 @@ func (b Inbox) remember(ctx context.Context, tx pgx.Tx, consumer string, ids []s
 			unseen = unseen && isNew[form]
 			delete(isNew, form) // the same ID again is a duplicate
 		}
-		if unseen {
-			fresh = append(fresh, i)
-		}
+		entries[i].fresh = unseen
 	}
-	return fresh, nil
+	return nil
 }
 
 func (b Inbox) insertAll(ctx context.Context, tx pgx.Tx, consumer string, ids []string) (isNew map[string]bool, err error) {
@@ -103,13 +135,22 @@ func (b Inbox) confirm(s session, consumer, indexed, exact string, ids any, want
 // forms returns the rows that stand for an ID, in ascending order. If one of Debezium's JSON converters has wrapped it, these are the bare
 // ID, which stays the same when the schema changes, and the wrapped one, which programs without this rule look for.
 func forms(id string) []string {
-	value := wrapped(id)
-	if value == nil {
+	plain := bare(id)
+	if plain == id {
 		return []string{id}
 	}
-	bare := string(value)
-	_ = json.Unmarshal(value, &bare) // a number stays as it is
-	return []string{min(bare, id), max(bare, id)}
+	return []string{min(plain, id), max(plain, id)}
+}
+
+// bare returns an ID without what one of Debezium's JSON converters has added.
+func bare(id string) string {
+	value := wrapped(id)
+	if value == nil {
+		return id
+	}
+	plain := string(value)
+	_ = json.Unmarshal(value, &plain) // a number stays as it is
+	return plain
 }
 
 // wrapped returns the JSON value in an ID from the header converters json and json_schema, and else nil.

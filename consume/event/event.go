@@ -96,7 +96,7 @@ type Event struct {
 	// ClaimCheck is not nil if the payload was too large, and is only in its row.
 	ClaimCheck *ClaimCheck
 
-	// RawID is the header id as it was sent, or else ID. Give this one to an inbox, which may have stored it.
+	// RawID is the header id as it was sent, or else ID. An inbox needs [Event.InboxKey].
 	RawID string
 
 	quoted []byte // the JSON string whose text is Data, if the format does not say whether that is text, JSON or base64

@@ -13,10 +13,8 @@ import (
 )
 
 // WithInbox returns a [Handler] that handles each event once in effect. handle gets the database transaction that also stores the event's
-// ID, the header id. It is not called for duplicates. A record without that header fails with a [Permanent] error.
-//
-// IDs must be unique across all topics of the consumer, as UUIDs are. With serial IDs from two outbox tables, different events would count as
-// duplicates: give each table its own consumer name.
+// [event.Message.InboxKey]: the header id, with a hash if it is a serial ID. It is not called for duplicates. A record without that header
+// fails with a [Permanent] error.
 //
 // A failure before handle is called, and an outage that the inbox has confirmed, are [Unavailable]. [Config.Timeout] begins again when handle
 // is called, so the wait for a connection does not shorten it.
@@ -30,7 +28,7 @@ func WithInbox[Tx any](
 ) Handler {
 	return func(ctx context.Context, m event.Message) error {
 		// After a deadlock the inbox calls handle again, so each call gets a copy.
-		return inInbox(ctx, once, m.Headers["id"], func(ctx context.Context, tx Tx) error { return handle(ctx, tx, clone(m)) })
+		return inInbox(ctx, once, m.InboxKey(), func(ctx context.Context, tx Tx) error { return handle(ctx, tx, clone(m)) })
 	}
 }
 
@@ -43,7 +41,7 @@ func WithInboxBatch[Tx any](
 	return func(ctx context.Context, messages []event.Message) error {
 		ids := make([]string, len(messages))
 		for i, m := range messages {
-			ids[i] = m.Headers["id"]
+			ids[i] = m.InboxKey()
 		}
 		duplicates, err := InInbox(ctx, once, ids, func(ctx context.Context, tx Tx, fresh []int) error {
 			copies := make([]event.Message, len(fresh))
@@ -61,8 +59,8 @@ func WithInboxBatch[Tx any](
 	}
 }
 
-// InInbox is the core of [WithInboxBatch], for a handler that has its events in another form. It calls handle with the indexes of the IDs
-// that are new, and returns those of the others. handle may be called again after a deadlock.
+// InInbox is the core of [WithInboxBatch], for a handler that has its events in another form. ids are their [event.Event.InboxKey].
+// It calls handle with the indexes of those that are new, and returns those of the others. handle may be called again after a deadlock.
 func InInbox[Tx any](
 	ctx context.Context,
 	once func(ctx context.Context, ids []string, fn func(tx Tx, fresh []int) error) (int, error),

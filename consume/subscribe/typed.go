@@ -2,7 +2,6 @@ package subscribe
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -68,7 +67,7 @@ func Once[Tx, T any](
 	return func(ctx context.Context, e event.Event, data T) error {
 		again, _ := ctx.Value(decoderKey{}).(func() (event.Event, T, error))
 		called := false
-		return inInbox(ctx, once, cmp.Or(e.RawID, e.ID), func(ctx context.Context, tx Tx) (err error) {
+		return inInbox(ctx, once, e.InboxKey(), func(ctx context.Context, tx Tx) (err error) {
 			if called && again != nil { // after a deadlock the inbox starts again, and handle may have changed its arguments
 				if e, data, err = again(); err != nil {
 					return err

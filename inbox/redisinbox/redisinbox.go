@@ -4,6 +4,7 @@
 // keys in a restart or failover. If the work is in Postgres, use the package inbox instead.
 //
 // Call [Inbox.Check] at the start, and [Inbox.Handle] for each event. Under the package consume, errors of Redis and [ErrClaimed] cost no attempt.
+// Pass InboxKey of the package consume/event as the ID, because two outbox tables can have the same serial ID.
 //
 // Redis must not evict keys: set maxmemory-policy to noeviction, or maxmemory to 0.
 package redisinbox
@@ -15,6 +16,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -35,10 +37,10 @@ var (
 // Inbox remembers handled events in the keys inbox:CONSUMER:ID. Any number of goroutines may use it.
 type Inbox struct {
 	Client redis.Cmdable // required
-	// Keep is how long a handled event is remembered. Default: 8 days.
+	// Keep is how long a handled event is remembered. Default: 14 days.
 	//
-	// Set it to longer than the event exists in the broker or the outbox table, such as 30 days. Kafka keeps a record
-	// for retention.ms plus segment.ms, by default up to 14 days.
+	// That is how long Kafka keeps a record by default: retention.ms plus segment.ms. Raise it if an event can come
+	// later, from the outbox table or as a dead letter.
 	Keep time.Duration
 	// Lease is how long a claim lasts unless it is renewed. After a crash, the event waits this long. Default: 30 s.
 	Lease time.Duration
@@ -121,6 +123,19 @@ func bare(id string) string {
 	return id
 }
 
+// serialKey matches what InboxKey of the package consume/event returns for a serial ID, which may be wrapped.
+var serialKey = regexp.MustCompile(`^(-?[0-9]+|["{].*)(#h[0-9a-f]{16})$`)
+
+// namesOf returns the name under which an event is claimed, and then those under which it may have been stored:
+// without the hash of a serial ID, and wrapped.
+func namesOf(id string) []string {
+	hash := ""
+	if parts := serialKey.FindStringSubmatch(id); parts != nil {
+		id, hash = parts[1], parts[2]
+	}
+	return slices.Compact([]string{bare(id) + hash, bare(id), id})
+}
+
 // Claim is the exclusive right to handle one event, until the lease ends.
 type Claim struct {
 	inbox      Inbox
@@ -130,7 +145,7 @@ type Claim struct {
 // Claim takes an event for a consumer, such as "mail". It fails with [ErrDuplicate], [ErrClaimed], or an error of Redis. After the work, call
 // [Claim.Complete] or [Claim.Release].
 func (b Inbox) Claim(ctx context.Context, consumer, id string) (*Claim, error) {
-	b.Keep, b.Lease = cmp.Or(b.Keep, 8*24*time.Hour), cmp.Or(b.Lease, 30*time.Second)
+	b.Keep, b.Lease = cmp.Or(b.Keep, 14*24*time.Hour), cmp.Or(b.Lease, 30*time.Second)
 	switch {
 	case consumer == "" || strings.Contains(consumer, ":"):
 		return nil, errors.New("redisinbox: the consumer needs a name without a colon")
@@ -139,10 +154,13 @@ func (b Inbox) Claim(ctx context.Context, consumer, id string) (*Claim, error) {
 	case min(b.Keep, b.Lease) < time.Millisecond:
 		return nil, errors.New("redisinbox: Keep and Lease must be at least a millisecond")
 	}
-	c := &Claim{b, "inbox:" + consumer + ":" + bare(id), rand.Text()}
+	names := namesOf(id)
+	c := &Claim{b, "inbox:" + consumer + ":" + names[0], rand.Text()}
 	value, err := "", error(redis.Nil)
-	if bare(id) != id { // it may be stored as it is
-		value, err = b.Client.Get(ctx, "inbox:"+consumer+":"+id).Result()
+	for _, name := range names[1:] {
+		if errors.Is(err, redis.Nil) {
+			value, err = b.Client.Get(ctx, "inbox:"+consumer+":"+name).Result()
+		}
 	}
 	if errors.Is(err, redis.Nil) {
 		value, err = claim.Run(ctx, b.Client, []string{c.key}, c.token, b.Lease.Milliseconds()).Text()

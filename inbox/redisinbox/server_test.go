@@ -90,8 +90,32 @@ func TestOneClaimWins(t *testing.T) {
 	if calls.Load() != 100 {
 		t.Errorf("%d calls for 100 events", calls.Load())
 	}
-	if left := client.TTL(t.Context(), "inbox:"+t.Name()+":0").Val(); left < 7*24*time.Hour {
-		t.Errorf("an event is remembered for %s, want 8 days", left)
+	if left := client.TTL(t.Context(), "inbox:"+t.Name()+":0").Val(); left < 14*24*time.Hour-time.Minute {
+		t.Errorf("an event is remembered for %s, want 14 days", left)
+	}
+}
+
+// Two tables have the ID 1. The IDs 2 and 3 were stored without their hash.
+func TestSerialIDs(t *testing.T) {
+	const order, payment = "#h0123456789abcdef", "#hfedcba9876543210"
+	client.Set(t.Context(), "inbox:"+t.Name()+`:"3"`, "done", 0)
+	for _, c := range []struct {
+		id    string
+		fresh bool
+	}{
+		{"1" + order, true},
+		{"1" + payment, true},
+		{"1" + order, false},
+		{`"1"` + payment, false},
+		{"2", true},
+		{"2" + order, false},
+		{`"2"` + order, false},
+		{`"3"` + order, false},
+	} {
+		fresh, err := redisinbox.Inbox{Client: client}.Handle(t.Context(), t.Name(), c.id, func(context.Context) error { return nil })
+		if err != nil || fresh != c.fresh {
+			t.Errorf("%s: new %v, %v; want %v", c.id, fresh, err, c.fresh)
+		}
 	}
 }
 
