@@ -1,6 +1,6 @@
 // Package inbox handles each event once in effect, although it may arrive more than once: the event's changes to the database and the
 // memory of its ID are committed in one transaction, or neither is. It cannot undo what happens outside of the database, such as a payment or
-// an e-mail. Those may happen again, so give the event's ID to the other side as its idempotency key.
+// an e-mail. Those may happen again, so give the same ID to the other side as its idempotency key.
 //
 // Create the table with [Inbox.Schema], and call [Inbox.Handle] for each event. [Inbox.Maintain] deletes old IDs.
 // Commit the offset after Handle has returned without an error, whether the event was new or not.

@@ -37,10 +37,10 @@ var (
 // Inbox remembers handled events in the keys inbox:CONSUMER:ID. Any number of goroutines may use it.
 type Inbox struct {
 	Client redis.Cmdable // required
-	// Keep is how long a handled event is remembered. Default: 14 days.
+	// Keep is how long a handled event is remembered. Default: 15 days.
 	//
-	// That is how long Kafka keeps a record by default: retention.ms plus segment.ms. Raise it if an event can come
-	// later, from the outbox table or as a dead letter.
+	// By default, Kafka deletes a record soon after 14 days: retention.ms plus segment.ms. Raise Keep if an event can
+	// come later, from the outbox table or as a dead letter.
 	Keep time.Duration
 	// Lease is how long a claim lasts unless it is renewed. After a crash, the event waits this long. Default: 30 s.
 	Lease time.Duration
@@ -145,7 +145,7 @@ type Claim struct {
 // Claim takes an event for a consumer, such as "mail". It fails with [ErrDuplicate], [ErrClaimed], or an error of Redis. After the work, call
 // [Claim.Complete] or [Claim.Release].
 func (b Inbox) Claim(ctx context.Context, consumer, id string) (*Claim, error) {
-	b.Keep, b.Lease = cmp.Or(b.Keep, 14*24*time.Hour), cmp.Or(b.Lease, 30*time.Second)
+	b.Keep, b.Lease = cmp.Or(b.Keep, 15*24*time.Hour), cmp.Or(b.Lease, 30*time.Second)
 	switch {
 	case consumer == "" || strings.Contains(consumer, ":"):
 		return nil, errors.New("redisinbox: the consumer needs a name without a colon")

@@ -90,8 +90,8 @@ func TestOneClaimWins(t *testing.T) {
 	if calls.Load() != 100 {
 		t.Errorf("%d calls for 100 events", calls.Load())
 	}
-	if left := client.TTL(t.Context(), "inbox:"+t.Name()+":0").Val(); left < 14*24*time.Hour-time.Minute {
-		t.Errorf("an event is remembered for %s, want 14 days", left)
+	if left := client.TTL(t.Context(), "inbox:"+t.Name()+":0").Val(); left < 14*24*time.Hour {
+		t.Errorf("an event is remembered for %s, want more than 14 days", left)
 	}
 }
 

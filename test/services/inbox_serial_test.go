@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -248,6 +249,21 @@ func TestSerialIDsInOtherColumns(t *testing.T) {
 		}
 		must(t, try())
 	}
+}
+
+// The statement of the upgrade guide is for programs in other languages, whose inbox has bare IDs.
+func TestSerialIDsInTheUpgradeGuide(t *testing.T) {
+	db := newDatabase(t, newest, "")
+	pool := newInbox(t, db)
+	guide, err := os.ReadFile(filepath.Join("..", "..", "docs", "guides", "upgrade.md"))
+	must(t, err)
+	insert := regexp.MustCompile(`(?s)INSERT INTO inbox .*?;`).Find(guide)
+	db.exec("INSERT INTO inbox VALUES ('billing', '1')")
+	for _, m := range []event.Message{serialEvent(1, "a"), serialEvent(2, "a"), serialEvent(2, "a"), serialEvent(2, "b")} {
+		db.exec(string(insert), "billing", m.InboxKey())
+	}
+	equal(t, "IDs", db.query("SELECT string_agg(split_part(id, '#', 1), ' ' ORDER BY id) FROM inbox"), "1 2 2")
+	equal(t, "an event is new for the package", withKey(t, pool, serialEvent(2, "b")), false)
 }
 
 func TestAnEventWithoutAnIDIsNoDuplicate(t *testing.T) {

@@ -68,7 +68,8 @@ func runProgram(w *world.World, language, program string) {
 	}
 }
 
-// Each of the manual's handlers gets an event twice, and handles it once. test/services runs those in Go and SQL.
+// Each of the manual's handlers gets an event twice, and another one with its serial id. It handles each once,
+// and stores the documented key. test/services runs those in Go and SQL.
 func TestSnippetsOfConsume(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec("CREATE TABLE invoices (order_id text)")
@@ -80,8 +81,13 @@ func TestSnippetsOfConsume(t *testing.T) {
 			runProgram(w, language, program)
 		}
 	}
-	if got := w.Query("SELECT string_agg(order_id, ' ' ORDER BY order_id) FROM invoices"); got != "3 4 5" {
-		t.Errorf("invoices for %q, want 3 4 5", got)
+	if got := w.Query("SELECT string_agg(order_id, ' ' ORDER BY order_id) FROM invoices"); got != "3 30 4 40 5 50" {
+		t.Errorf("invoices for %q, want 3 30 4 40 5 50", got)
+	}
+	const keys = `SELECT count(*)::text FROM invoices JOIN inbox
+		ON id = left(order_id, 1) || '#h' || left(encode(sha256(order_id::bytea || '\000OrderPlaced\000{}'::bytea), 'hex'), 16)`
+	if got := w.Query(keys); got != "6" {
+		t.Errorf("%s events have the documented key, want 6", got)
 	}
 }
 

@@ -1,0 +1,50 @@
+package compat
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+)
+
+// A group has one member of each version, and both are killed under load. Each successor has the other version.
+func TestTwoVersionsShareAnInboxWithSerialIDs(t *testing.T) {
+	eachReleaseFrom(t, tenth, func(t *testing.T, old *version) {
+		const rounds, each = 4, 300
+		w := newWorld(t)
+		w.exec(`create table inbox (consumer text, id text, handled_at timestamptz default now(), primary key (consumer, id));
+			create table invoices (id text, version text);
+			create table deliveries (id text, version text)`)
+		must(kadm.NewClient(must(kafkaClient())(t)).CreateTopic(t.Context(), 4, 1, nil, w.prefix+"events"))(t)
+		w.ok(today, "init")
+		bridge := w.run(today, "streaming")
+		start := func(member string, v *version) *process {
+			return launch(t, must(v.program("billing"))(t), w.dir, w.dsn, must(kafkaAddr())(t), w.prefix, member, v.name)
+		}
+		versions := [2]*version{old, today}
+		for round := range rounds {
+			a, b := start("a", versions[round%2]), start("b", versions[1-round%2])
+			w.exec(`insert into outbox (id, aggregatetype, aggregateid, type, payload)
+				select n, 'order', n % 40, 'Placed', json_build_object('n', n) from generate_series($1::int, $2) n`,
+				round*each+1, (round+1)*each)
+			want := round*each + each/2
+			if round == rounds-1 {
+				want = rounds * each
+			}
+			a.await(fmt.Sprint(want, " invoices"), func() bool {
+				return w.text("select (count(distinct id) >= $1)::text from invoices", want) == "true"
+			})
+			a.Kill()
+			b.Kill()
+		}
+		bridge.stop().exits(0)
+
+		if got, want := w.text("select count(*) || ' ' || count(distinct id) from invoices"), fmt.Sprint(rounds*each, rounds*each); got != want {
+			t.Errorf("got the invoices and events %s, want %s", got, want)
+		}
+		const skippers = "select count(distinct d.version)::text from deliveries d join invoices i using (id) where d.version <> i.version"
+		if got := w.text(skippers); got != "2" {
+			t.Errorf("%s versions have skipped an event that the other has handled, want both", got)
+		}
+	})
+}
