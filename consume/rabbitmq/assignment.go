@@ -1,6 +1,7 @@
 package rabbitmq
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +27,7 @@ type assignment struct {
 	found      state
 	prefetch   int
 	partition  *engine.Partition[*record]
+	gate       *gate
 	queued     atomic.Int64 // messages that RabbitMQ has not delivered; -1: unknown
 	unacked    atomic.Int64
 	saved      chan struct{} // the engine has stored its note, and may want the next one sooner
@@ -42,19 +44,31 @@ func (c *consumer) consume(ctx, work context.Context) error {
 	if err != nil {
 		return err
 	}
-	var binder sync.WaitGroup
-	defer binder.Wait()
+	var running sync.WaitGroup
+	defer running.Wait()
 	defer hangUp(conn)
 	keep := context.AfterFunc(ctx, func() { hangUp(conn) }) // the client's requests have no context
 	defer keep()
 	a := &assignment{consumer: c, conn: conn, saved: make(chan struct{}, 1)}
+	if err := c.declare(conn); err != nil {
+		return err
+	}
+	// During an alarm a new topic cannot be recorded. The queue must be emptied all the same, and keepBound binds later.
+	unbound := c.bind(ctx, conn)
+	mayBeAlarm := errors.Is(unbound, context.DeadlineExceeded) || errors.Is(unbound, errListInUse)
+	if unbound != nil && !mayBeAlarm {
+		return unbound
+	}
 	if err := a.subscribe(ctx); err != nil {
 		return err
 	}
-	c.report(nil)
 	connected, disconnect := context.WithCancel(ctx)
 	defer disconnect()
-	binder.Go(func() { c.keepBound(connected, conn) })
+	// This follows the subscription, so that the queue is only handed to an instance that waits for it.
+	if err := c.offerTopics(connected, conn, &running); err != nil {
+		return err
+	}
+	running.Go(func() { c.keepBound(connected, conn, unbound) })
 	first, ok := <-a.deliveries
 	if !ok {
 		return a.interruption()
@@ -66,9 +80,6 @@ func (c *consumer) consume(ctx, work context.Context) error {
 }
 
 func (a *assignment) subscribe(ctx context.Context) (err error) {
-	if err := a.declare(a.conn); err != nil {
-		return err
-	}
 	queue, err := inspect(a.conn, a.cfg.Group)
 	if err != nil {
 		return fmt.Errorf("look for queue %s: %w", a.cfg.Group, err)
@@ -104,7 +115,7 @@ func (a *assignment) interruption() error {
 	return fmt.Errorf("the connection to RabbitMQ has ended: %w", closeReason(a.closed))
 }
 
-// run handles records until ctx or the deliveries end.
+// run handles records until ctx or the deliveries end, or another instance needs the queue.
 func (a *assignment) run(ctx, work context.Context, first amqp.Delivery) error {
 	e, queue, left := a.engine, a.cfg.Group, a.found.Note
 	if a.found.Owner == a.id { // this process has only lost its connection
@@ -112,6 +123,7 @@ func (a *assignment) run(ctx, work context.Context, first amqp.Delivery) error {
 	}
 	a.queued.Store(-1)
 	a.partition = e.Assign(work, engine.Assignment[*record]{Topic: queue, Source: a, Left: left})
+	a.gate = newGate(a.cfg.Topics, a.partition)
 	a.assigned.Store(a)
 	defer a.assigned.Store(nil)
 	e.Announce(subscribe.Assigned, queue, 0)
@@ -122,45 +134,65 @@ func (a *assignment) run(ctx, work context.Context, first amqp.Delivery) error {
 	running.Go(func() { a.receive(first); lose() })
 	running.Go(func() { a.keep(held) })
 	running.Go(func() { a.count(held) })
+	active, resign := context.WithCancel(held)
+	defer resign()
+	reviewed := make(chan struct{})
+	running.Go(func() { a.watchGate(held, active.Done()); close(reviewed) })
 
-	cause := subscribe.ErrDraining
 	select {
 	case <-ctx.Done():
 	case <-held.Done():
-		cause = subscribe.ErrRevoked
+	case <-reviewed:
+	}
+	resign()
+	cause, lost := subscribe.ErrDraining, false
+	if ctx.Err() == nil {
+		cause, lost = subscribe.ErrRevoked, held.Err() != nil
 	}
 	// The subscription stays until the handlers have returned. Otherwise another instance would get later records of their keys.
 	draining, drained := context.WithTimeout(held, a.cfg.DrainTimeout)
 	defer drained()
 	late := e.Stop([]*engine.Partition[*record]{a.partition}, cause, draining.Done())
 	a.partition.Close()
-	if errors.Is(cause, subscribe.ErrRevoked) {
+	if lost {
 		err := a.interruption()
 		e.Announce(subscribe.Lost, queue, 0)
 		e.Log.Event(work, slog.LevelWarn, "consume: the queue was lost, and its unfinished records will be delivered again", "queue", queue, "error", err)
 		return err
 	}
 	e.Announce(subscribe.Revoked, queue, 0)
-	err := a.end(work)
+	select {
+	case <-reviewed: // what it has set aside is acknowledged
+	case <-draining.Done():
+	}
+	handsOver := ctx.Err() == nil
+	var last state
+	if handsOver && left != "" { // the record that has caused the crash may be one that this instance has not tried
+		last = a.found
+	}
+	err := a.end(work, last)
 	if late > 0 {
 		err = errors.Join(err, fmt.Errorf("%d handlers have not returned in time, so their records will be handled again", late))
 	}
-	if err != nil {
+	switch {
+	case handsOver:
+		return cmp.Or(err, errHandedOver)
+	case err != nil:
 		return fatalError{err}
 	}
 	return nil
 }
 
-// receive brings deliveries to the engine until they end.
+// receive brings deliveries to the gate until they end.
 func (a *assignment) receive(first amqp.Delivery) {
 	for d, ok := first, true; ok; d, ok = <-a.deliveries {
 		a.unacked.Add(1)
-		a.partition.Receive([]*record{newRecord(d)}, nil)
+		a.gate.receive(newRecord(d))
 	}
 }
 
-// end waits until the queue has the acknowledgements, and removes the note.
-func (a *assignment) end(ctx context.Context) error {
+// end waits until the queue has the acknowledgements, and stores the last state.
+func (a *assignment) end(ctx context.Context, last state) error {
 	limit := time.AfterFunc(2*requestTimeout, func() { hangUp(a.conn) })
 	defer limit.Stop()
 	// An acknowledgement has no answer, and RabbitMQ drops those that a closing channel has not passed on. A request for the same queue
@@ -172,7 +204,7 @@ func (a *assignment) end(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("the last acknowledgements may be lost, so finished records may be handled again: %w", err)
 	}
-	last := state{Prefetch: a.prefetch}
+	last.Prefetch = a.prefetch
 	if queue, err := inspect(a.conn, a.cfg.Group); err == nil && queue.Messages == 0 && a.unacked.Load() <= int64(a.maxRecords) {
 		last.Prefetch = a.maxRecords
 	}
@@ -246,6 +278,9 @@ func (a *assignment) count(ctx context.Context) {
 
 func (a *assignment) status() subscribe.Status {
 	status := a.partition.Status()
+	held := a.gate.length()
+	status.Unfinished += held
+	status.Waiting += held
 	status.Paused, status.Frontier = status.Unfinished >= a.prefetch, status.Highest+1
 	if status.Blocking != nil {
 		status.Frontier = status.Blocking.Offset

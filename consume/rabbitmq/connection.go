@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -94,7 +95,10 @@ func withChannel(conn *amqp.Connection, f func(*amqp.Channel) error) error {
 	return f(channel)
 }
 
-// publisher writes dead letters and states, one at a time. It has its own connection: during a memory or disk alarm RabbitMQ reads nothing
+// sendBatch is the most messages that wait for their confirms together.
+const sendBatch = 256
+
+// publisher does all writing, one request at a time. It has its own connection: during a memory or disk alarm RabbitMQ reads nothing
 // from a connection that has published, not even the acknowledgements that would end the alarm.
 type publisher struct {
 	cluster  *cluster
@@ -106,10 +110,15 @@ type publication struct {
 	result chan error
 }
 
-// publish returns nil when the queue has stored the message. After an error it may still arrive.
-func (p *publisher) publish(ctx context.Context, queue string, message amqp.Publishing) error {
-	message.DeliveryMode = amqp.Persistent
-	return p.do(ctx, func(ctx context.Context, out *outlet) error { return out.send(ctx, queue, message) })
+// publish returns nil when the queue has stored the messages. After an error they may still arrive.
+func (p *publisher) publish(ctx context.Context, queue string, messages ...amqp.Publishing) error {
+	for batch := range slices.Chunk(messages, sendBatch) {
+		err := p.do(ctx, func(ctx context.Context, out *outlet) error { return out.send(ctx, queue, batch) })
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // do lets run call write, which may continue after do has returned an error.
@@ -179,21 +188,33 @@ func openOutlet(ctx context.Context, c *cluster) (*outlet, error) {
 		out.close()
 		return nil, err
 	}
-	out.returned, out.closed = out.channel.NotifyReturn(make(chan amqp.Return, 1)), out.channel.NotifyClose(make(chan *amqp.Error, 1))
+	out.returned, out.closed = out.channel.NotifyReturn(make(chan amqp.Return, sendBatch)), out.channel.NotifyClose(make(chan *amqp.Error, 1))
 	return out, nil
 }
 
-func (o *outlet) send(ctx context.Context, queue string, message amqp.Publishing) error {
-	confirm, err := o.channel.PublishWithDeferredConfirmWithContext(ctx, "", queue, true, false, message)
-	if err != nil {
-		return err
+func (o *outlet) send(ctx context.Context, queue string, messages []amqp.Publishing) error {
+	confirms := make([]*amqp.DeferredConfirmation, len(messages))
+	for i, message := range messages {
+		message.DeliveryMode = amqp.Persistent
+		confirm, err := o.channel.PublishWithDeferredConfirmWithContext(ctx, "", queue, true, false, message)
+		if err != nil {
+			return err
+		}
+		confirms[i] = confirm
 	}
-	stored, err := confirm.WaitContext(ctx)
+	stored := true
+	for _, confirm := range confirms {
+		acked, err := confirm.WaitContext(ctx)
+		if err != nil {
+			return err
+		}
+		stored = stored && acked
+	}
 	switch {
-	case err != nil:
-		return err
 	case len(o.returned) > 0: // a return comes before its confirm
-		<-o.returned
+		for range len(o.returned) {
+			<-o.returned
+		}
 		return fmt.Errorf("the queue %s does not exist", queue)
 	case stored:
 		return nil

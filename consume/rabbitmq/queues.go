@@ -49,10 +49,18 @@ func (c *consumer) declare(conn *amqp.Connection) error {
 	if err := declareQueue(conn, queue, arguments); err != nil {
 		return err
 	}
-	if err := withChannel(conn, c.bind); err != nil {
-		return err
+	for _, topic := range c.boundTopics() {
+		if err := declareTopicQueue(conn, queue, topic); err != nil {
+			return err
+		}
 	}
 	return declareStateQueue(conn, queue)
+}
+
+// isQueueOf reports whether a group needs a name for a queue of its own.
+func isQueueOf(group, name string) bool {
+	own := []string{group, stateQueue(group), listQueue(group)}
+	return slices.Contains(own, name) || strings.HasPrefix(name, topicQueue(group, ""))
 }
 
 // checkExchange returns an error if the topics could never be bound.
@@ -70,33 +78,45 @@ func checkExchange(exchange, group string, topics []string) error {
 	return nil
 }
 
-func (c *consumer) bind(channel *amqp.Channel) error {
+// boundTopics returns the topics that need a binding.
+func (c *consumer) boundTopics() []string {
 	if c.opts.Exchange == defaultExchange { // it has a binding for each queue, and allows no other
 		return nil
 	}
-	for _, topic := range c.cfg.Topics {
-		exchange := strings.ReplaceAll(c.opts.Exchange, "{topic}", topic)
-		if err := channel.QueueBind(c.cfg.Group, topic, exchange, false, nil); err != nil {
-			return fatalIfRefused(fmt.Errorf("bind %s to exchange %s: %w", topic, exchange, err))
-		}
+	return c.cfg.Topics
+}
+
+// bind records the topics first, or another instance would take their bindings for ones that were made by hand.
+func (c *consumer) bind(ctx context.Context, conn *amqp.Connection) error {
+	if err := c.recordTopics(ctx, conn); err != nil {
+		return err
 	}
-	return nil
+	return withChannel(conn, func(channel *amqp.Channel) error {
+		for _, topic := range c.boundTopics() {
+			exchange := strings.ReplaceAll(c.opts.Exchange, "{topic}", topic)
+			if err := channel.QueueBind(c.cfg.Group, topic, exchange, false, nil); err != nil {
+				return fatalIfRefused(fmt.Errorf("bind %s to exchange %s: %w", topic, exchange, err))
+			}
+		}
+		return nil
+	})
 }
 
 // keepBound binds the topics again at intervals. Bindings are deleted with their exchange, and AMQP neither reports that nor lists them.
-func (c *consumer) keepBound(ctx context.Context, conn *amqp.Connection) {
-	for pause := bindInterval; ; {
+// err is the result of the first attempt.
+func (c *consumer) keepBound(ctx context.Context, conn *amqp.Connection, err error) {
+	for {
+		c.report(err)
+		pause := bindInterval
+		if err != nil {
+			pause = retryInterval
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(pause):
 		}
-		err := withChannel(conn, c.bind)
-		c.report(err)
-		pause = bindInterval
-		if err != nil {
-			pause = retryInterval
-		}
+		err = c.bind(ctx, conn)
 	}
 }
 

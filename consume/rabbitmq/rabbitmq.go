@@ -16,18 +16,27 @@
 // the connection of the active instance ends. The queue GROUP.state holds one message, which counts crashes. Dead letters are written on a
 // second connection, so that acknowledgements still pass during a memory alarm.
 //
-// A topic that you remove from Config.Topics still reaches the handler until you delete its binding. The consumer restores missing bindings
-// every five seconds, but misses the events that only other queues received meanwhile. So if the exchange was deleted, stop walferry, run
-// `walferry init`, and start walferry when all groups are ready.
+// The consumer restores missing bindings every five seconds, but misses the events that only other queues received meanwhile. So if the
+// exchange was deleted, stop walferry, run `walferry init`, and start walferry when all groups are ready.
 //
 // Run returns an error if the queue was deleted, if it has other arguments (see [Options.QueueArguments]), or if the user lacks a
 // permission. If the login is refused, the consumer is not ready, and retries.
 //
+// # Adding and removing topics
+//
+// Each instance binds its topics at its start, and records them in the queue GROUP.topics. A handler never gets an event of a recorded
+// topic that its instance lacks. If another running instance has the topic, the active one hands the queue over, and keys stay in order.
+// Events of other bindings, such as those that you have made by hand, reach the handler of any instance.
+//
+// If no running instance has the topic, its events and their keys wait for ten seconds. The events then move to the queue
+// GROUP.topics.TOPIC, which keeps them for seven days. They return when an instance starts with the same entry in Config.Topics, and may
+// then follow newer events of their keys. The binding of a removed topic stays until you delete it.
+//
 // # Limits
 //
-// RabbitMQ does not report messages that a TTL, a length limit or a purge has removed. A new queue has no TTL, no length limit, no delivery
-// limit, and a consumer timeout of 30 days. Do not restrict these by a policy. A policy may set the overflow behaviour and a dead-letter
-// exchange, also if its pattern matches GROUP.state.
+// RabbitMQ does not report messages that a TTL, a length limit or a purge has removed. The queue of a new group has no TTL, no length limit, no
+// delivery limit, and a consumer timeout of 30 days. Do not restrict these by a policy, and let none of the group's queues expire. A policy
+// may set the overflow behaviour and a dead-letter exchange, also if its pattern matches the group's other queues.
 //
 // The group stops while Config.MaxRecords records wait for a retry. A lower MaxRecords takes effect only after all instances have stopped
 // with an empty queue, because RabbitMQ would otherwise change the order.
@@ -77,7 +86,10 @@ const (
 	longestName    = 255 // of a queue, and of a binding key
 )
 
-var errConnecting = errors.New("the consumer is connecting to RabbitMQ")
+var (
+	errConnecting = errors.New("the consumer is connecting to RabbitMQ")
+	errHandedOver = errors.New("the consumer has handed the queue over")
+)
 
 // Options say where the events are. URL is required.
 type Options struct {
@@ -95,8 +107,8 @@ type Options struct {
 	QueueArguments amqp.Table
 }
 
-// New returns a consumer. It declares the queues Config.Group and Config.Group + ".state", and the bindings. A new group gets only the
-// events that are published afterwards. Config.DeadLetters is the name of a queue, which is declared if it is missing.
+// New returns a consumer. It declares the queue Config.Group, its bindings, and further queues whose names begin with that one. A new group
+// gets only the events that are published afterwards. Config.DeadLetters is the name of a queue, which is declared if it is missing.
 //
 // Config.MaxRecords is the prefetch count, by default 2,000. RabbitMQ cannot limit bytes, so Config.MaxBytes must be 0. A record is
 // acknowledged as soon as it is finished.
@@ -119,6 +131,7 @@ type consumer struct {
 	engine     *engine.Engine[*record]
 	publisher  *publisher
 	assigned   atomic.Pointer[assignment]
+	recorded   atomic.Bool   // the group's list has the topics of this instance
 	look       chan struct{} // readiness may have changed
 
 	mu      sync.Mutex
@@ -140,7 +153,7 @@ func newConsumer(cfg engine.Config, handlers engine.Handlers, opts Options) (sub
 		return nil, errors.New("consume: RabbitMQ cannot limit the bytes that it delivers; set Config.MaxRecords instead of Config.MaxBytes")
 	case maxRecords > math.MaxUint16:
 		return nil, fmt.Errorf("consume: Config.MaxRecords is RabbitMQ's prefetch count, which can be at most %d", math.MaxUint16)
-	case cfg.DeadLetters == cfg.Group || cfg.DeadLetters == stateQueue(cfg.Group):
+	case isQueueOf(cfg.Group, cfg.DeadLetters):
 		return nil, fmt.Errorf("consume: Config.DeadLetters needs a queue of its own, but the group uses %q", cfg.DeadLetters)
 	}
 	for _, name := range append([]string{stateQueue(cfg.Group), cfg.DeadLetters, opts.Exchange}, cfg.Topics...) {
@@ -184,7 +197,9 @@ func (c *consumer) Run(ctx context.Context) error {
 		if _, fatal := errors.AsType[fatalError](err); fatal {
 			return fmt.Errorf("consume: queue %s: %w", c.cfg.Group, err)
 		}
-		c.report(cmp.Or(err, errConnecting))
+		if !errors.Is(err, errHandedOver) { // it is about to stand by, which counts as ready
+			c.report(cmp.Or(err, errConnecting))
+		}
 		engine.Wait(ctx, retryInterval)
 	}
 	return nil

@@ -19,6 +19,7 @@ func TestNewRefuses(t *testing.T) {
 		"cannot limit":      func(c *subscribe.Config, _ *Options) { c.MaxBytes = 1 << 20 },
 		"at most 65535":     func(c *subscribe.Config, _ *Options) { c.MaxRecords = 1 << 16 },
 		"queue of its own":  func(c *subscribe.Config, _ *Options) { c.DeadLetters = c.Group },
+		`uses "billing.top`: func(c *subscribe.Config, _ *Options) { c.DeadLetters = "billing.topics" },
 		"more than 255":     func(c *subscribe.Config, _ *Options) { c.Group = strings.Repeat("g", 250) },
 		"not a binding key": func(c *subscribe.Config, _ *Options) { c.Topics = []string{"outbox.>"} },
 	} {

@@ -31,9 +31,12 @@ func newRecord(d amqp.Delivery) *record {
 		m.Value = []byte{}
 	}
 	replays := 0
-	if topic := m.Headers[subscribe.HeaderTopic]; topic != "" && d.Exchange == "" { // a dead letter that was replayed to this group
-		earlier, _ := strconv.Atoi(m.Headers[engine.HeaderReplays])
-		m.Topic, replays = topic, earlier+1
+	if topic := m.Headers[subscribe.HeaderTopic]; topic != "" && d.Exchange == "" { // a replayed dead letter, or a leftover
+		m.Topic = topic
+		if m.Headers[subscribe.HeaderGroup] != "" {
+			earlier, _ := strconv.Atoi(m.Headers[engine.HeaderReplays])
+			replays = earlier + 1
+		}
 	}
 	if d.ContentType != "" && (m.Headers["cloudEvents_specversion"] != "" || !isDefaultType(d.ContentType)) {
 		m.Headers["content-type"] = d.ContentType
@@ -75,15 +78,22 @@ func (a *assignment) Call(call *engine.Call[*record]) error {
 	return engine.CallWithMessages(&a.cfg, a.handlers, call, func(r *record) event.Message { return r.message })
 }
 
-// Forward writes a dead letter. It leaves out what RabbitMQ would act on: an expiration, a user, and further routing keys.
-func (a *assignment) Forward(ctx context.Context, r *record, v *engine.Verdict) error {
-	d, at := &r.delivery, a.Origin(r)
-	letter := amqp.Publishing{
+// copyOf returns a message to publish. It leaves out what RabbitMQ would act on: an expiration, a user, and further routing keys.
+func copyOf(d *amqp.Delivery) amqp.Publishing {
+	message := amqp.Publishing{
 		Headers: amqp.Table{}, Body: d.Body, MessageId: d.MessageId, Type: d.Type, Timestamp: d.Timestamp, AppId: d.AppId,
 		ContentType: d.ContentType, ContentEncoding: d.ContentEncoding, CorrelationId: d.CorrelationId, ReplyTo: d.ReplyTo, Priority: d.Priority,
 	}
-	maps.Copy(letter.Headers, d.Headers)
-	maps.DeleteFunc(letter.Headers, func(name string, _ any) bool { return engine.IsOwnHeader(name) || name == "CC" || name == "BCC" })
+	maps.Copy(message.Headers, d.Headers)
+	delete(message.Headers, "CC")
+	delete(message.Headers, "BCC")
+	return message
+}
+
+// Forward writes a dead letter.
+func (a *assignment) Forward(ctx context.Context, r *record, v *engine.Verdict) error {
+	letter, at := copyOf(&r.delivery), a.Origin(r)
+	maps.DeleteFunc(letter.Headers, func(name string, _ any) bool { return engine.IsOwnHeader(name) })
 	if at.Time.IsZero() {
 		at.Time = time.Now()
 	}

@@ -36,16 +36,17 @@ func declareStateQueue(conn *amqp.Connection, group string) error {
 	return declareQueue(conn, stateQueue(group), amqp.Table{"x-max-length": 1})
 }
 
-// takeStates gets all messages of the state queue, without acknowledging them. The newest is the last. If one is expected, it waits for it.
-func takeStates(ctx context.Context, channel *amqp.Channel, group string, expected bool) (taken []amqp.Delivery, _ error) {
+// takeStates gets all messages of the queue of the state or of the topics, without acknowledging them. The newest is the last.
+// If one is expected, it waits for it.
+func takeStates(ctx context.Context, channel *amqp.Channel, queue string, expected bool) (taken []amqp.Delivery, _ error) {
 	for looks := 1; ; looks++ {
-		d, ok, err := channel.Get(stateQueue(group), false)
+		d, ok, err := channel.Get(queue, false)
 		heldElsewhere := expected && len(taken) == 0 && looks < stateLooks
 		switch {
 		case err != nil:
-			return nil, fmt.Errorf("read queue %s: %w", stateQueue(group), err)
+			return nil, fmt.Errorf("read queue %s: %w", queue, err)
 		case ok && json.Unmarshal(d.Body, new(state)) != nil:
-			return nil, fatalError{fmt.Errorf("queue %s has a message that no consumer has written; use another Config.Group", stateQueue(group))}
+			return nil, fatalError{fmt.Errorf("queue %s has a message that no consumer has written; use another Config.Group", queue)}
 		case ok:
 			taken = append(taken, d)
 		case heldElsewhere && ctx.Err() == nil:
@@ -59,7 +60,7 @@ func takeStates(ctx context.Context, channel *amqp.Channel, group string, expect
 // readState replaces s, unless the queue is empty. The message returns when the channel is closed.
 func readState(ctx context.Context, conn *amqp.Connection, group string, s *state, expected bool) error {
 	return withChannel(conn, func(channel *amqp.Channel) error {
-		taken, err := takeStates(ctx, channel, group, expected)
+		taken, err := takeStates(ctx, channel, stateQueue(group), expected)
 		if len(taken) == 0 {
 			return err
 		}
@@ -68,14 +69,23 @@ func readState(ctx context.Context, conn *amqp.Connection, group string, s *stat
 	})
 }
 
-// replaceState acknowledges the stored state and publishes the new one, so that the queue never overflows. RabbitMQ does both at the commit
-// of a transaction, so no crash of this process comes between them.
 func replaceState(ctx context.Context, conn *amqp.Connection, group string, s state, expected bool) error {
-	body, err := json.Marshal(s)
-	if err != nil {
+	next := func([]amqp.Delivery) ([]byte, error) { return json.Marshal(s) }
+	err := replaceMessage(ctx, conn, stateQueue(group), expected, next)
+	if !isMissing(err) {
 		return err
 	}
-	replace := func(channel *amqp.Channel) error {
+	// The queue has no subscriber, so it is deleted under a policy with expires.
+	if err := declareStateQueue(conn, group); err != nil {
+		return err
+	}
+	return replaceMessage(ctx, conn, stateQueue(group), false, next)
+}
+
+// replaceMessage acknowledges the stored message and publishes the next one, so that the queue never overflows. RabbitMQ does both at the
+// commit of a transaction, so no crash of this process comes between them.
+func replaceMessage(ctx context.Context, conn *amqp.Connection, queue string, expected bool, next func([]amqp.Delivery) ([]byte, error)) error {
+	return withChannel(conn, func(channel *amqp.Channel) error {
 		if err := channel.Tx(); err != nil {
 			return err
 		}
@@ -84,7 +94,11 @@ func replaceState(ctx context.Context, conn *amqp.Connection, group string, s st
 		if err := commit(ctx, channel, "", amqp.Publishing{}); err != nil {
 			return err
 		}
-		taken, err := takeStates(ctx, channel, group, expected)
+		taken, err := takeStates(ctx, channel, queue, expected)
+		if err != nil {
+			return err
+		}
+		body, err := next(taken)
 		if err != nil {
 			return err
 		}
@@ -93,18 +107,8 @@ func replaceState(ctx context.Context, conn *amqp.Connection, group string, s st
 				return err
 			}
 		}
-		return commit(ctx, channel, stateQueue(group), amqp.Publishing{ContentType: "application/json", DeliveryMode: amqp.Persistent, Body: body})
-	}
-	err = withChannel(conn, replace)
-	if !isMissing(err) {
-		return err
-	}
-	// The queue has no subscriber, so it is deleted under a policy with expires.
-	if err := declareStateQueue(conn, group); err != nil {
-		return err
-	}
-	expected = false
-	return withChannel(conn, replace)
+		return commit(ctx, channel, queue, amqp.Publishing{ContentType: "application/json", DeliveryMode: amqp.Persistent, Body: body})
+	})
 }
 
 // commit publishes a message, and ends the channel's transaction. It returns nil when the queue has stored the message.
