@@ -39,7 +39,8 @@
 // may set the overflow behaviour and a dead-letter exchange, also if its pattern matches the group's other queues.
 //
 // The group stops while Config.MaxRecords records wait for a retry. A lower MaxRecords takes effect only after all instances have stopped
-// with an empty queue, because RabbitMQ would otherwise change the order.
+// with an empty queue, because RabbitMQ would otherwise change the order. For the same reason, do not change MaxRecords in a deploy that
+// removes a topic.
 //
 // # Permissions
 //
