@@ -221,8 +221,10 @@ func (o *outlet) send(ctx context.Context, queue string, messages []amqp.Publish
 	case o.channel.IsClosed():
 		return closeReason(o.closed)
 	}
-	return fmt.Errorf("the queue %s has refused the message, and may be full", queue)
+	return fmt.Errorf("the queue %s %w", queue, errFull)
 }
+
+var errFull = errors.New("has refused the message, and may be full")
 
 // closeReason returns the error that has closed a channel, from the result of its NotifyClose.
 func closeReason(closed <-chan *amqp.Error) error {

@@ -2,6 +2,7 @@ package rabbitmq
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -13,9 +14,12 @@ import (
 	"github.com/walferry/walferry/consume/subscribe"
 )
 
-// leftoverTime is how long a message waits for an instance with its topic. The binding of a removed topic stays, because
-// a removal looks like a crash, and because walferry stops at an event that no queue takes. So only this limits the queue.
-const leftoverTime = 7 * 24 * time.Hour
+// These limit the messages that wait for an instance with their topic, so that they cannot fill the server's disk. The binding
+// of a removed topic stays, because a removal looks like a crash, and because walferry stops at an event that no queue takes.
+const (
+	leftoverTime  = 7 * 24 * time.Hour
+	leftoverBytes = 1 << 30
+)
 
 // topicQueue keeps the leftovers of one of Config.Topics: messages that arrived while no instance had that topic.
 // Each instance with the topic subscribes to it, so its number of consumers says whether one runs.
@@ -26,22 +30,30 @@ func declareTopicQueue(conn *amqp.Connection, group, topic string) error {
 		"x-single-active-consumer": true,
 		"x-consumer-timeout":       ackTimeout.Milliseconds(),
 		"x-message-ttl":            leftoverTime.Milliseconds(),
+		"x-max-length-bytes":       int64(leftoverBytes),
 	})
 }
 
 // setAside moves records to the queues of topics. Each keeps its topic in the way of a replayed dead letter.
-func (a *assignment) setAside(ctx context.Context, records []heldRecord, queues []string) error {
+func (a *assignment) setAside(ctx context.Context, records []heldRecord, d demand) error {
 	copies := make([]amqp.Publishing, len(records))
 	for i, r := range records {
 		copies[i] = copyOf(&r.delivery)
 		copies[i].Headers[subscribe.HeaderTopic] = r.message.Topic
 	}
-	for _, queue := range queues {
-		if err := a.publisher.publish(ctx, queue, copies...); err != nil {
+	log, topic := a.engine.Log, records[0].message.Topic
+	for _, queue := range d.queues {
+		err := a.publisher.publish(ctx, queue, copies...)
+		switch {
+		case errors.Is(err, errFull) && d.abandoned: // a policy makes the queue refuse, instead of dropping its oldest
+			log.State(ctx, slog.LevelError, "consume: no instance has the topic of some events, and their queue is full, so they are dropped",
+				"topic", topic, "queue", queue)
+		case err != nil:
 			return err
+		default:
+			log.State(ctx, slog.LevelWarn, "consume: no instance has the topic of some events, so up to 1 GiB of them are kept for 7 days; "+
+				"if the topic was removed for good, delete its binding", "topic", topic, "queue", queue)
 		}
-		a.engine.Log.State(ctx, slog.LevelWarn, "consume: no instance has the topic of some events, so they are kept for 7 days; "+
-			"if the topic was removed for good, delete its binding", "topic", records[0].message.Topic, "queue", queue)
 	}
 	for _, r := range records {
 		a.Finish(r.record)

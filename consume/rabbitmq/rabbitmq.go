@@ -29,7 +29,7 @@
 // Events of other bindings, such as those that you have made by hand, reach the handler of any instance.
 //
 // If no running instance has the topic, its events and their keys wait for ten seconds. The events then move to the queue
-// GROUP.topics.TOPIC, which keeps them for seven days. They return when an instance starts with the same entry in Config.Topics, and may
+// GROUP.topics.TOPIC, which keeps up to 1 GiB for seven days. They return when an instance starts with the same entry in Config.Topics, and may
 // then follow newer events of their keys. The binding of a removed topic stays until you delete it.
 //
 // # Limits

@@ -82,7 +82,7 @@ func (a *assignment) review(ctx context.Context) (finding, error) {
 				return handOver, nil
 			}
 		case overdue || d.abandoned:
-			if err := a.setAside(ctx, held, d.queues); err != nil {
+			if err := a.setAside(ctx, held, d); err != nil {
 				return keepWaiting, err
 			}
 			for _, h := range held {

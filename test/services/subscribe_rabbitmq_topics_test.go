@@ -157,6 +157,21 @@ func TestRabbitMQDeployRemovesATopic(t *testing.T) {
 	r.once(2520)
 }
 
+// The queue of a removed topic is full, and a policy makes it refuse more.
+func TestRabbitMQLeftoversFillTheirQueue(t *testing.T) {
+	t.Parallel()
+	r := newRollout(t)
+	r.q.setPolicy(rejectPublish + `, {<<"max-length">>, 100}`)
+	r.deploy(orderTopic, paymentTopic).stop()
+	r.deploy(orderTopic)
+	for round := range 6 {
+		r.write(40, 1, paymentTopic)
+		r.write(1, 1, orderTopic)
+		r.await(round + 1)
+	}
+	r.log.await(t, "so they are dropped")
+}
+
 // The old instance has stopped before the new one starts. An order waits behind a leftover of its key, but not forever.
 func TestRabbitMQLeftoversOfAWildcard(t *testing.T) {
 	t.Parallel()
