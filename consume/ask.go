@@ -38,12 +38,7 @@ func ask[Response kmsg.Response](ctx context.Context, client *kgo.Client, reques
 
 // describe returns the metadata of topics. It creates none, and does not use the client's cache.
 func describe(ctx context.Context, client *kgo.Client, topics ...string) (map[string]kmsg.MetadataResponseTopic, error) {
-	request := kmsg.NewPtrMetadataRequest()
-	request.Topics = []kmsg.MetadataRequestTopic{} // nil would be all
-	for _, topic := range topics {
-		request.Topics = append(request.Topics, kmsg.MetadataRequestTopic{Topic: &topic})
-	}
-	response, err := ask[*kmsg.MetadataResponse](ctx, client, request)
+	response, err := ask[*kmsg.MetadataResponse](ctx, client, metadataRequest(topics))
 	if err != nil {
 		return nil, err
 	}
@@ -54,6 +49,15 @@ func describe(ctx context.Context, client *kgo.Client, topics ...string) (map[st
 		}
 	}
 	return found, nil
+}
+
+func metadataRequest(topics []string) *kmsg.MetadataRequest {
+	request := kmsg.NewPtrMetadataRequest()
+	request.Topics = []kmsg.MetadataRequestTopic{} // nil would be all
+	for _, topic := range topics {
+		request.Topics = append(request.Topics, kmsg.MetadataRequestTopic{Topic: &topic})
+	}
+	return request
 }
 
 // Times that have a special meaning for listOffsets.

@@ -68,10 +68,11 @@ type Config struct {
 	// Shorten the list only when the group has no lag in the last topic.
 	RetryDelays []time.Duration
 
-	// DeadLetters is the topic for records that the consumer gives up, after all attempts or a [subscribe.Permanent] error. It must exist. If the
+	// DeadLetters is the topic for records that the consumer gives up, after all attempts or a [subscribe.Permanent] error. If the
 	// record cannot be written there, it keeps its place, and the consumer tries again. Empty: no record is ever given up.
 	//
-	// Create the topic with retention.ms=-1, or its dead letters expire.
+	// The consumer creates the topic, and lifts the limits on retention that it only inherits from the brokers.
+	// The package kafka in this module has the details.
 	//
 	// With DeadLetters the consumer also reads the topic GROUP.replay, to which `walferry dlq replay` sends them.
 	DeadLetters string
@@ -110,6 +111,7 @@ type Consumer struct {
 	errors      checker
 	client      *kgo.Client // set by Run, like send
 	send        func(context.Context, *kgo.Record, func(*kgo.Record, error))
+	letterTopic *letterTopic // set by Run, if there is one
 	log         *engine.Journal
 	health      health
 

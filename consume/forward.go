@@ -3,6 +3,7 @@ package consume
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"time"
@@ -42,9 +43,18 @@ func original(r *kgo.Record) *kgo.Record {
 
 // forward writes a record to the verdict's topic, and waits until all in-sync replicas have it.
 func (c *Consumer) forward(ctx context.Context, r *kgo.Record, v *engine.Verdict) error {
+	if c.letterTopic != nil && v.Topic == c.letterTopic.name {
+		if err := c.letterTopic.prepare(ctx); err != nil {
+			return err
+		}
+	}
 	c.letters.RLock()
 	err := c.produce(ctx, c.letter(r, v))
 	c.letters.RUnlock()
+	// Purging the topic from the client would end this error, but the brokers could then drop a record as a duplicate.
+	if errors.Is(err, kerr.UnknownTopicID) {
+		return fmt.Errorf("%w; if the topic was deleted and created again, start the consumer again", err)
+	}
 	if !errors.Is(err, kerr.MessageTooLarge) {
 		return err
 	}

@@ -39,6 +39,10 @@ func (c *Consumer) Run(ctx context.Context) error {
 	}
 	c.client, c.send = client, client.Produce
 	var background sync.WaitGroup
+	if c.cfg.DeadLetters != "" {
+		c.letterTopic = newLetterTopic(client, c.cfg.DeadLetters)
+		background.Go(func() { c.letterTopic.prepareEarly(ctx, c.log) })
+	}
 	background.Go(func() { c.keep(ctx) })
 	background.Go(func() { c.watch(ctx) })
 	err = c.poll(ctx)

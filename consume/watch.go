@@ -73,15 +73,12 @@ func (w *watcher) isSpare(hasPartitions bool) bool {
 	return time.Since(w.lastActive) > engine.WatchInterval*3/2
 }
 
-// checkTopics returns what is wrong with the topics to read, and logs what is wrong with those to write. err is that of the request.
+// checkTopics returns what is wrong with the topics to read, and logs what is wrong with the retry topics. err is that of the request.
 func (w *watcher) checkTopics(ctx context.Context) (readProblem, err error) {
 	names := w.client.GetConsumeTopics()
 	slices.Sort(names)
 	if isRegex, _ := w.client.OptValue(kgo.ConsumeRegex).(bool); isRegex && len(names) == 0 {
 		readProblem = errors.New("no topic matches Config.Topics")
-	}
-	if w.cfg.DeadLetters != "" {
-		names = append(names, w.cfg.DeadLetters)
 	}
 	described, err := describe(ctx, w.client, names...)
 	if err != nil {
@@ -94,7 +91,7 @@ func (w *watcher) checkTopics(ctx context.Context) (readProblem, err error) {
 		tier, belongsToGroup := w.tiers[name]
 		isRetryTopic := tier > 0
 		switch {
-		case isRetryTopic, name == w.cfg.DeadLetters:
+		case isRetryTopic:
 			writeProblem = errors.Join(writeProblem, problem)
 		case belongsToGroup: // the replay topic may be missing, because `walferry dlq replay` creates it
 		default:
@@ -102,8 +99,7 @@ func (w *watcher) checkTopics(ctx context.Context) (readProblem, err error) {
 		}
 	}
 	if writeProblem != nil {
-		w.log.State(ctx, slog.LevelWarn, "consume: records that fail will keep their place, until their retry topics and dead-letter topic are usable",
-			"error", writeProblem)
+		w.log.State(ctx, slog.LevelWarn, "consume: records that fail will keep their place, until their retry topics are usable", "error", writeProblem)
 	}
 	return readProblem, nil
 }

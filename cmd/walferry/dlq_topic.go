@@ -174,8 +174,8 @@ func dlqReplayCommand(p *process) *command {
 			"  Kafka:      the topic GROUP.replay\n" +
 			"  JetStream:  the stream walferry_group_GROUP\n" +
 			"  RabbitMQ:   the queue of the group\n\n" +
-			"The next run sends only new dead letters. With Kafka, that holds as long as it keeps the offsets of the group GROUP.replay. If the " +
-			"command is interrupted, run it again; this may send duplicates.\n\n" +
+			"The next run sends only new dead letters. With Kafka, the command marks the replayed ones in TOPIC, so it must be allowed to write there. " +
+			"If the command is interrupted, run it again; this may send duplicates.\n\n" +
 			"If the file has several brokers, --database chooses one. For walferry's own dead letters, use `walferry dlq retry`.",
 		Example: "  walferry dlq replay billing.dead-letters --group billing",
 		Args:    oneArg,

@@ -14,17 +14,30 @@
 // then looks like a new one, so Run cannot return that error. A group without offsets logs where it begins, as a warning
 // if that is above offset 0.
 //
+// # The topic of dead letters
+//
+// The consumer checks the topic Config.DeadLetters when it starts, and before it writes there.
+//
+//   - It creates a missing topic with one partition, up to three replicas, and unlimited retention.
+//   - If the topic only inherits a limit from the brokers, the consumer sets retention.ms=-1, retention.bytes=-1 or
+//     cleanup.policy=delete. What is set on the topic itself stays, so set retention.ms there if dead letters should expire.
+//   - If Kafka refuses that, a record that is given up keeps its place, and the error has the command to run. Other keys continue.
+//   - A consumer that may not read the topic's settings uses the topic as it is.
+//
+// If you delete the topic, restart the consumers that have written to it.
+//
 // # Replaying dead letters
 //
 // `walferry dlq replay` writes to the topic GROUP.replay. If that topic is missing, the command creates it with the size limit of the
-// original topics. The command needs the READ permission on the consumer group GROUP.replay, and a consumer with Config.DeadLetters needs
-// permission to read the topic.
+// original topics, and the brokers' default retention. The group must read the replayed dead letters within that time. The guide
+// "Services in Go" lists the ACLs.
 //
 //   - Dead letters are replayed in the order of their original partitions and offsets. Replay them before you add partitions to a topic or
 //     recreate it. Otherwise newer dead letters of a key may arrive first.
 //   - If a value was too large for its dead letter, the command reads the value from the original topic.
-//   - `walferry dlq list` still shows replayed dead letters. By default, Kafka forgets after 7 days which ones were replayed.
-//     The next replay then sends them again, so delete them with kafka-delete-records.sh before an inbox forgets their IDs.
+//   - `walferry dlq list` still shows replayed dead letters. A replay adds a mark to their partition, so that no later one sends them
+//     again. If your own program reads that topic, skip the marks: they lack the header consume-group.
+//   - An interrupted replay continues where it has stopped, if the command may read the topic GROUP.replay.
 //   - Above 2 MiB, the command sorts the dead letters in temporary files, so TMPDIR needs room for all of them.
 package kafka
 
@@ -44,8 +57,7 @@ import (
 // Kafka's default for group.min.session.timeout.ms is 6.
 const sessionTimeout = 10 * time.Second
 
-// New returns a consumer. The options are for the client of franz-go, at least kgo.SeedBrokers. The topic Config.DeadLetters must exist.
-// Create it with retention.ms=-1, or its dead letters expire.
+// New returns a consumer. The options are for the client of franz-go, at least kgo.SeedBrokers.
 //
 // Unless an option says otherwise, the session timeout is 10 seconds, so a restart after a crash takes about that long.
 func New(cfg subscribe.Config, handle subscribe.Handler, opts ...kgo.Opt) (subscribe.Consumer, error) {

@@ -20,7 +20,6 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/walferry/walferry/consume"
-	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
@@ -156,13 +155,12 @@ func TestAThrottledLoginDoesNotEndRun(t *testing.T) {
 	m.stop(t)
 }
 
-func TestAMissingDeadLetterTopicIsSaidAtTheStart(t *testing.T) {
+func TestAMissingRetryTopicIsSaidAtTheStart(t *testing.T) {
 	t.Parallel()
 	s, log := newStream(t, 1), new(logbook)
 	cfg := consume.Config{DeadLetters: s.name + ".dead", RetryDelays: []time.Duration{time.Hour}, Log: log.logger()}
-	fail := func(context.Context, *kgo.Record) error { return subscribe.Permanent(errors.New("a bug")) }
+	fail := func(context.Context, *kgo.Record) error { return errors.New("a bug") }
 	defer s.start(cfg, fail, kgo.UnknownTopicRetries(0), kgo.MetadataMinAge(100*time.Millisecond)).stop(t)
-	log.await(t, ".dead does not exist")
 	log.await(t, ".retry.1 does not exist")
 	s.produce(0, 1, 1)
 	log.await(t, "the handler had failed: a bug")

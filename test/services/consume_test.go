@@ -220,6 +220,7 @@ func TestDeadLetterBeforeTheOffset(t *testing.T) {
 	s.produce(0, 10, 10)
 	s.send("large", "7", incompressible())
 	cfg := consume.Config{DeadLetters: s.name + ".dead", Attempts: 3, CommitInterval: 10 * time.Millisecond, MaxBackoff: 100 * time.Millisecond}
+	s.create(cfg.DeadLetters, 1, map[string]*string{"max.message.bytes": new("1")})
 	m := s.start(cfg, func(_ context.Context, r *kgo.Record) error {
 		switch {
 		case r.Offset == 5:
@@ -234,7 +235,8 @@ func TestDeadLetterBeforeTheOffset(t *testing.T) {
 		return len(status) > 0 && status[0].Blocking != nil && strings.Contains(status[0].Blocking.Error, "write to the dead letters")
 	})
 	s.awaitCommit(s.name, 5)
-	s.create(cfg.DeadLetters, 1, small)
+	_, err := s.admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "max.message.bytes", Value: small["max.message.bytes"]}}, cfg.DeadLetters)
+	must(t, err)
 	eventually(t, "all is committed", func() bool { at, _ := s.offset(); return at == 11 })
 	m.stop(t)
 	db := database{t: t}

@@ -44,7 +44,7 @@ func (c Cluster) List(ctx context.Context, topic string, visit func(broker.Lette
 
 // read visits the committed records of a topic, up to its current end. Its fetches are small, because the topic may have a huge dead letter of a bridge.
 // It returns how many records the topic has deleted, apart from those before the offsets in replayed.
-func (c Cluster) read(ctx context.Context, topic string, replayed kadm.OffsetResponses, visit func(*kgo.Record) error) (deleted int64, err error) {
+func (c Cluster) read(ctx context.Context, topic string, replayed positions, visit func(*kgo.Record) error) (deleted int64, err error) {
 	reader, err := kafka.NewReader(ctx, c.Client, kafka.ReaderOptions{Timeout: timeout, Samples: true})
 	if err != nil {
 		return 0, err
@@ -61,8 +61,7 @@ func (c Cluster) read(ctx context.Context, topic string, replayed kadm.OffsetRes
 		return 0, err
 	}
 	starts.Each(func(start kadm.ListedOffset) {
-		done, _ := replayed.Lookup(topic, start.Partition)
-		deleted += max(start.Offset-max(done.At, 0), 0)
+		deleted += max(start.Offset-replayed[start.Partition], 0)
 	})
 	return deleted, reader.Read(ctx, []string{topic}, time.Time{}, visit, func(int64, int64) {})
 }

@@ -81,25 +81,36 @@ func (s *sender) flush(ctx context.Context) error {
 }
 
 // produce sends letters, counts those that are acknowledged, and returns the error of each.
+func (s *sender) produce(ctx context.Context, letters ...*kgo.Record) []error {
+	copies := make([]*kgo.Record, len(letters))
+	for i, l := range letters {
+		copies[i] = &kgo.Record{Topic: s.result.Topic, Key: l.Key, Value: l.Value, Headers: l.Headers}
+	}
+	errs := produceAll(ctx, s.client, copies)
+	for _, err := range errs {
+		if err == nil {
+			s.result.Sent++
+		}
+	}
+	return errs
+}
+
+// produceAll sends records, and returns the error of each. The client may still change one that has an error.
 //
 // ProduceSync would not do: after the client's context has ended, only Close fails the buffered records, so it could wait for ever.
-func (s *sender) produce(ctx context.Context, letters ...*kgo.Record) []error {
+func produceAll(ctx context.Context, client *kgo.Client, records []*kgo.Record) []error {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("the brokers have not answered for %s", timeout))
 	defer cancel()
-	answers, errs := make([]chan error, len(letters)), make([]error, len(letters))
-	for i, l := range letters {
+	answers, errs := make([]chan error, len(records)), make([]error, len(records))
+	for i, record := range records {
 		answers[i] = make(chan error, 1)
-		record := &kgo.Record{Topic: s.result.Topic, Key: l.Key, Value: l.Value, Headers: l.Headers}
-		s.client.Produce(ctx, record, func(_ *kgo.Record, err error) { answers[i] <- err })
+		client.Produce(ctx, record, func(_ *kgo.Record, err error) { answers[i] <- err })
 	}
 	for i, answer := range answers {
 		select {
 		case errs[i] = <-answer:
 		case <-ctx.Done():
 			errs[i] = context.Cause(ctx)
-		}
-		if errs[i] == nil {
-			s.result.Sent++
 		}
 	}
 	return errs
