@@ -113,11 +113,19 @@ func (w *Writer) topicOf(row []any) (topic string) {
 	for _, p := range w.topic {
 		topic += p.text
 		if p.column >= 0 {
-			value, _ := row[p.column].(string)
-			topic += value
+			topic += w.textOf(row[p.column])
 		}
 	}
 	return topic
+}
+
+// textOf returns a value of a row as text. NULL and a binary payload have none.
+func (w *Writer) textOf(value any) string {
+	if payload, ok := value.([]byte); ok && !w.cfg.Binary {
+		return string(payload)
+	}
+	text, _ := value.(string)
+	return text
 }
 
 func (w *Writer) checkTopic(row []any) error {
@@ -127,7 +135,7 @@ func (w *Writer) checkTopic(row []any) error {
 			continue
 		}
 		used = append(used, w.columns[p.column])
-		if row[p.column] == nil || row[p.column] == "" {
+		if w.textOf(row[p.column]) == "" {
 			return fmt.Errorf("%s is empty, and Config.Topic needs it", w.columns[p.column])
 		}
 	}

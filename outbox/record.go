@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"slices"
@@ -61,7 +62,9 @@ func (w *Writer) Records(ctx context.Context, db Querier) (records []Record, err
 
 func (w *Writer) record(row []any) Record {
 	r := Record{Topic: w.topicOf(row), Headers: map[string]string{}}
-	r.Value, _ = row[rolePayload].([]byte)
+	if payload, ok := row[rolePayload].([]byte); ok {
+		r.Value = bytes.Clone(payload)
+	}
 	for i, value := range row {
 		switch text, ok := value.(string); {
 		case !ok, i == roleAggregateType:

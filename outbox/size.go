@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"bytes"
 	"encoding/base64"
 	"errors"
 	"regexp"
@@ -52,22 +53,30 @@ func escapedSize(text string) int {
 // mayOutgrow reports whether a record could be too large if its column is jsonb, which adds a space to each comma and colon, and writes
 // exponents as digits. Only then is Postgres asked to measure it.
 func (w *Writer) mayOutgrow(row []any) bool {
-	payload, _ := row[rolePayload].(string)
-	size, quoted := w.sizeWithoutPayload(row)+len(payload), false
-	for i := 0; i < len(payload); i++ {
-		switch c := payload[i]; {
-		case c == '\\':
-			i++
-		case c == '"':
-			quoted = !quoted
-		case quoted:
-		case c == ',', c == ':':
-			size++
-		case (c == 'e' || c == 'E') && payload[i-1] <= '9': // not that of true or false
+	payload, _ := row[rolePayload].([]byte)
+	spaces := bytes.Count(payload, []byte(",")) + bytes.Count(payload, []byte(":")) // at most: some are in strings
+	size := w.sizeWithoutPayload(row) + len(payload) + spaces
+	return size > w.cfg.MaxRecord || mayHaveExponent(payload, 'e') || mayHaveExponent(payload, 'E')
+}
+
+// mayHaveExponent reports whether the letter stands in JSON as it does in the number 1e5. That may be inside a string.
+func mayHaveExponent(payload []byte, letter byte) bool {
+	for {
+		i := bytes.IndexByte(payload, letter)
+		if i < 0 {
+			return false
+		}
+		afterDigit := i > 0 && '0' <= payload[i-1] && payload[i-1] <= '9'
+		payload = payload[i+1:]
+		if !afterDigit {
+			continue
+		}
+		rest := bytes.TrimLeft(payload, "+-0123456789")
+		endsValue := len(rest) == 0 || strings.IndexByte(",]} \t\r\n", rest[0]) >= 0 // a UUID goes on, or ends with a quote
+		if endsValue {
 			return true
 		}
 	}
-	return size > w.cfg.MaxRecord
 }
 
 // asJSONB begins the text with which the statement that measures fails.

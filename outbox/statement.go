@@ -14,26 +14,31 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// inserts sets the statement for one event, which takes its values, and the one for many, which takes an array for each column. So the
-// number of statements to prepare does not depend on the number of events.
+// inserts sets the statement for one event, which takes its values, and the one for many, which takes the joined payloads and an
+// array for each other column. So the number of statements to prepare does not depend on the number of events.
 func (w *Writer) inserts() {
 	var names, values, arrays, fields []string
+	next := 1 // parameter of the statement for many
 	for i, column := range w.columns {
 		if column == "" {
 			continue
 		}
 		// COALESCE with a NULL of the column's type gives a parameter that type, and rejects bytes for a column that would store them as hex.
 		value := fmt.Sprint("$", len(names)+1)
-		array := fmt.Sprintf("COALESCE(%s, ARRAY[%s])", value, w.null(i))
-		if kind := map[int]string{roleID: "uuid", rolePayload: w.payloadType()}[i]; kind != "" {
-			value, array = value+"::"+kind, value+"::"+kind+"[]"
+		each, parameters := fmt.Sprintf("unnest(COALESCE($%d, ARRAY[%s]))", next, w.null(i)), 1
+		switch i {
+		case roleID:
+			value, each = value+"::uuid", fmt.Sprintf("unnest($%d::uuid[])", next)
+		case rolePayload:
+			value, each, parameters = value+"::"+w.payloadType(), w.splitPayloads(next), payloadParameters
 		}
+		next += parameters
 		field := fmt.Sprint("c", i)
 		if i == rolePayload && w.cfg.Binary {
 			value, field = "COALESCE("+value+", "+w.null(i)+")", "COALESCE("+field+", "+w.null(i)+")"
 		}
 		names, values = append(names, pgx.Identifier{column}.Sanitize()), append(values, value)
-		arrays, fields = append(arrays, fmt.Sprintf("unnest(%s) AS c%d", array, i)), append(fields, field)
+		arrays, fields = append(arrays, fmt.Sprintf("%s AS c%d", each, i)), append(fields, field)
 	}
 	insert := fmt.Sprintf("INSERT INTO %s (%s) ", w.name(""), strings.Join(names, ", "))
 	w.one = insert + fmt.Sprintf("VALUES (%s)", strings.Join(values, ", "))
@@ -43,7 +48,7 @@ func (w *Writer) inserts() {
 	w.measured = many + fmt.Sprintf(`, unnest($%d::bigint[]) AS rest) e WHERE CASE
 		WHEN c%[2]d IS NULL OR pg_typeof(COALESCE(%[3]s, NULL)) <> 'jsonb'::regtype THEN true
 		WHEN %[4]s <= %[5]d THEN true ELSE ('%[6]s' || %[4]s || ' bytes, Config.MaxRecord allows %[5]d')::boolean END`,
-		len(names)+1, rolePayload, w.null(rolePayload), fmt.Sprintf("rest + length(convert_to(c%d::jsonb::text, 'UTF8'))", rolePayload), w.cfg.MaxRecord, asJSONB)
+		next, rolePayload, w.null(rolePayload), fmt.Sprintf("rest + length(convert_to(c%d::jsonb::text, 'UTF8'))", rolePayload), w.cfg.MaxRecord, asJSONB)
 }
 
 // null returns SQL for a NULL with the type of a column. It needs no right to read the table.
@@ -81,11 +86,19 @@ func (w *Writer) statement(rows [][]any) (query string, args []any) {
 		rows = w.messages(rows)
 	}
 	query = w.many
+	single := len(rows) == 1 && !measure
+	if single {
+		query = w.one
+	}
 	for column, value := range rows[0] {
 		switch {
 		case w.table != "" && w.columns[column] == "":
-		case len(rows) == 1 && !measure:
-			query, args = w.one, append(args, value)
+		case column == rolePayload && single:
+			args = append(args, w.copyPayload(rows[0]))
+		case column == rolePayload:
+			args = append(args, w.joinPayloads(rows)...)
+		case single:
+			args = append(args, value)
 		default:
 			args = append(args, array(rows, column))
 		}
@@ -100,7 +113,8 @@ func (w *Writer) statement(rows [][]any) (query string, args []any) {
 	return w.measured, append(args, array(rests, 0))
 }
 
-// row returns the values of an event's columns: nil for NULL, []byte for bytea, or else a string.
+// row returns the values of an event's columns: nil for NULL, []byte for the payload, or else a string.
+// The payload is still the caller's, so whatever outlasts the call needs a copy.
 func (w *Writer) row(ev *Event, inherited map[string]string) ([]any, error) {
 	id := ev.ID
 	if id == (ID{}) {
@@ -113,12 +127,8 @@ func (w *Writer) row(ev *Event, inherited map[string]string) ([]any, error) {
 			row[role] = nil
 		}
 	}
-	switch {
-	case ev.Payload == nil:
-	case w.cfg.Binary:
-		row[4] = bytes.Clone(ev.Payload) // a batch keeps it
-	default:
-		row[4] = string(ev.Payload)
+	if ev.Payload != nil {
+		row[rolePayload] = ev.Payload
 	}
 	for _, name := range w.cfg.Headers {
 		if value, ok := ev.Headers[name]; ok {
@@ -168,15 +178,21 @@ func array(rows [][]any, column int) string {
 // check returns what would end the transaction, or halt walferry after the commit. It shows no data but for one character.
 func (w *Writer) check(ev *Event, row []any) error {
 	for i, value := range row {
-		text, ok := value.(string)
-		if !ok {
+		var valid, hasZero bool
+		text, isText := value.(string)
+		switch {
+		case isText:
+			valid, hasZero = utf8.ValidString(text), strings.Contains(text, "\x00")
+		case i == rolePayload && !w.cfg.Binary:
+			valid, hasZero = utf8.Valid(ev.Payload), bytes.IndexByte(ev.Payload, 0) >= 0
+		default:
 			continue
 		}
 		required := i > 0 && i < 4 // aggregatetype, aggregateid and type
 		switch {
-		case !utf8.ValidString(text):
+		case !valid:
 			return fmt.Errorf("%s is not valid UTF-8", w.columns[i])
-		case strings.Contains(text, "\x00"):
+		case hasZero:
 			return fmt.Errorf("%s has a zero byte, which Postgres cannot store", w.columns[i])
 		case required && text == "":
 			return fmt.Errorf("%s is empty", w.columns[i])
