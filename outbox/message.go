@@ -11,35 +11,50 @@ const messageSize = 1 << 20
 // convert text to the encoding of the database, and walferry reads UTF-8.
 func (w *Writer) messages(rows [][]any) (messages [][]any) {
 	const textOID, byteaOID, standard = 25, 17, 5
-	const countAt = 12 // offset of the number of rows in the header
 	element := uint32(textOID)
 	if w.cfg.Binary {
 		element = byteaOID
 	}
 	for len(rows) > 0 {
-		b := make([]byte, 0, 512)
+		n, size := w.nextMessage(rows)
+		b := make([]byte, 0, size)
 		// The header: dimensions, whether there may be a NULL, the elements' type, and for each dimension its length and lower bound.
-		for _, field := range []uint32{2, 1, element, 0, 1, uint32(standard + 2*len(w.cfg.Headers)), 1} {
+		for _, field := range []uint32{2, 1, element, uint32(n), 1, uint32(standard + 2*len(w.cfg.Headers)), 1} {
 			b = binary.BigEndian.AppendUint32(b, field)
 		}
-		n := 0
-		for ; n < len(rows); n++ {
-			before := len(b)
-			for i, value := range rows[n] {
+		for _, row := range rows[:n] {
+			for i, value := range row {
 				if i >= standard {
 					b = appendElement(b, w.columns[i])
 				}
 				b = appendElement(b, value)
 			}
-			if n > 0 && len(b) > messageSize {
-				b = b[:before]
-				break
-			}
 		}
-		binary.BigEndian.PutUint32(b[countAt:], uint32(n))
 		messages, rows = append(messages, []any{w.cfg.MessagePrefix, b}), rows[n:]
 	}
 	return messages
+}
+
+// nextMessage returns how many of the rows fit into one message, at least one, and its size.
+func (w *Writer) nextMessage(rows [][]any) (n, size int) {
+	const header, length = 28, 4
+	size = header
+	for n, row := range rows {
+		grown := size
+		for _, name := range w.cfg.Headers {
+			grown += length + len(name)
+		}
+		for _, value := range row {
+			text, _ := value.(string)
+			payload, _ := value.([]byte)
+			grown += length + len(text) + len(payload)
+		}
+		if n > 0 && grown > messageSize {
+			return n, size
+		}
+		size = grown
+	}
+	return len(rows), size
 }
 
 // appendElement appends the length of a value and its bytes. NULL has the length -1.
