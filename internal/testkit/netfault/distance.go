@@ -37,7 +37,7 @@ type Request struct {
 }
 
 // NewDistance listens until the end of the test. upstream may be set later.
-func NewDistance(t *testing.T, upstream string) *Distance {
+func NewDistance(t testing.TB, upstream string) *Distance {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
