@@ -39,7 +39,7 @@ type assignment struct {
 // accept notes a record, and reports whether a handler needs it. Offsets may have gaps, of compaction and transactions.
 func (a *assignment) accept(r *kgo.Record) bool {
 	// The commit must pass the marker that ends a transaction. Otherwise it is out of range once retention has emptied a quiet partition.
-	return a.cursor.Accept(r.Offset, r.LeaderEpoch) && !r.Attrs.IsControl()
+	return a.cursor.Accept(r.Offset, r.LeaderEpoch) && !r.Attrs.IsControl() && !isReplayMark(r)
 }
 
 // progress returns what may be committed. It is false if there is nothing new to say.

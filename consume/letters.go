@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -36,6 +37,12 @@ var (
 	noCompaction = setting{"cleanup.policy", "delete"}
 	keepAll      = []setting{noAgeLimit, noSizeLimit, noCompaction}
 )
+
+// isReplayMark reports whether a record is the progress that `walferry dlq replay` has noted among the dead letters.
+func isReplayMark(r *kgo.Record) bool {
+	const mark = "walferry-replayed"
+	return bytes.HasPrefix(r.Key, []byte(mark+":")) && header(r, "eventType") == mark
+}
 
 // letterTopic makes sure that the topic Config.DeadLetters exists, and keeps its records.
 type letterTopic struct {
@@ -170,22 +177,24 @@ func (t *letterTopic) createWith(ctx context.Context, replicas int16, settings [
 
 // liftLimits replaces the limits that the topic only inherits from the brokers.
 func (t *letterTopic) liftLimits(ctx context.Context) error {
-	needed, err := t.neededSettings(ctx)
+	needed, hasOwnAge, err := t.neededSettings(ctx)
 	if isTransient(err) {
 		return fmt.Errorf("read the settings of the topic: %w", err)
 	}
 	if len(needed) == 0 { // also if the consumer may not read the settings, because then nothing shows a limit
 		return nil
 	}
-	if err := t.set(ctx, needed); err != nil {
+	err = t.set(ctx, needed)
+	// Whoever has set retention.ms on the topic has chosen its retention, so a refusal holds back no record.
+	if err != nil && (!hasOwnAge || isTransient(err)) {
 		command := fmt.Sprintf("kafka-configs.sh --bootstrap-server <broker> --alter --topic %s --add-config %s", t.name, join(needed, ","))
 		return advise("the brokers' defaults would delete dead letters, and the consumer cannot change the topic", err, command)
 	}
 	return nil
 }
 
-// neededSettings returns those of keepAll for which the topic inherits another value.
-func (t *letterTopic) neededSettings(ctx context.Context) (needed []setting, _ error) {
+// neededSettings returns those of keepAll for which the topic inherits another value, and whether it sets retention.ms itself.
+func (t *letterTopic) neededSettings(ctx context.Context) (needed []setting, hasOwnAge bool, _ error) {
 	request := kmsg.NewPtrDescribeConfigsRequest()
 	request.Resources = []kmsg.DescribeConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeTopic,
@@ -194,13 +203,13 @@ func (t *letterTopic) neededSettings(ctx context.Context) (needed []setting, _ e
 	}}
 	response, err := ask[*kmsg.DescribeConfigsResponse](ctx, t.client, request)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	own := map[string]string{}
 	inherited := map[string]string{}
 	for _, resource := range response.Resources {
 		if err := kerr.ErrorForCode(resource.ErrorCode); err != nil {
-			return nil, err
+			return nil, false, err
 		}
 		for _, c := range resource.Configs {
 			switch {
@@ -213,14 +222,14 @@ func (t *letterTopic) neededSettings(ctx context.Context) (needed []setting, _ e
 		}
 	}
 	if own[noCompaction.name] == "compact" { // retention does not apply
-		return nil, nil
+		return nil, false, nil
 	}
 	for _, s := range keepAll {
 		if value, isInherited := inherited[s.name]; isInherited && value != s.value {
 			needed = append(needed, s)
 		}
 	}
-	return needed, nil
+	return needed, own[noAgeLimit.name] != "", nil
 }
 
 // set changes some settings of the topic, and leaves the others.

@@ -22,6 +22,7 @@
 //   - If the topic only inherits a limit from the brokers, the consumer sets retention.ms=-1, retention.bytes=-1 or
 //     cleanup.policy=delete. What is set on the topic itself stays, so set retention.ms there if dead letters should expire.
 //   - If Kafka refuses that, a record that is given up keeps its place, and the error has the command to run. Other keys continue.
+//     A topic that has its own retention.ms is then used as it is.
 //   - A consumer that may not read the topic's settings uses the topic as it is.
 //
 // If you delete the topic, restart the consumers that have written to it.
@@ -36,7 +37,9 @@
 //     recreate it. Otherwise newer dead letters of a key may arrive first.
 //   - If a value was too large for its dead letter, the command reads the value from the original topic.
 //   - `walferry dlq list` still shows replayed dead letters. A replay adds a mark to their partition, so that no later one sends them
-//     again. If your own program reads that topic, skip the marks: they lack the header consume-group.
+//     again. Consumers of this module skip the marks. Other readers know them by the eventType walferry-replayed.
+//   - To replay all of them again, delete the consumer group GROUP.replay and the topic of that name. Then write a record with the key
+//     walferry-replayed:GROUP and the value 0 to each partition of the dead letters.
 //   - An interrupted replay continues where it has stopped, if the command may read the topic GROUP.replay.
 //   - Above 2 MiB, the command sorts the dead letters in temporary files, so TMPDIR needs room for all of them.
 package kafka

@@ -177,6 +177,12 @@ func TestKafkaDeadLettersDoNotExpire(t *testing.T) {
 		u.followsAdvice(u.name+".dead", "TOPIC_AUTHORIZATION_FAILED")
 		equal(u.t, "settings", u.ownSettings(u.name+".dead"), "retention.bytes=-1 retention.ms=-1")
 	})
+	k.run(t, "may not alter a topic with its own age limit", func(u *tenant) {
+		u.createKnown(u.name+".dead", map[string]*string{"retention.ms": new("-1")})
+		u.allow(writer...)
+		u.allow("DESCRIBE_CONFIGS topic $.dead")
+		u.givesUp(u.name+".dead", "retention.ms=-1", u.login()...)
+	})
 	k.run(t, "a policy refuses another setting", func(u *tenant) {
 		u.givesUp(u.name+".fixed", "retention.bytes=-1 retention.ms=-1")
 	})

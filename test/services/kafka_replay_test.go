@@ -1,14 +1,17 @@
 package services
 
 import (
+	"context"
 	"fmt"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/consume"
 	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/internal/ops/dlq"
 )
@@ -86,6 +89,39 @@ func TestKafkaReplayOutlastsItsOffsets(t *testing.T) {
 	s.replays(dead, other, 8, 0)
 	s.replays(dead, s.name, 0, 22)
 	equal(t, "listed letters", len(s.letters(dead)), 30)
+}
+
+// Another group reads the dead letters, for example to send alerts. Its handler gets no mark.
+func TestKafkaReplayMarksAreSkipped(t *testing.T) {
+	t.Parallel()
+	s := newStream(t, 1)
+	s.writeLetters(s.name, s.name+"-billing", 3)
+	s.replays(s.name, s.name+"-billing", 3, 0)
+	var calls atomic.Int64
+	defer s.start(consume.Config{}, func(context.Context, *kgo.Record) error { calls.Add(1); return nil }).stop(t)
+	s.awaitCommit(s.name, 4)
+	equal(t, "calls of the handler", calls.Load(), 3)
+}
+
+// The steps of the package consume/kafka, for copies that were deleted before the group had read them.
+func TestKafkaReplayFromTheBeginning(t *testing.T) {
+	t.Parallel()
+	s := newStream(t, 1)
+	dead := s.name + ".dead"
+	s.createKnown(dead, nil)
+	s.writeLetters(dead, s.name, 3)
+	s.replays(dead, s.name, 3, 0)
+	s.expireReplayOffsets(s.name)
+	_, err := s.admin.DeleteTopic(t.Context(), s.name+".replay")
+	must(t, err)
+	eventually(t, "the topic is gone", func() bool {
+		topics, err := s.admin.ListTopics(t.Context())
+		return err == nil && !topics.Has(s.name+".replay")
+	})
+	mark := &kgo.Record{Topic: dead, Key: []byte("walferry-replayed:" + s.name), Value: []byte("0")}
+	must(t, s.client.ProduceSync(t.Context(), mark).FirstErr())
+	s.replays(dead, s.name, 3, 0)
+	s.replays(dead, s.name, 0, 3)
 }
 
 // Releases up to 0.10.0 know only the offsets of the group GROUP.replay.

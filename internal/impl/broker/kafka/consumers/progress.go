@@ -3,6 +3,7 @@ package consumers
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -19,9 +20,11 @@ import (
 )
 
 const (
-	// markPrefix and a group are the key of a mark: a record among the dead letters, without headers.
-	// Its value is the offset in its partition before which all letters of that group are replayed.
-	markPrefix = "walferry-replayed:"
+	// markPrefix and a group are the key of a mark: a record among the dead letters, without their headers.
+	// Its value is the offset in its partition before which all letters of that group are replayed. The last mark counts.
+	markPrefix = markType + ":"
+	// markType is its header eventType. With that and an ID, a reader of the topic can skip it like any unknown event.
+	markType = "walferry-replayed"
 
 	// headerLetter is on the copy of a dead letter, and names that letter: PARTITION/OFFSET/TIMESTAMP.
 	headerLetter = "consume-letter"
@@ -52,6 +55,9 @@ func (c Cluster) readProgress(ctx context.Context, client *kgo.Client, topic, gr
 	}
 	if _, err := c.read(ctx, topic, nil, p.noteMark); err != nil {
 		return nil, err
+	}
+	for partition, before := range p.marked {
+		p.done[partition] = max(p.done[partition], before)
 	}
 	_, err := c.read(ctx, replayer, nil, p.noteCopy)
 	// Without the copies, only an interrupted replay is repeated.
@@ -84,9 +90,7 @@ func (p *progress) noteMark(r *kgo.Record) error {
 		return nil
 	}
 	if before, err := strconv.ParseInt(string(r.Value), 10, 64); err == nil {
-		before = min(before, r.Offset) // a mirror of the topic may have lower offsets
-		p.marked[r.Partition] = max(p.marked[r.Partition], before)
-		p.done[r.Partition] = max(p.done[r.Partition], before)
+		p.marked[r.Partition] = min(before, r.Offset) // a mirror of the topic may have lower offsets
 	}
 	return nil
 }
@@ -120,6 +124,7 @@ func (p *progress) store(ctx context.Context, client *kgo.Client, before positio
 			Partition: partition,
 			Key:       []byte(markPrefix + p.group),
 			Value:     strconv.AppendInt(nil, before[partition], 10),
+			Headers:   []kgo.RecordHeader{{Key: "id", Value: []byte(rand.Text())}, {Key: "eventType", Value: []byte(markType)}},
 		})
 	}
 	var markErr error
