@@ -82,9 +82,11 @@ func (e judgedError) Unavailable() bool { return e.unavailable }
 // Transact is [Inbox.Handle] for work that recognizes duplicates by itself. It needs no table and remembers no ID. Like Handle, it starts again
 // after a deadlock or a serialization failure, and its errors say whether the database is unavailable.
 func Transact(ctx context.Context, db Beginner, fn func(tx pgx.Tx) error) error {
-	_, err := transact(ctx, pgxOpener(db), func(transaction[pgx.Tx]) (bool, error) { return true, nil }, fn)
+	_, err := transact(ctx, pgxOpener(db), rememberNothing, fn)
 	return err
 }
+
+func rememberNothing(transaction[pgx.Tx]) (fresh bool, err error) { return true, nil }
 
 // transact runs remember and, if that finds something new, fn, in one transaction. It starts again after a conflict.
 func transact[Tx any](ctx context.Context, open opener[Tx], remember func(transaction[Tx]) (bool, error), fn func(Tx) error) (fresh bool, err error) {

@@ -81,10 +81,12 @@ func (b *Barrier[T]) subject(id string, a action) subject {
 func (b *Barrier[T]) call(ctx context.Context, tx pgx.Tx, c command) (row barrierRow, err error) {
 	err = checkID(c.ID)
 	if err == nil {
-		err = batched(ctx, tx, func(batch *pgx.Batch) (err error) {
+		err = row.claim(ctx, b.engine, tx, c.subject)
+	}
+	if err == nil {
+		err = batched(ctx, tx, func(batch *pgx.Batch) error {
 			batch.Queue("RELEASE " + savepoint)
-			row, err = b.pass(ctx, tx, batch, c)
-			return err
+			return b.pass(ctx, tx, batch, &row, c)
 		})
 	}
 	if err != nil {
@@ -93,30 +95,18 @@ func (b *Barrier[T]) call(ctx context.Context, tx pgx.Tx, c command) (row barrie
 	return row, nil
 }
 
-// pass locks the barrier, applies the command, and queues the new state. If it succeeds, its savepoint is still set.
-func (b *Barrier[T]) pass(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, c command) (barrierRow, error) {
-	row, err := b.claim(ctx, tx, c)
-	if err != nil {
-		return row, err
-	}
+// pass applies the command to a claimed barrier, and queues the new state. If it succeeds, its savepoint is still set.
+func (b *Barrier[T]) pass(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, row *barrierRow, c command) error {
 	before := row.state
-	if err := b.apply(ctx, tx, &row, c); err != nil {
+	if err := b.apply(ctx, tx, row, c); err != nil {
 		// The caller may be the Do of another barrier, whose savepoint has the same name. If this fails, so does the transaction.
 		_, _ = tx.Exec(ctx, "ROLLBACK TO "+savepoint+"; RELEASE "+savepoint)
-		return row, err
+		return err
 	}
 	if row.state != before || row.dueIn > 0 {
 		row.queueUpdate(b.engine, batch)
 	}
-	return row, nil
-}
-
-func (b *Barrier[T]) claim(ctx context.Context, tx pgx.Tx, c command) (barrierRow, error) {
-	served := !c.Started.IsZero() // a coordinator has sent it, so the transaction is our own
-	if served && c.Action == do && c.Data != nil && b.p.Hold == 0 {
-		return b.engine.claimAsDone(ctx, tx, c)
-	}
-	return b.engine.claim(ctx, tx, c.subject)
+	return nil
 }
 
 // errPastDeadline rolls back the new barrier of a command that is skipped.

@@ -28,6 +28,7 @@ type barrierRow struct {
 	hasDueTime     bool               // it is a hold, or its Do waits
 	now            time.Time
 	presumed       []byte        // if not nil, the table already has the state Done with this data
+	unread         bool          // queueClaimAsDone has met a row, and has neither locked nor read it
 	dueIn          time.Duration // to store: how long the hold lasts, or Do waits
 }
 
@@ -47,59 +48,60 @@ func (r *barrierRow) result() Result { return Result{Status: r.state, Reason: r.
 // savepoint separates the barrier from the work of the participant, which a rejection rolls back.
 const savepoint = "SAVEPOINT saga_step"
 
-// claim locks a barrier, creates it if necessary, and sets the savepoint.
-func (e *Engine) claim(ctx context.Context, tx pgx.Tx, s subject) (r barrierRow, err error) {
+// queueClaim locks a barrier, creates it if necessary, and sets the savepoint. The results of the batch fill r.
+func (r *barrierRow) queueClaim(ctx context.Context, e *Engine, batch *pgx.Batch, s subject) error {
+	*r = barrierRow{}
 	headers, err := json.Marshal(e.cfg.Outbox.Headers(ctx))
 	if err != nil {
-		return r, err
+		return err
 	}
-	var batch pgx.Batch
 	batch.Queue(`INSERT INTO `+e.tables.Barriers+` (saga, id, step, headers, started_at) VALUES ($1, $2, $3, $4, $5)
 		ON CONFLICT (saga, id, step) DO UPDATE SET updated_at = now() RETURNING `+barrierColumns,
 		s.Saga, s.ID, s.Step, string(headers), timestamp(s.Started)).
 		QueryRow(func(row pgx.Row) error { return row.Scan(r.fields()...) })
-	err = r.finishClaim(ctx, e, tx, &batch, s)
-	return r, err
+	r.finishClaim(e, batch, s)
+	return nil
 }
 
-// claimAsDone is claim for a command that will probably create the barrier, succeed, and leave its data as it is. It stores that result at once,
-// which saves an UPDATE. So use it only in a transaction that is certain to be rolled back after an error.
-func (e *Engine) claimAsDone(ctx context.Context, tx pgx.Tx, c command) (barrierRow, error) {
-	r := barrierRow{saga: c.Saga, id: c.ID, step: c.Step, version: 1, state: Pending, data: []byte("{}"), started: timestamp(c.Started), presumed: c.Data}
+// queueClaimAsDone is queueClaim for a command that will probably create the barrier, succeed, and leave its data as it is. It stores that
+// result at once, which saves an UPDATE. So use it only in a transaction that is certain to be rolled back after an error.
+func (r *barrierRow) queueClaimAsDone(ctx context.Context, e *Engine, batch *pgx.Batch, c command) error {
+	*r = barrierRow{saga: c.Saga, id: c.ID, step: c.Step, version: 1, state: Pending, data: []byte("{}"), started: timestamp(c.Started), presumed: c.Data}
 	headers, err := json.Marshal(e.cfg.Outbox.Headers(ctx))
 	if err != nil {
-		return r, err
+		return err
 	}
-	var batch pgx.Batch
-	var created bool
 	batch.Queue(`INSERT INTO `+e.tables.Barriers+` (saga, id, step, headers, started_at, state, data) VALUES ($1, $2, $3, $4, $5, 'done', $6)
 		ON CONFLICT (saga, id, step) DO NOTHING`, r.saga, r.id, r.step, string(headers), r.started, string(c.Data)).
 		Exec(func(tag pgconn.CommandTag) error {
-			created = tag.RowsAffected() == 1
+			r.unread = tag.RowsAffected() != 1
 			return nil
 		})
-	err = r.finishClaim(ctx, e, tx, &batch, c.subject)
-	if err != nil || created {
-		return r, err
-	}
-	return e.claim(ctx, tx, c.subject)
+	r.finishClaim(e, batch, c.subject)
+	return nil
 }
 
-// finishClaim sends a batch that begins with the INSERT of the barrier.
+// finishClaim queues what follows the INSERT of the barrier.
 //
 // That may wait for Maintain to delete the row, and only a later statement sees the horizon of that deletion. Above READ COMMITTED none does.
 // There, queueUpdate must run: it meets the deleted row, and the transaction starts again.
-func (r *barrierRow) finishClaim(ctx context.Context, e *Engine, tx pgx.Tx, batch *pgx.Batch, s subject) error {
-	var readCommitted bool
+func (r *barrierRow) finishClaim(e *Engine, batch *pgx.Batch, s subject) {
 	batch.Queue(`SELECT EXISTS (SELECT FROM `+e.tables.Horizons+` WHERE saga = $1 AND started_at >= $2),
 		current_setting('transaction_isolation') = 'read committed', clock_timestamp()`, s.Saga, timestamp(s.Started)).
-		QueryRow(func(row pgx.Row) error { return row.Scan(&r.forgotten, &readCommitted, &r.now) })
+		QueryRow(func(row pgx.Row) error {
+			var readCommitted bool
+			err := row.Scan(&r.forgotten, &readCommitted, &r.now)
+			if !readCommitted {
+				r.presumed = nil
+			}
+			return err
+		})
 	batch.Queue(savepoint)
-	err := tx.SendBatch(ctx, batch).Close()
-	if !readCommitted {
-		r.presumed = nil
-	}
-	return err
+}
+
+// claim is queueClaim in a round trip of its own.
+func (r *barrierRow) claim(ctx context.Context, e *Engine, tx pgx.Tx, s subject) error {
+	return batched(ctx, tx, func(batch *pgx.Batch) error { return r.queueClaim(ctx, e, batch, s) })
 }
 
 // begun reports whether an earlier command has left a result, or a Do that waits.

@@ -118,10 +118,14 @@ func (c *Coordinator[T]) cancel(ctx context.Context, db session, id, note string
 	return explain("cancel", err)
 }
 
-func (c *Coordinator[T]) end(ctx context.Context, tx pgx.Tx, r *sagaRow) error {
+func (c *Coordinator[T]) end(ctx context.Context, tx pgx.Tx, unsent *pgx.Batch, r *sagaRow) error {
 	if c.onEnd == nil {
 		return nil
 	}
+	if err := tx.SendBatch(ctx, unsent).Close(); err != nil { // OnEnd may read its saga
+		return err
+	}
+	*unsent = pgx.Batch{}
 	data, err := decode[T](r.data)
 	if err == nil {
 		s := instanceOf(r, data)

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/consume/event"
+	"github.com/walferry/walferry/inbox"
 )
 
 // Participant is a service's part in one step. T needs only those members of the saga's data that the step uses.
@@ -100,7 +101,7 @@ func (b *Barrier[T]) handle(ctx context.Context, a action, e event.Event) error 
 	c, err := readCommand(e)
 	if err == nil {
 		err = b.engine.watch(ctx,
-			func() error { return b.engine.transact(ctx, func(tx pgx.Tx) error { return b.answer(ctx, tx, c) }) },
+			func() error { return b.answer(ctx, c) },
 			func(ctx context.Context, reason string) error { return b.reportGivenUp(ctx, c, reason) })
 	} else {
 		c.subject = b.subject(cmp.Or(string(e.Key), c.ID), a)
@@ -115,14 +116,25 @@ func (b *Barrier[T]) handle(ctx context.Context, a action, e event.Event) error 
 	return err
 }
 
-// answer runs a command, and replies.
-func (b *Barrier[T]) answer(ctx context.Context, tx pgx.Tx, c command) error {
-	return batched(ctx, tx, func(batch *pgx.Batch) error {
-		row, err := b.pass(ctx, tx, batch, c)
-		if err != nil {
+// answer runs a command and replies, in a transaction of its own.
+func (b *Barrier[T]) answer(ctx context.Context, c command) error {
+	var row barrierRow
+	claim := func(first *pgx.Batch) error {
+		if c.Action == do && c.Data != nil && b.p.Hold == 0 {
+			return row.queueClaimAsDone(ctx, b.engine, first, c)
+		}
+		return row.queueClaim(ctx, b.engine, first, c.subject)
+	}
+	return inbox.Pipeline(ctx, b.engine.cfg.DB, claim, func(tx pgx.Tx, last *pgx.Batch) error {
+		if row.unread {
+			if err := row.claim(ctx, b.engine, tx, c.subject); err != nil {
+				return err
+			}
+		}
+		if err := b.pass(ctx, tx, last, &row, c); err != nil {
 			return err
 		}
-		return b.queueState(ctx, batch, c, &row)
+		return b.queueState(ctx, last, c, &row)
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/walferry/walferry/inbox"
 	"github.com/walferry/walferry/outbox"
 )
 
@@ -25,8 +26,8 @@ type sagaRow struct {
 	due, finished pgtype.Timestamptz
 }
 
-// endFunc is the OnEnd of a definition, for any type of data.
-type endFunc func(context.Context, pgx.Tx, *sagaRow) error
+// endFunc is the OnEnd of a definition, for any type of data. The batch has the statements that store the row.
+type endFunc func(context.Context, pgx.Tx, *pgx.Batch, *sagaRow) error
 
 // defined is what an engine keeps of a [Definition].
 type defined struct {
@@ -63,23 +64,34 @@ func (r *sagaRow) parse() error {
 
 var errUnreadable = errors.New("the saga cannot be read")
 
-// load reads a saga. locking is a clause of SELECT, or "".
+func checkKey(name, id string) error { return errors.Join(checkName("the saga", name), checkID(id)) }
+
+// selectSaga returns the query for a saga's name and ID. locking is a clause of SELECT, or "".
+func (e *Engine) selectSaga(locking string) string {
+	return `SELECT ` + sagaColumns + ` FROM ` + e.tables.Instances + ` WHERE saga = $1 AND id = $2 ` + locking
+}
+
+// load reads a saga.
 func (e *Engine) load(ctx context.Context, db session, name, id, locking string) (*sagaRow, error) {
-	if err := errors.Join(checkName("the saga", name), checkID(id)); err != nil {
+	if err := checkKey(name, id); err != nil {
 		return nil, err
 	}
 	r := new(sagaRow)
-	err := db.scan(ctx, r.fields(), `SELECT `+sagaColumns+` FROM `+e.tables.Instances+` WHERE saga = $1 AND id = $2 `+locking, name, id)
+	return r, r.loaded(db.scan(ctx, r.fields(), e.selectSaga(locking), name, id))
+}
+
+// loaded completes a row after the scan of selectSaga has returned err.
+func (r *sagaRow) loaded(err error) error {
 	if errors.Is(err, pgx.ErrNoRows) {
-		return nil, ErrNotFound
+		return ErrNotFound
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if err := r.parse(); err != nil {
-		return r, fmt.Errorf("%w: %w", errUnreadable, err)
+		return fmt.Errorf("%w: %w", errUnreadable, err)
 	}
-	return r, nil
+	return nil
 }
 
 // update locks a saga, changes it, and stores it with its next message.
@@ -113,10 +125,19 @@ func (r *sagaRow) queueChange(ctx context.Context, e *Engine, db session, batch 
 
 // commit is update in a transaction of its own. If the change gives the saga a new outcome, it calls onEnd, or notes that there is none.
 func (e *Engine) commit(ctx context.Context, name, id string, onEnd endFunc, change func(*sagaRow) error) error {
+	if err := checkKey(name, id); err != nil {
+		return err
+	}
 	var r *sagaRow
-	err := e.transact(ctx, func(tx pgx.Tx) (err error) {
+	lock := func(first *pgx.Batch) error {
+		r = new(sagaRow)
+		first.Queue(e.selectSaga("FOR UPDATE"), name, id).
+			QueryRow(func(row pgx.Row) error { return r.loaded(row.Scan(r.fields()...)) })
+		return nil
+	}
+	err := inbox.Pipeline(ctx, e.cfg.DB, lock, func(tx pgx.Tx, last *pgx.Batch) error {
 		var newOutcome bool
-		r, err = e.update(ctx, pgxSession{tx}, name, id, func(r *sagaRow) error {
+		err := r.queueChange(ctx, e, pgxSession{tx}, last, func(r *sagaRow) error {
 			before := r.Phase
 			err := change(r)
 			newOutcome = r.ended() && r.Phase != before
@@ -129,7 +150,7 @@ func (e *Engine) commit(ctx context.Context, name, id string, onEnd endFunc, cha
 		if err != nil || !newOutcome || onEnd == nil {
 			return err
 		}
-		return onEnd(outbox.WithHeaders(ctx, r.Headers), tx, r)
+		return onEnd(outbox.WithHeaders(ctx, r.Headers), tx, last, r)
 	})
 	if err == nil {
 		r.report(ctx, e)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/outbox"
@@ -73,6 +74,25 @@ func BenchmarkInbox(b *testing.B) {
 		})
 		return err
 	}))
+}
+
+func BenchmarkInboxAgainstTheRelease(b *testing.B) {
+	const n = 10_000
+	v, db, s := buildVersions(b, "inboxrate"), durable(b), newStream(b, 4)
+	newInbox(b, db)
+	records := make([]*kgo.Record, n)
+	for i := range records {
+		id := []byte(outbox.NewID().String())
+		records[i] = &kgo.Record{Topic: s.name, Key: id, Value: []byte("{}"), Headers: []kgo.RecordHeader{{Key: "id", Value: id}}}
+	}
+	must(b, s.client.ProduceSync(b.Context(), records...).FirstErr())
+	brokers, _ := kafka()
+	for _, timeout := range []string{"0s", "10s"} {
+		v.compare("a consumer with UUIDs and the Timeout "+timeout, timeout, func() []string {
+			db.exec("TRUNCATE inbox, effects")
+			return []string{"-brokers", brokers, "-topic", s.name, "-dsn", db.dsn, "-records", fmt.Sprint(n), "-timeout", timeout}
+		})
+	}
 }
 
 func BenchmarkDuringCleanup(b *testing.B) {

@@ -4,10 +4,12 @@ package services
 
 import (
 	"crypto/rand"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/walferry/walferry/outbox"
 	"github.com/walferry/walferry/saga"
 )
 
@@ -66,5 +68,22 @@ func BenchmarkSagaWithFullTables(b *testing.B) {
 		}
 		slices.Sort(late)
 		b.Logf("%d due among 1,000,000 timers: written after %v (%v to %v)", timers, late[len(late)/2], late[0], late[len(late)-1])
+	}
+}
+
+func BenchmarkSagaAgainstTheRelease(b *testing.B) {
+	v, db := buildVersions(b, "sagarate"), durable(b)
+	newInbox(b, db)
+	db.exec(saga.Schema("") + ";" + newWriter(b, outbox.Config{}).Schema())
+	wire, far := distant(b, db.dsn)
+	wire.Set(2 * time.Millisecond)
+	for _, server := range []struct{ distance, dsn string }{{"0ms", db.dsn}, {"2ms", far}} {
+		for _, size := range []string{"100", "50000"} {
+			what := fmt.Sprintf("sagas a minute at %s, with %s bytes", server.distance, size)
+			v.compare(what, server.distance+"-"+size, func() []string {
+				db.exec("TRUNCATE saga_instances, saga_barriers, outbox, effects")
+				return []string{"-dsn", server.dsn, "-size", size}
+			})
+		}
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/walferry/walferry/consume/subscribe"
 )
 
-// release is the commit of 0.9.0.
-const release = "5a1ea29a"
+// release is the commit of 0.10.0.
+const release = "da4b2144"
 
 const speedKeys = 2000
 
@@ -88,7 +88,7 @@ func BenchmarkSubscribeOnJetStream(b *testing.B) {
 		func() float64 { return subscribed(b, j, rand.Text(), n, nil) })
 }
 
-// versions has a program of testdata, built with the release's consume and with today's.
+// versions has a program of testdata, built with the release's modules for services and with today's.
 type versions struct {
 	b               *testing.B
 	released, today string
@@ -98,10 +98,13 @@ func buildVersions(b *testing.B, program string) versions {
 	dir := b.TempDir()
 	in := func(name string) string { return filepath.Join(dir, name) }
 	v := versions{b, in("released"), in("today")}
-	v.run("git", "-C", "../..", "archive", "-o", in("consume.tar"), release, "consume")
-	v.run("tar", "-C", dir, "-xf", in("consume.tar"))
+	modules := []string{"consume", "inbox", "outbox", "saga"}
+	v.run("git", append([]string{"-C", "../..", "archive", "-o", in("modules.tar"), release}, modules...)...)
+	v.run("tar", "-C", dir, "-xf", in("modules.tar"))
 	v.run("cp", "go.mod", "go.sum", dir)
-	v.run("go", "mod", "edit", "-replace", "github.com/walferry/walferry/consume="+in("consume"), in("go.mod"))
+	for _, module := range modules {
+		v.run("go", "mod", "edit", "-replace", "github.com/walferry/walferry/"+module+"="+in(module), in("go.mod"))
+	}
 	v.run("go", "build", "-modfile", in("go.mod"), "-o", v.released, "./testdata/"+program)
 	v.run("go", "build", "-o", v.today, "./testdata/"+program)
 	return v
@@ -120,10 +123,9 @@ func (v versions) run(program string, args ...string) string {
 
 // compare runs both versions in pairs. Each run gets new arguments, and prints a number.
 func (v versions) compare(what, metric string, args func() []string) {
-	addrs, _ := kafka()
 	measure := func(program string) func() float64 {
 		return func() float64 {
-			result, err := strconv.ParseFloat(v.run(program, append(args(), "-brokers", addrs)...), 64)
+			result, err := strconv.ParseFloat(v.run(program, args()...), 64)
 			must(v.b, err)
 			return result
 		}
@@ -134,6 +136,7 @@ func (v versions) compare(what, metric string, args func() []string) {
 func BenchmarkKafkaAgainstTheRelease(b *testing.B) {
 	const n = 1_000_000
 	v := buildVersions(b, "kafkarate")
+	brokers, _ := kafka()
 	for _, c := range []struct {
 		partitions    int32
 		keys, records int
@@ -143,7 +146,7 @@ func BenchmarkKafkaAgainstTheRelease(b *testing.B) {
 		s.fill(c.records, c.keys)
 		what := fmt.Sprintf("%d partitions, %d keys, work %s", c.partitions, c.keys, c.work)
 		v.compare(what, fmt.Sprint(c.partitions, "-", c.keys, "-", c.work), func() []string {
-			return []string{"-topic", s.name, "-records", fmt.Sprint(c.records), "-work", c.work}
+			return []string{"-brokers", brokers, "-topic", s.name, "-records", fmt.Sprint(c.records), "-work", c.work}
 		})
 	}
 }
@@ -151,7 +154,8 @@ func BenchmarkKafkaAgainstTheRelease(b *testing.B) {
 func BenchmarkBesideASlowPartition(b *testing.B) {
 	slow := newStream(b, 1)
 	slow.fill(2000, 40)
+	brokers, _ := kafka()
 	buildVersions(b, "kafkashare").compare("of 500 quick events, those in time", "in-time", func() []string {
-		return []string{"-slow", slow.name, "-quick", newStream(b, 1).name}
+		return []string{"-brokers", brokers, "-slow", slow.name, "-quick", newStream(b, 1).name}
 	})
 }
