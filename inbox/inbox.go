@@ -18,6 +18,12 @@
 // [Inbox.HandleBatch] handles many events in one transaction. [Inbox.HandleSQL] is for database/sql, and [ForTx] is for GORM and sqlx. The
 // table must have the key (consumer, id), or these calls fail. Call [Inbox.Check] at startup to find that out early.
 //
+// # Limits
+//
+// If the context has a deadline, or the consumer a Config.Timeout, the inbox limits its own transaction: lock_timeout
+// is one second longer than that time, and idle_in_transaction_session_timeout two seconds. So the locks of a lost
+// machine end by themselves. Lower limits of the session stay, and [Inbox.Seen] sets none.
+//
 // # Connections
 //
 // If Postgres refuses a write because the session is read-only, the inbox closes that connection of the pool. So a
@@ -71,7 +77,10 @@ func (b Inbox) Handle(ctx context.Context, db Beginner, consumer, id string, fn 
 }
 
 func handle[Tx any](ctx context.Context, b Inbox, open opener[Tx], consumer, id string, fn func(Tx) error) (fresh bool, err error) {
-	return transact(ctx, open, func(t transaction[Tx]) (bool, error) { return b.rememberOne(t.session, consumer, id) }, fn)
+	return transact(ctx, open, func(t transaction[Tx]) (bool, error) {
+		t.limits = limitsOf(ctx)
+		return b.rememberOne(t.session, consumer, id)
+	}, fn)
 }
 
 // For returns [Inbox.Handle] for one database and consumer. It is the first argument of consume.WithInbox.

@@ -24,6 +24,9 @@ func Pipeline(ctx context.Context, db Beginner, first func(*pgx.Batch) error, fn
 		if isPipelined {
 			opening.BeginTx(pgx.TxOptions{})
 		}
+		if where, args := limitsOf(ctx).where(); where != "" {
+			opening.Queue("SELECT 1"+where, args...)
+		}
 		if err := first(&opening); err != nil {
 			return err
 		}

@@ -40,13 +40,21 @@ func (b Inbox) rememberID(s session, consumer, id string) (fresh bool, err error
 	for _, form := range forms(id) {
 		var inserted int64
 		if err == nil {
-			inserted, err = s.exec(b.insert(), consumer, form)
+			inserted, err = b.insertOne(s, consumer, form)
 		}
 		if err == nil && inserted == 0 {
 			fresh, err = false, b.confirm(s, consumer, "$2", "$2::text", form, 1)
 		}
 	}
 	return fresh, err
+}
+
+func (b Inbox) insertOne(s session, consumer, id string) (inserted int64, err error) {
+	if s.limits == nil {
+		return s.exec(b.insert(), consumer, id)
+	}
+	where, args := s.limits.where(consumer, id)
+	return s.exec("INSERT INTO "+b.name()+" (consumer, id) SELECT $1, $2"+where+onConflict, args...)
 }
 
 // remember stores IDs or keys, and returns the indexes of those that are new.
@@ -106,7 +114,8 @@ func (b Inbox) insertAll(ctx context.Context, tx pgx.Tx, consumer string, ids []
 	// In the same order everywhere, two transactions with the same events wait for each other without a deadlock.
 	slices.Sort(all)
 	all = slices.Compact(all)
-	rows, err := tx.Query(ctx, "INSERT INTO "+b.name()+" (consumer, id) SELECT $1, unnest($2::text[])"+onConflict+" RETURNING id", consumer, all)
+	where, args := limitsOf(ctx).where(consumer, all)
+	rows, err := tx.Query(ctx, "INSERT INTO "+b.name()+" (consumer, id) SELECT $1, unnest($2::text[])"+where+onConflict+" RETURNING id", args...)
 	if err != nil {
 		return nil, err
 	}

@@ -23,6 +23,7 @@ import (
 // Config connects an [Engine] to its service. DB and Outbox are required.
 type Config struct {
 	// DB is a *pgxpool.Pool. [Engine.Run] uses up to four of its connections.
+	// With a type that wraps the pool, each command and each reply takes two more round trips.
 	DB inbox.Beginner
 
 	// Outbox writes commands, replies and the events of timers, in the same database.

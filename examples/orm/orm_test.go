@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jmoiron/sqlx"
@@ -46,7 +47,7 @@ func TestRecipes(t *testing.T) {
 	var router consume.Router
 	var failure error
 	router.On("sqlx", subscribe.JSON(subscribe.Once(InboxSQLX(db, "billing"), func(ctx context.Context, tx *sqlx.Tx, _ event.Event, row invoice) error {
-		return errors.Join(tx.GetContext(ctx, &row, "INSERT INTO invoices VALUES ($1) RETURNING *", row.Cents), w.WriteTx(ctx, tx, issued), failure)
+		return errors.Join(tx.GetContext(ctx, &row, "INSERT INTO invoices VALUES ($1) RETURNING cents", row.Cents), w.WriteTx(ctx, tx, issued), failure)
 	})))
 	for _, prepare := range []bool{false, true} {
 		g, err := gorm.Open(postgres.New(postgres.Config{Conn: db.DB}), &gorm.Config{PrepareStmt: prepare})
@@ -73,5 +74,19 @@ func TestRecipes(t *testing.T) {
 		if rows != 1 || len(written) != 1 {
 			t.Errorf("%s: got %d rows and %d events, want one of each", name, rows, len(written))
 		}
+	}
+
+	db.MustExec(`ALTER TABLE invoices ADD limited boolean
+		DEFAULT ('0' NOT IN (current_setting('lock_timeout'), current_setting('idle_in_transaction_session_timeout')));
+		TRUNCATE invoices`)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for _, name := range []string{"sqlx", "GORM false", "GORM true"} {
+		must(consumetest.Deliver(ctx, router.Handle, consumetest.Event(t, name, "43", invoice{1})))
+	}
+	var limited int
+	must(db.Get(&limited, "SELECT count(*) FROM invoices WHERE limited"))
+	if limited != 3 {
+		t.Errorf("with a deadline, %d of 3 transactions had limits", limited)
 	}
 }

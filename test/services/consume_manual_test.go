@@ -21,12 +21,14 @@ type billing struct {
 	binary string
 }
 
-func newBilling(t *testing.T) *billing {
+// newBilling builds the program, with changes in pairs of an old and a new text.
+func newBilling(t *testing.T, changes ...string) *billing {
 	b := &billing{newDatabase(t, newest, ""), newStream(t, 1), filepath.Join(t.TempDir(), "billing")}
 	b.exec(box.Schema())
 	b.exec("CREATE TABLE invoices (order_id text, isolation text DEFAULT current_setting('transaction_isolation'))")
 	b.exec("CREATE ROLE " + b.name + " LOGIN IN ROLE pg_read_all_data, pg_write_all_data")
-	program := strings.NewReplacer("billing", b.events.name, "outbox.event.order", b.events.name).Replace(sagaManual(t, "docs/guides/go.md", "go")[1])
+	changes = append(changes, "billing", b.events.name, "outbox.event.order", b.events.name)
+	program := strings.NewReplacer(changes...).Replace(sagaManual(t, "docs/guides/go.md", "go")[1])
 	must(t, os.WriteFile(b.binary+".go", []byte(program), 0o600))
 	if output, err := exec.CommandContext(t.Context(), "go", "build", "-o", b.binary, b.binary+".go").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, output)
@@ -59,8 +61,24 @@ func TestConsumeProgramOfTheDocs(t *testing.T) {
 // Each invoice moves a cent between two rows. A member freezes while all of its handlers wait for these rows.
 func TestTheLocksOfAFrozenMemberEnd(t *testing.T) {
 	t.Parallel()
+	t.Run("by Config.Timeout", func(t *testing.T) {
+		t.Parallel()
+		freezeAndTakeOver(t, newBilling(t))
+	})
+	t.Run("by the limits of the role", func(t *testing.T) {
+		t.Parallel()
+		b := newBilling(t, "10 * time.Second", "0 * time.Second")
+		for _, block := range sagaManual(t, "docs/guides/consume.md", "sql") {
+			if strings.HasPrefix(block, "ALTER ROLE") {
+				b.exec(regexp.MustCompile(`\bbilling\b`).ReplaceAllString(block, b.name))
+			}
+		}
+		freezeAndTakeOver(t, b)
+	})
+}
+
+func freezeAndTakeOver(t *testing.T, b *billing) {
 	const events = 100
-	b := newBilling(t)
 	b.exec(`CREATE TABLE accounts (id text, cents int); INSERT INTO accounts VALUES ('ann', 100), ('shop', 0);
 		CREATE FUNCTION pay() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
 			UPDATE accounts SET cents = cents - 1 WHERE id = 'ann';
@@ -68,11 +86,6 @@ func TestTheLocksOfAFrozenMemberEnd(t *testing.T) {
 			RETURN NULL;
 		END $$;
 		CREATE TRIGGER pay AFTER INSERT ON invoices FOR EACH ROW EXECUTE FUNCTION pay()`)
-	for _, block := range sagaManual(t, "docs/guides/consume.md", "sql") {
-		if strings.HasPrefix(block, "ALTER ROLE") {
-			b.exec(regexp.MustCompile(`\bbilling\b`).ReplaceAllString(block, b.name))
-		}
-	}
 	for i := range events {
 		b.events.send(strconv.Itoa(i%40), strconv.Itoa(i), nil)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/url"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -152,4 +153,10 @@ func TestPipelineJudgesOutages(t *testing.T) {
 	equal(t, "the session is read-only", isOutage(func() {}), true)
 	must(t, pipeline(t.Context(), pool, addEffect, addEffect, addEffect))
 	equal(t, "effects", db.countEffects(), "3")
+
+	db.exec("SELECT pg_advisory_lock(1)")
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	err = pipeline(ctx, pool, "SELECT pg_advisory_xact_lock(1)", addEffect, addEffect)
+	equal(t, "the first statement waits for a lock", subscribe.IsUnavailable(err), true)
 }

@@ -128,6 +128,10 @@ func Skip(ctx context.Context, topic, eventType string) {
 	}
 }
 
+// timeoutKey tells the module inbox the timeout, from which it derives the limits of its transaction. The type is
+// unnamed, so both modules have the same without importing each other.
+type timeoutKey = struct{ WalferryTimeout struct{} }
+
 // Twice gives the timeout to the wait for a transaction, and again to the work in it. outer is the context of the transaction, and work
 // starts the second timeout.
 func (s *Scope) Twice(ctx context.Context) (outer context.Context, work func() context.Context, end func()) {
@@ -135,7 +139,7 @@ func (s *Scope) Twice(ctx context.Context) (outer context.Context, work func() c
 		return ctx, func() context.Context { return ctx }, func() {}
 	}
 	untimed, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	outer, expire := context.WithCancelCause(untimed)
+	outer, expire := context.WithCancelCause(context.WithValue(untimed, timeoutKey{}, s.Timeout))
 	var working atomic.Bool
 	stopFirst := context.AfterFunc(ctx, func() {
 		if cause := context.Cause(ctx); !errors.Is(cause, ErrTimeout) {
