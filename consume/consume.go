@@ -78,6 +78,7 @@ type Config struct {
 	DeadLetters string
 
 	// Timeout ends the context of a handler. The result of the handler still decides. Default: none.
+	// The inbox and sagas also tell Postgres to end their transactions a little later, in case this machine is lost.
 	//
 	// Set it below DrainTimeout. Otherwise one handler that hangs can stop all keys for that long during a deploy.
 	Timeout time.Duration

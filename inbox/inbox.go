@@ -30,6 +30,8 @@
 // consumer continues by itself when the database is writable again. A single connection stays open, and so do those of
 // [ForTx] and [Inbox.Seen]. PgBouncer keeps its own connections to the server until server_lifetime or RECONNECT.
 //
+// With a *pgxpool.Pool, [Inbox.Handle] sends BEGIN and the ID in one batch. A tracer sees them if it is a pgx.BatchTracer.
+//
 // Behind a PgBouncer without prepared statements, add default_query_exec_mode=exec to the DSN of pgx.
 //
 // # Why the inbox stores every ID
@@ -73,7 +75,7 @@ type Beginner interface {
 // If the database is to blame for an error, the error has a method Unavailable() bool that returns true: fn was not reached, the
 // database is full or read-only, or the connection broke and no other works. The test for that may take a second beyond the deadline of ctx.
 func (b Inbox) Handle(ctx context.Context, db Beginner, consumer, id string, fn func(tx pgx.Tx) error) (fresh bool, err error) {
-	return handle(ctx, b, pgxOpener(db), consumer, id, fn)
+	return handle(ctx, b, pgxOpener(withPipelining(db)), consumer, id, fn)
 }
 
 func handle[Tx any](ctx context.Context, b Inbox, open opener[Tx], consumer, id string, fn func(Tx) error) (fresh bool, err error) {

@@ -138,6 +138,9 @@ func TestLimitsCostNoRoundTripAndNoStatement(t *testing.T) {
 			return n
 		}
 		equal(t, name+", more round trips", roundTrips(time.Hour)-roundTrips(0), count(name == "Transact with a wrapper"))
+		if name == "Handle" {
+			equal(t, "round trips for the ID with BEGIN, the query and COMMIT", roundTrips(time.Hour), 3)
+		}
 		prepared := call.within(t, 2*time.Hour, countPrepared)
 		equal(t, name+", prepared statements", call.within(t, 3*time.Hour, countPrepared), prepared)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/inbox"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/outbox"
 )
@@ -92,6 +93,38 @@ func BenchmarkInboxAgainstTheRelease(b *testing.B) {
 			db.exec("TRUNCATE inbox, effects")
 			return []string{"-brokers", brokers, "-topic", s.name, "-dsn", db.dsn, "-records", fmt.Sprint(n), "-timeout", timeout}
 		})
+	}
+}
+
+// The transactions take turns, so that a busy machine slows all alike. Behind a wrapper, BEGIN travels alone.
+func BenchmarkInboxLimits(b *testing.B) {
+	db := durable(b)
+	pool := newInbox(b, db)
+	wrapper := struct{ inbox.Beginner }{pool}
+	limited, cancel := context.WithTimeout(b.Context(), time.Hour)
+	defer cancel()
+	handle := func(ctx context.Context, db inbox.Beginner) time.Duration {
+		id := outbox.NewID().String()
+		began := time.Now()
+		_, err := box.Handle(ctx, db, "billing", id, effectOf(ctx, "billing", id))
+		must(b, err)
+		return time.Since(began)
+	}
+	medianRate := func(took []time.Duration) float64 {
+		slices.Sort(took)
+		return 1 / took[len(took)/2].Seconds()
+	}
+	for name, beginner := range map[string]inbox.Beginner{"pool": pool, "wrapper": wrapper} {
+		var with []time.Duration
+		interleave(b, "a "+name+" with limits, and a wrapper without", name, func() float64 {
+			var without []time.Duration
+			with = nil
+			for range 2000 {
+				without = append(without, handle(b.Context(), wrapper))
+				with = append(with, handle(limited, beginner))
+			}
+			return medianRate(without)
+		}, func() float64 { return medianRate(with) })
 	}
 }
 

@@ -142,7 +142,7 @@ func TestSagaFailuresStarveNoTimer(t *testing.T) {
 	equal(t, "failing", b.metrics()["timers_failing"], 0)
 }
 
-// statementCounter is a pgx.QueryTracer.
+// statementCounter is a pgx.QueryTracer and a pgx.BatchTracer.
 type statementCounter struct{ statements int }
 
 func (c *statementCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
@@ -151,6 +151,16 @@ func (c *statementCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ p
 }
 
 func (*statementCounter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+func (*statementCounter) TraceBatchStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceBatchStartData) context.Context {
+	return ctx
+}
+
+func (c *statementCounter) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) {
+	c.statements++
+}
+
+func (*statementCounter) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData) {}
 
 func TestSagaEngineAsksEachTableOnceWhileIdle(t *testing.T) {
 	b := parallelBank(t, "a")
@@ -166,5 +176,5 @@ func TestSagaEngineAsksEachTableOnceWhileIdle(t *testing.T) {
 	must(t, engine.Tick(t.Context()))
 	counter.statements = 0
 	must(t, engine.Tick(t.Context()))
-	equal(t, "statements, with BEGIN and COMMIT", counter.statements, 3*3)
+	equal(t, "statements, with BEGIN, limits and COMMIT", counter.statements, 3*4)
 }
