@@ -72,7 +72,7 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// A service that imports this package gets the Postgres driver and nothing else.
+// A service that imports this package gets the Postgres driver with its pool, and nothing else.
 func TestModuleGraph(t *testing.T) {
 	output, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", "{{with .Module}}{{.Path}}{{end}}", ".").Output()
 	if err != nil {
@@ -80,7 +80,8 @@ func TestModuleGraph(t *testing.T) {
 	}
 	got := slices.Compact(slices.Sorted(strings.FieldsSeq(string(output))))
 	want := []string{
-		"github.com/jackc/pgpassfile", "github.com/jackc/pgservicefile", "github.com/jackc/pgx/v5", "github.com/walferry/walferry/inbox", "golang.org/x/text",
+		"github.com/jackc/pgpassfile", "github.com/jackc/pgservicefile", "github.com/jackc/pgx/v5", "github.com/jackc/puddle/v2",
+		"github.com/walferry/walferry/inbox", "golang.org/x/sync", "golang.org/x/text",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("the package needs the modules %q, want %q", got, want)

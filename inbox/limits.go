@@ -44,15 +44,25 @@ func limitsOf(ctx context.Context) limits {
 
 func milliseconds(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) + "ms" }
 
-// where returns a WHERE clause that is true and sets the limits, if there are any. It adds their values to the
-// arguments of the statement, so that its text is the same for all deadlines.
-func (l limits) where(args ...any) (clause string, all []any) {
-	if l == nil {
-		return "", args
+// These set the limits. Their values are parameters, so that the text is the same for all deadlines.
+var (
+	selectLimits  = "SELECT 1" + whereLimited(1)
+	limitInInsert = whereLimited(3) // for an INSERT, whose first parameters are consumer and ID
+)
+
+// whereLimited returns a WHERE clause that is always true.
+func whereLimited(firstParameter int) string {
+	lock := tighten("lock_timeout", firstParameter)
+	idle := tighten("idle_in_transaction_session_timeout", firstParameter+1)
+	return " WHERE " + lock + " AND " + idle
+}
+
+// forInsert returns the WHERE clause, if there are limits, and all arguments of an INSERT.
+func (l limits) forInsert(consumer string, ids any) (where string, args []any) {
+	if l != nil {
+		where = limitInInsert
 	}
-	lock := tighten("lock_timeout", len(args)+1)
-	idle := tighten("idle_in_transaction_session_timeout", len(args)+2)
-	return " WHERE " + lock + " AND " + idle, append(args, l...)
+	return where, append([]any{consumer, ids}, l...)
 }
 
 // tighten changes a setting until the end of the transaction, unless it is lower already. 0 means no limit.

@@ -15,8 +15,8 @@ import (
 func Pipeline(ctx context.Context, db Beginner, first func(*pgx.Batch) error, fn func(tx pgx.Tx, last *pgx.Batch) error) error {
 	_, err := transact(ctx, pgxOpener(withPipelining(db)), rememberNothing, func(tx pgx.Tx) error {
 		var opening pgx.Batch
-		if where, args := limitsOf(ctx).where(); where != "" {
-			opening.Queue("SELECT 1"+where, args...)
+		if values := limitsOf(ctx); values != nil {
+			opening.Queue(selectLimits, values...)
 		}
 		if err := first(&opening); err != nil {
 			return err

@@ -25,7 +25,7 @@ func (db pipelinedPool) BeginTx(ctx context.Context, _ pgx.TxOptions) (pgx.Tx, e
 	if err != nil {
 		return nil, err
 	}
-	return &pipelinedTx{Tx: closedTx(), conn: conn}, nil
+	return &pipelinedTx{Tx: closedTx, conn: conn}, nil
 }
 
 // pipelinedTx holds its connection itself, because a transaction of the pool returns it only after a round trip.
@@ -110,14 +110,14 @@ func (tx *pipelinedTx) Rollback(ctx context.Context) error {
 
 // release returns the connection. A handler that has kept the transaction cannot reach it afterwards.
 func (tx *pipelinedTx) release() {
-	tx.Tx = closedTx()
+	tx.Tx = closedTx
 	tx.begun = true
 	tx.conn.Release()
 }
 
-// closedTx returns a transaction whose methods fail with pgx.ErrTxClosed.
-func closedTx() pgx.Tx {
+// closedTx is a transaction whose methods fail with pgx.ErrTxClosed.
+var closedTx = func() pgx.Tx {
 	var batch pgx.Batch
 	batch.BeginTx(pgx.TxOptions{})
 	return pgx.FailedBatchResults(&batch, pgx.ErrTxClosed).Tx()
-}
+}()

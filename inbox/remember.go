@@ -53,7 +53,7 @@ func (b Inbox) insertOne(s session, consumer, id string) (inserted int64, err er
 	if s.limits == nil {
 		return s.exec(b.insert(), consumer, id)
 	}
-	where, args := s.limits.where(consumer, id)
+	where, args := s.limits.forInsert(consumer, id)
 	return s.exec("INSERT INTO "+b.name()+" (consumer, id) SELECT $1, $2"+where+onConflict, args...)
 }
 
@@ -114,7 +114,7 @@ func (b Inbox) insertAll(ctx context.Context, tx pgx.Tx, consumer string, ids []
 	// In the same order everywhere, two transactions with the same events wait for each other without a deadlock.
 	slices.Sort(all)
 	all = slices.Compact(all)
-	where, args := limitsOf(ctx).where(consumer, all)
+	where, args := limitsOf(ctx).forInsert(consumer, all)
 	rows, err := tx.Query(ctx, "INSERT INTO "+b.name()+" (consumer, id) SELECT $1, unnest($2::text[])"+where+onConflict+" RETURNING id", args...)
 	if err != nil {
 		return nil, err

@@ -149,11 +149,19 @@ func (s *Scope) Twice(ctx context.Context) (outer context.Context, work func() c
 		}
 	})
 	stopSecond := context.AfterFunc(s.assignment, func() { cancel(context.Cause(s.assignment)) })
+	var stopExpiry atomic.Pointer[func() bool]
 	work = sync.OnceValue(func() context.Context {
 		working.Store(true)
 		inner, stop := context.WithTimeoutCause(untimed, s.Timeout, ErrTimeout)
-		context.AfterFunc(inner, func() { expire(inner.Err()); stop() })
+		stopExpiry.Store(new(context.AfterFunc(inner, func() { expire(inner.Err()); stop() })))
 		return inner
 	})
-	return outer, work, func() { stopFirst(); stopSecond(); cancel(nil) }
+	return outer, work, func() {
+		stopFirst()
+		stopSecond()
+		if stop := stopExpiry.Load(); stop != nil { // otherwise cancel would start a goroutine for each event
+			(*stop)()
+		}
+		cancel(nil)
+	}
 }
