@@ -516,11 +516,12 @@
 
 - name: poolers
   level: long
-  about: Polling through PgBouncer and Pgpool-II, and long commands through HAProxy (needs micromamba and apt-get)
+  about: Polling through PgBouncer and Pgpool-II, the modules through PgBouncer, and long commands through HAProxy (needs micromamba and apt-get)
   needs: [servers, neighbours, pgpool, haproxy]
   runs:
     - {in: test/integration/resend/repair, tags: pooler, run: ThroughPgBouncer IdleTimeout, flags: -parallel 4}
     - {in: test/integration/sources/polling, tags: pooler, run: ThroughPgBouncer ThroughPgpool HangsWhileItOpens}
+    - {in: test/services, tags: pooler, run: ThroughPgBouncer}
 
 - name: receivers
   level: long
