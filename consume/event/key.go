@@ -46,7 +46,7 @@ func inboxKey(rawID string, read func() Event) string {
 		e.Data = []byte(e.ClaimCheck.Schema + "." + e.ClaimCheck.Table)
 	}
 	hash := sha256.New()
-	fmt.Fprintf(hash, "%s\x00%s\x00", e.Key, e.Type)
+	hash.Write(fmt.Appendf(nil, "%s\x00%s\x00", e.Key, e.Type))
 	hash.Write(e.Data)
 	// 64 bits are enough, because only events with the same ID are compared.
 	return fmt.Sprintf("%s#h%x", rawID, hash.Sum(nil)[:8])
