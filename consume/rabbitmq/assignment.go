@@ -16,7 +16,7 @@ import (
 	"github.com/walferry/walferry/consume/subscribe"
 )
 
-// assignment is one connection to the queue, and the [engine.Source]. It begins with the first delivery, because RabbitMQ does not tell
+// assignment is one subscription to the queue, and the [engine.Source]. It begins with the first delivery, because RabbitMQ does not tell
 // an instance whether it is the active one.
 type assignment struct {
 	*consumer
@@ -28,8 +28,11 @@ type assignment struct {
 	prefetch   int
 	partition  *engine.Partition[*record]
 	gate       *gate
-	queued     atomic.Int64 // messages that RabbitMQ has not delivered; -1: unknown
+	attempts   int                   // the most that the oldest record has used, while the gate held one for another instance
+	failure    atomic.Pointer[error] // of the last review
+	queued     atomic.Int64          // messages that RabbitMQ has not delivered; -1: unknown
 	unacked    atomic.Int64
+	finished   atomic.Bool   // at least one record
 	saved      chan struct{} // the engine has stored its note, and may want the next one sooner
 
 	saving sync.Mutex // held while the state is written, and for these
@@ -47,19 +50,22 @@ func (c *consumer) consume(ctx, work context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer hangUp(conn)
-	keep := context.AfterFunc(ctx, func() { hangUp(conn) }) // the client's requests have no context
-	defer keep()
-	a := &assignment{consumer: c, conn: conn, saved: make(chan struct{}, 1)}
+	interrupt := func() { hangUp(conn) } // the client's requests have no context
+	keep := context.AfterFunc(ctx, interrupt)
+	defer func() { keep() }()
 	if err := c.declare(conn); err != nil {
 		return err
 	}
-	// During an alarm a new topic cannot be recorded. The queue must be emptied all the same, and keepBound binds later.
-	unbound := c.bind(ctx, conn)
-	mayBeAlarm := errors.Is(unbound, context.DeadlineExceeded) || errors.Is(unbound, errListInUse)
-	if unbound != nil && !mayBeAlarm {
-		return unbound
+	if c.tracked, err = c.declareTopicQueues(ctx, conn); err != nil {
+		return err
 	}
-	if err := a.subscribe(ctx); err != nil {
+	// During an alarm a new topic cannot be recorded. The queue must be emptied all the same, and keepBound tries again.
+	unrecorded := c.bind(ctx, conn)
+	if unrecorded != nil && !mayBeAlarm(unrecorded) {
+		return unrecorded
+	}
+	a, err := c.subscribe(ctx, conn)
+	if err != nil {
 		return err
 	}
 	connected, disconnect := context.WithCancel(ctx)
@@ -68,18 +74,35 @@ func (c *consumer) consume(ctx, work context.Context) error {
 	if err := c.offerTopics(connected, conn, &running); err != nil {
 		return err
 	}
-	running.Go(func() { c.keepBound(connected, conn, unbound) })
-	first, ok := <-a.deliveries
-	if !ok {
-		return a.interruption()
+	running.Go(func() { c.keepBound(connected, conn, unrecorded) })
+	running.Go(func() { c.reclaim(connected, conn) })
+	for {
+		first, ok := <-a.deliveries
+		if !ok {
+			return a.interruption()
+		}
+		if err := readState(ctx, conn, c.cfg.Group, &a.found, a.found != state{}); err != nil || !keep() {
+			return err
+		}
+		if err := a.run(ctx, work, first); !errors.Is(err, errHandedOver) {
+			return err
+		}
+		keep = context.AfterFunc(ctx, interrupt)
+		if !a.finished.Load() { // the queue may come straight back
+			engine.Wait(ctx, reviewInterval)
+		}
+		if a, err = c.subscribe(ctx, conn); err != nil {
+			return err
+		}
 	}
-	if err := readState(ctx, conn, c.cfg.Group, &a.found, a.found != state{}); err != nil || !keep() {
-		return err
-	}
-	return a.run(ctx, work, first)
 }
 
-func (a *assignment) subscribe(ctx context.Context) (err error) {
+func (c *consumer) subscribe(ctx context.Context, conn *amqp.Connection) (*assignment, error) {
+	a := &assignment{consumer: c, conn: conn, saved: make(chan struct{}, 1)}
+	return a, a.open(ctx)
+}
+
+func (a *assignment) open(ctx context.Context) (err error) {
 	queue, err := inspect(a.conn, a.cfg.Group)
 	if err != nil {
 		return fmt.Errorf("look for queue %s: %w", a.cfg.Group, err)
@@ -116,7 +139,7 @@ func (a *assignment) interruption() error {
 }
 
 // run handles records until ctx or the deliveries end, or another instance needs the queue.
-func (a *assignment) run(ctx, work context.Context, first amqp.Delivery) error {
+func (a *assignment) run(ctx, work context.Context, first amqp.Delivery) (result error) {
 	e, queue, left := a.engine, a.cfg.Group, a.found.Note
 	if a.found.Owner == a.id { // this process has only lost its connection
 		left = ""
@@ -130,7 +153,14 @@ func (a *assignment) run(ctx, work context.Context, first amqp.Delivery) error {
 	held, lose := context.WithCancel(work)
 	var running sync.WaitGroup
 	defer running.Wait()
-	defer hangUp(a.conn)
+	defer func() {
+		limit := time.AfterFunc(requestTimeout, func() { hangUp(a.conn) })
+		defer limit.Stop()
+		standsBy := errors.Is(result, errHandedOver) && a.channel.Close() == nil
+		if !standsBy {
+			hangUp(a.conn)
+		}
+	}()
 	running.Go(func() { a.receive(first); lose() })
 	running.Go(func() { a.keep(held) })
 	running.Go(func() { a.count(held) })

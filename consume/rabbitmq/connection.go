@@ -202,13 +202,13 @@ func (o *outlet) send(ctx context.Context, queue string, messages []amqp.Publish
 		}
 		confirms[i] = confirm
 	}
-	stored := true
-	for _, confirm := range confirms {
+	stored := make([]bool, len(messages))
+	for i, confirm := range confirms {
 		acked, err := confirm.WaitContext(ctx)
 		if err != nil {
 			return err
 		}
-		stored = stored && acked
+		stored[i] = acked
 	}
 	switch {
 	case len(o.returned) > 0: // a return comes before its confirm
@@ -216,15 +216,23 @@ func (o *outlet) send(ctx context.Context, queue string, messages []amqp.Publish
 			<-o.returned
 		}
 		return fmt.Errorf("the queue %s does not exist", queue)
-	case stored:
+	case !slices.Contains(stored, false):
 		return nil
 	case o.channel.IsClosed():
 		return closeReason(o.closed)
 	}
-	return fmt.Errorf("the queue %s %w", queue, errFull)
+	return fullError{queue, stored}
 }
 
-var errFull = errors.New("has refused the message, and may be full")
+// fullError says which messages of a batch a queue has stored, although it has refused others.
+type fullError struct {
+	queue  string
+	stored []bool
+}
+
+func (e fullError) Error() string {
+	return fmt.Sprintf("the queue %s has refused the message, and may be full", e.queue)
+}
 
 // closeReason returns the error that has closed a channel, from the result of its NotifyClose.
 func closeReason(closed <-chan *amqp.Error) error {

@@ -2,7 +2,6 @@ package rabbitmq
 
 import (
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -74,7 +73,7 @@ func (g *gate) isOpen(r route) bool {
 	if known {
 		return open
 	}
-	g.open[r] = slices.ContainsFunc(g.topics, func(topic string) bool { return matches(topic, r.topic) })
+	g.open[r] = matchesAny(g.topics, r.topic)
 	return g.open[r]
 }
 

@@ -1,6 +1,7 @@
 package rabbitmq
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,11 +50,6 @@ func (c *consumer) declare(conn *amqp.Connection) error {
 	if err := declareQueue(conn, queue, arguments); err != nil {
 		return err
 	}
-	for _, topic := range c.boundTopics() {
-		if err := declareTopicQueue(conn, queue, topic); err != nil {
-			return err
-		}
-	}
 	return declareStateQueue(conn, queue)
 }
 
@@ -65,8 +61,6 @@ func isQueueOf(group, name string) bool {
 
 // checkExchange returns an error if the topics could never be bound.
 func checkExchange(exchange, group string, topics []string) error {
-	isWildcard := func(word string) bool { return word == "*" || word == "#" }
-	hasWildcard := func(topic string) bool { return slices.ContainsFunc(strings.Split(topic, "."), isWildcard) }
 	switch {
 	case exchange == defaultExchange && !slices.Equal(topics, []string{group}):
 		return errors.New("consume: the default exchange delivers by the name of the queue, so Config.Topics must have only Config.Group")
@@ -86,13 +80,36 @@ func (c *consumer) boundTopics() []string {
 	return c.cfg.Topics
 }
 
-// bind records the topics first, or another instance would take their bindings for ones that were made by hand.
+// bind binds the topics and records them. Another instance takes a binding for one that was made by hand, unless it finds
+// the topic. It finds a name by its queue, but a wildcard only in the list, so wildcards wait for the record.
 func (c *consumer) bind(ctx context.Context, conn *amqp.Connection) error {
-	if err := c.recordTopics(ctx, conn); err != nil {
+	var names, wildcards []string
+	for _, topic := range c.boundTopics() {
+		if hasWildcard(topic) {
+			wildcards = append(wildcards, topic)
+		} else {
+			names = append(names, topic)
+		}
+	}
+	if err := c.bindTopics(conn, names); err != nil {
 		return err
 	}
+	unrecorded := c.recordTopics(ctx, conn)
+	if unrecorded != nil && !mayBeAlarm(unrecorded) {
+		return unrecorded
+	}
+	// During an alarm the record waits in the server, as new events do.
+	return cmp.Or(c.bindTopics(conn, wildcards), unrecorded)
+}
+
+func mayBeAlarm(err error) bool { return errors.Is(err, context.DeadlineExceeded) }
+
+func (c *consumer) bindTopics(conn *amqp.Connection, topics []string) error {
+	if len(topics) == 0 {
+		return nil
+	}
 	return withChannel(conn, func(channel *amqp.Channel) error {
-		for _, topic := range c.boundTopics() {
+		for _, topic := range topics {
 			exchange := strings.ReplaceAll(c.opts.Exchange, "{topic}", topic)
 			if err := channel.QueueBind(c.cfg.Group, topic, exchange, false, nil); err != nil {
 				return fatalIfRefused(fmt.Errorf("bind %s to exchange %s: %w", topic, exchange, err))
@@ -162,9 +179,14 @@ func isMissing(err error) bool {
 	return ok && refusal.Code == amqp.NotFound && strings.HasPrefix(refusal.Reason, "NOT_FOUND - no queue")
 }
 
-// fatalIfRefused marks missing permissions, and a queue with other arguments.
+// isRefused reports whether a request has failed for a missing permission, a limit, or a queue with other arguments.
+func isRefused(err error) bool {
+	refusal, ok := errors.AsType[*amqp.Error](err)
+	return ok && (refusal.Code == amqp.AccessRefused || refusal.Code == amqp.PreconditionFailed)
+}
+
 func fatalIfRefused(err error) error {
-	if refusal, ok := errors.AsType[*amqp.Error](err); ok && (refusal.Code == amqp.AccessRefused || refusal.Code == amqp.PreconditionFailed) {
+	if isRefused(err) {
 		return fatalError{err}
 	}
 	return err

@@ -29,8 +29,10 @@
 // Events of other bindings, such as those that you have made by hand, reach the handler of any instance.
 //
 // If no running instance has the topic, its events and their keys wait for ten seconds. The events then move to the queue
-// GROUP.topics.TOPIC, which keeps up to 1 GiB for seven days. They return when an instance starts with the same entry in Config.Topics, and may
-// then follow newer events of their keys. The binding of a removed topic stays until you delete it.
+// GROUP.topics.TOPIC, which keeps up to 1 GiB for seven days. They return when an instance starts whose Config.Topics match them,
+// and may then follow newer events of their keys. The binding of a removed topic stays until you delete it.
+//
+// If a limit or a permission forbids one of these queues, the consumer logs a warning, and treats the binding as made by hand.
 //
 // # Limits
 //
@@ -133,6 +135,9 @@ type consumer struct {
 	publisher  *publisher
 	assigned   atomic.Pointer[assignment]
 	recorded   atomic.Bool   // the group's list has the topics of this instance
+	reviews    atomic.Int64  // each reads that list
+	tracked    []string      // the topics that have a queue; see [consumer.declareTopicQueues]
+	warned     sync.Once     // that one has none
 	look       chan struct{} // readiness may have changed
 
 	mu      sync.Mutex
@@ -182,6 +187,8 @@ func newConsumer(cfg engine.Config, handlers engine.Handlers, opts Options) (sub
 // fatalError ends Run. After any other error the consumer connects again.
 type fatalError struct{ error }
 
+func (e fatalError) Unwrap() error { return e.error }
+
 func (c *consumer) Run(ctx context.Context) error {
 	work, end := context.WithCancel(context.WithoutCancel(ctx)) // handlers keep the values of ctx, and may finish after its end
 	defer c.engine.Log.Flush(work, 0)
@@ -198,9 +205,7 @@ func (c *consumer) Run(ctx context.Context) error {
 		if _, fatal := errors.AsType[fatalError](err); fatal {
 			return fmt.Errorf("consume: queue %s: %w", c.cfg.Group, err)
 		}
-		if !errors.Is(err, errHandedOver) { // it is about to stand by, which counts as ready
-			c.report(cmp.Or(err, errConnecting))
-		}
+		c.report(cmp.Or(err, errConnecting))
 		engine.Wait(ctx, retryInterval)
 	}
 	return nil
@@ -215,9 +220,13 @@ func (c *consumer) report(err error) {
 }
 
 func (c *consumer) check(context.Context) error {
+	var blockage error
+	if a := c.assigned.Load(); a != nil {
+		blockage = a.blockage()
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.trouble
+	return cmp.Or(blockage, c.trouble)
 }
 
 func (c *consumer) Ready() error { return c.engine.Ready() }

@@ -68,6 +68,7 @@ func (*assignment) Resume() {}
 func (a *assignment) Finish(r *record) {
 	_ = a.channel.Ack(r.delivery.DeliveryTag, false)
 	a.unacked.Add(-1)
+	a.finished.Store(true)
 }
 
 func (*assignment) Origin(r *record) engine.Origin {

@@ -6,13 +6,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// topicList is the one message of the queue GROUP.topics, as JSON. It has each topic that an instance has ever bound,
+// topicList is a message of the queue GROUP.topics, as JSON. Together they have each topic that an instance has ever bound,
 // because AMQP cannot list bindings. It is no part of the state, which earlier releases replace without unknown fields.
 type topicList struct {
 	Topics []string `json:"topics"`
@@ -34,30 +35,56 @@ func shorten(name string) string {
 
 // recordTopics adds the topics of this instance to the group's list. It publishes nothing if the list has them.
 func (c *consumer) recordTopics(ctx context.Context, conn *amqp.Connection) error {
-	if c.recorded.Load() {
+	if c.recorded.Load() || len(c.tracked) == 0 {
 		return nil
 	}
-	existed, err := exists(conn, listQueue(c.cfg.Group))
-	if err != nil {
-		return err
+	listed, unread := c.readTopics(ctx, conn, false)
+	if isRefused(unread) {
+		c.warnUntracked(ctx, unread)
+		c.tracked = nil
+		return nil
 	}
-	listed, err := c.readTopics(ctx, conn)
-	if err != nil {
-		return err
+	mayBeNew := func(topic string) bool { return !slices.Contains(listed, topic) }
+	if slices.ContainsFunc(c.tracked, mayBeNew) {
+		// A single message is stored as soon as an alarm ends, while a replacement would need further requests.
+		queue := listQueue(c.cfg.Group)
+		body, err := json.Marshal(topicList{c.tracked})
+		if err == nil {
+			err = c.publisher.publish(ctx, queue, amqp.Publishing{ContentType: "application/json", Body: body})
+		}
+		switch {
+		case isRefused(err):
+			c.warnUntracked(ctx, err)
+		case err != nil:
+			return fmt.Errorf("record the topics in queue %s: %w", queue, err)
+		case len(listed) > 0 || unread != nil:
+			c.compactTopics(ctx)
+		}
 	}
-	isNew := func(topic string) bool { return !slices.Contains(listed, topic) }
-	if slices.ContainsFunc(c.boundTopics(), isNew) {
-		err = c.writeTopics(ctx, existed)
-	}
-	c.recorded.Store(err == nil)
-	return err
+	c.recorded.Store(true)
+	return nil
 }
 
-// readTopics returns the group's whole list, or an error.
-func (c *consumer) readTopics(ctx context.Context, conn *amqp.Connection) (topics []string, _ error) {
+func (c *consumer) warnUntracked(ctx context.Context, refusal error) {
+	c.warned.Do(func() {
+		c.engine.Log.Event(ctx, slog.LevelWarn, "consume: RabbitMQ refuses a queue for the group's topics, "+
+			"so an instance that lacks a topic may get its events; allow the queue before you change Config.Topics", "error", refusal)
+	})
+}
+
+// readTopics returns the group's whole list, or an error. If one is expected, it waits for it.
+func (c *consumer) readTopics(ctx context.Context, conn *amqp.Connection, expected bool) ([]string, error) {
+	topics, err := c.readTopicsOnce(ctx, conn, expected)
+	if errors.Is(err, errListInUse) {
+		return c.readTopicsOnce(ctx, conn, true)
+	}
+	return topics, err
+}
+
+func (c *consumer) readTopicsOnce(ctx context.Context, conn *amqp.Connection, expected bool) (topics []string, _ error) {
 	name := listQueue(c.cfg.Group)
 	err := withChannel(conn, func(channel *amqp.Channel) error {
-		taken, err := takeStates(ctx, channel, name, true)
+		taken, err := takeStates(ctx, channel, name, expected)
 		if err != nil {
 			return err
 		}
@@ -69,40 +96,30 @@ func (c *consumer) readTopics(ctx context.Context, conn *amqp.Connection) (topic
 		if queue.Messages+queue.Consumers > len(taken) {
 			return errListInUse
 		}
-		topics, err = mergeTopics(nil, taken)
+		topics, err = mergeTopics(taken)
 		return err
 	})
 	if isMissing(err) {
 		return nil, nil
 	}
-	return topics, fatalIfRefused(err)
+	return topics, err
 }
 
-// writeTopics replaces the group's list with one that also has the topics of this instance.
-func (c *consumer) writeTopics(ctx context.Context, expected bool) error {
-	queue := listQueue(c.cfg.Group)
-	extend := func(taken []amqp.Delivery) ([]byte, error) {
-		topics, err := mergeTopics(c.boundTopics(), taken)
+// compactTopics replaces the messages of the group's list with one. If that fails, the list is still complete.
+func (c *consumer) compactTopics(ctx context.Context) {
+	merge := func(taken []amqp.Delivery) ([]byte, error) {
+		topics, err := mergeTopics(taken)
 		if err != nil {
 			return nil, err
 		}
 		return json.Marshal(topicList{topics})
 	}
-	err := c.publisher.do(ctx, func(ctx context.Context, out *outlet) error {
-		if err := declareQueue(out.conn, queue, nil); err != nil {
-			return err
-		}
-		return replaceMessage(ctx, out.conn, queue, expected, extend)
+	_ = c.publisher.do(ctx, func(ctx context.Context, out *outlet) error {
+		return replaceMessage(ctx, out.conn, listQueue(c.cfg.Group), true, merge)
 	})
-	if err != nil {
-		return fatalIfRefused(fmt.Errorf("record the topics in queue %s: %w", queue, err))
-	}
-	return nil
 }
 
-// mergeTopics adds the topics of all lists. There are several after instances have begun one at the same time.
-func mergeTopics(topics []string, lists []amqp.Delivery) ([]string, error) {
-	topics = slices.Clone(topics)
+func mergeTopics(lists []amqp.Delivery) (topics []string, _ error) {
 	for _, d := range lists {
 		var list topicList
 		if err := json.Unmarshal(d.Body, &list); err != nil {
@@ -112,6 +129,19 @@ func mergeTopics(topics []string, lists []amqp.Delivery) ([]string, error) {
 	}
 	slices.Sort(topics)
 	return slices.Compact(topics), nil
+}
+
+func hasWildcard(topic string) bool {
+	return slices.ContainsFunc(words(topic), func(word string) bool { return word == "*" || word == "#" })
+}
+
+// mayOverlap reports whether a routing key may match two binding keys.
+func mayOverlap(a, b string) bool {
+	return matches(a, b) || matches(b, a) || hasWildcard(a) && hasWildcard(b)
+}
+
+func matchesAny(bindings []string, routingKey string) bool {
+	return slices.ContainsFunc(bindings, func(binding string) bool { return matches(binding, routingKey) })
 }
 
 // matches reports whether a topic exchange passes a routing key through a binding key.

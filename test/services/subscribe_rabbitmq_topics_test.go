@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -181,10 +182,6 @@ func TestRabbitMQLeftoversOfAWildcard(t *testing.T) {
 	r.deploy(orderTopic)
 	r.await(7)
 	r.once(7)
-
-	r.deploy(orderTopic, paymentTopic)
-	r.write(2, 1, paymentTopic)
-	r.await(9)
 }
 
 func TestRabbitMQInstanceWithATopicIsBrieflyAway(t *testing.T) {
@@ -310,18 +307,194 @@ func TestRabbitMQHandOverWithAFailingKey(t *testing.T) {
 	r.await(4)
 }
 
-// A new topic cannot be recorded during an alarm, but the queue is emptied. The alarm concerns the whole server.
+// A new topic cannot be recorded during an alarm, but it is bound, and the queue is emptied. The alarm concerns the whole server.
 func TestRabbitMQAddsATopicDuringAnAlarm(t *testing.T) {
 	r := newRollout(t)
 	r.deploy(orderTopic).stop()
 	r.write(5, 5, orderTopic)
 	must(t, r.q.server.Alarm(t.Context(), true))
 	defer func() { must(t, r.q.server.Alarm(t.Context(), false)) }()
-	i := r.deploy(orderTopic, paymentTopic)
+	i := r.deployWith(subscribe.Config{Topics: []string{orderTopic, paymentTopic, "*.refund"}}, r.note)
 	r.await(5)
 	says(t, i.Ready(), "alarm")
+	for range 5 { // these wait for the end of the alarm, as walferry does
+		r.writeOne(paymentTopic, "payment")
+		r.writeOne(refundTopic, "refund")
+	}
 	must(t, r.q.server.Alarm(t.Context(), false))
 	i.awaitReady(true)
+	r.await(15)
+}
+
+// An instance has bound a topic during an alarm, and was stopped before it could record it.
+func TestRabbitMQTopicIsKnownByItsQueue(t *testing.T) {
+	t.Parallel()
+	r := newRollout(t)
+	r.deploy(orderTopic, paymentTopic).stop()
+	r.q.delete("billing.topics")
+	r.deploy(orderTopic)
+	r.write(5, 5, paymentTopic)
+	r.awaitLeftovers(paymentTopic, 5)
+}
+
+// Leftovers cannot move during an alarm, and fill the prefetch count. The alarm concerns the whole server.
+func TestRabbitMQLeftoversDuringAnAlarm(t *testing.T) {
+	r := newRollout(t)
+	r.deploy(orderTopic, paymentTopic).stop()
+	r.write(20, 5, paymentTopic)
+	r.write(5, 5, orderTopic)
+	r.q.publish("", "billing.topics."+paymentTopic, amqp.Publishing{Body: []byte("25"), Headers: amqp.Table{
+		subscribe.HeaderTopic: paymentTopic, "walferry-key": "kept earlier",
+	}})
+	r.q.flush()
+	must(t, r.q.server.Alarm(t.Context(), true))
+	defer func() { must(t, r.q.server.Alarm(t.Context(), false)) }()
+	i := r.deployWith(subscribe.Config{Topics: []string{orderTopic}, MaxRecords: 10}, r.only(orderTopic))
+	eventually(t, "Ready says why", func() bool { return strings.Contains(fmt.Sprint(i.Ready()), "alarm") })
+	r.log.await(t, "no running instance has the topic "+paymentTopic)
+	r.deploy(orderTopic, paymentTopic)
+	r.await(25)
+}
+
+func (r *rollout) awaitLeftovers(topic string, events int) {
+	r.t.Helper()
+	eventually(r.t, "the leftovers are in their queue", func() bool { return r.q.length("billing.topics."+topic) == events })
+}
+
+// The refunds stay in their queue, in order, while an instance takes the payments from it.
+func TestRabbitMQLeftoversReturnToAnyEntry(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ before, after []string }{
+		"name to wildcard":     {[]string{paymentTopic, refundTopic}, []string{"*.payment"}},
+		"wildcard to name":     {[]string{"events.*"}, []string{paymentTopic}},
+		"wildcard to wildcard": {[]string{"events.*"}, []string{"*.payment"}},
+		"two entries":          {[]string{"events.*", paymentTopic}, []string{paymentTopic, "*.payment"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newRollout(t)
+			r.deploy(c.before...).stop()
+			r.write(600, 2, paymentTopic, refundTopic)
+			lacking := r.deploy(orderTopic)
+			r.log.await(t, "are kept")
+			lacking.awaitStatus("no lag", func(status subscribe.Status) bool { return status.Lag == 0 })
+			lacking.stop()
+			payments := r.deployWith(subscribe.Config{Topics: c.after}, r.only(paymentTopic))
+			r.await(300)
+			payments.stop()
+			all := r.deployWith(subscribe.Config{Topics: []string{"events.*"}}, r.note)
+			r.await(600)
+			all.stop()
+			r.once(600)
+		})
+	}
+}
+
+// A wildcard that was rolled back also claims the events of a binding by hand. The guide's step brings them back.
+func TestRabbitMQBindingByHandUnderAFormerWildcard(t *testing.T) {
+	t.Parallel()
+	r := newRollout(t)
+	r.deploy("events.*").stop()
+	must(t, r.q.channel.QueueBind("billing", paymentTopic, "walferry", false, nil))
+	r.deploy(orderTopic)
+	r.write(5, 5, paymentTopic)
+	r.awaitLeftovers("events.*", 5)
+	r.log.await(t, "add it to Config.Topics")
+	r.deploy(orderTopic, paymentTopic)
+	r.await(5)
 	r.write(5, 5, paymentTopic)
 	r.await(10)
+	r.once(10)
+}
+
+// Each event of the key needs a hand-over, which takes no new connection.
+func TestRabbitMQHandsOverForEachEvent(t *testing.T) {
+	t.Parallel()
+	r := newRollout(t)
+	var dials atomic.Int32
+	r.opts.Client.Dial = func(network, addr string) (net.Conn, error) {
+		dials.Add(1)
+		return new(net.Dialer).DialContext(t.Context(), network, addr)
+	}
+	r.deploy(orderTopic)
+	r.deploy(paymentTopic)
+	r.write(40, 1, orderTopic, paymentTopic)
+	r.await(40)
+	r.once(40)
+	equal(t, "connections", dials.Load(), 4)
+}
+
+// The attempts take longer than an event waits for a hand-over.
+func TestRabbitMQHandOverWaitsForADeadLetter(t *testing.T) {
+	t.Parallel()
+	r := newRollout(t)
+	var calls atomic.Int32
+	cfg := subscribe.Config{Topics: []string{orderTopic}, Attempts: 13, DeadLetters: "billing.dead"}
+	r.deployWith(cfg, func(context.Context, event.Message) error {
+		calls.Add(1)
+		return subscribe.RetryAfter(time.Second, errors.New("a bug"))
+	})
+	r.deploy(paymentTopic)
+	r.write(2, 2, orderTopic, paymentTopic)
+	r.await(1)
+	equal(t, "dead letters", r.q.length("billing.dead"), 1)
+	equal(t, "calls", calls.Load(), 13)
+}
+
+func TestRabbitMQLeftoversReturnToAFullQueue(t *testing.T) {
+	t.Parallel()
+	r := newRollout(t)
+	r.opts.QueueArguments = amqp.Table{"x-overflow": "reject-publish", "x-max-length": 20}
+	r.deploy(paymentTopic).stop()
+	for n := range 200 {
+		headers := amqp.Table{subscribe.HeaderTopic: paymentTopic, "walferry-key": strconv.Itoa(n % 50)}
+		r.q.publish("", "billing.topics."+paymentTopic, amqp.Publishing{Body: []byte(strconv.Itoa(n)), Headers: headers})
+	}
+	r.q.flush()
+	refused := make(chan struct{})
+	i := r.deployWith(subscribe.Config{Topics: []string{paymentTopic}, MaxRecords: 10}, func(ctx context.Context, m event.Message) error {
+		select {
+		case <-refused:
+		case <-ctx.Done():
+		}
+		return r.note(ctx, m)
+	})
+	r.log.await(t, "may be full")
+	close(refused)
+	r.await(200)
+	i.stop()
+	r.once(200)
+}
+
+func TestRabbitMQWithoutQueuesForTopics(t *testing.T) {
+	t.Parallel()
+	const exact, all = `billing|billing\.state`, `billing.*`
+	limit := func(queues int) func(*rabbitQueue) {
+		return func(q *rabbitQueue) {
+			const set = `ok = rabbit_vhost_limit:set(<<%q>>, [{<<"max-queues">>, %d}], <<"test">>)`
+			must(q.t, q.server.Eval(q.t.Context(), fmt.Sprintf(set, path.Base(q.url), queues)))
+		}
+	}
+	permit := func(configure, read string) func(*rabbitQueue) {
+		return func(q *rabbitQueue) {
+			q.permit(path.Base(q.url)+"-billing", "^("+configure+")$", `^(billing|amq\.default)$`, "^("+read+"|walferry)$")
+		}
+	}
+	for name, restrict := range map[string]func(*rabbitQueue){
+		"no room for the list":  limit(2),
+		"no room for a topic":   limit(3),
+		"exact names":           permit(exact, exact),
+		"exact names for reads": permit(all, exact),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newRollout(t)
+			restrict(r.q)
+			r.deploy(orderTopic, paymentTopic).stop()
+			equal(t, "warnings", strings.Count(r.log.String(), "level=WARN"), 1)
+			r.write(10, 5, orderTopic, paymentTopic)
+			r.deployWith(subscribe.Config{Topics: []string{orderTopic}}, r.note)
+			r.await(10)
+		})
+	}
 }
