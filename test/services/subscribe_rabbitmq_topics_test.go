@@ -441,13 +441,14 @@ func TestRabbitMQHandOverWaitsForADeadLetter(t *testing.T) {
 	equal(t, "calls", calls.Load(), 13)
 }
 
+// The queue of the group refuses a part of a batch.
 func TestRabbitMQLeftoversReturnToAFullQueue(t *testing.T) {
 	t.Parallel()
 	r := newRollout(t)
-	r.opts.QueueArguments = amqp.Table{"x-overflow": "reject-publish", "x-max-length": 20}
+	r.opts.QueueArguments = amqp.Table{"x-overflow": "reject-publish", "x-max-length": 200}
 	r.deploy(paymentTopic).stop()
-	for n := range 200 {
-		headers := amqp.Table{subscribe.HeaderTopic: paymentTopic, "walferry-key": strconv.Itoa(n % 50)}
+	for n := range 1500 {
+		headers := amqp.Table{subscribe.HeaderTopic: paymentTopic, "walferry-key": strconv.Itoa(n % 200)}
 		r.q.publish("", "billing.topics."+paymentTopic, amqp.Publishing{Body: []byte(strconv.Itoa(n)), Headers: headers})
 	}
 	r.q.flush()
@@ -461,9 +462,9 @@ func TestRabbitMQLeftoversReturnToAFullQueue(t *testing.T) {
 	})
 	r.log.await(t, "may be full")
 	close(refused)
-	r.await(200)
+	r.await(1500)
 	i.stop()
-	r.once(200)
+	r.once(1500)
 }
 
 func TestRabbitMQWithoutQueuesForTopics(t *testing.T) {
