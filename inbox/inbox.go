@@ -22,7 +22,7 @@
 //
 // If the context has a deadline, or the consumer a Config.Timeout, the inbox limits its own transaction: lock_timeout
 // is one second longer than that time, and idle_in_transaction_session_timeout two seconds. So the locks of a lost
-// machine end by themselves. Lower limits of the session stay, and [Inbox.Seen] sets none.
+// machine end by themselves. Lower limits of the session stay, and [Inbox.Seen] and [Transact] set none.
 //
 // # Connections
 //

@@ -92,11 +92,13 @@ func (m *maintenance) deleteRows(ctx context.Context, name string) error {
 	}
 	// The table is read by physical position, from beginning to end. An index of time would cost each event more.
 	// A serial ID goes in the same step as its key, because alone it would hide other events.
+	// EXISTS saves a scan if the column is of type uuid, whose index does not find text.
 	step := `WITH turn AS MATERIALIZED (SELECT pg_try_advisory_xact_lock($1::bigint) AS mine),
 		gone AS (DELETE FROM ` + name + ` WHERE (SELECT mine FROM turn) AND ctid >= $2::text::tid AND ctid < $3::text::tid
 			AND handled_at < now() - make_interval(secs => $4::float8) RETURNING consumer, id::text),
-		serial AS (DELETE FROM ` + name + ` WHERE handled_at < now() - make_interval(secs => $4::float8)
-			AND (consumer, id::text) IN (SELECT consumer, split_part(id, '#', 1) FROM gone WHERE id ~ '` + serialKey + `'))
+		serial AS (SELECT consumer, split_part(id, '#', 1) FROM gone WHERE id ~ '` + serialKey + `'),
+		also_gone AS (DELETE FROM ` + name + ` WHERE EXISTS (TABLE serial) AND (consumer, id::text) IN (TABLE serial)
+			AND handled_at < now() - make_interval(secs => $4::float8))
 		SELECT mine, (SELECT count(*) FROM gone) FROM turn`
 	for page := int64(0); page < pages; page += stepPages {
 		var mine bool

@@ -6,8 +6,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Pipeline is [Transact] with fewer round trips. The statements that first queues travel with BEGIN, and fn runs if
-// they succeed. Those that fn queues in last travel with COMMIT, so their callbacks cannot prevent it.
+// Pipeline is [Transact] with limits and fewer round trips. The statements that first queues travel with BEGIN, and
+// fn runs if they succeed. Those that fn queues in last travel with COMMIT, so their callbacks cannot prevent it.
 //
 // That needs a *pgxpool.Pool. Any other db gets its calls of BeginTx and Commit, and the batches between them.
 //

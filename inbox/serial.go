@@ -81,7 +81,7 @@ func (b Inbox) rememberKeys(s session, consumer string, entries []entry) error {
 	return nil
 }
 
-// insertKeys inserts the keys whose ID is new or has another key, and returns those that were missing.
+// insertKeys inserts the keys whose ID is new, has another key or has just expired, and returns those that were missing.
 // For a new ID it reads nothing, so serializable transactions with neighbouring IDs do not conflict.
 func (b Inbox) insertKeys(s session, consumer string, hasNewID map[string]bool) (stored map[string]bool, err error) {
 	text, err := json.Marshal(hasNewID)
@@ -94,6 +94,7 @@ func (b Inbox) insertKeys(s session, consumer string, hasNewID map[string]bool) 
 			WHERE value::bool OR (SELECT true FROM `+b.name()+` other WHERE other.consumer = $1::text
 				AND other.id > serial || '`+hashMark+`' AND other.id < serial || '`+afterHashes+`'
 				AND split_part(other.id::text COLLATE "C", '#', 1) = serial ORDER BY other.id LIMIT 1)
+				OR (SELECT true FROM `+b.name()+` bare WHERE bare.consumer = $1::text AND bare.id = serial) IS NULL
 			ORDER BY key`+onConflict+` RETURNING id)
 		SELECT coalesce(json_object_agg(id, true), '{}')::text FROM stored`, consumer, string(text)).Scan(&text)
 	const tooLong, noOperator = "22001", "42883"

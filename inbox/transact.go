@@ -84,17 +84,8 @@ func (e judgedError) Unavailable() bool { return e.unavailable }
 // Transact is [Inbox.Handle] for work that recognizes duplicates by itself. It needs no table and remembers no ID. Like Handle, it starts again
 // after a deadlock or a serialization failure, and its errors say whether the database is unavailable.
 //
-// If ctx has a deadline, a query sets the limits of the transaction before fn runs. That costs a round trip unless db
-// is a *pgxpool.Pool. Postgres refuses SET TRANSACTION after a query, so then fn runs again, without the limits.
+// It sets no limits, because that takes a query, and fn may have to begin with SET TRANSACTION or LOCK TABLE. [Pipeline] sets them.
 func Transact(ctx context.Context, db Beginner, fn func(tx pgx.Tx) error) error {
-	if limitsOf(ctx) != nil {
-		const afterAQuery = "25001"
-		onlyLimits := func(*pgx.Batch) error { return nil }
-		err := Pipeline(ctx, db, onlyLimits, func(tx pgx.Tx, _ *pgx.Batch) error { return fn(tx) })
-		if sqlState(err) != afterAQuery {
-			return err
-		}
-	}
 	_, err := transact(ctx, pgxOpener(db), rememberNothing, fn)
 	return err
 }

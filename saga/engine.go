@@ -83,9 +83,10 @@ func NewEngine(cfg Config) (*Engine, error) {
 	return &Engine{cfg: cfg, tables: tables.In(cfg.Schema)}, nil
 }
 
-// transact runs fn in a transaction, and again after a deadlock.
+// transact runs fn in a transaction with the limits of ctx, and again after a deadlock.
 func (e *Engine) transact(ctx context.Context, fn func(pgx.Tx) error) error {
-	return inbox.Transact(ctx, e.cfg.DB, fn)
+	nothing := func(*pgx.Batch) error { return nil }
+	return inbox.Pipeline(ctx, e.cfg.DB, nothing, func(tx pgx.Tx, _ *pgx.Batch) error { return fn(tx) })
 }
 
 // batched sends the statements that fn queues in one round trip, unless fn fails.

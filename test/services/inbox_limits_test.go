@@ -44,6 +44,11 @@ func sqlCaller(t *testing.T, driver, dsn string) caller {
 	}
 }
 
+func inPipeline(ctx context.Context, db inbox.Beginner, fn func(pgx.Tx) error) error {
+	nothing := func(*pgx.Batch) error { return nil }
+	return inbox.Pipeline(ctx, db, nothing, func(tx pgx.Tx, _ *pgx.Batch) error { return fn(tx) })
+}
+
 // callers returns each way into a transaction of the inbox. Each keeps to one connection.
 func callers(t *testing.T, dsn, mode string) map[string]caller {
 	pgxDSN := withParameter(t, dsn, "default_query_exec_mode", mode)
@@ -57,11 +62,11 @@ func callers(t *testing.T, dsn, mode string) map[string]caller {
 			_, err := box.HandleBatch(ctx, pool, "billing", []string{id}, func(tx pgx.Tx, _ []int) error { return fn(tx) })
 			return err
 		}),
-		"Transact": pgxCaller(func(ctx context.Context, _ string, fn func(pgx.Tx) error) error {
-			return inbox.Transact(ctx, pool, fn)
+		"Pipeline": pgxCaller(func(ctx context.Context, _ string, fn func(pgx.Tx) error) error {
+			return inPipeline(ctx, pool, fn)
 		}),
-		"Transact with a wrapper": pgxCaller(func(ctx context.Context, _ string, fn func(pgx.Tx) error) error {
-			return inbox.Transact(ctx, serializablePool{pool}, fn)
+		"Pipeline with a wrapper": pgxCaller(func(ctx context.Context, _ string, fn func(pgx.Tx) error) error {
+			return inPipeline(ctx, serializablePool{pool}, fn)
 		}),
 		"HandleSQL with pgx":    sqlCaller(t, "pgx", pgxDSN),
 		"HandleSQL with lib/pq": sqlCaller(t, "postgres", dsn),
@@ -137,7 +142,7 @@ func TestLimitsCostNoRoundTripAndNoStatement(t *testing.T) {
 			}
 			return n
 		}
-		equal(t, name+", more round trips", roundTrips(time.Hour)-roundTrips(0), count(name == "Transact with a wrapper"))
+		equal(t, name+", more round trips", roundTrips(time.Hour)-roundTrips(0), count(name == "Pipeline with a wrapper"))
 		if name == "Handle" {
 			equal(t, "round trips for the ID with BEGIN, the query and COMMIT", roundTrips(time.Hour), 3)
 		}

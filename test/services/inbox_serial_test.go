@@ -2,6 +2,7 @@ package services
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"io"
 	"os"
@@ -20,6 +21,7 @@ import (
 	"github.com/walferry/walferry/consume"
 	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/inbox"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -229,6 +231,35 @@ func TestSerialIDsExpireWithTheirKeys(t *testing.T) {
 	_, err := box.Maintain(t.Context(), pool, 24*time.Hour)
 	says(t, err, "foreign key")
 	equal(t, "an event is new after half a maintenance", withKey(t, pool, serialEvent(2, "payment")), true)
+}
+
+// interruptedTx calls a function before the inbox stores its keys.
+type interruptedTx struct {
+	*sql.Tx
+	beforeKeys func()
+}
+
+func (tx interruptedTx) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
+	if strings.HasPrefix(query, "WITH stored") {
+		tx.beforeKeys()
+	}
+	return tx.Tx.QueryContext(ctx, query, args...)
+}
+
+// The earlier event with the ID is forgotten just after the inbox has met its row.
+func TestSerialIDsBesideMaintain(t *testing.T) {
+	db := newDatabase(t, newest, "")
+	pool, plain := newInbox(t, db), openSQL(t, db.dsn)
+	withKey(t, pool, serialEvent(5, "order"))
+	db.exec("UPDATE inbox SET handled_at = '2020-01-01'")
+	var removed int64
+	once := inbox.ForTx(box, "billing", func(ctx context.Context) (*sql.Tx, inbox.SQLTx, error) {
+		tx, err := plain.BeginTx(ctx, nil)
+		return tx, interruptedTx{tx, func() { removed, _ = box.Maintain(ctx, pool, time.Hour) }}, err
+	})
+	fresh, err := once(t.Context(), serialEvent(5, "payment").InboxKey(), func(*sql.Tx) error { return nil })
+	equal(t, "removed rows, and the result", fmt.Sprint(removed, fresh, err), "2 true <nil>")
+	equal(t, "its duplicate is new", withKey(t, pool, serialEvent(5, "payment")), false)
 }
 
 // The event keeps its place until the column can hold its key.
