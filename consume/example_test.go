@@ -115,6 +115,6 @@ func ExampleWithInbox() {
 	})
 	fmt.Println(handle(context.Background(), &kgo.Record{Key: []byte("42"), Headers: []kgo.RecordHeader{{Key: "id", Value: []byte("7")}}}))
 	// Output:
-	// bill order 42 in the transaction of event 7
+	// bill order 42 in the transaction of event 7#h99e243a60133c0a8
 	// <nil>
 }
