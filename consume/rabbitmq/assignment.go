@@ -29,6 +29,7 @@ type assignment struct {
 	partition  *engine.Partition[*record]
 	gate       *gate
 	attempts   int                   // the most that the oldest record has used, while the gate held one for another instance
+	misses     int                   // topics that no instance has asked for
 	failure    atomic.Pointer[error] // of the last review
 	queued     atomic.Int64          // messages that RabbitMQ has not delivered; -1: unknown
 	unacked    atomic.Int64

@@ -17,6 +17,9 @@ const (
 	turnInterval   = 2 * time.Millisecond // between two looks at the records that delay a hand-over
 	// readsPerWrite limits the log of the list's queue, in which RabbitMQ keeps each read until the message is replaced.
 	readsPerWrite = 1000
+	// mostMisses limits the vain looks for the queue of a topic that the list lacks, as it does for one that was added during an alarm.
+	// Each costs three round trips, and a binding that was made by hand may bring any number of topics.
+	mostMisses = 100
 )
 
 // finding is the result of a review.
@@ -139,8 +142,11 @@ type demand struct {
 
 func (a *assignment) demandFor(topic string, listed []string) (d demand, _ error) {
 	isOther := func(binding string) bool { return binding == topic || !matches(binding, topic) }
-	wildcards := slices.DeleteFunc(slices.Clone(listed), isOther)
-	for _, binding := range append([]string{topic}, wildcards...) { // during an alarm, the list lacks a new name
+	bindings := slices.DeleteFunc(slices.Clone(listed), isOther)
+	if slices.Contains(listed, topic) || a.misses < mostMisses {
+		bindings = slices.Insert(bindings, 0, topic)
+	}
+	for _, binding := range bindings {
 		name := topicQueue(a.cfg.Group, binding)
 		queue, err := inspect(a.conn, name)
 		if isMissing(err) || isRefused(err) { // a person may have deleted it, so that the group forgets the topic
@@ -154,6 +160,9 @@ func (a *assignment) demandFor(topic string, listed []string) (d demand, _ error
 			d.abandoned = queue.Messages > 0
 		}
 		d.running = d.running || queue.Consumers > 0
+	}
+	if d.queue == "" {
+		a.misses++
 	}
 	return d, nil
 }

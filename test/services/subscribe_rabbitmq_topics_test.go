@@ -241,6 +241,23 @@ func TestRabbitMQBindingsMadeByHand(t *testing.T) {
 	r.once(300)
 }
 
+// The instance stops looking for a queue of each new routing key, but still knows the topics of the list.
+func TestRabbitMQBindingByHandWithManyTopics(t *testing.T) {
+	t.Parallel()
+	r := newRollout(t)
+	r.deploy(orderTopic, paymentTopic).stop()
+	must(t, r.q.channel.QueueBind("billing", "other.#", "walferry", false, nil))
+	var others []string
+	for n := range 1000 {
+		others = append(others, fmt.Sprint("other.", n))
+	}
+	r.deployWith(subscribe.Config{Topics: []string{orderTopic}}, r.only(others...))
+	r.write(1000, 7, others...)
+	r.await(1000)
+	r.write(5, 5, paymentTopic)
+	r.awaitLeftovers(paymentTopic, 5)
+}
+
 // A list that cannot be read does not prove that a binding was made by hand.
 func TestRabbitMQListOfTopicsIsInUse(t *testing.T) {
 	t.Parallel()
