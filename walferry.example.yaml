@@ -105,9 +105,6 @@ databases:
         # bits if it fits, and otherwise 64. Other numbers are doubles, and null is left out.
         typed_headers: false
 
-        # Deprecated: type_header: NAME means headers: {NAME: type}.
-        type_header: ""
-
         # Publishes rows whose aggregateid is NULL as records without a key, which have no order. Otherwise such a row is poison.
         allow_null_key: false
 

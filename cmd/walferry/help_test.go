@@ -54,7 +54,6 @@ func TestHelp(t *testing.T) {
 		})
 	}
 	walferry(t, "config").exits(0).says("validate")
-	walferry(t, "poison", "--help").exits(0).says("Usage:\n  walferry poison")
 }
 
 func TestOnlyFilesAreCompletedAsFiles(t *testing.T) {

@@ -62,7 +62,7 @@ func rootCommand(p *process) *cobra.Command {
 		reloadCommand(p), pauseCommand(p), resumeCommand(p), pruneCommand(p),
 		auditCommand(p), reconcileCommand(p), recoverCommand(p), settleCommand(p),
 		routeCommand(p), shadowCommand(p), switchCommand(p), healthcheckCommand(p),
-		versionCommand(p), poisonCommand(p), idleCommand(p))
+		versionCommand(p), idleCommand(p))
 	root.SetHelpCommandGroupID(moreGroup)
 	root.SetCompletionCommandGroupID(moreGroup)
 	root.CompletionOptions.SetDefaultShellCompDirective(cobra.ShellCompDirectiveNoFileComp)

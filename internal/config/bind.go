@@ -110,7 +110,7 @@ func (d binder) entry(entry *ast.MappingValueNode, path string, v reflect.Value)
 	}
 	where := cmp.Or(path, theFile)
 	var keys []string
-	for _, f := range fields(v) {
+	for _, f := range withTypeHeader(fields(v), v, name) {
 		keys = append(keys, f.key)
 		if f.key != name {
 			continue

@@ -37,7 +37,7 @@ func appendSettings(b []byte, v reflect.Value) []byte {
 		for f, field := range v.Fields() {
 			key, _, _ := strings.Cut(f.Tag.Get("yaml"), ",")
 			isSetting := f.IsExported() && f.Tag.Get("json") != "-"
-			isUnused := f.Tag.Get("fingerprint") == "omitzero" && field.IsZero() // so a new key leaves the hash of an older file as it was
+			isUnused := f.Tag.Get("fingerprint") == "omitzero" && field.IsZero() // a stored halt.Stop has the hash, which a new key must not change
 			if isSetting && !isUnused && !localKey.MatchString(key) {
 				b = appendSettings(b, field)
 			}

@@ -26,8 +26,8 @@ type Routing struct {
 	Properties map[string]string `yaml:"properties"`
 	// TypedHeaders lets the members of the headers column keep their JSON types with RabbitMQ. Default false: each is sent as text.
 	TypedHeaders bool `yaml:"typed_headers" default:"false"`
-	// TypeHeader is the former spelling of headers: {NAME: type}. Parsing adds it to Headers, and warns.
-	TypeHeader string `yaml:"type_header"`
+	// TypeHeader is the value of typeHeaderKey, and empty in a valid file. Its place is a part of [Fingerprint].
+	TypeHeader string
 	// AllowNullKey publishes events whose aggregate ID is NULL, as records without a key. Kafka spreads them over all partitions, so they have no
 	// order. Default false: such an event can never be published.
 	AllowNullKey bool `yaml:"allow_null_key" default:"false"`
@@ -178,7 +178,7 @@ func (d routingRules) routing(path string, c *Config, r *Routing, table bool) {
 		d.mustName(isIdentifier(r.Headers[name]), r.Headers[name], at, columnName)
 	}
 	d.must(table || !r.KeyIsBytes(), path+".bytea_key", "be left out for logical messages, which have no bytea columns")
-	d.typeHeader(path+".type_header", c, r)
+	d.typeHeader(join(path, typeHeaderKey), r)
 	d.topic(path, c, r, table)
 	d.format(path, r, table)
 	d.schema(path, c, r)

@@ -41,7 +41,7 @@ func TestSNSMistakes(t *testing.T) {
 	const valid = "arn: 'arn:aws-cn:sns:cn-north-1:123456789012:a'"
 	for _, test := range []struct{ section, table, want string }{
 		{"{concurrency: 1}", "", "sink.sns.arn is required"},
-		{"{" + valid + "}", "headers: {a: id, b: id, c: id, d: id}, type_header: e, ", "has 5 headers that would be attributes"},
+		{"{" + valid + "}", "headers: {a: id, b: id, c: id, d: id, e: type}, ", "has 5 headers that would be attributes"},
 		{"{arn: events}", "", "must be the ARN of an SNS topic"},
 		{"{arn: 'arn:aws:sqs:eu-west-1:123456789012:a'}", "", "must be the ARN of an SNS topic"},
 		{"{arn: 'arn:aws:sns:*:123456789012:a'}", "", "must be the ARN of an SNS topic"},

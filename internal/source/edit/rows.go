@@ -117,7 +117,7 @@ func recordRows() []Row {
 			"outbox.columns.timestamp outbox.columns.version sink.webhook.batch kafka.schema_registry.url sink.schema_registry.url "+
 			"outbox.schema.type outbox.schema.subject outbox.schema.version outbox.schema.message outbox.schema.framed",
 			step("the backlog gets the new form too. Publish it first, unless its payloads and the consumers fit both forms")),
-		anyEdit("outbox.headers outbox.type_header outbox.typed_headers outbox.properties outbox.columns.headers outbox.columns.tracecontext "+
+		anyEdit("outbox.headers outbox.typed_headers outbox.properties outbox.columns.headers outbox.columns.tracecontext "+
 			"kafka.position_header sink.position_header sink.webhook.headers sink.webhook.header_files",
 			step("the backlog gets the new headers too. If one changes or goes away, first change the consumers, subscriptions and bindings that use it")),
 		{Keys: []string{"outbox.allow_null_key"}, Remove: step("a waiting row without a key is poison")},
