@@ -2,6 +2,7 @@ package compat
 
 import (
 	"errors"
+	"go/types"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -56,52 +57,55 @@ func (v *version) load(t *testing.T) []*packages.Package {
 	return all
 }
 
-// apiBreaks returns the incompatible changes between two versions.
-func apiBreaks(t *testing.T, from, to *version) (breaks []string) {
-	for _, change := range apidiff.Changes(merge(from.load(t)), merge(to.load(t))).Changes {
-		if !change.Compatible {
-			breaks = append(breaks, strings.ReplaceAll(change.Message, exportedMark, ""))
-		}
-	}
-	return breaks
+// forServices matches the packages of the modules that services import. The main module has no Go API.
+var forServices = regexp.MustCompile(`^` + module + `/(outbox|inbox|consume|saga)(/|$)`)
+
+// api returns what services may use of v, as one package.
+func (v *version) api(t *testing.T) *types.Package {
+	isOther := func(p *packages.Package) bool { return !forServices.MatchString(p.PkgPath) }
+	return merge(slices.DeleteFunc(slices.Clone(v.load(t)), isOther))
 }
 
 func TestGoAPI(t *testing.T) {
 	t.Parallel()
-	unbroken(t, func(t *testing.T, v *version) []string { return apiBreaks(t, latest, v) },
-		"bridge.NewMetrics: changed", "bridge.Options.DialPostgres: removed", "inbox.Beginner: removed",
-		"saga.Timer.Every: removed",
+	unbroken(t, func(t *testing.T, v *version) (breaks []string) {
+		for _, change := range apidiff.Changes(latest.api(t), v.api(t)).Changes {
+			if !change.Compatible {
+				breaks = append(breaks, strings.ReplaceAll(change.Message, exportedMark, ""))
+			}
+		}
+		return breaks
+	}, "inbox.Beginner: removed", "saga.Timer.Every: removed",
 		"consume/subscribe.HeaderOmitted: value changed", "consume/natsjs.Bucket: value changed",
 		"consume/rabbitmq.Options.QueueArguments: removed", "consume/webhook.Config.MaxBody: removed")
 }
 
-// The latest release has the whole API of these, so TestGoAPI implies the result. The first release has a test
-// with a list of exceptions.
-func TestGoAPIOfEarlierReleases(t *testing.T) {
-	eachOf(t, thatRun(releases[1:len(releases)-1]...), func(t *testing.T, old *version) {
-		for _, message := range apiBreaks(t, old, today) {
-			t.Errorf("broken since %s: %s", old.name, message)
-		}
-	})
-}
-
-// bridge.Options embeds an internal type, whose fields and methods are therefore public.
-func TestGoProgramOutsideTheModule(t *testing.T) {
+// The examples that people copy from the latest release still compile. The others use the tests' harness.
+func TestExamplesOfTheReleaseCompile(t *testing.T) {
 	t.Parallel()
-	released := lines(must(latest.runProgram(t, "outside"))(t))
+	released := filepath.Join(must(latest.dir())(t), "examples")
 	unbroken(t, func(t *testing.T, v *version) []string {
-		out, err := v.runProgram(t, "outside")
+		requirements := filepath.Join(t.TempDir(), "go.mod")
+		replaced := strings.ReplaceAll(v.read(t, "examples/go.mod"), "=> ../", "=> "+must(v.dir())(t)+"/")
+		check(t, os.WriteFile(requirements, []byte(replaced), 0o600))
+		check(t, os.WriteFile(strings.TrimSuffix(requirements, "mod")+"sum", []byte(v.read(t, "examples/go.sum")), 0o600))
+		_, err := output(released, "go", "build", "-modfile", requirements, "./nats/...", "./orm/...", "./rabbitmq/...", "./service/...")
 		if err != nil {
 			return []string{err.Error()}
 		}
-		return released.missingIn(lines(out))
-	}, "o.DialPostgres undefined")
+		return nil
+	}, "undefined: subscribe.WithInbox")
 }
 
-// This includes the metrics that have a value only in rare states.
-func TestGoMetricDescriptions(t *testing.T) {
+// metricRow matches the name, the type and the labels of a metric in the reference.
+var metricRow = regexp.MustCompile("(?m)^\\| `walferry_\\w+` \\|[^|]*\\|[^|]*\\|")
+
+// The reference is generated from the code, and includes the metrics that have a value only in rare states.
+func TestDocumentedMetrics(t *testing.T) {
 	t.Parallel()
-	keepsFacts(t, func(t *testing.T, v *version) facts { return lines(must(v.runProgram(t, "metrics"))(t)) }, "walferry_lost_offsets_total")
+	keepsFacts(t, func(t *testing.T, v *version) facts {
+		return lines(strings.Join(metricRow.FindAllString(v.read(t, "docs/reference/metrics.md"), -1), "\n"))
+	}, "walferry_lost_offsets_total")
 }
 
 func lines(text string) facts {

@@ -25,6 +25,9 @@ func TestPruneWithTheAuditAfterAnUpgradeAndARollback(t *testing.T) {
 			contains(d.T, d.ok(today, "prune", "--keep", "7d"), "deleted 2 rows")
 			d.ok(today, "audit")
 			audits(ids[2], "(1 row)\n")
+			if old != latest { // there is no way back to it
+				return
+			}
 			d.database = ""
 			contains(d.T, d.ok(old, "prune", "--keep", "7d"), "deleted 1 row")
 			bridge.stop().exits(0)

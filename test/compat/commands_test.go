@@ -53,13 +53,3 @@ func TestCommandsAndFlags(t *testing.T) {
 	commands := latest.commands(t)
 	keepsFacts(t, func(t *testing.T, v *version) facts { return v.usage(t, commands) }, "command walferry shadow", "walferry run --accept-gap")
 }
-
-// A later release may hide a deprecated command or flag, so the comparison with the latest one does not cover these.
-func TestCommandsAndFlagsOfEarlierReleases(t *testing.T) {
-	eachOf(t, thatRun(first, third, fourth, fifth, sixth, seventh, eighth, ninth), func(t *testing.T, old *version) {
-		commands := old.commands(t)
-		for _, missing := range old.usage(t, commands).missingIn(today.usage(t, commands)) {
-			t.Errorf("broken since %s: %s", old.name, missing)
-		}
-	})
-}

@@ -6,9 +6,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// A consumer that has crashed leaves a note in the metadata of its commit, which the third release does not know.
+// A consumer that has crashed leaves a note in the metadata of its commit.
 func TestServiceIsRolledBackAfterACrash(t *testing.T) {
-	eachReleaseFrom(t, third, func(t *testing.T, old *version) {
+	onlyRelease(t, latest, func(t *testing.T, old *version) {
 		w := newWorld(t)
 		w.ok(today, "init")
 		w.insert("a1", "b1", "c1", "b2", "d1")

@@ -1,5 +1,7 @@
 // Package compat compares the working tree with the releases, which it builds from the history of the repository. `make compat` runs it.
-// It uses only what users have: the binary and the public packages.
+//
+// What the latest release's docs show must keep working, and users can go back to that release.
+// What any release has stored must open.
 package compat
 
 import (

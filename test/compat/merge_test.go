@@ -2,6 +2,7 @@ package compat
 
 import (
 	"cmp"
+	"go/ast"
 	"go/types"
 	"strings"
 
@@ -19,12 +20,37 @@ func merge(all []*packages.Package) *types.Package {
 	m := merger{types.NewPackage(module, "walferry"), map[*types.Named]*types.Named{}, map[*types.TypeParam]*types.TypeParam{}}
 	for _, p := range all {
 		for _, name := range p.Types.Scope().Names() {
-			if o := p.Types.Scope().Lookup(name); public(o) {
+			if o := p.Types.Scope().Lookup(name); public(o) && !isDeprecated(p, o) {
 				m.into.Scope().Insert(m.object(o))
 			}
 		}
 	}
 	return m.into
+}
+
+// isDeprecated reports whether the comment of o, or that of its group, says so.
+func isDeprecated(p *packages.Package, o types.Object) (found bool) {
+	for _, file := range p.Syntax {
+		ast.Inspect(file, func(n ast.Node) bool {
+			if n == nil || o.Pos() < n.Pos() || o.Pos() >= n.End() {
+				return false
+			}
+			var comment *ast.CommentGroup
+			switch n := n.(type) {
+			case *ast.FuncDecl:
+				comment = n.Doc
+			case *ast.GenDecl:
+				comment = n.Doc
+			case *ast.TypeSpec:
+				comment = n.Doc
+			case *ast.ValueSpec:
+				comment = n.Doc
+			}
+			found = found || strings.Contains(comment.Text(), "Deprecated: ")
+			return true
+		})
+	}
+	return found
 }
 
 func public(o types.Object) bool {

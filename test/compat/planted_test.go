@@ -17,17 +17,14 @@ var planted = newVersion("planted", func() (string, error) {
 		return "", err
 	}
 	for _, edit := range []struct{ files, from, to string }{
-		{"bridge/*.go", "NewMetrics(reg prometheus.Registerer, version, commit string", "NewMetrics(reg prometheus.Registerer, version, commit string, _ ...int"},
-		{"internal/impl/wiring/options.go", "\tDialPostgres pgconn", "\tdialPostgres pgconn"},
-		{"internal/impl/wiring/options.go", "DialPostgres: s.DialPostgres", "dialPostgres: s.DialPostgres"},
-		{"internal/impl/wiring/options.go", "= o.DialPostgres", "= o.dialPostgres"},
-		{"internal/testkit/world/world.go", ", o.DialPostgres = ", ", _ = "},
 		{"inbox/*.go", "Beginner", "Starter"},
 		{"saga/*.go", "inbox.Beginner", "inbox.Starter"},
 		{"saga/sagatest/*.go", "Beginner", "Starter"},
 		{"saga/timer.go", "Every", "Period"},
 		{"saga/progress.go", `json:"timeout_ns"`, `json:"timeout"`},
 		{"consume/subscribe/subscribe.go", `"consume-omitted"`, `"consume-left-out"`},
+		{"consume/subscribe/*.go", "WithInbox", "UsingInbox"},
+		{"consume/*.go", "subscribe.WithInbox", "subscribe.UsingInbox"},
 		{"consume/natsjs/bucket.go", `Bucket = "walferry_consumers"`, `Bucket = "consumers"`},
 		{"consume/rabbitmq/*.go", "QueueArguments", "Arguments"},
 		{"consume/webhook/*.go", "MaxBody", "BodyLimit"},
@@ -40,6 +37,7 @@ var planted = newVersion("planted", func() (string, error) {
 		{"internal/health/monitor/status.go", `json:"waits_for,omitempty"`, `json:"-"`},
 		{"internal/source/status.go", `json:"restart_lag_bytes"`, `json:"restart_lag_bytes,string"`},
 		{"bridge/metrics.go", "lost_offsets_total", "lost_total"},
+		{"docs/reference/metrics.md", "lost_offsets_total", "lost_total"},
 	} {
 		if err := replaceIn(filepath.Join(dir, edit.files), edit.from, edit.to); err != nil {
 			return "", err

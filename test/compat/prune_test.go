@@ -2,9 +2,9 @@ package compat
 
 import "testing"
 
-// The second release records no exceptions, so today's record of what was delivered must not reach across the time in which it ran.
+// Today's record of what was delivered must not cover what the release has left out.
 func TestPruneKeepsWhatARollbackHasNotSent(t *testing.T) {
-	eachReleaseFrom(t, second, func(t *testing.T, old *version) {
+	onlyRelease(t, latest, func(t *testing.T, old *version) {
 		w := newWorld(t)
 		w.outbox = "time_column: written, on_poison: dead_letter"
 		w.ok(today, "init")
@@ -60,7 +60,7 @@ func TestANightlyPruneEmptiesTheTableAfterAnUpgradeAndARollback(t *testing.T) {
 				use()
 				w.ok(today, "init")
 				prunesAll(today, "a2")
-				if old.isAtLeast(fourth) {
+				if old == latest {
 					prunesAll(old, "a3")
 					prunesAll(today, "a4")
 				}

@@ -6,33 +6,14 @@ import (
 	"testing"
 )
 
-const (
-	keysOfSecond  = `|/(poison|retry|retried|session|dlq/session)|/(saved|t|end|dead|replay)/.*`
-	keysOfThird   = keysOfSecond + `|/(streak|settled|left-out|letters|sources|poll|pause)/1`
-	keysOfFourth  = keysOfThird + `|/(totals|corrections|audit|parts|reload)/1|/(totals|topic|instance)/1/.*`
-	keysOfFifth   = keysOfFourth + `|/ignored/1`
-	keysOfSixth   = keysOfFifth + `|/(destination|stop)/1|/ignored/2/.*`
-	keysOfSeventh = keysOfSixth + `|/repaired/1`
-	keysOfEighth  = keysOfSeventh + `|/pass/1`
-	keysOfNinth   = keysOfEighth + `|/lost-wal/1`
-)
+// knownKeys matches the keys of the checkpoint topic that the latest release knows.
+var knownKeys = regexp.MustCompile(`^(|/(poison|retry|retried|session|dlq/session)|/(saved|t|end|dead|replay)/.*` +
+	`|/(streak|settled|left-out|letters|sources|poll|pause|totals|corrections|audit|parts|reload)/1` +
+	`|/(ignored|destination|stop|repaired|pass|lost-wal)/1|/(totals|topic|instance)/1/.*|/ignored/2/.*)$`)
 
-// knownKeys matches the keys of the checkpoint topic that a release knows.
-var knownKeys = map[*version]*regexp.Regexp{
-	second:  regexp.MustCompile(`^(` + keysOfSecond + `)$`),
-	third:   regexp.MustCompile(`^(` + keysOfThird + `)$`),
-	fourth:  regexp.MustCompile(`^(` + keysOfFourth + `)$`),
-	fifth:   regexp.MustCompile(`^(` + keysOfFifth + `)$`),
-	sixth:   regexp.MustCompile(`^(` + keysOfSixth + `)$`),
-	seventh: regexp.MustCompile(`^(` + keysOfSeventh + `)$`),
-	eighth:  regexp.MustCompile(`^(` + keysOfEighth + `)$`),
-	ninth:   regexp.MustCompile(`^(` + keysOfNinth + `)$`),
-	tenth:   regexp.MustCompile(`^(` + keysOfNinth + `)$`), // it has no new key
-}
-
-// eachRollback runs a parallel subtest for each release that users may go back to, with each delivery.
+// eachRollback runs a parallel subtest for the release that users may go back to, with each delivery.
 func eachRollback(t *testing.T, test func(w *world, old *version)) {
-	eachReleaseFrom(t, second, func(t *testing.T, old *version) {
+	onlyRelease(t, latest, func(t *testing.T, old *version) {
 		for _, delivery := range []string{"at_least_once", "exactly_once"} {
 			t.Run(delivery, func(t *testing.T) {
 				t.Parallel()
@@ -65,7 +46,7 @@ func TestRollBackAndForward(t *testing.T) {
 		discard := w.decide(old, "--same-reason") // left for today to carry out
 		after := w.state()
 		for key, value := range before {
-			if !knownKeys[old].MatchString(key) && after[key] != value {
+			if !knownKeys.MatchString(key) && after[key] != value {
 				w.Errorf("%s after the rollback: got %q, want %q", key, after[key], value)
 			}
 		}

@@ -80,25 +80,3 @@ func TestSagaAsksAboutAFailoverThatAReleaseHasSeen(t *testing.T) {
 		contains(t, present.do("cancel", "1"), "cancelled: true")
 	})
 }
-
-func TestSagaThatWasGivenUpContinuesAfterARollback(t *testing.T) {
-	onlyRelease(t, fifth, func(t *testing.T, old *version) {
-		released, present := twoVersions(t, old)
-
-		// The release finds the due time of a repeat.
-		present.do("start", "noted")
-		present.hasType(present.handleLast("noted", "-give-up"), "parcel.reply")
-		present.handleLast("noted")
-		released.timeOut("noted")
-		released.hasType(released.handleLast("noted"), "parcel.pack.do")
-		packs(released, present, "noted")
-
-		// The release gets the reply, and a person follows the upgrade guide.
-		present.do("start", "on its way")
-		present.hasType(present.handleLast("on its way", "-give-up"), "parcel.reply")
-		released.handleLast("on its way", "-give-up")
-		released.isIn("on its way", "stuck")
-		released.do("retry", "on its way")
-		packs(released, present, "on its way")
-	})
-}

@@ -53,6 +53,9 @@ func eachTagged(t types.Type, key, path string, outer []types.Type, visit func(p
 // newDefaults are the keys whose default differs from that of the latest release. Each has a step in the upgrade guide.
 var newDefaults = []string{".kafka.compression"}
 
+// The latest release shows this key only as deprecated.
+const deprecatedKey = ".type_header"
+
 // The binary must accept the released example, which has every key. The tags have the defaults and the possible values.
 func TestConfigurationKeys(t *testing.T) {
 	t.Parallel()
@@ -66,6 +69,9 @@ func TestConfigurationKeys(t *testing.T) {
 				continue
 			}
 			eachTagged(s, "yaml", "", nil, func(path string, tag reflect.StructTag) {
+				if strings.HasSuffix(path, deprecatedKey) {
+					return
+				}
 				f.add("key %s", path)
 				hasNewDefault := slices.Contains(newDefaults, strings.TrimPrefix(path, ".databases"))
 				if !strings.Contains(tag.Get("yaml"), ",required") && !hasNewDefault {

@@ -168,7 +168,7 @@ var (
 	ownLabels  = regexp.MustCompile(`(topic|version|commit)="[^"]*"`)
 )
 
-// addMetrics notes types and series. Restarts are left to TestGoMetricDescriptions: in a release, they have a series only if a session happens to fail.
+// addMetrics notes types and series. Restarts are left to TestDocumentedMetrics: in a release, they have a series only if a session happens to fail.
 func (f facts) addMetrics(text string) {
 	for _, line := range metricLine.FindAllString(text, -1) {
 		if !strings.Contains(line, "session_restarts") {

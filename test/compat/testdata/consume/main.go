@@ -19,11 +19,11 @@ func main() {
 	ctx, stop := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer stop()
 	prefix := os.Args[2]
-	cfg := consume.Config{Group: prefix + "billing", Topics: []string{prefix + "events"}, DeadLetters: prefix + "billing.dead"}
+	cfg := consume.Config{Group: prefix + "billing", Topics: []string{prefix + "events"}, DeadLetters: prefix + "billing.dead", Attempts: 1}
 	c, err := consume.New(cfg, func(_ context.Context, r *kgo.Record) error {
 		fmt.Printf("%s %s\n", r.Key, r.Value)
 		if !strings.Contains(string(r.Value), os.Args[3]) {
-			return consume.Permanent(errors.New("no such customer"))
+			return errors.New("no such customer")
 		}
 		stop()
 		return nil
