@@ -14,7 +14,7 @@
 //   - [github.com/walferry/walferry/inbox] handles each of them only once.
 //   - [github.com/walferry/walferry/saga] coordinates steps in several services.
 //
-// [github.com/walferry/walferry/bridge] runs the bridge inside another program.
+// This module has no Go API: its packages may change with each release.
 // To change walferry itself, begin with DESIGN.md.
 //
 // This package has only the example configuration.

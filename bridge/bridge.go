@@ -79,9 +79,6 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
-// RetainEvery is the default of Options.RetainEvery.
-const RetainEvery = wal.RetainEvery
-
 // Explain wraps err in an *Error with the error class and operator hint that a running bridge would report. It returns nil and an *Error as they are.
 func Explain(database string, err error) error {
 	if err == nil {
@@ -99,7 +96,7 @@ func New(o Options) *Bridge {
 	if o.Metrics == nil {
 		o.Metrics = NewMetrics(prometheus.NewRegistry(), "", "")
 	}
-	status := Status{Database: o.Database.Name, Slot: o.Database.Slot, Polls: o.Database.Polls(), State: Starting, Since: time.Now()}
+	status := monitor.Status{Database: o.Database.Name, Slot: o.Database.Slot, Polls: o.Database.Polls(), State: monitor.Starting, Since: time.Now()}
 	o.Log = o.Log.With().Str("database", status.Database).Logger()
 	if !status.Polls {
 		o.Log = o.Log.With().Str("slot", status.Slot).Logger()
@@ -113,7 +110,7 @@ func New(o Options) *Bridge {
 	status.Local.Deployment = database.DeploymentOf(db)
 	m.Update(func(r *monitor.Record) { r.Status = status })
 	b := &Bridge{options: o, monitor: m, out: outlet.New(db, m, topics), mustCompare: wiring.Compares(o.Options)}
-	b.out.Options = outlet.Options{Until: o.Until, RetainEvery: cmp.Or(o.RetainEvery, RetainEvery)}
+	b.out.Options = outlet.Options{Until: o.Until, RetainEvery: cmp.Or(o.RetainEvery, wal.RetainEvery)}
 	b.out.Classify = classForOutlet
 	b.out.Retries = func(err error) bool { return b.classify(err).class == Retry }
 	b.out.IsProvisional = b.isProvisional
@@ -151,7 +148,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 		sessions := b.monitor.Record().Sessions
 		confirmed, err := b.runSession(stop)
 		hasLed := b.out.Leads.Swap(false)
-		b.established = b.established || b.Status().State == OnStandby
+		b.established = b.established || b.Status().State == monitor.OnStandby
 		if stop.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) {
 			break
 		}
@@ -200,7 +197,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 	if _, stillHalted := b.monitor.KeptHalt(); stillHalted && halted != nil {
 		return halted
 	}
-	b.monitor.Enter(Stopped)
+	b.monitor.Enter(monitor.Stopped)
 	return nil
 }
 
@@ -265,7 +262,7 @@ func (b *Bridge) sessionFailed(v classification, err error) {
 			logEnd(b.options.Log.Warn(), v, err, "session failed, trying again")
 			r.Logged = time.Now()
 		}
-		recordEnd(r, Waiting, n, err)
+		recordEnd(r, monitor.Waiting, n, err)
 		r.Hint = v.hint
 		r.Local.Refusal = refusal
 	})
@@ -280,7 +277,7 @@ func logEnd(line *zerolog.Event, v classification, err error, text string) {
 }
 
 // recordEnd enters the state after a session that has ended with err. n is the note about its event, or nil.
-func recordEnd(r *monitor.Record, state State, n *PoisonNote, err error) {
+func recordEnd(r *monitor.Record, state monitor.State, n *halt.PoisonNote, err error) {
 	r.LastError = err.Error()
 	r.LastErrorAt = time.Now()
 	r.Enter(state)

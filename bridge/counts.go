@@ -23,7 +23,7 @@ func (b *Bridge) countLetters(ctx context.Context) error {
 		return nil
 	}
 	var (
-		found   *Undelivered
+		found   *monitor.Undelivered
 		oldest  *[]state.Letter
 		version string
 		looked  time.Time
@@ -44,7 +44,7 @@ func (b *Bridge) countLetters(ctx context.Context) error {
 		if err == nil && (found == nil || now != version) {
 			var counts delivery.LetterCounts
 			counts, err = delivery.Count(ctx, b.out.DB, nil)
-			found, version = &Undelivered{DeadLetters: counts.Open, ParkedKeys: len(counts.Keys)}, now
+			found, version = &monitor.Undelivered{DeadLetters: counts.Open, ParkedKeys: len(counts.Keys)}, now
 			oldest = new(counts.Oldest)
 		}
 		if err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/awsiam"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/format/schema"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/impl/wiring"
@@ -148,7 +149,7 @@ var rules = []struct {
 	// Changes that cannot be read.
 	{internalInTransaction, Poison, hint.MayPass + ". Only if the log shows damaged data, `walferry dlq show` says what " +
 		"`walferry dlq skip` would lose; nothing after the transaction is published meanwhile"},
-	{match.Of[*TransactionError], Poison, "`walferry dlq show` says how to skip it and what is lost then; until it is skipped, nothing after it is published"},
+	{match.Of[*halt.TransactionError], Poison, "`walferry dlq show` says how to skip it and what is lost then; until it is skipped, nothing after it is published"},
 	{beforeBegin, Fatal, hint.MayPass + ". If it lasts, no command can skip this change. " +
 		"If a row filter of the publication fails, correct it first. " +
 		"Then drop the slot with pg_drop_replication_slot, and `walferry repair` publishes the rows that the outbox tables still hold; " +
@@ -267,7 +268,7 @@ var (
 	// failing row filter causes this.
 	beforeBegin = match.When(func(e *replication.ServerError) bool { return e.Change != 0 && replication.CannotSend(e) })
 	// internalInTransaction matches a transaction that Postgres has failed to send for a reason that may pass.
-	internalInTransaction = match.When(func(e *TransactionError) bool { return match.InternalError(e) })
+	internalInTransaction = match.When(func(e *halt.TransactionError) bool { return match.InternalError(e) })
 	// noWalsender goes by the name of the setting, which is not translated. Code and function are the same as for max_connections.
 	noWalsender = match.When(func(e *pgconn.PgError) bool {
 		return e.Code == pgerrcode.TooManyConnections && strings.Contains(e.Message, "max_wal_senders")

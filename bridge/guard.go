@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/wait"
 )
 
@@ -21,9 +22,9 @@ func (b *Bridge) Guard(ctx context.Context) error {
 func (b *Bridge) own() guard.Own {
 	r := b.monitor.Record()
 	_, triesAgain := b.monitor.KeptHalt()
-	known := guard.Own{Halted: r.State.Halted() || triesAgain, Paused: r.State == Paused, Stored: r.Stored}
-	known.Idle = r.State == Paused || r.State == Failed || r.State == Waiting || r.State == OnStandby
-	if stored := r.Local.Stored; r.State == OnStandby && stored != nil { // the checkpoint moves only by hundreds of events
+	known := guard.Own{Halted: r.State.Halted() || triesAgain, Paused: r.State == monitor.Paused, Stored: r.Stored}
+	known.Idle = r.State == monitor.Paused || r.State == monitor.Failed || r.State == monitor.Waiting || r.State == monitor.OnStandby
+	if stored := r.Local.Stored; r.State == monitor.OnStandby && stored != nil { // the checkpoint moves only by hundreds of events
 		known.Partial.Acknowledged = stored.Acknowledged
 	}
 	return b.source.Own(known, &r)
@@ -40,7 +41,7 @@ var (
 )
 
 // collectGuard reports the guard's gauges.
-func collectGuard(s *Status, set func(gauge *prometheus.Desc, value float64, label ...string)) {
+func collectGuard(s *monitor.Status, set func(gauge *prometheus.Desc, value float64, label ...string)) {
 	p := s.Progress
 	verdict := guard.Unknown
 	if p != nil {

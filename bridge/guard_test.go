@@ -6,10 +6,11 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
-func (r *rig) mustJudge(verdict guard.Verdict, side guard.Side) Status {
+func (r *rig) mustJudge(verdict guard.Verdict, side guard.Side) monitor.Status {
 	r.t.Helper()
 	s := r.bridge.Status()
 	if !s.Progress.Is(verdict) || s.Progress.Side != side {

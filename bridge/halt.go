@@ -52,10 +52,10 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 		withoutID := &guard.Halt{Hint: facts.Hint, Event: unnamed}
 		logged.hint = guard.JudgeHalt(database.DeploymentOf(b.out.DB), withoutID).Cure
 	}
-	state, text := Failed, "stopped"
+	state, text := monitor.Failed, "stopped"
 	switch v.class {
 	case Lost, Gap:
-		state = State(v.class)
+		state = monitor.State(v.class)
 	case Poison:
 		text = "halted"
 	}
@@ -72,7 +72,7 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 }
 
 // addEvent adds the event of n to the facts of a halt. wayOut may be nil.
-func (b *Bridge) addEvent(facts *guard.Halt, n *PoisonNote, wayOut *hint.AroundWayOut) {
+func (b *Bridge) addEvent(facts *guard.Halt, n *halt.PoisonNote, wayOut *hint.AroundWayOut) {
 	var notDiverted string
 	if n.NotDiverted != "" {
 		notDiverted = n.NotDiverted + "; "
@@ -119,7 +119,7 @@ func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 	}
 	waiting, cancel, next := ctx, context.CancelFunc(func() {}), "after a decision with `walferry dlq`"
 	refused := halt.CauseOf(n).Kind == route.Refused && !b.out.Blames(halt.CauseOf(n).At)
-	if refused || !match.Of[*decode.ContractError](err) && !match.Of[*route.PoisonError](err) && !match.Of[*TransactionError](err) {
+	if refused || !match.Of[*decode.ContractError](err) && !match.Of[*route.PoisonError](err) && !match.Of[*halt.TransactionError](err) {
 		waiting, cancel = context.WithTimeout(ctx, brokersRetry)
 		next = "within a minute after the brokers, or the schema registry, accept the event"
 	} else if unsaved, ok := errors.AsType[*publish.UnsavedError](err); ok && unsaved.Store != nil {
@@ -150,7 +150,7 @@ func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 }
 
 // untilCorrected returns a context that also ends when somebody changes the event that n is about.
-func (b *Bridge) untilCorrected(ctx context.Context, n *PoisonNote) (_ context.Context, end func()) {
+func (b *Bridge) untilCorrected(ctx context.Context, n *halt.PoisonNote) (_ context.Context, end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
 	go func() {

@@ -14,6 +14,9 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/refusal"
@@ -36,8 +39,8 @@ func (r *rig) mustHalt(at event.Position) {
 	sessions := r.bridge.Status().Sessions
 	sleep(10 * time.Minute)
 	s := r.bridge.Status()
-	if s.State != Failed || s.Sessions != sessions || s.Ready {
-		r.t.Errorf("state %s after %d sessions, want %s after %d", s.State, s.Sessions, Failed, sessions)
+	if s.State != monitor.Failed || s.Sessions != sessions || s.Ready {
+		r.t.Errorf("state %s after %d sessions, want %s after %d", s.State, s.Sessions, monitor.Failed, sessions)
 	}
 	if s.WALStatus == "" {
 		r.t.Error("a halted bridge does not show the WAL that Postgres keeps for its slot")
@@ -48,7 +51,7 @@ func (r *rig) mustHalt(at event.Position) {
 }
 
 func TestAHaltedBridgeContinuesAfterADecision(t *testing.T) {
-	for name, scope := range map[string]Scope{"one by one": {}, "the same reason": {SameReason: true}, "up to an LSN": {Until: 1 << 40}} {
+	for name, scope := range map[string]halt.Scope{"one by one": {}, "the same reason": {SameReason: true}, "up to an LSN": {Until: 1 << 40}} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				r := newHaltingRig(t)
@@ -56,11 +59,11 @@ func TestAHaltedBridgeContinuesAfterADecision(t *testing.T) {
 				bad := walsender.Message("outbox", nil)
 				first, second := first(r.commit(bad, outboxRow(0))), first(r.commit(bad, outboxRow(1)))
 				r.mustHalt(first)
-				if _, err := DecideDeadLetter(t.Context(), r.options.Options, first, scope); err != nil {
+				if _, err := halt.StoreDecision(t.Context(), wiring.Open(r.options.Options), first, scope); err != nil {
 					t.Fatal(err)
 				}
 				sleep(10 * time.Second)
-				if scope == (Scope{}) {
+				if scope == (halt.Scope{}) {
 					r.mustHalt(second)
 					r.decide(second)
 				}
@@ -114,7 +117,7 @@ func TestADecisionEndsAtItsLSN(t *testing.T) {
 		bad := walsender.Message("outbox", nil)
 		from, last, behind := r.commit(bad), r.commit(walsender.Row(outboxRelation, badRow(""))), r.commit(bad)
 		r.mustHalt(first(from))
-		if _, err := DecideDeadLetter(t.Context(), r.options.Options, first(from), Scope{Until: last.EndLSN}); err != nil {
+		if _, err := halt.StoreDecision(t.Context(), wiring.Open(r.options.Options), first(from), halt.Scope{Until: last.EndLSN}); err != nil {
 			t.Fatal(err)
 		}
 		r.mustHalt(first(behind))
@@ -142,7 +145,7 @@ func TestAHaltedBridgeTriesWhatTheBrokersReject(t *testing.T) {
 		r.start()
 		r.commit(outboxRow(0))
 		sleep(10 * time.Second)
-		if s := r.bridge.Status(); s.State != Failed || !strings.Contains(s.LastError, "MESSAGE_TOO_LARGE") {
+		if s := r.bridge.Status(); s.State != monitor.Failed || !strings.Contains(s.LastError, "MESSAGE_TOO_LARGE") {
 			t.Errorf("status %+v", s)
 		}
 		r.finishAfter(5 * time.Minute)

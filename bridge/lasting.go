@@ -11,6 +11,8 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
@@ -67,14 +69,14 @@ const reachesEachTable = 10 * time.Minute
 // So a leader's error needs the progress of the other instance.
 func (b *Bridge) forgiveWhileIdle(earlierLook time.Time, progressed bool) {
 	r := b.monitor.Record()
-	standsBy := r.State == OnStandby && !b.out.Leads.Load() // the state lasts until its own session is open
+	standsBy := r.State == monitor.OnStandby && !b.out.Leads.Load() // the state lasts until its own session is open
 	db := &b.options.Database
 	mayLackATable := db.Polls() && len(db.Outbox) > 1 && time.Since(r.Since) < reachesEachTable
 	switch {
 	case r.Since.After(earlierLook):
 	case standsBy && progressed && !mayLackATable:
 		b.failed.reset()
-	case standsBy, r.State == Paused:
+	case standsBy, r.State == monitor.Paused:
 		b.failed.asStandby.Store(0)
 	}
 }
@@ -87,7 +89,7 @@ func (b *Bridge) isProvisional(err error) bool {
 	if !b.hasWorked() || somebodyWaits || hasLasted {
 		return false
 	}
-	if e, ok := errors.AsType[*TransactionError](err); ok {
+	if e, ok := errors.AsType[*halt.TransactionError](err); ok {
 		return !b.isHaltedAt(e)
 	}
 	refusesAnEvent := b.out.NoteOf(err) != nil

@@ -10,6 +10,8 @@ import (
 	"github.com/jackc/pgerrcode"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
@@ -28,7 +30,7 @@ func TestOnlyTheThirdSessionHalts(t *testing.T) {
 		r.commit(outboxRow(1), outboxRow(2))
 		sleep(9 * time.Second)
 		status := r.bridge.Status()
-		if refusals() != 2 || status.State != Waiting || r.poisoned().Note != nil || strings.Contains(status.Hint, "dlq") {
+		if refusals() != 2 || status.State != monitor.Waiting || r.poisoned().Note != nil || strings.Contains(status.Hint, "dlq") {
 			t.Errorf("after %d sessions: %s, hint %q, note %+v", refusals(), status.State, status.Hint, r.poisoned().Note)
 		}
 		sleep(2 * time.Hour)
@@ -99,9 +101,9 @@ func (r *refusingRig) rival() *rig {
 
 // pauseFor pauses the bridge without its store.
 func (r *refusingRig) pauseFor(d time.Duration) {
-	r.bridge.pause.set(&Pause{})
+	r.bridge.pause.set(&state.Pause{})
 	sleep(d)
-	if state := r.bridge.Status().State; state != Paused {
+	if state := r.bridge.Status().State; state != monitor.Paused {
 		r.t.Errorf("the state is %s during the pause", state)
 	}
 	r.bridge.pause.set(nil)
@@ -116,7 +118,7 @@ func TestOnlyProgressForgivesALeader(t *testing.T) {
 			other.noKafka.Store(true)
 			other.start()
 			sleep(25 * time.Second)
-			if state := r.bridge.Status().State; state != OnStandby {
+			if state := r.bridge.Status().State; state != monitor.OnStandby {
 				r.t.Errorf("the state is %s beside the other leader", state)
 			}
 			r.refuseAt(pgerrcode.InternalError, forever, atRow(1))
@@ -162,7 +164,7 @@ func TestStandingByAndAPauseForgiveAStandby(t *testing.T) {
 					r.pg.Handle("server", func(string) walsender.Result {
 						return walsender.Result{Err: walsender.Error(pgerrcode.ObjectNotInPrerequisiteState, "not now")}
 					})
-					for began := time.Now(); r.bridge.Status().State == OnStandby && time.Since(began) < time.Minute; {
+					for began := time.Now(); r.bridge.Status().State == monitor.OnStandby && time.Since(began) < time.Minute; {
 						sleep(time.Second)
 					}
 					sleep(betweenSessions)
@@ -297,7 +299,7 @@ func TestAHaltAtAnInternalErrorTriesAgain(t *testing.T) {
 		r.pg.Hold(0) // the next session streams, but does not get to the transaction
 		sleep(61 * time.Minute)
 		status := r.bridge.Status()
-		sameHalt := status.State == Failed && status.Since.Equal(halted.Since) && status.Hint == halted.Hint
+		sameHalt := status.State == monitor.Failed && status.Since.Equal(halted.Since) && status.Hint == halted.Hint
 		if r.pg.Holder() == nil || !sameHalt || status.Ready || !status.Progress.Halted {
 			t.Errorf("during a retry: %+v", status)
 		}
@@ -308,7 +310,7 @@ func TestAHaltAtAnInternalErrorTriesAgain(t *testing.T) {
 		r.refuse.Store(nil)
 		r.pg.Release()
 		sleep(20 * time.Second)
-		if status := r.bridge.Status(); status.State != Streaming || !status.Ready || r.poisoned().Note != nil {
+		if status := r.bridge.Status(); status.State != monitor.Streaming || !status.Ready || r.poisoned().Note != nil {
 			t.Errorf("after the transaction: %+v", status)
 		}
 		if err := r.finish(); err != nil {

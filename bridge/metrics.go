@@ -163,7 +163,7 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 		for _, state := range monitor.States {
 			set(stateGauge, oneIf(s.State == state), string(state))
 		}
-		if s.State == Streaming || s.State == Blocked || s.State == Draining {
+		if s.State == monitor.Streaming || s.State == monitor.Blocked || s.State == monitor.Draining {
 			set(inflightGauge, float64(s.Inflight))
 			set(behindGauge, s.Behind)
 			set(overdueGauge, oneIf(!s.UncheckedSince.IsZero()))

@@ -92,7 +92,7 @@ func TestMetrics(t *testing.T) {
 		}
 		for _, s := range monitor.States {
 			want := "0"
-			if s == Streaming {
+			if s == monitor.Streaming {
 				want = "1"
 			}
 			if name := fmt.Sprintf(`walferry_state{database="shop",state=%q}`, s); samples[name] != want {
@@ -124,7 +124,7 @@ func TestWithoutASessionGaugesHaveNoValue(t *testing.T) {
 				t.Errorf("while %s: %s %s", r.bridge.Status().State, name, value)
 			}
 		}
-		if s := r.bridge.Status(); s.State != Waiting || s.Inflight != 0 || s.WALStatus != "" {
+		if s := r.bridge.Status(); s.State != monitor.Waiting || s.Inflight != 0 || s.WALStatus != "" {
 			t.Errorf("status %+v", s)
 		}
 		release()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
@@ -26,7 +27,7 @@ func TestASessionThatHangsWithTheSlotIsGivenUp(t *testing.T) {
 		c := r.commit(outboxRow(0))
 		r.start()
 		sleep(outlet.OpeningLimit - time.Second)
-		if s := r.bridge.Status(); s.State != Starting || r.pg.ActivePID() == "" {
+		if s := r.bridge.Status(); s.State != monitor.Starting || r.pg.ActivePID() == "" {
 			t.Fatalf("got the state %s and the holder %q, want a session that opens with the slot", s.State, r.pg.ActivePID())
 		}
 		sleep(2 * time.Second)

@@ -18,19 +18,16 @@ import (
 // bridge. That view lags, so a session also looks at the values that it reads after it has taken the slot. Therefore, once a pause is stored
 // and the slot has been free for a moment, nobody publishes: `walferry pause` waits for just that.
 
-// Pause is a person's request that no instance publishes: `walferry pause`.
-type Pause = state.Pause
-
 // pauseView is what a bridge knows of its pause.
 type pauseView struct {
 	mu      sync.Mutex
-	pause   *Pause
+	pause   *state.Pause
 	current context.Context // ends when a pause begins or ends
 	outdate context.CancelFunc
 }
 
 // get returns the pause or nil, and a context that ends when that changes.
-func (v *pauseView) get(ctx context.Context) (*Pause, context.Context) {
+func (v *pauseView) get(ctx context.Context) (*state.Pause, context.Context) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.current == nil {
@@ -39,7 +36,7 @@ func (v *pauseView) get(ctx context.Context) (*Pause, context.Context) {
 	return v.pause, v.current
 }
 
-func (v *pauseView) set(p *Pause) (changed bool) {
+func (v *pauseView) set(p *state.Pause) (changed bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	changed, v.pause = (p == nil) != (v.pause == nil), p
@@ -102,17 +99,17 @@ func (b *Bridge) runUnlessPaused(stop context.Context, session func(stop context
 		<-unchanged.Done()
 	}
 	if still, _ := b.pause.get(stop); still == nil && unchanged.Err() != nil && stop.Err() == nil {
-		b.monitor.Enter(Starting)
+		b.monitor.Enter(monitor.Starting)
 	}
 	return confirmed, nil
 }
 
 func (b *Bridge) enterPause(why error) {
 	b.monitor.Update(func(r *monitor.Record) {
-		if r.State != Paused {
+		if r.State != monitor.Paused {
 			b.options.Log.Warn().Str("hint", state.ResumeHint).Msg(why.Error())
 		}
-		r.Enter(Paused)
+		r.Enter(monitor.Paused)
 		r.Hint, r.Holder = state.ResumeHint, ""
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/state"
@@ -46,15 +47,15 @@ func first(c walsender.Committed) event.Position {
 // decide decides that an event becomes a dead letter.
 func (r *rig) decide(at event.Position) {
 	r.t.Helper()
-	if _, err := DecideDeadLetter(r.t.Context(), r.options.Options, at, Scope{}); err != nil {
+	if _, err := halt.StoreDecision(r.t.Context(), wiring.Open(r.options.Options), at, halt.Scope{}); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
 // poisoned returns what `walferry dlq show` would show.
-func (r *rig) poisoned() *Poisoned {
+func (r *rig) poisoned() *halt.Poisoned {
 	r.t.Helper()
-	p, err := ReadPoison(r.t.Context(), r.options.Options)
+	p, err := halt.Read(r.t.Context(), wiring.Open(r.options.Options))
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -262,7 +263,7 @@ func TestWhatIsNotMovedToDeadLetters(t *testing.T) {
 		r := newCheckpointedRig(t, time.Second)
 		refused := func(what string, at event.Position, says string) {
 			t.Helper()
-			_, err := DecideDeadLetter(t.Context(), r.options.Options, at, Scope{SameReason: true})
+			_, err := halt.StoreDecision(t.Context(), wiring.Open(r.options.Options), at, halt.Scope{SameReason: true})
 			if class := classify(err).class; err == nil || class != Fatal || !strings.Contains(err.Error(), says) {
 				t.Errorf("%s: %v (%s), want %q", what, err, class, says)
 			}
@@ -285,7 +286,7 @@ func TestWhatIsNotMovedToDeadLetters(t *testing.T) {
 		refused("another cluster", at, "position of another cluster")
 		r.options.Checkpoint.Topic = ""
 		refused("no checkpoints", at, "needs checkpoints")
-		if _, err := ReadPoison(t.Context(), r.options.Options); !errors.Is(err, halt.ErrNeedsCheckpoints) {
+		if _, err := halt.Read(t.Context(), wiring.Open(r.options.Options)); !errors.Is(err, halt.ErrNeedsCheckpoints) {
 			t.Errorf("show without checkpoints: %v", err)
 		}
 	})

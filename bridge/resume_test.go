@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
@@ -430,7 +431,7 @@ func TestAnOutageOfKafkaEndsNoSession(t *testing.T) {
 		release := r.holdProduce()
 		last := r.commit(walsender.Insert(otherRelation, pgoutput.Text("7")))
 		sleep(5 * time.Minute)
-		if s := r.bridge.Status(); s.State != Streaming || s.Sessions != 1 {
+		if s := r.bridge.Status(); s.State != monitor.Streaming || s.Sessions != 1 {
 			t.Errorf("%s in session %d", s.State, s.Sessions)
 		}
 		release()
@@ -532,7 +533,7 @@ func TestSkipReplicatedAfterACrash(t *testing.T) {
 		r.start()
 		r.commit(outboxRow(1))
 		sleep(5 * time.Second)
-		if s := r.bridge.Status(); s.State != Streaming {
+		if s := r.bridge.Status(); s.State != monitor.Streaming {
 			t.Errorf("%s: %s", s.State, s.LastError)
 		}
 		if got := r.positions(); len(got) != 2 {

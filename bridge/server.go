@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/pghosts"
 	"github.com/walferry/walferry/internal/lib/wait"
@@ -16,7 +17,7 @@ const followHostsEvery = 5 * time.Second
 func (b *Bridge) followHosts(ctx context.Context) error {
 	for ; ctx.Err() == nil; wait.Tick(ctx, followHostsEvery) {
 		s := b.Status()
-		hasNoSessions := s.State == Paused || s.State.Halted()
+		hasNoSessions := s.State == monitor.Paused || s.State.Halted()
 		if hasNoSessions && !s.Local.SeesPostgres {
 			b.out.DB.Choice(ctx).Doubt()
 		}
@@ -28,7 +29,7 @@ func (b *Bridge) followHosts(ctx context.Context) error {
 // Fencing does not stop a poller, nor a leader without events. stored is the timeline of the checkpoint.
 func (b *Bridge) leaveIfSuperseded(ctx context.Context, stored pghosts.Timeline) {
 	state := b.monitor.Record().State
-	usesServer := state == Streaming || state == Blocked || state == OnStandby
+	usesServer := state == monitor.Streaming || state == monitor.Blocked || state == monitor.OnStandby
 	if !usesServer || !b.out.DB.CheckpointDecides() {
 		return
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
@@ -161,7 +162,7 @@ func TestARefusedRecordStopsTheBridge(t *testing.T) {
 		if class := classOf(err); class != Poison || !strings.Contains(err.Error(), "7000/1/") || !strings.Contains(err.Error(), "max.message.bytes") {
 			t.Errorf("ended with %v (%s), want poison with position and hint", err, class)
 		}
-		if s := r.bridge.Status(); s.State != Failed || s.Ready {
+		if s := r.bridge.Status(); s.State != monitor.Failed || s.Ready {
 			t.Errorf("state %s, ready %t", s.State, s.Ready)
 		}
 		sleep(time.Minute)
@@ -389,7 +390,7 @@ func TestASilentServerEndsTheSession(t *testing.T) {
 		r := newRig(t, 6*time.Second, func(c *walsender.Config, _ *config.Config) { c.SenderTimeout = 0 })
 		r.start()
 		sleep(30 * time.Second)
-		if s := r.bridge.Status(); s.Sessions != 1 || s.State != Streaming {
+		if s := r.bridge.Status(); s.Sessions != 1 || s.State != monitor.Streaming {
 			t.Fatalf("an idle session of a server that answers: %+v", s)
 		}
 		r.muted.Store(true)
@@ -417,7 +418,7 @@ func TestABusyWalsenderKeepsItsSession(t *testing.T) {
 		r.streamMuted.Store(true)
 		sleep(10 * time.Minute)
 		s := r.bridge.Status()
-		if s.Sessions != 1 || s.State != Streaming || s.Ready || s.WaitsFor != "walsender" || !strings.Contains(s.Reason, "pid "+r.pg.ActivePID()) {
+		if s.Sessions != 1 || s.State != monitor.Streaming || s.Ready || s.WaitsFor != "walsender" || !strings.Contains(s.Reason, "pid "+r.pg.ActivePID()) {
 			t.Errorf("status %+v, want the first session, which waits for the walsender", s)
 		}
 		if n := len(r.pg.Updates()) / 2; n > 160 { // one in 4 s

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 )
 
@@ -63,7 +64,7 @@ func TestReadiness(t *testing.T) {
 			inFlight(time.Second)(r)
 			r.stop()
 			sleep(time.Second)
-			if s := r.bridge.Status(); s.State != Draining || s.Inflight != 1 {
+			if s := r.bridge.Status(); s.State != monitor.Draining || s.Inflight != 1 {
 				r.t.Errorf("state %s with %d events in flight, want draining with 1", s.State, s.Inflight)
 			}
 		}, 200, "shop ready role=leader"},
@@ -146,16 +147,16 @@ func TestTheLastSessionIsNobodyElse(t *testing.T) {
 		next.bridge.source.Succeed(r.bridge.source) // which knows the walsender
 		next.start()
 		sleep(time.Second)
-		if s := next.bridge.Status(); s.State != Starting || strings.Contains(next.log.String(), "active elsewhere") {
+		if s := next.bridge.Status(); s.State != monitor.Starting || strings.Contains(next.log.String(), "active elsewhere") {
 			t.Errorf("state %s, log:\n%s", s.State, next.log)
 		}
 		sleep(outlet.OpenTimeout + backoffLast) // longer than a moment
-		if s := next.bridge.Status(); s.State != OnStandby || s.Holder == "" {
+		if s := next.bridge.Status(); s.State != monitor.OnStandby || s.Holder == "" {
 			t.Errorf("state %s, holder %q, want to know who holds the slot", s.State, s.Holder)
 		}
 		r.finishAfter(0)
 		sleep(3 * time.Second)
-		if s := next.bridge.Status(); s.State != Streaming {
+		if s := next.bridge.Status(); s.State != monitor.Streaming {
 			t.Errorf("state %s once the slot is free, want streaming", s.State)
 		}
 		next.finishAfter(0)
@@ -210,7 +211,7 @@ func TestARepeatedErrorIsNotLoggedEachTime(t *testing.T) {
 			t.Errorf("%d log lines within five minutes, want two at first and then one a minute:\n%s", lines, r.log)
 		}
 		s := r.bridge.Status()
-		if s.State != Waiting || s.LastError == "" || time.Since(s.LastErrorAt) > backoffLast+backoffLast/2 {
+		if s.State != monitor.Waiting || s.LastError == "" || time.Since(s.LastErrorAt) > backoffLast+backoffLast/2 {
 			t.Errorf("status %+v", s)
 		}
 		if err := r.finish(); err != nil {
@@ -280,12 +281,12 @@ func TestStatusAsJSON(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		began := time.Now()
 		r := newRig(t, time.Minute, nil)
-		checkFields(t, r.bridge, append([]string{"reason"}, always...), Status{Database: "shop", Slot: "walferry", State: Starting, Role: "none"})
+		checkFields(t, r.bridge, append([]string{"reason"}, always...), monitor.Status{Database: "shop", Slot: "walferry", State: monitor.Starting, Role: "none"})
 		r.start()
 		c := r.commit(outboxRow(0))
 		sleep(10 * time.Second)
-		s := checkFields(t, r.bridge, append([]string{"wal_status", "progress", "last_event", "last_progress"}, always...), Status{
-			Database: "shop", Slot: "walferry", State: Streaming, Role: "leader", Ready: true,
+		s := checkFields(t, r.bridge, append([]string{"wal_status", "progress", "last_event", "last_progress"}, always...), monitor.Status{
+			Database: "shop", Slot: "walferry", State: monitor.Streaming, Role: "leader", Ready: true,
 			Sessions: 1, Events: 1, ConfirmedLSN: c.EndLSN.String(), WALStatus: "reserved",
 		})
 		if s.LastEvent.Before(began.Add(-time.Second)) || s.Since.Before(began) || s.LastProgress.Before(s.Since) {
@@ -294,8 +295,8 @@ func TestStatusAsJSON(t *testing.T) {
 		r.failProduce(0, kerr.TopicAuthorizationFailed)
 		r.commit(outboxRow(1))
 		sleep(time.Second)
-		s = checkFields(t, r.bridge, append([]string{"last_event", "last_progress", "reason", "hint", "last_error", "last_error_at"}, always...), Status{
-			Database: "shop", Slot: "walferry", State: Failed, Role: "none", Sessions: 1, Events: 1, ConfirmedLSN: c.EndLSN.String(),
+		s = checkFields(t, r.bridge, append([]string{"last_event", "last_progress", "reason", "hint", "last_error", "last_error_at"}, always...), monitor.Status{
+			Database: "shop", Slot: "walferry", State: monitor.Failed, Role: "none", Sessions: 1, Events: 1, ConfirmedLSN: c.EndLSN.String(),
 		})
 		if s.LastErrorAt.Before(s.LastProgress) || !strings.Contains(s.Reason, s.LastError) {
 			t.Errorf("error of %+v", s)
@@ -375,11 +376,11 @@ func TestABacklogIsNotForgottenBetweenTwoTransactions(t *testing.T) {
 
 // checkFields compares the fields of /status with those that are wanted, and the values of
 // those that stand still. It returns what /status says.
-func checkFields(t *testing.T, b *Bridge, fields []string, want Status) Status {
+func checkFields(t *testing.T, b *Bridge, fields []string, want monitor.Status) monitor.Status {
 	t.Helper()
 	answer, err := json.Marshal(b.Status())
 	var raw map[string]any
-	var s Status
+	var s monitor.Status
 	if err := errors.Join(err, json.Unmarshal(answer, &raw), json.Unmarshal(answer, &s)); err != nil {
 		t.Fatalf("the status is %s: %v", answer, err)
 	}

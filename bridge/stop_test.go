@@ -24,7 +24,7 @@ func TestAStopBetweenSessionsWarnsOnlyOfUndrainedEvents(t *testing.T) {
 			r.commit(outboxRow(0))
 			sleep(10 * time.Second)
 			if drained {
-				put((&Pause{Since: time.Now()}).Bytes())
+				put((&state.Pause{Since: time.Now()}).Bytes())
 			}
 			r.pg.Close()
 			put(nil)

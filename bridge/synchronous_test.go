@@ -15,6 +15,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
@@ -407,7 +408,7 @@ func TestACrashOfPostgresDrainsNothing(t *testing.T) {
 		sleep(10 * time.Millisecond)
 		r.pg.Crash()
 		sleep(time.Second)
-		if s := r.bridge.Status(); s.State == Streaming || strings.Contains(s.LastError, "shutting down") {
+		if s := r.bridge.Status(); s.State == monitor.Streaming || strings.Contains(s.LastError, "shutting down") {
 			t.Errorf("a second after the crash: got the state %s and the error %q", s.State, s.LastError)
 		}
 		r.mustHaveVisible(0, "after the crash")

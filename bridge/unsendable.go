@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -17,14 +18,14 @@ const (
 )
 
 // isHaltedAt reports whether the bridge has already halted at the transaction of e.
-func (b *Bridge) isHaltedAt(e *TransactionError) bool {
+func (b *Bridge) isHaltedAt(e *halt.TransactionError) bool {
 	at, halted := b.monitor.KeptHalt()
 	return halted && at.CommitLSN == e.Next.CommitLSN
 }
 
 // keepHalt makes the halt for err last, if that is about a transaction. Any other halt ends such a one.
 func (b *Bridge) keepHalt(err error) {
-	e, ok := errors.AsType[*TransactionError](err)
+	e, ok := errors.AsType[*halt.TransactionError](err)
 	if ok && b.isHaltedAt(e) {
 		b.retryPause = min(2*b.retryPause, longestRetryPause)
 	} else {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
@@ -145,12 +146,12 @@ func TestTheStreamIsOfTheServerThatWasChecked(t *testing.T) {
 		r.start()
 		r.commit(outboxRow(0))
 		sleep(time.Minute)
-		if s := r.bridge.Status(); s.State != Waiting || !strings.Contains(s.LastError, "different servers") {
+		if s := r.bridge.Status(); s.State != monitor.Waiting || !strings.Contains(s.LastError, "different servers") {
 			t.Errorf("%s: %q, want to wait", s.State, s.LastError)
 		}
 		r.server(1)
 		sleep(time.Minute)
-		if s := r.bridge.Status(); s.State != Streaming || r.bridge.monitor.Acknowledged.Load() != 1 {
+		if s := r.bridge.Status(); s.State != monitor.Streaming || r.bridge.monitor.Acknowledged.Load() != 1 {
 			t.Errorf("%s after %d events, want to stream and 1", s.State, r.bridge.monitor.Acknowledged.Load())
 		}
 		_ = r.finish()
@@ -169,7 +170,7 @@ func TestTheWatchEndsTheSessionWhenItMeetsAnotherServer(t *testing.T) {
 			}
 		}
 		sleep(r.bridge.options.Database.ShutdownGrace + 2*time.Second)
-		if s := r.bridge.Status(); s.State != Waiting {
+		if s := r.bridge.Status(); s.State != monitor.Waiting {
 			t.Errorf("%s, want to wait", s.State)
 		}
 		_ = r.finish()

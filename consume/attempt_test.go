@@ -38,7 +38,7 @@ func TestWithInboxNeedsAnID(t *testing.T) {
 }
 
 func TestMarksOnNil(t *testing.T) {
-	if Permanent(nil) != nil || RetryAfter(time.Second, nil).Error() == "" {
+	if subscribe.Permanent(nil) != nil || subscribe.RetryAfter(time.Second, nil).Error() == "" {
 		t.Error("want Permanent(nil) to be nil, and RetryAfter(nil) an error with a text")
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/consume/internal/progress"
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
 var orders = place{"orders", 0}
@@ -73,7 +74,7 @@ func TestLateResult(t *testing.T) {
 		})
 		c.assigned.receive(orders, records(0, 1))
 		<-time.After(time.Second)
-		if running := c.assigned.stop([]place{orders}, ErrRevoked, 10*time.Second); running != 1 {
+		if running := c.assigned.stop([]place{orders}, subscribe.ErrRevoked, 10*time.Second); running != 1 {
 			t.Errorf("%d handlers are running, want 1", running)
 		}
 		c.assigned.forget([]place{orders})
@@ -105,7 +106,7 @@ func TestFailingKeys(t *testing.T) {
 		if s := c.Status()[0]; s.Waiting < 50 || s.Waiting > 60 || !s.Paused || s.Blocking.Offset != 0 || s.Blocking.Failures == 0 || handled.Load() < 50 {
 			t.Errorf("status %+v, blocked by %+v", s, s.Blocking)
 		}
-		c.assigned.stop([]place{orders}, ErrRevoked, 0)
+		c.assigned.stop([]place{orders}, subscribe.ErrRevoked, 0)
 	})
 }
 
@@ -133,7 +134,7 @@ func TestMemoryWithAStuckKey(t *testing.T) {
 		t.Errorf("%d MB are in use after 100 MB", memory.HeapAlloc>>20)
 	}
 	close(stuck)
-	c.assigned.stop([]place{orders}, ErrRevoked, time.Minute)
+	c.assigned.stop([]place{orders}, subscribe.ErrRevoked, time.Minute)
 }
 
 // Every second record of 50,000 is unfinished. The metadata has a limit, and says nothing wrong.
@@ -206,11 +207,11 @@ func TestHangingHandler(t *testing.T) {
 		start := time.Now()
 		c.assigned.receive(orders, records(0, 3))
 		<-time.After(30 * time.Second)
-		if b := c.Status()[0].Blocking; b == nil || b.Key != KeyHash([]byte("0")) || !b.Since.Equal(start) || b.Failures != 0 {
+		if b := c.Status()[0].Blocking; b == nil || b.Key != subscribe.KeyHash([]byte("0")) || !b.Since.Equal(start) || b.Failures != 0 {
 			t.Errorf("blocked by %+v", b)
 		}
 		<-time.After(31 * time.Second)
-		if s := c.Status()[0]; s.Blocking != nil || s.Frontier != 3 || !errors.Is(cause, ErrTimeout) {
+		if s := c.Status()[0]; s.Blocking != nil || s.Frontier != 3 || !errors.Is(cause, subscribe.ErrTimeout) {
 			t.Errorf("status %+v after %v", s, cause)
 		}
 	})
@@ -237,7 +238,7 @@ func TestStopClosesGaps(t *testing.T) {
 		if m := c.committedNow(); m.progress().Until > c.Status()[0].Highest {
 			t.Fatal("the metadata has room foreverything, so this tests nothing")
 		}
-		c.assigned.stop([]place{orders}, ErrRevoked, time.Minute)
+		c.assigned.stop([]place{orders}, subscribe.ErrRevoked, time.Minute)
 		m := c.committedNow()
 		now := m.progress()
 		if highest := c.Status()[0].Highest; now.Until != highest+1 || len(now.Open) == 0 {
@@ -264,13 +265,13 @@ func TestKeysThatDoNotWait(t *testing.T) {
 		if n := running.Load(); n != 8 {
 			t.Errorf("%d handlers run, want 2 × 4", n)
 		}
-		c.assigned.stop([]place{orders, payments}, ErrRevoked, time.Minute)
+		c.assigned.stop([]place{orders, payments}, subscribe.ErrRevoked, time.Minute)
 	})
 }
 
 // The context of a handler ends after the drain's time, with the reason.
 func TestCauses(t *testing.T) {
-	for _, want := range []error{ErrRevoked, ErrDraining} {
+	for _, want := range []error{subscribe.ErrRevoked, subscribe.ErrDraining} {
 		synctest.Test(t, func(t *testing.T) {
 			var got error
 			start := time.Now()

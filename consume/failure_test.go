@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/consume/event"
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
 func typed(eventType string, all []*kgo.Record) []*kgo.Record {
@@ -33,7 +34,7 @@ func TestAnOutageHoldsOnlyItsType(t *testing.T) {
 				return nil
 			}
 			mails.Add(1)
-			return Unavailable(errors.New("away"))
+			return subscribe.Unavailable(errors.New("away"))
 		})
 		router.On("Refund", func(context.Context, event.Event) error { refunds.Add(1); return nil })
 		c := begin(t, Config{Concurrency: 10}, router.Handle)
@@ -61,7 +62,7 @@ func TestProbesReachNewRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := begin(t, Config{Concurrency: 1}, func(_ context.Context, r *kgo.Record) error {
 			if r.Offset < 200 {
-				return Unavailable(errors.New("away"))
+				return subscribe.Unavailable(errors.New("away"))
 			}
 			return nil
 		})
@@ -70,7 +71,7 @@ func TestProbesReachNewRecords(t *testing.T) {
 		if c.Status()[0].Unfinished != 200 {
 			t.Errorf("got %+v, want the last 10 to be finished", c.Status())
 		}
-		c.assigned.stop([]place{orders}, ErrRevoked, 0)
+		c.assigned.stop([]place{orders}, subscribe.ErrRevoked, 0)
 	})
 }
 
@@ -89,7 +90,7 @@ func TestInABatchAKeyWaitsOnlyForItsOwnError(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := beginBatch(t, func(_ context.Context, batch []*kgo.Record) error {
 				if slices.ContainsFunc(batch, func(r *kgo.Record) bool { return r.Offset%every == 9 }) {
-					return RetryAfter(time.Hour, Unavailable(errors.New("away")))
+					return subscribe.RetryAfter(time.Hour, subscribe.Unavailable(errors.New("away")))
 				}
 				return nil
 			})
@@ -98,7 +99,7 @@ func TestInABatchAKeyWaitsOnlyForItsOwnError(t *testing.T) {
 			if s := c.Status()[0]; int64(s.Unfinished) != 1000/every || s.Blocking.Offset != 9 {
 				t.Errorf("one in %d fails: got %+v, blocked by %+v", every, s, s.Blocking)
 			}
-			c.assigned.stop([]place{orders}, ErrRevoked, 0)
+			c.assigned.stop([]place{orders}, subscribe.ErrRevoked, 0)
 		})
 	}
 }
@@ -112,7 +113,7 @@ func TestBatchesThatAllAskForADelayPause(t *testing.T) {
 				return nil
 			}
 			calls.Add(1)
-			return RetryAfter(time.Minute, errors.New("429"))
+			return subscribe.RetryAfter(time.Minute, errors.New("429"))
 		})
 		c.assigned.receive(orders, records(0, 1000))
 		<-time.After(2*time.Minute + longestStall*3/2)
@@ -154,7 +155,7 @@ func TestRecordsAreAloneOnlyForAWhile(t *testing.T) {
 			if c.Status()[0].Unfinished != 1 {
 				t.Errorf("after the note %s and a minute: got %+v, want 1 unfinished", note, c.Status())
 			}
-			c.assigned.stop([]place{orders}, ErrRevoked, 0)
+			c.assigned.stop([]place{orders}, subscribe.ErrRevoked, 0)
 		})
 	}
 }

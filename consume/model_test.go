@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/consume/internal/engine"
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
 var (
@@ -191,7 +192,7 @@ func (m *member) handle(ctx context.Context, records []*kgo.Record) error {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case time.Now().Before(w.outageEnds):
-		return Unavailable(errors.New("away"))
+		return subscribe.Unavailable(errors.New("away"))
 	case fate%5 == 0:
 		if len(offsets) == 1 {
 			w.faults[at][offsets[0]]++
@@ -261,7 +262,7 @@ func (m *member) commit(all []place) {
 }
 
 func (m *member) release(all []place, patience time.Duration) {
-	if n := m.engine.stop(all, ErrRevoked, patience); n > 0 {
+	if n := m.engine.stop(all, subscribe.ErrRevoked, patience); n > 0 {
 		m.w.t.Errorf("%d handlers are still running", n)
 	}
 	m.commit(all)
@@ -287,7 +288,7 @@ func (m *member) crash() {
 		}
 	}
 	w.mu.Unlock()
-	m.engine.stop(m.engine.places(), ErrRevoked, 0)
+	m.engine.stop(m.engine.places(), subscribe.ErrRevoked, 0)
 }
 
 // run moves all partitions at once from member to member: only the order of events within a partition matters.

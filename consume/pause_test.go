@@ -14,6 +14,7 @@ import (
 
 	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/consume/internal/engine"
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
 const (
@@ -32,7 +33,7 @@ func TestAnOutagePauses(t *testing.T) {
 				return nil
 			}
 			calls.Add(1)
-			return Permanent(Unavailable(errors.New("away")))
+			return subscribe.Permanent(subscribe.Unavailable(errors.New("away")))
 		})
 		c.reachKafka(t)
 		c.assigned.receive(orders, records(0, 2000))
@@ -59,7 +60,7 @@ func TestSkippedEventsEndNoOutage(t *testing.T) {
 					return nil
 				}
 				calls.Add(1)
-				return Unavailable(errors.New("away"))
+				return subscribe.Unavailable(errors.New("away"))
 			})
 			c := begin(t, Config{Concurrency: 10}, router.Handle)
 			c.reachKafka(t)
@@ -95,7 +96,7 @@ func TestOneKeyPausesNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := begin(t, Config{}, func(_ context.Context, r *kgo.Record) error {
 			if r.Offset == 0 {
-				return Unavailable(errors.New("away"))
+				return subscribe.Unavailable(errors.New("away"))
 			}
 			return nil
 		})
@@ -106,14 +107,14 @@ func TestOneKeyPausesNoOther(t *testing.T) {
 		if c.Status()[0].Unfinished != 1 {
 			t.Errorf("got %+v, want the other keys to be handled immediately", c.Status())
 		}
-		c.assigned.stop([]place{orders}, ErrRevoked, 0)
+		c.assigned.stop([]place{orders}, subscribe.ErrRevoked, 0)
 	})
 }
 
 func TestAFewWaitingKeysLeaveTheConsumerReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var router Router
-		router.On("Refund", func(context.Context, event.Event) error { return Unavailable(errors.New("not settled yet")) })
+		router.On("Refund", func(context.Context, event.Event) error { return subscribe.Unavailable(errors.New("not settled yet")) })
 		c := begin(t, Config{Timeout: time.Minute}, router.Handle)
 		c.reachKafka(t)
 		for keys := int64(1); keys <= outageKeys; keys++ {
@@ -123,18 +124,18 @@ func TestAFewWaitingKeysLeaveTheConsumerReady(t *testing.T) {
 				t.Errorf("%d keys wait: got %v, want an error only with %d", keys, err, outageKeys)
 			}
 		}
-		c.assigned.stop([]place{orders}, ErrRevoked, 0)
+		c.assigned.stop([]place{orders}, subscribe.ErrRevoked, 0)
 	})
 }
 
 func TestADelayCountsForAPauseOnlyWithUnavailable(t *testing.T) {
 	unsettled := errors.New("not settled yet")
-	for cause, ready := range map[error]bool{unsettled: true, Unavailable(unsettled): false} {
+	for cause, ready := range map[error]bool{unsettled: true, subscribe.Unavailable(unsettled): false} {
 		synctest.Test(t, func(t *testing.T) {
 			const waiting = outageKeys + 1
 			c := begin(t, Config{}, func(_ context.Context, r *kgo.Record) error {
 				if r.Offset < waiting {
-					return RetryAfter(time.Second, cause)
+					return subscribe.RetryAfter(time.Second, cause)
 				}
 				return nil
 			})
@@ -149,14 +150,14 @@ func TestADelayCountsForAPauseOnlyWithUnavailable(t *testing.T) {
 			if err := c.Ready(); err != nil || c.Status()[0].Unfinished != waiting {
 				t.Errorf("%T: got %v and %+v after a success", cause, err, c.Status())
 			}
-			c.assigned.stop([]place{orders}, ErrRevoked, 0)
+			c.assigned.stop([]place{orders}, subscribe.ErrRevoked, 0)
 		})
 	}
 }
 
 // After a long wait for its transaction, a handler has the whole timeout, and still learns of a rebalance.
 func TestTheTimeoutBeginsAgain(t *testing.T) {
-	for want, lasts := range map[error]time.Duration{ErrTimeout: 19 * time.Second, ErrRevoked: 15 * time.Second} {
+	for want, lasts := range map[error]time.Duration{subscribe.ErrTimeout: 19 * time.Second, subscribe.ErrRevoked: 15 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			start, causes := time.Now(), make(chan error, 1)
 			slow := func(ctx context.Context, _ string, fn func(int) error) (bool, error) {
@@ -170,8 +171,8 @@ func TestTheTimeoutBeginsAgain(t *testing.T) {
 			}))
 			c.assigned.receive(orders, []*kgo.Record{{Headers: []kgo.RecordHeader{{Key: "id", Value: []byte("1")}}}})
 			synctest.Wait()
-			if errors.Is(want, ErrRevoked) {
-				c.assigned.stop([]place{orders}, ErrRevoked, lasts)
+			if errors.Is(want, subscribe.ErrRevoked) {
+				c.assigned.stop([]place{orders}, subscribe.ErrRevoked, lasts)
 			}
 			if got := <-causes; !errors.Is(got, want) || time.Since(start) != lasts {
 				t.Errorf("got %v after %v, want %v after %v", got, time.Since(start), want, lasts)
@@ -214,7 +215,7 @@ func TestSerialModeEnds(t *testing.T) {
 		if !wasSerial || slow.Load() != 10 {
 			t.Errorf("got %d handlers, want 10; the engine was serial: %v", slow.Load(), wasSerial)
 		}
-		c.assigned.stop([]place{orders}, ErrRevoked, 0)
+		c.assigned.stop([]place{orders}, subscribe.ErrRevoked, 0)
 	})
 }
 
@@ -229,7 +230,7 @@ func TestEarlierCallEndsNoOutage(t *testing.T) {
 				return nil
 			}
 			calls.Add(1)
-			return Unavailable(errors.New("away"))
+			return subscribe.Unavailable(errors.New("away"))
 		})
 		c.assigned.receive(orders, records(0, 40))
 		synctest.Wait()
@@ -239,7 +240,7 @@ func TestEarlierCallEndsNoOutage(t *testing.T) {
 		if before != outageKeys || calls.Load() != before {
 			t.Errorf("got %d calls, and then %d, want %d both times", before, calls.Load(), outageKeys)
 		}
-		c.assigned.stop([]place{orders}, ErrRevoked, 0)
+		c.assigned.stop([]place{orders}, subscribe.ErrRevoked, 0)
 	})
 }
 

@@ -133,9 +133,6 @@ func NewDecoder(cfg Config) *Decoder {
 	return d
 }
 
-// SetPrefix replaces the prefix of the first entry in Config.Messages. Call it before the first Decode.
-func (d *Decoder) SetPrefix(prefix string) { d.cfg.Messages[0].Prefix = prefix }
-
 // Decode parses one pgoutput message. After a *ContractError the Decoder remains usable; after a *MalformedError it does not.
 //
 // A logical message may have several events. Decode returns one at a time: see More.

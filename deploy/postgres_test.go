@@ -20,7 +20,7 @@ func TestOutboxSQLIsWhatInitPrints(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	printed, err := setup.SQL(cfg.Databases)
+	printed, err := setup.Script(cfg, cfg.Databases, false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -139,7 +139,7 @@ func ExampleInbox_PartitionedSchema() {
 	// Output: 0 <nil>
 }
 
-// The result is for consume.WithInbox, which calls it with the ID of each record.
+// The result is for subscribe.WithInbox, which calls it with the ID of each record.
 func ExampleInbox_ForSQL() {
 	db, err := sql.Open("pgx", os.Getenv("DSN"))
 	if err != nil {

@@ -85,7 +85,7 @@ func handle[Tx any](ctx context.Context, b Inbox, open opener[Tx], consumer, id 
 	}, fn)
 }
 
-// For returns [Inbox.Handle] for one database and consumer. It is the first argument of consume.WithInbox.
+// For returns [Inbox.Handle] for one database and consumer. It is the first argument of subscribe.WithInbox.
 func (b Inbox) For(db Beginner, consumer string) func(ctx context.Context, id string, fn func(pgx.Tx) error) (fresh bool, err error) {
 	return func(ctx context.Context, id string, fn func(pgx.Tx) error) (bool, error) {
 		return b.Handle(ctx, db, consumer, id, fn)
@@ -111,7 +111,7 @@ func (b Inbox) HandleBatch(ctx context.Context, db Beginner, consumer string, id
 	return len(fresh), nil
 }
 
-// ForBatch returns [Inbox.HandleBatch] for one database and consumer. It is the first argument of consume.WithInboxBatch.
+// ForBatch returns [Inbox.HandleBatch] for one database and consumer. It is the first argument of subscribe.WithInboxBatch.
 func (b Inbox) ForBatch(db Beginner, consumer string) func(ctx context.Context, ids []string, fn func(pgx.Tx, []int) error) (n int, err error) {
 	return func(ctx context.Context, ids []string, fn func(pgx.Tx, []int) error) (int, error) {
 		return b.HandleBatch(ctx, db, consumer, ids, fn)

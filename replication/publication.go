@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -355,9 +354,6 @@ func unlogged(t Table, format string, args ...any) error {
 	return hint.Errorf(fmt.Sprintf("ALTER TABLE %s SET LOGGED; -- then start walferry: `walferry repair` publishes the rows that the table already has", t),
 		format+": its rows are not in the WAL", args...)
 }
-
-// LockNotAvailable is the SQLSTATE of a statement that exceeded lock_timeout.
-const LockNotAvailable = pgerrcode.LockNotAvailable
 
 // LockedError returns an error saying that a table cannot be read because it or one of its partitions is locked. The error lists the PIDs that hold
 // or await the exclusive lock, since both block readers.

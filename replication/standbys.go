@@ -36,12 +36,6 @@ func ParseStandbyList(names, application string) StandbyList {
 	return NamesOthers
 }
 
-// IsStandby reports whether an application_name matches names, by itself or by *.
-func IsStandby(names, application string) bool {
-	list := ParseStandbyList(names, application)
-	return list == NamesIt || list == Wildcard
-}
-
 // delaysEvents reports whether an event must wait until its transaction is visible. If the list
 // names walferry, the COMMIT waits for the event instead.
 func (l StandbyList) delaysEvents() bool { return l == NamesOthers || l == Wildcard }

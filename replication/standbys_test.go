@@ -23,8 +23,5 @@ func TestParseStandbyList(t *testing.T) {
 		if got := ParseStandbyList(names, "walferry/shop"); got != want {
 			t.Errorf("%s: got %d, want %d", names, got, want)
 		}
-		if got := IsStandby(names, "walferry/shop"); got != (want == Wildcard || want == NamesIt) {
-			t.Errorf("%s: IsStandby is %t", names, got)
-		}
 	}
 }

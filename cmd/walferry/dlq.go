@@ -57,7 +57,7 @@ func dlqAddCommand(p *process) *command {
 			"  walferry dlq add --same-reason 7312345678901234567/1/0/15A1DB3/0",
 		Args: oneArg,
 	})
-	var scope bridge.Scope
+	var scope halt.Scope
 	cmd.Flags().BoolVar(&scope.SameReason, "same-reason", false, "also for events of the same source that cannot be published for the same reason")
 	until := cmd.Flags().String("until-lsn", "", "also for all later events that cannot be published, if they are committed before this `LSN`")
 	discard := cmd.Flags().Bool("discard-payload", false, "lose the event if neither its dead letter nor a row can keep it")

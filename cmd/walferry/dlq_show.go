@@ -171,7 +171,7 @@ func printCause(w io.Writer, where, id, column, reason string) {
 
 // printNotes prints the unpublishable event that halted a bridge, and the operator's pending decisions to dead-letter events.
 // inEffect says whether the bridge can still carry those out.
-func printNotes(w io.Writer, db string, p *bridge.Poisoned, inEffect bool) {
+func printNotes(w io.Writer, db string, p *halt.Poisoned, inEffect bool) {
 	for _, key := range p.Unreadable {
 		printf(w, "%s: the stored value %s cannot be read: it stays, and has no effect\n", db, key)
 	}
@@ -255,7 +255,7 @@ func inFile(next *guard.Step, path string) *guard.Step {
 }
 
 // andOthers returns a clause that describes the additional events covered by the operator's dead-letter decision d, or "" if there are none.
-func andOthers(d *bridge.PoisonNote) (text string) {
+func andOthers(d *halt.PoisonNote) (text string) {
 	switch {
 	case d.Until != 0:
 		text = fmt.Sprintf(", and so do later ones that are committed before %s and cannot be published", d.Until)

@@ -11,8 +11,8 @@ import (
 	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/ops/status"
 )
@@ -94,7 +94,7 @@ func dropCommand(p *process) *command {
 // be between two replication connections.
 func notRunning(cfg *config.Config, db config.Database) error {
 	running, _ := status.Running(cfg.Admin.Listen) // an error is taken to mean that no walferry runs at that address
-	if slices.ContainsFunc(running, func(s bridge.Status) bool { return s.Database == db.Name && s.Slot == db.Slot }) {
+	if slices.ContainsFunc(running, func(s monitor.Status) bool { return s.Database == db.Name && s.Slot == db.Slot }) {
 		return fmt.Errorf("database %s: walferry is running, and answers at %s: stop it first", db.Name, cfg.Admin.Listen)
 	}
 	return nil

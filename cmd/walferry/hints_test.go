@@ -126,8 +126,7 @@ func TestEachCommandInAMessageExists(t *testing.T) {
 			if why := misuse(line); why != "" {
 				t.Errorf("%s names `walferry %s`: %s", path, line, why)
 			}
-			isReleasedText := entry.Name() == "deprecated.go"
-			if repairDoes(line) && !isReleasedText {
+			if repairDoes(line) {
 				t.Errorf("%s names `walferry %s`, want `walferry repair`", path, line)
 			}
 		}

@@ -10,7 +10,6 @@ import (
 	"github.com/dustin/go-humanize/english"
 	"github.com/rs/zerolog"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/health/monitor"
 )
 
@@ -20,7 +19,7 @@ const shortStop = time.Second / 2
 // follow reports publishing progress until ctx is done. On a terminal it updates the status line every second; otherwise it logs one line for each
 // minute that had events. If shutdown is slow after stop is done, it logs what the process is waiting for. In that message, to is the destination of
 // the events and limit is the drain timeout.
-func follow(ctx, stop context.Context, line *liveLine, statuses func() []bridge.Status, to string, limit time.Duration, log zerolog.Logger) {
+func follow(ctx, stop context.Context, line *liveLine, statuses func() []monitor.Status, to string, limit time.Duration, log zerolog.Logger) {
 	every := time.Minute
 	if line.terminal != nil {
 		every = time.Second
@@ -58,13 +57,13 @@ func follow(ctx, stop context.Context, line *liveLine, statuses func() []bridge.
 // totals aggregates the status of all databases that the process serves.
 type totals struct {
 	databases, streaming int
-	state                bridge.State // the state of the last listed database that is not streaming
+	state                monitor.State // the state of the last listed database that is not streaming
 	events, inflight     int64
 	behind               float64          // the largest lag of any database, in seconds
 	catchUp              *monitor.CatchUp // the active one with the most WAL left, or nil
 }
 
-func sum(statuses []bridge.Status) (t totals) {
+func sum(statuses []monitor.Status) (t totals) {
 	for _, s := range statuses {
 		t.databases++
 		if s.Role == "leader" {

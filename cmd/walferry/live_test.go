@@ -10,7 +10,6 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/health/monitor"
 )
 
@@ -20,8 +19,8 @@ func followed(t *testing.T, terminal bool) (seen string) {
 	synctest.Test(t, func(t *testing.T) {
 		var b strings.Builder
 		var events, inflight atomic.Int64
-		statuses := func() []bridge.Status {
-			return []bridge.Status{
+		statuses := func() []monitor.Status {
+			return []monitor.Status{
 				{Database: "shop", Role: "leader", Events: events.Load(), Inflight: inflight.Load(), Behind: 0.3},
 				{Database: "billing"},
 			}
@@ -85,13 +84,13 @@ func TestElsewhereThereIsALineForEachMinuteWithEvents(t *testing.T) {
 
 // Before the first session and between two of them it is not known how far behind a bridge is.
 func TestTheLiveLineSaysOnlyWhatIsKnown(t *testing.T) {
-	if got, want := sum([]bridge.Status{{Events: 1234, State: bridge.Waiting}}).line(0), "1,234 events, state waiting"; got != want {
+	if got, want := sum([]monitor.Status{{Events: 1234, State: monitor.Waiting}}).line(0), "1,234 events, state waiting"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
 
 func TestTheLiveLineShowsTheLongestCatchUp(t *testing.T) {
-	line := sum([]bridge.Status{
+	line := sum([]monitor.Status{
 		{Role: "leader", CatchUp: &monitor.CatchUp{Active: true, Left: 2 << 30, Seconds: 19.5}},
 		{Role: "leader", CatchUp: &monitor.CatchUp{Active: true, Left: 1 << 20}},
 		{Role: "leader"},

@@ -23,6 +23,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/ops/status"
 	"github.com/walferry/walferry/internal/source"
@@ -298,7 +299,7 @@ func TestConfigNew(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "walferry.yaml")
 	walferry(t, "config", "new", "--config", path, "--brokers", "nowhere").exits(exitConfig, "kafka.brokers[0] must be host:port")
 	walferry(t, "config", "new", "--config", path, "--dsn", "postgres://walferry:"+secret+"@127.0.0.1:1/Order%20DB").exits(0, "wrote "+path)
-	cfg, err := config.Load(path)
+	cfg, err := config.LoadFor("", path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -307,7 +308,7 @@ func TestConfigNew(t *testing.T) {
 	}
 	walferry(t, "config", "new", "--config", path).exits(exitUsage, path+" exists already")
 	text := walferry(t, "config", "new", "--config", "-").exits(0).stdout
-	if cfg, err = config.Load(write(t, text)); err != nil {
+	if cfg, err = config.LoadFor("", write(t, text)); err != nil {
 		t.Fatal(err)
 	}
 	db := cfg.Databases[0]
@@ -512,14 +513,14 @@ func TestReportsForPeople(t *testing.T) {
 				RestartLagBytes: 3 << 20, ConfirmedLagBytes: 2048, SafeWALSizeBytes: -1,
 			},
 			Assessment: guard.Assessment{Progress: &guard.Judgement{Verdict: guard.Flowing}}, Behind: new(0.5),
-			Running: &bridge.Status{
-				State: bridge.Streaming, Role: "leader", Ready: true, Inflight: 7, Sessions: 2, LastEvent: time.Now().Add(-3 * time.Minute),
-				Retention: &bridge.RetentionStatus{Slot: "keep", From: "0/1400000", WAL: 4 << 20, Problem: "nothing advances it"},
+			Running: &monitor.Status{
+				State: monitor.Streaming, Role: "leader", Ready: true, Inflight: 7, Sessions: 2, LastEvent: time.Now().Add(-3 * time.Minute),
+				Retention: &monitor.RetentionStatus{Slot: "keep", From: "0/1400000", WAL: 4 << 20, Problem: "nothing advances it"},
 			},
 		},
 		{
 			Database: "billing", Assessment: guard.Assessment{Progress: guard.Judge(guard.Facts{Watch: &guard.Watch{Dropped: true}})},
-			Running: &bridge.Status{State: bridge.SlotLost, Role: "none"}, Errors: []string{"no slot"},
+			Running: &monitor.Status{State: monitor.SlotLost, Role: "none"}, Errors: []string{"no slot"},
 		},
 	}, false)
 	if err != nil {

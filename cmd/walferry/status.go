@@ -14,7 +14,6 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
@@ -297,10 +296,10 @@ func printBridge(w, details io.Writer, r status.Report, errs *shownErrors) {
 	switch {
 	case b.Role == "leader" && b.Unanswered != "" && !strings.Contains(r.Progress.Reason, b.Unanswered):
 		printf(w, "  reason\t%s\n", b.Unanswered)
-	case b.State == bridge.Waiting && hint != "" && r.Progress.Cure != "": // the verdict has the next step
+	case b.State == monitor.Waiting && hint != "" && r.Progress.Cure != "": // the verdict has the next step
 		printf(w, "  last error\t%s (hint: %s)\n", errs.once(b.LastError), hint)
 		hint = ""
-	case b.State == bridge.Waiting:
+	case b.State == monitor.Waiting:
 		printError(w, "last error", errs.once(b.LastError))
 	}
 	if hint != "" {

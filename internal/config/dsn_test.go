@@ -156,7 +156,7 @@ func TestSecretFilesAsEditorsSaveThem(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, _, sasl, _ := (&SASL{Mechanism: "PLAIN", PasswordFile: path}).Load()
-		token, _ := (&OAuth{TokenFile: path}).ReadToken()
+		token, _ := ReadOAuthToken(oauthPath, &OAuth{TokenFile: path})
 		if c.Password != "pw" || sasl != "pw" || token != "pw" {
 			t.Errorf("%q: got %q, %q and %q", content, c.Password, sasl, token)
 		}

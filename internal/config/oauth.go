@@ -28,20 +28,13 @@ type OAuth struct {
 
 const oauthPath = "kafka.sasl.oauth"
 
-// ReadToken returns what TokenFile holds now.
-func (o *OAuth) ReadToken() (string, error) { return ReadOAuthToken(oauthPath, o) }
-
-// ReadOAuthToken is [OAuth.ReadToken] for the section at a YAML path.
+// ReadOAuthToken returns what TokenFile holds now. path is the YAML path of the section.
 func ReadOAuthToken(path string, o *OAuth) (string, error) {
 	return readToken(path+".token_file", o.TokenFile)
 }
 
-// Load returns an HTTP client for TokenURL, and the client secret. It reads the files on every call.
-func (o *OAuth) Load() (client *http.Client, secret string, err error) {
-	return LoadOAuth(oauthPath, o)
-}
-
-// LoadOAuth is [OAuth.Load] for the section at a YAML path.
+// LoadOAuth returns an HTTP client for TokenURL, and the client secret. It reads the files on every call.
+// path is the YAML path of the section.
 func LoadOAuth(path string, o *OAuth) (client *http.Client, secret string, err error) {
 	secret = o.ClientSecret.Reveal()
 	if o.ClientSecretFile != "" {

@@ -17,10 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/config/input"
 )
 
-// Load reads the file at path and parses it with the environment of the process. See [Parse].
-func Load(path string) (*Config, error) { return LoadFor("", path) }
-
-// LoadFor is Load for a command that works only on the entry with that name. See [ParseFor].
+// LoadFor reads the file at path and parses it with the environment of the process. See [ParseFor].
 func LoadFor(entry, path string) (*Config, error) {
 	data, err := input.ReadFile(path)
 	if err != nil {

@@ -20,7 +20,6 @@ const (
 	lower  = "abcdefghijklmnopqrstuvwxyz"
 	digits = "0123456789"
 
-	aggregateType = "{aggregatetype}"
 	eventIDHeader = "id" // the Kafka header that always carries the event's ID
 
 	columnName = "be a column name of 1 to 63 bytes"

@@ -12,7 +12,6 @@ import (
 // NoCheckpointError reports that the store has no checkpoint for a replication slot.
 type NoCheckpointError struct {
 	Place, Key string
-	Topic      string // checkpoint.topic; public as a field of bridge.NoCheckpointError
 }
 
 func (e *NoCheckpointError) Error() string {
@@ -24,7 +23,7 @@ func (db DB) NoCheckpoint() error {
 	if db.Store == nil {
 		return state.ErrNone
 	}
-	return &NoCheckpointError{db.Store.Place(), db.CheckpointKey(), db.Checkpoint.Topic}
+	return &NoCheckpointError{db.Store.Place(), db.CheckpointKey()}
 }
 
 // CheckpointKey returns the Kafka record key of the database's checkpoint.

@@ -6,7 +6,6 @@ import (
 	"go/token"
 	"io/fs"
 	"os"
-	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -20,7 +19,7 @@ const module = "github.com/walferry/walferry"
 // repository, and name/... also has the packages below it.
 type rule struct {
 	in        string // the packages that the rule is about
-	except    string // packages, or names of files, that it leaves alone
+	except    string // packages that it leaves alone
 	withTests bool   // their tests follow it too, because those also add to the module's go.mod
 
 	only  string // all that they may import beside each other; a rule that has only `never` allows the rest
@@ -53,7 +52,7 @@ func (r rule) appliesTo(e edge) bool {
 	if e.inATest() && !r.withTests {
 		return false
 	}
-	return r.isAbout(e.importer()) && !matches(r.except, path.Base(e.file))
+	return r.isAbout(e.importer())
 }
 
 func (r rule) allows(imported string) bool {
@@ -151,7 +150,6 @@ func TestTheRulesFindPlantedImports(t *testing.T) {
 		{edge{"./examples/lock/a.go", "./internal/lib/wait"}, 1},
 		{edge{"./sink/kafka/a.go", "github.com/twmb/franz-go/pkg/kfake"}, 1},
 		{edge{"./bridge/a.go", "./internal/ops/prune"}, 1},
-		{edge{"./bridge/deprecated.go", "./internal/ops/prune"}, 0},
 		{edge{"./internal/delivery/a.go", "./bridge"}, 1},
 		{edge{"./internal/delivery/a.go", "./internal/impl/wiring"}, 1},
 		{edge{"./internal/ops/prune/a.go", "./internal/impl/source/wal"}, 1},

@@ -156,7 +156,6 @@ var rules = []rule{
 	// The layers of the binary.
 	{
 		in:     "./bridge/...",
-		except: "deprecated.go", // they forward former names to the commands
 		never:  "./internal/ops/... ./internal/impl/source/poll/...",
 		why:    "the running bridge knows no command, and runs a source through outlet.Runner",
 	},

@@ -18,6 +18,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/memstate"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
@@ -290,7 +291,7 @@ func (p *process) forget(wire *wire) {
 
 // terminate is SIGTERM. A frozen process hears of it when it goes on.
 func (p *process) terminate() {
-	streaming := p.bridge.Status().State == bridge.Streaming
+	streaming := p.bridge.Status().State == monitor.Streaming
 	w := p.world
 	w.mu.Lock()
 	if p.freezing != nil {

@@ -6,6 +6,3 @@ type Assessment struct {
 	Room       *Room        `json:"room,omitempty"`
 	HeldBackBy *Transaction `json:"held_back_by,omitempty"`
 }
-
-// Alarming reports whether events are stalled, or the slot will soon be lost.
-func (a Assessment) Alarming() bool { return a.Progress.Alarming() || a.Room.Critical() }

@@ -11,13 +11,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/instance"
 )
 
 // Handler serves /metrics, /healthz, /readyz, /status, /instances, and an HTML status page at /, all read-only. statuses returns the current status of
 // each bridge, and roster the instances of a database. Until ctx is done, they are sampled every second for the page's charts.
-func Handler(ctx context.Context, statuses func() []bridge.Status, roster func(string) instance.Roster,
+func Handler(ctx context.Context, statuses func() []monitor.Status, roster func(string) instance.Roster,
 	metrics prometheus.Gatherer, version string,
 ) http.Handler {
 	past := new(histories)
@@ -51,7 +51,7 @@ func Handler(ctx context.Context, statuses func() []bridge.Status, roster func(s
 }
 
 // ready responds with 200 if every bridge is ready, and otherwise with 503. The body has one line per bridge.
-func ready(w http.ResponseWriter, statuses []bridge.Status) {
+func ready(w http.ResponseWriter, statuses []monitor.Status) {
 	code, body := http.StatusOK, ""
 	for _, s := range statuses {
 		if s.Ready {

@@ -9,29 +9,29 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/admin"
 	"github.com/walferry/walferry/internal/ops/instance"
 )
 
 func alone(string) instance.Roster { return instance.Roster{} }
 
-func ask(bridges []bridge.Status, method, path string) *httptest.ResponseRecorder {
+func ask(bridges []monitor.Status, method, path string) *httptest.ResponseRecorder {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	answer := httptest.NewRecorder()
-	statuses := func() []bridge.Status { return bridges }
+	statuses := func() []monitor.Status { return bridges }
 	admin.Handler(ctx, statuses, alone, prometheus.NewRegistry(), "").ServeHTTP(answer, httptest.NewRequest(method, path, http.NoBody))
 	return answer
 }
 
 func TestSeveralBridges(t *testing.T) {
-	fine := bridge.Status{Database: "shop", State: bridge.Streaming, Role: "leader", Ready: true}
-	broken := bridge.Status{Database: "broken", State: bridge.Failed, Role: "none", Reason: "failed: one\n  reason"}
-	if answer := ask([]bridge.Status{fine, fine}, http.MethodGet, "/readyz"); answer.Code != 200 || answer.Body.String() != "shop ready role=leader\nshop ready role=leader\n" {
+	fine := monitor.Status{Database: "shop", State: monitor.Streaming, Role: "leader", Ready: true}
+	broken := monitor.Status{Database: "broken", State: monitor.Failed, Role: "none", Reason: "failed: one\n  reason"}
+	if answer := ask([]monitor.Status{fine, fine}, http.MethodGet, "/readyz"); answer.Code != 200 || answer.Body.String() != "shop ready role=leader\nshop ready role=leader\n" {
 		t.Errorf("/readyz of bridges that are ready answers %d: %s", answer.Code, answer.Body)
 	}
-	both := []bridge.Status{fine, broken}
+	both := []monitor.Status{fine, broken}
 	if answer := ask(both, http.MethodGet, "/readyz"); answer.Code != 503 || answer.Body.String() != "shop ready role=leader\nbroken not ready: failed: one reason\n" {
 		t.Errorf("/readyz answers %d: %s", answer.Code, answer.Body)
 	}

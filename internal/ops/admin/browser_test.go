@@ -13,7 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/chromium"
@@ -39,7 +39,7 @@ func TestThePageInABrowser(t *testing.T) {
 	long := strings.Repeat("long", 30)
 	var inflight atomic.Int64 // grows each time that the page asks
 	views := func() []view {
-		s := bridge.Status{Database: "shop", State: bridge.Failed, Reason: long, Hint: "`" + long + "`", WALStatus: "reserved", Inflight: inflight.Add(1)}
+		s := monitor.Status{Database: "shop", State: monitor.Failed, Reason: long, Hint: "`" + long + "`", WALStatus: "reserved", Inflight: inflight.Add(1)}
 		s.Local.Letters = &[]state.Letter{{Where: long, ID: long, Reason: long}}
 		self := instance.Record{Process: instance.Process{Host: long, Admin: long}, Reload: instance.Reload{Error: long}}
 		return []view{newView(s, instance.Roster{Postgres: long, Broker: long, Instances: instance.List{{Record: self, Self: true}}})}

@@ -7,8 +7,8 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/proof/audit"
 )
 
@@ -16,9 +16,9 @@ const stalled = "Stalled: events wait"
 
 // words returns a short description of a bridge. mood is "good", "busy" or "bad", and selects the color and icon on the status page.
 // What the guard sees can only make it worse.
-func words(s bridge.Status) (mood, text string) {
+func words(s monitor.Status) (mood, text string) {
 	switch mood, text = stateWords(s); {
-	case s.Progress.Lost() && s.State != bridge.SlotLost:
+	case s.Progress.Lost() && s.State != monitor.SlotLost:
 		return "bad", "Halted: the slot is lost"
 	case s.State.Halted():
 	case s.Progress.Is(guard.Stalled):
@@ -40,7 +40,7 @@ func words(s bridge.Status) (mood, text string) {
 }
 
 // findings returns what the guard sees, and the state's own reason does not say.
-func findings(s bridge.Status) (lines []string) {
+func findings(s monitor.Status) (lines []string) {
 	if p := s.Progress; p != nil && p.Reason != "" && p.Reason != s.Reason && (p.SlotLost || !s.State.Halted()) {
 		lines = append(lines, p.Reason)
 	}
@@ -66,7 +66,7 @@ func findings(s bridge.Status) (lines []string) {
 }
 
 // cures returns the commands for findings and dead letters.
-func cures(s bridge.Status) (lines []string) {
+func cures(s monitor.Status) (lines []string) {
 	if s.HeldBackBy != nil {
 		lines = append(lines, "For the transaction: "+s.HeldBackBy.Cure())
 	}
@@ -110,6 +110,6 @@ func walChart(s view, h *history) chart {
 type line struct{ Y float64 }
 
 // hasSlot reports whether there is a slot to show.
-func hasSlot(s bridge.Status, past []period) bool {
+func hasSlot(s monitor.Status, past []period) bool {
 	return s.WALStatus != "" || slices.ContainsFunc(past, func(m period) bool { return m.WAL > 0 })
 }

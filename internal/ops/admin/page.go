@@ -16,7 +16,6 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -166,28 +165,28 @@ func newCard(v view, h *history, now time.Time) card {
 const laggingFrom = 10
 
 // stateWords is words without what the guard sees.
-func stateWords(s bridge.Status) (mood, text string) {
+func stateWords(s monitor.Status) (mood, text string) {
 	switch s.State {
-	case bridge.Starting:
+	case monitor.Starting:
 		return "busy", "Starting"
-	case bridge.Waiting:
+	case monitor.Waiting:
 		return "bad", "Trying again after an error"
-	case bridge.OnStandby:
+	case monitor.OnStandby:
 		if !s.Ready {
 			return "bad", "On standby, and not ready"
 		}
 		return "good", "On standby: another process publishes"
-	case bridge.Draining:
+	case monitor.Draining:
 		return "busy", "Stopping: waiting for the last acknowledgements"
-	case bridge.Paused:
+	case monitor.Paused:
 		return "busy", "Paused: events wait"
-	case bridge.Stopped:
+	case monitor.Stopped:
 		return "busy", "Stopped"
-	case bridge.SlotLost:
+	case monitor.SlotLost:
 		return "bad", "Halted: the slot is lost"
-	case bridge.InGap:
+	case monitor.InGap:
 		return "bad", "Halted: events may be missing"
-	case bridge.Failed:
+	case monitor.Failed:
 		return "bad", "Halted until somebody acts"
 	}
 	switch {
@@ -200,12 +199,12 @@ func stateWords(s bridge.Status) (mood, text string) {
 }
 
 // why returns s.Reason without the leading state name, because the page shows the state separately.
-func why(s bridge.Status) string {
+func why(s monitor.Status) string {
 	return strings.TrimLeft(strings.TrimPrefix(s.Reason, string(s.State)), ": ")
 }
 
 // toDo returns the advice that the status page gives the operator for status s.
-func toDo(s bridge.Status) (todo []string) {
+func toDo(s monitor.Status) (todo []string) {
 	if p := s.Progress; p != nil && p.Cure != "" {
 		todo = append(todo, "What to do: "+p.Cure)
 	}
@@ -218,8 +217,8 @@ func toDo(s bridge.Status) (todo []string) {
 	todo = append(todo, cures(s)...)
 	switch mood, _ := stateWords(s); {
 	case s.Progress.Lost():
-	case s.Polls && (s.State.Halted() || s.State == bridge.Paused): // its rows just wait
-	case s.State.Halted() && s.State != bridge.SlotLost, s.State == bridge.Paused:
+	case s.Polls && (s.State.Halted() || s.State == monitor.Paused): // its rows just wait
+	case s.State.Halted() && s.State != monitor.SlotLost, s.State == monitor.Paused:
 		todo = append(todo, "Until then Postgres keeps the WAL for this slot: watch the free space of its disk.")
 	case !s.State.Halted() && mood == "bad":
 		todo = append(todo, "walferry keeps trying, and loses no event.")

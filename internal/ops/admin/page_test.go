@@ -12,7 +12,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/admin"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -21,16 +20,16 @@ import (
 // told is a bridge that says what the test tells it.
 type told struct {
 	mu     sync.Mutex
-	status bridge.Status
+	status monitor.Status
 }
 
-func (b *told) statuses() []bridge.Status {
+func (b *told) statuses() []monitor.Status {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return []bridge.Status{b.status}
+	return []monitor.Status{b.status}
 }
 
-func (b *told) tell(change func(*bridge.Status)) {
+func (b *told) tell(change func(*monitor.Status)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	change(&b.status)
@@ -59,15 +58,15 @@ func mustShow(t *testing.T, page string, parts ...string) {
 // An hour of a bridge that publishes 100 events a second, is behind for a while, and halts in the end.
 func TestThePageShowsTheLastHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &told{status: bridge.Status{Database: "shop", State: bridge.Starting, Reason: "starting"}}
+		b := &told{status: monitor.Status{Database: "shop", State: monitor.Starting, Reason: "starting"}}
 		h := admin.Handler(t.Context(), b.statuses, alone, prometheus.NewRegistry(), "1.2.3")
 		sleep(time.Second / 2) // from here on, the status changes between two samples
 		mustShow(t, read(t, h), "1.2.3", "Starting", "none yet")
 
-		b.tell(func(s *bridge.Status) { s.State, s.Role, s.Ready, s.Reason = bridge.Streaming, "leader", true, "" })
+		b.tell(func(s *monitor.Status) { s.State, s.Role, s.Ready, s.Reason = monitor.Streaming, "leader", true, "" })
 		for second := range 2 * 3600 {
 			sleep(time.Second)
-			b.tell(func(s *bridge.Status) {
+			b.tell(func(s *monitor.Status) {
 				s.Events += 100
 				s.Behind = 0
 				if second/60 == 90 {
@@ -81,10 +80,10 @@ func TestThePageShowsTheLastHour(t *testing.T) {
 			t.Errorf("%d bars of events, want 60", bars)
 		}
 
-		b.tell(func(s *bridge.Status) { s.Behind, s.Inflight, s.LastProgress = 75, 1234, time.Now() })
+		b.tell(func(s *monitor.Status) { s.Behind, s.Inflight, s.LastProgress = 75, 1234, time.Now() })
 		mustShow(t, read(t, h), "Flowing: 75 s behind", "1,234")
-		b.tell(func(s *bridge.Status) {
-			s.State, s.Role, s.Ready, s.Reason, s.Hint = bridge.Failed, "none", false, "failed: an event of <b>x</b>", "see `walferry dlq show`"
+		b.tell(func(s *monitor.Status) {
+			s.State, s.Role, s.Ready, s.Reason, s.Hint = monitor.Failed, "none", false, "failed: an event of <b>x</b>", "see `walferry dlq show`"
 		})
 		sleep(time.Second)
 		mustShow(t, read(t, h), "(1) walferry", "Halted until somebody acts", ">an event of <b>x</b>", "What to do: see <code>walferry dlq show</code>",
@@ -94,7 +93,7 @@ func TestThePageShowsTheLastHour(t *testing.T) {
 
 func TestChartsCoverTheTimeThatHasData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &told{status: bridge.Status{Database: "shop", WALStatus: "reserved", RestartLag: 3 << 20, Retention: &bridge.RetentionStatus{WAL: 40 << 20}}}
+		b := &told{status: monitor.Status{Database: "shop", WALStatus: "reserved", RestartLag: 3 << 20, Retention: &monitor.RetentionStatus{WAL: 40 << 20}}}
 		h := admin.Handler(t.Context(), b.statuses, alone, prometheus.NewRegistry(), "")
 		sleep(19 * time.Second)
 		mustShow(t, read(t, h), "20 s ago", `viewBox="0 0 200 100"`, "40 MiB kept")
@@ -104,8 +103,8 @@ func TestChartsCoverTheTimeThatHasData(t *testing.T) {
 }
 
 func TestThePageEscapesWhatOthersWrote(t *testing.T) {
-	b := bridge.Status{Database: "shop", State: bridge.Waiting, Reason: "<script>alert(1)</script>"}
-	if body := ask([]bridge.Status{b}, http.MethodGet, "/").Body.String(); strings.Contains(body, "<script>alert") {
+	b := monitor.Status{Database: "shop", State: monitor.Waiting, Reason: "<script>alert(1)</script>"}
+	if body := ask([]monitor.Status{b}, http.MethodGet, "/").Body.String(); strings.Contains(body, "<script>alert") {
 		t.Error(body)
 	}
 }
@@ -118,11 +117,11 @@ func sleep(d time.Duration) {
 
 func TestBackquotesInAReasonAreText(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &told{status: bridge.Status{Database: "shop", State: bridge.Failed, Reason: "an `earlier` reason"}}
+		b := &told{status: monitor.Status{Database: "shop", State: monitor.Failed, Reason: "an `earlier` reason"}}
 		h := admin.Handler(t.Context(), b.statuses, alone, prometheus.NewRegistry(), "")
 		sleep(3 * time.Second / 2)
-		b.tell(func(s *bridge.Status) {
-			s.State = bridge.Waiting
+		b.tell(func(s *monitor.Status) {
+			s.State = monitor.Waiting
 			s.Reason = "topic a`b`c is refused"
 			s.CatchUp = &monitor.CatchUp{Refused: "role `r` lacks a right"}
 			s.Audit = &audit.Report{Obstacles: []audit.Obstacle{{Reason: "column `at` has no index"}}}
@@ -140,7 +139,7 @@ func TestAHintKeepsTheBackquotesOfAName(t *testing.T) {
 		"the slot's `retain`, or the role's `dsn`": "the slot's <code>retain</code>, or the role's <code>dsn</code>",
 		"create a`b": "create a`b",
 	} {
-		b := &told{status: bridge.Status{Database: "shop", State: bridge.Failed, Hint: hint}}
+		b := &told{status: monitor.Status{Database: "shop", State: monitor.Failed, Hint: hint}}
 		mustShow(t, read(t, admin.Handler(t.Context(), b.statuses, alone, prometheus.NewRegistry(), "")), want)
 	}
 }

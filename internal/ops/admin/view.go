@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"strings"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/instance"
@@ -14,7 +13,7 @@ import (
 // view is a database as the page shows it. Its Status is that of the instance which knows best whether events move, with what this instance
 // sees of the slot and the store.
 type view struct {
-	bridge.Status
+	monitor.Status
 	instance.Roster
 	Remote   *instance.Instance // whose status it is; nil if it is this instance's
 	Retained int64              // bytes of WAL that the retention slot keeps
@@ -22,14 +21,14 @@ type view struct {
 	ownEvents int64
 }
 
-func newView(own bridge.Status, roster instance.Roster) view {
+func newView(own monitor.Status, roster instance.Roster) view {
 	own.Local.FailingStore = roster.FailingStore
 	v := view{Status: own, Roster: roster, ownEvents: own.Events}
 	v.Progress = monitor.Verdict(&own)
-	if own.State == bridge.OnStandby && v.Progress.Is(guard.Stalled) { // its reason is that of the watch, which knows less
+	if own.State == monitor.OnStandby && v.Progress.Is(guard.Stalled) { // its reason is that of the watch, which knows less
 		v.Reason = v.Progress.Reason
 	}
-	v.Retained = max(own.Local.Retained, cmp.Or(own.Retention, &bridge.RetentionStatus{}).WAL)
+	v.Retained = max(own.Local.Retained, cmp.Or(own.Retention, &monitor.RetentionStatus{}).WAL)
 	speaker := roster.Instances.Speaker(nil)
 	if speaker == nil || speaker.Self || own.State.Halted() || own.Progress.Lost() {
 		return v

@@ -22,6 +22,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/health/tracing"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/admin"
@@ -100,7 +101,7 @@ func (d *Daemon) Close() {
 }
 
 // Statuses returns the status of each bridge.
-func (d *Daemon) Statuses() (all []bridge.Status) {
+func (d *Daemon) Statuses() (all []monitor.Status) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, m := range d.members {
@@ -154,7 +155,7 @@ func (d *Daemon) Run(ctx context.Context) error {
 }
 
 // serveAdmin starts the admin server, if it is configured. The returned function stops it.
-func (d *Daemon) serveAdmin(ctx context.Context, addr, version string, statuses func() []bridge.Status, metrics prometheus.Gatherer, log zerolog.Logger) (func(), error) {
+func (d *Daemon) serveAdmin(ctx context.Context, addr, version string, statuses func() []monitor.Status, metrics prometheus.Gatherer, log zerolog.Logger) (func(), error) {
 	if addr == "" {
 		return func() {}, nil
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/instance"
@@ -116,7 +117,7 @@ func (d *Daemon) runBridge(ctx context.Context, m *member) error {
 	return d.runAndRecover(ctx, m)
 }
 
-func (m *member) status() bridge.Status {
+func (m *member) status() monitor.Status {
 	s := m.bridge.Status()
 	s.Pruned = m.upkeep.pruned.Load()
 	m.ready.correct(&s)

@@ -10,8 +10,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/keepalive"
@@ -110,7 +110,7 @@ func (d *Daemon) obey(ctx context.Context, r request) {
 func (d *Daemon) answer(ctx context.Context) (again <-chan time.Time) {
 	undecided := func(m *member) bool {
 		now := m.bridge.Status().State
-		return m.onTrial() && (now == bridge.Starting || now.Halted())
+		return m.onTrial() && (now == monitor.Starting || now.Halted())
 	}
 	switch {
 	case d.unanswered == "" || ctx.Err() != nil:

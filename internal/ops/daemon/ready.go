@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/wait"
 )
@@ -32,10 +33,12 @@ type readiness struct {
 }
 
 // onlyWaits reports whether a bridge is ready without having a session.
-func onlyWaits(s *bridge.Status) bool { return s.State == bridge.OnStandby || s.State == bridge.Paused }
+func onlyWaits(s *monitor.Status) bool {
+	return s.State == monitor.OnStandby || s.State == monitor.Paused
+}
 
 // prove returns when ctx has ended, or when the broker was reached and the bridge has had a session or db has passed the check of a reload.
-func (r *readiness) prove(ctx context.Context, db database.DB, checks *semaphore.Weighted, status func() bridge.Status, log zerolog.Logger) {
+func (r *readiness) prove(ctx context.Context, db database.DB, checks *semaphore.Weighted, status func() monitor.Status, log zerolog.Logger) {
 	r.reaching.Store(true)
 	for ctx.Err() == nil && r.reaching.Load() {
 		r.reaching.Store(!r.passes(ctx, db, broker.Reach(ctx, db.Broker), log))
@@ -82,7 +85,7 @@ func (r *readiness) passes(ctx context.Context, db database.DB, result error, lo
 }
 
 // correct sets the readiness of a bridge that has no session, or has not reached its broker.
-func (r *readiness) correct(s *bridge.Status) {
+func (r *readiness) correct(s *monitor.Status) {
 	switch proven := r.proven.Load(); {
 	case proven && standsBy(s):
 		s.Ready = true
@@ -98,8 +101,8 @@ func (r *readiness) correct(s *bridge.Status) {
 
 // standsBy reports whether a bridge is a standby that has no trouble with Postgres. It remains one while the leader is stalled, so that a rollout
 // can replace that leader. It also remains one while it tries to take over during an outage of the broker.
-func standsBy(s *bridge.Status) bool {
+func standsBy(s *monitor.Status) bool {
 	sawLeader := s.Holder != "" // its own session clears that
-	waits := s.State == bridge.OnStandby || s.State == bridge.Waiting && sawLeader
+	waits := s.State == monitor.OnStandby || s.State == monitor.Waiting && sawLeader
 	return waits && s.Local.SeesPostgres && slices.Contains([]guard.Side{"", guard.Other, guard.Bridge, guard.Broker, guard.Store}, s.Progress.Side)
 }

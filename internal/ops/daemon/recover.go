@@ -9,10 +9,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"golang.org/x/time/rate"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/recovery"
@@ -77,7 +77,7 @@ func warnIfUnreadable(ctx context.Context, m *member, db database.DB) {
 	if !canTell || db.Database.Polls() {
 		return
 	}
-	for m.bridge.Status().State != bridge.Streaming {
+	for m.bridge.Status().State != monitor.Streaming {
 		wait.For(ctx, time.Second)
 		if ctx.Err() != nil {
 			return
@@ -94,8 +94,8 @@ func warnIfUnreadable(ctx context.Context, m *member, db database.DB) {
 }
 
 // adviseWaiting replaces the advice to repair in the status of an instance that does so itself.
-func adviseWaiting(s *bridge.Status) {
-	if lost := s.State == bridge.SlotLost || s.State == bridge.InGap; !lost || s.Local.Halt == nil {
+func adviseWaiting(s *monitor.Status) {
+	if lost := s.State == monitor.SlotLost || s.State == monitor.InGap; !lost || s.Local.Halt == nil {
 		return
 	}
 	s.Local.Halt = &guard.Halt{

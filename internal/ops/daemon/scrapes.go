@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 )
 
 // scrapeGap is the longest time between two scrapes that the process waits for: Prometheus' default interval, and some slack.
@@ -50,7 +50,7 @@ func (s *scrapes) expected(since time.Time) bool {
 // ShowLoss waits until each Prometheus has seen a lost slot or a gap, if there is one, or until ctx ends.
 func (d *Daemon) ShowLoss(ctx context.Context) {
 	s, since := &d.scrapes, time.Now()
-	lost := slices.ContainsFunc(d.Statuses(), func(s bridge.Status) bool { return s.State == bridge.SlotLost || s.State == bridge.InGap })
+	lost := slices.ContainsFunc(d.Statuses(), func(s monitor.Status) bool { return s.State == monitor.SlotLost || s.State == monitor.InGap })
 	if !lost || !s.expected(since) || ctx.Err() != nil {
 		return
 	}

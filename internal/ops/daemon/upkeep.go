@@ -27,7 +27,7 @@ import (
 // It works as the commands do, on connections of its own, so the bridge never waits for it. It has none between its runs.
 type upkeep struct {
 	db      database.DB
-	status  func() bridge.Status
+	status  func() monitor.Status
 	entries func() []config.Database // of the process
 	gauges  pruneGauges
 	pruned  atomic.Pointer[monitor.Pruned]
@@ -76,7 +76,7 @@ const (
 	upkeepTimeout = 5 * time.Minute
 )
 
-func newUpkeep(db database.DB, status func() bridge.Status, entries func() []config.Database, gauges upkeepGauges) *upkeep {
+func newUpkeep(db database.DB, status func() monitor.Status, entries func() []config.Database, gauges upkeepGauges) *upkeep {
 	// The early runs of many databases together load Postgres no more than those of two.
 	first := max(firstPause, time.Duration(db.Databases)*firstPause/2)
 	u := &upkeep{
@@ -112,12 +112,12 @@ func (u *upkeep) run(ctx context.Context) error {
 		}
 		auditIsFirst := audits && !u.pruning.next.Before(u.audits.whole.next)
 		switch {
-		case s.State == bridge.OnStandby:
+		case s.State == monitor.OnStandby:
 			u.forgetPruned()
 			u.failover.forget()
 			u.leftovers.forget()
 			u.searching.next = time.Time{}
-		case s.State != bridge.Streaming:
+		case s.State != monitor.Streaming:
 			u.failover.forget()
 		case u.withdrawn.Swap(false):
 			u.releasing.pause = 0
@@ -155,7 +155,7 @@ func (u *upkeep) watchDoubts(ctx context.Context) error {
 		}
 		newLoss := now.lost != "" && now.lost != handled.lost
 		isNew := newLoss || now.unsent > handled.unsent
-		if isNew && s.State != bridge.OnStandby && u.withdraw(ctx) != nil {
+		if isNew && s.State != monitor.OnStandby && u.withdraw(ctx) != nil {
 			continue
 		}
 		if now != handled {

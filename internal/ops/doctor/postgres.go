@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -51,7 +52,7 @@ func (o *Options) checkDatabase(ctx context.Context, db config.Database, b findi
 	p := &postgres{clients: o.clients, Database: diagnosis.Database{
 		DB: opened, Broker: b, TransactionAge: o.TransactionAge,
 		InspectTables: ops.InspectTables,
-		Running:       func() *bridge.Status { return view.Running }, Assess: view.Assess,
+		Running:       func() *monitor.Status { return view.Running }, Assess: view.Assess,
 	}}
 	unchecked := *p
 	for attempt := 1; ; attempt++ {

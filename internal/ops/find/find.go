@@ -11,7 +11,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
@@ -47,15 +46,15 @@ const maxEvents = 20
 type run struct {
 	Options
 	report     Report
-	values     state.Values       // nil if there is no store, or it cannot be read
-	halt       *bridge.PoisonNote // nil unless the bridge has halted
-	decided    *bridge.PoisonNote // the event of a halt that `walferry dlq add` has ended
-	neighbours map[string]*run    // see neighbour
-	byKey      bool               // no id was given; Options.ID is then that of the event at hand
-	resolved   database.DB        // with the tables of its patterns
-	uncompared bool               // a comparison with the totals has failed
-	blind      bool               // an outbox table could not be read
-	storeFails bool               // the store could not be read
+	values     state.Values     // nil if there is no store, or it cannot be read
+	halt       *halt.PoisonNote // nil unless the bridge has halted
+	decided    *halt.PoisonNote // the event of a halt that `walferry dlq add` has ended
+	neighbours map[string]*run  // see neighbour
+	byKey      bool             // no id was given; Options.ID is then that of the event at hand
+	resolved   database.DB      // with the tables of its patterns
+	uncompared bool             // a comparison with the totals has failed
+	blind      bool             // an outbox table could not be read
+	storeFails bool             // the store could not be read
 }
 
 // Run finds an event. It fails only if ctx ends.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
@@ -52,7 +52,7 @@ func (r *run) acceptedGap() string {
 }
 
 // notePoison keeps what the bridge has halted at. A halt is over once a person has decided about its event.
-func (r *run) notePoison(p *bridge.Poisoned) {
+func (r *run) notePoison(p *halt.Poisoned) {
 	r.halt = p.Note
 	for _, n := range p.Decided {
 		if p.Note != nil && n.Position == p.Note.Position {
@@ -62,7 +62,7 @@ func (r *run) notePoison(p *bridge.Poisoned) {
 }
 
 // names reports whether a note, which may be nil, is about e.
-func (r *run) names(n *bridge.PoisonNote, e *Event) bool {
+func (r *run) names(n *halt.PoisonNote, e *Event) bool {
 	return n != nil && e.Letter == nil && table.SameID(n.ID, r.ID) && (e.Table == "" || e.Table == n.Where)
 }
 

@@ -80,15 +80,10 @@ BEGIN
   END IF;
 END `))
 
-// SQL returns a script, for psql or a migration, that creates the same Postgres objects as Run except the slot. walferry's role gets
+// Script returns SQL, for psql or a migration, that creates the same Postgres objects as Run except the slot. walferry's role gets
 // LOGIN, REPLICATION and SELECT on the tables, and with the option keep also DELETE.
 // The script is safe to rerun, even if some of the objects already exist. That of one database also runs in a database of another name, and as a
-// role that may not create roles.
-func SQL(databases []config.Database) (string, error) {
-	return sourcesSQL(databases, scriptGuard{entries: databases})
-}
-
-// Script is SQL, followed by the tables of the state. Unless subscribersReady is true, it adds none of walferry's schemas to somebody else's publication.
+// role that may not create roles. Unless subscribersReady is true, it adds none of walferry's schemas to somebody else's publication.
 func Script(cfg *config.Config, databases []config.Database, subscribersReady bool) (string, error) {
 	guard := scriptGuard{subscribersReady: subscribersReady, entries: cfg.Databases}
 	sources, err := sourcesSQL(databases, guard)

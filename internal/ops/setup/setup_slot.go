@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/impl/source/catchup"
 	"github.com/walferry/walferry/internal/impl/source/wal"
@@ -183,7 +182,7 @@ func (s *setup) describeRetention(ctx context.Context, name string) error {
 	}
 	s.detail(fmt.Sprintf("`walferry replay` reaches back %s, but not before %s", reach, slot.ConfirmedFlush))
 	s.detail("that costs Postgres one more slot, and " + cost + " while walferry runs; retain in the configuration changes it")
-	if err := bridge.RetentionRisk(slot, limits, bridge.RetainEvery); err != nil {
+	if err := wal.RetentionRisk(slot, limits, wal.RetainEvery); err != nil {
 		s.did("warning: " + err.Error())
 	}
 	spare, err := s.ask(ctx, "spare slots", `/* walferry:spare */ select count(*) < current_setting('max_replication_slots')::int

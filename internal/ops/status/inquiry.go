@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -55,9 +56,9 @@ func (v *View) inquire(ctx context.Context) *inquiry {
 	if s := v.Running; s != nil {
 		facts.Told = s.Progress
 		facts.Instance = &guard.Instance{Leads: s.Role == "leader", EventFails: s.Failing != ""}
-		q.ToldOfLoss = s.State == bridge.SlotLost || s.State == bridge.InGap
+		q.ToldOfLoss = s.State == monitor.SlotLost || s.State == monitor.InGap
 	}
-	nobodyChecks := q.Holder == "" && (v.Running == nil || v.Running.State == bridge.Paused)
+	nobodyChecks := q.Holder == "" && (v.Running == nil || v.Running.State == monitor.Paused)
 	switch {
 	case !nobodyChecks, v.classOf(found.err) == bridge.Retry:
 	case wiring.LacksAccess(v.storeErr):

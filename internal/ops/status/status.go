@@ -12,13 +12,13 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/ops/admin"
@@ -33,14 +33,14 @@ type Report struct {
 	Database string                `json:"database"`
 	Slot     *source.SlotStatus    `json:"slot,omitempty"`
 	Polling  *source.PollingStatus `json:"polling,omitempty"` // instead of Slot, with source: poll
-	Bridge   *bridge.Status        `json:"bridge,omitempty"`  // of the process at admin.listen
-	Pause    *bridge.Pause         `json:"pause,omitempty"`
+	Bridge   *monitor.Status       `json:"bridge,omitempty"`  // of the process at admin.listen
+	Pause    *state.Pause          `json:"pause,omitempty"`
 	// Audit is nil if the audit is off, or if its result cannot be read.
 	Audit *audit.Report `json:"audit,omitempty"`
 	// Undelivered is nil if the dead letters cannot be counted.
-	Undelivered      *bridge.Undelivered `json:"undelivered,omitempty"`
-	Errors           []string            `json:"errors,omitempty"`
-	guard.Assessment                     // its Progress is never nil
+	Undelivered      *monitor.Undelivered `json:"undelivered,omitempty"`
+	Errors           []string             `json:"errors,omitempty"`
+	guard.Assessment                      // its Progress is never nil
 
 	// Behind is for how many seconds events have waited. It is nil if that is not known.
 	Behind    *float64      `json:"seconds_behind,omitempty"`
@@ -60,8 +60,8 @@ type Report struct {
 	// AtMost says that Behind includes the time since the leader's last sign of life.
 	AtMost bool `json:"-"`
 	// Running and Speaker are those of View.
-	Running *bridge.Status `json:"-"`
-	Speaker string         `json:"-"`
+	Running *monitor.Status `json:"-"`
+	Speaker string          `json:"-"`
 }
 
 // SlotUnusable reports whether the slot is lost or cannot be read. With polling, that is the progress.
@@ -129,7 +129,7 @@ func (v *View) report(ctx context.Context, local Local, version string) Report {
 
 // omitSettledLoss removes the report of a loss that needs no repair any more. An instance finds that out later.
 func (r *Report) omitSettledLoss(ctx context.Context, v *View) {
-	reporting := slices.DeleteFunc([]*bridge.Status{r.Running, r.Bridge}, func(s *bridge.Status) bool { return s == nil || s.Lost == "" })
+	reporting := slices.DeleteFunc([]*monitor.Status{r.Running, r.Bridge}, func(s *monitor.Status) bool { return s == nil || s.Lost == "" })
 	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
 	defer cancel()
 	if len(reporting) > 0 && delivery.LossesSettled(ctx, v.DB) {
@@ -192,17 +192,17 @@ func (r *Report) addFailedContacts(v *View, errs ...error) {
 }
 
 // countLetters counts the dead letters. If that takes too long, it returns the last count of a running bridge, or nil.
-func (v *View) countLetters(ctx context.Context) *bridge.Undelivered {
+func (v *View) countLetters(ctx context.Context) *monitor.Undelivered {
 	if v.storeErr == nil {
 		if c, err := delivery.Count(ctx, v.DB, nil); err == nil {
-			return &bridge.Undelivered{DeadLetters: c.Open, ParkedKeys: len(c.Keys)}
+			return &monitor.Undelivered{DeadLetters: c.Open, ParkedKeys: len(c.Keys)}
 		}
 	}
-	return cmp.Or(v.Running, &bridge.Status{}).Undelivered
+	return cmp.Or(v.Running, &monitor.Status{}).Undelivered
 }
 
 // Running asks the walferry that answers at listen for the status of its bridges.
-func Running(listen string) (statuses []bridge.Status, err error) {
+func Running(listen string) (statuses []monitor.Status, err error) {
 	err = ask(listen, "/status", &statuses)
 	return statuses, err
 }
@@ -220,8 +220,8 @@ func ask(listen, path string, answer any) error {
 }
 
 // Of returns the status of a database's bridge among those of Running, or nil.
-func Of(running []bridge.Status, database string) *bridge.Status {
-	if i := slices.IndexFunc(running, func(s bridge.Status) bool { return s.Database == database }); i >= 0 {
+func Of(running []monitor.Status, database string) *monitor.Status {
+	if i := slices.IndexFunc(running, func(s monitor.Status) bool { return s.Database == database }); i >= 0 {
 		return &running[i]
 	}
 	return nil

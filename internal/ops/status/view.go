@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/halt"
@@ -26,7 +25,7 @@ type View struct {
 	Instances instance.List
 	Unlisted  string // why instances may be missing, or ""
 	// Running is the status of the instance that knows best whether events move, or nil. Speaker names that instance, if it has a record.
-	Running *bridge.Status
+	Running *monitor.Status
 	Speaker string
 	Pause   *state.Pause
 	// Broker is the result of the check of the broker. If the caller has none, the broker is checked when that is needed.
@@ -43,7 +42,7 @@ type View struct {
 
 // Local is what the process at admin.listen says.
 type Local struct {
-	statuses []bridge.Status
+	statuses []monitor.Status
 	rosters  map[string]instance.Roster
 	err      error
 }

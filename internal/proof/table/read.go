@@ -167,22 +167,6 @@ func (s *Snapshot) CountUpTo(ctx context.Context, q Query, limit int) (n int64, 
 	return n, nil
 }
 
-// Newest returns the highest 64-bit xmin below q.Since among the table's rows, or 0 if there is none.
-//
-// Deprecated: it scans the whole table, and walferry no longer calls it.
-func (s *Snapshot) Newest(ctx context.Context, q Query) (xid uint64, err error) {
-	only, err := s.lock(ctx, q)
-	if err == nil {
-		older := Query{Table: q.Table}
-		err = searchpath.QueryRow(ctx, s.conn, fmt.Sprintf("select coalesce(max(%s), 0)%s and %[1]s between 3 and %[3]d",
-			s.xminSQL(), s.from(older, only), q.Since-1)).Scan(&xid)
-	}
-	if err != nil {
-		return 0, s.failed(ctx, q, err)
-	}
-	return xid, nil
-}
-
 // Updates returns the number of row updates in Postgres' statistics for a table and its partitions, and the SQL that
 // resets the counters. Updates matter because the xmin of an updated row no longer identifies the transaction that
 // inserted it.

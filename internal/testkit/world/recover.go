@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/ops/recovery"
 )
 
@@ -28,7 +28,7 @@ func (w *World) Order2(id string) []Content {
 // PositionOfPoison returns the position that the bridge halted before.
 func (cmds Commands) PositionOfPoison() string {
 	cmds.w.T.Helper()
-	p, err := bridge.ReadPoison(cmds.w.T.Context(), cmds.w.Wiring())
+	p, err := halt.Read(cmds.w.T.Context(), cmds.w.Open())
 	if err != nil || p.Note == nil {
 		cmds.w.T.Fatalf("no note of poison: %v", err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/health/monitor"
 )
 
 // MustSayWhy waits until the bridge says why Kafka acknowledges nothing, in the brokers' terms.
@@ -37,12 +38,12 @@ func (w *World) MustStop(class bridge.Class, parts ...string) *Running {
 func (r *Running) MustStop(class bridge.Class, parts ...string) {
 	r.T.Helper()
 	MustSay(r.T, AsError(r.T, r.Wait()), class, parts...)
-	state := bridge.Failed
+	state := monitor.Failed
 	switch class {
 	case bridge.Lost:
-		state = bridge.SlotLost
+		state = monitor.SlotLost
 	case bridge.Gap:
-		state = bridge.InGap
+		state = monitor.InGap
 	}
 	if s := r.Bridge.Status(); s.State != state || s.Ready || s.LastError == "" || !strings.Contains(s.Reason, s.LastError) {
 		r.T.Errorf("status %+v, want state %s and the error", s, state)

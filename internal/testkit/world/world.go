@@ -20,6 +20,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/brokers"
@@ -282,14 +283,14 @@ func (r *Running) Drain() {
 	}
 }
 
-func (r *Running) AwaitState(state bridge.State) {
+func (r *Running) AwaitState(state monitor.State) {
 	r.T.Helper()
 	Await(r.T, "state "+string(state), func() error {
 		s := r.Bridge.Status()
 		switch s.State {
 		case state:
 			return nil
-		case bridge.Failed, bridge.SlotLost, bridge.Stopped:
+		case monitor.Failed, monitor.SlotLost, monitor.Stopped:
 			r.T.Fatalf("state is %s, want %s: %s", s.State, state, s.LastError)
 		}
 		return fmt.Errorf("state is %s: %s", s.State, s.LastError)

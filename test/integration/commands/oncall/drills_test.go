@@ -41,7 +41,7 @@ type script func(t *testing.T, deploy func(options) *drill)
 
 // TestDrills runs all deployments at once, with one Prometheus.
 func TestDrills(t *testing.T) {
-	m := monitor(t, 15*time.Second)
+	m := startMonitor(t, 15*time.Second)
 	var all sync.WaitGroup
 	defer all.Wait()
 	drills := map[string]script{

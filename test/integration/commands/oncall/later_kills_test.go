@@ -28,7 +28,7 @@ func TestDelayedEventsWithKills(t *testing.T) {
 	pg := site.Postgres(t, servers.PostgresOptions{})
 	r := followLaterRecipe(site.On(t, pg))
 	r.Exec(recordPruning)
-	m := monitor(t, time.Second)
+	m := startMonitor(t, time.Second)
 	r.Check(m.Scrape("walferry", r.admin))
 
 	waiting := r.scheduleIn(slices.Repeat([]time.Duration{30 * time.Minute}, events)...)

@@ -40,8 +40,8 @@ func alertNames(t *testing.T) (names []string) {
 	return names
 }
 
-// monitor starts a Prometheus with the alerts as they are.
-func monitor(t *testing.T, scrapeEvery time.Duration) *servers.Monitor {
+// startMonitor starts a Prometheus with the alerts as they are.
+func startMonitor(t *testing.T, scrapeEvery time.Duration) *servers.Monitor {
 	t.Helper()
 	m, err := servers.Prometheus(t.Context(), read(t, rulesFile), scrapeEvery)
 	if err != nil {
@@ -90,7 +90,7 @@ func TestDashboardQueriesReturnData(t *testing.T) {
 			List []struct{ Type, Query string }
 		}
 	}
-	m, s := monitor(t, time.Second), newScene(t, options{database: "audit: true, keep: 1h"})
+	m, s := startMonitor(t, time.Second), newScene(t, options{database: "audit: true, keep: 1h"})
 	s.Check(json.Unmarshal([]byte(read(t, "deploy/grafana/walferry.json")), &dashboard))
 	p := s.lead()
 	s.Check(m.Scrape("walferry", p.Admin))

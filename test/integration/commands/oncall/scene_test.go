@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -164,10 +164,10 @@ func (s *scene) ask(p *site.Process, code int, line string, parts ...string) {
 }
 
 // statusOf returns the status of a process, which is zero if it does not answer.
-func statusOf(p *site.Process) bridge.Status {
-	var all []bridge.Status
+func statusOf(p *site.Process) monitor.Status {
+	var all []monitor.Status
 	if _, body := p.Get("/status"); json.Unmarshal([]byte(body), &all) != nil || len(all) == 0 {
-		return bridge.Status{}
+		return monitor.Status{}
 	}
 	return all[0]
 }

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/doctor"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -44,7 +44,7 @@ func TestDoctorChangesJSONBToJSON(t *testing.T) {
 		}
 		l := w.StartLoad(world.NewSeed(t))
 		r := w.Run("")
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		l.More(20)
 		func() {
 			pause.Lock()

@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/doctor"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -43,7 +43,7 @@ func TestDoctorOfAHealthyPair(t *testing.T) {
 		w.As(role)
 		w.Commands().MustBeHealthy()
 		r := w.Run("")
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		w.Insert("k", "1")
 		w.AwaitCaughtUp()
 		w.Commands().MustBeHealthy()

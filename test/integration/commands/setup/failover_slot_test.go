@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/servers"
@@ -32,7 +33,7 @@ func TestSlotWithoutFailover(t *testing.T) {
 	db.SlotWithoutFailover = true
 	w.Commands().DoctorSays("slot_without_failover is set, but slot " + db.Slot + " has failover")
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	world.MustSay(t, w.Commands().SetupError(), bridge.Fatal, "cannot be turned off while it is read", "stop every walferry")
 	r.Drain()
 	w.Postgres().AwaitNoWalsender()

@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -108,7 +108,7 @@ func TestDropTakesNothingFromABridgeThatStartsMeanwhile(t *testing.T) {
 	var r *world.Running
 	err := setup.Drop(t.Context(), w.Open(), false, func([]string) (bool, error) {
 		r = w.Run("")
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		return true, nil
 	}, func(string) {})
 	if err == nil || !strings.Contains(err.Error(), "drop slot "+w.Prefix) || !strings.Contains(err.Error(), "the rest stays") {

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/doctor"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -70,7 +70,7 @@ func TestTheColumnsOfTimeAndOrderAreCreatedAndChecked(t *testing.T) {
 	})
 	w.Insert("k", "1")
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	o := w.Commands().PruneOptions()
 	o.Keep = time.Millisecond
 	if err := w.Commands().PruneTo(o, "/"); err != nil {

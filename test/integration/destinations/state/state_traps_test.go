@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -36,7 +36,7 @@ func hurry(w *world.World) {
 func awaitHint(r *world.Running, text string) {
 	r.T.Helper()
 	world.Await(r.T, "the hint "+text, func() error {
-		if s := r.Bridge.Status(); s.State != bridge.Waiting || !strings.Contains(s.Hint, text) {
+		if s := r.Bridge.Status(); s.State != monitor.Waiting || !strings.Contains(s.Hint, text) {
 			return fmt.Errorf("%s: %s: %s", s.State, s.LastError, s.Hint)
 		}
 		return nil
@@ -141,7 +141,7 @@ func TestPostgresStateInAFastShutdown(t *testing.T) {
 func TestPostgresStateThatCannotBeWritten(t *testing.T) {
 	w := world.New(t, world.Newest(t), world.StateInPostgres(t))
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	free := w.Postgres().FillDisk()
 	w.Insert("k", "1")
 	awaitHint(r, "free some space")
@@ -167,7 +167,7 @@ func TestPostgresStateWithoutItsSynchronousStandby(t *testing.T) {
 	}
 	w.Exec("SET synchronous_commit = local")
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	standby("absent")
 	w.Exec("CHECKPOINT") // the checkpointer is what turns the waiting on
 	w.Insert("k", "1")

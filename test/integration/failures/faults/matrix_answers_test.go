@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/refusal"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -211,7 +212,7 @@ func everyErrorOfKafka(f *faultRun) {
 	}
 	hand := &world.Writer{Ledger: l.Ledger, Conn: conn, Random: f.random, Keys: []int{0, 1, 2, 3, 4, 5, 6, 7}}
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	codes, stops := errorCodes(), map[bridge.Class]int{}
 	for _, code := range codes {
 		for _, after := range []bool{false, true} {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -60,7 +60,7 @@ func loseDisk(f *faultRun) {
 	}
 
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	write(3)
 	w.AwaitCaughtUp()
 	threeReplicas(f.T, cluster, w.Prefix+".order", w.Cfg.Checkpoint.Topic)
@@ -107,7 +107,7 @@ func loseOnlyReplica(f *faultRun) {
 		f.Fatal(err)
 	}
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	w.Insert("k", "1")
 	w.AwaitCaughtUp()
 	broker := leaderOf(f.T, cluster, topic)

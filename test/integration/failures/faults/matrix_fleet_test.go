@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -55,13 +55,13 @@ func (f fleet) daemon(admin string) *world.Command {
 }
 
 // statuses returns what a process says of its databases, by name.
-func statuses(t *testing.T, addr string) map[string]bridge.Status {
+func statuses(t *testing.T, addr string) map[string]monitor.Status {
 	t.Helper()
-	var all []bridge.Status
+	var all []monitor.Status
 	if code, body := site.Get("http://" + addr + "/status"); code != 200 || json.Unmarshal([]byte(body), &all) != nil {
 		t.Fatalf("/status answers %d: %s", code, body)
 	}
-	byName := map[string]bridge.Status{}
+	byName := map[string]monitor.Status{}
 	for _, s := range all {
 		byName[s.Database] = s
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -40,14 +41,14 @@ func testIsolation(t *testing.T, delivery string, brokers []string) {
 	})
 	well, stuck, poisoned, dropped, held, unreachable, healthy := f[0], f[1], f[2], f[3], f[4], f[5], f[6]
 	refuseEvents(stuck)
-	held.Run("").AwaitState(bridge.Streaming)
+	held.Run("").AwaitState(monitor.Streaming)
 	unreachable.Cfg.Databases[0].DSN = config.Secret("postgres://postgres@" + blackHole(t) + "/gone?sslmode=disable")
 
 	addr := world.FreeAddr(t)
 	c := f.daemon(addr)
-	awaitStates(t, addr, map[string]bridge.State{
-		"well": bridge.Streaming, "stuck": bridge.Streaming, "poisoned": bridge.Streaming, "dropped": bridge.Streaming,
-		"healthy": bridge.Streaming, "held": bridge.OnStandby, "unreachable": bridge.Starting,
+	awaitStates(t, addr, map[string]monitor.State{
+		"well": monitor.Streaming, "stuck": monitor.Streaming, "poisoned": monitor.Streaming, "dropped": monitor.Streaming,
+		"healthy": monitor.Streaming, "held": monitor.OnStandby, "unreachable": monitor.Starting,
 	})
 	trickles := []*trickle{startTrickle(well, 20*time.Millisecond), startTrickle(healthy, 20*time.Millisecond)}
 	began := time.Now()
@@ -57,12 +58,12 @@ func testIsolation(t *testing.T, delivery string, brokers []string) {
 	stuck.Insert("k", "1")
 	poisoned.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('not/a/topic', 'k', 'T', '1')")
 	dropDatabase(dropped)
-	awaitStates(t, addr, map[string]bridge.State{"well": bridge.Streaming, "poisoned": bridge.Failed, "healthy": bridge.Streaming})
+	awaitStates(t, addr, map[string]monitor.State{"well": monitor.Streaming, "poisoned": monitor.Failed, "healthy": monitor.Streaming})
 	var droppedHasEnded bool // its bridge ends if it connects between the loss of the slot and that of the database
 	world.Await(t, "the dropped database to be missed", func() error {
 		s := statuses(t, addr)["dropped"]
-		awaitsDatabase := s.State == bridge.Waiting && strings.Contains(s.LastError, "3D000")
-		droppedHasEnded = s.State == bridge.Failed || s.State == bridge.InGap
+		awaitsDatabase := s.State == monitor.Waiting && strings.Contains(s.LastError, "3D000")
+		droppedHasEnded = s.State == monitor.Failed || s.State == monitor.InGap
 		if !awaitsDatabase && !droppedHasEnded {
 			return fmt.Errorf("it is %s: %s", s.State, s.LastError)
 		}
@@ -175,7 +176,7 @@ func blackHole(t *testing.T) string {
 }
 
 // awaitStates waits until a process says that of its databases.
-func awaitStates(t *testing.T, addr string, want map[string]bridge.State) {
+func awaitStates(t *testing.T, addr string, want map[string]monitor.State) {
 	t.Helper()
 	world.AwaitAnswer(t, "http://"+addr+"/healthz", 200)
 	world.Await(t, "states of databases", func() error {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/memory"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -112,8 +113,8 @@ func (f *faultRun) withoutMajority(lost []*servers.Broker, all *servers.Cluster,
 		}
 	}
 	s, peak := statusOf(admin), memory.HighWater(c.Cmd.Process.Pid)
-	stalls := s.ConfirmedLag > lag && s.State == bridge.Streaming && strings.Contains(s.Reason, "Kafka does not acknowledge")
-	waits := f.exactlyOnce() && s.State == bridge.Waiting && s.Reason != ""
+	stalls := s.ConfirmedLag > lag && s.State == monitor.Streaming && strings.Contains(s.Reason, "Kafka does not acknowledge")
+	waits := f.exactlyOnce() && s.State == monitor.Waiting && s.Reason != ""
 	if s.Ready || !stalls && !waits {
 		f.Errorf("status %+v, want a lag of more than %d and the reason why it is not ready", s, lag)
 	}
@@ -169,7 +170,7 @@ func recreateTopic(f *faultRun) {
 	admin := w.Kafka().Admin()
 	topic := w.Prefix + ".order"
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	l.More(100)
 	if _, err := admin.DeleteTopic(f.Context(), topic); err != nil {
 		f.Fatal(err)
@@ -348,7 +349,7 @@ func loseACL(f *faultRun) {
 		{topicACLs, "TOPIC_AUTHORIZATION_FAILED", "grant the client WRITE, DESCRIBE"},
 		{idACLs, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", "grant the client WRITE on transactional IDs"},
 	} {
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		l.More(100)
 		if _, err := admin.DeleteACLs(f.Context(), lost.acls); err != nil {
 			f.Fatal(err)
@@ -356,7 +357,7 @@ func loseACL(f *faultRun) {
 		began := time.Now()
 		if lost.acls == idACLs { // only a new bridge stops for that
 			world.Await(f.T, "a retry", func() error {
-				if s := r.Bridge.Status(); s.State != bridge.Waiting || !strings.Contains(s.Reason, lost.error) {
+				if s := r.Bridge.Status(); s.State != monitor.Waiting || !strings.Contains(s.Reason, lost.error) {
 					return fmt.Errorf("%s: %s", s.State, s.Reason)
 				}
 				return nil

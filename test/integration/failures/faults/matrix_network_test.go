@@ -15,8 +15,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -84,7 +84,7 @@ func (f *faultRun) faultyNetwork(name string, scene func(r *world.Running, l *wo
 	postgres, kafka := w.ThroughProxies()
 	l := f.load(w)
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	l.More(20)
 	began := time.Now()
 	scene(r, l, postgres, kafka)
@@ -119,7 +119,7 @@ func networkBeforePostgres(f *faultRun) {
 	}
 	f.faultyNetwork("resets", func(r *world.Running, l *world.Load, postgres, _ *netfault.Proxy) {
 		for range 10 {
-			r.AwaitState(bridge.Streaming)
+			r.AwaitState(monitor.Streaming)
 			before := r.Bridge.Status().Sessions
 			postgres.ResetAfter(f.random.IntN(64 << 10))
 			world.Await(f.T, "another session", func() error {
@@ -144,7 +144,7 @@ func networkBeforePostgres(f *faultRun) {
 		f.within("to notice a black hole", took, 5*time.Second) // wal_sender_timeout is 4 s
 		postgres.Heal()
 		healed := time.Now()
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		f.recovered(l.W, healed, l.W.Postgres().InsertLSN())
 	})
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -112,8 +113,8 @@ func stopPostgresWithoutKafka(f *faultRun) {
 }
 
 // statusOf returns the status of a process, as its admin address has it.
-func statusOf(admin string) (s bridge.Status) {
-	var all []bridge.Status
+func statusOf(admin string) (s monitor.Status) {
+	var all []monitor.Status
 	if code, body := site.Get("http://" + admin + "/status"); code != http.StatusOK || json.Unmarshal([]byte(body), &all) != nil || len(all) != 1 {
 		return s
 	}
@@ -124,7 +125,7 @@ func statusOf(admin string) (s bridge.Status) {
 func awaitStalled(t *testing.T, admin string) {
 	t.Helper()
 	world.Await(t, "a stall", func() error {
-		if s := statusOf(admin); s.State != bridge.Streaming || s.Inflight == 0 || time.Since(s.LastProgress) < 300*time.Millisecond {
+		if s := statusOf(admin); s.State != monitor.Streaming || s.Inflight == 0 || time.Since(s.LastProgress) < 300*time.Millisecond {
 			return fmt.Errorf("state %q, %d in flight, last progress %s ago", s.State, s.Inflight, time.Since(s.LastProgress))
 		}
 		return nil
@@ -313,7 +314,7 @@ func openTransaction(f *faultRun) {
 	}
 	longest := gap()
 	w.Exec("CHECKPOINT")
-	var s bridge.Status
+	var s monitor.Status
 	world.Await(f.T, "the two lags to part", func() error {
 		s = statusOf(admin)
 		if s.RestartLag < 20<<20 || s.ConfirmedLag > s.RestartLag/10 {

@@ -12,7 +12,7 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/servers"
@@ -42,7 +42,7 @@ func changePassword(f *faultRun) {
 	brokers := netfault.NewProxy(f.T, broker.ListenerAddr("SCRAM"))
 	o.Dial = brokers.Dial
 	r := w.Start(o)
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	l.More(100)
 	altered, err := adminOf(f.T, broker.Addr()).AlterUserSCRAMs(f.Context(), nil,
 		[]kadm.UpsertSCRAM{{User: "walferry", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: world.WrongPassword}})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/replay"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -30,7 +31,7 @@ func manyTables(f *faultRun) {
 		w.Setup()
 		created := time.Now()
 		r := w.Run("")
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		streaming := time.Now()
 		want := w.Emit(`INSERT INTO t1234.outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', 'k', 'T', '1')` + world.Returning)
 		w.AwaitCaughtUp()

@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -37,7 +37,7 @@ func skipRewrites(f *faultRun) {
 		}
 		w.Setup() // the slot begins after that
 		r := w.Run("")
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		w.Exec(rewrite)
 		want, began, said := w.Order("k", "1"), time.Now(), false
 		end := w.Postgres().InsertLSN()
@@ -63,7 +63,7 @@ func skipRewrites(f *faultRun) {
 func hangWalsender(f *faultRun) {
 	w := world.New(f.T, world.Newest(f.T), func(cfg *config.Config) { senderTimeout(cfg, skipTimeout) })
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	const holder = "SELECT active_pid::text FROM pg_replication_slots WHERE slot_name = $1"
 	pid, err := strconv.Atoi(w.Query(holder, w.Prefix))
 	if err != nil {

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/memory"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -16,7 +16,7 @@ func TestBrokerIsKilledUnderLoad(t *testing.T) {
 	w := world.New(t, world.Newest(t), world.On(broker.Addr()))
 	l := w.StartLoad(world.NewSeed(t))
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	w.AwaitCaughtUp()
 	end := world.Outage(t, broker)
 	awaitStall(r)

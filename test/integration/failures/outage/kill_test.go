@@ -14,8 +14,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -175,7 +175,7 @@ func TestTheStatusInABigTransaction(t *testing.T) {
 			return err
 		}
 		defer resp.Body.Close()
-		var all []bridge.Status
+		var all []monitor.Status
 		if err := json.NewDecoder(resp.Body).Decode(&all); err != nil {
 			return err
 		}

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -19,7 +19,7 @@ func TestBlackHoleBeforePostgres(t *testing.T) {
 	postgres, _ := w.ThroughProxies()
 	l := w.StartLoad(world.NewSeed(t))
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	l.More(20)
 	postgres.BlackHole()
 	began := time.Now()
@@ -41,7 +41,7 @@ func TestBlackHoleBeforePostgres(t *testing.T) {
 	if silence == 0 || silence > 5*senderTimeout {
 		t.Errorf("the session ended with %q, want a silence of about wal_sender_timeout (%s)", said, senderTimeout)
 	}
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	t.Logf("streaming again after %s", time.Since(began).Round(time.Millisecond))
 	l.Audit()
 }
@@ -53,7 +53,7 @@ func TestResetsBeforePostgres(t *testing.T) {
 	l := w.StartLoad(random)
 	r := w.Run("")
 	for round := range 10 {
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		if round%2 == 0 { // else it may be too early for any progress
 			w.AwaitCaughtUp()
 		}
@@ -98,7 +98,7 @@ func TestResetsBeforeKafka(t *testing.T) {
 	_, kafka := w.ThroughProxies()
 	l := w.StartLoad(random)
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	for round := range 20 {
 		l.More(random.IntN(30))
 		if round%2 == 0 {
@@ -123,7 +123,7 @@ func TestLatencyBeforeBothServers(t *testing.T) {
 	kafka.Delay(20 * time.Millisecond)
 	l := w.StartLoad(world.NewSeed(t))
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	l.More(100)
 	if n := l.Audit(); n != 0 || r.Bridge.Status().Sessions != 1 {
 		t.Errorf("%d duplicates in %d sessions, want none in one", n, r.Bridge.Status().Sessions)

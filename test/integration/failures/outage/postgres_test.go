@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -33,7 +33,7 @@ func TestPostgresRestartsUnderLoad(t *testing.T) {
 			l := w.StartLoad(world.NewSeed(t))
 			r := w.Run("")
 			for _, mode := range []string{"fast", "immediate"} {
-				r.AwaitState(bridge.Streaming)
+				r.AwaitState(monitor.Streaming)
 				l.More(100)
 				stopPostgres(t, pg, version, mode) // shutdown_grace is not waited out
 				if err := pg.Start(context.Background()); err != nil {
@@ -103,7 +103,7 @@ func TestPostgresStopsWithoutKafka(t *testing.T) {
 func awaitStall(r *world.Running) {
 	r.T.Helper()
 	world.Await(r.T, "a stall", func() error {
-		if s := r.Bridge.Status(); s.State != bridge.Streaming || s.Inflight == 0 || time.Since(s.LastProgress) < 300*time.Millisecond {
+		if s := r.Bridge.Status(); s.State != monitor.Streaming || s.Inflight == 0 || time.Since(s.LastProgress) < 300*time.Millisecond {
 			return fmt.Errorf("state %s, %d in flight, last progress %s ago", s.State, s.Inflight, time.Since(s.LastProgress))
 		}
 		return nil
@@ -114,7 +114,7 @@ func TestSentinelIsTerminated(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	l := w.StartLoad(world.NewSeed(t))
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming) // until then, the connections of the start have the sentinel's name
+	r.AwaitState(monitor.Streaming) // until then, the connections of the start have the sentinel's name
 	pid := w.Postgres().Walsender()
 	sentinel := ""
 	for range 3 {
@@ -145,14 +145,14 @@ func TestStandbyTakesOverFromAKilledLeader(t *testing.T) {
 	leader := w.Daemon("")
 	leader.AwaitStreaming()
 	r := w.Run("")
-	r.AwaitState(bridge.OnStandby)
+	r.AwaitState(monitor.OnStandby)
 	l.More(50)
 	s := r.Bridge.Status()
 	if s.Role != "standby" || !s.Ready || !strings.Contains(s.Holder, "pid "+w.Postgres().Walsender()) || !strings.Contains(s.Holder, "walferry/"+w.Prefix) {
 		t.Errorf("role %q, ready %t, holder %q, want a ready standby that names walsender %s", s.Role, s.Ready, s.Holder, w.Postgres().Walsender())
 	}
 	leader.Kill()
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	if s := r.Bridge.Status(); s.Role != "leader" || s.Holder != "" || s.Sessions != 1 {
 		t.Errorf("role %q, holder %q, %d sessions", s.Role, s.Holder, s.Sessions)
 	}

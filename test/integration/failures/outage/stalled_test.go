@@ -7,8 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -16,7 +16,7 @@ func TestAQuotaOfTheBrokersIsTold(t *testing.T) {
 	world.Parallel(t)
 	w := world.New(t, world.Newest(t), func(c *config.Config) { c.Kafka.ClientID = "throttled" })
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming) // a session that starts writes a checkpoint, and would wait
+	r.AwaitState(monitor.Streaming) // a session that starts writes a checkpoint, and would wait
 	quota := kadm.AlterClientQuotaEntry{
 		Entity: kadm.ClientQuotaEntity{{Type: "client-id", Name: new("throttled")}},
 		Ops:    []kadm.AlterClientQuotaOp{{Key: "producer_byte_rate", Value: 1}},

@@ -3,7 +3,7 @@ package outage
 import (
 	"testing"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -12,7 +12,7 @@ func TestCancelledSession(t *testing.T) {
 	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	w.Exec("SELECT pg_cancel_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1", w.Prefix)
 	want := w.Order("k", "1")
 	w.AwaitCaughtUp()

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -204,7 +205,7 @@ func TestADeadLetterWithAHugeID(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := bridge.DecideDeadLetter(t.Context(), w.Wiring(), at, bridge.Scope{}); err != nil {
+		if _, err := halt.StoreDecision(t.Context(), w.Open(), at, halt.Scope{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -239,7 +240,7 @@ func TestEventsThatAreBrokenAlikeAreMovedTogether(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := bridge.DecideDeadLetter(t.Context(), w.Wiring(), at, bridge.Scope{SameReason: true}); err != nil {
+			if _, err := halt.StoreDecision(t.Context(), w.Open(), at, halt.Scope{SameReason: true}); err != nil {
 				t.Fatal(err)
 			}
 			w.MustStop(bridge.Poison, "characters")
@@ -257,7 +258,7 @@ func TestEventsThatAreBrokenAlikeAreMovedTogether(t *testing.T) {
 func awaitHalt(w *world.World, last string) (position string) {
 	w.T.Helper()
 	world.Await(w.T, "the bridge to halt", func() error {
-		p, err := bridge.ReadPoison(w.T.Context(), w.Wiring())
+		p, err := halt.Read(w.T.Context(), w.Open())
 		if err == nil && (p.Note == nil || p.Note.Position == last) {
 			err = errors.New("there is no note")
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -81,7 +82,7 @@ func TestTableIsRenamed(t *testing.T) {
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		r := w.Run("")
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		want := w.Order("k", "1")
 		w.AwaitCaughtUp()
 		r.Drain()
@@ -102,12 +103,12 @@ func TestTableIsRenamedWhileRunning(t *testing.T) {
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		r := w.Run("")
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		want := w.Order("k", "1")
 		w.AwaitCaughtUp()
 		w.Exec("ALTER TABLE outbox RENAME TO events")
 		late := w.Emit("INSERT INTO events (aggregatetype, aggregateid, type, payload) VALUES ('order', 'k', 'T', '2')" + world.Returning)
-		r.AwaitState(bridge.Failed)
+		r.AwaitState(monitor.Failed)
 		w.Cfg.Databases[0].Outbox[0].Table = "public.events"
 		w.DrainAll()
 		w.MustPublish("order", world.Concat(want, late))

@@ -19,6 +19,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/ops/recovery"
@@ -375,7 +376,7 @@ func TestRecoverRefuses(t *testing.T) {
 	}
 	refused("a whole slot", w, "nothing to recover", "walferry run")
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	refused("a slot in use", w, "is in use by pid", "stop that process")
 	w.AwaitCaughtUp()
 	r.Drain()

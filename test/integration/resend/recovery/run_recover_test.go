@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -56,7 +57,7 @@ func TestRunRecoversASlotThatIsDroppedAgainAndAgain(t *testing.T) {
 	}
 	arrive()
 	world.Await(t, "the bridge to hold the slot", func() error {
-		if s := b.Status(); s.State != bridge.Streaming {
+		if s := b.Status(); s.State != monitor.Streaming {
 			return errors.New(string(s.State))
 		}
 		return nil

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -33,7 +34,7 @@ func TestSlotIsLost(t *testing.T) {
 				w.Exec("CREATE TABLE filler (id int, filler text)")
 				want := w.Order("k", "1")
 				r := w.Run("")
-				r.AwaitState(bridge.Streaming)
+				r.AwaitState(monitor.Streaming)
 				w.AwaitCaughtUp()
 				// An open transaction holds restart_lsn, however quickly the bridge confirms.
 				holder, err := pgx.Connect(t.Context(), world.DSNOf(t, w.Admin, w.Prefix))

@@ -9,8 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/bridge"
 	delivered "github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/prune"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/ops/survey"
@@ -101,7 +101,7 @@ func TestRowsThatABackfillHasLeftOut(t *testing.T) {
 			w.Exec("ALTER PUBLICATION walferry ADD TABLE outbox")
 			w.Commands().Recover()
 			r := w.Run("")
-			r.AwaitState(bridge.Streaming)
+			r.AwaitState(monitor.Streaming)
 			w.Exec("INSERT INTO outbox (payload) VALUES ('4')")
 			mustLeaveOut(w, c.sent)
 

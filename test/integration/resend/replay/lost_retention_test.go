@@ -11,8 +11,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -60,7 +60,7 @@ func (r retainer) lead() *world.Running {
 	o := r.Options("", zerolog.InfoLevel)
 	o.RetainEvery = 100 * time.Millisecond
 	leader := r.Start(o)
-	leader.AwaitState(bridge.Streaming)
+	leader.AwaitState(monitor.Streaming)
 	return leader
 }
 

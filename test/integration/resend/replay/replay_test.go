@@ -18,6 +18,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/replay"
 	"github.com/walferry/walferry/internal/testkit/servers"
@@ -155,7 +156,7 @@ func TestRetentionSlotDiesAlone(t *testing.T) {
 		o := w.Options("", zerolog.InfoLevel)
 		o.RetainEvery = 100 * time.Millisecond
 		r := w.Start(o)
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		return w, r
 	}
 	for _, version := range []string{"14", "15", "18"} {
@@ -204,7 +205,7 @@ func TestRetentionSlotDiesAlone(t *testing.T) {
 		r.Drain()
 		o := w.Options("", zerolog.InfoLevel) // uses it once a minute
 		r = w.Start(o)
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		problem(t, r, "idle_replication_slot_timeout is 2s", "set the timeout to 3m0s or more")
 		r.Drain()
 	})
@@ -271,8 +272,8 @@ func TestRetentionSlot(t *testing.T) {
 		o := w.Options("", zerolog.InfoLevel)
 		o.RetainEvery = 100 * time.Millisecond
 		r := w.Start(o)
-		r.AwaitState(bridge.Streaming)
-		status := func(check func(*bridge.RetentionStatus) error) {
+		r.AwaitState(monitor.Streaming)
+		status := func(check func(*monitor.RetentionStatus) error) {
 			t.Helper()
 			world.Await(t, "the retention slot", func() error {
 				s := r.Bridge.Status().Retention
@@ -284,7 +285,7 @@ func TestRetentionSlot(t *testing.T) {
 		}
 		want := w.Order("k", `"kept"`)
 		first := w.Query("SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1", w.Prefix+"_retain")
-		status(func(s *bridge.RetentionStatus) error {
+		status(func(s *monitor.RetentionStatus) error {
 			if s.Problem != "" || s.From != world.LSNOf(t, first).String() {
 				return fmt.Errorf("it begins at %s, want %s; problem %q", s.From, first, s.Problem)
 			}
@@ -292,7 +293,7 @@ func TestRetentionSlot(t *testing.T) {
 		})
 		w.Exec("INSERT INTO filler SELECT repeat('x', 1000) FROM generate_series(1, 30000)") // 30 MB and more
 		want = world.Concat(want, w.Order("k", `"behind it"`))
-		status(func(s *bridge.RetentionStatus) error {
+		status(func(s *monitor.RetentionStatus) error {
 			if end := world.LSNOf(t, w.Query("SELECT pg_current_wal_lsn()::text")); world.LSNOf(t, s.From) <= world.LSNOf(t, first) || end-world.LSNOf(t, s.From) > 9<<20 {
 				return fmt.Errorf("it begins at %s with WAL up to %s, and began at %s", s.From, end, first)
 			}
@@ -303,7 +304,7 @@ func TestRetentionSlot(t *testing.T) {
 		})
 		w.Commands().MustRefuse(replay.Request{FromLSN: world.LSNOf(t, first)}, "outside of what can be replayed")
 		w.Postgres().DropSlot(w.Prefix + "_retain")
-		status(func(s *bridge.RetentionStatus) error {
+		status(func(s *monitor.RetentionStatus) error {
 			if !strings.Contains(s.Problem, "walferry init") {
 				return fmt.Errorf("its problem is %q", s.Problem)
 			}
@@ -317,7 +318,7 @@ func TestRetentionSlot(t *testing.T) {
 		w.AwaitCaughtUp()
 		w.MustPublish("order", want)
 		w.Setup()
-		status(func(s *bridge.RetentionStatus) error {
+		status(func(s *monitor.RetentionStatus) error {
 			if s.Problem != "" {
 				return errors.New(s.Problem)
 			}

@@ -7,11 +7,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgerrcode"
+
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/repo"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/replication"
 )
 
 // guide returns the blocks under a heading of a guide, each with its language first.
@@ -86,7 +87,7 @@ func (s shop) migrate(sql string) {
 		conn := s.Connect()
 		defer conn.Close(context.Background())
 		_, err := conn.Exec(s.T.Context(), sql)
-		if !match.SQLState(replication.LockNotAvailable)(err) {
+		if !match.SQLState(pgerrcode.LockNotAvailable)(err) {
 			s.Check(err)
 		}
 		return err

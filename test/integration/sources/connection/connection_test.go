@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -46,7 +46,7 @@ func TestBacklogThroughEveryConnection(t *testing.T) {
 			w.Exec(insert + "generate_series(1, 20000) i")
 			want := w.Emit("SELECT id::text, aggregateid, payload::text FROM outbox ORDER BY n")
 			r := w.Run("")
-			r.AwaitState(bridge.Streaming)
+			r.AwaitState(monitor.Streaming)
 			w.AwaitCaughtUp()
 			want = world.Concat(want, w.Order("k", "1"))
 			w.AwaitCaughtUp()

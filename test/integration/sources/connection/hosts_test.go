@@ -10,8 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/world"
 	"github.com/walferry/walferry/replication"
 )
@@ -29,7 +29,7 @@ func TestAHostThatHangsIsPassedOver(t *testing.T) {
 	want := w.Order("k", "1")
 	began := time.Now()
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	t.Logf("streaming after %s", time.Since(began).Round(time.Millisecond))
 	if s := r.Bridge.Status(); s.Sessions != 1 || s.LastError != "" { // the host has not used up the time of a start
 		t.Errorf("streaming in session %d after the error %q, want the first attempt to succeed", s.Sessions, s.LastError)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/ops/recovery"
@@ -96,7 +97,7 @@ func TestBehindAProxyWithItsOwnPIDsAndErrors(t *testing.T) {
 	w.Setup()
 	w.Commands().MustBeHealthy()
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	want := w.Order("k", "1")
 	w.AwaitCaughtUp()
 
@@ -109,7 +110,7 @@ func TestBehindAProxyWithItsOwnPIDsAndErrors(t *testing.T) {
 		return nil
 	})
 	proxy.down.Store(false)
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	want = world.Concat(want, w.Order("k", "2"))
 	w.AwaitCaughtUp()
 	r.Drain()

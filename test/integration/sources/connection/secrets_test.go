@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -16,7 +16,7 @@ func testChangedPasswordOfPostgres(t *testing.T, worldOf *world.World, dsn strin
 	file := certs.SecretFile(t, world.SecretPassword)
 	w.Cfg.Databases[0].DSN, w.Cfg.Databases[0].PasswordFile = config.Secret(dsn), file
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	const watches = "usename = 'known' AND backend_type = 'client backend'"
 	old := w.Query("SELECT max(pid)::text FROM pg_stat_activity WHERE " + watches)
 	w.Exec("ALTER ROLE known PASSWORD '" + world.WrongPassword + "'")
@@ -30,9 +30,9 @@ func testChangedPasswordOfPostgres(t *testing.T, worldOf *world.World, dsn strin
 	})
 	w.Exec("ALTER ROLE known PASSWORD '" + world.SecretPassword + "'") // and the file comes late
 	w.Exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'known'")
-	r.AwaitState(bridge.Waiting)
+	r.AwaitState(monitor.Waiting)
 	world.ReplacePassword(t, file, world.SecretPassword)
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	r.Drain()
 	r.KeepsSecrets()
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/servers"
@@ -47,7 +47,7 @@ func deliversIn(w *world.World, aggregateType string, plain []string) {
 func waitsIn(w *world.World, parts ...string) {
 	w.T.Helper()
 	r := w.RunVerbosely("")
-	r.AwaitState(bridge.Waiting)
+	r.AwaitState(monitor.Waiting)
 	s := r.Bridge.Status()
 	if s.Ready {
 		w.T.Error("it is ready")
@@ -151,7 +151,7 @@ func TestPostgresOverTLS(t *testing.T) {
 		w := worldOf.In(t)
 		w.Cfg.Databases[0].DSN = dsn("encrypted", full)
 		r := w.RunVerbosely("")
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		// One that is closed may still be on its way out.
 		got := w.Query(`SELECT string_agg(DISTINCT backend_type || ' ' || ssl, ', ')
 			FROM pg_stat_activity JOIN pg_stat_ssl USING (pid) WHERE usename = 'encrypted'`)

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -140,7 +140,7 @@ func mustHaveReport(t *testing.T, w *world.World, text string, running bool) {
 		Behind    float64         `json:"seconds_behind"`
 		Instances json.RawMessage `json:"instances"`
 		Warnings  []string        `json:"warnings"`
-		Bridge    *bridge.Status  `json:"bridge"`
+		Bridge    *monitor.Status `json:"bridge"`
 		Errors    []string        `json:"errors"`
 	}
 	decoder := json.NewDecoder(strings.NewReader(text))
@@ -160,7 +160,7 @@ func mustHaveReport(t *testing.T, w *world.World, text string, running bool) {
 		}
 		return
 	}
-	if b := r.Bridge; b == nil || len(r.Errors) != 0 || b.State != bridge.Streaming || !b.Ready || b.Role != "leader" || b.Sessions != 1 {
+	if b := r.Bridge; b == nil || len(r.Errors) != 0 || b.State != monitor.Streaming || !b.Ready || b.Role != "leader" || b.Sessions != 1 {
 		t.Errorf("status of the running bridge: %s", text)
 	}
 }

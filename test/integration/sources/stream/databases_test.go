@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -72,11 +73,11 @@ func TestAReadOnlyServerIsWaitedFor(t *testing.T) {
 	})
 	w.Exec("ALTER DATABASE " + w.Prefix + " SET default_transaction_read_only = on")
 	r := w.Run("")
-	r.AwaitState(bridge.Waiting)
+	r.AwaitState(monitor.Waiting)
 	if s := r.Bridge.Status(); !strings.Contains(s.LastError, "read only connection") {
 		t.Errorf("the last error is %q", s.LastError)
 	}
 	w.Exec("ALTER DATABASE " + w.Prefix + " RESET default_transaction_read_only")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	r.Drain()
 }

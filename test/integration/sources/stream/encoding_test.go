@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -88,7 +88,7 @@ func TestSettingsOfTheRoleDoNotChangeBytes(t *testing.T) {
 				}
 				w.As(role)
 				r := w.Run("")
-				r.AwaitState(bridge.Streaming)
+				r.AwaitState(monitor.Streaming)
 				w.AwaitCaughtUp()
 				r.Drain()
 				w.MustPublish("order", want)

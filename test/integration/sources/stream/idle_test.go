@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -15,7 +15,7 @@ func TestIdleOutboxFollowsTheWAL(t *testing.T) {
 		w := world.New(t, admin, nil)
 		w.Exec("CREATE TABLE other (id int, filler text)")
 		r := w.Run("")
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		start := w.Postgres().InsertLSN()
 		for range 4 {
 			w.Exec("INSERT INTO other SELECT n, repeat('x', 500) FROM generate_series(1, 10000) n")

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/replay"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -79,7 +79,7 @@ func TestTenantsComeAndGoWithoutARestart(t *testing.T) {
 	w.Exec(create("t_gone") + publish("t_gone") + "INSERT INTO t_gone.outbox VALUES (1, 'p'); INSERT INTO txother.outbox VALUES (0, 'p')")
 	w.Exec("DROP SCHEMA t_gone CASCADE; ALTER DATABASE " + w.Prefix + " SET wal_sender_timeout = '6s'") // the catalog is checked three times as often
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	w.Exec(create("t_new") + publish("t_new") + create("t_forgotten") + "INSERT INTO t_first.outbox VALUES (2, 'p'); INSERT INTO t_new.outbox VALUES (3, 'p')")
 	w.Exec("DROP SCHEMA t_first CASCADE")
 	world.Await(t, "the checkpoint to know the tables", func() error {
@@ -103,7 +103,7 @@ func TestTenantsComeAndGoWithoutARestart(t *testing.T) {
 	}
 	w.Setup()
 	r = w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	world.Walferry(t, "reconcile", "--repair", "-c", path).Exit(0)
 	r.Drain()
 	w.Postgres().DropSlot(w.Prefix)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -51,7 +52,7 @@ func TestDeletedTopicIsNotCreatedAgain(t *testing.T) {
 			w := world.New(t, world.Newest(t), nil)
 			w.Cfg.Checkpoint.Topic = ""
 			r := w.Run("")
-			r.AwaitState(bridge.Streaming)
+			r.AwaitState(monitor.Streaming)
 			w.Order("k", "1")
 			w.AwaitCaughtUp()
 			topic := w.Prefix + ".order"
@@ -85,7 +86,7 @@ func TestKafkaIsUnreachable(t *testing.T) {
 	want := w.Order("k", "1")
 	written := w.Postgres().InsertLSN()
 	r := w.Run("")
-	r.AwaitState(bridge.Waiting)
+	r.AwaitState(monitor.Waiting)
 	s := r.Bridge.Status()
 	if s.Ready || s.Role != "none" || !strings.Contains(s.Reason, "connect to Kafka") {
 		t.Errorf("status %+v, want not ready because of Kafka", s)
@@ -99,7 +100,7 @@ func TestKafkaIsUnreachable(t *testing.T) {
 	})
 	w.Postgres().MustNotReach(written)
 	gate.open.Store(true)
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	w.AwaitCaughtUp()
 	world.Await(t, "readiness", func() error { // a long outage is a stall, which ends with the guard's next sample of the slot
 		if s := r.Bridge.Status(); !s.Ready || s.Role != "leader" || s.Reason != "" {

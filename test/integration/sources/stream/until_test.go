@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/world"
 	"github.com/walferry/walferry/replication"
 )
@@ -29,7 +30,7 @@ func TestUntilBesideAnIdleBridge(t *testing.T) {
 	world.Parallel(t)
 	w := world.New(t, world.Newest(t), world.StateInPostgres(t))
 	leader := w.Run("")
-	leader.AwaitState(bridge.Streaming)
+	leader.AwaitState(monitor.Streaming)
 	w.DrainAll()
 	if n := leader.Bridge.Status().Sessions; n != 1 {
 		t.Errorf("the leader had %d sessions, want 1", n)

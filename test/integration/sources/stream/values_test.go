@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -176,7 +176,7 @@ func TestMessagesCanBeOff(t *testing.T) {
 	w.Exec("SELECT pg_logical_emit_message(true, 'outbox', 'no JSON'), pg_logical_emit_message(true, '', 'no JSON')")
 	want := w.Order("k", "1")
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	w.AwaitCaughtUp()
 	r.Drain()
 	w.MustPublish("order", want)

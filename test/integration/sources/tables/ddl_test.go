@@ -5,6 +5,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -15,7 +16,7 @@ func TestDDLInATransaction(t *testing.T) {
 	world.OnEveryPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		r := w.Run("")
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		want := w.Order("k", `{"before":   "all"}`)
 		w.Exec("BEGIN")
 		for _, step := range []struct{ ddl, payload string }{
@@ -56,7 +57,7 @@ func TestMappedColumnsGoAway(t *testing.T) {
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		r := w.Run("")
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		want := w.Order("k", "1")
 		w.Exec("ALTER TABLE outbox RENAME payload TO body; ALTER TABLE outbox DROP type; ALTER TABLE outbox ADD kind text")
 		w.AwaitCaughtUp()
@@ -96,7 +97,7 @@ func TestLeaderExitsAfterAColumnIsRenamed(t *testing.T) {
 	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	w.Exec("ALTER TABLE outbox RENAME payload TO body")
 	world.MustSay(t, world.AsError(t, r.Wait()), bridge.Fatal, `has no column "payload"`, "outbox.columns")
 }

@@ -3,7 +3,7 @@ package tables
 import (
 	"testing"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -12,7 +12,7 @@ func TestPartitionsComeAndGoWhileRunning(t *testing.T) {
 	world.OnEveryPostgres(t, func(t *testing.T, admin string) {
 		w := world.PartitionedWorld(t, admin)
 		r := w.Run("")
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		want := w.Numbered("outbox", 0, 19)
 		// A partition of another shape: attached tables keep their own order of columns.
 		w.Exec(`CREATE TABLE attached (gone int, payload jsonb, type text, aggregateid text NOT NULL,
@@ -44,7 +44,7 @@ func TestATableWithRowsBecomesAPartition(t *testing.T) {
 		w := world.PartitionedWorld(t, admin)
 		w.Exec("CREATE TABLE attached (LIKE outbox INCLUDING DEFAULTS)")
 		r := w.Run("")
-		r.AwaitState(bridge.Streaming)
+		r.AwaitState(monitor.Streaming)
 		w.Numbered("attached", 20, 20)
 		want := w.Numbered("outbox", 0, 0)
 		w.Exec("ALTER TABLE outbox ATTACH PARTITION attached FOR VALUES FROM (20) TO (30)")

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/replay"
@@ -32,8 +33,8 @@ func TestRowsStoredUnderAnotherName(t *testing.T) {
 	world.Parallel(t)
 	inherited, partitioned := world.New(t, world.Newest(t), nil), world.PartitionedWorld(t, world.Newest(t))
 	parent, root := inherited.Run(""), partitioned.Run("")
-	parent.AwaitState(bridge.Streaming)
-	root.AwaitState(bridge.Streaming)
+	parent.AwaitState(monitor.Streaming)
+	root.AwaitState(monitor.Streaming)
 
 	inherited.Exec("CREATE TEMP TABLE own () INHERITS (outbox)") // nobody else sees its rows
 	inherited.Exec("CREATE TABLE child () INHERITS (outbox)")
@@ -65,7 +66,7 @@ func TestRowsStoredUnderAnotherName(t *testing.T) {
 func mustRepair(t *testing.T, w *world.World, want []world.Content) {
 	t.Helper()
 	r := w.Run("")
-	r.AwaitState(bridge.Streaming)
+	r.AwaitState(monitor.Streaming)
 	w.Commands().Repairs(int64(len(want)))
 	r.Drain()
 	w.MustPublish("order", want)
