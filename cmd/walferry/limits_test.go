@@ -5,6 +5,9 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/unicode"
 )
 
 func nested(open, end string, n int) string { return strings.Repeat(open, n) + strings.Repeat(end, n) }
@@ -48,6 +51,21 @@ func TestThousandsOfTablesAreWithinTheLimits(t *testing.T) {
 		text = fmt.Appendf(text, "  - table: tenant_%d.outbox\n    topic: \"tenant-%[1]d.{aggregatetype}\"\n    headers: {type: type}\n", i)
 	}
 	walferry(t, "config", "validate", "-c", write(t, string(text))).exits(0)
+}
+
+// The > of Windows PowerShell writes UTF-16.
+func TestASampleMayHaveAByteOrderMark(t *testing.T) {
+	path := write(t, fileSinkConfig+"  - {table: outbox}\n")
+	const sample = `{"id":"1","aggregatetype":"a","aggregateid":"Zoë","type":"T","payload":{}}`
+	for _, form := range []encoding.Encoding{unicode.UTF8, unicode.UTF8BOM, unicode.UTF16(unicode.LittleEndian, unicode.UseBOM)} {
+		saved, err := form.NewEncoder().String(sample)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, source := range []string{"--table=outbox", "--prefix=p"} {
+			walferry(t, "route", "-c", path, source, "--sample", write(t, saved)).exits(0).says("Zoë")
+		}
+	}
 }
 
 func TestJSONThatIsTooDeepIsCalledSo(t *testing.T) {

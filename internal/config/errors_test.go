@@ -4,13 +4,15 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"github.com/walferry/walferry/internal/config/input"
 )
 
 // errorsOf returns the messages of text, one per line.
 func errorsOf(t *testing.T, text string) string {
 	t.Helper()
 	hermetic(t)
-	config, err := Parse("w.yaml", []byte(text), noEnv)
+	config, err := Parse("w.yaml", input.Decode([]byte(text)), noEnv)
 	if err == nil {
 		return ""
 	}

@@ -93,7 +93,6 @@ func (d *document) documents(data []byte) *ast.File {
 		d.errorAt(node{line: i + 1, column: 1}, "not UTF-8: save the file as UTF-8")
 		return nil
 	}
-	data = bytes.TrimPrefix(data, []byte("\ufeff"))
 	data = bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n")) // the YAML scanner miscounts lines that end in CRLF
 	tokens, ok := d.tokens(data)
 	if !ok {

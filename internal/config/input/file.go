@@ -23,16 +23,14 @@ func ReadFile(path string) ([]byte, error) {
 
 // Read is ReadFile for a file that is open, such as standard input.
 func Read(path string, file io.Reader) ([]byte, error) {
-	data, err := ReadAtMost(path, file, MaxFile, fmt.Sprintf("%dMiB", MaxFile>>20))
-	return Decode(data), err
+	return ReadAtMost(path, file, MaxFile, fmt.Sprintf("%dMiB", MaxFile>>20))
 }
 
-// ReadAtMost returns the bytes of a file unchanged. It refuses a file above the limit without
-// reading the rest. limitText is the limit as the user would write it.
+// ReadAtMost is Read with another limit. limitText is the limit as the user would write it.
 func ReadAtMost(path string, file io.Reader, limit int64, limitText string) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(file, limit+1))
 	if int64(len(data)) > limit {
 		return nil, &os.PathError{Op: "read", Path: path, Err: errors.New("too large: the limit is " + limitText)}
 	}
-	return data, err
+	return Decode(data), err
 }

@@ -3,30 +3,19 @@
 package input
 
 import (
-	"bytes"
-	"encoding/binary"
 	"regexp"
 	"strings"
-	"unicode/utf16"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // Decode returns the content of a text file without its byte order mark. If the mark is that of UTF-16, which the > of Windows PowerShell
 // writes, the content is converted to UTF-8.
 func Decode(data []byte) []byte {
-	var order binary.ByteOrder
-	switch {
-	case len(data)%2 == 0 && bytes.HasPrefix(data, []byte("\xff\xfe")):
-		order = binary.LittleEndian
-	case len(data)%2 == 0 && bytes.HasPrefix(data, []byte("\xfe\xff")):
-		order = binary.BigEndian
-	default:
-		return bytes.TrimPrefix(data, []byte(byteOrderMark))
-	}
-	units := make([]uint16, len(data)/2-1)
-	for i := range units {
-		units[i] = order.Uint16(data[2+2*i:])
-	}
-	return []byte(string(utf16.Decode(units)))
+	// The decoder of UTF-8 would change a password in Latin-1, so text without a mark stays as it is.
+	text, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), data) // invalid UTF-16 becomes U+FFFD
+	return text
 }
 
 const byteOrderMark = "\ufeff"

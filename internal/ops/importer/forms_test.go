@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/config/input"
 )
 
 func sample(tb testing.TB, name string) string {
@@ -22,7 +23,7 @@ func sample(tb testing.TB, name string) string {
 // outcome describes the result or the error of an import. The worker "" is none.
 func outcome(t *testing.T, connector, worker, name string) (yaml, all string) {
 	t.Helper()
-	in := Input{Connector: []byte(connector), Name: name}
+	in := Input{Connector: input.Decode([]byte(connector)), Name: name}
 	if worker != "" {
 		in.Worker = []byte(worker)
 	}

@@ -32,7 +32,6 @@ func parse(data []byte) ([]definition, error) {
 	if err := config.CheckSize(data); err != nil {
 		return nil, err
 	}
-	data = bytes.TrimPrefix(data, []byte("\ufeff"))
 	data = bytes.ReplaceAll(bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
 	data = fence.ReplaceAll(data, nil)
 	var tree any

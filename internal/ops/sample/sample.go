@@ -70,7 +70,7 @@ func Print(ctx context.Context, db database.DB, s Sample, w io.Writer) error {
 // readRow makes saved the insert that Postgres would send for a row.
 func readRow(object []byte, saved *decode.Saved) error {
 	var members map[string]json.RawMessage
-	if err := json.Unmarshal(bytes.TrimPrefix(object, []byte("\ufeff")), &members); err != nil {
+	if err := json.Unmarshal(object, &members); err != nil {
 		return errors.New("the sample " + jsondepth.Reason(object, "is not a JSON object (hint: SELECT row_to_json(o) FROM outbox o LIMIT 1 prints one)"))
 	}
 	var row []pgoutput.Value
