@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mattn/go-isatty"
+	"golang.org/x/term"
 )
 
 // screen writes lines and, on a terminal, keeps one line below them that changes.
@@ -21,7 +21,7 @@ type screen struct {
 }
 
 func newScreen() *screen {
-	return &screen{out: os.Stdout, err: os.Stderr, live: isatty.IsTerminal(os.Stdout.Fd())}
+	return &screen{out: os.Stdout, err: os.Stderr, live: term.IsTerminal(int(os.Stdout.Fd()))}
 }
 
 // say writes a line.

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
@@ -69,7 +68,7 @@ func dropCommand(p *process) *command {
 				for _, line := range lines {
 					printf(textOut(cmd), "  %s\n", line)
 				}
-				if t.out.on || !isatty.IsTerminal(os.Stdin.Fd()) {
+				if t.out.on || !isTerminal(os.Stdin) {
 					return false, errUnconfirmed
 				}
 				return confirm(ctx, cmd, "Drop it?")

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
@@ -249,7 +248,7 @@ func askForBackfill(ctx context.Context, cmd *command, db database.DB, timeout t
 	if advice != "" {
 		advice = " (hint: " + advice + ")"
 	}
-	if !isatty.IsTerminal(os.Stdin.Fd()) {
+	if !isTerminal(os.Stdin) {
 		return olderUndecided, &usageError{errors.New(what + ". Choose --backfill, which publishes the older rows first, or --no-backfill" + advice)}
 	}
 	printf(textOut(cmd), "%s: %s%s.\n", db.Database.Name, what, advice)

@@ -4,8 +4,6 @@ import (
 	"io"
 	"os"
 	"sync"
-
-	"github.com/mattn/go-isatty"
 )
 
 // liveLine is a status line at the bottom of a terminal. It is redrawn while a command runs, and other output appears above it.
@@ -17,7 +15,7 @@ type liveLine struct {
 
 // newLiveLine returns a status line that is drawn on standard error, because standard output carries the command's results.
 func newLiveLine() *liveLine {
-	if !isatty.IsTerminal(os.Stderr.Fd()) {
+	if !isTerminal(os.Stderr) {
 		return &liveLine{}
 	}
 	return &liveLine{terminal: os.Stderr}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/mattn/go-isatty"
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/internal/config"
@@ -128,7 +127,7 @@ func logWriter(cfg config.Log, out io.Writer) io.Writer {
 	if cfg.Format != "json" && columns(os.Stderr) > 0 {
 		return terminalLog(os.Stderr, out)
 	}
-	if cfg.Format == "pretty" || cfg.Format == "auto" && isatty.IsTerminal(os.Stderr.Fd()) {
+	if cfg.Format == "pretty" || cfg.Format == "auto" && isTerminal(os.Stderr) {
 		out = zerolog.ConsoleWriter{Out: out, TimeFormat: time.TimeOnly, FormatPrepare: quoteMessage}
 	}
 	return out

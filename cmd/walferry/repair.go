@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/bridge"
@@ -59,7 +58,7 @@ func repairCommand(p *process) *command {
 			return err
 		}
 		r.cfg = cfg
-		r.canAsk = !out.on && isatty.IsTerminal(os.Stdin.Fd())
+		r.canAsk = !out.on && isTerminal(os.Stdin)
 		r.results = []*repair.Result{}
 
 		err = forEach(cmd, databases, noLimit, r.showing(r.restore))

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize/english"
-	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
@@ -207,7 +206,7 @@ func (f *replayFlags) run(ctx context.Context, cmd *command, progress *progress)
 	details := &notes{say: progress.say(messages)}
 	f.Say, f.Note = details.say, details.add
 	f.Progress = func(events int64, part float64) { progress.showPart("events replayed", events, part) }
-	if f.Lines != nil && isatty.IsTerminal(os.Stdout.Fd()) {
+	if f.Lines != nil && isTerminal(os.Stdout) {
 		f.Progress = nil // no progress line while the replayed events are printed to the terminal
 	}
 	replayed := replay.Run

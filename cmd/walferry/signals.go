@@ -7,8 +7,6 @@ import (
 	"sync"
 	"syscall"
 	"time"
-
-	"github.com/mattn/go-isatty"
 )
 
 // sameRequest is how long after the first stop signal further signals are ignored. Some supervisors signal both a process and its process group.
@@ -26,7 +24,7 @@ func untilSignalled(parent context.Context) (context.Context, context.CancelFunc
 				first = time.Now()
 				cancel()
 			} else if time.Since(first) > sameRequest {
-				if isatty.IsTerminal(os.Stderr.Fd()) {
+				if isTerminal(os.Stderr) {
 					printf(os.Stderr, eraseLine)
 				}
 				printf(os.Stderr, "walferry: killed by a second signal; the next start publishes again what was not confirmed\n")

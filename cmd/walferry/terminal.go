@@ -3,10 +3,12 @@ package main
 import (
 	"bytes"
 	"io"
+	"os"
 	"strings"
 	"time"
 
 	"github.com/rs/zerolog"
+	"golang.org/x/term"
 
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/lib/wrap"
@@ -69,4 +71,19 @@ func joinSentence(fields map[string]any) error {
 	}
 	fields[zerolog.MessageFieldName] = strings.Join(parts, ": ")
 	return quoteMessage(fields)
+}
+
+func isTerminal(file *os.File) bool { return term.IsTerminal(int(file.Fd())) }
+
+// columns returns the width of the terminal that w is. It is 0 for a pipe or a file, and for a terminal without a size, which no person reads.
+func columns(w io.Writer) int {
+	file, ok := w.(*os.File)
+	if !ok {
+		return 0
+	}
+	width, _, err := term.GetSize(int(file.Fd()))
+	if err != nil {
+		return 0
+	}
+	return width
 }
