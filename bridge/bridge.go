@@ -20,10 +20,9 @@ import (
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/impl/wiring"
-	"github.com/walferry/walferry/internal/lib/keepalive"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/retryafter"
-	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
@@ -31,10 +30,15 @@ import (
 
 // Options configure a Bridge.
 type Options struct {
-	wiring.Options
+	database.Settings
 	Metrics *Metrics // if nil, the bridge uses a private registry that is never scraped
-	// AdoptSlot allows the bridge to start from a slot that has no checkpoint, and to take the place of another kind of destination.
-	AdoptSlot bool
+	// Compares makes the bridge compare its configuration with the deployment before it takes the source, or waits for it.
+	// Any other bridge checks only its destination, once it leads.
+	Compares bool
+	// Recovers says that the bridge runs with --recover.
+	Recovers bool
+	// OtherLeader, if not nil, names another instance that says that it leads, or returns "".
+	OtherLeader func(context.Context) string
 	// AwaitDecisions makes Run wait for the operator's decision about an unpublishable event, instead of returning an error.
 	AwaitDecisions bool
 	// CountDeadLetters makes Run read the dead letters now and then, so that Status and the metrics say how many are open.
@@ -92,7 +96,15 @@ func Explain(database string, err error) error {
 }
 
 // New returns a Bridge that is ready to Run.
-func New(o Options) *Bridge {
+func New(process wiring.Process, o Options) *Bridge {
+	o.Use = pg.Loop
+	return newBridge(process, o)
+}
+
+func newBridge(process wiring.Process, o Options) *Bridge {
+	if o.OtherLeader == nil {
+		o.OtherLeader = func(context.Context) string { return "" }
+	}
 	if o.Metrics == nil {
 		o.Metrics = NewMetrics(prometheus.NewRegistry(), "", "")
 	}
@@ -102,21 +114,20 @@ func New(o Options) *Bridge {
 		o.Log = o.Log.With().Str("slot", status.Slot).Logger()
 	}
 	topics := kafkasink.NewTopics()
-	o.Options = wiring.WithTopics(o.Shared(), topics)
-	db := wiring.Open(o.Options).Remember(nil)
-	db.AdoptSlot = o.AdoptSlot
+	db, whyUnacknowledged := process.OpenForBridge(o.Settings, topics)
+	db = db.Remember(nil)
 
-	m := &monitor.Monitor{Log: o.Log, Broker: o.Sink.Name(), WhyUnacknowledged: o.WhyUnacknowledged}
+	m := &monitor.Monitor{Log: o.Log, Broker: o.Sink.Name(), WhyUnacknowledged: whyUnacknowledged}
 	status.Local.Deployment = database.DeploymentOf(db)
 	m.Update(func(r *monitor.Record) { r.Status = status })
-	b := &Bridge{options: o, monitor: m, out: outlet.New(db, m, topics), mustCompare: wiring.Compares(o.Options)}
+	b := &Bridge{options: o, monitor: m, out: outlet.New(db, m, topics), mustCompare: o.Compares}
 	b.out.Options = outlet.Options{Until: o.Until, RetainEvery: cmp.Or(o.RetainEvery, wal.RetainEvery)}
 	b.out.Classify = classForOutlet
 	b.out.Retries = func(err error) bool { return b.classify(err).class == Retry }
 	b.out.IsProvisional = b.isProvisional
 	b.out.Progressed = b.failed.reset
 	b.out.CheckFile = b.checkFile
-	b.out.OtherLeader = func(ctx context.Context) string { return wiring.OtherLeader(ctx, o.Options) }
+	b.out.OtherLeader = o.OtherLeader
 	b.source = wiring.Runner(b.out)
 	m.Watcher = guard.NewWatcher(db.Source().Target(), b.own, o.Log)
 	m.Watcher.Compared = b.forgiveWhileIdle
@@ -132,12 +143,11 @@ const (
 // Run runs replication sessions until ctx is done or the LSN in Options.Until is confirmed; then it drains and returns nil. It returns an *Error if
 // retrying cannot help, or if ctx ends while it waits for the operator's decision about an unpublishable event.
 func (b *Bridge) Run(ctx context.Context) error {
-	ctx, closeReaders := wiring.ShareReaders(keepalive.Disable(reuse.Disable(ctx)))
-	defer closeReaders()
+	b.out.DB.PG.CloseIdle() // those of a command that runs the bridge
 	stop, reached := context.WithCancel(ctx)
 	defer reached()
 	b.out.Finish = reached
-	b.out.DB.Choice(ctx).Doubt() // an earlier run may have chosen
+	b.out.DB.PG.Choice().Doubt() // an earlier run may have chosen
 	defer wait.Background(stop, func(error) {}, b.countLetters, b.Guard)()
 	var (
 		drained event.Position // what was sent by the last session that ended in order
@@ -185,7 +195,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 			wait.For(stop, retryafter.Of(err)+pause)
 		}
 		if v.class == Retry {
-			b.out.DB.Choice(ctx).Doubt()
+			b.out.DB.PG.Choice().Doubt()
 		}
 		if stop.Err() != nil {
 			if v.class == Retry && b.source.Sent() != drained { // duplicates are possible only if events were sent since

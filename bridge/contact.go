@@ -10,7 +10,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // contactHint returns the advice that names the setting, if err is a failure to connect or to log in. Otherwise it returns general, the hint
@@ -28,7 +28,7 @@ func contactHint(err error, general string) string {
 	unanswered := match.Of[net.Error](err) || match.Is(io.EOF, io.ErrUnexpectedEOF)(err)
 	switch {
 	case match.Of[*pgconn.PgError](err):
-		return pghosts.AdviseLogin(err, general)
+		return pg.AdviseLogin(err, general)
 	case badCertificate(err):
 		return general + "; sslrootcert in " + wiring.DSNKey(err) + " names a private CA"
 	case match.TLSAlert(err):

@@ -27,7 +27,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
@@ -113,10 +113,10 @@ func lookUp(err error) classification {
 	if e, ok := errors.AsType[*kafkastore.NoLeaderError](err); ok {
 		return classification{class: Retry, hint: fmt.Sprintf(electLeader, e.Topic, e.Partition)}
 	}
-	if e, ok := errors.AsType[*pghosts.TwoPrimariesError](err); ok {
+	if e, ok := errors.AsType[*pg.TwoPrimariesError](err); ok {
 		return classification{class: Retry, hint: e.Hint()}
 	}
-	if e, ok := errors.AsType[*pghosts.UndecidedError](err); ok {
+	if e, ok := errors.AsType[*pg.UndecidedError](err); ok {
 		return classification{class: Retry, hint: e.Hint()}
 	}
 	if v, ok := lookUpPoison(err); ok {
@@ -189,8 +189,8 @@ var rules = []struct {
 
 	// Postgres errors. An ambiguous SQLSTATE is resolved by the server's function or source file, never by the message, which may be translated.
 	{match.Is(replication.ErrStreamEnded, replication.ErrSilent, replication.ErrPaused, replication.ErrServerShutdown), Retry, ""},
-	{match.Is(replication.ErrInRecovery, replication.ErrOtherServer, pgconn.ErrStandbyConnection), Retry, ""}, // a failover
-	{match.Is(pghosts.ErrAwaitsReturn), Retry, "to change at once, take that server out of the DSN, and reload"},
+	{match.Is(replication.ErrInRecovery, pg.ErrOtherServer, pgconn.ErrStandbyConnection), Retry, ""}, // a failover
+	{match.Is(pg.ErrAwaitsReturn), Retry, "to change at once, take that server out of the DSN, and reload"},
 	{match.Is(pgconn.ErrReadOnlyConnection), Retry, "unless this is an old primary: if the primary is read-only, as with a full disk, set target_session_attrs=primary in the DSN"},
 	{match.Is(replication.ErrNoStream), Retry, "a pooler or proxy such as Pgpool-II may not pass streams on: the DSN must name Postgres itself"},
 	{match.Is(pgconn.ErrConnClosed), Retry, ""}, // the connection broke while pgx was reading a response

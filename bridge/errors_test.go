@@ -30,6 +30,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/kafka"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
@@ -86,7 +87,7 @@ func TestErrorsOfTheRooms(t *testing.T) {
 		{"a standby", replication.ErrInRecovery, Retry, ""},
 		{"no host is read-write", fmt.Errorf("connect: %w", pgconn.ErrReadOnlyConnection), Retry, "target_session_attrs=primary"},
 		{"no host is primary", fmt.Errorf("connect: %w", pgconn.ErrStandbyConnection), Retry, ""},
-		{"SQL led elsewhere", fmt.Errorf("slot: %w", replication.ErrOtherServer), Retry, ""},
+		{"SQL led elsewhere", fmt.Errorf("slot: %w", pg.ErrOtherServer), Retry, ""},
 		{"a connection that broke in an answer", fmt.Errorf("read slot: %w", pgconn.ErrConnClosed), Retry, ""},
 		{"a gap on another server", &replication.GapError{Slot: "s", OtherServer: true}, Gap, "shut this server down or take it out of the DSN"},
 		{"a gap", &replication.GapError{Slot: "s", From: 1, To: 2}, Gap, "--accept-gap"},
@@ -362,7 +363,7 @@ func TestConnectingToPostgres(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), test.timeout)
 			defer cancel()
-			if _, test.err = replication.ConnectSQL(ctx, cfg); test.err == nil {
+			if _, test.err = pg.To(cfg).Connect(ctx, pg.Session); test.err == nil {
 				t.Fatal("connected")
 			}
 			test.check(t)
@@ -409,7 +410,7 @@ func TestACertificateThatWasRightIsTriedAgain(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = replication.ConnectSQL(t.Context(), cfg)
+		_, err = pg.To(cfg).Connect(t.Context(), pg.Session)
 		for streamed, want := range map[bool]Class{false: Fatal, true: Retry} {
 			if got := (&Bridge{out: &outlet.Outlet{Streamed: streamed}}).classify(err).class; got != want {
 				t.Errorf("%s, streamed %t: %s, want %s: %v", mode, streamed, got, want, err)

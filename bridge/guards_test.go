@@ -200,8 +200,8 @@ func TestAnAttemptThatFailsClosesItsConnections(t *testing.T) {
 		other.pg.Close()
 		other.pg = r.pg
 		var opened, open atomic.Int64
-		dial := other.bridge.out.DB.DialPostgres
-		other.bridge.out.DB.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		dial := other.options.DialPostgres
+		other.options.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := dial(ctx, network, addr)
 			if err != nil {
 				return nil, err
@@ -210,6 +210,7 @@ func TestAnAttemptThatFailsClosesItsConnections(t *testing.T) {
 			open.Add(1)
 			return &countedConn{Conn: conn, open: &open}, nil
 		}
+		other.bridge = other.newBridge(other.options)
 		other.start()
 		sleep(5 * time.Minute)
 		if n := opened.Load(); n < 20 || n > 40 {

@@ -37,7 +37,7 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 		b.addEvent(facts, n, v.wayOut)
 	}
 	if isAboutSlot := (v.class == Lost || v.class == Gap) && !b.options.Database.Polls(); isAboutSlot {
-		facts.OtherLeader = wiring.OtherLeader(ctx, b.options.Options)
+		facts.OtherLeader = b.options.OtherLeader(ctx)
 	}
 	verdict := guard.JudgeHalt(database.DeploymentOf(b.out.DB), facts)
 

@@ -16,7 +16,6 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/refusal"
@@ -28,7 +27,7 @@ func newHaltingRig(t *testing.T) *rig {
 	t.Helper()
 	r := newCheckpointedRig(t, time.Second)
 	r.options.AwaitDecisions, r.options.Kafka.DeadLetterTopic = true, deadLetterTopic
-	r.bridge = New(r.options)
+	r.bridge = r.newBridge(r.options)
 	return r
 }
 
@@ -59,7 +58,7 @@ func TestAHaltedBridgeContinuesAfterADecision(t *testing.T) {
 				bad := walsender.Message("outbox", nil)
 				first, second := first(r.commit(bad, outboxRow(0))), first(r.commit(bad, outboxRow(1)))
 				r.mustHalt(first)
-				if _, err := halt.StoreDecision(t.Context(), wiring.Open(r.options.Options), first, scope); err != nil {
+				if _, err := halt.StoreDecision(t.Context(), r.db(), first, scope); err != nil {
 					t.Fatal(err)
 				}
 				sleep(10 * time.Second)
@@ -117,7 +116,7 @@ func TestADecisionEndsAtItsLSN(t *testing.T) {
 		bad := walsender.Message("outbox", nil)
 		from, last, behind := r.commit(bad), r.commit(walsender.Row(outboxRelation, badRow(""))), r.commit(bad)
 		r.mustHalt(first(from))
-		if _, err := halt.StoreDecision(t.Context(), wiring.Open(r.options.Options), first(from), halt.Scope{Until: last.EndLSN}); err != nil {
+		if _, err := halt.StoreDecision(t.Context(), r.db(), first(from), halt.Scope{Until: last.EndLSN}); err != nil {
 			t.Fatal(err)
 		}
 		r.mustHalt(first(behind))
@@ -161,7 +160,7 @@ func TestADecisionThatDoesNotHelpIsTriedOnceAMinute(t *testing.T) {
 		r := newHaltingRig(t)
 		r.options.Kafka.Topics.Create = false
 		r.seed(checkpointTopic)
-		r.bridge = New(r.options)
+		r.bridge = r.newBridge(r.options)
 		r.start()
 		at := first(r.commit(walsender.Message("outbox", nil)))
 		r.mustHalt(at)
@@ -180,7 +179,7 @@ func TestDeadLettersWithoutADecision(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newCheckpointedRig(t, time.Second)
 		r.options.Kafka.DeadLetterTopic, r.options.Database.Outbox[0].OnPoison = deadLetterTopic, config.DeadLetter
-		r.bridge = New(r.options)
+		r.bridge = r.newBridge(r.options)
 		var refusals atomic.Int32
 		r.refuseEvents(&refusals)
 		r.start()
@@ -225,7 +224,7 @@ func TestWhatConcernsAllEventsHaltsInSpiteOfThePolicy(t *testing.T) {
 				r.options.Kafka.Topics.Create = false
 				r.seed(checkpointTopic)
 				r.seed(deadLetterTopic)
-				r.bridge = New(r.options)
+				r.bridge = r.newBridge(r.options)
 				r.start()
 				r.commit(test.change)
 				r.mustEnd(test.class, test.says)
@@ -244,7 +243,7 @@ func TestSeveralCulpritsThatOnlyTheBrokersKnow(t *testing.T) {
 			r := newCheckpointedRig(t, time.Second)
 			r.options.Kafka.DeadLetterTopic, r.options.Database.Outbox[0].OnPoison = deadLetterTopic, config.DeadLetter
 			r.options.Kafka.Compression, r.options.ExactlyOnce = "none", exactlyOnce
-			r.bridge = New(r.options)
+			r.bridge = r.newBridge(r.options)
 			r.kafka.ControlKey(int16(kmsg.Produce), func(request kmsg.Request) (kmsg.Response, error, bool) {
 				r.kafka.KeepControl()
 				for _, topic := range request.(*kmsg.ProduceRequest).Topics {

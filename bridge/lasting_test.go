@@ -11,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
@@ -214,7 +215,7 @@ func TestAFirstStartAndARunUntilAnLSNFailAtOnce(t *testing.T) {
 			r := newRefusingRig(t, false)
 			r.options.Until = 1 << 40
 			r.options.AwaitDecisions = false
-			r.bridge = New(r.options)
+			r.bridge = r.newBridge(r.options)
 			r.startStreaming()
 			r.refuseAt(pgerrcode.InternalError, 1, atRow(1))
 			r.commit(outboxRow(1))
@@ -335,7 +336,7 @@ func TestASkipEndsAHaltAtAnInternalError(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r, _ := haltInternally(t)
 		at, _ := r.bridge.monitor.KeptHalt()
-		if err := SkipTransaction(t.Context(), r.options.Options, at, func(context.Context, decode.Transaction) error { return nil }); err != nil {
+		if err := SkipTransaction(t.Context(), wiring.Process{}, r.options.Settings, at, func(context.Context, decode.Transaction) error { return nil }); err != nil {
 			t.Fatal(err)
 		}
 		r.commit(outboxRow(4))
@@ -355,7 +356,7 @@ func TestWithoutWaitingAnInternalErrorEndsTheBridge(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRefusingRig(t, false)
 		r.options.AwaitDecisions = false
-		r.bridge = New(r.options)
+		r.bridge = r.newBridge(r.options)
 		r.startStreaming()
 		r.refuseAt(pgerrcode.InternalError, forever, atRow(1))
 		r.commit(outboxRow(1))

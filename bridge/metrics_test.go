@@ -46,7 +46,7 @@ func TestLostEventsAreCountedFromZero(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r, registry := newRig(t, time.Minute, nil), prometheus.NewRegistry()
 		r.options.Metrics = NewMetrics(registry, "", "")
-		New(r.options)
+		r.newBridge(r.options)
 		if got := scrape(t, registry)[`walferry_lost_offsets_total{database="shop"}`]; got != "0" {
 			t.Errorf("%q, want 0", got)
 		}

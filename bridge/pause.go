@@ -9,7 +9,7 @@ import (
 
 	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/state"
 )
@@ -54,7 +54,7 @@ func (b *Bridge) followStore(ctx context.Context) error {
 		return nil
 	}
 	src := b.out.DB.Source()
-	var timeline pghosts.Timeline
+	var timeline pg.Timeline
 	b.out.Follow(ctx, func(values state.Values) {
 		b.seeAudit(values)
 		b.endPassedHalt(values)

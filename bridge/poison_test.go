@@ -18,7 +18,6 @@ import (
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/delivery/halt"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/state"
@@ -47,7 +46,7 @@ func first(c walsender.Committed) event.Position {
 // decide decides that an event becomes a dead letter.
 func (r *rig) decide(at event.Position) {
 	r.t.Helper()
-	if _, err := halt.StoreDecision(r.t.Context(), wiring.Open(r.options.Options), at, halt.Scope{}); err != nil {
+	if _, err := halt.StoreDecision(r.t.Context(), r.db(), at, halt.Scope{}); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -55,7 +54,7 @@ func (r *rig) decide(at event.Position) {
 // poisoned returns what `walferry dlq show` would show.
 func (r *rig) poisoned() *halt.Poisoned {
 	r.t.Helper()
-	p, err := halt.Read(r.t.Context(), wiring.Open(r.options.Options))
+	p, err := halt.Read(r.t.Context(), r.db())
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -65,7 +64,7 @@ func (r *rig) poisoned() *halt.Poisoned {
 // stored returns the value of a key beside the checkpoint, nil if there is none.
 func (r *rig) stored(key string) []byte {
 	r.t.Helper()
-	cfg, err := r.options.Checkpoints("")
+	cfg, err := r.checkpoints("")
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -138,7 +137,7 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 				if test.name == "the dead-letter topic" {
 					r.options.Database.Outbox[0].Topic = "walferry.{aggregatetype}-letters"
 				}
-				r.bridge = New(r.options)
+				r.bridge = r.newBridge(r.options)
 				var refusals atomic.Int32
 				r.refuseEvents(&refusals)
 				good := func(n int) walsender.Change { // with a topic that is there, whatever the route is
@@ -212,7 +211,7 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 				r.start()
 				r.commit(good(2))
 				r.finishAfter(5 * time.Second)
-				cfg, _ := r.options.Checkpoints("7000")
+				cfg, _ := r.checkpoints("7000")
 				if got := r.stored(state.Decisions.Key(at.String()).Of(cfg.Key)); got != nil {
 					t.Errorf("the decision is kept: %s", got)
 				}
@@ -263,7 +262,7 @@ func TestWhatIsNotMovedToDeadLetters(t *testing.T) {
 		r := newCheckpointedRig(t, time.Second)
 		refused := func(what string, at event.Position, says string) {
 			t.Helper()
-			_, err := halt.StoreDecision(t.Context(), wiring.Open(r.options.Options), at, halt.Scope{SameReason: true})
+			_, err := halt.StoreDecision(t.Context(), r.db(), at, halt.Scope{SameReason: true})
 			if class := classify(err).class; err == nil || class != Fatal || !strings.Contains(err.Error(), says) {
 				t.Errorf("%s: %v (%s), want %q", what, err, class, says)
 			}
@@ -286,7 +285,7 @@ func TestWhatIsNotMovedToDeadLetters(t *testing.T) {
 		refused("another cluster", at, "position of another cluster")
 		r.options.Checkpoint.Topic = ""
 		refused("no checkpoints", at, "needs checkpoints")
-		if _, err := halt.Read(t.Context(), wiring.Open(r.options.Options)); !errors.Is(err, halt.ErrNeedsCheckpoints) {
+		if _, err := halt.Read(t.Context(), r.db()); !errors.Is(err, halt.ErrNeedsCheckpoints) {
 			t.Errorf("show without checkpoints: %v", err)
 		}
 	})
@@ -333,7 +332,7 @@ func TestOnlyWhatTheBrokersRefuseNowIsMoved(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newCheckpointedRig(t, time.Second)
 		r.options.Kafka.DeadLetterTopic = deadLetterTopic
-		r.bridge = New(r.options)
+		r.bridge = r.newBridge(r.options)
 		var refusals atomic.Int32
 		r.refuseEvents(&refusals)
 		refusals.Store(2) // the first makes it read the limit again
@@ -362,7 +361,7 @@ func TestADeadLetterWithoutATopic(t *testing.T) {
 		r := newCheckpointedRig(t, time.Second)
 		r.options.Kafka.DeadLetterTopic, r.options.Kafka.Topics.Create = deadLetterTopic, false
 		r.seed(checkpointTopic)
-		r.bridge = New(r.options)
+		r.bridge = r.newBridge(r.options)
 		r.start()
 		at := first(r.commit(walsender.Message("outbox", nil), outboxRow(0)))
 		r.mustEnd(Poison, "valid JSON")
@@ -420,7 +419,7 @@ func TestAnEventWithoutATopicIsMovedOutOfTheWay(t *testing.T) {
 				r.options.Kafka.DeadLetterTopic = deadLetterTopic
 				r.seed(checkpointTopic)
 				test.edit(r)
-				r.bridge = New(r.options)
+				r.bridge = r.newBridge(r.options)
 				r.start()
 				c := r.commit(outboxRow(0), walsender.Row(outboxRelation, badRow("typo")), outboxRow(1))
 				r.mustEnd(test.class, "outbox.event.typo")
@@ -471,7 +470,7 @@ func TestALargeDeadLetterComesInParts(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newCheckpointedRig(t, time.Second)
 		r.options.Kafka.DeadLetterTopic = deadLetterTopic
-		r.bridge = New(r.options)
+		r.bridge = r.newBridge(r.options)
 		r.start()
 		large := bytes.Repeat([]byte("no JSON "), 150_000)
 		at := first(r.commit(walsender.Message("outbox", large)))

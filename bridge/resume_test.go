@@ -30,20 +30,20 @@ func newCheckpointedRig(t *testing.T, interval time.Duration) *rig {
 	r := newRig(t, time.Minute, nil)
 	r.options.Checkpoint = config.Checkpoint{Topic: checkpointTopic, Interval: interval}
 	r.options.AdoptSlot = true
-	r.bridge = New(r.options)
+	r.bridge = r.newBridge(r.options)
 	return r
 }
 
 // again makes a new bridge, as another process would be one, without the flags of the first.
 func (r *rig) again() {
 	r.options.AdoptSlot, r.options.AcceptGap = false, false
-	r.bridge = New(r.options)
+	r.bridge = r.newBridge(r.options)
 }
 
 // checkpoint returns the checkpoint in the topic.
 func (r *rig) checkpoint() *checkpoint.Checkpoint {
 	r.t.Helper()
-	c, err := r.options.ReadCheckpoint(r.t.Context())
+	c, err := r.db().ReadCheckpoint(r.t.Context())
 	if err != nil || c == nil {
 		r.t.Fatalf("checkpoint %v: %v", c, err)
 	}
@@ -81,7 +81,7 @@ func (r *rig) acceptGap() {
 	r.finishAfter(5 * time.Second)
 	r.recreate()
 	r.options.AdoptSlot, r.options.AcceptGap = false, true
-	r.bridge = New(r.options)
+	r.bridge = r.newBridge(r.options)
 }
 
 // mustEnd waits for the bridge to stop by itself with an error of the class, which says text.
@@ -189,7 +189,7 @@ func TestALargeTransactionGoesOnWhereItStood(t *testing.T) {
 // fence takes the right to write checkpoints away from the bridge, as another instance would.
 func (r *rig) fence() {
 	r.t.Helper()
-	other, err := r.options.Checkpoints("7000")
+	other, err := r.checkpoints("7000")
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -226,13 +226,13 @@ func startFrozen(r *rig) chan<- struct{} {
 		}
 		return r.dialKafka(ctx, network, addr)
 	}
-	r.bridge = New(late)
+	r.bridge = r.newBridge(late)
 	r.start()
 	return thaw
 }
 
 func storeCheckpoint(r *rig, value []byte) {
-	cfg, _ := r.options.Checkpoints("7000")
+	cfg, _ := r.checkpoints("7000")
 	store, err := kafkastore.Open(r.t.Context(), cfg)
 	if err != nil {
 		r.t.Fatal(err)
@@ -251,7 +251,7 @@ func TestAFrozenInstanceSeesNoGap(t *testing.T) {
 		r.commit(outboxRow(0))
 		r.finishAfter(5 * time.Second)
 		r.again()
-		successor := New(r.options)
+		successor := r.newBridge(r.options)
 		thaw := startFrozen(r)
 		sleep(6 * time.Second) // it has given up reading the checkpoint first; now it has the slot, and stands still before Kafka
 		r.pg.Holder().Cut()

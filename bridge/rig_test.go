@@ -20,9 +20,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
 	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/refusal"
 	"github.com/walferry/walferry/internal/testkit/walsender"
@@ -150,7 +154,7 @@ kafka:
 	t.Cleanup(r.pg.Close)
 	r.senderTimeout = senderTimeout
 	r.answerSQL()
-	r.options = Options{Options: wiring.New(cfg, cfg.Databases[0], zerolog.New(r.log).Level(zerolog.DebugLevel)), Metrics: NewMetrics(prometheus.NewRegistry(), "test", "test")}
+	r.options = Options{Settings: database.SettingsOf(cfg, cfg.Databases[0], zerolog.New(r.log).Level(zerolog.DebugLevel)), Metrics: NewMetrics(prometheus.NewRegistry(), "test", "test")}
 	r.options.Checkpoint = config.Checkpoint{} // only some tests have them
 	r.options.Dial = r.dialKafka
 	r.options.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -163,8 +167,23 @@ kafka:
 		}
 		return muteConn{conn, &r.muted}, err
 	}
-	r.bridge = New(r.options)
+	r.bridge = r.newBridge(r.options)
 	return r
+}
+
+// newBridge returns a bridge in a process of its own.
+func (r *rig) newBridge(o Options) *Bridge {
+	process := wiring.NewProcess(pg.Loop)
+	r.t.Cleanup(process.Close)
+	return New(process, o)
+}
+
+// db opens the entry as a command does.
+func (r *rig) db() database.DB { return wiring.Process{}.Open(r.options.Settings) }
+
+// checkpoints returns where the checkpoints are in Kafka.
+func (r *rig) checkpoints(systemID string) (kafkastore.Config, error) {
+	return r.db().Store.(kafkastate.Store).Config(systemID)
 }
 
 func (r *rig) dialKafka(ctx context.Context, network, addr string) (net.Conn, error) {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
 )
 
@@ -19,7 +19,7 @@ func (b *Bridge) followHosts(ctx context.Context) error {
 		s := b.Status()
 		hasNoSessions := s.State == monitor.Paused || s.State.Halted()
 		if hasNoSessions && !s.Local.SeesPostgres {
-			b.out.DB.Choice(ctx).Doubt()
+			b.out.DB.PG.Choice().Doubt()
 		}
 	}
 	return nil
@@ -27,13 +27,13 @@ func (b *Bridge) followHosts(ctx context.Context) error {
 
 // leaveIfSuperseded closes the connections to the bridge's server once another instance has continued on a later timeline.
 // Fencing does not stop a poller, nor a leader without events. stored is the timeline of the checkpoint.
-func (b *Bridge) leaveIfSuperseded(ctx context.Context, stored pghosts.Timeline) {
+func (b *Bridge) leaveIfSuperseded(ctx context.Context, stored pg.Timeline) {
 	state := b.monitor.Record().State
 	usesServer := state == monitor.Streaming || state == monitor.Blocked || state == monitor.OnStandby
 	if !usesServer || !b.out.DB.CheckpointDecides() {
 		return
 	}
-	choice := b.out.DB.Choice(ctx)
+	choice := b.out.DB.PG.Choice()
 	if own := choice.Server(); own.Timeline.Before(stored) {
 		b.options.Log.Warn().Str("server", own.Name()).Uint32("timeline", stored.ID).
 			Msg("leaving this server, because another instance has continued on a later timeline")
@@ -43,6 +43,6 @@ func (b *Bridge) leaveIfSuperseded(ctx context.Context, stored pghosts.Timeline)
 
 // awaitsNewPrimary reports whether err is about an old primary, and the bridge waits for another server instead of ending.
 func (b *Bridge) awaitsNewPrimary(err error) bool {
-	isUnattended := b.hasWorked() || wiring.Recovers(b.options.Options)
+	isUnattended := b.hasWorked() || b.options.Recovers
 	return wiring.IsOldPrimary(err) && isUnattended && b.options.Until == 0
 }

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -15,7 +14,7 @@ func TestAStopBetweenSessionsWarnsOnlyOfUndrainedEvents(t *testing.T) {
 		bubble(t, func(t *testing.T) {
 			r := newCheckpointedRig(t, time.Second)
 			put := func(value []byte) {
-				if err := state.Put(t.Context(), wiring.Open(r.options.Options).Store, state.PauseKey.Of(r.options.CheckpointKey()), value); err != nil {
+				if err := state.Put(t.Context(), r.db().Store, state.PauseKey.Of(r.options.CheckpointKey()), value); err != nil {
 					t.Fatal(err)
 				}
 				sleep(10 * time.Second)

@@ -112,7 +112,7 @@ func newRefusingRig(t *testing.T, exactlyOnce bool) *refusingRig {
 	r.options.AdoptSlot = true
 	r.options.AwaitDecisions = true
 	r.options.ExactlyOnce = exactlyOnce
-	r.bridge = New(r.options)
+	r.bridge = r.newBridge(r.options)
 	return r
 }
 

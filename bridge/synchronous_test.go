@@ -322,7 +322,7 @@ func TestASuspectedShutdownPublishesNothing(t *testing.T) {
 			}
 			return dial(ctx, network, addr)
 		}
-		r.bridge = New(r.options)
+		r.bridge = r.newBridge(r.options)
 		r.pg.SetStandbyNames("*")
 		r.start()
 		sleep(2 * time.Second)

@@ -26,7 +26,7 @@ func newExactlyOnceRig(t *testing.T) *rig {
 	t.Helper()
 	r := newCheckpointedRig(t, time.Second)
 	r.options.ExactlyOnce = true
-	r.bridge = New(r.options)
+	r.bridge = r.newBridge(r.options)
 	return r
 }
 
@@ -60,7 +60,7 @@ func testVisibleSoon(t *testing.T, linger time.Duration) {
 	bubble(t, func(t *testing.T) {
 		r := newExactlyOnceRig(t)
 		r.options.Kafka.Linger = linger
-		r.bridge = New(r.options)
+		r.bridge = r.newBridge(r.options)
 		r.start()
 		sleep(time.Second)
 		for n := range 5 {
@@ -266,7 +266,7 @@ func TestExactlyOnceHaltsBeforePoison(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newExactlyOnceRig(t)
 		r.options.Kafka.Compression = "none" // so that the fault finds the event
-		r.bridge = New(r.options)
+		r.bridge = r.newBridge(r.options)
 		r.start()
 		r.commit(outboxRow(0))
 		sleep(time.Second)
@@ -302,7 +302,7 @@ func TestExactlyOnceAsksTheBrokersAgain(t *testing.T) {
 			r := newExactlyOnceRig(t)
 			r.options.Kafka.Compression, r.options.Kafka.DeadLetterTopic = "none", deadLetterTopic
 			r.seed(deadLetterTopic)
-			r.bridge = New(r.options)
+			r.bridge = r.newBridge(r.options)
 			r.start()
 			r.commit(outboxRow(0))
 			sleep(time.Second)
@@ -339,7 +339,7 @@ func TestExactlyOnceWithAWindowFullOfIgnoredEvents(t *testing.T) {
 		r.options.ExactlyOnce = true
 		r.options.Databases = 100 // for the smallest window
 		r.options.Database.Ignore.Topics = []string{"outbox.event.noise"}
-		r.bridge = New(r.options)
+		r.bridge = r.newBridge(r.options)
 		r.start()
 		sleep(5 * time.Second)
 		held, release := r.holdEnd()

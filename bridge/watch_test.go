@@ -196,8 +196,8 @@ func TestAnInterruptBeforeResumeIsNotLost(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, time.Minute, nil)
 		var armed atomic.Bool
-		dial := r.bridge.out.DB.DialPostgres
-		r.bridge.out.DB.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		dial := r.options.DialPostgres
+		r.options.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := dial(ctx, network, addr)
 			return resumeConn{conn, func() {
 				if armed.Swap(false) {
@@ -205,6 +205,7 @@ func TestAnInterruptBeforeResumeIsNotLost(t *testing.T) {
 				}
 			}}, err
 		}
+		r.bridge = r.newBridge(r.options)
 		r.start()
 		r.pg.Hold(3) // inside of a transaction
 		r.commit(outboxRow(0), outboxRow(1), outboxRow(2))

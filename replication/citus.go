@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // Citus stores the rows of its tables in shards, and the WAL has them under the names of those. With citus.enable_change_data_capture,
@@ -59,7 +60,7 @@ func inspectCitus(ctx context.Context, conn *pgx.Conn, tables []Table) (map[int]
 
 func citusError(t Table, remote bool) error {
 	cure := fmt.Sprintf("make it an ordinary table of the coordinator with `SELECT undistribute_table(%s)`, or with citus_schema_undistribute "+
-		"if its schema is distributed", QuoteLiteral(t.String()))
+		"if its schema is distributed", pg.QuoteLiteral(t.String()))
 	const then = ". If walferry has run before, `walferry repair` then publishes the rows that it has missed"
 	if remote {
 		return hint.Errorf(cure+then, "Citus distributes table %s: a slot on this server does not send all of its rows", t)

@@ -11,8 +11,8 @@
 // longer reads it, so a session that ends may call Slot.Advance instead.
 //
 // The traps of connections:
-//   - A pooler hands our settings and locks to the application. So nothing is set in a session before pgsession has ruled one out.
-//   - A proxy may drop start-up parameters, such as row_security=off, and invent the process ID. So pgsession trusts neither.
+//   - A pooler hands our settings and locks to the application. So nothing is set in a session before pg has ruled one out.
+//   - A proxy may drop start-up parameters, such as row_security=off, and invent the process ID. So pg trusts neither.
 //   - With several hosts in the DSN, or after a promotion, a new SQL connection may reach another server than the stream. See Server.Same.
 //   - Any error on a connection drops its temporary slot. So send nothing that may fail on it: see SlotCreator.
 //   - The text of an error of SQLSTATE class 22 quotes data, which must not reach the log. See Redact.

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // From Postgres 19 on, a publication FOR ALL TABLES may exclude tables with EXCEPT. They have rows in pg_publication_rel, like the tables that
@@ -49,7 +50,7 @@ func (p *publication) readExclusions(ctx context.Context, conn *pgx.Conn) error 
 	}
 	// The first ALTER changes no option. It renews the row in pg_publication, so that the next start finds the gap.
 	p.includeSQL = fmt.Sprintf("BEGIN; ALTER PUBLICATION %[1]s SET (publish_via_partition_root = %[2]t); ALTER PUBLICATION %[1]s SET %[3]s; COMMIT;",
-		QuoteIdentifier(p.name), p.viaRoot, objects)
+		pg.QuoteIdentifier(p.name), p.viaRoot, objects)
 	return nil
 }
 

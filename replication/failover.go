@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // Failover says how a slot takes part in Postgres' own copying of slots to standbys. Before Postgres 17, only Temporary can be set.
@@ -34,7 +36,7 @@ func (s *SlotCreator) SetFailover(ctx context.Context, slot string) error {
 	if s.Server.Version < 170000 {
 		return nil
 	}
-	if _, err := s.conn.Exec(ctx, fmt.Sprintf("ALTER_REPLICATION_SLOT %s (FAILOVER %t)", QuoteIdentifier(slot), !s.WithoutFailover)).ReadAll(); err != nil {
+	if _, err := s.conn.Exec(ctx, fmt.Sprintf("ALTER_REPLICATION_SLOT %s (FAILOVER %t)", pg.QuoteIdentifier(slot), !s.WithoutFailover)).ReadAll(); err != nil {
 		return fmt.Errorf("slot %q is there, but its failover cannot be set to %t: %w", slot, !s.WithoutFailover, err)
 	}
 	return nil

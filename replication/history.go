@@ -6,20 +6,19 @@ import (
 
 	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pglogrepl"
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/pgsession"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // ReadTimelines reads the timeline history over a new replication connection.
-// It fails with ErrOtherServer unless it reaches the given server.
-func ReadTimelines(ctx context.Context, cfg *pgx.ConnConfig, server Server) (Timelines, error) {
-	w, err := connectWalsender(ctx, cfg, "walferry", server)
+// It fails with pg.ErrOtherServer unless it reaches the given server.
+func ReadTimelines(ctx context.Context, cfg pg.Target, server Server) (Timelines, error) {
+	w, err := connectWalsender(ctx, cfg, "walferry", nil, server)
 	if err == nil {
-		pgsession.Close(ctx, w.conn)
+		pg.Close(ctx, w.conn)
 	}
 	return w.timelines, err
 }
@@ -27,13 +26,13 @@ func ReadTimelines(ctx context.Context, cfg *pgx.ConnConfig, server Server) (Tim
 func readTimelines(ctx context.Context, conn *pgconn.PgConn, server Server) (Timelines, error) {
 	id, err := pglogrepl.IdentifySystem(ctx, conn)
 	if sqlState(err) == pgerrcode.SyntaxError {
-		return nil, hint.Errorf(pgsession.ConnectDirectly, "a pooler or proxy has made the replication connection an ordinary one")
+		return nil, hint.Errorf(pg.ConnectDirectly, "a pooler or proxy has made the replication connection an ordinary one")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("identify system: %w", err)
 	}
 	if !server.Same(&Server{SystemID: id.SystemID, Timeline: uint32(id.Timeline)}) {
-		return nil, ErrOtherServer
+		return nil, pg.ErrOtherServer
 	}
 	var history pglogrepl.TimelineHistoryResult
 	if id.Timeline > 1 { // timeline 1 has no history file

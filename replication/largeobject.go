@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/prepared"
 )
 
@@ -38,6 +39,6 @@ func inspectLargeObjects(ctx context.Context, conn *pgx.Conn, tables []Table) (p
 // LargeObjectError returns the error for a published column of type oid.
 func LargeObjectError(t Table, column string) error {
 	return hint.Errorf(fmt.Sprintf("ALTER TABLE %s ALTER COLUMN %s TYPE text USING convert_from(lo_get(%[2]s), 'UTF8'); "+
-		"-- when the service writes text (in JPA: without @Lob). For bytes: TYPE bytea USING lo_get(%[2]s). If you mean the number: TYPE bigint", t, QuoteIdentifier(column)),
+		"-- when the service writes text (in JPA: without @Lob). For bytes: TYPE bytea USING lo_get(%[2]s). If you mean the number: TYPE bigint", t, pg.QuoteIdentifier(column)),
 		"column %q of %s has the type oid: the slot sends only the number of a large object, never its content", column, t)
 }

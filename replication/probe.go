@@ -7,11 +7,10 @@ import (
 	"time"
 
 	"github.com/jackc/pglogrepl"
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/walferry/walferry/internal/lib/pgsession"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // ErrNoStream means that START_REPLICATION was not answered in time, although the connection has answered other commands.
@@ -25,12 +24,12 @@ const probeTimeout = 15 * time.Second
 //
 // The stream is physical and begins at the end of the WAL. It uses the same messages as a logical one, but needs no free slot, does not wait for open
 // transactions, and leaves nothing that keeps WAL. A provider may forbid physical streams, so a refusal by the server is no error.
-func ProbeStream(ctx context.Context, cfg *pgx.ConnConfig, server Server) (Timelines, error) {
-	w, err := connectWalsender(ctx, cfg, "walferry", server)
+func ProbeStream(ctx context.Context, cfg pg.Target, server Server) (Timelines, error) {
+	w, err := connectWalsender(ctx, cfg, "walferry", nil, server)
 	if err != nil {
 		return nil, err
 	}
-	defer pgsession.Close(ctx, w.conn)
+	defer pg.Close(ctx, w.conn)
 	probing, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	err = beginAndEndStream(probing, w.conn)

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/prepared"
 )
 
@@ -102,7 +103,7 @@ func InspectPublication(ctx context.Context, conn *pgx.Conn, name string, tables
 		return nil, nil, err
 	}
 	if !pub.inserts {
-		problems = append(problems, hint.Errorf("ALTER PUBLICATION "+QuoteIdentifier(name)+" SET (publish = 'insert');", "publication %q does not publish inserts", name))
+		problems = append(problems, hint.Errorf("ALTER PUBLICATION "+pg.QuoteIdentifier(name)+" SET (publish = 'insert');", "publication %q does not publish inserts", name))
 	}
 	var ofCitus map[int]error
 	if pub.hasCitus && len(tables) > 0 {
@@ -240,7 +241,7 @@ var ErrUnpublished = errors.New("the table is not published")
 
 // check makes sure that every insert into t, with all of its columns, is published under its own name.
 func (c *cataloged) check(p *publication, t Table) error {
-	name := QuoteIdentifier(p.name)
+	name := pg.QuoteIdentifier(p.name)
 	switch {
 	case c.oid == 0:
 		return &hint.Error{Hint: "`walferry init` creates it, or correct outbox.table", Reason: fmt.Sprintf("table %s does not exist", t), Err: ErrNoTable}

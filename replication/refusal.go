@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // decodes reports whether a server allows logical slots. From Postgres 19 on, the first one turns logical decoding on.
@@ -53,7 +54,7 @@ func nameGrants(ctx context.Context, conn *pgx.Conn, err error) error {
 			'pg_current_snapshot', 'pg_get_replication_slots', 'pg_show_all_settings')
 		union all select 'SELECT ON ' || name from unnest(array['pg_catalog.pg_settings', 'pg_catalog.pg_replication_slots',
 			'pg_catalog.pg_stat_activity', 'pg_catalog.pg_stat_replication']) name where not has_table_privilege(name, 'SELECT')
-		) missing(what)`, QuoteIdentifier(conn.Config().User)).Scan(&grants)
+		) missing(what)`, pg.QuoteIdentifier(conn.Config().User)).Scan(&grants)
 	if failed != nil { // also if none of these is missing
 		return err
 	}
@@ -80,7 +81,7 @@ func GrantSQL(ctx context.Context, conn *pgx.Conn, role string) string {
 	var rds bool
 	err := conn.QueryRow(ctx, `/* walferry:role */ select exists(select from pg_catalog.pg_roles where rolname = 'rds_replication')`).Scan(&rds)
 	if err == nil && rds {
-		return "GRANT rds_replication TO " + QuoteIdentifier(role)
+		return "GRANT rds_replication TO " + pg.QuoteIdentifier(role)
 	}
-	return "ALTER ROLE " + QuoteIdentifier(role) + " LOGIN REPLICATION"
+	return "ALTER ROLE " + pg.QuoteIdentifier(role) + " LOGIN REPLICATION"
 }

@@ -86,7 +86,4 @@ var (
 	// ErrInRecovery means that the server is a standby, but the primary is
 	// needed. A failover may be in progress.
 	ErrInRecovery = errors.New("the server is a standby in recovery; walferry reads the primary (list several hosts with target_session_attrs=primary)")
-	// ErrOtherServer means that two connections with the same DSN reached
-	// different servers. A failover may be in progress.
-	ErrOtherServer = errors.New("two connections of one DSN lead to different servers")
 )

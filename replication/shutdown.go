@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgerrcode"
 
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // ErrServerShutdown means that Postgres is shutting down and the grace period, Watch.Grace, has expired.
@@ -38,8 +39,8 @@ func (s *shutdown) after(attempt error) *shutdown {
 }
 
 // isDown reports whether the error of an attempt to connect says that the stream's server is down.
-// ErrInRecovery and ErrOtherServer mean that another host of the DSN has answered. Other errors,
+// ErrInRecovery and pg.ErrOtherServer mean that another host of the DSN has answered. Other errors,
 // such as too many connections, do not indicate a shutdown.
 func isDown(err error) bool {
-	return sqlState(err) == pgerrcode.CannotConnectNow || match.Is(syscall.ECONNREFUSED, ErrInRecovery, ErrOtherServer)(err)
+	return sqlState(err) == pgerrcode.CannotConnectNow || match.Is(syscall.ECONNREFUSED, ErrInRecovery, pg.ErrOtherServer)(err)
 }

@@ -7,13 +7,11 @@ import (
 
 	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pglogrepl"
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/keepalive"
-	"github.com/walferry/walferry/internal/lib/pgsession"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // SlotCreator creates the initial replication slot, or the replacement for a lost one. The slot is temporary until Persist, so a
@@ -34,12 +32,11 @@ type SlotCreator struct {
 	name string // name of the temporary slot
 }
 
-// NewSlotCreator opens a replication connection. It fails with ErrOtherServer unless it reaches the given server.
-func NewSlotCreator(ctx context.Context, cfg *pgx.ConnConfig, server Server) (*SlotCreator, error) {
-	cfg = cfg.Copy()
+// NewSlotCreator opens a replication connection. It fails with pg.ErrOtherServer unless it reaches the given server.
+func NewSlotCreator(ctx context.Context, to pg.Target, server Server) (*SlotCreator, error) {
 	// While a walsender creates a slot, it accepts only the messages of a stream. This status update confirms nothing.
-	keepalive.ConfigureWith(ctx, &cfg.Config, appendUpdate(nil, 0, 0, time.Now(), false))
-	w, err := connectWalsender(ctx, cfg, "walferry", server)
+	whileBusy := appendUpdate(nil, 0, 0, time.Now(), false)
+	w, err := connectWalsender(ctx, to, "walferry", whileBusy, server)
 	if err != nil {
 		return nil, err
 	}
@@ -53,10 +50,10 @@ const copySQL = "select lsn from pg_catalog.pg_copy_logical_replication_slot(%s,
 // That is a wait for locks, so a lock_timeout would end it.
 func (s *SlotCreator) Create(ctx context.Context) error {
 	// A status update would start this timeout.
-	if _, err := pgsession.Apply(ctx, s.conn, map[string]string{"wal_sender_timeout": "0"}); err != nil {
+	if _, err := pg.Apply(ctx, s.conn, map[string]string{"wal_sender_timeout": "0"}); err != nil {
 		return err
 	}
-	created, err := pglogrepl.CreateReplicationSlot(ctx, s.conn, QuoteIdentifier(s.name), "pgoutput", pglogrepl.CreateReplicationSlotOptions{
+	created, err := pglogrepl.CreateReplicationSlot(ctx, s.conn, pg.QuoteIdentifier(s.name), "pgoutput", pglogrepl.CreateReplicationSlotOptions{
 		Temporary: true, Mode: pglogrepl.LogicalReplication, SnapshotAction: "EXPORT_SNAPSHOT",
 	})
 	if err != nil && ctx.Err() != nil {
@@ -81,12 +78,12 @@ func (s *SlotCreator) Drop(ctx context.Context) error {
 	if s.Start == 0 {
 		return nil
 	}
-	return pglogrepl.DropReplicationSlot(ctx, s.conn, QuoteIdentifier(s.name), pglogrepl.DropReplicationSlotOptions{})
+	return pglogrepl.DropReplicationSlot(ctx, s.conn, pg.QuoteIdentifier(s.name), pglogrepl.DropReplicationSlotOptions{})
 }
 
 // Copy creates a permanent slot at the position of the slot from, and calls SetFailover. It does not wait for open transactions.
 func (s *SlotCreator) Copy(ctx context.Context, from, slot string) error {
-	if _, err := s.conn.Exec(ctx, fmt.Sprintf(copySQL, QuoteLiteral(from), QuoteLiteral(slot), false)).ReadAll(); err != nil {
+	if _, err := s.conn.Exec(ctx, fmt.Sprintf(copySQL, pg.QuoteLiteral(from), pg.QuoteLiteral(slot), false)).ReadAll(); err != nil {
 		return fmt.Errorf("create slot %q as a copy of %q: %w", slot, from, err)
 	}
 	err := s.SetFailover(ctx, slot)
@@ -99,7 +96,7 @@ func (s *SlotCreator) Copy(ctx context.Context, from, slot string) error {
 // Close closes the connection, which drops the temporary slot. If slot creation was interrupted, Close waits for pgconn to send its cancel request.
 // If the process exited first, the server would keep waiting to create the slot.
 func (s *SlotCreator) Close(ctx context.Context) {
-	pgsession.Close(ctx, s.conn)
+	pg.Close(ctx, s.conn)
 	select {
 	case <-s.conn.CleanupDone():
 	case <-time.After(5 * time.Second):
@@ -117,7 +114,7 @@ func (s *Stream) copySlot(ctx context.Context) error {
 	waiting, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
 	poll(waiting, func() bool { // retry while the name is taken: a killed process's temporary slot exists until the server notices
-		results, err = s.conn.Exec(ctx, fmt.Sprintf(copySQL, QuoteLiteral(slot), QuoteLiteral(name), true)).ReadAll()
+		results, err = s.conn.Exec(ctx, fmt.Sprintf(copySQL, pg.QuoteLiteral(slot), pg.QuoteLiteral(name), true)).ReadAll()
 		return sqlState(err) != pgerrcode.DuplicateObject
 	})
 	switch {

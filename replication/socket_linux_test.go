@@ -9,6 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sys/unix"
+
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 func TestConnectionsThatAreNotAnsweredEnd(t *testing.T) {
@@ -19,7 +21,7 @@ func TestConnectionsThatAreNotAnsweredEnd(t *testing.T) {
 	defer listener.Close()
 	for timeout, want := range map[time.Duration]int{9 * time.Second: 6000, 0: 0} {
 		cfg := &pgx.ConnConfig{Config: pgconn.Config{DialFunc: (&net.Dialer{}).DialContext}}
-		s := &Stream{Server: Server{SenderTimeout: timeout}, cfg: Config{Conn: cfg, ReadBuffer: ReadBuffer}}
+		s := &Stream{Server: Server{SenderTimeout: timeout}, cfg: Config{Conn: pg.To(cfg), ReadBuffer: ReadBuffer}}
 		conn, err := s.dial(context.Background(), "tcp", listener.Addr().String())
 		if err != nil {
 			t.Fatal(err)

@@ -16,12 +16,12 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/lib/pgsession"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // Config says which stream to open.
 type Config struct {
-	Conn *pgx.ConnConfig
+	Conn pg.Target
 	Slot string
 	// Copy, if not "", is the name of a temporary copy of the slot. Open creates the copy, StartAt streams from it, and Postgres drops it when
 	// the connection ends. The slot itself does not change, and may be in use.
@@ -124,7 +124,7 @@ func (s *Stream) connect(ctx context.Context) error {
 		s.frames = newFrames(r, s.cfg.ReadBuffer)
 		return pgproto3.NewFrontend(s.frames, w)
 	}
-	w, err := connectWalsender(ctx, cfg, "walferry/"+s.cfg.Slot, s.Server)
+	w, err := connectWalsender(ctx, cfg, "walferry/"+s.cfg.Slot, nil, s.Server)
 	s.conn, s.pid, s.Timelines = w.conn, w.pid, w.timelines
 	return err
 }
@@ -183,12 +183,12 @@ func (s *Stream) StartAt(ctx context.Context, from event.LSN) error {
 	s.Start = from
 	var args []string
 	for _, option := range s.PluginOptions() {
-		args = append(args, option[0]+" "+QuoteLiteral(option[1]))
+		args = append(args, option[0]+" "+pg.QuoteLiteral(option[1]))
 	}
 	now := time.Now()
 	s.updated.Store(&now) // the server expects the first status update within wal_sender_timeout from here
 	options := pglogrepl.StartReplicationOptions{Mode: pglogrepl.LogicalReplication, PluginArgs: args}
-	if err := pglogrepl.StartReplication(ctx, s.conn, QuoteIdentifier(s.cfg.Slot), pglogrepl.LSN(from), options); err != nil {
+	if err := pglogrepl.StartReplication(ctx, s.conn, pg.QuoteIdentifier(s.cfg.Slot), pglogrepl.LSN(from), options); err != nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			err = fmt.Errorf("%w: %w", ErrNoStream, err)
 		}
@@ -199,7 +199,7 @@ func (s *Stream) StartAt(ctx context.Context, from event.LSN) error {
 
 // PluginOptions returns the names and values of the options that the stream gives to pgoutput.
 func (s *Stream) PluginOptions() [][2]string {
-	options := [][2]string{{"proto_version", "1"}, {"publication_names", QuoteIdentifier(s.cfg.Publication)}, {"messages", "true"}}
+	options := [][2]string{{"proto_version", "1"}, {"publication_names", pg.QuoteIdentifier(s.cfg.Publication)}, {"messages", "true"}}
 	if s.cfg.LocalOnly {
 		options = append(options, [2]string{"origin", "none"})
 	}
@@ -215,11 +215,11 @@ func (s *Stream) CheckSlotHeld(ctx context.Context, sql *pgx.Conn) error {
 	return err
 }
 
-// checkSameServer fails with ErrOtherServer if sql does not lead to the stream's server.
+// checkSameServer fails with pg.ErrOtherServer if sql does not lead to the stream's server.
 func (s *Stream) checkSameServer(ctx context.Context, sql *pgx.Conn) error {
 	server, err := ReadServer(ctx, sql)
 	if err == nil && !server.Same(&s.Server) {
-		return ErrOtherServer
+		return pg.ErrOtherServer
 	}
 	return err
 }
@@ -285,4 +285,4 @@ func (s *Stream) send(u update, timeout time.Duration) error {
 }
 
 // Close ends the stream and releases the slot. It takes at most a second.
-func (s *Stream) Close(ctx context.Context) { pgsession.Close(ctx, s.conn) }
+func (s *Stream) Close(ctx context.Context) { pg.Close(ctx, s.conn) }

@@ -12,8 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/pghosts"
-	"github.com/walferry/walferry/internal/lib/pgsession"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/prepared"
 	"github.com/walferry/walferry/internal/lib/wait"
 )
@@ -68,7 +67,7 @@ const (
 // if the publication no longer covers the outbox tables, or a *GapError if it was altered between polls.
 func (w *Watch) Run(ctx context.Context) error {
 	if !w.KeepsConn {
-		defer func() { pgsession.Close(context.WithoutCancel(ctx), w.Conn.PgConn()) }()
+		defer func() { pg.Close(context.WithoutCancel(ctx), w.Conn.PgConn()) }()
 	}
 	defer wait.Background(ctx, func(error) {}, w.keepSpare)()
 	for ctx.Err() == nil {
@@ -161,12 +160,12 @@ func (w *Watch) keepSpare(ctx context.Context) error {
 			return nil
 		}
 		// After a refusal, questions wait for the connection of the polls.
-		_ = pghosts.Optional(ctx, w.Stream.cfg.Conn, func(ctx context.Context) error {
+		_ = w.Stream.cfg.Conn.Optional(ctx, func(ctx context.Context) error {
 			conn, err := w.dial(ctx)
 			if err != nil {
 				return err
 			}
-			defer pgsession.Close(context.WithoutCancel(ctx), conn.PgConn())
+			defer pg.Close(context.WithoutCancel(ctx), conn.PgConn())
 			for opened := time.Now(); time.Since(opened) < spareFor && ctx.Err() == nil && !conn.IsClosed(); {
 				spare.lend(ctx, conn)
 			}
@@ -217,7 +216,7 @@ func (w *Watch) compare(ctx context.Context, slot *Slot, p *Publication) error {
 func (w *Watch) reconnect(ctx context.Context) (err error) {
 	lost := time.Now()
 	commits := w.Stream.Commits
-	if pgsession.WasTerminated(w.Conn) {
+	if pg.WasTerminated(w.Conn) {
 		commits.shutdown.Store(&shutdown{deadline: lost.Add(max(w.Grace, pollTimeout))})
 	}
 	poll(ctx, func() bool {

@@ -144,9 +144,11 @@ func TestFollowersShareTheirRequests(t *testing.T) {
 	onCheckpoints(t, func(t *testing.T, r *checkpointRig) {
 		const followers, writes = 50, 10
 		writer := r.open()
-		ctx, end := compacted.Share(t.Context())
-		defer end()
+		ctx := t.Context()
+		readers := compacted.NewReaders()
+		defer readers.Close()
 		cfg, _ := r.config()
+		cfg.Sharing.Readers = readers
 		cfg.Sharing.Access = "the same"
 		var fetches atomic.Int64
 		r.kafka.ControlKey(int16(kmsg.Fetch), func(kmsg.Request) (kmsg.Response, error, bool) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/testkit/receiver"
 )
 
@@ -88,7 +88,7 @@ func (p *place) config() (*config.Config, error) {
 func bridgeOptions(cfg *config.Config, scr *screen) bridge.Options {
 	log := zerolog.New(zerolog.ConsoleWriter{Out: scr, NoColor: !scr.live, PartsExclude: []string{zerolog.TimestampFieldName}})
 	return bridge.Options{
-		Options: wiring.New(cfg, cfg.Databases[0], log.Level(zerolog.WarnLevel)),
-		Metrics: bridge.NewMetrics(prometheus.NewRegistry(), version, commit),
+		Settings: database.SettingsOf(cfg, cfg.Databases[0], log.Level(zerolog.WarnLevel)),
+		Metrics:  bridge.NewMetrics(prometheus.NewRegistry(), version, commit),
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/demo"
 )
@@ -123,10 +124,13 @@ func (r *run) prove(ctx context.Context) (demo.Proof, error) {
 	if err := r.furnish(ctx, r.shop, r.screen.say); err != nil {
 		return demo.Proof{}, err
 	}
-	if err := r.setUp(ctx, wiring.Open(bridgeOptions(cfg, r.screen).Options)); err != nil {
+	entries := wiring.NewProcess(pg.Loop)
+	defer entries.Close()
+	options := bridgeOptions(cfg, r.screen)
+	if err := r.setUp(ctx, entries.Open(options.Settings)); err != nil {
 		return demo.Proof{}, err
 	}
-	r.bridge = bridge.New(bridgeOptions(cfg, r.screen))
+	r.bridge = bridge.New(entries, options)
 	consumer, err := r.consumer(ctx, r.topic())
 	if err != nil {
 		return demo.Proof{}, err
@@ -152,7 +156,7 @@ func (r *run) prove(ctx context.Context) (demo.Proof, error) {
 	if !proof.Holds() {
 		return proof, nil
 	}
-	return proof, r.replay(ctx, wiring.Open(bridgeOptions(cfg, r.screen).Options))
+	return proof, r.replay(ctx, entries.Open(options.Settings))
 }
 
 // setUp does what `walferry init` does, and saves the position for the replay.

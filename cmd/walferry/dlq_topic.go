@@ -15,7 +15,6 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/quote"
@@ -106,7 +105,7 @@ func letterLists(cmd *command, topic string) (leading []config.Database, lists m
 			return nil, nil, err
 		}
 		// The broker is read, wherever the bridge keeps its dead letters.
-		o = wiring.Reopen(o, func(s *database.Settings) { s.State = config.State{} })
+		o = o.Reopen(func(s *database.Settings) { s.State = config.State{} })
 		add(o, letterPlace(o, topic))
 		return leading, lists, nil
 	}

@@ -38,7 +38,7 @@ func doctorCommand(p *process) *command {
 		}
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
-		o := doctor.Options{Config: cfg, Databases: databases, Version: version, Probe: *probe, File: givenFile(cmd), Timeout: *timeout}
+		o := doctor.Options{Entries: cmd.entries, Config: cfg, Databases: databases, Version: version, Probe: *probe, File: givenFile(cmd), Timeout: *timeout}
 		checks := doctor.Run(ctx, o)
 		if out.on {
 			err = out.print(checks)

@@ -19,10 +19,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/impl/wiring"
-	"github.com/walferry/walferry/internal/lib/keepalive"
 	"github.com/walferry/walferry/internal/lib/quote"
-	"github.com/walferry/walferry/internal/lib/reuse"
 )
 
 // Exit codes for usage and configuration errors, as in sysexits.h. bridge.Class defines those for runtime errors; exitCodes lists all.
@@ -77,11 +74,8 @@ func execute(args []string) int {
 	root := rootCommand(p)
 	defer p.traceCommands(root)()
 	root.SetArgs(args)
-	ctx, closeReaders := wiring.ShareReaders(keepalive.Enable(context.Background()))
-	defer closeReaders()
-	ctx, closeIdle := reuse.Begin(ctx)
-	defer closeIdle()
-	cmd, err := root.ExecuteContextC(ctx)
+	defer p.entries.Close()
+	cmd, err := root.ExecuteContextC(context.Background())
 	if _, ok := errors.AsType[*usageError](err); ok {
 		printFailure(os.Stderr, p.advisor.errorText(err)+" (see "+cmd.CommandPath()+" --help)")
 	} else if _, logged := errors.AsType[*loggedError](err); err != nil && !logged {

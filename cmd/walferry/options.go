@@ -105,7 +105,7 @@ func chosenOne(cmd *command, needs need) (cfg *config.Config, db config.Database
 
 // abilities returns db for questions about what its source and its broker can do.
 func abilities(cfg *config.Config, db config.Database) database.DB {
-	return wiring.Open(wiring.New(cfg, db, warnings(cfg, os.Stderr)))
+	return wiring.Process{}.OpenEntry(cfg, db, warnings(cfg, os.Stderr))
 }
 
 // warnings returns a logger that writes only warnings and errors to w.
@@ -135,5 +135,5 @@ func logWriter(cfg config.Log, out io.Writer) io.Writer {
 
 // withAdmin returns db with an administrator's connection config, which may be nil. It opens db again, because its store uses that role too.
 func withAdmin(db database.DB, admin *pgx.ConnConfig) database.DB {
-	return wiring.Reopen(db, func(s *database.Settings) { s.Admin = admin })
+	return db.Reopen(func(s *database.Settings) { s.Admin = admin })
 }

@@ -10,17 +10,22 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/tracing"
 	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // process is what the commands of one execution share.
 type process struct {
 	// advisor completes the commands in messages, so that they can be pasted.
 	advisor *advisor
+	// entries opens the databases, and has the connections and the readers that they share.
+	entries wiring.Process
 	// tracer is nil unless the command publishes, and traces are on.
 	tracer *tracing.Tracer
 }
 
-func newProcess() *process { return &process{advisor: &advisor{}} }
+func newProcess() *process {
+	return &process{advisor: &advisor{}, entries: wiring.NewProcess(pg.Command)}
+}
 
 // open returns the database with which a one-off command works.
 // It logs only warnings and errors, to standard error.
@@ -30,8 +35,9 @@ func (p *process) open(cfg *config.Config, db config.Database) database.DB {
 
 // openLogging is open with a log that goes to w.
 func (p *process) openLogging(w io.Writer, cfg *config.Config, db config.Database) database.DB {
-	options := wiring.New(cfg, db, warnings(cfg, w))
-	return wiring.Open(wiring.WithTracer(options, p.tracer))
+	settings := p.entries.Settings(cfg, db, warnings(cfg, w))
+	settings.Tracer = p.tracer
+	return p.entries.Open(settings)
 }
 
 // command is a subcommand, together with the process that runs it.

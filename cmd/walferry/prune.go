@@ -89,6 +89,7 @@ func withOwner(ctx context.Context, db database.DB, owner *pgx.ConnConfig) datab
 	}
 	if _, err := asOwner.ReadCheckpoint(ctx); readers.LacksRight(err) {
 		db.Admin = owner
+		db.PG.Way = asOwner.PG.Way
 		return db
 	}
 	return asOwner

@@ -14,7 +14,6 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/ops/daemon"
 )
 
@@ -65,11 +64,11 @@ func runCommand(p *process) *command {
 			}
 		}
 		growthFor(cfg).apply()
-		ctx, stop := untilSignalled(reuse.Disable(cmd.Context()))
+		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		o.AwaitDecisions = *until == "" && !*exits
 		return run(ctx, cfg, cmd.advisor, daemon.Options{
-			Bridge: o, Recover: *recovers, Version: version, Commit: commit, Tracer: cmd.tracer,
+			Entries: cmd.entries, Bridge: o, Recover: *recovers, Version: version, Commit: commit, Tracer: cmd.tracer,
 			Reload: hangup, Load: reloader(cmd, needsStateIf(*recovers), *until != ""),
 		})
 	}

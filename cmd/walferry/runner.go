@@ -9,7 +9,6 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
-	"github.com/walferry/walferry/internal/lib/reuse"
 )
 
 // noLimit is the timeout of forEach for a command that limits each of its waits itself.
@@ -32,7 +31,7 @@ func forEach(cmd *command, databases []config.Database, timeout time.Duration, d
 		ctx, cancel := withLimit(signalled, timeout)
 		previous := cmd.advisor.turnTo(db.Name)
 		err := do(ctx, db)
-		reuse.CloseIdle(ctx)
+		cmd.entries.CloseIdle()
 		cmd.advisor.turnTo(previous)
 		cancel()
 		if err != nil {

@@ -49,7 +49,7 @@ func statusCommand(p *process) *command {
 		}
 		ctx, cancel := within(cmd, *timeout)
 		defer cancel()
-		reports := status.Collect(ctx, cfg, databases, version)
+		reports := status.Collect(ctx, cmd.entries, cfg, databases, version)
 		for _, r := range reports {
 			r.Progress.Next = r.Progress.Next.WithFile(givenFile(cmd))
 			r.Progress.Cure = cmd.advisor.target(r.Database).Text(r.Progress.Cure)

@@ -1,5 +1,5 @@
 // Package broker says what walferry needs of a destination of events. The destinations are in internal/impl/broker,
-// and wiring.Open chooses among them.
+// and the package wiring chooses among them.
 //
 // Every broker can publish. What only some can do is an interface of its own, which the caller asks for with a type assertion.
 package broker

@@ -7,8 +7,8 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/proof/audit"
-	"github.com/walferry/walferry/replication"
 )
 
 // Age has the SQL conditions that compare the rows of an outbox table with a time.
@@ -25,9 +25,9 @@ type Age struct {
 // AgeOf returns the conditions for a table.
 func AgeOf(outbox config.Outbox, cutoff time.Time) Age {
 	age := Age{Column: cmp.Or(outbox.TimeColumn, outbox.Columns[decode.RoleID])}
-	column := replication.QuoteIdentifier(age.Column)
+	column := pg.QuoteIdentifier(age.Column)
 	if outbox.TimeColumn != "" {
-		limit := "timestamptz " + replication.QuoteLiteral(cutoff.UTC().Format(time.RFC3339Nano))
+		limit := "timestamptz " + pg.QuoteLiteral(cutoff.UTC().Format(time.RFC3339Nano))
 		age.Limit = limit
 		age.Dated = column + " is not null"
 		age.Old = column + " < " + limit
@@ -47,7 +47,7 @@ func AgeOf(outbox config.Outbox, cutoff time.Time) Age {
 // AgeOfUUID is AgeOf for a table without a time column, whose id has the type uuid. Its conditions do not convert each id to text.
 func AgeOfUUID(outbox config.Outbox, cutoff time.Time) Age {
 	age := AgeOf(outbox, cutoff)
-	column := replication.QuoteIdentifier(age.Column)
+	column := pg.QuoteIdentifier(age.Column)
 	age.Dated = "get_byte(pg_catalog.uuid_send(" + column + "), 6) >> 4 = 7"
 	age.Old = column + " < " + age.Limit + " and " + age.Dated
 	return age

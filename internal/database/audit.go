@@ -56,7 +56,7 @@ func AuditOptions(db DB, conn *pgx.Conn, w source.Wait) audit.Options {
 	from := db.Source()
 	return audit.Options{
 		Tables: AuditTables(db.Settings, db.Database.Outbox), Skips: db.Database.SkipReplicated, Store: db.Store, Key: db.CheckpointKey(),
-		Conn: conn, Connect: db.ConnectSQL, Pooled: db.Pooled, Timeout: w.Timeout, Progress: w.Comparing,
+		Conn: conn, Connect: db.PG.Connect, Pooled: db.Pooled, Timeout: w.Timeout, Progress: w.Comparing,
 		Counts: func(ctx context.Context, passed bool) (audit.Counts, error) { return from.Counts(ctx, conn, w, passed) },
 	}
 }

@@ -34,7 +34,7 @@ left join pg_attrdef on adrelid = attrelid and adnum = attnum and attgenerated =
 order by n, depth desc`
 
 // describe is a debezium.Catalog. It reads the catalog as it is now, which may be later than the row was written.
-func (o Settings) describe(ctx context.Context, l *decode.Layout) ([]debezium.Column, error) {
+func (o DB) describe(ctx context.Context, l *decode.Layout) ([]debezium.Column, error) {
 	columns, _ := debezium.Assume(l)
 	table := l.Schema + "." + l.Table
 	if o.Offline {
@@ -48,7 +48,7 @@ func (o Settings) describe(ctx context.Context, l *decode.Layout) ([]debezium.Co
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	var gone []string
-	err := o.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err := o.PG.With(ctx, func(conn *pgx.Conn) error {
 		// These settings decide how a default is printed.
 		if _, err := conn.Exec(ctx, "begin; set local DateStyle = ISO; set local TimeZone = UTC; set local IntervalStyle = postgres"); err != nil {
 			return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
@@ -19,7 +20,7 @@ import (
 
 // claims looks up the rows of claim checks. A reference to a deleted row would lose the payload, which only the WAL still has.
 type claims struct {
-	o    Settings
+	o    DB
 	lock chan struct{} // guards the following
 	conn *pgx.Conn     // closed claimsOpen after it was opened, because nobody tells a router's steps that they are done
 	said bool
@@ -35,7 +36,7 @@ func (c *claims) gone(ctx context.Context, ev *decode.Event) (gone bool, err err
 		return false, err
 	}
 	t := replication.Table{Schema: ev.Layout.Schema, Name: ev.Layout.Table}
-	id := replication.QuoteIdentifier(ev.Layout.Columns[decode.RoleID].Name)
+	id := pg.QuoteIdentifier(ev.Layout.Columns[decode.RoleID].Name)
 	// Postgres may send a transaction before other sessions see it: for a moment, or while its COMMIT waits for walferry itself.
 	sql := fmt.Sprintf(`/* walferry:claim */ select not exists (select from %s where %s = $1),
 		pg_visible_in_snapshot(greatest(3, %s)::text::xid8, pg_current_snapshot()) or pg_current_wal_insert_lsn() < $3::pg_lsn or $2::bigint = 0
@@ -64,7 +65,7 @@ func (c *claims) explain(t replication.Table, id string, err error) (gone bool, 
 		return true, nil
 	case e.Code == pgerrcode.InsufficientPrivilege:
 		if !c.said {
-			c.o.Log.Warn().Stringer("table", t).Str("hint", fmt.Sprintf("GRANT SELECT (%s) ON %s TO %s", id, t, replication.QuoteIdentifier(c.conn.Config().User))).
+			c.o.Log.Warn().Stringer("table", t).Str("hint", fmt.Sprintf("GRANT SELECT (%s) ON %s TO %s", id, t, pg.QuoteIdentifier(c.conn.Config().User))).
 				Msg("a claim check is published although walferry may not look whether its row still exists")
 		}
 		c.said = true
@@ -77,11 +78,11 @@ func (c *claims) connect(ctx context.Context) error {
 	if c.conn != nil {
 		return nil
 	}
-	cfg, err := c.o.ServerConfig(ctx)
+	cfg, err := c.o.PG.Target(ctx)
 	if err != nil {
 		return err
 	}
-	if c.conn, err = searchpath.ConnectToRead(ctx, cfg, map[string]string{"row_security": "off", "standard_conforming_strings": "on"}); err != nil {
+	if c.conn, err = cfg.ConnectToRead(ctx, map[string]string{"row_security": "off", "standard_conforming_strings": "on"}); err != nil {
 		return err
 	}
 	time.AfterFunc(claimsOpen, func() {

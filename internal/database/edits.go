@@ -50,7 +50,7 @@ func CompareOn(ctx context.Context, db DB, conn *pgx.Conn) (edit.Differences, er
 
 // Compare is CompareOn with a connection of its own.
 func Compare(ctx context.Context, db DB) (differences edit.Differences, err error) {
-	err = db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err = db.PG.With(ctx, func(conn *pgx.Conn) error {
 		differences, err = CompareOn(ctx, db, conn)
 		return err
 	})

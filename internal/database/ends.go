@@ -16,7 +16,7 @@ func EventEnds(ctx context.Context, o Settings, r broker.Reader, patterns []stri
 		patterns = o.TopicPatterns()
 	}
 	ends, err := r.Ends(ctx, patterns)
-	own := o.RouteConfig().Reserved
+	own := o.routeConfig(nil).Reserved
 	maps.DeleteFunc(ends, func(p broker.Partition, _ int64) bool { return slices.Contains(own, p.Topic) })
 	return ends, err
 }

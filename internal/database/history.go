@@ -5,11 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/sink"
@@ -26,7 +24,7 @@ func (db DB) CheckpointDecides() bool {
 
 // History is what the stored values say of the server that walferry has read last. The zero value says nothing.
 type History struct {
-	Timeline pghosts.Timeline
+	Timeline pg.Timeline
 	Values   state.Values
 
 	source source.Source
@@ -56,7 +54,7 @@ func (db DB) History(ctx context.Context) (History, error) {
 }
 
 // Check fails with a gap if the server that cfg leads to is an old primary.
-func (h History) Check(ctx context.Context, cfg *pgx.ConnConfig, server pghosts.Timeline) error {
+func (h History) Check(ctx context.Context, cfg pg.Target, server pg.Timeline) error {
 	if !h.Timeline.Comparable(server) {
 		return nil
 	}
@@ -66,7 +64,7 @@ func (h History) Check(ctx context.Context, cfg *pgx.ConnConfig, server pghosts.
 }
 
 // WentBackError says that a running instance has reached an earlier timeline than before, and no checkpoint can tell.
-type WentBackError struct{ Latest, Server pghosts.Timeline }
+type WentBackError struct{ Latest, Server pg.Timeline }
 
 func (e *WentBackError) Error() string {
 	return fmt.Sprintf("this instance has read timeline %d, and the server is on the earlier timeline %d", e.Latest.ID, e.Server.ID)

@@ -29,7 +29,7 @@ func (o Settings) Ignoring() *Ignoring {
 	if len(o.Database.Ignore.Topics) == 0 {
 		return nil
 	}
-	i := &Ignoring{db: &o.Database, sources: o.RouteConfig().Sources, tables: slices.Concat(o.Database.Outbox, o.Database.Patterns)}
+	i := &Ignoring{db: &o.Database, sources: o.Routes(), tables: slices.Concat(o.Database.Outbox, o.Database.Patterns)}
 	for range i.sources {
 		i.decided = append(i.decided, map[string]bool{})
 	}

@@ -20,7 +20,7 @@ func DeploymentOf(db DB) guard.Deployment {
 
 // Inspect is source.Source.Inspect on a connection of its own. It fails for a configuration that is refused, which only looks like damage.
 func Inspect(ctx context.Context, db DB) (d *source.Damage, err error) {
-	err = db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err = db.PG.With(ctx, func(conn *pgx.Conn) error {
 		differences, _ := CompareOn(ctx, db, conn) // the source reports the cause of an error
 		if err := differences.Err(db.AcceptGap); err != nil {
 			return err
@@ -36,7 +36,7 @@ func CheckNotRestored(ctx context.Context, db DB) error {
 	if db.Sink.File == "" { // only a file has a copy beside it
 		return nil
 	}
-	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return db.PG.With(ctx, func(conn *pgx.Conn) error {
 		server, err := db.Source().ReadServer(ctx, conn)
 		if err != nil {
 			return err

@@ -53,7 +53,7 @@ func (o Settings) uses(r *config.Routing) map[string]string {
 	for property, column := range r.Properties {
 		add("property "+property+known.Optional, column)
 	}
-	columns, _ := o.columnsAndRoute(r)
+	columns := o.columns(r)
 	others := 0
 	for i, c := range columns {
 		switch {
@@ -93,7 +93,7 @@ func (db DB) RecallNow(ctx context.Context) (DB, error) {
 	if err != nil {
 		return db, err
 	}
-	return db, db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return db, db.PG.With(ctx, func(conn *pgx.Conn) error {
 		server, err := db.Source().ReadServer(ctx, conn)
 		if err == nil {
 			_, err = formerTables(ctx, db, conn, server.SystemID)
@@ -114,7 +114,7 @@ func (db DB) Memory() *known.Memory {
 // from Remember.
 func UseSources(ctx context.Context, db DB, values state.Values, server checkpoint.ServerState, p *replication.Publication) error {
 	db.memory.Load(values)
-	err := db.memory.Adopt(ctx, server.SystemID, p.Membership, db.WithSQL)
+	err := db.memory.Adopt(ctx, server.SystemID, p.Membership, db.PG.With)
 	db.memory.Use(server.SystemID, server.WALEnd, p)
 	return err
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -120,10 +121,10 @@ func (row matchRow) checkColumns(t replication.Table) error {
 }
 
 func (row matchRow) checkRights(t replication.Table) error {
-	role := replication.QuoteIdentifier(row.Role)
+	role := pg.QuoteIdentifier(row.Role)
 	for _, column := range t.Columns {
 		if !slices.Contains(row.Readable, column) {
-			grant := fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT ON %s TO %[2]s;", replication.QuoteIdentifier(t.Schema), role, t)
+			grant := fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT ON %s TO %[2]s;", pg.QuoteIdentifier(t.Schema), role, t)
 			return hint.Errorf(grant, "walferry's role may not read table %s", t)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/reuse"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
@@ -95,13 +95,13 @@ func CheckFile(ctx context.Context, db DB, required Requirement) (FileCheck, err
 		defer cancel()
 		ctx = limited
 	}
-	conn, err := db.ConnectSQL(ctx)
+	conn, err := db.PG.Connect(ctx)
 	check := FileCheck{Uncompared: err}
 	if err == nil {
-		defer reuse.Release(conn)
+		defer pg.Release(conn)
 		check = compareFile(ctx, db, conn)
 		if check.Uncompared != nil {
-			reuse.Forbid(conn)
+			pg.ForbidReuse(conn)
 		}
 	}
 	switch refusal := check.Differences.Foreign(); {
@@ -114,7 +114,7 @@ func CheckFile(ctx context.Context, db DB, required Requirement) (FileCheck, err
 	}
 	if err == nil {
 		if err = checkOwner(ctx, db, conn, values); err != nil {
-			reuse.Forbid(conn)
+			pg.ForbidReuse(conn)
 		}
 	}
 	if required == OwnValuesIfKnown && !errors.As(err, new(*source.ForeignError)) {

@@ -28,7 +28,7 @@ func (db DB) PeekHold(ctx context.Context) *source.Hold {
 	ctx, cancel := context.WithTimeout(ctx, 4*time.Second)
 	defer cancel()
 	var hold source.Hold
-	err := db.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
+	err := db.PG.With(ctx, func(conn *pgx.Conn) (err error) {
 		hold, err = db.Source().Hold(ctx, conn)
 		return err
 	})

@@ -72,7 +72,7 @@ func BenchmarkOptions(b *testing.B) {
 			}
 			o := Settings{Database: cfg.Databases[0], Kafka: cfg.Kafka, Checkpoint: cfg.Checkpoint}
 			o.Offline = name != "avro" // there is no catalog, which would be asked once
-			decoder, router := decode.NewDecoder(o.DecodeConfig()), route.New(o.RouteConfig())
+			decoder, router := decode.NewDecoder(o.DecodeConfig()), route.New(DB{Settings: o}.RouteConfig())
 			_, _ = decoder.Decode(pgoutput.AppendBegin(nil, 0x15A1DB3, time.Now(), 1)) // after an error, the row fails too
 			_, _ = decoder.Decode(pgoutput.AppendRelation(nil, relation))
 			for ctx, m, insert := b.Context(), new(route.Message), pgoutput.AppendInsert(nil, 1, row); b.Loop(); {

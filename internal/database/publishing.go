@@ -11,7 +11,7 @@ import (
 )
 
 // Publishing returns the configuration of a sink for events from the WAL.
-func (o Settings) Publishing() broker.Config {
+func (o DB) Publishing() broker.Config {
 	routes := o.RouteConfig()
 	if !o.Offline && !o.ReadsTables { // otherwise the row was just read
 		routes.Gone = (&claims{o: o, lock: make(chan struct{}, 1)}).gone
@@ -26,7 +26,7 @@ func (o Settings) Publishing() broker.Config {
 }
 
 // PublishingRows is Publishing for rows that are read from the outbox tables. Their records say so, and have no position.
-func (o Settings) PublishingRows() broker.Config {
+func (o DB) PublishingRows() broker.Config {
 	cfg := o.Publishing()
 	cfg.Route.Gone = nil
 	cfg.Route.PositionHeader, cfg.Route.Headers = "", []route.Header{{Key: event.HeaderSource, Value: []byte(event.SourceTable)}}
@@ -34,7 +34,7 @@ func (o Settings) PublishingRows() broker.Config {
 }
 
 // logWaiting is the broker.Config.Waiting of every sink.
-func (o Settings) logWaiting(why string) {
+func (o DB) logWaiting(why string) {
 	if why != "" {
 		o.Log.Warn().Str("reason", why).Msg(o.Sink.Name() + " does not take an event, waiting until it does")
 	}

@@ -35,7 +35,7 @@ func (db DB) AcceptReplaced(ctx context.Context, was replication.Membership, p *
 		return nil
 	}
 	newTables := db.Memory().NewTables(p)
-	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return db.PG.With(ctx, func(conn *pgx.Conn) error {
 		if err := SetForCatalog(ctx, conn); err != nil {
 			return err
 		}

@@ -9,10 +9,18 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/route/debezium"
 )
 
-// columnsAndRoute returns the columns to read for a valid routing, and what the router does with them. It connects to nothing.
-func (o Settings) columnsAndRoute(r *config.Routing) (decode.Columns, route.Source) {
+// columns returns the columns to read for a valid routing.
+func (o Settings) columns(r *config.Routing) decode.Columns {
+	columns, _ := o.columnsAndRoute(r, nil)
+	return columns
+}
+
+// columnsAndRoute returns the columns of a routing, and what the router does with them. It connects to nothing.
+// Only the steps of the route use catalog.
+func (o Settings) columnsAndRoute(r *config.Routing, catalog debezium.Catalog) (decode.Columns, route.Source) {
 	columns := r.Columns.Decode()
 	columns[decode.RoleAggregateID].Nullable = r.AllowNullKey
 	for _, header := range slices.Sorted(maps.Keys(r.Headers)) {
@@ -28,7 +36,7 @@ func (o Settings) columnsAndRoute(r *config.Routing) (decode.Columns, route.Sour
 	}
 	s.Topic, _ = route.ParseTemplate(r.Topic, &columns) // config.Parse has checked it
 	if d := r.DebeziumOptions; d != nil {
-		s.Rename, s.Steps = d.Rename, slices.Insert(s.Steps, 0, d.Step(&columns, o.describe, int(o.Kafka.MaxRecord)))
+		s.Rename, s.Steps = d.Rename, slices.Insert(s.Steps, 0, d.Step(&columns, catalog, int(o.Kafka.MaxRecord)))
 	} else if r.Columns[decode.Role("tracecontext")] != "" {
 		s.Steps = append(s.Steps, route.BareTraceparent())
 	}
@@ -56,7 +64,7 @@ func (o Settings) Tables() (tables []decode.Table, published []replication.Table
 // Table converts an outbox table's configuration to the form that the decoder uses.
 func (o Settings) Table(outbox config.Outbox) decode.Table {
 	schema, name, _ := strings.Cut(outbox.Table, ".")
-	columns, _ := o.columnsAndRoute(&outbox.Routing)
+	columns := o.columns(&outbox.Routing)
 	if age := outbox.TimeColumn; o.Database.Audit && age != "" && columns.Index(age) < 0 {
 		columns = append(columns, decode.Column{Name: age, Optional: true, Unused: true}) // events must flow without it
 	}
@@ -81,21 +89,26 @@ func (o Settings) DecodeConfig() decode.Config {
 		cfg.Tables = append(cfg.Tables, o.Table(t))
 	}
 	for _, m := range o.Database.Messages {
-		members, _ := o.columnsAndRoute(&m.Routing)
+		members := o.columns(&m.Routing)
 		cfg.Messages = append(cfg.Messages, decode.Messages{Prefix: m.Prefix, Members: members})
 	}
 	return cfg
 }
 
 // RouteConfig returns the settings that make messages of events.
-func (o Settings) RouteConfig() route.Config {
+func (db DB) RouteConfig() route.Config { return db.routeConfig(db.describe) }
+
+// Routes returns the sources of RouteConfig, for questions about their topics. Their steps must not run.
+func (o Settings) Routes() []route.Source { return o.routeConfig(nil).Sources }
+
+func (o Settings) routeConfig(catalog debezium.Catalog) route.Config {
 	cfg := route.Config{
 		PositionHeader: o.Kafka.PositionHeader, MaxRecord: int(o.Kafka.MaxRecord), Database: o.Database.Name,
 		Reserved: []string{o.Checkpoint.Topic, o.Kafka.DeadLetterTopic}, OtherBroker: !o.Sink.IsKafka() && o.Sink.File == "",
 		IllegalTopic: config.TopicRule(o.Sink),
 	}
 	for _, r := range o.Database.Sources() {
-		_, source := o.columnsAndRoute(r)
+		_, source := o.columnsAndRoute(r, catalog)
 		cfg.Sources = append(cfg.Sources, source)
 	}
 	return cfg
@@ -110,7 +123,7 @@ func (o Settings) OwnTimes() bool {
 
 // TopicPatterns returns patterns for decode.Match. The topic of every event matches one of them.
 func (o Settings) TopicPatterns() (patterns []string) {
-	for _, source := range o.RouteConfig().Sources {
+	for _, source := range o.Routes() {
 		patterns = append(patterns, source.Patterns()...)
 	}
 	return slices.Compact(patterns)

@@ -3,7 +3,6 @@ package database
 import (
 	"context"
 	"net"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -11,14 +10,13 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/tracing"
-	"github.com/walferry/walferry/internal/lib/reuse"
-	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state/sidecar"
 )
 
-// Settings are what the configuration says about one database. With them alone, only Postgres can be reached.
+// Settings are what the configuration and the command line say about one database. wiring.Process.Open makes a DB of them.
 type Settings struct {
 	Database   config.Database
 	Kafka      config.Kafka
@@ -54,8 +52,8 @@ type Settings struct {
 	Dial         func(ctx context.Context, network, addr string) (net.Conn, error)
 	DialPostgres pgconn.DialFunc
 
-	// ReadHistory is DB.History. It is nil unless the checkpoint decides between servers.
-	ReadHistory func(context.Context) (History, error)
+	// Use says whether connections to Postgres are kept alive, and used again.
+	Use pg.Use
 
 	source.Traits
 	// Resolved is how many entries Resolve has appended to Database.Outbox.
@@ -66,10 +64,19 @@ type Settings struct {
 	Orders map[string]Order
 }
 
+// SettingsOf returns the settings of an entry of cfg.
+func SettingsOf(cfg *config.Config, entry config.Database, log zerolog.Logger) Settings {
+	own := config.For(cfg, entry)
+	return Settings{
+		Database: entry, Kafka: own.Kafka, Sink: own.Sink, State: own.State, Checkpoint: own.Checkpoint, ExactlyOnce: own.ExactlyOnce(),
+		Entries: cfg.Databases, File: cfg, Log: log,
+	}
+}
+
 // Neighbours returns the other entries of the configuration that name the same Postgres database.
 func (o Settings) Neighbours() []config.Database { return config.Neighbours(o.Entries, o.Database) }
 
-// ConnConfig returns the settings of the DSN, with all its hosts. To connect, use ServerConfig.
+// ConnConfig returns the settings of the DSN, with all its hosts. To connect, use DB.PG.
 func (o Settings) ConnConfig() (*pgx.ConnConfig, error) {
 	cfg, err := o.Database.ConnConfig()
 	if err != nil {
@@ -81,45 +88,17 @@ func (o Settings) ConnConfig() (*pgx.ConnConfig, error) {
 	return cfg, nil
 }
 
-// ConnectSQL opens a regular (non-replication) connection to the database. If it may pass a pooler, leave nothing in its session.
-// In a command, it may return a connection that an earlier WithSQL has used.
-func (o Settings) ConnectSQL(ctx context.Context) (*pgx.Conn, error) {
-	cfg, err := o.ServerConfig(ctx)
-	if err != nil {
-		return nil, err
+// Server returns the entry's server in a process. A DSN with several hosts also needs its Choose.
+func (o Settings) Server(process *pg.Process) pg.Server {
+	return pg.Server{
+		Client: pg.Client{Process: process, Entry: o.Database.Name, Use: o.Use},
+		DSN:    o.ConnConfig, DSNFile: o.Database.DSNFile, Way: pg.WayFor(o.Pooled, o.Admin != nil),
 	}
-	return o.ConnectAs(ctx, cfg)
-}
-
-// Disconnect closes a connection, also after ctx has ended. It waits at most a second for the server.
-func Disconnect(ctx context.Context, conn *pgx.Conn) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-	defer cancel()
-	_ = conn.Close(ctx) // Postgres rolls back what is not committed
-}
-
-// ConnectAs is ConnectSQL with another connection config, such as Admin.
-func (o Settings) ConnectAs(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	return searchpath.WayFor(o.Pooled, o.Admin != nil).Connect(ctx, cfg, "SQL of "+o.Database.Name)
-}
-
-// WithSQL calls do with a regular (non-replication) connection. It is meant for autocommit statements.
-// A command may use the connection again, unless do fails or calls reuse.Forbid.
-func (o Settings) WithSQL(ctx context.Context, do func(*pgx.Conn) error) error {
-	conn, err := o.ConnectSQL(ctx)
-	if err != nil {
-		return err
-	}
-	defer reuse.Release(conn)
-	if err = do(conn); err != nil {
-		reuse.Forbid(conn)
-	}
-	return err
 }
 
 // SetForCatalog keeps the later queries of a session from waiting for a table's lock, and from being compiled.
 func SetForCatalog(ctx context.Context, conn *pgx.Conn) error {
-	reuse.Forbid(conn)
+	pg.ForbidReuse(conn)
 	_, err := conn.Exec(ctx, `/* walferry:set */ select set_config('lock_timeout', '1s', false), set_config('jit', 'off', false)`)
 	return err
 }

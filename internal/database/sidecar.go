@@ -105,7 +105,7 @@ func (db DB) WithSidecarStore(ctx context.Context) (DB, error) {
 		return db, nil
 	}
 	var c *checkpoint.Checkpoint
-	err := db.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
+	err := db.PG.With(ctx, func(conn *pgx.Conn) (err error) {
 		c, err = db.ReadSidecar(ctx, conn)
 		return err
 	})

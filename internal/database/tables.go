@@ -21,8 +21,8 @@ func (o Settings) Queries() (queries []table.Query) {
 }
 
 // OpenTables takes a snapshot of the database, and then resolves the patterns of o, so that it has every table that the snapshot sees.
-func (o *Settings) OpenTables(ctx context.Context) (*table.Snapshot, error) {
-	cfg, err := o.ServerConfig(ctx)
+func (o *DB) OpenTables(ctx context.Context) (*table.Snapshot, error) {
+	cfg, err := o.PG.Target(ctx)
 	if err != nil {
 		return nil, err
 	}

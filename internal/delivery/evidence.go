@@ -123,7 +123,7 @@ func (e *Evidence) checkStreak(ctx context.Context, db database.DB) error {
 	if e.lossDetected || marksSuffice {
 		return nil
 	}
-	return db.WithSQL(ctx, func(conn *pgx.Conn) error { return e.inspect(ctx, conn) })
+	return db.PG.With(ctx, func(conn *pgx.Conn) error { return e.inspect(ctx, conn) })
 }
 
 // inspect reads what the catalog says against the rows now.

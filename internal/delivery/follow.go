@@ -36,7 +36,7 @@ func (s *Streak) Follow(ctx context.Context, db database.DB, p *replication.Publ
 	if len(oids) == 0 {
 		return nil
 	}
-	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return db.PG.With(ctx, func(conn *pgx.Conn) error {
 		err := database.SetForCatalog(ctx, conn)
 		if err == nil {
 			err = s.openRanges(ctx, conn, oids, "sum(pg_relation_size(relid)) = 0 is true")

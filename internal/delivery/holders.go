@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
@@ -96,7 +97,7 @@ func addTopicsOfRows(ctx context.Context, db database.DB, snapshot *table.Snapsh
 	for _, i := range r.used {
 		name := r.ev.Layout.Columns[i].Name
 		columns = append(columns, name)
-		texts = append(texts, table.TextSQL(replication.QuoteIdentifier(name)))
+		texts = append(texts, table.TextSQL(pg.QuoteIdentifier(name)))
 	}
 	from := replication.Table{Schema: r.ev.Layout.Schema, Name: r.ev.Layout.Table}
 	sql := "/* walferry:topics */ select distinct array[" + strings.Join(texts, ", ") + "]::text[] from " + from.String()

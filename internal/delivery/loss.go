@@ -10,9 +10,9 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source/edit"
-	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
 
@@ -186,7 +186,7 @@ func (l *topicLoss) valuesOf(table string, ev *decode.Event) (values [][]byte) {
 func (e *Evidence) TopicValuesSQL(name string) string {
 	var values []string
 	for _, column := range e.loss.columnsOf(name) {
-		values = append(values, table.TextSQL(replication.QuoteIdentifier(column)))
+		values = append(values, table.TextSQL(pg.QuoteIdentifier(column)))
 	}
 	if values == nil {
 		return ""

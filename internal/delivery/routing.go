@@ -67,7 +67,7 @@ func FollowRouting(ctx context.Context, db database.DB, values state.Values, rec
 	if routing.Hash == "" {
 		return edit.Routing{}, RenewedNotes{}, nil
 	}
-	err := db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err := db.PG.With(ctx, func(conn *pgx.Conn) error {
 		const sql = `/* walferry:routing */ select ` + nextSQL + ` as since, ` + countingSQL + ` as counting`
 		return conn.QueryRow(ctx, sql).Scan(&routing.Since, &routing.Counting)
 	})

@@ -58,7 +58,7 @@ func (e *Evidence) AwaitUpdates(ctx context.Context, db database.DB, say func(st
 		return false, nil
 	}
 	wait.For(ctx, reportDelay)
-	err = db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err = db.PG.With(ctx, func(conn *pgx.Conn) error {
 		busy, err := awaitIdle(ctx, conn)
 		if err != nil {
 			return fmt.Errorf("find out whether Postgres has counted all updates: %w", err)
@@ -80,7 +80,7 @@ func (e *Evidence) AwaitUpdates(ctx context.Context, db database.DB, say func(st
 // AwaitStatistics gives the sessions time to report their updates. One that stays in a transaction may still not have.
 func AwaitStatistics(ctx context.Context, db database.DB) error {
 	wait.For(ctx, reportDelay)
-	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return db.PG.With(ctx, func(conn *pgx.Conn) error {
 		_, err := awaitIdle(ctx, conn)
 		return err
 	})

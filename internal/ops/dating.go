@@ -9,9 +9,9 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/replication"
 )
 
 // ClockSkew is how much the clocks of this host, the bridge's host, Postgres and the brokers may differ.
@@ -49,7 +49,7 @@ func ReadDating(ctx context.Context, snapshot *table.Snapshot, outbox config.Out
 	if err != nil {
 		return d, fmt.Errorf("look up what tells the age of the rows of %s: %w", name, err)
 	}
-	d.Rewritten = "t.xmin = any(" + replication.QuoteLiteral(rewriters) + "::xid[])"
+	d.Rewritten = "t.xmin = any(" + pg.QuoteLiteral(rewriters) + "::xid[])"
 	return d, nil
 }
 
@@ -95,7 +95,7 @@ func (d Dating) HasAge() bool { return d.Dated() != "false" }
 // except for the few UUIDs of other versions that sort before the time.
 func (d Dating) NotBefore(at time.Time) string {
 	age := d.age(at)
-	column := "t." + replication.QuoteIdentifier(age.Column)
+	column := "t." + pg.QuoteIdentifier(age.Column)
 	switch {
 	case d.outbox.TimeColumn != "":
 		return fmt.Sprintf("not (%s) or %s is null", age.Old, column)

@@ -13,9 +13,8 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/reuse"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/replication"
 )
 
 // ErrNotSaved is in the error for a name that no checkpoint has.
@@ -61,21 +60,21 @@ func Lock(ctx context.Context, conn *pgx.Conn, slot string) error {
 // LockApart is Lock on a new connection, which the caller closes and uses for nothing else. A pooler keeps a lock only for a transaction, so with
 // polling one stays open.
 func LockApart(ctx context.Context, db database.DB) (*pgx.Conn, error) {
-	conn, err := db.ConnectSQL(ctx)
+	conn, err := db.PG.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if !db.Pooled {
 		return conn, Lock(ctx, conn, db.Database.Slot)
 	}
-	if _, err := conn.Exec(ctx, "begin isolation level read committed; "+searchpath.Fixed+replication.LocalSettings(nil)); err != nil {
+	if _, err := conn.Exec(ctx, "begin isolation level read committed; "+searchpath.Fixed+pg.LocalSettings(nil)); err != nil {
 		return conn, err
 	}
 	return conn, lock(ctx, conn, "pg_try_advisory_xact_lock", db.Database.StateName())
 }
 
 func lock(ctx context.Context, conn *pgx.Conn, function, slot string) error {
-	reuse.Forbid(conn)
+	pg.ForbidReuse(conn)
 	for began := time.Now(); ; {
 		var mine bool
 		err := conn.QueryRow(ctx, `/* walferry:lock */ select `+function+`(hashtextextended('walferry recover ' || $1, 0))`, slot).Scan(&mine)

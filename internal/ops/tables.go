@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/deletion"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/webroles"
 	"github.com/walferry/walferry/internal/ops/shape"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -136,7 +137,7 @@ func wrongColumn(t replication.Table, progress string, isTime bool, column, kind
 		return f
 	}
 	f.Found = fmt.Sprintf("table %s has no column %q", t, column)
-	f.Cure = []string{f.Cure[0] + ", or add the column:", fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s %s", t, replication.QuoteIdentifier(column), definition)}
+	f.Cure = []string{f.Cure[0] + ", or add the column:", fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s %s", t, pg.QuoteIdentifier(column), definition)}
 	return f
 }
 

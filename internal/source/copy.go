@@ -1,8 +1,8 @@
 package source
 
 import (
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/quote"
-	"github.com/walferry/walferry/replication"
 )
 
 // A copy of a database has the records of the original's readers, and nothing reliably shows that it is a copy: a snapshot even keeps the system
@@ -10,7 +10,7 @@ import (
 
 // ForgetPollerSQL deletes the progress of a poller, unless it is running.
 func ForgetPollerSQL(name string) string {
-	return "DELETE FROM walferry_poll.pollers WHERE name = " + quote.SQL(replication.QuoteLiteral(name)) + " AND expires < pg_catalog.now()"
+	return "DELETE FROM walferry_poll.pollers WHERE name = " + quote.SQL(pg.QuoteLiteral(name)) + " AND expires < pg_catalog.now()"
 }
 
 // AdviceOnRival is for a configuration that would take rows from the poller with that name.

@@ -1,5 +1,5 @@
 // Package source says what commands may ask of the place that a bridge gets its events from, and has the classes
-// of its errors. The sources are in internal/impl/source, and wiring.Open chooses among them.
+// of its errors. The sources are in internal/impl/source, and the package wiring chooses among them.
 package source
 
 import (
@@ -14,7 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -29,9 +29,9 @@ type Source interface {
 	// A source whose events have no LSN returns the zero one, which covers none.
 	Passed(values state.Values) (*checkpoint.Checkpoint, error)
 	// Timeline returns the timeline on which the stored progress was written. It is zero if that is not known.
-	Timeline(values state.Values) pghosts.Timeline
+	Timeline(values state.Values) pg.Timeline
 	// CheckTimeline fails with a gap if it finds that a server of the same cluster was never on that timeline. cfg leads to the server.
-	CheckTimeline(ctx context.Context, values state.Values, cfg *pgx.ConnConfig, server pghosts.Timeline) error
+	CheckTimeline(ctx context.Context, values state.Values, cfg pg.Target, server pg.Timeline) error
 	// Writer returns the identifier with which the source acquires its store, according to the stored values.
 	Writer(values state.Values) string
 	// Target returns what a guard.Watcher needs to tell whether events move.

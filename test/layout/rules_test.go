@@ -75,7 +75,7 @@ var rules = []rule{
 	{
 		in: "./replication/...",
 		only: `github.com/jackc/pgerrcode github.com/jackc/pglogrepl github.com/jackc/pgx/v5/... golang.org/x/sys/unix ./event
-			./internal/lib/coalesce ./internal/lib/hint ./internal/lib/keepalive ./internal/lib/match ./internal/lib/pghosts ./internal/lib/pgsession
+			./internal/lib/coalesce ./internal/lib/hint ./internal/lib/match ./internal/lib/pg
 			./internal/lib/pgoutput ./internal/lib/prepared ./internal/lib/quote ./internal/lib/wait`,
 		why: "it knows LSNs, and nothing of outbox rows and brokers",
 	},
@@ -126,7 +126,7 @@ var rules = []rule{
 	{
 		in: "./internal/proof/table/...",
 		only: `github.com/jackc/pgerrcode github.com/jackc/pgx/v5/... ./decode ./event ./replication ./route
-			./internal/lib/hint ./internal/lib/match ./internal/lib/pghosts ./internal/lib/searchpath ./internal/lib/wait`,
+			./internal/lib/hint ./internal/lib/match ./internal/lib/pg ./internal/lib/searchpath ./internal/lib/wait`,
 		why: "it knows rows and events, and nothing of brokers",
 	},
 	{

@@ -443,11 +443,11 @@ var mutants = []mutant{
 		name:    "any-full-host-is-a-standby",
 		repeats: "a primary that is only full loses its entry to a drill",
 		edits: []edit{{
-			"internal/lib/pghosts/choice.go",
+			"internal/lib/pg/choice.go",
 			"case a.IsBusy() && c.standbys[a.Name()]:",
 			"case a.IsBusy():",
 		}},
-		checker: checker{"./internal/lib/pghosts", "TestOnlyAHostThatWasLastAStandbyServerMayBeFull"},
+		checker: checker{"./internal/lib/pg", "TestOnlyAHostThatWasLastAStandbyServerMayBeFull"},
 		says:    "never seen",
 	},
 }

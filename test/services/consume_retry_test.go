@@ -43,7 +43,7 @@ func (s *stream) options() bridged.DB {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return wiring.Open(wiring.New(cfg, cfg.Databases[0], zerolog.Nop()))
+	return wiring.Process{}.OpenEntry(cfg, cfg.Databases[0], zerolog.Nop())
 }
 
 // send writes a record with the header id.

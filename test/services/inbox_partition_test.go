@@ -109,7 +109,7 @@ func TestAWatermarkWouldHandleDuplicates(t *testing.T) {
 	db := newDatabase(t, newest, "")
 	pool := newInbox(t, db)
 	ferry := db.init("messages: {prefix: outbox, topic: '$.{aggregatetype}'}")
-	ferry.options.ExactlyOnce = true
+	ferry.entry.ExactlyOnce = true
 	w := newWriter(t, outbox.Config{MessagePrefix: "outbox"})
 	ev := outbox.Event{ID: outbox.NewID(), AggregateType: "order", AggregateID: "1", Type: "T", Payload: []byte("{}")}
 	for range 2 {

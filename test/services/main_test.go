@@ -21,6 +21,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	entries "github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/servers"
@@ -145,8 +146,8 @@ func (db *database) query(sql string, args ...any) (value string) {
 
 // walferry is a configured walferry for the database.
 type walferry struct {
-	db      *database
-	options wiring.Options
+	db    *database
+	entry entries.DB
 }
 
 // init does what `walferry init` does. The outbox tables and the messages are in YAML, below databases; $ is the prefix of topics.
@@ -168,8 +169,8 @@ func (db *database) initWith(sources, rest string) *walferry {
 	if err != nil {
 		db.t.Fatal(err)
 	}
-	w := &walferry{db, wiring.New(cfg, cfg.Databases[0], zerolog.Nop())}
-	if err := setup.Run(db.t.Context(), wiring.Open(w.options), func(string) {}); err != nil {
+	w := &walferry{db, wiring.Process{}.OpenEntry(cfg, cfg.Databases[0], zerolog.Nop())}
+	if err := setup.Run(db.t.Context(), w.entry, func(string) {}); err != nil {
 		db.t.Fatal(err)
 	}
 	return w
@@ -186,7 +187,7 @@ func (w *walferry) publish() {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	b := bridge.New(bridge.Options{Options: w.options, Until: until})
+	b := bridge.New(wiring.Process{}, bridge.Options{Settings: w.entry.Settings, Until: until})
 	if err := b.Run(ctx); err != nil || ctx.Err() != nil {
 		t.Fatalf("walferry ended with %v: %+v", err, b.Status())
 	}

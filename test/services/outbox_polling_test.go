@@ -33,8 +33,8 @@ func TestOutboxWithPolling(t *testing.T) {
 		text := fmt.Sprintf("databases: [{name: %s, dsn: '%s', source: poll, outbox: [{table: outbox}]}]\nsink: {file: %s}", db.name, db.dsn, events)
 		cfg, err := config.Parse("test.yaml", []byte(text), os.LookupEnv)
 		must(err)
-		o, quiet := wiring.New(cfg, cfg.Databases[0], zerolog.Nop()), func(string) {}
-		must(setup.Run(t.Context(), wiring.Open(o), quiet))
+		o, quiet := wiring.Process{}.OpenEntry(cfg, cfg.Databases[0], zerolog.Nop()), func(string) {}
+		must(setup.Run(t.Context(), o, quiet))
 		w, other := newWriter(t, outbox.Config{}), newWriter(t, outbox.Config{Table: "other"})
 		db.exec(other.Schema() + "; CREATE ROLE " + role + " LOGIN; GRANT INSERT ON outbox, other TO " + role)
 		t.Cleanup(func() { _, _ = db.conn.Exec(context.Background(), "DROP OWNED BY "+role+"; DROP ROLE "+role) })
@@ -50,7 +50,7 @@ func TestOutboxWithPolling(t *testing.T) {
 			must(w.Write(t.Context(), tx, event(`"one"`)))
 			return w.Write(t.Context(), tx, event(`"two"`), event(`"three"`))
 		}))
-		cutover, err := switchover.Run(t.Context(), switchover.Options{DB: wiring.Open(o), Publication: "walferry", Timeout: time.Minute, Say: quiet})
+		cutover, err := switchover.Run(t.Context(), switchover.Options{DB: o, Publication: "walferry", Timeout: time.Minute, Say: quiet})
 		must(err)
 		published, err := os.ReadFile(events)
 		must(err)

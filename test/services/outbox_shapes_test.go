@@ -55,7 +55,7 @@ func TestCheckKnowsWhoReads(t *testing.T) {
 		checks(t, w, db.dsn, step[1:]...)
 		equal(t, "unknown", errors.Is(w.Check(t.Context(), db.conn), outbox.ErrPrefixUnknown), step[0] == "")
 		must(t, errors.Join(db.write(w, placed("{}")), db.write(w, placed("{}"))))
-		bridge.options.Log = zerolog.New(log)
+		bridge.entry.Log = zerolog.New(log)
 		bridge.publish()
 		warnings := 0
 		if step[0] == "" { // the other files publish the prefix, or have it in ignore

@@ -13,6 +13,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/saga"
 )
 
@@ -61,7 +62,7 @@ func recoverInRealTime(b *testing.B, away string) {
 		run(name, consumer.Run)
 	}
 	running.Go(func() { coordinator.Run(ctx) })
-	run("walferry", bridge.New(bridge.Options{Options: w.options}).Run)
+	run("walferry", bridge.New(wiring.Process{}, bridge.Options{Settings: w.entry.Settings}).Run)
 	consume("coordinator", "outbox.event.move", 2, replies)
 	consume("participant", "outbox.event.bank", 1, &bank.router)
 

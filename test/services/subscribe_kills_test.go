@@ -22,6 +22,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/internal/impl/wiring"
 )
 
 var (
@@ -87,7 +88,7 @@ func newKillRun(t *testing.T, name string, s server) *killRun {
 			t.Log(r.log)
 		}
 	})
-	b := bridge.New(bridge.Options{Options: db.initWith("outbox: [{table: outbox, topic: $.order}]", s.sink).options})
+	b := bridge.New(wiring.Process{}, bridge.Options{Settings: db.initWith("outbox: [{table: outbox, topic: $.order}]", s.sink).entry.Settings})
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	running.Go(func() {

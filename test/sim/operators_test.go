@@ -10,6 +10,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -72,16 +73,18 @@ func (ops *operators) start(operator int) *process {
 	w.mu.Unlock()
 	database := w.config.Databases[0]
 	database.DSN += config.Secret("?sslmode=disable&application_name=" + p.name())
-	o := bridge.Options{Options: wiring.New(w.config, database, w.log.With().Int("process", p.n).Logger()), Metrics: metrics(), AdoptSlot: !w.history.hasCheckpoint()}
+	process := wiring.NewProcess(pg.Loop)
+	o := bridge.Options{Settings: process.Settings(w.config, database, w.log.With().Int("process", p.n).Logger()), Metrics: metrics()}
+	o.AdoptSlot = !w.history.hasCheckpoint()
 	o.Dial, o.DialPostgres = p.dialKafka, p.dialPostgres
 	if w.kafka == nil {
 		var values state.Store
 		if w.profile.interval > 0 {
 			values = store{w.store, p}
 		}
-		o.Options = wiring.WithStandIns(o.Options, windowBroker{p}, values, letters{w.letters, p})
+		process = process.WithStandIns(windowBroker{p}, values, letters{w.letters, p})
 	}
-	p.bridge = bridge.New(o)
+	p.bridge = bridge.New(process, o)
 	w.mu.Lock()
 	w.processes = append(w.processes, p)
 	ops.current[operator] = p
@@ -89,6 +92,7 @@ func (ops *operators) start(operator int) *process {
 	w.mu.Unlock()
 	go func() {
 		defer close(p.ended)
+		defer process.Close()
 		defer stop()
 		if err := p.bridge.Run(ctx); err != nil && !p.isKilled() {
 			w.violate("process %d has given up: %v", p.n, err)

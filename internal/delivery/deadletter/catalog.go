@@ -31,7 +31,7 @@ func (c catalog) complete(ctx context.Context, db database.DB, l *state.Letter) 
 	}
 	if c[l.Where] == nil {
 		types := map[string]decode.Type{}
-		err := db.WithSQL(ctx, func(conn *pgx.Conn) error {
+		err := db.PG.With(ctx, func(conn *pgx.Conn) error {
 			name := ""
 			t := decode.Type{}
 			rows, _ := conn.Query(ctx, typesSQL, l.Where) // ForEachRow returns the error

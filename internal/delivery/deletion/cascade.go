@@ -13,9 +13,9 @@ import (
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/replication"
 )
 
 // cascade is a foreign key through which a DELETE reaches an outbox table.
@@ -102,7 +102,7 @@ func Review(ctx context.Context, conn *pgx.Conn, settings database.Settings) (fo
 	var pruned []string
 	for _, t := range settings.Database.Outbox {
 		if t.Progress.By != config.ByDelete {
-			pruned = append(pruned, replication.QuoteLiteral(t.Table))
+			pruned = append(pruned, pg.QuoteLiteral(t.Table))
 		}
 	}
 	if pruned == nil {

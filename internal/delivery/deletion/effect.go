@@ -11,9 +11,9 @@ import (
 
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/replication"
 )
 
 // refusedState is the SQLSTATE with which the check fails. Its message has only names.
@@ -127,12 +127,12 @@ func (g Guard) AfterSQL(r Removal, ownRows string) string {
 		"$name", "current_setting('walferry.table')",
 	).Replace(checkBlock)
 	values := fmt.Sprintf("select set_config('walferry.own_rows', (%s)::text, true), set_config('walferry.table', %s, true), %s;",
-		ownRows, replication.QuoteLiteral(r.Name), g.configuredSQL())
+		ownRows, pg.QuoteLiteral(r.Name), g.configuredSQL())
 	// Postgres would parse the whole block even if its first statement returned.
-	return values + do("begin if current_setting('walferry.before') <> '' then execute "+replication.QuoteLiteral(do(block))+"; end if; end")
+	return values + do("begin if current_setting('walferry.before') <> '' then execute "+pg.QuoteLiteral(do(block))+"; end if; end")
 }
 
-func do(block string) string { return "do " + replication.QuoteLiteral(block) + ";" }
+func do(block string) string { return "do " + pg.QuoteLiteral(block) + ";" }
 
 // Refusal returns the error of AfterSQL with its advice, or nil if err is another one.
 func Refusal(err error) *hint.Error {

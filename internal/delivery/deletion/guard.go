@@ -19,8 +19,8 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/replication"
 )
 
 // Guard protects the outbox tables of a Postgres database:
@@ -47,7 +47,7 @@ func NewGuard(settings database.Settings) Guard {
 func (g Guard) configuredSQL() string {
 	names := make([]string, len(g.configured))
 	for i, name := range g.configured {
-		names[i] = replication.QuoteLiteral(name)
+		names[i] = pg.QuoteLiteral(name)
 	}
 	return "set_config('walferry.outboxes', array[" + strings.Join(names, ", ") + "]::text[]::text, true)"
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/replication"
@@ -83,7 +84,7 @@ func CheckUpkeep(ctx context.Context, db database.DB, conn *pgx.Conn) (found fin
 	tables, err := pgx.CollectRows(rows, pgx.RowToStructByName[undeletable])
 	for _, u := range tables {
 		t := replication.Table{Schema: u.Schema, Name: u.Name}
-		cure := []string{fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT, DELETE ON %s TO %[2]s;", replication.QuoteIdentifier(t.Schema), u.Role, t)}
+		cure := []string{fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT, DELETE ON %s TO %[2]s;", pg.QuoteIdentifier(t.Schema), u.Role, t)}
 		if u.Partitioned {
 			owning, err := OwnershipSQL(ctx, conn, t.String())
 			if err == nil && owning != "" {

@@ -14,10 +14,10 @@ import (
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
 
@@ -179,9 +179,9 @@ func (d *Database) checkIDs(ctx context.Context) error {
 		}
 		if !readable && outbox[i].OnPoisonKind[string(route.TooLarge)] == config.ClaimCheck {
 			name := pgx.Identifier(strings.SplitN(tables[i], ".", 2))
-			role := replication.QuoteIdentifier(d.Conn.Config().User)
+			role := pg.QuoteIdentifier(d.Conn.Config().User)
 			grants = append(grants, fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT (%s) ON %s TO %[2]s;",
-				name[:1].Sanitize(), role, replication.QuoteIdentifier(columns[i]), name.Sanitize()))
+				name[:1].Sanitize(), role, pg.QuoteIdentifier(columns[i]), name.Sanitize()))
 		}
 		return nil
 	})

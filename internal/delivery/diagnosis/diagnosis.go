@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // Timeout is how long all checks of one database together may take, unless `walferry doctor` has a longer --timeout.
@@ -22,7 +23,7 @@ type Database struct {
 	finding.List
 	DB     database.DB // the source resolves its patterns
 	Conn   *pgx.Conn
-	Config *pgx.ConnConfig // that Conn was opened with
+	Config pg.Target // that Conn was opened with
 
 	Broker         finding.Broker
 	Connections    int           // the limit that the role needs for the whole configuration

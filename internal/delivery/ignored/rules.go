@@ -149,7 +149,7 @@ func Follow(ctx context.Context, db database.DB, values state.Values) (state.Val
 			continue
 		}
 		if rule.Until == 0 {
-			err := db.WithSQL(ctx, func(conn *pgx.Conn) error {
+			err := db.PG.With(ctx, func(conn *pgx.Conn) error {
 				const sql = "/* walferry:ignored */ select " + table.SnapshotXmax + " as until, to_json(now()) as ended"
 				return conn.QueryRow(ctx, sql).Scan(&rule.Until, &rule.Ended)
 			})

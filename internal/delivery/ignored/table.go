@@ -9,8 +9,8 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
 
@@ -121,7 +121,7 @@ func (s formerSource) ignored(pattern string, ev *decode.Event) bool {
 func (t *FormerTable) SQL() string {
 	var values, older []string
 	for _, i := range t.used {
-		values = append(values, table.TextSQL(replication.QuoteIdentifier(t.ev.Layout.Columns[i].Name)))
+		values = append(values, table.TextSQL(pg.QuoteIdentifier(t.ev.Layout.Columns[i].Name)))
 	}
 	for _, rule := range t.of.rules {
 		xid := table.FullXID("xmin", "(select "+table.SnapshotXmax+")")

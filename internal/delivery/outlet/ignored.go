@@ -41,7 +41,7 @@ func (s *Session) NoteIgnoredTopics(ctx context.Context) error {
 // withdrawReleases keeps other readers from deleting rows that these databases may have released only because they ignored them.
 func (s *Session) withdrawReleases(ctx context.Context, databases []config.Database) error {
 	for _, db := range databases {
-		err := s.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return readers.Withdraw(ctx, conn, &db) })
+		err := s.DB.PG.With(ctx, func(conn *pgx.Conn) error { return readers.Withdraw(ctx, conn, &db) })
 		if readers.LacksRight(err) {
 			s.DB.Log.Warn().Err(err).Str("hint", readers.HowToRegister).Msg("rows of a topic that has moved may be deleted before they are replayed")
 		} else if err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // Leftover is a slot of walferry's that the configuration does not have, and that keeps WAL while nobody reads it.
@@ -256,7 +256,7 @@ func describe(slots []serverSlot, caution string) Leftover {
 func (l Leftover) withDrop() Leftover {
 	var calls []string
 	for _, slot := range l.Slots {
-		calls = append(calls, "pg_catalog.pg_drop_replication_slot("+replication.QuoteLiteral(slot)+")")
+		calls = append(calls, "pg_catalog.pg_drop_replication_slot("+pg.QuoteLiteral(slot)+")")
 	}
 	l.Remove = []string{"SELECT " + strings.Join(calls, ", ") + ";"}
 	return l

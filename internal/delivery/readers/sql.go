@@ -11,10 +11,10 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/webroles"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/replication"
 )
 
 const tableName = "walferry_readers.tables"
@@ -42,12 +42,12 @@ END $walferry$;
 
 // GrantSQL lets a role register.
 func GrantSQL(role string) string {
-	return "GRANT INSERT, UPDATE, DELETE ON " + tableName + " TO " + replication.QuoteIdentifier(role) + ";"
+	return "GRANT INSERT, UPDATE, DELETE ON " + tableName + " TO " + pg.QuoteIdentifier(role) + ";"
 }
 
 // RegisterSQL is Register for a script.
 func RegisterSQL(db *config.Database) (sql string) {
-	literal := replication.QuoteLiteral
+	literal := pg.QuoteLiteral
 	insert := func(outbox, relation string) {
 		sql += fmt.Sprintf("INSERT INTO %s (reader, outbox, relation, polls) VALUES (%s, %s, %s, %t) ON CONFLICT DO NOTHING;\n",
 			tableName, literal(NameOf(db)), literal(outbox), relation, db.Polls())
@@ -63,7 +63,7 @@ func RegisterSQL(db *config.Database) (sql string) {
 
 // deleteSQL removes the entries of a reader.
 func deleteSQL(reader string) string {
-	return "DELETE FROM " + tableName + " WHERE reader = " + replication.QuoteLiteral(reader)
+	return "DELETE FROM " + tableName + " WHERE reader = " + pg.QuoteLiteral(reader)
 }
 
 // ExistsSQL is true if the table exists. It needs no right.
@@ -234,12 +234,12 @@ func (l *List) Announce(ctx context.Context, conn *pgx.Conn, outbox string, r Re
 // the poller with that name is registered.
 func AnnouncedSQL(poller string, relation uint32) string {
 	return fmt.Sprintf(`select json_build_object('rows', sum(deleted_rows), 'partitions', sum(dropped_partitions)) from %s
-		where relation = %d::oid having bool_or(reader = %s)`, tableName, relation, replication.QuoteLiteral(pollerName(poller)))
+		where relation = %d::oid having bool_or(reader = %s)`, tableName, relation, pg.QuoteLiteral(pollerName(poller)))
 }
 
 // Remove deletes the entries of a database. It drops the table with the last entry, if the role owns it.
 func Remove(ctx context.Context, conn *pgx.Conn, db *config.Database) error {
-	return searchpath.Exec(ctx, conn, "DO "+replication.QuoteLiteral(fmt.Sprintf(`BEGIN
+	return searchpath.Exec(ctx, conn, "DO "+pg.QuoteLiteral(fmt.Sprintf(`BEGIN
 		PERFORM pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('walferry_readers', 0));
 		LOCK %s IN SHARE ROW EXCLUSIVE MODE;
 		DELETE FROM %[1]s WHERE reader = %s;
@@ -250,5 +250,5 @@ func Remove(ctx context.Context, conn *pgx.Conn, db *config.Database) error {
 			EXCEPTION WHEN insufficient_privilege OR dependent_objects_still_exist THEN NULL;
 			END;
 		END IF;
-	END`, tableName, replication.QuoteLiteral(NameOf(db)))))
+	END`, tableName, pg.QuoteLiteral(NameOf(db)))))
 }

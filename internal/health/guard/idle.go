@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -45,7 +46,7 @@ func (w *Watcher) keepAlive(ctx context.Context, s *Sample) *Expiry {
 
 func (w *Watcher) peek(ctx context.Context, slot string) error {
 	err := w.query(ctx, func(ctx context.Context) error {
-		_, err := w.conn.Exec(ctx, keepAliveSQL, slot, replication.QuoteIdentifier(w.target.Publication))
+		_, err := w.conn.Exec(ctx, keepAliveSQL, slot, pg.QuoteIdentifier(w.target.Publication))
 		return err
 	})
 	if err != nil {

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/replication"
 )
 
 // Step is what to do next. If it has several parts, they are done in the order of the fields.
@@ -118,7 +118,7 @@ func (d Deployment) acceptGap() advice {
 		return advice{Step{Command: d.command("init", "--accept-gap")}, missing + "`walferry init --accept-gap`" + effect}
 	}
 	next := d.run(effect, "init", "--no-backfill")
-	next.SQL = "SELECT pg_catalog.pg_drop_replication_slot(" + replication.QuoteLiteral(d.Slot) + ")"
+	next.SQL = "SELECT pg_catalog.pg_drop_replication_slot(" + pg.QuoteLiteral(d.Slot) + ")"
 	next.text = missing + "After `" + next.SQL + "`, " + next.text
 	return next
 }

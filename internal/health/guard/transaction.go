@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/replication"
 )
@@ -108,7 +109,7 @@ func (t *Transaction) String() string {
 // End returns the statement that rolls t back.
 func (t *Transaction) End() string {
 	if t.PID == 0 {
-		return quote.SQL("ROLLBACK PREPARED " + replication.QuoteLiteral(t.GID))
+		return quote.SQL("ROLLBACK PREPARED " + pg.QuoteLiteral(t.GID))
 	}
 	return fmt.Sprintf("SELECT pg_catalog.pg_terminate_backend(%d)", t.PID)
 }

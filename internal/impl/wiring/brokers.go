@@ -21,9 +21,9 @@ import (
 // brokerKind is all that walferry needs to know of a kind of broker, besides its configuration.
 type brokerKind struct {
 	key  string // as config.SinkKey
-	open func(Options) broker.Broker
+	open func(opening) broker.Broker
 	// state returns where checkpoints and dead letters are kept unless state.store is postgres. Either may be nil.
-	state    func(Options) (state.Store, state.Letters)
+	state    func(opening) (state.Store, state.Letters)
 	classify func(error) (class sink.Class, hint string, ok bool)
 	badLogin func(error) bool
 }
@@ -43,8 +43,8 @@ func brokerKinds() []brokerKind {
 }
 
 // brokerKindOf returns the kind of broker that o configures.
-func brokerKindOf(o Options) brokerKind {
-	key := config.SinkKey(o.Sink)
+func brokerKindOf(o opening) brokerKind {
+	key := config.SinkKey(o.settings.Sink)
 	for _, kind := range brokerKinds() {
 		if kind.key == key {
 			return kind
@@ -54,55 +54,52 @@ func brokerKindOf(o Options) brokerKind {
 }
 
 // brokerOf returns where events go.
-func brokerOf(o Options) broker.Broker { return brokerKindOf(o).open(o) }
+func brokerOf(o opening) broker.Broker { return brokerKindOf(o).open(o) }
 
 // stateOf returns where checkpoints and dead letters are kept. Either may be nil.
-func stateOf(o Options) (state.Store, state.Letters) {
-	if o.State.Store == config.StorePostgres {
+func stateOf(o opening) (state.Store, state.Letters) {
+	if o.settings.State.Store == config.StorePostgres {
 		return stateInPostgres(o)
 	}
 	return brokerKindOf(o).state(o)
 }
 
-func openFile(o Options) broker.Broker { return filebroker.Broker{Path: o.Sink.File} }
+func openFile(o opening) broker.Broker { return filebroker.Broker{Path: o.settings.Sink.File} }
 
-func openNATS(o Options) broker.Broker { return o.nats() }
+func openNATS(o opening) broker.Broker { return o.nats() }
 
-func openRabbitMQ(o Options) broker.Broker {
-	return rabbitmq.Broker{Config: o.Sink.RabbitMQ, MaxRecords: o.Limits().Records}
+func openRabbitMQ(o opening) broker.Broker {
+	return rabbitmq.Broker{Config: o.settings.Sink.RabbitMQ, MaxRecords: o.settings.Limits().Records}
 }
 
-func openWebhook(o Options) broker.Broker {
-	return webhook.Broker{Endpoints: *o.Sink.Webhook, Database: o.Database.Name, MaxRecords: o.Limits().Records}
+func openWebhook(o opening) broker.Broker {
+	return webhook.Broker{Endpoints: *o.settings.Sink.Webhook, Database: o.settings.Database.Name, MaxRecords: o.settings.Limits().Records}
 }
 
-func openAmazon(o Options) broker.Broker {
-	return amazon.Broker{Sink: o.Sink, Database: o.Database.Name, MaxRecords: o.Limits().Records}
+func openAmazon(o opening) broker.Broker {
+	return amazon.Broker{Sink: o.settings.Sink, Database: o.settings.Database.Name, MaxRecords: o.settings.Limits().Records}
 }
 
-func openKafka(o Options) broker.Broker { return o.kafka() }
+func openKafka(o opening) broker.Broker { return o.kafka() }
 
-func stateInPostgres(o Options) (state.Store, state.Letters) {
+func stateInPostgres(o opening) (state.Store, state.Letters) {
 	store := o.postgresState()
-	return store, pgstate.Letters{Store: store, Broker: brokerOf(o), Database: o.Database.Name, Limit: database.LetterReadLimit(o.settings())}
+	return store, pgstate.Letters{Store: store, Broker: brokerOf(o), Database: o.settings.Database.Name, Limit: database.LetterReadLimit(o.settings)}
 }
 
-// stateOfFile has no dead letters. It has checkpoints only if a program has set a topic for them, which a configuration file cannot do.
-func stateOfFile(o Options) (state.Store, state.Letters) {
-	store, _ := stateOfKafka(o)
-	return store, nil
-}
+// stateOfFile is no state. A file has a sidecar instead, or state.store is postgres.
+func stateOfFile(opening) (state.Store, state.Letters) { return nil, nil }
 
-func stateOfNATS(o Options) (state.Store, state.Letters) {
+func stateOfNATS(o opening) (state.Store, state.Letters) {
 	store := natsstate.Store{Broker: o.nats()}
-	return store, natsstate.Letters{Store: store, Database: o.Database.Name, Limit: database.LetterReadLimit(o.settings())}
+	return store, natsstate.Letters{Store: store, Database: o.settings.Database.Name, Limit: database.LetterReadLimit(o.settings)}
 }
 
 // stateOfKafka keeps dead letters also when checkpoints are turned off.
-func stateOfKafka(o Options) (state.Store, state.Letters) {
-	letters := kafkastate.Letters{Store: o.kafkaState(), Topic: o.Kafka.DeadLetterTopic, Database: o.Database.Name, Slot: o.Database.StateName()}
-	letters.Limit = database.LetterReadLimit(o.settings())
-	if o.Checkpoint.Topic == "" {
+func stateOfKafka(o opening) (state.Store, state.Letters) {
+	letters := kafkastate.Letters{Store: o.kafkaState(), Topic: o.settings.Kafka.DeadLetterTopic, Database: o.settings.Database.Name, Slot: o.settings.Database.StateName()}
+	letters.Limit = database.LetterReadLimit(o.settings)
+	if o.settings.Checkpoint.Topic == "" {
 		return nil, letters
 	}
 	return letters.Store, letters

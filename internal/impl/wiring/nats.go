@@ -5,12 +5,12 @@ import (
 	natsbroker "github.com/walferry/walferry/internal/impl/broker/nats"
 )
 
-func (o Options) nats() natsbroker.Broker {
-	b := natsbroker.Broker{NATS: o.Sink.NATS, Database: o.CheckpointKey(), Topics: o.settings().UsedTopics(), MaxRecords: o.Limits().Records, Log: o.Log, Dial: o.Dial}
-	b.DefaultSized = config.DefaultSized(o.rest.File)
+func (o opening) nats() natsbroker.Broker {
+	b := natsbroker.Broker{NATS: o.settings.Sink.NATS, Database: o.settings.CheckpointKey(), Topics: o.settings.UsedTopics(), MaxRecords: o.settings.Limits().Records, Log: o.settings.Log, Dial: o.settings.Dial}
+	b.DefaultSized = config.DefaultSized(o.settings.File)
 	b.Refusals = new(natsbroker.Refusals)
-	routes := o.RouteConfig().Sources
-	for i, r := range o.Database.Sources() {
+	routes := o.settings.Routes()
+	for i, r := range o.settings.Database.Sources() {
 		if r.Format == config.CloudEventsBinary || r.Format == config.CloudEventsStructured {
 			b.CloudEvents = append(b.CloudEvents, routes[i].Patterns()...)
 		}

@@ -11,27 +11,20 @@ import (
 	"github.com/walferry/walferry/internal/state/sidecar"
 )
 
-// WithWatch returns a copy of o whose stores in Postgres share one connection for what they repeat: see state.Followed.
-func WithWatch(o Options) Options {
-	o.watch = &pgstate.Watch{}
-	return o
-}
-
-func (o Options) postgresState() pgstate.Store {
-	s := pgstate.Store{
-		Config: o.ConnConfig, Admin: o.Admin, Key: o.CheckpointKey(), Log: o.Log, Pooled: o.settings().Pooled, Watch: cmp.Or(o.watch, &pgstate.Watch{}),
-		Granted: o.rest.Granted,
+func (o opening) postgresState() pgstate.Store {
+	s := o.settings
+	store := pgstate.Store{
+		Config: s.ConnConfig, Server: o.server, Admin: s.Admin, Key: s.CheckpointKey(), Log: s.Log, Pooled: s.Pooled,
+		Watch: cmp.Or(o.process.watch, &pgstate.Watch{}), Granted: s.Granted,
 		ForeignPublications: func(ctx context.Context, conn *pgx.Conn, schema string) ([]string, error) {
-			return database.ForeignPublications(ctx, o.settings(), conn, schema)
+			return database.ForeignPublications(ctx, s, conn, schema)
 		},
 	}
-	if o.Sink.File != "" {
-		s.CopyPath = string(sidecar.Of(o.Sink.File))
+	if s.Sink.File != "" {
+		store.CopyPath = string(sidecar.Of(s.Sink.File))
 	}
-	if o.State.Elsewhere() {
-		s.Config, s.Admin, s.Elsewhere = o.State.ConnConfig, nil, true
-	} else {
-		s.ServerConfig = o.settings().ServerConfig
+	if s.State.Elsewhere() {
+		store.Config, store.Admin, store.Elsewhere = s.State.ConnConfig, nil, true
 	}
-	return s
+	return store
 }

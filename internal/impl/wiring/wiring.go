@@ -1,5 +1,5 @@
 // Package wiring chooses the broker, the store and the source of a database by its configuration. No other package does, and nothing below
-// the bridge imports this one. Its Options are a part of the released bridge.Options.
+// the bridge imports this one.
 package wiring
 
 import (
@@ -9,12 +9,10 @@ import (
 	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
 	"github.com/walferry/walferry/internal/delivery/outlet"
-	"github.com/walferry/walferry/internal/impl/source/existing"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/impl/source/wal/checks"
@@ -22,57 +20,8 @@ import (
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/state/sidecar"
 	"github.com/walferry/walferry/replication"
 )
-
-// Open returns the database that o describes. It connects to nothing.
-func Open(o Options) database.DB {
-	db := database.DB{Settings: o.settings(), Broker: brokerOf(o), NewSource: sourceOf(&o.Database).open, Classify: ClassifySink}
-	db.Store, db.Letters = stateOf(o)
-	if db.CommandStore != nil {
-		db.Store = db.CommandStore
-	}
-	if s := o.standIns; s != nil {
-		db.Broker, db.Store, db.Letters = s.broker, s.store, s.letters
-	} else if db.Store == nil && !o.Database.Polls() && config.IsFile(o.Sink.File) {
-		db.Sidecar = sidecar.Of(o.Sink.File)
-	}
-	db.ReadHistory = nil
-	if db.CheckpointDecides() {
-		db.ReadHistory = db.History
-	}
-	db.ReadDeployment = existing.Read
-	if o.rest.File != nil {
-		db.OpenEntry = func(entry config.Database) database.DB {
-			return Open(WithTracer(New(o.rest.File, entry, o.Log), o.rest.Tracer))
-		}
-	}
-	db.Owners = []source.Owner{wal.New(db, o.Database.StateName()), poll.NewSource(db)}
-	return db
-}
-
-// Reopen returns db with changed settings. Its broker, its store and its source are new, so they use
-// those settings too, and share no connection with db.
-func Reopen(db database.DB, change func(*database.Settings)) database.DB {
-	settings := db.Settings
-	change(&settings)
-	return Open(OptionsOf(settings))
-}
-
-// standIns take the place of what the configuration chooses.
-type standIns struct {
-	broker  broker.Broker
-	store   state.Store
-	letters state.Letters
-}
-
-// WithStandIns returns options with which Open uses the given broker and state; for tests. store and letters may be nil.
-func WithStandIns(o Options, b broker.Broker, store state.Store, letters state.Letters) Options {
-	o.standIns = &standIns{b, store, letters}
-	return o
-}
 
 // sourceKind is one kind of source.
 type sourceKind struct {

@@ -1,8 +1,6 @@
 package wiring
 
 import (
-	"net"
-	"reflect"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -10,11 +8,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/health/tracing"
 	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
-	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/state/sidecar"
 )
 
 func open(t *testing.T, destination string) database.DB {
@@ -26,7 +20,7 @@ databases:
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Open(New(cfg, cfg.Databases[0], zerolog.Nop()))
+	return Process{}.OpenEntry(cfg, cfg.Databases[0], zerolog.Nop())
 }
 
 // The place of the dead letters is stored with the proof of delivery. Another text would withdraw that proof at an upgrade.
@@ -69,34 +63,10 @@ func TestEachBrokerHasTheReleasedPlaces(t *testing.T) {
 	}
 }
 
-// A field that the conversion forgot would be lost when a command opens its database again, or starts a bridge.
-func TestOptionsAndSettingsHaveTheSameFields(t *testing.T) {
-	want := database.Settings{
-		Database: config.Database{Name: "shop", Source: config.SourcePoll}, Kafka: config.Kafka{Compression: "gzip"}, Sink: config.Sink{File: "f"},
-		State: config.State{Store: config.StorePostgres}, Checkpoint: config.Checkpoint{Topic: "t"}, Log: zerolog.Nop(), Databases: 2,
-		ExactlyOnce: true, AcceptGap: true, AdoptSlot: true, IgnoresPause: true, Offline: true, Admin: &pgx.ConnConfig{}, Dial: new(net.Dialer).DialContext,
-		DialPostgres: new(net.Dialer).DialContext, Traits: source.Traits{Pooled: true, ReadsTables: true}, Resolved: 1,
-		File: &config.Config{}, Entries: []config.Database{{Name: "partner"}}, Orders: map[string]database.Order{"public.outbox": {Column: "n"}},
-		Reporter: database.Reporter{Detail: func(string) {}}, Matches: map[string]table.Match{"a.outbox": {OID: 1}},
-		ReadHistory: database.DB{}.History, Tracer: &tracing.Tracer{}, CommandStore: &sidecar.Store{},
-	}
-	before, after := reflect.ValueOf(want), reflect.ValueOf(OptionsOf(want).settings())
-	for i := range before.NumField() {
-		name, given, got := before.Type().Field(i).Name, before.Field(i), after.Field(i)
-		hasFuncs := given.Kind() == reflect.Func || name == "Reporter"
-		switch {
-		case given.IsZero():
-			t.Errorf("this test does not set %s", name)
-		case got.IsZero(), !hasFuncs && !reflect.DeepEqual(got.Interface(), given.Interface()):
-			t.Errorf("%s: got %v, want %v", name, got, given)
-		}
-	}
-}
-
 func TestAReopenedDatabaseHasItsOwnStore(t *testing.T) {
 	db := open(t, `sink: {rabbitmq: {url: "amqp://walferry@localhost"}}`)
 	admin := &pgx.ConnConfig{}
-	reopened := Reopen(db, func(s *database.Settings) { s.Admin = admin })
+	reopened := db.Reopen(func(s *database.Settings) { s.Admin = admin })
 
 	before := db.Store.(pgstate.Store)
 	after := reopened.Store.(pgstate.Store)

@@ -8,7 +8,6 @@
 package keepalive
 
 import (
-	"context"
 	"io"
 	"sync"
 	"sync/atomic"
@@ -21,23 +20,12 @@ import (
 // interval is the time between two checks, so a connection is silent for at most twice as long.
 const interval = 10 * time.Second
 
-type contextKey struct{}
-
-// Enable returns a context whose new connections are kept alive.
-func Enable(ctx context.Context) context.Context { return context.WithValue(ctx, contextKey{}, true) }
-
-// Disable undoes Enable, for a loop that can connect again at any time.
-func Disable(ctx context.Context) context.Context { return context.WithValue(ctx, contextKey{}, false) }
-
-// Configure changes cfg so that its connections are kept alive until they are closed, if ctx enables that.
-func Configure(ctx context.Context, cfg *pgconn.Config) { ConfigureWith(ctx, cfg, []byte(syncMessage)) }
+// Configure changes cfg so that its connections are kept alive until they are closed.
+func Configure(cfg *pgconn.Config) { ConfigureWith(cfg, []byte(syncMessage)) }
 
 // ConfigureWith is Configure for a connection on which Postgres refuses a Sync while it works on a request. The message
 // whileBusy then takes its place. It must have no effect and no answer, even if it arrives after the request has ended.
-func ConfigureWith(ctx context.Context, cfg *pgconn.Config, whileBusy []byte) {
-	if enabled, _ := ctx.Value(contextKey{}).(bool); !enabled {
-		return
-	}
+func ConfigureWith(cfg *pgconn.Config, whileBusy []byte) {
 	build := cfg.BuildFrontend
 	cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
 		if _, configured := w.(*writer); configured { // cfg comes from another connection

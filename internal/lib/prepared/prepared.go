@@ -15,8 +15,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/lib/pghosts"
-	"github.com/walferry/walferry/internal/lib/reuse"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // replanAfter limits the age of a plan. Postgres keeps it while its tables grow, until they are analyzed.
@@ -49,7 +48,7 @@ func Enable(ctx context.Context, conn *pgx.Conn, settings map[string]string) {
 	if _, decided := data[dataKey]; decided {
 		return
 	}
-	reuse.Forbid(conn)
+	pg.ForbidReuse(conn)
 	names := []string{"plan_cache_mode"}
 	values := []string{"force_generic_plan"}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
@@ -61,7 +60,7 @@ func Enable(ctx context.Context, conn *pgx.Conn, settings map[string]string) {
 		from unnest($1::pg_catalog.text[], $2::pg_catalog.text[]) as wanted(name, value)
 		where pg_catalog.pg_backend_pid() operator(pg_catalog.=) $3::bigint
 			and ($4::boolean or pg_catalog.inet_client_port() operator(pg_catalog.=) $5::int)`,
-		names, values, conn.PgConn().PID(), anyPort, pghosts.LocalPort(conn))
+		names, values, conn.PgConn().PID(), anyPort, pg.LocalPort(conn))
 	var known statements
 	if err == nil && set.RowsAffected() > 0 {
 		known = statements{}

@@ -1,6 +1,6 @@
 // Package searchpath keeps the application's functions and operators out of walferry's SQL.
 //
-// Postgres prefers an exact signature, even in a later schema of the search path. So the connections of this package
+// Postgres prefers an exact signature, even in a later schema of the search path. So the connections of the package pg
 // search only pg_catalog. Two kinds of statements still need the role's path, which then follows pg_catalog:
 //
 //   - Those that read or write an outbox table. They run the user's conditions and triggers, compare the types of
@@ -19,19 +19,16 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
-
-// fixedPath names pg_temp, because Postgres would otherwise search it first.
-const fixedPath = "pg_catalog, pg_temp"
 
 // Fixed is a statement that leaves only Postgres' own names until the end of its transaction. It takes no snapshot.
 // Each transaction that may pass a pooler begins with it.
-const Fixed = "set local search_path = " + fixedPath + ";"
+const Fixed = "set local search_path = " + pg.FixedPath + ";"
 
 // FixedIfNeeded is Fixed, or "" if the session has that path and no open transaction can have changed it.
 func FixedIfNeeded(conn *pgx.Conn) string {
-	if isIdle := conn.PgConn().TxStatus() == 'I'; isIdle && IsFixed(conn) {
+	if isIdle := conn.PgConn().TxStatus() == 'I'; isIdle && pg.HasFixedPath(conn) {
 		return ""
 	}
 	return Fixed
@@ -41,7 +38,7 @@ func FixedIfNeeded(conn *pgx.Conn) string {
 // pg_catalog is searched before it, and the current schema is the role's.
 func OfRole(conn *pgx.Conn) string {
 	path := "default"
-	if known := stateOf(conn).rolePath; known != nil {
+	if known := pg.RolePath(conn); known != nil {
 		path = cmp.Or(*known, "''")
 	}
 	return "set local search_path = " + path + ";"
@@ -50,8 +47,8 @@ func OfRole(conn *pgx.Conn) string {
 // OfRoleCall is OfRole as an SQL expression, for a pipeline without BEGIN, or to save a statement.
 func OfRoleCall(conn *pgx.Conn) string {
 	path := "null"
-	if known := stateOf(conn).rolePath; known != nil {
-		path = replication.QuoteLiteral(*known)
+	if known := pg.RolePath(conn); known != nil {
+		path = pg.QuoteLiteral(*known)
 	}
 	return "pg_catalog.set_config('search_path', " + path + ", true)"
 }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/replication"
 )
 
 // NamesSQL is an array of their names.
@@ -34,7 +34,7 @@ BEGIN
     RAISE NOTICE USING MESSAGE = pg_catalog.concat('revoked the default privileges of ', grantees, ' on ', tables);
   END IF;
 END;
-`, replication.QuoteLiteral(strings.Join(tables, ", ")), replication.QuoteLiteral(tables[0]), NamesSQL)
+`, pg.QuoteLiteral(strings.Join(tables, ", ")), pg.QuoteLiteral(tables[0]), NamesSQL)
 }
 
 // Exec is searchpath.Exec. It also returns the roles from which a RevokeSQL in sql has taken rights, or "".

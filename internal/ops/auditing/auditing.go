@@ -84,7 +84,7 @@ func RunJob(ctx context.Context, o Options, job audit.Job) (out Outcome, _ error
 }
 
 func (o Options) with(ctx context.Context, background bool, do func(context.Context, *audit.Audit) error) error {
-	return o.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return o.PG.With(ctx, func(conn *pgx.Conn) error {
 		if err := o.Resolve(ctx, conn); err != nil {
 			return err
 		}

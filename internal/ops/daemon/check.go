@@ -14,7 +14,6 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/state"
 )
@@ -35,7 +34,7 @@ func (d *Daemon) checkAll(ctx context.Context, cfg *config.Config, steps []step)
 		room <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-room }()
-			o := wiring.Open(d.shareOf(cfg, s.db, d.o.Bridge.Log))
+			o := d.o.Entries.Open(d.shareOf(cfg, s.db, d.o.Bridge.Log))
 			err := d.checkPause(ctx, o, s, steps)
 			if err == nil {
 				err = checkEdit(ctx, o)
@@ -94,7 +93,7 @@ func check(ctx context.Context, db database.DB) error {
 		}
 		out.Close()
 	}
-	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return db.PG.With(ctx, func(conn *pgx.Conn) error {
 		if err := db.Resolve(ctx, conn); err != nil {
 			return err
 		}

@@ -24,6 +24,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/health/tracing"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/admin"
 	"github.com/walferry/walferry/internal/ops/instance"
@@ -31,7 +32,8 @@ import (
 
 // Options are the settings that do not come from the configuration file.
 type Options struct {
-	// Bridge is what all bridges share. Of its settings for a database, only Log and AcceptGap are used.
+	Entries wiring.Process
+	// Bridge is what all bridges share. Of its Settings, only Log, AcceptGap and AdoptSlot are used.
 	Bridge          bridge.Options
 	Recover         bool // recover a lost slot, and continue
 	Version, Commit string

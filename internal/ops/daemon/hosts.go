@@ -6,12 +6,11 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/rs/zerolog"
 
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
 )
 
@@ -38,13 +37,13 @@ type hostWatch struct {
 // watched is an entry with its server.
 type watched struct {
 	name   string
-	cfg    *pgx.ConnConfig
-	choice *pghosts.Choice
+	hosts  pg.Target
+	choice *pg.Choice
 }
 
 // run looks at the hosts until ctx ends.
 func (w *hostWatch) run(ctx context.Context) error {
-	for wait.For(ctx, pghosts.LookEvery); ctx.Err() == nil; wait.For(ctx, pghosts.LookEvery) {
+	for wait.For(ctx, pg.LookEvery); ctx.Err() == nil; wait.For(ctx, pg.LookEvery) {
 		w.look(ctx)
 	}
 	return nil
@@ -52,8 +51,8 @@ func (w *hostWatch) run(ctx context.Context) error {
 
 func (w *hostWatch) look(ctx context.Context) {
 	w.rounds++
-	groups := w.groups(ctx)
-	found := wait.Each(groups, func(group []watched) []pghosts.Answers { return w.lookFor(ctx, group) })
+	groups := w.groups()
+	found := wait.Each(groups, func(group []watched) []pg.Answers { return w.lookFor(ctx, group) })
 	if ctx.Err() != nil {
 		return
 	}
@@ -75,15 +74,15 @@ func (w *hostWatch) look(ctx context.Context) {
 
 // lookFor returns the answers for each entry of a group. They share one look while nothing changes.
 // An entry checks a change with its own DSN, because a pooler may choose the server by database or role.
-func (w *hostWatch) lookFor(ctx context.Context, group []watched) []pghosts.Answers {
+func (w *hostWatch) lookFor(ctx context.Context, group []watched) []pg.Answers {
 	// The entries take turns, so that one whose login fails does not blind the others.
 	looker := group[w.rounds%len(group)]
-	shared := pghosts.Look(ctx, looker.cfg)
-	return wait.Each(group, func(entry watched) pghosts.Answers {
+	shared := looker.hosts.Look(ctx)
+	return wait.Each(group, func(entry watched) pg.Answers {
 		changesServer := len(shared.Primaries()) > 0 && !shared.Confirm(entry.choice.Server())
 		changesAlarm := (shared.TwoPrimaries() != nil) != w.alarms[entry.name]
 		if entry.name != looker.name && (changesServer || changesAlarm) {
-			return pghosts.Look(ctx, entry.cfg)
+			return entry.hosts.Look(ctx)
 		}
 		return shared
 	})
@@ -91,26 +90,26 @@ func (w *hostWatch) lookFor(ctx context.Context, group []watched) []pghosts.Answ
 
 // groups returns the entries that can share a look. A pooler may have several clusters behind one address,
 // also copies of one cluster.
-func (w *hostWatch) groups(ctx context.Context) [][]watched {
+func (w *hostWatch) groups() [][]watched {
 	groups := map[string][]watched{}
 	for _, m := range w.members() {
-		cfg, err := m.presence.DB.ConnConfig()
+		hosts, err := m.presence.DB.PG.AllHosts()
 		if err != nil { // the bridge reports it
 			continue
 		}
-		choice := m.presence.DB.Choice(ctx)
+		choice := m.presence.DB.PG.Choice()
 		own := choice.Server()
 		if hidesTimeline := own.Primary && own.Timeline.ID == 0; hidesTimeline {
 			continue
 		}
-		key := fmt.Sprint(pghosts.LookKey(cfg), own.Timeline)
-		groups[key] = append(groups[key], watched{m.db.Name, cfg, choice})
+		key := fmt.Sprint(pg.LookKey(hosts.ConnConfig), own.Timeline)
+		groups[key] = append(groups[key], watched{m.db.Name, hosts, choice})
 	}
 	return slices.Collect(maps.Values(groups))
 }
 
 // follow makes an entry leave its server if the hosts have moved on.
-func (w *hostWatch) follow(entry watched, found pghosts.Answers) {
+func (w *hostWatch) follow(entry watched, found pg.Answers) {
 	entry.choice.See(found)
 	own := entry.choice.Server()
 	if later, moved := found.MovedFrom(own); moved {
@@ -121,7 +120,7 @@ func (w *hostWatch) follow(entry watched, found pghosts.Answers) {
 }
 
 // alarm sets the gauge of a database, and returns its value.
-func (w *hostWatch) alarm(name string, found pghosts.Answers) bool {
+func (w *hostWatch) alarm(name string, found pg.Answers) bool {
 	two := found.TwoPrimaries()
 	_, hasBusyHost := found.Busy()
 	mayHideOne := hasBusyHost || len(found.Primaries()) == 0

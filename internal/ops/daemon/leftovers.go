@@ -32,7 +32,7 @@ type leftoverWatch struct {
 func (w *leftoverWatch) check(ctx context.Context, db database.DB, entries []config.Database) error {
 	ctx, cancel := context.WithTimeout(ctx, upkeepTimeout)
 	defer cancel()
-	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return db.PG.With(ctx, func(conn *pgx.Conn) error {
 		found, err := readers.Leftovers(ctx, conn, &db.Database, entries)
 		if err != nil {
 			return err

@@ -13,7 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/source/edit"
@@ -49,17 +49,18 @@ const trial = time.Minute
 func (d *Daemon) newMember(cfg *config.Config, db config.Database, first bool) *member {
 	b := d.o.Bridge
 	b.CountDeadLetters = b.Until == 0
-	options := wiring.WithWatch(d.shareOf(cfg, db, d.o.Bridge.Log))
+	entries := d.o.Entries.WithWatch()
+	settings := d.shareOf(cfg, db, d.o.Bridge.Log)
 	m := &member{cfg: cfg, db: db, stop: func() {}, ended: make(chan struct{})}
-	b.Options = wiring.WithOtherLeader(wiring.WithComparison(options), m.otherLeader)
-	if d.o.Recover {
-		b.Options = wiring.WithRecovery(b.Options)
-	}
+	b.Settings = settings
+	b.Compares = true
+	b.Recovers = d.o.Recover
+	b.OtherLeader = m.otherLeader
 	b.AcceptGap = first && d.o.Bridge.AcceptGap
-	b.AdoptSlot = first && b.AdoptSlot
-	m.bridge = bridge.New(b)
+	b.AdoptSlot = first && d.o.Bridge.AdoptSlot
+	m.bridge = bridge.New(entries, b)
 	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.entries, d.gauges)
-	m.presence = d.newPresence(m, options)
+	m.presence = d.newPresence(m, entries, settings)
 	return m
 }
 
@@ -75,14 +76,16 @@ func (d *Daemon) entries() (all []config.Database) {
 
 // open returns the member's database for the work of a command.
 func (d *Daemon) open(m *member) database.DB {
-	return wiring.Open(d.shareOf(m.cfg, m.db, d.o.Bridge.Log.With().Str("database", m.db.Name).Logger()))
+	return d.o.Entries.Open(d.shareOf(m.cfg, m.db, d.o.Bridge.Log.With().Str("database", m.db.Name).Logger()))
 }
 
-// shareOf returns the options of db, with its share of the memory of the process.
-func (d *Daemon) shareOf(cfg *config.Config, db config.Database, log zerolog.Logger) wiring.Options {
-	options := wiring.WithTracer(wiring.New(cfg, db, log), d.o.Tracer)
-	options.Databases = len(cfg.Databases)
-	return options
+// shareOf returns the settings of db, with its share of the memory of the process.
+func (d *Daemon) shareOf(cfg *config.Config, db config.Database, log zerolog.Logger) database.Settings {
+	settings := database.SettingsOf(cfg, db, log)
+	settings.Use = pg.Task // a lasting process uses no connection again
+	settings.Tracer = d.o.Tracer
+	settings.Databases = len(cfg.Databases)
+	return settings
 }
 
 // start runs the member's bridge until ctx ends, or the member is stopped.

@@ -11,21 +11,23 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
-	"github.com/walferry/walferry/internal/lib/keepalive"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops/instance"
 )
 
 // request is a `walferry reload` that the store of a database has.
 type request struct{ database, id string }
 
-func (d *Daemon) newPresence(m *member, options wiring.Options) *instance.Presence {
-	options.Log = zerolog.Nop() // the bridge logs the errors of the servers
+func (d *Daemon) newPresence(m *member, entries wiring.Process, settings database.Settings) *instance.Presence {
+	settings.Use = pg.Loop
+	settings.Log = zerolog.Nop() // the bridge logs the errors of the servers
 	passed := ""
 	return &instance.Presence{
-		DB:        wiring.Open(options),
+		DB:        entries.Open(settings),
 		Log:       d.o.Bridge.Log.With().Str("database", m.db.Name).Logger(),
 		Databases: len(m.cfg.Databases), Process: d.process, Config: config.Fingerprint(m.cfg, m.db), Status: m.status,
 		Reloaded: func() instance.Reload {
@@ -67,7 +69,7 @@ func (d *Daemon) announce(ctx context.Context, m *member) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var running sync.WaitGroup
 	if d.o.Bridge.Until == 0 {
-		running.Go(func() { m.presence.Run(keepalive.Disable(ctx)) })
+		running.Go(func() { m.presence.Run(ctx) })
 	}
 	m.withdraw = func(cause error) {
 		cancel(cause)

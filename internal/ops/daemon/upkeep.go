@@ -17,7 +17,6 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/prune"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -86,7 +85,7 @@ func newUpkeep(db database.DB, status func() monitor.Status, entries func() []co
 		searching: schedule{first: first, every: recentEvery},
 		leftovers: leftoverWatch{gauge: gauges.leftovers, database: db.Database.Name},
 	}
-	u.db = wiring.Reopen(db, func(s *database.Settings) { s.DialPostgres = u.dial })
+	u.db = db.Reopen(func(s *database.Settings) { s.DialPostgres = u.dial })
 	u.audits = newAudits(u.db, first)
 	u.failover = failoverWatch{schedule: schedule{first: first}, gauge: gauges.failover, db: u.db}
 	return u
@@ -167,7 +166,7 @@ func (u *upkeep) watchDoubts(ctx context.Context) error {
 }
 
 func (u *upkeep) withdraw(ctx context.Context) error {
-	return u.db.WithSQL(ctx, func(conn *pgx.Conn) error { return readers.Withdraw(ctx, conn, &u.db.Database) })
+	return u.db.PG.With(ctx, func(conn *pgx.Conn) error { return readers.Withdraw(ctx, conn, &u.db.Database) })
 }
 
 func (u *upkeep) release(ctx context.Context) error {

@@ -13,14 +13,14 @@ import (
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
-	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 const connectionLimit = "connection limit"
 
 // client is a DSN of the configuration, with what walferry needs of its server.
 type client struct {
-	entry       database.Settings
+	entry       database.DB
 	isForState  bool // it is state.dsn
 	login       *pgx.ConnConfig
 	connections database.Connections
@@ -28,18 +28,18 @@ type client struct {
 }
 
 // clientsOf returns the DSNs of cfg. It leaves out one that cannot be read, which another check reports.
-func clientsOf(cfg *config.Config) (clients []client) {
+func clientsOf(entries wiring.Process, cfg *config.Config) (clients []client) {
 	for _, entry := range cfg.Databases {
-		db := wiring.Open(wiring.New(cfg, entry, zerolog.Nop()))
+		db := entries.OpenEntry(cfg, entry, zerolog.Nop())
 		own, elsewhere := db.Connections()
 		if login, err := db.ConnConfig(); err == nil {
-			clients = append(clients, client{entry: db.Settings, login: login, connections: own, slots: slotsOf(entry)})
+			clients = append(clients, client{entry: db, login: login, connections: own, slots: slotsOf(entry)})
 		}
 		if !db.State.Elsewhere() {
 			continue
 		}
 		if login, err := db.State.ConnConfig(); err == nil {
-			clients = append(clients, client{entry: db.Settings, isForState: true, login: login, connections: elsewhere})
+			clients = append(clients, client{entry: db, isForState: true, login: login, connections: elsewhere})
 		}
 	}
 	return clients
@@ -47,9 +47,9 @@ func clientsOf(cfg *config.Config) (clients []client) {
 
 func (c client) connect(ctx context.Context) (*pgx.Conn, error) {
 	if c.isForState {
-		return c.entry.ConnectAs(ctx, c.login)
+		return c.entry.PG.ConnectAs(ctx, c.login)
 	}
-	return c.entry.ConnectSQL(ctx)
+	return c.entry.PG.Connect(ctx)
 }
 
 // databaseOf applies Postgres' default, which is the name of the role.
@@ -123,11 +123,11 @@ func readLimits(ctx context.Context, conn *pgx.Conn, d demand) ([]limit, error) 
 	return []limit{
 		{
 			of: "role " + role, allowed: ofRole, needed: d.role,
-			cure: fmt.Sprintf("ALTER ROLE %s CONNECTION LIMIT %d;", replication.QuoteIdentifier(role), d.role.Limit()),
+			cure: fmt.Sprintf("ALTER ROLE %s CONNECTION LIMIT %d;", pg.QuoteIdentifier(role), d.role.Limit()),
 		},
 		{
 			of: "database " + name, allowed: ofDatabase, needed: d.database, // other clients keep what they have
-			cure: fmt.Sprintf("ALTER DATABASE %s CONNECTION LIMIT %d;", replication.QuoteIdentifier(name), ofDatabase+d.database.Limit()),
+			cure: fmt.Sprintf("ALTER DATABASE %s CONNECTION LIMIT %d;", pg.QuoteIdentifier(name), ofDatabase+d.database.Limit()),
 		},
 		{
 			of: "the server", allowed: ofServer - reserved, needed: d.server, usual: true,
@@ -138,7 +138,7 @@ func readLimits(ctx context.Context, conn *pgx.Conn, d demand) ([]limit, error) 
 
 // checkConnections compares the limits that apply to dsn with what the configuration needs. It sets p.Connections and p.Slots.
 func (p *postgres) checkConnections(ctx context.Context) {
-	d := demandOn(p.clients, p.Config)
+	d := demandOn(p.clients, p.Config.ConnConfig)
 	p.Connections = d.role.Limit()
 	p.Slots = d.slots
 	limits, err := readLimits(ctx, p.Conn, d)
@@ -163,11 +163,11 @@ func (p *postgres) readStateLimits(ctx context.Context) ([]limit, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn, err := p.DB.ConnectAs(ctx, login)
+	conn, err := p.DB.PG.ConnectAs(ctx, login)
 	if err != nil {
 		return nil, err
 	}
-	defer database.Disconnect(ctx, conn)
+	defer pg.Disconnect(ctx, conn)
 	return readLimits(ctx, conn, demandOn(p.clients, login))
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/impl/wiring"
 )
 
 // demandOf returns the demand on the login of the first entry.
@@ -20,7 +21,7 @@ func demandOf(t *testing.T, yaml string) demand {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return demandOn(clientsOf(cfg), login)
+	return demandOn(clientsOf(wiring.Process{}, cfg), login)
 }
 
 func TestTheManualHasTheConnectionsThatDoctorCounts(t *testing.T) {

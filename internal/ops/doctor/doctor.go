@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -67,6 +68,7 @@ const (
 
 // Options say what to check.
 type Options struct {
+	Entries   wiring.Process
 	Config    *config.Config
 	Databases []config.Database // the databases to check, a subset of Config.Databases
 	// File is the path of the configuration file. If it is set, suggested walferry commands get it as --config.
@@ -95,11 +97,12 @@ func (o *Options) withTimeout(ctx context.Context) (context.Context, context.Can
 
 // Run checks each destination, and after it the databases that publish there.
 func Run(ctx context.Context, o Options) []Check {
-	o.clients = clientsOf(o.Config)
+	o.clients = clientsOf(o.Entries, o.Config)
 	var own finding.List
 	for _, warning := range o.Config.Warnings() {
 		own.Add(Note, "settings", warning, "")
 	}
+	o.Entries.CloseIdle() // so that they do not add up with those of the checks
 	groups := config.ByDestination(o.Config, o.Databases)
 	results := make([][]Check, len(groups))
 	o.gates = sync.OnceValue(func() gates { return o.findGates(ctx) })
@@ -164,23 +167,28 @@ func (o *Options) checkDatabases(ctx context.Context, databases []config.Databas
 	return slices.Concat(results...)
 }
 
+// open returns an entry that logs nothing.
+func (o *Options) open(entry config.Database) database.DB {
+	return o.Entries.OpenEntry(o.Config, entry, zerolog.Nop())
+}
+
 // checkBroker lets the broker, which the databases share, check itself.
 func (o *Options) checkBroker(ctx context.Context, databases []config.Database) finding.Broker {
 	ctx, cancel := o.withTimeout(ctx)
 	defer cancel()
-	b, ok := wiring.Open(wiring.New(o.Config, databases[0], zerolog.Nop())).Broker.(broker.Checked)
+	b, ok := o.open(databases[0]).Broker.(broker.Checked)
 	if !ok {
 		return finding.Broker{}
 	}
 	var topics []string
 	for _, db := range databases {
-		topics = append(topics, wiring.Open(wiring.New(o.Config, db, zerolog.Nop())).UsedTopics()...)
+		topics = append(topics, o.open(db).UsedTopics()...)
 	}
 	k := b.Check(ctx, config.For(o.Config, databases[0]), topics)
 	if probed, ok := b.(broker.Probed); ok && o.Probe {
 		var events []broker.TestEvent
 		for _, db := range databases {
-			events = append(events, testEvents(ctx, wiring.Open(wiring.New(o.Config, db, zerolog.Nop())), &k.List)...)
+			events = append(events, testEvents(ctx, o.open(db), &k.List)...)
 		}
 		k.Take(probed.Probe(ctx, events))
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
 )
 
@@ -111,7 +111,7 @@ func readRoom(ctx context.Context, c client) (r room, _ error) {
 	if err != nil {
 		return r, err
 	}
-	defer database.Disconnect(ctx, conn)
+	defer pg.Disconnect(ctx, conn)
 	err = conn.QueryRow(ctx, roomSQL).Scan(&r.connections, &r.slots, &r.walsenders, &r.roleLimits, &r.databaseLimits)
 	return r, err
 }

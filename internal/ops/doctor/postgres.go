@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
@@ -22,8 +21,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/pghosts"
-	"github.com/walferry/walferry/internal/lib/reuse"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/status"
@@ -41,9 +39,8 @@ type postgres struct {
 func (o *Options) checkDatabase(ctx context.Context, db config.Database, b finding.Broker, local status.Local) []Check {
 	ctx, cancel := o.withTimeout(ctx)
 	defer cancel()
-	ctx, closeIdle := reuse.Begin(ctx)
-	defer closeIdle()
-	opened := wiring.Open(wiring.New(o.Config, db, zerolog.Nop()))
+	opened := o.open(db)
+	defer opened.PG.CloseIdle()
 	view := status.LookAfter(ctx, o.Config, opened, local, &b)
 	if b.Failed() && view.LacksBroker() { // the checks that need the store would use up the time of the others
 		opened = view.DB
@@ -82,7 +79,7 @@ func (p *postgres) mayHaveFailedByDrop(ctx context.Context) (dropped bool) {
 	if len(p.DB.Matches) == 0 || !slices.ContainsFunc(p.List, isProblem) {
 		return false
 	}
-	_ = p.DB.WithSQL(ctx, func(conn *pgx.Conn) error { // without a connection, the findings stand
+	_ = p.DB.PG.With(ctx, func(conn *pgx.Conn) error { // without a connection, the findings stand
 		for _, m := range p.DB.Matches {
 			dropped = dropped || m.Dropped(ctx, conn)
 		}
@@ -96,16 +93,16 @@ func (p *postgres) checkSource(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var err error
-	if p.Config, err = p.DB.ServerConfig(ctx); err == nil {
-		p.Conn, err = p.DB.ConnectSQL(ctx)
+	if p.Config, err = p.DB.PG.Target(ctx); err == nil {
+		p.Conn, err = p.DB.PG.Connect(ctx)
 	}
 	if err != nil {
 		p.Fail("connection", "walferry cannot read events without a connection", err, "start the server, or correct the address in dsn")
 		if tooManyConnections := match.SQLState(pgerrcode.TooManyConnections); tooManyConnections(err) {
 			p.ReplaceCure("close other connections, or raise the limit that the message names (docs/guides/providers.md#connections)")
 		}
-		if line := missingHBA(err, p.Config); line != "" {
-			p.ReplaceCure(pghosts.AdviseLogin(err, "add a line to pg_hba.conf, above those that reject: "+line), "SELECT pg_catalog.pg_reload_conf();")
+		if line := missingHBA(err, p.Config.ConnConfig); line != "" {
+			p.ReplaceCure(pg.AdviseLogin(err, "add a line to pg_hba.conf, above those that reject: "+line), "SELECT pg_catalog.pg_reload_conf();")
 		}
 		if wiring.LacksAccess(err) {
 			p.checkStoreWithoutRole(ctx)
@@ -150,7 +147,7 @@ func (p *postgres) checkHosts(ctx context.Context) {
 		return
 	}
 	failures := wait.Each(hosts, func(cfg *pgx.ConnConfig) error {
-		conn, err := p.DB.ConnectAs(ctx, cfg)
+		conn, err := p.DB.PG.ConnectAs(ctx, cfg)
 		if err != nil {
 			return fmt.Errorf("%s:%d: %w", cfg.Host, cfg.Port, err)
 		}

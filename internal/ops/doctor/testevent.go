@@ -71,7 +71,7 @@ func payloadTypes(ctx context.Context, db database.DB, tables []decode.Table) ([
 	types := slices.Repeat([]uint32{decode.JSONBOID}, len(tables))
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	return types, db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return types, db.PG.With(ctx, func(conn *pgx.Conn) error {
 		for i, t := range tables {
 			err := conn.QueryRow(ctx, payloadTypeSQL, quote.Like(t.Schema), quote.Like(t.Name), t.Columns[decode.RolePayload].Name).Scan(&types[i])
 			if err != nil && !errors.Is(err, pgx.ErrNoRows) {

@@ -145,7 +145,7 @@ func (r *run) compare(ctx context.Context, t *table.Row) *audit.PeriodStates {
 		return nil
 	}
 	var totals survey.Totals
-	err := db.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
+	err := db.PG.With(ctx, func(conn *pgx.Conn) (err error) {
 		totals, err = survey.Compare(ctx, db, conn, source.Wait{Command: "find", Timeout: catchUp}, ages)
 		return err
 	})
@@ -156,7 +156,7 @@ func (r *run) compare(ctx context.Context, t *table.Row) *audit.PeriodStates {
 // heldOrWaiting asks whether a polled row that is not sent meets progress.where now.
 func (r *run) heldOrWaiting(ctx context.Context, t source.TableProof, row *table.Row) (delivery.State, error) {
 	s := delivery.HeldBack
-	err := r.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err := r.PG.With(ctx, func(conn *pgx.Conn) error {
 		held, err := t.HoldsBack(ctx, conn, row)
 		if err == nil && !held {
 			s = delivery.Waiting
@@ -192,7 +192,7 @@ func (r *run) awaitBridge(ctx context.Context) (values state.Values, passed stri
 	if _, readable := o.Broker.(broker.Readable); readable || r.halt != nil || state.PauseOf(values, o.CheckpointKey()) != nil {
 		return values, ""
 	}
-	_ = o.WithSQL(ctx, func(conn *pgx.Conn) error { // if the bridge does not get there, the checkpoint tells
+	_ = o.PG.With(ctx, func(conn *pgx.Conn) error { // if the bridge does not get there, the checkpoint tells
 		now, _, err := o.Source().Verify(ctx, conn)
 		if err == nil {
 			err = o.Source().Await(ctx, conn, now, source.Wait{Command: "find", Timeout: catchUp})

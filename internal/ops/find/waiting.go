@@ -20,7 +20,7 @@ func (r *run) obstacle(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
 	o := r.DB
-	err := o.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err := o.PG.With(ctx, func(conn *pgx.Conn) error {
 		if err := o.Resolve(ctx, conn); err != nil {
 			return err
 		}

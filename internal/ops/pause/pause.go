@@ -53,7 +53,7 @@ func read(ctx context.Context, db database.DB) (state.Values, error) {
 	if passed, _ := db.Source().Passed(values); passed == nil { // there is no value that it could fail to parse
 		return nil, hint.Errorf("use the configuration of the running walferry, or run `walferry init`", "%s has nothing of %s", db.Store.Place(), db.CheckpointKey())
 	}
-	return values, db.WithSQL(ctx, func(conn *pgx.Conn) error { // the source needs no stored value, so Postgres tells whether it is set up
+	return values, db.PG.With(ctx, func(conn *pgx.Conn) error { // the source needs no stored value, so Postgres tells whether it is set up
 		_, err := db.Source().Hold(ctx, conn)
 		return err
 	})
@@ -75,7 +75,7 @@ func AwaitEffect(ctx context.Context, db database.DB) error {
 
 // IdleLimit returns after what time Postgres invalidates the slot if no walferry runs. It is 0 if there is no such limit, or no slot.
 func IdleLimit(ctx context.Context, db database.DB) (limit time.Duration) {
-	_ = db.WithSQL(ctx, func(conn *pgx.Conn) error { // the pause has taken effect either way
+	_ = db.PG.With(ctx, func(conn *pgx.Conn) error { // the pause has taken effect either way
 		slot, err := replication.ReadSlot(ctx, conn, db.Database.Slot)
 		if err == nil {
 			limit = slot.IdleLimit
@@ -99,7 +99,7 @@ func AwaitBridge(ctx context.Context, db database.DB, before source.Hold) (holde
 
 // await waits until done accepts the hold on the source. It returns the last that it has seen.
 func await(ctx context.Context, db database.DB, done func(source.Hold) bool) (hold source.Hold, err error) {
-	err = db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err = db.PG.With(ctx, func(conn *pgx.Conn) error {
 		for tick := time.Tick(lookEvery); ; {
 			now, err := db.Source().Hold(ctx, conn)
 			if err != nil {

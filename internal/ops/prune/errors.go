@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -62,7 +63,7 @@ func (t *pruner) missingRight(ctx context.Context) string {
 		from pg_catalog.pg_class c
 		where (c.oid = $1::regclass or c.oid in (select relid from pg_partition_tree($1::regclass))) and row_security_active(c.oid)
 		order by relforcerowsecurity desc limit 1`, t.name).Scan(&role, &hidden, &forced)
-	bypass := "ALTER ROLE " + replication.QuoteIdentifier(role) + " BYPASSRLS"
+	bypass := "ALTER ROLE " + pg.QuoteIdentifier(role) + " BYPASSRLS"
 	switch {
 	case err != nil && t.background:
 		return t.grants(ctx) + " to walferry's role, or let `walferry init --admin-dsn ADMIN_DSN` do that"
@@ -83,7 +84,7 @@ func (t *pruner) grants(ctx context.Context) string {
 	if err == nil && hasUsage {
 		return onTable
 	}
-	return "GRANT USAGE ON SCHEMA " + replication.QuoteIdentifier(schema) + " and " + onTable
+	return "GRANT USAGE ON SCHEMA " + pg.QuoteIdentifier(schema) + " and " + onTable
 }
 
 // missingOwnership returns the statements that let the option keep drop partitions, or "" if the role owns them all.

@@ -16,6 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -63,7 +64,7 @@ func (t *pruner) eachRow(ctx context.Context, from string, visit func(*row) erro
 		if !needed || t.outbox.Columns[role] == "" {
 			return "null::text"
 		}
-		return table.TextSQL(replication.QuoteIdentifier(t.outbox.Columns[role]))
+		return table.TextSQL(pg.QuoteIdentifier(t.outbox.Columns[role]))
 	}
 	payload := text(decode.RolePayload, t.judge.NeedsPayload())
 	var (

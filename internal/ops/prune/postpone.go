@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/proof/audit"
-	"github.com/walferry/walferry/replication"
 )
 
 // longestWait limits partitionWait.
@@ -77,7 +77,7 @@ func (t *pruner) afterNewestRow(ctx context.Context, bound string, index audit.I
 	}
 	sql := fmt.Sprintf(`select greatest(%s, -1)::bigint + 1
 		from (select (select %s from %s as t where %[2]s < %[4]s %s limit 1) as age) newest`,
-		millis, t.ageColumn(), t.name, replication.QuoteLiteral(bound), index.Descending())
+		millis, t.ageColumn(), t.name, pg.QuoteLiteral(bound), index.Descending())
 	var end int64
 	err := t.probe(ctx, sql, &end)
 	return time.UnixMilli(end), err

@@ -27,6 +27,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -60,7 +61,7 @@ func Run(ctx context.Context, o Options) error {
 		}
 		return bridge.Explain(o.Database.Name, o.purgeLetters(ctx, time.Now().Add(-o.Keep), false))
 	}
-	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(own *pgx.Conn) error {
+	return bridge.Explain(o.Database.Name, o.PG.With(ctx, func(own *pgx.Conn) error {
 		if err := o.Resolve(ctx, own); err != nil {
 			return err
 		}
@@ -148,7 +149,7 @@ func (o Options) begin(ctx context.Context, own *pgx.Conn) (_ *pass, err error) 
 	}
 	clock, err := o.readClock(ctx, conn, server)
 	if err != nil {
-		database.Disconnect(ctx, conn)
+		pg.Disconnect(ctx, conn)
 		return nil, err
 	}
 	return &pass{
@@ -167,11 +168,11 @@ func (o Options) begin(ctx context.Context, own *pgx.Conn) (_ *pass, err error) 
 // connect opens the connection that reads and deletes the rows.
 func (o Options) connect(ctx context.Context, databaseName string) (*pgx.Conn, error) {
 	if o.Admin == nil {
-		return o.ConnectSQL(ctx)
+		return o.PG.Connect(ctx)
 	}
 	cfg := o.Admin.Copy()
 	cfg.Database = databaseName
-	return o.ConnectAs(ctx, cfg)
+	return o.PG.ConnectAs(ctx, cfg)
 }
 
 // readClock returns the time of a server. It fails if conn has reached another server, whose rows the proof is not
@@ -192,7 +193,7 @@ func (o Options) readClock(ctx context.Context, conn *pgx.Conn, server replicati
 }
 
 func (p *pass) close(ctx context.Context) {
-	database.Disconnect(ctx, p.conn)
+	pg.Disconnect(ctx, p.conn)
 	p.judge.close()
 }
 

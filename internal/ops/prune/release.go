@@ -35,7 +35,7 @@ func Release(ctx context.Context, o Options, first bool) error {
 	if first {
 		o.forgetEmptyRules(ctx)
 	}
-	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(own *pgx.Conn) error {
+	return bridge.Explain(o.Database.Name, o.PG.With(ctx, func(own *pgx.Conn) error {
 		if err := o.Resolve(ctx, own); err != nil {
 			return err
 		}

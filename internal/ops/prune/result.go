@@ -8,10 +8,10 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/proof/audit"
-	"github.com/walferry/walferry/replication"
 )
 
 // Result is what was removed from one table. After a dry run, it is what would be removed.
@@ -118,7 +118,7 @@ func (t *pruner) endOldest(ctx context.Context) string {
 		return plural.Sprintf("if they stay, end the oldest transaction of the server, that of pid %d", pid)
 	}
 	return "a prepared transaction holds them back: in database " + quote.Text(database) +
-		", run COMMIT PREPARED or ROLLBACK PREPARED " + quote.SQL(replication.QuoteLiteral(name))
+		", run COMMIT PREPARED or ROLLBACK PREPARED " + quote.SQL(pg.QuoteLiteral(name))
 }
 
 // neededPartitions are the expired partitions on which one object depends.

@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -69,6 +70,7 @@ func newScene(m *model, polled bool) *scene {
 		s.db.Database, s.db.Traits, s.marks = cfg.Databases[1], source.Traits{Pooled: true, ReadsTables: true}, m.random.IntN(2) == 0
 		s.proof = source.RowProof{ID: "A", SystemID: "7", Tables: map[string]source.TableProof{outbox: {OID: root, Class: classSQL, Marks: s.marks}}}
 	}
+	s.db.PG = s.db.Server(pg.NewProcess())
 	m.note("polled: %t, marks: %t, compacted: %t", polled, s.marks, s.topics.Compacted)
 	return s
 }

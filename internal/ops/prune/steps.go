@@ -6,9 +6,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/audit"
-	"github.com/walferry/walferry/replication"
 )
 
 // This file divides a leaf into steps, each of which is a FROM clause with a WHERE. A step only says where to look: it
@@ -66,7 +66,7 @@ func (t *pruner) eachStepByAge(ctx context.Context, l leaf, visit func(from stri
 		return err
 	}
 	is := func(operator, value string) string {
-		return age + " " + operator + " " + replication.QuoteLiteral(value)
+		return age + " " + operator + " " + pg.QuoteLiteral(value)
 	}
 	order := l.Index.Ascending()
 	for rest := "true"; ; {
@@ -129,7 +129,7 @@ func (t *pruner) probeUndated(ctx context.Context, l leaf) error {
 	return nil
 }
 
-func (t *pruner) ageColumn() string { return "t." + replication.QuoteIdentifier(t.age.Column) }
+func (t *pruner) ageColumn() string { return "t." + pg.QuoteIdentifier(t.age.Column) }
 
 // ageSQL returns an SQL expression for the age of the first row that meets a condition, as text. It is empty if there
 // is no such row. order has the clauses ORDER BY and OFFSET.

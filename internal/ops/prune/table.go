@@ -112,7 +112,7 @@ func (p *pass) newPruners(list *readers.List) (tables []*pruner) {
 func (p *pass) newPruner(outbox config.Outbox, guard deletion.Guard, list *readers.List) *pruner {
 	t := &pruner{
 		conn:         p.conn,
-		connect:      p.ConnectSQL,
+		connect:      p.PG.Connect,
 		judge:        p.judge,
 		guard:        guard,
 		outbox:       outbox,

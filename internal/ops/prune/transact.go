@@ -5,9 +5,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/replication"
 )
 
 // transact runs do in a transaction. It brings its own settings, because with polling the connection may pass a pooler.
@@ -19,7 +19,7 @@ func (t *pruner) transact(ctx context.Context, do func(pgx.Tx) error) error {
 		// This is below the default of deadlock_timeout, so that a service's transaction never fails because of ours.
 		settings["lock_timeout"] = "100ms"
 	}
-	begin := "begin isolation level read committed; " + searchpath.Fixed + replication.LocalSettings(settings)
+	begin := "begin isolation level read committed; " + searchpath.Fixed + pg.LocalSettings(settings)
 	if t.audit.Compared() { // a crash must not bring back rows that are subtracted from the totals
 		begin += "select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'local'), true)"
 	}

@@ -41,7 +41,7 @@ func (o *Options) openPostgres(ctx context.Context) (_ *postgres, err error) {
 			pg.close(ctx)
 		}
 	}()
-	if pg.conn, err = o.ConnectSQL(ctx); err != nil {
+	if pg.conn, err = o.PG.Connect(ctx); err != nil {
 		return nil, err
 	}
 	if pg.server, err = o.Source().ReadServer(ctx, pg.conn); err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 )
@@ -23,7 +24,7 @@ func TestATopicThatOneBrokerDoesNotKnow(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cluster.Close()
-	reader, err := wiring.Open(wiring.Options{Kafka: config.Kafka{Brokers: cluster.ListenAddrs()}}).NewReader(t.Context(), broker.Patience{Timeout: 10 * time.Second})
+	reader, err := wiring.Process{}.Open(database.Settings{Kafka: config.Kafka{Brokers: cluster.ListenAddrs()}}).NewReader(t.Context(), broker.Patience{Timeout: 10 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}

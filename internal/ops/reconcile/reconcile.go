@@ -172,7 +172,7 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 			return out, err
 		}
 	}
-	if err := o.WithSQL(ctx, func(conn *pgx.Conn) error { return o.Resolve(ctx, conn) }); err != nil {
+	if err := o.PG.With(ctx, func(conn *pgx.Conn) error { return o.Resolve(ctx, conn) }); err != nil {
 		return out, err
 	}
 	queries := o.FitQueries()

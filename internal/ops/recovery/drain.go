@@ -45,7 +45,7 @@ func (r *recovery) drainSlot(ctx context.Context, backlog *backlogError) (*Repor
 	if ended := drain(ctx, o, backlog.until, false); ended != nil {
 		return nil, ended.Err
 	}
-	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err = o.PG.With(ctx, func(conn *pgx.Conn) error {
 		waiting, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		replication.AwaitFree(waiting, conn, o.Database.Slot)
@@ -65,9 +65,9 @@ func (r *recovery) drainSlot(ctx context.Context, backlog *backlogError) (*Repor
 // ended early, or nil.
 func drain(ctx context.Context, o Options, until event.LSN, adopt bool) *bridge.Error {
 	o.IgnoresPause = true
-	draining := bridge.Options{Options: wiring.OptionsOf(o.Settings), Until: until}
+	draining := bridge.Options{Settings: o.Settings, Until: until}
 	draining.AcceptGap = true
 	draining.AdoptSlot = adopt
-	ended, _ := errors.AsType[*bridge.Error](bridge.New(draining).Run(ctx))
+	ended, _ := errors.AsType[*bridge.Error](bridge.New(wiring.ProcessOf(o.DB), draining).Run(ctx))
 	return ended
 }

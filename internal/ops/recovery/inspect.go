@@ -15,7 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/replication"
 )
@@ -27,7 +27,7 @@ type primary struct {
 	conn *pgx.Conn
 
 	// config has the settings of conn, for further connections.
-	config *pgx.ConnConfig
+	config pg.Target
 
 	// server identifies the server that conn has reached.
 	server replication.Server
@@ -38,11 +38,11 @@ type inspector struct{ *request }
 
 // connect connects to Postgres and takes the advisory lock.
 func (i inspector) connect(ctx context.Context) (*primary, error) {
-	cfg, err := i.ServerConfig(ctx)
+	cfg, err := i.PG.Target(ctx)
 	if err != nil {
 		return nil, err
 	}
-	conn, err := searchpath.ConnectSQL(ctx, cfg)
+	conn, err := cfg.Connect(ctx, pg.Session)
 	if err != nil {
 		return nil, err
 	}

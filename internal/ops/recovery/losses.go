@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/replication"
 )
@@ -95,7 +96,7 @@ func AcceptedLosses(ctx context.Context, db database.DB, conn *pgx.Conn, before,
 		return Losses{}, err
 	}
 	found := checkpoint.ServerState{Slot: db.Database.Slot, SystemID: server.SystemID, Membership: current.Membership}
-	if found.Timelines, err = replication.ReadTimelines(ctx, conn.Config(), server); err != nil {
+	if found.Timelines, err = replication.ReadTimelines(ctx, pg.TargetOf(conn), server); err != nil {
 		return Losses{}, err
 	}
 	if found.WALEnd, err = readWALEnd(ctx, conn); err != nil {

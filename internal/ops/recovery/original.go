@@ -11,7 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/source"
@@ -49,7 +49,7 @@ func (*OriginalRunsError) Class() (sink.Class, string) {
 func noticeTime(db database.DB, server replication.Server) time.Duration {
 	byStream := cmp.Or(server.SenderTimeout, time.Minute)
 	byWatch := 30*time.Second + db.Database.ShutdownGrace
-	return max(byStream, byWatch) + pghosts.LookEvery + endSessionTime
+	return max(byStream, byWatch) + pg.LookEvery + endSessionTime
 }
 
 // AwaitNoOtherLeader returns when no instance says that it leads, or when the server of conn needs no recovery any more. It

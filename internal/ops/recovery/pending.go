@@ -72,7 +72,7 @@ type pending struct {
 func (p *pending) read(ctx context.Context, db database.DB) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	conn, err := db.ConnectSQL(ctx)
+	conn, err := db.PG.Connect(ctx)
 	if err != nil {
 		return err
 	}

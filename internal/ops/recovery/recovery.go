@@ -283,7 +283,7 @@ func (r *recovery) openSnapshot(ctx context.Context, creator *replication.SlotCr
 		}
 		r.detailf("a new slot starts at %s, and sends everything after that", creator.Start)
 	}
-	cfg, err := r.ServerConfig(ctx)
+	cfg, err := r.PG.Target(ctx)
 	if err != nil {
 		return nil, err
 	}

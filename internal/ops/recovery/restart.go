@@ -37,7 +37,7 @@ const noRow = "false"
 // events before these changes, because only the slot may have them. If it has accepted a gap for that, it returns the
 // name of the saved checkpoint: see Options.From and ForgetGap.
 func DropUnreadableSlot(ctx context.Context, o Options) (gap string, err error) {
-	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err = o.PG.With(ctx, func(conn *pgx.Conn) error {
 		slot, err := replication.ReadSlot(ctx, conn, o.Database.Slot)
 		if errors.Is(err, replication.ErrNoSlot) {
 			return nil

@@ -33,7 +33,7 @@ func Skip(ctx context.Context, o Options, at event.Position) (*Report, error) {
 		report, err = r.publishTransaction(ctx, pg, t)
 		return err
 	}
-	err := bridge.SkipTransaction(ctx, wiring.OptionsOf(o.Settings), at, rescue)
+	err := bridge.SkipTransaction(ctx, wiring.ProcessOf(o.DB), o.Settings, at, rescue)
 	return &report, bridge.Explain(o.Database.Name, err)
 }
 

@@ -107,7 +107,7 @@ func (r *restorer) files(ctx context.Context) (files string) {
 	ctx, cancel := context.WithTimeout(ctx, filesTimeout)
 	defer cancel()
 	db := r.DB
-	_ = db.WithSQL(ctx, func(conn *pgx.Conn) (err error) { // the count reports the cause
+	_ = db.PG.With(ctx, func(conn *pgx.Conn) (err error) { // the count reports the cause
 		if err = db.ResolveAll(ctx, conn); err == nil {
 			files, err = table.Files(ctx, conn, db.Queries())
 		}

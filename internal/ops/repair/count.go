@@ -88,7 +88,7 @@ func (r *restorer) withoutStreak(ctx context.Context) []config.Outbox {
 	if !r.damage.Continues {
 		return all
 	}
-	if err := db.WithSQL(ctx, func(conn *pgx.Conn) error { return db.ResolveAll(ctx, conn) }); err != nil {
+	if err := db.PG.With(ctx, func(conn *pgx.Conn) error { return db.ResolveAll(ctx, conn) }); err != nil {
 		return all
 	}
 	evidence, err := delivery.Open(ctx, db, nil)
@@ -105,7 +105,7 @@ func (r *restorer) countForPolling(ctx context.Context) (forecast, error) {
 		pending  source.RowCount
 		recorded []string
 	)
-	err := r.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
+	err := r.PG.With(ctx, func(conn *pgx.Conn) (err error) {
 		pending, recorded, err = poll.New(r.DB).Preview(ctx, conn)
 		return err
 	})

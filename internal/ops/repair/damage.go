@@ -19,7 +19,7 @@ func Inspect(ctx context.Context, db database.DB) (d *source.Damage, err error) 
 	if db.Store == nil {
 		return nil, nil
 	}
-	err = db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err = db.PG.With(ctx, func(conn *pgx.Conn) error {
 		hold, _ := db.Source().Hold(ctx, conn) // Inspect reports the cause of an error
 		switch {
 		case hold.Holder == "":

@@ -43,7 +43,7 @@ func readGaps(ctx context.Context, db database.DB) (gaps []acceptedGap, _ error)
 	if err != nil || current == nil || len(names) == 0 {
 		return nil, err
 	}
-	err = db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err = db.PG.With(ctx, func(conn *pgx.Conn) error {
 		if err := db.Resolve(ctx, conn); err != nil {
 			return err
 		}

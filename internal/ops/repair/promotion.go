@@ -33,7 +33,7 @@ func acceptPromotion(ctx context.Context, o recovery.Options) error {
 	if hasWaited := awaitOnePrimary(ctx, o); hasWaited {
 		return nil // the bridge chooses its server again
 	}
-	err := o.WithSQL(ctx, func(conn *pgx.Conn) error { return recovery.AwaitNoOtherLeader(ctx, o, conn) })
+	err := o.PG.With(ctx, func(conn *pgx.Conn) error { return recovery.AwaitNoOtherLeader(ctx, o, conn) })
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func acceptPromotion(ctx context.Context, o recovery.Options) error {
 // awaitOnePrimary waits until no host of the DSN can lead to another primary.
 func awaitOnePrimary(ctx context.Context, o recovery.Options) (hasWaited bool) {
 	for ; ctx.Err() == nil; wait.For(ctx, lookPause) {
-		found := o.LookAtHosts(ctx)
+		found := o.PG.Look(ctx)
 		two := found.TwoPrimaries()
 		busy, hasBusyHost := found.Busy()
 		switch {

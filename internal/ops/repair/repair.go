@@ -111,7 +111,7 @@ func (o Options) awaitNewTables(ctx context.Context) error {
 	if len(o.Database.Patterns) == 0 {
 		return nil
 	}
-	return o.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return o.PG.With(ctx, func(conn *pgx.Conn) error {
 		if err := o.Resolve(ctx, conn); err != nil {
 			return err
 		}

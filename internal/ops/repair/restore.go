@@ -66,7 +66,7 @@ func Restore(ctx context.Context, o Restoration, d *source.Damage) (rows int64, 
 	if o.Database.Polls() {
 		return 0, r.restorePolling(ctx)
 	}
-	err = o.WithSQL(ctx, func(conn *pgx.Conn) error { return recovery.AwaitNoOtherLeader(ctx, o.Options, conn) })
+	err = o.PG.With(ctx, func(conn *pgx.Conn) error { return recovery.AwaitNoOtherLeader(ctx, o.Options, conn) })
 	if err != nil {
 		return 0, r.explain(err)
 	}
@@ -235,7 +235,7 @@ func (r *restorer) restorePolling(ctx context.Context) error {
 	return r.limited(ctx, func(ctx context.Context) error {
 		skips := choice == NoBackfill
 		if skips {
-			err := db.WithSQL(ctx, func(conn *pgx.Conn) error { return poll.New(db).ForgetReplaced(ctx, conn) })
+			err := db.PG.With(ctx, func(conn *pgx.Conn) error { return poll.New(db).ForgetReplaced(ctx, conn) })
 			if err != nil && !errors.Is(err, poll.ErrNotSetUp) {
 				return fmt.Errorf("forget the progress of the former tables: %w", err)
 			}

@@ -7,12 +7,12 @@ import (
 
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/replication"
 )
 
 // A row has no LSN. Two things tell when its event was committed:
@@ -246,5 +246,5 @@ func commitTimeSQL(snapshot *table.Snapshot) string {
 }
 
 func timeSQL(at time.Time) string {
-	return "timestamptz " + replication.QuoteLiteral(at.UTC().Format(time.RFC3339Nano))
+	return "timestamptz " + pg.QuoteLiteral(at.UTC().Format(time.RFC3339Nano))
 }

@@ -129,7 +129,7 @@ func (r *run) checkSlot(ctx context.Context) error {
 	if p, err := halt.Read(ctx, r.DB); err == nil && p.Note != nil {
 		return hint.Errorf("`walferry dlq show` says how the bridge can continue", "a compacted topic takes no replay of rows while the bridge is halted before event %s", p.Note.Position)
 	}
-	return r.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return r.PG.With(ctx, func(conn *pgx.Conn) error {
 		_, _, err := r.Source().Verify(ctx, conn)
 		if _, gap := errors.AsType[*replication.GapError](err); gap {
 			return hint.Errorf("run `walferry repair` first", "a compacted topic takes no replay while there is a gap: %v", err)

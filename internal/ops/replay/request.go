@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/replication"
 )
@@ -130,12 +131,12 @@ func (q Request) checkPositions(ctx context.Context, db database.DB) error {
 	if q.Positions[0].SystemID == "" && q.Positions[1].SystemID == "" {
 		return nil
 	}
-	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return db.PG.With(ctx, func(conn *pgx.Conn) error {
 		server, err := replication.ReadServer(ctx, conn)
 		if err != nil {
 			return err
 		}
-		timelines, err := replication.ReadTimelines(ctx, conn.Config(), server)
+		timelines, err := replication.ReadTimelines(ctx, pg.TargetOf(conn), server)
 		if err != nil {
 			return err
 		}

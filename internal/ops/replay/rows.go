@@ -121,7 +121,7 @@ func (r *run) closestOnServer(ctx context.Context, snapshot *table.Snapshot, p *
 	if err != nil {
 		return nil, err
 	}
-	cfg, err := r.ServerConfig(ctx)
+	cfg, err := r.PG.Target(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -156,7 +156,7 @@ func closest(known []checkpoint.Checkpoint, found checkpoint.ServerState, next u
 func sharpen(ctx context.Context, db database.DB, c *checkpoint.Checkpoint) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	_ = db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	_ = db.PG.With(ctx, func(conn *pgx.Conn) error {
 		server, err := replication.ReadServer(ctx, conn)
 		if err != nil || server.SystemID != c.SystemID || server.Timeline != c.Timeline {
 			return err

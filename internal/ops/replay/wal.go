@@ -25,7 +25,7 @@ func (r *run) startReading(ctx context.Context) (end func(), err error) {
 		}
 		r.Say(text)
 	}
-	return r.copy.CatchUp(ctx, wal.CatchUpConfig(r.Settings), r.span.To, say, r.fail, r.saveRegularly)
+	return r.copy.CatchUp(ctx, wal.CatchUpConfig(r.DB), r.span.To, say, r.fail, r.saveRegularly)
 }
 
 // pump reads the replication stream and publishes the events in the replay's LSN and time range. It returns nil at the end of that range.

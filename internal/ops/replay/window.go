@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -75,7 +76,7 @@ func ReadWindow(ctx context.Context, db database.DB) (w *Window, err error) {
 		if err := wal.CheckWAL(ctx, conn, slot.Name); wal.IsLost(err) {
 			return err
 		}
-		timelines, err := replication.ReadTimelines(ctx, conn.Config(), server)
+		timelines, err := replication.ReadTimelines(ctx, pg.TargetOf(conn), server)
 		if err != nil {
 			return err
 		}
@@ -116,7 +117,7 @@ func withConnection(ctx context.Context, db database.DB, do func(*pgx.Conn) erro
 			"To keep the WAL of later events, set retain.max_bytes, and run `walferry init` and `walferry reload`",
 			"no WAL is kept for replays of database %q", db.Database.Name)
 	}
-	return db.WithSQL(ctx, do)
+	return db.PG.With(ctx, do)
 }
 
 // positions holds a database's data from the checkpoint topic: its checkpoints and the states of interrupted replays.

@@ -36,7 +36,7 @@ func AwaitPostgres(ctx context.Context, db database.DB, say func(string)) error 
 		}
 		last = failure
 		wait.For(ctx, reconnectAfter)
-		db.Choice(ctx).Doubt()
+		db.PG.Choice().Doubt()
 	}
 }
 

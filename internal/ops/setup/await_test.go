@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
@@ -31,6 +32,7 @@ func TestAnAttemptAfterTheDeadlineDoesNotHideTheCause(t *testing.T) {
 	dsn := "postgres://walferry@" + servers.FreeAddr(t) + "/shop"
 	var db database.DB
 	db.Database = config.Database{Name: "shop", DSN: config.Secret(dsn)}
+	db.PG = db.Server(pg.NewProcess())
 	if err := AwaitPostgres(ctx, db, afterFirstAttempt); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("got %v, want that the connection was refused", err)
 	}

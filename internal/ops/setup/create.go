@@ -6,15 +6,15 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/webroles"
-	"github.com/walferry/walferry/replication"
 )
 
 // createSQL returns a statement that runs create, and closes the new table to the roles of a web API.
 // It does nothing if the table exists, so later grants stay.
 func createSQL(table, create string) string {
 	return do(fmt.Sprintf("IF pg_catalog.to_regclass(%s) IS NULL THEN\n%s\n%sEND IF;",
-		replication.QuoteLiteral(table), create, webroles.RevokeSQL(table)))
+		pg.QuoteLiteral(table), create, webroles.RevokeSQL(table)))
 }
 
 // streamedTableSQL is createSQL for a table whose rows are read from the WAL.

@@ -9,7 +9,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery/readers"
-	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // notesOf returns the lines of the comment that are about a database's slot.
@@ -43,12 +43,12 @@ func notesOf(db config.Database) (lines []string) {
 
 // printedNoteSQL is noteSQL in PL/pgSQL, for a script that does not know the present comment. It has no %, which a migration tool may take for a parameter.
 func printedNoteSQL(db config.Database) string {
-	literal := replication.QuoteLiteral
+	literal := pg.QuoteLiteral
 	var lines []string
 	for _, line := range notesOf(db) {
 		lines = append(lines, literal(line))
 	}
-	statement := literal("COMMENT ON PUBLICATION " + replication.QuoteIdentifier(db.Publication) + " IS ")
+	statement := literal("COMMENT ON PUBLICATION " + pg.QuoteIdentifier(db.Publication) + " IS ")
 	return fmt.Sprintf(`EXECUTE pg_catalog.concat(%s, pg_catalog.quote_literal(pg_catalog.concat_ws(pg_catalog.chr(10),
       (SELECT pg_catalog.string_agg(line, pg_catalog.chr(10))
       FROM pg_catalog.pg_publication p, pg_catalog.regexp_split_to_table(pg_catalog.obj_description(p.oid, 'pg_publication'), pg_catalog.chr(10)) line

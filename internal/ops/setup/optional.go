@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -16,15 +17,15 @@ func optional(sql string) string {
 
 // roleSQL creates walferry's role if it is missing, and lets it connect to the database in which the script runs.
 func roleSQL(db config.Database, user string) string {
-	role := replication.QuoteIdentifier(user)
+	role := pg.QuoteIdentifier(user)
 	create := "CREATE ROLE " + role + " LOGIN"
 	if db.Slot != "" {
 		create += " REPLICATION"
 	}
 	sql := optional("IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname OPERATOR(pg_catalog.=) " +
-		replication.QuoteLiteral(user) + ") THEN\n  " + create + ";\nEND IF;")
+		pg.QuoteLiteral(user) + ") THEN\n  " + create + ";\nEND IF;")
 	sql += optional("EXECUTE pg_catalog.concat('GRANT CONNECT ON DATABASE ', pg_catalog.quote_ident(pg_catalog.current_database()), " +
-		replication.QuoteLiteral(" TO "+role) + ");")
+		pg.QuoteLiteral(" TO "+role) + ");")
 	if db.AWSIAM {
 		sql += optional("GRANT rds_iam TO " + role + ";")
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/webroles"
@@ -21,7 +22,6 @@ import (
 	"github.com/walferry/walferry/internal/ops/shape"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/replication"
 )
 
 // pollSetup sets up a database with source: poll. Its connections may pass a pooler.
@@ -93,7 +93,7 @@ func (s *pollSetup) isNew(ctx context.Context) bool {
 
 // ensureAccess makes sure that walferry can use Postgres and the broker.
 func (s *pollSetup) ensureAccess(ctx context.Context) error {
-	if s.Admin != nil && !searchpath.IsFixed(s.owner) {
+	if s.Admin != nil && !pg.HasFixedPath(s.owner) {
 		s.did("note: the administrator's DSN seems to pass a pooler, so functions of the application could run with its rights. Use the address of Postgres itself")
 	}
 	if err := s.ensureRole(ctx, false); err != nil {
@@ -118,7 +118,7 @@ func (s *pollSetup) ensureSchema(ctx context.Context) error {
 		sql += poll.GrantSQL(s.conn.Config().User)
 	}
 	if err := searchpath.Exec(ctx, s.owner, sql); err != nil {
-		return s.explain(fmt.Errorf("create schema walferry_poll: %w", err), "GRANT CREATE ON DATABASE "+replication.QuoteIdentifier(s.server.Database)+" TO "+s.ownerRole())
+		return s.explain(fmt.Errorf("create schema walferry_poll: %w", err), "GRANT CREATE ON DATABASE "+pg.QuoteIdentifier(s.server.Database)+" TO "+s.ownerRole())
 	}
 	created, err := s.db.Entry.Register(ctx, s.conn)
 	if created {
@@ -152,7 +152,7 @@ func (s *pollSetup) ensurePolledTable(ctx context.Context, t *poll.Table, outbox
 	if exists {
 		s.detail("table " + name + " exists")
 	} else if err = cmp.Or(err, s.checkNewTable(ctx, database.Published(t.Query.Table))); err == nil {
-		schema := replication.QuoteIdentifier(t.Query.Table.Schema)
+		schema := pg.QuoteIdentifier(t.Query.Table.Schema)
 		err = run(s.did, "created table "+name, polledTableSQL(t, outbox, s.server.Version), "GRANT USAGE, CREATE ON SCHEMA "+schema+" TO "+s.ownerRole())
 	}
 	if err == nil {
@@ -247,20 +247,20 @@ func polledTableSQL(t *poll.Table, outbox config.Outbox, version int) string {
 	switch {
 	case p.By == config.BySnapshot:
 		columns[p.Column] = poll.XIDColumnSQL
-		indexes = fmt.Sprintf("CREATE UNIQUE INDEX ON %s (%s);\n", t.SQLName(), replication.QuoteIdentifier(outbox.OrderColumn))
+		indexes = fmt.Sprintf("CREATE UNIQUE INDEX ON %s (%s);\n", t.SQLName(), pg.QuoteIdentifier(outbox.OrderColumn))
 	case p.By == config.ByBoolean:
 		columns[p.Column] = "boolean"
 	case p.By == config.ByTimestamp:
 		columns[p.Column] = "timestamptz"
 	case len(p.Pending) > 0:
-		columns[p.Column] = "text DEFAULT " + replication.QuoteLiteral(p.Pending[0])
+		columns[p.Column] = "text DEFAULT " + pg.QuoteLiteral(p.Pending[0])
 	default:
 		columns[p.Column] = "text"
 	}
 	var more []string
 	for _, name := range []string{p.Column, p.SentAt} {
 		if name != "" {
-			more = append(more, replication.QuoteIdentifier(name)+" "+cmp.Or(columns[name], "timestamptz"))
+			more = append(more, pg.QuoteIdentifier(name)+" "+cmp.Or(columns[name], "timestamptz"))
 		}
 	}
 	ordered := *t
@@ -282,7 +282,7 @@ func dollarQuote(block string) string {
 
 // polledSQL is the part of SQL for a database with source: poll.
 func polledSQL(db config.Database, conn *pgx.ConnConfig, several bool, guard scriptGuard) string {
-	role, name := replication.QuoteIdentifier(conn.User), replication.QuoteIdentifier(conn.Database)
+	role, name := pg.QuoteIdentifier(conn.User), pg.QuoteIdentifier(conn.Database)
 	sql := fmt.Sprintf("-- Database %s: run this in database %s on %s, or in a migration, as the owner of the outbox tables, who may create schemas.\n"+
 		"-- It may run again, and in a transaction. Then run `walferry init`.\n", db.Name, name, conn.Host)
 	if several {

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -22,7 +23,7 @@ import (
 // script is the SQL template that creates the role, outbox tables and publication for one database. It omits the slot: migration tools
 // run in a transaction, and Postgres cannot create a slot in a transaction that has written data.
 var script = template.Must(template.New("").Funcs(template.FuncMap{
-	"literal": replication.QuoteLiteral, "identifier": replication.QuoteIdentifier,
+	"literal": pg.QuoteLiteral, "identifier": pg.QuoteIdentifier,
 	"tableSQL": streamedTableSQL, "lockSQL": lockSQL, "publicationSQL": publicationSQL, "addSQL": addSQL, "noteSQL": printedNoteSQL,
 	"roleSQL": roleSQL, "readSQL": readSQL, "optional": optional, "externalSQL": externalSQL,
 }).Parse(`{{$role := identifier .Conn.User}}{{$database := identifier .Conn.Database -}}
@@ -147,7 +148,7 @@ func readersSQL(db config.Database, conn *pgx.ConnConfig, guard scriptGuard) str
 	if !hasTables(db) {
 		return ""
 	}
-	register := "IF pg_catalog.current_database() OPERATOR(pg_catalog.=) " + replication.QuoteLiteral(conn.Database) +
+	register := "IF pg_catalog.current_database() OPERATOR(pg_catalog.=) " + pg.QuoteLiteral(conn.Database) +
 		" THEN\n" + readers.RegisterSQL(&db) + "END IF;"
 	return "-- The readers of each outbox table. A row is deleted only when all of them have passed it.\n" +
 		guard.wrap(db, listTables, "WARNING", readers.SchemaSQL+optional(readers.GrantSQL(conn.User))+optional(register)) + "\n"
@@ -157,7 +158,7 @@ func readersSQL(db config.Database, conn *pgx.ConnConfig, guard scriptGuard) str
 func statesSQL(cfg *config.Config, databases []config.Database, guard scriptGuard) (all string, err error) {
 	var elsewhere []config.State // databases with the same state.dsn share the tables
 	for _, db := range databases {
-		o := wiring.Open(wiring.New(cfg, db, zerolog.Nop()))
+		o := wiring.Process{}.OpenEntry(cfg, db, zerolog.Nop())
 		sql, err := stateSQL(o, guard)
 		switch {
 		case err != nil:
@@ -171,7 +172,7 @@ func statesSQL(cfg *config.Config, databases []config.Database, guard scriptGuar
 			if err != nil {
 				return "", err
 			}
-			all += `\connect ` + replication.QuoteIdentifier(conn.Database) + "\n"
+			all += `\connect ` + pg.QuoteIdentifier(conn.Database) + "\n"
 		}
 		all += sql
 	}

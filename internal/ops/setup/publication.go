@@ -5,13 +5,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
 )
 
 // publicationSQL returns the statement that creates an insert-only publication for the tables. Rows of a partitioned table are published
 // under the root table's name.
 func publicationSQL(name string, tables []replication.Table) string {
-	sql := "CREATE PUBLICATION " + replication.QuoteIdentifier(name)
+	sql := "CREATE PUBLICATION " + pg.QuoteIdentifier(name)
 	if len(tables) > 0 {
 		sql += " FOR TABLE " + list(tables)
 	}
@@ -19,7 +20,7 @@ func publicationSQL(name string, tables []replication.Table) string {
 }
 
 func addSQL(publication string, t replication.Table) string {
-	return fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE %s", replication.QuoteIdentifier(publication), t)
+	return fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE %s", pg.QuoteIdentifier(publication), t)
 }
 
 func list(tables []replication.Table) string {

@@ -132,7 +132,7 @@ func CountRows(ctx context.Context, db database.DB) (total int64, err error) {
 	if _, err := s.owner.Exec(ctx, "begin read only; set local lock_timeout = '10s'; set local row_security = off;"+searchpath.Fixed); err != nil {
 		return 0, err
 	}
-	connect := func(ctx context.Context) (*pgx.Conn, error) { return s.ConnectAs(ctx, s.owner.Config()) }
+	connect := func(ctx context.Context) (*pgx.Conn, error) { return s.PG.ConnectAs(ctx, s.owner.Config()) }
 	err = table.GivingWay(ctx, s.owner, connect, func() (err error) {
 		total, err = s.countRows(ctx)
 		return err
@@ -142,7 +142,7 @@ func CountRows(ctx context.Context, db database.DB) (total int64, err error) {
 
 // CheckTablesExist fails with replication.ErrNoTable if a table of the configuration is missing.
 func CheckTablesExist(ctx context.Context, db database.DB) error {
-	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return db.PG.With(ctx, func(conn *pgx.Conn) error {
 		s := &target{DB: db, owner: conn}
 		for _, q := range db.Queries() {
 			t := database.Published(q.Table)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
@@ -33,9 +34,9 @@ func (s *target) ensureRole(ctx context.Context, replicates bool) error {
 	}
 	create := "CREATE ROLE " + s.role + " LOGIN"
 	if own.Password != "" {
-		create += " PASSWORD " + replication.QuoteLiteral(scramSHA256(own.Password))
+		create += " PASSWORD " + pg.QuoteLiteral(scramSHA256(own.Password))
 	}
-	database := replication.QuoteIdentifier(s.owner.Config().Database)
+	database := pg.QuoteIdentifier(s.owner.Config().Database)
 	replicate := replication.GrantSQL(ctx, s.owner, own.User)
 	toReplicate := []string{"LOGIN", "REPLICATION"}
 	if strings.HasPrefix(replicate, "GRANT") {

@@ -19,6 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/ops/recovery"
@@ -210,7 +211,7 @@ func (s *setup) checkStream(ctx context.Context) error {
 	if s.slot != nil {
 		return nil
 	}
-	cfg, err := s.ServerConfig(ctx)
+	cfg, err := s.PG.Target(ctx)
 	if err != nil {
 		return err
 	}
@@ -245,7 +246,7 @@ func (s *setup) checkSlotAge(ctx context.Context) error {
 		return err
 	}
 	return hint.Errorf(fmt.Sprintf("SELECT pg_catalog.pg_drop_replication_slot(%s); -- if nobody else needs it. Then run `walferry init` again. "+
-		"If Patroni creates the slot again meanwhile, `walferry repair` publishes the older rows", replication.QuoteLiteral(s.slot.Name)), "%v", err)
+		"If Patroni creates the slot again meanwhile, `walferry repair` publishes the older rows", pg.QuoteLiteral(s.slot.Name)), "%v", err)
 }
 
 func (s *setup) checkFreeSlots(ctx context.Context) error {
@@ -326,7 +327,7 @@ func (s *setup) slotLeft(ctx context.Context) string {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
-	err := s.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err := s.PG.With(ctx, func(conn *pgx.Conn) error {
 		_, err := replication.ReadSlot(ctx, conn, s.Database.Slot)
 		return err
 	})

@@ -16,6 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/recovery"
@@ -144,7 +145,7 @@ func (s *setup) noteForeignSlot(ctx context.Context) error {
 
 // recordLostWAL is wal.RecordLostWAL for a gap that is accepted.
 func (s *setup) recordLostWAL(ctx context.Context, store checkpoint.Store, slot *replication.Slot) error {
-	timelines, err := replication.ReadTimelines(ctx, s.conn.Config(), s.server)
+	timelines, err := replication.ReadTimelines(ctx, pg.TargetOf(s.conn), s.server)
 	if err != nil {
 		return err
 	}

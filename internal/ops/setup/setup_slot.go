@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
@@ -74,9 +75,9 @@ func (s *setup) ensureSlot(ctx context.Context, name string) error {
 func slotSQL(name string, version int, failover bool) string {
 	if failover && version >= 170000 {
 		return fmt.Sprintf("SELECT pg_catalog.pg_create_logical_replication_slot(%s, 'pgoutput', temporary => false, twophase => false, failover => true)",
-			replication.QuoteLiteral(name))
+			pg.QuoteLiteral(name))
 	}
-	return fmt.Sprintf("SELECT pg_catalog.pg_create_logical_replication_slot(%s, 'pgoutput')", replication.QuoteLiteral(name))
+	return fmt.Sprintf("SELECT pg_catalog.pg_create_logical_replication_slot(%s, 'pgoutput')", pg.QuoteLiteral(name))
 }
 
 // checkUnread fails if the slot has been read from. Only for an unread slot may
@@ -93,7 +94,7 @@ func (s *setup) checkUnread(ctx context.Context) error {
 // slotCreator opens a replication connection, for what SQL cannot do with
 // slots.
 func (s *setup) slotCreator(ctx context.Context) (*replication.SlotCreator, error) {
-	cfg, err := s.ServerConfig(ctx)
+	cfg, err := s.PG.Target(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -213,7 +214,7 @@ func (s *setup) prepareCatchUp(ctx context.Context) error {
 			}
 		}
 	}
-	_, err := wal.CatchUpConfig(s.Settings).Check(ctx, &s.server)
+	_, err := wal.CatchUpConfig(s.DB).Check(ctx, &s.server)
 	if e, ok := errors.AsType[*hint.Error](err); ok {
 		s.detail("note: a backlog will be streamed, which is slower, because " + e.Reason + ". To change that: " + e.Hint)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/impl/source/existing"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/webroles"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -64,7 +65,7 @@ func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.O
 	}
 	revoked, err := webroles.Exec(ctx, s.owner, streamedTableSQL(t, outbox, s.server.Version))
 	if err != nil {
-		schema := replication.QuoteIdentifier(t.Schema)
+		schema := pg.QuoteIdentifier(t.Schema)
 		return s.explain(fmt.Errorf("create table %s: %w", name, err), "GRANT USAGE, CREATE ON SCHEMA "+schema+" TO "+s.ownerRole())
 	}
 	s.did("created table " + name)
@@ -87,13 +88,13 @@ func (s *setup) checkPublication(ctx context.Context) (err error) {
 // ensurePublication creates the publication, or adds the tables that it lacks.
 func (s *setup) ensurePublication(ctx context.Context) error {
 	name := s.Database.Publication
-	quoted := replication.QuoteIdentifier(name)
+	quoted := pg.QuoteIdentifier(name)
 	exists, err := s.hasPublication(ctx)
 	if err != nil {
 		return err
 	}
 	if !exists {
-		sql := publicationSQL(name, s.tables) + "; COMMENT ON PUBLICATION " + quoted + " IS " + replication.QuoteLiteral(database.CreatedByInit)
+		sql := publicationSQL(name, s.tables) + "; COMMENT ON PUBLICATION " + quoted + " IS " + pg.QuoteLiteral(database.CreatedByInit)
 		if err := s.publish(ctx, sql, s.tables); err != nil {
 			return s.explainPublish(ctx, fmt.Errorf("create publication %q: %w", name, err), s.tables, s.grantCreateSQL())
 		}
@@ -123,7 +124,7 @@ func (s *setup) ensurePublication(ctx context.Context) error {
 
 func (s *setup) hasPublication(ctx context.Context) (bool, error) {
 	name := s.Database.Publication
-	return s.ask(ctx, "publication "+replication.QuoteIdentifier(name),
+	return s.ask(ctx, "publication "+pg.QuoteIdentifier(name),
 		`/* walferry:exists */ select exists(select from pg_catalog.pg_publication where pubname = $1)`, name)
 }
 
@@ -191,7 +192,7 @@ func (s *setup) explainPublish(ctx context.Context, err error, tables []replicat
 }
 
 func (s *setup) grantCreateSQL() string {
-	return "GRANT CREATE ON DATABASE " + replication.QuoteIdentifier(s.server.Database) + " TO " + s.ownerRole()
+	return "GRANT CREATE ON DATABASE " + pg.QuoteIdentifier(s.server.Database) + " TO " + s.ownerRole()
 }
 
 // noteSources writes the tables and the prefixes of logical messages into lines
@@ -214,7 +215,7 @@ func (s *setup) noteSources(ctx context.Context) error {
 func (s *setup) noteSQL(ctx context.Context) (string, error) {
 	var comment string
 	var owned bool
-	name := replication.QuoteIdentifier(s.Database.Publication)
+	name := pg.QuoteIdentifier(s.Database.Publication)
 	err := s.owner.QueryRow(ctx, `/* walferry:comment */ select coalesce(obj_description(oid, 'pg_publication'), ''),
 		pg_has_role(pubowner, 'USAGE') and current_setting('transaction_read_only') = 'off'
 		from pg_catalog.pg_publication where pubname = $1`, s.Database.Publication).Scan(&comment, &owned)
@@ -232,7 +233,7 @@ func (s *setup) noteSQL(ctx context.Context) (string, error) {
 	if !owned || noted == comment {
 		return "", nil
 	}
-	return "COMMENT ON PUBLICATION " + name + " IS " + replication.QuoteLiteral(noted) + ";", nil
+	return "COMMENT ON PUBLICATION " + name + " IS " + pg.QuoteLiteral(noted) + ";", nil
 }
 
 // grantSelect lets walferry's role read the outbox tables, which

@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -100,7 +101,7 @@ func (c *subscriberCheck) checkOutbox(ctx context.Context) error {
 			sql = polledTableSQL(&poll.Table{Query: q, Progress: outbox.Progress}, outbox, oldestVersion)
 		}
 		if q.Table.Schema != "public" {
-			sql = "CREATE SCHEMA IF NOT EXISTS " + replication.QuoteIdentifier(q.Table.Schema) + ";\n" + sql
+			sql = "CREATE SCHEMA IF NOT EXISTS " + pg.QuoteIdentifier(q.Table.Schema) + ";\n" + sql
 		}
 		if err := c.check(ctx, c.owner, ownTables{database.Published(q.Table), sql}); err != nil {
 			return err
@@ -131,11 +132,11 @@ func (c *subscriberCheck) checkState(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	conn, err := c.ConnectAs(ctx, cfg)
+	conn, err := c.PG.ConnectAs(ctx, cfg)
 	if err != nil {
 		return err
 	}
-	defer database.Disconnect(ctx, conn)
+	defer pg.Disconnect(ctx, conn)
 	return c.check(ctx, conn, stateTables)
 }
 
@@ -188,7 +189,7 @@ func (g scriptGuard) wrap(db config.Database, t ownTables, level, sql string) st
 	if g.subscribersReady {
 		return sql
 	}
-	literal := replication.QuoteLiteral
+	literal := pg.QuoteLiteral
 	var own []string
 	for _, name := range database.OwnPublications(database.Settings{Database: db, Entries: g.entries}) {
 		own = append(own, literal(name))

@@ -15,8 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/pghosts"
-	"github.com/walferry/walferry/internal/lib/reuse"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -67,21 +66,21 @@ const lockInitSQL = "select pg_advisory_xact_lock(pg_catalog.hashtextextended('w
 
 // connectOwner opens the connection that runs DDL. It logs in as the administrator if --admin-dsn is given, and otherwise as walferry's role.
 func (s *target) connectOwner(ctx context.Context) error {
-	own, err := s.ServerConfig(ctx)
+	own, err := s.PG.Target(ctx)
 	if err != nil {
 		return err
 	}
-	s.role = replication.QuoteIdentifier(own.User)
+	s.role = pg.QuoteIdentifier(own.User)
 	if s.Admin == nil {
-		if s.conn, err = s.ConnectAs(ctx, own); cannotLogIn(err) && !s.Database.AWSIAM {
+		if s.conn, err = s.PG.ConnectAs(ctx, own.ConnConfig); cannotLogIn(err) && !s.Database.AWSIAM {
 			advice := "check user, password and pg_hba.conf. If there is no role " + s.role + " yet, add --admin-dsn, and `walferry init` creates it"
-			err = &hint.Error{Reason: err.Error(), Hint: pghosts.AdviseLogin(err, advice)}
+			err = &hint.Error{Reason: err.Error(), Hint: pg.AdviseLogin(err, advice)}
 		}
 		s.owner = s.conn
 	} else {
-		admin := pghosts.Only(s.Admin, s.Choice(ctx).Server().Host).Copy()
+		admin := own.With(s.Admin).Only(s.PG.Choice().Server().Host).Copy()
 		admin.Database = cmp.Or(own.Database, own.User) // Postgres' default is the name of the role
-		if s.owner, err = s.ConnectAs(ctx, admin); err != nil {
+		if s.owner, err = s.PG.ConnectAs(ctx, admin.ConnConfig); err != nil {
 			err = fmt.Errorf("as administrator %q: %w", admin.User, err)
 		}
 	}
@@ -93,7 +92,7 @@ func (s *target) connectOwn(ctx context.Context) (err error) {
 	if s.Admin == nil {
 		return nil
 	}
-	if s.conn, err = s.ConnectSQL(ctx); err != nil {
+	if s.conn, err = s.PG.Connect(ctx); err != nil {
 		return err
 	}
 	server, err := s.Source().ReadServer(ctx, s.conn)
@@ -117,12 +116,12 @@ func (s *target) releaseOwner() {
 	if s.conn == s.owner {
 		s.conn = nil
 	}
-	reuse.Release(s.owner)
+	pg.Release(s.owner)
 	s.owner = nil
 }
 
 // ownerRole returns the quoted name of the role that creates tables and publication.
-func (s *target) ownerRole() string { return replication.QuoteIdentifier(s.owner.Config().User) }
+func (s *target) ownerRole() string { return pg.QuoteIdentifier(s.owner.Config().User) }
 
 // ask runs a query that returns one boolean. what names the subject of the query in error messages.
 func (s *target) ask(ctx context.Context, what, sql string, args ...any) (yes bool, err error) {

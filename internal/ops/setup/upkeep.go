@@ -7,6 +7,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
@@ -24,7 +25,7 @@ func upkeepRights(db config.Database) string {
 
 // grantSQL gives privileges on a table to a role, whose name is quoted.
 func grantSQL(rights string, t replication.Table, role string) string {
-	return fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT %s ON %s TO %[2]s", replication.QuoteIdentifier(t.Schema), role, rights, t)
+	return fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT %s ON %s TO %[2]s", pg.QuoteIdentifier(t.Schema), role, rights, t)
 }
 
 // ageIndexSQL returns a statement that creates the audit's index on the time column, unless there is one. It leaves a table alone that has ever had rows,
@@ -39,7 +40,7 @@ func ageIndexSQL(db config.Database, outbox config.Outbox, t replication.Table) 
       pg_catalog.pg_relation_size(c.oid)) OPERATOR(pg_catalog.=) 0
     AND NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid OPERATOR(pg_catalog.=) c.oid AND indkey[0] OPERATOR(pg_catalog.=) attnum AND indpred IS NULL)) THEN
   CREATE INDEX ON %s (%s);
-END IF;`, replication.QuoteLiteral(t.String()), replication.QuoteLiteral(outbox.TimeColumn), t, replication.QuoteIdentifier(outbox.TimeColumn)))
+END IF;`, pg.QuoteLiteral(t.String()), pg.QuoteLiteral(outbox.TimeColumn), t, pg.QuoteIdentifier(outbox.TimeColumn)))
 }
 
 // upkeepSQL is the part of SQL for the options audit and keep.
@@ -51,9 +52,9 @@ func upkeepSQL(db config.Database, role string) (sql string) {
 	_, tables := database.Settings{Database: db}.Tables()
 	for i, t := range tables {
 		outbox := db.Outbox[i]
-		sql += optional(grantSQL(rights, t, replication.QuoteIdentifier(role))+";") + ageIndexSQL(db, outbox, t)
+		sql += optional(grantSQL(rights, t, pg.QuoteIdentifier(role))+";") + ageIndexSQL(db, outbox, t)
 		if db.Audit && outbox.External && outbox.TimeColumn != "" {
-			sql += comment(fmt.Sprintf("The audit needs this index, unless the table has it:  CREATE INDEX ON %s (%s);", t, replication.QuoteIdentifier(outbox.TimeColumn)))
+			sql += comment(fmt.Sprintf("The audit needs this index, unless the table has it:  CREATE INDEX ON %s (%s);", t, pg.QuoteIdentifier(outbox.TimeColumn)))
 		}
 	}
 	return "-- The options audit and keep need " + rights + " on each outbox table.\n" + sql + "\n"

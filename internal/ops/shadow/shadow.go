@@ -65,7 +65,7 @@ func (r *run) run(ctx context.Context) (err error) {
 	if r.Prefix == "" || route.IllegalTopic(r.Prefix+"x") != "" {
 		return hint.Errorf("choose another --topic-prefix", "%q cannot be the prefix of topics", r.Prefix)
 	}
-	if err := r.WithSQL(ctx, func(conn *pgx.Conn) error { return r.publish(ctx, conn) }); err != nil {
+	if err := r.PG.With(ctx, func(conn *pgx.Conn) error { return r.publish(ctx, conn) }); err != nil {
 		return err
 	}
 	if r.report.Events == 0 {

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/replication"
 )
 
 // Advice says which rows of a relay's table a backfill should publish.
@@ -72,8 +72,8 @@ func (t *Table) unsent(ctx context.Context, c Column) (unsentRows, error) {
 		sent = "1"
 	}
 	if sent != "" {
-		u.condition = c.SQL + " IS DISTINCT FROM " + replication.QuoteLiteral(sent)
-		u.qualified = "(" + c.SQL + searchpath.Equals(c.Kind) + replication.QuoteLiteral(sent) + ") is not true"
+		u.condition = c.SQL + " IS DISTINCT FROM " + pg.QuoteLiteral(sent)
+		u.qualified = "(" + c.SQL + searchpath.Equals(c.Kind) + pg.QuoteLiteral(sent) + ") is not true"
 		u.exact = v.allUnsentExcept(sent)
 	}
 	return u, err

@@ -7,7 +7,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
-	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // Tombstones says which rows become tombstones. The zero value stands for none.
@@ -27,7 +27,7 @@ func TombstonesOf(o *config.Outbox) Tombstones {
 // TombstoneCondition returns an SQL condition for the rows that become tombstones, or "" if the table cannot have any.
 func (t *Table) TombstoneCondition(rule Tombstones) string {
 	c := t.Columns.Get(rule.Payload) // it has no name if it is generated
-	payload := replication.QuoteIdentifier(rule.Payload)
+	payload := pg.QuoteIdentifier(rule.Payload)
 	switch {
 	case rule.Payload == "":
 		return ""

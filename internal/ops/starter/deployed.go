@@ -14,7 +14,6 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/existing"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops/setup"
@@ -213,7 +212,7 @@ func (f *File) findDeployed(ctx context.Context, db database.DB, catalog *existi
 
 // open returns db with the position of d.
 func (d deployed) open(db database.DB) database.DB {
-	return wiring.Reopen(db, func(s *database.Settings) {
+	return db.Reopen(func(s *database.Settings) {
 		s.Database.Name = d.name
 		s.Database.Slot = d.Slot
 		s.Database.Publication = d.Publication

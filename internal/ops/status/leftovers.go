@@ -17,7 +17,7 @@ func (r *Report) findLeftovers(ctx context.Context, v *View) {
 	db := v.DB
 	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
 	defer cancel()
-	err := db.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
+	err := db.PG.With(ctx, func(conn *pgx.Conn) (err error) {
 		r.Leftovers, err = readers.Leftovers(ctx, conn, &db.Database, db.Entries)
 		return err
 	})

@@ -7,12 +7,12 @@ import (
 
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/impl/wiring"
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // twoPrimaries returns guard.Inquiry.TwoPrimaries.
 func (v *View) twoPrimaries(ctx context.Context) *guard.Refusal {
-	two := v.DB.LookAtHosts(ctx).TwoPrimaries()
+	two := v.DB.PG.Look(ctx).TwoPrimaries()
 	if two == nil {
 		return nil
 	}
@@ -29,16 +29,16 @@ func (v *View) oldPrimary(ctx context.Context) *guard.Refusal {
 	}
 	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
 	defer cancel()
-	err := v.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err := v.DB.PG.With(ctx, func(conn *pgx.Conn) error {
 		server, err := v.DB.Source().ReadServer(ctx, conn)
 		if err != nil {
 			return err
 		}
-		id, err := pghosts.ReadTimelineID(ctx, conn.PgConn())
+		id, err := pg.ReadTimelineID(ctx, conn.PgConn())
 		if err != nil {
 			return err
 		}
-		return history.Check(ctx, conn.Config(), pghosts.Timeline{SystemID: server.SystemID, ID: id})
+		return history.Check(ctx, pg.TargetOf(conn), pg.Timeline{SystemID: server.SystemID, ID: id})
 	})
 	if !wiring.IsOldPrimary(err) { // the source reports other errors
 		return nil

@@ -20,7 +20,6 @@ import (
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
-	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/ops/admin"
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -73,14 +72,14 @@ func (r Report) SlotUnusable() bool {
 }
 
 // Collect returns a report for each of the databases. version is that of the command.
-func Collect(ctx context.Context, cfg *config.Config, databases []config.Database, version string) []Report {
+func Collect(ctx context.Context, entries wiring.Process, cfg *config.Config, databases []config.Database, version string) []Report {
 	local, reports, views := AskLocal(cfg.Admin.Listen), make([]Report, len(databases)), make([]*View, len(databases))
 	var reads sync.WaitGroup // each may take seconds
 	for i, db := range databases {
 		reads.Go(func() {
-			ctx, closeIdle := reuse.Begin(ctx)
-			defer closeIdle()
-			views[i] = Look(ctx, cfg, wiring.Open(wiring.New(cfg, db, zerolog.Nop())), local)
+			opened := entries.OpenEntry(cfg, db, zerolog.Nop())
+			defer opened.PG.CloseIdle()
+			views[i] = Look(ctx, cfg, opened, local)
 			reports[i] = views[i].report(ctx, local, version)
 		})
 	}
@@ -89,7 +88,7 @@ func Collect(ctx context.Context, cfg *config.Config, databases []config.Databas
 	defer cancel()
 	for i, v := range views {
 		reports[i].Undelivered = v.countLetters(ctx)
-		reuse.CloseIdle(ctx)
+		entries.CloseIdle()
 	}
 	return reports
 }

@@ -94,7 +94,7 @@ func (p Proved) save(ctx context.Context, db database.DB, conn *pgx.Conn) error 
 // errors are *bridge.Error.
 func Settle(ctx context.Context, o Options, gaps ...string) error {
 	o.Command = "settle"
-	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return bridge.Explain(o.Database.Name, o.PG.With(ctx, func(conn *pgx.Conn) error {
 		lost, err := delivery.LostTopics(ctx, o.DB)
 		if err != nil {
 			return err

@@ -23,7 +23,7 @@ func (s Sender) noteRepair(ctx context.Context) {
 func (s Sender) storeRepaired(ctx context.Context) error {
 	repaired := state.Repaired{SystemID: s.Server.SystemID, Timeline: s.Server.Timeline, LSN: s.SlotStart}
 	if repaired.LSN == 0 {
-		err := s.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+		err := s.DB.PG.With(ctx, func(conn *pgx.Conn) error {
 			return conn.QueryRow(ctx, `/* walferry:repaired */ select pg_current_wal_insert_lsn()`).Scan(&repaired.LSN)
 		})
 		if err != nil {

@@ -92,7 +92,7 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 			s.Close(ctx)
 		}
 	}()
-	if s.conn, err = o.ConnectSQL(ctx); err != nil {
+	if s.conn, err = o.PG.Connect(ctx); err != nil {
 		return nil, err
 	}
 	if s.lock, err = ops.LockApart(ctx, o.DB); err != nil {

@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/replication"
 )
 
 // checkPossible finds the reasons against a switch while the pollers still run.
@@ -86,7 +86,7 @@ func (s *switchover) rehearse(ctx context.Context, p *progress) error {
 		return err
 	}
 	s.tell("would create publication %s unless it exists, stop the pollers permanently, create slot %s, and publish the pending rows, currently %d",
-		replication.QuoteIdentifier(s.Publication), s.wal.Database.Slot, pending)
+		pg.QuoteIdentifier(s.Publication), s.wal.Database.Slot, pending)
 	writes.SystemID = s.server.SystemID
 	return writes.Check(ctx, s.wal, s.Say)
 }

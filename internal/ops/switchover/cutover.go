@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -58,7 +59,7 @@ func (s *switchover) finished(ctx context.Context, p *progress) (*Cutover, error
 	case slot == nil && !p.fenced():
 		return nil, nil
 	case !p.fenced():
-		return nil, hint.Errorf(fmt.Sprintf("if nobody needs it: SELECT pg_catalog.pg_drop_replication_slot(%s)", replication.QuoteLiteral(name)),
+		return nil, hint.Errorf(fmt.Sprintf("if nobody needs it: SELECT pg_catalog.pg_drop_replication_slot(%s)", pg.QuoteLiteral(name)),
 			"slot %q exists already, and does not begin where polling ends", name)
 	}
 	b, err := parseCutover(p.record.Switched)

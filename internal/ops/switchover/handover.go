@@ -93,7 +93,7 @@ func (s *switchover) createSlot(ctx context.Context, creator *replication.SlotCr
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	_, tables := s.wal.Tables()
-	err = s.wal.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err = s.wal.PG.With(ctx, func(conn *pgx.Conn) error {
 		before, err := replication.CheckPublication(ctx, conn, s.Publication, tables)
 		if err != nil {
 			return err

@@ -34,7 +34,7 @@ type rows struct {
 
 // openRows opens the snapshot that a slot has exported. If exported is "", as in a dry run, it takes a new snapshot.
 func (s *switchover) openRows(ctx context.Context, exported string, p *progress) (*rows, error) {
-	cfg, err := s.ServerConfig(ctx)
+	cfg, err := s.PG.Target(ctx)
 	if err != nil {
 		return nil, err
 	}

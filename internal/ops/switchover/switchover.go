@@ -27,8 +27,8 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/plural"
-	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/state"
@@ -132,11 +132,11 @@ func open(ctx context.Context, o Options) (*switchover, error) {
 	after.Database.Slot = o.Database.StateName()
 	after.Database.Publication = o.Publication
 	after.Database.Source = config.SourceWAL
-	cfg, err := after.ServerConfig(ctx)
+	cfg, err := after.PG.Target(ctx)
 	if err != nil {
 		return nil, err
 	}
-	conn, err := searchpath.ConnectSQL(ctx, cfg) // unlike polling, the switch does not work through a pooler
+	conn, err := cfg.Connect(ctx, pg.Session) // unlike polling, the switch does not work through a pooler
 	if pooler, ok := errors.AsType[*hint.Error](err); ok {
 		return nil, hint.Errorf("in dsn, "+pooler.Hint+". A running walferry need not be restarted for that",
 			"a slot needs a direct connection: %s", pooler.Reason)
@@ -171,14 +171,14 @@ func (s *switchover) prepare(ctx context.Context) (*replication.SlotCreator, err
 	if err := setup.BeforeSlot(ctx, s.wal, s.Say); err != nil {
 		return nil, err
 	}
-	if _, err := replication.ProbeStream(ctx, s.conn.Config(), s.server); errors.Is(err, replication.ErrNoStream) {
+	if _, err := replication.ProbeStream(ctx, pg.TargetOf(s.conn), s.server); errors.Is(err, replication.ErrNoStream) {
 		return nil, err // the next step explains other errors
 	}
 	return s.connectWalsender(ctx)
 }
 
 func (s *switchover) connectWalsender(ctx context.Context) (*replication.SlotCreator, error) {
-	creator, err := replication.NewSlotCreator(ctx, s.conn.Config(), s.server)
+	creator, err := replication.NewSlotCreator(ctx, pg.TargetOf(s.conn), s.server)
 	if err != nil {
 		return nil, err
 	}
@@ -228,7 +228,7 @@ func (s *switchover) abandon(ctx context.Context, lease *poll.Lease, cause error
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
 	var r poll.Record
-	err := s.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
+	err := s.PG.With(ctx, func(conn *pgx.Conn) (err error) {
 		_ = lease.Release(ctx, conn) // if this fails, the lease expires
 		r, err = s.polled.Entry.Read(ctx, conn)
 		return err

@@ -34,7 +34,7 @@ func (r *run) followSource(ctx context.Context) error {
 	defer fail(nil)
 	opening, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	conn, err := o.ConnectSQL(opening)
+	conn, err := o.PG.Connect(opening)
 	if err != nil {
 		return err
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/replication"
 )
 
 // catalog is what Postgres' catalog says of a Table.
@@ -137,7 +137,7 @@ func (t *Table) ShowsUnsent(ctx context.Context, conn *pgx.Conn) (shows bool, _ 
 	if obstacle, err := t.Check(ctx, conn); obstacle != nil || err != nil {
 		return false, err
 	}
-	undated := replication.QuoteIdentifier(t.Columns[t.age].Name)
+	undated := pg.QuoteIdentifier(t.Columns[t.age].Name)
 	if t.hasTimeColumn() {
 		undated += " is null"
 	} else {
@@ -169,14 +169,14 @@ func (t *Table) obstacle(c *catalog, needsIndex bool) *Obstacle {
 	if c.OID == 0 {
 		return because("it does not exist", "correct outbox.table")
 	}
-	role := replication.QuoteIdentifier(c.Role)
+	role := pg.QuoteIdentifier(c.Role)
 	for _, col := range c.Columns {
 		if col.Output == "" {
 			return because(fmt.Sprintf("it has no column %q", col.Name), "correct the configuration, or finish the table's migration")
 		}
 		if !col.Readable {
 			return because("role "+role+" may not read it",
-				fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT ON %s TO %[2]s;", replication.QuoteIdentifier(t.Schema), role, t.relation()))
+				fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT ON %s TO %[2]s;", pg.QuoteIdentifier(t.Schema), role, t.relation()))
 		}
 	}
 	age := t.ageColumn(c)
@@ -195,7 +195,7 @@ func (t *Table) obstacle(c *catalog, needsIndex bool) *Obstacle {
 			how = "" // Postgres cannot do that
 		}
 		return because(fmt.Sprintf("no index begins with column %q", age.Name),
-			fmt.Sprintf("CREATE INDEX %sON %s (%s);", how, t.relation(), replication.QuoteIdentifier(age.Name)))
+			fmt.Sprintf("CREATE INDEX %sON %s (%s);", how, t.relation(), pg.QuoteIdentifier(age.Name)))
 	}
 	return nil
 }

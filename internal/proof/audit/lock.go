@@ -12,9 +12,9 @@ import (
 
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
-	"github.com/walferry/walferry/replication"
 )
 
 // ErrGaveWay ends an Audit in the background if a command wants one too.
@@ -70,7 +70,7 @@ func lockSQL(o Options) string {
 	}
 	timeout := min(max(o.Timeout, time.Second), 24*time.Hour)
 	settings = fmt.Sprintf(settings, lockExpiry.Milliseconds(), timeout.Milliseconds())
-	call := function + "(hashtextextended(" + replication.QuoteLiteral("walferry audit "+o.Key) + ", 0))"
+	call := function + "(hashtextextended(" + pg.QuoteLiteral("walferry audit "+o.Key) + ", 0))"
 	if o.Background {
 		return settings + " select where not pg_try_" + call
 	}

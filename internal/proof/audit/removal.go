@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // The methods in this file serve the commands that delete or publish rows after a comparison. In their SQL, the table
@@ -79,7 +79,7 @@ func (r *Result) ComparedSQL(name string) string {
 		files = append(files, fmt.Sprint(p.File))
 	}
 	filling := cmp.Or(r.inPeriods(func(p periodCheck) bool { return p.stillFilling() && !p.state().Holds() }), "false")
-	return fmt.Sprintf("(select pg_catalog.pg_relation_filenode(%s) = any('{%s}')) and not %s", replication.QuoteLiteral(name), strings.Join(files, ","), filling)
+	return fmt.Sprintf("(select pg_catalog.pg_relation_filenode(%s) = any('{%s}')) and not %s", pg.QuoteLiteral(name), strings.Join(files, ","), filling)
 }
 
 // Removal is a set of rows that is about to be deleted.

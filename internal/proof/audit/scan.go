@@ -11,10 +11,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/replication"
 )
 
 // scanner computes totals from the rows of a table. In its SQL, the table has the alias t.
@@ -28,7 +28,7 @@ type scanner struct {
 	limit   int // of the periods in a result
 }
 
-func (s *scanner) column(i int) string { return "t." + replication.QuoteIdentifier(s.Columns[i].Name) }
+func (s *scanner) column(i int) string { return "t." + pg.QuoteIdentifier(s.Columns[i].Name) }
 
 func (s *scanner) from() string {
 	if s.catalog.Partitioned {
@@ -43,7 +43,7 @@ func (s *scanner) begin() string {
 	if s.paced { // without statistics, Postgres might sort all remaining rows in each step
 		maps.Copy(settings, map[string]string{"enable_seqscan": "off", "enable_bitmapscan": "off", "enable_sort": "off", "lock_timeout": "1s"})
 	}
-	return "set transaction isolation level repeatable read, read only;" + searchpath.OfRole(s.conn) + replication.LocalSettings(settings) + table.Lock(s.relation())
+	return "set transaction isolation level repeatable read, read only;" + searchpath.OfRole(s.conn) + pg.LocalSettings(settings) + table.Lock(s.relation())
 }
 
 // within returns an SQL condition that selects the rows of a Span, and none without a time.
@@ -128,7 +128,7 @@ func (s *scanner) inSteps(ctx context.Context, where string, read func(condition
 		if len(found) == 0 {
 			return read(rest)
 		}
-		last := replication.QuoteLiteral(string(found[0][0]))
+		last := pg.QuoteLiteral(string(found[0][0]))
 		isRecent := string(found[0][1]) == "t"
 		if err := read(rest + " and " + age + " <= " + last); err != nil {
 			return err

@@ -8,10 +8,10 @@ import (
 	"math"
 	"slices"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // Large says what is read of a row that is too large for memory.
@@ -30,12 +30,11 @@ type Abridger struct {
 	Heads int // how many values identify a row; they are not part of its checksum
 }
 
-// Configure returns a copy of cfg whose connections pass the Abridger.
-func (a *Abridger) Configure(cfg *pgx.ConnConfig) *pgx.ConnConfig {
-	build := cfg.BuildFrontend
-	cfg = cfg.Copy()
+// Configure returns a copy of a Target whose connections pass the Abridger.
+func (a *Abridger) Configure(to pg.Target) pg.Target {
+	cfg := to.Copy()
 	cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
-		return build(&abridged{Abridger: a, from: bufio.NewReaderSize(r, 32<<10)}, w)
+		return to.BuildFrontend(&abridged{Abridger: a, from: bufio.NewReaderSize(r, 32<<10)}, w)
 	}
 	return cfg
 }

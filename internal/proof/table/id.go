@@ -14,14 +14,14 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/replication"
 )
 
 // WithID narrows q to the rows with that id, in a way that can use an index. possible is false if the type of the
 // column has no such value. The Snapshot stays usable after a missing privilege.
 func (s *Snapshot) WithID(ctx context.Context, q Query, id string) (_ Query, possible bool, err error) {
-	q.Where = column(q.Table.Columns[decode.RoleID].Name) + " = " + replication.QuoteLiteral(id)
+	q.Where = column(q.Table.Columns[decode.RoleID].Name) + " = " + pg.QuoteLiteral(id)
 	if skips, err := s.Skips(ctx, q); skips || err != nil {
 		return q, false, err
 	}
@@ -53,9 +53,9 @@ func (s *Snapshot) try(ctx context.Context, q Query) (code string, _ error) {
 // WithKey narrows q to the rows whose aggregate ID is key, in a way that can use an index. If it is a bytea, key may
 // have its bytes, so a few other rows may be among them. The Snapshot stays usable after a missing privilege.
 func WithKey(ctx context.Context, s *Snapshot, q Query, key []byte) (Query, error) {
-	texts := []string{replication.QuoteLiteral(fmt.Sprintf(`\x%x`, key))}
+	texts := []string{pg.QuoteLiteral(fmt.Sprintf(`\x%x`, key))}
 	if utf8.Valid(key) && bytes.IndexByte(key, 0) < 0 {
-		texts = append(texts, replication.QuoteLiteral(string(key)))
+		texts = append(texts, pg.QuoteLiteral(string(key)))
 	}
 	aggregateID := column(q.Table.Columns[decode.RoleAggregateID].Name)
 	q.Where = "pg_catalog.format('%s', " + aggregateID + ") in (" + strings.Join(texts, ", ") + ")"

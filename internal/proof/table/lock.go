@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
@@ -26,9 +27,9 @@ const rewrittenState = "WF003"
 // The lock cannot simply be taken first, because the snapshot of a new slot exists before any transaction can use it.
 // It is taken by a query, because LOCK TABLE would refuse a role that may read only some columns.
 func Lock(t replication.Table) string {
-	seen := fmt.Sprintf(`(select c.oid from pg_catalog.pg_class c where %s)`, Named(replication.QuoteLiteral(t.Schema), replication.QuoteLiteral(t.Name)))
-	present := replication.QuoteLiteral(t.String()) + "::regclass::oid"
-	return "do " + replication.QuoteLiteral(fmt.Sprintf(`begin
+	seen := fmt.Sprintf(`(select c.oid from pg_catalog.pg_class c where %s)`, Named(pg.QuoteLiteral(t.Schema), pg.QuoteLiteral(t.Name)))
+	present := pg.QuoteLiteral(t.String()) + "::regclass::oid"
+	return "do " + pg.QuoteLiteral(fmt.Sprintf(`begin
 		perform from %s limit 0;
 		if exists (select from pg_catalog.pg_class where oid = %[2]s and relkind = 'r' and relfilenode = pg_catalog.pg_relation_filenode(oid) and relname = %[5]s
 			and (select nspname from pg_catalog.pg_namespace s where s.oid = relnamespace) = %[6]s)
@@ -39,7 +40,7 @@ func Lock(t replication.Table) string {
 			raise 'the table was rewritten after the snapshot of walferry' using errcode = '%[4]s';
 		end if;
 	end`, t, present, sameFiles(present, Tree(seen)), rewrittenState,
-		replication.QuoteLiteral(t.Name), replication.QuoteLiteral(t.Schema))) + ";"
+		pg.QuoteLiteral(t.Name), pg.QuoteLiteral(t.Schema))) + ";"
 }
 
 // sameFiles returns an SQL expression that is true if each relation in the array seen still has its file, and is the

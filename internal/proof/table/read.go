@@ -13,6 +13,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
@@ -182,7 +183,7 @@ func (s *Snapshot) Updates(ctx context.Context, q Query) (n int64, reset string,
 	if err != nil {
 		return 0, "", s.failed(ctx, q, err)
 	}
-	name := replication.QuoteLiteral(tableName(q.Table))
+	name := pg.QuoteLiteral(tableName(q.Table))
 	if only {
 		return n, fmt.Sprintf("SELECT pg_catalog.pg_stat_reset_single_table_counters(%s::regclass)", name), nil
 	}
@@ -208,14 +209,14 @@ func (s *Snapshot) failed(ctx context.Context, q Query, err error) error {
 		return &hint.Error{
 			Err:    ErrForbidden,
 			Reason: "row-level security would hide rows of table " + name + " from walferry's role",
-			Hint:   fmt.Sprintf("ALTER ROLE %s BYPASSRLS, or use a DSN whose role may see every row", replication.QuoteIdentifier(s.role())),
+			Hint:   fmt.Sprintf("ALTER ROLE %s BYPASSRLS, or use a DSN whose role may see every row", pg.QuoteIdentifier(s.role())),
 		}
 	case ok && pgErr.Code == pgerrcode.InsufficientPrivilege:
 		return &hint.Error{
 			Err:    ErrForbidden,
 			Reason: "walferry's role may not read table " + name,
 			Hint: fmt.Sprintf("GRANT SELECT ON %s TO %s, and USAGE on its schema: only what reads the table itself needs it",
-				name, replication.QuoteIdentifier(s.role())),
+				name, pg.QuoteIdentifier(s.role())),
 		}
 	case ok && pgErr.Code == pgerrcode.LockNotAvailable:
 		_, _ = s.conn.Exec(ctx, "rollback") // end the aborted transaction, so that LockedError can query who holds the lock

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
@@ -43,20 +44,23 @@ var settings = map[string]string{
 
 // Open connects to Postgres and begins a read-only transaction. exported names a snapshot exported by another session;
 // "" takes a new snapshot.
-func Open(ctx context.Context, cfg *pgx.ConnConfig, exported string) (*Snapshot, error) {
-	connect := func(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-		return searchpath.ConnectToRead(ctx, cfg, settings)
+func Open(ctx context.Context, cfg pg.Target, exported string) (*Snapshot, error) {
+	connect := func(ctx context.Context, cfg pg.Target) (*pgx.Conn, error) {
+		return cfg.ConnectToRead(ctx, settings)
 	}
 	return open(ctx, connect, cfg, exported, "")
 }
 
 // OpenPooled is Open for a connection that may pass a pooler in transaction mode.
-func OpenPooled(ctx context.Context, cfg *pgx.ConnConfig, exported string) (*Snapshot, error) {
-	return open(ctx, searchpath.ConnectPooled, cfg, exported, "; "+searchpath.Fixed+replication.LocalSettings(settings)+" set local lock_timeout = '10s'")
+func OpenPooled(ctx context.Context, cfg pg.Target, exported string) (*Snapshot, error) {
+	connect := func(ctx context.Context, cfg pg.Target) (*pgx.Conn, error) {
+		return cfg.Connect(ctx, pg.Pooled)
+	}
+	return open(ctx, connect, cfg, exported, "; "+searchpath.Fixed+pg.LocalSettings(settings)+" set local lock_timeout = '10s'")
 }
 
 // open makes a Snapshot. set is SQL that follows the beginning of its transaction.
-func open(ctx context.Context, connect func(context.Context, *pgx.ConnConfig) (*pgx.Conn, error), cfg *pgx.ConnConfig,
+func open(ctx context.Context, connect func(context.Context, pg.Target) (*pgx.Conn, error), cfg pg.Target,
 	exported, set string,
 ) (_ *Snapshot, err error) {
 	cfg = cfg.Copy() // the watch uses it later
@@ -77,7 +81,7 @@ func open(ctx context.Context, connect func(context.Context, *pgx.ConnConfig) (*
 func (s *Snapshot) begin(ctx context.Context, exported, set string) error {
 	sql := "begin isolation level repeatable read read only; set local lock_timeout = '10s'" // replication.LockedError reports a lock timeout
 	if exported != "" {
-		sql += "; set transaction snapshot " + replication.QuoteLiteral(exported)
+		sql += "; set transaction snapshot " + pg.QuoteLiteral(exported)
 	}
 	if _, err := s.conn.Exec(ctx, sql+set+"; savepoint "+beforeLocks); err != nil {
 		return fmt.Errorf("begin a transaction that reads: %w", err)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -201,7 +202,7 @@ func column(name string) string {
 	if name == "" {
 		return "null"
 	}
-	return "t." + replication.QuoteIdentifier(name)
+	return "t." + pg.QuoteIdentifier(name)
 }
 
 func tableName(t decode.Table) string {

@@ -12,9 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/replication"
 )
 
 // ErrGaveWay is the cause of an error if a read was ended because other sessions had to wait for it.
@@ -70,7 +69,7 @@ func startWatch(ctx context.Context, conn *pgx.Conn, connect Connect) (*watch, e
 		return nil, fmt.Errorf("read the process ID of the connection: %w", err)
 	}
 	ctx, w.cancel = context.WithCancel(context.WithoutCancel(ctx))
-	go w.run(ctx, conn.Config())
+	go w.run(ctx, pg.TargetOf(conn))
 	return w, nil
 }
 
@@ -87,11 +86,11 @@ func (w *watch) err() error {
 	return nil
 }
 
-func (w *watch) run(ctx context.Context, cfg *pgx.ConnConfig) {
+func (w *watch) run(ctx context.Context, cfg pg.Target) {
 	defer close(w.done)
 	for pause := lookEvery; sleep(ctx, pause); pause = reconnectAfter {
 		var ddl int
-		err := pghosts.Optional(ctx, cfg, func(ctx context.Context) (err error) {
+		err := cfg.Optional(ctx, func(ctx context.Context) (err error) {
 			ddl, err = w.awaitBlocked(ctx)
 			return err
 		})
@@ -190,7 +189,7 @@ func keepSession(ctx context.Context, conn *pgx.Conn) error {
 	if conn.PgConn().TxStatus() != idle {
 		return nil
 	}
-	_, err := conn.Exec(ctx, "begin isolation level read committed; "+searchpath.Fixed+replication.LocalSettings(map[string]string{"jit": "off"}))
+	_, err := conn.Exec(ctx, "begin isolation level read committed; "+searchpath.Fixed+pg.LocalSettings(map[string]string{"jit": "off"}))
 	return err
 }
 

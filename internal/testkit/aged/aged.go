@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -35,8 +36,9 @@ func Fill(s *site.Site, others int) {
 // FillFor is Fill for the deployment of a configuration.
 func FillFor(t testing.TB, cfg *config.Config, others int) {
 	t.Helper()
-	ctx, end := wiring.ShareReaders(t.Context())
-	defer end()
+	ctx := t.Context()
+	process := wiring.NewProcess(pg.Loop)
+	defer process.Close()
 	write := func(db database.DB, systemID string, values state.Values) {
 		store, err := db.Store.Acquire(ctx, systemID)
 		check(t, err)
@@ -45,7 +47,7 @@ func FillFor(t testing.TB, cfg *config.Config, others int) {
 	}
 
 	for _, entry := range cfg.Databases {
-		db := open(cfg, entry)
+		db := process.OpenEntry(cfg, entry, zerolog.Nop())
 		c, err := db.ReadCheckpoint(ctx)
 		check(t, err)
 		if c == nil { // it polls
@@ -62,7 +64,7 @@ func FillFor(t testing.TB, cfg *config.Config, others int) {
 		entry := cfg.Databases[0]
 		entry.Name = fmt.Sprintf("%s_other%d", entry.Name, i)
 		entry.Slot = entry.Name
-		db := open(cfg, entry)
+		db := process.OpenEntry(cfg, entry, zerolog.Nop())
 		c := checkpoint.Checkpoint{Version: 1, SystemID: "7000000000000000001", Timeline: 1, Pos: 1 << 40, Time: time.Now(), Snapshot: "900000000:900000000:"}
 		values := state.Values{}
 		if slow := cfg.Sink.NATS.IsSet(); i == 0 || !slow {
@@ -151,7 +153,7 @@ func load(s *site.Site) *config.Config {
 }
 
 func open(cfg *config.Config, entry config.Database) database.DB {
-	return wiring.Open(wiring.New(cfg, entry, zerolog.Nop()))
+	return wiring.Process{}.OpenEntry(cfg, entry, zerolog.Nop())
 }
 
 func encode(t testing.TB, c checkpoint.Checkpoint) []byte {

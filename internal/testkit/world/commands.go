@@ -29,7 +29,7 @@ func (cmds Commands) Accept(init bool) string {
 		var said strings.Builder
 		o := cmds.w.Wiring()
 		o.AcceptGap = true
-		if err := setup.Run(cmds.w.T.Context(), wiring.Open(o), func(line string) { said.WriteString(line + "\n") }); err != nil {
+		if err := setup.Run(cmds.w.T.Context(), wiring.Process{}.Open(o), func(line string) { said.WriteString(line + "\n") }); err != nil {
 			cmds.w.T.Fatal(err)
 		}
 		return said.String()
@@ -106,7 +106,7 @@ func (cmds Commands) TryInit(acceptGap bool) (did []string, err error) {
 	cmds.w.T.Helper()
 	o := cmds.w.Wiring()
 	o.AcceptGap = acceptGap
-	err = setup.Run(cmds.w.T.Context(), wiring.Open(o), func(line string) {
+	err = setup.Run(cmds.w.T.Context(), wiring.Process{}.Open(o), func(line string) {
 		for _, varies := range []string{FirstCheckpoint, KeptCheckpoint} {
 			if strings.HasPrefix(line, varies) {
 				line = varies

@@ -202,7 +202,7 @@ func (pg Postgres) FillDisk() (free func()) {
 // Snapshot opens a snapshot of the world's tables.
 func (pg Postgres) Snapshot(exported string) *table.Snapshot {
 	pg.w.T.Helper()
-	cfg, err := pg.w.Cfg.Databases[0].ConnConfig()
+	cfg, err := pg.w.Open().PG.AllHosts()
 	if err != nil {
 		pg.w.T.Fatal(err)
 	}

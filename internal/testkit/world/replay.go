@@ -39,7 +39,7 @@ func ReplayingUnderLoad(t *testing.T, admin string, n int, random *rand.Rand) (e
 	var ranges []replayedRange
 	for round := range n {
 		l.More(50)
-		saved, err := replay.Save(t.Context(), wiring.Open(o), fmt.Sprintf("save-%d", round), false)
+		saved, err := replay.Save(t.Context(), wiring.Process{}.Open(o), fmt.Sprintf("save-%d", round), false)
 		if err != nil {
 			t.Fatal(err)
 		}

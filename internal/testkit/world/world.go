@@ -22,6 +22,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/patience"
@@ -211,20 +212,20 @@ func (w *World) Run(until string) *Running {
 }
 
 // Wiring returns how commands reach the servers.
-func (w *World) Wiring() wiring.Options {
-	o := wiring.New(w.Cfg, w.Cfg.Databases[0], zerolog.Nop())
+func (w *World) Wiring() database.Settings {
+	o := database.SettingsOf(w.Cfg, w.Cfg.Databases[0], zerolog.Nop())
 	o.Dial, o.DialPostgres = w.DialKafka, w.DialPostgres
 	return o
 }
 
 // Open returns the database as commands get it.
-func (w *World) Open() database.DB { return wiring.Open(w.Wiring()) }
+func (w *World) Open() database.DB { return wiring.Process{}.Open(w.Wiring()) }
 
 // Options are those of a bridge of the world that logs from this level on. It ends at until, or for "" when it is
 // stopped.
 func (w *World) Options(until string, level zerolog.Level) bridge.Options {
 	w.T.Helper()
-	o := bridge.Options{Options: w.Wiring(), Metrics: bridge.NewMetrics(prometheus.NewRegistry(), "test", "test")}
+	o := bridge.Options{Settings: w.Wiring(), Metrics: bridge.NewMetrics(prometheus.NewRegistry(), "test", "test")}
 	o.Log = zerolog.New(nil).Level(level)
 	if until != "" {
 		var err error
@@ -240,11 +241,13 @@ func (w *World) Start(o bridge.Options) *Running {
 	w.T.Helper()
 	r := &Running{T: w.T, Log: &site.Transcript{}, Done: make(chan struct{})}
 	o.Log = o.Log.Output(r.Log)
-	r.Bridge = bridge.New(o)
+	process := wiring.NewProcess(pg.Loop)
+	r.Bridge = bridge.New(process, o)
 	ctx, stop := context.WithCancel(context.Background())
 	r.stop = stop
 	go func() {
 		defer close(r.Done)
+		defer process.Close()
 		r.Err = r.Bridge.Run(ctx)
 	}()
 	w.T.Cleanup(func() {

@@ -22,7 +22,8 @@ import (
 // Broker implements broker.Broker and broker.Readable.
 type Broker struct {
 	Options
-	MaxRecords int               // limits the unacknowledged records of a sink
+	MaxRecords int // limits the unacknowledged records of a sink
+	Shared     Shared
 	Clients    *Clients          // if nil, each client gets its own logger and dialer
 	Topics     *kafkasink.Topics // what consecutive sinks know of their topics; if nil, each starts anew
 
@@ -44,7 +45,7 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 
 // OpenSink is Open for a result of SinkConfig.
 func (b Broker) OpenSink(ctx context.Context, cfg kafkasink.Config) (_ sink.Sink, err error) {
-	b = b.Watched(ctx)
+	b = b.Watched()
 	if cfg.Client, err = b.ContactedClient(ctx); err != nil {
 		return nil, err
 	}

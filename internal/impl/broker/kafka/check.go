@@ -10,7 +10,7 @@ import (
 
 // Check implements broker.Checked.
 func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) finding.Broker {
-	b = b.Watched(ctx)
+	b = b.Watched()
 	sharing := b.Sharing(config.Names(cfg.Databases))
 	return checks.Run(ctx, checks.Options{Config: cfg, Topics: topics, Client: b.Client, Explain: b.Explain, Create: b.Creation(nil), Sharing: sharing})
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/awsiam"
+	"github.com/walferry/walferry/internal/impl/broker/kafka/contact"
 	"github.com/walferry/walferry/internal/lib/kafka/compacted"
 	"github.com/walferry/walferry/internal/lib/kafka/seeds"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
@@ -27,6 +28,27 @@ type Options struct {
 	Kafka config.Kafka
 	Log   zerolog.Logger
 	Dial  func(ctx context.Context, network, addr string) (net.Conn, error) // nil: over TCP
+}
+
+// Shared is what all Kafka clients of a process share: one reader of each checkpoint topic, which addresses are silent, and which
+// have answered. With the zero value, each client finds that out for itself.
+type Shared struct {
+	readers   *compacted.Readers
+	probes    *seeds.Probes
+	contacts  *contact.Records
+	endProbes context.CancelFunc
+}
+
+// NewShared returns a Shared, which the caller closes.
+func NewShared() Shared {
+	alive, end := context.WithCancel(context.Background()) //nolint:forbidigo // probes outlast their callers, until Close
+	return Shared{readers: compacted.NewReaders(), probes: seeds.NewProbes(alive), contacts: new(contact.Records), endProbes: end}
+}
+
+// Close ends the readers and the probes of a result of NewShared.
+func (s Shared) Close() {
+	s.readers.Close()
+	s.endProbes()
 }
 
 // Clients holds the state that all Kafka clients of one bridge share. It outlives them, because each session creates new clients.
@@ -99,7 +121,7 @@ func (b Broker) Client() (ClientOptions, error) {
 			opts = append(opts, kgo.WithLogger(afterContact{c.log, b.contact}))
 		}
 	}
-	seedOpts, dial := seeds.Options(b.Kafka.Brokers, dial)
+	seedOpts, dial := seeds.Options(b.Kafka.Brokers, dial, b.Shared.probes)
 	if c.sasl != nil {
 		dial = c.throttle.pace(dial) // around the seeds' dialer, which would take the pause for the silence of the broker
 	}
@@ -113,7 +135,7 @@ func (b Broker) Sharing(names []string) compacted.Sharing {
 	brokers := slices.Sorted(slices.Values(k.Brokers))
 	secrets := []string{k.SASL.Password.Reveal(), k.SASL.OAuth.ClientSecret.Reveal()}
 	access := sha256.Sum256(fmt.Appendf(nil, "%q %#v %#v %q", brokers, k.TLS, k.SASL, secrets))
-	return compacted.Sharing{Access: string(access[:]), Names: names}
+	return compacted.Sharing{Readers: b.Shared.readers, Access: string(access[:]), Names: names}
 }
 
 func compression(name string) kgo.Opt {

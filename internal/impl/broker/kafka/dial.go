@@ -110,7 +110,7 @@ func (b Broker) FailFast(ctx context.Context, do func(context.Context, Broker) e
 		b.Clients = newCommandClients(b.Options)
 		b.Clients.dialer.unreachable = cancel
 	}
-	b = b.Watched(ctx)
+	b = b.Watched()
 	err := do(ctx, b)
 	if e, ok := errors.AsType[*AdvertisedError](context.Cause(ctx)); ok && err != nil {
 		err = e

@@ -18,9 +18,9 @@ import (
 const contactTimeout = 30 * time.Second
 
 // Watched returns a copy of b that can Explain the errors of its clients.
-func (b Broker) Watched(ctx context.Context) Broker {
+func (b Broker) Watched() Broker {
 	if b.contact == nil {
-		b.contact = contact.Of(ctx, b.Kafka, b.Sharing(nil).Access)
+		b.contact = b.Shared.contacts.Of(b.Kafka, b.Sharing(nil).Access)
 	}
 	return b
 }
@@ -36,7 +36,7 @@ func (b Broker) Explain(err error) error {
 
 // ContactedClient is Client for a caller whose errors do not pass Explain. In a command that has not reached the brokers yet, it does that first.
 func (b Broker) ContactedClient(ctx context.Context) (ClientOptions, error) {
-	b = b.Watched(ctx)
+	b = b.Watched()
 	opts, err := b.Client()
 	belongsToBridge := b.Clients != nil
 	if err != nil || belongsToBridge || b.contact.Made() {

@@ -14,7 +14,7 @@ import (
 
 // MayPublish implements broker.Authorizing.
 func (b Broker) MayPublish(ctx context.Context, _ string, topics []string) (unchecked string, err error) {
-	b = b.Watched(ctx)
+	b = b.Watched()
 	return "", b.Explain(b.mayWrite(ctx, topics))
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -46,7 +46,7 @@ type conn struct {
 }
 
 // connect opens a connection whose calls are bounded, and that Postgres ends if this process does not use it.
-func connect(ctx context.Context, config func(context.Context) (*pgx.ConnConfig, error)) (*conn, error) {
+func connect(ctx context.Context, config func(context.Context) (pg.Target, error)) (*conn, error) {
 	cfg, err := config(ctx)
 	if err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func connect(ctx context.Context, config func(context.Context) (*pgx.ConnConfig,
 	patience := strconv.FormatInt(serverPatience.Milliseconds(), 10)
 	connecting, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
-	c.Conn, err = searchpath.ConnectToRead(connecting, cfg, map[string]string{"work_mem": "4MB", "tcp_user_timeout": patience, "idle_session_timeout": patience})
+	c.Conn, err = cfg.ConnectToRead(connecting, map[string]string{"work_mem": "4MB", "tcp_user_timeout": patience, "idle_session_timeout": patience})
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func (c *conn) bound(ctx context.Context) error {
 		return hint.Errorf("connect over TCP, to a Postgres on Linux", "the connection has no tcp_user_timeout, so Postgres could not end a reader that hangs")
 	}
 	if denied != "" {
-		return hint.Errorf(fmt.Sprintf("GRANT EXECUTE ON FUNCTION %s TO %s;", denied, replication.QuoteIdentifier(c.role)),
+		return hint.Errorf(fmt.Sprintf("GRANT EXECUTE ON FUNCTION %s TO %s;", denied, pg.QuoteIdentifier(c.role)),
 			"role %q may not call %s", c.role, denied)
 	}
 	if c.temp >= 0 && c.temp < leastTemp {
@@ -120,12 +120,12 @@ func (c *conn) bound(ctx context.Context) error {
 
 // GrantSQL returns the statement that lets a role bound its readers, on Postgres 15 and later.
 func GrantSQL(role string) string {
-	return fmt.Sprintf("GRANT SET ON PARAMETER temp_file_limit TO %s;", replication.QuoteIdentifier(role))
+	return fmt.Sprintf("GRANT SET ON PARAMETER temp_file_limit TO %s;", pg.QuoteIdentifier(role))
 }
 
 // ownLimitSQL returns the statement that bounds all sessions of a role.
 func ownLimitSQL(role string) string {
-	return fmt.Sprintf("ALTER ROLE %s SET temp_file_limit = '%dMB';", replication.QuoteIdentifier(role), ownTemp>>20)
+	return fmt.Sprintf("ALTER ROLE %s SET temp_file_limit = '%dMB';", pg.QuoteIdentifier(role), ownTemp>>20)
 }
 
 // close drops the copy, so that its place is free when close returns. If that fails, Postgres drops it as it notices the end.
@@ -143,7 +143,7 @@ func (c *conn) close(ctx context.Context) {
 }
 
 // open connects a scout, and checks all that a catch-up needs but slots.
-func open(ctx context.Context, config func(context.Context) (*pgx.ConnConfig, error), server *replication.Server) (scout *conn, err error) {
+func open(ctx context.Context, config func(context.Context) (pg.Target, error), server *replication.Server) (scout *conn, err error) {
 	if !AdvancesSafely(server) {
 		return nil, hint.Errorf("install the latest minor version of Postgres "+strconv.Itoa(server.Version/10000),
 			"Postgres %d.%d can damage a slot that skips ahead", server.Version/10000, server.Version%10000)
@@ -157,7 +157,7 @@ func open(ctx context.Context, config func(context.Context) (*pgx.ConnConfig, er
 		return err
 	})
 	if err == nil && !reached.Same(server) {
-		err = replication.ErrOtherServer
+		err = pg.ErrOtherServer
 	}
 	if err != nil {
 		scout.close(ctx)

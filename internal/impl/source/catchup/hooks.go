@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // checkHooks fails if an extension may hold back the walsender until standbys have its WAL. Readers would pass that, and a promotion could
@@ -34,7 +34,7 @@ func (c *conn) checkHooks(ctx context.Context) error {
 	case !standbys:
 		return nil
 	case !visible:
-		return hint.Errorf(fmt.Sprintf("GRANT pg_read_all_settings TO %s;", replication.QuoteIdentifier(c.role)),
+		return hint.Errorf(fmt.Sprintf("GRANT pg_read_all_settings TO %s;", pg.QuoteIdentifier(c.role)),
 			"the server has standbys, and role %q may not see whether a preloaded library makes the walsender wait for them", c.role)
 	case len(unknown) > 0:
 		return hint.Errorf("remove the library if it is not needed, or else set `catch_up: off`",

@@ -7,16 +7,16 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
 )
 
 // Config says how a database catches up.
 type Config struct {
-	ConnConfig func(context.Context) (*pgx.ConnConfig, error)
+	ConnConfig func(context.Context) (pg.Target, error)
 	Readers    int   // at most so many decode at once
 	After      int64 // bytes of WAL that are worth a catch-up
 	ReadBuffer int   // as that of the stream

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // scouts is how many slots and connections a leg has beside those of its readers.
@@ -68,7 +68,7 @@ func (c *conn) freeConnections(ctx context.Context, alone bool) (readers int, er
 	cure := "raise max_connections, on standbys first; then restart Postgres"
 	switch whose {
 	case "role":
-		cure = fmt.Sprintf("ALTER ROLE %s CONNECTION LIMIT %d;", replication.QuoteIdentifier(c.role), all+5)
+		cure = fmt.Sprintf("ALTER ROLE %s CONNECTION LIMIT %d;", pg.QuoteIdentifier(c.role), all+5)
 	case "database":
 		cure = "raise the CONNECTION LIMIT of the database"
 	}

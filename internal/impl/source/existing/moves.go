@@ -45,7 +45,7 @@ func topicEditOf(db database.DB, values state.Values) topicEdit {
 // findMove returns a move of topics between the slot of db and that of another entry, if their events have no rows. Otherwise it returns nil.
 // It prefers a certain move. It reads the store of another entry only if that can decide, so that one destination does not depend on the others.
 func findMove(ctx context.Context, db database.DB, conn *pgx.Conn, values state.Values) (*edit.Move, error) {
-	if db.OpenEntry == nil {
+	if db.File == nil {
 		return nil, nil
 	}
 	own := topicEditOf(db, values)

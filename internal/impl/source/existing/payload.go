@@ -12,11 +12,11 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source/known"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/replication"
 )
 
 // emptyPayloads returns the changes of a payload column for which a row that may wait has a value only in the former column. It reads no table
@@ -29,7 +29,7 @@ func emptyPayloads(ctx context.Context, db database.DB, conn *pgx.Conn, values s
 		}
 		var found bool
 		err = searchpath.QueryRow(ctx, conn, fmt.Sprintf("/* walferry:payloads */ select exists (select from %s t where t.%s is null and t.%s is not null and (%s))",
-			quoted(change.Table), replication.QuoteIdentifier(change.Column), replication.QuoteIdentifier(change.Was), waits)).Scan(&found)
+			quoted(change.Table), pg.QuoteIdentifier(change.Column), pg.QuoteIdentifier(change.Was), waits)).Scan(&found)
 		if renamedOrForbidden := match.SQLClass(pgerrcode.SyntaxErrorOrAccessRuleViolation); err != nil && !renamedOrForbidden(err) {
 			return nil, fmt.Errorf("look for rows of table %s without a value in the new payload column: %w", change.Table, err)
 		}
@@ -64,5 +64,5 @@ func waitingSQL(ctx context.Context, db database.DB, conn *pgx.Conn, values stat
 	// In the WAL, a row that is older than the new column lacks it, and is published from the former one.
 	return fmt.Sprintf(`age(t.xmin) between 0 and least(age('%d'::xid8::xid),
 		(select age(a.xmin) from pg_catalog.pg_attribute a where attrelid = %s::regclass::oid and attname = %s))`,
-		oldest, replication.QuoteLiteral(quoted(change.Table)), replication.QuoteLiteral(change.Column)), nil
+		oldest, pg.QuoteLiteral(quoted(change.Table)), pg.QuoteLiteral(change.Column)), nil
 }

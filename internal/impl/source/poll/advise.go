@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/replication"
 )
@@ -130,7 +131,7 @@ func (d *Database) diagnoseTable(ctx context.Context, conn *pgx.Conn, t *Table) 
 		found.OK("where", "progress.where holds back %s row{|s} of table %s", n, name)
 	}
 	if p := t.Progress; p.By == config.ByStatus || t.deletes() && p.Column != "" {
-		query := fmt.Sprintf("SELECT %s, count(*) FROM %s GROUP BY 1;", replication.QuoteIdentifier(p.Column), name)
+		query := fmt.Sprintf("SELECT %s, count(*) FROM %s GROUP BY 1;", pg.QuoteIdentifier(p.Column), name)
 		timeout := fmt.Sprintf("set local statement_timeout = %d;", d.countingTime(ctx).Milliseconds())
 		n, err := t.count(ctx, conn, timeout, "("+t.At(Place{}).unsent()+" or "+t.At(Place{}).Delivered()+") is not true")
 		if err != nil {
@@ -183,7 +184,7 @@ func (t *Table) diagnoseUnique(ctx context.Context, conn *pgx.Conn) (found findi
 		found.Add(finding.Note, "unique", "the indexes of table "+t.SQLName()+" were not checked", err.Error())
 	}
 	for i, name := range names {
-		names[i] = replication.QuoteIdentifier(name)
+		names[i] = pg.QuoteIdentifier(name)
 	}
 	if len(names) > 0 {
 		found.Add(finding.Note, "unique", "unique index "+finding.Some(names)+" of table "+t.SQLName()+" may refuse an event while an earlier row is pending",

@@ -3,7 +3,7 @@ package poll
 import (
 	"context"
 
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -17,8 +17,8 @@ type progressCopy struct {
 	Timeline uint32 `json:"timeline,omitempty"`
 }
 
-func (w progressCopy) timeline() pghosts.Timeline {
-	return pghosts.Timeline{SystemID: w.SystemID, ID: w.Timeline}
+func (w progressCopy) timeline() pg.Timeline {
+	return pg.Timeline{SystemID: w.SystemID, ID: w.Timeline}
 }
 
 // saveCopy writes the progress copy, if there is a Store.

@@ -12,15 +12,13 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/outlet"
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/replication"
 )
 
 // Database is a polled database with its tables.
@@ -32,7 +30,7 @@ type Database struct {
 	config.Poll
 	Entry      Entry
 	Tables     []Table
-	ConnConfig func(context.Context) (*pgx.ConnConfig, error)
+	ConnConfig func(context.Context) (pg.Target, error)
 	// Store keeps a copy of the progress outside the database, by which a
 	// restore is noticed. It may be nil.
 	Store     state.Store
@@ -41,7 +39,7 @@ type Database struct {
 	Letters   string           // where dead letters are kept; "" if nowhere
 	File      func() edit.File // returns the configuration's side of edit.Compare
 
-	timeline pghosts.Timeline // of the server; zero until readTimeline has found one
+	timeline pg.Timeline // of the server; zero until readTimeline has found one
 }
 
 // Connect opens a connection that may pass a pooler. It has a time limit,
@@ -60,7 +58,7 @@ func (d *Database) connect(ctx context.Context, rows *table.Abridger) (*pgx.Conn
 	if rows != nil {
 		cfg = rows.Configure(cfg)
 	}
-	return searchpath.ConnectPooled(ctx, cfg)
+	return cfg.Connect(ctx, pg.Pooled)
 }
 
 // Listen opens a connection that gets the notifications of Poll.Notify. It
@@ -72,12 +70,12 @@ func (d *Database) Listen(ctx context.Context) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn, err := searchpath.ConnectSQL(ctx, cfg)
+	conn, err := cfg.Connect(ctx, pg.Session)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := conn.Exec(ctx, "listen "+replication.QuoteIdentifier(d.Notify)); err != nil {
-		database.Disconnect(ctx, conn)
+	if _, err := conn.Exec(ctx, "listen "+pg.QuoteIdentifier(d.Notify)); err != nil {
+		pg.Disconnect(ctx, conn)
 		return nil, err
 	}
 	return conn, nil
@@ -113,10 +111,10 @@ func (d *Database) systemID() string { return d.Tables[0].SystemID }
 
 // readTimeline sets d.timeline. Call Inspect first.
 func (d *Database) readTimeline(ctx context.Context, conn *pgx.Conn) error {
-	id, err := pghosts.ReadTimelineID(ctx, conn.PgConn())
-	d.timeline = pghosts.Timeline{}
+	id, err := pg.ReadTimelineID(ctx, conn.PgConn())
+	d.timeline = pg.Timeline{}
 	if id != 0 {
-		d.timeline = pghosts.Timeline{SystemID: d.systemID(), ID: id}
+		d.timeline = pg.Timeline{SystemID: d.systemID(), ID: id}
 	}
 	return err
 }

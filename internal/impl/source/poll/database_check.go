@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
@@ -236,7 +236,7 @@ func (d *Database) Doubt(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer database.Disconnect(ctx, conn)
+	defer pg.Disconnect(ctx, conn)
 	_, err = run(ctx, conn, writing+"update walferry_poll.pollers set "+newDoubt+" where name = "+literal(d.Entry.Name))
 	return d.Entry.explain(conn, err)
 }

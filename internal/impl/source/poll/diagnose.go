@@ -9,7 +9,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/lib/finding"
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -22,7 +22,7 @@ func Diagnose(ctx context.Context, d *diagnosis.Database) {
 	}
 	d.OK("server", "Postgres %d, a primary; polling needs no logical WAL", server.Version/10000)
 	d.CheckVersion(server.Version)
-	if id, err := pghosts.ReadTimelineID(ctx, d.Conn.PgConn()); err == nil && id == 0 {
+	if id, err := pg.ReadTimelineID(ctx, d.Conn.PgConn()); err == nil && id == 0 {
 		d.Add(finding.Note, "timeline", "the server does not tell its timeline",
 			"walferry cannot tell an old primary from a new one, and does not recover by itself from a failover that loses commits",
 			"if the provider allows it, let walferry's role run the functions of the WAL (docs/guides/high-availability.md#polling)")

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
@@ -24,7 +25,7 @@ func FuzzAbridger(f *testing.F) {
 		stream, _ := (&pgproto3.DataRow{Values: whole}).Encode(nil)
 		stream, _ = (&pgproto3.ReadyForQuery{TxStatus: 'I'}).Encode(stream)
 		a := &table.Abridger{Large: table.Large{Row: int(maxRow), Value: int(maxValue) + 1}, Heads: heads}
-		cfg := a.Configure(&pgx.ConnConfig{Config: pgconn.Config{BuildFrontend: pgproto3.NewFrontend}})
+		cfg := a.Configure(pg.To(&pgx.ConnConfig{Config: pgconn.Config{BuildFrontend: pgproto3.NewFrontend}}))
 		client := cfg.BuildFrontend(iotest.HalfReader(bytes.NewReader(stream)), io.Discard)
 		message, err := client.Receive()
 		if err != nil {

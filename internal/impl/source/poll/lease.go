@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 )
 
@@ -96,7 +96,7 @@ func (l *Lease) Renew(ctx context.Context, conn *pgx.Conn) error {
 func (l *Lease) Keep(ctx context.Context) error {
 	conn, err := l.db.Connect(ctx)
 	if err == nil {
-		defer database.Disconnect(ctx, conn)
+		defer pg.Disconnect(ctx, conn)
 	}
 	for err == nil && sleep(ctx, l.db.Lease/renewals, nil) == nil {
 		renewing, cancel := context.WithTimeout(ctx, writeTimeout)
@@ -128,7 +128,7 @@ func (l *Lease) abandon(ctx context.Context, conn *pgx.Conn) {
 		if conn, err = l.db.Connect(ctx); err != nil {
 			return
 		}
-		defer database.Disconnect(ctx, conn)
+		defer pg.Disconnect(ctx, conn)
 	}
 	_ = l.Release(ctx, conn) // else it expires
 }

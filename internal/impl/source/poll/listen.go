@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
 )
 
@@ -29,7 +29,7 @@ func (p *Poller) listen(ctx context.Context) {
 		for err == nil {
 			wait.Wake(p.notified) // at first, for the rows from before LISTEN
 			if _, err = conn.WaitForNotification(ctx); err != nil {
-				database.Disconnect(ctx, conn)
+				pg.Disconnect(ctx, conn)
 			}
 		}
 		if !said && ctx.Err() == nil {

@@ -17,7 +17,7 @@ import (
 func (s Source) Status(ctx context.Context, running *monitor.Status) (status source.Status, err error) {
 	look := &status.Look
 	look.Polls = true
-	err = s.of.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err = s.of.PG.With(ctx, func(conn *pgx.Conn) error {
 		r, err := s.db.Entry.Read(ctx, conn)
 		if err != nil {
 			return err

@@ -13,12 +13,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/deletion"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/replication"
 )
 
 const (
@@ -52,10 +51,10 @@ func parseMarked(rows [][][]byte) (m marked, err error) {
 // set returns the assignments that mark a row.
 func (m marker) set() string {
 	p := &m.table.Progress
-	set := replication.QuoteIdentifier(p.Column) + " = " +
+	set := pg.QuoteIdentifier(p.Column) + " = " +
 		map[string]string{config.ByStatus: literal(p.Sent), config.ByBoolean: "true", config.ByTimestamp: "now()"}[p.By]
 	if p.SentAt != "" {
-		set += ", " + replication.QuoteIdentifier(p.SentAt) + " = now()"
+		set += ", " + pg.QuoteIdentifier(p.SentAt) + " = now()"
 	}
 	return set
 }
@@ -216,7 +215,7 @@ func (k *keeper) giveUp(ctx context.Context, t *Table, cause error) error {
 	defer cancel()
 	reason, refusal := marker{t}.describeFailure(cause), deletion.Refusal(cause)
 	if conn, err := k.db.Connect(ctx); err == nil {
-		defer database.Disconnect(ctx, conn)
+		defer pg.Disconnect(ctx, conn)
 		present := *t
 		if unfit, ok := errors.AsType[*hint.Error](present.Inspect(ctx, conn)); ok { // such as a missing right, for which it has a better hint
 			return unfit

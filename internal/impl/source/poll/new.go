@@ -8,7 +8,7 @@ import (
 
 // New returns the Database for db, which has source: poll. It connects to nothing.
 func New(db database.DB) *Database {
-	d := &Database{Poll: db.Database.Poll, Entry: Entry{db.Database.Name}, ConnConfig: db.ServerConfig, Store: db.Store, Key: db.CheckpointKey()}
+	d := &Database{Poll: db.Database.Poll, Entry: Entry{db.Database.Name}, ConnConfig: db.PG.Target, Store: db.Store, Key: db.CheckpointKey()}
 	d.File = func() edit.File { return database.FileOf(db) }
 	d.SaveEvery = db.Checkpoint.Interval
 	d.Letters = database.LettersPlace(db)

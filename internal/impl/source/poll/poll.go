@@ -31,6 +31,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
@@ -40,10 +41,10 @@ var (
 	readSettings = map[string]string{
 		"row_security": "off", "jit": "off", "enable_seqscan": "off", "max_parallel_workers_per_gather": "0", "lock_timeout": "1s", "work_mem": "16MB",
 	}
-	reading = "set transaction isolation level repeatable read, read only;" + replication.LocalSettings(readSettings)
+	reading = "set transaction isolation level repeatable read, read only;" + pg.LocalSettings(readSettings)
 	// Providers turn default_transaction_read_only on when the disk is nearly full. Pending rows are still delivered then.
 	writing = "set transaction isolation level read committed, read write;" + also(
-		replication.LocalSettings(map[string]string{"row_security": "off", "jit": "off"}),
+		pg.LocalSettings(map[string]string{"row_security": "off", "jit": "off"}),
 		"set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)")
 )
 
@@ -89,7 +90,7 @@ func runAll(ctx context.Context, conn *pgx.Conn, path, sql string) ([]*pgconn.Re
 	return results[1:], nil
 }
 
-var literal = replication.QuoteLiteral
+var literal = pg.QuoteLiteral
 
 func isTrue(value []byte) bool { return string(value) == "t" }
 

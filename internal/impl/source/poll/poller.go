@@ -14,7 +14,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -118,7 +118,7 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 		defer close(p.batches)
 		r.conn, readErr = p.db.connect(reads, &r.rows)
 		if readErr == nil {
-			defer database.Disconnect(ctx, r.conn)
+			defer pg.Disconnect(ctx, r.conn)
 			readErr = r.run(reads)
 		}
 	})
@@ -257,7 +257,7 @@ func (p *Poller) AwaitChange(ctx context.Context, name event.Position) bool {
 				err = errGone
 			}
 			if err = cmp.Or(err, sleep(ctx, awaitEvery, nil)); err != nil {
-				database.Disconnect(ctx, conn)
+				pg.Disconnect(ctx, conn)
 			}
 		}
 		if errors.Is(err, errGone) {

@@ -6,8 +6,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -19,7 +19,7 @@ func (s Source) Proof(ctx context.Context) (source.Proof, error) {
 	if err != nil {
 		return source.Proof{}, err
 	}
-	defer database.Disconnect(ctx, conn)
+	defer pg.Disconnect(ctx, conn)
 	r, values, err := s.db.Look(ctx, conn)
 	if err != nil {
 		return source.Proof{Rows: &source.RowProof{Problem: err}, Polled: true}, nil

@@ -12,10 +12,10 @@ import (
 
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -134,7 +134,7 @@ func (l *Lease) restamp(ctx context.Context, conn *pgx.Conn, t *Table) error {
 	_, err := runWithRolePath(ctx, conn, writing+fmt.Sprintf(`set local lock_timeout = '10s'; lock %s in exclusive mode;
 		select set_config('walferry.before', pg_current_snapshot()::text, true);
 		update %s set %s = case when %s then pg_current_xact_id() else '1' end where %[4]s or not %s;`,
-		t.SQLName(), t.from(), replication.QuoteIdentifier(t.Progress.Column), pending, t.xid().visible(before+"::pg_snapshot"))+
+		t.SQLName(), t.from(), pg.QuoteIdentifier(t.Progress.Column), pending, t.xid().visible(before+"::pg_snapshot"))+
 		l.update(fmt.Sprintf("progress = progress || pg_catalog.jsonb_build_object(%s, "+
 			"pg_catalog.jsonb_build_object('system_id', %s, 'oid', %d, 'done', %s, 'skipped', %d, 'high', %s))",
 			literal(t.Name()), literal(t.SystemID), t.OID, before, p.Skipped, fmt.Sprintf("least(%d, (select max(%s) from %s))", p.High, column(t.order()), t.from()))))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/memstate"
 	"github.com/walferry/walferry/internal/testkit/walsender"
@@ -39,7 +40,7 @@ func newRig(t *testing.T, progress string) *rig {
 	server := walsender.New(walsender.Config{OnQuery: r.transact})
 	t.Cleanup(server.Close)
 	settings := database.Settings{Database: cfg.Databases[0], Kafka: cfg.Kafka, Checkpoint: cfg.Checkpoint, DialPostgres: server.Dial}
-	r.Database = New(database.DB{Settings: settings, Store: &memstate.Store{}, Letters: &memstate.Letters{}})
+	r.Database = New(database.DB{Settings: settings, PG: settings.Server(pg.NewProcess()), Store: &memstate.Store{}, Letters: &memstate.Letters{}})
 	r.Tables[0].Catalog = Catalog{
 		SystemID: "7", OID: 100, Kind: "r", Parts: Parts{100: 5}, Columns: map[string]Column{"id": {Number: 1}, "seq": {Number: 2}, "xid": {Number: 3}, "status": {Number: 4}},
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 )
 
@@ -96,8 +97,8 @@ func (r *Runner) session(stop context.Context) (published bool, err error) {
 
 // connConfig names the connections of a session apart from those of the audit and of commands, so that a command gives
 // way to them.
-func (r *Runner) connConfig(ctx context.Context) (*pgx.ConnConfig, error) {
-	cfg, err := r.DB.ServerConfig(ctx)
+func (r *Runner) connConfig(ctx context.Context) (pg.Target, error) {
+	cfg, err := r.DB.PG.Target(ctx)
 	if err == nil && cfg.RuntimeParams["application_name"] == "" {
 		cfg.RuntimeParams["application_name"] = "walferry/poll"
 	}

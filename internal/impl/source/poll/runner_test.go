@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
@@ -42,7 +43,7 @@ func TestSessionThatDoesNotOpenReleasesTheLease(t *testing.T) {
 		defer server.Close()
 		defer close(over)
 		settings := database.Settings{Database: cfg.Databases[0], Kafka: cfg.Kafka, Checkpoint: cfg.Checkpoint, DialPostgres: server.Dial}
-		runner := NewRunner(outlet.New(database.DB{Settings: settings}, &monitor.Monitor{}, nil))
+		runner := NewRunner(outlet.New(database.DB{Settings: settings, PG: settings.Server(pg.NewProcess())}, &monitor.Monitor{}, nil))
 
 		for i, want := range []time.Duration{time.Minute, 2 * time.Minute} {
 			began := time.Now()

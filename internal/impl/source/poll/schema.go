@@ -6,8 +6,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/webroles"
-	"github.com/walferry/walferry/replication"
 )
 
 // version is that of a row of walferry_poll.pollers.
@@ -41,7 +41,7 @@ END $walferry$;
 // GrantSQL lets a role use the tables of SchemaSQL.
 func GrantSQL(role string) string {
 	return fmt.Sprintf("GRANT USAGE ON SCHEMA walferry_poll TO %s; GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA walferry_poll TO %[1]s;",
-		replication.QuoteIdentifier(role))
+		pg.QuoteIdentifier(role))
 }
 
 // XIDColumnSQL is the type of the column that progress by snapshot needs. The function returns the top-level transaction, also after a savepoint.
@@ -60,7 +60,7 @@ type DDL struct{ table *Table }
 // their IDs if a subscription moves the table to another cluster.
 func (d DDL) StampSQL() string {
 	t := d.table
-	column := replication.QuoteIdentifier(t.Progress.Column)
+	column := pg.QuoteIdentifier(t.Progress.Column)
 	function := pgx.Identifier{t.Query.Table.Schema, stampTrigger + "_" + t.Progress.Column}.Sanitize()
 	return fmt.Sprintf("CREATE OR REPLACE FUNCTION %s() RETURNS trigger LANGUAGE plpgsql AS %s;\n"+
 		"CREATE OR REPLACE TRIGGER %s BEFORE INSERT ON %s FOR EACH ROW WHEN ((NEW.%s OPERATOR(pg_catalog.=) pg_catalog.pg_current_xact_id()) IS NOT TRUE "+
@@ -87,7 +87,7 @@ func (d DDL) IndexSQL(how string) string {
 	} else if pending := t.unmarked(""); pending != "true" {
 		where = " WHERE " + pending
 	}
-	return fmt.Sprintf("%s ON %s (%s)%s;", strings.TrimSpace("CREATE INDEX "+how), t.SQLName(), replication.QuoteIdentifier(column), where)
+	return fmt.Sprintf("%s ON %s (%s)%s;", strings.TrimSpace("CREATE INDEX "+how), t.SQLName(), pg.QuoteIdentifier(column), where)
 }
 
 // Rights returns the privileges that polling needs on the table. Locking a row needs UPDATE.
@@ -105,5 +105,5 @@ func (d DDL) Rights() []string {
 func (d DDL) GrantSQL(role string) string {
 	t := d.table
 	return fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT %s ON %s TO %[2]s;",
-		replication.QuoteIdentifier(t.Query.Table.Schema), replication.QuoteIdentifier(role), strings.Join(d.Rights(), ", "), t.SQLName())
+		pg.QuoteIdentifier(t.Query.Table.Schema), pg.QuoteIdentifier(role), strings.Join(d.Rights(), ", "), t.SQLName())
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery/deletion"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
@@ -79,7 +80,7 @@ func (t *Table) tree() string {
 	return fmt.Sprintf("(select %d::oid as relid union select relid::oid from pg_catalog.pg_partition_tree(%[1]d::oid)) tree", t.OID)
 }
 
-func column(name string) string { return "t." + replication.QuoteIdentifier(name) }
+func column(name string) string { return "t." + pg.QuoteIdentifier(name) }
 
 // equals returns the operator that compares a column with a value.
 func (t *Table) equals(name string) string { return searchpath.Equals(t.Columns[name].Kind) }
@@ -89,7 +90,7 @@ func (t *Table) equals(name string) string { return searchpath.Equals(t.Columns[
 // indexes, so that Postgres uses these.
 func (t *Table) unmarked(alias string) string {
 	p := &t.Progress
-	name := alias + replication.QuoteIdentifier(p.Column)
+	name := alias + pg.QuoteIdentifier(p.Column)
 	switch {
 	case p.Column == "":
 		return "true"

@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
@@ -184,7 +185,7 @@ func (t *Table) Fits() error {
 }
 
 func (t *Table) fitsSnapshot() error {
-	name, xid, order := t.SQLName(), replication.QuoteIdentifier(t.Progress.Column), replication.QuoteIdentifier(t.order())
+	name, xid, order := t.SQLName(), pg.QuoteIdentifier(t.Progress.Column), pg.QuoteIdentifier(t.order())
 	const orMark = "if a column says which rows are sent, name it in outbox.progress (docs/guides/polling.md), or let config new --table find it. Otherwise: "
 	stamp, stamped := t.Columns[t.Progress.Column]
 	seq, sorted := t.Columns[t.order()]

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
@@ -68,7 +69,7 @@ func (t *Table) explain(conn *pgx.Conn, err error) error {
 	case e.Code == pgerrcode.InsufficientPrivilege && e.Routine == "check_enable_rls":
 		return &hint.Error{
 			Err: table.ErrForbidden, Reason: "row-level security would hide rows of table " + t.SQLName() + " from walferry's role",
-			Hint: "ALTER ROLE " + replication.QuoteIdentifier(role) + " BYPASSRLS, or use a DSN whose role may see every row",
+			Hint: "ALTER ROLE " + pg.QuoteIdentifier(role) + " BYPASSRLS, or use a DSN whose role may see every row",
 		}
 	case e.Code == pgerrcode.InsufficientPrivilege:
 		reason := "walferry's role may not poll table " + t.SQLName() + ": " + e.Message
@@ -159,7 +160,7 @@ func (t *Table) readRemovals(ctx context.Context, conn *pgx.Conn, poller string,
 			return nil, err
 		}
 	}
-	settings := replication.LocalSettings(map[string]string{"jit": "off", "lock_timeout": "50ms", "statement_timeout": "500ms"})
+	settings := pg.LocalSettings(map[string]string{"jit": "off", "lock_timeout": "50ms", "statement_timeout": "500ms"})
 	deleted := fmt.Sprintf(`/* walferry:removals */ select json_build_object('deleted', json_object_agg(part, pg_stat_get_tuples_deleted(part)),
 		'marks_delete', bool_or(%s), 'file', min(relfilenode::bigint), 'toast', min(reltoastrelid::bigint), 'uncounted', bool_or(reltuples < 0))
 		from unnest(%s) part, pg_catalog.pg_class c where c.oid = %d::oid;`, movesMarked, table.Tree(fmt.Sprint(t.OID)), t.OID)

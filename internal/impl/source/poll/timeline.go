@@ -6,11 +6,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/sink"
 )
@@ -19,19 +18,19 @@ import (
 // The role of a poller cannot read a server's history, so only the numbers are compared.
 
 // Timeline implements source.Source.
-func (s Source) Timeline(values state.Values) pghosts.Timeline {
+func (s Source) Timeline(values state.Values) pg.Timeline {
 	return s.db.progressCopy(values).timeline()
 }
 
 // CheckTimeline implements source.Source.
-func (s Source) CheckTimeline(_ context.Context, values state.Values, _ *pgx.ConnConfig, server pghosts.Timeline) error {
+func (s Source) CheckTimeline(_ context.Context, values state.Values, _ pg.Target, server pg.Timeline) error {
 	if stored := s.Timeline(values); server.Before(stored) {
 		return oldPrimaryGap(stored, server)
 	}
 	return nil
 }
 
-func oldPrimaryGap(stored, server pghosts.Timeline) *GapError {
+func oldPrimaryGap(stored, server pg.Timeline) *GapError {
 	return &GapError{
 		Reason: fmt.Sprintf("the progress was stored on timeline %d, the server is on timeline %d and has never been on that", stored.ID, server.ID),
 		Hint:   hint.LeaveOldPrimary + afterRepair,
@@ -58,7 +57,7 @@ func (r *Runner) connect(ctx context.Context, db *Database) (*pgx.Conn, error) {
 		return nil, err
 	}
 	if err := r.admit(ctx, conn); err != nil {
-		database.Disconnect(ctx, conn)
+		pg.Disconnect(ctx, conn)
 		return nil, err
 	}
 	return conn, nil
@@ -69,17 +68,17 @@ func (r *Runner) admit(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
-	id, err := pghosts.ReadTimelineID(ctx, conn.PgConn())
+	id, err := pg.ReadTimelineID(ctx, conn.PgConn())
 	if err != nil {
 		return err
 	}
-	return r.Admit(ctx, conn, pghosts.Timeline{SystemID: server.SystemID, ID: id})
+	return r.Admit(ctx, conn, pg.Timeline{SystemID: server.SystemID, ID: id})
 }
 
 // checkNoOtherLeader keeps a session from beginning a later timeline while another instance leads on the earlier one.
 // Each server has a lease of its own, and the new timeline in the store would end that leader.
 func (s *session) checkNoOtherLeader(ctx context.Context, lease *Lease) error {
-	server := s.DB.Choice(ctx).Server().Timeline
+	server := s.DB.PG.Choice().Server().Timeline
 	if s.AcceptsGap || server.ID <= 1 {
 		return nil
 	}

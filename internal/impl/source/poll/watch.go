@@ -7,8 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/replication"
 )
 
 const (
@@ -17,7 +17,7 @@ const (
 	watchMarks = 50_000 // the next look is due early after this many marks, which bounds the memory for their ids
 )
 
-var watchSettings = "set transaction isolation level read committed, read only;" + also(replication.LocalSettings(map[string]string{
+var watchSettings = "set transaction isolation level read committed, read only;" + also(pg.LocalSettings(map[string]string{
 	"row_security": "off", "jit": "off", "max_parallel_workers_per_gather": "0", "lock_timeout": "50ms", "statement_timeout": "500ms",
 	"enable_sort": "off", "enable_bitmapscan": "off",
 }), toLocalZone)

@@ -71,7 +71,7 @@ func (c *coverage) warnOfAdded(ctx context.Context, known replication.Membership
 	if len(added) == 0 {
 		return nil
 	}
-	return c.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return c.DB.PG.With(ctx, func(conn *pgx.Conn) error {
 		var next uint64
 		err := database.SetForCatalog(ctx, conn)
 		if err == nil {

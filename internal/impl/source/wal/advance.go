@@ -12,6 +12,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/impl/source/catchup"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -67,7 +68,7 @@ func discard(ctx context.Context, conn *pgx.Conn, slot *replication.Slot, public
 	for rows := discardRows; rows >= discardRows; {
 		err := conn.QueryRow(ctx, `/* walferry:discard */ select count(*)
 			from pg_catalog.pg_logical_slot_get_binary_changes($1, $2::pg_lsn, $3::int, 'proto_version', '1', 'publication_names', $4)`,
-			slot.Name, to.String(), discardRows, replication.QuoteIdentifier(publication)).Scan(&rows)
+			slot.Name, to.String(), discardRows, pg.QuoteIdentifier(publication)).Scan(&rows)
 		if err != nil {
 			return fmt.Errorf("advance slot %q to %s: %w", slot.Name, to, err)
 		}

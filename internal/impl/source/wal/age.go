@@ -15,7 +15,6 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -38,7 +37,7 @@ const doubtSQL = `/* walferry:doubt */ select exists(select from pg_catalog.pg_r
 // The catalog cannot tell: ALTER PUBLICATION renews xmin, and a new slot takes its catalog_xmin from other slots. Reading the slot itself would make
 // it count as read.
 func CheckSlotAge(ctx context.Context, db database.DB, patient bool) error {
-	cfg, err := db.ServerConfig(ctx)
+	cfg, err := db.PG.Target(ctx)
 	if err != nil {
 		return err
 	}
@@ -46,7 +45,7 @@ func CheckSlotAge(ctx context.Context, db database.DB, patient bool) error {
 	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
 		p.older = p.older || n.Code == pgerrcode.ObjectNotInPrerequisiteState && n.File == "pgoutput.c"
 	} // Postgres 18 only warns
-	if p.conn, err = searchpath.ConnectToRead(ctx, cfg, nil); err != nil {
+	if p.conn, err = cfg.ConnectToRead(ctx, nil); err != nil {
 		return err
 	}
 	defer func() { _ = p.conn.Close(context.WithoutCancel(ctx)) }() // nothing was written

@@ -91,7 +91,7 @@ func counts(m *replication.Message) bool {
 }
 
 // CatchUpConfig returns how the database catches up, if it does.
-func CatchUpConfig(o database.Settings) catchup.Config {
+func CatchUpConfig(o database.DB) catchup.Config {
 	c := o.Database.CatchUp
-	return catchup.Config{ConnConfig: o.ServerConfig, Readers: c.Readers, After: int64(c.After), ReadBuffer: o.Limits().Read, Log: o.Log}
+	return catchup.Config{ConnConfig: o.PG.Target, Readers: c.Readers, After: int64(c.After), ReadBuffer: o.Limits().Read, Log: o.Log}
 }

@@ -100,7 +100,7 @@ func (c *checkpoints) reopenStore(ctx context.Context, k *checkpoint.Keeper) err
 // acquireStore opens the store, unless another instance has taken over the
 // slot. Opening it would fence that instance.
 func (c *checkpoints) acquireStore(ctx context.Context) (checkpoint.Store, error) {
-	err := c.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return c.stream.CheckSlotHeld(ctx, conn) })
+	err := c.outlet.DB.PG.With(ctx, func(conn *pgx.Conn) error { return c.stream.CheckSlotHeld(ctx, conn) })
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
@@ -24,7 +24,7 @@ type Copy struct {
 // Copy makes a copy of the slot with that name. Call Seek, Start and Run next. From Start on, conn belongs to the Copy.
 func (s Slot) Copy(ctx context.Context, conn *pgx.Conn, name string, cfg decode.Config) (_ *Copy, err error) {
 	s.Config.Copy = name
-	if s.Config.Conn, err = s.db.ServerConfig(ctx); err != nil {
+	if s.Config.Conn, err = s.db.PG.Target(ctx); err != nil {
 		return nil, err
 	}
 	stream, err := replication.Open(ctx, s.Config, conn)
@@ -112,9 +112,9 @@ func (v visibleOnly) Event(ctx context.Context, m *replication.Message, ev *deco
 }
 
 func (c *Copy) connect(ctx context.Context) (*pgx.Conn, error) {
-	cfg, err := c.slot.db.ServerConfig(ctx)
+	cfg, err := c.slot.db.PG.Target(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return searchpath.ConnectSQL(ctx, cfg)
+	return cfg.Connect(ctx, pg.Session)
 }

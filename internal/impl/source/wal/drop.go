@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
@@ -48,7 +49,7 @@ func (s Slot) slotRemovals(ctx context.Context, conn *pgx.Conn, d source.Drop, n
 		}
 		if name == s.Config.Slot && neverAdopted {
 			d.SayLast(fmt.Sprintf("slot %s stays, because nothing shows that walferry has used it. It keeps WAL until it is read or dropped. "+
-				"If no other program needs it: SELECT pg_catalog.pg_drop_replication_slot(%s);", name, replication.QuoteLiteral(name)))
+				"If no other program needs it: SELECT pg_catalog.pg_drop_replication_slot(%s);", name, pg.QuoteLiteral(name)))
 			continue
 		}
 		lost := fmt.Sprintf("events in the last %s of WAL may not be published yet, and will never be", humanize.IBytes(uint64(slot.ConfirmedLag())))
@@ -66,7 +67,7 @@ func (s Slot) slotRemovals(ctx context.Context, conn *pgx.Conn, d source.Drop, n
 
 // publicationRemovals has the publication if `walferry init` created it, the connected role owns it, and no other slot may need it.
 func (s Slot) publicationRemovals(ctx context.Context, d source.Drop) (_ []source.Removal, created bool, _ error) {
-	name := "publication " + replication.QuoteIdentifier(s.Config.Publication)
+	name := "publication " + pg.QuoteIdentifier(s.Config.Publication)
 	var owned, shared bool
 	err := d.Conn.QueryRow(ctx, `/* walferry:drop */ select coalesce(split_part(obj_description(oid, 'pg_publication'), chr(10), 1) = $2, false), pg_has_role(pubowner, 'USAGE'),
 		exists(select from pg_catalog.pg_replication_slots where database = current_database() and slot_name not in ($3, $4))

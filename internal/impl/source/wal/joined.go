@@ -52,7 +52,7 @@ func (j *joinedTables) read(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
 	var comment, end string
-	err := j.db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err := j.db.PG.With(ctx, func(conn *pgx.Conn) error {
 		if err := conn.QueryRow(ctx, `/* walferry:end */ select pg_current_wal_insert_lsn()::text`).Scan(&end); err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -52,7 +53,7 @@ func inHistory(ctx context.Context, conn *pgx.Conn, server replication.Server, c
 	err := conn.QueryRow(ctx, `/* walferry:end */ select pg_current_wal_insert_lsn()`).Scan(&found.WALEnd)
 	end := found.WALEnd
 	if err == nil && c.Timeline != server.Timeline {
-		if found.Timelines, err = replication.ReadTimelines(ctx, conn.Config(), server); err == nil {
+		if found.Timelines, err = replication.ReadTimelines(ctx, pg.TargetOf(conn), server); err == nil {
 			end, err = c.CommonHistory(found)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -93,7 +94,7 @@ func (r *Runner) reportSentAndLost(ctx context.Context, conn *pgx.Conn, openErr 
 	if err != nil || server.Timeline <= r.sent.Timeline {
 		return err
 	}
-	timelines, err := replication.ReadTimelines(ctx, conn.Config(), server)
+	timelines, err := replication.ReadTimelines(ctx, pg.TargetOf(conn), server)
 	if err != nil {
 		return err
 	}

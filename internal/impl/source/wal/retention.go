@@ -38,7 +38,7 @@ func (s retention) run(ctx context.Context) error {
 		}
 		status := &monitor.RetentionStatus{Slot: s.outlet.DB.Database.RetentionName()}
 		checking, cancel := context.WithTimeout(ctx, advanceTimeout)
-		err := s.outlet.DB.WithSQL(checking, func(conn *pgx.Conn) error {
+		err := s.outlet.DB.PG.With(checking, func(conn *pgx.Conn) error {
 			if configured {
 				return s.advanceOrReplace(checking, conn, status, &replaced)
 			}
@@ -89,7 +89,7 @@ func (r *Runner) Maintain(ctx context.Context) error {
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, advanceTimeout)
-		if err := r.outlet.DB.WithSQL(limited, func(conn *pgx.Conn) error { return r.advanceToSize(limited, conn) }); err != nil {
+		if err := r.outlet.DB.PG.With(limited, func(conn *pgx.Conn) error { return r.advanceToSize(limited, conn) }); err != nil {
 			r.outlet.DB.Log.Debug().Err(err).Msg("the retention slot could not be advanced")
 		}
 		cancel()

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/reuse"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
@@ -39,7 +39,7 @@ const (
 // CheckWAL returns nil if Postgres can read the oldest WAL of a slot that has passed Slot.Check, and a *replication.SlotLostError if that WAL
 // is removed. Any other error leaves the question open. It neither holds nor changes the slot.
 func CheckWAL(ctx context.Context, conn *pgx.Conn, slot string) error {
-	reuse.Forbid(conn)
+	pg.ForbidReuse(conn)
 	const attempts, pause = 5, 100 * time.Millisecond // the checks of other databases may have the spare slots
 	for range attempts {
 		decoded, err := peek(ctx, conn, peekCopySQL, slot)
@@ -52,7 +52,7 @@ func CheckWAL(ctx context.Context, conn *pgx.Conn, slot string) error {
 }
 
 func peek(ctx context.Context, conn *pgx.Conn, query, slot string) (decoded bool, _ error) {
-	sql := "/* walferry:peek */ set local statement_timeout = '2s'; " + fmt.Sprintf(query, replication.QuoteLiteral(slot))
+	sql := "/* walferry:peek */ set local statement_timeout = '2s'; " + fmt.Sprintf(query, pg.QuoteLiteral(slot))
 	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
 	if err != nil {
 		return false, LostIfRemoved(slot, err)

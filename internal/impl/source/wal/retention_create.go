@@ -46,7 +46,7 @@ const createTimeout = 10 * time.Second
 // To another process, a missing slot looks as if a person had dropped it. So the drop comes as late as possible.
 func createRetention(ctx context.Context, db database.DB, conn *pgx.Conn, server replication.Server, lost bool) (dropped bool, _ error) {
 	name := db.Database.RetentionSlot()
-	cfg, err := db.ServerConfig(ctx)
+	cfg, err := db.PG.Target(ctx)
 	if err != nil {
 		return false, err
 	}

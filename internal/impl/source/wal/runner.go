@@ -18,7 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/catchup"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/pgsession"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
@@ -84,7 +84,7 @@ type heldPosition struct {
 func NewRunner(out *outlet.Outlet, checkNotPolled func(context.Context, *pgx.Conn) error) *Runner {
 	r := &Runner{outlet: out, notPolled: checkNotPolled, decode: out.DB.Decoding(true)}
 	if out.DB.Database.CatchesUp() {
-		r.catchUp = &catchup.Tracker{Config: CatchUpConfig(out.DB.Settings)}
+		r.catchUp = &catchup.Tracker{Config: CatchUpConfig(out.DB)}
 	}
 	return r
 }
@@ -116,7 +116,7 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 	}
 	r.outlet.Leads.Store(true)
 	defer s.stream.Close(ctx)
-	defer func() { pgsession.Close(context.WithoutCancel(ctx), s.watch.Conn.PgConn()) }()
+	defer func() { pg.Close(context.WithoutCancel(ctx), s.watch.Conn.PgConn()) }()
 	defer r.showToGuard(s)()
 	defer s.output.CloseStore()
 	// After a Postgres restart, this may be lower than the LSN we last
@@ -177,7 +177,7 @@ func (r *Runner) Succeed(earlier outlet.Runner) {
 // processes.
 func (r *Runner) awaitFreeSlot(ctx context.Context) {
 	// If the connection fails, the next session reports it.
-	_ = r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+	_ = r.outlet.DB.PG.With(ctx, func(conn *pgx.Conn) error {
 		if r.outlet.DB.Sidecar != "" {
 			_ = r.followLeader(ctx, conn) // a checkpoint that stays is reported at the takeover
 		}
@@ -208,7 +208,7 @@ func (r *Runner) missingSlot(ctx context.Context) error {
 		return err
 	}
 	mayHavePatroni := true
-	err = r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err = r.outlet.DB.PG.With(ctx, func(conn *pgx.Conn) error {
 		// Patroni always names its cluster. The answer only shortens a message,
 		// so an error does not matter.
 		_ = conn.QueryRow(ctx, `/* walferry:cluster_name */ select pg_catalog.current_setting('cluster_name') <> '' as named`).Scan(&mayHavePatroni)
@@ -239,7 +239,7 @@ func (r *Runner) checkNames(ctx context.Context, conn *pgx.Conn) error {
 // checkNotPolled is for a slot without a checkpoint. It fails if the slot would
 // take the place of polling, whose pending rows it does not have.
 func (r *Runner) checkNotPolled(ctx context.Context) error {
-	return r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return r.notPolled(ctx, conn) })
+	return r.outlet.DB.PG.With(ctx, func(conn *pgx.Conn) error { return r.notPolled(ctx, conn) })
 }
 
 // explainMissingTable returns err, or what has become of the table that err
@@ -259,7 +259,7 @@ func (r *Runner) explainMissingTable(ctx context.Context, err error) error {
 			return found
 		}
 	}
-	notMigrated := r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return r.outlet.DB.CheckMigrated(ctx, conn) })
+	notMigrated := r.outlet.DB.PG.With(ctx, func(conn *pgx.Conn) error { return r.outlet.DB.CheckMigrated(ctx, conn) })
 	if errors.Is(notMigrated, replication.ErrNoTable) {
 		return notMigrated
 	}

@@ -10,8 +10,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/impl/source/catchup"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/pghosts"
-	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/known"
 	"github.com/walferry/walferry/replication"
@@ -25,11 +24,11 @@ const WatchInterval = 5 * time.Second
 // except its store and its sink. The slot comes first because it is the lock
 // between instances: only its holder may write to the broker.
 func (s *session) open(ctx context.Context) error {
-	cfg, err := s.outlet.DB.ServerConfig(ctx)
+	cfg, err := s.outlet.DB.PG.Target(ctx)
 	if err != nil {
 		return err
 	}
-	sql, err := searchpath.ConnectSQL(ctx, cfg)
+	sql, err := cfg.Connect(ctx, pg.Session)
 	if err != nil {
 		return err
 	}
@@ -53,7 +52,7 @@ func (s *session) open(ctx context.Context) error {
 // checkServer fails if the session must not read the server of conn, or not
 // now.
 func (s *session) checkServer(ctx context.Context, conn *pgx.Conn, server replication.Server) error {
-	timeline := pghosts.Timeline{SystemID: server.SystemID, ID: server.Timeline}
+	timeline := pg.Timeline{SystemID: server.SystemID, ID: server.Timeline}
 	if err := s.outlet.Admit(ctx, conn, timeline); err != nil {
 		return err
 	}
@@ -67,7 +66,7 @@ func (s *session) checkServer(ctx context.Context, conn *pgx.Conn, server replic
 }
 
 // takeSlot opens the stream.
-func (s *session) takeSlot(ctx context.Context, conn *pgx.ConnConfig, sql *pgx.Conn, server replication.Server) (err error) {
+func (s *session) takeSlot(ctx context.Context, conn pg.Target, sql *pgx.Conn, server replication.Server) (err error) {
 	db := &s.outlet.DB
 	r := s.runner
 	_, tables := db.Tables()
@@ -175,7 +174,7 @@ func (s *session) setUpWatch(sql *pgx.Conn) {
 		Conn:      sql,
 		KeepsConn: !s.skips, // for the last confirmation
 		Stream:    s.stream,
-		Connect:   s.outlet.DB.ConnectToAnyHost,
+		Connect:   s.outlet.DB.PG.ConnectToAnyHost,
 		Interval:  WatchInterval,
 		Grace:     s.outlet.DB.Database.ShutdownGrace,
 		Report:    s.slotPolled,

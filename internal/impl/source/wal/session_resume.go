@@ -277,7 +277,7 @@ func (s *session) resumePoint(ctx context.Context, c *checkpoint.Checkpoint, sto
 	}
 	gap, isGap := errors.AsType[*replication.GapError](err)
 	if isGap {
-		err := s.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return s.checkNotStale(ctx, conn, c) })
+		err := s.outlet.DB.PG.With(ctx, func(conn *pgx.Conn) error { return s.checkNotStale(ctx, conn, c) })
 		if errors.Is(err, replication.ErrStreamEnded) {
 			err = s.stream.TerminalError()
 		}

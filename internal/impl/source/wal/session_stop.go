@@ -13,7 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/format/schema"
 	"github.com/walferry/walferry/internal/impl/source/catchup"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/pgsession"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
@@ -92,7 +92,7 @@ func (s *session) sendFinal(ctx context.Context) error {
 	if !s.watch.Conn.IsClosed() {
 		return s.feedback.FinalOn(ctx, s.watch.Conn)
 	}
-	return s.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return s.feedback.FinalOn(ctx, conn) })
+	return s.outlet.DB.PG.With(ctx, func(conn *pgx.Conn) error { return s.feedback.FinalOn(ctx, conn) })
 }
 
 // isHeld reports whether the session has confirmed less than it could, for the
@@ -125,8 +125,8 @@ func (s *session) tellPostgres(ctx context.Context, err error) error {
 			return err
 		}
 	}
-	pgsession.Close(ctx, s.watch.Conn.PgConn()) // to make room for the next
-	return s.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+	pg.Close(ctx, s.watch.Conn.PgConn()) // to make room for the next
+	return s.outlet.DB.PG.With(ctx, func(conn *pgx.Conn) error {
 		if streamFailed {
 			// The walsender sends its ERROR before it releases the slot.
 			replication.AwaitFree(ctx, conn, s.outlet.DB.Database.Slot)

@@ -40,7 +40,7 @@ func (s *session) resumeSidecar(ctx context.Context) error {
 	db := &s.outlet.DB
 	var last *checkpoint.Checkpoint
 	var snapshot string
-	err := db.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
+	err := db.PG.With(ctx, func(conn *pgx.Conn) (err error) {
 		if last, err = db.ReadSidecar(ctx, conn); err == nil {
 			snapshot, err = passedSnapshot(ctx, conn, db.Database.Slot)
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/reuse"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
@@ -133,7 +133,7 @@ var errSkipRuns = source.Restart(errors.New("`walferry dlq skip` runs: the trans
 func (r *Runner) excludeSkip(ctx context.Context, conn *pgx.Conn, skips bool) error {
 	slot := r.outlet.DB.Database.Slot
 	if skips {
-		reuse.Forbid(conn)
+		pg.ForbidReuse(conn)
 		_, err := conn.Exec(ctx, "/* walferry:skip */ select pg_advisory_lock_shared("+skipLock+")", slot)
 		return err
 	}

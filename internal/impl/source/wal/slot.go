@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -89,7 +90,7 @@ func readTimelines(ctx context.Context, conn *pgx.Conn, server replication.Serve
 	if timelines, ok := known[key].(replication.Timelines); ok {
 		return timelines, nil
 	}
-	timelines, err := replication.ReadTimelines(ctx, conn.Config(), server)
+	timelines, err := replication.ReadTimelines(ctx, pg.TargetOf(conn), server)
 	if err == nil {
 		known[key] = timelines
 	}
@@ -185,7 +186,7 @@ func timedOut(w source.Wait, slot *replication.Slot, lsn event.LSN) error {
 func (s Slot) Target() guard.Target {
 	return guard.Target{
 		Deployment: database.DeploymentOf(s.db), Slot: s.Config.Slot, Retention: s.db.Database.RetentionSlot(), Publication: s.Config.Publication,
-		Connect: s.db.ConnectSQL, Checkpoint: s.db.ReadCheckpoint, Patience: guard.Patience(s.db.Checkpoint.Interval),
+		Connect: s.db.PG.Connect, Checkpoint: s.db.ReadCheckpoint, Patience: guard.Patience(s.db.Checkpoint.Interval),
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 // Status implements source.Source.
 func (s Slot) Status(ctx context.Context, running *monitor.Status) (status source.Status, err error) {
 	look := &status.Look
-	err = s.db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err = s.db.PG.With(ctx, func(conn *pgx.Conn) error {
 		slot, err := ReadOwnSlot(ctx, conn, s.Config.Slot)
 		if err != nil {
 			look.Dropped = errors.Is(err, replication.ErrNoSlot) && s.hadSlot(ctx)

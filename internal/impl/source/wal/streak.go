@@ -56,7 +56,7 @@ func (c *coverage) resumeParts(ctx context.Context, streak *delivery.Streak) {
 	if len(c.publication.Load().Names) == 0 {
 		return
 	}
-	err := c.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+	err := c.DB.PG.With(ctx, func(conn *pgx.Conn) error {
 		c.lookAtParts(ctx, conn, streak)
 		return streak.Renewed(ctx, conn)
 	})

@@ -4,26 +4,24 @@ import (
 	"context"
 	"math"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
 // Timeline implements source.Source.
-func (s Slot) Timeline(values state.Values) pghosts.Timeline {
+func (s Slot) Timeline(values state.Values) pg.Timeline {
 	c, _ := s.Passed(values) // a session reports a checkpoint that cannot be read
 	if c == nil {
-		return pghosts.Timeline{}
+		return pg.Timeline{}
 	}
-	return pghosts.Timeline{SystemID: c.SystemID, ID: c.Timeline}
+	return pg.Timeline{SystemID: c.SystemID, ID: c.Timeline}
 }
 
 // CheckTimeline implements source.Source. It may open a replication connection.
-func (s Slot) CheckTimeline(ctx context.Context, values state.Values, cfg *pgx.ConnConfig, server pghosts.Timeline) error {
+func (s Slot) CheckTimeline(ctx context.Context, values state.Values, cfg pg.Target, server pg.Timeline) error {
 	stored := s.Timeline(values)
 	isCommonToAll := stored.ID == 1
 	if !stored.Comparable(server) || isCommonToAll {

@@ -18,7 +18,7 @@ func (r *Runner) standBy(ctx context.Context) error {
 		r.awaitFreeSlot(ctx)
 		return nil
 	}
-	err := r.outlet.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return r.awaitOtherReader(ctx, conn) })
+	err := r.outlet.DB.PG.With(ctx, func(conn *pgx.Conn) error { return r.awaitOtherReader(ctx, conn) })
 	if ctx.Err() == nil {
 		return err
 	}

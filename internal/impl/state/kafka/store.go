@@ -9,9 +9,7 @@ import (
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/broker"
 	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
-	"github.com/walferry/walferry/internal/impl/broker/kafka/contact"
 	"github.com/walferry/walferry/internal/lib/kafka/compacted"
-	"github.com/walferry/walferry/internal/lib/kafka/seeds"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/route"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
@@ -24,16 +22,6 @@ type Store struct {
 	ExactlyOnce bool
 	Names       []string        // of all databases of the process
 	Events      func() []string // returns patterns for the topics of events
-}
-
-// ShareReaders returns a context in which all stores read each checkpoint topic only once, and all clients share their probes, until end is called.
-func ShareReaders(ctx context.Context) (_ context.Context, end func()) {
-	ctx, endProbes := seeds.Share(contact.Share(ctx))
-	ctx, endReaders := compacted.Share(ctx)
-	return ctx, func() {
-		endReaders()
-		endProbes()
-	}
 }
 
 // Place implements state.Store.
@@ -95,7 +83,7 @@ func (s Store) List(ctx context.Context) (state.Values, error) {
 
 // Acquire implements state.Store.
 func (s Store) Acquire(ctx context.Context, systemID string) (checkpoint.Store, error) {
-	s.Broker = s.Broker.Watched(ctx)
+	s.Broker = s.Broker.Watched()
 	cfg, err := s.Config(systemID)
 	if err != nil {
 		return nil, err
@@ -110,7 +98,7 @@ func (s Store) Acquire(ctx context.Context, systemID string) (checkpoint.Store, 
 // Transact is Acquire, and also returns a sink. Each Write of the store commits the events of that sink.
 func (s Store) Transact(ctx context.Context, systemID string, events broker.Config) (*kafkastore.Store, *kafkasink.Sink, error) {
 	s.ExactlyOnce = true
-	s.Broker = s.Broker.Watched(ctx)
+	s.Broker = s.Broker.Watched()
 	cfg, err := s.Config(systemID)
 	if err != nil {
 		return nil, nil, err
@@ -127,7 +115,7 @@ func (s Store) Transact(ctx context.Context, systemID string, events broker.Conf
 
 // Await implements state.Store.
 func (s Store) Await(ctx context.Context, done func(state.Values) bool) error {
-	s.Broker = s.Broker.Watched(ctx)
+	s.Broker = s.Broker.Watched()
 	cfg, err := s.Config("")
 	if err != nil {
 		return err

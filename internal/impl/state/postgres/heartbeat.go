@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/walferry/walferry/internal/lib/reuse"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // heartbeater implements state.Heartbeater. A heartbeat is a shared advisory lock whose two numbers are the hash of a key and the server's time. It makes no WAL,
@@ -24,7 +24,7 @@ func (p *heartbeater) Heartbeat(ctx context.Context, key string) error {
 		if err := p.checkVersion(ctx); err != nil {
 			return err
 		}
-		reuse.Forbid(p.conn)
+		pg.ForbidReuse(p.conn)
 		return p.execute(ctx, "select t, case when pg_try_advisory_lock_shared(hashtext($1), t) then pg_advisory_unlock_shared(hashtext($1), $2::int) end "+
 			"from (select "+heartbeatClock+") as clock(t)", []any{key, p.heartbeat}, []any{&p.heartbeat, nil}, nil)
 	})

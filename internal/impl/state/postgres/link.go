@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/reuse"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
@@ -117,7 +117,7 @@ func (l *link) use(ctx context.Context, do func(context.Context) error) error {
 	if err == nil {
 		err = l.run(ctx, do)
 		if hasFailed := err != nil && !errors.Is(err, errNoTables); hasFailed {
-			reuse.Forbid(l.conn)
+			pg.ForbidReuse(l.conn)
 		}
 	}
 	if err != nil && errors.Is(context.Cause(ctx), errSilent) {
@@ -151,17 +151,18 @@ func (l *link) connect(ctx context.Context) error {
 	if l.conn != nil && !l.conn.IsClosed() {
 		return nil
 	}
-	cfg, err := l.store.connConfig(ctx)
+	to, err := l.store.target(ctx)
 	if err != nil {
 		return err
 	}
-	l.role = cfg.User
+	l.role = to.User
 	l.heartbeat = nil
 	if admin := l.store.Admin; admin != nil {
 		admin = admin.Copy()
-		admin.Database, cfg = cfg.Database, admin
+		admin.Database = to.Database
+		to = to.With(admin)
 	}
-	l.conn, err = searchpath.WayFor(l.store.Pooled, l.store.Admin != nil).Connect(ctx, cfg, "store of "+l.store.Key)
+	l.conn, err = to.Reuse(ctx, pg.WayFor(l.store.Pooled, l.store.Admin != nil), "store of "+l.store.Key)
 	if err != nil {
 		return err
 	}
@@ -176,7 +177,7 @@ func (l *link) connect(ctx context.Context) error {
 // set changes a setting that only avoids slow plans, unless other clients may get the session.
 func (l *link) set(ctx context.Context, sql string) (err error) {
 	if !l.store.Pooled {
-		reuse.Forbid(l.conn)
+		pg.ForbidReuse(l.conn)
 		_, err = l.conn.Exec(ctx, sql)
 	}
 	return err
@@ -214,15 +215,16 @@ func (l *link) Close() {
 	l.turn <- struct{}{}
 	defer func() { <-l.turn }()
 	if l.conn != nil {
-		reuse.Release(l.conn)
+		pg.Release(l.conn)
 		l.conn = nil
 	}
 }
 
-// connConfig returns the settings for a new connection of walferry's own role.
-func (s Store) connConfig(ctx context.Context) (*pgx.ConnConfig, error) {
-	if s.ServerConfig != nil {
-		return s.ServerConfig(ctx)
+// target returns where walferry's own role connects.
+func (s Store) target(ctx context.Context) (pg.Target, error) {
+	if !s.Elsewhere {
+		return s.Server.Target(ctx)
 	}
-	return s.Config()
+	cfg, err := s.Config()
+	return s.Server.To(cfg), err
 }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgerrcode"
 
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/webroles"
-	"github.com/walferry/walferry/replication"
 )
 
 // version is that of the tables. A later version must be able to open them, and this one refuses any other.
@@ -48,7 +48,7 @@ END $walferry$;
 
 func grantSQL(role string) string {
 	return fmt.Sprintf("GRANT USAGE ON SCHEMA walferry_state TO %s; "+
-		"GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA walferry_state TO %[1]s;", replication.QuoteIdentifier(role))
+		"GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA walferry_state TO %[1]s;", pg.QuoteIdentifier(role))
 }
 
 // SQL implements state.Tables.
@@ -77,7 +77,7 @@ func (s Store) Prepare(ctx context.Context, _ string, did func(string)) error {
 	if s.Granted != nil {
 		did = s.Granted
 	}
-	did("let role " + replication.QuoteIdentifier(l.role) + " use " + s.Place())
+	did("let role " + pg.QuoteIdentifier(l.role) + " use " + s.Place())
 	return l.checkRights(ctx) // without the right to grant, GRANT only warns
 }
 

@@ -15,23 +15,23 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/rs/zerolog"
 
-	"github.com/walferry/walferry/internal/lib/reuse"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/state"
 )
 
 // Store implements state.Store, state.Tables, state.Copied, state.Hurried and state.Followed.
 type Store struct {
 	Config func() (*pgx.ConnConfig, error) // returns the settings of walferry's own role, with freshly read secrets
-	// ServerConfig, if not nil, is Config for the server of the events, which the tables share.
-	ServerConfig func(context.Context) (*pgx.ConnConfig, error)
-	Admin        *pgx.ConnConfig // if not nil, the store logs in with it instead, to the same database
-	Elsewhere    bool            // the store has a DSN of its own
-	Key          string          // of the database's checkpoint
-	CopyPath     string          // the file that gets a copy of each checkpoint; "" if there is none
-	Pooled       bool            // connections may pass a pooler, so sessions keep no settings
-	Granted      func(string)    // if not nil, Prepare reports a GRANT to it instead
-	Watch        *Watch
-	Log          zerolog.Logger
+	// Server is that of the events, which the tables share unless Elsewhere is true.
+	Server    pg.Server
+	Admin     *pgx.ConnConfig // if not nil, the store logs in with it instead, to the same database
+	Elsewhere bool            // the store has a DSN of its own
+	Key       string          // of the database's checkpoint
+	CopyPath  string          // the file that gets a copy of each checkpoint; "" if there is none
+	Pooled    bool            // connections may pass a pooler, so sessions keep no settings
+	Granted   func(string)    // if not nil, Prepare reports a GRANT to it instead
+	Watch     *Watch
+	Log       zerolog.Logger
 
 	// ForeignPublications returns other people's publications that would contain a new table of a schema.
 	ForeignPublications func(ctx context.Context, conn *pgx.Conn, schema string) ([]string, error)
@@ -88,7 +88,7 @@ const hurryLock = "hashtextextended('walferry hurry ' || $1::text, 0)"
 func (s Store) Hurry(ctx context.Context) (end func()) {
 	l := s.link()
 	err := l.use(ctx, func(ctx context.Context) error {
-		reuse.Forbid(l.conn) // the lock must end with the link
+		pg.ForbidReuse(l.conn) // the lock must end with the link
 		if err := l.checkVersion(ctx); err != nil {
 			return err
 		}

@@ -246,10 +246,10 @@ func TestADatabaseThatIsAddedGetsAllItsValues(t *testing.T) {
 }
 
 func TestOnlyTheSameAccessAndTopicShareAReader(t *testing.T) {
-	ctx, end := Share(t.Context())
-	defer end()
+	readers := NewReaders()
+	defer readers.Close()
 	reader := func(access, topic string) *Reader {
-		r, release := Sharing{Access: access}.Reader(ctx, topic)
+		r, release := Sharing{Readers: readers, Access: access}.Reader(t.Context(), topic)
 		t.Cleanup(release)
 		return r
 	}

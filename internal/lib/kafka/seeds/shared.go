@@ -11,20 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-type contextKey struct{}
-
-// Share returns a context whose clients share their Probes until end is called. If those of ctx already do, it changes nothing.
-func Share(ctx context.Context) (_ context.Context, end func()) {
-	if ctx.Value(contextKey{}) != nil {
-		return ctx, func() {}
-	}
-	alive, end := context.WithCancel(context.WithoutCancel(ctx))
-	return context.WithValue(ctx, contextKey{}, NewProbes(alive)), end
-}
-
 // Options returns the options for clients that use a Dialer, and the function that they must get as their kgo.Dialer.
-func Options(seeds []string, dial DialFunc) ([]kgo.Opt, DialFunc) {
-	c := &clients{seeds: seeds, dial: dial}
+// If probes is nil, these clients get their own.
+func Options(seeds []string, dial DialFunc, probes *Probes) ([]kgo.Opt, DialFunc) {
+	c := &clients{seeds: seeds, dial: dial, probes: probes}
 	return []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.RetryBackoffFn(c.backoff)}, c.dialContext
 }
 
@@ -34,13 +24,13 @@ type clients struct {
 	dial  DialFunc
 
 	first  sync.Once
-	probes *Probes // chosen by the first connection
+	probes *Probes // never nil after the first connection
 	gaveUp atomic.Pointer[time.Time]
 }
 
 func (c *clients) dialContext(ctx context.Context, network, addr string) (net.Conn, error) {
 	c.first.Do(func() {
-		if c.probes, _ = ctx.Value(contextKey{}).(*Probes); c.probes == nil {
+		if c.probes == nil {
 			c.probes = NewProbes(context.WithoutCancel(ctx))
 		}
 	})

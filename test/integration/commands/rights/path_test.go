@@ -11,13 +11,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/replication"
 )
 
 // applicationSQL makes an outbox that works only with the role's search path. Its index fails even the planning of a query without it.
@@ -338,29 +335,6 @@ func TestThePrintedScriptRunsNoMarker(t *testing.T) {
 		d.Expect("a1")
 		running.Stop()
 		s.Do(0, "drop --tables --yes --admin-dsn "+s.DSNOf("admin")) // with the state in Postgres
-	}
-}
-
-func TestExportedConnectionsKeepTheirPath(t *testing.T) {
-	t.Parallel()
-	s := withMarkers(t, markersFirst, "text", plain)
-	ctx := t.Context()
-	cfg, err := pgx.ParseConfig(s.DSNOf("admin"))
-	s.Check(err)
-	var options bridge.Options
-	options.Database.DSN = config.Secret(s.DSNOf("admin"))
-	for name, connect := range map[string]func() (*pgx.Conn, error){
-		"ConnectSQL":    func() (*pgx.Conn, error) { return replication.ConnectSQL(ctx, cfg) },
-		"ConnectPooled": func() (*pgx.Conn, error) { return replication.ConnectPooled(ctx, cfg) },
-		"ConnectToRead": func() (*pgx.Conn, error) { return replication.ConnectToRead(ctx, cfg, nil) },
-		"Options":       func() (*pgx.Conn, error) { return options.ConnectSQL(ctx) },
-	} {
-		conn, err := connect()
-		s.Check(err)
-		_, err = conn.Exec(ctx, "begin;"+replication.LocalSettings(nil))
-		s.Check(err)
-		expectPath(s, name, conn, markersFirst)
-		s.Check(conn.Close(ctx))
 	}
 }
 

@@ -19,9 +19,9 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/kafka"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops/importer"
 	"github.com/walferry/walferry/internal/testkit/world"
-	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/route/debezium"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
@@ -73,13 +73,13 @@ func goldenLines(t *testing.T) (lines []goldenLine) {
 // sql returns the statement that writes the line's row or message.
 func (l goldenLine) sql() string {
 	if m := l.Message; m != nil {
-		return fmt.Sprintf("SELECT pg_logical_emit_message(%s, '%s', %s)", m.Transactional, m.Prefix, replication.QuoteLiteral(m.Content))
+		return fmt.Sprintf("SELECT pg_logical_emit_message(%s, '%s', %s)", m.Transactional, m.Prefix, pg.QuoteLiteral(m.Content))
 	}
 	var names, values []string
 	for name, value := range l.Row {
 		names, values = append(names, name), append(values, "NULL")
 		if value != nil {
-			values[len(values)-1] = replication.QuoteLiteral(*value)
+			values[len(values)-1] = pg.QuoteLiteral(*value)
 		}
 	}
 	return fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)", l.Table, strings.Join(names, ","), strings.Join(values, ","))
@@ -226,7 +226,7 @@ func routeCases(w *world.World, wal [][]byte, wanted func(name string) bool) map
 	w.T.Helper()
 	cfg := w.Wiring().DecodeConfig()
 	cfg.Timeline = func(event.LSN) uint32 { return 1 }
-	decoder, router, records, name := decode.NewDecoder(cfg), route.New(w.Wiring().RouteConfig()), map[string]*kgo.Record{}, ""
+	decoder, router, records, name := decode.NewDecoder(cfg), route.New(w.Open().RouteConfig()), map[string]*kgo.Record{}, ""
 	for _, data := range wal {
 		if _, content, ok := bytes.Cut(data, []byte("case\x00")); ok && data[0] == 'M' {
 			name = string(content[4:])

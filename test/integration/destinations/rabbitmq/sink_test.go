@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/broker/rabbitmq"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -221,10 +222,10 @@ func TestDatabasesShareTheLimitOfUnconfirmedEvents(t *testing.T) {
 	text := fmt.Sprintf("databases: [{name: a, dsn: host=localhost, slot: s, publication: p, outbox: [{table: t}]}]\nsink: {rabbitmq: {url: %q}}", d.url)
 	cfg, err := config.Parse("test", []byte(text), os.LookupEnv)
 	check(t, err)
-	options := wiring.New(cfg, cfg.Databases[0], zerolog.Nop())
+	options := database.SettingsOf(cfg, cfg.Databases[0], zerolog.Nop())
 	options.Databases = 16
 	routes := route.Config{MaxRecord: 1 << 10, Sources: []route.Source{{Topic: route.MustTemplate("t")}}}
-	s, err := wiring.Open(options).Broker.Open(t.Context(), broker.Config{Config: sink.Config{MaxBuffered: 1 << 30, Route: routes}})
+	s, err := wiring.Process{}.Open(options).Broker.Open(t.Context(), broker.Config{Config: sink.Config{MaxBuffered: 1 << 30, Route: routes}})
 	check(t, err)
 	defer s.Close()
 	ended, cancel := context.WithCancel(t.Context())

@@ -20,7 +20,7 @@ func statePlace(w *world.World) statetest.Place {
 	database := func(suffix string) statetest.Database {
 		options := w.Wiring()
 		options.Database.Slot += suffix
-		o := wiring.Open(options)
+		o := wiring.Process{}.Open(options)
 		return statetest.Database{
 			Name: o.Database.Name, Key: o.CheckpointKey(),
 			Store: o.Store, Letters: o.Letters, Broker: o.Broker, Sink: o.Publishing(),
@@ -42,7 +42,7 @@ func TestKafkaPurgesOldLetters(t *testing.T) {
 	t.Parallel()
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Cfg.Kafka.DeadLetterTopic = w.Prefix + "-letters"
-	db, added := wiring.Open(w.Wiring()), time.Now().Add(-72*time.Hour).Truncate(time.Millisecond)
+	db, added := w.Open(), time.Now().Add(-72*time.Hour).Truncate(time.Millisecond)
 	client, err := kgo.NewClient(kgo.SeedBrokers(w.Cfg.Kafka.Brokers...), kgo.MetadataMinAge(100*time.Millisecond))
 	if err != nil {
 		t.Fatal(err)

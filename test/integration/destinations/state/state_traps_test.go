@@ -19,7 +19,7 @@ import (
 func coveringCheckpoint(w *world.World) *checkpoint.Checkpoint {
 	w.T.Helper()
 	confirmed := w.Postgres().Confirmed()
-	c, err := w.Wiring().ReadCheckpoint(w.T.Context())
+	c, err := w.Open().ReadCheckpoint(w.T.Context())
 	if err != nil || c == nil || confirmed > c.Pos {
 		w.T.Fatalf("the slot is at %s, and the checkpoint is %+v: %v", confirmed, c, err)
 	}

@@ -78,7 +78,7 @@ func largeTransactions(f *faultRun) {
 // mustBeInside fails unless the checkpoint lies inside of a transaction.
 func mustBeInside(w *world.World) {
 	w.T.Helper()
-	c, err := w.Wiring().ReadCheckpoint(w.T.Context())
+	c, err := w.Open().ReadCheckpoint(w.T.Context())
 	if err != nil {
 		w.T.Fatal(err)
 	}

@@ -56,7 +56,7 @@ func deliver(w *world.World) []world.Content {
 func mustBeCheckpointed(w *world.World) {
 	w.T.Helper()
 	confirmed := w.Postgres().Confirmed()
-	c, err := w.Wiring().ReadCheckpoint(w.T.Context())
+	c, err := w.Open().ReadCheckpoint(w.T.Context())
 	if err != nil || c == nil {
 		w.T.Fatalf("no checkpoint: %v", err)
 	}

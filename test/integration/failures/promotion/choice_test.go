@@ -11,7 +11,8 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/lib/pghosts"
+	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -28,7 +29,7 @@ func (c *cluster) addThirdServer() *servers.PG {
 }
 
 // fill uses up the connections of a server, until the test ends.
-func (c *cluster) fill(pg *servers.PG) {
+func (c *cluster) fill(server *servers.PG) {
 	c.T.Helper()
 	var all []*pgx.Conn
 	c.T.Cleanup(func() {
@@ -36,13 +37,13 @@ func (c *cluster) fill(pg *servers.PG) {
 			_ = conn.Close(c.T.Context())
 		}
 	})
-	counting := c.on(pg).Connect()
+	counting := c.on(server).Connect()
 	for isFull := false; !isFull; {
-		conn, err := pgx.Connect(c.T.Context(), pg.DSN(c.Name))
+		conn, err := pgx.Connect(c.T.Context(), server.DSN(c.Name))
 		switch {
 		case err == nil:
 			all = append(all, conn)
-		case pghosts.Answer{Err: err}.IsBusy():
+		case pg.Answer{Err: err}.IsBusy():
 			// A connection of walferry that ends would leave room.
 			c.Check(counting.QueryRow(c.T.Context(), `SELECT count(*) >= current_setting('max_connections')::int FROM pg_stat_activity
 				WHERE backend_type = 'client backend' AND application_name NOT LIKE 'walferry%'`).Scan(&isFull))
@@ -127,43 +128,43 @@ func TestAFullHostThatWasNeverSeenIsNamed(t *testing.T) {
 }
 
 // settings returns those of an entry whose DSN lists both servers, the standby server first.
-func (c *cluster) settings() database.Settings {
+func (c *cluster) entry() database.DB {
 	dsn := strings.Replace(c.DSN, addressOf(c.primary), addressOf(c.standby)+","+addressOf(c.primary), 1)
-	return database.Settings{Database: config.Database{Name: c.Name, DSN: config.Secret(dsn)}}
+	return wiring.Process{}.Open(database.Settings{Database: config.Database{Name: c.Name, DSN: config.Secret(dsn)}})
 }
 
-func (c *cluster) timelineOf(conn *pgx.Conn) pghosts.Timeline {
+func (c *cluster) timelineOf(conn *pgx.Conn) pg.Timeline {
 	server, err := replication.ReadServer(c.T.Context(), conn)
 	c.Check(err)
-	return pghosts.Timeline{SystemID: server.SystemID, ID: server.Timeline}
+	return pg.Timeline{SystemID: server.SystemID, ID: server.Timeline}
 }
 
 // The session has taken the last connection, so the server answers no question.
 func TestTheServerThatASessionHasReachedIsTheDecision(t *testing.T) {
 	c := newCluster(t, brokers.Kafka)
-	ctx := pghosts.Share(t.Context())
-	entry := c.settings()
+	ctx := t.Context()
+	entry := c.entry()
 	session := c.Connect()
 	c.fill(c.primary)
-	c.Check(entry.UseServer(ctx, session, c.timelineOf(session)))
-	cfg, err := entry.ServerConfig(ctx)
+	c.Check(entry.PG.Adopt(ctx, session, c.timelineOf(session)))
+	cfg, err := entry.PG.Target(ctx)
 	c.Check(err)
-	if got := fmt.Sprint(cfg.Host, ":", cfg.Port); got != addressOf(c.primary) || pghosts.HasSeveral(cfg) {
+	if got := fmt.Sprint(cfg.Host, ":", cfg.Port); got != addressOf(c.primary) || pg.HasSeveral(cfg.ConnConfig) {
 		t.Errorf("a new connection tries %s first, want only %s", got, addressOf(c.primary))
 	}
 }
 
 func TestASessionThatReachesADrillLeavesAFullPrimaryItsEntry(t *testing.T) {
 	c := newCluster(t, brokers.Kafka)
-	ctx := pghosts.Share(t.Context())
-	entry := c.settings()
-	_, err := entry.ServerConfig(ctx)
+	ctx := t.Context()
+	entry := c.entry()
+	_, err := entry.PG.Target(ctx)
 	c.Check(err)
 	c.promoteBeside()
 	c.fill(c.primary)
-	entry.Choice(ctx).Doubt()
+	entry.PG.Choice().Doubt()
 	session := c.on(c.standby).Connect()
-	if err := entry.UseServer(ctx, session, c.timelineOf(session)); !errors.Is(err, replication.ErrOtherServer) {
-		t.Errorf("got %v, want %v", err, replication.ErrOtherServer)
+	if err := entry.PG.Adopt(ctx, session, c.timelineOf(session)); !errors.Is(err, pg.ErrOtherServer) {
+		t.Errorf("got %v, want %v", err, pg.ErrOtherServer)
 	}
 }

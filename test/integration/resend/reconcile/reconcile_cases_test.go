@@ -15,7 +15,6 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -321,7 +320,7 @@ func TestReconcileNeedsATableAndItsSlot(t *testing.T) {
 	}{
 		{"messages only", func(o *reconcile.Options) { o.Database.Outbox = nil }, "no outbox table is configured"},
 		{"no slot", func(o *reconcile.Options) {
-			o.DB = wiring.Reopen(o.DB, func(s *database.Settings) { s.Database.Slot = "absent" })
+			o.DB = o.DB.Reopen(func(s *database.Settings) { s.Database.Slot = "absent" })
 		}, "the slot does not exist"},
 		{"no bridge", func(o *reconcile.Options) { w.Postgres().WALEnd() }, "nobody reads it (hint: start `walferry run`"},
 		{"no table", func(o *reconcile.Options) {

@@ -20,7 +20,6 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/replay"
@@ -119,7 +118,7 @@ func TestRecoverIsInterrupted(t *testing.T) {
 			defer cancel()
 			sent, meanwhile := 0, []world.Content(nil)
 			_, err := w.Commands().Recovering(ctx, recovery.Run, func(o *recovery.Options) {
-				o.DB = wiring.Reopen(o.DB, func(s *database.Settings) { // so that not all is sent at once
+				o.DB = o.DB.Reopen(func(s *database.Settings) { // so that not all is sent at once
 					s.Kafka.MaxBuffered = 4 << 10
 					s.Kafka.MaxRecord = 1 << 10
 				})
@@ -456,7 +455,7 @@ func sorted(s []string) []string { return slices.Sorted(slices.Values(s)) }
 // checkpointValue is what a checkpoint says.
 func checkpointValue(w *world.World) string {
 	w.T.Helper()
-	c, err := w.Wiring().ReadCheckpoint(w.T.Context())
+	c, err := w.Open().ReadCheckpoint(w.T.Context())
 	if err != nil {
 		w.T.Fatal(err)
 	}
@@ -493,7 +492,7 @@ func TestRecoverAfterAPromotionThatLosesWAL(t *testing.T) {
 	r := w.Run("")
 	world.Await(t, "the checkpoint to know of later transactions", func() error {
 		published = world.Concat(published, w.Order("k", `"lost"`))
-		c, err := w.Wiring().ReadCheckpoint(t.Context())
+		c, err := w.Open().ReadCheckpoint(t.Context())
 		if err != nil {
 			return err
 		}

@@ -80,7 +80,7 @@ func TestRecoverTheRowOfASavepoint(t *testing.T) {
 	var want []world.Content
 	world.Await(t, "a checkpoint with a later snapshot", func() error {
 		want = world.Concat(want, w.Order("k", `"published"`))
-		c, err := w.Wiring().ReadCheckpoint(t.Context())
+		c, err := w.Open().ReadCheckpoint(t.Context())
 		if err != nil || c == nil {
 			return fmt.Errorf("no checkpoint: %w", err)
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/checkpoint/kafkastore"
+	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
 	"github.com/walferry/walferry/internal/ops/replay"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -62,7 +63,7 @@ func TestReplayIsResumedWhereItWas(t *testing.T) {
 			return nil
 		})
 	})
-	cfg, err := w.Wiring().Checkpoints("")
+	cfg, err := w.Open().Store.(kafkastate.Store).Config("")
 	if err != nil {
 		t.Fatal(err)
 	}

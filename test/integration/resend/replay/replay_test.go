@@ -40,7 +40,7 @@ func TestReplay(t *testing.T) {
 		o := w.Wiring()
 		w.Order("k", `"before"`)
 		w.DrainAll()
-		if _, err := replay.Save(t.Context(), wiring.Open(o), "deploy", false); err != nil {
+		if _, err := replay.Save(t.Context(), wiring.Process{}.Open(o), "deploy", false); err != nil {
 			t.Fatal(err)
 		}
 		want := w.Order("k", `"first"`)

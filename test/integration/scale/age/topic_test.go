@@ -179,11 +179,12 @@ func (c *cluster) anAbsenceHidesNoTombstone(t *testing.T) {
 
 // A bridge confirms an LSN as soon as its commit is answered. A reader that still got the checkpoint before would report a gap.
 func (c *cluster) aReadSeesEachAnsweredCommit(t *testing.T) {
-	ctx, end := compacted.Share(t.Context())
-	defer end()
+	ctx := t.Context()
+	readers := compacted.NewReaders()
+	defer readers.Close()
 	cfg := kafkastore.Config{
 		Client: []kgo.Opt{kgo.SeedBrokers(c.kafka.Addr())}, Topic: "markers", Key: "a/s", TransactionalID: "markers",
-		Create: kafka.Creation{Allowed: true}, Sharing: compacted.Sharing{Access: "test"},
+		Create: kafka.Creation{Allowed: true}, Sharing: compacted.Sharing{Readers: readers, Access: "test"},
 	}
 	store, err := kafkastore.Open(ctx, cfg)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/prepared"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -20,9 +21,9 @@ import (
 func TestCostOfTheWatch(t *testing.T) {
 	s := site.On(t, site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"autovacuum": "off"}}))
 	s.Exec("CREATE PUBLICATION p")
-	unprepared, err := replication.ConnectSQL(t.Context(), s.Connect().Config())
+	unprepared, err := pg.To(s.Connect().Config()).Connect(t.Context(), pg.Session)
 	s.Check(err)
-	own, err := replication.ConnectSQL(t.Context(), s.Connect().Config())
+	own, err := pg.To(s.Connect().Config()).Connect(t.Context(), pg.Session)
 	s.Check(err)
 	prepared.Enable(t.Context(), own, nil)
 	samples := site.Samples{}

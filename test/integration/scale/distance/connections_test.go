@@ -10,9 +10,8 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/lib/pghosts"
-	"github.com/walferry/walferry/internal/lib/reuse"
-	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/servers"
@@ -46,9 +45,9 @@ func TestAConnectionIsSetUpInThreeRoundTrips(t *testing.T) {
 	cfg, err := pgx.ParseConfig(r.dsn(r.Site, "postgres"))
 	r.Check(err)
 	var conn *pgx.Conn
-	requests := r.postgres.During(func() { conn, err = searchpath.ConnectToRead(t.Context(), cfg, nil) }).Requests
+	requests := r.postgres.During(func() { conn, err = pg.To(cfg).ConnectToRead(t.Context(), nil) }).Requests
 	r.Check(err)
-	defer database.Disconnect(t.Context(), conn)
+	defer pg.Disconnect(t.Context(), conn)
 	if afterLogin := requests[1:]; len(afterLogin) != 3 || strings.Contains(afterLogin[2].Text, "set_config") {
 		t.Errorf("want three requests, the last of which only reads: %v", afterLogin)
 	}
@@ -57,17 +56,20 @@ func TestAConnectionIsSetUpInThreeRoundTrips(t *testing.T) {
 // command is the SQL of a command, without its process.
 type command struct {
 	*site.Site
-	db database.Settings
+	db database.DB
 }
 
 func newCommand(t *testing.T) command {
 	s := site.New(t)
-	return command{s, database.Settings{Database: config.Database{Name: s.Name, DSN: config.Secret(s.DSN)}}}
+	process := wiring.NewProcess(pg.Command)
+	t.Cleanup(process.Close)
+	entry := config.Database{Name: s.Name, DSN: config.Secret(s.DSN)}
+	return command{s, process.Open(database.Settings{Database: entry, Use: pg.Command})}
 }
 
-// use calls do in WithSQL, and returns the session's process ID.
+// use calls do in pg.Server.With, and returns the session's process ID.
 func (c command) use(ctx context.Context, do func(*pgx.Conn) error) (pid uint32) {
-	_ = c.db.WithSQL(ctx, func(conn *pgx.Conn) error {
+	_ = c.db.PG.With(ctx, func(conn *pgx.Conn) error {
 		pid = conn.PgConn().PID()
 		return do(conn)
 	})
@@ -87,8 +89,7 @@ func nothing(*pgx.Conn) error { return nil }
 func TestOnlyAnUnchangedSessionIsReused(t *testing.T) {
 	t.Parallel()
 	c := newCommand(t)
-	ctx, end := reuse.Begin(t.Context())
-	defer end()
+	ctx := t.Context()
 	begin := func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, "begin")
 		return err
@@ -113,7 +114,7 @@ func TestOnlyAnUnchangedSessionIsReused(t *testing.T) {
 func TestAtMostOneConnectionStaysForASecond(t *testing.T) {
 	t.Parallel()
 	c := newCommand(t)
-	ctx, end := reuse.Begin(t.Context())
+	ctx := t.Context()
 	var inner uint32
 	outer := c.use(ctx, func(*pgx.Conn) error {
 		inner = c.use(ctx, nothing) // it does not wait for the busy one
@@ -125,12 +126,12 @@ func TestAtMostOneConnectionStaysForASecond(t *testing.T) {
 	c.awaitEnd(outer)
 	c.awaitEnd(inner)
 
-	lasting := reuse.Disable(ctx)
-	if first := c.use(lasting, nothing); c.use(lasting, nothing) == first {
-		t.Error("a connection was reused after Disable")
+	lasting := command{c.Site, c.db.Reopen(func(s *database.Settings) { s.Use = pg.Task })}
+	if first := lasting.use(ctx, nothing); lasting.use(ctx, nothing) == first {
+		t.Error("a task has reused a connection")
 	}
 	last := c.use(ctx, nothing)
-	end()
+	wiring.ProcessOf(c.db).Close()
 	if c.use(ctx, nothing) == last {
 		t.Error("a connection was reused after the end")
 	}
@@ -140,13 +141,12 @@ func TestAnIdleConnectionGivesWayAtALimit(t *testing.T) {
 	t.Parallel()
 	c := newCommand(t)
 	c.Exec("CREATE ROLE " + c.Name + " LOGIN CONNECTION LIMIT 1")
-	c.db.Database.DSN = config.Secret(c.DSNOf(c.Name))
-	ctx, end := reuse.Begin(pghosts.Share(t.Context()))
-	defer end()
+	c.db = c.db.Reopen(func(s *database.Settings) { s.Database.DSN = config.Secret(c.DSNOf(c.Name)) })
+	ctx := t.Context()
 	c.use(ctx, nothing)
-	cfg, err := c.db.ConnConfig()
+	cfg, err := c.db.PG.Target(ctx)
 	c.Check(err)
-	conn, err := searchpath.ConnectToRead(ctx, cfg, nil)
+	conn, err := cfg.ConnectToRead(ctx, nil)
 	c.Check(err)
-	database.Disconnect(ctx, conn)
+	pg.Disconnect(ctx, conn)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -23,7 +24,7 @@ import (
 func snapshotOf(s *site.Site) *table.Snapshot {
 	cfg, err := pgx.ParseConfig(s.DSN)
 	s.Check(err)
-	snapshot, err := table.Open(s.T.Context(), cfg, "")
+	snapshot, err := table.Open(s.T.Context(), pg.To(cfg), "")
 	s.Check(err)
 	s.T.Cleanup(func() { snapshot.Close(s.T.Context()) })
 	return snapshot

@@ -12,8 +12,8 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/testkit/world"
-	"github.com/walferry/walferry/replication"
 )
 
 // A host that is reached and never answers does not keep walferry from the next one of the list.
@@ -63,14 +63,14 @@ func TestHostsAreLookedUpForEachConnection(t *testing.T) {
 	behind := net.JoinHostPort(cfg.Host, fmt.Sprint(cfg.Port))
 	cfg.Host = "postgres.example"
 	cfg.LookupFunc = func(context.Context, string) ([]string, error) { return []string{behind}, nil }
-	conn, err := replication.ConnectSQL(t.Context(), cfg)
+	conn, err := pg.To(cfg).Connect(t.Context(), pg.Session)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close(context.Background()) }()
 	for name, cfg := range map[string]*pgx.ConnConfig{"the first configuration": cfg, "that of the connection": conn.Config()} {
 		behind = world.FreeAddr(t)
-		if conn, err := replication.ConnectSQL(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), behind) {
+		if conn, err := pg.To(cfg).Connect(t.Context(), pg.Session); err == nil || !strings.Contains(err.Error(), behind) {
 			t.Errorf("%s: %v, %v, want an error of %s", name, conn, err, behind)
 		}
 	}

@@ -131,14 +131,14 @@ func TestProviderThatTakesNoHashedPassword(t *testing.T) {
 	w.Cfg.Databases[0].DSN += config.Secret("&password=" + password)
 	o := w.Wiring()
 	o.Admin = admin
-	e := world.AsError(t, setup.Run(t.Context(), wiring.Open(o), func(string) {}))
+	e := world.AsError(t, setup.Run(t.Context(), wiring.Process{}.Open(o), func(string) {}))
 	world.MustSay(t, e, bridge.Fatal, "create the role yourself", `CREATE ROLE "`+role+`" LOGIN PASSWORD`, "run `walferry init` again")
 	if strings.Contains(e.Error(), password) || strings.Contains(e.Error(), "SCRAM-SHA-256$") {
 		t.Errorf("the error shows the password or its hash: %v", e)
 	}
 	w.Exec("CREATE ROLE " + role + " LOGIN PASSWORD '" + password + "'")
 	t.Cleanup(func() { w.Postgres().DropRole(role) })
-	if err := setup.Run(t.Context(), wiring.Open(o), func(string) {}); err != nil {
+	if err := setup.Run(t.Context(), wiring.Process{}.Open(o), func(string) {}); err != nil {
 		t.Fatal(err)
 	}
 }

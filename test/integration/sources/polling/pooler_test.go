@@ -8,9 +8,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/replication"
 )
 
 func TestThroughPgBouncer(t *testing.T) {
@@ -57,15 +57,15 @@ func TestThroughPgBouncer(t *testing.T) {
 
 func TestTimeoutsOfASharedSessionStayThroughPgBouncer(t *testing.T) {
 	t.Parallel()
-	pg := site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"idle_session_timeout": "1h"}})
-	s := site.On(t, pg)
-	pooler, err := servers.PgBouncer(t.Context(), pg, "pool_mode = transaction", "default_pool_size = 1")
+	server := site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"idle_session_timeout": "1h"}})
+	s := site.On(t, server)
+	pooler, err := servers.PgBouncer(t.Context(), server, "pool_mode = transaction", "default_pool_size = 1")
 	s.Check(err)
 	defer pooler.Close()
 	for dsn, want := range map[string]string{s.DSN: "0", "postgres://postgres@" + pooler.Addr() + "/" + s.Name: "1h"} {
 		cfg, err := pgx.ParseConfig(dsn)
 		s.Check(err)
-		conn, err := replication.ConnectPooled(t.Context(), cfg)
+		conn, err := pg.To(cfg).Connect(t.Context(), pg.Pooled)
 		s.Check(err)
 		var got string
 		s.Check(conn.QueryRow(t.Context(), "SHOW idle_session_timeout").Scan(&got))

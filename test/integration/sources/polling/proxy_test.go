@@ -10,10 +10,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/prepared"
 	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/site"
-	"github.com/walferry/walferry/replication"
 )
 
 // throughProxy puts a TCP proxy before Postgres in the next configuration. Like some poolers, it passes on the real process ID.
@@ -71,7 +71,7 @@ func TestOnlyADirectSessionGetsSettings(t *testing.T) {
 	} {
 		cfg, err := pgx.ParseConfig(c.dsn)
 		w.Check(err)
-		conn, err := replication.ConnectPooled(t.Context(), cfg)
+		conn, err := pg.To(cfg).Connect(t.Context(), pg.Pooled)
 		w.Check(err)
 		prepared.Enable(t.Context(), conn, c.settings)
 		var got string

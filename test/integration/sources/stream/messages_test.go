@@ -8,6 +8,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/config"
+	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -23,11 +24,11 @@ func withoutPrefix(c *config.Config) {
 func TestAnUpgradeKeepsLogicalMessages(t *testing.T) {
 	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
-	c, err := w.Wiring().ReadCheckpoint(t.Context())
+	c, err := w.Open().ReadCheckpoint(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg, err := w.Wiring().Checkpoints(c.SystemID)
+	cfg, err := w.Open().Store.(kafkastate.Store).Config(c.SystemID)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -84,7 +84,7 @@ func TestTenantsComeAndGoWithoutARestart(t *testing.T) {
 	w.Exec("DROP SCHEMA t_first CASCADE")
 	world.Await(t, "the checkpoint to know the tables", func() error {
 		w.CaughtUp()
-		c, err := w.Wiring().ReadCheckpoint(t.Context())
+		c, err := w.Open().ReadCheckpoint(t.Context())
 		if err == nil && (c.Membership["t_new.outbox"] == "" || c.Membership["t_first.outbox"] != "") {
 			err = fmt.Errorf("it has %v", c.Membership)
 		}

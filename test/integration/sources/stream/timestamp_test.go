@@ -33,8 +33,8 @@ func TestRecordsHaveTheTimeOfTheirCommit(t *testing.T) {
 		t.Errorf("the record is of %s, the commit was between %s and %s", at, from, to)
 	}
 
-	o := w.Wiring()
-	k, err := o.OpenSink(t.Context(), o.SinkConfig())
+	o := w.Open()
+	k, err := o.Broker.Open(t.Context(), o.Publishing())
 	if err != nil {
 		t.Fatal(err)
 	}

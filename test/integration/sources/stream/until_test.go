@@ -6,6 +6,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/testkit/world"
 	"github.com/walferry/walferry/replication"
 )
@@ -45,7 +46,7 @@ func TestUntilBesideAnotherReader(t *testing.T) {
 	end := w.Postgres().WALEnd()
 	w.Exec("SELECT pg_replication_slot_advance($1, $2::pg_lsn)", w.Prefix, end)
 	conn := w.Postgres().Another()
-	stream, err := replication.Open(t.Context(), replication.Config{Conn: conn.Config(), Slot: w.Prefix, Publication: "walferry"}, conn)
+	stream, err := replication.Open(t.Context(), replication.Config{Conn: pg.TargetOf(conn), Slot: w.Prefix, Publication: "walferry"}, conn)
 	if err != nil {
 		t.Fatal(err)
 	}

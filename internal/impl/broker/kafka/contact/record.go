@@ -45,25 +45,17 @@ type Record struct {
 	addresses map[string]address
 }
 
-type contextKey struct{}
+// Records are those of a process. The zero value has none yet.
+type Records struct{ byAccess sync.Map }
 
-// Share returns a context whose clients share their Records, as they share the reader of the checkpoint topic. If those of ctx already do,
-// it changes nothing.
-func Share(ctx context.Context) context.Context {
-	if ctx.Value(contextKey{}) != nil {
-		return ctx
-	}
-	return context.WithValue(ctx, contextKey{}, new(sync.Map))
-}
-
-// Of returns the Record for k. access identifies its brokers and its login.
-func Of(ctx context.Context, k config.Kafka, access string) *Record {
+// Of returns the Record for k. access identifies its brokers and its login. If all is nil, it is a new one.
+func (all *Records) Of(k config.Kafka, access string) *Record {
 	r := &Record{kafka: k, addresses: map[string]address{}}
-	if records, ok := ctx.Value(contextKey{}).(*sync.Map); ok {
-		shared, _ := records.LoadOrStore(access, r)
-		return shared.(*Record)
+	if all == nil {
+		return r
 	}
-	return r
+	shared, _ := all.byAccess.LoadOrStore(access, r)
+	return shared.(*Record)
 }
 
 // Made reports whether a broker has answered at its advertised address.

@@ -9,7 +9,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // checkCatchUp says whether a backlog could be read by copies of the slot now.
@@ -21,11 +21,11 @@ func (c *checker) checkCatchUp(ctx context.Context) error {
 		return nil
 	}
 	const name = "catch-up"
-	settings := wal.CatchUpConfig(c.DB.Settings)
+	settings := wal.CatchUpConfig(c.DB)
 	found, err := settings.Check(ctx, &c.server)
 	need := c.Connections + settings.Connections()
 	if (err == nil || errors.Is(err, catchup.ErrConnections)) && c.settings.connections >= 0 && c.settings.connections < need {
-		err = hint.Errorf(fmt.Sprintf("ALTER ROLE %s CONNECTION LIMIT %d;", replication.QuoteIdentifier(c.settings.role), need),
+		err = hint.Errorf(fmt.Sprintf("ALTER ROLE %s CONNECTION LIMIT %d;", pg.QuoteIdentifier(c.settings.role), need),
 			"role %s may have %d connections, which may leave none for readers", c.settings.role, c.settings.connections)
 	}
 	if err != nil {

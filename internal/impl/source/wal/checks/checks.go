@@ -14,6 +14,7 @@ import (
 
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -148,7 +149,7 @@ func (c *checker) checkStandbys(ctx context.Context) error {
 	if down != "" {
 		c.Add(finding.Failure, "synchronized_standby_slots", "no standby uses "+down,
 			"Postgres sends no event until these standbys have its WAL: start them, or take them out of the setting",
-			"ALTER SYSTEM SET synchronized_standby_slots = "+replication.QuoteLiteral(up)+";", reload)
+			"ALTER SYSTEM SET synchronized_standby_slots = "+pg.QuoteLiteral(up)+";", reload)
 	}
 	return nil
 }
@@ -168,7 +169,7 @@ func (c *checker) checkTransactions(ctx context.Context) error {
 		if gid != "" {
 			c.Add(finding.Warning, "prepared transaction", fmt.Sprintf("%q in database %s was prepared %s ago", gid, database, age), why,
 				"ask its transaction manager for the decision; if that is to commit, type COMMIT PREPARED instead, in database "+database,
-				fmt.Sprintf("ROLLBACK PREPARED %s;", replication.QuoteLiteral(gid)))
+				fmt.Sprintf("ROLLBACK PREPARED %s;", pg.QuoteLiteral(gid)))
 		} else {
 			c.Add(finding.Warning, "open transaction", fmt.Sprintf("pid %s in database %s has been in one transaction for %s", pid, database, age), why,
 				fmt.Sprintf("SELECT pg_catalog.pg_terminate_backend(%s); -- rolls it back", pid))
@@ -182,7 +183,7 @@ func (c *checker) checkTransactions(ctx context.Context) error {
 	err = c.Conn.QueryRow(ctx, `select count(*) from pg_catalog.pg_stat_activity where backend_xid is not null and xact_start is null`).Scan(&hidden)
 	if err == nil && hidden > 0 {
 		c.Add(finding.Note, "open transactions", fmt.Sprintf("the age of %d cannot be read", hidden), "old ones keep WAL",
-			fmt.Sprintf("GRANT pg_read_all_stats TO %s;", replication.QuoteIdentifier(c.settings.role)))
+			fmt.Sprintf("GRANT pg_read_all_stats TO %s;", pg.QuoteIdentifier(c.settings.role)))
 	}
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/replication"
 )
@@ -32,7 +33,7 @@ func (c *checker) checkFailover(ctx context.Context) error {
 			"if Patroni copies the retention slot, it restarts a new standby server again and again. If not, that slot keeps all WAL on a former primary",
 			"with Patroni, remove retain and the entries for "+db.RetentionSlot()+", and drop that slot on every server (docs/reference/earlier-versions.md#patroni)")
 	}
-	allHosts, err := c.DB.ConnConfig()
+	allHosts, err := c.DB.PG.AllHosts()
 	if err != nil {
 		return err
 	}
@@ -78,7 +79,7 @@ func (c *checker) reportStandby(h *host, failover replication.Failover) {
 func dropLeftoversSQL(names []string) string {
 	var literals []string
 	for _, name := range names {
-		literals = append(literals, replication.QuoteLiteral(name))
+		literals = append(literals, pg.QuoteLiteral(name))
 	}
 	return "SELECT pg_catalog.pg_drop_replication_slot(slot_name) FROM pg_catalog.pg_replication_slots WHERE slot_name IN (" + strings.Join(literals, ", ") +
 		") AND pg_catalog.pg_is_in_recovery() AND failover AND NOT synced;"

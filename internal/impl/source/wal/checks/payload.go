@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -80,5 +81,5 @@ func (c jsonbColumn) stepsToJSON() (lines []string) {
 		"the bridge may run, and should have caught up. Meanwhile, run no command that reads the table, such as repair",
 		"afterwards all rows look as if one new transaction had written them: a later repair may publish some of them again",
 		fmt.Sprintf("BEGIN; SET LOCAL lock_timeout = '2s'; ALTER TABLE %s ALTER COLUMN %s TYPE json; COMMIT; -- after a timeout, try again",
-			c.table, replication.QuoteIdentifier(c.name)))
+			c.table, pg.QuoteIdentifier(c.name)))
 }

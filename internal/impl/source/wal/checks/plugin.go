@@ -12,7 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/reuse"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // copySQL copies slot $1 and drops the copy, if the server has room. That loads the plugin, but decodes nothing and waits for nothing.
@@ -40,7 +40,7 @@ func (c *checker) forbidsPlugin(ctx context.Context) (bool, error) {
 	case !errors.Is(err, pgx.ErrNoRows):
 		return false, fmt.Errorf("read output_plugin_libraries: %w", err)
 	}
-	reuse.Forbid(c.Conn)
+	pg.ForbidReuse(c.Conn)
 	_, err = c.Conn.Exec(ctx, copySQL, c.DB.Database.Slot)
 	return match.PluginRefused(err), nil // other checks report what else is wrong with the role or the slot
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/replication"
 )
@@ -59,7 +60,7 @@ func (c *checker) checkRows(ctx context.Context) error {
 	if len(hidden) > 0 {
 		c.Add(finding.Note, "row-level security", fmt.Sprintf("applies to role %s in %s", c.settings.role, finding.Some(hidden)),
 			"`walferry run` gets all rows, but repair, prune and the other commands that read the table refuse to work",
-			fmt.Sprintf("ALTER ROLE %s BYPASSRLS;", replication.QuoteIdentifier(c.settings.role)))
+			fmt.Sprintf("ALTER ROLE %s BYPASSRLS;", pg.QuoteIdentifier(c.settings.role)))
 	}
 	found, err := c.InspectTables(ctx, c.DB, c.Conn)
 	c.Take(found)
@@ -81,7 +82,7 @@ func (c *checker) updated(t replication.Table, updates int64, partitioned bool, 
 	}
 	c.Add(finding.Warning, name, found, why,
 		"let the service write each row complete, in one INSERT. With the audit on, `walferry status` names the periods of changed rows",
-		"once the updated rows are deleted:", fmt.Sprintf(reset, replication.QuoteLiteral(t.String())))
+		"once the updated rows are deleted:", fmt.Sprintf(reset, pg.QuoteLiteral(t.String())))
 }
 
 // checkSlotAge reports a slot that is older than its publication.

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
@@ -65,7 +66,7 @@ func (c *checker) checkTables(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("read the permissions on the outbox tables: %w", err)
 	}
-	role := replication.QuoteIdentifier(c.settings.role)
+	role := pg.QuoteIdentifier(c.settings.role)
 	if closed != "" {
 		c.Grants = append(c.Grants, fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s;", closed, role))
 	}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/plural"
-	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
@@ -46,7 +46,7 @@ func FailoverRisks(ctx context.Context, db database.DB) (map[string]string, erro
 	if db.Database.Polls() {
 		return nil, nil
 	}
-	cfg, err := db.ConnConfig()
+	cfg, err := db.PG.AllHosts()
 	if err != nil {
 		return nil, err
 	}
@@ -68,26 +68,26 @@ func FailoverRisks(ctx context.Context, db database.DB) (map[string]string, erro
 }
 
 // readHosts reads each host of a DSN that has several.
-func readHosts(ctx context.Context, cfg *pgx.ConnConfig, db *config.Database) []host {
-	configs := config.EachHost(cfg)
+func readHosts(ctx context.Context, all pg.Target, db *config.Database) []host {
+	configs := config.EachHost(all.ConnConfig)
 	if len(configs) < 2 {
 		return nil
 	}
 	return wait.Each(configs, func(cfg *pgx.ConnConfig) host {
 		h := host{address: net.JoinHostPort(cfg.Host, strconv.Itoa(int(cfg.Port)))}
-		h.err = h.read(ctx, cfg, db)
+		h.err = h.read(ctx, all.With(cfg), db)
 		return h
 	})
 }
 
-func (h *host) read(ctx context.Context, cfg *pgx.ConnConfig, db *config.Database) error {
+func (h *host) read(ctx context.Context, cfg pg.Target, db *config.Database) error {
 	ctx, cancel := context.WithTimeout(ctx, hostTimeout)
 	defer cancel()
-	conn, err := searchpath.ConnectSQL(ctx, cfg)
+	conn, err := cfg.Connect(ctx, pg.Session)
 	if err != nil {
 		return err
 	}
-	defer database.Disconnect(ctx, conn)
+	defer pg.Disconnect(ctx, conn)
 	var databaseName string
 	err = conn.QueryRow(ctx, `/* walferry:host */ select pg_is_in_recovery(), current_database()::text,
 		current_setting('sync_replication_slots', true) is not distinct from 'on'`).Scan(&h.standby, &databaseName, &h.syncs)

@@ -1,4 +1,4 @@
-package pghosts
+package pg
 
 import (
 	"context"
@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/lib/reuse"
 	"github.com/walferry/walferry/internal/lib/wait"
 )
 
@@ -22,8 +21,8 @@ const (
 
 var errNoRoom = errors.New("a necessary connection waits for room")
 
-// optionalKey is the listKey under which the shared map has a *room.
-type optionalKey string
+// optionalKey has the value true in the context of a call of Optional.
+type optionalKey struct{}
 
 // room lets the necessary connections of a process displace its optional ones to the same hosts.
 type room struct {
@@ -33,18 +32,10 @@ type room struct {
 }
 
 // Optional calls use, which opens and closes a connection that the process can do without. The context of use
-// ends if the hosts of cfg refuse another connection at a limit. ctx must come from Share for that.
-func Optional(ctx context.Context, cfg *pgx.ConnConfig, use func(context.Context) error) error {
-	all := Share(ctx).Value(contextKey{}).(*sync.Map)
-	stored, _ := all.LoadOrStore(optionalKey(listKey(cfg)), &room{optional: map[context.Context]context.CancelFunc{}})
-	r := stored.(*room)
-
-	// use gets the preferred host, but not the room: its own connection displaces no other.
-	own := new(sync.Map)
-	if preferred, ok := all.Load(listKey(cfg)); ok {
-		own.Store(listKey(cfg), preferred)
-	}
-	ctx, cancel := context.WithCancel(context.WithValue(ctx, contextKey{}, own))
+// ends if the hosts of t refuse another connection at a limit. The connections of that context displace no other.
+func (t Target) Optional(ctx context.Context, use func(context.Context) error) error {
+	r := t.client.Process.roomOf(t.ConnConfig, true)
+	ctx, cancel := context.WithCancel(context.WithValue(ctx, optionalKey{}, true))
 	defer cancel()
 	if !r.enter(ctx, cancel) {
 		return errNoRoom
@@ -53,26 +44,38 @@ func Optional(ctx context.Context, cfg *pgx.ConnConfig, use func(context.Context
 	return use(ctx)
 }
 
-// MakingRoom calls connect. If Postgres has too many connections, it ends the optional and the idle ones, and calls connect again.
-func MakingRoom[C any](ctx context.Context, cfg *pgx.ConnConfig, connect func() (C, error)) (C, error) {
+// roomOf returns the room of the hosts of cfg. Unless create is true, that is nil if they never had an optional connection.
+func (p *Process) roomOf(cfg *pgx.ConnConfig, create bool) *room {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	key := listKey(cfg)
+	if create && p.rooms[key] == nil {
+		p.rooms[key] = &room{optional: map[context.Context]context.CancelFunc{}}
+	}
+	return p.rooms[key]
+}
+
+// makingRoom calls connect. If Postgres has too many connections, it ends the optional and the idle ones, and calls connect again.
+func makingRoom[C any](ctx context.Context, p *Process, cfg *pgx.ConnConfig, connect func() (C, error)) (C, error) {
 	tooMany := match.SQLState(pgerrcode.TooManyConnections)
 	conn, err := connect()
-	all, shared := ctx.Value(contextKey{}).(*sync.Map)
-	if !shared || !tooMany(err) {
+	if !tooMany(err) {
 		return conn, err
 	}
-	stored, hadOptional := all.Load(optionalKey(listKey(cfg)))
+	r := p.roomOf(cfg, false)
+	isOptional, _ := ctx.Value(optionalKey{}).(bool)
+	hadOptional := r != nil && !isOptional
 	if hadOptional {
-		release := stored.(*room).reserve()
+		release := r.reserve()
 		defer release()
 	}
-	hadIdle := reuse.CloseIdle(ctx)
+	hadIdle := p.CloseIdle()
 	if !hadOptional && !hadIdle {
 		return conn, err
 	}
 	for n := 0; n < roomAttempts && tooMany(err); n++ {
 		wait.For(ctx, roomPause)
-		reuse.CloseIdle(ctx)
+		p.CloseIdle()
 		conn, err = connect()
 	}
 	return conn, err

@@ -1,13 +1,4 @@
-// Package pghosts deals with the hosts of a DSN.
-//
-// Look and Choice.Ask find out where each host leads. A Choice keeps all connections of an entry with one server.
-//
-// Connect shortens the wait for silent hosts. pgx waits for each of them in turn, at every connection. Here they use up their
-// connect_timeout together, and a process remembers the host that has answered.
-// The hosts do not race: if two claim to be the primary, the earlier one must win, even if it is slower.
-//
-// A process also gives up its optional connections to hosts that refuse a necessary one: see Optional.
-package pghosts
+package pg
 
 import (
 	"context"
@@ -25,6 +16,10 @@ import (
 	"github.com/walferry/walferry/internal/lib/wait"
 )
 
+// pgx waits for each silent host in turn, at every connection. Here they use up their connect_timeout together, and a process
+// remembers the host that has answered.
+// The hosts do not race: if two claim to be the primary, the earlier one must win, even if it is slower.
+
 const (
 	// probeAfter is how long a connection may take before the later hosts are probed.
 	probeAfter = 500 * time.Millisecond
@@ -34,48 +29,37 @@ const (
 
 var errLaterHost = errors.New("a later host has answered")
 
-type contextKey struct{}
-
-// preference is the host to try first. A sync.Map in the context has one for each listKey.
+// preference is the host to try first.
 type preference struct {
 	host  string
 	until time.Time
 }
 
-// Share returns a context whose connections share their preferred hosts, and each entry its Choice. If those of ctx already do, it returns ctx.
-func Share(ctx context.Context) context.Context {
-	if ctx.Value(contextKey{}) != nil {
-		return ctx
-	}
-	return context.WithValue(ctx, contextKey{}, new(sync.Map))
+// dial is pgx.ConnectConfig.
+func (p *Process) dial(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
+	return makingRoom(ctx, p, cfg, func() (*pgx.Conn, error) { return p.dialOnce(ctx, cfg) })
 }
 
-// Connect is pgx.ConnectConfig.
-func Connect(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	return MakingRoom(ctx, cfg, func() (*pgx.Conn, error) { return connectOnce(ctx, cfg) })
-}
-
-func connectOnce(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
+func (p *Process) dialOnce(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 	if !HasSeveral(cfg) || cfg.ConnectTimeout == 0 {
 		return pgx.ConnectConfig(ctx, cfg)
 	}
-	ctx = Share(ctx)
-	ordered := Ordered(ctx, cfg)
+	ordered := p.ordered(cfg)
 	began := time.Now()
 	attempt, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() {
 		if host := laterHost(attempt, ordered); host != "" {
-			prefer(ctx, ordered, host)
+			p.prefer(ordered, host)
 			cancel(errLaterHost)
 		}
 	}()
 	conn, err := pgx.ConnectConfig(attempt, ordered)
 	if err != nil && errors.Is(context.Cause(attempt), errLaterHost) {
-		return pgx.ConnectConfig(ctx, Ordered(ctx, cfg))
+		return pgx.ConnectConfig(ctx, p.ordered(cfg))
 	}
 	if err == nil && time.Since(began) >= cfg.ConnectTimeout {
-		prefer(ctx, cfg, HostOf(conn.PgConn()))
+		p.prefer(cfg, HostOf(conn.PgConn()))
 	}
 	return conn, err
 }
@@ -103,24 +87,25 @@ func laterHost(ctx context.Context, cfg *pgx.ConnConfig) string {
 }
 
 func probe(ctx context.Context, cfg *pgx.ConnConfig, host string) bool {
-	conn, err := pgconn.ConnectConfig(ctx, &Only(cfg, host).Config)
+	conn, err := pgconn.ConnectConfig(ctx, &only(cfg, host).Config)
 	if err == nil {
 		_ = conn.Close(ctx)
 	}
 	return err == nil
 }
 
-func prefer(ctx context.Context, cfg *pgx.ConnConfig, host string) {
-	ctx.Value(contextKey{}).(*sync.Map).Store(listKey(cfg), preference{host, time.Now().Add(preferFor)})
+func (p *Process) prefer(cfg *pgx.ConnConfig, host string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.preferred[listKey(cfg)] = preference{host, time.Now().Add(preferFor)}
 }
 
-// Ordered returns a copy of cfg that begins with the preferred host, if there is one.
-func Ordered(ctx context.Context, cfg *pgx.ConnConfig) *pgx.ConnConfig {
-	if all, shared := ctx.Value(contextKey{}).(*sync.Map); shared {
-		stored, _ := all.Load(listKey(cfg))
-		if p, found := stored.(preference); found && time.Now().Before(p.until) {
-			return withFirst(cfg, p.host)
-		}
+// ordered returns a copy of cfg that begins with the preferred host, if there is one.
+func (p *Process) ordered(cfg *pgx.ConnConfig) *pgx.ConnConfig {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if first := p.preferred[listKey(cfg)]; time.Now().Before(first.until) {
+		return withFirst(cfg, first.host)
 	}
 	return cfg.Copy()
 }
@@ -143,8 +128,8 @@ func withFirst(cfg *pgx.ConnConfig, host string) *pgx.ConnConfig {
 	return cfg
 }
 
-// Only returns a copy of cfg without its other hosts, or cfg itself if it lacks the host.
-func Only(cfg *pgx.ConnConfig, host string) *pgx.ConnConfig {
+// only returns a copy of cfg without its other hosts, or cfg itself if it lacks the host.
+func only(cfg *pgx.ConnConfig, host string) *pgx.ConnConfig {
 	if !slices.Contains(hosts(cfg), host) {
 		return cfg
 	}

@@ -1,9 +1,4 @@
-// Package pgsession opens connections to Postgres, and gives their sessions walferry's settings.
-//
-// A direct connection takes three round trips after the login.
-// The first changes nothing, and shows that no pooler shares the session.
-// The second sends the settings, and the third reads them back.
-package pgsession
+package pg
 
 import (
 	"cmp"
@@ -19,15 +14,17 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/keepalive"
-	"github.com/walferry/walferry/internal/lib/pghosts"
 )
 
-// Connect opens an SQL connection with a session of its own. The other arguments and the rows are those of Apply.
-func Connect(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]string, also ...string) (*pgx.Conn, []Rows, error) {
-	cfg = ForSQL(ctx, cfg)
-	conn, err := pghosts.Connect(ctx, cfg)
+// openSession opens an SQL connection with a session of its own. The other arguments and the rows are those of Apply.
+//
+// That takes three round trips after the login. The first changes nothing, and shows that no pooler shares the session.
+// The second sends the settings, and the third reads them back.
+func (t Target) openSession(ctx context.Context, settings map[string]string, also ...string) (*pgx.Conn, []Rows, error) {
+	cfg := t.forSQL()
+	conn, err := t.client.Process.dial(ctx, cfg)
 	if err != nil {
-		return nil, nil, fmt.Errorf("connect to Postgres: %w", OnOneLine(err))
+		return nil, nil, fmt.Errorf("connect to Postgres: %w", onOneLine(err))
 	}
 	all := map[string]string{}
 	maps.Copy(all, settings)
@@ -36,7 +33,7 @@ func Connect(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]strin
 	all["standard_conforming_strings"] = "on"
 
 	var results []Rows
-	err = refusePooler(ctx, conn.PgConn(), &pghosts.Ordered(ctx, cfg).Config)
+	err = refusePooler(ctx, conn.PgConn(), &t.client.Process.ordered(cfg).Config)
 	if err == nil {
 		results, err = Apply(ctx, conn.PgConn(), all, also...)
 	}
@@ -54,13 +51,20 @@ func Close(ctx context.Context, conn *pgconn.PgConn) {
 	_ = conn.Close(ctx) // a close error cannot lose any data
 }
 
+// Disconnect closes a connection, also after ctx has ended. Postgres rolls back what is not committed.
+func Disconnect(ctx context.Context, conn *pgx.Conn) {
+	Close(context.WithoutCancel(ctx), conn.PgConn())
+}
+
 // cachedStatements limits the two caches that pgx allocates for each connection. The simple protocol does not use them.
 const cachedStatements = 32
 
-// ForSQL returns a copy of cfg for an SQL connection.
-func ForSQL(ctx context.Context, cfg *pgx.ConnConfig) *pgx.ConnConfig {
-	cfg = cfg.Copy()
-	keepalive.Configure(ctx, &cfg.Config)
+// forSQL returns the configuration for an SQL connection.
+func (t Target) forSQL() *pgx.ConnConfig {
+	cfg := t.ConnConfig.Copy()
+	if t.client.Use != Loop {
+		keepalive.Configure(&cfg.Config)
+	}
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
 	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], "walferry")
 	cfg.StatementCacheCapacity = min(cfg.StatementCacheCapacity, cachedStatements)
@@ -77,12 +81,12 @@ func ForSQL(ctx context.Context, cfg *pgx.ConnConfig) *pgx.ConnConfig {
 
 const terminatedKey = "walferry/terminated"
 
-// WasTerminated reports whether Postgres has ended a connection of ForSQL for a shutdown, or for
+// WasTerminated reports whether Postgres has ended an SQL connection for a shutdown, or for
 // pg_terminate_backend. It does not matter which statement has got that error.
 func WasTerminated(conn *pgx.Conn) bool { return conn.PgConn().CustomData()[terminatedKey] != nil }
 
-// OnOneLine returns the error of a failed connection in a shorter form.
-func OnOneLine(err error) error { return &connectError{err} }
+// onOneLine returns the error of a failed connection in a shorter form.
+func onOneLine(err error) error { return &connectError{err} }
 
 // connectError formats pgx's failed connection attempts on one line, latest first. It omits "server refused TLS connection", which is normal with
 // sslmode=prefer, unless there is no other error.

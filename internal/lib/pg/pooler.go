@@ -1,4 +1,4 @@
-package pgsession
+package pg
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package replication
+package pg
 
 import (
 	"context"
@@ -10,28 +10,25 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/pghosts"
-	"github.com/walferry/walferry/internal/lib/pgsession"
 )
 
-// ConnectPooled is ConnectSQL for a connection that may pass a pooler in transaction mode. It changes nothing in a session that others may get,
-// and the caller may change nothing in any: each transaction begins with LocalSettings.
-func ConnectPooled(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	cfg = pgsession.ForSQL(ctx, cfg)
+// openPooled opens a connection that may pass a pooler in transaction mode. It changes nothing in a session that others may get.
+func (t Target) openPooled(ctx context.Context) (*pgx.Conn, error) {
+	cfg := t.forSQL()
 	tracked := map[string]string{"client_encoding": "UTF8", "standard_conforming_strings": "on"} // poolers keep these for each client
 	maps.Copy(cfg.RuntimeParams, tracked)
-	conn, err := pghosts.Connect(ctx, cfg)
+	conn, err := t.client.Process.dial(ctx, cfg)
 	if err != nil {
-		return nil, fmt.Errorf("connect to Postgres: %w", pgsession.OnOneLine(err))
+		return nil, fmt.Errorf("connect to Postgres: %w", onOneLine(err))
 	}
 	for name, want := range tracked {
 		if got := conn.PgConn().ParameterStatus(name); got != want {
-			pgsession.Close(ctx, conn.PgConn())
+			Close(ctx, conn.PgConn())
 			return nil, hint.Errorf(fmt.Sprintf("ALTER ROLE %s SET %s = '%s'", QuoteIdentifier(cfg.User), name, want), "a proxy has dropped the setting %s", name)
 		}
 	}
 	if _, err := conn.Exec(ctx, untimeSQL, conn.PgConn().PID()); err != nil {
-		pgsession.Close(ctx, conn.PgConn())
+		Close(ctx, conn.PgConn())
 		return nil, fmt.Errorf("turn the session's timeouts off: %w", err)
 	}
 	return conn, nil
@@ -47,10 +44,10 @@ const untimeSQL = `/* walferry:untime */ select pg_catalog.set_config(name, '0',
 // timeouts of the role are off, and the given settings apply. It takes the transaction's snapshot.
 func LocalSettings(settings map[string]string) string {
 	all := map[string]string{"statement_timeout": "0", "lock_timeout": "0", "idle_in_transaction_session_timeout": "0"}
-	maps.Copy(all, pgsession.WithTextFormat(settings))
+	maps.Copy(all, withTextFormat(settings))
 	var calls []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		calls = append(calls, fmt.Sprintf("pg_catalog.set_config(%s, %s, true)", pgsession.Literal(name), pgsession.Literal(all[name])))
+		calls = append(calls, fmt.Sprintf("pg_catalog.set_config(%s, %s, true)", Literal(name), Literal(all[name])))
 	}
 	return "select " + strings.Join(calls, ", ") + ";"
 }

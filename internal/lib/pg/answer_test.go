@@ -1,4 +1,4 @@
-package pghosts
+package pg
 
 import (
 	"context"
@@ -59,7 +59,7 @@ func TestAnEntryWaitsForItsServerBeforeItChangesToARival(t *testing.T) {
 		}
 		own := primary("a:5432", 1, "1")
 		rival := primary("b:5432", 2, "2")
-		choice := ChoiceOf(t.Context(), "shop", "", cfg)
+		choice := NewProcess().choiceOf("shop", "", cfg)
 		expect := func(answers Answer, want string) {
 			t.Helper()
 			choice.Doubt()

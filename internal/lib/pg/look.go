@@ -1,4 +1,4 @@
-package pghosts
+package pg
 
 import (
 	"context"
@@ -16,20 +16,21 @@ import (
 const LookEvery = time.Minute
 
 // Look asks each address of each host on a new connection, which gives way to necessary ones.
-func Look(ctx context.Context, cfg *pgx.ConnConfig) Answers {
-	return slices.Concat(wait.Each(hosts(cfg), func(host string) Answers { return lookAt(ctx, Only(cfg, host)) })...)
+func (t Target) Look(ctx context.Context) Answers {
+	return slices.Concat(wait.Each(hosts(t.ConnConfig), func(host string) Answers { return t.Only(host).lookAtOne(ctx) })...)
 }
 
-// lookAt is Look for a DSN with one host.
-func lookAt(ctx context.Context, cfg *pgx.ConnConfig) Answers {
+// lookAtOne is Look for a DSN with one host.
+func (t Target) lookAtOne(ctx context.Context) Answers {
+	cfg := t.ConnConfig
 	return wait.Each(addresses(ctx, cfg), func(ip string) Answer {
 		one := cfg.Copy()
 		if ip != "" {
 			one.LookupFunc = func(context.Context, string) ([]string, error) { return []string{ip}, nil }
 		}
 		a := Answer{Host: hosts(cfg)[0]}
-		a.Err = Optional(ctx, one, func(using context.Context) error {
-			a = ask(using, one)
+		a.Err = t.Optional(ctx, func(using context.Context) error {
+			a = t.client.Process.ask(using, one)
 			if gaveWay := using.Err() != nil && ctx.Err() == nil; a.Err != nil && gaveWay {
 				return errNoRoom
 			}
@@ -65,15 +66,15 @@ type Inquiry struct {
 
 // Ask begins to ask all hosts. The answers are in the order of the DSN, except that the host first leads, if the DSN has it.
 // They have passed Recall.
-func (c *Choice) Ask(ctx context.Context, cfg *pgx.ConnConfig, first string) *Inquiry {
-	all := hosts(withFirst(cfg, first))
+func (c *Choice) Ask(ctx context.Context, t Target, first string) *Inquiry {
+	all := hosts(withFirst(t.ConnConfig, first))
 	q := &Inquiry{answers: make(Answers, len(all))}
 	for i, host := range all {
 		arrived := make(chan struct{})
 		q.arrived = append(q.arrived, arrived)
 		go func() {
 			defer close(arrived)
-			q.answers[i] = c.recall(ask(ctx, Only(cfg, host)))
+			q.answers[i] = c.recall(t.client.Process.ask(ctx, only(t.ConnConfig, host)))
 		}()
 	}
 	return q

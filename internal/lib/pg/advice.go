@@ -1,4 +1,4 @@
-package pghosts
+package pg
 
 import (
 	"errors"

@@ -1,4 +1,4 @@
-package pgsession
+package pg
 
 import (
 	"context"
@@ -31,8 +31,8 @@ var textFormat = map[string]string{
 	"client_min_messages": "warning", // the level at which Postgres 18 reports that it skips a publication
 }
 
-// WithTextFormat returns settings together with those that print values as the replication stream does.
-func WithTextFormat(settings map[string]string) map[string]string {
+// withTextFormat returns settings together with those that print values as the replication stream does.
+func withTextFormat(settings map[string]string) map[string]string {
 	all := maps.Clone(textFormat)
 	maps.Copy(all, settings)
 	return all
@@ -71,11 +71,6 @@ func Apply(ctx context.Context, conn *pgconn.PgConn, settings map[string]string,
 		return nil, hint.Errorf(ConnectDirectly, "the session does not keep its settings: %s", strings.Join(lost, ", "))
 	}
 	return set[1:], nil
-}
-
-// Literal quotes a string for SQL, whatever standard_conforming_strings is.
-func Literal(text string) string {
-	return "E'" + strings.NewReplacer(`\`, `\\`, "'", "''").Replace(text) + "'"
 }
 
 // Rows are the result of one statement, as text.

@@ -1,4 +1,4 @@
-package pghosts
+package pg
 
 import (
 	"cmp"
@@ -56,16 +56,19 @@ func (d *decision) isMade() bool {
 // The zero Answer leaves the choice to pgx, which then also reports why no host can be used.
 type Decider func(ctx context.Context, last Answer) (Answer, error)
 
-// choiceKey is the key under which the shared map has a *Choice.
+// choiceKey identifies a Choice in its process.
 type choiceKey struct{ entry, dsn string }
 
-// ChoiceOf returns the Choice of the entry with that name and those hosts. Unless ctx comes from Share, it is a new one.
+// choiceOf returns the Choice of the entry with that name and those hosts.
 // If cfg is from a file, the hosts may change while the entry runs, so the path counts in their place.
-func ChoiceOf(ctx context.Context, entry, dsnFile string, cfg *pgx.ConnConfig) *Choice {
-	all := Share(ctx).Value(contextKey{}).(*sync.Map)
+func (p *Process) choiceOf(entry, dsnFile string, cfg *pgx.ConnConfig) *Choice {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	key := choiceKey{entry, cmp.Or(dsnFile, listKey(cfg))}
-	stored, _ := all.LoadOrStore(key, &Choice{open: map[*pgconn.PgConn]net.Conn{}})
-	return stored.(*Choice)
+	if p.choices[key] == nil {
+		p.choices[key] = &Choice{open: map[*pgconn.PgConn]net.Conn{}}
+	}
+	return p.choices[key]
 }
 
 // Config returns cfg with only the chosen host. If cfg has several, the first call waits for decide, and so does the first after Doubt.
@@ -82,7 +85,7 @@ func (c *Choice) Config(ctx context.Context, cfg *pgx.ConnConfig, decide Decider
 	if d.err != nil {
 		return nil, d.err
 	}
-	return c.tracked(Only(cfg, d.chosen.Host)), nil
+	return c.tracked(only(cfg, d.chosen.Host)), nil
 }
 
 // decide begins a decision unless there is one. It outlasts its caller, who may have less time than a silent host takes.
@@ -100,7 +103,8 @@ func (c *Choice) decide(ctx context.Context, cfg *pgx.ConnConfig, decide Decider
 	last := c.server
 	go func() {
 		defer close(d.made)
-		d.chosen, d.err = decide(context.WithoutCancel(ctx), last)
+		necessary := context.WithValue(context.WithoutCancel(ctx), optionalKey{}, false) // others wait for it too
+		d.chosen, d.err = decide(necessary, last)
 		if c.awaitsReturn(last, d.chosen) {
 			d.chosen = Answer{}
 			d.err = fmt.Errorf("%w: %s does not answer as the primary", ErrAwaitsReturn, last.Name())

@@ -1,4 +1,4 @@
-package pgsession
+package pg
 
 import (
 	"errors"
@@ -14,7 +14,7 @@ func TestAnErrorOfConnectIsOneLine(t *testing.T) {
 		"failed:\n\t" + noTLS + "\n\tpassword": "failed: password",
 		"failed:\n\t" + noTLS:                  "failed: " + noTLS,
 	} {
-		if got := OnOneLine(errors.New(attempts)).Error(); got != want {
+		if got := onOneLine(errors.New(attempts)).Error(); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
