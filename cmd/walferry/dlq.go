@@ -129,7 +129,7 @@ func dlqSkipCommand(p *process) *command {
 		}
 		progress := newProgress(db.Name)
 		o := recovery.Options{DB: cmd.openLogging(progress.stderr(), cfg, db), Say: progress.say(textOut(cmd))}
-		o.Detail = omit
+		o.DB.Detail = omit
 		r, err := recovering(progress, o, *report, func(o recovery.Options) (*recovery.Report, error) {
 			return recovery.Skip(ctx, o, at)
 		})

@@ -55,7 +55,7 @@ func dlqListCommand(p *process) *command {
 			l := lists[db.Name]
 			var err error
 			if chosenName(cmd) != "" && topic == "" {
-				err = dlq.ListOpen(ctx, l.Letters, show)
+				err = dlq.ListOpen(ctx, l.DB.Letters, show)
 			} else {
 				deleted, err = dlq.List(ctx, l.DB, topic, show)
 			}
@@ -87,7 +87,7 @@ func noteDeleted(cmd *command, place string, deleted int64) {
 
 // letterList is a place with dead letters, and a database that leads to it.
 type letterList struct {
-	database.DB
+	DB    database.DB
 	place string
 }
 

@@ -64,7 +64,7 @@ func findCommand(p *process) *command {
 			}
 			reports = append(reports, report)
 			if !out.on {
-				printFound(textOut(cmd), report, o.Broker.Traits().Sequenced, errs)
+				printFound(textOut(cmd), report, o.DB.Broker.Traits().Sequenced, errs)
 			}
 			return nil
 		})

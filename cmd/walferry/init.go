@@ -223,15 +223,15 @@ func initDatabase(ctx context.Context, cmd *command, t *transcript, cfg *config.
 	progress := newProgress(db.Database.Name)
 	say := t.keep(db.Database.Name, progress.say(textOut(cmd)))
 	o := recovery.Options{DB: cmd.openLogging(progress.stderr(), cfg, db.Database), Say: say}
-	o.Reporter = db.Reporter
+	o.DB.Reporter = db.Reporter
 	result, err := recovering(progress, o, report, func(r recovery.Options) (*recovery.Report, error) {
 		r.DB = withAdmin(r.DB, db.Admin)
-		r.AdoptSlot = db.AdoptSlot
-		r.AcceptGap, r.Where = db.AcceptGap, where
+		r.DB.AdoptSlot = db.AdoptSlot
+		r.DB.AcceptGap, r.Where = db.AcceptGap, where
 		return setup.Backfill(ctx, r)
 	})
 	if err == nil {
-		o.Detail(result.nextStep()) // the text ends with one step for all databases
+		o.DB.Detail(result.nextStep()) // the text ends with one step for all databases
 	}
 	return err
 }

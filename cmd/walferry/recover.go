@@ -50,7 +50,7 @@ func recoverCommand(p *process) *command {
 		progress := newProgress(db.Name)
 		o := recovery.Options{DB: cmd.openLogging(progress.stderr(), cfg, db), Say: progress.say(textOut(cmd)), From: *from, DryRun: *dryRun}
 		if !*dryRun {
-			o.Detail = omit
+			o.DB.Detail = omit
 		}
 		r, err := recovering(progress, o, *report, func(o recovery.Options) (*recovery.Report, error) {
 			if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnDeployment, delivers: true, timeout: *timeout}); err != nil {
@@ -65,7 +65,7 @@ func recoverCommand(p *process) *command {
 			return out.print(r)
 		}
 		o.Say(r.nextStep())
-		if o.PeekPause(ctx) != nil {
+		if o.DB.PeekPause(ctx) != nil {
 			o.Say("the database is paused, so also run `walferry resume`")
 		}
 		return out.print(r)
@@ -103,8 +103,8 @@ func recovering(progress *progress, o recovery.Options, file string, run func(re
 	defer progress.end()
 	details := &notes{say: o.Say}
 	o.Note = details.add
-	if o.Detail != nil {
-		o.NoteDetail = details.addFor(o.Detail)
+	if o.DB.Detail != nil {
+		o.NoteDetail = details.addFor(o.DB.Detail)
 	}
 	o.Progress = progress.show
 	if file != "" {
@@ -125,7 +125,7 @@ func recovering(progress *progress, o recovery.Options, file string, run func(re
 		return nil, err
 	}
 	printRecovered(o.Say, r, o.DryRun)
-	return &recoverResult{o.Database.Name, o.DryRun, r.Candidates, r.Missing, r.Sent, r.Lost, r.Topics, r.Start, details.flush()}, nil
+	return &recoverResult{o.DB.Database.Name, o.DryRun, r.Candidates, r.Missing, r.Sent, r.Lost, r.Topics, r.Start, details.flush()}, nil
 }
 
 func printRecovered(say func(string), r *recovery.Report, dryRun bool) {

@@ -219,7 +219,7 @@ func (f *replayFlags) run(ctx context.Context, cmd *command, progress *progress)
 		f.summarize(messages, report, report.Complete)
 	}
 	result := replayResult{
-		Database: f.Database.Name, ID: report.ID, DryRun: f.DryRun, Complete: report.Complete,
+		Database: f.DB.Database.Name, ID: report.ID, DryRun: f.DryRun, Complete: report.Complete,
 		Events: report.Events, Skipped: report.Unpublished, Topics: report.Topics,
 		Notes:    slices.Concat(report.Bounds, details.flush()),
 		Warnings: slices.Concat(f.fileWarnings(), report.Warnings),
@@ -267,7 +267,7 @@ func (f *replayFlags) summarize(w io.Writer, r *replay.Report, complete bool) {
 	if !f.table {
 		what = english.Plural(int(r.Events), "event", "") + " of " + english.Plural(int(r.Transactions), "transaction", "")
 	}
-	printf(w, "%s: %s %s%s\n", f.Database.Name, verb, what, doubt)
+	printf(w, "%s: %s %s%s\n", f.DB.Database.Name, verb, what, doubt)
 	where := "to"
 	if f.to == "stdout" {
 		where = "to standard output, not to"

@@ -70,7 +70,7 @@ func switchCommand(p *process) *command {
 		}
 		o.Say = sayTo(out, db.Name)
 		o.DB = cmd.open(cfg, db)
-		o.Reporter = briefly(o.Say)
+		o.DB.Reporter = briefly(o.Say)
 		o.DB = withAdmin(o.DB, administrator)
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
@@ -89,7 +89,7 @@ func switchCommand(p *process) *command {
 
 // printChanges says what the configuration needs after the switch.
 func printChanges(w io.Writer, o *switchover.Options, b *switchover.Cutover) {
-	if slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return t.Progress.Marks() }) {
+	if slices.ContainsFunc(o.DB.Database.Outbox, func(t config.Outbox) bool { return t.Progress.Marks() }) {
 		o.Say("warning: with the WAL, rows are no longer marked or deleted, so start no other relay")
 		o.Say("warning: with the WAL, each INSERT is published, whatever its status, and no UPDATE is")
 	}
@@ -97,17 +97,17 @@ func printChanges(w io.Writer, o *switchover.Options, b *switchover.Cutover) {
 	if o.DryRun {
 		when = "next: run this without --dry-run. After the switch,"
 	}
-	printf(w, "%s change database %s in the configuration. Replace `source: poll` by:\n\n    slot: %s\n    publication: %s\n", when, o.Database.Name, b.Slot, strconv.Quote(b.Publication))
+	printf(w, "%s change database %s in the configuration. Replace `source: poll` by:\n\n    slot: %s\n    publication: %s\n", when, o.DB.Database.Name, b.Slot, strconv.Quote(b.Publication))
 	if o.WithoutFailover {
 		printf(w, "    slot_without_failover: true\n")
 	}
 	printf(w, "\nRemove `poll` and each `progress`, if it has them.\n")
-	for _, t := range o.Database.Outbox {
+	for _, t := range o.DB.Database.Outbox {
 		if !t.Progress.Marks() && t.OrderColumn == config.SnapshotOrder {
 			printf(w, "In `outbox`, the entry of table %s needs `order_column: %s`.\n", t.Table, t.OrderColumn)
 		}
 	}
-	if o.Store == nil { // as in the quick start
+	if o.DB.Store == nil { // as in the quick start
 		printf(w, "If you also replace `sink` with a broker, run `walferry repair --backfill`.\n")
 	}
 	printf(w, "Then start `walferry run`. Until then events wait, and Postgres keeps its WAL.\n")

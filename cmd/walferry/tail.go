@@ -44,7 +44,7 @@ func tailCommand(p *process) *command {
 		defer stop()
 		o.DB, o.Count = cmd.open(cfg, db), int(*count)
 		o.Say = func(line string) { printf(textErr(cmd), "%s\n", line) }
-		sequenced := o.Broker.Traits().Sequenced
+		sequenced := o.DB.Broker.Traits().Sequenced
 		o.Show = func(e *tail.Event) error { return printEvent(cmd.OutOrStdout(), e, sequenced) }
 		if out.on {
 			o.Show = out.line

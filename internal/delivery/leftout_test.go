@@ -63,7 +63,7 @@ func TestLeftOutRowsNeedAPersonsWord(t *testing.T) {
 func TestUnreadableLeftOutRowsAreNotTakenForNone(t *testing.T) {
 	for _, value := range []string{`{`, `{"version":2}`, `{"version":1,"tables":[null]}`} {
 		d := newDesk(t, "topic: t")
-		d.put(state.Values{state.LeftOutKey.Of(d.CheckpointKey()): []byte(value)})
+		d.put(state.Values{state.LeftOutKey.Of(d.DB.CheckpointKey()): []byte(value)})
 		if _, err := Open(t.Context(), d.DB, Load(d.DB, d.values())); err == nil {
 			t.Errorf("the evidence opens with %s", value)
 		}

@@ -72,7 +72,7 @@ func TestWhichEventsAnOpenLetterParks(t *testing.T) {
 		d.must(err)
 		parks := func(key string, commit event.LSN) bool {
 			ev := &decode.Event{Position: at(commit), AggregateType: []byte("a"), AggregateID: []byte(key)}
-			return counts.Keys.Has(KeyOf(route.New(d.RouteConfig()), ev), SinceEvent(ev))
+			return counts.Keys.Has(KeyOf(route.New(d.DB.RouteConfig()), ev), SinceEvent(ev))
 		}
 		if parks("k", 0x1000) != c.earlier || parks("k", 0x3000) != c.later || parks("other", 0x3000) || (counts.Open == 1) != c.later {
 			t.Errorf("%s: %d are open; an earlier event is parked: %t, a later one: %t", name, counts.Open, parks("k", 0x1000), parks("k", 0x3000))

@@ -62,7 +62,7 @@ func TestWhichRowsADeletedTopicCastsDoubtOn(t *testing.T) {
 		},
 	} {
 		d := newDesk(t, "topic: '{table.schema}.{aggregatetype}'")
-		key := d.CheckpointKey()
+		key := d.DB.CheckpointKey()
 		lost := broker.Identity{Name: cmp.Or(c.lost, "public.legacy"), ID: "first"}
 		c.recorded.Hash = cmp.Or(c.recorded.Hash, routingHash(d.DB))
 		noteKey, noted := topicNote(key, lost, cmp.Or(c.noted, routingHash(d.DB)))

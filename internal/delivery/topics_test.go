@@ -17,7 +17,7 @@ import (
 
 // desk is a polled database with its state in memory. Its topic has acknowledged events.
 type desk struct {
-	database.DB
+	DB      database.DB
 	t       *testing.T
 	topics  *topicstub.Broker
 	letters *memstate.Letters
@@ -27,7 +27,7 @@ var orders = broker.Identity{Name: "orders", ID: "first"}
 
 func newDesk(t *testing.T, outbox string) *desk {
 	d := &desk{DB: options(t, outbox), t: t, topics: &topicstub.Broker{IDs: map[string]string{orders.Name: orders.ID}}, letters: &memstate.Letters{}}
-	d.Broker, d.Store, d.Letters = d.topics, &memstate.Store{}, d.letters
+	d.DB.Broker, d.DB.Store, d.DB.Letters = d.topics, &memstate.Store{}, d.letters
 	d.must(Noting(d.DB, broker.Config{}).Using(t.Context(), orders))
 	return d
 }
@@ -40,14 +40,14 @@ func (d *desk) must(err error) {
 }
 
 func (d *desk) values() state.Values {
-	values, err := d.Store.Read(d.t.Context())
+	values, err := d.DB.Store.Read(d.t.Context())
 	d.must(err)
 	return values
 }
 
 func (d *desk) put(values state.Values) {
 	for key, value := range values {
-		d.must(state.Put(d.t.Context(), d.Store, key, value))
+		d.must(state.Put(d.t.Context(), d.DB.Store, key, value))
 	}
 }
 
@@ -67,7 +67,7 @@ func (d *desk) evidence() *Evidence {
 func (d *desk) settle() {
 	lost, err := LostTopics(d.t.Context(), d.DB)
 	d.must(err)
-	expired, err := state.Expired(d.t.Context(), d.Letters)
+	expired, err := state.Expired(d.t.Context(), d.DB.Letters)
 	d.must(err)
 	s := NewSettlement(d.DB, "500:500:", expired)
 	s.Cover(lost)
@@ -80,7 +80,7 @@ func TestAnAcknowledgementCountsOnlyWhileItsTopicExists(t *testing.T) {
 	use := func(d *desk) {
 		d.must(Noting(d.DB, broker.Config{}).Using(t.Context(), broker.Identity{Name: orders.Name, ID: d.topics.IDs[orders.Name]}))
 	}
-	storeEnd := func(d *desk) { d.put(state.Values{state.Ends.Key("invoices").Of(d.CheckpointKey()): []byte("old")}) }
+	storeEnd := func(d *desk) { d.put(state.Values{state.Ends.Key("invoices").Of(d.DB.CheckpointKey()): []byte("old")}) }
 	expire := func(d *desk) {
 		d.letters.Put(letter("1", "big", 200, state.Open))
 		d.letters.Expire()
@@ -123,13 +123,13 @@ func TestAnAcknowledgementCountsOnlyWhileItsTopicExists(t *testing.T) {
 
 func TestACopyInheritsTheRoutingOfItsOriginal(t *testing.T) {
 	d := newDesk(t, "topic: t")
-	key, value := topicNote(d.CheckpointKey(), orders, "other")
+	key, value := topicNote(d.DB.CheckpointKey(), orders, "other")
 	d.put(state.Values{key: value})
 	d.topics.IDs[orders.Name] = "copy"
 	d.settle()
-	want, _ := topicNote(d.CheckpointKey(), broker.Identity{Name: orders.Name, ID: "copy"}, "other")
+	want, _ := topicNote(d.DB.CheckpointKey(), broker.Identity{Name: orders.Name, ID: "copy"}, "other")
 	if d.values()[want] == nil {
-		t.Errorf("got the notes %v, want one of the copy with the other routing", notesIn(d.CheckpointKey(), d.values()))
+		t.Errorf("got the notes %v, want one of the copy with the other routing", notesIn(d.DB.CheckpointKey(), d.values()))
 	}
 }
 

@@ -30,7 +30,7 @@ import (
 
 // Options say how a command publishes.
 type Options struct {
-	database.DB
+	DB database.DB
 	// Rules are those of the Publisher. Without LeftOut, the Command makes dead letters of rows, for which it needs Server.
 	Rules
 	Server replication.Server

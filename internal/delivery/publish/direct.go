@@ -63,10 +63,10 @@ func (d *direct) Send(ctx context.Context, ev *decode.Event, at time.Time) error
 
 func (d *direct) SendLetter(ctx context.Context, l *state.Letter, at time.Time) error {
 	if d.letters == nil {
-		d.letters = d.Letters.Writer()
+		d.letters = d.DB.Letters.Writer()
 	}
 	if l.IsPurged() {
-		d.Log.Warn().Stringer("position", l.Position).Str("from", l.Where).
+		d.DB.Log.Warn().Stringer("position", l.Position).Str("from", l.Where).
 			Msg("a row is larger than sink.max_buffered, so its dead letter has no payload: do not delete the row")
 	}
 	return d.track(ctx, l.Position, func(done func(error)) error { return d.letters.Add(ctx, d.sink, l, at, done) })

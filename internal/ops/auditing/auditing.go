@@ -17,7 +17,7 @@ import (
 
 // Options say what is audited, and how.
 type Options struct {
-	database.DB
+	DB database.DB
 
 	Ages    audit.Span    // the rows to compare, if they all agree; otherwise the whole table is compared
 	Repair  bool          // publish the periods that have unsent rows
@@ -39,14 +39,14 @@ func Run(ctx context.Context, o Options) (*audit.Report, error) {
 		repaired, err = o.repair(ctx)
 		report = cmp.Or(repaired, report)
 	}
-	return report, bridge.Explain(o.Database.Name, cmp.Or(err, failed))
+	return report, bridge.Explain(o.DB.Database.Name, cmp.Or(err, failed))
 }
 
 // compare returns the result of a new audit. failed concerns only some tables.
 func (o Options) compare(ctx context.Context) (report *audit.Report, failed, err error) {
 	err = o.with(ctx, false, func(ctx context.Context, a *audit.Audit) error {
 		// If only one process can publish, the bridge is stopped during a repair. That then goes by the latest audit.
-		if o.Repair && o.Broker.Traits().OneWriter && a.Report().Alarming() {
+		if o.Repair && o.DB.Broker.Traits().OneWriter && a.Report().Alarming() {
 			report = a.Report()
 			return nil
 		}
@@ -80,12 +80,12 @@ func RunJob(ctx context.Context, o Options, job audit.Job) (out Outcome, _ error
 		out.Next = next
 		return failures(a)
 	})
-	return out, bridge.Explain(o.Database.Name, err)
+	return out, bridge.Explain(o.DB.Database.Name, err)
 }
 
 func (o Options) with(ctx context.Context, background bool, do func(context.Context, *audit.Audit) error) error {
-	return o.PG.With(ctx, func(conn *pgx.Conn) error {
-		if err := o.Resolve(ctx, conn); err != nil {
+	return o.DB.PG.With(ctx, func(conn *pgx.Conn) error {
+		if err := o.DB.Resolve(ctx, conn); err != nil {
 			return err
 		}
 		options := database.AuditOptions(o.DB, conn, o.wait())

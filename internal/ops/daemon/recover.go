@@ -47,14 +47,14 @@ func (d *Daemon) runAndRecover(ctx context.Context, m *member) error {
 	o.Recovered = func() { d.recoveries.succeeded.WithLabelValues(m.db.Name).SetToCurrentTime() }
 	o.Say = func(line string) {
 		if strings.HasPrefix(line, "warning: ") {
-			o.Log.Warn().Msg(line)
+			o.DB.Log.Warn().Msg(line)
 		} else {
-			o.Log.Info().Msg(line)
+			o.DB.Log.Info().Msg(line)
 		}
 	}
 	progress := rate.Sometimes{Interval: 30 * time.Second}
 	o.Progress = func(stage string, done, total int64) {
-		progress.Do(func() { o.Log.Info().Int64("done", done).Int64("total", total).Msg("recovering: " + stage) })
+		progress.Do(func() { o.DB.Log.Info().Int64("done", done).Int64("total", total).Msg("recovering: " + stage) })
 	}
 	defer wait.Background(ctx, func(error) {}, func(ctx context.Context) error {
 		warnIfUnreadable(ctx, m, o.DB)

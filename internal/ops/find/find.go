@@ -27,7 +27,7 @@ import (
 
 // Options say what to find.
 type Options struct {
-	database.DB
+	DB database.DB
 	ID string // if it is empty, the events of Key are found
 	// Databases has those of the configuration that may publish to the same broker, and so share a topic.
 	Databases []database.DB
@@ -59,12 +59,12 @@ type run struct {
 
 // Run finds an event. It fails only if ctx ends.
 func Run(ctx context.Context, o Options) (*Report, error) {
-	r := &run{Options: o, report: Report{Database: o.Database.Name, ID: o.ID}, byKey: o.ID == "", neighbours: map[string]*run{}}
+	r := &run{Options: o, report: Report{Database: o.DB.Database.Name, ID: o.ID}, byKey: o.ID == "", neighbours: map[string]*run{}}
 	r.try(ctx, "the checkpoint cannot be read", r.readState)
 	r.blind = !r.try(ctx, "the outbox tables cannot be read", func(ctx context.Context) error {
 		return table.Retry(func() error { return r.readRows(ctx) })
 	}) || r.blind
-	if r.values != nil || o.Store == nil {
+	if r.values != nil || o.DB.Store == nil {
 		r.try(ctx, "the dead letters cannot be read", r.readLetters)
 	}
 	if r.byKey {
@@ -118,7 +118,7 @@ func withHint(err error) string {
 }
 
 func (r *run) readState(ctx context.Context) error {
-	store := r.Store
+	store := r.DB.Store
 	if store == nil {
 		return nil
 	}
@@ -127,7 +127,7 @@ func (r *run) readState(ctx context.Context) error {
 		r.storeFails = true
 		return err
 	}
-	r.values, r.DB = values, r.Remember(values)
+	r.values, r.DB = values, r.DB.Remember(values)
 	p, err := halt.Read(ctx, r.DB)
 	if err == nil {
 		r.notePoison(p)
@@ -137,11 +137,11 @@ func (r *run) readState(ctx context.Context) error {
 
 // readLetters adds each dead letter with the id to the event of its row, or as an event of its own.
 func (r *run) readLetters(ctx context.Context) error {
-	letters := r.Letters
+	letters := r.DB.Letters
 	if letters == nil {
 		return nil
 	}
-	opener, router := delivery.NewOpener(r.DB), route.New(r.RouteConfig())
+	opener, router := delivery.NewOpener(r.DB), route.New(r.DB.RouteConfig())
 	return letters.Scan(ctx, func(l *state.Letter) error {
 		if !r.wantsLetter(opener, router, l) {
 			return nil
@@ -173,7 +173,7 @@ func (r *run) add(e *Event) bool {
 
 // look searches the broker for the records of e.
 func (r *run) look(ctx context.Context, e *Event) (found outcome) {
-	b := r.Broker
+	b := r.DB.Broker
 	if _, ok := b.(broker.Readable); !ok {
 		return outcome{why: b.Traits().Name + " cannot be read back"}
 	}

@@ -66,8 +66,8 @@ func (r *run) makeRoom(e *Event) {
 
 // readKey adds the records of the key to their events. Those without a row become events, which are listed first, because old rows are deleted first.
 func (r *run) readKey(ctx context.Context) {
-	name := r.Broker.Traits().Name
-	if _, ok := r.Broker.(broker.Readable); !ok {
+	name := r.DB.Broker.Traits().Name
+	if _, ok := r.DB.Broker.(broker.Readable); !ok {
 		r.note("events without a row are not shown", errors.New(name+" cannot be read back"))
 		return
 	}
@@ -81,7 +81,7 @@ func (r *run) readKey(ctx context.Context) {
 func (s *search) scanKey(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if s.reader, err = s.NewReader(ctx, broker.Patience{Timeout: s.Timeout, Samples: !s.All}); err != nil {
+	if s.reader, err = s.DB.NewReader(ctx, broker.Patience{Timeout: s.Timeout, Samples: !s.All}); err != nil {
 		return err
 	}
 	defer s.reader.Close()

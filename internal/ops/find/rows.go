@@ -113,7 +113,7 @@ func (r *run) weigh(ctx context.Context, evidence *delivery.Evidence, t *table.R
 	facts, err := evidence.Facts(t, delivery.Findings{Totals: survey.Stored(r.resolved, r.values).PeriodStates})
 	onlySameID := facts.LeftOut && e.state == delivery.Delivered // as a row that is left out
 	inDoubt := delivery.Decide(facts) == delivery.IsUnproven || onlySameID
-	totalsMayTell := r.Database.Audit && !facts.MayBeLost
+	totalsMayTell := r.DB.Database.Audit && !facts.MayBeLost
 	if err == nil && inDoubt && totalsMayTell {
 		facts, err = evidence.Facts(t, delivery.Findings{Totals: r.compare(ctx, t)})
 	}
@@ -156,7 +156,7 @@ func (r *run) compare(ctx context.Context, t *table.Row) *audit.PeriodStates {
 // heldOrWaiting asks whether a polled row that is not sent meets progress.where now.
 func (r *run) heldOrWaiting(ctx context.Context, t source.TableProof, row *table.Row) (delivery.State, error) {
 	s := delivery.HeldBack
-	err := r.PG.With(ctx, func(conn *pgx.Conn) error {
+	err := r.DB.PG.With(ctx, func(conn *pgx.Conn) error {
 		held, err := t.HoldsBack(ctx, conn, row)
 		if err == nil && !held {
 			s = delivery.Waiting

@@ -113,7 +113,7 @@ func (s *search) found() bool { return len(s.event.Records) > 0 && !s.All }
 func (s *search) find(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if s.reader, err = s.NewReader(ctx, broker.Patience{Timeout: s.Timeout, Samples: !s.All}); err != nil {
+	if s.reader, err = s.DB.NewReader(ctx, broker.Patience{Timeout: s.Timeout, Samples: !s.All}); err != nil {
 		return err
 	}
 	defer s.reader.Close()
@@ -150,7 +150,7 @@ func (s *search) partitions(ctx context.Context) (likely, others []broker.Partit
 	if r := s.event.row; r != nil {
 		patterns, key, chosen = []string{s.event.Topic}, r.key, r.partition
 	}
-	if s.ends, err = database.EventEnds(ctx, s.Settings, s.reader, patterns); err != nil || len(s.ends) == 0 {
+	if s.ends, err = database.EventEnds(ctx, s.DB.Settings, s.reader, patterns); err != nil || len(s.ends) == 0 {
 		return nil, nil, err
 	}
 	counts := map[string]int{}
@@ -356,7 +356,7 @@ func (s *search) matches(k *broker.Stored) bool {
 
 func (s *search) keep(k *broker.Stored) {
 	e, record := s.event, Record{Topic: k.Topic, Partition: k.Partition, Offset: k.Offset, Time: k.Time.UTC()}
-	if at, ok := k.Position(s.RouteConfig().PositionHeader); ok {
+	if at, ok := k.Position(s.DB.RouteConfig().PositionHeader); ok {
 		record.Position = at.String()
 	}
 	if e.Topic == "" {

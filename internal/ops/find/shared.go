@@ -20,7 +20,7 @@ func (s *search) isForeign(ctx context.Context, k *broker.Stored) bool {
 	var sharers []string
 	for _, o := range s.Databases {
 		name := o.Database.Name
-		if name == s.Database.Name || !slices.ContainsFunc(o.RouteConfig().Sources, func(from route.Source) bool { return route.Allows(from.Patterns(), k.Topic) }) {
+		if name == s.DB.Database.Name || !slices.ContainsFunc(o.RouteConfig().Sources, func(from route.Source) bool { return route.Allows(from.Patterns(), k.Topic) }) {
 			continue
 		}
 		other := s.neighbour(ctx, o)

@@ -45,7 +45,7 @@ func (r *run) obstacle(ctx context.Context) string {
 
 // acceptedGap returns advice if a gap was accepted and is not known to be recovered, or else "".
 func (r *run) acceptedGap() string {
-	if len(source.OpenGaps(r.values, r.CheckpointKey())) > 0 {
+	if len(source.OpenGaps(r.values, r.DB.CheckpointKey())) > 0 {
 		return "a gap was accepted: `walferry repair` publishes its rows"
 	}
 	return ""
@@ -78,7 +78,7 @@ func (r *run) whyWaiting(e *Event) string {
 	case r.halt != nil:
 		why = append(why, "the bridge has halted before event "+r.halt.Position+": `walferry dlq show` says why")
 	}
-	if pause := state.PauseOf(r.values, r.CheckpointKey()); pause != nil {
+	if pause := state.PauseOf(r.values, r.DB.CheckpointKey()); pause != nil {
 		why = append(why, "the bridge is "+pause.String()+": "+state.ResumeHint)
 	}
 	if why == nil {

@@ -36,7 +36,7 @@ func (p *pass) withTables(ctx context.Context, tables []*pruner, ages func(*prun
 		}
 		for i, result := range a.Results() {
 			tables[i].audit = result
-			if result.Obstacle != nil && p.Database.Audit && result.Match.Incomplete == nil {
+			if result.Obstacle != nil && p.DB.Database.Audit && result.Match.Incomplete == nil {
 				p.Say(result.Obstacle.String())
 			}
 		}

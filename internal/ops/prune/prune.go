@@ -37,7 +37,7 @@ import (
 
 // Options say which rows are removed. If Admin is set, that role removes them.
 type Options struct {
-	database.DB
+	DB      database.DB
 	Keep    time.Duration // younger rows stay, by Postgres' clock
 	DryRun  bool          // count, and change nothing
 	Timeout time.Duration // limits the wait for the bridge
@@ -55,14 +55,14 @@ type Options struct {
 // Run prunes the outbox tables of one database, and then its closed dead letters. If it is interrupted, it can be run
 // again. Its errors are *bridge.Error.
 func Run(ctx context.Context, o Options) error {
-	if len(o.Database.Outbox)+len(o.Database.Patterns) == 0 {
+	if len(o.DB.Database.Outbox)+len(o.DB.Database.Patterns) == 0 {
 		if !o.Background {
 			o.Say("no outbox table is configured, so there are no rows to prune")
 		}
-		return bridge.Explain(o.Database.Name, o.purgeLetters(ctx, time.Now().Add(-o.Keep), false))
+		return bridge.Explain(o.DB.Database.Name, o.purgeLetters(ctx, time.Now().Add(-o.Keep), false))
 	}
-	return bridge.Explain(o.Database.Name, o.PG.With(ctx, func(own *pgx.Conn) error {
-		if err := o.Resolve(ctx, own); err != nil {
+	return bridge.Explain(o.DB.Database.Name, o.DB.PG.With(ctx, func(own *pgx.Conn) error {
+		if err := o.DB.Resolve(ctx, own); err != nil {
 			return err
 		}
 		p, err := o.begin(ctx, own)
@@ -118,11 +118,11 @@ func (p *pass) countChecked(rows int64) {
 
 // begin waits for the bridge, and collects what is recorded about the rows. Resolve the patterns of o first.
 func (o Options) begin(ctx context.Context, own *pgx.Conn) (_ *pass, err error) {
-	server, err := o.Source().ReadServer(ctx, own)
+	server, err := o.DB.Source().ReadServer(ctx, own)
 	if err != nil {
 		return nil, err
 	}
-	now, proof, err := o.Source().AwaitProof(ctx, own, o.wait("prune"), false)
+	now, proof, err := o.DB.Source().AwaitProof(ctx, own, o.wait("prune"), false)
 	if err = cmp.Or(err, proof.Err()); err != nil {
 		return nil, err
 	}
@@ -167,18 +167,18 @@ func (o Options) begin(ctx context.Context, own *pgx.Conn) (_ *pass, err error) 
 
 // connect opens the connection that reads and deletes the rows.
 func (o Options) connect(ctx context.Context, databaseName string) (*pgx.Conn, error) {
-	if o.Admin == nil {
-		return o.PG.Connect(ctx)
+	if o.DB.Admin == nil {
+		return o.DB.PG.Connect(ctx)
 	}
-	cfg := o.Admin.Copy()
+	cfg := o.DB.Admin.Copy()
 	cfg.Database = databaseName
-	return o.PG.ConnectAs(ctx, cfg)
+	return o.DB.PG.ConnectAs(ctx, cfg)
 }
 
 // readClock returns the time of a server. It fails if conn has reached another server, whose rows the proof is not
 // about.
 func (o Options) readClock(ctx context.Context, conn *pgx.Conn, server replication.Server) (now time.Time, _ error) {
-	reached, err := o.Source().ReadServer(ctx, conn)
+	reached, err := o.DB.Source().ReadServer(ctx, conn)
 	if err != nil {
 		return now, err
 	}
@@ -199,11 +199,11 @@ func (p *pass) close(ctx context.Context) {
 
 // prune removes the old rows that neither this database nor another reader needs.
 func (p *pass) prune(ctx context.Context) error {
-	list, err := readers.ReadWithSigns(ctx, p.own, p.Settings)
+	list, err := readers.ReadWithSigns(ctx, p.own, p.DB.Settings)
 	if err != nil {
 		return err
 	}
-	list.Expect(p.Neighbours())
+	list.Expect(p.DB.Neighbours())
 	tables := p.newPruners(list)
 	for _, t := range tables {
 		t.failure = p.findOld(ctx, t)

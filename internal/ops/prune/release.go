@@ -35,19 +35,19 @@ func Release(ctx context.Context, o Options, first bool) error {
 	if first {
 		o.forgetEmptyRules(ctx)
 	}
-	return bridge.Explain(o.Database.Name, o.PG.With(ctx, func(own *pgx.Conn) error {
-		if err := o.Resolve(ctx, own); err != nil {
+	return bridge.Explain(o.DB.Database.Name, o.DB.PG.With(ctx, func(own *pgx.Conn) error {
+		if err := o.DB.Resolve(ctx, own); err != nil {
 			return err
 		}
-		list, err := readers.Read(ctx, own, &o.Database)
+		list, err := readers.Read(ctx, own, &o.DB.Database)
 		if err != nil || !list.Exists {
 			return err
 		}
-		err = list.Register(ctx, own, &o.Database)
+		err = list.Register(ctx, own, &o.DB.Database)
 		if err == nil && first {
 			err = list.ForgetFormer(ctx, own)
 		}
-		shares := slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return list.Shared(t.Table) })
+		shares := slices.ContainsFunc(o.DB.Database.Outbox, func(t config.Outbox) bool { return list.Shared(t.Table) })
 		switch {
 		case readers.LacksRight(err): // `walferry doctor` reports the missing right
 			return nil
@@ -66,7 +66,7 @@ func (o Options) releaseShared(ctx context.Context, own *pgx.Conn, list *readers
 	if err != nil || len(parts) == 0 {
 		return err
 	}
-	if o.Store == nil && !o.ReadsTables {
+	if o.DB.Store == nil && !o.DB.ReadsTables {
 		return o.releasePassed(ctx, own, list, parts)
 	}
 	p, err := o.begin(ctx, own)
@@ -94,16 +94,16 @@ func (o Options) forgetEmptyRules(ctx context.Context) {
 
 // releasePassed releases all rows that the slot has confirmed. Without a store, nothing else is known of them.
 func (o Options) releasePassed(ctx context.Context, own *pgx.Conn, list *readers.List, parts map[string][]uint32) error {
-	server, err := o.Source().ReadServer(ctx, own)
+	server, err := o.DB.Source().ReadServer(ctx, own)
 	if err != nil {
 		return err
 	}
-	slot, err := replication.ReadSlot(ctx, own, o.Database.Slot)
+	slot, err := replication.ReadSlot(ctx, own, o.DB.Database.Slot)
 	if err != nil {
 		return err
 	}
 	now := source.Moment{Snapshot: slot.Snapshot, LSN: slot.SnapshotLSN}
-	if err := o.Source().Await(ctx, own, now, o.wait("run")); err != nil {
+	if err := o.DB.Source().Await(ctx, own, now, o.wait("run")); err != nil {
 		return err
 	}
 	passed, _, _ := table.SnapshotLimits(slot.Snapshot)

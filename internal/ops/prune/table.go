@@ -102,8 +102,8 @@ type pruner struct {
 // newPruners returns a pruner for each outbox table. If list is nil, they disregard other readers, and must remove
 // nothing.
 func (p *pass) newPruners(list *readers.List) (tables []*pruner) {
-	guard := deletion.NewGuard(p.Settings)
-	for _, outbox := range p.Database.Outbox {
+	guard := deletion.NewGuard(p.DB.Settings)
+	for _, outbox := range p.DB.Database.Outbox {
 		tables = append(tables, p.newPruner(outbox, guard, list))
 	}
 	return tables
@@ -112,11 +112,11 @@ func (p *pass) newPruners(list *readers.List) (tables []*pruner) {
 func (p *pass) newPruner(outbox config.Outbox, guard deletion.Guard, list *readers.List) *pruner {
 	t := &pruner{
 		conn:         p.conn,
-		connect:      p.PG.Connect,
+		connect:      p.DB.PG.Connect,
 		judge:        p.judge,
 		guard:        guard,
 		outbox:       outbox,
-		match:        p.Matches[outbox.Table],
+		match:        p.DB.Matches[outbox.Table],
 		dryRun:       p.DryRun,
 		background:   p.Background,
 		rests:        p.Rests,

@@ -140,7 +140,7 @@ func (w *run) poison(t *table.Row, broken *table.RowError) error {
 		return err
 	}
 	w.account.withoutTopic.without(delivery.NeverSent)
-	diverts := publish.Diverts(&w.o.Database.Outbox[t.Event.Source].Routing, broken.Kind)
+	diverts := publish.Diverts(&w.o.DB.Database.Outbox[t.Event.Source].Routing, broken.Kind)
 	w.account.owe(t.Table(), t.XID, diverts)
 	if diverts {
 		w.account.divertible++
@@ -164,7 +164,7 @@ func (w *run) recordResult(ctx context.Context, repaired bool) error {
 	mayWrite := w.o.Repair && !declined
 	writes := mayWrite || w.account.contradicted
 	sawAllRows := w.o.Since.IsZero()
-	if !writes || !sawAllRows || w.o.Store == nil {
+	if !writes || !sawAllRows || w.o.DB.Store == nil {
 		return nil
 	}
 	w.pg.closeSnapshot(ctx)
@@ -199,7 +199,7 @@ func (w *run) recordResult(ctx context.Context, repaired bool) error {
 	case w.o.fullRepair():
 		return err
 	default:
-		w.hints = append(w.hints, bridge.Explain(w.o.Database.Name, err).Error())
+		w.hints = append(w.hints, bridge.Explain(w.o.DB.Database.Name, err).Error())
 	}
 	return nil
 }

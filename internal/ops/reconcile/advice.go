@@ -31,7 +31,7 @@ func (w *run) advice(c *Counts) (hints []string) {
 	say(c.Different, "a record differs if its row was updated, if another event has the same id, or if the configuration was changed since: --report lists them")
 	say(c.Updated, "warning: %d {row was|rows were} updated after {it was|they were} sent, so consumers have the former content: --report lists {it|them}", c.Updated)
 	say(c.OutOfOrder, "events of one key are out of order, as after a record that the brokers rejected. Consumers have read them in that order, and a repair does not change it")
-	if !w.o.ExactlyOnce {
+	if !w.o.DB.ExactlyOnce {
 		say(c.Duplicated, "delivery at_least_once allows duplicates: consumers must skip an id that they have handled")
 	}
 	say(c.Unknown, "%d {row has|rows have} no record, but it may have expired: {it does|they do} not count as missing. "+
@@ -65,7 +65,7 @@ func (w *run) advice(c *Counts) (hints []string) {
 	say(c.BeforeHeader, "%d {record is|records are} older than the first use of %s, which is not a defect",
 		c.BeforeHeader, strings.Join(w.comparison.partNames(w.comparison.added), ", "))
 	say(c.OrderUnknown, "the order of %d record{|s} cannot be checked: {it has|they have} no position, or earlier copies may have expired", c.OrderUnknown)
-	if report := audit.StoredReport(w.recorded.values, w.o.CheckpointKey()); report.Alarming() && !w.o.Repair {
+	if report := audit.StoredReport(w.recorded.values, w.o.DB.CheckpointKey()); report.Alarming() && !w.o.Repair {
 		say(1, "the audit still has an alarm: %s. %s", report.Unsent[0].Alarm(), audit.RepairHint)
 	}
 	return hints

@@ -21,7 +21,7 @@ import (
 func (o *Options) findChanges(ctx context.Context, conn *pgx.Conn, values state.Values, ofRepair survey.Totals,
 	ages audit.Span,
 ) (*audit.PeriodStates, error) {
-	if o.Repair || !o.Database.Audit { // a repair has compared the totals already
+	if o.Repair || !o.DB.Database.Audit { // a repair has compared the totals already
 		return ofRepair.PeriodStates, nil
 	}
 	o.beginStage(StageTotals)

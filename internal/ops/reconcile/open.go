@@ -41,10 +41,10 @@ func (o *Options) openPostgres(ctx context.Context) (_ *postgres, err error) {
 			pg.close(ctx)
 		}
 	}()
-	if pg.conn, err = o.PG.Connect(ctx); err != nil {
+	if pg.conn, err = o.DB.PG.Connect(ctx); err != nil {
 		return nil, err
 	}
-	if pg.server, err = o.Source().ReadServer(ctx, pg.conn); err != nil {
+	if pg.server, err = o.DB.Source().ReadServer(ctx, pg.conn); err != nil {
 		return nil, err
 	}
 	if o.Repair {
@@ -58,7 +58,7 @@ func (o *Options) openPostgres(ctx context.Context) (_ *postgres, err error) {
 	}
 	var reached replication.Server
 	err = pg.snapshot.With(func(conn *pgx.Conn) (err error) {
-		reached, err = o.Source().ReadServer(ctx, conn)
+		reached, err = o.DB.Source().ReadServer(ctx, conn)
 		return err
 	})
 	if err != nil {
@@ -93,10 +93,10 @@ func (pg *postgres) closeSnapshot(ctx context.Context) {
 
 // openReader connects to the broker. It fails if the broker cannot be read back.
 func (o *Options) openReader(ctx context.Context) (broker.Reader, error) {
-	reader, err := o.NewReader(ctx, broker.Patience{Timeout: o.Timeout})
+	reader, err := o.DB.NewReader(ctx, broker.Patience{Timeout: o.Timeout})
 	if err == nil && reader == nil {
 		return nil, hint.Errorf("`walferry doctor` says what is recorded about the rows",
-			"%s cannot be read back", o.Broker.Traits().Name)
+			"%s cannot be read back", o.DB.Broker.Traits().Name)
 	}
 	return reader, err
 }

@@ -37,8 +37,8 @@ func (w *run) totalRows() (total int64) {
 // checkXIDs.
 func (o *Options) orderings(snapshot *table.Snapshot, queries []table.Query, polled bool) (sources []ordering) {
 	for i, q := range queries {
-		outbox := o.Database.Outbox[i]
-		s := ordering{polled: polled, inferred: o.OrderOf(outbox).Inferred, parks: outbox.ParkKeys}
+		outbox := o.DB.Database.Outbox[i]
+		s := ordering{polled: polled, inferred: o.DB.OrderOf(outbox).Inferred, parks: outbox.ParkKeys}
 		if snapshot.Order(q) == table.ByCommit {
 			s.slack = commitSlack
 		}
@@ -55,7 +55,7 @@ func (w *run) readTables(ctx context.Context) error {
 	report := w.progress(StageTables)
 	oldest := slices.Repeat([]uint64{never}, len(w.queries))
 	former := ignored.FormerIn(w.o.DB, w.recorded.values)
-	err := ops.ReadMessages(ctx, w.pg.snapshot, w.router, w.o.Ignoring(), table.Ranked(w.queries), func(t *table.Row, m *route.Message, broken *table.RowError) error {
+	err := ops.ReadMessages(ctx, w.pg.snapshot, w.router, w.o.DB.Ignoring(), table.Ranked(w.queries), func(t *table.Row, m *route.Message, broken *table.RowError) error {
 		if former.Pattern(t) != "" {
 			w.account.formerlyIgnored++
 		}
@@ -98,7 +98,7 @@ func (w *run) checkXIDs(ctx context.Context, source int, oldest uint64) error {
 	name := w.tables[source].Table
 	_, next, _ := table.SnapshotLimits(w.pg.snapshot.XIDs)
 	const so = "so their age is unknown. If anything has expired from a topic, none of its rows is called missing"
-	marks := w.recorded.polled && w.o.Database.Outbox[source].Progress.Marks()
+	marks := w.recorded.polled && w.o.DB.Database.Outbox[source].Progress.Marks()
 	s.updated = updates > 0 || marks // a mark is an update
 	switch {
 	case s.updated && w.recorded.polled:

@@ -30,7 +30,7 @@ import (
 
 // Options say what is compared, and how.
 type Options struct {
-	database.DB
+	DB database.DB
 	// Repair makes Run publish the outbox rows that are missing from the broker, unless there are more than MaxRepair
 	// of them.
 	Repair    bool
@@ -149,9 +149,9 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 		return runWhole(ctx, o, whole.why)
 	}
 	if err != nil {
-		return nil, bridge.Explain(o.Database.Name, err)
+		return nil, bridge.Explain(o.DB.Database.Name, err)
 	}
-	return out.result, bridge.Explain(o.Database.Name, cmp.Or(out.refused, out.result.skipped))
+	return out.result, bridge.Explain(o.DB.Database.Name, cmp.Or(out.refused, out.result.skipped))
 }
 
 // outcome is the result of an attempt that has finished its comparison.
@@ -172,10 +172,10 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 			return out, err
 		}
 	}
-	if err := o.PG.With(ctx, func(conn *pgx.Conn) error { return o.Resolve(ctx, conn) }); err != nil {
+	if err := o.DB.PG.With(ctx, func(conn *pgx.Conn) error { return o.DB.Resolve(ctx, conn) }); err != nil {
 		return out, err
 	}
-	queries := o.FitQueries()
+	queries := o.DB.FitQueries()
 	if len(queries) == 0 {
 		return out, hint.Errorf("see databases.outbox",
 			"no outbox table is configured, and logical messages have no rows to compare with topics")
@@ -244,7 +244,7 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 	if o.Repair {
 		c.findings = database.NewFindings(o.DB)
 	}
-	routing := o.RouteConfig()
+	routing := o.DB.RouteConfig()
 	routing.PositionHeader = "" // a row has no position
 	w := &run{
 		o:            o,

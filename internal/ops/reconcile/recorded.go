@@ -43,23 +43,23 @@ type recorded struct {
 
 func (o *Options) readRecorded(ctx context.Context, pg *postgres) (_ *recorded, err error) {
 	// A failure is not fatal, because rows can be compared despite a gap, and without checkpoints.
-	_, values, unverified := o.Source().Verify(ctx, pg.conn)
+	_, values, unverified := o.DB.Source().Verify(ctx, pg.conn)
 	passed := ""
 	switch {
 	case unverified == nil:
 		passed = pg.snapshot.XIDs
-	case o.Store != nil:
-		if values, err = o.Store.Read(ctx); err != nil {
+	case o.DB.Store != nil:
+		if values, err = o.DB.Store.Read(ctx); err != nil {
 			return nil, err
 		}
 	}
-	history := snapshots(checkpoint.Index(values, o.CheckpointKey()), pg.server)
-	proof, err := o.Source().ProofAfter(ctx, values, passed)
+	history := snapshots(checkpoint.Index(values, o.DB.CheckpointKey()), pg.server)
+	proof, err := o.DB.Source().ProofAfter(ctx, values, passed)
 	if err = cmp.Or(err, proof.Err()); err != nil {
 		return nil, err
 	}
 	streak := delivery.StreakOf(o.DB, proof)
-	expired, err := state.Expired(ctx, o.Letters)
+	expired, err := state.Expired(ctx, o.DB.Letters)
 	if err != nil {
 		return nil, err
 	}

@@ -113,7 +113,7 @@ func (w *run) divert(ctx context.Context, to *publish.Command, t *table.Row, bro
 	if err != nil || to == nil {
 		return err
 	}
-	diverts := publish.Diverts(&w.o.Database.Outbox[t.Event.Source].Routing, broken.Kind)
+	diverts := publish.Diverts(&w.o.DB.Database.Outbox[t.Event.Source].Routing, broken.Kind)
 	if !isOwed(r) || !diverts {
 		return nil
 	}

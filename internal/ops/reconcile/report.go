@@ -63,7 +63,7 @@ func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *publi
 		places = &w.comparison.toReport
 	}
 	report := w.progress(StageReport)
-	return ops.ReadMessages(ctx, w.pg.snapshot, w.router, w.o.Ignoring(), places.Narrow(w.queries), func(t *table.Row, m *route.Message, broken *table.RowError) error {
+	return ops.ReadMessages(ctx, w.pg.snapshot, w.router, w.o.DB.Ignoring(), places.Narrow(w.queries), func(t *table.Row, m *route.Message, broken *table.RowError) error {
 		done++
 		report(done, 0)
 		if broken != nil {
@@ -91,7 +91,7 @@ func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *publi
 func (w *run) reportDefect(ctx context.Context, to *publish.Command, t *table.Row, topic string, f *defect) (err error) {
 	counts := &w.comparison.topics[f.topic].counts
 	l := line{
-		Database:  w.o.Database.Name,
+		Database:  w.o.DB.Database.Name,
 		Kind:      f.kind.String(),
 		ID:        string(t.Event.ID),
 		Table:     t.Table(),

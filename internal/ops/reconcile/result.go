@@ -188,7 +188,7 @@ func (c *Counts) defects(exactlyOnce bool) int64 {
 
 func (w *run) result() *Result {
 	r := &Result{
-		Database:   w.o.Database.Name,
+		Database:   w.o.DB.Database.Name,
 		Delivery:   "at_least_once",
 		Time:       w.pg.taken.UTC().Truncate(time.Second),
 		LSN:        w.pg.lsn.String(),
@@ -204,7 +204,7 @@ func (w *run) result() *Result {
 		Since:        w.o.Since.UTC(),
 		RecordsSince: w.since.records.UTC(),
 	}
-	if w.o.ExactlyOnce {
+	if w.o.DB.ExactlyOnce {
 		r.Delivery = "exactly_once"
 	}
 	for _, t := range w.comparison.topics {
@@ -217,8 +217,8 @@ func (w *run) result() *Result {
 	}
 	r.Total.add(&w.account.withoutTopic)
 	slices.SortFunc(r.Topics, func(a, b TopicResult) int { return cmp.Compare(a.Topic, b.Topic) })
-	r.Verdict = r.Total.verdict(w.o.ExactlyOnce)
-	r.skipped = w.o.Skipped()
+	r.Verdict = r.Total.verdict(w.o.DB.ExactlyOnce)
+	r.skipped = w.o.DB.Skipped()
 	if r.skipped != nil && r.Verdict == Agree {
 		r.Verdict = Unknown
 	}

@@ -25,7 +25,7 @@ func (e *needsWholeError) Error() string { return e.why }
 // checkNoRecordedLoss returns a needsWholeError if rows may be missing by what is recorded. They may be of any age, so
 // the result for a range would hide them.
 func (o *Options) checkNoRecordedLoss(known *recorded) error {
-	report := audit.StoredReport(known.values, o.CheckpointKey())
+	report := audit.StoredReport(known.values, o.DB.CheckpointKey())
 	switch {
 	case o.Since.IsZero():
 		return nil
@@ -33,7 +33,7 @@ func (o *Options) checkNoRecordedLoss(known *recorded) error {
 		return &needsWholeError{known.evidence.WhyLost()}
 	case report.Alarming():
 		return &needsWholeError{"the audit has an alarm"}
-	case len(source.OpenGaps(known.values, o.CheckpointKey())) > 0:
+	case len(source.OpenGaps(known.values, o.DB.CheckpointKey())) > 0:
 		return &needsWholeError{"an accepted gap is open"}
 	case known.evidence.OwesRows(), known.evidence.WasInterrupted() && !report.VerifiesAll():
 		return &needsWholeError{"earlier rows may be missing, and have been neither repaired nor settled"}
@@ -80,7 +80,7 @@ func (o *Options) selectSince(ctx context.Context, snapshot *table.Snapshot, que
 		r.records = earlier(r.records, written)
 	}
 	r.records = r.records.Add(-ops.ClockSkew)
-	if o.OwnTimes() || r.records.Unix() <= 0 { // a column may give a record any time, and Kafka has none before 1970
+	if o.DB.OwnTimes() || r.records.Unix() <= 0 { // a column may give a record any time, and Kafka has none before 1970
 		r.records = time.Time{}
 	}
 	// Statistics may be missing, and Postgres overrates the cost of the index once new rows reuse the space of old ones.
@@ -103,7 +103,7 @@ func (o *Options) readDating(ctx context.Context, snapshot *table.Snapshot, q ta
 	if err != nil {
 		return ops.Dating{}, err
 	}
-	dating, err := ops.ReadDating(ctx, snapshot, o.Database.Outbox[q.Source], q)
+	dating, err := ops.ReadDating(ctx, snapshot, o.DB.Database.Outbox[q.Source], q)
 	if err != nil {
 		return dating, err
 	}

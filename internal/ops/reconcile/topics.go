@@ -124,7 +124,7 @@ func (w *run) record(k *broker.Stored) error {
 			r.retried = string(h.Value) == deadletter.ReplayID
 		case event.HeaderSource:
 			r.repaired = string(h.Value) == event.SourceTable
-		case w.o.Kafka.PositionHeader:
+		case w.o.DB.Kafka.PositionHeader:
 			if p, err := event.ParsePosition(string(h.Value)); err == nil {
 				r.positioned = true
 				r.at = position{

@@ -24,7 +24,7 @@ func (c *comparison) doubtUnless(s delivery.State, source int, minute audit.Minu
 // compareTotals returns what the audit says about the periods, for a repair. The stored alarms count if the bridge has
 // not passed the snapshot. For `walferry reconcile --repair`, they also count if the comparison fails.
 func (o *Options) compareTotals(ctx context.Context, pg *postgres, known *recorded, queries []table.Query) (survey.Totals, error) {
-	if !o.Repair || !o.Database.Audit {
+	if !o.Repair || !o.DB.Database.Audit {
 		return survey.Totals{}, nil
 	}
 	stored := survey.Stored(o.DB, known.values)

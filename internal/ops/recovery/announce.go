@@ -39,7 +39,7 @@ func (a announcer) announce(ctx context.Context, d *deployment, p plan, losses L
 	if a.Where != "" {
 		which = "the rows of the outbox tables that meet the condition"
 	}
-	switch _, readable := a.Broker.(broker.Readable); {
+	switch _, readable := a.DB.Broker.(broker.Readable); {
 	case readable:
 		a.detailf("selected %s, except those that a topic already has", which)
 	case p.bound.selectsAll():
@@ -48,14 +48,14 @@ func (a announcer) announce(ctx context.Context, d *deployment, p plan, losses L
 		caveatf("selected %s. What was published cannot be read back, so the rows of the last seconds before the checkpoint are sent again", which)
 	}
 	if !a.Announced {
-		for _, line := range losses.Caveats(a.Database) {
+		for _, line := range losses.Caveats(a.DB.Database) {
 			caveatf("%s", line)
 		}
 	}
 	if p.keepsSlot() {
 		a.note("keeps the slot, which is at " + d.slot.ConfirmedFlush.String() + ". To keep the order, some rows that it still has may be sent twice")
 	}
-	a.detailf("%s", p.bound.describe(a.Broker))
+	a.detailf("%s", p.bound.describe(a.DB.Broker))
 	if !a.Announced {
 		caveatf(Duplicates)
 	}
@@ -100,7 +100,7 @@ func (a announcer) losses(ctx context.Context, d *deployment, p plan) (Losses, e
 	}
 	l, err := readLosses(ctx, a.DB, d.pg.conn, d.state, p.from, end)
 	if c := p.from; c != nil {
-		l.neverHadPrefix = c.ConfiguredMessages && !c.UnknownMessages && !a.Memory().HadPrefix()
+		l.neverHadPrefix = c.ConfiguredMessages && !c.UnknownMessages && !a.DB.Memory().HadPrefix()
 	}
 	return l, err
 }
@@ -109,7 +109,7 @@ func (a announcer) losses(ctx context.Context, d *deployment, p plan) (Losses, e
 // has left rows out: it would send those too.
 func (a announcer) adviseReplay(l Losses, start event.LSN) {
 	l.retained.To = start
-	if advice := l.Replay(a.Database); advice != "" && a.Where == "" {
+	if advice := l.Replay(a.DB.Database); advice != "" && a.Where == "" {
 		a.note(advice)
 	}
 }

@@ -143,7 +143,7 @@ func (b backfiller) warnOfTombstones(ctx context.Context, snapshot *table.Snapsh
 	if err != nil {
 		return err
 	}
-	rule := shape.TombstonesOf(&b.Database.Outbox[q.Source])
+	rule := shape.TombstonesOf(&b.DB.Database.Outbox[q.Source])
 	condition := tables[0].TombstoneCondition(rule)
 	if condition == "" {
 		return nil

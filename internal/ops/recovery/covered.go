@@ -87,7 +87,7 @@ func (s *search) checkCovered(ctx context.Context, covered *coveredRow) (refuted
 // newestCovered finds the newest outbox row that the checkpoint claims is published. It ignores dead-lettered rows.
 func (s *search) newestCovered(ctx context.Context) (covered coveredRow, err error) {
 	// With skip_replicated, rows that have a replication origin are never published.
-	if s.rows.plan.bound.selectsAll() || s.reader == nil || s.Database.SkipReplicated {
+	if s.rows.plan.bound.selectsAll() || s.reader == nil || s.DB.Database.SkipReplicated {
 		return covered, nil
 	}
 	var (
@@ -123,7 +123,7 @@ func (s *search) newestCovered(ctx context.Context) (covered coveredRow, err err
 		return errFound
 	}
 	// Any row of the transaction will do, and it may have written the whole table.
-	err = ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.Ignoring(), table.Unsorted([]table.Query{query}), visit)
+	err = ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.DB.Ignoring(), table.Unsorted([]table.Query{query}), visit)
 	if errors.Is(err, errFound) {
 		err = nil
 	}

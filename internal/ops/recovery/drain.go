@@ -45,10 +45,10 @@ func (r *recovery) drainSlot(ctx context.Context, backlog *backlogError) (*Repor
 	if ended := drain(ctx, o, backlog.until, false); ended != nil {
 		return nil, ended.Err
 	}
-	err = o.PG.With(ctx, func(conn *pgx.Conn) error {
+	err = o.DB.PG.With(ctx, func(conn *pgx.Conn) error {
 		waiting, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
-		replication.AwaitFree(waiting, conn, o.Database.Slot)
+		replication.AwaitFree(waiting, conn, o.DB.Database.Slot)
 		return nil
 	})
 	if err != nil {
@@ -64,8 +64,8 @@ func (r *recovery) drainSlot(ctx context.Context, backlog *backlogError) (*Repor
 // drain runs a bridge that accepts a gap, and publishes what the slot has up to an LSN. It returns why the bridge has
 // ended early, or nil.
 func drain(ctx context.Context, o Options, until event.LSN, adopt bool) *bridge.Error {
-	o.IgnoresPause = true
-	draining := bridge.Options{Settings: o.Settings, Until: until}
+	o.DB.IgnoresPause = true
+	draining := bridge.Options{Settings: o.DB.Settings, Until: until}
 	draining.AcceptGap = true
 	draining.AdoptSlot = adopt
 	ended, _ := errors.AsType[*bridge.Error](bridge.New(wiring.ProcessOf(o.DB), draining).Run(ctx))

@@ -123,7 +123,7 @@ func (s *search) compare(ctx context.Context) (err error) {
 		s.detailf("found %d row{|s} in no topic", s.result.missing)
 	} else {
 		s.detailf("found %d {row that is|rows that are} not known to be delivered: %s cannot be read back",
-			s.result.missing, s.Broker.Traits().Name)
+			s.result.missing, s.DB.Broker.Traits().Name)
 	}
 	return nil
 }
@@ -157,7 +157,7 @@ func (s *search) readCandidates(ctx context.Context) (scan, error) {
 		firstPoison error
 		morePoison  int
 	)
-	sources := s.Database.Sources()
+	sources := s.DB.Database.Sources()
 	evidence := s.rows.evidence
 	visit := func(row *table.Row, m *route.Message, broken *table.RowError) error {
 		seen.rows++
@@ -203,7 +203,7 @@ func (s *search) readCandidates(ctx context.Context) (scan, error) {
 	if evidence.Open == 0 { // Postpone must get the rows of dead letters in their order
 		queries = table.Ranked(queries)
 	}
-	if err := ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.Ignoring(), queries, visit); err != nil {
+	if err := ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.DB.Ignoring(), queries, visit); err != nil {
 		return seen, err
 	}
 	if morePoison > 0 {
@@ -248,7 +248,7 @@ func (s *search) addCandidate(ctx context.Context, seen *scan, row *table.Row, m
 // readOlderRows adds the rows from before the bound to the join. Such a row may have the id, key and value of a
 // candidate in another table, and its record must not count for that candidate.
 func (s *search) readOlderRows(ctx context.Context) error {
-	queries := s.Queries()
+	queries := s.DB.Queries()
 	bound := s.rows.plan.bound
 	if len(queries) < 2 || bound.selectsAll() || s.reader == nil {
 		return nil
@@ -263,7 +263,7 @@ func (s *search) readOlderRows(ctx context.Context) error {
 		}
 		return s.join.row(s.namer.Identity(m), table.Rank{}, placeOf(row), nothing) // with the zero rank, it is paired first
 	}
-	return ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.Ignoring(), table.Unsorted(queries), visit)
+	return ops.ReadMessages(ctx, s.rows.snapshot, s.router, s.DB.Ignoring(), table.Unsorted(queries), visit)
 }
 
 // readRecords adds the records of the candidates' topics to the join. It also shows them to covered.
@@ -288,7 +288,7 @@ func (s *search) readRecords(ctx context.Context, seen scan, covered *coveredRow
 // writeOf tells which write to an outbox table a record stands for. Redeliveries of a write share its position. A
 // record without a position counts as a write of its own, unless it is a replay.
 func (s *search) writeOf(k *broker.Stored) (side byte, write string) {
-	if position, ok := k.Header(s.Kafka.PositionHeader); ok {
+	if position, ok := k.Header(s.DB.Kafka.PositionHeader); ok {
 		return original, string(position)
 	}
 	if _, ok := k.Header(event.HeaderReplay); ok {

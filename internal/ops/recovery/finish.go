@@ -79,7 +79,7 @@ func (f finisher) writeCheckpoint(ctx context.Context, store checkpoint.Store, d
 		return 0, err
 	}
 	start = first.Resume.From.Flushed
-	f.detailf("wrote the checkpoint, at %s, to %s", start, f.Store.Place())
+	f.detailf("wrote the checkpoint, at %s, to %s", start, f.DB.Store.Place())
 	return start, nil
 }
 
@@ -118,14 +118,14 @@ func (f finisher) persistSlot(ctx context.Context, d *deployment) error {
 	if err := f.dropLostSlot(ctx, d); err != nil {
 		return err
 	}
-	err := d.creator.Persist(ctx, f.Database.Slot)
+	err := d.creator.Persist(ctx, f.DB.Database.Slot)
 	if duplicateObject := match.SQLState(pgerrcode.DuplicateObject); duplicateObject(err) {
-		return slotChanged("find out who created it, and try again", "slot %q was created again meanwhile", f.Database.Slot)
+		return slotChanged("find out who created it, and try again", "slot %q was created again meanwhile", f.DB.Database.Slot)
 	}
 	if err != nil {
 		return err
 	}
-	f.notef("created slot %s", f.Database.Slot)
+	f.notef("created slot %s", f.DB.Database.Slot)
 	return nil
 }
 
@@ -133,7 +133,7 @@ func (f finisher) persistSlot(ctx context.Context, d *deployment) error {
 // together with the bridge's slot. Events flow without it, so a failure is only
 // a warning.
 func (f finisher) restoreRetention(ctx context.Context, d *deployment) {
-	if f.backfill || f.Database.RetentionSlot() == "" { // `walferry init` creates that slot itself
+	if f.backfill || f.DB.Database.RetentionSlot() == "" { // `walferry init` creates that slot itself
 		return
 	}
 	err := d.creator.Drop(ctx) // the server may have no room for a third slot
@@ -141,7 +141,7 @@ func (f finisher) restoreRetention(ctx context.Context, d *deployment) {
 		_, err = wal.EnsureRetention(ctx, f.DB, d.pg.conn, d.pg.server, f.note)
 	}
 	if err != nil {
-		f.notef("warning: no WAL is kept for replays until `walferry init` has created slot %s: %v", f.Database.RetentionSlot(), err)
+		f.notef("warning: no WAL is kept for replays until `walferry init` has created slot %s: %v", f.DB.Database.RetentionSlot(), err)
 	}
 }
 
@@ -156,13 +156,13 @@ func slotChanged(advice, format string, args ...any) error {
 // checkSlotUnmoved fails if another process is using the existing slot, or has
 // advanced it during the recovery.
 func (f finisher) checkSlotUnmoved(ctx context.Context, d *deployment) error {
-	now, err := replication.ReadSlot(ctx, d.pg.conn, f.Database.Slot)
+	now, err := replication.ReadSlot(ctx, d.pg.conn, f.DB.Database.Slot)
 	switch {
 	case err != nil:
 		return err
 	case now.Active || now.ConfirmedFlush != d.slot.ConfirmedFlush:
 		return slotChanged("stop the process that reads it, and try again",
-			"slot %q was used meanwhile: it is at %s, and was at %s", f.Database.Slot, now.ConfirmedFlush, d.slot.ConfirmedFlush)
+			"slot %q was used meanwhile: it is at %s, and was at %s", f.DB.Database.Slot, now.ConfirmedFlush, d.slot.ConfirmedFlush)
 	}
 	return nil
 }
@@ -170,7 +170,7 @@ func (f finisher) checkSlotUnmoved(ctx context.Context, d *deployment) error {
 // dropLostSlot drops the slot that Postgres has invalidated, if it still
 // exists.
 func (f finisher) dropLostSlot(ctx context.Context, d *deployment) error {
-	now, err := replication.ReadSlot(ctx, d.pg.conn, f.Database.Slot)
+	now, err := replication.ReadSlot(ctx, d.pg.conn, f.DB.Database.Slot)
 	if errors.Is(err, replication.ErrNoSlot) {
 		return nil
 	}
@@ -179,11 +179,11 @@ func (f finisher) dropLostSlot(ctx context.Context, d *deployment) error {
 	}
 	if _, ok := errors.AsType[*replication.SlotLostError](now.Check(d.creator.Server.Database)); !ok {
 		return slotChanged("find out who created it, and try again",
-			"slot %q was created again meanwhile, and is not lost", f.Database.Slot)
+			"slot %q was created again meanwhile, and is not lost", f.DB.Database.Slot)
 	}
-	if _, err := d.pg.conn.Exec(ctx, `/* walferry:drop */ select pg_drop_replication_slot($1)`, f.Database.Slot); err != nil {
-		return fmt.Errorf("drop the lost slot %q: %w", f.Database.Slot, err)
+	if _, err := d.pg.conn.Exec(ctx, `/* walferry:drop */ select pg_drop_replication_slot($1)`, f.DB.Database.Slot); err != nil {
+		return fmt.Errorf("drop the lost slot %q: %w", f.DB.Database.Slot, err)
 	}
-	f.notef("dropped the lost slot %s", f.Database.Slot)
+	f.notef("dropped the lost slot %s", f.DB.Database.Slot)
 	return nil
 }

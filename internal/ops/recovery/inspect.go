@@ -38,7 +38,7 @@ type inspector struct{ *request }
 
 // connect connects to Postgres and takes the advisory lock.
 func (i inspector) connect(ctx context.Context) (*primary, error) {
-	cfg, err := i.PG.Target(ctx)
+	cfg, err := i.DB.PG.Target(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +48,7 @@ func (i inspector) connect(ctx context.Context) (*primary, error) {
 	}
 	pg := &primary{conn: conn, config: cfg}
 	if pg.server, err = replication.ReadServer(ctx, conn); err == nil {
-		err = ops.Lock(ctx, conn, i.Database.Slot)
+		err = ops.Lock(ctx, conn, i.DB.Database.Slot)
 	}
 	if err != nil {
 		pg.close(ctx)
@@ -104,7 +104,7 @@ func (i inspector) inspect(ctx context.Context, pg *primary) (*deployment, error
 // readSlot returns deployment.slot and deployment.lost. It fails if the slot is
 // in use, or cannot be recovered.
 func (i inspector) readSlot(ctx context.Context, pg *primary) (*replication.Slot, *replication.SlotLostError, error) {
-	slot, err := replication.ReadSlot(ctx, pg.conn, i.Database.Slot)
+	slot, err := replication.ReadSlot(ctx, pg.conn, i.DB.Database.Slot)
 	if errors.Is(err, replication.ErrNoSlot) {
 		return nil, nil, nil
 	}
@@ -115,7 +115,7 @@ func (i inspector) readSlot(ctx context.Context, pg *primary) (*replication.Slot
 	unsuitable := match.Of[*hint.Error](err) // stopping the reader of such a slot would not help
 	if slot.Active && !unsuitable {
 		return nil, nil, &hint.Error{
-			Reason: fmt.Sprintf("slot %q is in use by %s", i.Database.Slot, slot.Holder),
+			Reason: fmt.Sprintf("slot %q is in use by %s", i.DB.Database.Slot, slot.Holder),
 			Hint:   "stop that process, and whatever restarts it",
 			Err:    errSlotInUse,
 		}
@@ -129,14 +129,14 @@ func (i inspector) readSlot(ctx context.Context, pg *primary) (*replication.Slot
 // readPublication resolves the table patterns, and fails unless the publication
 // has all outbox tables.
 func (i inspector) readPublication(ctx context.Context, conn *pgx.Conn) (*replication.Publication, error) {
-	if err := i.Resolve(ctx, conn); err != nil {
+	if err := i.DB.Resolve(ctx, conn); err != nil {
 		return nil, err
 	}
-	if err := i.CheckFit(ctx, conn); err != nil {
+	if err := i.DB.CheckFit(ctx, conn); err != nil {
 		return nil, err
 	}
-	_, published := i.Tables()
-	publication, err := i.CheckPublication(ctx, conn, published)
+	_, published := i.DB.Tables()
+	publication, err := i.DB.CheckPublication(ctx, conn, published)
 	if err != nil {
 		return nil, i.explainMissing(err)
 	}
@@ -162,14 +162,14 @@ func (i inspector) inspectServer(ctx context.Context, pg *primary, slot *replica
 	if err != nil {
 		return nil, err
 	}
-	creator.WithoutFailover = i.Database.SlotWithoutFailover
+	creator.WithoutFailover = i.DB.Database.SlotWithoutFailover
 	end, err := readWALEnd(ctx, pg.conn)
 	if err != nil {
 		creator.Close(ctx)
 		return nil, err
 	}
 	server := checkpoint.ServerState{
-		Slot:       i.Database.Slot,
+		Slot:       i.DB.Database.Slot,
 		SystemID:   pg.server.SystemID,
 		Timelines:  creator.Timelines,
 		Membership: publication.Membership,
@@ -226,12 +226,12 @@ func (i inspector) inspectDamaged(ctx context.Context, pg *primary) (*deployment
 // resolveExisting resolves the table patterns, and removes the tables that do
 // not exist from i.Database.Outbox.
 func (i inspector) resolveExisting(ctx context.Context, conn *pgx.Conn) error {
-	if err := i.ResolveAll(ctx, conn); err != nil {
+	if err := i.DB.ResolveAll(ctx, conn); err != nil {
 		return err
 	}
 	var present []config.Outbox
-	for _, t := range i.Database.Outbox {
-		name := database.Published(i.Table(t)).String()
+	for _, t := range i.DB.Database.Outbox {
+		name := database.Published(i.DB.Table(t)).String()
 		var exists bool
 		err := conn.QueryRow(ctx, `/* walferry:exists */ select to_regclass($1) is not null`, name).Scan(&exists)
 		if err != nil {
@@ -241,6 +241,6 @@ func (i inspector) resolveExisting(ctx context.Context, conn *pgx.Conn) error {
 			present = append(present, t)
 		}
 	}
-	i.Database.Outbox = present
+	i.DB.Database.Outbox = present
 	return nil
 }

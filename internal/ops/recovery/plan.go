@@ -89,12 +89,12 @@ type planner struct{ *request }
 // nothing to recover, or if it cannot be sure of finding all rows that may be
 // missing.
 func (pl planner) plan(ctx context.Context, d *deployment) (plan, error) {
-	current, values, err := pl.ReadCheckpoints(ctx)
+	current, values, err := pl.DB.ReadCheckpoints(ctx)
 	if err != nil {
 		return plan{}, err
 	}
-	key := pl.CheckpointKey()
-	pl.DB = pl.Remember(values)
+	key := pl.DB.CheckpointKey()
+	pl.DB = pl.DB.Remember(values)
 	p := plan{stored: values[key], from: current, streak: delivery.Resume(pl.DB, values, d.state), gap: true}
 	if d.lost != nil {
 		p.reason = d.lost.Error()
@@ -109,7 +109,7 @@ func (pl planner) plan(ctx context.Context, d *deployment) (plan, error) {
 	if current == nil {
 		return plan{}, hint.Errorf("if the slot exists, `walferry repair` writes a checkpoint, and publishes the older rows or leaves them out. "+
 			"If not, `walferry init --backfill` publishes all rows",
-			"%s has no checkpoint %s: it is not known what was published", pl.Store.Place(), key)
+			"%s has no checkpoint %s: it is not known what was published", pl.DB.Store.Place(), key)
 	}
 	from := current
 	if pl.From != "" {
@@ -118,8 +118,8 @@ func (pl planner) plan(ctx context.Context, d *deployment) (plan, error) {
 		}
 	}
 	p.from = from
-	pl.Memory().Align(from, d.publication)
-	pl.Memory().Align(current, d.publication)
+	pl.DB.Memory().Align(from, d.publication)
+	pl.DB.Memory().Align(current, d.publication)
 	p.history = ofHistory(checkpoint.Index(values, key), d.state)
 	if p.bound, err = pl.boundOf(d, from, p.history); err != nil {
 		return plan{}, err
@@ -130,7 +130,7 @@ func (pl planner) plan(ctx context.Context, d *deployment) (plan, error) {
 		return pl.keepSlot(p, d.state, from, current)
 	}
 	if d.lost == nil {
-		p.reason = fmt.Sprintf("slot %q does not exist, and its checkpoint is at %s", pl.Database.Slot, from.Pos)
+		p.reason = fmt.Sprintf("slot %q does not exist, and its checkpoint is at %s", pl.DB.Database.Slot, from.Pos)
 	}
 	return p, nil
 }
@@ -148,7 +148,7 @@ func (pl planner) keepSlot(p plan, server checkpoint.ServerState, from, current 
 		p.reason = fmt.Sprintf("events after %s may not have been published, says checkpoint %s", from.Pos, pl.From)
 	default:
 		return plan{}, &hint.Error{
-			Reason: fmt.Sprintf("slot %q is intact and agrees with its checkpoint: there is nothing to recover", pl.Database.Slot),
+			Reason: fmt.Sprintf("slot %q is intact and agrees with its checkpoint: there is nothing to recover", pl.DB.Database.Slot),
 			Hint:   "start `walferry run`. To recover an accepted gap: `walferry checkpoint list` shows the checkpoint before it, gap-…, for `walferry recover --from NAME`",
 			Err:    errNothingToRecover,
 		}
@@ -175,7 +175,7 @@ func (pl planner) checkKeptSlot(ctx context.Context, p plan) error {
 // boundOf selects the outbox rows that may still have been unpublished at
 // checkpoint c. It fails if c does not match this server's WAL history.
 func (pl planner) boundOf(d *deployment, c *checkpoint.Checkpoint, history []checkpoint.Entry) (bound, error) {
-	if pl.From != "" && c.OfCluster(pl.Database.Slot, d.state.SystemID) != nil {
+	if pl.From != "" && c.OfCluster(pl.DB.Database.Slot, d.state.SystemID) != nil {
 		return bound{why: "every row is a candidate, because the checkpoint is of the cluster that this one has replaced"}, nil
 	}
 	shared, err := c.CommonHistory(d.state)
@@ -184,7 +184,7 @@ func (pl planner) boundOf(d *deployment, c *checkpoint.Checkpoint, history []che
 		if d.slotIsIntact() {
 			next = "run `walferry run --accept-gap`: the slot still has everything after its own position, so nothing is lost"
 		}
-		return bound{}, hint.Errorf(next, "slot %q: %s", pl.Database.Slot, gap.Reason)
+		return bound{}, hint.Errorf(next, "slot %q: %s", pl.DB.Database.Slot, gap.Reason)
 	}
 	if err != nil {
 		return bound{}, err
@@ -200,7 +200,7 @@ func (pl planner) widenIfAhead(p plan, snapshot *table.Snapshot) plan {
 		return p
 	}
 	p.bound = bound{why: fmt.Sprintf("every row is a candidate, because the checkpoint has transaction %d, which this server has not reached", p.bound.since)}
-	pl.note(p.bound.describe(pl.Broker))
+	pl.note(p.bound.describe(pl.DB.Broker))
 	p.streak.Forget(0)
 	return p
 }
@@ -223,19 +223,19 @@ func SlotExists(name string) error {
 func (pl planner) slotForBackfill(d *deployment, current *checkpoint.Checkpoint) (*checkpoint.Resume, error) {
 	var otherCluster error
 	if current != nil {
-		otherCluster = current.OfCluster(pl.Database.Slot, d.state.SystemID)
+		otherCluster = current.OfCluster(pl.DB.Database.Slot, d.state.SystemID)
 	}
 	switch {
-	case otherCluster != nil && !pl.AcceptGap:
+	case otherCluster != nil && !pl.DB.AcceptGap:
 		return nil, otherCluster
 	case d.slot != nil && otherCluster == nil && !pl.restart:
-		return nil, SlotExists(pl.Database.Slot)
+		return nil, SlotExists(pl.DB.Database.Slot)
 	case d.slotIsIntact():
 		// pg_upgrade has copied the slot, or it was created before the rows
 		// were written.
 		return &checkpoint.Resume{From: replication.Progress{Flushed: d.slot.ConfirmedFlush}}, nil
-	case current != nil && !pl.AcceptGap:
-		return nil, &replication.GapError{Slot: pl.Database.Slot, Reason: "there is a checkpoint, but the slot does not exist any more"}
+	case current != nil && !pl.DB.AcceptGap:
+		return nil, &replication.GapError{Slot: pl.DB.Database.Slot, Reason: "there is a checkpoint, but the slot does not exist any more"}
 	}
 	return nil, nil
 }

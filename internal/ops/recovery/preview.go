@@ -31,7 +31,7 @@ type Forecast struct {
 // Preview is a dry run that also works while the publication or a table is missing, or the slot cannot be read. With
 // o.DryRun, it reports its steps, and checks the permissions unless something is missing.
 func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, error) {
-	if o.Store == nil {
+	if o.DB.Store == nil {
 		return Forecast{}, state.ErrNone
 	}
 	verbose := o.DryRun && !damage.Unbounded && !wal.IsMissing(damage.Cause)
@@ -41,7 +41,7 @@ func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, e
 		o.NoteDetail = nil
 	}
 	o.DryRun = true
-	o.AcceptGap = !damage.Continues
+	o.DB.AcceptGap = !damage.Continues
 	r := newRecovery(&request{Options: o, backfill: !damage.Continues, restart: !damage.Continues})
 	pg, err := r.inspector.connect(ctx)
 	if err != nil {
@@ -59,7 +59,7 @@ func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, e
 		return Forecast{}, err
 	}
 	if !damage.HasSlot || d.lost != nil {
-		if err := CheckFreeSlots(ctx, pg.conn, r.Database.Slot); err != nil {
+		if err := CheckFreeSlots(ctx, pg.conn, r.DB.Database.Slot); err != nil {
 			return Forecast{}, err
 		}
 	}
@@ -93,7 +93,7 @@ func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, e
 	if err == nil && verbose {
 		err = r.checkWrites(ctx, pg, out.writes)
 	}
-	_, readsBack := r.Broker.(broker.Readable)
+	_, readsBack := r.DB.Broker.(broker.Readable)
 	brokerHasLostRows := out.report.Lost > 0 || out.streakRefuted
 	_, nextXID, _ := table.SnapshotLimits(snapshot.XIDs)
 	hasWrappedAround := nextXID > math.MaxUint32

@@ -36,7 +36,7 @@ import (
 
 // Options say what is recovered, and how.
 type Options struct {
-	database.DB
+	DB database.DB
 	// From, if set, names a saved checkpoint to recover from. Missing rows
 	// after it are published even if the slot matches the current checkpoint,
 	// as it does after a gap was accepted.
@@ -103,14 +103,14 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	if backlog, ok := errors.AsType[*backlogError](err); ok {
 		report, err = r.drainSlot(ctx, backlog)
 	}
-	return report, bridge.Explain(o.Database.Name, err)
+	return report, bridge.Explain(o.DB.Database.Name, err)
 }
 
 // Backfill publishes all rows of the outbox tables that no topic has, and
 // creates the slot, which must not exist. Its errors are *bridge.Error.
 func Backfill(ctx context.Context, o Options) (*Report, error) {
 	report, err := newRecovery(&request{Options: o, backfill: true}).run(ctx)
-	return report, bridge.Explain(o.Database.Name, err)
+	return report, bridge.Explain(o.DB.Database.Name, err)
 }
 
 // recovery runs the steps of a request. Each kind of step has a type and a file
@@ -155,7 +155,7 @@ func newRecovery(r *request) *recovery {
 // writers are fenced before the topics are read, which also aborts their open
 // Kafka transactions.
 func (r *recovery) run(ctx context.Context) (*Report, error) {
-	if r.Store == nil {
+	if r.DB.Store == nil {
 		return nil, state.ErrNone
 	}
 	pg, err := r.inspector.connect(ctx)
@@ -179,7 +179,7 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 	if p.keepsSlot() {
 		err = r.planner.checkKeptSlot(ctx, p)
 	} else {
-		err = CheckFreeSlots(ctx, pg.conn, r.Database.Slot)
+		err = CheckFreeSlots(ctx, pg.conn, r.DB.Database.Slot)
 	}
 	if err != nil {
 		return nil, err
@@ -257,14 +257,14 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 // transaction that an exactly-once bridge has left open. It fails if the
 // checkpoint is no longer the value that the plan was made for.
 func (r *recovery) fence(ctx context.Context, systemID string, planned []byte) (checkpoint.Store, error) {
-	store, err := r.Store.Acquire(ctx, systemID)
+	store, err := r.DB.Store.Acquire(ctx, systemID)
 	if err != nil {
 		return nil, err
 	}
-	if !bytes.Equal(store.Values()[r.CheckpointKey()], planned) {
+	if !bytes.Equal(store.Values()[r.DB.CheckpointKey()], planned) {
 		store.Close()
 		return nil, hint.Errorf("stop the other walferry and try again",
-			"another walferry has written a checkpoint of slot %q meanwhile", r.Database.Slot)
+			"another walferry has written a checkpoint of slot %q meanwhile", r.DB.Database.Slot)
 	}
 	return store, nil
 }
@@ -274,8 +274,8 @@ func (r *recovery) fence(ctx context.Context, systemID string, planned []byte) (
 func (r *recovery) openSnapshot(ctx context.Context, creator *replication.SlotCreator, p plan) (*table.Snapshot, error) {
 	if !p.keepsSlot() && !r.DryRun {
 		say := r.Say
-		if r.isFirst(p) && r.Detail != nil {
-			say = r.Detail
+		if r.isFirst(p) && r.DB.Detail != nil {
+			say = r.DB.Detail
 		}
 		say("creating a slot, which waits for all transactions that are open now")
 		if err := creator.Create(ctx); err != nil {
@@ -283,7 +283,7 @@ func (r *recovery) openSnapshot(ctx context.Context, creator *replication.SlotCr
 		}
 		r.detailf("a new slot starts at %s, and sends everything after that", creator.Start)
 	}
-	cfg, err := r.PG.Target(ctx)
+	cfg, err := r.DB.PG.Target(ctx)
 	if err != nil {
 		return nil, err
 	}

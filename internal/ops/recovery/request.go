@@ -40,7 +40,7 @@ func (r *request) mayDrainFirst(p plan) bool {
 // events that were committed since a time. If a column gives records their
 // time, it returns the zero time, so that whole topics are read.
 func (r *request) byCommit(since time.Time) time.Time {
-	if r.OwnTimes() {
+	if r.DB.OwnTimes() {
 		return time.Time{}
 	}
 	return since

@@ -22,12 +22,12 @@ var ErrUnbounded = errors.New("every row is a candidate")
 // Restart is Backfill for a database that may have a slot and a checkpoint. It keeps a slot that is not lost, and
 // ignores the checkpoint. If leaveOut is true, it publishes no row, and records all as left out.
 func Restart(ctx context.Context, o Options, leaveOut bool) (*Report, error) {
-	o.AcceptGap = true
+	o.DB.AcceptGap = true
 	if leaveOut {
 		o.Where = noRow
 	}
 	report, err := newRecovery(&request{Options: o, backfill: true, restart: true}).run(ctx)
-	return report, bridge.Explain(o.Database.Name, err)
+	return report, bridge.Explain(o.DB.Database.Name, err)
 }
 
 // noRow is the condition of a Restart that leaves all rows out.
@@ -37,8 +37,8 @@ const noRow = "false"
 // events before these changes, because only the slot may have them. If it has accepted a gap for that, it returns the
 // name of the saved checkpoint: see Options.From and ForgetGap.
 func DropUnreadableSlot(ctx context.Context, o Options) (gap string, err error) {
-	err = o.PG.With(ctx, func(conn *pgx.Conn) error {
-		slot, err := replication.ReadSlot(ctx, conn, o.Database.Slot)
+	err = o.DB.PG.With(ctx, func(conn *pgx.Conn) error {
+		slot, err := replication.ReadSlot(ctx, conn, o.DB.Database.Slot)
 		if errors.Is(err, replication.ErrNoSlot) {
 			return nil
 		}
@@ -69,11 +69,11 @@ func DropUnreadableSlot(ctx context.Context, o Options) (gap string, err error) 
 // salvage runs a bridge up to the first change that the slot cannot send. If that bridge has accepted a gap, salvage
 // returns the name of the checkpoint that was saved before the gap.
 func salvage(ctx context.Context, o Options, slot *replication.Slot) (gap string, err error) {
-	former, err := o.ReadCheckpoint(ctx)
+	former, err := o.DB.ReadCheckpoint(ctx)
 	if err != nil {
 		return "", err
 	}
-	o.Log = zerolog.Nop() // this bridge is expected to accept a gap, and to end with an error
+	o.DB.Log = zerolog.Nop() // this bridge is expected to accept a gap, and to end with an error
 	ended := drain(ctx, o, slot.ServerLSN, former == nil)
 	if ended != nil && !wal.IsOlderSlot(ended) {
 		return "", ended
@@ -81,8 +81,8 @@ func salvage(ctx context.Context, o Options, slot *replication.Slot) (gap string
 	if former == nil || ctx.Err() != nil {
 		return "", ctx.Err()
 	}
-	values, err := o.Store.Read(ctx)
-	if values[checkpoint.SavedKey(o.CheckpointKey(), former.GapName())] == nil {
+	values, err := o.DB.Store.Read(ctx)
+	if values[checkpoint.SavedKey(o.DB.CheckpointKey(), former.GapName())] == nil {
 		return "", err
 	}
 	return former.GapName(), err
@@ -90,5 +90,5 @@ func salvage(ctx context.Context, o Options, slot *replication.Slot) (gap string
 
 // ForgetGap deletes the checkpoint that was saved before a gap, once the rows of the gap are accounted for.
 func ForgetGap(ctx context.Context, o Options, name string) error {
-	return state.Put(ctx, o.Store, checkpoint.SavedKey(o.CheckpointKey(), name), nil)
+	return state.Put(ctx, o.DB.Store, checkpoint.SavedKey(o.DB.CheckpointKey(), name), nil)
 }

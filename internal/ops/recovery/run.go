@@ -42,7 +42,7 @@ func RunBridge(ctx context.Context, b *bridge.Bridge, o Options) error {
 	)
 	for ctx.Err() == nil { // after a stop, the next start recovers the slot
 		err := b.Run(ctx)
-		if o.Database.Polls() || !needsRecovery(err) { // a poller has no slot to recover
+		if o.DB.Database.Polls() || !needsRecovery(err) { // a poller has no slot to recover
 			return err
 		}
 		if since := b.Status().Since; !since.Equal(halted) {
@@ -63,7 +63,7 @@ func RunBridge(ctx context.Context, b *bridge.Bridge, o Options) error {
 			wait.For(ctx, time.Second)
 		case errors.Is(err, errNothingToRecover):
 			refused = err
-		case retries.After(ctx, o.Log, err):
+		case retries.After(ctx, o.DB.Log, err):
 		case match.Of[*OriginalRunsError](err):
 			return err
 		default:

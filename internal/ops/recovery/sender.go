@@ -76,7 +76,7 @@ type sender struct {
 func (s sender) publishMissing(ctx context.Context, pg *primary, p plan, snapshot *table.Snapshot) (out outcome, err error) {
 	// A table that was created just before the snapshot has rows that the new
 	// slot does not send.
-	if err := s.Resolve(ctx, pg.conn); err != nil {
+	if err := s.DB.Resolve(ctx, pg.conn); err != nil {
 		return out, err
 	}
 	queries := s.queries(p)
@@ -165,7 +165,7 @@ func (s sender) publishMissing(ctx context.Context, pg *primary, p plan, snapsho
 
 // queries returns the queries for the candidates of a plan.
 func (s sender) queries(p plan) []table.Query {
-	queries := s.Queries()
+	queries := s.DB.Queries()
 	for i := range queries {
 		queries[i].Since = p.bound.since
 		queries[i].Of = p.transaction
@@ -214,7 +214,7 @@ func (s sender) locate(ctx context.Context, snapshot *table.Snapshot, queries []
 // find compares the candidates with their topics. Unless it fails, the caller
 // must close the places of the result.
 func (s sender) find(ctx context.Context, rows *candidates) (searchResult, error) {
-	reader, err := s.NewReader(ctx, broker.Patience{Timeout: readTimeout, Say: s.Say})
+	reader, err := s.DB.NewReader(ctx, broker.Patience{Timeout: readTimeout, Say: s.Say})
 	if err != nil {
 		return searchResult{}, err
 	}
@@ -226,7 +226,7 @@ func (s sender) find(ctx context.Context, rows *candidates) (searchResult, error
 		rows:    rows,
 		join:    newJoin(spill.New("", entryBytes, sorterMemory)),
 		namer:   delivery.NewNamer(s.DB),
-		router:  route.New(s.RouteConfig()),
+		router:  route.New(s.DB.RouteConfig()),
 		reader:  reader,
 		topics:  map[string]*topic{},
 		result:  searchResult{places: newPlaces(), readBack: reader != nil},
@@ -254,7 +254,7 @@ func (s sender) leaveToSlot(ctx context.Context, c *candidates, found searchResu
 	slot := &pending{
 		published: c.plan.kept.From,
 		until:     c.snapshot.LSN,
-		maxRecord: int(s.Kafka.MaxRecord),
+		maxRecord: int(s.DB.Kafka.MaxRecord),
 		rows:      spill.NewTable(2*identityBytes+4, identityBytes),
 	}
 	defer slot.rows.Close()
@@ -400,7 +400,7 @@ func (s sender) publish(ctx context.Context, server replication.Server, c *candi
 // sinkConfig configures a sink that adds each acknowledged row to acked, and
 // calls Options.Progress and Options.Sent.
 func (s sender) sinkConfig(acked *acknowledged, total int64, fail func(error)) broker.Config {
-	cfg := s.PublishingRows()
+	cfg := s.DB.PublishingRows()
 	cfg.Created = func(topic string) { s.note("created topic " + topic) }
 	cfg.Acked = func(receipt Sent) {
 		acked.add(receipt)

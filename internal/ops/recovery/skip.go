@@ -33,8 +33,8 @@ func Skip(ctx context.Context, o Options, at event.Position) (*Report, error) {
 		report, err = r.publishTransaction(ctx, pg, t)
 		return err
 	}
-	err := bridge.SkipTransaction(ctx, wiring.ProcessOf(o.DB), o.Settings, at, rescue)
-	return &report, bridge.Explain(o.Database.Name, err)
+	err := bridge.SkipTransaction(ctx, wiring.ProcessOf(o.DB), o.DB.Settings, at, rescue)
+	return &report, bridge.Explain(o.DB.Database.Name, err)
 }
 
 // publishTransaction publishes the outbox rows of Postgres transaction t that are missing from their topics.

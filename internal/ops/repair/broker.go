@@ -13,12 +13,12 @@ import (
 // RestoreBroker creates what the broker has lost, such as a stream. Call it before Run, which would wait for a bridge
 // that cannot publish. It does nothing for Kafka, whose sink creates topics itself.
 func RestoreBroker(ctx context.Context, cfg *config.Config, o Options) error {
-	prepared, needsObjects := o.Broker.(broker.Prepared)
-	checked, canTell := o.Broker.(broker.Checked)
+	prepared, needsObjects := o.DB.Broker.(broker.Prepared)
+	checked, canTell := o.DB.Broker.(broker.Checked)
 	if !needsObjects || !canTell {
 		return nil
 	}
-	found := checked.Check(ctx, config.For(cfg, o.Database), o.UsedTopics())
+	found := checked.Check(ctx, config.For(cfg, o.DB.Database), o.DB.UsedTopics())
 	i := slices.IndexFunc(found.List, func(f finding.Finding) bool { return f.Missing })
 	if i < 0 {
 		return nil
@@ -31,5 +31,5 @@ func RestoreBroker(ctx context.Context, cfg *config.Config, o Options) error {
 	if err := o.Agree(); err != nil {
 		return err
 	}
-	return bridge.Explain(o.Database.Name, prepared.Prepare(ctx, o.UsedTopics(), o.Say))
+	return bridge.Explain(o.DB.Database.Name, prepared.Prepare(ctx, o.DB.UsedTopics(), o.Say))
 }

@@ -105,7 +105,7 @@ func (r *restorer) countForPolling(ctx context.Context) (forecast, error) {
 		pending  source.RowCount
 		recorded []string
 	)
-	err := r.PG.With(ctx, func(conn *pgx.Conn) (err error) {
+	err := r.DB.PG.With(ctx, func(conn *pgx.Conn) (err error) {
 		pending, recorded, err = poll.New(r.DB).Preview(ctx, conn)
 		return err
 	})
@@ -122,7 +122,7 @@ func (r *restorer) countForPolling(ctx context.Context) (forecast, error) {
 	}
 	if f.unbounded {
 		hasRecord := func(t config.Outbox) bool { return t.Progress.Marks() || slices.Contains(recorded, t.Table) }
-		f.unrecorded = slices.DeleteFunc(slices.Clone(r.Database.Outbox), hasRecord)
+		f.unrecorded = slices.DeleteFunc(slices.Clone(r.DB.Database.Outbox), hasRecord)
 	}
 	return f, nil
 }

@@ -94,7 +94,7 @@ func (r *repair) closeGaps(ctx context.Context, gaps []acceptedGap) error {
 		if why := gap.obstacle(r.result.Remaining > 0); why != nil {
 			r.Say(why.Reason + ": " + why.Hint)
 		} else if err := gap.close(ctx, r.Options.Options); err != nil {
-			return bridge.Explain(r.Database.Name, err)
+			return bridge.Explain(r.DB.Database.Name, err)
 		}
 	}
 	return nil

@@ -18,12 +18,12 @@ const lookPause = 5 * time.Second
 // afterPromotion accepts the progress of a poller that a promotion has set back. It returns nil if the bridge may run again.
 func afterPromotion(ctx context.Context, o recovery.Options, retries *recovery.Retries) error {
 	o.Say("this instance has --recover, so it starts a recovery by itself")
-	err := bridge.Explain(o.Database.Name, acceptPromotion(ctx, o))
+	err := bridge.Explain(o.DB.Database.Name, acceptPromotion(ctx, o))
 	if err == nil || ctx.Err() != nil {
 		retries.Reset()
 		return nil
 	}
-	if retries.After(ctx, o.Log, err) {
+	if retries.After(ctx, o.DB.Log, err) {
 		return nil
 	}
 	return err
@@ -33,7 +33,7 @@ func acceptPromotion(ctx context.Context, o recovery.Options) error {
 	if hasWaited := awaitOnePrimary(ctx, o); hasWaited {
 		return nil // the bridge chooses its server again
 	}
-	err := o.PG.With(ctx, func(conn *pgx.Conn) error { return recovery.AwaitNoOtherLeader(ctx, o, conn) })
+	err := o.DB.PG.With(ctx, func(conn *pgx.Conn) error { return recovery.AwaitNoOtherLeader(ctx, o, conn) })
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func acceptPromotion(ctx context.Context, o recovery.Options) error {
 		Timeout:    resetTimeout,
 		Unattended: true,
 		Choose: func(why string) (Choice, error) {
-			return Undecided, needsChoice(o.Database.Name, bridge.Gap, d.Cause, why)
+			return Undecided, needsChoice(o.DB.Database.Name, bridge.Gap, d.Cause, why)
 		},
 		Agree: func() error { return nil },
 	}, d)
@@ -66,7 +66,7 @@ func acceptPromotion(ctx context.Context, o recovery.Options) error {
 // awaitOnePrimary waits until no host of the DSN can lead to another primary.
 func awaitOnePrimary(ctx context.Context, o recovery.Options) (hasWaited bool) {
 	for ; ctx.Err() == nil; wait.For(ctx, lookPause) {
-		found := o.PG.Look(ctx)
+		found := o.DB.PG.Look(ctx)
 		two := found.TwoPrimaries()
 		busy, hasBusyHost := found.Busy()
 		switch {

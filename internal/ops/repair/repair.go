@@ -52,37 +52,37 @@ var errDryRun = errors.New("this is a dry run")
 func Run(ctx context.Context, o Options) (*Result, error) {
 	o.Command = "repair"
 	o.DespiteGaps = true
-	r := &repair{Options: o, result: Result{Database: o.Database.Name, DryRun: o.DryRun}}
+	r := &repair{Options: o, result: Result{Database: o.DB.Database.Name, DryRun: o.DryRun}}
 	gaps, err := readGaps(ctx, o.DB)
 	if err != nil {
-		return nil, bridge.Explain(o.Database.Name, err)
+		return nil, bridge.Explain(o.DB.Database.Name, err)
 	}
 	for _, gap := range gaps {
 		for _, line := range gap.description {
 			o.Say(line)
 		}
 	}
-	if len(o.Database.Outbox)+len(o.Database.Patterns) == 0 {
+	if len(o.DB.Database.Outbox)+len(o.DB.Database.Patterns) == 0 {
 		o.Say("no outbox table is configured, so there is nothing to repair")
 		return &r.result, r.closeGaps(ctx, gaps)
 	}
 	if err := o.awaitNewTables(ctx); err != nil {
-		return nil, bridge.Explain(o.Database.Name, err)
+		return nil, bridge.Explain(o.DB.Database.Name, err)
 	}
-	if _, readable := o.Broker.(broker.Readable); readable {
+	if _, readable := o.DB.Broker.(broker.Readable); readable {
 		err = r.readBack(ctx)
 	} else {
-		err = bridge.Explain(o.Database.Name, table.Retry(func() error { return r.sendDoubted(ctx) }))
+		err = bridge.Explain(o.DB.Database.Name, table.Retry(func() error { return r.sendDoubted(ctx) }))
 	}
 	switch {
 	case errors.Is(r.refused, errDryRun):
-		if err := bridge.Explain(o.Database.Name, r.checkWrites(ctx)); err != nil {
+		if err := bridge.Explain(o.DB.Database.Name, r.checkWrites(ctx)); err != nil {
 			if ctx.Err() != nil {
 				return nil, err
 			}
 			o.Say("warning: a real repair may fail: " + err.Error()) // the plan is right, also with read-only credentials
 		}
-		return &r.result, bridge.Explain(o.Database.Name, r.skipped)
+		return &r.result, bridge.Explain(o.DB.Database.Name, r.skipped)
 	case r.refused != nil:
 		return &r.result, r.refused
 	case err != nil:
@@ -93,14 +93,14 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	}
 	report, err := database.ReadAudit(ctx, o.DB)
 	if err != nil {
-		return &r.result, bridge.Explain(o.Database.Name, err)
+		return &r.result, bridge.Explain(o.DB.Database.Name, err)
 	}
 	if report.Alarming() {
 		o.Say("the audit still has an alarm: " + report.Unsent[0].Alarm())
 		r.result.Remaining = max(r.result.Remaining, report.UnsentRows)
 	}
 	if r.skipped != nil { // the gaps may have rows of those tables
-		return &r.result, bridge.Explain(o.Database.Name, r.skipped)
+		return &r.result, bridge.Explain(o.DB.Database.Name, r.skipped)
 	}
 	return &r.result, r.closeGaps(ctx, gaps)
 }
@@ -108,14 +108,14 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 // awaitNewTables lets the bridge find the tables that match a pattern before the repair takes its snapshot. The streak of
 // such a table begins only then, so the transactions since an earlier snapshot would remain in doubt.
 func (o Options) awaitNewTables(ctx context.Context) error {
-	if len(o.Database.Patterns) == 0 {
+	if len(o.DB.Database.Patterns) == 0 {
 		return nil
 	}
-	return o.PG.With(ctx, func(conn *pgx.Conn) error {
-		if err := o.Resolve(ctx, conn); err != nil {
+	return o.DB.PG.With(ctx, func(conn *pgx.Conn) error {
+		if err := o.DB.Resolve(ctx, conn); err != nil {
 			return err
 		}
-		return wal.New(o.DB, o.Database.Slot).AwaitMatches(ctx, conn, source.Wait{Timeout: o.Timeout})
+		return wal.New(o.DB, o.DB.Database.Slot).AwaitMatches(ctx, conn, source.Wait{Timeout: o.Timeout})
 	})
 }
 
@@ -142,7 +142,7 @@ type repair struct {
 
 // checkWrites fails if Kafka would refuse the planned rows, or the store the result. It says what it does not check.
 func (r *repair) checkWrites(ctx context.Context) error {
-	if r.compared == nil || !r.Sink.IsKafka() {
+	if r.compared == nil || !r.DB.Sink.IsKafka() {
 		r.Say("not checked: the permissions to publish, and to store the result")
 		return nil
 	}
@@ -177,7 +177,7 @@ func (r *repair) approve(plan survey.Plan) error {
 			r.agreed = &plan
 		}
 	case exceeds(plan, *r.agreed):
-		r.refused = bridge.Explain(r.Database.Name, errExceeds)
+		r.refused = bridge.Explain(r.DB.Database.Name, errExceeds)
 	}
 	return r.refused
 }

@@ -63,10 +63,10 @@ func Restore(ctx context.Context, o Restoration, d *source.Damage) (rows int64, 
 	if err := r.limited(ctx, r.checkSubscribers); err != nil {
 		return 0, err
 	}
-	if o.Database.Polls() {
+	if o.DB.Database.Polls() {
 		return 0, r.restorePolling(ctx)
 	}
-	err = o.PG.With(ctx, func(conn *pgx.Conn) error { return recovery.AwaitNoOtherLeader(ctx, o.Options, conn) })
+	err = o.DB.PG.With(ctx, func(conn *pgx.Conn) error { return recovery.AwaitNoOtherLeader(ctx, o.Options, conn) })
 	if err != nil {
 		return 0, r.explain(err)
 	}
@@ -106,7 +106,7 @@ type restorer struct {
 // explain returns a *bridge.Error, or nil. The steps are those of `walferry init`, but that command could not finish
 // their work.
 func (r *restorer) explain(err error) error {
-	explained, ok := errors.AsType[*bridge.Error](bridge.Explain(r.Database.Name, err))
+	explained, ok := errors.AsType[*bridge.Error](bridge.Explain(r.DB.Database.Name, err))
 	if !ok {
 		return nil
 	}
@@ -143,7 +143,7 @@ func (r *restorer) restoreSlot(ctx context.Context) (int64, error) {
 		r.Say("if the slot has changes from before its publication was created, it is replaced. Logical messages and deleted rows from then on are lost")
 	}
 	if r.damage.Gap || !r.damage.Continues {
-		for _, line := range f.losses.Caveats(r.Database) {
+		for _, line := range f.losses.Caveats(r.DB.Database) {
 			r.Say(line)
 		}
 	}

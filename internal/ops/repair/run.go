@@ -77,7 +77,7 @@ func afterReset(ctx context.Context, o recovery.Options, ended *bridge.Error, re
 	if errors.Is(err, errNeedsPerson) {
 		return ended
 	}
-	if retries.After(ctx, o.Log, err) {
+	if retries.After(ctx, o.DB.Log, err) {
 		return nil
 	}
 	return err

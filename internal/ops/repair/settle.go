@@ -13,7 +13,7 @@ import (
 // SettleGaps is survey.Settle, and then closes the gaps with these names as a repair would. Its errors are
 // *bridge.Error.
 func SettleGaps(ctx context.Context, o survey.Options, names []string) (err error) {
-	defer func() { err = bridge.Explain(o.Database.Name, err) }()
+	defer func() { err = bridge.Explain(o.DB.Database.Name, err) }()
 	gaps, err := readGaps(ctx, o.DB)
 	if err != nil {
 		return err

@@ -84,12 +84,12 @@ func (r *run) bound(ctx context.Context, snapshot *table.Snapshot, start rowStar
 	if _, err := snapshot.CountUpTo(ctx, *q, 0); err != nil { // it locks the table, and explains why that cannot be read
 		return 0, err
 	}
-	d, err := ops.ReadDating(ctx, snapshot, r.Database.Outbox[q.Source], *q)
+	d, err := ops.ReadDating(ctx, snapshot, r.DB.Database.Outbox[q.Source], *q)
 	if err != nil {
 		return 0, err
 	}
 	if d.LacksZone() {
-		total.withoutZone = append(total.withoutZone, q.Table.Schema+"."+q.Table.Name+"."+r.Database.Outbox[q.Source].TimeColumn)
+		total.withoutZone = append(total.withoutZone, q.Table.Schema+"."+q.Table.Name+"."+r.DB.Database.Outbox[q.Source].TimeColumn)
 	}
 	committed := commitTimeSQL(snapshot)
 	var row rowFacts

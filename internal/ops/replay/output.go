@@ -41,7 +41,7 @@ func (r *run) openOutput(ctx context.Context) error {
 		if err := r.protectConsumers(ctx, &o); err != nil {
 			return err
 		}
-		o.Open, o.Timeout = publish.To(o.Broker, cfg), publish.Timeout
+		o.Open, o.Timeout = publish.To(o.DB.Broker, cfg), publish.Timeout
 	} else {
 		r.omitLetters(ctx, &o)
 	}
@@ -58,10 +58,10 @@ func (r *run) openOutput(ctx context.Context) error {
 }
 
 func (r *run) sinkConfig() (broker.Config, error) {
-	cfg := r.Publishing()
+	cfg := r.DB.Publishing()
 	cfg.Route.PositionHeader = cmp.Or(cfg.Route.PositionHeader, event.HeaderPosition)
 	if r.stream == nil {
-		cfg = r.PublishingRows()
+		cfg = r.DB.PublishingRows()
 	}
 	if r.Lines == nil {
 		cfg.Route.Headers = append(cfg.Route.Headers, route.Header{Key: event.HeaderReplay, Value: []byte(r.report.ID)})
@@ -69,7 +69,7 @@ func (r *run) sinkConfig() (broker.Config, error) {
 	if r.Target.InPlace {
 		cfg = delivery.NotingIfPossible(r.DB, cfg, func(err error) { r.warn(err.Error()) })
 	} else {
-		if reason := config.IllegalTopic(r.Sink, r.Target.Prefix+"x"); reason != "" {
+		if reason := config.IllegalTopic(r.DB.Sink, r.Target.Prefix+"x"); reason != "" {
 			return cfg, hint.Errorf("choose another --topic-prefix", "%q cannot begin the name of a topic: %s", r.Target.Prefix, reason)
 		}
 		cfg.Route.TopicPrefix = r.Target.Prefix
@@ -86,7 +86,7 @@ const lettersTimeout = 15 * time.Second
 
 // omitLetters makes a replay that prints its events leave out dead letters, if those can be read.
 func (r *run) omitLetters(ctx context.Context, o *publish.Options) {
-	if r.Letters == nil || r.probing {
+	if r.DB.Letters == nil || r.probing {
 		return
 	}
 	limit := lettersTimeout
@@ -129,8 +129,8 @@ func (r *run) checkSlot(ctx context.Context) error {
 	if p, err := halt.Read(ctx, r.DB); err == nil && p.Note != nil {
 		return hint.Errorf("`walferry dlq show` says how the bridge can continue", "a compacted topic takes no replay of rows while the bridge is halted before event %s", p.Note.Position)
 	}
-	return r.PG.With(ctx, func(conn *pgx.Conn) error {
-		_, _, err := r.Source().Verify(ctx, conn)
+	return r.DB.PG.With(ctx, func(conn *pgx.Conn) error {
+		_, _, err := r.DB.Source().Verify(ctx, conn)
 		if _, gap := errors.AsType[*replication.GapError](err); gap {
 			return hint.Errorf("run `walferry repair` first", "a compacted topic takes no replay while there is a gap: %v", err)
 		}
@@ -146,7 +146,7 @@ func (r *run) leftOut(ctx context.Context, ev *decode.Event, cause error) error 
 	case kind == "" && !fromTable:
 		return cause
 	case poison && kind != state.KindParked && kind != route.TooLarge && !r.Target.InPlace: // the prefix may be at fault
-		if _, poison = errors.AsType[*route.PoisonError](route.New(r.RouteConfig()).Fill(ctx, &route.Message{}, ev)); !poison {
+		if _, poison = errors.AsType[*route.PoisonError](route.New(r.DB.RouteConfig()).Fill(ctx, &route.Message{}, ev)); !poison {
 			return cause
 		}
 	}

@@ -30,7 +30,7 @@ import (
 
 // Options say what to replay, and where to.
 type Options struct {
-	database.DB
+	DB        database.DB
 	Request   Request
 	Selection *Selection // nil: all events of the range
 	// Resume, if set, is the ID of an interrupted replay to continue. That replay's saved state overrides Request, Selection and Target.
@@ -126,7 +126,7 @@ func start(ctx context.Context, o Options, replay func(context.Context, *run) er
 	if r.positions != nil { // only a replay from the WAL loads checkpoints; a replay from tables does not
 		err = replayError(&o.DB, err)
 	}
-	err = bridge.Explain(o.Database.Name, err)
+	err = bridge.Explain(o.DB.Database.Name, err)
 	if e, ok := errors.AsType[*bridge.Error](err); ok && e.Hint == "" && r.resumable() != "" {
 		e.Hint = resumeHint(r.resumable())
 	}
@@ -137,7 +137,7 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 	if r.positions, err = read(ctx, r.DB); err != nil {
 		return err
 	}
-	r.DB = r.Remember(r.positions.values)
+	r.DB = r.DB.Remember(r.positions.values)
 	if r.notes, err = r.positions.store.Notes(); err != nil {
 		return err
 	}
@@ -154,7 +154,7 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 		return err
 	}
 	r.announce()
-	if err := r.positions.warnOfLaterChanges(ctx, conn, r.Database.Publication, r.span.From, r.warn); err != nil {
+	if err := r.positions.warnOfLaterChanges(ctx, conn, r.DB.Database.Publication, r.span.From, r.warn); err != nil {
 		return err
 	}
 	r.positions.warnOfRepair(r.stream.Timelines, r.span.From, r.warn)
@@ -210,12 +210,12 @@ const slotPrefix = "walferry_replay_"
 // open makes a temporary copy of the slot that retains WAL for replays, and determines the LSN range to replay.
 func (r *run) open(ctx context.Context, conn *pgx.Conn) (err error) {
 	o := r.DB
-	cfg := o.Decoding(r.FormerMessages(r.positions.current))
+	cfg := o.Decoding(r.DB.FormerMessages(r.positions.current))
 	cfg.Guard = &known.FormerSources{
 		Memory: o.Memory(), Passed: r.outside, Lenient: true,
 		Warn: func(source, why string) { r.warn(source + ": " + why) },
 	}
-	r.copy, err = wal.New(o, r.Database.RetentionSlot()).Copy(ctx, conn, slotPrefix+r.report.ID, cfg)
+	r.copy, err = wal.New(o, r.DB.Database.RetentionSlot()).Copy(ctx, conn, slotPrefix+r.report.ID, cfg)
 	if err != nil {
 		return err
 	}
@@ -238,7 +238,7 @@ func (r *run) outside(at event.Position) bool {
 // locate determines the LSN range to replay and checks that its WAL is still retained. It checks against the temporary copy of the
 // retention slot, because the original may advance at any time.
 func (r *run) locate() error {
-	found := checkpoint.ServerState{Slot: r.Database.RetentionSlot(), SystemID: r.stream.Server.SystemID, Timelines: r.stream.Timelines, WALEnd: r.stream.WALEnd}
+	found := checkpoint.ServerState{Slot: r.DB.Database.RetentionSlot(), SystemID: r.stream.Server.SystemID, Timelines: r.stream.Timelines, WALEnd: r.stream.WALEnd}
 	w, err := r.positions.window(r.stream.Start, found)
 	if err != nil {
 		return err

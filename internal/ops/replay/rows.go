@@ -70,8 +70,8 @@ func anyCommittedBefore(ctx context.Context, snapshot *table.Snapshot, queries [
 
 // findCheckpoint completes start with the checkpoint that is closest before it, if there is one.
 func (r *run) findCheckpoint(ctx context.Context, snapshot *table.Snapshot, start *rowStart) error {
-	if r.Store == nil {
-		return r.NoCheckpoint()
+	if r.DB.Store == nil {
+		return r.DB.NoCheckpoint()
 	}
 	p, err := read(ctx, r.DB)
 	if err != nil {
@@ -81,7 +81,7 @@ func (r *run) findCheckpoint(ctx context.Context, snapshot *table.Snapshot, star
 	before := func(c *checkpoint.Checkpoint) bool { return c.Pos <= q.FromLSN }
 	switch {
 	case q.FromName != "":
-		saved, err := ops.SavedCheckpoint(p.values, r.CheckpointKey(), q.FromName)
+		saved, err := ops.SavedCheckpoint(p.values, r.DB.CheckpointKey(), q.FromName)
 		if err != nil {
 			return err
 		}
@@ -121,7 +121,7 @@ func (r *run) closestOnServer(ctx context.Context, snapshot *table.Snapshot, p *
 	if err != nil {
 		return nil, err
 	}
-	cfg, err := r.PG.Target(ctx)
+	cfg, err := r.DB.PG.Target(ctx)
 	if err != nil {
 		return nil, err
 	}

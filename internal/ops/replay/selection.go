@@ -157,7 +157,7 @@ func (r *run) selectsRow(row *table.Row) (bool, error) {
 
 // mayBeAmbiguous reports whether the ids must be looked for before anything is published.
 func (o Options) mayBeAmbiguous() bool {
-	db := o.Database
+	db := o.DB.Database
 	several := len(db.Outbox) > 1 || len(db.Patterns) > 0 || slices.ContainsFunc(db.Messages, func(m config.Messages) bool { return m.Prefix != "" })
 	return several && !o.DryRun && o.Selection != nil && len(o.Selection.IDs) > 0 && o.Selection.Table == ""
 }
@@ -179,7 +179,7 @@ func (r *run) checkSelected() error {
 	if r.stream == nil {
 		place, advice = "the outbox tables", "if the rows are deleted, the WAL may still have the events: `walferry replay window`"
 	}
-	if r.ReadsTables {
+	if r.DB.ReadsTables {
 		advice = "with polling, deleted rows cannot be replayed"
 	}
 	for _, id := range s.IDs {

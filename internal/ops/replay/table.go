@@ -27,7 +27,7 @@ func (r *run) fromTable(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	snapshot, err := r.OpenTables(ctx)
+	snapshot, err := r.DB.OpenTables(ctx)
 	if err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func (r *run) fromTable(ctx context.Context) error {
 	if err := r.openOutput(ctx); err != nil {
 		return err
 	}
-	_, published := r.Tables()
+	_, published := r.DB.Tables()
 	if err := snapshot.CheckStorage(ctx, published); err != nil {
 		return err
 	}
@@ -57,14 +57,14 @@ func (r *run) fromTable(ctx context.Context) error {
 // skipped returns the error that reports the unfit matches, unless the replay is for another table.
 func (r *run) skipped() error {
 	if r.Selection != nil && r.Selection.Table != "" {
-		return r.Matches[r.Selection.Table].Unfit
+		return r.DB.Matches[r.Selection.Table].Unfit
 	}
-	return r.Skipped()
+	return r.DB.Skipped()
 }
 
 // chooseRows returns the queries for the selected rows of the range, and their number. It says how the range is bounded.
 func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot) (queries []table.Query, total int64, err error) {
-	queries = r.FitQueries()
+	queries = r.DB.FitQueries()
 	if r.Lines == nil { // a row that polling holds back may be printed
 		queries = r.evidence.Classify(queries)
 	}

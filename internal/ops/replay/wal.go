@@ -15,7 +15,7 @@ import (
 
 // startReading starts the stream, or the readers of a catch-up. They would only wait for a replay with a rate.
 func (r *run) startReading(ctx context.Context) (end func(), err error) {
-	if !r.Database.CatchesUp() || r.Rate > 0 {
+	if !r.DB.Database.CatchesUp() || r.Rate > 0 {
 		return r.copy.Start(ctx, r.fail, r.saveRegularly)
 	}
 	say := func(why error) {

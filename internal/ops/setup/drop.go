@@ -84,11 +84,11 @@ func (d *dropping) connectExisting(ctx context.Context) error {
 		return err
 	}
 	advice := "correct the dsn if it is mistyped. If the database was dropped, remove its entry from the configuration"
-	_, inPostgres := d.Store.(state.Tables)
-	inThatDatabase := inPostgres && !d.State.Elsewhere()
-	if d.Store != nil && !inThatDatabase {
-		advice += ". Its state stays in " + d.Store.Place() + ", so a later database needs an entry with another name"
-		if !d.Database.Polls() { // polling cannot tell the values of a dropped database from those of another deployment
+	_, inPostgres := d.DB.Store.(state.Tables)
+	inThatDatabase := inPostgres && !d.DB.State.Elsewhere()
+	if d.DB.Store != nil && !inThatDatabase {
+		advice += ". Its state stays in " + d.DB.Store.Place() + ", so a later database needs an entry with another name"
+		if !d.DB.Database.Polls() { // polling cannot tell the values of a dropped database from those of another deployment
 			advice += ". To reuse the name on this server, create the database, and run `walferry drop` before `walferry init`"
 		}
 	}
@@ -123,10 +123,10 @@ func (d *dropping) connectRole(ctx context.Context) (*pgx.Conn, error) {
 
 // checkOwner fails unless the stored values are known to be this database's. Only its first call reads them.
 func (d *dropping) checkOwner(ctx context.Context) error {
-	if d.Store == nil || d.read {
+	if d.DB.Store == nil || d.read {
 		return d.notOwned
 	}
-	_, values, err := d.ReadCheckpoints(ctx)
+	_, values, err := d.DB.ReadCheckpoints(ctx)
 	if err == nil {
 		err = database.CheckSoleOwner(ctx, d.DB, d.owner, values)
 	}
@@ -157,14 +157,14 @@ func (d *dropping) checkFile(ctx context.Context) error {
 
 // findCheckpoints schedules all stored values for removal, including named checkpoints. If another database may use them, they are kept.
 func (d *dropping) findCheckpoints(ctx context.Context) error {
-	store := d.Store
+	store := d.DB.Store
 	if store == nil {
-		if c, _ := d.ReadSidecar(ctx, d.owner); c != nil { // one that cannot be read stays
-			d.add("checkpoint "+string(d.Sidecar), "walferry will not know what is published", func(context.Context) error { return d.Sidecar.Remove() })
+		if c, _ := d.DB.ReadSidecar(ctx, d.owner); c != nil { // one that cannot be read stays
+			d.add("checkpoint "+string(d.DB.Sidecar), "walferry will not know what is published", func(context.Context) error { return d.DB.Sidecar.Remove() })
 		}
 		return nil
 	}
-	what := "checkpoints " + d.CheckpointKey() + " in " + store.Place()
+	what := "checkpoints " + d.DB.CheckpointKey() + " in " + store.Place()
 	switch err := d.checkOwner(ctx); {
 	case errors.As(err, new(*source.ForeignError)):
 		d.did(what + " stay: " + err.Error() + " (see docs/guides/state.md)")
@@ -177,7 +177,7 @@ func (d *dropping) findCheckpoints(ctx context.Context) error {
 }
 
 func (d *dropping) dropCheckpoints(ctx context.Context) error {
-	store, err := d.Store.Acquire(ctx, d.server.SystemID)
+	store, err := d.DB.Store.Acquire(ctx, d.server.SystemID)
 	if err != nil {
 		return err
 	}
@@ -190,24 +190,24 @@ func (d *dropping) dropCheckpoints(ctx context.Context) error {
 }
 
 func (d *dropping) findTables(ctx context.Context) error {
-	for _, pattern := range d.Database.Patterns {
+	for _, pattern := range d.DB.Database.Patterns {
 		d.did("the tables of " + pattern.Table + " stay: only tables that are named in outbox are dropped")
 	}
-	list, err := readers.ReadWithSigns(ctx, d.owner, d.Settings)
+	list, err := readers.ReadWithSigns(ctx, d.owner, d.DB.Settings)
 	if err != nil {
 		return err
 	}
-	_, tables := d.Tables()
+	_, tables := d.DB.Tables()
 	for i, t := range tables {
-		if others := list.Others(d.Database.Outbox[i].Table, ""); len(others) > 0 {
+		if others := list.Others(d.DB.Database.Outbox[i].Table, ""); len(others) > 0 {
 			d.did("table " + t.String() + " stays, because " + others[0].Reader + " still reads it: it is dropped with its last reader")
 			continue
 		}
-		if d.Database.Outbox[i].External {
+		if d.DB.Database.Outbox[i].External {
 			d.did("table " + t.String() + " stays, because outbox.external is set")
 			continue
 		}
-		missing, err := d.missingColumn(ctx, t, d.Database.Outbox[i].Progress.Column)
+		missing, err := d.missingColumn(ctx, t, d.DB.Database.Outbox[i].Progress.Column)
 		if err != nil {
 			return err
 		}
@@ -246,14 +246,14 @@ func (d *dropping) missingColumn(ctx context.Context, t replication.Table, progr
 
 // findStateTables schedules the dead letters for removal if they are rows of a table.
 func (d *dropping) findStateTables(ctx context.Context) error {
-	store := d.Store
+	store := d.DB.Store
 	tables, ok := store.(state.Tables)
 	if !ok || d.checkOwner(ctx) != nil {
 		return nil
 	}
 	exist, err := tables.Exist(ctx)
 	if exist {
-		what := "dead letters " + d.CheckpointKey() + ", and " + store.Place() + " unless another walferry uses it"
+		what := "dead letters " + d.DB.CheckpointKey() + ", and " + store.Place() + " unless another walferry uses it"
 		d.add(what, "the events of open dead letters", tables.Drop)
 	}
 	return err

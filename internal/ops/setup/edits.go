@@ -19,7 +19,7 @@ import (
 // checkEdit fails if the configuration is refused, and reports the steps that it needs. It must precede all changes.
 func (s *target) checkEdit(ctx context.Context) error {
 	differences, err := database.CompareOn(ctx, s.DB, s.owner)
-	if err := cmp.Or(err, differences.InitErr(s.AcceptGap)); err != nil {
+	if err := cmp.Or(err, differences.InitErr(s.DB.AcceptGap)); err != nil {
 		return err
 	}
 	for _, d := range differences.With(edit.NeedsStep) {
@@ -40,7 +40,7 @@ const namesakesSQL = `/* walferry:namesakes */ select wanted, nspname || '.' || 
 // search_path. It checks only the default schema, because a file that names another schema has chosen it.
 func (s *target) checkNamesakes(ctx context.Context) error {
 	wanted := []string{}
-	for _, t := range s.Database.Outbox {
+	for _, t := range s.DB.Database.Outbox {
 		if strings.HasPrefix(t.Table, "public.") {
 			wanted = append(wanted, t.Table)
 		}
@@ -53,8 +53,8 @@ func (s *target) checkNamesakes(ctx context.Context) error {
 	if len(pairs) == 0 {
 		return nil
 	}
-	files := []*known.Config{s.Sources()}
-	for _, other := range s.Neighbours() {
+	files := []*known.Config{s.DB.Sources()}
+	for _, other := range s.DB.Neighbours() {
 		files = append(files, database.Settings{Database: other}.Sources())
 	}
 	for _, p := range pairs {

@@ -47,7 +47,7 @@ func (s *pollSetup) run(ctx context.Context) error {
 	defer s.close(ctx)
 	err := ops.Steps(ctx, s.connect, s.checkEdit, s.checkMigrated, s.checkNamesakes, s.checkOrder,
 		s.ensureAccess, s.ensureSchema, s.ensurePolledTables, s.warnOfTables, s.prepareUpkeep, s.begin, s.noteSuperuser)
-	return bridge.Explain(s.Database.Name, err)
+	return bridge.Explain(s.DB.Database.Name, err)
 }
 
 // checkOrder refuses a new deployment if a table is known to be polled in a wrong order. It precedes all changes, so that the
@@ -88,12 +88,12 @@ func (s *pollSetup) isNew(ctx context.Context) bool {
 		return false
 	}
 	values, _ := s.db.Values(ctx) // the store of a new deployment may not exist yet
-	return state.Empty(values, s.CheckpointKey())
+	return state.Empty(values, s.DB.CheckpointKey())
 }
 
 // ensureAccess makes sure that walferry can use Postgres and the broker.
 func (s *pollSetup) ensureAccess(ctx context.Context) error {
-	if s.Admin != nil && !pg.HasFixedPath(s.owner) {
+	if s.DB.Admin != nil && !pg.HasFixedPath(s.owner) {
 		s.did("note: the administrator's DSN seems to pass a pooler, so functions of the application could run with its rights. Use the address of Postgres itself")
 	}
 	if err := s.ensureRole(ctx, false); err != nil {
@@ -110,11 +110,11 @@ func (s *pollSetup) ensureSchema(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := s.PrepareCheckpoints(ctx, s.server.SystemID, s.did); err != nil {
+	if err := s.DB.PrepareCheckpoints(ctx, s.server.SystemID, s.did); err != nil {
 		return err
 	}
 	sql := poll.SchemaSQL
-	if s.Admin != nil {
+	if s.DB.Admin != nil {
 		sql += poll.GrantSQL(s.conn.Config().User)
 	}
 	if err := searchpath.Exec(ctx, s.owner, sql); err != nil {
@@ -129,7 +129,7 @@ func (s *pollSetup) ensureSchema(ctx context.Context) error {
 
 func (s *pollSetup) ensurePolledTables(ctx context.Context) error {
 	for i := range s.db.Tables {
-		if err := s.ensurePolledTable(ctx, &s.db.Tables[i], s.Database.Outbox[i]); err != nil {
+		if err := s.ensurePolledTable(ctx, &s.db.Tables[i], s.DB.Database.Outbox[i]); err != nil {
 			return err
 		}
 	}
@@ -165,7 +165,7 @@ func (s *pollSetup) ensurePolledTable(ctx context.Context, t *poll.Table, outbox
 	if err == nil && s.db.Notify != "" && !exists {
 		err = run(s.did, "created the trigger that notifies channel "+s.db.Notify, t.DDL().NotifySQL(s.db.Notify), asOwner)
 	}
-	if err == nil && s.Admin != nil {
+	if err == nil && s.DB.Admin != nil {
 		err = run(s.granted, "role "+s.role+" has "+strings.Join(t.DDL().Rights(), ", ")+" on table "+name, t.DDL().GrantSQL(s.conn.Config().User), asOwner)
 	}
 	if err == nil {
@@ -189,16 +189,16 @@ func (s *pollSetup) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	isSetUp := len(r.Places) > 0 || !state.Empty(values, s.CheckpointKey())
+	isSetUp := len(r.Places) > 0 || !state.Empty(values, s.DB.CheckpointKey())
 	if s.ifNew && isSetUp {
 		s.skipOlder = false
 	}
 	take := s.db.Acquire
 	if err := s.db.Check(ctx, s.conn, &r, values); err != nil {
-		if _, gap := errors.AsType[*poll.GapError](err); !gap || !s.AcceptGap && !s.skipOlder { // SkipOlder may close it
+		if _, gap := errors.AsType[*poll.GapError](err); !gap || !s.DB.AcceptGap && !s.skipOlder { // SkipOlder may close it
 			return err
 		}
-		if s.AcceptGap {
+		if s.DB.AcceptGap {
 			take = s.db.Seize
 		}
 	}
@@ -221,7 +221,7 @@ func (s *pollSetup) begin(ctx context.Context) error {
 			return err
 		}
 	}
-	accepted, err := lease.Begin(ctx, s.owner, values, s.AcceptGap)
+	accepted, err := lease.Begin(ctx, s.owner, values, s.DB.AcceptGap)
 	if accepted != nil && err == nil {
 		s.did("a gap is accepted: " + accepted.Reason)
 	}

@@ -26,7 +26,7 @@ func BeforeSlot(ctx context.Context, db database.DB, did func(string)) error {
 func CheckBeforeSlot(ctx context.Context, db database.DB) error {
 	s := &setup{target: target{DB: db, did: func(string) {}}}
 	defer s.close(ctx)
-	_, s.tables = s.Tables()
+	_, s.tables = s.DB.Tables()
 	begin := func(ctx context.Context) error {
 		_, err := s.owner.Exec(ctx, "begin; set local lock_timeout = '10s'")
 		return err
@@ -37,29 +37,29 @@ func CheckBeforeSlot(ctx context.Context, db database.DB) error {
 	err := s.tryPublication(ctx)
 	_, _ = s.owner.Exec(ctx, "rollback") // if it fails, closing the connection does the same
 	if err != nil {
-		return s.explainPublish(ctx, fmt.Errorf("set up publication %q: %w", s.Database.Publication, err), s.tables, s.grantCreateSQL())
+		return s.explainPublish(ctx, fmt.Errorf("set up publication %q: %w", s.DB.Database.Publication, err), s.tables, s.grantCreateSQL())
 	}
 	return nil
 }
 
 // readPolling returns the record of polling under the name of a database that reads the WAL, or nil.
 func (s *target) readPolling(ctx context.Context) (*poll.Record, error) {
-	return poll.Entry{Name: s.Database.Name}.Find(ctx, s.owner)
+	return poll.Entry{Name: s.DB.Database.Name}.Find(ctx, s.owner)
 }
 
 // switchedSlot returns the name of the slot that `walferry switch-to-wal` makes.
 func (s *target) switchedSlot() string {
-	return (&config.Database{Name: s.Database.Name, Source: config.SourcePoll}).StateName()
+	return (&config.Database{Name: s.DB.Database.Name, Source: config.SourcePoll}).StateName()
 }
 
 // findCutover schedules what is left of polling for removal, with the slot that has taken its place.
 func (d *dropping) findCutover(ctx context.Context) error {
-	if d.Database.Slot != d.switchedSlot() {
+	if d.DB.Database.Slot != d.switchedSlot() {
 		return nil
 	}
 	r, err := d.readPolling(ctx)
 	if err == nil && r != nil && r.Switched != "" {
-		remove := func(ctx context.Context) error { return (poll.Entry{Name: d.Database.Name}).Remove(ctx, d.owner) }
+		remove := func(ctx context.Context) error { return (poll.Entry{Name: d.DB.Database.Name}).Remove(ctx, d.owner) }
 		d.add("the end of polling in schema walferry_poll", "polling can begin again, with all rows that are not marked", remove)
 	}
 	return err
@@ -73,7 +73,7 @@ func (s *target) hasSwitched(ctx context.Context) (bool, error) {
 		return false, err
 	case r.Switched == "":
 		return false, source.ErrStillPolled
-	case s.Database.Slot != s.switchedSlot():
+	case s.DB.Database.Slot != s.switchedSlot():
 		return false, hint.Errorf("set slot: "+s.switchedSlot(), "`walferry switch-to-wal` has made another slot, which has the events since then")
 	}
 	return true, nil

@@ -53,28 +53,28 @@ func (s *target) register(ctx context.Context, subscribersReady bool) error {
 			return nil
 		}
 	}
-	if err := s.Resolve(ctx, s.owner); err != nil {
+	if err := s.DB.Resolve(ctx, s.owner); err != nil {
 		return err
 	}
-	own, err := s.ConnConfig()
+	own, err := s.DB.ConnConfig()
 	if err != nil {
 		return err
 	}
 	sql := readers.SchemaSQL
-	if s.Admin != nil {
+	if s.DB.Admin != nil {
 		sql += readers.GrantSQL(own.User)
 	}
 	if err := searchpath.Exec(ctx, s.owner, sql); err != nil {
 		return fmt.Errorf("create schema walferry_readers: %w", err)
 	}
-	list, err := readers.Read(ctx, s.owner, &s.Database)
+	list, err := readers.Read(ctx, s.owner, &s.DB.Database)
 	if err != nil {
 		return err
 	}
-	if err := list.Register(ctx, s.owner, &s.Database); err != nil {
+	if err := list.Register(ctx, s.owner, &s.DB.Database); err != nil {
 		return err
 	}
-	if !list.Has(readers.NameOf(&s.Database)) { // it has the entries from before the registration
+	if !list.Has(readers.NameOf(&s.DB.Database)) { // it has the entries from before the registration
 		s.noteAbsent(ctx, list)
 	}
 	return list.ForgetFormer(ctx, s.owner)
@@ -83,7 +83,7 @@ func (s *target) register(ctx context.Context, subscribersReady bool) error {
 // noteAbsent tells a new reader of those that may have come with a copy of the database. It removes none, because they look the same after a
 // failover or a move.
 func (s *target) noteAbsent(ctx context.Context, list *readers.List) {
-	list.Expect(s.Neighbours())
+	list.Expect(s.DB.Neighbours())
 	absent, _ := list.Absent(ctx, s.owner) // `walferry prune` names them too
 	for _, e := range absent {
 		s.did("note: " + e.Reader + " is listed as a reader, but does not seem to run here. No row is deleted before it has passed it. " + e.HowToForget())
@@ -92,8 +92,8 @@ func (s *target) noteAbsent(ctx context.Context, list *readers.List) {
 
 // findReader schedules the database's entries among the readers for removal.
 func (d *dropping) findReader(ctx context.Context) error {
-	list, err := readers.Read(ctx, d.owner, &d.Database)
-	name := readers.NameOf(&d.Database)
+	list, err := readers.Read(ctx, d.owner, &d.DB.Database)
+	name := readers.NameOf(&d.DB.Database)
 	if err != nil || !list.Has(name) {
 		return err
 	}
@@ -101,7 +101,7 @@ func (d *dropping) findReader(ctx context.Context) error {
 	switch {
 	case err != nil:
 	case may:
-		remove := func(ctx context.Context) error { return readers.Remove(ctx, d.owner, &d.Database) }
+		remove := func(ctx context.Context) error { return readers.Remove(ctx, d.owner, &d.DB.Database) }
 		d.add("its entry in schema walferry_readers", "another walferry may delete rows that this one has not sent", remove)
 	default:
 		d.did("its entry in schema walferry_readers stays, and keeps another walferry from deleting rows: run this again with --admin-dsn")
@@ -111,15 +111,15 @@ func (d *dropping) findReader(ctx context.Context) error {
 
 // noteOthers names the slots and the readers that stay although the configuration does not have them. After an uninstall, nothing else would.
 func (d *dropping) noteOthers(ctx context.Context) error {
-	leftovers, err := readers.Leftovers(ctx, d.owner, &d.Database, d.Entries)
+	leftovers, err := readers.Leftovers(ctx, d.owner, &d.DB.Database, d.DB.Entries)
 	if err != nil {
 		return err
 	}
-	list, err := readers.Read(ctx, d.owner, &d.Database)
+	list, err := readers.Read(ctx, d.owner, &d.DB.Database)
 	if err != nil {
 		return err
 	}
-	others := list.Except(d.Neighbours())
+	others := list.Except(d.DB.Neighbours())
 	for _, l := range leftovers {
 		others = slices.DeleteFunc(others, l.IsReader)
 		d.did("warning: " + l.String())

@@ -29,7 +29,7 @@ func Objects(ctx context.Context, db database.DB, did func(string)) error {
 		if err := s.reachBroker(ctx, false); err != nil {
 			return err
 		}
-		return s.PrepareCheckpoints(ctx, s.server.SystemID, did)
+		return s.DB.PrepareCheckpoints(ctx, s.server.SystemID, did)
 	}
 	notPolled := func(ctx context.Context) error {
 		_, err := s.hasSwitched(ctx) // a repair accounts for the rows since a switch as for any others
@@ -49,7 +49,7 @@ func Access(ctx context.Context, db database.DB, did func(string)) error {
 		return err
 	}
 	if _, inPostgres := db.Store.(state.Tables); inPostgres {
-		if err := s.PrepareCheckpoints(ctx, s.server.SystemID, did); err != nil {
+		if err := s.DB.PrepareCheckpoints(ctx, s.server.SystemID, did); err != nil {
 			return err
 		}
 	}
@@ -106,11 +106,11 @@ func WithRows(ctx context.Context, db database.DB, among []config.Outbox) (found
 	if err := s.connectOwner(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.ResolveAll(ctx, s.owner); err != nil {
+	if err := s.DB.ResolveAll(ctx, s.owner); err != nil {
 		return nil, err
 	}
 	var tables []replication.Table
-	for _, q := range s.Queries() {
+	for _, q := range s.DB.Queries() {
 		name := q.Table.Schema + "." + q.Table.Name
 		if slices.ContainsFunc(among, func(t config.Outbox) bool { return decode.Match(t.Table, name) }) {
 			tables = append(tables, database.Published(q.Table))
@@ -126,13 +126,13 @@ func CountRows(ctx context.Context, db database.DB) (total int64, err error) {
 	if err := s.connectOwner(ctx); err != nil {
 		return 0, err
 	}
-	if err := s.ResolveAll(ctx, s.owner); err != nil {
+	if err := s.DB.ResolveAll(ctx, s.owner); err != nil {
 		return 0, err
 	}
 	if _, err := s.owner.Exec(ctx, "begin read only; set local lock_timeout = '10s'; set local row_security = off;"+searchpath.Fixed); err != nil {
 		return 0, err
 	}
-	connect := func(ctx context.Context) (*pgx.Conn, error) { return s.PG.ConnectAs(ctx, s.owner.Config()) }
+	connect := func(ctx context.Context) (*pgx.Conn, error) { return s.DB.PG.ConnectAs(ctx, s.owner.Config()) }
 	err = table.GivingWay(ctx, s.owner, connect, func() (err error) {
 		total, err = s.countRows(ctx)
 		return err

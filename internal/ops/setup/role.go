@@ -25,10 +25,10 @@ import (
 // ensureRole creates walferry's role, grants its missing privileges, and connects as that role. replicates adds the right to
 // replicate. Without --admin-dsn it does nothing.
 func (s *target) ensureRole(ctx context.Context, replicates bool) error {
-	if s.Admin == nil {
+	if s.DB.Admin == nil {
 		return nil
 	}
-	own, err := s.ConnConfig()
+	own, err := s.DB.ConnConfig()
 	if err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func (s *target) ensureRole(ctx context.Context, replicates bool) error {
 			replicate, "gave role " + s.role + " the permission to replicate", toReplicate,
 		},
 		{
-			fmt.Sprint(s.Database.AWSIAM, ` and not exists(select from pg_catalog.pg_roles where rolname = 'rds_iam' and pg_has_role($1, oid, 'MEMBER'))`),
+			fmt.Sprint(s.DB.Database.AWSIAM, ` and not exists(select from pg_catalog.pg_roles where rolname = 'rds_iam' and pg_has_role($1, oid, 'MEMBER'))`),
 			"GRANT rds_iam TO " + s.role, "let role " + s.role + " log in by IAM",
 			[]string{"membership in rds_iam"},
 		},

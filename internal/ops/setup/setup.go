@@ -86,7 +86,7 @@ func LeaveOut(ctx context.Context, db database.DB, did func(string)) error {
 // outbox rows. The slot must not exist yet. Actions are reported to o.Say.
 func Backfill(ctx context.Context, o recovery.Options) (report *recovery.Report, err error) {
 	err = (&setup{target: target{DB: o.DB, did: o.Say}, backfill: func(ctx context.Context) error {
-		if o.DB, err = o.WithSidecarStore(ctx); err != nil {
+		if o.DB, err = o.DB.WithSidecarStore(ctx); err != nil {
 			return err
 		}
 		report, err = recovery.Backfill(ctx, o)
@@ -117,7 +117,7 @@ func (s *setup) run(ctx context.Context) (err error) {
 // checkpoint. It fails if a checkpoint exists but its slot is gone, or if the
 // slot has been read from but has no checkpoint.
 func (s *setup) look(ctx context.Context) (err error) {
-	s.slot, err = replication.ReadSlot(ctx, s.owner, s.Database.Slot)
+	s.slot, err = replication.ReadSlot(ctx, s.owner, s.DB.Database.Slot)
 	if err != nil && !errors.Is(err, replication.ErrNoSlot) {
 		return err
 	}
@@ -126,31 +126,31 @@ func (s *setup) look(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if s.Store == nil {
+	if s.DB.Store == nil {
 		return s.lookAtSidecar(ctx)
 	}
-	c, values, err := s.ReadCheckpoints(ctx)
+	c, values, err := s.DB.ReadCheckpoints(ctx)
 	if err != nil {
 		return err
 	}
-	s.DB = s.Remember(values)
+	s.DB = s.DB.Remember(values)
 	var moved error // not nil if the checkpoint belongs to another Postgres cluster
 	if c != nil {
-		moved = c.OfCluster(s.Database.Slot, s.server.SystemID)
+		moved = c.OfCluster(s.DB.Database.Slot, s.server.SystemID)
 	}
 	s.firstSlot = c == nil
 	s.needsCheckpoint = s.slot == nil || c == nil || moved != nil
 	switch {
-	case moved != nil && !s.AcceptGap:
+	case moved != nil && !s.DB.AcceptGap:
 		return moved
 	case s.slot != nil && s.backfill != nil && moved == nil:
 		return recovery.SlotExists(s.slot.Name)
-	case s.slot == nil && c != nil && !s.AcceptGap:
+	case s.slot == nil && c != nil && !s.DB.AcceptGap:
 		return &replication.GapError{
-			Slot: s.Database.Slot, From: c.Pos,
+			Slot: s.DB.Database.Slot, From: c.Pos,
 			Reason: "there is a checkpoint, but the slot does not exist any more, and a new one begins now",
 		}
-	case s.slot != nil && c == nil && s.AdoptSlot:
+	case s.slot != nil && c == nil && s.DB.AdoptSlot:
 		s.needsCheckpoint = false // the slot may still move, so its next leader writes the checkpoint
 		s.firstSlot = false
 	case s.slot != nil && c == nil:
@@ -164,13 +164,13 @@ func (s *setup) look(ctx context.Context) (err error) {
 // another machine.
 func (s *setup) lookAtSidecar(ctx context.Context) error {
 	switch {
-	case s.slot != nil || s.Sidecar == "":
+	case s.slot != nil || s.DB.Sidecar == "":
 		return nil
-	case s.AcceptGap:
+	case s.DB.AcceptGap:
 		s.dropsSidecar = true
 		return nil
 	}
-	return s.CheckSidecar(ctx, s.owner, nil)
+	return s.DB.CheckSidecar(ctx, s.owner, nil)
 }
 
 // checkNotPolled fails if a new slot would take the place of polling: it does
@@ -183,7 +183,7 @@ func (s *setup) checkNotPolled(ctx context.Context) error {
 	// The slot is the last step of a switch. If it is missing, the rows since
 	// the end of polling may not be published.
 	leavesRowsOut := switched && s.slot == nil && s.backfill == nil
-	if leavesRowsOut && !s.AcceptGap {
+	if leavesRowsOut && !s.DB.AcceptGap {
 		return hint.Errorf("if it was interrupted, put source: poll back, and run `walferry switch-to-wal` again: it publishes the rows since then. "+
 			"Otherwise `walferry init --backfill` publishes all rows",
 			"`walferry switch-to-wal` has ended polling, and its slot does not exist")
@@ -211,7 +211,7 @@ func (s *setup) checkStream(ctx context.Context) error {
 	if s.slot != nil {
 		return nil
 	}
-	cfg, err := s.PG.Target(ctx)
+	cfg, err := s.DB.PG.Target(ctx)
 	if err != nil {
 		return err
 	}
@@ -235,7 +235,7 @@ func (s *setup) checkSlotAge(ctx context.Context) error {
 	err := wal.CheckSlotAge(ctx, s.DB, s.needsCheckpoint || s.newPublication)
 	switch unchecked := errors.Is(err, wal.ErrUnchecked); {
 	case unchecked && s.newPublication:
-		err = hint.OlderSlot("slot %q is older than publication %q, which was created just now", s.slot.Name, s.Database.Publication)
+		err = hint.OlderSlot("slot %q is older than publication %q, which was created just now", s.slot.Name, s.DB.Database.Publication)
 	case unchecked:
 		s.did("warning: " + err.Error())
 		return nil
@@ -253,7 +253,7 @@ func (s *setup) checkFreeSlots(ctx context.Context) error {
 	if s.backfill == nil || s.slot != nil {
 		return nil
 	}
-	return recovery.CheckFreeSlots(ctx, s.owner, s.Database.Slot)
+	return recovery.CheckFreeSlots(ctx, s.owner, s.DB.Database.Slot)
 }
 
 // awaitNoOtherLeader keeps a setup on a copy of a database from replacing the
@@ -270,7 +270,7 @@ func (s *setup) prepareState(ctx context.Context) error {
 	if err := s.reachBroker(ctx, s.slot == nil); err != nil {
 		return err
 	}
-	if err := s.PrepareCheckpoints(ctx, s.server.SystemID, s.did); err != nil {
+	if err := s.DB.PrepareCheckpoints(ctx, s.server.SystemID, s.did); err != nil {
 		return err
 	}
 	return s.rehearse(ctx)
@@ -281,7 +281,7 @@ func (s *setup) prepareState(ctx context.Context) error {
 // that this could fence. A backfill needs no rehearsal, because it creates its
 // slot last.
 func (s *setup) rehearse(ctx context.Context) error {
-	place := s.Store
+	place := s.DB.Store
 	if s.slot != nil || s.backfill != nil || place == nil {
 		return nil
 	}
@@ -303,7 +303,7 @@ func (s *setup) failure(ctx context.Context, err error) error {
 	}
 	explained, ok := errors.AsType[*bridge.Error](err)
 	if !ok {
-		explained, _ = errors.AsType[*bridge.Error](bridge.Explain(s.Database.Name, err))
+		explained, _ = errors.AsType[*bridge.Error](bridge.Explain(s.DB.Database.Name, err))
 	}
 	if match.Of[*replication.GapError](err) {
 		if leader := instance.OtherLeader(ctx, s.DB, ""); leader != "" {
@@ -314,7 +314,7 @@ func (s *setup) failure(ctx context.Context, err error) error {
 		if explained.Hint != "" {
 			explained.Hint += ". "
 		}
-		explained.Hint += fmt.Sprintf("Slot %q %s, and makes Postgres keep WAL: run `walferry init` again to finish, or `walferry drop` to remove it", s.Database.Slot, left)
+		explained.Hint += fmt.Sprintf("Slot %q %s, and makes Postgres keep WAL: run `walferry init` again to finish, or `walferry drop` to remove it", s.DB.Database.Slot, left)
 	}
 	return explained
 }
@@ -327,8 +327,8 @@ func (s *setup) slotLeft(ctx context.Context) string {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
-	err := s.PG.With(ctx, func(conn *pgx.Conn) error {
-		_, err := replication.ReadSlot(ctx, conn, s.Database.Slot)
+	err := s.DB.PG.With(ctx, func(conn *pgx.Conn) error {
+		_, err := replication.ReadSlot(ctx, conn, s.DB.Database.Slot)
 		return err
 	})
 	switch {

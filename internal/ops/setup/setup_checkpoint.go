@@ -28,8 +28,8 @@ import (
 // firstCheckpoint writes the slot's first checkpoint to the store, if one is
 // needed.
 func (s *setup) firstCheckpoint(ctx context.Context) error {
-	if s.dropsSidecar && s.Sidecar.CheckWritable() == nil {
-		return s.Sidecar.Remove()
+	if s.dropsSidecar && s.DB.Sidecar.CheckWritable() == nil {
+		return s.DB.Sidecar.Remove()
 	}
 	if !s.needsCheckpoint {
 		return nil
@@ -42,12 +42,12 @@ func (s *setup) firstCheckpoint(ctx context.Context) error {
 func (s *setup) patiently(ctx context.Context, write func(context.Context) error) error {
 	for waits := false; ; waits = true {
 		err := write(ctx)
-		explained, ok := errors.AsType[*bridge.Error](bridge.Explain(s.Database.Name, err))
+		explained, ok := errors.AsType[*bridge.Error](bridge.Explain(s.DB.Database.Name, err))
 		if !ok || explained.Class != bridge.Retry || ctx.Err() != nil {
 			return err
 		}
 		if !waits {
-			s.did("waits for " + s.Store.Place() + ": " + err.Error())
+			s.did("waits for " + s.DB.Store.Place() + ": " + err.Error())
 		}
 		select {
 		case <-ctx.Done():
@@ -61,11 +61,11 @@ func (s *setup) patiently(ctx context.Context, write func(context.Context) error
 // is streamed. If an earlier slot left a checkpoint, that one is first saved
 // under a name, for `walferry recover --from`.
 func (s *setup) writeCheckpoint(ctx context.Context) error {
-	slot, err := replication.ReadSlot(ctx, s.conn, s.Database.Slot)
+	slot, err := replication.ReadSlot(ctx, s.conn, s.DB.Database.Slot)
 	if err != nil {
 		return err
 	}
-	place, key := s.Store, s.CheckpointKey()
+	place, key := s.DB.Store, s.DB.CheckpointKey()
 	store, err := place.Acquire(ctx, s.server.SystemID)
 	if err != nil {
 		return err
@@ -115,7 +115,7 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 		return err
 	}
 	if kept != "" {
-		open := source.OpenGaps(store.Values(), s.CheckpointKey())
+		open := source.OpenGaps(store.Values(), s.DB.CheckpointKey())
 		s.did(fmt.Sprintf("kept the checkpoint before the gap as %s: %s", kept, source.HowToCloseGaps(open)))
 	}
 	s.detail(fmt.Sprintf("wrote the first checkpoint, at %s, to %s", start, place.Place()))
@@ -123,7 +123,7 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 		return nil
 	}
 	// Services that get their first table now have written no logical messages.
-	if !s.Database.PrefixGiven && !s.newTable {
+	if !s.DB.Database.PrefixGiven && !s.newTable {
 		s.did("logical messages are not published, because messages.prefix is not set")
 	}
 	return s.noteForeignSlot(ctx)
@@ -175,11 +175,11 @@ func (s *setup) noteOldRows(ctx context.Context) error {
 		if s.leftOutRows, err = s.listOlder(ctx); err == nil && !s.leftOutRows.ByContent() {
 			next += ". They are known only by their transactions: settle or delete them before you update them, rewrite the table or move the database"
 		}
-	case s.Store != nil && s.AcceptGap && !s.firstSlot:
+	case s.DB.Store != nil && s.DB.AcceptGap && !s.firstSlot:
 		// Another line names the command for an accepted gap.
-	case s.Store != nil && s.Broker.Traits().OneWriter:
+	case s.DB.Store != nil && s.DB.Broker.Traits().OneWriter:
 		next = ". To publish them, run the bridge once, stop it, and run `walferry repair`. If consumers do not need them, run `walferry settle --assume-delivered`"
-	case s.Store != nil:
+	case s.DB.Store != nil:
 		next = ". Once the bridge runs, `walferry repair` publishes them. If consumers do not need them, run `walferry settle --assume-delivered` instead"
 	}
 	for _, rows := range found {
@@ -195,7 +195,7 @@ func (s *setup) keepsGap(ctx context.Context) bool {
 	if s.needsCheckpoint {
 		return false
 	}
-	d, _ := s.Source().Inspect(ctx, s.conn) // `walferry init` reports an error at its end
+	d, _ := s.DB.Source().Inspect(ctx, s.conn) // `walferry init` reports an error at its end
 	return d != nil && d.Continues && d.Unbounded
 }
 
@@ -242,7 +242,7 @@ func (s *setup) withRows(ctx context.Context, tables []replication.Table) (found
 }
 
 func (s *setup) countRows(ctx context.Context) (total int64, _ error) {
-	for _, q := range s.Queries() {
+	for _, q := range s.DB.Queries() {
 		t := database.Published(q.Table)
 		var n int64
 		exists, err := s.hasTable(ctx, t)
@@ -283,9 +283,9 @@ func (s *setup) firstSent(ctx context.Context) (bound uint64, err error) {
 		return xmax, nil
 	}
 	err = s.conn.QueryRow(ctx, `/* walferry:horizon */ select `+table.RunningXID("catalog_xmin", table.SnapshotXmax)+`
-		from pg_catalog.pg_replication_slots where slot_name = $1`, s.Database.Slot).Scan(&bound)
+		from pg_catalog.pg_replication_slots where slot_name = $1`, s.DB.Database.Slot).Scan(&bound)
 	if err != nil {
-		return 0, fmt.Errorf("read where slot %q begins: %w", s.Database.Slot, err)
+		return 0, fmt.Errorf("read where slot %q begins: %w", s.DB.Database.Slot, err)
 	}
 	return bound, nil
 }
@@ -326,7 +326,7 @@ func (s *setup) listByContent(ctx context.Context, bound uint64) (*delivery.Left
 // listByTransaction lists the rows below a transaction ID without reading them.
 func (s *setup) listByTransaction(ctx context.Context, bound uint64) (*delivery.LeftOutRows, error) {
 	m := delivery.NewLeftOutRows(s.server.SystemID, "", delivery.MaxNamed+1)
-	for _, q := range s.Queries() {
+	for _, q := range s.DB.Queries() {
 		var relation uint32
 		t := database.Published(q.Table)
 		rows, _ := s.conn.Query(ctx, `/* walferry:stored */ select part from pg_catalog.pg_class c,
@@ -350,7 +350,7 @@ func OlderRows(ctx context.Context, db database.DB) (found []string, advice stri
 	s := &setup{target: target{DB: db, did: func(string) {}}}
 	defer s.close(ctx)
 	if err = ops.Steps(ctx, s.connect, s.checkEdit, s.look, s.checkNotPolled); err == nil && s.slot == nil {
-		_, tables := s.Tables()
+		_, tables := s.DB.Tables()
 		found, err = s.withRows(ctx, tables)
 	}
 	if len(found) > 0 {

@@ -22,17 +22,17 @@ import (
 // publication as of the slot's start.
 func (s *setup) createSlot(ctx context.Context) error {
 	for {
-		if err := s.ensureSlot(ctx, s.Database.Slot); err != nil || s.slot != nil {
+		if err := s.ensureSlot(ctx, s.DB.Database.Slot); err != nil || s.slot != nil {
 			return err
 		}
 		before := s.publication.Membership
 		if err := s.checkPublication(ctx); err != nil || before.Changed(s.publication.Membership) == "" {
 			return err
 		}
-		if err := wal.DropSlot(ctx, s.conn, s.Database.Slot); err != nil {
-			return fmt.Errorf("drop slot %q, to create it again: %w", s.Database.Slot, err)
+		if err := wal.DropSlot(ctx, s.conn, s.DB.Database.Slot); err != nil {
+			return fmt.Errorf("drop slot %q, to create it again: %w", s.DB.Database.Slot, err)
 		}
-		s.did("dropped slot " + s.Database.Slot + " again, because the publication was altered meanwhile")
+		s.did("dropped slot " + s.DB.Database.Slot + " again, because the publication was altered meanwhile")
 	}
 }
 
@@ -56,7 +56,7 @@ func (s *setup) ensureSlot(ctx context.Context, name string) error {
 	if !strings.HasSuffix(s.snapshot, ":") {
 		s.did("waits for transactions that are open, to create slot " + name)
 	}
-	if _, err := s.conn.Exec(ctx, slotSQL(name, s.server.Version, !s.Database.SlotWithoutFailover)); err != nil {
+	if _, err := s.conn.Exec(ctx, slotSQL(name, s.server.Version, !s.DB.Database.SlotWithoutFailover)); err != nil {
 		if ctx.Err() != nil {
 			// Wait until pgconn cancels the statement, or Postgres would still
 			// create a slot that nobody reads.
@@ -86,7 +86,7 @@ func slotSQL(name string, version int, failover bool) string {
 func (s *setup) checkUnread(ctx context.Context) error {
 	read, err := s.slot.WasRead(ctx, s.owner)
 	if err == nil && read {
-		err = s.NoCheckpoint()
+		err = s.DB.NoCheckpoint()
 	}
 	return err
 }
@@ -94,13 +94,13 @@ func (s *setup) checkUnread(ctx context.Context) error {
 // slotCreator opens a replication connection, for what SQL cannot do with
 // slots.
 func (s *setup) slotCreator(ctx context.Context) (*replication.SlotCreator, error) {
-	cfg, err := s.PG.Target(ctx)
+	cfg, err := s.DB.PG.Target(ctx)
 	if err != nil {
 		return nil, err
 	}
 	creator, err := replication.NewSlotCreator(ctx, cfg, s.server)
 	if err == nil {
-		creator.WithoutFailover = s.Database.SlotWithoutFailover
+		creator.WithoutFailover = s.DB.Database.SlotWithoutFailover
 	}
 	return creator, err
 }
@@ -109,10 +109,10 @@ func (s *setup) slotCreator(ctx context.Context) (*replication.SlotCreator, erro
 // it was set. They keep their positions. Without the option, slots stay as they
 // are: somebody else may have made them.
 func (s *setup) endFailover(ctx context.Context) error {
-	if !s.Database.SlotWithoutFailover {
+	if !s.DB.Database.SlotWithoutFailover {
 		return nil
 	}
-	for _, name := range []string{s.Database.Slot, s.Database.RetentionName()} {
+	for _, name := range []string{s.DB.Database.Slot, s.DB.Database.RetentionName()} {
 		if err := s.endFailoverOf(ctx, name); err != nil && !errors.Is(err, replication.ErrNoSlot) {
 			return err
 		}
@@ -147,7 +147,7 @@ func (s *setup) endFailoverOf(ctx context.Context, name string) error {
 // configured, and says what can be replayed. Publishing does not need that
 // slot, so a server without room for it is only a warning.
 func (s *setup) ensureRetention(ctx context.Context) error {
-	name := s.Database.RetentionSlot()
+	name := s.DB.Database.RetentionSlot()
 	if name == "" {
 		return nil
 	}
@@ -172,7 +172,7 @@ func (s *setup) describeRetention(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	limits := s.Database.Retain
+	limits := s.DB.Database.Retain
 	size, age := limits.MaxBytes.String(), strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(limits.MaxAge.String())
 	reach, cost := age+" or "+size+" of WAL, whichever is less", config.RetainCost(limits)
 	switch {
@@ -198,11 +198,11 @@ func (s *setup) describeRetention(ctx context.Context, name string) error {
 // there is an administrator who can grant that. It tells the user what a
 // catch-up still lacks. The bridge also works without one.
 func (s *setup) prepareCatchUp(ctx context.Context) error {
-	if !s.Database.CatchesUp() {
+	if !s.DB.Database.CatchesUp() {
 		return nil
 	}
 	role := s.conn.Config().User
-	if s.Admin != nil && s.server.Version >= 150000 {
+	if s.DB.Admin != nil && s.server.Version >= 150000 {
 		missing, err := s.ask(ctx, "role "+s.role, `/* walferry:role */ select not has_parameter_privilege($1, 'temp_file_limit', 'SET')`, role)
 		if err != nil {
 			return err

@@ -30,20 +30,20 @@ func (s *setup) ensureReplicationRole(ctx context.Context) error { return s.ensu
 // ensureTables creates the outbox tables and the publication if they are
 // missing, and then validates the publication.
 func (s *setup) ensureTables(ctx context.Context) error {
-	if err := s.ResolveAll(ctx, s.owner); err != nil {
+	if err := s.DB.ResolveAll(ctx, s.owner); err != nil {
 		return err
 	}
-	tables, published := s.Tables()
+	tables, published := s.DB.Tables()
 	s.tables = published
 	for i, t := range tables {
-		if err := s.ensureTable(ctx, t, s.Database.Outbox[i]); err != nil {
+		if err := s.ensureTable(ctx, t, s.DB.Database.Outbox[i]); err != nil {
 			return err
 		}
 	}
 	if err := s.ensurePublication(ctx); err != nil {
 		return err
 	}
-	if len(s.Database.Patterns) > 0 && (s.slot == nil || len(s.added) > 0) {
+	if len(s.DB.Database.Patterns) > 0 && (s.slot == nil || len(s.added) > 0) {
 		s.did("note: a future table that matches a pattern must be published before its first row: docs/guides/tenants.md has an event trigger for that")
 	}
 	return s.checkPublication(ctx)
@@ -55,7 +55,7 @@ func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.O
 	switch {
 	case err != nil:
 		return err
-	case exists, s.Matches[outbox.Table].OID != 0:
+	case exists, s.DB.Matches[outbox.Table].OID != 0:
 		// A match that has just been dropped is not created again.
 		s.detail("table " + name + " exists")
 		return nil
@@ -75,19 +75,19 @@ func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.O
 }
 
 func (s *setup) checkPublication(ctx context.Context) (err error) {
-	if err := s.CheckFit(ctx, s.owner); err != nil {
+	if err := s.DB.CheckFit(ctx, s.owner); err != nil {
 		return err
 	}
-	for _, name := range s.Incomplete() {
-		s.did("warning: " + s.Matches[name].Incomplete.Error())
+	for _, name := range s.DB.Incomplete() {
+		s.did("warning: " + s.DB.Matches[name].Incomplete.Error())
 	}
-	s.publication, err = s.CheckPublication(ctx, s.owner, s.tables)
+	s.publication, err = s.DB.CheckPublication(ctx, s.owner, s.tables)
 	return err
 }
 
 // ensurePublication creates the publication, or adds the tables that it lacks.
 func (s *setup) ensurePublication(ctx context.Context) error {
-	name := s.Database.Publication
+	name := s.DB.Database.Publication
 	quoted := pg.QuoteIdentifier(name)
 	exists, err := s.hasPublication(ctx)
 	if err != nil {
@@ -123,7 +123,7 @@ func (s *setup) ensurePublication(ctx context.Context) error {
 }
 
 func (s *setup) hasPublication(ctx context.Context) (bool, error) {
-	name := s.Database.Publication
+	name := s.DB.Database.Publication
 	return s.ask(ctx, "publication "+pg.QuoteIdentifier(name),
 		`/* walferry:exists */ select exists(select from pg_catalog.pg_publication where pubname = $1)`, name)
 }
@@ -131,7 +131,7 @@ func (s *setup) hasPublication(ctx context.Context) (bool, error) {
 // tryPublication is ensurePublication within the open transaction, and without
 // blocking writers.
 func (s *setup) tryPublication(ctx context.Context) error {
-	name := s.Database.Publication
+	name := s.DB.Database.Publication
 	exists, err := s.hasPublication(ctx)
 	if err != nil {
 		return err
@@ -205,7 +205,7 @@ func (s *setup) noteSources(ctx context.Context) error {
 		return err
 	}
 	if err := searchpath.Exec(ctx, s.owner, sql); err != nil {
-		return fmt.Errorf("note the sources of events in the comment of publication %q: %w", s.Database.Publication, err)
+		return fmt.Errorf("note the sources of events in the comment of publication %q: %w", s.DB.Database.Publication, err)
 	}
 	return nil
 }
@@ -215,21 +215,21 @@ func (s *setup) noteSources(ctx context.Context) error {
 func (s *setup) noteSQL(ctx context.Context) (string, error) {
 	var comment string
 	var owned bool
-	name := pg.QuoteIdentifier(s.Database.Publication)
+	name := pg.QuoteIdentifier(s.DB.Database.Publication)
 	err := s.owner.QueryRow(ctx, `/* walferry:comment */ select coalesce(obj_description(oid, 'pg_publication'), ''),
 		pg_has_role(pubowner, 'USAGE') and current_setting('transaction_read_only') = 'off'
-		from pg_catalog.pg_publication where pubname = $1`, s.Database.Publication).Scan(&comment, &owned)
+		from pg_catalog.pg_publication where pubname = $1`, s.DB.Database.Publication).Scan(&comment, &owned)
 	if err != nil {
 		return "", fmt.Errorf("read the comment of publication %s: %w", name, err)
 	}
-	stateLabel := existing.StateLabel(s.Database.Slot)
+	stateLabel := existing.StateLabel(s.DB.Database.Slot)
 	lines := slices.DeleteFunc(strings.Split(comment, "\n"), func(line string) bool {
-		return comment == "" || strings.HasPrefix(line, readers.NoteLabel(s.Database.Slot)) || strings.HasPrefix(line, stateLabel)
+		return comment == "" || strings.HasPrefix(line, readers.NoteLabel(s.DB.Database.Slot)) || strings.HasPrefix(line, stateLabel)
 	})
-	if _, inPostgres := s.Store.(state.Tables); s.Store != nil && !inPostgres && s.CommandStore == nil {
-		lines = append(lines, stateLabel+config.SinkKey(s.Sink))
+	if _, inPostgres := s.DB.Store.(state.Tables); s.DB.Store != nil && !inPostgres && s.DB.CommandStore == nil {
+		lines = append(lines, stateLabel+config.SinkKey(s.DB.Sink))
 	}
-	noted := strings.Join(append(lines, notesOf(s.Database)...), "\n")
+	noted := strings.Join(append(lines, notesOf(s.DB.Database)...), "\n")
 	if !owned || noted == comment {
 		return "", nil
 	}
@@ -241,7 +241,7 @@ func (s *setup) noteSQL(ctx context.Context) (string, error) {
 // flow without that right, so a failure is only a warning. Without --admin-dsn
 // it does nothing.
 func (s *setup) grantSelect(ctx context.Context) error {
-	if s.Admin == nil {
+	if s.DB.Admin == nil {
 		return nil
 	}
 	for _, t := range s.tables {

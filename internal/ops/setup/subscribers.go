@@ -69,7 +69,7 @@ func (c *subscriberCheck) run(ctx context.Context, command string, checks ...fun
 			"nothing was created: publication %s would contain walferry's new tables, and a subscriber that lacks one of them receives no more changes",
 			strings.Join(slices.Compact(c.publications), " and "))
 	}
-	return bridge.Explain(c.Database.Name, err)
+	return bridge.Explain(c.DB.Database.Name, err)
 }
 
 // check reports tables that the database of conn lacks, and would publish.
@@ -91,13 +91,13 @@ func wouldPublish(ctx context.Context, db database.DB, conn *pgx.Conn, t ownTabl
 }
 
 func (c *subscriberCheck) checkOutbox(ctx context.Context) error {
-	for i, q := range c.Queries() {
-		outbox := c.Database.Outbox[i]
+	for i, q := range c.DB.Queries() {
+		outbox := c.DB.Database.Outbox[i]
 		if outbox.External {
 			continue
 		}
 		sql := tableSQL(q.Table, outbox, oldestVersion) + ";"
-		if c.Database.Polls() {
+		if c.DB.Database.Polls() {
 			sql = polledTableSQL(&poll.Table{Query: q, Progress: outbox.Progress}, outbox, oldestVersion)
 		}
 		if q.Table.Schema != "public" {
@@ -111,28 +111,28 @@ func (c *subscriberCheck) checkOutbox(ctx context.Context) error {
 }
 
 func (c *subscriberCheck) checkProgress(ctx context.Context) error {
-	if !c.Database.Polls() {
+	if !c.DB.Database.Polls() {
 		return nil
 	}
 	return c.check(ctx, c.owner, pollTables)
 }
 
 func (c *subscriberCheck) checkState(ctx context.Context) error {
-	store, inPostgres := c.Store.(state.Tables)
+	store, inPostgres := c.DB.Store.(state.Tables)
 	if !inPostgres {
 		return nil
 	}
-	if !c.State.Elsewhere() {
+	if !c.DB.State.Elsewhere() {
 		return c.check(ctx, c.owner, stateTables)
 	}
 	if exist, err := store.Exist(ctx); exist || err != nil {
 		return err
 	}
-	cfg, err := c.State.ConnConfig()
+	cfg, err := c.DB.State.ConnConfig()
 	if err != nil {
 		return err
 	}
-	conn, err := c.PG.ConnectAs(ctx, cfg)
+	conn, err := c.DB.PG.ConnectAs(ctx, cfg)
 	if err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func (c *subscriberCheck) checkState(ctx context.Context) error {
 // checkList passes for the sole reader of its tables, because Register then omits the list.
 func (c *subscriberCheck) checkList(ctx context.Context) error {
 	publications, err := wouldPublish(ctx, c.DB, c.owner, listTables)
-	if err != nil || len(publications) == 0 || !hasTables(c.Database) {
+	if err != nil || len(publications) == 0 || !hasTables(c.DB.Database) {
 		return err
 	}
 	if shares, err := c.sharesTable(ctx); err != nil || !shares {

@@ -21,7 +21,7 @@ import (
 
 // target is the database that `walferry init` or `walferry drop` changes, with the connections to it. It knows nothing of slots.
 type target struct {
-	database.DB
+	DB  database.DB
 	did func(string) // reports each action to the user, one line per call
 
 	owner  *pgx.Conn // creates the tables and the publication; logged in as the administrator, or else the same as conn
@@ -31,10 +31,10 @@ type target struct {
 }
 
 // detail reports a line that needs no action. It must not be the only sign that events may be lost.
-func (s *target) detail(line string) { s.reportTo(s.Detail, line) }
+func (s *target) detail(line string) { s.reportTo(s.DB.Detail, line) }
 
 // granted reports a permission that walferry's role was given.
-func (s *target) granted(line string) { s.reportTo(s.Granted, line) }
+func (s *target) granted(line string) { s.reportTo(s.DB.Granted, line) }
 
 func (s *target) reportTo(aside func(string), line string) {
 	if aside == nil {
@@ -49,9 +49,9 @@ func (s *target) reportTo(aside func(string), line string) {
 func (s *target) connect(ctx context.Context) error {
 	err := s.connectOwner(ctx)
 	if err == nil {
-		s.server, err = s.Source().ReadServer(ctx, s.owner)
+		s.server, err = s.DB.Source().ReadServer(ctx, s.owner)
 	}
-	if err != nil || s.Pooled { // a pooler would keep the lock, so polling takes it in each transaction
+	if err != nil || s.DB.Pooled { // a pooler would keep the lock, so polling takes it in each transaction
 		return err
 	}
 	_, err = s.owner.Exec(ctx, `/* walferry:lock */ select pg_advisory_lock(hashtextextended('walferry init', 0))`)
@@ -66,21 +66,21 @@ const lockInitSQL = "select pg_advisory_xact_lock(pg_catalog.hashtextextended('w
 
 // connectOwner opens the connection that runs DDL. It logs in as the administrator if --admin-dsn is given, and otherwise as walferry's role.
 func (s *target) connectOwner(ctx context.Context) error {
-	own, err := s.PG.Target(ctx)
+	own, err := s.DB.PG.Target(ctx)
 	if err != nil {
 		return err
 	}
 	s.role = pg.QuoteIdentifier(own.User)
-	if s.Admin == nil {
-		if s.conn, err = s.PG.ConnectAs(ctx, own.ConnConfig); cannotLogIn(err) && !s.Database.AWSIAM {
+	if s.DB.Admin == nil {
+		if s.conn, err = s.DB.PG.ConnectAs(ctx, own.ConnConfig); cannotLogIn(err) && !s.DB.Database.AWSIAM {
 			advice := "check user, password and pg_hba.conf. If there is no role " + s.role + " yet, add --admin-dsn, and `walferry init` creates it"
 			err = &hint.Error{Reason: err.Error(), Hint: pg.AdviseLogin(err, advice)}
 		}
 		s.owner = s.conn
 	} else {
-		admin := own.With(s.Admin).Only(s.PG.Choice().Server().Host).Copy()
+		admin := own.With(s.DB.Admin).Only(s.DB.PG.Choice().Server().Host).Copy()
 		admin.Database = cmp.Or(own.Database, own.User) // Postgres' default is the name of the role
-		if s.owner, err = s.PG.ConnectAs(ctx, admin.ConnConfig); err != nil {
+		if s.owner, err = s.DB.PG.ConnectAs(ctx, admin.ConnConfig); err != nil {
 			err = fmt.Errorf("as administrator %q: %w", admin.User, err)
 		}
 	}
@@ -89,15 +89,15 @@ func (s *target) connectOwner(ctx context.Context) error {
 
 // connectOwn connects as walferry's role and checks that it reached the administrator's server. Without --admin-dsn, that connection is already open.
 func (s *target) connectOwn(ctx context.Context) (err error) {
-	if s.Admin == nil {
+	if s.DB.Admin == nil {
 		return nil
 	}
-	if s.conn, err = s.PG.Connect(ctx); err != nil {
+	if s.conn, err = s.DB.PG.Connect(ctx); err != nil {
 		return err
 	}
-	server, err := s.Source().ReadServer(ctx, s.conn)
+	server, err := s.DB.Source().ReadServer(ctx, s.conn)
 	if err == nil && !server.Same(&s.server) {
-		err = hint.Errorf("correct the host of one of them", "the administrator's DSN leads to another server than that of database %q", s.Database.Name)
+		err = hint.Errorf("correct the host of one of them", "the administrator's DSN leads to another server than that of database %q", s.DB.Database.Name)
 	}
 	return err
 }
@@ -142,7 +142,7 @@ func (s *target) explain(err error, do string) error {
 	if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != pgerrcode.InsufficientPrivilege || match.PluginRefused(err) {
 		return err
 	}
-	if s.Admin != nil {
+	if s.DB.Admin != nil {
 		return &hint.Error{Reason: err.Error(), Hint: do}
 	}
 	cause := rightError{reason: err.Error(), do: do}
@@ -163,17 +163,17 @@ func (e rightError) AdminHint(command string) (string, bool) {
 // reachBroker has the broker create what it needs. If that is nothing, the store is elsewhere and connects is true, it connects,
 // because no other step does.
 func (s *target) reachBroker(ctx context.Context, connects bool) error {
-	b := s.Broker
+	b := s.DB.Broker
 	if prepared, ok := b.(broker.Prepared); ok {
-		return prepared.Prepare(ctx, s.UsedTopics(), s.did)
+		return prepared.Prepare(ctx, s.DB.UsedTopics(), s.did)
 	}
 	if failure, failed := errors.AsType[*hint.Error](broker.Reach(ctx, b)); failed { // init may run before the queue exists, or with another role
 		s.did(fmt.Sprintf("warning: %v (hint: %s)", failure, failure.Hint))
 	}
-	if _, remote := b.(broker.Readable); !remote || !connects || s.State.Store == "" {
+	if _, remote := b.(broker.Readable); !remote || !connects || s.DB.State.Store == "" {
 		return nil
 	}
-	out, err := b.Open(ctx, s.Publishing())
+	out, err := b.Open(ctx, s.DB.Publishing())
 	if err == nil {
 		out.Close()
 	}
@@ -181,7 +181,7 @@ func (s *target) reachBroker(ctx context.Context, connects bool) error {
 }
 
 // checkMigrated fails if an external table is missing. It runs before anything is created, because a migration tool may expect an empty database.
-func (s *target) checkMigrated(ctx context.Context) error { return s.CheckMigrated(ctx, s.owner) }
+func (s *target) checkMigrated(ctx context.Context) error { return s.DB.CheckMigrated(ctx, s.owner) }
 
 // checkNewTable fails if a table that is to be created cannot be what the user meant. Without a store, nothing remembers a table that was
 // renamed. So any table that the publication lists with the same columns may be that.
@@ -192,18 +192,18 @@ func (s *target) checkNewTable(ctx context.Context, t replication.Table) error {
 	if strings.Contains(t.Schema+t.Name, `"`) {
 		return hint.Errorf("in outbox, write the name without quotes", "table %s.%s does not exist, and would be created with the quotes in its name", t.Schema, t.Name)
 	}
-	if s.Store != nil {
+	if s.DB.Store != nil {
 		return nil
 	}
 	var alike []string
 	err := s.owner.QueryRow(ctx, `/* walferry:alike */ select array_agg(nspname || '.' || relname order by c.oid) from pg_catalog.pg_publication p
 		join pg_catalog.pg_publication_rel on prpubid = p.oid join pg_catalog.pg_class c on c.oid = prrelid join pg_catalog.pg_namespace s on s.oid = relnamespace
 		where pubname = $1 and not puballtables
-			and $2::text[] <@ array(select attname::text from pg_catalog.pg_attribute where attrelid = c.oid)`, s.Database.Publication, t.Columns).Scan(&alike)
+			and $2::text[] <@ array(select attname::text from pg_catalog.pg_attribute where attrelid = c.oid)`, s.DB.Database.Publication, t.Columns).Scan(&alike)
 	if err != nil {
-		return fmt.Errorf("read the tables of publication %q: %w", s.Database.Publication, err)
+		return fmt.Errorf("read the tables of publication %q: %w", s.DB.Database.Publication, err)
 	}
-	sources := s.Sources()
+	sources := s.DB.Sources()
 	for _, name := range alike {
 		if sources.Unlisted(name) {
 			return hint.Errorf("if the table was renamed, correct outbox.table. Otherwise add "+name+" to outbox, or to ignore.tables",

@@ -62,14 +62,14 @@ func upkeepSQL(db config.Database, role string) (sql string) {
 
 // prepareUpkeep provides what the options audit and keep need, as far as the roles may, and says what is still missing.
 func (s *target) prepareUpkeep(ctx context.Context) error {
-	rights := upkeepRights(s.Database)
+	rights := upkeepRights(s.DB.Database)
 	if rights == "" {
 		return nil
 	}
-	_, tables := s.Tables()
+	_, tables := s.DB.Tables()
 	for i, t := range tables {
-		sql := ageIndexSQL(s.Database, s.Database.Outbox[i], t)
-		if s.Admin != nil {
+		sql := ageIndexSQL(s.DB.Database, s.DB.Database.Outbox[i], t)
+		if s.DB.Admin != nil {
 			sql += grantSQL(rights, t, s.role)
 		}
 		if sql == "" {
@@ -79,7 +79,7 @@ func (s *target) prepareUpkeep(ctx context.Context) error {
 		switch {
 		case err != nil: // events can flow without it
 			s.did(fmt.Sprintf("warning: table %s is not prepared for the options audit and keep: %v", t, err))
-		case s.Admin != nil:
+		case s.DB.Admin != nil:
 			s.granted(fmt.Sprintf("role %s has %s on table %s, for the options audit and keep", s.role, rights, t))
 		}
 	}

@@ -192,7 +192,7 @@ const clockSkew = time.Minute
 
 // each visits the recent records of the topics that walferry has published to, with a prefix removed from their names.
 func (r *run) each(ctx context.Context, remove string, visit func(*broker.Stored)) error {
-	reader, err := r.NewReader(ctx, broker.Patience{Timeout: kafkaTimeout})
+	reader, err := r.DB.NewReader(ctx, broker.Patience{Timeout: kafkaTimeout})
 	if err != nil {
 		return err
 	}

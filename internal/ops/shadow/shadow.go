@@ -28,7 +28,7 @@ import (
 
 // Options say how much to compare.
 type Options struct {
-	database.DB
+	DB       database.DB
 	Prefix   string        // is put before the names of walferry's topics
 	Duration time.Duration // how long to publish
 	Events   int           // publishing ends earlier after so many events; the comparison keeps each in memory, without its bytes
@@ -56,7 +56,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	r := &run{Options: o, id: "shadow_" + strings.ToLower(rand.Text()[:10]), topics: map[string]bool{}, oldest: time.Now(), fail: fail}
 	r.report.Differences = map[string]*Difference{}
 	if err := r.run(ctx); err != nil {
-		return nil, bridge.Explain(o.Database.Name, cmp.Or(context.Cause(ctx), err))
+		return nil, bridge.Explain(o.DB.Database.Name, cmp.Or(context.Cause(ctx), err))
 	}
 	return &r.report, nil
 }
@@ -65,7 +65,7 @@ func (r *run) run(ctx context.Context) (err error) {
 	if r.Prefix == "" || route.IllegalTopic(r.Prefix+"x") != "" {
 		return hint.Errorf("choose another --topic-prefix", "%q cannot be the prefix of topics", r.Prefix)
 	}
-	if err := r.PG.With(ctx, func(conn *pgx.Conn) error { return r.publish(ctx, conn) }); err != nil {
+	if err := r.DB.PG.With(ctx, func(conn *pgx.Conn) error { return r.publish(ctx, conn) }); err != nil {
 		return err
 	}
 	if r.report.Events == 0 {
@@ -110,7 +110,7 @@ func (r *run) publish(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	defer end()
-	r.Say(plural.Sprintf("publishing to %s* from a copy of slot %s, for %s or %d event{|s}", r.Prefix, r.Database.Slot, r.Duration, r.Events))
+	r.Say(plural.Sprintf("publishing to %s* from a copy of slot %s, for %s or %d event{|s}", r.Prefix, r.DB.Database.Slot, r.Duration, r.Events))
 	reading, cancel := context.WithTimeout(ctx, r.Duration)
 	defer cancel()
 	defer context.AfterFunc(reading, slot.Stream.Interrupt)()

@@ -94,21 +94,21 @@ func (p Proved) save(ctx context.Context, db database.DB, conn *pgx.Conn) error 
 // errors are *bridge.Error.
 func Settle(ctx context.Context, o Options, gaps ...string) error {
 	o.Command = "settle"
-	return bridge.Explain(o.Database.Name, o.PG.With(ctx, func(conn *pgx.Conn) error {
+	return bridge.Explain(o.DB.Database.Name, o.DB.PG.With(ctx, func(conn *pgx.Conn) error {
 		lost, err := delivery.LostTopics(ctx, o.DB)
 		if err != nil {
 			return err
 		}
-		if err := o.Resolve(ctx, conn); err != nil {
+		if err := o.DB.Resolve(ctx, conn); err != nil {
 			return err
 		}
 		w := o.wait()
 		w.DespiteGaps = len(gaps) > 0
-		now, proof, err := o.Source().AwaitProof(ctx, conn, w, true)
-		if err = cmp.Or(err, proof.Err(), source.CheckGaps(proof.Values, o.CheckpointKey(), gaps...)); err != nil {
+		now, proof, err := o.DB.Source().AwaitProof(ctx, conn, w, true)
+		if err = cmp.Or(err, proof.Err(), source.CheckGaps(proof.Values, o.DB.CheckpointKey(), gaps...)); err != nil {
 			return err
 		}
-		expired, err := state.Expired(ctx, o.Letters)
+		expired, err := state.Expired(ctx, o.DB.Letters)
 		if err != nil {
 			return err
 		}
@@ -126,9 +126,9 @@ func Settle(ctx context.Context, o Options, gaps ...string) error {
 		if _, err := p.Record(ctx, o.DB, conn, w); err != nil {
 			return err
 		}
-		settled := len(o.Database.Outbox) - len(o.Unfit())
+		settled := len(o.DB.Database.Outbox) - len(o.DB.Unfit())
 		done := plural.Sprintf("the rows of %d table{|s} count as delivered up to transaction %d, except for dead letters", settled, p.Settlement.Checked)
-		if skipped := o.Skipped(); skipped != nil { // the remaining steps would apply to all tables
+		if skipped := o.DB.Skipped(); skipped != nil { // the remaining steps would apply to all tables
 			o.Say(done + ", and for rows that were left out or ignored")
 			return skipped
 		}

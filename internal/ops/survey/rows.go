@@ -77,7 +77,7 @@ func (s *Survey) noteUnpublished(row *table.Row, f delivery.Facts) {
 
 // CheckFree fails if the running bridge would keep Send from publishing.
 func (s *Survey) CheckFree(plan Plan) error {
-	traits := s.o.Broker.Traits()
+	traits := s.o.DB.Broker.Traits()
 	bridgeIsTheWriter := traits.OneWriter && !s.alone
 	if bridgeIsTheWriter && plan.Rows > 0 {
 		return hint.Errorf("stop `walferry run`, run `walferry repair` again, and then start it",
@@ -91,7 +91,7 @@ func (s *Survey) Send(ctx context.Context, chosen Selection, plan Plan) (publish
 	if plan.Rows == 0 {
 		return publish.Counts{}, nil
 	}
-	server, err := s.o.Source().ReadServer(ctx, s.conn)
+	server, err := s.o.DB.Source().ReadServer(ctx, s.conn)
 	if err != nil {
 		return publish.Counts{}, err
 	}

@@ -24,7 +24,7 @@ import (
 
 // Options say which database is surveyed.
 type Options struct {
-	database.DB
+	DB       database.DB
 	Command  string                                // the subcommand, for messages
 	Timeout  time.Duration                         // limits each wait for the bridge, the broker or another command
 	Say      func(string)                          // gets each line for the user that is not part of the result
@@ -92,7 +92,7 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 			s.Close(ctx)
 		}
 	}()
-	if s.conn, err = o.PG.Connect(ctx); err != nil {
+	if s.conn, err = o.DB.PG.Connect(ctx); err != nil {
 		return nil, err
 	}
 	if s.lock, err = ops.LockApart(ctx, o.DB); err != nil {
@@ -103,7 +103,7 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.snapshot, err = s.o.OpenTables(ctx); err != nil {
+	if s.snapshot, err = s.o.DB.OpenTables(ctx); err != nil {
 		return nil, err
 	}
 	if s.alone, err = Alone(ctx, s.o.DB, s.conn); err != nil {
@@ -113,7 +113,7 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 	if err = cmp.Or(err, proof.Err()); err != nil {
 		return nil, err
 	}
-	expired, err := state.Expired(ctx, o.Letters)
+	expired, err := state.Expired(ctx, o.DB.Letters)
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +124,7 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 		return nil, err
 	}
 	WarnOfIgnored(ctx, s.evidence, o.Say)
-	s.queries = s.evidence.Classify(s.o.FitQueries())
+	s.queries = s.evidence.Classify(s.o.DB.FitQueries())
 	if _, err := s.evidence.AwaitUpdates(ctx, s.o.DB, o.Say); err != nil {
 		return nil, err
 	}
@@ -155,18 +155,18 @@ func (s *Survey) prove(ctx context.Context) (source.Proof, error) {
 	if !s.alone {
 		w := s.o.wait()
 		w.DespiteGaps = s.o.DespiteGaps
-		_, proof, err := s.o.Source().AwaitProof(ctx, s.conn, w, true)
+		_, proof, err := s.o.DB.Source().AwaitProof(ctx, s.conn, w, true)
 		return proof, err
 	}
-	if _, _, err := s.o.Source().Verify(ctx, s.conn); err != nil {
+	if _, _, err := s.o.DB.Source().Verify(ctx, s.conn); err != nil {
 		return source.Proof{}, err
 	}
-	return s.o.Source().Proof(ctx)
+	return s.o.DB.Source().Proof(ctx)
 }
 
 // readTotals compares the tables with their totals, and tries to identify the unsent rows.
 func (s *Survey) readTotals(ctx context.Context, values state.Values) (Totals, error) {
-	if !s.o.Database.Audit {
+	if !s.o.DB.Database.Audit {
 		return Totals{}, nil
 	}
 	if s.alone {
@@ -180,7 +180,7 @@ func (s *Survey) readTotals(ctx context.Context, values state.Values) (Totals, e
 }
 
 // Skipped returns the error that reports the unfit matches, which the Survey does not read, or nil.
-func (s *Survey) Skipped() error { return s.o.Skipped() }
+func (s *Survey) Skipped() error { return s.o.DB.Skipped() }
 
 // Unlocked calls ask while no outbox table is locked: see table.Snapshot.Unlocked.
 func (s *Survey) Unlocked(ctx context.Context, ask func() error) error {

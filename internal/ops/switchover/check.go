@@ -64,7 +64,7 @@ func (s *switchover) checkRoom(ctx context.Context) error {
 
 // rehearse is the rest of a dry run.
 func (s *switchover) rehearse(ctx context.Context, p *progress) error {
-	if s.Admin == nil { // with an administrator, the role gets the right to replicate only in the real run
+	if s.DB.Admin == nil { // with an administrator, the role gets the right to replicate only in the real run
 		creator, err := s.connectWalsender(ctx)
 		if err != nil {
 			return err

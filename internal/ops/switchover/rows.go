@@ -34,7 +34,7 @@ type rows struct {
 
 // openRows opens the snapshot that a slot has exported. If exported is "", as in a dry run, it takes a new snapshot.
 func (s *switchover) openRows(ctx context.Context, exported string, p *progress) (*rows, error) {
-	cfg, err := s.PG.Target(ctx)
+	cfg, err := s.DB.PG.Target(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func (s *switchover) checkPending(ctx context.Context, r *rows) (pending int64, 
 		if m != nil {
 			writes.To(m.Topic)
 		}
-		if broken == nil || publish.Diverts(&s.Database.Outbox[row.Event.Source].Routing, broken.Kind) {
+		if broken == nil || publish.Diverts(&s.DB.Database.Outbox[row.Event.Source].Routing, broken.Kind) {
 			return nil
 		}
 		if known, err := r.evidence.Row(row); err != nil || known.Withheld() {
@@ -77,7 +77,7 @@ func (s *switchover) checkPending(ctx context.Context, r *rows) (pending int64, 
 		}
 		return hint.Errorf("correct the row, or let `walferry run` halt there and decide with `walferry dlq show`. Then run this command again", "%v", broken)
 	}
-	err = ops.ReadMessages(ctx, r.snapshot, route.New(s.RouteConfig()), s.Ignoring(), r.pending, visit)
+	err = ops.ReadMessages(ctx, r.snapshot, route.New(s.DB.RouteConfig()), s.DB.Ignoring(), r.pending, visit)
 	return pending, writes, err
 }
 
@@ -158,7 +158,7 @@ func (s *switchover) publish(ctx context.Context, r *rows) error {
 		Rules:    publish.Rules{Parked: r.evidence.Keys},
 		Server:   s.server,
 		Evidence: r.evidence,
-		Open:     publish.To(s.Broker, delivery.Noting(s.wal, s.PublishingRows())),
+		Open:     publish.To(s.DB.Broker, delivery.Noting(s.wal, s.DB.PublishingRows())),
 		Fail:     fail,
 		Timeout:  s.Timeout,
 	})

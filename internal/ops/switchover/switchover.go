@@ -38,7 +38,7 @@ import (
 // Options say which polled database is switched. If Admin is set, that role creates the publication, and lets
 // walferry's role replicate.
 type Options struct {
-	database.DB
+	DB          database.DB
 	Publication string
 	// WithoutFailover is config.Database.SlotWithoutFailover, which a polled database cannot have.
 	WithoutFailover bool
@@ -82,11 +82,11 @@ func (p *progress) fenced() bool { return p.record.Switched != "" }
 func Run(ctx context.Context, o Options) (*Cutover, error) {
 	s, err := open(ctx, o)
 	if err != nil {
-		return nil, bridge.Explain(o.Database.Name, err)
+		return nil, bridge.Explain(o.DB.Database.Name, err)
 	}
 	defer s.close(ctx)
 	cutover, err := s.run(ctx)
-	return cutover, bridge.Explain(o.Database.Name, err)
+	return cutover, bridge.Explain(o.DB.Database.Name, err)
 }
 
 func (s *switchover) run(ctx context.Context) (*Cutover, error) {
@@ -129,7 +129,7 @@ func (s *switchover) tell(format string, args ...any) { s.Say(plural.Sprintf(for
 // open connects to Postgres, checks the server, and excludes other switches and repairs.
 func open(ctx context.Context, o Options) (*switchover, error) {
 	after := o.DB
-	after.Database.Slot = o.Database.StateName()
+	after.Database.Slot = o.DB.Database.StateName()
 	after.Database.Publication = o.Publication
 	after.Database.Source = config.SourceWAL
 	cfg, err := after.PG.Target(ctx)
@@ -228,7 +228,7 @@ func (s *switchover) abandon(ctx context.Context, lease *poll.Lease, cause error
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
 	var r poll.Record
-	err := s.PG.With(ctx, func(conn *pgx.Conn) (err error) {
+	err := s.DB.PG.With(ctx, func(conn *pgx.Conn) (err error) {
 		_ = lease.Release(ctx, conn) // if this fails, the lease expires
 		r, err = s.polled.Entry.Read(ctx, conn)
 		return err

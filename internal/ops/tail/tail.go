@@ -21,7 +21,7 @@ import (
 
 // Options say what to follow.
 type Options struct {
-	database.DB
+	DB     database.DB
 	Topics []string  // patterns; none: all that the database publishes to
 	Key    []byte    // nil: any
 	Since  time.Time // zero: from now on
@@ -61,7 +61,7 @@ type run struct {
 func Run(ctx context.Context, o Options) error {
 	r := &run{Options: o}
 	follow := r.followSource
-	if _, ok := o.Broker.(broker.Readable); ok {
+	if _, ok := o.DB.Broker.(broker.Readable); ok {
 		follow = r.followBroker
 	}
 	if err := follow(ctx); ctx.Err() == nil && !errors.Is(err, errEnough) {
@@ -89,13 +89,13 @@ func (r *run) followBroker(ctx context.Context) error {
 
 // followTopics returns nil when ctx ends or a topic is deleted. A client does not follow a name to another topic, so it needs a new reader then.
 func (r *run) followTopics(ctx context.Context, at *place) error {
-	reader, err := r.NewReader(ctx, broker.Patience{Timeout: patience, Say: r.Say})
+	reader, err := r.DB.NewReader(ctx, broker.Patience{Timeout: patience, Say: r.Say})
 	if err != nil {
 		return err
 	}
 	defer reader.Close()
 	for tick := time.Tick(lookEvery); ; {
-		ends, readErr := database.EventEnds(ctx, r.Settings, reader, r.Topics)
+		ends, readErr := database.EventEnds(ctx, r.DB.Settings, reader, r.Topics)
 		if deleted, err := r.forgetDeleted(ctx, reader, at, ends); deleted || err != nil || readErr != nil {
 			return unless(deleted, cmp.Or(readErr, err))
 		}
@@ -104,7 +104,7 @@ func (r *run) followTopics(ctx context.Context, at *place) error {
 			if at.since.IsZero() {
 				at.next = ends
 			}
-			r.Say("following " + r.Broker.Traits().Name)
+			r.Say("following " + r.DB.Broker.Traits().Name)
 		}
 		if err := r.catchUp(ctx, reader, at.next, ends, at.since); err != nil {
 			deleted, _ := r.forgetDeleted(ctx, reader, at, nil) // err says more

@@ -51,7 +51,7 @@ func TestSlotWithoutFailover(t *testing.T) {
 			return err
 		},
 		"init --backfill": func() error {
-			_, err := w.Commands().Recovering(t.Context(), setup.Backfill, func(o *recovery.Options) { o.AcceptGap = true })
+			_, err := w.Commands().Recovering(t.Context(), setup.Backfill, func(o *recovery.Options) { o.DB.AcceptGap = true })
 			return err
 		},
 		"init": func() error {

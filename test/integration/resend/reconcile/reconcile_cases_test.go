@@ -318,7 +318,7 @@ func TestReconcileNeedsATableAndItsSlot(t *testing.T) {
 		edit func(*reconcile.Options)
 		want string
 	}{
-		{"messages only", func(o *reconcile.Options) { o.Database.Outbox = nil }, "no outbox table is configured"},
+		{"messages only", func(o *reconcile.Options) { o.DB.Database.Outbox = nil }, "no outbox table is configured"},
 		{"no slot", func(o *reconcile.Options) {
 			o.DB = o.DB.Reopen(func(s *database.Settings) { s.Database.Slot = "absent" })
 		}, "the slot does not exist"},
@@ -326,7 +326,7 @@ func TestReconcileNeedsATableAndItsSlot(t *testing.T) {
 		{"no table", func(o *reconcile.Options) {
 			w.Postgres().ConfirmAll()
 			o.Timeout = world.Patience
-			o.Database.Outbox = []config.Outbox{{Table: "public.absent", Routing: o.Database.Outbox[0].Routing}}
+			o.DB.Database.Outbox = []config.Outbox{{Table: "public.absent", Routing: o.DB.Database.Outbox[0].Routing}}
 		}, `table "public"."absent" does not exist`},
 	} {
 		if err := run(c.edit); err == nil || !strings.Contains(err.Error(), c.want) {

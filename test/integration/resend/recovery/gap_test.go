@@ -151,7 +151,7 @@ func TestACopyOfTheServerWritesCheckpoints(t *testing.T) {
 		ours := w.Orders(100)
 		w.MustStop(bridge.Gap, "another copy of this server", "checkpoint.topic", "--accept-gap")
 		o := recovery.Options{DB: w.Open(), Say: func(line string) { t.Log(line) }}
-		world.MustSay(t, world.AsError(t, recovery.RunBridge(t.Context(), bridge.New(wiring.ProcessOf(o.DB), bridge.Options{Settings: o.Settings}), o)), bridge.Gap, "another copy of this server", "--accept-gap")
+		world.MustSay(t, world.AsError(t, recovery.RunBridge(t.Context(), bridge.New(wiring.ProcessOf(o.DB), bridge.Options{Settings: o.DB.Settings}), o)), bridge.Gap, "another copy of this server", "--accept-gap")
 		w.MustPublish("order", want[w])
 		acceptGap(w)
 		want[w] = world.Concat(want[w], ours)

@@ -140,7 +140,7 @@ func TestMovingToAnotherServer(t *testing.T) {
 			if _, err := to.Commands().TryInit(false); !strings.Contains(fmt.Sprint(err), "walferry init --backfill --accept-gap") {
 				t.Errorf("%v: it does not name the way out", err)
 			}
-			moved, err := to.Commands().Recovering(t.Context(), setup.Backfill, func(o *recovery.Options) { o.AcceptGap = true })
+			moved, err := to.Commands().Recovering(t.Context(), setup.Backfill, func(o *recovery.Options) { o.DB.AcceptGap = true })
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -45,7 +45,7 @@ func TestRunRecoversASlotThatIsDroppedAgainAndAgain(t *testing.T) {
 	want = world.Concat(want, w.Order("k", "2"))
 	o := recovery.Options{DB: w.Open(), Say: func(line string) { t.Log(line) }}
 	done := make(chan error)
-	b := bridge.New(wiring.ProcessOf(o.DB), bridge.Options{Settings: o.Settings})
+	b := bridge.New(wiring.ProcessOf(o.DB), bridge.Options{Settings: o.DB.Settings})
 	go func() { done <- recovery.RunBridge(ctx, b, o) }()
 	arrive := func() {
 		world.Await(t, "the events", func() error {

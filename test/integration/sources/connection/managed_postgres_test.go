@@ -44,7 +44,7 @@ func TestHiddenRowsBehindAProxyThatDropsSettings(t *testing.T) {
 	want := world.Concat(w.Order("k", "1"), w.Order("k", "2"))
 	w.Postgres().DropOwnSlot()
 	_, recovered := w.Commands().Recovering(t.Context(), recovery.Run, nil)
-	_, backfilled := w.Commands().Recovering(t.Context(), setup.Backfill, func(o *recovery.Options) { o.AcceptGap = true })
+	_, backfilled := w.Commands().Recovering(t.Context(), setup.Backfill, func(o *recovery.Options) { o.DB.AcceptGap = true })
 	for command, err := range map[string]error{"recover": recovered, "init --backfill": backfilled, "reconcile": reconciled} {
 		if !strings.Contains(fmt.Sprint(err), "row-level security") {
 			t.Errorf("%s: got %v, want a refusal that names row-level security", command, err)
