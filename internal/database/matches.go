@@ -3,7 +3,6 @@ package database
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -92,7 +90,7 @@ func (o *Settings) resolvePatterns(ctx context.Context, conn *pgx.Conn, all bool
 		isNew := !known[t.Table] && (all || !m.Empty)
 		if isNew {
 			db.Outbox = append(db.Outbox, t)
-			o.Resolved++
+			o.matched++
 		}
 		if _, matchedBefore := o.Matches[t.Table]; isNew || matchedBefore {
 			o.Matches[t.Table] = o.newMatch(t, catalog[t.Table])
@@ -130,51 +128,6 @@ func (row matchRow) checkRights(t replication.Table) error {
 	}
 	if row.Hidden {
 		return hint.Errorf("ALTER ROLE "+role+" BYPASSRLS;", "row-level security would hide rows of table %s from walferry's role", t)
-	}
-	return nil
-}
-
-// Unfit returns the sorted names of the unfit matches.
-func (o Settings) Unfit() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(o.Matches)), func(name string) bool { return o.Matches[name].Unfit == nil })
-}
-
-// Incomplete returns those names of Unfit that lack a column of the events.
-func (o Settings) Incomplete() []string {
-	return slices.DeleteFunc(o.Unfit(), func(name string) bool { return o.Matches[name].Incomplete == nil })
-}
-
-// FitQueries is Queries for a command that continues without the unfit matches. It must report Skipped.
-func (o Settings) FitQueries() []table.Query {
-	queries := o.Queries()
-	for i := range queries {
-		queries[i].SkipsUnfit = true
-	}
-	return queries
-}
-
-// ErrSkipped is in the error of a command that has done its work, except for the unfit matches.
-var ErrSkipped = errors.New("a table was skipped")
-
-// Skipped returns the error that reports the unfit matches, or nil if there is none.
-func (o Settings) Skipped() error {
-	names := o.Unfit()
-	if len(names) == 0 {
-		return nil
-	}
-	first, _ := errors.AsType[*hint.Error](o.Matches[names[0]].Unfit) // newMatch gives no other type
-	return &hint.Error{Reason: "skipped " + finding.Some(names) + ": " + first.Reason, Hint: first.Hint, Err: ErrSkipped}
-}
-
-// CheckFit fails for an incomplete match, unless that looks like a new tenant whose migrations are still running: it is
-// empty, and another match fits the configuration.
-func (o Settings) CheckFit(ctx context.Context, conn *pgx.Conn) error {
-	names := o.Incomplete()
-	noneFits := len(names) == len(o.Matches)
-	for _, name := range names {
-		if m := o.Matches[name]; noneFits || !m.Empty(ctx, conn) {
-			return m.Incomplete
-		}
 	}
 	return nil
 }

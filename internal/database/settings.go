@@ -56,8 +56,8 @@ type Settings struct {
 	Use pg.Use
 
 	source.Traits
-	// Resolved is how many entries Resolve has appended to Database.Outbox.
-	Resolved int
+	// matched is how many entries Resolve has appended to Database.Outbox.
+	matched int
 	// Matches describes those entries, by schema.table.
 	Matches map[string]table.Match
 	// Orders has what Resolve has found for the tables with config.Outbox.InfersOrder, by schema.table. See OrderOf.

@@ -2,64 +2,131 @@ package database
 
 import (
 	"context"
+	"errors"
+	"maps"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
-// Queries returns a query for all rows of each outbox table. Call Resolve first.
-func (o Settings) Queries() (queries []table.Query) {
-	for i, t := range o.Database.Outbox {
-		order := o.OrderOf(t)
-		queries = append(queries, table.Query{
-			Table: o.Table(t), Source: i, OrderColumn: order.Column, Inferred: order.Inferred, Large: LargeRows(o), Match: o.Matches[t.Table],
-		})
-	}
-	return queries
-}
+// Resolved has the outbox tables of an entry as the catalog has them: with the matches of its patterns, and with the order of their rows.
+// Only it has the queries for all rows, so no command can read rows and overlook a table. Resolve and OpenTables return it.
+type Resolved struct{ settings Settings }
 
-// OpenTables takes a snapshot of the database, and then resolves the patterns of o, so that it has every table that the snapshot sees.
-func (o *DB) OpenTables(ctx context.Context) (*table.Snapshot, error) {
-	cfg, err := o.PG.Target(ctx)
+// OpenTables takes a snapshot of the database, and then calls Resolve in it, so that db has every table that the snapshot sees.
+func (db *DB) OpenTables(ctx context.Context) (_ *table.Snapshot, tables *Resolved, _ error) {
+	cfg, err := db.PG.Target(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	open := table.Open
-	if o.Pooled {
+	if db.Pooled {
 		open = table.OpenPooled
 	}
 	snapshot, err := open(ctx, cfg, "")
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	if err := snapshot.With(func(conn *pgx.Conn) error { return o.Resolve(ctx, conn) }); err != nil {
+	err = snapshot.With(func(conn *pgx.Conn) (err error) {
+		tables, err = db.Resolve(ctx, conn)
+		return err
+	})
+	if err != nil {
 		snapshot.Close(ctx)
-		return nil, err
+		return nil, nil, err
 	}
-	return snapshot, nil
+	return snapshot, tables, nil
 }
 
-// Resolve adds the tables that match Database.Patterns now to Database.Outbox. Commands that read or change tables call it first. Like the
-// bridge, it ignores a table that is neither published nor written to. It also finds the Order of each table.
-func (o *Settings) Resolve(ctx context.Context, conn *pgx.Conn) error {
+// Resolve adds the tables that match Database.Patterns now to Database.Outbox. Like the bridge, it ignores a table that is
+// neither published nor written to. It also finds the Order of each table.
+func (o *Settings) Resolve(ctx context.Context, conn *pgx.Conn) (*Resolved, error) {
 	return o.resolve(ctx, conn, false)
+}
+
+// ResolveAll is like Resolve, but ignores no table.
+func (o *Settings) ResolveAll(ctx context.Context, conn *pgx.Conn) (*Resolved, error) {
+	return o.resolve(ctx, conn, true)
+}
+
+func (o *Settings) resolve(ctx context.Context, conn *pgx.Conn, all bool) (*Resolved, error) {
+	if err := o.resolvePatterns(ctx, conn, all); err != nil {
+		return nil, err
+	}
+	if err := o.resolveOrder(ctx, conn); err != nil {
+		return nil, err
+	}
+	return &Resolved{*o}, nil
 }
 
 // ConfiguredOutbox returns Database.Outbox without the entries that Resolve has added.
 func (o Settings) ConfiguredOutbox() []config.Outbox {
-	return o.Database.Outbox[:len(o.Database.Outbox)-o.Resolved]
+	return o.Database.Outbox[:len(o.Database.Outbox)-o.matched]
 }
 
-// ResolveAll is like Resolve, but ignores no table.
-func (o *Settings) ResolveAll(ctx context.Context, conn *pgx.Conn) error {
-	return o.resolve(ctx, conn, true)
-}
-
-func (o *Settings) resolve(ctx context.Context, conn *pgx.Conn, all bool) error {
-	if err := o.resolvePatterns(ctx, conn, all); err != nil {
-		return err
+// Query returns the query for the rows of one table, by its index in Database.Outbox.
+func (o Settings) Query(i int) table.Query {
+	t := o.Database.Outbox[i]
+	order := o.OrderOf(t)
+	return table.Query{
+		Table: o.Table(t), Source: i, OrderColumn: order.Column, Inferred: order.Inferred, Large: LargeRows(o), Match: o.Matches[t.Table],
 	}
-	return o.resolveOrder(ctx, conn)
+}
+
+// Queries returns a query for all rows of each outbox table.
+func (r *Resolved) Queries() (queries []table.Query) {
+	for i := range r.settings.Database.Outbox {
+		queries = append(queries, r.settings.Query(i))
+	}
+	return queries
+}
+
+// Unfit returns the sorted names of the unfit matches.
+func (r *Resolved) Unfit() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.settings.Matches)), func(name string) bool { return r.settings.Matches[name].Unfit == nil })
+}
+
+// Incomplete returns those names of Unfit that lack a column of the events.
+func (r *Resolved) Incomplete() []string {
+	return slices.DeleteFunc(r.Unfit(), func(name string) bool { return r.settings.Matches[name].Incomplete == nil })
+}
+
+// FitQueries is Queries for a command that continues without the unfit matches. It must report Skipped.
+func (r *Resolved) FitQueries() []table.Query {
+	queries := r.Queries()
+	for i := range queries {
+		queries[i].SkipsUnfit = true
+	}
+	return queries
+}
+
+// ErrSkipped is in the error of a command that has done its work, except for the unfit matches.
+var ErrSkipped = errors.New("a table was skipped")
+
+// Skipped returns the error that reports the unfit matches, or nil if there is none.
+func (r *Resolved) Skipped() error {
+	names := r.Unfit()
+	if len(names) == 0 {
+		return nil
+	}
+	first, _ := errors.AsType[*hint.Error](r.settings.Matches[names[0]].Unfit) // newMatch gives no other type
+	return &hint.Error{Reason: "skipped " + finding.Some(names) + ": " + first.Reason, Hint: first.Hint, Err: ErrSkipped}
+}
+
+// CheckFit fails for an incomplete match, unless that looks like a new tenant whose migrations are still running: it is
+// empty, and another match fits the configuration.
+func (r *Resolved) CheckFit(ctx context.Context, conn *pgx.Conn) error {
+	names := r.Incomplete()
+	noneFits := len(names) == len(r.settings.Matches)
+	for _, name := range names {
+		if m := r.settings.Matches[name]; noneFits || !m.Empty(ctx, conn) {
+			return m.Incomplete
+		}
+	}
+	return nil
 }

@@ -59,14 +59,14 @@ func AssumedHolders(ctx context.Context, db database.DB, streak *Streak) (Holder
 	if !db.Sink.IsKafka() {
 		return nil, nil
 	}
-	snapshot, err := db.OpenTables(ctx)
+	snapshot, resolved, err := db.OpenTables(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer snapshot.Close(ctx)
 	topics := map[string]bool{}
 	namings := config.TopicNamings(&db.Database)
-	for _, q := range db.FitQueries() {
+	for _, q := range resolved.FitQueries() {
 		outbox := db.Database.Outbox[q.Source]
 		if t := streak.Tables[outbox.Table]; t == nil || t.whole() {
 			continue

@@ -29,12 +29,12 @@ func (e *NoRowError) Error() string { return e.Reason }
 // OpenKeptRow finds the one row with an id in the outbox table that has the name where. It reads none of its values.
 // The error is a *NoRowError if there is no such row, or if the role may not look.
 func OpenKeptRow(ctx context.Context, db database.DB, where, id string) (*KeptRow, error) {
-	snapshot, err := db.OpenTables(ctx)
+	snapshot, resolved, err := db.OpenTables(ctx)
 	if err != nil {
 		return nil, err
 	}
 	k := &KeptRow{snapshot: snapshot, maxBytes: database.MaxLetter(db.Settings)}
-	if err := k.find(ctx, db.Queries(), where, id); err != nil {
+	if err := k.find(ctx, resolved.Queries(), where, id); err != nil {
 		k.Close(ctx)
 		return nil, unlessForbidden(err)
 	}

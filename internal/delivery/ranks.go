@@ -65,13 +65,13 @@ func (r *Ranks) Read(ctx context.Context) (found bool, err error) {
 
 func (r *Ranks) read(ctx context.Context) error {
 	db := r.db
-	snapshot, err := db.OpenTables(ctx)
+	snapshot, resolved, err := db.OpenTables(ctx)
 	if err != nil {
 		return err
 	}
 	defer snapshot.Close(ctx)
 	var queries []table.Query
-	for i, q := range db.Queries() {
+	for i, q := range resolved.Queries() {
 		outbox := db.Database.Outbox[i]
 		isUnreadable := db.OrderOf(outbox).Inferred && q.Match.Unfit != nil
 		if q.OrderColumn == "" || isUnreadable {

@@ -73,12 +73,12 @@ func (v *LastValues) readRows(ctx context.Context) (_ *rowIndex, err error) {
 	}
 	rows := &rowIndex{Table: newTable[rankedRow](), ownTimes: db.OwnTimes(), updated: map[string]string{}}
 	rows.index = evidence.Checkpoints()
-	snapshot, err := db.OpenTables(ctx)
+	snapshot, resolved, err := db.OpenTables(ctx)
 	if err != nil {
 		return rows, err
 	}
 	defer snapshot.Close(ctx)
-	queries := evidence.Classify(db.Queries())
+	queries := evidence.Classify(resolved.Queries())
 	router := route.New(db.RouteConfig())
 	m := &route.Message{}
 	rank := uint64(0)

@@ -70,12 +70,12 @@ func (f *Former) Report(ctx context.Context) *Events {
 // count adds the rows of all tables to found.
 func (f *Former) count(ctx context.Context, found *Events) error {
 	db := f.db
-	snapshot, err := db.OpenTables(ctx)
+	snapshot, resolved, err := db.OpenTables(ctx)
 	if err != nil {
 		return err
 	}
 	defer snapshot.Close(ctx)
-	for _, q := range db.Queries() {
+	for _, q := range resolved.Queries() {
 		skips, err := snapshot.Skips(ctx, q)
 		if err != nil {
 			return err

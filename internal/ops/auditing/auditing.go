@@ -85,7 +85,7 @@ func RunJob(ctx context.Context, o Options, job audit.Job) (out Outcome, _ error
 
 func (o Options) with(ctx context.Context, background bool, do func(context.Context, *audit.Audit) error) error {
 	return o.DB.PG.With(ctx, func(conn *pgx.Conn) error {
-		if err := o.DB.Resolve(ctx, conn); err != nil {
+		if _, err := o.DB.Resolve(ctx, conn); err != nil {
 			return err
 		}
 		options := database.AuditOptions(o.DB, conn, o.wait())

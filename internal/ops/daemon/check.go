@@ -94,10 +94,11 @@ func check(ctx context.Context, db database.DB) error {
 		out.Close()
 	}
 	return db.PG.With(ctx, func(conn *pgx.Conn) error {
-		if err := db.Resolve(ctx, conn); err != nil {
+		resolved, err := db.Resolve(ctx, conn)
+		if err != nil {
 			return err
 		}
-		if err := db.CheckFit(ctx, conn); err != nil {
+		if err := resolved.CheckFit(ctx, conn); err != nil {
 			return err
 		}
 		if _, _, err := db.Source().Verify(ctx, conn); !errors.Is(err, state.ErrNone) {

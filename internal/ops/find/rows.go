@@ -43,18 +43,18 @@ func (r *run) readRows(ctx context.Context) error {
 	if evidence != nil {
 		defer evidence.Close()
 	}
-	snapshot, err := o.OpenTables(ctx)
+	snapshot, resolved, err := o.OpenTables(ctx)
 	if err != nil {
 		return err
 	}
 	defer snapshot.Close(ctx)
 	r.resolved = o
-	if err := o.Skipped(); err != nil {
+	if err := resolved.Skipped(); err != nil {
 		r.blind = true
 		r.note("a table cannot be read", err)
 	}
 	var queries []table.Query
-	for _, q := range evidence.Classify(o.FitQueries()) {
+	for _, q := range evidence.Classify(resolved.FitQueries()) {
 		q, possible, err := r.narrow(ctx, snapshot, q)
 		switch {
 		case errors.Is(err, table.ErrForbidden):

@@ -21,7 +21,7 @@ func (r *run) obstacle(ctx context.Context) string {
 	defer cancel()
 	o := r.DB
 	err := o.PG.With(ctx, func(conn *pgx.Conn) error {
-		if err := o.Resolve(ctx, conn); err != nil {
+		if _, err := o.Resolve(ctx, conn); err != nil {
 			return err
 		}
 		_, _, err := o.Source().Verify(ctx, conn)

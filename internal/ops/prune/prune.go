@@ -62,7 +62,7 @@ func Run(ctx context.Context, o Options) error {
 		return bridge.Explain(o.DB.Database.Name, o.purgeLetters(ctx, time.Now().Add(-o.Keep), false))
 	}
 	return bridge.Explain(o.DB.Database.Name, o.DB.PG.With(ctx, func(own *pgx.Conn) error {
-		if err := o.DB.Resolve(ctx, own); err != nil {
+		if _, err := o.DB.Resolve(ctx, own); err != nil {
 			return err
 		}
 		p, err := o.begin(ctx, own)

@@ -36,7 +36,7 @@ func Release(ctx context.Context, o Options, first bool) error {
 		o.forgetEmptyRules(ctx)
 	}
 	return bridge.Explain(o.DB.Database.Name, o.DB.PG.With(ctx, func(own *pgx.Conn) error {
-		if err := o.DB.Resolve(ctx, own); err != nil {
+		if _, err := o.DB.Resolve(ctx, own); err != nil {
 			return err
 		}
 		list, err := readers.Read(ctx, own, &o.DB.Database)

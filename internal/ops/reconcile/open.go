@@ -53,7 +53,7 @@ func (o *Options) openPostgres(ctx context.Context) (_ *postgres, err error) {
 		}
 	}
 	db := o.DB // OpenTables may add tables to this copy, but o must keep the tables that the queries were made for
-	if pg.snapshot, err = db.OpenTables(ctx); err != nil {
+	if pg.snapshot, _, err = db.OpenTables(ctx); err != nil {
 		return nil, err
 	}
 	var reached replication.Server

@@ -90,11 +90,12 @@ func (o *Options) beginStage(stage string) {
 
 // run compares the rows of one snapshot with their topics. attempt collects its inputs before any row is read.
 type run struct {
-	o       Options
-	pg      *postgres
-	reader  broker.Reader
-	router  *route.Router
-	content *contentHasher
+	o        Options
+	pg       *postgres
+	resolved *database.Resolved
+	reader   broker.Reader
+	router   *route.Router
+	content  *contentHasher
 
 	// since is the range of the rows and records that are read.
 	since timeRange
@@ -172,10 +173,15 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 			return out, err
 		}
 	}
-	if err := o.DB.PG.With(ctx, func(conn *pgx.Conn) error { return o.DB.Resolve(ctx, conn) }); err != nil {
+	var resolved *database.Resolved
+	err = o.DB.PG.With(ctx, func(conn *pgx.Conn) (err error) {
+		resolved, err = o.DB.Resolve(ctx, conn)
+		return err
+	})
+	if err != nil {
 		return out, err
 	}
-	queries := o.DB.FitQueries()
+	queries := resolved.FitQueries()
 	if len(queries) == 0 {
 		return out, hint.Errorf("see databases.outbox",
 			"no outbox table is configured, and logical messages have no rows to compare with topics")
@@ -253,6 +259,7 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 		router:       route.New(routing),
 		content:      content,
 		since:        since,
+		resolved:     resolved,
 		queries:      queries,
 		tables:       tables,
 		recorded:     known,

@@ -218,7 +218,7 @@ func (w *run) result() *Result {
 	r.Total.add(&w.account.withoutTopic)
 	slices.SortFunc(r.Topics, func(a, b TopicResult) int { return cmp.Compare(a.Topic, b.Topic) })
 	r.Verdict = r.Total.verdict(w.o.DB.ExactlyOnce)
-	r.skipped = w.o.DB.Skipped()
+	r.skipped = w.resolved.Skipped()
 	if r.skipped != nil && r.Verdict == Agree {
 		r.Verdict = Unknown
 	}

@@ -248,7 +248,7 @@ func (s *search) addCandidate(ctx context.Context, seen *scan, row *table.Row, m
 // readOlderRows adds the rows from before the bound to the join. Such a row may have the id, key and value of a
 // candidate in another table, and its record must not count for that candidate.
 func (s *search) readOlderRows(ctx context.Context) error {
-	queries := s.DB.Queries()
+	queries := s.rows.resolved.Queries()
 	bound := s.rows.plan.bound
 	if len(queries) < 2 || bound.selectsAll() || s.reader == nil {
 		return nil

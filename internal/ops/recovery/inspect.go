@@ -129,10 +129,11 @@ func (i inspector) readSlot(ctx context.Context, pg *primary) (*replication.Slot
 // readPublication resolves the table patterns, and fails unless the publication
 // has all outbox tables.
 func (i inspector) readPublication(ctx context.Context, conn *pgx.Conn) (*replication.Publication, error) {
-	if err := i.DB.Resolve(ctx, conn); err != nil {
+	resolved, err := i.DB.Resolve(ctx, conn)
+	if err != nil {
 		return nil, err
 	}
-	if err := i.DB.CheckFit(ctx, conn); err != nil {
+	if err := resolved.CheckFit(ctx, conn); err != nil {
 		return nil, err
 	}
 	_, published := i.DB.Tables()
@@ -226,7 +227,7 @@ func (i inspector) inspectDamaged(ctx context.Context, pg *primary) (*deployment
 // resolveExisting resolves the table patterns, and removes the tables that do
 // not exist from i.Database.Outbox.
 func (i inspector) resolveExisting(ctx context.Context, conn *pgx.Conn) error {
-	if err := i.DB.ResolveAll(ctx, conn); err != nil {
+	if _, err := i.DB.ResolveAll(ctx, conn); err != nil {
 		return err
 	}
 	var present []config.Outbox

@@ -24,6 +24,7 @@ import (
 type candidates struct {
 	plan     plan
 	snapshot *table.Snapshot
+	resolved *database.Resolved
 
 	// queries select the candidates, with one query for each outbox table. They
 	// return count rows.
@@ -76,10 +77,11 @@ type sender struct {
 func (s sender) publishMissing(ctx context.Context, pg *primary, p plan, snapshot *table.Snapshot) (out outcome, err error) {
 	// A table that was created just before the snapshot has rows that the new
 	// slot does not send.
-	if err := s.DB.Resolve(ctx, pg.conn); err != nil {
+	resolved, err := s.DB.Resolve(ctx, pg.conn)
+	if err != nil {
 		return out, err
 	}
-	queries := s.queries(p)
+	queries := s.queries(resolved, p)
 	out.findings = database.NewFindings(s.DB)
 	switch {
 	case s.backfill && s.Where != "":
@@ -116,6 +118,7 @@ func (s sender) publishMissing(ctx context.Context, pg *primary, p plan, snapsho
 	c := &candidates{
 		plan:     p,
 		snapshot: snapshot,
+		resolved: resolved,
 		queries:  queries,
 		count:    out.report.Candidates,
 		tables:   tables,
@@ -164,8 +167,8 @@ func (s sender) publishMissing(ctx context.Context, pg *primary, p plan, snapsho
 }
 
 // queries returns the queries for the candidates of a plan.
-func (s sender) queries(p plan) []table.Query {
-	queries := s.DB.Queries()
+func (s sender) queries(resolved *database.Resolved, p plan) []table.Query {
+	queries := resolved.Queries()
 	for i := range queries {
 		queries[i].Since = p.bound.since
 		queries[i].Of = p.transaction

@@ -107,9 +107,10 @@ func (r *restorer) files(ctx context.Context) (files string) {
 	ctx, cancel := context.WithTimeout(ctx, filesTimeout)
 	defer cancel()
 	db := r.DB
-	_ = db.PG.With(ctx, func(conn *pgx.Conn) (err error) { // the count reports the cause
-		if err = db.ResolveAll(ctx, conn); err == nil {
-			files, err = table.Files(ctx, conn, db.Queries())
+	_ = db.PG.With(ctx, func(conn *pgx.Conn) error { // the count reports the cause
+		resolved, err := db.ResolveAll(ctx, conn)
+		if err == nil {
+			files, err = table.Files(ctx, conn, resolved.Queries())
 		}
 		return err
 	})

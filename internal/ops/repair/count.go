@@ -88,7 +88,11 @@ func (r *restorer) withoutStreak(ctx context.Context) []config.Outbox {
 	if !r.damage.Continues {
 		return all
 	}
-	if err := db.PG.With(ctx, func(conn *pgx.Conn) error { return db.ResolveAll(ctx, conn) }); err != nil {
+	resolve := func(conn *pgx.Conn) error {
+		_, err := db.ResolveAll(ctx, conn)
+		return err
+	}
+	if err := db.PG.With(ctx, resolve); err != nil {
 		return all
 	}
 	evidence, err := delivery.Open(ctx, db, nil)

@@ -44,7 +44,7 @@ func readGaps(ctx context.Context, db database.DB) (gaps []acceptedGap, _ error)
 		return nil, err
 	}
 	err = db.PG.With(ctx, func(conn *pgx.Conn) error {
-		if err := db.Resolve(ctx, conn); err != nil {
+		if _, err := db.Resolve(ctx, conn); err != nil {
 			return err
 		}
 		read := map[string]bool{}

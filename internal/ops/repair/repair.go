@@ -112,7 +112,7 @@ func (o Options) awaitNewTables(ctx context.Context) error {
 		return nil
 	}
 	return o.DB.PG.With(ctx, func(conn *pgx.Conn) error {
-		if err := o.DB.Resolve(ctx, conn); err != nil {
+		if _, err := o.DB.Resolve(ctx, conn); err != nil {
 			return err
 		}
 		return wal.New(o.DB, o.DB.Database.Slot).AwaitMatches(ctx, conn, source.Wait{Timeout: o.Timeout})

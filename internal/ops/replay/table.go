@@ -3,6 +3,7 @@ package replay
 import (
 	"context"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -27,7 +28,7 @@ func (r *run) fromTable(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	snapshot, err := r.DB.OpenTables(ctx)
+	snapshot, resolved, err := r.DB.OpenTables(ctx)
 	if err != nil {
 		return err
 	}
@@ -40,12 +41,12 @@ func (r *run) fromTable(ctx context.Context) error {
 	if err := snapshot.CheckStorage(ctx, published); err != nil {
 		return err
 	}
-	if err = r.readTables(ctx, snapshot, former); err == nil {
+	if err = r.readTables(ctx, snapshot, resolved, former); err == nil {
 		snapshot.Close(ctx) // the wait for the broker needs no lock
 		err = r.flush(ctx)
 	}
 	if err == nil {
-		err = r.skipped()
+		err = r.skipped(resolved)
 	}
 	r.report.Complete = err == nil
 	if err != nil {
@@ -55,16 +56,16 @@ func (r *run) fromTable(ctx context.Context) error {
 }
 
 // skipped returns the error that reports the unfit matches, unless the replay is for another table.
-func (r *run) skipped() error {
+func (r *run) skipped(resolved *database.Resolved) error {
 	if r.Selection != nil && r.Selection.Table != "" {
 		return r.DB.Matches[r.Selection.Table].Unfit
 	}
-	return r.DB.Skipped()
+	return resolved.Skipped()
 }
 
 // chooseRows returns the queries for the selected rows of the range, and their number. It says how the range is bounded.
-func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot) (queries []table.Query, total int64, err error) {
-	queries = r.DB.FitQueries()
+func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot, resolved *database.Resolved) (queries []table.Query, total int64, err error) {
+	queries = resolved.FitQueries()
 	if r.Lines == nil { // a row that polling holds back may be printed
 		queries = r.evidence.Classify(queries)
 	}
@@ -105,8 +106,8 @@ func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot) (queries
 	return queries, total, nil
 }
 
-func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, former *formerRows) error {
-	queries, total, err := r.chooseRows(ctx, snapshot)
+func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, resolved *database.Resolved, former *formerRows) error {
+	queries, total, err := r.chooseRows(ctx, snapshot, resolved)
 	if err != nil {
 		return err
 	}

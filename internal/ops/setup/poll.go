@@ -291,7 +291,8 @@ func polledSQL(db config.Database, conn *pgx.ConnConfig, several bool, guard scr
 	sql += "\n-- The role of walferry. Its password belongs in no migration. Set it in psql, which sends only a hash:  \\password " + role + "\n"
 	sql += roleSQL(db, conn.User)
 	sql += "\n-- The lease and the progress of polling.\n" + guard.wrap(db, pollTables, "EXCEPTION", poll.SchemaSQL) + optional(poll.GrantSQL(conn.User))
-	for i, q := range (database.Settings{Database: db}).Queries() {
+	for i := range db.Outbox {
+		q := database.Settings{Database: db}.Query(i)
 		t := &poll.Table{Query: q, Progress: db.Outbox[i].Progress}
 		if db.Outbox[i].External {
 			sql += "\n" + externalSQL(database.Published(q.Table)) + comment("Polling needs this index, unless the table has it:  "+t.DDL().IndexSQL(""))

@@ -53,7 +53,7 @@ func (s *target) register(ctx context.Context, subscribersReady bool) error {
 			return nil
 		}
 	}
-	if err := s.DB.Resolve(ctx, s.owner); err != nil {
+	if _, err := s.DB.Resolve(ctx, s.owner); err != nil {
 		return err
 	}
 	own, err := s.DB.ConnConfig()

@@ -106,11 +106,12 @@ func WithRows(ctx context.Context, db database.DB, among []config.Outbox) (found
 	if err := s.connectOwner(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.DB.ResolveAll(ctx, s.owner); err != nil {
+	resolved, err := s.DB.ResolveAll(ctx, s.owner)
+	if err != nil {
 		return nil, err
 	}
 	var tables []replication.Table
-	for _, q := range s.DB.Queries() {
+	for _, q := range resolved.Queries() {
 		name := q.Table.Schema + "." + q.Table.Name
 		if slices.ContainsFunc(among, func(t config.Outbox) bool { return decode.Match(t.Table, name) }) {
 			tables = append(tables, database.Published(q.Table))
@@ -126,7 +127,7 @@ func CountRows(ctx context.Context, db database.DB) (total int64, err error) {
 	if err := s.connectOwner(ctx); err != nil {
 		return 0, err
 	}
-	if err := s.DB.ResolveAll(ctx, s.owner); err != nil {
+	if s.resolved, err = s.DB.ResolveAll(ctx, s.owner); err != nil {
 		return 0, err
 	}
 	if _, err := s.owner.Exec(ctx, "begin read only; set local lock_timeout = '10s'; set local row_security = off;"+searchpath.Fixed); err != nil {
@@ -144,8 +145,8 @@ func CountRows(ctx context.Context, db database.DB) (total int64, err error) {
 func CheckTablesExist(ctx context.Context, db database.DB) error {
 	return db.PG.With(ctx, func(conn *pgx.Conn) error {
 		s := &target{DB: db, owner: conn}
-		for _, q := range db.Queries() {
-			t := database.Published(q.Table)
+		_, tables := db.Tables()
+		for _, t := range tables {
 			exists, err := s.hasTable(ctx, t)
 			if err != nil {
 				return err

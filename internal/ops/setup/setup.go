@@ -57,7 +57,9 @@ type setup struct {
 	leftOutRows *delivery.LeftOutRows
 	// firstSlot is true if no earlier slot has left a checkpoint.
 	firstSlot bool
-	tables    []replication.Table
+	// resolved and tables are set by ensureTables.
+	resolved *database.Resolved
+	tables   []replication.Table
 	// added has the outbox tables that this run has added to the publication.
 	added []replication.Table
 }

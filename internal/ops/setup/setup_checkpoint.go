@@ -242,7 +242,7 @@ func (s *setup) withRows(ctx context.Context, tables []replication.Table) (found
 }
 
 func (s *setup) countRows(ctx context.Context) (total int64, _ error) {
-	for _, q := range s.DB.Queries() {
+	for _, q := range s.resolved.Queries() {
 		t := database.Published(q.Table)
 		var n int64
 		exists, err := s.hasTable(ctx, t)
@@ -294,7 +294,7 @@ func (s *setup) firstSent(ctx context.Context) (bound uint64, err error) {
 // returns nil if there are too many.
 func (s *setup) listByContent(ctx context.Context, bound uint64) (*delivery.LeftOutRows, error) {
 	db := s.DB
-	snapshot, err := db.OpenTables(ctx)
+	snapshot, resolved, err := db.OpenTables(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -303,7 +303,7 @@ func (s *setup) listByContent(ctx context.Context, bound uint64) (*delivery.Left
 		queries []table.Query
 		total   int64
 	)
-	for _, q := range db.Queries() {
+	for _, q := range resolved.Queries() {
 		q.OrderColumn = ""
 		q.Where = fmt.Sprintf("%s < %d", table.FullXID("t.xmin", "(select "+table.SnapshotXmax+")"), bound)
 		n, err := snapshot.CountUpTo(ctx, q, delivery.MaxNamed+1)
@@ -326,7 +326,7 @@ func (s *setup) listByContent(ctx context.Context, bound uint64) (*delivery.Left
 // listByTransaction lists the rows below a transaction ID without reading them.
 func (s *setup) listByTransaction(ctx context.Context, bound uint64) (*delivery.LeftOutRows, error) {
 	m := delivery.NewLeftOutRows(s.server.SystemID, "", delivery.MaxNamed+1)
-	for _, q := range s.DB.Queries() {
+	for _, q := range s.resolved.Queries() {
 		var relation uint32
 		t := database.Published(q.Table)
 		rows, _ := s.conn.Query(ctx, `/* walferry:stored */ select part from pg_catalog.pg_class c,

@@ -29,8 +29,8 @@ func (s *setup) ensureReplicationRole(ctx context.Context) error { return s.ensu
 
 // ensureTables creates the outbox tables and the publication if they are
 // missing, and then validates the publication.
-func (s *setup) ensureTables(ctx context.Context) error {
-	if err := s.DB.ResolveAll(ctx, s.owner); err != nil {
+func (s *setup) ensureTables(ctx context.Context) (err error) {
+	if s.resolved, err = s.DB.ResolveAll(ctx, s.owner); err != nil {
 		return err
 	}
 	tables, published := s.DB.Tables()
@@ -75,10 +75,10 @@ func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.O
 }
 
 func (s *setup) checkPublication(ctx context.Context) (err error) {
-	if err := s.DB.CheckFit(ctx, s.owner); err != nil {
+	if err := s.resolved.CheckFit(ctx, s.owner); err != nil {
 		return err
 	}
-	for _, name := range s.DB.Incomplete() {
+	for _, name := range s.resolved.Incomplete() {
 		s.did("warning: " + s.DB.Matches[name].Incomplete.Error())
 	}
 	s.publication, err = s.DB.CheckPublication(ctx, s.owner, s.tables)

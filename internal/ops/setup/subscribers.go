@@ -91,8 +91,8 @@ func wouldPublish(ctx context.Context, db database.DB, conn *pgx.Conn, t ownTabl
 }
 
 func (c *subscriberCheck) checkOutbox(ctx context.Context) error {
-	for i, q := range c.DB.Queries() {
-		outbox := c.DB.Database.Outbox[i]
+	for i, outbox := range c.DB.Database.Outbox {
+		q := c.DB.Query(i)
 		if outbox.External {
 			continue
 		}
@@ -155,7 +155,7 @@ func (c *subscriberCheck) checkList(ctx context.Context) error {
 // sharesTable reports whether there is a sign of another reader of an outbox table.
 func (s *target) sharesTable(ctx context.Context) (bool, error) {
 	o := s.DB
-	if err := o.ResolveAll(ctx, s.owner); err != nil {
+	if _, err := o.ResolveAll(ctx, s.owner); err != nil {
 		return false, err
 	}
 	list, err := readers.ReadWithSigns(ctx, s.owner, o.Settings)

@@ -54,7 +54,7 @@ type fitting struct {
 // something, but leaves a payload that it cannot find for the user to fill in. Its errors are *bridge.Error.
 func (f *File) Fit(ctx context.Context, db database.DB) (lines []Line, err error) {
 	err = setup.AsOwner(ctx, db, func(conn *pgx.Conn) error {
-		if err := db.ResolveAll(ctx, conn); err != nil {
+		if _, err := db.ResolveAll(ctx, conn); err != nil {
 			return err
 		}
 		schema, name, _ := strings.Cut(slices.Concat(db.Database.Outbox, db.Database.Patterns)[0].Table, ".")

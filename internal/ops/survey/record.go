@@ -99,7 +99,8 @@ func Settle(ctx context.Context, o Options, gaps ...string) error {
 		if err != nil {
 			return err
 		}
-		if err := o.DB.Resolve(ctx, conn); err != nil {
+		resolved, err := o.DB.Resolve(ctx, conn)
+		if err != nil {
 			return err
 		}
 		w := o.wait()
@@ -126,9 +127,9 @@ func Settle(ctx context.Context, o Options, gaps ...string) error {
 		if _, err := p.Record(ctx, o.DB, conn, w); err != nil {
 			return err
 		}
-		settled := len(o.DB.Database.Outbox) - len(o.DB.Unfit())
+		settled := len(o.DB.Database.Outbox) - len(resolved.Unfit())
 		done := plural.Sprintf("the rows of %d table{|s} count as delivered up to transaction %d, except for dead letters", settled, p.Settlement.Checked)
-		if skipped := o.DB.Skipped(); skipped != nil { // the remaining steps would apply to all tables
+		if skipped := resolved.Skipped(); skipped != nil { // the remaining steps would apply to all tables
 			o.Say(done + ", and for rows that were left out or ignored")
 			return skipped
 		}

@@ -49,6 +49,7 @@ type Survey struct {
 
 	// snapshot has the rows, so that Plan and Send see the same rows. It is nil once Record has closed it.
 	snapshot *table.Snapshot
+	resolved *database.Resolved
 
 	// queries select all rows, with one query for each outbox table.
 	queries []table.Query
@@ -103,7 +104,7 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.snapshot, err = s.o.DB.OpenTables(ctx); err != nil {
+	if s.snapshot, s.resolved, err = s.o.DB.OpenTables(ctx); err != nil {
 		return nil, err
 	}
 	if s.alone, err = Alone(ctx, s.o.DB, s.conn); err != nil {
@@ -124,7 +125,7 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 		return nil, err
 	}
 	WarnOfIgnored(ctx, s.evidence, o.Say)
-	s.queries = s.evidence.Classify(s.o.DB.FitQueries())
+	s.queries = s.evidence.Classify(s.resolved.FitQueries())
 	if _, err := s.evidence.AwaitUpdates(ctx, s.o.DB, o.Say); err != nil {
 		return nil, err
 	}
@@ -180,7 +181,7 @@ func (s *Survey) readTotals(ctx context.Context, values state.Values) (Totals, e
 }
 
 // Skipped returns the error that reports the unfit matches, which the Survey does not read, or nil.
-func (s *Survey) Skipped() error { return s.o.DB.Skipped() }
+func (s *Survey) Skipped() error { return s.resolved.Skipped() }
 
 // Unlocked calls ask while no outbox table is locked: see table.Snapshot.Unlocked.
 func (s *Survey) Unlocked(ctx context.Context, ask func() error) error {

@@ -98,7 +98,11 @@ func (s *switchover) readExceptions(ctx context.Context, r *rows) (exceptions, e
 	if _, err := r.evidence.AwaitUpdates(ctx, s.DB, func(text string) { s.tell("%s", text) }); err != nil {
 		return exceptions{}, err
 	}
-	queries := r.evidence.Classify(s.wal.Queries())
+	var queries []table.Query
+	for i := range s.polled.Tables {
+		queries = append(queries, s.wal.Query(i))
+	}
+	queries = r.evidence.Classify(queries)
 	var total int64
 	for i, q := range queries {
 		leftAlone := q

@@ -13,8 +13,8 @@ func New(db database.DB) *Database {
 	d.SaveEvery = db.Checkpoint.Interval
 	d.Letters = database.LettersPlace(db)
 	guard := deletion.NewGuard(db.Settings)
-	for i, q := range db.Queries() {
-		outbox := db.Database.Outbox[i]
+	for i, outbox := range db.Database.Outbox { // polling has no patterns
+		q := db.Query(i)
 		q.OrderColumn = outbox.OrderColumn // Table.order has its own default
 		q.Inferred = false
 		d.Tables = append(d.Tables, Table{Query: q, Progress: outbox.Progress, External: outbox.External, guard: guard})

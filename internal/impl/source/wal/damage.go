@@ -102,7 +102,7 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 	if _, _, err := database.CheckSources(ctx, db, conn, server.SystemID); err != nil { // a table that was renamed is not missing
 		return nil, err
 	}
-	if err := db.Resolve(ctx, conn); err != nil {
+	if _, err := db.Resolve(ctx, conn); err != nil {
 		return nil, err
 	}
 	_, _, d.Cause = db.Source().Verify(ctx, conn)
@@ -158,7 +158,7 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 // inspectWithoutStore completes d. unusable is why the slot cannot be streamed, or nil.
 func (s Slot) inspectWithoutStore(ctx context.Context, conn *pgx.Conn, d *source.Damage, unusable error) (*source.Damage, error) {
 	db := s.db
-	if err := db.Resolve(ctx, conn); err != nil {
+	if _, err := db.Resolve(ctx, conn); err != nil {
 		return nil, err
 	}
 	_, tables := db.Tables()

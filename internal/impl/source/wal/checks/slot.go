@@ -22,7 +22,7 @@ import (
 func (c *checker) checkPublication(ctx context.Context) error {
 	name := c.DB.Database.Publication
 	const why = "only what is published becomes an event"
-	if err := c.DB.ResolveAll(ctx, c.Conn); err != nil {
+	if _, err := c.DB.ResolveAll(ctx, c.Conn); err != nil {
 		return err
 	}
 	if err := c.DB.CheckMigrated(ctx, c.Conn); err != nil {
