@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/hint"
 )
 
@@ -87,3 +88,12 @@ var (
 	// needed. A failover may be in progress.
 	ErrInRecovery = errors.New("the server is a standby in recovery; walferry reads the primary (list several hosts with target_session_attrs=primary)")
 )
+
+// ReadWALEnd returns the position at which the primary writes its next WAL record.
+func ReadWALEnd(ctx context.Context, conn *pgx.Conn) (event.LSN, error) {
+	var end string
+	if err := conn.QueryRow(ctx, `/* walferry:end */ select pg_current_wal_insert_lsn()::text`).Scan(&end); err != nil {
+		return 0, fmt.Errorf("read the end of WAL: %w", err)
+	}
+	return event.ParseLSN(end)
+}

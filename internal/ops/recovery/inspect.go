@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
@@ -164,7 +163,7 @@ func (i inspector) inspectServer(ctx context.Context, pg *primary, slot *replica
 		return nil, err
 	}
 	creator.WithoutFailover = i.DB.Database.SlotWithoutFailover
-	end, err := readWALEnd(ctx, pg.conn)
+	end, err := replication.ReadWALEnd(ctx, pg.conn)
 	if err != nil {
 		creator.Close(ctx)
 		return nil, err
@@ -195,14 +194,6 @@ func CheckFreeSlots(ctx context.Context, conn *pgx.Conn, slot string) error {
 		return fmt.Errorf("%w: creating slot %q from a temporary slot needs %d, and the server has %d", hint.ErrTooFewSlots, slot, needed, free)
 	}
 	return nil
-}
-
-func readWALEnd(ctx context.Context, conn *pgx.Conn) (event.LSN, error) {
-	var end string
-	if err := conn.QueryRow(ctx, `/* walferry:end */ select pg_current_wal_insert_lsn()::text`).Scan(&end); err != nil {
-		return 0, fmt.Errorf("read the end of WAL: %w", err)
-	}
-	return event.ParseLSN(end)
 }
 
 // inspectDamaged is inspect. If the publication is missing or incomplete, it

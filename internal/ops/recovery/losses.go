@@ -99,7 +99,7 @@ func AcceptedLosses(ctx context.Context, db database.DB, conn *pgx.Conn, before,
 	if found.Timelines, err = replication.ReadTimelines(ctx, pg.TargetOf(conn), server); err != nil {
 		return Losses{}, err
 	}
-	if found.WALEnd, err = readWALEnd(ctx, conn); err != nil {
+	if found.WALEnd, err = replication.ReadWALEnd(ctx, conn); err != nil {
 		return Losses{}, err
 	}
 	end := current.Pos

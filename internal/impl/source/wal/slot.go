@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -57,31 +58,40 @@ func (s Slot) Verify(ctx context.Context, conn *pgx.Conn) (m source.Moment, _ st
 	if err != nil {
 		return m, nil, err
 	}
-	slot, err := s.read(ctx, conn, server)
+	look, err := s.look(ctx, conn, server)
 	if err != nil {
 		return m, nil, err
 	}
-	// The bridge moves on meanwhile. If they are read in this order, slot <= checkpoint <= end of WAL still holds.
-	c, values, err := s.checkpoint(ctx)
+	if err := look.ReadCheckpoint(ctx, s.db); err != nil {
+		return m, nil, err
+	}
+	m = source.Moment{Snapshot: look.Slot.Snapshot, LSN: look.Slot.SnapshotLSN}
+	return m, look.Values, s.agrees(ctx, look, publication)
+}
+
+// agrees completes a look that has its checkpoint. It fails unless a bridge could continue from there.
+func (s Slot) agrees(ctx context.Context, look *Look, p *replication.Publication) error {
+	if look.Unusable != nil {
+		return explainDropped(look.Unusable, look.Checkpoint)
+	}
+	if look.Checkpoint == nil {
+		return s.db.NoCheckpoint()
+	}
+	timelines, err := readTimelines(ctx, look.conn, look.server)
 	if err != nil {
-		return m, nil, err
+		return err
 	}
-	now, err := s.read(ctx, conn, server)
+	found, err := look.ReadEnd(ctx, timelines, p)
 	if err != nil {
-		return m, nil, err
+		return explainDropped(err, look.Checkpoint)
 	}
-	timelines, err := readTimelines(ctx, conn, server)
-	if err != nil {
-		return m, nil, err
+	aligned := *look.Checkpoint
+	aligned.Membership = maps.Clone(aligned.Membership)
+	if err := s.db.Align(ctx, look.Values, &aligned, p); err != nil {
+		return err
 	}
-	if err := s.db.Align(ctx, values, c, publication); err != nil {
-		return m, nil, err
-	}
-	_, err = c.Resume(checkpoint.ServerState{
-		Slot: slot.Name, SystemID: server.SystemID, Timelines: timelines,
-		Start: slot.ConfirmedFlush, WALEnd: now.SnapshotLSN, Membership: publication.Membership,
-	})
-	return source.Moment{Snapshot: slot.Snapshot, LSN: slot.SnapshotLSN}, values, err
+	_, err = aligned.Resume(found)
+	return err
 }
 
 // readTimelines remembers its result with conn, because it needs a replication connection. The history of one server's timeline never changes.
@@ -97,18 +107,24 @@ func readTimelines(ctx context.Context, conn *pgx.Conn, server replication.Serve
 	return timelines, err
 }
 
-// read returns the slot, if it can be streamed.
-func (s Slot) read(ctx context.Context, conn *pgx.Conn, server replication.Server) (*replication.Slot, error) {
-	slot, err := replication.ReadSlot(ctx, conn, s.Config.Slot)
-	if errors.Is(err, replication.ErrNoSlot) {
-		if c, _, _ := s.checkpoint(ctx); c != nil {
-			return nil, hint.Errorf("it was dropped: `walferry repair` publishes what it has not sent, and makes a new one", "%v", err)
-		}
-	}
+// look takes a look at a slot that can be streamed, and fails for any other.
+func (s Slot) look(ctx context.Context, conn *pgx.Conn, server replication.Server) (*Look, error) {
+	look, err := TakeLook(ctx, conn, server, s.Config.Slot)
 	if err != nil {
 		return nil, err
 	}
-	return slot, slot.Check(server.Database)
+	if look.Slot == nil {
+		_ = look.ReadCheckpoint(ctx, s.db) // it only improves the hint
+	}
+	return look, explainDropped(look.Unusable, look.Checkpoint)
+}
+
+// explainDropped adds the cure to the error of a missing slot that has left a checkpoint.
+func explainDropped(err error, left *checkpoint.Checkpoint) error {
+	if left != nil && errors.Is(err, replication.ErrNoSlot) {
+		return hint.Errorf("it was dropped: `walferry repair` publishes what it has not sent, and makes a new one", "%v", err)
+	}
+	return err
 }
 
 // staysFree reports whether the slot is free a moment later too. It is free briefly between two sessions of a bridge.
@@ -137,10 +153,11 @@ func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w sour
 	lsn, first, over := m.LSN, event.LSN(0), time.After(w.Timeout)
 	remind := w.Reminder()
 	for {
-		slot, err := s.read(ctx, conn, server)
+		look, err := s.look(ctx, conn, server)
 		if err != nil {
 			return err
 		}
+		slot := look.Slot
 		if passed, err := hasPassed(ctx, s.db, conn, slot, lsn); passed || err != nil {
 			return err
 		}
