@@ -64,19 +64,15 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 	if err != nil {
 		return nil, err
 	}
-	slot, err := replication.ReadSlot(ctx, conn, s.Config.Slot)
-	if err != nil && !errors.Is(err, replication.ErrNoSlot) {
+	look, err := TakeLook(ctx, conn, server, s.Config.Slot)
+	if err != nil {
 		return nil, err
 	}
-	d := &source.Damage{HasSlot: slot != nil, Gap: slot == nil}
-	unusable := err
-	if slot != nil {
-		unusable = slot.Check(server.Database)
-		d.Gap = match.Of[*replication.SlotLostError](unusable)
-		if unusable != nil && !d.Gap {
-			return nil, unusable
-		}
+	if err := look.Unsuitable(); err != nil {
+		return nil, err
 	}
+	slot := look.Slot
+	d := &source.Damage{HasSlot: slot != nil, Gap: look.Unusable != nil}
 	if slot == nil && s.NotPolled != nil {
 		if err := s.NotPolled(ctx, conn); errors.Is(err, source.ErrStillPolled) {
 			return nil, err
@@ -92,20 +88,20 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 		case err != nil:
 			return nil, err
 		}
-		return s.inspectWithoutStore(ctx, conn, d, unusable)
+		return s.inspectWithoutStore(ctx, conn, d, look.Unusable)
 	}
-	stored, values, err := db.ReadCheckpoints(ctx)
-	if err != nil {
+	if err := look.ReadCheckpoint(ctx, db); err != nil {
 		return nil, err
 	}
-	db = db.Remember(values)
+	stored := look.Checkpoint
+	db = db.Remember(look.Values)
 	if _, _, err := database.CheckSources(ctx, db, conn, server.SystemID); err != nil { // a table that was renamed is not missing
 		return nil, err
 	}
 	if _, err := db.Resolve(ctx, conn); err != nil {
 		return nil, err
 	}
-	_, _, d.Cause = db.Source().Verify(ctx, conn)
+	d.Cause = New(db, s.Config.Slot).obstacle(ctx, look)
 	if d.Cause == nil {
 		return nil, nil
 	}
@@ -124,7 +120,7 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 		if slot == nil {
 			d.Kind = guard.NeverSetUp
 		}
-		if lacksCheckpoint && unusable == nil {
+		if lacksCheckpoint && look.Unusable == nil {
 			if d.MayAwaitAdoption, err = MayAwaitAdoption(ctx, db, conn); err != nil {
 				return nil, err
 			}
@@ -140,7 +136,7 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 		return nil, d.Cause
 	default:
 		d.Continues = true
-		d.Unbounded, err = publicationBroke(ctx, db, conn, values, stored)
+		d.Unbounded, err = publicationBroke(ctx, db, conn, look.Values, stored)
 		if err == nil && !d.Unbounded && IsMissing(d.Cause) {
 			d.Unpublished, err = unpublishedWithRows(ctx, db, conn)
 		}
@@ -153,6 +149,15 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 		}
 	}
 	return s.explained(ctx, conn, d), nil
+}
+
+// obstacle is the error of Verify, for a look that has its checkpoint.
+func (s Slot) obstacle(ctx context.Context, look *Look) error {
+	publication, err := s.db.CheckPublication(ctx, look.conn, s.Config.Tables)
+	if err != nil {
+		return err
+	}
+	return s.agrees(ctx, look, publication)
 }
 
 // inspectWithoutStore completes d. unusable is why the slot cannot be streamed, or nil.
