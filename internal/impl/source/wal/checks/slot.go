@@ -8,7 +8,6 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/finding"
@@ -91,46 +90,42 @@ func (c *checker) checkStore(ctx context.Context) error {
 	return nil
 }
 
-// checkSlot checks the replication slot and its checkpoint. A running bridge advances both, so the slot is read first: a slot is
-// never ahead of a checkpoint that is read later.
+// checkSlot checks the replication slot and its checkpoint.
 func (c *checker) checkSlot(ctx context.Context) error {
 	name := c.DB.Database.Slot
 	const why = "Postgres keeps the events in WAL for the slot until the broker has them"
-	slot, err := replication.ReadSlot(ctx, c.Conn, name)
-	missing := err
+	look, err := wal.TakeLook(ctx, c.Conn, c.server, name)
+	if err == nil && look.Slot != nil {
+		err = look.Unusable
+	}
 	if err == nil {
-		err = slot.Check(c.server.Database)
+		err = c.DB.CheckSidecar(ctx, c.Conn, look.Slot)
 	}
-	if err != nil && !errors.Is(err, replication.ErrNoSlot) {
+	if err != nil {
 		c.failToRecover("slot", why, err)
 		return nil
 	}
-	if err := c.DB.CheckSidecar(ctx, c.Conn, slot); err != nil {
-		c.failToRecover("slot", why, err)
-		return nil
-	}
-	var stored *checkpoint.Checkpoint
 	if c.Readable {
-		if stored, err = c.DB.ReadCheckpoint(ctx); err != nil {
+		if err := look.ReadCheckpoint(ctx, c.DB); err != nil {
 			c.Fail("checkpoint", "without it events may be skipped or repeated", err)
 			return nil
 		}
 	}
-	switch {
-	case missing != nil && stored != nil:
+	switch stored := look.Checkpoint; {
+	case look.Slot == nil && stored != nil:
 		err := stored.OfCluster(name, c.server.SystemID)
 		if err == nil {
 			err = &replication.GapError{Slot: name, From: stored.Pos, Reason: "there is a checkpoint, but the slot does not exist any more"}
 		}
 		c.failToRecover("slot", why, err)
 		return nil
-	case missing != nil:
-		c.Fail("slot", why, missing)
+	case look.Slot == nil:
+		c.Fail("slot", why, look.Unusable)
 		return nil
 	}
-	c.checkProgress(ctx, slot)
+	c.checkProgress(ctx, look.Slot)
 	if c.Readable {
-		return c.checkCheckpoint(ctx, slot, stored)
+		return c.checkCheckpoint(ctx, look)
 	}
 	if c.store.Unreadable != "" {
 		c.Add(finding.Note, "checkpoint", "not checked: it is in "+c.store.Unreadable+", which cannot be read", "a gap would not be noticed here")
@@ -175,9 +170,11 @@ func (c *checker) judgeSlot(slot *replication.Slot, stalled bool) {
 	}
 }
 
-// checkCheckpoint compares the checkpoint with the slot and the Postgres server, as a bridge does at startup. stored is nil if there is none.
-func (c *checker) checkCheckpoint(ctx context.Context, slot *replication.Slot, stored *checkpoint.Checkpoint) error {
+// checkCheckpoint compares the checkpoint with the slot and the Postgres server, as a bridge does at startup.
+func (c *checker) checkCheckpoint(ctx context.Context, look *wal.Look) error {
 	const name, why = "checkpoint", "it says up to where the broker has the events"
+	slot := look.Slot
+	stored := look.Checkpoint
 	if stored == nil {
 		adoptable, err := wal.MayAwaitAdoption(ctx, c.DB, c.Conn)
 		if err != nil {
@@ -202,20 +199,14 @@ func (c *checker) checkCheckpoint(ctx context.Context, slot *replication.Slot, s
 	if c.timelines == nil || c.publication == nil {
 		return nil // an earlier check has reported on the replication connection or the publication
 	}
-	now, err := replication.ReadSlot(ctx, c.Conn, slot.Name) // read the slot again to get the current end of WAL
+	server, err := look.ReadEnd(ctx, c.timelines, c.publication)
 	if err != nil {
 		return err
 	}
-	if values, err := c.DB.Store.Read(ctx); err == nil { // checkSources reports the error
-		if err := c.DB.Align(ctx, values, stored, c.publication); err != nil {
-			return err
-		}
+	if err := c.DB.Align(ctx, look.Values, stored, c.publication); err != nil {
+		return err
 	}
-	server := checkpoint.ServerState{
-		Slot: slot.Name, SystemID: c.server.SystemID, Timelines: c.timelines,
-		Start: slot.ConfirmedFlush, WALEnd: now.SnapshotLSN, Membership: c.publication.Membership,
-	}
-	if _, err = stored.Resume(server); err == nil && !slot.Active && !now.Active { // a running bridge has looked for a restore, and has moved past it
+	if _, err = stored.Resume(server); err == nil && !look.WasActive { // a running bridge has looked for a restore, and has moved past it
 		_, err = state.Resume(c.DB.Store, stored, server)
 	}
 	if err != nil {
