@@ -118,24 +118,23 @@ func (s *setup) run(ctx context.Context) (err error) {
 // look determines, before anything is changed, whether the slot needs a first
 // checkpoint. It fails if a checkpoint exists but its slot is gone, or if the
 // slot has been read from but has no checkpoint.
-func (s *setup) look(ctx context.Context) (err error) {
-	s.slot, err = replication.ReadSlot(ctx, s.owner, s.DB.Database.Slot)
-	if err != nil && !errors.Is(err, replication.ErrNoSlot) {
+func (s *setup) look(ctx context.Context) error {
+	look, err := wal.TakeLook(ctx, s.owner, s.server, s.DB.Database.Slot)
+	if err != nil {
 		return err
 	}
-	if s.slot != nil && s.backfill == nil {
-		if err := s.slot.Check(s.server.Database); err != nil {
-			return err
-		}
+	s.slot = look.Slot
+	if s.slot != nil && s.backfill == nil && look.Unusable != nil {
+		return look.Unusable
 	}
 	if s.DB.Store == nil {
 		return s.lookAtSidecar(ctx)
 	}
-	c, values, err := s.DB.ReadCheckpoints(ctx)
-	if err != nil {
+	if err := look.ReadCheckpoint(ctx, s.DB); err != nil {
 		return err
 	}
-	s.DB = s.DB.Remember(values)
+	c := look.Checkpoint
+	s.DB = s.DB.Remember(look.Values)
 	var moved error // not nil if the checkpoint belongs to another Postgres cluster
 	if c != nil {
 		moved = c.OfCluster(s.DB.Database.Slot, s.server.SystemID)
