@@ -13,9 +13,9 @@ import (
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -60,7 +60,7 @@ func (pg *primary) close(ctx context.Context) {
 	_ = pg.conn.Close(context.WithoutCancel(ctx)) // the connection has no open transaction
 }
 
-// deployment is what Postgres has before the recovery changes anything.
+// deployment is what Postgres and the store have before the recovery changes anything.
 type deployment struct {
 	pg *primary
 
@@ -76,6 +76,10 @@ type deployment struct {
 	// publication missing or incomplete.
 	publication *replication.Publication
 
+	// checkpoint is nil if the stored values have none.
+	checkpoint *checkpoint.Checkpoint
+	values     state.Values
+
 	// state is what checkpoints are compared with. Its Start is the confirmed
 	// LSN of slot, or 0 if slot is nil.
 	state checkpoint.ServerState
@@ -89,7 +93,7 @@ func (d *deployment) slotIsIntact() bool { return d.slot != nil && d.lost == nil
 
 // inspect reads the state of the slot, the publication and the server.
 func (i inspector) inspect(ctx context.Context, pg *primary) (*deployment, error) {
-	slot, lost, err := i.readSlot(ctx, pg) // first, because the slot may belong to another database
+	look, err := i.lookAtSlot(ctx, pg) // first, because the slot may belong to another database
 	if err != nil {
 		return nil, err
 	}
@@ -97,32 +101,26 @@ func (i inspector) inspect(ctx context.Context, pg *primary) (*deployment, error
 	if err != nil {
 		return nil, err
 	}
-	return i.inspectServer(ctx, pg, slot, lost, publication)
+	return i.inspectServer(ctx, pg, look, publication)
 }
 
-// readSlot returns deployment.slot and deployment.lost. It fails if the slot is
-// in use, or cannot be recovered.
-func (i inspector) readSlot(ctx context.Context, pg *primary) (*replication.Slot, *replication.SlotLostError, error) {
-	slot, err := replication.ReadSlot(ctx, pg.conn, i.DB.Database.Slot)
-	if errors.Is(err, replication.ErrNoSlot) {
-		return nil, nil, nil
-	}
+// lookAtSlot fails if the slot is in use, or cannot be recovered.
+func (i inspector) lookAtSlot(ctx context.Context, pg *primary) (*wal.Look, error) {
+	look, err := wal.TakeLook(ctx, pg.conn, pg.server, i.DB.Database.Slot)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	err = slot.Check(pg.server.Database)
-	unsuitable := match.Of[*hint.Error](err) // stopping the reader of such a slot would not help
-	if slot.Active && !unsuitable {
-		return nil, nil, &hint.Error{
-			Reason: fmt.Sprintf("slot %q is in use by %s", i.DB.Database.Slot, slot.Holder),
+	if err := look.Unsuitable(); err != nil { // stopping the reader of such a slot would not help
+		return nil, err
+	}
+	if look.WasActive {
+		return nil, &hint.Error{
+			Reason: fmt.Sprintf("slot %q is in use by %s", i.DB.Database.Slot, look.Slot.Holder),
 			Hint:   "stop that process, and whatever restarts it",
 			Err:    errSlotInUse,
 		}
 	}
-	if lost, ok := errors.AsType[*replication.SlotLostError](err); ok {
-		return slot, lost, nil
-	}
-	return slot, nil, err
+	return look, nil
 }
 
 // readPublication resolves the table patterns, and fails unless the publication
@@ -153,32 +151,25 @@ func (i inspector) explainMissing(err error) error {
 	return &hint.Error{Reason: gone.Reason, Hint: guard.JudgeHalt(database.DeploymentOf(i.DB), gone).Cure, Err: err}
 }
 
-// inspectServer opens the replication connection, and reads the timelines and
-// the end of the WAL.
-func (i inspector) inspectServer(ctx context.Context, pg *primary, slot *replication.Slot,
-	lost *replication.SlotLostError, publication *replication.Publication,
-) (*deployment, error) {
+// inspectServer opens the replication connection, which has the timelines, and
+// completes the look.
+func (i inspector) inspectServer(ctx context.Context, pg *primary, look *wal.Look, publication *replication.Publication) (*deployment, error) {
 	creator, err := replication.NewSlotCreator(ctx, pg.config, pg.server)
 	if err != nil {
 		return nil, err
 	}
 	creator.WithoutFailover = i.DB.Database.SlotWithoutFailover
-	end, err := replication.ReadWALEnd(ctx, pg.conn)
+	d := &deployment{pg: pg, slot: look.Slot, lost: look.Lost(), publication: publication, creator: creator}
+	if err = look.ReadCheckpoint(ctx, i.DB); err == nil {
+		d.state, err = look.ReadEnd(ctx, creator.Timelines, publication)
+	}
 	if err != nil {
 		creator.Close(ctx)
 		return nil, err
 	}
-	server := checkpoint.ServerState{
-		Slot:       i.DB.Database.Slot,
-		SystemID:   pg.server.SystemID,
-		Timelines:  creator.Timelines,
-		Membership: publication.Membership,
-		WALEnd:     end,
-	}
-	if slot != nil {
-		server.Start = slot.ConfirmedFlush
-	}
-	return &deployment{pg: pg, slot: slot, lost: lost, publication: publication, state: server, creator: creator}, nil
+	d.checkpoint = look.Checkpoint
+	d.values = look.Values
+	return d, nil
 }
 
 // CheckFreeSlots fails unless the server has room for a temporary slot and for
@@ -199,20 +190,20 @@ func CheckFreeSlots(ctx context.Context, conn *pgx.Conn, slot string) error {
 // inspectDamaged is inspect. If the publication is missing or incomplete, it
 // continues with the tables that exist, and without the slot.
 func (i inspector) inspectDamaged(ctx context.Context, pg *primary) (*deployment, error) {
-	slot, lost, err := i.readSlot(ctx, pg)
+	look, err := i.lookAtSlot(ctx, pg)
 	if err != nil {
 		return nil, err
 	}
 	publication, err := i.readPublication(ctx, pg.conn)
 	if wal.IsMissing(err) {
 		publication = &replication.Publication{}
-		slot = nil
+		look.Slot = nil
 		err = i.resolveExisting(ctx, pg.conn)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return i.inspectServer(ctx, pg, slot, lost, publication)
+	return i.inspectServer(ctx, pg, look, publication)
 }
 
 // resolveExisting resolves the table patterns, and removes the tables that do

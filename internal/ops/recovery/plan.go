@@ -88,11 +88,9 @@ type planner struct{ *request }
 // plan compares the checkpoint with the deployment. It fails if there is
 // nothing to recover, or if it cannot be sure of finding all rows that may be
 // missing.
-func (pl planner) plan(ctx context.Context, d *deployment) (plan, error) {
-	current, values, err := pl.DB.ReadCheckpoints(ctx)
-	if err != nil {
-		return plan{}, err
-	}
+func (pl planner) plan(d *deployment) (_ plan, err error) {
+	current := d.checkpoint
+	values := d.values
 	key := pl.DB.CheckpointKey()
 	pl.DB = pl.DB.Remember(values)
 	p := plan{stored: values[key], from: current, streak: delivery.Resume(pl.DB, values, d.state), gap: true}

@@ -54,7 +54,7 @@ func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, e
 	}
 	defer d.creator.Close(ctx)
 
-	p, err := r.planner.plan(ctx, d)
+	p, err := r.planner.plan(d)
 	if err != nil {
 		return Forecast{}, err
 	}

@@ -172,7 +172,7 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 	}
 	defer d.creator.Close(ctx)
 
-	p, err := r.planner.plan(ctx, d)
+	p, err := r.planner.plan(d)
 	if err != nil {
 		return nil, err
 	}
