@@ -2,7 +2,6 @@ package survey
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
@@ -24,7 +23,7 @@ func InAlarm(f delivery.Facts) bool { return f.Period.Holds() }
 
 // Plan counts the rows that Send would publish, and notes the others that are not accounted for.
 func (s *Survey) Plan(ctx context.Context, chosen Selection) (Plan, error) {
-	plan := Plan{Gone: s.totals.Gone(), Details: s.evidence.DescribeLoss()}
+	plan := Plan{Gone: s.totals.Gone(), Details: s.frame.Evidence.DescribeLoss()}
 	unsent := s.totals.PeriodStates.Unsent() // at least so many of the published rows are no repeats
 	var read int64
 	err := s.each(ctx, table.Unsorted(s.queries), func(row *table.Row, _ *table.RowError, f delivery.Facts) error {
@@ -91,21 +90,17 @@ func (s *Survey) Send(ctx context.Context, chosen Selection, plan Plan) (publish
 	if plan.Rows == 0 {
 		return publish.Counts{}, nil
 	}
-	server, err := s.o.DB.Source().ReadServer(ctx, s.conn)
-	if err != nil {
+	if err := s.frame.CheckLock(ctx); err != nil {
 		return publish.Counts{}, err
 	}
-	if err := s.lock.Ping(ctx); err != nil {
-		return publish.Counts{}, fmt.Errorf("the connection that has the lock: %w", err)
-	}
 	db := s.o.DB
-	lastValues := &compaction.LastValues{DB: db, Evidence: s.evidence, Say: s.o.Say}
+	lastValues := &compaction.LastValues{DB: db, Evidence: s.frame.Evidence, Say: s.o.Say}
 	defer lastValues.Close()
-	s.evidence.Keys.DoubtRows(s.queries)
+	s.frame.Evidence.Keys.DoubtRows(s.queries)
 	sender := Sender{
 		DB:         db,
-		Server:     server,
-		Evidence:   s.evidence,
+		Server:     s.frame.Server,
+		Evidence:   s.frame.Evidence,
 		LastValues: lastValues,
 		Late:       true,
 		Doubted:    true,
@@ -133,8 +128,8 @@ func (s *Survey) Send(ctx context.Context, chosen Selection, plan Plan) (publish
 
 // each visits the rows of the queries with their facts.
 func (s *Survey) each(ctx context.Context, queries []table.Query, visit func(*table.Row, *table.RowError, delivery.Facts) error) error {
-	return s.snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
-		facts, err := s.evidence.Facts(row, delivery.Findings{Totals: s.totals.PeriodStates, Passed: !s.alone})
+	return s.frame.Snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
+		facts, err := s.frame.Evidence.Facts(row, delivery.Findings{Totals: s.totals.PeriodStates, Passed: !s.alone})
 		if err != nil {
 			return err
 		}

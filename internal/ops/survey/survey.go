@@ -7,7 +7,6 @@
 package survey
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -15,7 +14,6 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
@@ -44,12 +42,8 @@ func (o *Options) wait() source.Wait {
 type Survey struct {
 	o Options
 
-	// conn has walferry's role. lock holds the advisory lock that excludes other repairs and recoveries.
-	conn, lock *pgx.Conn
-
-	// snapshot has the rows, so that Plan and Send see the same rows. It is nil once Record has closed it.
-	snapshot *table.Snapshot
-	resolved *database.Resolved
+	// frame has the snapshot, so that Plan and Send see the same rows. Record closes that.
+	frame *Frame
 
 	// queries select all rows, with one query for each outbox table.
 	queries []table.Query
@@ -60,10 +54,6 @@ type Survey struct {
 	// alone says that the bridge is stopped, because only one process can write to the destination. The snapshot may
 	// then have rows that the bridge has yet to send. Otherwise the bridge has passed all of its rows.
 	alone bool
-
-	// streak is the proof by which evidence tells the state of a row, and which the settlement extends.
-	streak   *delivery.Streak
-	evidence *delivery.Evidence
 
 	// totals says which periods have unsent rows. It is zero without an audit, and has only stored alarms if alone is
 	// true.
@@ -87,46 +77,31 @@ func Open(ctx context.Context, o Options) (_ *Survey, err error) {
 	if o.DB, err = WithTotals(ctx, o.DB); err != nil {
 		return nil, err
 	}
-	s := &Survey{o: o}
-	defer func() {
-		if err != nil {
-			s.Close(ctx)
-		}
-	}()
-	if s.conn, err = o.DB.PG.Connect(ctx); err != nil {
-		return nil, err
-	}
-	if s.lock, err = ops.LockApart(ctx, o.DB); err != nil {
-		return nil, err
-	}
-	// This precedes the snapshot, because the settlement must account for all rows that went to these topics.
-	lost, err := delivery.LostTopics(ctx, o.DB)
+	frame, err := OpenFrame(ctx, o.DB, Publishing)
 	if err != nil {
 		return nil, err
 	}
-	if s.snapshot, s.resolved, err = s.o.DB.OpenTables(ctx); err != nil {
-		return nil, err
-	}
-	if s.alone, err = Alone(ctx, s.o.DB, s.conn); err != nil {
+	defer func() {
+		if err != nil {
+			frame.Close(ctx)
+		}
+	}()
+	o.DB = frame.DB
+	s := &Survey{o: o, frame: frame}
+	if s.alone, err = Alone(ctx, s.o.DB, frame.Conn); err != nil {
 		return nil, err
 	}
 	proof, err := s.prove(ctx)
-	if err = cmp.Or(err, proof.Err()); err != nil {
-		return nil, err
-	}
-	expired, err := state.Expired(ctx, o.DB.Letters)
 	if err != nil {
 		return nil, err
 	}
-	s.settlement = delivery.NewSettlement(s.o.DB, s.snapshot.XIDs, expired)
-	s.settlement.Cover(lost)
-	s.streak = delivery.StreakOf(s.o.DB, proof)
-	if s.evidence, err = delivery.Open(ctx, s.o.DB, s.streak); err != nil {
+	if err := frame.OpenEvidence(ctx, proof); err != nil {
 		return nil, err
 	}
-	WarnOfIgnored(ctx, s.evidence, o.Say)
-	s.queries = s.evidence.Classify(s.resolved.FitQueries())
-	if _, err := s.evidence.AwaitUpdates(ctx, s.o.DB, o.Say); err != nil {
+	s.settlement = frame.NewSettlement(frame.Snapshot.XIDs)
+	WarnOfIgnored(ctx, s.frame.Evidence, o.Say)
+	s.queries = s.frame.Evidence.Classify(s.frame.Tables.FitQueries())
+	if _, err := s.frame.Evidence.AwaitUpdates(ctx, s.o.DB, o.Say); err != nil {
 		return nil, err
 	}
 	s.findings = database.NewFindings(s.o.DB)
@@ -156,10 +131,10 @@ func (s *Survey) prove(ctx context.Context) (source.Proof, error) {
 	if !s.alone {
 		w := s.o.wait()
 		w.DespiteGaps = s.o.DespiteGaps
-		_, proof, err := s.o.DB.Source().AwaitProof(ctx, s.conn, w, true)
+		_, proof, err := s.o.DB.Source().AwaitProof(ctx, s.frame.Conn, w, true)
 		return proof, err
 	}
-	if _, _, err := s.o.DB.Source().Verify(ctx, s.conn); err != nil {
+	if _, _, err := s.o.DB.Source().Verify(ctx, s.frame.Conn); err != nil {
 		return source.Proof{}, err
 	}
 	return s.o.DB.Source().Proof(ctx)
@@ -173,49 +148,31 @@ func (s *Survey) readTotals(ctx context.Context, values state.Values) (Totals, e
 	if s.alone {
 		return Stored(s.o.DB, values), nil
 	}
-	totals, err := Compare(ctx, s.o.DB, s.conn, s.o.wait(), audit.Always())
+	totals, err := Compare(ctx, s.o.DB, s.frame.Conn, s.o.wait(), audit.Always())
 	if err != nil {
 		return Totals{}, err
 	}
-	return totals, totals.Search(ctx, s.snapshot, s.queries, s.evidence)
+	return totals, totals.Search(ctx, s.frame.Snapshot, s.queries, s.frame.Evidence)
 }
 
 // Skipped returns the error that reports the unfit matches, which the Survey does not read, or nil.
-func (s *Survey) Skipped() error { return s.resolved.Skipped() }
+func (s *Survey) Skipped() error { return s.frame.Tables.Skipped() }
 
 // Unlocked calls ask while no outbox table is locked: see table.Snapshot.Unlocked.
 func (s *Survey) Unlocked(ctx context.Context, ask func() error) error {
-	return s.snapshot.Unlocked(ctx, s.queries, ask)
+	return s.frame.Snapshot.Unlocked(ctx, s.queries, ask)
 }
 
 // Close releases the snapshot and the lock.
-func (s *Survey) Close(ctx context.Context) {
-	ctx = context.WithoutCancel(ctx)
-	s.closeSnapshot(ctx)
-	if s.evidence != nil {
-		s.evidence.Close()
-	}
-	for _, conn := range []*pgx.Conn{s.conn, s.lock} {
-		if conn != nil {
-			_ = conn.Close(ctx) // it has written nothing
-		}
-	}
-}
-
-func (s *Survey) closeSnapshot(ctx context.Context) {
-	if s.snapshot != nil {
-		s.snapshot.Close(ctx)
-		s.snapshot = nil
-	}
-}
+func (s *Survey) Close(ctx context.Context) { s.frame.Close(ctx) }
 
 // Record stores that the rows are accounted for. It returns the new result of the audit, or nil.
 func (s *Survey) Record(ctx context.Context) (*audit.Report, error) {
-	if err := s.snapshot.Err(); err != nil {
+	if err := s.frame.Snapshot.Err(); err != nil {
 		return nil, err
 	}
-	s.closeSnapshot(ctx)
-	p := Proved{Streak: s.streak, MustCount: true}
+	s.frame.CloseSnapshot(ctx)
+	p := Proved{Streak: s.frame.Streak, MustCount: true}
 	// A partial repair stores no settlement. The rows that it owes would count as lost, and the totals could no longer
 	// release them.
 	if !s.partial {
@@ -228,5 +185,5 @@ func (s *Survey) Record(ctx context.Context) (*audit.Report, error) {
 	default:
 		p.Correct = func(ctx context.Context, a *audit.Audit) error { return a.Correct(ctx, s.findings) }
 	}
-	return p.Record(ctx, s.o.DB, s.conn, s.o.wait())
+	return p.Record(ctx, s.o.DB, s.frame.Conn, s.o.wait())
 }
