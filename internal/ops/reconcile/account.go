@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/ops/survey"
@@ -40,13 +39,9 @@ type account struct {
 	unnoted error
 }
 
-func newAccount(db database.DB, snapshot string, expiredLetters int64, lostTopics delivery.TopicChanges) *account {
-	settlement := func() *delivery.Settlement {
-		s := delivery.NewSettlement(db, snapshot, expiredLetters)
-		s.Cover(lostTopics)
-		return s
-	}
-	return &account{beforeRepair: settlement(), afterRepair: settlement()}
+func newAccount(frame *survey.Frame) *account {
+	xids := frame.Snapshot.XIDs
+	return &account{beforeRepair: frame.NewSettlement(xids), afterRepair: frame.NewSettlement(xids)}
 }
 
 // owe notes an owed row. repairable says that a repair publishes the row, or makes a dead letter of it.
@@ -167,7 +162,7 @@ func (w *run) recordResult(ctx context.Context, repaired bool) error {
 	if !writes || !sawAllRows || w.o.DB.Store == nil {
 		return nil
 	}
-	w.pg.closeSnapshot(ctx)
+	w.frame.CloseSnapshot(ctx)
 	w.o.beginStage(StageRecord)
 	settlement := w.account.beforeRepair
 	if repaired {
@@ -176,7 +171,7 @@ func (w *run) recordResult(ctx context.Context, repaired bool) error {
 	settlement.Holders = w.holders
 	p := survey.Proved{
 		Settlement: settlement,
-		Streak:     w.recorded.streak,
+		Streak:     w.frame.Streak,
 		MustCount:  w.o.fullRepair() && repaired,
 		Refutes:    w.account.contradicted && !settlement.Complete(),
 	}
@@ -192,7 +187,7 @@ func (w *run) recordResult(ctx context.Context, repaired bool) error {
 		p.Settlement = nil
 		unnoted = fmt.Errorf("`walferry prune` does not learn of this result: %w", w.account.unnoted)
 	}
-	_, err := p.Record(ctx, w.o.DB, w.pg.conn, w.o.wait())
+	_, err := p.Record(ctx, w.o.DB, w.frame.Conn, w.o.wait())
 	err = errors.Join(unnoted, err)
 	switch {
 	case err == nil:

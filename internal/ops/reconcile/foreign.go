@@ -77,7 +77,7 @@ func (w *run) confirmNoUpdates(ctx context.Context) error {
 	if err := delivery.AwaitStatistics(ctx, w.o.DB); err != nil {
 		return err
 	}
-	updated, err := database.UpdatedTables(ctx, w.pg.conn, unchanged...)
+	updated, err := database.UpdatedTables(ctx, w.frame.Conn, unchanged...)
 	if len(updated) > 0 {
 		return errUpdated
 	}

@@ -55,7 +55,7 @@ func (w *run) readTables(ctx context.Context) error {
 	report := w.progress(StageTables)
 	oldest := slices.Repeat([]uint64{never}, len(w.queries))
 	former := ignored.FormerIn(w.o.DB, w.recorded.values)
-	err := ops.ReadMessages(ctx, w.pg.snapshot, w.router, w.o.DB.Ignoring(), table.Ranked(w.queries), func(t *table.Row, m *route.Message, broken *table.RowError) error {
+	err := ops.ReadMessages(ctx, w.frame.Snapshot, w.router, w.o.DB.Ignoring(), table.Ranked(w.queries), func(t *table.Row, m *route.Message, broken *table.RowError) error {
 		if former.Pattern(t) != "" {
 			w.account.formerlyIgnored++
 		}
@@ -90,13 +90,13 @@ func (w *run) readTables(ctx context.Context) error {
 // is the table's lowest xmin.
 func (w *run) checkXIDs(ctx context.Context, source int, oldest uint64) error {
 	// The statistics are read after the table, because they may lag by seconds.
-	updates, reset, err := w.pg.snapshot.Updates(ctx, w.queries[source])
+	updates, reset, err := w.frame.Snapshot.Updates(ctx, w.queries[source])
 	if err != nil {
 		return err
 	}
 	s := &w.comparison.sources[source]
 	name := w.tables[source].Table
-	_, next, _ := table.SnapshotLimits(w.pg.snapshot.XIDs)
+	_, next, _ := table.SnapshotLimits(w.frame.Snapshot.XIDs)
 	const so = "so their age is unknown. If anything has expired from a topic, none of its rows is called missing"
 	marks := w.recorded.polled && w.o.DB.Database.Outbox[source].Progress.Marks()
 	s.updated = updates > 0 || marks // a mark is an update
@@ -135,7 +135,7 @@ func (w *run) row(ctx context.Context, t *table.Row, k *route.Message) (*row, er
 		parts:     w.content.parts(k),
 		xid:       t.XID,
 	}
-	switch w.pg.snapshot.Order(w.queries[t.Event.Source]) {
+	switch w.frame.Snapshot.Order(w.queries[t.Event.Source]) {
 	case table.ByColumn:
 		rank := table.RankOf(t)
 		r.rank = binary.BigEndian.Uint64(rank[:])

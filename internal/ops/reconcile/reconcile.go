@@ -15,8 +15,6 @@ import (
 	"io"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
@@ -90,12 +88,11 @@ func (o *Options) beginStage(stage string) {
 
 // run compares the rows of one snapshot with their topics. attempt collects its inputs before any row is read.
 type run struct {
-	o        Options
-	pg       *postgres
-	resolved *database.Resolved
-	reader   broker.Reader
-	router   *route.Router
-	content  *contentHasher
+	o       Options
+	frame   *opening
+	reader  broker.Reader
+	router  *route.Router
+	content *contentHasher
 
 	// since is the range of the rows and records that are read.
 	since timeRange
@@ -173,15 +170,12 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 			return out, err
 		}
 	}
-	var resolved *database.Resolved
-	err = o.DB.PG.With(ctx, func(conn *pgx.Conn) (err error) {
-		resolved, err = o.DB.Resolve(ctx, conn)
-		return err
-	})
+	frame, err := o.open(ctx)
 	if err != nil {
 		return out, err
 	}
-	queries := resolved.FitQueries()
+	defer frame.Close(ctx)
+	queries := frame.Tables.FitQueries()
 	if len(queries) == 0 {
 		return out, hint.Errorf("see databases.outbox",
 			"no outbox table is configured, and logical messages have no rows to compare with topics")
@@ -190,17 +184,7 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 	c := newComparison(o.Dir, o.Memory, content.named...)
 	defer func() { err = errors.Join(err, c.Close()) }()
 
-	// This precedes the snapshot, because the settlement must account for all rows that went to these topics.
-	lostTopics, err := delivery.LostTopics(ctx, o.DB)
-	if err != nil {
-		return out, err
-	}
-	pg, err := o.openPostgres(ctx)
-	if err != nil {
-		return out, err
-	}
-	defer pg.close(ctx)
-	since, err := o.selectSince(ctx, pg.snapshot, queries)
+	since, err := o.selectSince(ctx, frame.Snapshot, queries)
 	if err != nil {
 		return out, err
 	}
@@ -209,16 +193,16 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 		return out, err
 	}
 	defer reader.Close()
-	if err := o.awaitBridge(ctx, pg); err != nil {
+	if err := o.awaitBridge(ctx, frame); err != nil {
 		return out, err
 	}
 
 	o.beginStage(StageEvidence)
-	known, err := o.readRecorded(ctx, pg)
+	known, err := o.readRecorded(ctx, frame)
 	if err != nil {
 		return out, err
 	}
-	defer known.close()
+	defer known.lastValues.Close()
 	if err := o.checkNoRecordedLoss(known); err != nil {
 		return out, err
 	}
@@ -230,23 +214,23 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 			return out, err
 		}
 	}
-	totals, err := o.compareTotals(ctx, pg, known, queries)
+	totals, err := o.compareTotals(ctx, frame, known, queries)
 	if err != nil {
 		return out, err
 	}
-	changes, err := o.findChanges(ctx, pg.conn, known.values, totals, since.ages())
+	changes, err := o.findChanges(ctx, frame.Conn, known.values, totals, since.ages())
 	if err != nil {
 		return out, err
 	}
 	o.beginStage(StageCount)
-	tables, err := countRows(ctx, pg.snapshot, queries)
+	tables, err := countRows(ctx, frame.Snapshot, queries)
 	if err != nil {
 		return out, err
 	}
 
-	account := newAccount(o.DB, pg.snapshot.XIDs, known.expiredLetters, lostTopics)
+	account := newAccount(frame.Frame)
 	c.owed = func(r *row, missing bool) { account.oweRow(tables[r.source].Table, r, missing) }
-	c.sources = o.orderings(pg.snapshot, queries, known.polled)
+	c.sources = o.orderings(frame.Snapshot, queries, known.polled)
 	if o.Repair {
 		c.findings = database.NewFindings(o.DB)
 	}
@@ -254,12 +238,11 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 	routing.PositionHeader = "" // a row has no position
 	w := &run{
 		o:            o,
-		pg:           pg,
+		frame:        frame,
 		reader:       reader,
 		router:       route.New(routing),
 		content:      content,
 		since:        since,
-		resolved:     resolved,
 		queries:      queries,
 		tables:       tables,
 		recorded:     known,
@@ -279,7 +262,7 @@ func (w *run) reconcile(ctx context.Context, awaitedUpdates bool) (outcome, erro
 		return outcome{}, err
 	}
 	if !w.readsAgain() {
-		w.pg.closeSnapshot(ctx)
+		w.frame.CloseSnapshot(ctx)
 	}
 	if err := w.readTopics(ctx); err != nil {
 		return outcome{}, err
@@ -308,8 +291,8 @@ func (w *run) reconcile(ctx context.Context, awaitedUpdates bool) (outcome, erro
 	if err := w.reportDefects(ctx, repairs); err != nil {
 		return outcome{}, err
 	}
-	if w.readsAgain() && w.pg.snapshot.Err() != nil {
-		return outcome{}, w.pg.snapshot.Err()
+	if w.readsAgain() && w.frame.Snapshot.Err() != nil {
+		return outcome{}, w.frame.Snapshot.Err()
 	}
 	if err := w.recordResult(ctx, repairs); err != nil {
 		return outcome{}, err

@@ -1,7 +1,6 @@
 package reconcile
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/walferry/walferry/checkpoint"
@@ -23,15 +22,11 @@ type recorded struct {
 	// history has the snapshots of past checkpoints, oldest first. They help to tell missing records from expired ones.
 	history []snapshot
 
-	// streak is the proof by which evidence tells the state of a row, and which the settlement extends.
-	streak   *delivery.Streak
+	// evidence is that of the frame.
 	evidence *delivery.Evidence
 
 	// lastValues tells whether a compacted topic has, or had, a later event of a row's key.
 	lastValues *compaction.LastValues
-
-	// expiredLetters is the result of state.Expired before the dead letters were read.
-	expiredLetters int64
 
 	// bridgePassed says that the bridge itself has passed all rows of the snapshot. It is false if Source.Verify has
 	// failed, as after a gap.
@@ -41,50 +36,38 @@ type recorded struct {
 	polled bool
 }
 
-func (o *Options) readRecorded(ctx context.Context, pg *postgres) (_ *recorded, err error) {
+func (o *Options) readRecorded(ctx context.Context, frame *opening) (_ *recorded, err error) {
 	// A failure is not fatal, because rows can be compared despite a gap, and without checkpoints.
-	_, values, unverified := o.DB.Source().Verify(ctx, pg.conn)
+	_, values, unverified := o.DB.Source().Verify(ctx, frame.Conn)
 	passed := ""
 	switch {
 	case unverified == nil:
-		passed = pg.snapshot.XIDs
+		passed = frame.Snapshot.XIDs
 	case o.DB.Store != nil:
 		if values, err = o.DB.Store.Read(ctx); err != nil {
 			return nil, err
 		}
 	}
-	history := snapshots(checkpoint.Index(values, o.DB.CheckpointKey()), pg.server)
+	history := snapshots(checkpoint.Index(values, o.DB.CheckpointKey()), frame.Server)
 	proof, err := o.DB.Source().ProofAfter(ctx, values, passed)
-	if err = cmp.Or(err, proof.Err()); err != nil {
-		return nil, err
-	}
-	streak := delivery.StreakOf(o.DB, proof)
-	expired, err := state.Expired(ctx, o.DB.Letters)
 	if err != nil {
 		return nil, err
 	}
-	evidence, err := delivery.Open(ctx, o.DB, streak)
-	if err != nil {
+	if err := frame.OpenEvidence(ctx, proof); err != nil {
 		return nil, err
 	}
+	evidence := frame.Evidence
 	if o.fullRepair() {
 		survey.WarnOfIgnored(ctx, evidence, o.Say)
 	}
 	return &recorded{
-		values:         values,
-		history:        history,
-		streak:         streak,
-		evidence:       evidence,
-		lastValues:     &compaction.LastValues{DB: o.DB, Evidence: evidence},
-		expiredLetters: expired,
-		bridgePassed:   unverified == nil,
-		polled:         proof.Polled,
+		values:       values,
+		history:      history,
+		evidence:     evidence,
+		lastValues:   &compaction.LastValues{DB: o.DB, Evidence: evidence},
+		bridgePassed: unverified == nil,
+		polled:       proof.Polled,
 	}, nil
-}
-
-func (e *recorded) close() {
-	e.lastValues.Close()
-	e.evidence.Close()
 }
 
 // snapshots extracts the Postgres snapshots from past checkpoints. It keeps only those of this cluster and timeline,

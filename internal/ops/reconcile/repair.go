@@ -20,7 +20,7 @@ func (w *run) ask(ctx context.Context) (refused, err error) {
 	if !w.o.fullRepair() {
 		return w.approve(), nil
 	}
-	err = w.pg.snapshot.Unlocked(ctx, w.queries, func() error {
+	err = w.frame.Snapshot.Unlocked(ctx, w.queries, func() error {
 		refused = w.approve()
 		return refused
 	})
@@ -69,8 +69,8 @@ func (w *run) missingByTopic() []string {
 // send calls read with a sink for the missing rows. It fails if the advisory lock was lost, or if a previously absent
 // topic now exists.
 func (w *run) send(ctx context.Context, read func(context.Context, *publish.Command) error) error {
-	if err := w.pg.lock.Ping(ctx); err != nil {
-		return fmt.Errorf("the connection that has the lock: %w", err)
+	if err := w.frame.CheckLock(ctx); err != nil {
+		return err
 	}
 	if err := w.checkAbsent(ctx); err != nil {
 		return err
@@ -79,7 +79,7 @@ func (w *run) send(ctx context.Context, read func(context.Context, *publish.Comm
 	w.recorded.evidence.Keys.DoubtRows(w.queries)
 	sender := survey.Sender{
 		DB:         db,
-		Server:     w.pg.server,
+		Server:     w.frame.Server,
 		Evidence:   w.recorded.evidence,
 		LastValues: w.recorded.lastValues,
 		Late:       true,

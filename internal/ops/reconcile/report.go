@@ -63,7 +63,7 @@ func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *publi
 		places = &w.comparison.toReport
 	}
 	report := w.progress(StageReport)
-	return ops.ReadMessages(ctx, w.pg.snapshot, w.router, w.o.DB.Ignoring(), places.Narrow(w.queries), func(t *table.Row, m *route.Message, broken *table.RowError) error {
+	return ops.ReadMessages(ctx, w.frame.Snapshot, w.router, w.o.DB.Ignoring(), places.Narrow(w.queries), func(t *table.Row, m *route.Message, broken *table.RowError) error {
 		done++
 		report(done, 0)
 		if broken != nil {

@@ -190,8 +190,8 @@ func (w *run) result() *Result {
 	r := &Result{
 		Database:   w.o.DB.Database.Name,
 		Delivery:   "at_least_once",
-		Time:       w.pg.taken.UTC().Truncate(time.Second),
-		LSN:        w.pg.lsn.String(),
+		Time:       w.frame.taken.UTC().Truncate(time.Second),
+		LSN:        w.frame.lsn.String(),
 		Total:      w.comparison.total(),
 		Topics:     []TopicResult{},
 		Tables:     w.tables,
@@ -218,7 +218,7 @@ func (w *run) result() *Result {
 	r.Total.add(&w.account.withoutTopic)
 	slices.SortFunc(r.Topics, func(a, b TopicResult) int { return cmp.Compare(a.Topic, b.Topic) })
 	r.Verdict = r.Total.verdict(w.o.DB.ExactlyOnce)
-	r.skipped = w.resolved.Skipped()
+	r.skipped = w.frame.Tables.Skipped()
 	if r.skipped != nil && r.Verdict == Agree {
 		r.Verdict = Unknown
 	}

@@ -23,7 +23,7 @@ func (c *comparison) doubtUnless(s delivery.State, source int, minute audit.Minu
 
 // compareTotals returns what the audit says about the periods, for a repair. The stored alarms count if the bridge has
 // not passed the snapshot. For `walferry reconcile --repair`, they also count if the comparison fails.
-func (o *Options) compareTotals(ctx context.Context, pg *postgres, known *recorded, queries []table.Query) (survey.Totals, error) {
+func (o *Options) compareTotals(ctx context.Context, frame *opening, known *recorded, queries []table.Query) (survey.Totals, error) {
 	if !o.Repair || !o.DB.Database.Audit {
 		return survey.Totals{}, nil
 	}
@@ -32,14 +32,14 @@ func (o *Options) compareTotals(ctx context.Context, pg *postgres, known *record
 		return stored, nil
 	}
 	o.beginStage(StageTotals)
-	totals, err := survey.Compare(ctx, o.DB, pg.conn, o.wait(), audit.Always())
+	totals, err := survey.Compare(ctx, o.DB, frame.Conn, o.wait(), audit.Always())
 	switch {
 	case err != nil && o.fullRepair():
 		return survey.Totals{}, err
 	case err != nil:
 		return stored, nil
 	case o.fullRepair():
-		return totals, totals.Search(ctx, pg.snapshot, queries, known.evidence)
+		return totals, totals.Search(ctx, frame.Snapshot, queries, known.evidence)
 	}
 	return totals, nil
 }
