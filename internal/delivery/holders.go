@@ -55,15 +55,7 @@ func (h Holders) Note(ctx context.Context, db database.DB) error {
 
 // AssumedHolders returns the existing topics of the rows that a person declares delivered. It skips the tables that the
 // streak covers completely, because their topics have acknowledged them.
-func AssumedHolders(ctx context.Context, db database.DB, streak *Streak) (Holders, error) {
-	if !db.Sink.IsKafka() {
-		return nil, nil
-	}
-	snapshot, resolved, err := db.OpenTables(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer snapshot.Close(ctx)
+func AssumedHolders(ctx context.Context, db database.DB, snapshot *table.Snapshot, resolved *database.Resolved, streak *Streak) (Holders, error) {
 	topics := map[string]bool{}
 	namings := config.TopicNamings(&db.Database)
 	for _, q := range resolved.FitQueries() {

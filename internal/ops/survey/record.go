@@ -16,7 +16,6 @@ import (
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/state"
 )
 
 // Proved is what a command has found out about the rows, in the terms of both proofs.
@@ -94,52 +93,64 @@ func (p Proved) save(ctx context.Context, db database.DB, conn *pgx.Conn) error 
 // errors are *bridge.Error.
 func Settle(ctx context.Context, o Options, gaps ...string) error {
 	o.Command = "settle"
-	return bridge.Explain(o.DB.Database.Name, o.DB.PG.With(ctx, func(conn *pgx.Conn) error {
-		lost, err := delivery.LostTopics(ctx, o.DB)
-		if err != nil {
-			return err
-		}
-		resolved, err := o.DB.Resolve(ctx, conn)
-		if err != nil {
-			return err
-		}
-		w := o.wait()
-		w.DespiteGaps = len(gaps) > 0
-		now, proof, err := o.DB.Source().AwaitProof(ctx, conn, w, true)
-		if err = cmp.Or(err, proof.Err(), source.CheckGaps(proof.Values, o.DB.CheckpointKey(), gaps...)); err != nil {
-			return err
-		}
-		expired, err := state.Expired(ctx, o.DB.Letters)
-		if err != nil {
-			return err
-		}
-		p := Proved{Settlement: delivery.NewSettlement(o.DB, now.Snapshot, expired), Streak: delivery.StreakOf(o.DB, proof)}
-		p.MustCount = len(gaps) > 0
-		p.Settlement.Cover(lost)
-		p.Settlement.Assumed = p.Settlement.Checked
-		if p.Settlement.Holders, err = delivery.AssumedHolders(ctx, o.DB, p.Streak); err != nil {
-			return err
-		}
-		if Audited(o.DB, proof.Values) {
-			p.Correct = func(ctx context.Context, a *audit.Audit) error { return a.Settle(ctx) }
-		}
-		w.Comparing = o.Progress
-		if _, err := p.Record(ctx, o.DB, conn, w); err != nil {
-			return err
-		}
-		settled := len(o.DB.Database.Outbox) - len(resolved.Unfit())
-		done := plural.Sprintf("the rows of %d table{|s} count as delivered up to transaction %d, except for dead letters", settled, p.Settlement.Checked)
-		if skipped := resolved.Skipped(); skipped != nil { // the remaining steps would apply to all tables
-			o.Say(done + ", and for rows that were left out or ignored")
-			return skipped
-		}
-		if err := p.Streak.SettleLeftOutRows(ctx, o.DB); err != nil {
-			return err
-		}
-		if err := ignored.FormerIn(o.DB, proof.Values).Settle(ctx); err != nil {
-			return err
-		}
-		o.Say(done)
-		return nil
-	}))
+	return bridge.Explain(o.DB.Database.Name, settle(ctx, o, gaps))
+}
+
+func settle(ctx context.Context, o Options, gaps []string) error {
+	frame, err := OpenFrame(ctx, o.DB, Declaring)
+	if err != nil {
+		return err
+	}
+	defer frame.Close(ctx)
+	o.DB = frame.DB
+	w := o.wait()
+	w.DespiteGaps = len(gaps) > 0
+	now, proof, err := o.DB.Source().AwaitProof(ctx, frame.Conn, w, true)
+	if err = cmp.Or(err, proof.Err(), source.CheckGaps(proof.Values, o.DB.CheckpointKey(), gaps...)); err != nil {
+		return err
+	}
+	if err := frame.Prove(ctx, proof); err != nil {
+		return err
+	}
+	p := Proved{Settlement: frame.NewSettlement(now.Snapshot), Streak: frame.Streak}
+	p.MustCount = len(gaps) > 0
+	p.Settlement.Assumed = p.Settlement.Checked
+	if p.Settlement.Holders, err = assumedHolders(ctx, frame); err != nil {
+		return err
+	}
+	if Audited(o.DB, proof.Values) {
+		p.Correct = func(ctx context.Context, a *audit.Audit) error { return a.Settle(ctx) }
+	}
+	w.Comparing = o.Progress
+	if _, err := p.Record(ctx, o.DB, frame.Conn, w); err != nil {
+		return err
+	}
+	settled := len(o.DB.Database.Outbox) - len(frame.Tables.Unfit())
+	done := plural.Sprintf("the rows of %d table{|s} count as delivered up to transaction %d, except for dead letters", settled, p.Settlement.Checked)
+	if skipped := frame.Tables.Skipped(); skipped != nil { // the remaining steps would apply to all tables
+		o.Say(done + ", and for rows that were left out or ignored")
+		return skipped
+	}
+	if err := p.Streak.SettleLeftOutRows(ctx, o.DB); err != nil {
+		return err
+	}
+	if err := ignored.FormerIn(o.DB, proof.Values).Settle(ctx); err != nil {
+		return err
+	}
+	o.Say(done)
+	return nil
+}
+
+// assumedHolders is delivery.AssumedHolders, in a snapshot that lasts only for this. Only Kafka has holders.
+func assumedHolders(ctx context.Context, frame *Frame) (delivery.Holders, error) {
+	db := frame.DB // the snapshot may see tables that the settlement lacks
+	if !db.Sink.IsKafka() {
+		return nil, nil
+	}
+	snapshot, tables, err := frame.openTables(ctx, &db)
+	if err != nil {
+		return nil, err
+	}
+	defer snapshot.Close(ctx)
+	return delivery.AssumedHolders(ctx, db, snapshot, tables, frame.Streak)
 }
