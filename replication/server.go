@@ -83,11 +83,9 @@ func (s *Server) SkipsAddedTables() bool {
 	return ok && s.Version%10000 < fixed
 }
 
-var (
-	// ErrInRecovery means that the server is a standby, but the primary is
-	// needed. A failover may be in progress.
-	ErrInRecovery = errors.New("the server is a standby in recovery; walferry reads the primary (list several hosts with target_session_attrs=primary)")
-)
+// ErrInRecovery means that the server is a standby, but the primary is
+// needed. A failover may be in progress.
+var ErrInRecovery = errors.New("the server is a standby in recovery; walferry reads the primary (list several hosts with target_session_attrs=primary)")
 
 // ReadWALEnd returns the position at which the primary writes its next WAL record.
 func ReadWALEnd(ctx context.Context, conn *pgx.Conn) (event.LSN, error) {

@@ -155,9 +155,9 @@ var rules = []rule{
 
 	// The layers of the binary.
 	{
-		in:     "./bridge/...",
-		never:  "./internal/ops/... ./internal/impl/source/poll/...",
-		why:    "the running bridge knows no command, and runs a source through outlet.Runner",
+		in:    "./bridge/...",
+		never: "./internal/ops/... ./internal/impl/source/poll/...",
+		why:   "the running bridge knows no command, and runs a source through outlet.Runner",
 	},
 	{
 		in:     "./...",

@@ -7,13 +7,16 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/ops/reconcile"
+	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -91,25 +94,64 @@ func TestReconcileGivesUpOnBrokersThatDoNotAcknowledge(t *testing.T) {
 	}
 }
 
-// Two hosts of one DSN may be two servers, in a failover.
-func TestReconcileRefusesTwoServers(t *testing.T) {
-	world.Parallel(t)
+// besideAnotherServer returns a world, and a function that leads the nth of its next connections to another server.
+// That function's result reports whether there was such a connection.
+func besideAnotherServer(t *testing.T) (_ *world.World, mislead func(nth int64) (wasMisled func() bool)) {
 	w := world.New(t, world.Newest(t), nil)
-	w.Postgres().ConfirmAll()
 	root, err := pgx.Connect(t.Context(), world.OwnPostgres(t, "14", servers.PostgresOptions{}).DSN("postgres"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = root.Close(context.Background()) }()
 	w.Postgres().On(root, "CREATE DATABASE "+w.Prefix)
-	connections := 0
-	w.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if connections++; connections == 2 {
-			addr = net.JoinHostPort(root.Config().Host, fmt.Sprint(root.Config().Port))
+	other := net.JoinHostPort(root.Config().Host, fmt.Sprint(root.Config().Port))
+	return w, func(nth int64) func() bool {
+		var connections atomic.Int64
+		w.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if connections.Add(1) == nth {
+				addr = other
+			}
+			return (&net.Dialer{}).DialContext(ctx, network, addr)
 		}
-		return (&net.Dialer{}).DialContext(ctx, network, addr)
+		return func() bool { return connections.Load() >= nth }
 	}
+}
+
+// Two hosts of one DSN may be two servers, in a failover.
+func TestReconcileRefusesTwoServers(t *testing.T) {
+	world.Parallel(t)
+	w, mislead := besideAnotherServer(t)
+	w.Postgres().ConfirmAll()
+	mislead(1)
 	refusesToRepair(w, func(*reconcile.Options) {}, "the tables were read from server", "but the slot from server", "run it again")
+}
+
+// The test does not know which connection has the snapshot, so it misleads one after the other.
+func TestASurveyAndASettlementRefuseTwoServers(t *testing.T) {
+	world.Parallel(t)
+	w, mislead := besideAnotherServer(t)
+	w.Start(w.Options("", zerolog.WarnLevel))
+	for name, command := range map[string]func(survey.Options) error{
+		"settle": func(o survey.Options) error { return survey.Settle(t.Context(), o) },
+		"survey": func(o survey.Options) error {
+			s, err := survey.Open(t.Context(), o)
+			if err == nil {
+				s.Close(t.Context())
+			}
+			return err
+		},
+	} {
+		for nth := int64(1); ; nth++ {
+			wasMisled := mislead(nth)
+			err := command(survey.Options{DB: w.Open(), Timeout: time.Minute, Say: func(string) {}})
+			if err != nil && strings.Contains(err.Error(), "the tables were read from server") {
+				break
+			}
+			if !wasMisled() {
+				t.Fatalf("%s has not noticed that its snapshot was from another server: %v", name, err)
+			}
+		}
+	}
 }
 
 // Rows of one transaction are ordered by the command that wrote them, a number that whoever deletes them overwrites: the second
