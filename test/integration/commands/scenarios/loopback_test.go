@@ -38,7 +38,7 @@ var loopbackEdits = map[string][]insertion{
 	},
 	"internal/impl/wiring/brokers.go": {
 		{"import (", `"github.com/walferry/walferry/internal/impl/broker/loopback"`},
-		{"return []brokerKind{", `{"loopback", func(o Options) broker.Broker { return loopback.Broker{Config: o.Sink.Loopback} },
+		{"return []brokerKind{", `{"loopback", func(o opening) broker.Broker { return loopback.Broker{Config: o.settings.Sink.Loopback} },
 			stateInPostgres, loopback.Broker{}.Classify, func(error) bool { return false }},`},
 	},
 }
