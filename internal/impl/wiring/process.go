@@ -44,10 +44,10 @@ func NewProcess(use pg.Use) Process {
 // ProcessOf returns the Process that has opened db.
 func ProcessOf(db database.DB) Process { return db.Process.(Process) }
 
-// CloseIdle closes the idle connections to Postgres.
+// CloseIdle closes the idle connections to Postgres, except those of an entry from OpenToCheck.
 func (p Process) CloseIdle() {
 	if p.postgres != nil {
-		p.postgres.CloseIdle()
+		pg.Client{Process: p.postgres}.CloseIdle()
 	}
 }
 
@@ -67,6 +67,13 @@ func (p Process) Settings(cfg *config.Config, entry config.Database, log zerolog
 // OpenEntry opens an entry of cfg with the settings that it has there.
 func (p Process) OpenEntry(cfg *config.Config, entry config.Database, log zerolog.Logger) database.DB {
 	return p.Open(p.Settings(cfg, entry, log))
+}
+
+// OpenToCheck is OpenEntry for an entry that is checked beside others, and logs nothing. Call PG.CloseIdle after the checks.
+func (p Process) OpenToCheck(cfg *config.Config, entry config.Database) database.DB {
+	s := database.SettingsOf(cfg, entry, zerolog.Nop())
+	s.Use = pg.Check
+	return p.Open(s)
 }
 
 // Open returns the database that s describes. It connects to nothing.

@@ -86,7 +86,7 @@ func (a Answer) Name() string {
 const askTimeout = 5 * time.Second
 
 // ask connects to the only host of cfg, and identifies its server.
-func (p *Process) ask(ctx context.Context, cfg *pgx.ConnConfig) Answer {
+func (c Client) ask(ctx context.Context, cfg *pgx.ConnConfig) Answer {
 	ctx, cancel := context.WithTimeout(ctx, cfg.ConnectTimeout+askTimeout)
 	defer cancel()
 	a := Answer{Host: hosts(cfg)[0]}
@@ -94,7 +94,7 @@ func (p *Process) ask(ctx context.Context, cfg *pgx.ConnConfig) Answer {
 	cfg = cfg.Copy()
 	cfg.ValidateConnect = nil // pgx would try a rejected server again without TLS
 	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], "walferry")
-	conn, err := makingRoom(ctx, p, cfg, func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(ctx, &cfg.Config) })
+	conn, err := makingRoom(ctx, c, cfg, func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(ctx, &cfg.Config) })
 	if err != nil {
 		a.Err = err
 		return a

@@ -36,8 +36,8 @@ type preference struct {
 }
 
 // dial is pgx.ConnectConfig.
-func (p *Process) dial(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	return makingRoom(ctx, p, cfg, func() (*pgx.Conn, error) { return p.dialOnce(ctx, cfg) })
+func (c Client) dial(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
+	return makingRoom(ctx, c, cfg, func() (*pgx.Conn, error) { return c.Process.dialOnce(ctx, cfg) })
 }
 
 func (p *Process) dialOnce(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {

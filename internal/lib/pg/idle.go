@@ -33,7 +33,7 @@ type idleConn struct {
 
 // idleKind says which connections can stand in for each other.
 type idleKind struct {
-	entry, purpose       string
+	owner, purpose       string
 	way                  Way
 	host, database, role string
 	port                 uint16
@@ -47,14 +47,14 @@ type origin struct {
 
 const originKey = "walferry/reuse"
 
-// Reuse is Connect. For a Command, it returns the connection that was released after the same purpose, if that is still idle.
+// Reuse is Connect. For a Command or a Check, it returns the connection that was released after the same purpose, if that is still idle.
 // The caller passes it to Release, or closes it.
 func (t Target) Reuse(ctx context.Context, way Way, purpose string) (*pgx.Conn, error) {
-	if t.client.Use != Command {
+	if t.client.Use != Command && t.client.Use != Check {
 		return t.Connect(ctx, way)
 	}
 	set := &t.client.Process.idle
-	kind := idleKind{entry: t.client.Entry, purpose: purpose, way: way, host: t.Host, port: t.Port, database: t.Database, role: t.User}
+	kind := idleKind{owner: t.client.idleOwner(), purpose: purpose, way: way, host: t.Host, port: t.Port, database: t.Database, role: t.User}
 	if conn := set.take(kind, nil); conn != nil {
 		return conn, nil
 	}

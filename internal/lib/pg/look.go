@@ -30,7 +30,7 @@ func (t Target) lookAtOne(ctx context.Context) Answers {
 		}
 		a := Answer{Host: hosts(cfg)[0]}
 		a.Err = t.Optional(ctx, func(using context.Context) error {
-			a = t.client.Process.ask(using, one)
+			a = t.client.ask(using, one)
 			if gaveWay := using.Err() != nil && ctx.Err() == nil; a.Err != nil && gaveWay {
 				return errNoRoom
 			}
@@ -74,7 +74,7 @@ func (c *Choice) Ask(ctx context.Context, t Target, first string) *Inquiry {
 		q.arrived = append(q.arrived, arrived)
 		go func() {
 			defer close(arrived)
-			q.answers[i] = c.recall(t.client.Process.ask(ctx, only(t.ConnConfig, host)))
+			q.answers[i] = c.recall(t.client.ask(ctx, only(t.ConnConfig, host)))
 		}()
 	}
 	return q

@@ -56,26 +56,26 @@ func (p *Process) roomOf(cfg *pgx.ConnConfig, create bool) *room {
 }
 
 // makingRoom calls connect. If Postgres has too many connections, it ends the optional and the idle ones, and calls connect again.
-func makingRoom[C any](ctx context.Context, p *Process, cfg *pgx.ConnConfig, connect func() (C, error)) (C, error) {
+func makingRoom[C any](ctx context.Context, c Client, cfg *pgx.ConnConfig, connect func() (C, error)) (C, error) {
 	tooMany := match.SQLState(pgerrcode.TooManyConnections)
 	conn, err := connect()
 	if !tooMany(err) {
 		return conn, err
 	}
-	r := p.roomOf(cfg, false)
+	r := c.Process.roomOf(cfg, false)
 	isOptional, _ := ctx.Value(optionalKey{}).(bool)
 	hadOptional := r != nil && !isOptional
 	if hadOptional {
 		release := r.reserve()
 		defer release()
 	}
-	hadIdle := p.CloseIdle()
+	hadIdle := c.CloseIdle()
 	if !hadOptional && !hadIdle {
 		return conn, err
 	}
 	for n := 0; n < roomAttempts && tooMany(err); n++ {
 		wait.For(ctx, roomPause)
-		p.CloseIdle()
+		c.CloseIdle()
 		conn, err = connect()
 	}
 	return conn, err

@@ -38,13 +38,10 @@ func NewProcess() *Process {
 	}
 }
 
-// CloseIdle closes the idle connections of all entries, and reports whether there were any.
-func (p *Process) CloseIdle() bool { return p.idle.close(func(idleKind) bool { return true }) }
-
 // Close closes the idle connections, and keeps no further ones.
 func (p *Process) Close() {
 	p.idle.end()
-	p.CloseIdle()
+	p.idle.close(func(idleKind) bool { return true })
 }
 
 // Use says for what kind of work connections are opened.
@@ -57,6 +54,9 @@ const (
 	Task
 	// Command is a Task that ends soon. It also uses idle connections again.
 	Command
+	// Check is a Command that runs beside those of other entries, so its idle connections are its own.
+	// A server that is full for one entry then neither waits for the others, nor disturbs them.
+	Check
 )
 
 // Client opens the connections of one entry for one kind of work.
@@ -69,7 +69,15 @@ type Client struct {
 // To returns the Target for a configuration.
 func (c Client) To(cfg *pgx.ConnConfig) Target { return Target{cfg, c} }
 
-// CloseIdle closes the idle connections of the entry.
-func (c Client) CloseIdle() {
-	c.Process.idle.close(func(kind idleKind) bool { return kind.entry == c.Entry })
+// CloseIdle closes the idle connections that c may use, and reports whether there were any.
+func (c Client) CloseIdle() bool {
+	return c.Process.idle.close(func(kind idleKind) bool { return kind.owner == c.idleOwner() })
+}
+
+// idleOwner returns the entry of a Check. All other work shares its idle connections.
+func (c Client) idleOwner() string {
+	if c.Use == Check {
+		return c.Entry
+	}
+	return ""
 }

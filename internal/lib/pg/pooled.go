@@ -17,7 +17,7 @@ func (t Target) openPooled(ctx context.Context) (*pgx.Conn, error) {
 	cfg := t.forSQL()
 	tracked := map[string]string{"client_encoding": "UTF8", "standard_conforming_strings": "on"} // poolers keep these for each client
 	maps.Copy(cfg.RuntimeParams, tracked)
-	conn, err := t.client.Process.dial(ctx, cfg)
+	conn, err := t.client.dial(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("connect to Postgres: %w", onOneLine(err))
 	}

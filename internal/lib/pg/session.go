@@ -22,7 +22,7 @@ import (
 // The second sends the settings, and the third reads them back.
 func (t Target) openSession(ctx context.Context, settings map[string]string, also ...string) (*pgx.Conn, []Rows, error) {
 	cfg := t.forSQL()
-	conn, err := t.client.Process.dial(ctx, cfg)
+	conn, err := t.client.dial(ctx, cfg)
 	if err != nil {
 		return nil, nil, fmt.Errorf("connect to Postgres: %w", onOneLine(err))
 	}

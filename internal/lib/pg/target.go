@@ -94,7 +94,7 @@ func (t Target) ConnectWalsender(ctx context.Context, application string, whileB
 	}
 	cfg.RuntimeParams["replication"] = "database"
 	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], application)
-	conn, err := makingRoom(ctx, t.client.Process, cfg, func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(ctx, &cfg.Config) })
+	conn, err := makingRoom(ctx, t.client, cfg, func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(ctx, &cfg.Config) })
 	if err != nil {
 		return nil, "", fmt.Errorf("connect to Postgres for replication: %w", onOneLine(err))
 	}

@@ -102,7 +102,6 @@ func Run(ctx context.Context, o Options) []Check {
 	for _, warning := range o.Config.Warnings() {
 		own.Add(Note, "settings", warning, "")
 	}
-	o.Entries.CloseIdle() // so that they do not add up with those of the checks
 	groups := config.ByDestination(o.Config, o.Databases)
 	results := make([][]Check, len(groups))
 	o.gates = sync.OnceValue(func() gates { return o.findGates(ctx) })

@@ -39,7 +39,8 @@ type postgres struct {
 func (o *Options) checkDatabase(ctx context.Context, db config.Database, b finding.Broker, local status.Local) []Check {
 	ctx, cancel := o.withTimeout(ctx)
 	defer cancel()
-	opened := o.open(db)
+	o.Entries.CloseIdle() // so that they do not add up with those of the checks
+	opened := o.Entries.OpenToCheck(o.Config, db)
 	defer opened.PG.CloseIdle()
 	view := status.LookAfter(ctx, o.Config, opened, local, &b)
 	if b.Failed() && view.LacksBroker() { // the checks that need the store would use up the time of the others

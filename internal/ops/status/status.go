@@ -10,8 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
@@ -77,7 +75,7 @@ func Collect(ctx context.Context, entries wiring.Process, cfg *config.Config, da
 	var reads sync.WaitGroup // each may take seconds
 	for i, db := range databases {
 		reads.Go(func() {
-			opened := entries.OpenEntry(cfg, db, zerolog.Nop())
+			opened := entries.OpenToCheck(cfg, db)
 			defer opened.PG.CloseIdle()
 			views[i] = Look(ctx, cfg, opened, local)
 			reports[i] = views[i].report(ctx, local, version)
@@ -88,7 +86,7 @@ func Collect(ctx context.Context, entries wiring.Process, cfg *config.Config, da
 	defer cancel()
 	for i, v := range views {
 		reports[i].Undelivered = v.countLetters(ctx)
-		entries.CloseIdle()
+		v.DB.PG.CloseIdle()
 	}
 	return reports
 }

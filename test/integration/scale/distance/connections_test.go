@@ -6,11 +6,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/testkit/brokers"
@@ -149,4 +151,22 @@ func TestAnIdleConnectionGivesWayAtALimit(t *testing.T) {
 	conn, err := cfg.ConnectToRead(ctx, nil)
 	c.Check(err)
 	pg.Disconnect(ctx, conn)
+}
+
+func TestAFullEntryLeavesTheIdleConnectionOfAnotherCheck(t *testing.T) {
+	t.Parallel()
+	c := newCommand(t)
+	c.Exec("CREATE ROLE " + c.Name + " LOGIN CONNECTION LIMIT 0")
+	c.db = c.db.Reopen(func(s *database.Settings) { s.Use = pg.Check })
+	full := c.db.Reopen(func(s *database.Settings) {
+		s.Database = config.Database{Name: "full", DSN: config.Secret(c.DSNOf(c.Name))}
+	})
+	ctx := t.Context()
+	idle := c.use(ctx, nothing)
+	if err := full.PG.With(ctx, nothing); !match.SQLState(pgerrcode.TooManyConnections)(err) {
+		t.Fatalf("got %v, want a refusal at the limit", err)
+	}
+	if c.use(ctx, nothing) != idle {
+		t.Error("the full entry has closed the idle connection of the other")
+	}
 }
