@@ -2,6 +2,7 @@ package survey
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
@@ -89,6 +90,9 @@ func (s *Survey) CheckFree(plan Plan) error {
 func (s *Survey) Send(ctx context.Context, chosen Selection, plan Plan) (publish.Counts, error) {
 	if plan.Rows == 0 {
 		return publish.Counts{}, nil
+	}
+	if err := s.frame.Conn.Ping(ctx); err != nil { // Record needs it, and a question may have taken long
+		return publish.Counts{}, fmt.Errorf("the connection that records the result: %w", err)
 	}
 	if err := s.frame.CheckLock(ctx); err != nil {
 		return publish.Counts{}, err
