@@ -160,6 +160,9 @@ type outcome struct {
 	refused error
 }
 
+var errNoTable = hint.Errorf("see databases.outbox",
+	"no outbox table is configured, and logical messages have no rows to compare with topics")
+
 // attempt takes a snapshot, reads both proofs of delivery, and then compares. awaitFirst makes it wait for Postgres'
 // statistics of updates before it reads the rows: see awaitUpdatesLate.
 func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err error) {
@@ -170,6 +173,9 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 			return out, err
 		}
 	}
+	if entry := o.DB.Database; len(entry.Outbox) == 0 && len(entry.Patterns) == 0 {
+		return out, errNoTable
+	}
 	frame, err := o.open(ctx)
 	if err != nil {
 		return out, err
@@ -177,8 +183,7 @@ func attempt(ctx context.Context, o Options, awaitFirst bool) (out outcome, err 
 	defer frame.Close(ctx)
 	queries := frame.Tables.FitQueries()
 	if len(queries) == 0 {
-		return out, hint.Errorf("see databases.outbox",
-			"no outbox table is configured, and logical messages have no rows to compare with topics")
+		return out, errNoTable
 	}
 	content := newContentHasher(o.DB, queries)
 	c := newComparison(o.Dir, o.Memory, content.named...)
