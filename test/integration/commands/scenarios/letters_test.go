@@ -168,7 +168,7 @@ func lettersOfConsumers(c *cell) {
 // prune purges a dead letter only when it is closed and old. What stays of it still tells that its row was discarded.
 func purgeByAge(c *cell) {
 	c.SetUp(letters, small)
-	c.Run()
+	bridge := c.Run()
 	c.Write("a1!", "b1!", "c1")
 	c.awaitDelivered("c1")
 	id := c.IDOf("a1!")
@@ -186,8 +186,10 @@ func purgeByAge(c *cell) {
 	c.AwaitDo(0, "dlq discard "+c.IDOf("d1!"))
 	c.pruneUntil("b1!") // with Kafka, the open letter is in the way of the purge
 
+	bridge.Stop() // with a file, it would do the retry itself, under its old limit
 	c.Use(letters)
 	c.Do(0, "dlq retry", "1 published")
+	c.stream()
 	c.Expect("b1! c1")
 	c.Do(0, "prune --keep 1ms", "deleted the events of")
 	c.Do(0, "dlq purge", "the events of 0 closed")
