@@ -75,7 +75,12 @@ func (t Target) Connect(ctx context.Context, way Way) (*pgx.Conn, error) {
 		return nil, err
 	}
 	return t.setUp(ctx, conn, func(b backend) bool {
-		return b.isDirect() || way == PooledAsAdmin && b.hasPID && t.keepApart(ctx, conn)
+		if b.isDirect() {
+			return true
+		}
+		mayBeBehindNAT := b.hasPID // only the port differs, as with a Unix socket too
+		mayOpenSecond := way == PooledAsAdmin
+		return mayBeBehindNAT && mayOpenSecond && t.keepApart(ctx, conn)
 	})
 }
 
