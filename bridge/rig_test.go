@@ -26,7 +26,6 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
 	"github.com/walferry/walferry/internal/impl/wiring"
-	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/refusal"
 	"github.com/walferry/walferry/internal/testkit/walsender"
@@ -173,7 +172,7 @@ kafka:
 
 // newBridge returns a bridge in a process of its own.
 func (r *rig) newBridge(o Options) *Bridge {
-	process := wiring.NewProcess(pg.Loop)
+	process := wiring.NewProcess()
 	r.t.Cleanup(process.Close)
 	return New(process, o)
 }

@@ -19,7 +19,6 @@ import (
 	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
-	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/demo"
 )
@@ -124,7 +123,7 @@ func (r *run) prove(ctx context.Context) (demo.Proof, error) {
 	if err := r.furnish(ctx, r.shop, r.screen.say); err != nil {
 		return demo.Proof{}, err
 	}
-	entries := wiring.NewProcess(pg.Loop)
+	entries := wiring.NewProcess()
 	defer entries.Close()
 	options := bridgeOptions(cfg, r.screen)
 	if err := r.setUp(ctx, entries.Open(options.Settings)); err != nil {

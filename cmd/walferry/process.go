@@ -24,7 +24,7 @@ type process struct {
 }
 
 func newProcess() *process {
-	return &process{advisor: &advisor{}, entries: wiring.NewProcess(pg.Command)}
+	return &process{advisor: &advisor{}, entries: wiring.NewProcess()}
 }
 
 // open returns the database with which a one-off command works.
@@ -35,7 +35,8 @@ func (p *process) open(cfg *config.Config, db config.Database) database.DB {
 
 // openLogging is open with a log that goes to w.
 func (p *process) openLogging(w io.Writer, cfg *config.Config, db config.Database) database.DB {
-	settings := p.entries.Settings(cfg, db, warnings(cfg, w))
+	settings := database.SettingsOf(cfg, db, warnings(cfg, w))
+	settings.Use = pg.Command
 	settings.Tracer = p.tracer
 	return p.entries.Open(settings)
 }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	entries "github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
-	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -73,8 +73,8 @@ func (ops *operators) start(operator int) *process {
 	w.mu.Unlock()
 	database := w.config.Databases[0]
 	database.DSN += config.Secret("?sslmode=disable&application_name=" + p.name())
-	process := wiring.NewProcess(pg.Loop)
-	o := bridge.Options{Settings: process.Settings(w.config, database, w.log.With().Int("process", p.n).Logger()), Metrics: metrics()}
+	process := wiring.NewProcess()
+	o := bridge.Options{Settings: entries.SettingsOf(w.config, database, w.log.With().Int("process", p.n).Logger()), Metrics: metrics()}
 	o.AdoptSlot = !w.history.hasCheckpoint()
 	o.Dial, o.DialPostgres = p.dialKafka, p.dialPostgres
 	if w.kafka == nil {

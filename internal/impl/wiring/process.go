@@ -23,9 +23,6 @@ import (
 // Process opens the entries of one process, and has what they share. It outlives a reload of the configuration.
 // Its copies share the same. With the zero value, each entry is on its own.
 type Process struct {
-	// Use is that of the entries that Settings describes.
-	Use pg.Use
-
 	postgres *pg.Process
 	kafka    kafkabroker.Shared
 
@@ -37,8 +34,8 @@ type Process struct {
 }
 
 // NewProcess returns a Process, which the caller closes. It connects to nothing.
-func NewProcess(use pg.Use) Process {
-	return Process{Use: use, postgres: pg.NewProcess(), kafka: kafkabroker.NewShared()}
+func NewProcess() Process {
+	return Process{postgres: pg.NewProcess(), kafka: kafkabroker.NewShared()}
 }
 
 // ProcessOf returns the Process that has opened db.
@@ -57,16 +54,11 @@ func (p Process) Close() {
 	p.kafka.Close()
 }
 
-// Settings returns the settings of an entry of cfg.
-func (p Process) Settings(cfg *config.Config, entry config.Database, log zerolog.Logger) database.Settings {
-	s := database.SettingsOf(cfg, entry, log)
-	s.Use = p.Use
-	return s
-}
-
-// OpenEntry opens an entry of cfg with the settings that it has there.
+// OpenEntry opens an entry of cfg for a command.
 func (p Process) OpenEntry(cfg *config.Config, entry config.Database, log zerolog.Logger) database.DB {
-	return p.Open(p.Settings(cfg, entry, log))
+	s := database.SettingsOf(cfg, entry, log)
+	s.Use = pg.Command
+	return p.Open(s)
 }
 
 // OpenToCheck is OpenEntry for an entry that is checked beside others, and logs nothing. Call PG.CloseIdle after the checks.
@@ -84,7 +76,7 @@ func (p Process) Open(s database.Settings) database.DB {
 	kind := sourceOf(&s.Database)
 	s.Traits = kind.traits
 	db := database.DB{Settings: s, NewSource: kind.open, Classify: ClassifySink, ReadDeployment: existing.Read}
-	db.Process = Process{Use: p.Use, postgres: p.postgres, kafka: p.kafka}
+	db.Process = Process{postgres: p.postgres, kafka: p.kafka}
 	db.PG = s.Server(p.postgres)
 	// The store needs the server, and the choice of a server may need the store.
 	db.PG.Choose = func(ctx context.Context, choice *pg.Choice, all pg.Target, last pg.Answer) (pg.Answer, error) {

@@ -18,7 +18,6 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
-	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -37,7 +36,7 @@ func Fill(s *site.Site, others int) {
 func FillFor(t testing.TB, cfg *config.Config, others int) {
 	t.Helper()
 	ctx := t.Context()
-	process := wiring.NewProcess(pg.Loop)
+	process := wiring.NewProcess()
 	defer process.Close()
 	write := func(db database.DB, systemID string, values state.Values) {
 		store, err := db.Store.Acquire(ctx, systemID)

@@ -22,7 +22,6 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
-	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/patience"
@@ -241,7 +240,7 @@ func (w *World) Start(o bridge.Options) *Running {
 	w.T.Helper()
 	r := &Running{T: w.T, Log: &site.Transcript{}, Done: make(chan struct{})}
 	o.Log = o.Log.Output(r.Log)
-	process := wiring.NewProcess(pg.Loop)
+	process := wiring.NewProcess()
 	r.Bridge = bridge.New(process, o)
 	ctx, stop := context.WithCancel(context.Background())
 	r.stop = stop

@@ -63,7 +63,7 @@ type command struct {
 
 func newCommand(t *testing.T) command {
 	s := site.New(t)
-	process := wiring.NewProcess(pg.Command)
+	process := wiring.NewProcess()
 	t.Cleanup(process.Close)
 	entry := config.Database{Name: s.Name, DSN: config.Secret(s.DSN)}
 	return command{s, process.Open(database.Settings{Database: entry, Use: pg.Command})}
