@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
@@ -163,7 +164,7 @@ func (f *Frame) Close(ctx context.Context) {
 	}
 	for _, conn := range []*pgx.Conn{f.Conn, f.lock} {
 		if conn != nil {
-			_ = conn.Close(ctx) // it has no uncommitted data
+			pg.Disconnect(ctx, conn)
 		}
 	}
 }

@@ -72,7 +72,7 @@ func open(ctx context.Context, connect func(context.Context, pg.Target) (*pgx.Co
 		s.watch, err = startWatch(ctx, s.conn, func(ctx context.Context) (*pgx.Conn, error) { return connect(ctx, cfg) })
 	}
 	if err != nil {
-		disconnect(ctx, s.conn)
+		pg.Disconnect(ctx, s.conn)
 		return nil, err
 	}
 	return s, nil
@@ -161,13 +161,7 @@ func (s *Snapshot) Err() error { return s.watch.err() }
 // Close ends the transaction and its connections. It may be called again.
 func (s *Snapshot) Close(ctx context.Context) {
 	s.watch.stop()
-	disconnect(ctx, s.conn)
-}
-
-func disconnect(ctx context.Context, conn *pgx.Conn) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-	defer cancel()
-	_ = conn.Close(ctx) // the transaction was read-only, so a close error loses nothing
+	pg.Disconnect(ctx, s.conn)
 }
 
 // SnapshotLimits parses xmin and xmax from a pg_snapshot string. Transactions below xmin had ended; those at or above

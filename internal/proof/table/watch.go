@@ -109,7 +109,7 @@ func (w *watch) awaitBlocked(ctx context.Context) (ddl int, _ error) {
 	if err != nil {
 		return 0, err
 	}
-	defer disconnect(ctx, conn)
+	defer pg.Disconnect(ctx, conn)
 	// The time counts from the first session, because each may reach a timeout of its own before our limit.
 	var since time.Time
 	for {
