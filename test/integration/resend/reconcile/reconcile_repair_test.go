@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/testkit/servers"
@@ -192,4 +194,33 @@ func TestReconcileRepairsTheRightRowsWhileOthersAreDeleted(t *testing.T) {
 			t.Errorf("%d was published %d times", n, seen[fmt.Sprint(n)])
 		}
 	}
+}
+
+// A question may take long, and a proxy may close the idle connection meanwhile.
+func TestASurveySendsNothingThatItCannotRecord(t *testing.T) {
+	world.Parallel(t)
+	w := world.New(t, world.Newest(t), nil)
+	w.Start(w.Options("", zerolog.WarnLevel))
+	db := w.Open().Reopen(func(s *database.Settings) { s.Database.DSN += "&application_name=survey" })
+	s, err := survey.Open(t.Context(), survey.Options{DB: db, Timeout: time.Minute, Say: func(string) {}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close(t.Context())
+	w.Exec(`SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
+		WHERE datname = current_database() AND application_name = 'survey' AND state = 'idle'
+		AND pid NOT IN (SELECT pid FROM pg_locks WHERE locktype = 'advisory')`)
+
+	_, err = s.Send(t.Context(), nil, survey.Plan{Rows: 1})
+	if err == nil || !strings.Contains(err.Error(), "the connection that records the result") {
+		t.Errorf("got %v, want the loss of the connection", err)
+	}
+}
+
+func TestReconcileNeedsNoConnectionToRefuseAnEntryWithoutTables(t *testing.T) {
+	world.Parallel(t)
+	w := world.New(t, world.Newest(t), nil)
+	w.Cfg.Databases[0].Outbox = nil
+	w.DialPostgres = func(context.Context, string, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED }
+	refusesToRepair(w, func(*reconcile.Options) {}, "no outbox table is configured")
 }
