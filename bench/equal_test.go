@@ -21,9 +21,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	format "github.com/walferry/walferry/route/debezium"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 var seed = flag.Uint64("seed", rand.Uint64N(1e6), "seed of the generated rows")
@@ -278,12 +278,12 @@ func (t trial) records(c *connector) map[string]*kgo.Record {
 	if len(topics) == 0 {
 		return nil
 	}
-	reader, err := kafka.NewReader(t.Context(), []kgo.Opt{kgo.SeedBrokers(t.broker)}, kafka.ReaderOptions{Timeout: time.Minute})
+	reader, err := kafkaclient.NewReader(t.Context(), []kgo.Opt{kgo.SeedBrokers(t.broker)}, kafkaclient.ReaderOptions{Timeout: time.Minute})
 	t.must(err)
 	defer reader.Close()
 	records := map[string]*kgo.Record{}
 	t.must(reader.Read(t.Context(), topics, time.Time{}, func(r *kgo.Record) error {
-		header, ok := kafka.Header(r, "id")
+		header, ok := kafkaclient.Header(r, "id")
 		if id := format.PlainID(header); ok && (records[id] == nil || r.Timestamp.After(records[id].Timestamp)) {
 			records[id] = r
 		}

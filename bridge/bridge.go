@@ -25,7 +25,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/retryafter"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
-	kafkasink "github.com/walferry/walferry/sink/kafka"
+	"github.com/walferry/walferry/sink/kafka"
 )
 
 // Options configure a Bridge.
@@ -113,7 +113,7 @@ func newBridge(process wiring.Process, o Options) *Bridge {
 	if !status.Polls {
 		o.Log = o.Log.With().Str("slot", status.Slot).Logger()
 	}
-	topics := kafkasink.NewTopics()
+	topics := kafka.NewTopics()
 	db, whyUnacknowledged := process.OpenForBridge(o.Settings, topics)
 	db = db.Remember(nil)
 

@@ -16,7 +16,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/awsiam"
@@ -31,6 +30,7 @@ import (
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
+	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
 )
 
 // Class says what a bridge does after an error.
@@ -110,7 +110,7 @@ func lookUp(err error) classification {
 		}
 		return withWayOutOf(err, Fatal, e.Hint+"; ")
 	}
-	if e, ok := errors.AsType[*kafkastore.NoLeaderError](err); ok {
+	if e, ok := errors.AsType[*checkpointtopic.NoLeaderError](err); ok {
 		return classification{class: Retry, hint: fmt.Sprintf(electLeader, e.Topic, e.Partition)}
 	}
 	if e, ok := errors.AsType[*pg.TwoPrimariesError](err); ok {

@@ -23,18 +23,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
+	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // judged is an error and what the table must say of it.
@@ -95,10 +95,10 @@ func TestErrorsOfTheRooms(t *testing.T) {
 		{"a topic that keeps no checkpoints", hint.Errorf("alter it", "its cleanup.policy is delete"), Fatal, "alter it"},
 		{"a checkpoint that nobody can read", &checkpoint.CorruptError{Reason: "x"}, Fatal, "who wrote it"},
 		{"fenced", fmt.Errorf("write: %w: %w", checkpoint.ErrFenced, kerr.ProducerFenced), Retry, ""},
-		{"a partition without a leader", &kafkastore.NoLeaderError{Topic: "t", Partition: 3}, Retry, "--topic t --partition 3"},
-		{"a missing topic", &kafka.MissingTopicError{Topic: kafka.NewTopic{Name: "orders"}}, Fatal, "--create --topic orders"},
+		{"a partition without a leader", &checkpointtopic.NoLeaderError{Topic: "t", Partition: 3}, Retry, "--topic t --partition 3"},
+		{"a missing topic", &kafkaclient.MissingTopicError{Topic: kafkaclient.NewTopic{Name: "orders"}}, Fatal, "--create --topic orders"},
 		{"a timeout with a hint", fmt.Errorf("%w: %w", hint.Errorf("run it again", "write"), context.DeadlineExceeded), Retry, "run it again"},
-		{"a topic that has vanished", &kafka.MissingTopicError{Topic: kafka.NewTopic{Name: "orders"}, Vanished: true}, Fatal, "find out who deleted it"},
+		{"a topic that has vanished", &kafkaclient.MissingTopicError{Topic: kafkaclient.NewTopic{Name: "orders"}, Vanished: true}, Fatal, "find out who deleted it"},
 		{"anything else", errors.New("new to us"), Fatal, unknownHint},
 	})
 }
@@ -174,8 +174,8 @@ func TestErrorsOfBrokers(t *testing.T) {
 // A topic that the brokers refuse to create comes with their own words and the whole command.
 func TestRefusedTopics(t *testing.T) {
 	wrap := func(err error) error {
-		topic := kafka.NewTopic{Name: "orders", Replicas: 3, Configs: []kafka.TopicConfig{{"a=1", "b=2"}, {"a=1"}}}
-		return fmt.Errorf("start: %w", &kafka.CreateError{Topic: topic, Message: "as the broker says", Err: err})
+		topic := kafkaclient.NewTopic{Name: "orders", Replicas: 3, Configs: []kafkaclient.TopicConfig{{"a=1", "b=2"}, {"a=1"}}}
+		return fmt.Errorf("start: %w", &kafkaclient.CreateError{Topic: topic, Message: "as the broker says", Err: err})
 	}
 	const create = "--create --topic orders --partitions <n> --replication-factor 3 --config a=1"
 	checkAll(t, wrap, []judged{
@@ -186,7 +186,7 @@ func TestRefusedTopics(t *testing.T) {
 		{"as the broker says", kerr.TopicAuthorizationFailed, Fatal, "grant the client CREATE"},
 		{"as the broker says", kerr.NotController, Retry, ""},
 	})
-	fenced := &kafka.CreateError{Message: "All brokers are currently fenced.", Err: kerr.InvalidReplicationFactor}
+	fenced := &kafkaclient.CreateError{Message: "All brokers are currently fenced.", Err: kerr.InvalidReplicationFactor}
 	if got := classify(fenced).class; got != Retry {
 		t.Errorf("while all brokers are fenced: got %s, want %s", got, Retry)
 	}

@@ -15,14 +15,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/delivery/halt"
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/refusal"
 	"github.com/walferry/walferry/internal/testkit/walsender"
+	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 const deadLetterTopic = "walferry.dead-letters"
@@ -68,7 +68,7 @@ func (r *rig) stored(key string) []byte {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	values, err := kafkastore.Read(r.t.Context(), cfg)
+	values, err := checkpointtopic.Read(r.t.Context(), cfg)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -197,7 +197,7 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 				}
 				for name, want := range want {
 					// The brokers say how large the batch is.
-					if got, _ := kafka.Header(letters[0], "walferry-"+name); halt.WithoutDetails(want) != halt.WithoutDetails(string(got)) || name != "reason" && want != string(got) {
+					if got, _ := kafkaclient.Header(letters[0], "walferry-"+name); halt.WithoutDetails(want) != halt.WithoutDetails(string(got)) || name != "reason" && want != string(got) {
 						t.Errorf("header %s is %q, want %q", name, got, want)
 					}
 				}

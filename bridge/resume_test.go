@@ -14,12 +14,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/walsender"
+	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
 )
 
 const checkpointTopic = "walferry.checkpoints"
@@ -193,7 +193,7 @@ func (r *rig) fence() {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	store, err := kafkastore.Open(r.t.Context(), other)
+	store, err := checkpointtopic.Open(r.t.Context(), other)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -233,7 +233,7 @@ func startFrozen(r *rig) chan<- struct{} {
 
 func storeCheckpoint(r *rig, value []byte) {
 	cfg, _ := r.checkpoints("7000")
-	store, err := kafkastore.Open(r.t.Context(), cfg)
+	store, err := checkpointtopic.Open(r.t.Context(), cfg)
 	if err != nil {
 		r.t.Fatal(err)
 	}

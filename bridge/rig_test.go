@@ -20,15 +20,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/refusal"
 	"github.com/walferry/walferry/internal/testkit/walsender"
+	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
+	"github.com/walferry/walferry/sink/kafka/kafkastate"
 )
 
 // rig is a bridge between a scripted walsender and a fake Kafka, all in one synctest
@@ -181,7 +181,7 @@ func (r *rig) newBridge(o Options) *Bridge {
 func (r *rig) db() database.DB { return wiring.Process{}.Open(r.options.Settings) }
 
 // checkpoints returns where the checkpoints are in Kafka.
-func (r *rig) checkpoints(systemID string) (kafkastore.Config, error) {
+func (r *rig) checkpoints(systemID string) (checkpointtopic.Config, error) {
 	return r.db().Store.(kafkastate.Store).Config(systemID)
 }
 

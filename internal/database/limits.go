@@ -4,7 +4,7 @@ import (
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
-	kafkasink "github.com/walferry/walferry/sink/kafka"
+	"github.com/walferry/walferry/sink/kafka"
 )
 
 // Limits are the memory limits for one database. Each database in a process gets an equal, fixed share, so no lock is needed and none can starve
@@ -52,7 +52,7 @@ func (o Settings) Limits() Limits {
 	records := processRecords + moreRecords - (n-1)*recordsPerDatabase
 	return Limits{
 		Read:     max(replication.ReadBuffer/n, leastRead),
-		Buffered: max(int(o.Kafka.MaxBuffered)/n, int(o.Kafka.MaxRecord)+kafkasink.BatchOverhead), // the largest allowed record must fit
+		Buffered: max(int(o.Kafka.MaxBuffered)/n, int(o.Kafka.MaxRecord)+kafka.BatchOverhead), // the largest allowed record must fit
 		Records:  max(records/n, leastRecords),
 		Chunks:   max(processChunks/n, leastChunks) + moreRecords/n,
 		Batch:    max(processBatch/n, leastBatch),

@@ -7,8 +7,8 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
 	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/sink/kafka/kafkastate"
 )
 
 func options(t testing.TB, outbox string) database.DB {

@@ -10,26 +10,26 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/sink"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // Classify returns the class of an error about Kafka topics or records, and a hint for the operator. ok is false for errors that any Kafka client may
 // get, such as network and authorization errors.
 func Classify(err error) (class sink.Class, hint string, ok bool) {
-	if missing, is := errors.AsType[*kafka.MissingTopicError](err); is {
+	if missing, is := errors.AsType[*kafkaclient.MissingTopicError](err); is {
 		if missing.Vanished {
 			return sink.Fatal, "find out who deleted it; then: " + missing.Topic.Command() +
 				"; if consumers need its events again, `walferry repair` publishes the rows that the outbox tables still hold", true
 		}
 		return sink.Fatal, missing.Topic.Command(), true
 	}
-	if rejected, is := errors.AsType[*kafka.CreateError](err); is &&
+	if rejected, is := errors.AsType[*kafkaclient.CreateError](err); is &&
 		isAny(rejected.Err, kerr.PolicyViolation, kerr.InvalidConfig, kerr.InvalidReplicationFactor, kerr.InvalidPartitions) {
 		class, hint = classifyCreation(rejected)
 		return class, hint, true
 	}
-	if rejected, is := errors.AsType[*kafka.CreateError](err); is && errors.Is(rejected.Err, kerr.InvalidTopicException) { // for a topic of events, it is poison
+	if rejected, is := errors.AsType[*kafkaclient.CreateError](err); is && errors.Is(rejected.Err, kerr.InvalidTopicException) { // for a topic of events, it is poison
 		return sink.Fatal, "walferry needs this topic for itself, and Kafka takes . and _ for the same: delete the other topic, " +
 			"or choose another name in kafka.dead_letter_topic or checkpoint.topic", true
 	}
@@ -56,7 +56,7 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 }
 
 // classifyCreation says what to do about a topic that the brokers refuse to create.
-func classifyCreation(e *kafka.CreateError) (sink.Class, string) {
+func classifyCreation(e *kafkaclient.CreateError) (sink.Class, string) {
 	create := "create it with what the brokers ask for: " + e.Topic.Command()
 	switch {
 	case strings.Contains(e.Message, "All brokers are currently fenced"): // the code is that of a wrong replication factor
@@ -65,8 +65,8 @@ func classifyCreation(e *kafka.CreateError) (sink.Class, string) {
 		return sink.Retry, fmt.Sprintf("other topics have %d replicas, so a broker is down: start it. If it will not return, set kafka.topics.replication_factor", e.Topic.Replicas)
 	case errors.Is(e, kerr.InvalidPartitions) && e.Topic.Partitions == 0:
 		return sink.Fatal, "set kafka.topics.partitions, because brokers before Kafka 2.4 do not choose the number; or " + create
-	case slices.Contains(e.Topic.Refused, kafka.Compacted):
-		return sink.Fatal, "the brokers have no compaction: " + kafka.StateElsewhere
+	case slices.Contains(e.Topic.Refused, kafkaclient.Compacted):
+		return sink.Fatal, "the brokers have no compaction: " + kafkaclient.StateElsewhere
 	case len(e.Topic.Refused) > 0:
 		return sink.Fatal, "the brokers refuse " + strings.Join(e.Topic.Refused, " and ") + ", so add the nearest values that they allow, and " + create
 	}

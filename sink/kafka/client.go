@@ -9,7 +9,7 @@ import (
 	"github.com/pierrec/lz4/v4"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/internal/lib/kafka"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // options returns the kgo options for the sink's producer.
@@ -17,7 +17,7 @@ func (k *Sink) options() []kgo.Opt {
 	return []kgo.Opt{
 		kgo.WithHooks(k),
 		kgo.RequiredAcks(kgo.AllISRAcks()), // acks=all; kgo enables idempotence by default
-		kgo.RecordPartitioner(kafka.Partitioner(k.cfg.Partitioner)),
+		kgo.RecordPartitioner(kafkaclient.Partitioner(k.cfg.Partitioner)),
 		k.cfg.Compression,
 		kgo.ProducerLinger(k.cfg.Linger),
 		kgo.ProducerBatchMaxBytesFn(k.maxBatch),

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/lib/kafka"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // Kafka's controller waits 25 ms before it stores a change, however many topics that has. So with Creation.Together, a sink that has just created a
@@ -33,7 +33,7 @@ var errNotCreated = errors.New("it has waited for the creation of several topics
 // model is the topic that the sink has last created alone. It tells the limits of a gathered topic, which does not exist yet. Only the
 // publishing goroutine uses it.
 type model struct {
-	kafka.NewTopic
+	kafkaclient.NewTopic
 	at     time.Time
 	limits limits
 	maxAge time.Duration // 0 until it is needed
@@ -41,7 +41,7 @@ type model struct {
 
 // gathering is the missing topics of one request, with their records. Sink.turn guards it.
 type gathering struct {
-	like    kafka.NewTopic
+	like    kafkaclient.NewTopic
 	names   []string
 	topics  []*topic
 	claimed map[string]bool // by kafka.CollisionKey; only the publishing goroutine uses it
@@ -60,7 +60,7 @@ func (k *Sink) firstUse(ctx context.Context, ev *decode.Event, r *kgo.Record) (*
 	_, hadEvents := k.cfg.Topics.history(r.Topic) // a deleted topic is judged and reported alone
 	if mayGather && !hadEvents {
 		t, err := k.ensureTopic(ctx, ev, r.Topic, false)
-		missing, isMissing := errors.AsType[*kafka.MissingTopicError](err)
+		missing, isMissing := errors.AsType[*kafkaclient.MissingTopicError](err)
 		if !isMissing {
 			return t, err
 		}
@@ -75,7 +75,7 @@ func (k *Sink) firstUse(ctx context.Context, ev *decode.Event, r *kgo.Record) (*
 func (k *Sink) wouldCreate(ctx context.Context, name string) bool {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	return kafka.ValidateLike(ctx, k.client, k.model.NewTopic, name) == nil
+	return kafkaclient.ValidateLike(ctx, k.client, k.model.NewTopic, name) == nil
 }
 
 // gather adds a topic to the current gathering, or begins one.
@@ -98,7 +98,7 @@ func (k *Sink) gather(ctx context.Context, name string) *topic {
 	}
 	g.names = append(g.names, name)
 	g.topics = append(g.topics, t)
-	g.claimed[kafka.CollisionKey(name)] = true
+	g.claimed[kafkaclient.CollisionKey(name)] = true
 	t.awaits.Store(g)
 	return t
 }
@@ -157,7 +157,7 @@ func (g *gathering) await(ctx context.Context) error {
 // the names within a request: they would create both.
 func (k *Sink) awaitClaim(ctx context.Context, name string) error {
 	g := k.gathering.Load()
-	if g == nil || !g.claimed[kafka.CollisionKey(name)] {
+	if g == nil || !g.claimed[kafkaclient.CollisionKey(name)] {
 		return nil
 	}
 	if err := g.await(ctx); err != nil {
@@ -201,7 +201,7 @@ func (k *Sink) createGathered(ctx context.Context, g *gathering) error {
 	}
 	creating, cancel := context.WithTimeout(ctx, topicTimeout)
 	defer cancel()
-	ids, err := kafka.CreateLike(creating, k.client, g.like, g.names, k.cfg.Create)
+	ids, err := kafkaclient.CreateLike(creating, k.client, g.like, g.names, k.cfg.Create)
 	if err != nil {
 		return err
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/sink"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // gatherer is a sink that has created one topic, and so gathers the next ones. It runs in fake time.
@@ -167,7 +167,7 @@ func TestGatheredTopicIsNotedBeforeItsFirstRecord(t *testing.T) {
 		g.publish("a", "b")
 		flushed := g.Flush(t.Context())
 		g.mustHaveRequested(2)
-		ids, err := kafka.TopicIDs(t.Context(), g.client, g.cfg.Topics.Names())
+		ids, err := kafkaclient.TopicIDs(t.Context(), g.client, g.cfg.Topics.Names())
 		if err = errors.Join(flushed, err); err != nil || len(ids) != 3 {
 			t.Fatalf("got the topics %v and %v, want 3", ids, err)
 		}
@@ -228,7 +228,7 @@ func TestDeletedTopicIsNotGathered(t *testing.T) {
 			t.Fatal(err)
 		}
 		err = publishOld(t, next, "a")
-		if missing, ok := errors.AsType[*kafka.MissingTopicError](err); !ok || !missing.Vanished {
+		if missing, ok := errors.AsType[*kafkaclient.MissingTopicError](err); !ok || !missing.Vanished {
 			t.Errorf("got %v, want that the topic has vanished", err)
 		}
 	})

@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 const (
@@ -34,9 +34,9 @@ type listing struct {
 type topicFacts struct {
 	id         kadm.TopicID
 	partitions int
-	configs    map[string]string // nil if they are not known
-	denied     bool              // the client may not read configs
-	created    *kafka.NewTopic   // nil unless the sink has just created it
+	configs    map[string]string     // nil if they are not known
+	denied     bool                  // the client may not read configs
+	created    *kafkaclient.NewTopic // nil unless the sink has just created it
 }
 
 // listed returns a topic of the listing, or nil if the caller has to ask the brokers itself.
@@ -122,5 +122,5 @@ func (k *Sink) topicConfigs(ctx context.Context, name string) (map[string]string
 	if found := k.listed(ctx, name); found != nil && found.configs != nil {
 		return found.configs, nil
 	}
-	return kafka.TopicConfigs(ctx, k.client, name)
+	return kafkaclient.TopicConfigs(ctx, k.client, name)
 }

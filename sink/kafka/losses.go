@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/lib/kafka"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // Loss is a range of offsets that the brokers acknowledged and then lost. The disk of the only replica failed, an out-of-sync replica
@@ -89,8 +89,8 @@ func (t *Topics) Losses() []Loss {
 	return losses
 }
 
-func (t *topic) saved() *kafka.SavedEnds {
-	return &kafka.SavedEnds{ID: t.id, Next: t.next, Last: t.last.String(), Former: t.former}
+func (t *topic) saved() *kafkaclient.SavedEnds {
+	return &kafkaclient.SavedEnds{ID: t.id, Next: t.next, Last: t.last.String(), Former: t.former}
 }
 
 // Ends returns the acknowledged end offsets of each topic's partitions, encoded as JSON for RestoreEnds.
@@ -112,7 +112,7 @@ func (t *Topics) Ends() map[string][]byte {
 func (t *Topics) RestoreEnds(name string, value []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var saved kafka.SavedEnds
+	var saved kafkaclient.SavedEnds
 	if json.Unmarshal(value, &saved) != nil {
 		return
 	}
@@ -129,7 +129,7 @@ func (t *Topics) RestoreEnds(name string, value []byte) {
 }
 
 // isBefore reports whether saved, whose last event is at last, is newer than t.
-func (t *topic) isBefore(saved *kafka.SavedEnds, last event.Position) bool {
+func (t *topic) isBefore(saved *kafkaclient.SavedEnds, last event.Position) bool {
 	if saved.ID != t.id {
 		return slices.Contains(saved.Former, t.id) || saved.HasEvents() && !slices.Contains(t.former, saved.ID)
 	}
@@ -185,12 +185,12 @@ func (t *Topics) ends() map[string]topicEnds {
 // compare returns the present ID of each topic in known that was deleted, or "" if it has none. For the other topics, it returns a Loss for each
 // partition whose end offset on the broker is lower than the acknowledged one. replaced is valid even with an error.
 func (k *Sink) compare(ctx context.Context, known map[string]topicEnds) (replaced map[string]string, lower []Loss, err error) {
-	ids, err := kafka.TopicIDs(ctx, k.client, slices.Collect(maps.Keys(known)))
+	ids, err := kafkaclient.TopicIDs(ctx, k.client, slices.Collect(maps.Keys(known)))
 	replaced = map[string]string{}
 	var same []string
 	for name, id := range ids {
 		switch was := known[name].id; {
-		case id == kafka.NoTopic:
+		case id == kafkaclient.NoTopic:
 			replaced[name] = ""
 		case id != was && id != "" && was != "":
 			replaced[name] = id
@@ -240,7 +240,7 @@ func (k *Sink) EventBefore(ctx context.Context, topic string, partition int32, o
 	if offset == 0 {
 		return last
 	}
-	client, err := kafka.NewClient(ctx, append(slices.Clone(k.cfg.Client), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+	client, err := kafkaclient.NewClient(ctx, append(slices.Clone(k.cfg.Client), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
 		topic: {partition: kgo.NewOffset().At(max(0, offset-near))},
 	}))...)
 	if err != nil {
@@ -248,7 +248,7 @@ func (k *Sink) EventBefore(ctx context.Context, topic string, partition int32, o
 	}
 	defer client.Close()
 	client.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
-		text, _ := kafka.Header(r, k.cfg.Route.PositionHeader)
+		text, _ := kafkaclient.Header(r, k.cfg.Route.PositionHeader)
 		if p, err := event.ParsePosition(string(text)); err == nil && r.Offset < offset {
 			last = p
 		}

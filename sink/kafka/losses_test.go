@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/lib/kafka"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // acknowledge lets the brokers acknowledge a record at each offset of partition 1.
@@ -27,15 +27,15 @@ func mustLose(t *testing.T, e *Topics, want ...Loss) {
 
 func TestOffsetsThatComeAgainWereLost(t *testing.T) {
 	e := NewTopics()
-	e.use("orders", kafka.IDText(kadm.TopicID{1}))
+	e.use("orders", kafkaclient.IDText(kadm.TopicID{1}))
 	acknowledge(e, 5, 6, 9) // the end of a transaction is no event
 	mustLose(t, e)
 	acknowledge(e, 7, 8, -1)
 	mustLose(t, e, Loss{Topic: "orders", Partition: 1, From: 7, To: 10})
-	e.use("orders", kafka.IDText(kadm.TopicID{1}))
+	e.use("orders", kafkaclient.IDText(kadm.TopicID{1}))
 	acknowledge(e, 0)
 	mustLose(t, e, Loss{Topic: "orders", Partition: 1, From: 0, To: 9})
-	e.use("orders", kafka.IDText(kadm.TopicID{2}))
+	e.use("orders", kafkaclient.IDText(kadm.TopicID{2}))
 	acknowledge(e, 0)
 	mustLose(t, e, Loss{Topic: "orders", Partition: 1, From: 0, To: 1, DeletedID: kadm.TopicID{1}.String()})
 }
@@ -43,7 +43,7 @@ func TestOffsetsThatComeAgainWereLost(t *testing.T) {
 // Another instance, or the store, may not know yet that a topic was deleted.
 func TestADeletedTopicIsReportedOnceAndRemembered(t *testing.T) {
 	first, other := NewTopics(), NewTopics()
-	first.use("orders", kafka.IDText(kadm.TopicID{1}))
+	first.use("orders", kafkaclient.IDText(kadm.TopicID{1}))
 	acknowledge(first, 9)
 	before, old := first.Ends()["orders"], kadm.TopicID{1}.String()
 	other.RestoreEnds("orders", before)
@@ -53,7 +53,7 @@ func TestADeletedTopicIsReportedOnceAndRemembered(t *testing.T) {
 	first.RestoreEnds("orders", before)
 	other.RestoreEnds("orders", first.Ends()["orders"])
 	for _, e := range []*Topics{first, other} {
-		e.use("orders", kafka.IDText(kadm.TopicID{2}))
+		e.use("orders", kafkaclient.IDText(kadm.TopicID{2}))
 		acknowledge(e, 0)
 		mustLose(t, e)
 		if got := e.byName["orders"].former; !reflect.DeepEqual(got, []string{old}) {
@@ -64,7 +64,7 @@ func TestADeletedTopicIsReportedOnceAndRemembered(t *testing.T) {
 
 func TestEndsAreKnownAfterARestart(t *testing.T) {
 	e := NewTopics()
-	e.use("orders", kafka.IDText(kadm.TopicID{1}))
+	e.use("orders", kafkaclient.IDText(kadm.TopicID{1}))
 	acknowledge(e, 9)
 	values := e.Ends()
 	acknowledge(e, 10)
@@ -74,7 +74,7 @@ func TestEndsAreKnownAfterARestart(t *testing.T) {
 	next := NewTopics()
 	next.RestoreEnds("orders", values["orders"])
 	next.RestoreEnds("others", []byte("{"))
-	next.use("orders", kafka.IDText(kadm.TopicID{1}))
+	next.use("orders", kafkaclient.IDText(kadm.TopicID{1}))
 	if again := next.Ends(); len(again) != 1 || string(again["orders"]) != string(values["orders"]) {
 		t.Errorf("what was read is to be written again: %q", again)
 	}
@@ -87,7 +87,7 @@ func TestTheNewerEndsCount(t *testing.T) {
 	at := func(lsn event.LSN, offset int64) *Topics {
 		e := NewTopics()
 		e.acknowledged(&record{
-			Record: kgo.Record{Topic: "orders", Offset: offset}, topic: e.use("orders", kafka.IDText(kadm.TopicID{1})),
+			Record: kgo.Record{Topic: "orders", Offset: offset}, topic: e.use("orders", kafkaclient.IDText(kadm.TopicID{1})),
 			position: event.Position{SystemID: "7000", Timeline: 1, CommitLSN: lsn},
 		})
 		return e
@@ -109,7 +109,7 @@ func TestTheNewerEndsCount(t *testing.T) {
 // A broker that was frozen as a leader may answer with an end of the past.
 func TestAnEndThatIsDisprovedIsNoLoss(t *testing.T) {
 	e := NewTopics()
-	e.use("orders", kafka.IDText(kadm.TopicID{1}))
+	e.use("orders", kafkaclient.IDText(kadm.TopicID{1}))
 	acknowledge(e, 9)
 	lower := Loss{Topic: "orders", Partition: 1, From: 4, To: 10}
 	acknowledge(e, 10)

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // record is a Kafka record plus the state that its produce callback needs. Once it is acknowledged, the pool reuses it and its buffer.
@@ -37,7 +37,7 @@ type record struct {
 }
 
 func (r *record) ref() route.EventRef {
-	id, _ := kafka.Header(&r.Record, event.HeaderID)
+	id, _ := kafkaclient.Header(&r.Record, event.HeaderID)
 	return route.EventRef{Position: r.position, Source: r.source, ID: string(id), Topic: r.Topic}
 }
 

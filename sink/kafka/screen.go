@@ -14,8 +14,8 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // limits say which records a topic accepts. Brokers reject a whole batch for one bad record, so the sink checks each record before it joins one.
@@ -40,8 +40,8 @@ func (k *Sink) readLimits(ctx context.Context, name string, found topicFacts) (l
 	l.screened = k.cfg.Screen
 	configs := found.configs
 	if configs == nil && !found.denied {
-		err = kafka.Retry(ctx, func() (err error) { // a new topic takes time to reach all brokers
-			configs, err = kafka.TopicConfigs(ctx, k.client, name)
+		err = kafkaclient.Retry(ctx, func() (err error) { // a new topic takes time to reach all brokers
+			configs, err = kafkaclient.TopicConfigs(ctx, k.client, name)
 			return err
 		})
 	}

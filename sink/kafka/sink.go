@@ -13,9 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // Config says how a Sink publishes. MaxBuffered must be at least Route.MaxRecord + BatchOverhead.
@@ -32,7 +32,7 @@ type Config struct {
 	MaxBufferedRecords int
 	// MaxRequest, if not 0, limits the bytes of a produce request. It must be at least 5 KiB above Route.MaxRecord.
 	MaxRequest int
-	Create     kafka.Creation
+	Create     kafkaclient.Creation
 	Topics     *Topics // topic state shared by the sinks of consecutive sessions; if nil, the sink creates its own
 	// PartitionsFrom, if not nil, returns the topic whose partition count a newly created topic should copy. A topic that does not exist is ignored.
 	PartitionsFrom func(topic string) string
@@ -84,7 +84,7 @@ func Open(ctx context.Context, cfg Config) (*Sink, error) {
 	alive, stop := context.WithCancel(context.WithoutCancel(ctx))
 	k := newSink(ctx, cfg)
 	var err error
-	if k.client, err = kafka.NewClient(alive, slices.Concat(cfg.Client, k.options())...); err != nil {
+	if k.client, err = kafkaclient.NewClient(alive, slices.Concat(cfg.Client, k.options())...); err != nil {
 		stop()
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func newSink(ctx context.Context, cfg Config) *Sink {
 	if cfg.Topics == nil {
 		cfg.Topics = NewTopics()
 	}
-	cfg.Create.Recent = new(kafka.RecentReplicas)
+	cfg.Create.Recent = new(kafkaclient.RecentReplicas)
 	k := &Sink{
 		cfg: cfg, close: func() {}, expired: expired, router: route.New(cfg.Route), records: pool{keep: cfg.MaxBuffered}, topics: map[string]*topic{},
 		turn: make(chan struct{}, 1), flight: newFlight(cfg.MaxBuffered),

@@ -16,9 +16,9 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 func cluster(t *testing.T, opts ...kfake.Opt) *kfake.Cluster {
@@ -34,7 +34,7 @@ func cluster(t *testing.T, opts ...kfake.Opt) *kfake.Cluster {
 func testConfig(c *kfake.Cluster) Config {
 	return Config{
 		Client: []kgo.Opt{kgo.SeedBrokers(c.ListenAddrs()...)}, Compression: LZ4(),
-		MaxBufferedRecords: 16 << 10, Create: kafka.Creation{Allowed: true}, Topics: NewTopics(),
+		MaxBufferedRecords: 16 << 10, Create: kafkaclient.Creation{Allowed: true}, Topics: NewTopics(),
 		Config: sink.Config{MaxBuffered: 8 << 20, Route: route.Config{
 			Sources: []route.Source{{Topic: route.MustTemplate("outbox.event.{aggregatetype}")}}, PositionHeader: "walferry-position", MaxRecord: 1 << 20,
 		}},
@@ -217,7 +217,7 @@ func TestATopicWithoutAStoredIDIsNotCreatedAgain(t *testing.T) {
 	cfg := testConfig(c)
 	var created []string
 	cfg.Create.Partitions = 5
-	cfg.Create.Created = func(t kafka.NewTopic) { created = append(created, t.String()) }
+	cfg.Create.Created = func(t kafkaclient.NewTopic) { created = append(created, t.String()) }
 	k := open(t, cfg)
 	for range 3 {
 		if err := k.Publish(t.Context(), orderEvent(), time.Now(), func(error) {}); err != nil {
@@ -236,7 +236,7 @@ func TestATopicWithoutAStoredIDIsNotCreatedAgain(t *testing.T) {
 	// The next session's sink shares the memory of topics.
 	next := open(t, cfg)
 	err := next.Publish(t.Context(), orderEvent(), time.Now(), func(error) {})
-	missing, ok := errors.AsType[*kafka.MissingTopicError](err)
+	missing, ok := errors.AsType[*kafkaclient.MissingTopicError](err)
 	if !ok || !missing.Vanished {
 		t.Errorf("publish to a vanished topic: %v", err)
 	}
@@ -249,7 +249,7 @@ func TestMissingTopicIsAnErrorWhenWeMustNotCreate(t *testing.T) {
 	cfg := testConfig(cluster(t))
 	cfg.Create.Allowed = false
 	err := open(t, cfg).Publish(t.Context(), orderEvent(), time.Now(), func(error) { t.Error("published") })
-	missing, ok := errors.AsType[*kafka.MissingTopicError](err)
+	missing, ok := errors.AsType[*kafkaclient.MissingTopicError](err)
 	if !ok || missing.Vanished || missing.Topic.Name != "outbox.event.order" {
 		t.Errorf("%v, want a MissingTopicError", err)
 	}

@@ -19,9 +19,9 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // Topics tracks the IDs and acknowledged offsets of the topics that events are published to. The sinks of consecutive sessions share it.
@@ -125,8 +125,8 @@ func (t *Topics) use(name, id string) *topic {
 const topicTimeout = 15 * time.Second
 
 // DeadLetterTopic returns the settings for creating the dead-letter topic: one partition and unlimited retention.
-func DeadLetterTopic(name string) kafka.NewTopic {
-	return kafka.NewTopic{Name: name, Partitions: 1, Configs: []kafka.TopicConfig{{"retention.ms=-1"}}}
+func DeadLetterTopic(name string) kafkaclient.NewTopic {
+	return kafkaclient.NewTopic{Name: name, Partitions: 1, Configs: []kafkaclient.TopicConfig{{"retention.ms=-1"}}}
 }
 
 // ensureTopic makes sure that an event's topic exists before the first record is produced to it. kgo's auto-creation is not used, because it would
@@ -149,7 +149,7 @@ func (k *Sink) ensureTopic(ctx context.Context, ev *decode.Event, name string, c
 	if err != nil {
 		return nil, &sink.TopicError{PublishError: sink.PublishError{EventRef: route.Ref(ev, name), Err: err}}
 	}
-	t, err := k.use(ctx, name, kafka.IDText(found.id))
+	t, err := k.use(ctx, name, kafkaclient.IDText(found.id))
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +188,7 @@ func (k *Sink) findOrCreate(ctx context.Context, name string, mayCreate bool) (t
 			return *found, k.listing.at, nil
 		}
 	}
-	wanted := kafka.NewTopic{Name: name, Partitions: k.cfg.Create.Partitions}
+	wanted := kafkaclient.NewTopic{Name: name, Partitions: k.cfg.Create.Partitions}
 	reserved := slices.Contains(k.cfg.Route.Reserved, name)
 	if reserved { // the only reserved topic that the sink publishes to is the dead-letter topic
 		wanted = DeadLetterTopic(name)
@@ -202,16 +202,16 @@ func (k *Sink) findOrCreate(ctx context.Context, name string, mayCreate bool) (t
 	defaultsAreSafe := !before.used || replaceable
 	create := k.cfg.Create
 	create.Allowed = create.Allowed && mayCreate && defaultsAreSafe
-	var created *kafka.NewTopic
-	create.Created = func(t kafka.NewTopic) {
+	var created *kafkaclient.NewTopic
+	create.Created = func(t kafkaclient.NewTopic) {
 		created = new(t)
 		t.WasDeleted = hadEvents && !reserved
 		if k.cfg.Create.Created != nil {
 			k.cfg.Create.Created(t)
 		}
 	}
-	found, err := kafka.EnsureTopic(ctx, k.client, wanted, create)
-	if missing, ok := errors.AsType[*kafka.MissingTopicError](err); ok {
+	found, err := kafkaclient.EnsureTopic(ctx, k.client, wanted, create)
+	if missing, ok := errors.AsType[*kafkaclient.MissingTopicError](err); ok {
 		missing.Vanished = before.used
 	}
 	return topicFacts{id: found.TopicID, partitions: len(found.Partitions), created: created}, time.Now(), err
@@ -292,7 +292,7 @@ func (k *Sink) WeakTopics(ctx context.Context, names []string) (weak []string, e
 		}
 		var reasons []string
 		config, _ := configs.On(name, nil) // empty if we lack permission to read the topic's configuration
-		for _, weakness := range kafka.Weaknesses(topic.Partitions.NumReplicas(), kafka.ConfigValues(config)) {
+		for _, weakness := range kafkaclient.Weaknesses(topic.Partitions.NumReplicas(), kafkaclient.ConfigValues(config)) {
 			reasons = append(reasons, weakness.String())
 		}
 		if len(reasons) > 0 {

@@ -103,7 +103,7 @@ var rules = []rule{
 	{
 		in: "./sink/kafka/...",
 		only: `github.com/pierrec/lz4/v4 github.com/twmb/franz-go/...
-			./decode ./event ./route ./sink ./internal/broker ./internal/lib/kafka`,
+			./decode ./event ./route ./sink ./internal/broker ./sink/kafka/kafkaclient`,
 		why: "it knows messages and Kafka, and nothing of Postgres",
 	},
 	{
@@ -117,8 +117,8 @@ var rules = []rule{
 		why:  "it knows positions in the WAL, and nothing of outbox rows and brokers",
 	},
 	{
-		in:   "./checkpoint/kafkastore/...",
-		only: "github.com/twmb/franz-go/... ./checkpoint ./internal/lib/hint ./internal/lib/kafka/... ./internal/lib/wait",
+		in:   "./sink/kafka/checkpointtopic/...",
+		only: "github.com/twmb/franz-go/... ./checkpoint ./internal/lib/hint ./sink/kafka/kafkaclient/... ./internal/lib/wait",
 		why:  "it knows Kafka and the keys of checkpoints, and nothing of what a checkpoint says",
 	},
 
@@ -141,7 +141,7 @@ var rules = []rule{
 		why:  "it knows bytes and files",
 	},
 	{
-		in:   "./internal/lib/kafka/...",
+		in:   "./sink/kafka/kafkaclient/...",
 		only: "github.com/twmb/franz-go/... ./internal/lib/hint ./internal/lib/quote ./internal/lib/wait",
 		why:  "it knows topics, and nothing of rows and events",
 	},
@@ -180,14 +180,14 @@ var rules = []rule{
 	},
 	{
 		in:     "./bridge/... ./cmd/walferry/... ./internal/...",
-		except: "./internal/impl/broker/kafka/... ./internal/impl/state/kafka/... ./internal/lib/kafka/... ./internal/testkit/...",
-		never:  "github.com/twmb/franz-go/... ./internal/lib/kafka/...",
+		except: "./sink/kafka/kafkabroker/... ./sink/kafka/kafkastate/... ./sink/kafka/kafkaclient/... ./internal/testkit/...",
+		never:  "github.com/twmb/franz-go/... ./sink/kafka/kafkaclient/...",
 		but:    "github.com/twmb/franz-go/pkg/sr", // the schema registry
 		why:    "only Kafka's own packages know its client, and the others ask wiring for a broker or a store",
 	},
 	{
 		in:     "./bridge/... ./cmd/walferry/... ./internal/...",
-		except: "./internal/impl/broker/nats/... ./internal/impl/state/nats/... ./internal/testkit/...",
+		except: "./sink/nats/natsbroker/... ./sink/nats/natsstate/... ./internal/testkit/...",
 		never:  "github.com/nats-io/nats.go/...",
 		why:    "only the packages for NATS know its client, and the others ask wiring for a broker or a store",
 	},

@@ -26,15 +26,15 @@ var ofDelivery = []mutant{
 	{
 		name:    "key-overtakes",
 		repeats: "a key has two unanswered messages, and the broker refuses the first",
-		edits:   []edit{{"internal/impl/broker/window/window.go", "if m.Key != nil && !m.Unordered {\n\t\tbefore,", "if false {\n\t\tbefore,"}},
-		checker: checker{"./internal/impl/broker/window", "TestRandomAnswersKeepTheOrderOfEachKey"},
+		edits:   []edit{{"sink/window/window.go", "if m.Key != nil && !m.Unordered {\n\t\tbefore,", "if false {\n\t\tbefore,"}},
+		checker: checker{"./sink/window", "TestRandomAnswersKeepTheOrderOfEachKey"},
 		says:    "is stored after",
 	},
 	{
 		name:    "window-without-limit",
 		repeats: "messages are sent however many are unanswered",
-		edits:   []edit{{"internal/impl/broker/window/window.go", "s.sent >= s.limits.Sent || ", ""}},
-		checker: checker{"./internal/impl/broker/window", "TestRandomAnswersKeepTheOrderOfEachKey"},
+		edits:   []edit{{"sink/window/window.go", "s.sent >= s.limits.Sent || ", ""}},
+		checker: checker{"./sink/window", "TestRandomAnswersKeepTheOrderOfEachKey"},
 		says:    "messages are unanswered",
 	},
 	{

@@ -16,11 +16,11 @@ var ofTransactions = []mutant{
 		name:    "former-producer",
 		repeats: "kgo becomes another producer in the middle of a transaction, and what the first one has published is lost under a checkpoint",
 		edits: []edit{{
-			"checkpoint/kafkastore/store.go",
+			"sink/kafka/checkpointtopic/store.go",
 			"err == nil && (id != s.producerID || epoch != s.epoch) {",
 			"err == nil && id < 0 {",
 		}},
-		checker: checker{"./checkpoint/kafkastore", "TestANewEpochCommitsNoCheckpoint"},
+		checker: checker{"./sink/kafka/checkpointtopic", "TestANewEpochCommitsNoCheckpoint"},
 		says:    "got <nil>, want TRANSACTION_ABORTABLE",
 	},
 	{
@@ -38,8 +38,8 @@ var ofTransactions = []mutant{
 		name:    "fenced-by-its-own-name",
 		repeats: "the transactional ID has what tells one instance from another, a host's name for one, so that nobody fences who was frozen",
 		edits: []edit{
-			{"internal/impl/state/kafka/store.go", "systemID + \"/\" + s.Key,", "systemID + \"/\" + s.Key + \"/\" + s.Instance,"},
-			{"internal/impl/state/kafka/store.go", "Topic, Key ", "Instance, Topic, Key "},
+			{"sink/kafka/kafkastate/store.go", "systemID + \"/\" + s.Key,", "systemID + \"/\" + s.Key + \"/\" + s.Instance,"},
+			{"sink/kafka/kafkastate/store.go", "Topic, Key ", "Instance, Topic, Key "},
 			{"internal/impl/wiring/kafka.go", "Broker: o.kafka(),", "Instance: string(o.Database.DSN), Broker: o.kafka(),"},
 		},
 		checker: checker{"./test/sim", "TestZombies"},
@@ -50,28 +50,28 @@ var ofTransactions = []mutant{
 		repeats: "the checkpoint is read before whoever had it is fenced, and may write another one meanwhile",
 		edits: []edit{
 			{
-				"checkpoint/kafkastore/store.go",
+				"sink/kafka/checkpointtopic/store.go",
 				"if err := limited(ctx, s.stop, s.fence);",
 				"values, err := Read(ctx, s.cfg)\n\tif err != nil {\n\t\treturn err\n\t}\n\tif err := limited(ctx, s.stop, s.fence);",
 			},
 			{
-				"checkpoint/kafkastore/store.go",
+				"sink/kafka/checkpointtopic/store.go",
 				"s.values, err = s.cfg.readThrough(ctx, s.last)",
 				"s.values = values",
 			},
 		},
-		checker: checker{"./checkpoint/kafkastore", "TestOpenReadsWhatWasWrittenUpToTheFence"},
+		checker: checker{"./sink/kafka/checkpointtopic", "TestOpenReadsWhatWasWrittenUpToTheFence"},
 		says:    "starts from the checkpoint",
 	},
 	{
 		name:    "marker-of-one-transaction",
 		repeats: "a marker is taken for that of the writer's own transaction alone, and one that the brokers have left open before it is not read",
 		edits: []edit{{
-			"internal/lib/kafka/compacted/contents.go",
+			"sink/kafka/compacted/contents.go",
 			"for _, r := range records {\n\t\tc.commit(",
 			"for _, r := range records[max(len(records)-1, 0):] {\n\t\tc.commit(",
 		}},
-		checker: checker{"./internal/lib/kafka/compacted", "TestAMarkerEndsWhatHungBeforeIt"},
+		checker: checker{"./sink/kafka/compacted", "TestAMarkerEndsWhatHungBeforeIt"},
 		says:    "the checkpoint is",
 	},
 	{
@@ -102,8 +102,8 @@ var ofTransactions = []mutant{
 	{
 		name:    "behind-anybody's-transaction",
 		repeats: "a reader of what is committed waits behind the open transaction of somebody who is gone",
-		edits:   []edit{{"internal/lib/kafka/compacted/leader.go", "request.MinBytes = 1", "request.MinBytes = 1\n\trequest.IsolationLevel = 1"}},
-		checker: checker{"./checkpoint/kafkastore", "TestWhatIsNotSettledHoldsNobodyUp"},
+		edits:   []edit{{"sink/kafka/compacted/leader.go", "request.MinBytes = 1", "request.MinBytes = 1\n\trequest.IsolationLevel = 1"}},
+		checker: checker{"./sink/kafka/checkpointtopic", "TestWhatIsNotSettledHoldsNobodyUp"},
 		says:    "context deadline exceeded", // of the reader, or of the writer that it waits for: both have 30 s
 	},
 	{

@@ -399,22 +399,22 @@ var mutants = []mutant{
 		name:    "write-timeout-from-the-start",
 		repeats: "a large record never passes a slow link",
 		edits: []edit{{
-			"internal/impl/broker/kafka/writes.go",
+			"sink/kafka/kafkabroker/writes.go",
 			"c.timeout > 0",
 			"false",
 		}},
-		checker: checker{"./internal/impl/broker/kafka", "TestAWriteTimesOutOnlyWithoutProgress"},
+		checker: checker{"./sink/kafka/kafkabroker", "TestAWriteTimesOutOnlyWithoutProgress"},
 		says:    "i/o timeout",
 	},
 	{
 		name:    "throttled-login-closes-all",
 		repeats: "each throttled login makes the reader of the checkpoints need more logins",
 		edits: []edit{{
-			"internal/lib/kafka/compacted/leader.go",
+			"sink/kafka/compacted/leader.go",
 			"patient{l.client.Broker(int(broker))}",
 			"l.client.Broker(int(broker))",
 		}},
-		checker: checker{"./internal/lib/kafka/compacted", "TestAThrottledLoginClosesNoOtherConnection"},
+		checker: checker{"./sink/kafka/compacted", "TestAThrottledLoginClosesNoOtherConnection"},
 		says:    "throttles logins",
 	},
 	{

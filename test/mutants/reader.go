@@ -1,8 +1,8 @@
 package main
 
 const (
-	readerPackage = "./internal/lib/kafka/compacted"
-	followerFile  = "internal/lib/kafka/compacted/follower.go"
+	readerPackage = "./sink/kafka/compacted"
+	followerFile  = "sink/kafka/compacted/follower.go"
 )
 
 // ofReader are the ways in which the shared reader of the checkpoint topic could be stale.
@@ -19,7 +19,7 @@ var ofReader = []mutant{
 		repeats: "a new leader takes what it has read as a standby, without reading through its own record",
 		edits: []edit{
 			{followerFile, "for f.next < end {", "for f.next < end && !f.caughtUp {"},
-			{"checkpoint/kafkastore/read.go", "\tif err == nil {\n\t\tview, err = cfg.readWhile(", "\tif err == nil {\n\t\treturn cfg.values(view), nil\n\t\tview, err = cfg.readWhile("},
+			{"sink/kafka/checkpointtopic/read.go", "\tif err == nil {\n\t\tview, err = cfg.readWhile(", "\tif err == nil {\n\t\treturn cfg.values(view), nil\n\t\tview, err = cfg.readWhile("},
 		},
 		checker: checker{"./test/sim", "TestZombies"},
 		says:    "checkpoint",
@@ -48,8 +48,8 @@ var ofReader = []mutant{
 	{
 		name:    "reader-before-the-marker",
 		repeats: "a commit that was answered has no marker yet, and its slot seems to be ahead of the checkpoint",
-		edits:   []edit{{"checkpoint/kafkastore/read.go", "expected := true", "expected := false"}},
-		checker: checker{"./checkpoint/kafkastore", "TestReadWaitsOnlyForTheMarkerOfACommit"},
+		edits:   []edit{{"sink/kafka/checkpointtopic/read.go", "expected := true", "expected := false"}},
+		checker: checker{"./sink/kafka/checkpointtopic", "TestReadWaitsOnlyForTheMarkerOfACommit"},
 		says:    `got the checkpoint "1"`,
 	},
 }

@@ -11,10 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/walferry/walferry/internal/impl/broker/window"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/sink/window"
 )
 
 // profile is what a seed chooses once for its whole run.

@@ -36,26 +36,26 @@ var reasonTypes = []string{"PoisonError", "ContractError", "RowError", "broker.F
 
 // reasonFields are the fields, by folder, whose text becomes a part of a reason.
 var reasonFields = map[string][]string{
-	"internal/impl/broker/amazon":  {"What", "Unroutable", "noun", "tooLarge"},
-	"internal/impl/broker/webhook": {"What", "Unroutable", "Noun"},
+	"sink/amazon":  {"What", "Unroutable", "noun", "tooLarge"},
+	"sink/webhook": {"What", "Unroutable", "Noun"},
 }
 
 // reasonHelpers are the declarations, by folder, that supply a part of a reason, or that match one.
 // A name such as Router.check is a method.
 var reasonHelpers = map[string][]string{
-	"decode":                        {"Config.Where", "Decoder.beginArray", "members.end", "members.finish"},
-	"internal/broker":               {"EndsConnection"},
-	"internal/config":               {"IllegalSubject", "illegalText"},
-	"internal/delivery/halt":        {"HasNoDestination", "PoisonNote.isAboutMessage", "internalError", "synonyms"},
-	"internal/delivery/publish":     {"whyParked"},
-	"internal/format/amqpfields":    {"Decode", "checkProperty", "convert", "number"},
-	"internal/impl/broker/rabbitmq": {"unbound", "whyDelayed"},
-	"internal/impl/broker/sender":   {"link.refusal"},
-	"internal/impl/broker/webhook":  {"answers"},
-	"internal/lib/jsondepth":        {"TooDeep"},
-	"route":                         {"IllegalTopic", "Router.check", "addMembers", "setPartition", "setTime", "withoutKafka"},
-	"sink":                          {"PublishError.Why"},
-	"sink/kafka":                    {"limits.rejects"},
+	"decode":                     {"Config.Where", "Decoder.beginArray", "members.end", "members.finish"},
+	"internal/broker":            {"EndsConnection"},
+	"internal/config":            {"IllegalSubject", "illegalText"},
+	"internal/delivery/halt":     {"HasNoDestination", "PoisonNote.isAboutMessage", "internalError", "synonyms"},
+	"internal/delivery/publish":  {"whyParked"},
+	"internal/format/amqpfields": {"Decode", "checkProperty", "convert", "number"},
+	"sink/rabbitmq":              {"unbound", "whyDelayed"},
+	"sink/sender":                {"link.refusal"},
+	"sink/webhook":               {"answers"},
+	"internal/lib/jsondepth":     {"TooDeep"},
+	"route":                      {"IllegalTopic", "Router.check", "addMembers", "setPartition", "setTime", "withoutKafka"},
+	"sink":                       {"PublishError.Why"},
+	"sink/kafka":                 {"limits.rejects"},
 }
 
 func TestStoredReasonsKeepTheirWording(t *testing.T) {

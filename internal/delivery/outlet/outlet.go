@@ -23,7 +23,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/sink"
-	kafkasink "github.com/walferry/walferry/sink/kafka"
+	"github.com/walferry/walferry/sink/kafka"
 )
 
 // Runner is a source as the bridge runs it. It keeps what carries over from one session to the next.
@@ -90,7 +90,7 @@ type Outlet struct {
 	// letterLog logs at most letterLines dead letters in a minute.
 	letterLog zerolog.Logger
 	// topics has what Kafka has acknowledged to the sinks of all sessions.
-	topics *kafkasink.Topics
+	topics *kafka.Topics
 
 	// followed has the values that Follow has seen last, or nil. Any goroutine may read them.
 	followed atomic.Pointer[state.Values]
@@ -136,7 +136,7 @@ const OpenTimeout = 30 * time.Second
 const NotesRetry = 5 * time.Second
 
 // New returns the outlet of db, whose Kafka sinks note in topics what the brokers acknowledge. The caller sets the functions and the Options.
-func New(db database.DB, m *monitor.Monitor, topics *kafkasink.Topics) *Outlet {
+func New(db database.DB, m *monitor.Monitor, topics *kafka.Topics) *Outlet {
 	decoding := db.Decoding(true)
 	return &Outlet{
 		DB:         db,

@@ -10,7 +10,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/health/monitor"
-	kafkasink "github.com/walferry/walferry/sink/kafka"
+	"github.com/walferry/walferry/sink/kafka"
 )
 
 // lossCheckInterval is how often we check whether the brokers have lost acknowledged events.
@@ -107,7 +107,7 @@ func (s *Session) warnOfWeakTopics(ctx context.Context, topics topicChecker) {
 }
 
 // reportLoss reports acknowledged events that the brokers have lost, along with the command that republishes them.
-func (s *Session) reportLoss(ctx context.Context, topics topicChecker, l *kafkasink.Loss) {
+func (s *Session) reportLoss(ctx context.Context, topics topicChecker, l *kafka.Loss) {
 	reading, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	after := topics.EventBefore(reading, l.Topic, l.Partition, l.From)

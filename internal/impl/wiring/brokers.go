@@ -4,18 +4,18 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/broker/amazon"
-	filebroker "github.com/walferry/walferry/internal/impl/broker/file"
-	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
-	natsbroker "github.com/walferry/walferry/internal/impl/broker/nats"
-	"github.com/walferry/walferry/internal/impl/broker/rabbitmq"
-	"github.com/walferry/walferry/internal/impl/broker/webhook"
-	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
-	natsstate "github.com/walferry/walferry/internal/impl/state/nats"
-	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/state/pgstate"
 	"github.com/walferry/walferry/sink"
+	"github.com/walferry/walferry/sink/amazon"
+	"github.com/walferry/walferry/sink/file"
+	"github.com/walferry/walferry/sink/kafka/kafkabroker"
+	"github.com/walferry/walferry/sink/kafka/kafkastate"
+	"github.com/walferry/walferry/sink/nats/natsbroker"
+	"github.com/walferry/walferry/sink/nats/natsstate"
+	"github.com/walferry/walferry/sink/rabbitmq"
+	"github.com/walferry/walferry/sink/webhook"
 )
 
 // brokerKind is all that walferry needs to know of a kind of broker, besides its configuration.
@@ -32,7 +32,7 @@ type brokerKind struct {
 // ClassifySink asks them in this order.
 func brokerKinds() []brokerKind {
 	return []brokerKind{
-		{"file", openFile, stateOfFile, filebroker.Broker{}.Classify, func(error) bool { return false }},
+		{"file", openFile, stateOfFile, file.Broker{}.Classify, func(error) bool { return false }},
 		{"nats", openNATS, stateOfNATS, natsbroker.Broker{}.Classify, natsbroker.IsBadLogin},
 		{"rabbitmq", openRabbitMQ, stateInPostgres, rabbitmq.Broker{}.Classify, match.Is(rabbitmq.ErrLogin)},
 		{"webhook", openWebhook, stateInPostgres, webhook.Broker{}.Classify, func(error) bool { return false }},
@@ -64,7 +64,7 @@ func stateOf(o opening) (state.Store, state.Letters) {
 	return brokerKindOf(o).state(o)
 }
 
-func openFile(o opening) broker.Broker { return filebroker.Broker{Path: o.settings.Sink.File} }
+func openFile(o opening) broker.Broker { return file.Broker{Path: o.settings.Sink.File} }
 
 func openNATS(o opening) broker.Broker { return o.nats() }
 

@@ -6,11 +6,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/broker"
-	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
-	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/state/pgstate"
 	"github.com/walferry/walferry/sink"
+	"github.com/walferry/walferry/sink/kafka/kafkabroker"
 )
 
 // ClassifySink returns the class of an error of a sink or a store, and a hint for the operator. ok is false for other errors.

@@ -3,8 +3,8 @@ package wiring
 import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
-	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
+	"github.com/walferry/walferry/sink/kafka/kafkabroker"
+	"github.com/walferry/walferry/sink/kafka/kafkastate"
 )
 
 func kafkaOptions(s database.Settings) kafkabroker.Options {

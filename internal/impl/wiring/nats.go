@@ -2,7 +2,7 @@ package wiring
 
 import (
 	"github.com/walferry/walferry/internal/config"
-	natsbroker "github.com/walferry/walferry/internal/impl/broker/nats"
+	"github.com/walferry/walferry/sink/nats/natsbroker"
 )
 
 func (o opening) nats() natsbroker.Broker {

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/database"
-	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
+	"github.com/walferry/walferry/internal/state/pgstate"
 	"github.com/walferry/walferry/internal/state/sidecar"
 )
 

@@ -8,16 +8,16 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
 	"github.com/walferry/walferry/internal/impl/source/existing"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/impl/source/wal"
-	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/state/pgstate"
 	"github.com/walferry/walferry/internal/state/sidecar"
-	kafkasink "github.com/walferry/walferry/sink/kafka"
+	"github.com/walferry/walferry/sink/kafka"
+	"github.com/walferry/walferry/sink/kafka/kafkabroker"
 )
 
 // Process opens the entries of one process, and has what they share. It outlives a reload of the configuration.
@@ -28,7 +28,7 @@ type Process struct {
 
 	// These are for the entries that this copy opens, and not for those that are reopened from them.
 	watch    *pgstate.Watch       // set by WithWatch; if nil, each store gets its own
-	topics   *kafkasink.Topics    // set by OpenForBridge
+	topics   *kafka.Topics        // set by OpenForBridge
 	clients  *kafkabroker.Clients // likewise; if nil, each Kafka client gets its own logger and dialer
 	standIns *standIns            // set by WithStandIns
 }
@@ -106,7 +106,7 @@ type opening struct {
 
 // OpenForBridge is Open for a bridge. Its Kafka clients share one logger and one dialer, which remembers the reachable broker
 // addresses, and its sinks note in topics what the brokers have acknowledged. For whyUnacknowledged, see kafkabroker.Clients.
-func (p Process) OpenForBridge(s database.Settings, topics *kafkasink.Topics) (_ database.DB, whyUnacknowledged func(stalled bool) string) {
+func (p Process) OpenForBridge(s database.Settings, topics *kafka.Topics) (_ database.DB, whyUnacknowledged func(stalled bool) string) {
 	p.clients = kafkabroker.NewClients(kafkaOptions(s))
 	p.topics = topics
 	return p.Open(s), p.clients.WhyUnacknowledged

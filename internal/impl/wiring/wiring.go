@@ -16,10 +16,10 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/impl/source/wal/checks"
-	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state/pgstate"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
+	"github.com/walferry/walferry/internal/state/pgstate"
 )
 
 func open(t *testing.T, destination string) database.DB {

@@ -9,9 +9,9 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/broker/kafka/consumers"
-	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/sink/kafka/consumers"
+	"github.com/walferry/walferry/sink/kafka/kafkastate"
 )
 
 // Letter describes a dead letter, without its key and payload.

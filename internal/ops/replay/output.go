@@ -17,7 +17,6 @@ import (
 	"github.com/walferry/walferry/internal/delivery/compaction"
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/delivery/publish"
-	filebroker "github.com/walferry/walferry/internal/impl/broker/file"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/tally"
@@ -26,6 +25,7 @@ import (
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
+	"github.com/walferry/walferry/sink/file"
 )
 
 // openOutput opens the destination of the replayed events: a counter for a dry run, JSON lines if Options.Lines is set, or else the broker.
@@ -36,7 +36,7 @@ func (r *run) openOutput(ctx context.Context) error {
 	}
 	r.router, r.selector = route.New(cfg.Route), newSelector(r.Selection, r.DB)
 	o := publish.Options{DB: r.DB, Rules: publish.Rules{LeftOut: r.leftOut}, Inflight: r.inflight, Fail: r.fail, Rate: r.Rate}
-	o.Open = publish.To(filebroker.Broker{Writer: r.Lines}, cfg)
+	o.Open = publish.To(file.Broker{Writer: r.Lines}, cfg)
 	if r.Lines == nil {
 		if err := r.protectConsumers(ctx, &o); err != nil {
 			return err

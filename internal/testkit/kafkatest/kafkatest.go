@@ -16,10 +16,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 	"github.com/walferry/walferry/sink/sinktest"
 )
 
@@ -50,7 +50,7 @@ func (c *cluster) Open(t *testing.T, cfg sink.Config) sink.Sink {
 	k, err := kafkasink.Open(t.Context(), kafkasink.Config{
 		Config: cfg, Client: []kgo.Opt{kgo.SeedBrokers(c.brokers...), kgo.Dialer(c.connect)}, Compression: kafkasink.LZ4(),
 		Linger:             time.Minute, // FlushLinger must end it
-		MaxBufferedRecords: 16 << 10, Create: kafka.Creation{Allowed: true, Partitions: 3},
+		MaxBufferedRecords: 16 << 10, Create: kafkaclient.Creation{Allowed: true, Partitions: 3},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -61,7 +61,7 @@ func (c *cluster) Open(t *testing.T, cfg sink.Config) sink.Sink {
 // Stored implements sinktest.Destination.
 func (c *cluster) Stored(t *testing.T, topic string) (stored []route.Message) {
 	t.Helper()
-	reader, err := kafka.NewReader(t.Context(), c.client(), kafka.ReaderOptions{Timeout: time.Minute})
+	reader, err := kafkaclient.NewReader(t.Context(), c.client(), kafkaclient.ReaderOptions{Timeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,10 +7,10 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/impl/broker/file"
 	"github.com/walferry/walferry/internal/testkit/statetest"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
+	"github.com/walferry/walferry/sink/file"
 )
 
 func TestConformance(t *testing.T) {

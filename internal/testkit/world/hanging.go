@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/walferry/walferry/checkpoint/kafkastore"
+	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
 )
 
 // HangingRig is a broker that lets records into a transaction which its coordinator knows nothing of: so they look as if the
@@ -22,7 +22,7 @@ import (
 type HangingRig struct {
 	*testing.T
 	Client *kgo.Client
-	Cfg    kafkastore.Config
+	Cfg    checkpointtopic.Config
 }
 
 const (
@@ -126,9 +126,9 @@ func (r *HangingRig) Published() (values []string) {
 	return values
 }
 
-func (r *HangingRig) Open() *kafkastore.Store {
+func (r *HangingRig) Open() *checkpointtopic.Store {
 	r.Helper()
-	s, err := kafkastore.Open(r.Context(), r.Cfg)
+	s, err := checkpointtopic.Open(r.Context(), r.Cfg)
 	if err != nil {
 		r.Fatal(err)
 	}
@@ -137,7 +137,7 @@ func (r *HangingRig) Open() *kafkastore.Store {
 }
 
 // Publish publishes an event in the open transaction.
-func (r *HangingRig) Publish(s *kafkastore.Store, partition int32, value string) {
+func (r *HangingRig) Publish(s *checkpointtopic.Store, partition int32, value string) {
 	r.Helper()
 	if err := s.Client.ProduceSync(r.Context(), &kgo.Record{Topic: HangingEvents, Partition: partition, Value: []byte(value)}).FirstErr(); err != nil {
 		r.Fatal(err)

@@ -26,7 +26,7 @@
 //     pgconn.ErrConnClosed. So that is a network error.
 //
 // The traps of exactly-once, beside those of sink/kafka and
-// checkpoint/kafkastore:
+// sink/kafka/checkpointtopic:
 //   - Inflight.Submitted has no lock of its own, so a checkpoint could cover
 //     too much. So the session holds exactlyOnce.lock from the end of one
 //     Receive to the start of the next, and not for each event.

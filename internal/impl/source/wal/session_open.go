@@ -6,7 +6,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/impl/source/catchup"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -15,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/source/known"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
+	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
 )
 
 // WatchInterval is how often a session checks its slot and publication.
@@ -251,8 +251,8 @@ func (s *session) openExactlyOnce(ctx context.Context) error {
 	if hung := store.Hung; hung != "" {
 		s.outlet.DB.Log.Warn().Str("partitions", hung).Msg("completed a committed transaction whose marker was missing on these partitions (KAFKA-20734)")
 	}
-	if v := store.TransactionVersion; v < kafkastore.SafeTransactionVersion {
-		s.outlet.DB.Log.Warn().Int16("transaction_version", v).Msg(kafkastore.UnsafeTransactions)
+	if v := store.TransactionVersion; v < checkpointtopic.SafeTransactionVersion {
+		s.outlet.DB.Log.Warn().Int16("transaction_version", v).Msg(checkpointtopic.UnsafeTransactions)
 	}
 	s.output.Store = store
 	s.output.Sink = kafka

@@ -18,7 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
-	kafkasink "github.com/walferry/walferry/sink/kafka"
+	"github.com/walferry/walferry/sink/kafka"
 )
 
 // WouldRepeat reports whether the next session may hit err again at the same
@@ -26,7 +26,7 @@ import (
 // will be. It is false for a broken connection, and when another instance has
 // taken over the slot.
 func WouldRepeat(err error, class sink.Class) bool {
-	atSamePlace := match.Of[*replication.ServerError](err) || match.Of[*joinedError](err) || match.Is(kafkasink.ErrTopicChanged, schema.ErrUnavailable)(err)
+	atSamePlace := match.Of[*replication.ServerError](err) || match.Of[*joinedError](err) || match.Is(kafka.ErrTopicChanged, schema.ErrUnavailable)(err)
 	stops := class != sink.Retry && class != source.Standby
 	return atSamePlace || stops
 }

@@ -5,13 +5,13 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
-	kafkasink "github.com/walferry/walferry/sink/kafka"
+	"github.com/walferry/walferry/sink/kafka"
+	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
 )
 
 // exactlyOnce delivers events in Kafka transactions. Events count as delivered
@@ -20,7 +20,7 @@ import (
 // holds the lock may change it.
 type exactlyOnce struct {
 	atLeastOnce
-	kafka *kafkasink.Sink
+	kafka *kafka.Sink
 	// maxEvents limits the events of one Kafka transaction.
 	maxEvents int
 	// uncut counts the events since the last Cut. That includes ignored events,
@@ -53,7 +53,7 @@ const (
 // transactor is a state.Store that can commit events together with a
 // checkpoint.
 type transactor interface {
-	Transact(ctx context.Context, systemID string, events broker.Config) (*kafkastore.Store, *kafkasink.Sink, error)
+	Transact(ctx context.Context, systemID string, events broker.Config) (*checkpointtopic.Store, *kafka.Sink, error)
 }
 
 // attach makes k commit the events together with its checkpoints.

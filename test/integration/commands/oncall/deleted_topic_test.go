@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/testkit/site"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 const dated = "time_column: created_at"
@@ -33,7 +33,7 @@ func (d *desk) deleteNamed(topic string, again bool) {
 			_, err := admin.CreateTopic(d.T.Context(), 1, 1, nil, topic)
 			return err
 		}
-		if _, _, err := kafka.FindTopic(d.T.Context(), client, topic); !errors.Is(err, kerr.UnknownTopicOrPartition) {
+		if _, _, err := kafkaclient.FindTopic(d.T.Context(), client, topic); !errors.Is(err, kerr.UnknownTopicOrPartition) {
 			return fmt.Errorf("its lookup returns %w", err)
 		}
 		return nil

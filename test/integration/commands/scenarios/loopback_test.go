@@ -23,8 +23,8 @@ func init() {
 
 // loopbackFiles are the new files: their place in the repository, and in testdata/loopback.
 var loopbackFiles = map[string]string{
-	"internal/impl/broker/loopback/loopback.go": "broker/loopback.go",
-	"internal/config/loopback.go":               "config/loopback.go",
+	"sink/loopback/loopback.go":   "broker/loopback.go",
+	"internal/config/loopback.go": "config/loopback.go",
 }
 
 // An insertion adds a line to a file, after the only line that ends with a text.
@@ -37,7 +37,7 @@ var loopbackEdits = map[string][]insertion{
 		{"return []destination{", `{"sink.loopback", "the listener", s.Loopback.IsSet(), func(*document) sinkRules { return noRules{} }, illegalShortText},`},
 	},
 	"internal/impl/wiring/brokers.go": {
-		{"import (", `"github.com/walferry/walferry/internal/impl/broker/loopback"`},
+		{"import (", `"github.com/walferry/walferry/sink/loopback"`},
 		{"return []brokerKind{", `{"loopback", func(o opening) broker.Broker { return loopback.Broker{Config: o.settings.Sink.Loopback} },
 			stateInPostgres, loopback.Broker{}.Classify, func(error) bool { return false }},`},
 	},

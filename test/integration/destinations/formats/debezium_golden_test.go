@@ -18,13 +18,13 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops/importer"
 	"github.com/walferry/walferry/internal/testkit/world"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/route/debezium"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // goldenLine is a line of testdata/debezium/records.ndjson.xz.
@@ -141,7 +141,7 @@ func (l goldenLine) wanted(w *world.World) (r *kgo.Record, reason string) {
 }
 
 func partitionOf(r *kgo.Record) int32 {
-	return int32(kafka.Partitioner("murmur2").ForTopic("").Partition(r, goldenPartitions))
+	return int32(kafkaclient.Partitioner("murmur2").ForTopic("").Partition(r, goldenPartitions))
 }
 
 // show prints all that is compared of a record.

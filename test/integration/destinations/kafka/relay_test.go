@@ -17,7 +17,7 @@ import (
 
 // saramasPartitions returns the partition, of seven, that Sarama has chosen for each key that a text column can hold.
 func saramasPartitions(s *site.Site) map[string]string {
-	table, err := os.ReadFile(repo.Path("internal/lib/kafka/testdata/goclients.txt"))
+	table, err := os.ReadFile(repo.Path("sink/kafka/kafkaclient/testdata/goclients.txt"))
 	s.Check(err)
 	partitions := map[string]string{}
 	for line := range strings.Lines(string(table)) {

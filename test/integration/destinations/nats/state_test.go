@@ -11,9 +11,9 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	natsstate "github.com/walferry/walferry/internal/impl/state/nats"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/sink/nats/natsstate"
 )
 
 func TestCrashBetweenTheKeysOfOneWrite(t *testing.T) {

@@ -14,10 +14,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // afterProduce is a hook that runs once, when the brokers have acknowledged a record that
@@ -38,16 +38,16 @@ type checkpointStore struct {
 	topic string
 }
 
-func (s checkpointStore) config(opts ...kgo.Opt) kafkastore.Config {
-	return kafkastore.Config{
+func (s checkpointStore) config(opts ...kgo.Opt) checkpointtopic.Config {
+	return checkpointtopic.Config{
 		Client: append([]kgo.Opt{kgo.SeedBrokers(world.SharedKafka()...)}, opts...),
-		Topic:  s.topic, Key: "shop/walferry", TransactionalID: s.topic, Create: kafka.Creation{Allowed: true},
+		Topic:  s.topic, Key: "shop/walferry", TransactionalID: s.topic, Create: kafkaclient.Creation{Allowed: true},
 	}
 }
 
-func (s checkpointStore) open(want string, opts ...kgo.Opt) *kafkastore.Store {
+func (s checkpointStore) open(want string, opts ...kgo.Opt) *checkpointtopic.Store {
 	s.Helper()
-	c, err := kafkastore.Open(s.Context(), s.config(opts...))
+	c, err := checkpointtopic.Open(s.Context(), s.config(opts...))
 	if err != nil {
 		s.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func (s checkpointStore) open(want string, opts ...kgo.Opt) *kafkastore.Store {
 	return c
 }
 
-func (s checkpointStore) write(c *kafkastore.Store, value string) {
+func (s checkpointStore) write(c *checkpointtopic.Store, value string) {
 	s.Helper()
 	if err := c.Write(s.Context(), map[string][]byte{"shop/walferry": []byte(value), "shop/walferry/a": []byte("A")}); err != nil {
 		s.Fatal(err)
@@ -67,7 +67,7 @@ func (s checkpointStore) write(c *kafkastore.Store, value string) {
 func (s checkpointStore) reads(want string) {
 	s.Helper()
 	began := time.Now()
-	got, err := kafkastore.Read(s.Context(), s.config())
+	got, err := checkpointtopic.Read(s.Context(), s.config())
 	if err != nil {
 		s.Fatal(err)
 	}
@@ -115,7 +115,7 @@ func TestCheckpointStore(t *testing.T) {
 	s.reads("3")
 
 	// Fenced between its record and the commit.
-	var third *kafkastore.Store
+	var third *checkpointtopic.Store
 	hook.f = func() {
 		s.reads("3") // while a transaction is open
 		third = s.open("3")
@@ -185,7 +185,7 @@ func (s checkpointStore) topicConfig() {
 		}
 		var refused *hint.Error
 		world.Await(s.T, "a topic that cannot keep checkpoints to be refused", func() error {
-			_, err := kafkastore.Open(s.Context(), wrong.config())
+			_, err := checkpointtopic.Open(s.Context(), wrong.config())
 			if !errors.As(err, &refused) {
 				return fmt.Errorf("got %w, want an error with a hint", err)
 			}

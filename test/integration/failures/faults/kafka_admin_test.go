@@ -12,9 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
 )
 
 // adminOf returns an admin client of some brokers.
@@ -140,5 +140,5 @@ func hangs(t *testing.T, w *world.World, topic, value string) {
 	}
 	defer client.Close()
 	id := w.Query("SELECT 'walferry/' || system_identifier || '/shop/' || $1::text FROM pg_control_system()", w.Cfg.Databases[0].Slot)
-	(&world.HangingRig{T: t, Client: client, Cfg: kafkastore.Config{TransactionalID: id}}).Hangs(topic, 0, "k", value)
+	(&world.HangingRig{T: t, Client: client, Cfg: checkpointtopic.Config{TransactionalID: id}}).Hangs(topic, 0, "k", value)
 }

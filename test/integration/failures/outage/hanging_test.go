@@ -11,11 +11,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 func newHangingRig(t *testing.T) *world.HangingRig {
@@ -33,9 +33,9 @@ func newHangingRig(t *testing.T) *world.HangingRig {
 	if _, err := kadm.NewClient(r.Client).CreateTopic(t.Context(), 3, 1, nil, world.HangingEvents); err != nil {
 		t.Fatal(err)
 	}
-	r.Cfg = kafkastore.Config{
+	r.Cfg = checkpointtopic.Config{
 		Client: []kgo.Opt{kgo.SeedBrokers(broker.Addr())},
-		Topic:  world.HangingCheckpoints, Key: world.HangingKey, Create: kafka.Creation{Allowed: true},
+		Topic:  world.HangingCheckpoints, Key: world.HangingKey, Create: kafkaclient.Creation{Allowed: true},
 		Producer: []kgo.Opt{kgo.RecordPartitioner(kgo.ManualPartitioner())}, Settle: func(context.Context) error { return nil },
 		IsEvents: func(topic string) bool { return topic == world.HangingEvents },
 	}
@@ -87,7 +87,7 @@ func TestHangingTransactions(t *testing.T) {
 		for _, producer := range [][]kgo.Opt{nil, r.Cfg.Producer} {
 			cfg := r.Cfg
 			cfg.Producer = producer
-			s, err := kafkastore.Open(t.Context(), cfg)
+			s, err := checkpointtopic.Open(t.Context(), cfg)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -121,7 +121,7 @@ func TestHangingTransactions(t *testing.T) {
 		}
 		r.Hangs(world.HangingEvents, 1, "k", "hung")
 		r.Hangs(world.HangingCheckpoints, 0, world.HangingKey, "false")
-		if _, err := kafkastore.Open(t.Context(), r.Cfg); !errors.Is(err, kerr.TransactionAbortable) {
+		if _, err := checkpointtopic.Open(t.Context(), r.Cfg); !errors.Is(err, kerr.TransactionAbortable) {
 			t.Errorf("got %v, want an error that another attempt cures", err)
 		}
 		s = r.Open()
@@ -145,7 +145,7 @@ func TestHangingTransactions(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.Hangs(world.HangingEvents, 1, "k", "hung")
-		_, err = kafkastore.Open(t.Context(), r.Cfg)
+		_, err = checkpointtopic.Open(t.Context(), r.Cfg)
 		hanging, ok := errors.AsType[*hint.Error](err)
 		if !ok || !strings.Contains(hanging.Reason, "hangs in hanging.events/1:") || !strings.Contains(err.Error(), r.Cfg.TransactionalID) {
 			t.Errorf("got %v, want an error with a hint that names hanging.events/1 only", err)

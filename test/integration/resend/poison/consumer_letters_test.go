@@ -14,9 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/internal/impl/broker/kafka/consumers"
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/sink/kafka/consumers"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // writeConsumerLetters writes n dead letters of 1 KB for the consumer group w.prefix, in the reverse of their original order, and returns their
@@ -29,7 +29,7 @@ func writeConsumerLetters(w *world.World, n, keys int) (topic string) {
 	}
 	defer client.Close()
 	topic = w.Prefix + "-letters"
-	if _, err := kafka.EnsureTopic(w.T.Context(), client, kafka.NewTopic{Name: topic, Partitions: 3}, kafka.Creation{Allowed: true}); err != nil {
+	if _, err := kafkaclient.EnsureTopic(w.T.Context(), client, kafkaclient.NewTopic{Name: topic, Partitions: 3}, kafkaclient.Creation{Allowed: true}); err != nil {
 		w.T.Fatal(err)
 	}
 	written, value := kgo.AbortingFirstErrPromise(client), bytes.Repeat([]byte("x"), 1000)

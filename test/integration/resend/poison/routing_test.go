@@ -5,8 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // allowBytes sets max.message.bytes of a topic of the world, and waits until it applies.
@@ -18,7 +18,7 @@ func allowBytes(w *world.World, name, size string) {
 	}
 	world.Await(w.T, "the new limit", func() error {
 		configs, err := admin.DescribeTopicConfigs(w.T.Context(), topic)
-		if err == nil && kafka.ConfigValues(configs[0])["max.message.bytes"] != size {
+		if err == nil && kafkaclient.ConfigValues(configs[0])["max.message.bytes"] != size {
 			err = errors.New("it is the old one")
 		}
 		return err

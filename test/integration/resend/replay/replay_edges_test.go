@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/checkpoint/kafkastore"
-	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
 	"github.com/walferry/walferry/internal/ops/replay"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
+	"github.com/walferry/walferry/sink/kafka/kafkastate"
 )
 
 // slowReplay begins a replay of n events of one transaction, 100 a second, and returns what it left to resume after the function
@@ -67,7 +67,7 @@ func TestReplayIsResumedWhereItWas(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	notes := &kafkastore.Notes{Config: cfg}
+	notes := &checkpointtopic.Notes{Config: cfg}
 	defer notes.Close()
 	resume := func(edit func(*replay.State)) error {
 		t.Helper()

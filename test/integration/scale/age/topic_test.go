@@ -13,15 +13,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/checkpoint/kafkastore"
-	"github.com/walferry/walferry/internal/lib/kafka"
-	"github.com/walferry/walferry/internal/lib/kafka/compacted"
 	"github.com/walferry/walferry/internal/ops/doctor"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/aged"
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
+	"github.com/walferry/walferry/sink/kafka/compacted"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // The subtests take turns, because they share the count of bytes.
@@ -182,11 +182,11 @@ func (c *cluster) aReadSeesEachAnsweredCommit(t *testing.T) {
 	ctx := t.Context()
 	readers := compacted.NewReaders()
 	defer readers.Close()
-	cfg := kafkastore.Config{
+	cfg := checkpointtopic.Config{
 		Client: []kgo.Opt{kgo.SeedBrokers(c.kafka.Addr())}, Topic: "markers", Key: "a/s", TransactionalID: "markers",
-		Create: kafka.Creation{Allowed: true}, Sharing: compacted.Sharing{Readers: readers, Access: "test"},
+		Create: kafkaclient.Creation{Allowed: true}, Sharing: compacted.Sharing{Readers: readers, Access: "test"},
 	}
-	store, err := kafkastore.Open(ctx, cfg)
+	store, err := checkpointtopic.Open(ctx, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,7 +196,7 @@ func (c *cluster) aReadSeesEachAnsweredCommit(t *testing.T) {
 		if err := store.Write(ctx, state.Values{cfg.Key: []byte(want)}); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := kafkastore.Read(ctx, cfg); err != nil || string(got[cfg.Key]) != want {
+		if got, err := checkpointtopic.Read(ctx, cfg); err != nil || string(got[cfg.Key]) != want {
 			t.Fatalf("got %q and %v, want the checkpoint %s", got, err, want)
 		}
 	}

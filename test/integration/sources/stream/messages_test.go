@@ -6,10 +6,10 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/config"
-	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
+	"github.com/walferry/walferry/sink/kafka/kafkastate"
 )
 
 const emitEvent = `SELECT pg_logical_emit_message(true, 'outbox', '{"id":"' || $1 || '","aggregatetype":"order","aggregateid":"k","payload":1}')`
@@ -32,7 +32,7 @@ func TestAnUpgradeKeepsLogicalMessages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	store, err := kafkastore.Open(t.Context(), cfg)
+	store, err := checkpointtopic.Open(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,11 +17,11 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/testkit/world"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
+	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
 // creationCounter is a connection that counts the requests that create topics.
@@ -51,7 +51,7 @@ func TestMissingTopicsShareRequests(t *testing.T) {
 	k, err := kafkasink.Open(t.Context(), kafkasink.Config{
 		Config: sink.Config{MaxBuffered: 8 << 20, Route: route.Config{Sources: []route.Source{source}, MaxRecord: 1 << 20}},
 		Client: []kgo.Opt{kgo.SeedBrokers(world.SharedKafka()...), kgo.Dialer(dial)}, Compression: kafkasink.LZ4(),
-		MaxBufferedRecords: 16 << 10, Create: kafka.Creation{Allowed: true, Partitions: 1, Together: true},
+		MaxBufferedRecords: 16 << 10, Create: kafkaclient.Creation{Allowed: true, Partitions: 1, Together: true},
 	})
 	if err != nil {
 		t.Fatal(err)

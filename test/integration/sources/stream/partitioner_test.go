@@ -16,7 +16,7 @@ import (
 
 // Each delivery has its own Kafka client, so each must get the partitioner.
 func TestCRC32PutsKeysWhereLibrdkafkaDoes(t *testing.T) {
-	table, err := os.ReadFile(repo.Path("internal/lib/kafka/testdata/librdkafka.txt"))
+	table, err := os.ReadFile(repo.Path("sink/kafka/kafkaclient/testdata/librdkafka.txt"))
 	if err != nil {
 		t.Fatal(err)
 	}

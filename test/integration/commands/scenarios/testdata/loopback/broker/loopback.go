@@ -13,8 +13,8 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/impl/broker/window"
 	"github.com/walferry/walferry/sink"
+	"github.com/walferry/walferry/sink/window"
 )
 
 var errNotStored = errors.New("the listener has not confirmed the event")

@@ -1,0 +1,156 @@
+package pgstate
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/sink"
+)
+
+// Letters implements state.Letters, state.OpenScanner and state.Expiring. A dead letter is a row, which stays when it is closed.
+type Letters struct {
+	Store    Store
+	Broker   broker.Broker // gets the events of a Retry
+	Database string
+	Limit    state.ReadLimit
+}
+
+// details are the fields of a letter that have no column of their own.
+type details struct {
+	XID       uint32        `json:"xid"`
+	Committed time.Time     `json:"committed"`
+	IDHash    string        `json:"id_sha256,omitempty"`
+	KeyHash   string        `json:"key_sha256,omitempty"`
+	Columns   []string      `json:"columns"`
+	Types     []decode.Type `json:"types"`
+}
+
+// nameOf says which event l is. The position alone is not enough: a restored server uses positions again.
+func (s Store) nameOf(l *state.Letter) []byte {
+	sum := sha256.Sum256([]byte(s.Key + "\x00" + l.Position.String() + "\x00" + l.Where + "\x00" + l.ID))
+	return sum[:]
+}
+
+// Place implements state.Letters.
+func (q Letters) Place() string { return q.Store.name("table walferry_state.dead_letters") }
+
+// PlaceID implements state.Letters.
+func (q Letters) PlaceID() string {
+	if q.Store.Elsewhere {
+		return state.InTableElsewhere
+	}
+	return state.InTable
+}
+
+// Writer implements state.Letters. It uses the connection on which a bridge follows the store, because Postgres may have no free one.
+// That of the checkpoints would not do: with polling it may be idle for weeks, and break unnoticed.
+func (q Letters) Writer() state.LetterWriter {
+	l, leave := q.Store.Watch.join(q.Store)
+	return letterWriter{link: l, leave: sync.OnceFunc(leave)}
+}
+
+type letterWriter struct {
+	*link
+	leave func()
+}
+
+func (w letterWriter) Close() { w.leave() }
+
+// Add commits the letter before it returns.
+func (w letterWriter) Add(ctx context.Context, beside sink.Sink, l *state.Letter, _ time.Time, done func(error)) error {
+	return state.AddBeside(ctx, beside, func() error { return w.Store(ctx, l) }, done)
+}
+
+// Store implements state.LetterStorer.
+func (w letterWriter) Store(ctx context.Context, l *state.Letter) error {
+	rest, err := json.Marshal(details{l.XID, l.Committed.UTC(), l.IDHash, l.KeyHash, l.Columns, l.Types})
+	if err != nil {
+		return fmt.Errorf("encode dead letter %s: %w", l.Position, err)
+	}
+	return w.query(ctx, `with added as (insert into walferry_state.dead_letters (owner, name, position, kind, source, id, reason, details, wal)
+		values ($1, $2, $3, $4, $5, $6, $7, $8, $9) on conflict (name) do nothing returning 1), `+countSQL+" select "+durably,
+		[]any{w.store.Key, w.store.nameOf(l), l.Position.String(), string(l.Kind), []byte(l.Where), []byte(l.ID), []byte(l.Reason), rest, l.WAL}, []any{nil}, nil)
+}
+
+// Version implements state.Letters.
+func (q Letters) Version(ctx context.Context) (version string, err error) {
+	l, leave := q.Store.Watch.join(q.Store)
+	defer leave()
+	err = l.peek(ctx, "select concat_ws(' ', count(*), count(nullif(outcome, '')), max(number)) from walferry_state.dead_letters where owner = $1",
+		[]any{q.Store.Key}, []any{&version}, nil)
+	return version, unlessMissing(err)
+}
+
+// Scan implements state.Letters.
+func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) error {
+	return q.scan(ctx, true, visit)
+}
+
+// ScanOpen implements state.OpenScanner.
+func (q Letters) ScanOpen(ctx context.Context, visit func(*state.Letter) error) error {
+	return q.scan(ctx, false, visit)
+}
+
+// scan reads page by page, so that no transaction is open during a visit.
+func (q Letters) scan(ctx context.Context, withClosed bool, visit func(*state.Letter) error) error {
+	l := q.Store.link()
+	defer l.Close()
+	var at, last int64
+	err := l.query(ctx, "select coalesce(max(number), 0) from walferry_state.dead_letters where owner = $1", []any{q.Store.Key}, []any{&last}, nil)
+	if err != nil {
+		return unlessMissing(err)
+	}
+	// Until the table is analyzed, the planner would sort all remaining letters for each page, instead of following the primary key.
+	if err := l.use(ctx, func(ctx context.Context) error { return l.set(ctx, "set enable_sort = off") }); err != nil {
+		return err
+	}
+	for {
+		page, err := q.page(ctx, l, &at, last, withClosed)
+		if err != nil || len(page) == 0 {
+			return err
+		}
+		for _, letter := range page {
+			if err := visit(letter); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// pageSQL selects up to 500 letters, and ends with the one that fills 1 MiB. Of an event above the limit $4, it selects the first $5 bytes.
+// It includes closed letters if $6 is true.
+const pageSQL = `select number, added, outcome, position, kind, source, id, reason, details,
+		case when oversized then substr(wal, 1, $5) else wal end, oversized from (
+		select *, (length(wal) > nullif($4::bigint, 0)) is true as oversized,
+			sum(length(id)::bigint + coalesce(length(wal), 0)) over (order by number rows between unbounded preceding and 1 preceding) as before
+		from walferry_state.dead_letters where owner = $1 and number > $2 and number <= $3 and ($6 or outcome = '') order by number limit 500
+	) page where coalesce(before, 0) < 1048576 order by number`
+
+// page returns some of the letters after the number at, and advances at. What cannot be read of a letter stays empty, and a retry then says
+// why the letter stays open.
+func (q Letters) page(ctx context.Context, from *link, at *int64, last int64, withClosed bool) (page []*state.Letter, err error) {
+	var row state.Letter
+	var position string
+	var where, id, reason, rest []byte
+	targets := []any{at, &row.Time, &row.Outcome, &position, &row.Kind, &where, &id, &reason, &rest, &row.WAL, &row.Oversized}
+	err = from.query(ctx, pageSQL, []any{q.Store.Key, *at, last, int64(q.Limit), state.HeadBytes, withClosed}, targets, func() {
+		l, d := row, details{}
+		_ = json.Unmarshal(rest, &d)
+		l.Position, _ = event.ParsePosition(position)
+		l.Database, l.Time, l.Where, l.ID, l.Reason = q.Database, l.Time.UTC(), string(where), string(id), string(reason)
+		l.XID, l.Committed, l.IDHash, l.KeyHash, l.Columns, l.Types = d.XID, d.Committed, d.IDHash, d.KeyHash, d.Columns, d.Types
+		if l.Oversized {
+			l.SkipEvent()
+		}
+		page = append(page, &l)
+	})
+	return page, err
+}

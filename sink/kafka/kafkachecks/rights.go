@@ -1,0 +1,122 @@
+package kafkachecks
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/lib/finding"
+)
+
+// SeeACLs names the one list of the ACLs that walferry needs.
+const SeeACLs = "docs/guides/kafka.md#permissions has the commands"
+
+// operations is a list of operations on a topic.
+type operations []kmsg.ACLOperation
+
+func (o operations) String() string {
+	names := make([]string, len(o))
+	for i, operation := range o {
+		names[i] = operation.String()
+	}
+	return strings.Join(names, ", ")
+}
+
+// lackedOn returns those of o that the brokers do not allow on a topic, which
+// need not exist. It returns nothing if they do not tell, as old brokers do.
+func (o operations) lackedOn(topic kmsg.MetadataResponseTopic) operations {
+	allowed := topic.AuthorizedOperations
+	if allowed <= 0 {
+		return nil
+	}
+	isAllowed := func(operation kmsg.ACLOperation) bool { return allowed&(1<<operation) != 0 }
+	return slices.DeleteFunc(slices.Clone(o), isAllowed)
+}
+
+// reportLacking reports the rights that `walferry run` needs on a topic, and
+// does not have.
+func (b *brokers) reportLacking(u use, lacking operations) {
+	if len(lacking) > 0 {
+		b.reportRights(u, lacking, fmt.Sprintf("grant the client %s on %s", lacking, u.topic.Name))
+	}
+}
+
+// reportHidden reports a topic that the client may not even describe. It may
+// also be missing.
+func (b *brokers) reportHidden(u use) {
+	all := slices.Concat(u.rights, u.wanted)
+	b.reportRights(u, u.rights, fmt.Sprintf("grant the client %s on %s, and CREATE unless that topic exists", all, u.topic.Name))
+}
+
+func (b *brokers) reportRights(u use, lacking operations, cure string) {
+	b.Sealed = b.Sealed || u.topic.Name == b.Config.Checkpoint.Topic
+	found := fmt.Sprintf("the client has no right to %s on %s", lacking, u.topic.Name)
+	b.Add(u.missing, u.name, found, u.why, cure+" ("+SeeACLs+")")
+}
+
+// checkReadBack notes the event topics that a repair could not read. That is no
+// warning, because events flow without that right.
+func (b *brokers) checkReadBack(ctx context.Context) error {
+	unreadable, err := Unreadable(ctx, b.client, b.Topics)
+	if len(unreadable) > 0 {
+		b.Add(finding.Note, "repair", "the client has no right to READ on "+finding.Some(unreadable),
+			"`walferry repair` and `walferry run --recover` fail without it, for example after a lost slot",
+			"grant the client READ on the topics of events ("+SeeACLs+")")
+	}
+	return err
+}
+
+// Unreadable returns the topics of events that the client may describe, but not
+// read. For a pattern without a topic so far, it returns the pattern if a new
+// topic could not be read.
+func Unreadable(ctx context.Context, client *kgo.Client, patterns []string) ([]string, error) {
+	all, err := describe(ctx, client, nil)
+	if err != nil {
+		return nil, err
+	}
+	shownAs := map[string]string{} // by the name of the topic that is asked for
+	for _, pattern := range patterns {
+		topics := existing(pattern, all)
+		for _, name := range topics {
+			shownAs[name] = name
+		}
+		if len(topics) == 0 {
+			shownAs[exampleOf(pattern)] = pattern
+		}
+	}
+	if len(shownAs) == 0 { // no names would mean all topics
+		return nil, nil
+	}
+	found, err := describe(ctx, client, slices.Collect(maps.Keys(shownAs)))
+	var unreadable []string
+	for name, topic := range found {
+		if len(operations{kmsg.ACLOperationRead}.lackedOn(topic)) > 0 {
+			unreadable = append(unreadable, shownAs[name])
+		}
+	}
+	slices.Sort(unreadable)
+	return unreadable, err
+}
+
+// existing returns the topics that match a pattern. A bare * has none, because
+// it would also match the topics of other applications.
+func existing(pattern string, all map[string]kmsg.MetadataResponseTopic) (names []string) {
+	if pattern == "*" {
+		return nil
+	}
+	for name := range all {
+		if decode.Match(pattern, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// exampleOf returns the name of a topic that matches a pattern.
+func exampleOf(pattern string) string { return strings.ReplaceAll(pattern, "*", "doctor") }

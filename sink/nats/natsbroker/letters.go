@@ -1,0 +1,249 @@
+package natsbroker
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/route"
+)
+
+// LetterPlace implements broker.Consumed.
+func (Broker) LetterPlace() string { return "subject" }
+
+// ListLetters implements broker.Consumed.
+func (b Broker) ListLetters(ctx context.Context, subject string, visit func(broker.Letter) error) (deleted int64, err error) {
+	l, err := b.openLetters(ctx, subject)
+	if err != nil {
+		return 0, err
+	}
+	defer l.Close()
+	var decoded route.Message
+	return l.deletedAfter(replayMark{}), l.each(ctx, func(m *Message) error {
+		decodeMessage(&decoded, m, false)
+		id, _ := decoded.Header(event.HeaderID)
+		return visit(broker.Letter{
+			Time: m.Time.UTC(), By: m.Header.Get(broker.LetterGroup), Origin: originOf(m), ID: string(id), Reason: m.Header.Get(broker.LetterError),
+		})
+	})
+}
+
+// ReplayLetters implements broker.Consumed. It copies the letters to a stream of the group, and then adds a replayMark to that stream.
+func (b Broker) ReplayLetters(ctx context.Context, subject, group string, expired func(origin string)) (broker.Replayed, error) {
+	name := escapeGroup(group)
+	prefix := "__walferry.groups." + name
+	result, marks := broker.Replayed{Topic: prefix + ".replay"}, prefix+".replayed."+subject
+	l, err := b.openLetters(ctx, subject)
+	if err != nil {
+		return result, err
+	}
+	defer l.Close()
+	target, err := l.streamOf(ctx, result.Topic)
+	if err != nil {
+		return result, err
+	}
+	done, err := l.lastMark(ctx, target, marks)
+	if err != nil {
+		return result, err
+	}
+	result.Deleted = l.deletedAfter(done)
+	type entry struct{ replays, sequence uint64 }
+	var open []entry
+	var last replayMark
+	err = l.each(ctx, func(m *Message) error {
+		switch {
+		case m.Header.Get(broker.LetterGroup) != group:
+		case m.Sequence <= done.Sequence && !m.Time.After(done.Time):
+			result.Earlier++
+		default:
+			replays, _ := strconv.ParseUint(m.Header.Get(broker.LetterReplays), 10, 64)
+			open, last = append(open, entry{replays, m.Sequence}), replayMark{m.Sequence, m.Time}
+		}
+		return nil
+	})
+	if err == nil && len(open)+result.Earlier == 0 {
+		err = broker.NoLetters(b.LetterPlace(), subject, group)
+	}
+	if err == nil && len(open) > 0 && target == nil {
+		_, err = l.Create(ctx, jetstream.StreamConfig{
+			Name: "walferry_group_" + name, Description: "Dead letters that walferry has replayed to a group", Subjects: []string{prefix + ".>"},
+			MaxAge: l.stream.Config.MaxAge, MaxBytes: l.stream.Config.MaxBytes,
+		})
+	}
+	if err != nil || len(open) == 0 {
+		return result, err
+	}
+	// The original sequences do not give the order, because they begin again in a new stream.
+	slices.SortStableFunc(open, func(a, b entry) int { return cmp.Compare(b.replays, a.replays) })
+	for _, e := range open {
+		if err := l.send(ctx, e.sequence, &result, expired); err != nil {
+			return result, err
+		}
+	}
+	mark, _ := json.Marshal(last) // cannot fail
+	if _, err := l.Put(ctx, marks, nil, mark); err != nil {
+		return result, fmt.Errorf("all dead letters are sent, but the next replay will repeat them: %w", err)
+	}
+	return result, nil
+}
+
+// replayMark names the last dead letter that a replay has sent. The time tells it from the messages of a stream that was created again.
+type replayMark struct {
+	Sequence uint64    `json:"sequence"`
+	Time     time.Time `json:"time"`
+}
+
+// escapeGroup returns a group's name as consume/natsjs has it in subjects.
+func escapeGroup(group string) string {
+	var name []byte
+	for _, c := range []byte(group) {
+		name = appendByte(name, c, 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '-' || c == '_')
+	}
+	return strings.ReplaceAll(string(name), "%", "=")
+}
+
+func originOf(letter *Message) string {
+	return fmt.Sprintf("%s@%d", letter.Header.Get(broker.LetterTopic), offsetOf(letter))
+}
+
+func offsetOf(letter *Message) uint64 {
+	offset, _ := strconv.ParseUint(letter.Header.Get(broker.LetterOffset), 10, 64)
+	return offset
+}
+
+// letters is the subject of consumers' dead letters.
+type letters struct {
+	*Conn
+	subject string
+	stream  *jetstream.StreamInfo
+}
+
+func (b Broker) openLetters(ctx context.Context, subject string) (*letters, error) {
+	if subject == "" || !isSubject(subject) || strings.ContainsAny(subject, "*> \t\r\n") {
+		return nil, hint.Errorf(broker.NameThePlace, "%q is not a subject without wildcards", subject)
+	}
+	c, err := b.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	l := &letters{Conn: c, subject: subject}
+	if l.stream, err = l.streamOf(ctx, subject); err == nil && l.stream == nil {
+		err = hint.Errorf(broker.NameThePlace, "no stream takes subject %q", subject)
+	}
+	if err != nil {
+		c.Close()
+		return nil, err
+	}
+	return l, nil
+}
+
+// streamOf returns nil if no stream takes the subject.
+func (l *letters) streamOf(ctx context.Context, subject string) (*jetstream.StreamInfo, error) {
+	all, err := l.streams(ctx, subject)
+	if len(all) == 0 {
+		return nil, err
+	}
+	return all[0], nil
+}
+
+// each visits the letters that the stream had when it was opened.
+func (l *letters) each(ctx context.Context, visit func(*Message) error) error {
+	return l.Scan(ctx, l.stream, Span{Filter: l.subject, To: max(l.stream.State.LastSeq, 1)}, func(m *Message) error {
+		if m.Header.Get(broker.LetterGroup) == "" {
+			return nil
+		}
+		return visit(m)
+	})
+}
+
+// deletedAfter returns the most messages that the stream can have deleted after a mark. Their subjects are unknown.
+func (l *letters) deletedAfter(mark replayMark) int64 {
+	from := max(l.stream.Config.FirstSeq, 1)
+	if mark.Time.After(l.stream.Created) {
+		from = mark.Sequence + 1
+	}
+	state := l.stream.State
+	atStart := max(int64(state.FirstSeq)-int64(from), 0)
+	sinceMark := max(int64(state.LastSeq+1)-int64(from), 0)
+	return min(atStart+int64(state.NumDeleted), sinceMark)
+}
+
+// lastMark returns the zero value if nothing was replayed.
+func (l *letters) lastMark(ctx context.Context, stream *jetstream.StreamInfo, subject string) (mark replayMark, err error) {
+	if stream == nil {
+		return mark, nil
+	}
+	m, err := l.Last(ctx, stream.Config.Name, subject)
+	if m != nil && json.Unmarshal(m.Data, &mark) != nil {
+		mark = replayMark{} // all letters are sent again
+	}
+	return mark, err
+}
+
+// send copies a letter to result.Topic, and counts it.
+func (l *letters) send(ctx context.Context, sequence uint64, result *broker.Replayed, expired func(origin string)) error {
+	letter, err := l.get(ctx, l.stream.Config.Name, query{Sequence: sequence})
+	if err != nil {
+		return err
+	}
+	if letter == nil {
+		return hint.Errorf("run the command again", "stream %s has deleted the dead letter %d during the replay", l.stream.Config.Name, sequence)
+	}
+	if letter.Header.Get(broker.LetterOmitted) != "" {
+		original, err := l.original(ctx, letter)
+		if err != nil {
+			return err
+		}
+		if original == nil {
+			result.Expired++
+			expired(originOf(letter))
+			return nil
+		}
+		letter.Data = original.Data
+		letter.Header.Del(broker.LetterOmitted)
+	}
+	switch _, err := l.Put(ctx, result.Topic, letter.Header, letter.Data); {
+	case errors.Is(err, nats.ErrMaxPayload):
+		return hint.Errorf("raise max_payload of the servers by 4 KiB, and replay again", "the dead letter from %s is too large with its headers", originOf(letter))
+	case err != nil:
+		return fmt.Errorf("send the dead letter from %s to subject %s: %w", originOf(letter), result.Topic, err)
+	}
+	result.Sent++
+	return nil
+}
+
+// original returns the message that became the letter, or nil if its stream has deleted it. If no stream takes its subject, any stream may
+// have stored it there, by a transform or as a copy.
+func (l *letters) original(ctx context.Context, letter *Message) (*Message, error) {
+	subject := letter.Header.Get(broker.LetterTopic)
+	candidates, err := l.streams(ctx, subject)
+	if err == nil && len(candidates) == 0 {
+		candidates, err = l.streams(ctx, "")
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, stream := range candidates {
+		m, err := l.get(ctx, stream.Config.Name, query{Sequence: offsetOf(letter)})
+		if err != nil {
+			return nil, err
+		}
+		// In another stream, or in one that was created again, the sequence has another message.
+		if m != nil && m.Subject == subject && strconv.FormatInt(m.Time.UnixMilli(), 10) == letter.Header.Get(broker.LetterTimestamp) {
+			return m, nil
+		}
+	}
+	return nil, nil
+}
