@@ -21,8 +21,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	format "github.com/walferry/walferry/internal/route/debezium"
 	"github.com/walferry/walferry/internal/testkit/servers"
-	format "github.com/walferry/walferry/route/debezium"
 	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 

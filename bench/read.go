@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/replication"
 )
 

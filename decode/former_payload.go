@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // formerPayload is a column that an earlier configuration published as the payload, and that the table still has beside the present one.

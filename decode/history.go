@@ -1,6 +1,6 @@
 package decode
 
-import "github.com/walferry/walferry/event"
+import "github.com/walferry/walferry/internal/event"
 
 // Relation is a table as the stream has described it: with the name and the columns that it had when its next rows were written.
 type Relation struct {

@@ -3,7 +3,7 @@ package decode
 import (
 	"slices"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // Table is one configured outbox table.

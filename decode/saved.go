@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // Saved is one event outside of a stream, with what the stream had said about it.

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // Inflight tracks a window of unacknowledged events, and computes the LSN that may be confirmed to Postgres. Transactions enter in stream order, and

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // model is Inflight written for the reader: it remembers everything and looks through

@@ -5,7 +5,7 @@ import (
 	"math"
 	"strings"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // Timelines is a cluster's timeline history, from the oldest timeline to the current one. It maps each LSN to its timeline.

@@ -4,7 +4,7 @@ import (
 	"math"
 	"testing"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 func TestTimelinesOf(t *testing.T) {

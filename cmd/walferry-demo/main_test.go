@@ -22,7 +22,7 @@ func TestBridgeBinaryHasNoTestTools(t *testing.T) {
 		t.Fatalf("go list: %v", err)
 	}
 	deps := strings.Fields(string(output))
-	if !slices.Contains(deps, "github.com/walferry/walferry/bridge") {
+	if !slices.Contains(deps, "github.com/walferry/walferry/internal/bridge") {
 		t.Fatalf("go list returned %d packages and not even bridge", len(deps))
 	}
 	for _, dep := range deps {

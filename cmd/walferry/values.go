@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config/input"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/ops/dlq"
 )
 

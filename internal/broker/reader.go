@@ -5,8 +5,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // Readable is a Broker that keeps what it was given, so that walferry can read it back.

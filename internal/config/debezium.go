@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/route/debezium"
+	"github.com/walferry/walferry/internal/route/debezium"
 )
 
 // replacementKey ends the YAML path of the one value in which ${NAME} may also be a group of a regular expression.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/goccy/go-yaml/ast"
 
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // endpoint points to one of several addresses of a destination, such as a Webhook. An event goes to the first that takes its topic.

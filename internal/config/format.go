@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/format"
+	"github.com/walferry/walferry/internal/route/format"
 )
 
 // The values of [Routing.Format].

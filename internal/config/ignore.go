@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // Ignore names what is not published on purpose. In all lists, * stands for any text.

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/route"
-	"github.com/walferry/walferry/route/debezium"
+	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/route/debezium"
 )
 
 // IgnoreRule is an entry of ignore.topics, with the other options that decide which events it leaves out. It is stored.

@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // place is the result of locate.

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/format/amqpfields"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/route/amqpfields"
 )
 
 // RabbitMQ is the server that all databases publish to, by AMQP 0-9-1. The topic of an event is its routing key.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config/input"
-	"github.com/walferry/walferry/route"
-	"github.com/walferry/walferry/route/debezium"
+	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/route/debezium"
 )
 
 // Routing says what becomes of the events of one source: an outbox table, or the logical messages with one prefix. For logical messages,

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // Sink says where events go if not to Kafka, and has the options that apply to every destination.

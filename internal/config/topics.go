@@ -6,7 +6,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // TopicRule returns the function that says why the destination of s does not allow a topic name, as for route.Config.IllegalTopic. It is nil

@@ -13,7 +13,7 @@ import (
 	"unicode"
 
 	"github.com/walferry/walferry/internal/config/input"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // Webhooks are HTTP endpoints. An event goes to the first one that takes its topic. [Sink] has a pointer to them, so that it stays comparable.

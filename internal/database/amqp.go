@@ -6,9 +6,9 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/format"
-	"github.com/walferry/walferry/internal/format/amqpfields"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/route/amqpfields"
+	"github.com/walferry/walferry/internal/route/format"
 )
 
 // amqpSteps returns the steps that only RabbitMQ needs, and adds their columns to columns.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/route/debezium"
+	"github.com/walferry/walferry/internal/route/debezium"
 )
 
 // describeSQL describes columns of table $1.$2. $3 are their names, $4 and $5 the types that they had when a row was written. It follows

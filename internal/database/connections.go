@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/route"
 )
 
 // Connections counts connections to Postgres. It includes walsenders, which older minor versions count against the limit of a role.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/format"
-	"github.com/walferry/walferry/internal/format/schema"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/route/format"
+	"github.com/walferry/walferry/internal/route/schema"
 )
 
 // format adds the schema and the format of r to s, and the columns that they need to columns.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"

@@ -7,9 +7,9 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/route/debezium"
 	"github.com/walferry/walferry/replication"
-	"github.com/walferry/walferry/route"
-	"github.com/walferry/walferry/route/debezium"
 )
 
 // columns returns the columns to read for a valid routing.

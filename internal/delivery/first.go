@@ -3,7 +3,7 @@ package delivery
 import (
 	"context"
 
-	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/replication"

@@ -6,13 +6,13 @@ import (
 	"math"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/format"
-	"github.com/walferry/walferry/internal/format/schema"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/tally"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/route/format"
+	"github.com/walferry/walferry/internal/route/schema"
 )
 
 // Digest is a hash. The probability of a collision among 10^9 of them is 10^-21.

@@ -6,10 +6,10 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/memstate"
-	"github.com/walferry/walferry/route"
 )
 
 // Rows share few ids and payloads, and the letters of some are purged.

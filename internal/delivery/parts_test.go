@@ -4,7 +4,7 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/checkpoint"
 )
 
 // An earlier version has stored no parts, or has not kept them up to date. The snapshots of its checkpoints still limit the doubt.

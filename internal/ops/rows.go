@@ -6,7 +6,7 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // ReadMessages calls visit with each outbox row that the queries select, and the outgoing message built from it. If the row can never be

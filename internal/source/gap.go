@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/state"
 )

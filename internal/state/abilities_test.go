@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -4,7 +4,7 @@ import (
 	"iter"
 	"strings"
 
-	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/checkpoint"
 )
 
 // Key names a value beside a checkpoint. In a Store, it follows the key of that checkpoint, which the methods call base.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // LostWAL is a range of WAL that a promotion has discarded after its events were published.

@@ -3,7 +3,7 @@ package state
 import (
 	"encoding/json"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // Repaired is the value of RepairedKey. A command has published rows that had committed before LSN, and that the slot may never have sent.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/checkpoint"
 )
 
 // Unreadable returns the sorted keys of the values that are not what this version stores there. walferry ignores such values, and never

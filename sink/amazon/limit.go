@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/sender"
 )

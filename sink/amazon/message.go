@@ -10,8 +10,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/sink/sender"
 	"github.com/walferry/walferry/sink/window"
 )

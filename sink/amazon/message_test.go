@@ -12,8 +12,8 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/testkit/queues"
-	"github.com/walferry/walferry/route"
 )
 
 // headersOf returns a source with these headers. Only eventType has the event's type.

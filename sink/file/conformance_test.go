@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/sinktest"
 )

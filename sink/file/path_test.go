@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/sink"
 )
 

@@ -22,7 +22,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/lib/quote"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/sink"
 )
 

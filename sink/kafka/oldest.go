@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // The client repeats a record without end, and reports none of its attempts. So the Sink looks at the oldest record at intervals.

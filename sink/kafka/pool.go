@@ -10,8 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 

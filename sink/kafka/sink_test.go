@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )

@@ -31,7 +31,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/format/amqpfields"
+	"github.com/walferry/walferry/internal/route/amqpfields"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/window"
 )

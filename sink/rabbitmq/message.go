@@ -13,8 +13,8 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/format/amqpfields"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/route/amqpfields"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/window"
 )

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/internal/lib/finding"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // CheckTopics adds a finding for each pattern of topics that no endpoint takes. It needs only the topics of the endpoints.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/testkit/receiver"
-	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/sender"
 	"github.com/walferry/walferry/sink/sinktest"

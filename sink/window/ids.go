@@ -8,9 +8,9 @@ import (
 	"encoding/hex"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // IDs makes the ids by which the other side drops duplicates. Released ids must not change, or an upgrade would cause duplicates.

@@ -36,7 +36,7 @@ var planted = newVersion("planted", func() (string, error) {
 		{"internal/ops/admin/admin.go", "GET /page.js", "GET /script.js"},
 		{"internal/health/monitor/status.go", `json:"waits_for,omitempty"`, `json:"-"`},
 		{"internal/source/status.go", `json:"restart_lag_bytes"`, `json:"restart_lag_bytes,string"`},
-		{"bridge/metrics.go", "lost_offsets_total", "lost_total"},
+		{"internal/bridge/metrics.go", "lost_offsets_total", "lost_total"},
 		{"docs/reference/metrics.md", "lost_offsets_total", "lost_total"},
 	} {
 		if err := replaceIn(filepath.Join(dir, edit.files), edit.from, edit.to); err != nil {

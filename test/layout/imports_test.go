@@ -31,7 +31,7 @@ type rule struct {
 
 // An edge is one import of one file.
 type edge struct {
-	file     string // such as ./route/router.go
+	file     string // such as ./internal/route/router.go
 	imported string // such as ./event, or the path of another module's package
 }
 
@@ -139,18 +139,18 @@ func TestTheRulesFindPlantedImports(t *testing.T) {
 		edge
 		want int // broken rules
 	}{
-		{edge{"./event/a.go", "github.com/rs/zerolog"}, 1},
+		{edge{"./internal/event/a.go", "github.com/rs/zerolog"}, 1},
 		{edge{"./decode/a.go", "github.com/jackc/pgx/v5"}, 1},
 		{edge{"./decode/a_test.go", "github.com/jackc/pgx/v5"}, 0},
-		{edge{"./route/debezium/a.go", "./route"}, 0},
-		{edge{"./route/debezium/a.go", "./sink"}, 1},
+		{edge{"./internal/route/debezium/a.go", "./internal/route"}, 0},
+		{edge{"./internal/route/debezium/a.go", "./sink"}, 1},
 		{edge{"./saga/a_test.go", kgo}, 1},
 		{edge{"./consume/a.go", "./consume/natsjs"}, 1},
 		{edge{"./consume/telemetry/a.go", "go.opentelemetry.io/otel/sdk/trace"}, 1},
 		{edge{"./examples/lock/a.go", "./internal/lib/wait"}, 1},
 		{edge{"./sink/kafka/a.go", "github.com/twmb/franz-go/pkg/kfake"}, 1},
-		{edge{"./bridge/a.go", "./internal/ops/prune"}, 1},
-		{edge{"./internal/delivery/a.go", "./bridge"}, 1},
+		{edge{"./internal/bridge/a.go", "./internal/ops/prune"}, 1},
+		{edge{"./internal/delivery/a.go", "./internal/bridge"}, 1},
 		{edge{"./internal/delivery/a.go", "./internal/impl/wiring"}, 1},
 		{edge{"./internal/ops/prune/a.go", "./internal/impl/source/wal"}, 1},
 		{edge{"./internal/ops/prune/a.go", kgo}, 1},

@@ -64,75 +64,75 @@ var rules = []rule{
 
 	// The path of an event.
 	{
-		in:  "./event/...",
+		in:  "./internal/event/...",
 		why: "consumers may import what identifies an event, so it has no dependencies",
 	},
 	{
 		in:   "./decode/...",
-		only: "./event ./internal/lib/jsondepth ./internal/lib/jsonscan ./internal/lib/pgoutput",
+		only: "./internal/event ./internal/lib/jsondepth ./internal/lib/jsonscan ./internal/lib/pgoutput",
 		why:  "it has pure functions of bytes, without I/O, a logger or a driver",
 	},
 	{
 		in: "./replication/...",
-		only: `github.com/jackc/pgerrcode github.com/jackc/pglogrepl github.com/jackc/pgx/v5/... golang.org/x/sys/unix ./event
+		only: `github.com/jackc/pgerrcode github.com/jackc/pglogrepl github.com/jackc/pgx/v5/... golang.org/x/sys/unix ./internal/event
 			./internal/lib/coalesce ./internal/lib/hint ./internal/lib/match ./internal/lib/pg
 			./internal/lib/pgoutput ./internal/lib/prepared ./internal/lib/quote ./internal/lib/wait`,
 		why: "it knows LSNs, and nothing of outbox rows and brokers",
 	},
 	{
-		in:   "./route/...",
-		only: "./decode ./event ./internal/lib/jsondepth ./internal/lib/jsonscan",
+		in:   "./internal/route/...",
+		only: "./decode ./internal/event ./internal/lib/jsondepth ./internal/lib/jsonscan",
 		why:  "it turns events into messages, and knows no broker",
 	},
 	{
-		in:   "./internal/format ./internal/format/schema/...",
-		only: "github.com/emicklei/proto github.com/twmb/franz-go/pkg/sr ./decode ./route ./internal/lib/jsondepth",
+		in:   "./internal/route/format ./internal/route/schema/...",
+		only: "github.com/emicklei/proto github.com/twmb/franz-go/pkg/sr ./decode ./internal/route ./internal/lib/jsondepth",
 		why:  "these are steps of the router, and the SDK of CloudEvents is for their tests only",
 	},
 	{
 		in:   "./sink",
-		only: "./decode ./event ./route",
+		only: "./decode ./internal/event ./internal/route",
 		why:  "it says what a sink must do, and knows no broker",
 	},
 	{
 		in:        "./sink/sinktest/...",
 		withTests: true,
-		only:      "./decode ./event ./route ./sink",
+		only:      "./decode ./internal/event ./internal/route ./sink",
 		why:       "it tests any sink, so it knows none",
 	},
 	{
 		in: "./sink/kafka/...",
 		only: `github.com/pierrec/lz4/v4 github.com/twmb/franz-go/...
-			./decode ./event ./route ./sink ./internal/broker ./sink/kafka/kafkaclient`,
+			./decode ./internal/event ./internal/route ./sink ./internal/broker ./sink/kafka/kafkaclient`,
 		why: "it knows messages and Kafka, and nothing of Postgres",
 	},
 	{
 		in:   "./sink/file/...",
-		only: "./decode ./route ./sink ./internal/lib/hint ./internal/lib/quote",
+		only: "./decode ./internal/route ./sink ./internal/lib/hint ./internal/lib/quote",
 		why:  "it knows messages and files, and nothing of Postgres and brokers",
 	},
 	{
-		in:   "./checkpoint",
-		only: "./event ./replication",
+		in:   "./internal/checkpoint",
+		only: "./internal/event ./replication",
 		why:  "it knows positions in the WAL, and nothing of outbox rows and brokers",
 	},
 	{
 		in:   "./sink/kafka/checkpointtopic/...",
-		only: "github.com/twmb/franz-go/... ./checkpoint ./internal/lib/hint ./sink/kafka/kafkaclient/... ./internal/lib/wait",
+		only: "github.com/twmb/franz-go/... ./internal/checkpoint ./internal/lib/hint ./sink/kafka/kafkaclient/... ./internal/lib/wait",
 		why:  "it knows Kafka and the keys of checkpoints, and nothing of what a checkpoint says",
 	},
 
 	// Single packages in internal.
 	{
 		in: "./internal/proof/table/...",
-		only: `github.com/jackc/pgerrcode github.com/jackc/pgx/v5/... ./decode ./event ./replication ./route
+		only: `github.com/jackc/pgerrcode github.com/jackc/pgx/v5/... ./decode ./internal/event ./replication ./internal/route
 			./internal/lib/hint ./internal/lib/match ./internal/lib/pg ./internal/lib/searchpath ./internal/lib/wait`,
 		why: "it knows rows and events, and nothing of brokers",
 	},
 	{
 		in: "./internal/health/tracing/...",
 		only: `github.com/rs/zerolog google.golang.org/protobuf/encoding/protowire
-			./event ./internal/config/input ./internal/lib/retryafter`,
+			./internal/event ./internal/config/input ./internal/lib/retryafter`,
 		why: "it is asked about every event, so it has no SDK, and knows nothing of brokers and databases",
 	},
 	{
@@ -148,21 +148,21 @@ var rules = []rule{
 	{
 		in: "./internal/config",
 		only: `github.com/dustin/go-humanize github.com/goccy/go-yaml/... github.com/jackc/pgx/v5/... github.com/nats-io/nkeys
-			./decode ./route/... ./internal/config/awsiam ./internal/config/input
-			./internal/format ./internal/format/amqpfields ./internal/lib/retryafter`,
+			./decode ./internal/route/... ./internal/config/awsiam ./internal/config/input
+			./internal/route/format ./internal/route/amqpfields ./internal/lib/retryafter`,
 		why: "it knows the options and their limits, and opens nothing",
 	},
 
 	// The layers of the binary.
 	{
-		in:    "./bridge/...",
+		in:    "./internal/bridge/...",
 		never: "./internal/ops/... ./internal/impl/source/poll/...",
 		why:   "the running bridge knows no command, and runs a source through outlet.Runner",
 	},
 	{
 		in:     "./...",
-		except: "./bridge/... ./cmd/... ./internal/ops/... ./internal/testkit/world",
-		never:  "./bridge/...",
+		except: "./internal/bridge/... ./cmd/... ./internal/ops/... ./internal/testkit/world",
+		never:  "./internal/bridge/...",
 		why:    "only commands know the bridge",
 	},
 	{
@@ -179,20 +179,20 @@ var rules = []rule{
 		why:   "these packages serve every source, so they ask the source.Source",
 	},
 	{
-		in:     "./bridge/... ./cmd/walferry/... ./internal/...",
+		in:     "./internal/bridge/... ./cmd/walferry/... ./internal/...",
 		except: "./sink/kafka/kafkabroker/... ./sink/kafka/kafkastate/... ./sink/kafka/kafkaclient/... ./internal/testkit/...",
 		never:  "github.com/twmb/franz-go/... ./sink/kafka/kafkaclient/...",
 		but:    "github.com/twmb/franz-go/pkg/sr", // the schema registry
 		why:    "only Kafka's own packages know its client, and the others ask wiring for a broker or a store",
 	},
 	{
-		in:     "./bridge/... ./cmd/walferry/... ./internal/...",
+		in:     "./internal/bridge/... ./cmd/walferry/... ./internal/...",
 		except: "./sink/nats/natsbroker/... ./sink/nats/natsstate/... ./internal/testkit/...",
 		never:  "github.com/nats-io/nats.go/...",
 		why:    "only the packages for NATS know its client, and the others ask wiring for a broker or a store",
 	},
 	{
-		in:     "./bridge/... ./checkpoint/... ./cmd/walferry/... ./decode/... ./internal/... ./replication/... ./route/... ./sink/...",
+		in:     "./internal/bridge/... ./internal/checkpoint/... ./cmd/walferry/... ./decode/... ./internal/... ./replication/... ./internal/route/... ./sink/...",
 		except: "./internal/testkit/...",
 		never: `github.com/fergusstrange/embedded-postgres/... github.com/twmb/franz-go/pkg/kfake
 			./internal/testkit/... ./sink/sinktest`,

@@ -9,7 +9,7 @@ var ofTransactions = []mutant{
 			{"sink/kafka/transaction.go", "if err := k.Flush(ctx); err != nil {\n\t\treturn err\n\t}", "_ = k.Flush(ctx)"},
 			{"sink/kafka/transaction.go", "published != acknowledged", "published < acknowledged"},
 		},
-		checker: checker{"./bridge", "TestExactlyOnceHaltsBeforePoison"},
+		checker: checker{"./internal/bridge", "TestExactlyOnceHaltsBeforePoison"},
 		says:    "are committed, want",
 	},
 	{
@@ -82,14 +82,14 @@ var ofTransactions = []mutant{
 			"return s.checkNotStale(ctx, conn, c)",
 			"return nil",
 		}},
-		checker: checker{"./bridge", "TestAFrozenInstanceSeesNoGap"},
+		checker: checker{"./internal/bridge", "TestAFrozenInstanceSeesNoGap"},
 		says:    "restored from an older copy",
 	},
 	{
 		name:    "published-into-a-commit",
 		repeats: "what is published while a transaction is committed goes to the client, which has none for it",
 		edits:   []edit{{"sink/kafka/transaction.go", "return t.cut\n}", "return false\n}"}},
-		checker: checker{"./bridge", "TestExactlyOnceReadsOnWhileItCommits"},
+		checker: checker{"./internal/bridge", "TestExactlyOnceReadsOnWhileItCommits"},
 		says:    "events are",
 	},
 	{
@@ -110,7 +110,7 @@ var ofTransactions = []mutant{
 		name:    "own-error-unheard",
 		repeats: "a walsender that fails as soon as it decodes is taken for one whose slot somebody took, and tried again for ever: ours",
 		edits:   []edit{{"replication/stream.go", "case slot.ActivePID != \"\" && !s.holds(slot):", "case !s.holds(slot):"}},
-		checker: checker{"./bridge", "TestAWalsenderThatFailsAtOnceIsHeard"},
+		checker: checker{"./internal/bridge", "TestAWalsenderThatFailsAtOnceIsHeard"},
 		says:    "still waiting, want it to end",
 	},
 }

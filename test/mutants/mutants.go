@@ -11,7 +11,7 @@ var mutants = []mutant{
 			"after.Flushed, after.Commit, after.Index = end,",
 			"after.Flushed, after.Commit, after.Index = end + 1,",
 		}},
-		checker: checker{"./bridge", "TestAdjacentCommitsSurviveACrashAfterEachConfirmation"},
+		checker: checker{"./internal/bridge", "TestAdjacentCommitsSurviveACrashAfterEachConfirmation"},
 		says:    "which the server never sent",
 	},
 	{
@@ -40,7 +40,7 @@ var mutants = []mutant{
 	if err := to.Publish(ctx, ev, at, func(err error) { d.inflight.Changed(change); done(err) }); err != nil {`,
 			},
 		},
-		checker: checker{"./bridge", "TestDrainFinishesTheOpenTransaction"},
+		checker: checker{"./internal/bridge", "TestDrainFinishesTheOpenTransaction"},
 		says:    "which the server never sent",
 	},
 	{
@@ -51,7 +51,7 @@ var mutants = []mutant{
 			"if !f.open && f.acked == f.tail {",
 			"{",
 		}},
-		checker: checker{"./bridge", "TestNothingIsConfirmedBeforeKafkaAcknowledges"},
+		checker: checker{"./internal/bridge", "TestNothingIsConfirmedBeforeKafkaAcknowledges"},
 		says:    "while Kafka holds everything back",
 	},
 	{
@@ -95,7 +95,7 @@ var mutants = []mutant{
 			"return err // nothing after it",
 			"return nil // nothing after it",
 		}},
-		checker: checker{"./bridge", "TestWhatIsNotUnderstoodStopsTheBridge"},
+		checker: checker{"./internal/bridge", "TestWhatIsNotUnderstoodStopsTheBridge"},
 		red:     hung, // the bridge never stops
 		says:    "panic: test timed out",
 	},
@@ -107,7 +107,7 @@ var mutants = []mutant{
 			"r.done(failure)",
 			"r.done(nil)",
 		}},
-		checker: checker{"./bridge", "TestAFailedBatchEndsTheSessionAndLosesNothing"},
+		checker: checker{"./internal/bridge", "TestAFailedBatchEndsTheSessionAndLosesNothing"},
 		says:    "first copies:",
 	},
 	{
@@ -118,7 +118,7 @@ var mutants = []mutant{
 			"r.done, r.at, r.Timestamp = done, at, k",
 			"done(nil)\n\tr.done, r.at, r.Timestamp = func(error) {}, at, k",
 		}},
-		checker: checker{"./bridge", "TestNothingIsConfirmedBeforeKafkaAcknowledges"},
+		checker: checker{"./internal/bridge", "TestNothingIsConfirmedBeforeKafkaAcknowledges"},
 		says:    "while Kafka holds everything back",
 	},
 	{
@@ -129,18 +129,18 @@ var mutants = []mutant{
 			"if u.confirms || mustSpeak {",
 			"if f.Stream.frames.waiting.Load() && (u.confirms || mustSpeak) {",
 		}},
-		checker: checker{"./bridge", "TestPostgresKeepsASessionThatReadsNothing"},
+		checker: checker{"./internal/bridge", "TestPostgresKeepsASessionThatReadsNothing"},
 		says:    "the server gave up a session",
 	},
 	{
 		name:    "skip-across-timelines",
 		repeats: "after a promotion events are skipped by an LSN of the old primary: patroni/patroni#1749, EnterpriseDB/pg_failover_slots#10",
 		edits: []edit{{
-			"checkpoint/checkpoint.go",
+			"internal/checkpoint/checkpoint.go",
 			"covered > end {",
 			"covered > end && false {",
 		}},
-		checker: checker{"./checkpoint", "TestResume"},
+		checker: checker{"./internal/checkpoint", "TestResume"},
 		says:    "promoted before it: {From:{Flushed:0/2800 ",
 	},
 	{
@@ -154,7 +154,7 @@ var mutants = []mutant{
 			}
 			s.wire.message = m`,
 		}},
-		checker: checker{"./bridge", "TestPositionsAreTheSameAfterARestartInATransaction"},
+		checker: checker{"./internal/bridge", "TestPositionsAreTheSameAfterARestartInATransaction"},
 		says:    "has position",
 	},
 	{
@@ -172,33 +172,33 @@ var mutants = []mutant{
 		name:    "confirmed-before-checkpoint",
 		repeats: "the slot moves on before the position is saved: osmanahmadxai/SYNCLE#33, airbytehq/airbyte#15214",
 		edits: []edit{{
-			"checkpoint/keeper.go",
+			"internal/checkpoint/keeper.go",
 			"return min(k.Progress().Flushed, event.LSN(k.durable.Load()))",
 			"return k.Progress().Flushed",
 		}},
-		checker: checker{"./bridge", "TestNothingIsConfirmedBeforeItsCheckpoint"},
+		checker: checker{"./internal/bridge", "TestNothingIsConfirmedBeforeItsCheckpoint"},
 		says:    "is confirmed, the checkpoint is at",
 	},
 	{
 		name:    "recreated-slot-taken",
 		repeats: "a slot that was dropped and recreated is taken as if nothing was missing: debezium/debezium#3970",
 		edits: []edit{{
-			"checkpoint/checkpoint.go",
+			"internal/checkpoint/checkpoint.go",
 			"case s.Start > r.From.Flushed:",
 			"case false:",
 		}},
-		checker: checker{"./checkpoint", "TestResume"},
+		checker: checker{"./internal/checkpoint", "TestResume"},
 		says:    "the slot is ahead: <nil>, want a gap",
 	},
 	{
 		name:    "older-copy-taken",
 		repeats: "new events at LSNs that were used before the server was restored are skipped: ours",
 		edits: []edit{{
-			"checkpoint/checkpoint.go",
+			"internal/checkpoint/checkpoint.go",
 			"case max(r.From.Flushed, r.From.Commit) > s.WALEnd:",
 			"case false:",
 		}},
-		checker: checker{"./checkpoint", "TestResume"},
+		checker: checker{"./internal/checkpoint", "TestResume"},
 		says:    "restored from an older copy: <nil>, want a gap",
 	},
 	{
@@ -209,7 +209,7 @@ var mutants = []mutant{
 			"	case refusedAlone, givenUp:\n",
 			"	case refusedAlone, givenUp, noted && s.Poison.Decided[ev.Position] != nil:\n",
 		}},
-		checker: checker{"./bridge", "TestOnlyWhatTheBrokersRefuseNowIsMoved"},
+		checker: checker{"./internal/bridge", "TestOnlyWhatTheBrokersRefuseNowIsMoved"},
 		says:    "dead letters",
 	},
 	{
@@ -220,7 +220,7 @@ var mutants = []mutant{
 			"l.Inflight.Keepalive(m.WALEnd)\n",
 			"\n",
 		}},
-		checker: checker{"./bridge", "TestIdleSlotFollowsForeignWAL"},
+		checker: checker{"./internal/bridge", "TestIdleSlotFollowsForeignWAL"},
 		says:    "WAL ends at",
 	},
 	{
@@ -230,7 +230,7 @@ var mutants = []mutant{
 			{"replication/stream.go", "s := &Stream{cfg: cfg,", "s := &Stream{Confirmed: slot.ConfirmedFlush, cfg: cfg,"},
 			{"replication/stream.go", "s.Confirmed, s.WALEnd = slot.ConfirmedFlush, slot.SnapshotLSN", "s.WALEnd = slot.SnapshotLSN"},
 		},
-		checker: checker{"./bridge", "TestASessionBeginsWhereTheSlotStandsOnceItIsOurs"},
+		checker: checker{"./internal/bridge", "TestASessionBeginsWhereTheSlotStandsOnceItIsOurs"},
 		says:    "the session began at",
 	},
 	{
@@ -252,7 +252,7 @@ var mutants = []mutant{
 			`, {"messages", "true"}}`,
 			"}",
 		}},
-		checker: checker{"./bridge", "TestLogicalMessagesAreAskedFor"},
+		checker: checker{"./internal/bridge", "TestLogicalMessagesAreAskedFor"},
 		says:    "want the message between two rows",
 	},
 	{
@@ -263,7 +263,7 @@ var mutants = []mutant{
 			"defer context.AfterFunc(stop, cancel)()\n",
 			"\n",
 		}},
-		checker: checker{"./bridge", "TestAStopDoesNotWaitForKafka"},
+		checker: checker{"./internal/bridge", "TestAStopDoesNotWaitForKafka"},
 		says:    "although there was nothing to drain",
 	},
 	{
@@ -274,7 +274,7 @@ var mutants = []mutant{
 			"_ = sql.Close(ctx) // it only read\n",
 			"\n",
 		}},
-		checker: checker{"./bridge", "TestAnAttemptThatFailsClosesItsConnections"},
+		checker: checker{"./internal/bridge", "TestAnAttemptThatFailsClosesItsConnections"},
 		says:    "connections are still open",
 	},
 	{
@@ -284,7 +284,7 @@ var mutants = []mutant{
 			"return c.List().delaysEvents() && !c.snapshot.shows(xid, commit)",
 			"return false",
 		}},
-		checker: checker{"./bridge", "TestAnEventWaitsForItsCommit"},
+		checker: checker{"./internal/bridge", "TestAnEventWaitsForItsCommit"},
 		says:    "while the COMMIT waits",
 	},
 	{
@@ -294,7 +294,7 @@ var mutants = []mutant{
 			"if list != Wildcard || s.showsAllBefore(s.nextXID) {",
 			"if list != Wildcard || s.showsAllBefore(s.xmax) {",
 		}},
-		checker: checker{"./bridge", "TestUnderTheWildcardAConfirmationReleasesNoCommit"},
+		checker: checker{"./internal/bridge", "TestUnderTheWildcardAConfirmationReleasesNoCommit"},
 		says:    "in place of the standby",
 	},
 	{
@@ -304,7 +304,7 @@ var mutants = []mutant{
 			"if !u.confirms {",
 			"if false {",
 		}},
-		checker: checker{"./bridge", "TestUnderTheWildcardAConfirmationReleasesNoCommit"},
+		checker: checker{"./internal/bridge", "TestUnderTheWildcardAConfirmationReleasesNoCommit"},
 		says:    "in place of the standby",
 	},
 	{
@@ -315,7 +315,7 @@ var mutants = []mutant{
 			"_ = s.sendFinal(last) // best effort",
 			"// best effort",
 		}},
-		checker: checker{"./bridge", "TestASessionThatFailsConfirmsWhatWasAcknowledged"},
+		checker: checker{"./internal/bridge", "TestASessionThatFailsConfirmsWhatWasAcknowledged"},
 		says:    "the failed session left the slot at",
 	},
 	{
@@ -326,7 +326,7 @@ var mutants = []mutant{
 			"s.disconnected.Store(!yes)",
 			"s.disconnected.CompareAndSwap(false, !yes)",
 		}},
-		checker: checker{"./bridge", "TestTheHurryEndsWithItsReason"},
+		checker: checker{"./internal/bridge", "TestTheHurryEndsWithItsReason"},
 		says:    "after three seconds of ten",
 	},
 	{
@@ -337,7 +337,7 @@ var mutants = []mutant{
 			"return k.Confirmable()",
 			"return min(k.Confirmable(), c.stream.Confirmed)",
 		}},
-		checker: checker{"./bridge", "TestTheHurryEndsWithItsReason"},
+		checker: checker{"./internal/bridge", "TestTheHurryEndsWithItsReason"},
 		says:    "after the interval",
 	},
 	{
@@ -348,7 +348,7 @@ var mutants = []mutant{
 			"return s.runner.sent.CommitLSN",
 			"return 0",
 		}},
-		checker: checker{"./bridge", "TestLostWALIsReportedAsFarAsItWasSent"},
+		checker: checker{"./internal/bridge", "TestLostWALIsReportedAsFarAsItWasSent"},
 		says:    "the log lacks",
 	},
 	{
@@ -359,7 +359,7 @@ var mutants = []mutant{
 			"context.WithTimeout(stop, outlet.OpenTimeout)",
 			"context.WithCancel(stop)",
 		}},
-		checker: checker{"./bridge", "TestASilentPostgresDoesNotHoldUpASessionForEver"},
+		checker: checker{"./internal/bridge", "TestASilentPostgresDoesNotHoldUpASessionForEver"},
 		says:    "a minute after Postgres answers again",
 	},
 	{
@@ -421,22 +421,22 @@ var mutants = []mutant{
 		name:    "standing-by-forgives-a-leader",
 		repeats: "two instances that fail in turn go on for ever",
 		edits: []edit{{
-			"bridge/lasting.go",
+			"internal/bridge/lasting.go",
 			"case standsBy && progressed &&",
 			"case standsBy &&",
 		}},
-		checker: checker{"./bridge", "TestOnlyProgressForgivesALeader"},
+		checker: checker{"./internal/bridge", "TestOnlyProgressForgivesALeader"},
 		says:    "runs, want halts",
 	},
 	{
 		name:    "errors-of-a-standby-add-up",
 		repeats: "a standby ends at its third error, although weeks lie between them",
 		edits: []edit{{
-			"bridge/lasting.go",
+			"internal/bridge/lasting.go",
 			"if sawLeader && !hasLed {",
 			"if sawLeader && false {",
 		}},
-		checker: checker{"./bridge", "TestStandingByAndAPauseForgiveAStandby"},
+		checker: checker{"./internal/bridge", "TestStandingByAndAPauseForgiveAStandby"},
 		says:    "errors count, want 2",
 	},
 	{

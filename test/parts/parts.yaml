@@ -60,7 +60,7 @@
   about: The unit tests of the concurrent packages, under the race detector (needs a C compiler)
   flags: -parallel 4
   runs:
-    - in: bridge internal/impl/... internal/delivery/... sink/kafka/kafkaclient/... internal/ops/daemon cmd/walferry replication checkpoint/... sink/... consume/...
+    - in: bridge internal/impl/... internal/delivery/... sink/kafka/kafkaclient/... internal/ops/daemon cmd/walferry replication internal/checkpoint/... sink/... consume/...
       race: true
       skip: >-
         ^TestEachCommandInAMessageExists$ ^TestIndexIsFineFirstAndCoarseLater$ ^TestNoAdviceAcceptsAGapBeforeRecover$

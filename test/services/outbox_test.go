@@ -25,8 +25,8 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/outbox"
-	"github.com/walferry/walferry/route"
 )
 
 func newWriter(t testing.TB, cfg outbox.Config) *outbox.Writer {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/saga"
 )

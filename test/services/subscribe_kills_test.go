@@ -19,9 +19,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/impl/wiring"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 

@@ -3,7 +3,7 @@ package sim
 import (
 	"time"
 
-	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/checkpoint"
 )
 
 // position is a checkpoint.

@@ -8,8 +8,8 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config/input"
+	"github.com/walferry/walferry/internal/event"
 )
 
 const day = 24 * time.Hour

@@ -4,7 +4,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // headerName matches the name before a header's value, as Kafka's console consumer, kcat and JSON have it.

@@ -3,10 +3,10 @@ package compaction
 import (
 	"cmp"
 
-	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // keyHistory is what is known about an event for a compacted topic, and about

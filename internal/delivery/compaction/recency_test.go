@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/event"
 )
 
 func TestRecency(t *testing.T) {

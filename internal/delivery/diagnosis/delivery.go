@@ -17,8 +17,8 @@ import (
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/route"
 )
 
 // CheckDelivery reports events that the bridge has not delivered, or cannot vouch for. The stored progress must agree

@@ -8,13 +8,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
-	"github.com/walferry/walferry/route"
 )
 
 // PoisonNote describes an unpublishable event, without its payload or key, and is stored beside the checkpoint. The bridge writes one when it halts

@@ -14,8 +14,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/testkit/repo"
-	"github.com/walferry/walferry/route"
 )
 
 // After `dlq add --same-reason`, the stored decision covers later events by the text of their
@@ -43,19 +43,19 @@ var reasonFields = map[string][]string{
 // reasonHelpers are the declarations, by folder, that supply a part of a reason, or that match one.
 // A name such as Router.check is a method.
 var reasonHelpers = map[string][]string{
-	"decode":                     {"Config.Where", "Decoder.beginArray", "members.end", "members.finish"},
-	"internal/broker":            {"EndsConnection"},
-	"internal/config":            {"IllegalSubject", "illegalText"},
-	"internal/delivery/halt":     {"HasNoDestination", "PoisonNote.isAboutMessage", "internalError", "synonyms"},
-	"internal/delivery/publish":  {"whyParked"},
-	"internal/format/amqpfields": {"Decode", "checkProperty", "convert", "number"},
-	"sink/rabbitmq":              {"unbound", "whyDelayed"},
-	"sink/sender":                {"link.refusal"},
-	"sink/webhook":               {"answers"},
-	"internal/lib/jsondepth":     {"TooDeep"},
-	"route":                      {"IllegalTopic", "Router.check", "addMembers", "setPartition", "setTime", "withoutKafka"},
-	"sink":                       {"PublishError.Why"},
-	"sink/kafka":                 {"limits.rejects"},
+	"decode":                    {"Config.Where", "Decoder.beginArray", "members.end", "members.finish"},
+	"internal/broker":           {"EndsConnection"},
+	"internal/config":           {"IllegalSubject", "illegalText"},
+	"internal/delivery/halt":    {"HasNoDestination", "PoisonNote.isAboutMessage", "internalError", "synonyms"},
+	"internal/delivery/publish": {"whyParked"},
+	"internal/route/amqpfields": {"Decode", "checkProperty", "convert", "number"},
+	"sink/rabbitmq":             {"unbound", "whyDelayed"},
+	"sink/sender":               {"link.refusal"},
+	"sink/webhook":              {"answers"},
+	"internal/lib/jsondepth":    {"TooDeep"},
+	"route":                     {"IllegalTopic", "Router.check", "addMembers", "setPartition", "setTime", "withoutKafka"},
+	"sink":                      {"PublishError.Why"},
+	"sink/kafka":                {"limits.rejects"},
 }
 
 func TestStoredReasonsKeepTheirWording(t *testing.T) {
@@ -118,7 +118,7 @@ func reasonIn(node ast.Node, folder string) ast.Node {
 		if slices.Contains(reasonCalls, lastName(n.Fun)) {
 			return n
 		}
-		if folder == "internal/format/schema" && lastName(n.Fun) == "halt" {
+		if folder == "internal/route/schema" && lastName(n.Fun) == "halt" {
 			return n.Args[1] // the first argument is a hint, which is not stored
 		}
 	case *ast.CompositeLit:

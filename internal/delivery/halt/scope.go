@@ -3,7 +3,7 @@ package halt
 import (
 	"time"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // Scope extends the operator's decision to dead-letter one event to other unpublishable events. The zero Scope covers only that one event.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // Releases have applied Kafka's rules with every broker, and have stored its reasons in decisions.

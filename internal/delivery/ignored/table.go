@@ -11,7 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // FormerTable applies a Former to the rows of one table. A nil *FormerTable has

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/route"
 )
 
 // A broker or a proxy may end the connection because of one event, without saying so. That event is found in two steps.

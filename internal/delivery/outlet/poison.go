@@ -16,10 +16,10 @@ import (
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
-	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/sink"

@@ -19,7 +19,7 @@ package guard
 import (
 	"time"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 func TestLag(t *testing.T) {

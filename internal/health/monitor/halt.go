@@ -1,6 +1,6 @@
 package monitor
 
-import "github.com/walferry/walferry/event"
+import "github.com/walferry/walferry/internal/event"
 
 // keptHalt is a halt that outlasts the sessions which try to get past it.
 type keptHalt struct {

@@ -5,8 +5,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/event"
 )
 
 func TestALeftoverSlotHasAValueWhileItDoesNotMove(t *testing.T) {

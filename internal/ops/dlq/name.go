@@ -7,16 +7,16 @@ import (
 	"strings"
 	"time"
 
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/deadletter"
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/route"
 )
 
 // Name is how a person names an event: by its id, or else by its position.

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // isForeign reports whether a record with the id is that of a row in another database. Databases may share a topic, and only a claim check

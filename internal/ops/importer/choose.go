@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/walferry/walferry/route/debezium"
+	"github.com/walferry/walferry/internal/route/debezium"
 )
 
 // prefer returns the definitions that fit, or all if none does.

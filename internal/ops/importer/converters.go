@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/walferry/walferry/route/debezium"
+	"github.com/walferry/walferry/internal/route/debezium"
 )
 
 const jsonConverter = "org.apache.kafka.connect.json.JsonConverter"

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/walferry/walferry/route/debezium"
+	"github.com/walferry/walferry/internal/route/debezium"
 )
 
 // WorkerError is a mistake in Input.Worker.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/walferry/walferry/route/debezium"
+	"github.com/walferry/walferry/internal/route/debezium"
 )
 
 const maxTransforms = 100

@@ -9,12 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/replication"
-	"github.com/walferry/walferry/route"
 )
 
 // judged is what a comparison of a few rows and records finds: defects by kind, tuple and offset, and what is counted beside them.

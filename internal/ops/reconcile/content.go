@@ -7,12 +7,12 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/format"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/route/format"
 )
 
 // maxHeaders limits how many names of headers are compared, because rows can choose them.

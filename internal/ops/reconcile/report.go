@@ -10,7 +10,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // line is one JSON line of the --report output, describing a mismatch. It omits the event's payload and key.

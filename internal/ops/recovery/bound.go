@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/table"
 )

@@ -8,9 +8,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/replication"
 )

@@ -15,8 +15,8 @@ import (
 	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/replication"
-	"github.com/walferry/walferry/route"
 )
 
 // candidates are the rows of a snapshot that may not have been published, with

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"

@@ -9,8 +9,8 @@ import (
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/replication"
-	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // Report summarizes what a replay published.

@@ -16,13 +16,13 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/ignored"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/jsondepth"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/sink/file"
 )
 

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/replication"
-	"github.com/walferry/walferry/route"
 )
 
 // errUnread ends a stream whose output nobody reads, because its slot would keep WAL without limit.

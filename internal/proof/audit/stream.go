@@ -5,8 +5,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )

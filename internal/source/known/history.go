@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // Table implements decode.History.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/replication"
 )
 

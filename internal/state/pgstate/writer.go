@@ -3,7 +3,7 @@ package pgstate
 import (
 	"context"
 
-	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/state"
 )
 

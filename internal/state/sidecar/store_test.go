@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/checkpoint"
 )
 
 func TestTheFileKeepsItsCheckpointWhileAGapIsOpen(t *testing.T) {

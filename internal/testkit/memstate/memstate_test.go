@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/testkit/statetest"
-	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/file"
 )

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/route"
 )
 
 func letter(n int) *state.Letter {

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/state"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // Copies describes what a server offers to a catch-up: temporary copies of the slot, which SQL advances and decodes. The rules are those

@@ -23,7 +23,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // Config describes a Server. Only Slot is required.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // synchronous is the model of synchronous replication. The server's lock guards it.

@@ -3,7 +3,7 @@ package walsender
 import (
 	"time"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/testkit/certs"
 	"github.com/walferry/walferry/internal/testkit/servers"
@@ -57,7 +57,7 @@ const (
 	privateKey     = "PRIVATE KEY"
 )
 
-// Parts of the hints in bridge/errors.go.
+// Parts of the hints in internal/bridge/errors.go.
 const (
 	CheckCertificate = "check the CA, the host name and the validity of the certificate"
 	CheckLogin       = "check user, password, client certificate and pg_hba.conf"

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/monitor"
 )
 

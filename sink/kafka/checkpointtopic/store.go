@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/sink/kafka/compacted"
 	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )

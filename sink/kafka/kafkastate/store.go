@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 
-	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink/kafka"
 	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
 	"github.com/walferry/walferry/sink/kafka/compacted"

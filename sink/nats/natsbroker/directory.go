@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // knownFor is how long an answer about streams is used where a newer one might differ.

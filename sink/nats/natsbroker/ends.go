@@ -9,7 +9,7 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // groupPrefix and the name of a stream make the name of a group: the subjects in that stream that match the patterns of the last Ends.

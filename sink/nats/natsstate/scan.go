@@ -14,10 +14,10 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink/nats/natsbroker"
 )
 

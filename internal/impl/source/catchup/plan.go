@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 const (

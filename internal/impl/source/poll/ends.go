@@ -6,9 +6,9 @@ import (
 	"maps"
 	"time"
 
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/state"
 )

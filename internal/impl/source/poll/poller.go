@@ -13,13 +13,13 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/route"
 )
 
 // Output publishes the rows that a Poller finds.

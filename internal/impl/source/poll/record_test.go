@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/state"
 )
 

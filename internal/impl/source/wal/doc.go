@@ -20,7 +20,7 @@
 //     checkpoints.reopenStore.
 //   - After a failure, Postgres may be waiting to shut down. So the last
 //     checkpoint gets little time: see LastWriteTimeout.
-//   - Postgres translates the texts of its errors. So bridge/errors.go knows
+//   - Postgres translates the texts of its errors. So internal/bridge/errors.go knows
 //     them by SQLSTATE, source file or function.
 //   - If a connection breaks in the middle of an answer, pgx may return only
 //     pgconn.ErrConnClosed. So that is a network error.

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/checkpoint"
 )
 
 // timeIndex has the times and LSNs of past checkpoints, for retain.max_age. It is safe for concurrent use, and stays empty until set is called.

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -1,9 +1,9 @@
 package wal
 
 import (
-	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/hint"
 )

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // What is kept by its size may be days old, and when it was published is known for as long as the index knows it.

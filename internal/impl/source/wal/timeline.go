@@ -4,7 +4,7 @@ import (
 	"context"
 	"math"
 
-	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/state"

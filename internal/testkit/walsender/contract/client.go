@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // patience limits every wait for something that must happen. moment is how long a test waits for something that must not.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 )
 
 // testOrder: transactions come complete and one after another, in the order of their commits.

@@ -17,12 +17,12 @@ import (
 	"github.com/xi2/xz"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/ops/importer"
+	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/route/debezium"
 	"github.com/walferry/walferry/internal/testkit/world"
-	"github.com/walferry/walferry/route"
-	"github.com/walferry/walferry/route/debezium"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )

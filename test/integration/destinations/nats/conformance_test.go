@@ -7,10 +7,10 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/statetest"
-	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/nats/natsstate"
 	"github.com/walferry/walferry/sink/sinktest"

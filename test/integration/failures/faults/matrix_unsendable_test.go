@@ -6,8 +6,8 @@ import (
 	"context"
 	"strings"
 
-	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"

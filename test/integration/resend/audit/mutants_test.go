@@ -28,7 +28,7 @@ var edits = []struct{ file, old, new string }{
 	{"internal/impl/source/wal/loop.go", "\tc, err := l.Decoder.Decode(m.Data)", "if m.Data[0] == 'I' && event.Drops(`before decoding`) {\nreturn nil\n}\nc, err := l.Decoder.Decode(m.Data)"},
 	{"internal/impl/source/wal/delivery.go", "\tindex := ev.Position.Index", "if decode.Drops(`before the broker`) {\nreturn nil\n}\nindex := ev.Position.Index"},
 	{"internal/impl/source/poll/poller.go", "p.unacknowledged.Add(1)", "p.unacknowledged.Add(1)\nif event.Drops(`in the poller`) {\np.done(b, i, fail)(nil)\ncontinue\n}"},
-	{"event/drops.go", "", "package event" + dropsSource},
+	{"internal/event/drops.go", "", "package event" + dropsSource},
 	{"decode/drops.go", "", "package decode" + dropsSource},
 }
 

@@ -11,10 +11,10 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/testkit/world"
 )

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/testkit/world"
 	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
