@@ -2,7 +2,7 @@
 // events. It is a set of pure functions of bytes: no I/O, no clock, no logger,
 // no goroutine, and no allocation per row.
 //
-// Loop.Run in internal/impl/source/wal/loop.go calls it for each message of a replication.Stream, and passes the events on to a sink.Sink.
+// Loop.Run in internal/wal/loop.go calls it for each message of a replication.Stream, and passes the events on to a sink.Sink.
 //
 // The formats are described in "Logical Replication Message Formats" in the
 // Postgres manual (src/backend/replication/logical/proto.c), protocol version 1.

@@ -2,12 +2,12 @@
 // replication slot, reads its stream, and confirms LSNs. It knows LSNs, slots
 // and publications, and nothing of outboxes or Kafka.
 //
-// Loop.Run in internal/impl/source/wal/loop.go joins this package with decode and sink: it receives each message of a Stream, decodes it, and
+// Loop.Run in internal/wal/loop.go joins this package with decode and sink: it receives each message of a Stream, decodes it, and
 // has its event published.
 //
 // Inflight computes the LSN up to which all events are acknowledged, and no later one is ever
 // confirmed. A bridge also waits until a checkpoint covers it: see checkpoints.confirmable in
-// internal/impl/source/wal. Feedback then sends that LSN. If the stream has failed, Postgres no
+// internal/wal. Feedback then sends that LSN. If the stream has failed, Postgres no
 // longer reads it, so a session that ends may call Slot.Advance instead.
 //
 // The traps of connections:

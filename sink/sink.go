@@ -1,6 +1,6 @@
 // Package sink defines the interface of the destinations that walferry publishes events to.
 //
-// Loop.Run in internal/impl/source/wal/loop.go gets these events from the packages replication and decode. Its handler publishes them.
+// Loop.Run in internal/wal/loop.go gets these events from the packages replication and decode. Its handler publishes them.
 //
 // The sinks for Kafka and for files are public, and are subpackages of this one. Those for JetStream, RabbitMQ, SQS, SNS and webhooks are in
 // internal/impl/broker, together with all else that commands need of a destination. Package sinktest has the tests that each sink must pass.

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/internal/impl/source/poll"
+	"github.com/walferry/walferry/internal/poll"
 	"github.com/walferry/walferry/internal/testkit/demo"
 	"github.com/walferry/walferry/internal/testkit/queues"
 	"github.com/walferry/walferry/internal/testkit/receiver"

@@ -12,9 +12,9 @@ import (
 
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // advisor completes the commands in what a command prints for people, so that they can be pasted. See hint.Target. Events, SQL and

@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/auditing"
-	"github.com/walferry/walferry/internal/proof/audit"
 )
 
 // errUnsent has the exit code exitDefects.

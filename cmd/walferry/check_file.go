@@ -9,7 +9,7 @@ import (
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // minCheckTime is how long checkFile may take even with a shorter --timeout, which is meant for the waits of a command.

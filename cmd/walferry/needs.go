@@ -9,8 +9,8 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/dlq"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // need says why a command cannot work with a database of the configuration, or returns nil.

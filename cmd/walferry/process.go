@@ -9,8 +9,8 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/tracing"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/pg"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // process is what the commands of one execution share.

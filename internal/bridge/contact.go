@@ -7,10 +7,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // contactHint returns the advice that names the setting, if err is a failure to connect or to log in. Otherwise it returns general, the hint

@@ -11,13 +11,13 @@ import (
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/impl/source/wal"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wal"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // brokersRetry is how often a halted bridge retries an event that the brokers rejected, in case their configuration has changed,

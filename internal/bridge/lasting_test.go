@@ -11,9 +11,9 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/walsender"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 func (r *rig) mustBe(outcome string) {

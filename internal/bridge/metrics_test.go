@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/wal"
 )
 
 // instrument has a bridge that does not run yet report to a registry.

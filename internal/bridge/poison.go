@@ -6,7 +6,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // SkipTransaction moves the checkpoint past a transaction that Postgres cannot send from the given position onward. Earlier events are already

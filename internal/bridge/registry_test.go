@@ -5,8 +5,8 @@ import (
 	"io"
 	"testing"
 
-	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/route/schema"
+	"github.com/walferry/walferry/internal/wal"
 	"github.com/walferry/walferry/sink"
 )
 

@@ -23,10 +23,10 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/refusal"
 	"github.com/walferry/walferry/internal/testkit/walsender"
+	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
 	"github.com/walferry/walferry/sink/kafka/kafkastate"
 )

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // followHostsEvery is how often a bridge without sessions checks that its server still answers.

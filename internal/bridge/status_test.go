@@ -16,7 +16,7 @@ import (
 
 	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/wal"
 )
 
 // ask sends a request to the admin API of some bridges.

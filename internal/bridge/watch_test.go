@@ -12,8 +12,8 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/testkit/walsender"
+	"github.com/walferry/walferry/internal/wal"
 )
 
 // A table that is taken out of the publication would be lost in silence.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/pg"
-	"github.com/walferry/walferry/internal/proof/audit"
 )
 
 // Age has the SQL conditions that compare the rows of an outbox table with a time.

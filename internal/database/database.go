@@ -12,7 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/edit"
-	"github.com/walferry/walferry/internal/source/known"
+	"github.com/walferry/walferry/internal/source/history"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/state/sidecar"
 	"github.com/walferry/walferry/sink"
@@ -40,7 +40,7 @@ type DB struct {
 	// Classify returns the class of an error of a sink or a store, and a hint for the operator. ok is false for other errors.
 	Classify func(err error) (class sink.Class, hint string, ok bool)
 
-	memory *known.Memory // set by Remember
+	memory *history.Memory // set by Remember
 }
 
 // Opener opens the entries of one process.

@@ -7,8 +7,8 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // Ignoring decides which events ignore.topics leaves out. It goes by the name of the topic alone, so such an event is never poison: the name

@@ -6,8 +6,8 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/table"
 )
 
 func ignoringSettings(t *testing.T) Settings {

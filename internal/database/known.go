@@ -13,17 +13,17 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/source/edit"
-	"github.com/walferry/walferry/internal/source/known"
+	"github.com/walferry/walferry/internal/source/history"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
 // Sources returns what the configuration says about the sources of events.
-func (o Settings) Sources() *known.Config {
+func (o Settings) Sources() *history.Config {
 	db := o.Database
-	cfg := &known.Config{IgnoredTables: db.Ignore.Tables, IgnoredPrefixes: db.Ignore.Prefixes}
+	cfg := &history.Config{IgnoredTables: db.Ignore.Tables, IgnoredPrefixes: db.Ignore.Prefixes}
 	for _, t := range slices.Concat(o.ConfiguredOutbox(), db.Patterns) {
-		cfg.Tables = append(cfg.Tables, known.Entry{Table: t.Table, Uses: o.uses(&t.Routing), Former: t.FormerColumns})
+		cfg.Tables = append(cfg.Tables, history.Entry{Table: t.Table, Uses: o.uses(&t.Routing), Former: t.FormerColumns})
 	}
 	for _, m := range db.Messages {
 		if m.Prefix != "" {
@@ -33,7 +33,7 @@ func (o Settings) Sources() *known.Config {
 	return cfg
 }
 
-// uses returns a value for known.Entry.Uses. Its keys are stored, so they must not change.
+// uses returns a value for history.Entry.Uses. Its keys are stored, so they must not change.
 func (o Settings) uses(r *config.Routing) map[string]string {
 	uses, used := map[string]string{}, map[string]bool{}
 	add := func(use, column string) { uses[use], used[column] = column, true }
@@ -48,10 +48,10 @@ func (o Settings) uses(r *config.Routing) map[string]string {
 		}
 	}
 	for header, column := range r.Headers {
-		add("header "+header+known.Optional, column)
+		add("header "+header+history.Optional, column)
 	}
 	for property, column := range r.Properties {
-		add("property "+property+known.Optional, column)
+		add("property "+property+history.Optional, column)
 	}
 	columns := o.columns(r)
 	others := 0
@@ -61,7 +61,7 @@ func (o Settings) uses(r *config.Routing) map[string]string {
 		case i < decode.StandardRoles && i != decode.RoleType:
 			add(decode.Roles[i].Name, c.Name)
 		case i < len(decode.Roles):
-			add(decode.Roles[i].Name+known.Optional, c.Name)
+			add(decode.Roles[i].Name+history.Optional, c.Name)
 		case !used[c.Name]:
 			others++
 			add(fmt.Sprint("field ", others), c.Name)
@@ -72,7 +72,7 @@ func (o Settings) uses(r *config.Routing) map[string]string {
 
 // Remember returns db with the memory of earlier sources that is among the values of its store. Its decoders then read rows by that memory too.
 func (db DB) Remember(values state.Values) DB {
-	db.memory = known.New(db.Sources(), db.CheckpointKey())
+	db.memory = history.New(db.Sources(), db.CheckpointKey())
 	db.memory.Load(values)
 	return db
 }
@@ -103,14 +103,14 @@ func (db DB) RecallNow(ctx context.Context) (DB, error) {
 }
 
 // Memory returns what db knows of earlier sources. Without Remember or Recall, that is only what the configuration says.
-func (db DB) Memory() *known.Memory {
+func (db DB) Memory() *history.Memory {
 	if db.memory == nil {
 		db = db.Remember(nil)
 	}
 	return db.memory
 }
 
-// UseSources brings the memory of o up to date for the next writer of the checkpoint, which stores it with known.Memory.Beside. o must come
+// UseSources brings the memory of o up to date for the next writer of the checkpoint, which stores it with history.Memory.Beside. o must come
 // from Remember.
 func UseSources(ctx context.Context, db DB, values state.Values, server checkpoint.ServerState, p *replication.Publication) error {
 	db.memory.Load(values)
@@ -121,7 +121,7 @@ func UseSources(ctx context.Context, db DB, values state.Values, server checkpoi
 
 // CheckSources fails if a table of outbox was renamed, or is spelled otherwise in the catalog. It returns the patterns that match no table, and
 // the former sources that still exist.
-func CheckSources(ctx context.Context, db DB, conn *pgx.Conn, systemID string) (unmatched []string, former []known.Former, err error) {
+func CheckSources(ctx context.Context, db DB, conn *pgx.Conn, systemID string) (unmatched []string, former []history.Former, err error) {
 	if former, err = formerTables(ctx, db, conn, systemID); err == nil {
 		unmatched, err = db.Sources().CheckNames(ctx, conn)
 	}
@@ -129,12 +129,12 @@ func CheckSources(ctx context.Context, db DB, conn *pgx.Conn, systemID string) (
 }
 
 // formerTables returns the former sources that still exist. It fails if a table that outbox names exists only under another name.
-func formerTables(ctx context.Context, db DB, conn *pgx.Conn, systemID string) ([]known.Former, error) {
+func formerTables(ctx context.Context, db DB, conn *pgx.Conn, systemID string) ([]history.Former, error) {
 	tables, err := db.Memory().Survey(ctx, conn, systemID)
 	if err != nil {
 		return nil, err
 	}
-	renames := edit.Deployment{Tables: known.Tables{Renamed: tables.Renamed}}
+	renames := edit.Deployment{Tables: history.Tables{Renamed: tables.Renamed}}
 	return tables.Former, edit.Compare(FileOf(db), renames).Err(false)
 }
 

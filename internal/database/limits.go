@@ -1,8 +1,8 @@
 package database
 
 import (
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink/kafka"
 )

@@ -8,16 +8,16 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/proof/audit"
-	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/internal/source/known"
+	"github.com/walferry/walferry/internal/source/history"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 
-// Align makes checkpoint c comparable with the publication p, by the stored values: see known.Memory.Align and AcceptReplaced.
+// Align makes checkpoint c comparable with the publication p, by the stored values: see history.Memory.Align and AcceptReplaced.
 func (db DB) Align(ctx context.Context, values state.Values, c *checkpoint.Checkpoint, p *replication.Publication) error {
 	db = db.Remember(values)
 	db.memory.Align(c, p)
@@ -56,7 +56,7 @@ func (db DB) AcceptReplaced(ctx context.Context, was replication.Membership, p *
 }
 
 // leavesNoGap judges one replacement. counted says that the totals of the table, if the audit is on, begin with its first event.
-func (db DB) leavesNoGap(ctx context.Context, conn *pgx.Conn, r known.Replacement, counted bool) (bool, error) {
+func (db DB) leavesNoGap(ctx context.Context, conn *pgx.Conn, r history.Replacement, counted bool) (bool, error) {
 	formerIsGone, err := isDropped(ctx, conn, r.Former)
 	switch {
 	case err != nil:

@@ -11,9 +11,9 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/tracing"
 	"github.com/walferry/walferry/internal/lib/pg"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state/sidecar"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // Settings are what the configuration and the command line say about one database. wiring.Process.Open makes a DB of them.

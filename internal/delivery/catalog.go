@@ -13,7 +13,7 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/prepared"
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // This file reads the parts of the outbox tables from the catalog. parts.go compares them with the stored ones.

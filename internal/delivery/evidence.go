@@ -12,8 +12,8 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/lib/spill"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // Evidence tells the state of events from what walferry has recorded: the streak, the dead letters, and the rows that were

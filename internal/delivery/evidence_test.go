@@ -8,9 +8,9 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 )
 
 func letter(id, payload string, xid uint32, how state.Outcome) *state.Letter {

@@ -1,8 +1,8 @@
 package delivery
 
 import (
-	"github.com/walferry/walferry/internal/proof/audit"
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/audit"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // RowHeader is what is needed of a row to decide whether it may be deleted.

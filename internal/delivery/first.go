@@ -3,9 +3,9 @@ package delivery
 import (
 	"context"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // KeptRow is the row of a dead letter that does not hold its event. The row is the only copy of the event.

@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // streamedEvidence is desk.evidence for the WAL, the only source that leaves out rows.

@@ -11,10 +11,10 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
-	"github.com/walferry/walferry/internal/source/known"
+	"github.com/walferry/walferry/internal/source/history"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -25,7 +25,7 @@ type Opener struct {
 	router  *route.Router
 	sources []*config.Routing
 	parks   bool
-	memory  *known.Memory
+	memory  *history.Memory
 	large   table.Large
 }
 

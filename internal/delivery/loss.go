@@ -11,9 +11,9 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/pg"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // topicLoss finds the rows that can have gone to a lost topic, by the rule of docs/adr/0019. A nil *topicLoss has no

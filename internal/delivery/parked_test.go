@@ -3,7 +3,7 @@ package delivery
 import (
 	"testing"
 
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/table"
 )
 
 func TestTheLetterOfARewrittenRowMayParkLowerTransactionIDs(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // The xmin of a row proves that the slot has sent it only if the row was inserted into the outbox table, and has kept

@@ -4,9 +4,9 @@ import (
 	"encoding/json"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // With polling, no Streak is stored: the class of a row, which Postgres computes from its mark or from polling's

@@ -7,9 +7,9 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // The states are those of rows with the classes pending, held, delivered, skipped, earlier and other, in that order.

@@ -9,8 +9,8 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/spill"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // Ranks tells where the order column puts the rows of dead letters. Unlike a transaction ID, that survives an UPDATE

@@ -1,6 +1,6 @@
 package delivery
 
-import "github.com/walferry/walferry/internal/proof/audit"
+import "github.com/walferry/walferry/internal/audit"
 
 // Facts are all that decides the PruneDecision of a row. Evidence collects them.
 type Facts struct {

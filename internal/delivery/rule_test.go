@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/audit"
 )
 
 func byTotals(f Facts) bool {

@@ -5,8 +5,8 @@ import (
 	"errors"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // ReadMessages calls visit with each outbox row that the queries select, and the outgoing message built from it. If the row can never be

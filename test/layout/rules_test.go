@@ -124,7 +124,7 @@ var rules = []rule{
 
 	// Single packages in internal.
 	{
-		in: "./internal/proof/table/...",
+		in: "./internal/table/...",
 		only: `github.com/jackc/pgerrcode github.com/jackc/pgx/v5/... ./decode ./internal/event ./replication ./internal/route
 			./internal/lib/hint ./internal/lib/match ./internal/lib/pg ./internal/lib/searchpath ./internal/lib/wait`,
 		why: "it knows rows and events, and nothing of brokers",
@@ -156,7 +156,7 @@ var rules = []rule{
 	// The layers of the binary.
 	{
 		in:    "./internal/bridge/...",
-		never: "./internal/ops/... ./internal/impl/source/poll/...",
+		never: "./internal/ops/... ./internal/poll/...",
 		why:   "the running bridge knows no command, and runs a source through outlet.Runner",
 	},
 	{
@@ -168,14 +168,14 @@ var rules = []rule{
 	{
 		in:     "./internal/...",
 		except: "./internal/ops/... ./internal/testkit/...",
-		never:  "./internal/impl/wiring",
+		never:  "./internal/wiring",
 		why:    "only wiring chooses brokers, stores and sources, and what lies below it gets a database.DB",
 	},
 	{
-		in: `./internal/proof/audit/... ./internal/database/... ./internal/delivery/... ./internal/health/monitor/...
+		in: `./internal/audit/... ./internal/database/... ./internal/delivery/... ./internal/health/monitor/...
 			./internal/ops/doctor/... ./internal/ops/find/... ./internal/ops/pause/... ./internal/ops/prune/...
 			./internal/ops/reconcile/... ./internal/ops/status/...`,
-		never: "./internal/impl/source/poll/... ./internal/impl/source/wal/...",
+		never: "./internal/poll/... ./internal/wal/...",
 		why:   "these packages serve every source, so they ask the source.Source",
 	},
 	{

@@ -1,12 +1,12 @@
 package main
 
-const audit = "internal/proof/audit/"
+const audit = "internal/audit/"
 
-var byCrashesOfTotals = checker{"./internal/proof/audit", "TestEachAcknowledgedRowCountsOnceAcrossCrashes"}
+var byCrashesOfTotals = checker{"./internal/audit", "TestEachAcknowledgedRowCountsOnceAcrossCrashes"}
 
-var bySearches = checker{"./internal/proof/audit", "TestTheSearchNeverClearsAnUnsentRow"}
+var bySearches = checker{"./internal/audit", "TestTheSearchNeverClearsAnUnsentRow"}
 
-var byResets = checker{"./internal/proof/audit", "TestTotalsCountOnlyTheirOwnTable"}
+var byResets = checker{"./internal/audit", "TestTotalsCountOnlyTheirOwnTable"}
 
 // ofAudit are the bugs to plant in the totals, and in the rules that judge by them.
 var ofAudit = []mutant{
@@ -41,15 +41,15 @@ var ofAudit = []mutant{
 	{
 		name:    "wider-pattern-makes-tables-new",
 		repeats: "the history of a table that an edit has added is reported as unsent",
-		edits:   []edit{{"internal/source/known/pattern.go", "p.Until == 0 && matchesAny(p.Tables, name)", "true"}},
-		checker: checker{"./internal/source/known", "TestWhichTablesAreNew"},
+		edits:   []edit{{"internal/source/history/pattern.go", "p.Until == 0 && matchesAny(p.Tables, name)", "true"}},
+		checker: checker{"./internal/source/history", "TestWhichTablesAreNew"},
 		says:    "got the new tables",
 	},
 	{
 		name:    "put-back-passes-for-reset",
 		repeats: "a table that has left the publication for a while is taken for a new one",
-		edits:   []edit{{"internal/source/known/pattern.go", `t.Published != "" && t.Published != now`, "false"}},
-		checker: checker{"./internal/source/known", "TestWhichTablesAreReplaced"},
+		edits:   []edit{{"internal/source/history/pattern.go", `t.Published != "" && t.Published != now`, "false"}},
+		checker: checker{"./internal/source/history", "TestWhichTablesAreReplaced"},
 		says:    "put back",
 	},
 	{
@@ -63,7 +63,7 @@ var ofAudit = []mutant{
 		name:    "audit-corrects-busy-period",
 		repeats: "rows that are sent but not visible yet are taken for deleted ones",
 		edits:   []edit{{audit + "judge.go", "confirmed := p.repeated && !p.busy", "confirmed := p.repeated"}},
-		checker: checker{"./internal/proof/audit", "TestRowsThatAreNotVisibleYetAreNotTakenForDeleted"},
+		checker: checker{"./internal/audit", "TestRowsThatAreNotVisibleYetAreNotTakenForDeleted"},
 		says:    "a false alarm",
 	},
 	{
@@ -91,7 +91,7 @@ var ofAudit = []mutant{
 		name:    "altered-column-excuses",
 		repeats: "a new type of the id excuses a table with more rows than were sent: ours",
 		edits:   []edit{{audit + "altered.go", "c.excess > 0 || ", ""}},
-		checker: checker{"./internal/proof/audit", "TestAnAlteredColumnHidesNoSurplus"},
+		checker: checker{"./internal/audit", "TestAnAlteredColumnHidesNoSurplus"},
 		says:    "a surplus is hidden",
 	},
 }

@@ -40,7 +40,7 @@ var ofTransactions = []mutant{
 		edits: []edit{
 			{"sink/kafka/kafkastate/store.go", "systemID + \"/\" + s.Key,", "systemID + \"/\" + s.Key + \"/\" + s.Instance,"},
 			{"sink/kafka/kafkastate/store.go", "Topic, Key ", "Instance, Topic, Key "},
-			{"internal/impl/wiring/kafka.go", "Broker: o.kafka(),", "Instance: string(o.Database.DSN), Broker: o.kafka(),"},
+			{"internal/wiring/kafka.go", "Broker: o.kafka(),", "Instance: string(o.Database.DSN), Broker: o.kafka(),"},
 		},
 		checker: checker{"./test/sim", "TestZombies"},
 		says:    "duplicates:",
@@ -78,7 +78,7 @@ var ofTransactions = []mutant{
 		name:    "gap-of-the-past",
 		repeats: "what was found before an instance was frozen is compared with its successor's checkpoint, and looks like a gap",
 		edits: []edit{{
-			"internal/impl/source/wal/session_resume.go",
+			"internal/wal/session_resume.go",
 			"return s.checkNotStale(ctx, conn, c)",
 			"return nil",
 		}},

@@ -29,12 +29,12 @@ var mutants = []mutant{
 				"var Change event.LSN\n\nfunc (f *Inflight) Changed(lsn event.LSN) {\n\tf.mu.Lock()\n\tf.acked.after.Flushed = max(f.acked.after.Flushed, lsn)\n\tf.mu.Unlock()\n}\n\n// Pending returns",
 			},
 			{
-				"internal/impl/source/wal/session.go",
+				"internal/wal/session.go",
 				"s.wire.message = m\n",
 				"s.wire.message, replication.Change = m, m.WALEnd\n",
 			},
 			{
-				"internal/impl/source/wal/delivery.go",
+				"internal/wal/delivery.go",
 				"if err := to.Publish(ctx, ev, at, done); err != nil {",
 				`change := replication.Change
 	if err := to.Publish(ctx, ev, at, func(err error) { d.inflight.Changed(change); done(err) }); err != nil {`,
@@ -91,7 +91,7 @@ var mutants = []mutant{
 		name:    "parse-error-skipped",
 		repeats: "what cannot be read is logged and skipped: apache/iggy#3640, drasi-project/drasi-core#178",
 		edits: []edit{{
-			"internal/impl/source/wal/loop.go",
+			"internal/wal/loop.go",
 			"return err // nothing after it",
 			"return nil // nothing after it",
 		}},
@@ -147,7 +147,7 @@ var mutants = []mutant{
 		name:    "index-reset-after-restart",
 		repeats: "what comes after a restart inside of a transaction is counted anew: debezium/debezium#7531, redpanda-data/connect#4677",
 		edits: []edit{{
-			"internal/impl/source/wal/session.go",
+			"internal/wal/session.go",
 			"s.wire.message = m",
 			`if p := &ev.Position; p.CommitLSN == s.resumed.Commit {
 				p.Index -= s.resumed.Index
@@ -216,7 +216,7 @@ var mutants = []mutant{
 		name:    "keepalive-never-confirmed",
 		repeats: "on an idle outbox nothing is confirmed, WAL fills the disk and a shutdown hangs: readysettech/readyset#471, rocicorp/mono#3463",
 		edits: []edit{{
-			"internal/impl/source/wal/loop.go",
+			"internal/wal/loop.go",
 			"l.Inflight.Keepalive(m.WALEnd)\n",
 			"\n",
 		}},
@@ -259,7 +259,7 @@ var mutants = []mutant{
 		name:    "stop-waits-for-kafka",
 		repeats: "a stop does not interrupt the first connection to Kafka",
 		edits: []edit{{
-			"internal/impl/source/wal/session.go",
+			"internal/wal/session.go",
 			"defer context.AfterFunc(stop, cancel)()\n",
 			"\n",
 		}},
@@ -270,7 +270,7 @@ var mutants = []mutant{
 		name:    "sql-connection-leaked",
 		repeats: "an attempt to open the stream that fails leaves its SQL connection open",
 		edits: []edit{{
-			"internal/impl/source/wal/session_open.go",
+			"internal/wal/session_open.go",
 			"_ = sql.Close(ctx) // it only read\n",
 			"\n",
 		}},
@@ -311,7 +311,7 @@ var mutants = []mutant{
 		name:    "no-last-status-update",
 		repeats: "a session that fails does not say what was acknowledged since the last status update: Trendyol/go-pq-cdc#148",
 		edits: []edit{{
-			"internal/impl/source/wal/session_stop.go",
+			"internal/wal/session_stop.go",
 			"_ = s.sendFinal(last) // best effort",
 			"// best effort",
 		}},
@@ -322,7 +322,7 @@ var mutants = []mutant{
 		name:    "endless-hurry",
 		repeats: "checkpoints are written without their interval after the watch has once lost its connection",
 		edits: []edit{{
-			"internal/impl/source/wal/session.go",
+			"internal/wal/session.go",
 			"s.disconnected.Store(!yes)",
 			"s.disconnected.CompareAndSwap(false, !yes)",
 		}},
@@ -333,7 +333,7 @@ var mutants = []mutant{
 		name:    "nothing-confirmed",
 		repeats: "checkpoints are written, but their LSN is never confirmed",
 		edits: []edit{{
-			"internal/impl/source/wal/checkpoints.go",
+			"internal/wal/checkpoints.go",
 			"return k.Confirmable()",
 			"return min(k.Confirmable(), c.stream.Confirmed)",
 		}},
@@ -344,7 +344,7 @@ var mutants = []mutant{
 		name:    "sent-wal-unreported",
 		repeats: "after a promotion, the events that were sent and not acknowledged are missing from the report of lost WAL",
 		edits: []edit{{
-			"internal/impl/source/wal/session_resume.go",
+			"internal/wal/session_resume.go",
 			"return s.runner.sent.CommitLSN",
 			"return 0",
 		}},
@@ -355,7 +355,7 @@ var mutants = []mutant{
 		name:    "no-open-timeout",
 		repeats: "a Postgres that accepts connections and says nothing holds a session up for ever",
 		edits: []edit{{
-			"internal/impl/source/wal/runner.go",
+			"internal/wal/runner.go",
 			"context.WithTimeout(stop, outlet.OpenTimeout)",
 			"context.WithCancel(stop)",
 		}},

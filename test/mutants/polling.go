@@ -1,6 +1,6 @@
 package main
 
-const poll = "internal/impl/source/poll/"
+const poll = "internal/poll/"
 
 // ofPolling are the bugs to plant in the source that polls.
 var ofPolling = []mutant{
@@ -29,7 +29,7 @@ var ofPolling = []mutant{
 		name:    "poll-closes-window-early",
 		repeats: "a window counts as delivered with the first row of its last batch",
 		edits:   []edit{{poll + "queue.go", "case b.passed == len(b.rows) && b.closes:", "case b.closes:"}},
-		checker: checker{"./internal/impl/source/poll", "TestOnlyRowsBeforeTheFirstUnacknowledgedOneArePassed"},
+		checker: checker{"./internal/poll", "TestOnlyRowsBeforeTheFirstUnacknowledgedOneArePassed"},
 		says:    "is covered: true",
 	},
 	{
@@ -71,28 +71,28 @@ var ofPolling = []mutant{
 		name:    "poll-forgets-locked-row",
 		repeats: "a row that a mark has skipped counts as marked",
 		edits:   []edit{{poll + "mark.go", "k.queue.marked(table, left)", "k.queue.marked(table, nil)"}},
-		checker: checker{"./internal/impl/source/poll", "TestALockedRowIsMarkedLater"},
+		checker: checker{"./internal/poll", "TestALockedRowIsMarkedLater"},
 		says:    "in flight",
 	},
 	{
 		name:    "poll-restore-unnoticed",
 		repeats: "a restored database is polled as if nothing had happened",
 		edits:   []edit{{poll + "database_check.go", "case w.Writes > r.Writes:", "case false:"}},
-		checker: checker{"./internal/impl/source/poll", "TestWhichProgressBelongsToTheDatabase"},
+		checker: checker{"./internal/poll", "TestWhichProgressBelongsToTheDatabase"},
 		says:    "the witness is newer",
 	},
 	{
 		name:    "poll-change-loses-rows",
 		repeats: "another outbox.progress makes pending rows count as sent",
 		edits:   []edit{{poll + "change.go", "found.CountsAsSent = countsAsSent", "found.CountsAsSent = countsAsSent && false"}},
-		checker: checker{"./internal/impl/source/poll", "TestAnotherWayOfProgressMustFitTheRows"},
+		checker: checker{"./internal/poll", "TestAnotherWayOfProgressMustFitTheRows"},
 		says:    "pending rows look sent",
 	},
 	{
 		name:    "poll-detached-covered",
 		repeats: "a snapshot counts for a partition that was detached while its window was read",
 		edits:   []edit{{poll + "parts.go", "detached[oid] = p.Done", "detached[oid] = p.Next"}},
-		checker: checker{"./internal/impl/source/poll", "TestEachPartitionKeepsTheLastSnapshotThatHasReadIt"},
+		checker: checker{"./internal/poll", "TestEachPartitionKeepsTheLastSnapshotThatHasReadIt"},
 		says:    "has the snapshot",
 	},
 }

@@ -21,8 +21,8 @@ import (
 	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/internal/config"
 	bridged "github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/dlq"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // letters returns what `walferry dlq list` shows of a topic.

@@ -22,10 +22,10 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	entries "github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // patience limits every wait, for machines under load.

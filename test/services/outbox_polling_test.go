@@ -14,9 +14,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/ops/switchover"
+	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/outbox"
 )
 

@@ -22,7 +22,7 @@ import (
 	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/internal/bridge"
-	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 var (

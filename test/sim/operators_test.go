@@ -10,8 +10,8 @@ import (
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/config"
 	entries "github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // operators start and stop the processes of a world. There is one operator, and a second for a standby.

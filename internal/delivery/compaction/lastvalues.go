@@ -15,8 +15,8 @@ import (
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/lib/tally"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/sink"
 )
 

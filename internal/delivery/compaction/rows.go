@@ -13,8 +13,8 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/spill"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // rowIndex has the rows that go to compacted topics. `walferry prune` keeps all

@@ -1,8 +1,8 @@
 package deadletter
 
 import (
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // HasID reports whether l is the dead letter of an event with that id.

@@ -11,8 +11,8 @@ import (
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/sink"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/pg"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // FormerTable applies a Former to the rows of one table. A nil *FormerTable has

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/guard"
-	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/state"
 )
 

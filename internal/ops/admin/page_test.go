@@ -12,9 +12,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/ops/admin"
-	"github.com/walferry/walferry/internal/proof/audit"
 )
 
 // told is a bridge that says what the test tells it.

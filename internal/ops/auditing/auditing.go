@@ -9,9 +9,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
 )
 

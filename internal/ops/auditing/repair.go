@@ -5,10 +5,10 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/ops/survey"
-	"github.com/walferry/walferry/internal/proof/audit"
 )
 
 // repair publishes the unsent rows, or their whole periods if the totals do not tell which rows those are.

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/auditing"
-	"github.com/walferry/walferry/internal/proof/audit"
 )
 
 // audits schedules the audits of a database: those of recent rows, and the passes over all rows.

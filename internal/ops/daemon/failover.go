@@ -8,7 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/source/wal/checks"
+	"github.com/walferry/walferry/internal/wal/checks"
 )
 
 func newFailoverGauge(registry prometheus.Registerer) *prometheus.GaugeVec {

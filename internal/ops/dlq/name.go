@@ -14,9 +14,9 @@ import (
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // Name is how a person names an event: by its id, or else by its position.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // demandOf returns the demand on the login of the first entry.

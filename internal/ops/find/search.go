@@ -15,8 +15,8 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/plural"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/table"
 )
 
 const (

@@ -3,8 +3,8 @@ package prune
 import (
 	"context"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/delivery/deletion"
-	"github.com/walferry/walferry/internal/proof/audit"
 )
 
 // leaf is a table that stores rows: the outbox table itself, or one of its partitions.

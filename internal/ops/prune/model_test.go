@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // model is an outbox table with the truth about each of its rows. That truth follows from what has happened, and not from what walferry has stored.

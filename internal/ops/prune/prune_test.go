@@ -4,7 +4,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // history runs random steps. Each seed has few kinds of trouble, so that one does not hide the effect of another.

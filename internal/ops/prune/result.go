@@ -5,13 +5,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/lib/quote"
-	"github.com/walferry/walferry/internal/proof/audit"
 )
 
 // Result is what was removed from one table. After a dry run, it is what would be removed.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/deletion"
@@ -16,8 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/wait"
-	"github.com/walferry/walferry/internal/proof/audit"
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // nextXID is an SQL expression for the first transaction ID that the statement does not see.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // transact runs do in a transaction. It brings its own settings, because with polling the connection may pass a pooler.

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/ops/survey"
-	"github.com/walferry/walferry/internal/proof/audit"
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // account collects the rows that are owed: neither a record nor a proof shows their delivery, and they are not

@@ -10,9 +10,9 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/route/format"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // maxHeaders limits how many names of headers are compared, because rows can choose them.

@@ -4,9 +4,9 @@ import (
 	"encoding/binary"
 	"hash/maphash"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/proof/audit"
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // identity is a hash of an event's topic and id. Two events have the same one with a probability of 2^-128.

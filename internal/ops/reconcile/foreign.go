@@ -4,11 +4,11 @@ import (
 	"context"
 	"slices"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/plural"
-	"github.com/walferry/walferry/internal/proof/audit"
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // Any producer on a topic may use an id that is not a UUID. So a record with such an id and other content is a row's own

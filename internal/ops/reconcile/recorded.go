@@ -8,8 +8,8 @@ import (
 	"github.com/walferry/walferry/internal/delivery/compaction"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/ops/survey"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -6,11 +6,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
-	"github.com/walferry/walferry/internal/proof/audit"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // With Options.Since, only a part of the rows and of the records is read. That can show that a row has a record, but

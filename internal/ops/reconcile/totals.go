@@ -3,10 +3,10 @@ package reconcile
 import (
 	"context"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/ops/survey"
-	"github.com/walferry/walferry/internal/proof/audit"
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // noDoubt takes the place of the age of a row whose lack of a record does not concern the audit.

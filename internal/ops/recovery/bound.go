@@ -9,7 +9,7 @@ import (
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/ops"
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // bound limits the search for unpublished outbox rows. It selects the candidates, and the records to compare them with.

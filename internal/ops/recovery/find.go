@@ -14,8 +14,8 @@ import (
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/ops"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // searchResult says which candidates must be published.

@@ -14,11 +14,11 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops"
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wal"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -6,11 +6,11 @@ import (
 	"math"
 
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wal"
 )
 
 // Forecast is what Run or Restart would find once a deployment is restored.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/checkpoint"
-	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wal"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -7,9 +7,9 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops"
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Skip implements `walferry dlq skip`: it makes the bridge skip the rest of a transaction, starting at a change that

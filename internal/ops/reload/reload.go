@@ -13,12 +13,12 @@ import (
 
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Outcome says what has become of the request at one instance.

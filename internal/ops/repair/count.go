@@ -9,14 +9,14 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/impl/source/poll"
-	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/poll"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wal"
 )
 
 // countsLater is said before a step that must precede the count.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
-	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/wal"
 )
 
 // Inspect returns the damage that Restore can correct. It returns nil if there is none, or if a bridge holds the

@@ -7,9 +7,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/bridge"
-	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/poll"
 )
 
 // lookPause is the time between two looks at the hosts while one of them may lead to another primary.

@@ -7,9 +7,9 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/publish"
-	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/wal"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
 )

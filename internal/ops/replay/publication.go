@@ -13,8 +13,8 @@ import (
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/finding"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -19,12 +19,12 @@ import (
 	"github.com/walferry/walferry/internal/delivery/compaction"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/route"
-	"github.com/walferry/walferry/internal/source/known"
+	"github.com/walferry/walferry/internal/source/history"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wal"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -211,7 +211,7 @@ const slotPrefix = "walferry_replay_"
 func (r *run) open(ctx context.Context, conn *pgx.Conn) (err error) {
 	o := r.DB
 	cfg := o.Decoding(r.DB.FormerMessages(r.positions.current))
-	cfg.Guard = &known.FormerSources{
+	cfg.Guard = &history.FormerSources{
 		Memory: o.Memory(), Passed: r.outside, Lenient: true,
 		Warn: func(source, why string) { r.warn(source + ": " + why) },
 	}

@@ -21,8 +21,8 @@ import (
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/jsondepth"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/sink/file"
 )
 

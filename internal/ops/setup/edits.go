@@ -13,7 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/source/edit"
-	"github.com/walferry/walferry/internal/source/known"
+	"github.com/walferry/walferry/internal/source/history"
 )
 
 // checkEdit fails if the configuration is refused, and reports the steps that it needs. It must precede all changes.
@@ -53,12 +53,12 @@ func (s *target) checkNamesakes(ctx context.Context) error {
 	if len(pairs) == 0 {
 		return nil
 	}
-	files := []*known.Config{s.DB.Sources()}
+	files := []*history.Config{s.DB.Sources()}
 	for _, other := range s.DB.Neighbours() {
 		files = append(files, database.Settings{Database: other}.Sources())
 	}
 	for _, p := range pairs {
-		inFile := slices.ContainsFunc(files, func(c *known.Config) bool { return !c.Unlisted(p.Namesake) })
+		inFile := slices.ContainsFunc(files, func(c *history.Config) bool { return !c.Unlisted(p.Namesake) })
 		if inFile {
 			continue
 		}

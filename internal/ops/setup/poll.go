@@ -12,7 +12,6 @@ import (
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/plural"
@@ -20,6 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/webroles"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/shape"
+	"github.com/walferry/walferry/internal/poll"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 )

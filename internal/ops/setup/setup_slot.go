@@ -7,12 +7,12 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/impl/source/catchup"
-	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/wal"
+	"github.com/walferry/walferry/internal/wal/catchup"
 	"github.com/walferry/walferry/replication"
 )
 

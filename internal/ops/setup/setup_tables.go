@@ -16,12 +16,12 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
-	"github.com/walferry/walferry/internal/impl/source/existing"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/webroles"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring/deployment"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -222,7 +222,7 @@ func (s *setup) noteSQL(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("read the comment of publication %s: %w", name, err)
 	}
-	stateLabel := existing.StateLabel(s.DB.Database.Slot)
+	stateLabel := deployment.StateLabel(s.DB.Database.Slot)
 	lines := slices.DeleteFunc(strings.Split(comment, "\n"), func(line string) bool {
 		return comment == "" || strings.HasPrefix(line, readers.NoteLabel(s.DB.Database.Slot)) || strings.HasPrefix(line, stateLabel)
 	})

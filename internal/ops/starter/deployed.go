@@ -13,12 +13,12 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/source/existing"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wiring/deployment"
 )
 
 // relation is what a new file has to do with a slot or a poller that exists. A higher value is a closer relation.
@@ -67,9 +67,9 @@ const lookTimeout = 5 * time.Second
 // ChooseNames looks at the deployments in the database of db, which is f as it stands. It gives f the name, the slot and the publication of the
 // same deployment, or ones that no other has. If Postgres cannot be reached, it changes nothing, and says so.
 func (f *File) ChooseNames(ctx context.Context, db database.DB) []Line {
-	var catalog *existing.Catalog
+	var catalog *deployment.Catalog
 	err := look(ctx, db, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		catalog, err = existing.ReadCatalog(ctx, db, conn)
+		catalog, err = deployment.ReadCatalog(ctx, db, conn)
 		return err
 	})
 	if err != nil {
@@ -97,7 +97,7 @@ func (f *File) notInspected() []Line {
 }
 
 // chooseByDestination continues the deployment that has the file's table and destination.
-func (f *File) chooseByDestination(db database.DB, catalog *existing.Catalog, all []deployed) []Line {
+func (f *File) chooseByDestination(db database.DB, catalog *deployment.Catalog, all []deployed) []Line {
 	if len(all) == 0 {
 		return nil
 	}
@@ -171,7 +171,7 @@ func look(ctx context.Context, db database.DB, do func(context.Context, *pgx.Con
 }
 
 // findDeployed returns the readers of the catalog that are walferry's.
-func (f *File) findDeployed(ctx context.Context, db database.DB, catalog *existing.Catalog) (all []deployed) {
+func (f *File) findDeployed(ctx context.Context, db database.DB, catalog *deployment.Catalog) (all []deployed) {
 	candidates := catalog.Readers
 	if f.named { // a new slot in the place of a lost one would hide the gap
 		candidates = slices.Concat(candidates, catalog.Missing)
@@ -181,12 +181,12 @@ func (f *File) findDeployed(ctx context.Context, db database.DB, catalog *existi
 	}
 	var stored state.Values
 	_ = look(ctx, db, func(ctx context.Context, conn *pgx.Conn) (err error) { // after an error, less is known
-		stored, err = existing.ReadCheckpoints(ctx, db, conn)
+		stored, err = deployment.ReadCheckpoints(ctx, db, conn)
 		return err
 	})
 	for _, r := range candidates {
 		if r.Slot != "" {
-			r.Names = existing.NamesOf(r.Slot, stored, catalog.SystemID)
+			r.Names = deployment.NamesOf(r.Slot, stored, catalog.SystemID)
 		}
 		isMissing := r.Slot != "" && !slices.Contains(catalog.Slots, r.Slot)
 		if isMissing && !slices.Contains(r.Names, f.Name) {
@@ -227,7 +227,7 @@ func (d deployed) open(db database.DB) database.DB {
 func (d *deployed) compareDestinations(ctx context.Context, db database.DB) relation {
 	var found edit.Deployment
 	err := look(ctx, db, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		found, err = existing.Read(ctx, db, conn)
+		found, err = deployment.Read(ctx, db, conn)
 		return err
 	})
 	file := database.FileOf(db)
@@ -269,7 +269,7 @@ func byCopyOfCheckpoint(db database.DB) relation {
 }
 
 // ownNames returns a name, a slot and a publication that nobody has. They end with what sets the file apart.
-func (f *File) ownNames(db database.DB, catalog *existing.Catalog, all []deployed, closest relation) deployed {
+func (f *File) ownNames(db database.DB, catalog *deployment.Catalog, all []deployed, closest relation) deployed {
 	label := config.SinkKey(db.Sink)
 	if closest == otherService {
 		schema, table, _ := strings.Cut(db.Sources().Tables[0].Table, ".")

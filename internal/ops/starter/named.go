@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/walferry/walferry/internal/impl/source/existing"
+	"github.com/walferry/walferry/internal/wiring/deployment"
 )
 
 // SetName says which deployment the file is for. Call NameAfter first. The slot of a new deployment depends only on the name and the database, so
@@ -41,7 +41,7 @@ func (f *File) means(d deployed) bool {
 }
 
 // chooseByName continues the deployment that has the file's name, wherever it publishes, or begins a new one.
-func (f *File) chooseByName(catalog *existing.Catalog, all []deployed) []Line {
+func (f *File) chooseByName(catalog *deployment.Catalog, all []deployed) []Line {
 	meant := slices.DeleteFunc(slices.Clone(all), func(d deployed) bool { return !f.means(d) })
 	if len(meant) == 0 {
 		if slices.Contains(catalog.Slots, f.slot) {

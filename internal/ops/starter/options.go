@@ -8,8 +8,8 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/replication"
 )
 

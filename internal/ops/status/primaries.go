@@ -6,8 +6,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/health/guard"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/pg"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // twoPrimaries returns guard.Inquiry.TwoPrimaries.

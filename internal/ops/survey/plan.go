@@ -1,9 +1,9 @@
 package survey
 
 import (
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/lib/plural"
-	"github.com/walferry/walferry/internal/proof/audit"
 )
 
 // Plan is what a repair is about to do.

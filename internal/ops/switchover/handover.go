@@ -11,9 +11,9 @@ import (
 
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/poll"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/source/known"
+	"github.com/walferry/walferry/internal/source/history"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -26,7 +26,7 @@ func fileOf(t *testing.T, replacements ...string) File {
 	db := cfg.Databases[0]
 	return File{
 		Name: db.Name, Slot: db.Slot, Publication: db.Publication, HasStore: true,
-		Sources: &known.Config{Tables: []known.Entry{{Table: db.Outbox[0].Table}}}, Record: NewRecord(config.Alone(cfg, db)),
+		Sources: &history.Config{Tables: []history.Entry{{Table: db.Outbox[0].Table}}}, Record: NewRecord(config.Alone(cfg, db)),
 	}
 }
 
@@ -96,7 +96,7 @@ func TestWhoseDeployment(t *testing.T) {
 		"it is still polled":      {found: Deployment{Readers: []Reader{{Names: shop}}}, refused: true, adopt: true},
 		"another name":            {found: Deployment{Readers: []Reader{{Slot: "s", Names: []string{"old"}}}}, refused: true},
 		"a second deployment":     {found: Deployment{Readers: []Reader{{Slot: "old", Names: []string{"old"}, Tables: outbox}}}},
-		"another service":         {found: Deployment{InStore: true, Tables: known.Tables{Others: []string{"table a.outbox"}}}, refused: true},
+		"another service":         {found: Deployment{InStore: true, Tables: history.Tables{Others: []string{"table a.outbox"}}}, refused: true},
 		"a new publication":       {found: Deployment{PublicationMissing: true, Readers: []Reader{{Slot: "s", Publication: "old"}}}, refused: true, adopt: true},
 		"a dropped publication":   {found: Deployment{PublicationMissing: true, Readers: []Reader{{Slot: "s"}}}},
 	} {

@@ -2,7 +2,7 @@ package edit
 
 import (
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/known"
+	"github.com/walferry/walferry/internal/source/history"
 )
 
 // File is what a configuration says about one entry of databases, with the flags of the command.
@@ -11,7 +11,7 @@ type File struct {
 	Slot        string // "" with polling
 	Publication string
 	Polls       bool
-	Sources     *known.Config
+	Sources     *history.Config
 	Deletes     []string // the tables with progress.by: delete
 	HasStore    bool
 	Letters     string // the place of the dead letters, or ""
@@ -34,9 +34,9 @@ type Deployment struct {
 	// PublicationMissing says that the file's publication does not exist.
 	PublicationMissing bool
 	// Tables says what has become of the tables that the deployment has published.
-	Tables known.Tables
+	Tables history.Tables
 	// EmptyPayloads are the changes of a payload column for which a row that may wait has a value only in the former column.
-	EmptyPayloads []known.PayloadChange
+	EmptyPayloads []history.PayloadChange
 	// DecodesBacklog says that those rows would come from the slot, and not from the table. It is known only if there are EmptyPayloads.
 	DecodesBacklog bool
 	Polling        Polling

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/internal/lib/finding"
-	"github.com/walferry/walferry/internal/source/known"
+	"github.com/walferry/walferry/internal/source/history"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -28,7 +28,7 @@ func compareService(f File, d Deployment) Differences {
 }
 
 // compareTables finds the tables that have another name now, or have left the file.
-func compareTables(f File, tables known.Tables) (all Differences) {
+func compareTables(f File, tables history.Tables) (all Differences) {
 	for _, t := range tables.Renamed {
 		schema, name, _ := strings.Cut(t.Was, ".")
 		otherwise := "If it is no outbox any more, add it to ignore.tables"

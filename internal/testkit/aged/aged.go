@@ -17,9 +17,9 @@ import (
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/site"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 const week = 7 * 24 * time.Hour

@@ -36,7 +36,7 @@ var loopbackEdits = map[string][]insertion{
 		{"type Sink struct {", "Loopback Loopback `yaml:\"loopback\"`"},
 		{"return []destination{", `{"sink.loopback", "the listener", s.Loopback.IsSet(), func(*document) sinkRules { return noRules{} }, illegalShortText},`},
 	},
-	"internal/impl/wiring/brokers.go": {
+	"internal/wiring/brokers.go": {
 		{"import (", `"github.com/walferry/walferry/sink/loopback"`},
 		{"return []brokerKind{", `{"loopback", func(o opening) broker.Broker { return loopback.Broker{Config: o.settings.Sink.Loopback} },
 			stateInPostgres, loopback.Broker{}.Classify, func(error) bool { return false }},`},

@@ -14,7 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/replay"
-	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 

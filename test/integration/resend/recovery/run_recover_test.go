@@ -11,9 +11,9 @@ import (
 
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Something drops slots that nobody reads, as Patroni does, twice a second: also the one that was just made.
