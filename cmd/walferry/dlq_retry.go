@@ -11,10 +11,10 @@ import (
 
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/deadletter"
-	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops/dlq"
+	"github.com/walferry/walferry/internal/publish/deadletter"
+	"github.com/walferry/walferry/internal/publish/downstream"
 )
 
 func dlqRetryCommand(p *process) *command {
@@ -34,7 +34,7 @@ func dlqRetryCommand(p *process) *command {
 	f.publishes = true
 	discard := cmd.Flags().StringSlice("discard", nil, "first discard these `events`, given by id or position")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		r, err := f.run(cmd, *discard, outlet.RetryDeadLetters)
+		r, err := f.run(cmd, *discard, downstream.RetryDeadLetters)
 		if err == nil && r.Open > 0 {
 			err = errors.New(plural.Sprintf("%d dead letter{|s} still cannot be published, and %d {is|are} parked (hint: correct the configuration or the topic; "+
 				"or insert a corrected row, and then run `walferry dlq discard`)", r.Open-r.Parked, r.Parked))
@@ -59,7 +59,7 @@ func dlqDiscardCommand(p *process) *command {
 	})
 	f := newRetryFlags(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		r, err := f.run(cmd, args, outlet.DiscardDeadLetters)
+		r, err := f.run(cmd, args, downstream.DiscardDeadLetters)
 		if err == nil && len(r.Reasons) > 0 {
 			return errors.New("the dead letters listed above stay open")
 		}

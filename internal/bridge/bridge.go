@@ -13,8 +13,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/halt"
-	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
@@ -22,6 +20,8 @@ import (
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/retryafter"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/publish/downstream"
+	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/wal"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -52,8 +52,8 @@ type Options struct {
 // Bridge publishes the events of one database.
 type Bridge struct {
 	options Options
-	out     *outlet.Outlet
-	source  outlet.Runner
+	out     *downstream.Outlet
+	source  downstream.Runner
 	monitor *monitor.Monitor
 	metrics *Metrics
 	pause   pauseView
@@ -120,8 +120,8 @@ func newBridge(process wiring.Process, o Options) *Bridge {
 	m := &monitor.Monitor{Log: o.Log, Broker: o.Sink.Name(), WhyUnacknowledged: whyUnacknowledged}
 	status.Local.Deployment = database.DeploymentOf(db)
 	m.Update(func(r *monitor.Record) { r.Status = status })
-	b := &Bridge{options: o, monitor: m, out: outlet.New(db, m, topics), mustCompare: o.Compares}
-	b.out.Options = outlet.Options{Until: o.Until, RetainEvery: cmp.Or(o.RetainEvery, wal.RetainEvery)}
+	b := &Bridge{options: o, monitor: m, out: downstream.New(db, m, topics), mustCompare: o.Compares}
+	b.out.Options = downstream.Options{Until: o.Until, RetainEvery: cmp.Or(o.RetainEvery, wal.RetainEvery)}
 	b.out.Classify = classForOutlet
 	b.out.Retries = func(err error) bool { return b.classify(err).class == Retry }
 	b.out.IsProvisional = b.isProvisional
@@ -183,7 +183,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 		if b.out.Experimenting() || confirmed || v.class == Standby || time.Since(began) > backoffLast {
 			backoff = backoffFirst // the servers were reachable, so reset the backoff
 		}
-		if errors.Is(err, outlet.ErrSlowOpening) {
+		if errors.Is(err, downstream.ErrSlowOpening) {
 			backoff = backoffLast // a standby needs a moment to take over
 		}
 		pause := backoff/2 + rand.N(backoff) // jitter, so that bridges that failed together do not retry together

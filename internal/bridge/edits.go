@@ -33,7 +33,7 @@ func (b *Bridge) runSession(stop context.Context) (confirmed bool, err error) {
 	}
 }
 
-// checkFile is outlet.Outlet.CheckFile. It passes only over a missing right on a catalog, which earlier releases did not need.
+// checkFile is downstream.Outlet.CheckFile. It passes only over a missing right on a catalog, which earlier releases did not need.
 func (b *Bridge) checkFile(ctx context.Context) error {
 	refusal, err := b.compare(ctx)
 	if err == nil {

@@ -25,10 +25,10 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
+	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
@@ -412,7 +412,7 @@ func TestACertificateThatWasRightIsTriedAgain(t *testing.T) {
 		}
 		_, err = pg.To(cfg).Connect(t.Context(), pg.Session)
 		for streamed, want := range map[bool]Class{false: Fatal, true: Retry} {
-			if got := (&Bridge{out: &outlet.Outlet{Streamed: streamed}}).classify(err).class; got != want {
+			if got := (&Bridge{out: &downstream.Outlet{Streamed: streamed}}).classify(err).class; got != want {
 				t.Errorf("%s, streamed %t: %s, want %s: %v", mode, streamed, got, want, err)
 			}
 		}
@@ -420,7 +420,7 @@ func TestACertificateThatWasRightIsTriedAgain(t *testing.T) {
 }
 
 func TestOnlyABridgeThatHasWorkedWaitsOutAnError(t *testing.T) {
-	streamed := &outlet.Outlet{Streamed: true}
+	streamed := &downstream.Outlet{Streamed: true}
 	for name, test := range map[string]struct {
 		bridge *Bridge
 		code   string
@@ -430,8 +430,8 @@ func TestOnlyABridgeThatHasWorkedWaitsOutAnError(t *testing.T) {
 		"an internal error":      {&Bridge{out: streamed}, "XX000", Retry},
 		"an error with a repair": {&Bridge{out: streamed}, "42704", Fatal},
 		"a pooler's error":       {&Bridge{out: streamed}, "08P01", Retry},
-		"a pooler at the start":  {&Bridge{out: &outlet.Outlet{}}, "08P01", Fatal},
-		"at the start":           {&Bridge{out: &outlet.Outlet{}}, "58P01", Fatal},
+		"a pooler at the start":  {&Bridge{out: &downstream.Outlet{}}, "08P01", Fatal},
+		"at the start":           {&Bridge{out: &downstream.Outlet{}}, "58P01", Fatal},
 		"with --until-lsn":       {&Bridge{out: streamed, options: Options{Until: 1}}, "58P01", Fatal},
 	} {
 		if got := test.bridge.classify(&pgconn.PgError{Code: test.code}).class; got != test.want {

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
@@ -318,12 +318,12 @@ func TestASilentPostgresDoesNotHoldUpASessionForEver(t *testing.T) {
 		r.muted.Store(true)
 		c := r.commit(outboxRow(0))
 		r.start()
-		sleep(outlet.OpenTimeout + time.Second)
+		sleep(downstream.OpenTimeout + time.Second)
 		if s := r.bridge.Status(); !strings.Contains(s.LastError, "connect to Postgres") {
-			t.Errorf("state %s, last error %q after %s", s.State, s.LastError, outlet.OpenTimeout+time.Second)
+			t.Errorf("state %s, last error %q after %s", s.State, s.LastError, downstream.OpenTimeout+time.Second)
 		}
 		r.muted.Store(false)
-		sleep(2 * outlet.OpenTimeout)
+		sleep(2 * downstream.OpenTimeout)
 		if got := r.pg.Confirmed(); got < c.EndLSN {
 			t.Errorf("confirmed %s a minute after Postgres answers again, want %s", got, c.EndLSN)
 		}

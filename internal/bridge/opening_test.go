@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
@@ -26,7 +26,7 @@ func TestASessionThatHangsWithTheSlotIsGivenUp(t *testing.T) {
 		})
 		c := r.commit(outboxRow(0))
 		r.start()
-		sleep(outlet.OpeningLimit - time.Second)
+		sleep(downstream.OpeningLimit - time.Second)
 		if s := r.bridge.Status(); s.State != monitor.Starting || r.pg.ActivePID() == "" {
 			t.Fatalf("got the state %s and the holder %q, want a session that opens with the slot", s.State, r.pg.ActivePID())
 		}
@@ -54,7 +54,7 @@ func TestAStreamThatDoesNotBeginNamesPoolers(t *testing.T) {
 			}
 		})
 		r.start()
-		sleep(outlet.OpenTimeout + time.Second)
+		sleep(downstream.OpenTimeout + time.Second)
 		if log := r.log.String(); !strings.Contains(log, "the DSN must name Postgres itself") {
 			t.Errorf("the log has no hint:\n%s", log)
 		}

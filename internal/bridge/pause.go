@@ -7,10 +7,10 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -94,7 +94,7 @@ func (b *Bridge) runUnlessPaused(stop context.Context, session func(stop context
 	}
 	b.enterPause(err)
 	if p == nil { // the session has found the pause, and the view may never have it
-		wait.For(unchanged, outlet.NotesRetry)
+		wait.For(unchanged, downstream.NotesRetry)
 	} else {
 		<-unchanged.Done()
 	}

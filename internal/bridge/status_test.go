@@ -14,8 +14,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/internal/wal"
 )
 
@@ -150,7 +150,7 @@ func TestTheLastSessionIsNobodyElse(t *testing.T) {
 		if s := next.bridge.Status(); s.State != monitor.Starting || strings.Contains(next.log.String(), "active elsewhere") {
 			t.Errorf("state %s, log:\n%s", s.State, next.log)
 		}
-		sleep(outlet.OpenTimeout + backoffLast) // longer than a moment
+		sleep(downstream.OpenTimeout + backoffLast) // longer than a moment
 		if s := next.bridge.Status(); s.State != monitor.OnStandby || s.Holder == "" {
 			t.Errorf("state %s, holder %q, want to know who holds the slot", s.State, s.Holder)
 		}

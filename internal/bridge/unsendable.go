@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/state"
 )
 

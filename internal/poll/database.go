@@ -12,9 +12,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
@@ -49,7 +49,7 @@ func (d *Database) Connect(ctx context.Context) (*pgx.Conn, error) { return d.co
 // connect is Connect. If rows is not nil, it shortens rows that are too large
 // as they arrive.
 func (d *Database) connect(ctx context.Context, rows *table.Abridger) (*pgx.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
+	ctx, cancel := context.WithTimeout(ctx, downstream.OpenTimeout)
 	defer cancel()
 	cfg, err := d.ConnConfig(ctx)
 	if err != nil {
@@ -64,7 +64,7 @@ func (d *Database) connect(ctx context.Context, rows *table.Abridger) (*pgx.Conn
 // Listen opens a connection that gets the notifications of Poll.Notify. It
 // refuses a pooler, which would leave the LISTEN to other clients.
 func (d *Database) Listen(ctx context.Context) (*pgx.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
+	ctx, cancel := context.WithTimeout(ctx, downstream.OpenTimeout)
 	defer cancel()
 	cfg, err := d.ConnConfig(ctx)
 	if err != nil {

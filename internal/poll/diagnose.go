@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/delivery/diagnosis"
+	"github.com/walferry/walferry/internal/diagnosis"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/pg"

@@ -21,7 +21,7 @@ func (s *session) watchedConfig(ctx context.Context) broker.Config {
 	return cfg
 }
 
-// Doubt implements outlet.Feed. No position tells which rows are lost. After an error keepEnds tries again.
+// Doubt implements downstream.Feed. No position tells which rows are lost. After an error keepEnds tries again.
 func (s *session) Doubt(ctx context.Context, _ event.LSN) error {
 	s.runner.doubts.Store(true)
 	err := New(s.DB).Doubt(ctx)

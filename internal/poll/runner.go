@@ -12,18 +12,18 @@ import (
 	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
+	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/internal/source"
 )
 
-// Runner polls the tables of a database, in one session after another. It implements outlet.Runner.
+// Runner polls the tables of a database, in one session after another. It implements downstream.Runner.
 type Runner struct {
-	*outlet.Outlet
+	*downstream.Outlet
 	holder   string  // names this bridge in the lease
 	last     *Poller // of the last session
 	failures MarkFailures
@@ -33,12 +33,12 @@ type Runner struct {
 }
 
 // NewRunner returns the runner of out's database, which has source: poll. It connects to nothing.
-func NewRunner(out *outlet.Outlet) *Runner {
+func NewRunner(out *downstream.Outlet) *Runner {
 	host, _ := os.Hostname() // the rest makes it unique
 	return &Runner{Outlet: out, holder: fmt.Sprintf("walferry on %s, pid %d (%s)", host, os.Getpid(), rand.Text()[:8]), failures: MarkFailures{}}
 }
 
-// Run implements outlet.Runner.
+// Run implements downstream.Runner.
 func (r *Runner) Run(stop context.Context) (published bool, err error) {
 	published, err = r.session(stop)
 	if match.SQLState(pgerrcode.ProtocolViolation)(err) { // PgBouncer's code for all of its errors, such as a lost server
@@ -86,7 +86,7 @@ func (r *Runner) session(stop context.Context) (published bool, err error) {
 		s.NoteCaughtUp()
 	}
 	n := s.poller.Status().Unacknowledged
-	if errors.Is(err, outlet.ErrDrainTimeout) {
+	if errors.Is(err, downstream.ErrDrainTimeout) {
 		r.DB.Log.Warn().Int64("unacknowledged_events", n).Msg("events that are not acknowledged may be delivered a second time by the next session")
 		return true, nil
 	}
@@ -109,7 +109,7 @@ func (r *Runner) connConfig(ctx context.Context) (pg.Target, error) {
 func (r *Runner) takeLease(ctx context.Context, db *Database) (*pgx.Conn, *Lease, error) {
 	for {
 		var lease *Lease
-		opening, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
+		opening, cancel := context.WithTimeout(ctx, downstream.OpenTimeout)
 		conn, err := r.connect(opening, db)
 		if err == nil {
 			lease, err = db.Acquire(opening, conn, r.holder)
@@ -130,7 +130,7 @@ func (r *Runner) takeLease(ctx context.Context, db *Database) (*pgx.Conn, *Lease
 	}
 }
 
-// Own implements outlet.Runner.
+// Own implements downstream.Runner.
 func (*Runner) Own(o guard.Own, status *monitor.Record) guard.Own {
 	o.Session, o.Standby = status.State == monitor.Streaming || status.State == monitor.Draining, status.State == monitor.OnStandby
 	switch {
@@ -142,22 +142,22 @@ func (*Runner) Own(o guard.Own, status *monitor.Record) guard.Own {
 	return o
 }
 
-// AwaitChange implements outlet.Runner. A row changes when somebody updates or deletes it.
+// AwaitChange implements downstream.Runner. A row changes when somebody updates or deletes it.
 func (r *Runner) AwaitChange(ctx context.Context, at event.Position) bool {
 	return r.last != nil && r.last.AwaitChange(ctx, at)
 }
 
-// Maintain implements outlet.Runner. Polling holds nothing back between sessions.
+// Maintain implements downstream.Runner. Polling holds nothing back between sessions.
 func (*Runner) Maintain(context.Context) error { return nil }
 
-// Sent implements outlet.Runner.
+// Sent implements downstream.Runner.
 func (*Runner) Sent() event.Position { return event.Position{} }
 
-// CatchUp implements outlet.Runner.
+// CatchUp implements downstream.Runner.
 func (*Runner) CatchUp(bool) *monitor.CatchUp { return nil }
 
-// Succeed implements outlet.Runner. The earlier one has released its lease.
-func (*Runner) Succeed(outlet.Runner) {}
+// Succeed implements downstream.Runner. The earlier one has released its lease.
+func (*Runner) Succeed(downstream.Runner) {}
 
 // CheckHandedOver fails with source.ErrStillPolled if the database with that name is polled, and `walferry switch-to-wal` has not ended that.
 func CheckHandedOver(ctx context.Context, conn *pgx.Conn, name string) error {

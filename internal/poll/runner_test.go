@@ -10,9 +10,9 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/pg"
+	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
@@ -43,13 +43,13 @@ func TestSessionThatDoesNotOpenReleasesTheLease(t *testing.T) {
 		defer server.Close()
 		defer close(over)
 		settings := database.Settings{Database: cfg.Databases[0], Kafka: cfg.Kafka, Checkpoint: cfg.Checkpoint, DialPostgres: server.Dial}
-		runner := NewRunner(outlet.New(database.DB{Settings: settings, PG: settings.Server(pg.NewProcess())}, &monitor.Monitor{}, nil))
+		runner := NewRunner(downstream.New(database.DB{Settings: settings, PG: settings.Server(pg.NewProcess())}, &monitor.Monitor{}, nil))
 
 		for i, want := range []time.Duration{time.Minute, 2 * time.Minute} {
 			began := time.Now()
 			_, err := runner.Run(t.Context())
 			took := time.Since(began).Truncate(10 * time.Second)
-			if !errors.Is(err, outlet.ErrSlowOpening) || !strings.Contains(err.Error(), "look up table") || took != want {
+			if !errors.Is(err, downstream.ErrSlowOpening) || !strings.Contains(err.Error(), "look up table") || took != want {
 				t.Errorf("session %d: got %v after %s, want the step that hangs after %s", i+1, err, took, want)
 			}
 			if got := releases.Load(); got != int64(i+1) {

@@ -11,12 +11,12 @@ import (
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/halt"
-	"github.com/walferry/walferry/internal/delivery/outlet"
-	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/publish/downstream"
+	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
@@ -25,7 +25,7 @@ import (
 
 // session lasts as long as this instance holds the lease. It is the poller's Output, and the Feed of its outlet.
 type session struct {
-	*outlet.Session
+	*downstream.Session
 	runner *Runner
 	poller *Poller
 	row    *table.Row  // is being published
@@ -156,19 +156,19 @@ func (s *session) Drain(ctx context.Context, cause error) error {
 	return s.Sink.Flush(ctx)
 }
 
-// WithdrawTotals implements outlet.Feed.
+// WithdrawTotals implements downstream.Feed.
 func (s *session) WithdrawTotals() { s.poller.WithdrawTotals() }
 
-// Atomic implements outlet.Feed.
+// Atomic implements downstream.Feed.
 func (*session) Atomic() bool { return false }
 
-// Publish implements outlet.Feed.
+// Publish implements downstream.Feed.
 func (s *session) Publish(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error {
 	s.poller.Sending(&s.row.Event)
 	return to.Publish(ctx, ev, at, s.done)
 }
 
-// AwaitAcks implements outlet.Feed. It also stores the progress. Otherwise a crash would repeat earlier events of a key, and park them after its dead letter.
+// AwaitAcks implements downstream.Feed. It also stores the progress. Otherwise a crash would repeat earlier events of a key, and park them after its dead letter.
 func (s *session) AwaitAcks(ctx context.Context) error {
 	if err := s.Sink.Flush(ctx); err != nil {
 		return err

@@ -55,7 +55,7 @@ type PoisonError struct {
 
 // Reject returns the error by which a Step says that its event can never be published. The reason
 // is logged, so it must not show any value. It is also stored and compared, so a released text must
-// not change. internal/delivery/halt/testdata/reasons.txt lists those of walferry.
+// not change. internal/publish/halt/testdata/reasons.txt lists those of walferry.
 func Reject(kind Kind, format string, args ...any) error {
 	return &PoisonError{Kind: kind, Reason: fmt.Sprintf(format, args...)}
 }

@@ -9,17 +9,17 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/checkpoint"
-	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/replication"
 )
 
 // checkpoints writes the checkpoints of a session, and so decides which LSN may
 // be confirmed to Postgres.
 type checkpoints struct {
-	outlet   *outlet.Outlet
-	output   *outlet.Session
+	outlet   *downstream.Outlet
+	output   *downstream.Session
 	stream   *replication.Stream
 	inflight *replication.Inflight
 	// keeper is nil until the session has resumed, and if it writes no checkpoints.

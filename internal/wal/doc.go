@@ -4,8 +4,8 @@
 //
 // The traps of a session:
 //   - pgconn's handshake has no time limit. So all steps up to the open stream
-//     share outlet.OpenTimeout. With the store and the sink, they share
-//     outlet.OpeningLimit.
+//     share downstream.OpenTimeout. With the store and the sink, they share
+//     downstream.OpeningLimit.
 //   - An instance that was paused would report its successor's progress as a
 //     gap. So call session.checkNotStale first. If the stream has ended,
 //     Stream.TerminalError says why.
@@ -14,7 +14,7 @@
 //   - If brokers reject a batch, the error names its first record, even if a
 //     later one caused it. So an event is blamed only after it was sent alone.
 //     It needs a chunk of its own too, or its neighbors would be sent again
-//     forever: see outlet.Session.Send.
+//     forever: see downstream.Session.Send.
 //   - If Kafka does not answer a checkpoint, a new session would cause
 //     duplicates. So with at-least-once, only the store is opened again: see
 //     checkpoints.reopenStore.

@@ -3,16 +3,16 @@ package wal
 import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/outlet"
-	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
 // wireCopy has the bytes that Postgres sent for the event that is being published, in case that becomes a dead letter.
 type wireCopy struct {
-	outlet  *outlet.Session
+	outlet  *downstream.Session
 	decoder *decode.Decoder
 	message *replication.Message
 	keeps   bool       // an event of the session may become a dead letter

@@ -9,7 +9,7 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// feed is a session as its outlet sees it. It implements outlet.Feed.
+// feed is a session as its outlet sees it. It implements downstream.Feed.
 type feed struct{ s *session }
 
 func (f feed) Publish(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error {

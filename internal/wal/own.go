@@ -8,7 +8,7 @@ import (
 	"github.com/walferry/walferry/internal/health/monitor"
 )
 
-// Own implements outlet.Runner. It tells the guard how far the session has
+// Own implements downstream.Runner. It tells the guard how far the session has
 // come, and whether it waits for the broker or for the store.
 func (r *Runner) Own(o guard.Own, status *monitor.Record) guard.Own {
 	state := status.State

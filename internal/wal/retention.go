@@ -75,7 +75,7 @@ func (r *Runner) watchedStep() event.LSN {
 	return stepOf(r.outlet.DB.Database.RetainLimits(), end)
 }
 
-// Maintain implements outlet.Runner. It applies retain.max_bytes while no session streams, until ctx ends. Otherwise a pause,
+// Maintain implements downstream.Runner. It applies retain.max_bytes while no session streams, until ctx ends. Otherwise a pause,
 // a halt or an outage would add its backlog to the WAL that is kept for replays.
 //
 // It leaves a lost slot to the next session, because no instance leads now. The slot of the events stands still, so its copy begins no later then.
@@ -213,7 +213,7 @@ func stepOf(limits config.Retain, lsn event.LSN) event.LSN {
 	return lsn - lsn%slack
 }
 
-// RetainEvery is the default of outlet.Options.RetainEvery.
+// RetainEvery is the default of downstream.Options.RetainEvery.
 const RetainEvery = time.Minute
 
 // RetentionRisk returns an error if server settings may invalidate the slot that retains WAL for replays. every is the time between its advances.

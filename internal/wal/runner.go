@@ -11,22 +11,22 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/delivery/halt"
-	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
+	"github.com/walferry/walferry/internal/publish/downstream"
+	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/wal/catchup"
 	"github.com/walferry/walferry/replication"
 )
 
 // Runner publishes the events of a slot, in one session after another. Its
-// fields survive a restart of the stream. It implements outlet.Runner.
+// fields survive a restart of the stream. It implements downstream.Runner.
 type Runner struct {
-	outlet *outlet.Outlet
+	outlet *downstream.Outlet
 	// notPolled fails with source.ErrStillPolled if polling has not handed the
 	// database over.
 	notPolled func(context.Context, *pgx.Conn) error
@@ -81,7 +81,7 @@ type heldPosition struct {
 
 // NewRunner returns the runner of the slot of out's database. It connects to
 // nothing.
-func NewRunner(out *outlet.Outlet, checkNotPolled func(context.Context, *pgx.Conn) error) *Runner {
+func NewRunner(out *downstream.Outlet, checkNotPolled func(context.Context, *pgx.Conn) error) *Runner {
 	r := &Runner{outlet: out, notPolled: checkNotPolled, decode: out.DB.Decoding(true)}
 	if out.DB.Database.CatchesUp() {
 		r.catchUp = &catchup.Tracker{Config: CatchUpConfig(out.DB)}
@@ -89,7 +89,7 @@ func NewRunner(out *outlet.Outlet, checkNotPolled func(context.Context, *pgx.Con
 	return r
 }
 
-// Run implements outlet.Runner.
+// Run implements downstream.Runner.
 func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 	ctx, fail := context.WithCancelCause(context.WithoutCancel(stop))
 	defer fail(nil)
@@ -98,7 +98,7 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 	defer func() { err = r.explainMissingTable(context.WithoutCancel(ctx), err) }()
 	s := r.begin(fail, renew)
 	s.output.LimitOpening(ctx)
-	opening, cancel := context.WithTimeout(stop, outlet.OpenTimeout)
+	opening, cancel := context.WithTimeout(stop, downstream.OpenTimeout)
 	defer cancel()
 	if err := s.open(opening); err != nil {
 		if errors.Is(err, replication.ErrNoSlot) {
@@ -148,18 +148,18 @@ func (r *Runner) begin(fail context.CancelCauseFunc, renew context.CancelFunc) *
 	return s
 }
 
-// Sent implements outlet.Runner.
+// Sent implements downstream.Runner.
 func (r *Runner) Sent() event.Position { return r.sent }
 
-// AwaitChange implements outlet.Runner. An event in the WAL never changes.
+// AwaitChange implements downstream.Runner. An event in the WAL never changes.
 func (*Runner) AwaitChange(context.Context, event.Position) bool { return false }
 
-// CatchUp implements outlet.Runner.
+// CatchUp implements downstream.Runner.
 func (r *Runner) CatchUp(leads bool) *monitor.CatchUp { return r.catchUp.Status(leads) }
 
-// Succeed implements outlet.Runner. After a reload, it takes over what the
+// Succeed implements downstream.Runner. After a reload, it takes over what the
 // earlier Runner knows. The walsender of that one may still hold the slot.
-func (r *Runner) Succeed(earlier outlet.Runner) {
+func (r *Runner) Succeed(earlier downstream.Runner) {
 	was, ok := earlier.(*Runner)
 	if !ok {
 		return
@@ -248,7 +248,7 @@ func (r *Runner) explainMissingTable(ctx context.Context, err error) error {
 	if !errors.Is(err, replication.ErrNoTable) {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
+	ctx, cancel := context.WithTimeout(ctx, downstream.OpenTimeout)
 	defer cancel()
 	if r.outlet.DB.Store != nil {
 		values, found := r.outlet.DB.Store.Read(ctx)

@@ -11,13 +11,13 @@ import (
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/halt"
-	"github.com/walferry/walferry/internal/delivery/outlet"
-	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/coalesce"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/publish/downstream"
+	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/wal/catchup"
 	"github.com/walferry/walferry/replication"
 )
@@ -31,8 +31,8 @@ import (
 type session struct {
 	// These two outlive the session. Whatever the next session of this process
 	// must know is kept in one of them.
-	runner *Runner        // what concerns the slot
-	outlet *outlet.Outlet // what each source has, such as the configuration and the monitor
+	runner *Runner            // what concerns the slot
+	outlet *downstream.Outlet // what each source has, such as the configuration and the monitor
 
 	began time.Time
 	skips bool // it belongs to `walferry dlq skip`
@@ -45,10 +45,10 @@ type session struct {
 	messages    messageSource // the stream, or the readers of a catch-up
 	decoder     *decode.Decoder
 	prefix      formerPrefix
-	wire        wireCopy        // the event's bytes, in case it becomes a dead letter
-	output      *outlet.Session // the store, the sink and the Publisher
-	counter     counter         // adds the event to the totals of the audit
-	mode        mode            // at least once, or exactly once
+	wire        wireCopy            // the event's bytes, in case it becomes a dead letter
+	output      *downstream.Session // the store, the sink and the Publisher
+	counter     counter             // adds the event to the totals of the audit
+	mode        mode                // at least once, or exactly once
 	inflight    *replication.Inflight
 	checkpoints *checkpoints
 	feedback    *replication.Feedback

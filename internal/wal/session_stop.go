@@ -9,10 +9,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/internal/route/schema"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/wal/catchup"
@@ -54,7 +54,7 @@ func (s *session) confirm(ctx context.Context, err error) error {
 	if s.checkpoints.started() {
 		err = s.output.NotePoison(last, err, firstUndelivered(s.inflight, s.decoder))
 	}
-	timedOut := errors.Is(err, outlet.ErrDrainTimeout)
+	timedOut := errors.Is(err, downstream.ErrDrainTimeout)
 	endsInOrder := s.draining.Load() || timedOut || s.outlet.Classify(err) == sink.Poison
 	if !endsInOrder {
 		_ = s.sendFinal(last) // best effort: if it is lost, consumers get duplicates

@@ -9,10 +9,10 @@ import (
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
+	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -29,7 +29,7 @@ kafka:
 		t.Fatal(err)
 	}
 	db := database.DB{Settings: database.Settings{Database: cfg.Databases[0], Kafka: cfg.Kafka, Checkpoint: cfg.Checkpoint}}
-	return NewRunner(outlet.New(db.Remember(nil), &monitor.Monitor{}, nil), nil).begin(nil, nil)
+	return NewRunner(downstream.New(db.Remember(nil), &monitor.Monitor{}, nil), nil).begin(nil, nil)
 }
 
 // Any role can write large messages that are not transactional. All of those between two transactions have the same position.

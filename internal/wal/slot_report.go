@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -29,7 +29,7 @@ const ChecksOverdue = time.Minute
 // slotReport shows in the log and in the status what a session's Watch finds.
 // Only the goroutine of the Watch may call its methods, except commitWaits.
 type slotReport struct {
-	outlet *outlet.Outlet
+	outlet *downstream.Outlet
 	// latest is the slot's state at the last poll.
 	latest replication.Slot
 	// checked is the slot's state before the last successful check of the

@@ -9,8 +9,8 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/audit"
-	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/sink"
 )

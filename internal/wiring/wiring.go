@@ -11,10 +11,10 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/diagnosis"
-	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/diagnosis"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/poll"
+	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state/pgstate"
 	"github.com/walferry/walferry/internal/table"
@@ -27,7 +27,7 @@ import (
 type sourceKind struct {
 	traits   source.Traits
 	open     func(database.DB) source.Source
-	runner   func(*outlet.Outlet) outlet.Runner
+	runner   func(*downstream.Outlet) downstream.Runner
 	diagnose func(context.Context, *diagnosis.Database)
 }
 
@@ -36,26 +36,26 @@ func sourceOf(db *config.Database) sourceKind {
 		return sourceKind{
 			source.Traits{Pooled: true, ReadsTables: true},
 			func(db database.DB) source.Source { return poll.NewSource(db) },
-			func(out *outlet.Outlet) outlet.Runner { return poll.NewRunner(out) },
+			func(out *downstream.Outlet) downstream.Runner { return poll.NewRunner(out) },
 			poll.Diagnose,
 		}
 	}
 	return sourceKind{
 		source.Traits{},
 		slotSource,
-		func(out *outlet.Outlet) outlet.Runner { return SlotRunner(out) },
+		func(out *downstream.Outlet) downstream.Runner { return SlotRunner(out) },
 		checks.Diagnose,
 	}
 }
 
 // Runner returns the source of out's database, as a bridge runs it.
-func Runner(out *outlet.Outlet) outlet.Runner { return sourceOf(&out.DB.Database).runner(out) }
+func Runner(out *downstream.Outlet) downstream.Runner { return sourceOf(&out.DB.Database).runner(out) }
 
 // Diagnose runs the checks of the source of d's database.
 func Diagnose(ctx context.Context, d *diagnosis.Database) { sourceOf(&d.DB.Database).diagnose(ctx, d) }
 
 // SlotRunner is Runner for a caller that needs a slot.
-func SlotRunner(out *outlet.Outlet) *wal.Runner { return wal.NewRunner(out, notPolled(out.DB)) }
+func SlotRunner(out *downstream.Outlet) *wal.Runner { return wal.NewRunner(out, notPolled(out.DB)) }
 
 func slotSource(db database.DB) source.Source {
 	slot := wal.New(db, db.Database.Slot)

@@ -205,7 +205,7 @@ var mutants = []mutant{
 		name:    "batch-judged-by-its-first",
 		repeats: "the brokers refuse a batch, and its first event is taken for the bad one: ours",
 		edits: []edit{{
-			"internal/delivery/outlet/output.go",
+			"internal/publish/downstream/output.go",
 			"	case refusedAlone, givenUp:\n",
 			"	case refusedAlone, givenUp, noted && s.Poison.Decided[ev.Position] != nil:\n",
 		}},

@@ -5,14 +5,14 @@ var ofWindow = []mutant{
 	{
 		name:    "control-acks-held-event",
 		repeats: "an event that is held back, to test whether it ends connections, counts as delivered",
-		edits:   []edit{{"internal/delivery/outlet/control.go", "context.Context, *decode.Event, time.Time, func(error)) error { ", "_ context.Context, _ *decode.Event, _ time.Time, done func(error)) error { done(nil); "}},
+		edits:   []edit{{"internal/publish/downstream/control.go", "context.Context, *decode.Event, time.Time, func(error)) error { ", "_ context.Context, _ *decode.Event, _ time.Time, done func(error)) error { done(nil); "}},
 		checker: checker{"./test/sim", "TestWindow"},
 		says:    "not in Kafka",
 	},
 	{
 		name:    "control-overtakes-key",
 		repeats: "an event is sent in place of a held one with the same key",
-		edits:   []edit{{"internal/delivery/outlet/control.go", "if c.keys[key] || ", "if "}},
+		edits:   []edit{{"internal/publish/downstream/control.go", "if c.keys[key] || ", "if "}},
 		checker: checker{"./test/sim", "TestSuspects"},
 		says:    "order:",
 	},

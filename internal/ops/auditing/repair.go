@@ -7,8 +7,8 @@ import (
 
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/ops/survey"
+	"github.com/walferry/walferry/internal/publish"
 )
 
 // repair publishes the unsent rows, or their whole periods if the totals do not tell which rows those are.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/deadletter"
 	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/publish/deadletter"
 )
 
 // purgeLetters deletes the events of the closed dead letters from before a time, if walferry has the right. What stays

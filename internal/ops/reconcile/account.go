@@ -8,8 +8,8 @@ import (
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/ops/survey"
+	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/table"
 )
 

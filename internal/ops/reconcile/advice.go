@@ -7,8 +7,8 @@ import (
 
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/delivery/ignored"
-	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/publish"
 )
 
 // advice returns hints that tell the user what the mismatches counted in c mean, and what to do about them.

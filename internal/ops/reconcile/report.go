@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/table"
 )

@@ -6,10 +6,10 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/deadletter"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/tally"
+	"github.com/walferry/walferry/internal/publish/deadletter"
 )
 
 // topicNumber returns a topic's index in comparison.topics. On first use, it fetches the topic's partition count and

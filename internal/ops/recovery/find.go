@@ -10,10 +10,10 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/table"
 )

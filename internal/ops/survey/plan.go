@@ -2,8 +2,8 @@ package survey
 
 import (
 	"github.com/walferry/walferry/internal/audit"
-	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/publish"
 )
 
 // Plan is what a repair is about to do.

@@ -9,8 +9,8 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/compaction"
-	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -1,4 +1,4 @@
-package outlet
+package downstream
 
 import (
 	"cmp"
@@ -9,9 +9,9 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/deadletter"
-	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/publish/deadletter"
+	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/state"
 )
 

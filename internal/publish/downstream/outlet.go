@@ -1,8 +1,8 @@
-// Package outlet is where the events of any source go: the store, the sink, the publisher, dead letters, notes about halts, requests for
+// Package downstream is where the events of any source go: the store, the sink, the publisher, dead letters, notes about halts, requests for
 // a retry, and the watch for lost events. A source opens a Session of it once it holds its slot or lease.
 //
 // blame.go searches for an event that makes the broker end its connections.
-package outlet
+package downstream
 
 import (
 	"context"
@@ -16,11 +16,11 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/kafka"

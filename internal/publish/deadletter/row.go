@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 )

@@ -1,4 +1,4 @@
-package outlet
+package downstream
 
 import (
 	"cmp"
@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"

@@ -1,11 +1,11 @@
-package outlet
+package downstream
 
 import (
 	"context"
 	"errors"
 
-	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/sink"

@@ -9,8 +9,8 @@ import (
 	"iter"
 	"math"
 
-	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/state"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/sink"

@@ -1,4 +1,4 @@
-package outlet
+package downstream
 
 import (
 	"context"
@@ -9,10 +9,10 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/halt"
-	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/sink"
 )

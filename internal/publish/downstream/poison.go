@@ -1,4 +1,4 @@
-package outlet
+package downstream
 
 import (
 	"context"
@@ -13,9 +13,9 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/halt"
-	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
