@@ -7,7 +7,7 @@ import (
 
 	"github.com/goccy/go-yaml"
 
-	"github.com/walferry/walferry/internal/ops/starter"
+	"github.com/walferry/walferry/internal/commands/confignew"
 )
 
 // keysIn returns the path of each value in a YAML text, such as .databases.outbox.table.
@@ -41,7 +41,7 @@ func TestExamplesHaveTheKeysOfANewFile(t *testing.T) {
 		"Helm":       read(t, "helm/example.yaml") + "admin: {listen: set by the chart}",
 	} {
 		has := keysIn(t, example)
-		for _, key := range keysIn(t, starter.New("", "", "", "").YAML()) {
+		for _, key := range keysIn(t, confignew.New("", "", "", "").YAML()) {
 			hasSafeDefault := key == ".kafka.compression" || key == ".databases.outbox.order_column"
 			if !slices.Contains(has, key) && !hasSafeDefault {
 				t.Errorf("the example for %s lacks %s", name, key)

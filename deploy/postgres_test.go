@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/walferry/walferry/internal/commands/setup"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/ops/setup"
 )
 
 // TestOutboxSQLIsWhatInitPrints makes sure that each statement of postgres/outbox.sql is one that `walferry init --print` has,

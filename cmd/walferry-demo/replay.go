@@ -3,8 +3,8 @@ package main
 import (
 	"context"
 
+	"github.com/walferry/walferry/internal/commands/replay"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/ops/replay"
 	"github.com/walferry/walferry/internal/testkit/demo"
 )
 

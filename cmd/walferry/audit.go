@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/audit"
+	"github.com/walferry/walferry/internal/commands/auditing"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/ops/auditing"
 )
 
 // errUnsent has the exit code exitDefects.

@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/commands"
+	"github.com/walferry/walferry/internal/commands/replay"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/ops"
-	"github.com/walferry/walferry/internal/ops/replay"
 	"github.com/walferry/walferry/internal/source"
 )
 
@@ -165,7 +165,7 @@ func checkpointForgetCommand(p *process) *command {
 			return err
 		}
 		err := replay.Forget(ctx, db, name)
-		if errors.Is(err, ops.ErrNotSaved) && source.IsGapName(name) { // scripts forget a gap after its repair
+		if errors.Is(err, commands.ErrNotSaved) && source.IsGapName(name) { // scripts forget a gap after its repair
 			printf(w, "%s: no gap is open as %s; a repair may have closed it\n", db.Database.Name, name)
 			return out.line(forgotten{db.Database.Name, name})
 		}

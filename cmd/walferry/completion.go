@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/walferry/walferry/internal/commands/replay"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/ops/replay"
 )
 
 // databaseNames returns the names of the configured databases, for shell completion.

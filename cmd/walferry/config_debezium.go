@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/commands/fromdebezium"
 	"github.com/walferry/walferry/internal/config/input"
-	"github.com/walferry/walferry/internal/ops/importer"
 )
 
 func fromDebeziumCommand(p *process) *command {
@@ -28,7 +28,7 @@ func fromDebeziumCommand(p *process) *command {
 		Args: oneArg,
 	})
 	const stdin = "standard input"
-	var in importer.Input
+	var in fromdebezium.Input
 	path := newFileFlag(cmd)
 	worker := cmd.Flags().String("worker", "", "`file` of the Kafka Connect worker, for its brokers and converters: properties, variables, Compose or Strimzi")
 	cmd.Flags().StringVar(&in.Deployment, "name", "", "`name` of the deployment, unique among those that share a Kafka; default: that of the database")
@@ -53,8 +53,8 @@ func fromDebeziumCommand(p *process) *command {
 		if err != nil {
 			return &configError{err}
 		}
-		result, err := importer.Import(in)
-		if _, ofWorker := errors.AsType[importer.WorkerError](err); ofWorker {
+		result, err := fromdebezium.Import(in)
+		if _, ofWorker := errors.AsType[fromdebezium.WorkerError](err); ofWorker {
 			source = *worker
 		}
 		if source == "-" {

@@ -29,7 +29,7 @@ func TestConfigFromDebezium(t *testing.T) {
 }
 
 func TestConfigFromDebeziumOnStandardInput(t *testing.T) {
-	const samples = "../../internal/ops/importer/testdata/"
+	const samples = "../../internal/commands/fromdebezium/testdata/"
 	piped := func(path string, args ...string) said {
 		t.Helper()
 		file, err := os.Open(path)

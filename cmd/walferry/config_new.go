@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/commands/confignew"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/ops/starter"
 )
 
 func configNewCommand(p *process) *command {
@@ -51,7 +51,7 @@ func configNewCommand(p *process) *command {
 		if err := checkNameFlag(cmd, *name); err != nil {
 			return err
 		}
-		given := starter.Flags{DSN: *dsn, Brokers: *brokers, Table: *table, Topic: *topic, URL: *url}
+		given := confignew.Flags{DSN: *dsn, Brokers: *brokers, Table: *table, Topic: *topic, URL: *url}
 		if cmd.Flags().Changed("sink") {
 			given.Sink = *sink
 		}
@@ -59,7 +59,7 @@ func configNewCommand(p *process) *command {
 		if err != nil {
 			return &configError{err}
 		}
-		file := starter.New(given.DSN, given.Brokers, given.Table, given.Topic)
+		file := confignew.New(given.DSN, given.Brokers, given.Table, given.Topic)
 		if err := file.ChooseSink(given.Sink, given.URL, given.Brokers != ""); err != nil {
 			return &usageError{err}
 		}
@@ -71,7 +71,7 @@ func configNewCommand(p *process) *command {
 		if err != nil {
 			return err
 		}
-		printChoices(cmd, starter.SinkNotes(cfg.Sink))
+		printChoices(cmd, confignew.SinkNotes(cfg.Sink))
 		file.NameAfter(cfg.Databases[0])
 		file.Succeed(os.LookupEnv)
 		if *name != "" {
@@ -134,7 +134,7 @@ func printStepAfterNew(cmd *command, path string) {
 	printf(fitted(cmd.ErrOrStderr()), "next: `%s`\n", command)
 }
 
-func parseNew(path string, file *starter.File) (*config.Config, error) {
+func parseNew(path string, file *confignew.File) (*config.Config, error) {
 	cfg, err := config.Parse(path, []byte(file.YAML()), os.LookupEnv)
 	if err != nil {
 		return nil, &configError{err}
@@ -142,7 +142,7 @@ func parseNew(path string, file *starter.File) (*config.Config, error) {
 	return cfg, nil
 }
 
-func printChoices(cmd *command, lines []starter.Line) {
+func printChoices(cmd *command, lines []confignew.Line) {
 	for _, line := range lines {
 		printf(fitted(cmd.ErrOrStderr()), "%-14s %s\n", line.Label, line.Text)
 	}

@@ -4,13 +4,13 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/walferry/walferry/internal/commands/confignew"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
-	"github.com/walferry/walferry/internal/ops/starter"
 )
 
 // sourceFlags adds the flags of polling to `walferry config new`. The returned function applies them to a file.
-func sourceFlags(cmd *command) func(*starter.File) error {
+func sourceFlags(cmd *command) func(*confignew.File) error {
 	var p config.ProgressOptions
 	flags := cmd.Flags()
 	source := flags.String("source", config.SourceWAL, "read the `wal`, or poll the table, which needs no logical replication")
@@ -18,7 +18,7 @@ func sourceFlags(cmd *command) func(*starter.File) error {
 	flags.StringVar(&p.Column, "progress-column", "", "with --source poll: the `column` that says whether a row is sent")
 	flags.StringSliceVar(&p.Pending, "pending", nil, "with --source poll: the `values` of a status that are published; default: that of the column")
 	flags.StringVar(&p.Sent, "sent", "", "with --source poll: the `value` that the status of a published row gets")
-	return func(file *starter.File) error {
+	return func(file *confignew.File) error {
 		name, ok := input.Choice(*source, config.SourceWAL, config.SourcePoll)
 		file.Polls, file.Progress = name == config.SourcePoll, p
 		switch {

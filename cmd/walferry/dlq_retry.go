@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/commands/dlq"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/plural"
-	"github.com/walferry/walferry/internal/ops/dlq"
 	"github.com/walferry/walferry/internal/publish/deadletter"
 	"github.com/walferry/walferry/internal/publish/downstream"
 )

@@ -12,12 +12,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/commands/dlq"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/ops/dlq"
 	"github.com/walferry/walferry/internal/publish/halt"
 )
 

@@ -13,12 +13,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/commands/dlq"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/quote"
-	"github.com/walferry/walferry/internal/ops/dlq"
 )
 
 func dlqListCommand(p *process) *command {

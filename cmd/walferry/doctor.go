@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/internal/ops/doctor"
+	"github.com/walferry/walferry/internal/commands/doctor"
 )
 
 func doctorCommand(p *process) *command {

@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/commands/setup"
+	"github.com/walferry/walferry/internal/commands/status"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/ops/setup"
-	"github.com/walferry/walferry/internal/ops/status"
 )
 
 var errUnconfirmed error = &usageError{errors.New("nothing was dropped: add --yes to drop it")}

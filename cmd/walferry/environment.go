@@ -7,9 +7,9 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/walferry/walferry/internal/commands/confignew"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
-	"github.com/walferry/walferry/internal/ops/starter"
 )
 
 const (
@@ -29,7 +29,7 @@ func configFlag(cmd *command) *string {
 	case os.Getenv("WALFERRY_CONFIG") != "" || !missing(defaultFile):
 	case fallback != "" && !missing(fallback):
 		*path = fallback
-	case os.Getenv(starter.DSNVariable) != "":
+	case os.Getenv(confignew.DSNVariable) != "":
 		*path = fromEnvironment
 	}
 	return path
@@ -82,7 +82,7 @@ func sourceName(path string) string {
 func readConfig(path, entry string) (cfg *config.Config, err error) {
 	switch path {
 	case fromEnvironment:
-		cfg, err = starter.FromEnvironment(os.LookupEnv)
+		cfg, err = confignew.FromEnvironment(os.LookupEnv)
 	case fromStdin:
 		var data []byte
 		if data, err = input.Read(sourceName(path), os.Stdin); err == nil {

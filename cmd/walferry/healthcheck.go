@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/internal/ops/admin"
+	"github.com/walferry/walferry/internal/admin"
 )
 
 func healthcheckCommand(p *process) *command {

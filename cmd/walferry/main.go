@@ -2,7 +2,7 @@
 // RabbitMQ, SQS, SNS, webhooks or a file.
 //
 // `walferry run` does that with one [bridge.Bridge] for each database. The other subcommands set a deployment up, examine it and repair it. This
-// package has their flags and their output, and the packages in internal/ops do their work.
+// package has their flags and their output, and the packages in internal/commands do their work.
 package main
 
 import (

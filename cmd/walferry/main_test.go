@@ -21,11 +21,11 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/commands/reconcile"
+	"github.com/walferry/walferry/internal/commands/status"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/ops/reconcile"
-	"github.com/walferry/walferry/internal/ops/status"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )

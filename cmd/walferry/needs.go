@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/commands/dlq"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/ops/dlq"
 	"github.com/walferry/walferry/internal/wiring"
 )
 

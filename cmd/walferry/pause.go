@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/commands/pause"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/ops/pause"
 	"github.com/walferry/walferry/internal/source"
 )
 

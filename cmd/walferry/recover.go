@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/commands/recovery"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/plural"
-	"github.com/walferry/walferry/internal/ops/recovery"
 )
 
 func recoverCommand(p *process) *command {

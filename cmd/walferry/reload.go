@@ -12,11 +12,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/commands/reload"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/daemon"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/ops/daemon"
-	"github.com/walferry/walferry/internal/ops/instance"
-	"github.com/walferry/walferry/internal/ops/reload"
+	"github.com/walferry/walferry/internal/instance"
 )
 
 func reloadCommand(p *process) *command {

@@ -12,11 +12,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/commands/recovery"
+	"github.com/walferry/walferry/internal/commands/repair"
+	"github.com/walferry/walferry/internal/commands/resend"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/ops/recovery"
-	"github.com/walferry/walferry/internal/ops/repair"
-	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/wiring"
 )
@@ -207,7 +207,7 @@ func (r *repairing) publish(ctx context.Context, db database.DB) (*repair.Result
 		return &repair.Result{Database: db.Database.Name, DryRun: r.dryRun}, nil
 	}
 	o := repair.Options{
-		Options: survey.Options{DB: db, Timeout: r.timeout, Say: say, Progress: r.progress.show},
+		Options: resend.Options{DB: db, Timeout: r.timeout, Say: say, Progress: r.progress.show},
 		DryRun:  r.dryRun,
 		Agree:   func() error { return r.agree(ctx) },
 		Asks:    !r.yes,

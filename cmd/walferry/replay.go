@@ -15,12 +15,12 @@ import (
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/commands/replay"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/lib/quote"
-	"github.com/walferry/walferry/internal/ops/replay"
 )
 
 // replayFlags are the flags of `walferry replay`. Some are fields of replay.Options.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/walferry/walferry/internal/commands/replay"
 	"github.com/walferry/walferry/internal/lib/quote"
-	"github.com/walferry/walferry/internal/ops/replay"
 )
 
 // correctedReplay returns the command line of cmd with a correction, and with all its other flags.

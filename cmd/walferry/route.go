@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/commands/sample"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
-	"github.com/walferry/walferry/internal/ops/sample"
 )
 
 func routeCommand(p *process) *command {

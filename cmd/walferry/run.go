@@ -14,7 +14,7 @@ import (
 
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/ops/daemon"
+	"github.com/walferry/walferry/internal/daemon"
 )
 
 func runCommand(p *process) *command {

@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/commands/repair"
+	"github.com/walferry/walferry/internal/commands/resend"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/ops/repair"
-	"github.com/walferry/walferry/internal/ops/survey"
 )
 
 func settleCommand(p *process) *command {
@@ -42,11 +42,11 @@ func settleCommand(p *process) *command {
 		}
 		progress := newProgress(db.Name)
 		say := t.keep(db.Name, progress.say(textOut(cmd)))
-		o := survey.Options{DB: cmd.openLogging(progress.stderr(), cfg, db), Timeout: *timeout, Say: say, Progress: progress.show}
+		o := resend.Options{DB: cmd.openLogging(progress.stderr(), cfg, db), Timeout: *timeout, Say: say, Progress: progress.show}
 		if len(*gaps) > 0 {
 			err = repair.SettleGaps(ctx, o, *gaps)
 		} else {
-			err = survey.Settle(ctx, o)
+			err = resend.Settle(ctx, o)
 		}
 		progress.end()
 		return t.end(db.Name, err)

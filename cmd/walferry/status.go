@@ -15,12 +15,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/audit"
+	"github.com/walferry/walferry/internal/commands/status"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/plural"
-	"github.com/walferry/walferry/internal/ops/status"
 )
 
 func statusCommand(p *process) *command {

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/commands/tail"
 	"github.com/walferry/walferry/internal/lib/quote"
-	"github.com/walferry/walferry/internal/ops/tail"
 )
 
 func tailCommand(p *process) *command {

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/walferry/walferry/internal/commands/dlq"
 	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/ops/dlq"
 )
 
 // parseAsInFiles makes the flags of cmd and of all its subcommands read durations as the configuration does.

@@ -5,7 +5,7 @@
 //   - An ALTER TABLE that rewrites a table makes it look empty to an older snapshot. So each read begins with Lock.
 //   - DDL waits for that lock, and all writers wait behind the DDL. So a long read needs a Snapshot, or GivingWay.
 //   - A pg_snapshot does not list savepoints, so their rows would be missed. So choose candidates by xmin, not by what
-//     a snapshot does not see: see newBound in internal/ops/recovery.
+//     a snapshot does not see: see newBound in internal/commands/recovery.
 //   - An UPDATE or a rewrite of the table changes xmin, and after 2^32 transactions it repeats. So xmin alone does not
 //     date a row: see Snapshot.Updates.
 //   - A concurrent DELETE overwrites cmin, by which rows are sorted. So a second read must know rows by their place or

@@ -33,7 +33,7 @@ var planted = newVersion("planted", func() (string, error) {
 		{"cmd/walferry/main.go", "exitConfig = 78", "exitConfig = 77"},
 		{"internal/config/config.go", `yaml:"skip_replicated"`, `yaml:"skip"`},
 		{"internal/config/config.go", "gzip|snappy|", "gzip|"},
-		{"internal/ops/admin/admin.go", "GET /page.js", "GET /script.js"},
+		{"internal/admin/admin.go", "GET /page.js", "GET /script.js"},
 		{"internal/health/monitor/status.go", `json:"waits_for,omitempty"`, `json:"-"`},
 		{"internal/source/status.go", `json:"restart_lag_bytes"`, `json:"restart_lag_bytes,string"`},
 		{"internal/bridge/metrics.go", "lost_offsets_total", "lost_total"},

@@ -156,25 +156,25 @@ var rules = []rule{
 	// The layers of the binary.
 	{
 		in:    "./internal/bridge/...",
-		never: "./internal/ops/... ./internal/poll/...",
+		never: "./internal/commands/... ./internal/poll/...",
 		why:   "the running bridge knows no command, and runs a source through outlet.Runner",
 	},
 	{
 		in:     "./...",
-		except: "./internal/bridge/... ./cmd/... ./internal/ops/... ./internal/testkit/world",
+		except: "./internal/bridge/... ./cmd/... ./internal/commands/... ./internal/testkit/world",
 		never:  "./internal/bridge/...",
 		why:    "only commands know the bridge",
 	},
 	{
 		in:     "./internal/...",
-		except: "./internal/ops/... ./internal/testkit/...",
+		except: "./internal/commands/... ./internal/testkit/...",
 		never:  "./internal/wiring",
 		why:    "only wiring chooses brokers, stores and sources, and what lies below it gets a database.DB",
 	},
 	{
 		in: `./internal/audit/... ./internal/database/... ./internal/delivery/... ./internal/health/monitor/...
-			./internal/ops/doctor/... ./internal/ops/find/... ./internal/ops/pause/... ./internal/ops/prune/...
-			./internal/ops/reconcile/... ./internal/ops/status/...`,
+			./internal/commands/doctor/... ./internal/commands/find/... ./internal/commands/pause/... ./internal/commands/prune/...
+			./internal/commands/reconcile/... ./internal/commands/status/...`,
 		never: "./internal/poll/... ./internal/wal/...",
 		why:   "these packages serve every source, so they ask the source.Source",
 	},

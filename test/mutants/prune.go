@@ -1,13 +1,13 @@
 package main
 
 const (
-	prune    = "internal/ops/prune/"
+	prune    = "internal/commands/prune/"
 	delivery = "internal/delivery/"
 )
 
 var (
-	bySlotsModel    = checker{"./internal/ops/prune", "TestOnlyDeliveredRowsOfASlotAreDeleted"}
-	byPollingsModel = checker{"./internal/ops/prune", "TestOnlyDeliveredRowsOfPollingAreDeleted"}
+	bySlotsModel    = checker{"./internal/commands/prune", "TestOnlyDeliveredRowsOfASlotAreDeleted"}
+	byPollingsModel = checker{"./internal/commands/prune", "TestOnlyDeliveredRowsOfPollingAreDeleted"}
 )
 
 // ofPrune are the bugs to plant in `walferry prune`, and in the proof that it deletes by.

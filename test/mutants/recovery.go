@@ -5,15 +5,15 @@ var ofRecovery = []mutant{
 	{
 		name:    "open-when-lost",
 		repeats: "what a snapshot does not see is taken for all that a lost slot had not sent, but for transactions that were open: ours",
-		edits:   []edit{{"internal/ops/recovery/bound.go", "xmin, _, ok := table.SnapshotLimits(snapshot)", "_, xmin, ok := table.SnapshotLimits(snapshot)"}},
-		checker: checker{"./internal/ops/recovery", "TestBound"},
+		edits:   []edit{{"internal/commands/recovery/bound.go", "xmin, _, ok := table.SnapshotLimits(snapshot)", "_, xmin, ok := table.SnapshotLimits(snapshot)"}},
+		checker: checker{"./internal/commands/recovery", "TestBound"},
 		says:    "want 495",
 	},
 	{
 		name:    "transaction-ids-twice",
 		repeats: "a promotion gives transaction IDs a second time, and those of the old primary are compared with them: ours",
-		edits:   []edit{{"internal/ops/recovery/bound.go", "if c.Pos > shared {", "if c.Pos > shared && shared == 0 {"}},
-		checker: checker{"./internal/ops/recovery", "TestBound"},
+		edits:   []edit{{"internal/commands/recovery/bound.go", "if c.Pos > shared {", "if c.Pos > shared && shared == 0 {"}},
+		checker: checker{"./internal/commands/recovery", "TestBound"},
 		says:    "want 400",
 	},
 	{

@@ -60,7 +60,7 @@
   about: The unit tests of the concurrent packages, under the race detector (needs a C compiler)
   flags: -parallel 4
   runs:
-    - in: bridge internal/impl/... internal/delivery/... sink/kafka/kafkaclient/... internal/ops/daemon cmd/walferry replication internal/checkpoint/... sink/... consume/...
+    - in: bridge internal/impl/... internal/delivery/... sink/kafka/kafkaclient/... internal/daemon cmd/walferry replication internal/checkpoint/... sink/... consume/...
       race: true
       skip: >-
         ^TestEachCommandInAMessageExists$ ^TestIndexIsFineFirstAndCoarseLater$ ^TestNoAdviceAcceptsAGapBeforeRecover$
@@ -210,7 +210,7 @@
         TestAlertRules TestDashboardQueriesReturnData TestRunbooks
     # A restart must take less than the five seconds of WalferrySlowToPublish.
     - {in: test/integration/commands/oncall, tags: prometheus browser, alone: true, tests: TestDelayedEventsWithKills}
-    - {in: internal/ops/admin, tags: browser, tests: TestThePageInABrowser}
+    - {in: internal/admin, tags: browser, tests: TestThePageInABrowser}
 
 - name: sources
   level: regression

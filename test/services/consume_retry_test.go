@@ -19,9 +19,9 @@ import (
 
 	"github.com/walferry/walferry/consume"
 	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/internal/commands/dlq"
 	"github.com/walferry/walferry/internal/config"
 	bridged "github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/ops/dlq"
 	"github.com/walferry/walferry/internal/wiring"
 )
 

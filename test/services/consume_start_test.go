@@ -13,7 +13,7 @@ import (
 
 	"github.com/walferry/walferry/consume"
 	"github.com/walferry/walferry/consume/subscribe"
-	"github.com/walferry/walferry/internal/ops/dlq"
+	"github.com/walferry/walferry/internal/commands/dlq"
 )
 
 var atEnd = kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd())

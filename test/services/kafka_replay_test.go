@@ -13,7 +13,7 @@ import (
 
 	"github.com/walferry/walferry/consume"
 	"github.com/walferry/walferry/consume/subscribe"
-	"github.com/walferry/walferry/internal/ops/dlq"
+	"github.com/walferry/walferry/internal/commands/dlq"
 )
 
 // writeLetters writes dead letters of a group, for the first records of the stream. They take the keys in turn, or all have the same.

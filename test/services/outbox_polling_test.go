@@ -13,9 +13,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/rs/zerolog"
 
+	"github.com/walferry/walferry/internal/commands/setup"
+	"github.com/walferry/walferry/internal/commands/switchover"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/ops/setup"
-	"github.com/walferry/walferry/internal/ops/switchover"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/outbox"
 )

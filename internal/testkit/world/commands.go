@@ -10,10 +10,10 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/walferry/walferry/internal/commands/doctor"
+	"github.com/walferry/walferry/internal/commands/prune"
+	"github.com/walferry/walferry/internal/commands/setup"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/ops/doctor"
-	"github.com/walferry/walferry/internal/ops/prune"
-	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/wiring"
 )
 

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/commands/setup"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )

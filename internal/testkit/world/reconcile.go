@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/commands/reconcile"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/ops/reconcile"
 )
 
 // IndexNow adds an entry to the index of the checkpoint, as a bridge does each minute: that of a minute in the future.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/commands/recovery"
 	"github.com/walferry/walferry/internal/publish/halt"
 )
 

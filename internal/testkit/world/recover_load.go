@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/internal/commands/recovery"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 

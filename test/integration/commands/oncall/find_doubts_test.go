@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/internal/ops/find"
+	"github.com/walferry/walferry/internal/commands/find"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/walferry/walferry/internal/commands/doctor"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/ops/doctor"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 

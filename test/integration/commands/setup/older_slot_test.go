@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/bridge"
-	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/commands/recovery"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 

@@ -5,10 +5,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/walferry/walferry/internal/commands/doctor"
+	"github.com/walferry/walferry/internal/commands/setup"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/ops/doctor"
-	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 

@@ -17,9 +17,9 @@ import (
 	"github.com/xi2/xz"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/commands/fromdebezium"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/pg"
-	"github.com/walferry/walferry/internal/ops/importer"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/route/debezium"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -197,7 +197,7 @@ func imports(w *world.World, preset string, more ...string) (string, error) {
 		}
 		text = append(text, "\n"+line...)
 	}
-	result, err := importer.Import(importer.Input{Connector: text, Brokers: strings.Join(world.SharedKafka(), ",")})
+	result, err := fromdebezium.Import(fromdebezium.Input{Connector: text, Brokers: strings.Join(world.SharedKafka(), ",")})
 	if err != nil {
 		return "", err
 	}

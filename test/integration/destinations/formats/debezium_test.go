@@ -13,7 +13,7 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/internal/ops/shadow"
+	"github.com/walferry/walferry/internal/commands/shadow"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/commands/recovery"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )

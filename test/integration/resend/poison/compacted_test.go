@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/walferry/walferry/internal/ops/replay"
+	"github.com/walferry/walferry/internal/commands/replay"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 

@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/commands/recovery"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/testkit/world"
 )

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/walferry/walferry/internal/ops/reconcile"
+	"github.com/walferry/walferry/internal/commands/reconcile"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/commands/prune"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/ops/prune"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/walferry/walferry/internal/commands/reconcile"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )

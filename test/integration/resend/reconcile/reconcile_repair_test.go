@@ -16,9 +16,9 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/internal/commands/reconcile"
+	"github.com/walferry/walferry/internal/commands/resend"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/ops/reconcile"
-	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -133,10 +133,10 @@ func TestASurveyAndASettlementRefuseTwoServers(t *testing.T) {
 	world.Parallel(t)
 	w, mislead := besideAnotherServer(t)
 	w.Start(w.Options("", zerolog.WarnLevel))
-	for name, command := range map[string]func(survey.Options) error{
-		"settle": func(o survey.Options) error { return survey.Settle(t.Context(), o) },
-		"survey": func(o survey.Options) error {
-			s, err := survey.Open(t.Context(), o)
+	for name, command := range map[string]func(resend.Options) error{
+		"settle": func(o resend.Options) error { return resend.Settle(t.Context(), o) },
+		"survey": func(o resend.Options) error {
+			s, err := resend.Open(t.Context(), o)
 			if err == nil {
 				s.Close(t.Context())
 			}
@@ -145,7 +145,7 @@ func TestASurveyAndASettlementRefuseTwoServers(t *testing.T) {
 	} {
 		for nth := int64(1); ; nth++ {
 			wasMisled := mislead(nth)
-			err := command(survey.Options{DB: w.Open(), Timeout: time.Minute, Say: func(string) {}})
+			err := command(resend.Options{DB: w.Open(), Timeout: time.Minute, Say: func(string) {}})
 			if err != nil && strings.Contains(err.Error(), "the tables were read from server") {
 				break
 			}
@@ -202,7 +202,7 @@ func TestASurveySendsNothingThatItCannotRecord(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	w.Start(w.Options("", zerolog.WarnLevel))
 	db := w.Open().Reopen(func(s *database.Settings) { s.Database.DSN += "&application_name=survey" })
-	s, err := survey.Open(t.Context(), survey.Options{DB: db, Timeout: time.Minute, Say: func(string) {}})
+	s, err := resend.Open(t.Context(), resend.Options{DB: db, Timeout: time.Minute, Say: func(string) {}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -211,7 +211,7 @@ func TestASurveySendsNothingThatItCannotRecord(t *testing.T) {
 		WHERE datname = current_database() AND application_name = 'survey' AND state = 'idle'
 		AND pid NOT IN (SELECT pid FROM pg_locks WHERE locktype = 'advisory')`)
 
-	_, err = s.Send(t.Context(), nil, survey.Plan{Rows: 1})
+	_, err = s.Send(t.Context(), nil, resend.Plan{Rows: 1})
 	if err == nil || !strings.Contains(err.Error(), "the connection that records the result") {
 		t.Errorf("got %v, want the loss of the connection", err)
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/internal/ops/reconcile"
+	"github.com/walferry/walferry/internal/commands/reconcile"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/bridge"
-	"github.com/walferry/walferry/internal/ops/recovery"
-	"github.com/walferry/walferry/internal/ops/replay"
+	"github.com/walferry/walferry/internal/commands/recovery"
+	"github.com/walferry/walferry/internal/commands/replay"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 

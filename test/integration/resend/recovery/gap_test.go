@@ -8,7 +8,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/internal/bridge"
-	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/commands/recovery"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 	"github.com/walferry/walferry/internal/wiring"

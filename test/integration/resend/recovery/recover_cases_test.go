@@ -17,13 +17,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/commands/reconcile"
+	"github.com/walferry/walferry/internal/commands/recovery"
+	"github.com/walferry/walferry/internal/commands/replay"
+	"github.com/walferry/walferry/internal/commands/setup"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/ops/reconcile"
-	"github.com/walferry/walferry/internal/ops/recovery"
-	"github.com/walferry/walferry/internal/ops/replay"
-	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )

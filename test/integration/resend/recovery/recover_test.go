@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/bridge"
-	"github.com/walferry/walferry/internal/ops/recovery"
-	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/commands/recovery"
+	"github.com/walferry/walferry/internal/commands/setup"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )

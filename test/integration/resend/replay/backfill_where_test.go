@@ -9,11 +9,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/internal/commands/prune"
+	"github.com/walferry/walferry/internal/commands/reconcile"
+	"github.com/walferry/walferry/internal/commands/resend"
 	delivered "github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/ops/prune"
-	"github.com/walferry/walferry/internal/ops/reconcile"
-	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -122,7 +122,7 @@ func TestRowsThatABackfillHasLeftOut(t *testing.T) {
 				t.Errorf("doctor says %s", all)
 			}
 			w.Postgres().WALEnd()
-			if err := survey.Settle(t.Context(), survey.Options{DB: w.Commands().PruneOptions().DB, Timeout: time.Minute, Say: func(string) {}}); err != nil {
+			if err := resend.Settle(t.Context(), resend.Options{DB: w.Commands().PruneOptions().DB, Timeout: time.Minute, Say: func(string) {}}); err != nil {
 				t.Fatal(err)
 			}
 			mustLeaveOut(w, c.sent)

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/internal/ops/replay"
+	"github.com/walferry/walferry/internal/commands/replay"
 	"github.com/walferry/walferry/internal/testkit/world"
 	"github.com/walferry/walferry/sink/kafka/checkpointtopic"
 	"github.com/walferry/walferry/sink/kafka/kafkastate"

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/internal/ops/doctor"
+	"github.com/walferry/walferry/internal/commands/doctor"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/aged"
 	"github.com/walferry/walferry/internal/testkit/brokers"

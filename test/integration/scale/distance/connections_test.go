@@ -9,11 +9,11 @@ import (
 	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/commands"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
-	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -99,7 +99,7 @@ func TestOnlyAnUnchangedSessionIsReused(t *testing.T) {
 	for name, use := range map[string]func(*pgx.Conn) error{
 		"a failure":           func(*pgx.Conn) error { return errors.New("failed") },
 		"a setting":           func(conn *pgx.Conn) error { return database.SetForCatalog(ctx, conn) },
-		"a lock":              func(conn *pgx.Conn) error { return ops.Lock(ctx, conn, "slot") },
+		"a lock":              func(conn *pgx.Conn) error { return commands.Lock(ctx, conn, "slot") },
 		"an open transaction": begin,
 	} {
 		first := c.use(ctx, nothing)

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/walferry/walferry/internal/commands/replay"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/ops/replay"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/commands/setup"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/world"
 )

@@ -6,11 +6,11 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/commands/reconcile"
+	"github.com/walferry/walferry/internal/commands/recovery"
+	"github.com/walferry/walferry/internal/commands/replay"
+	"github.com/walferry/walferry/internal/commands/setup"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/ops/reconcile"
-	"github.com/walferry/walferry/internal/ops/recovery"
-	"github.com/walferry/walferry/internal/ops/replay"
-	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 

@@ -1,0 +1,298 @@
+package recovery
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/commands"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/table"
+)
+
+// searchResult says which candidates must be published.
+type searchResult struct {
+	// places has placeOf of each missing row. It also has the rows of open dead letters. The publisher does not send
+	// those rows, but must meet them to park their keys at the right point.
+	places *spill.Table
+
+	// toRead has the same rows, so that Postgres sorts only these for the publisher.
+	toRead table.Places
+
+	// missing counts the rows that must be published or made dead letters.
+	missing int64
+
+	// lost counts the rows of a skipped transaction that can be neither published nor made dead letters.
+	lost int64
+
+	// recordsWithoutID counts the records that cannot be matched with any row, because they have no id.
+	recordsWithoutID int64
+
+	// readBack says that the topics were read. If it is false, every candidate that is in doubt counts as missing.
+	readBack bool
+
+	// inCompactedTopic says that a missing row goes to a compacted topic, where the order decides the value of a key.
+	inCompactedTopic bool
+
+	// rewritten says that a rewrite of its table may have given a candidate its transaction ID. That row may be much
+	// older than the checkpoint.
+	rewritten bool
+
+	// streakRefuted says that a row from before the bound is recorded as delivered, and has no record: see
+	// checkCovered.
+	streakRefuted bool
+
+	// writes has the topics whose permissions a dry run checks.
+	writes commands.Writes
+}
+
+// add notes a row that the publisher must meet. place is a result of placeOf.
+func (r *searchResult) add(place []byte) error {
+	r.toRead.Add(binary.BigEndian.Uint32(place), binary.BigEndian.Uint64(place[4:]))
+	return r.places.Add(place)
+}
+
+// search is one call of find.
+type search struct {
+	*request
+	rows   *candidates
+	join   join
+	namer  *delivery.Namer
+	router *route.Router
+
+	// reader is nil if the broker cannot be read back.
+	reader broker.Reader
+
+	// topics has the topics that were described so far, by topic.name. It stays empty if reader is nil.
+	topics map[string]*topic
+
+	// updated has the outbox tables that have updates.
+	updated map[string]bool
+
+	// result collects what find returns.
+	result searchResult
+}
+
+// compare adds the rows and the records to the join, and notes the rows that remain without a record.
+func (s *search) compare(ctx context.Context) (err error) {
+	if s.updated, err = commands.Updated(ctx, s.rows.snapshot, s.rows.queries); err != nil {
+		return err
+	}
+	seen, err := s.readCandidates(ctx)
+	if err != nil {
+		return err
+	}
+	s.result.rewritten = seen.rewritten
+	if seen.mayShareID {
+		if err := s.readOlderRows(ctx); err != nil {
+			return err
+		}
+	}
+	covered, err := s.newestCovered(ctx)
+	if err != nil {
+		return err
+	}
+	if err := s.readRecords(ctx, seen, &covered); err != nil {
+		return err
+	}
+	if s.result.streakRefuted, err = s.checkCovered(ctx, &covered); err != nil {
+		return err
+	}
+	if seen.ignored > 0 {
+		s.notef("%d {row is ignored, because its topic matches|rows are ignored, because their topics match} ignore.topics", seen.ignored)
+	}
+	err = s.join.unpaired(func(place []byte, needs byte) error {
+		s.result.missing++
+		if needs == sendingCompacted {
+			s.result.inCompactedTopic = true
+		}
+		return s.result.add(place)
+	})
+	if err != nil {
+		return err
+	}
+	if s.reader != nil {
+		s.detailf("found %d row{|s} in no topic", s.result.missing)
+	} else {
+		s.detailf("found %d {row that is|rows that are} not known to be delivered: %s cannot be read back",
+			s.result.missing, s.DB.Broker.Traits().Name)
+	}
+	return nil
+}
+
+// ownsOtherValue reports whether a record with the key and the id of a delivered row is that row's, whatever its value
+// is. Any producer may use an id that is not a UUID, so then only an update explains another value.
+func (s *search) ownsOtherValue(row *table.Row) bool {
+	return row.HasUUID() || s.updated[row.Table()]
+}
+
+// scan is what readCandidates has seen. It decides what else must be read.
+type scan struct {
+	// rows counts the candidates that were read, and ignored the candidates that ignore.topics matches.
+	rows, ignored int64
+
+	// rewritten is searchResult.rewritten.
+	rewritten bool
+
+	// mayShareID says that the id of a candidate is not a UUID, so that another table may have the same id.
+	mayShareID bool
+
+	// byName says that a candidate is in the join under delivery.Named, so that the records must be too.
+	byName bool
+}
+
+// readCandidates adds the candidates to the join. If a bridge would halt at a row, it fails before anything is
+// published.
+func (s *search) readCandidates(ctx context.Context) (scan, error) {
+	var (
+		seen        scan
+		firstPoison error
+		morePoison  int
+	)
+	sources := s.DB.Database.Sources()
+	evidence := s.rows.evidence
+	visit := func(row *table.Row, m *route.Message, broken *table.RowError) error {
+		seen.rows++
+		s.rows.findings.See(row)
+		s.progress(stageCandidates, seen.rows, s.rows.count)
+		if evidence.Rewritten(row) {
+			seen.rewritten = true
+		}
+		facts, err := evidence.Facts(row, delivery.Findings{Gap: true, ListedOnly: true})
+		decision := facts.ForRepair()
+		switch {
+		case facts.State.Open():
+			evidence.Keys.Postpone(delivery.KeyOf(s.router, &row.Event), row.Event.XID)
+			return s.result.add(placeOf(row)) // the publisher parks its key when it meets the row
+		case facts.State == delivery.Ignored:
+			seen.ignored++
+			return nil
+		case err != nil, facts.State.Withheld():
+			return err
+		case broken == nil:
+			return s.addCandidate(ctx, &seen, row, m, decision)
+		}
+
+		// Today's configuration cannot make a message of the row, so there is no record to look for.
+		switch {
+		case !decision.Publishes(false): // it is not in doubt
+		case publish.Diverts(sources[row.Event.Source], broken.Kind):
+			// No record has the zero digest, so the row reaches the publisher, which makes the dead letter.
+			return s.join.row(delivery.Digest{}, table.Rank{}, placeOf(row), sending)
+		case s.rows.plan.transaction != nil:
+			s.result.lost++
+			if s.result.lost <= maxNamedRows {
+				s.notef("lost: %v", broken)
+			}
+		case firstPoison == nil:
+			firstPoison = broken
+		default:
+			morePoison++
+		}
+		return nil
+	}
+	queries := s.rows.queries
+	if evidence.Open == 0 { // Postpone must get the rows of dead letters in their order
+		queries = table.Ranked(queries)
+	}
+	if err := commands.ReadMessages(ctx, s.rows.snapshot, s.router, s.DB.Ignoring(), queries, visit); err != nil {
+		return seen, err
+	}
+	if morePoison > 0 {
+		return seen, fmt.Errorf("%w (and %d more)", firstPoison, morePoison)
+	}
+	return seen, firstPoison
+}
+
+// maxNamedRows is how many unpublishable rows are listed individually. Further rows are only counted.
+const maxNamedRows = 100
+
+// addCandidate adds a row with its message to the join. It also adds a row that needs no record, so that the record of
+// this row cannot count for another row with the same content.
+func (s *search) addCandidate(ctx context.Context, seen *scan, row *table.Row, m *route.Message, decision delivery.RepairDecision) error {
+	t, err := s.topic(ctx, m.Topic)
+	if err != nil {
+		return err
+	}
+	rank := table.RankOf(row)
+	needs := byte(sending)
+	switch {
+	case !decision.Publishes(t.complete):
+		needs = nothing
+	case !decision.InDoubt && s.ownsOtherValue(row):
+		// The row is recorded as delivered, perhaps in the format of another configuration. So it is sent again only if
+		// no record has its key and id, whatever the value is.
+		needs = nothing
+		if err := s.join.row(delivery.Named(m), rank, placeOf(row), sending); err != nil {
+			return err
+		}
+		seen.byName = true
+	case t.Compacted && !t.Assumed:
+		needs = sendingCompacted
+	}
+	if needs != nothing {
+		s.result.writes.To(m.Topic)
+	}
+	seen.mayShareID = seen.mayShareID || !row.HasUUID()
+	return s.join.row(s.namer.Identity(m), rank, placeOf(row), needs)
+}
+
+// readOlderRows adds the rows from before the bound to the join. Such a row may have the id, key and value of a
+// candidate in another table, and its record must not count for that candidate.
+func (s *search) readOlderRows(ctx context.Context) error {
+	queries := s.rows.resolved.Queries()
+	bound := s.rows.plan.bound
+	if len(queries) < 2 || bound.selectsAll() || s.reader == nil {
+		return nil
+	}
+	visit := func(row *table.Row, m *route.Message, _ *table.RowError) error {
+		isCandidate := row.XID >= bound.since
+		if m == nil || isCandidate || !s.mayReadTopic(m.Topic) {
+			return nil
+		}
+		if known, err := s.rows.evidence.Row(row); err != nil || known.Withheld() {
+			return err
+		}
+		return s.join.row(s.namer.Identity(m), table.Rank{}, placeOf(row), nothing) // with the zero rank, it is paired first
+	}
+	return commands.ReadMessages(ctx, s.rows.snapshot, s.router, s.DB.Ignoring(), table.Unsorted(queries), visit)
+}
+
+// readRecords adds the records of the candidates' topics to the join. It also shows them to covered.
+func (s *search) readRecords(ctx context.Context, seen scan, covered *coveredRow) error {
+	from := s.rows.plan.bound.from
+	if seen.rewritten {
+		from = time.Time{}
+	}
+	return s.readTopics(ctx, slices.Sorted(maps.Keys(s.topics)), from, func(id delivery.Digest, k *broker.Stored) error {
+		covered.see(id, k)
+		side, write := s.writeOf(k)
+		if err := s.join.record(id, side, write); err != nil {
+			return err
+		}
+		if !seen.byName {
+			return nil
+		}
+		return s.join.record(delivery.Named(&k.Message), side, write)
+	})
+}
+
+// writeOf tells which write to an outbox table a record stands for. Redeliveries of a write share its position. A
+// record without a position counts as a write of its own, unless it is a replay.
+func (s *search) writeOf(k *broker.Stored) (side byte, write string) {
+	if position, ok := k.Header(s.DB.Kafka.PositionHeader); ok {
+		return original, string(position)
+	}
+	if _, ok := k.Header(event.HeaderReplay); ok {
+		return replayed, ""
+	}
+	return original, fmt.Sprint(k.Partition, k.Offset)
+}

@@ -1,0 +1,127 @@
+package repair
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/commands"
+	"github.com/walferry/walferry/internal/commands/recovery"
+	"github.com/walferry/walferry/internal/commands/resend"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/source"
+)
+
+// acceptedGap is a gap that was open before the command took its snapshot, which therefore sees all rows of the gap.
+type acceptedGap struct {
+	// name is that of the checkpoint before the gap.
+	name string
+
+	// skipped are the tables that may have rows in the gap, and that the command does not read.
+	skipped []string
+
+	// description says where the gap is, and which of its events a repair cannot publish.
+	description []string
+}
+
+// readGaps returns the open gaps.
+func readGaps(ctx context.Context, db database.DB) (gaps []acceptedGap, _ error) {
+	if db.Store == nil || db.Database.Polls() {
+		return nil, nil
+	}
+	current, values, err := db.ReadCheckpoints(ctx)
+	key := db.CheckpointKey()
+	names := source.OpenGaps(values, key)
+	if err != nil || current == nil || len(names) == 0 {
+		return nil, err
+	}
+	err = db.PG.With(ctx, func(conn *pgx.Conn) error {
+		if _, err := db.Resolve(ctx, conn); err != nil {
+			return err
+		}
+		read := map[string]bool{}
+		for _, t := range db.Database.Outbox {
+			read[t.Table] = true
+		}
+		for _, name := range names {
+			before, err := commands.SavedCheckpoint(values, key, name)
+			if err != nil {
+				return err
+			}
+			losses, err := recovery.AcceptedLosses(ctx, db, conn, before, current, checkpoint.Index(values, key))
+			if err != nil {
+				return err
+			}
+			lines := []string{fmt.Sprintf("%s is an accepted gap after %s", name, before.Pos)}
+			lines = append(lines, losses.Caveats(db.Database)...)
+			if advice := losses.Replay(db.Database); advice != "" {
+				lines = append(lines, advice)
+			}
+			gaps = append(gaps, acceptedGap{name: name, skipped: skippedTables(read, before, current), description: lines})
+		}
+		return nil
+	})
+	return gaps, err
+}
+
+// skippedTables returns the tables of the checkpoints that are not read.
+func skippedTables(read map[string]bool, checkpoints ...*checkpoint.Checkpoint) []string {
+	skipped := map[string]bool{}
+	for _, c := range checkpoints {
+		for name := range c.Membership {
+			if isTable := strings.Contains(name, "."); isTable && !read[name] {
+				skipped[name] = true
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(skipped))
+}
+
+// closeGaps closes the gaps whose rows are all accounted for. Call it after the result of the repair is recorded.
+func (r *repair) closeGaps(ctx context.Context, gaps []acceptedGap) error {
+	if r.DryRun {
+		return nil
+	}
+	for _, gap := range gaps {
+		if why := gap.obstacle(r.result.Remaining > 0); why != nil {
+			r.Say(why.Reason + ": " + why.Hint)
+		} else if err := gap.close(ctx, r.Options.Options); err != nil {
+			return bridge.Explain(r.DB.Database.Name, err)
+		}
+	}
+	return nil
+}
+
+// obstacle returns why the gap must stay open, or nil.
+func (gap acceptedGap) obstacle(rowsRemain bool) *hint.Error {
+	forget := "`walferry checkpoint forget " + gap.name + "`"
+	switch {
+	case len(gap.skipped) > 0:
+		return &hint.Error{
+			Reason: gap.name + " stays open, because the rows of " + finding.Some(gap.skipped) + " were not read",
+			Hint:   "use a file that has all tables. If consumers do not need those rows, run " + forget,
+		}
+	case rowsRemain:
+		return &hint.Error{
+			Reason: gap.name + " stays open, because rows remain in doubt",
+			Hint:   "if consumers do not need those rows, run " + forget,
+		}
+	}
+	return nil
+}
+
+func (gap acceptedGap) close(ctx context.Context, o resend.Options) error {
+	if err := recovery.ForgetGap(ctx, recovery.Options{DB: o.DB}, gap.name); err != nil {
+		return fmt.Errorf("close %s: %w", gap.name, err)
+	}
+	o.Say("closed " + gap.name)
+	return nil
+}

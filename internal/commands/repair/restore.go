@@ -1,0 +1,277 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/audit"
+	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/commands/recovery"
+	"github.com/walferry/walferry/internal/commands/setup"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/poll"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/wal"
+)
+
+// Choice is what a person wants for the present rows, if nothing tells which of them were delivered.
+type Choice int
+
+// The choices.
+const (
+	Undecided Choice = iota
+	Backfill
+	NoBackfill
+)
+
+// Restoration says how a deployment is restored, and who agrees to it.
+type Restoration struct {
+	recovery.Options
+	// Timeout limits each step, except for counting and publishing rows.
+	Timeout time.Duration
+	// Unattended says that no person has agreed. A slot that cannot be read is then kept, because only that slot may
+	// have some events.
+	Unattended bool
+	// SubscribersReady lets the restoration create tables that somebody else's publication contains.
+	SubscribersReady bool
+	// Choice comes from the command line. It is Undecided if no flag was given.
+	Choice Choice
+	// Choose is called if Choice is Undecided, and there are rows without a record of their delivery. why describes
+	// these rows. Choose may return Undecided in a dry run.
+	Choose func(why string) (Choice, error)
+	// Agree is called before the first change. If it returns an error, nothing is changed.
+	Agree func() error
+	// Asks says that Agree asks a person.
+	Asks bool
+}
+
+// Restore creates what a deployment lacks, as `walferry init` does, and closes its gap, as `walferry recover` does. It
+// returns how many rows it has published, or would. If it is interrupted, it can be run again. Errors of Choose and
+// Agree are returned as they are, and others are *bridge.Error.
+func Restore(ctx context.Context, o Restoration, d *source.Damage) (rows int64, err error) {
+	o.Say("walferry cannot start: " + d.Cause.Error())
+	o.Announced = true
+	r := &restorer{Restoration: o, damage: d}
+	if err := r.limited(ctx, r.checkSubscribers); err != nil {
+		return 0, err
+	}
+	if o.DB.Database.Polls() {
+		return 0, r.restorePolling(ctx)
+	}
+	err = o.DB.PG.With(ctx, func(conn *pgx.Conn) error { return recovery.AwaitNoOtherLeader(ctx, o.Options, conn) })
+	if err != nil {
+		return 0, r.explain(err)
+	}
+	rows, err = r.restoreSlot(ctx)
+	if errors.Is(err, recovery.ErrUnbounded) { // the count has missed this, so the user must be asked again
+		d.Unbounded = true
+		return r.restoreSlot(ctx)
+	}
+	return rows, err
+}
+
+// RestoreAccess corrects an error of Inspect for which wiring.LacksAccess holds. It needs an administrator.
+func RestoreAccess(ctx context.Context, o Restoration, cause error) error {
+	o.Say("walferry cannot start: " + cause.Error())
+	o.Say(countsLater)
+	if o.DryRun {
+		return nil
+	}
+	if err := o.Agree(); err != nil {
+		return err
+	}
+	r := &restorer{Restoration: o}
+	if err := r.limited(ctx, r.checkSubscribers); err != nil {
+		return err
+	}
+	return r.limited(ctx, func(ctx context.Context) error { return setup.Access(ctx, o.DB, o.Say) })
+}
+
+// restorer is one call of Restore or RestoreAccess.
+type restorer struct {
+	Restoration
+
+	// damage is what Inspect has found. It is nil in RestoreAccess, because Inspect has failed then.
+	damage *source.Damage
+}
+
+// explain returns a *bridge.Error, or nil. The steps are those of `walferry init`, but that command could not finish
+// their work.
+func (r *restorer) explain(err error) error {
+	explained, ok := errors.AsType[*bridge.Error](bridge.Explain(r.DB.Database.Name, err))
+	if !ok {
+		return nil
+	}
+	if cause, ok := errors.AsType[hint.NeedsAdmin](err); ok {
+		if advice, ok := cause.AdminHint("this command with `--admin-dsn postgres://ADMIN@HOST/`"); ok {
+			explained.Hint = advice
+		}
+	}
+	return explained
+}
+
+// limited runs a step within the timeout.
+func (r *restorer) limited(ctx context.Context, step func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
+	defer cancel()
+	return r.explain(step(ctx))
+}
+
+func (r *restorer) checkSubscribers(ctx context.Context) error {
+	if r.SubscribersReady {
+		return nil
+	}
+	return setup.CheckSubscribersOfRepair(ctx, r.DB, r.Say)
+}
+
+// restoreSlot returns how many rows it has published, or would.
+func (r *restorer) restoreSlot(ctx context.Context) (int64, error) {
+	files := r.files(ctx)
+	f, err := r.countForSlot(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if r.damage.HasSlot && f.unbounded && !r.Unattended {
+		r.Say("if the slot has changes from before its publication was created, it is replaced. Logical messages and deleted rows from then on are lost")
+	}
+	if r.damage.Gap || !r.damage.Continues {
+		for _, line := range f.losses.Caveats(r.DB.Database) {
+			r.Say(line)
+		}
+	}
+	choice, err := r.ask(ctx, f)
+	switch {
+	case err != nil:
+		return 0, err
+	case r.DryRun && choice == NoBackfill:
+		return 0, nil
+	case r.DryRun:
+		if wal.IsMissing(r.damage.Cause) {
+			r.Say("the permissions are not checked while something is missing: the repair needs --admin-dsn if `walferry init` did")
+		}
+		return f.rows, nil
+	}
+	if choice != NoBackfill && r.files(ctx) != files {
+		if err := r.countAgain(ctx, f); err != nil {
+			return 0, err
+		}
+	}
+	o := r.Options
+	o.Counted = &f.rows
+	o.Bounded = !f.unbounded // the user has not agreed to a recovery of all rows unless the forecast said so
+	report, err := r.recoverSlot(ctx, o, choice)
+	if report == nil {
+		return 0, err
+	}
+	return report.Sent, err
+}
+
+// recoverSlot makes the changes. The report is nil if there was no gap.
+func (r *restorer) recoverSlot(ctx context.Context, o recovery.Options, choice Choice) (*recovery.Report, error) {
+	d := r.damage
+	if err := r.limited(ctx, func(ctx context.Context) error { return setup.Objects(ctx, r.DB, r.Say) }); err != nil {
+		return nil, err
+	}
+	err := r.limited(ctx, func(ctx context.Context) (err error) {
+		if r.Unattended {
+			return r.checkSlotIsReadable(ctx)
+		}
+		o.From, err = recovery.DropUnreadableSlot(ctx, o)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	var report *recovery.Report
+	switch {
+	case !d.Continues, choice == NoBackfill:
+		report, err = recovery.Restart(ctx, o, choice == NoBackfill)
+	case d.Gap:
+		report, err = recovery.Run(ctx, o)
+	}
+	if err == nil && o.From != "" {
+		err = r.explain(recovery.ForgetGap(ctx, o, o.From))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return report, r.limited(ctx, func(ctx context.Context) error { return setup.Finish(ctx, r.DB, r.Say) })
+}
+
+func (r *restorer) checkSlotIsReadable(ctx context.Context) error {
+	err := wal.CheckSlotAge(ctx, r.DB, true)
+	if errors.Is(err, wal.ErrUnchecked) { // the recovery reports why the slot cannot be checked
+		return nil
+	}
+	return err
+}
+
+// restorePolling creates what polling lacks, and accepts its gap. It publishes no row.
+func (r *restorer) restorePolling(ctx context.Context) error {
+	if poll.IsOldPrimary(r.damage.Cause) {
+		r.Say("warning: " + hint.LeaveOldPrimary + "continue with this repair")
+	}
+	if match.When((*poll.GapError).Restored)(r.damage.Cause) {
+		r.Say(recovery.IfRestored)
+	}
+	f, err := r.countForPolling(ctx)
+	if err != nil {
+		return err
+	}
+	choice, err := r.ask(ctx, f)
+	if err != nil || r.DryRun {
+		return err
+	}
+	db := r.DB
+	db.AcceptGap = true
+	return r.limited(ctx, func(ctx context.Context) error {
+		skips := choice == NoBackfill
+		if skips {
+			err := db.PG.With(ctx, func(conn *pgx.Conn) error { return poll.New(db).ForgetReplaced(ctx, conn) })
+			if err != nil && !errors.Is(err, poll.ErrNotSetUp) {
+				return fmt.Errorf("forget the progress of the former tables: %w", err)
+			}
+		}
+		if err := setup.Poll(ctx, db, skips, r.Say); err != nil {
+			return err
+		}
+		setup.Register(ctx, db, false, r.Say)
+		return nil
+	})
+}
+
+// Summary says what a call of Restore has done, and what comes next. d is nil after RestoreAccess alone.
+func Summary(ctx context.Context, db database.DB, d *source.Damage, rows int64, dryRun bool) string {
+	if dryRun {
+		return cmp.Or(countIfAny("would publish %d row{|s}; ", rows), "would restore that; ") + "nothing was changed"
+	}
+	next := "start `walferry run`, or reload it if it still runs"
+	if db.PeekPause(ctx) != nil {
+		next += ". The database is paused, so also run `walferry resume`"
+	}
+	values, _ := database.ReadValues(ctx, db) // if this fails, the bridge still reports the alarm
+	switch {
+	case d != nil && match.When((*poll.GapError).Doubts)(d.Cause):
+		next += ". The older rows are in doubt, so then run `walferry repair` again"
+	case d != nil && len(d.Unpublished) > 0:
+		next += ". An added table has older rows, so then run `walferry repair` again"
+	case audit.StoredReport(values, db.CheckpointKey()).Alarming():
+		next += ". The audit has also found unsent rows, so then run `walferry repair` again"
+	}
+	return countIfAny("published %d row{|s}; ", rows) + next
+}
+
+func countIfAny(format string, n int64) string {
+	if n == 0 {
+		return ""
+	}
+	return plural.Sprintf(format, n)
+}

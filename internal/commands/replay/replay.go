@@ -1,0 +1,263 @@
+package replay
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/commands"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/compaction"
+	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/source/history"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wal"
+	"github.com/walferry/walferry/replication"
+)
+
+// Options say what to replay, and where to.
+type Options struct {
+	DB        database.DB
+	Request   Request
+	Selection *Selection // nil: all events of the range
+	// Resume, if set, is the ID of an interrupted replay to continue. That replay's saved state overrides Request, Selection and Target.
+	Resume string
+	// Target selects the topics that receive the replayed events.
+	Target Target
+	Lines  io.Writer // if not nil, events are written here as JSON lines instead of to Kafka
+	DryRun bool      // count the events without publishing them
+	Rate   float64   // maximum events per second; 0 means unlimited
+	// RateGiven makes a Rate of 0 replace that of a resumed replay, as any other Rate does.
+	RateGiven bool
+	// File is the result of database.CheckFile, if the caller has one.
+	File *database.FileCheck
+	// Command, if not nil, returns the command line of this replay with a correction, for the advice of a refusal.
+	Command func(Correction) string
+	// Say is called with each line of text for the user.
+	Say func(string)
+	// Note, if not nil, takes the place of Say for details and caveats, which can wait until the result is known.
+	Note func(string)
+	// Progress, if not nil, is called frequently, always from the same goroutine. events is the number of events published so far. part
+	// is the fraction (0 to 1) of the WAL range or of the table's rows that has been read.
+	Progress func(events int64, part float64)
+
+	probing bool // see probe
+}
+
+// Target says where replayed events go: to their original topics, or to topics with a prefix before the original name.
+type Target struct {
+	InPlace bool   `json:"in_place,omitempty"`
+	Prefix  string `json:"prefix,omitempty"` // prepended to each topic name, unless InPlace is set
+}
+
+// run holds the state of one replay.
+type run struct {
+	Options
+	started    time.Time
+	positions  *positions
+	notes      state.Notes // stores the replay's progress
+	span       Range
+	resumed    *State               // the saved state of the replay being resumed; nil for a new replay
+	from       replication.Progress // how far a resumed replay got before it was interrupted
+	stream     *replication.Stream  // nil if events are read from the outbox tables instead of the WAL
+	copy       *wal.Copy            // reads stream
+	inflight   *replication.Inflight
+	router     *route.Router // maps events to the replay's target topics
+	out        *publish.Command
+	evidence   *delivery.Evidence     // nil if the dead letters are not known
+	lastValues *compaction.LastValues // nil unless they go to their own topics
+	selector   *selector              // nil without a Selection
+	writes     commands.Writes        // of a dry run
+	report     Report
+	fail       context.CancelCauseFunc
+	at         event.LSN // end LSN of the last transaction read, for progress reports; keepalives may run ahead of a large unsent transaction
+
+	warning   sync.Mutex         // guards report.Warnings
+	history   []checkpoint.Entry // see Window.historyFrom; nil for a resumed replay
+	wasBehind bool               // warnIfBehindAtStart has warned
+}
+
+// Run replays events from the WAL. If it fails, the report says how far it got. Its errors are *bridge.Error.
+func Run(ctx context.Context, o Options) (*Report, error) {
+	return start(ctx, o, func(ctx context.Context, r *run) error {
+		return withConnection(ctx, o.DB, func(conn *pgx.Conn) error { return r.run(ctx, conn) })
+	})
+}
+
+// start sets up a new run and passes it to replay. If replay fails, start adds a hint for the user to the error.
+func start(ctx context.Context, o Options, replay func(context.Context, *run) error) (*Report, error) {
+	if o.Note == nil {
+		o.Note = o.Say
+	}
+	if o.mayBeAmbiguous() {
+		if _, err := start(ctx, o.probe(), replay); err != nil {
+			return &Report{}, err
+		}
+	}
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	r := &run{Options: o, fail: fail, report: Report{Topics: map[string]int64{}}}
+	err := o.Request.checkPositions(ctx, o.DB)
+	if err == nil {
+		err = replay(ctx, r)
+	}
+	if err == nil {
+		err = r.checkSelected()
+	}
+	if err != nil && ctx.Err() != nil {
+		err = cmp.Or(context.Cause(ctx), err)
+	}
+	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+		err = interrupted(r.resumable(), err)
+	}
+	if r.positions != nil { // only a replay from the WAL loads checkpoints; a replay from tables does not
+		err = replayError(&o.DB, err)
+	}
+	err = bridge.Explain(o.DB.Database.Name, err)
+	if e, ok := errors.AsType[*bridge.Error](err); ok && e.Hint == "" && r.resumable() != "" {
+		e.Hint = resumeHint(r.resumable())
+	}
+	return &r.report, err
+}
+
+func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
+	if r.positions, err = read(ctx, r.DB); err != nil {
+		return err
+	}
+	r.DB = r.DB.Remember(r.positions.values)
+	if r.notes, err = r.positions.store.Notes(); err != nil {
+		return err
+	}
+	defer r.notes.Close()
+	if err := r.prepare(); err != nil {
+		return err
+	}
+	if err := r.open(ctx, conn); err != nil {
+		return err
+	}
+	defer r.stream.Close(ctx)
+	defer r.closeOutput()
+	if err := r.openOutput(ctx); err != nil {
+		return err
+	}
+	r.announce()
+	if err := r.positions.warnOfLaterChanges(ctx, conn, r.DB.Database.Publication, r.span.From, r.warn); err != nil {
+		return err
+	}
+	r.positions.warnOfRepair(r.stream.Timelines, r.span.From, r.warn)
+	r.warnIfSetBack()
+	r.warnIfCutShort()
+	if err := r.saveState(ctx); err != nil {
+		return err
+	}
+	// Start streaming last, because from then on Postgres expects replies to its keepalives.
+	end, err := r.startReading(ctx)
+	if err != nil {
+		return err
+	}
+	err = r.pump(ctx)
+	if _, refused := errors.AsType[*hint.Error](err); err == nil || refused {
+		flushErr := r.flush(ctx)
+		if err == nil {
+			err = flushErr
+		}
+	}
+	end()
+	return r.finish(ctx, err)
+}
+
+// prepare generates the ID of a new replay, or loads the saved state of the replay being resumed.
+func (r *run) prepare() error {
+	if r.Resume == "" {
+		var random [3]byte
+		_, _ = rand.Read(random[:]) // crypto/rand.Read never fails
+		r.started = time.Now().UTC()
+		r.report.ID = r.started.Format("20060102_150405_") + hex.EncodeToString(random[:])
+		if r.Selection != nil {
+			r.report.ID += commands.Selective
+		}
+		return nil
+	}
+	s, err := r.positions.state(r.Resume)
+	if err != nil {
+		return err
+	}
+	r.resumed, r.Selection = s, s.Selection
+	r.report.ID, r.started, r.span, r.Target = s.ID, s.Started, s.Range, s.Target
+	if r.Rate == 0 && !r.RateGiven {
+		r.Rate = s.Rate
+	}
+	r.from = replication.Progress{Flushed: s.Reached, Commit: s.OpenCommit, Index: s.OpenIndex, Last: replication.AnyTransaction}
+	return nil
+}
+
+// slotPrefix and the ID of a replay name its temporary slot.
+const slotPrefix = "walferry_replay_"
+
+// open makes a temporary copy of the slot that retains WAL for replays, and determines the LSN range to replay.
+func (r *run) open(ctx context.Context, conn *pgx.Conn) (err error) {
+	o := r.DB
+	cfg := o.Decoding(r.DB.FormerMessages(r.positions.current))
+	cfg.Guard = &history.FormerSources{
+		Memory: o.Memory(), Passed: r.outside, Lenient: true,
+		Warn: func(source, why string) { r.warn(source + ": " + why) },
+	}
+	r.copy, err = wal.New(o, r.DB.Database.RetentionSlot()).Copy(ctx, conn, slotPrefix+r.report.ID, cfg)
+	if err != nil {
+		return err
+	}
+	r.stream = r.copy.Stream
+	if err := r.locate(); err != nil {
+		r.stream.Close(ctx)
+		return err
+	}
+	r.copy.Seek(max(r.span.From, r.from.Flushed), r.fail)
+	r.inflight = r.copy.Inflight
+	return nil
+}
+
+// outside reports whether the event at a position of the open transaction is no part of the replay.
+func (r *run) outside(at event.Position) bool {
+	t, _ := r.copy.Decoder.Transaction()
+	return !r.span.contains(t.Committed) || r.from.Covers(at.CommitLSN, at.Index)
+}
+
+// locate determines the LSN range to replay and checks that its WAL is still retained. It checks against the temporary copy of the
+// retention slot, because the original may advance at any time.
+func (r *run) locate() error {
+	found := checkpoint.ServerState{Slot: r.DB.Database.RetentionSlot(), SystemID: r.stream.Server.SystemID, Timelines: r.stream.Timelines, WALEnd: r.stream.WALEnd}
+	w, err := r.positions.window(r.stream.Start, found)
+	if err != nil {
+		return err
+	}
+	if r.resumed != nil {
+		return r.resumed.checkResumable(w, found)
+	}
+	r.span, err = r.resolve(w, r.positions, found)
+	r.history = w.historyFrom(r.span.Since, r.positions.current)
+	return err
+}
+
+// finish deletes the replay's saved state if the replay is complete. Otherwise it saves the progress so that the replay can be resumed.
+func (r *run) finish(ctx context.Context, err error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finishTimeout)
+	defer cancel()
+	r.report.Complete = err == nil
+	r.inflight.EndChunk()
+	return errors.Join(err, r.saveState(ctx))
+}
+
+const finishTimeout = 15 * time.Second
