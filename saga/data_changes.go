@@ -1,7 +1,7 @@
 package saga
 
 // A reply has the changes of a step as a merge patch, which replaces arrays as a whole. The coordinator cannot see whether the participant
-// has known all that was in them: release 5ef01bc9 did not check that, and a participant in another language may not. So it refuses changes
+// has known all that was in them: release 0.4.0 did not check that, and a participant in another language may not. So it refuses changes
 // that look like a loss, unless the reply says that they are lossless.
 
 import (

@@ -218,7 +218,7 @@ func TestAStepChangesOnlyWhatItTouches(t *testing.T) {
 	}
 }
 
-// Release 5ef01bc9 sends the difference of its own encodings. The coordinator gets the right result from it, or refuses it.
+// Release 0.4.0 sends the difference of its own encodings. The coordinator gets the right result from it, or refuses it.
 func TestACoordinatorRefusesTheLossesOfARelease(t *testing.T) {
 	refusals := 0
 	for seed := range uint64(500) {

@@ -39,7 +39,7 @@ const (
 const (
 	failed Status = "failed" // the command has become a dead letter, and a repeat would fail too
 
-	// These would make a saga of release 360d06b3 stuck, so their command must accept them.
+	// These would make a saga of release 0.5.0 stuck, so their command must accept them.
 	givenUp Status = "given_up" // the command has become a dead letter after its last attempt
 	waiting Status = "waiting"  // Do has returned NotYet
 )

@@ -18,23 +18,23 @@ type progress struct {
 	Headers  map[string]string `json:"headers,omitempty"` // those of the start, such as the trace
 	History  []Entry           `json:"history"`
 
-	// See timeout.go and failover.go for these. Release 5ef01bc9 drops them when it writes the row.
+	// See timeout.go and failover.go for these. Release 0.4.0 drops them when it writes the row.
 	Notice     time.Time `json:"notice,omitzero"`       // when the present command timed out, until the notice of that has come back
 	Repeated   bool      `json:"repeated,omitempty"`    // the present command was sent again after a notice
 	Server     time.Time `json:"server,omitzero"`       // the start time of the Postgres server that wrote the row
 	FailedOver bool      `json:"failed_over,omitempty"` // a standby has taken over, and may lack later steps
 
 	// Asked is when the saga has first sent a command after a failover. It identifies the question until that is answered.
-	// Release 360d06b3 drops it, and the saga then asks again.
+	// Release 0.5.0 drops it, and the saga then asks again.
 	Asked time.Time `json:"asked,omitzero"`
 
 	// Remaining is how much of the time limit is left after the due time, if that is the time of a repeat: see given_up.go.
-	// Release 360d06b3 takes the due time for a timeout.
+	// Release 0.5.0 takes the due time for a timeout.
 	Remaining time.Duration `json:"remaining_ns,omitempty"`
 
 	Outage time.Duration `json:"outage_ns,omitempty"` // the longest one of the coordinator's own side that has delayed the saga
 
-	// LastingProblem is a Problem that neither a reply nor the end of the saga removes, only a person. Release 5ef01bc9 drops it too.
+	// LastingProblem is a Problem that neither a reply nor the end of the saga removes, only a person. Release 0.4.0 drops it too.
 	LastingProblem string `json:"lasting_problem,omitempty"`
 
 	now      time.Time

@@ -30,7 +30,7 @@ type state struct {
 
 func stateQueue(group string) string { return group + ".state" }
 
-// declareStateQueue must keep its arguments, or release 5ef01bc9 could not use the same queue. Nothing here relies on the length limit,
+// declareStateQueue must keep its arguments, or release 0.4.0 could not use the same queue. Nothing here relies on the length limit,
 // because a policy decides what happens at that limit, even against the argument x-overflow.
 func declareStateQueue(conn *amqp.Connection, group string) error {
 	return declareQueue(conn, stateQueue(group), amqp.Table{"x-max-length": 1})

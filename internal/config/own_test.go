@@ -83,7 +83,7 @@ func TestEntryTakesTheSectionsThatItLacks(t *testing.T) {
 	}
 }
 
-// The value is that of release 5ef01bc9.
+// The value is that of release 0.4.0.
 func TestFingerprintOfAnEarlierFileStays(t *testing.T) {
 	hermetic(t)
 	cfg := parse(t, entriesFile(toKafka, "", ""))

@@ -63,7 +63,7 @@ func (o Settings) Limits() Limits {
 // because adding a database must not change what on_poison does.
 func MaxLetter(o Settings) int { return max(int(o.Kafka.MaxBuffered), o.Limits().Buffered) }
 
-// LetterReadLimit returns the size of the largest dead letter whose event is read. Releases up to 360d06b3 have stored rows of any size. The limit
+// LetterReadLimit returns the size of the largest dead letter whose event is read. Releases up to 0.5.0 have stored rows of any size. The limit
 // is well above MaxLetter, which may have been higher when a letter was stored.
 func LetterReadLimit(o Settings) state.ReadLimit { return state.ReadLimit(max(2*MaxLetter(o), 16<<20)) }
 

@@ -50,7 +50,7 @@ type leftOutPart struct {
 	OID uint32 `json:"oid"`
 	// Contents has the contentHash of each row, sorted and concatenated.
 	Contents []byte `json:"names,omitempty"`
-	// IDs has the idHash of each row in the same form. Releases up to 5ef01bc9 store none.
+	// IDs has the idHash of each row in the same form. Releases up to 0.4.0 store none.
 	IDs []byte `json:"ids,omitempty"`
 	// XIDs has the transactions of the rows that have no hash. Its ranges may have been joined to limit their number.
 	XIDs ranges `json:"xids,omitempty"`

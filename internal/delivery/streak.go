@@ -49,9 +49,9 @@ type streakRecord struct {
 	// again.
 	Stale uint64 `json:"stale,omitempty"`
 	// RestartsTotals is true if the writer of the record begins new totals when the dead letters move. Releases up to
-	// 5ef01bc9 do not, and they drop the field.
+	// 0.4.0 do not, and they drop the field.
 	RestartsTotals bool `json:"restarts_totals,omitempty"`
-	// Lineage is random, and stays when ID changes. Releases up to 0af8acb7 drop it, and so reveal that they have led.
+	// Lineage is random, and stays when ID changes. Releases up to 0.6.0 drop it, and so reveal that they have led.
 	Lineage string `json:"lineage,omitempty"`
 	// Tables has the ranges of each outbox table, by schema.table. No entry is nil. The streak proves nothing for a
 	// table without an entry.

@@ -27,7 +27,7 @@ const (
 	// LeftOutKey has the rows that the last backfill has left out: the hashes of at most delivery.MaxNamed rows, or up to 256 ranges for
 	// each partition, and the transactions that ran meanwhile.
 	LeftOutKey Key = "/left-out/1"
-	// IgnoredKey is what release 360d06b3 stores in place of IgnoreRules. The next session removes it.
+	// IgnoredKey is what release 0.5.0 stores in place of IgnoreRules. The next session removes it.
 	IgnoredKey Key = "/ignored/1"
 	// SourcesKey has the tables, columns and prefixes of earlier configurations. Beyond the present ones and the last change, it has
 	// 1,000 of each at most, and 256 KiB of columns.

@@ -140,7 +140,7 @@ func TestSagaDataRefusesAReplacementThatWouldInheritAPrice(t *testing.T) {
 	equal(t, "data", w.want(saga.Stuck, "", "add the missing members to the type"), data)
 }
 
-// Release 5ef01bc9 has stored its array without the prices. The reply that repeats it must not reach the next step.
+// Release 0.4.0 has stored its array without the prices. The reply that repeats it must not reach the next step.
 func TestSagaDataRefusesTheLossOfAnEarlierRelease(t *testing.T) {
 	w := newWarehouse(t, twoLines, chooseBin)
 	command := w.Take()

@@ -267,7 +267,7 @@ func TestSagaThatWasStuckBeforeAFailoverAsksToo(t *testing.T) {
 	}
 }
 
-// Release 360d06b3 notes a failover, but does not ask. It may do so beside an engine that has already looked for such sagas.
+// Release 0.5.0 notes a failover, but does not ask. It may do so beside an engine that has already looked for such sagas.
 func TestSagaAsksWhenCancelSaysToTryAgain(t *testing.T) {
 	b := parallelBank(t, "a b c!")
 	b.startWaiting("1")

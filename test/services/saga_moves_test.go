@@ -20,7 +20,7 @@ type movedBank struct {
 	*bank
 	old     *subscribe.Router // it has its own barriers, and shares the table calls
 	waiting outbox.Record
-	echoes  bool // participants of release 5ef01bc9 do not copy the member to
+	echoes  bool // participants of release 0.4.0 do not copy the member to
 }
 
 func newMovedBank(t *testing.T, steps, reject string, echoes bool) *movedBank {
@@ -125,7 +125,7 @@ func TestSagaIsStuckIfAMovedStepRunsAtItsOldAddress(t *testing.T) {
 	}
 }
 
-// The first command is of a coordinator of release 5ef01bc9, so only the new service names its address.
+// The first command is of a coordinator of release 0.4.0, so only the new service names its address.
 func TestSagaIsStuckIfOnlyOneOfTwoRepliesHasAnAddress(t *testing.T) {
 	m := newMovedBank(t, "a!", "", false)
 	repeat := m.retry()

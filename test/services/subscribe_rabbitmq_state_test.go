@@ -24,7 +24,7 @@ func TestRabbitMQCountsCrashesUnderPolicies(t *testing.T) {
 	}
 }
 
-// Under reject-publish, release 5ef01bc9 leaves two states in a queue that takes no more. The later one counts.
+// Under reject-publish, release 0.4.0 leaves two states in a queue that takes no more. The later one counts.
 func TestRabbitMQContinuesWithAFullStateQueue(t *testing.T) {
 	t.Parallel()
 	q := newRabbitHost(t)

@@ -83,7 +83,7 @@ func (m *Memory) Load(values state.Values) {
 	}
 	m.index()
 	for _, t := range m.Tables {
-		if t.Present && t.Published == "" && m.stored != nil { // releases up to 0af8acb7 drop the field
+		if t.Present && t.Published == "" && m.stored != nil { // releases up to 0.6.0 drop the field
 			m.notePublished(t, m.stored.Membership)
 		}
 	}

@@ -100,7 +100,7 @@ func hugeRowInCommands(c *cell) {
 	c.pruneToKeys("abc")
 }
 
-// With a high max_buffered, a recovery stores the whole row, as releases up to 360d06b3 did with any.
+// With a high max_buffered, a recovery stores the whole row, as releases up to 0.5.0 did with any.
 func storedHugeLetter(c *cell) {
 	c.open()
 	c.SetUp(parking, site.Keys{Sink: "max_buffered: 1GiB"})
