@@ -3,29 +3,31 @@ package debezium
 import (
 	"encoding/base64"
 	"encoding/hex"
-	"fmt"
 	"regexp"
 	"strconv"
 	"strings"
-
-	"github.com/walferry/walferry/decode"
 )
 
-// Column is what Postgres' catalog says about a column.
-type Column struct {
-	Type     string // pg_type.typname; of a domain's base type, or of an array's elements
-	Modifier int32  // the type modifier, or -1
-	Array    bool
-	Labels   []string // of an enum, in their order
-	NotNull  bool
-	Default  string // an SQL expression, or ""
-}
-
-// column converts the values of a column.
+// column converts the values of a column, from the text that Postgres prints to a value of
+// Kafka Connect with this schema.
 type column struct {
 	schema
-	read func(text string) (value, bool) // takes a value as Postgres prints it
-	zero string                          // what stands in the schema for a default that Postgres computes
+	// read reports false for a text that it cannot convert.
+	read func(printed string) (value, bool)
+	// zero is read in place of a default that Postgres computes, such as now().
+	zero string
+}
+
+// A reprinter takes a scalar as Postgres prints it, and returns it as Java does.
+type reprinter func(printed string) (string, bool)
+
+// scalar returns a column whose values have one kind. For more, see schema.more.
+func scalar(k kind, more, zero string, reprint reprinter) *column {
+	read := func(printed string) (value, bool) {
+		inJava, ok := reprint(printed)
+		return value{kind: k, text: inJava}, ok
+	}
+	return &column{schema: schema{kind: k, more: more}, read: read, zero: zero}
 }
 
 // logical returns the members of a schema that name one of Debezium's logical types.
@@ -33,26 +35,28 @@ func logical(name string) string { return `,"name":"io.debezium.` + name + `","v
 
 func quoted(s string) string { return string(appendString(nil, s)) }
 
-func scalar(k kind, more, zero string, read func(string) (string, bool)) *column {
-	return &column{schema{kind: k, more: more}, func(s string) (value, bool) {
-		s, ok := read(s)
-		return value{kind: k, text: s}, ok
-	}, zero}
+func verbatim(printed string) (string, bool) { return printed, true }
+
+func reprintBool(printed string) (string, bool) {
+	return strconv.FormatBool(strings.HasPrefix(printed, "t")), true
 }
 
-func verbatim(s string) (string, bool) { return s, true }
-
-func whole(s string) (string, bool) {
-	n, err := strconv.ParseInt(s, 10, 64)
+func reprintInteger(printed string) (string, bool) {
+	n, err := strconv.ParseInt(printed, 10, 64)
 	return strconv.FormatInt(n, 10), err == nil
 }
 
+func reprintFloat4(printed string) (string, bool) { return javaFloat(printed, 32) }
+
+func reprintFloat8(printed string) (string, bool) { return javaFloat(printed, 64) }
+
+// column returns the conversion for c, with its default in the schema.
 func (o *Options) column(c Column) *column {
 	col := o.element(c)
 	if c.Array {
 		col = arrayOf(col)
-	} else if v, ok := col.defaultOf(c); ok && v.kind != null && v.kind != object {
-		col.more += `,"default":` + string(new(writer).convert(JSON, &col.schema, &v, ""))
+	} else {
+		col.addDefault(c)
 	}
 	col.required = c.NotNull
 	return col
@@ -60,26 +64,27 @@ func (o *Options) column(c Column) *column {
 
 // element returns the conversion for the type of c. A type that it does not know is text.
 func (o *Options) element(c Column) *column {
-	if len(c.Labels) > 0 {
-		return scalar(text, logical("data.Enum")+`,"parameters":{"allowed":`+quoted(strings.Join(c.Labels, ","))+"}", "", verbatim)
+	if isEnum := len(c.Labels) > 0; isEnum {
+		allowed := `,"parameters":{"allowed":` + quoted(strings.Join(c.Labels, ",")) + "}"
+		return scalar(text, logical("data.Enum")+allowed, "", verbatim)
 	}
 	switch c.Type {
 	case "bool":
-		return scalar(boolean, "", "f", func(s string) (string, bool) { return strconv.FormatBool(strings.HasPrefix(s, "t")), true })
+		return scalar(boolean, "", "f", reprintBool)
 	case "int2":
-		return scalar(short, "", "0", whole)
+		return scalar(short, "", "0", reprintInteger)
 	case "int4":
-		return scalar(integer, "", "0", whole)
+		return scalar(integer, "", "0", reprintInteger)
 	case "int8", "oid":
-		return scalar(long, "", "0", whole)
+		return scalar(long, "", "0", reprintInteger)
 	case "float4":
-		return scalar(float, "", "0", func(s string) (string, bool) { return javaFloat(s, 32) })
+		return scalar(float, "", "0", reprintFloat4)
 	case "float8":
-		return scalar(double, "", "0", func(s string) (string, bool) { return javaFloat(s, 64) })
+		return scalar(double, "", "0", reprintFloat8)
 	case "numeric":
-		return o.numeric(c.Modifier)
+		return numeric(o.decimals, c.Modifier)
 	case "bytea":
-		return o.bytea()
+		return bytea(o.binaries)
 	case "json", "jsonb":
 		return scalar(text, logical("data.Json"), "{}", verbatim)
 	case "xml":
@@ -93,83 +98,61 @@ func (o *Options) element(c Column) *column {
 	return scalar(text, "", "", verbatim)
 }
 
-func (o *Options) bytea() *column {
-	k, encode := text, hex.EncodeToString
-	switch o.binaries {
+// bytea returns the conversion for a value of binary.handling.mode.
+func bytea(mode string) *column {
+	k := text
+	encode := hex.EncodeToString
+	switch mode {
 	case "bytes":
-		k, encode = blob, func(b []byte) string { return string(b) }
+		k = blob
+		encode = func(b []byte) string { return string(b) }
 	case "base64":
 		encode = base64.StdEncoding.EncodeToString
 	}
-	return scalar(k, "", "", func(s string) (string, bool) {
-		b, err := hex.DecodeString(strings.TrimPrefix(s, `\x`))
+	return scalar(k, "", "", func(printed string) (string, bool) {
+		b, err := hex.DecodeString(strings.TrimPrefix(printed, `\x`))
 		return encode(b), err == nil
 	})
 }
 
-var finite = regexp.MustCompile(`^-?\d+(\.\d+)?$`)
-
-func (o *Options) numeric(modifier int32) *column {
-	precision, scale := (modifier-4)>>16, int(modifier-4)&0x7ff
-	switch {
-	case o.decimals == "double":
-		return o.element(Column{Type: "float8"})
-	case o.decimals == "string":
-		special := strings.NewReplacer(notANumber, "NAN", "-Infinity", "NEGATIVE_INFINITY", "Infinity", "POSITIVE_INFINITY")
-		return scalar(text, "", "0", func(s string) (string, bool) { return special.Replace(s), true })
-	case modifier >= 0 && scale <= 1000: // larger numbers stand for negative scales
-		const more = `,"name":"org.apache.kafka.connect.data.Decimal","version":1,"parameters":{"scale":"%d","connect.decimal.precision":"%d"}`
-		return &column{schema{kind: decimal, more: fmt.Sprintf(more, scale, precision)}, func(s string) (value, bool) {
-			if !finite.MatchString(s) {
-				return value{}, true
-			}
-			digits, fraction, _ := strings.Cut(s, ".") // a default may have fewer digits than the scale
-			return value{kind: decimal, text: strings.TrimSuffix(digits+"."+(fraction + strings.Repeat("0", scale))[:scale], ".")}, true
-		}, "0"}
-	}
-	c := &column{schema: schema{kind: object, more: logical("data.VariableScaleDecimal") + `,"doc":"Variable scaled decimal"`}}
-	c.add("scale", &schema{kind: integer, required: true})
-	c.add("value", &schema{kind: blob, required: true})
-	c.read = func(s string) (value, bool) {
-		if !finite.MatchString(s) {
-			return value{}, true
-		}
-		digits, fraction, _ := strings.Cut(s, ".")
-		fraction = strings.TrimRight(fraction, "0")
-		return value{kind: object, items: []value{
-			{kind: integer, name: "scale", text: strconv.Itoa(len(fraction))}, {kind: blob, name: "value", text: string(unscaled(digits + fraction))},
-		}}, true
-	}
-	return c
-}
-
 var (
+	// arrayElement matches an element with or without quotes. Its group is the text inside them.
 	arrayElement = regexp.MustCompile(`(?s)"((?:[^"\\]|\\.)*)"|[^,}]+`)
 	arrayEscape  = regexp.MustCompile(`(?s)\\(.)`)
 )
 
 // arrayOf returns the conversion for an array with one dimension.
 func arrayOf(element *column) *column {
-	return &column{schema: schema{kind: array, items: &element.schema}, read: func(s string) (value, bool) {
-		v := value{kind: array}
-		_, s, ok := strings.Cut(s, "{")
-		if !ok || strings.HasPrefix(s, "{") {
+	return &column{schema: schema{kind: array, items: &element.schema}, read: element.readArray}
+}
+
+// readArray reads an array whose elements have the type of col.
+func (col *column) readArray(printed string) (value, bool) {
+	v := value{kind: array}
+	_, elements, isArray := strings.Cut(printed, "{") // bounds may precede it
+	isNested := strings.HasPrefix(elements, "{")
+	if !isArray || isNested {
+		return v, false
+	}
+	for _, match := range arrayElement.FindAllStringSubmatch(elements, -1) {
+		item, ok := col.readElement(match[0], match[1])
+		v.items = append(v.items, item)
+		if !ok {
 			return v, false
 		}
-		for _, match := range arrayElement.FindAllStringSubmatch(s, -1) {
-			var item value
-			if match[0][0] == '"' {
-				item, ok = element.read(arrayEscape.ReplaceAllString(match[1], "$1"))
-			} else if match[0] != "NULL" {
-				item, ok = element.read(match[0])
-			}
-			v.items = append(v.items, item)
-			if !ok {
-				break
-			}
-		}
-		return v, ok
-	}}
+	}
+	return v, true
+}
+
+// readElement reads a match of arrayElement.
+func (col *column) readElement(element, insideQuotes string) (value, bool) {
+	switch {
+	case strings.HasPrefix(element, `"`):
+		return col.read(arrayEscape.ReplaceAllString(insideQuotes, "$1"))
+	case element == "NULL":
+		return value{}, true
+	}
+	return col.read(element)
 }
 
 var (
@@ -177,30 +160,27 @@ var (
 	literalDefault  = regexp.MustCompile(`'(.*?)'`) // Debezium too cuts 'it''s' at the apostrophe
 )
 
-// defaultOf returns the default that Debezium writes into the schema of a column. Debezium evaluates no expression.
+// addDefault writes the default of c into the schema, if Debezium does.
+func (col *column) addDefault(c Column) {
+	v, hasDefault := col.defaultOf(c)
+	if !hasDefault || v.kind == null || v.kind == object {
+		return
+	}
+	asJSON := new(writer).convert(JSON, &col.schema, &v, "")
+	col.more += `,"default":` + string(asJSON)
+}
+
+// defaultOf returns the default of c as Debezium sees it. Debezium evaluates no expression.
 func (col *column) defaultOf(c Column) (value, bool) {
-	switch literal := literalDefault.FindStringSubmatch(c.Default); {
-	case c.Default == "" || strings.HasPrefix(c.Default, "NULL") || c.Type == "bytea":
+	hasNone := c.Default == "" || strings.HasPrefix(c.Default, "NULL")
+	if hasNone || c.Type == "bytea" {
 		return value{}, false
-	case computedDefault.MatchString(c.Default):
+	}
+	if computedDefault.MatchString(c.Default) {
 		return col.read(col.zero)
-	case literal != nil:
+	}
+	if literal := literalDefault.FindStringSubmatch(c.Default); literal != nil {
 		return col.read(literal[1])
 	}
 	return col.read(c.Default)
-}
-
-// Assume describes the columns of a table without a catalog. It takes the id, the key and the type as NOT NULL, as they are in Debezium's
-// own table. known is false if a column's type is not one of the common ones that are built into Postgres; such a column is text.
-func Assume(l *decode.Layout) (columns []Column, known bool) {
-	names := map[uint32]string{
-		0: "missing", 16: "bool", 17: "bytea", 20: "int8", 21: "int2", 23: "int4", 25: "text", 114: "json", 700: "float4", 701: "float8", 1042: "bpchar",
-		1043: "varchar", 1082: "date", 1083: "time", 1114: "timestamp", 1184: "timestamptz", 1700: "numeric", 2950: "uuid", 3802: "jsonb",
-	}
-	known = true
-	for i, t := range l.Types {
-		columns = append(columns, Column{Type: names[t.OID], Modifier: t.Modifier, NotNull: i < decode.RolePayload})
-		known = known && names[t.OID] != ""
-	}
-	return columns, known
 }
