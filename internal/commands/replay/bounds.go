@@ -100,8 +100,8 @@ func (r *run) bound(ctx context.Context, snapshot *table.Snapshot, start rowStar
 		q.Since = start.xid
 		byXmin := fmt.Sprint(start.checkpoint != nil)
 		if since := r.Request.FromTime; !since.IsZero() {
-			*q = q.And(fmt.Sprintf("coalesce(%s >= %s, %t)", committed, timeSQL(since), !start.timed))
-			byXmin = fmt.Sprintf("%s or %t or (%s is not null and (%s) is not true)", byXmin, start.timed, committed, d.Dated())
+			*q = q.And(fmt.Sprintf("coalesce(%s >= %s, %t)", committed, timeSQL(since), !start.hasEarlierCommit))
+			byXmin = fmt.Sprintf("%s or %t or (%s is not null and (%s) is not true)", byXmin, start.hasEarlierCommit, committed, d.Dated())
 			observe(&row.datedEarlier, d.Before(since))
 		}
 		byAge := fmt.Sprintf("(%s or not (%s))", d.Rewritten, byXmin)

@@ -2,7 +2,6 @@ package replay
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -12,46 +11,58 @@ import (
 	"github.com/walferry/walferry/internal/commands"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 
 // rowStart is what is known about the start of a replay from tables. It is zero without a start.
+//
+// A row has no LSN, so three things can tell that it is before the start: its commit time,
+// its transaction ID beside that of a checkpoint, and its age by a column.
 type rowStart struct {
-	// time is what the age of a row is compared with. It is zero for an LSN that no checkpoint precedes.
-	time time.Time
-	// xid is for table.Query.Since: all lower transactions had ended before the start. It is the xmin of a checkpoint's snapshot, or 0.
+	// commitTimes is true if track_commit_timestamp is on.
+	commitTimes bool
+	// hasEarlierCommit is true if a row has a commit time before the start. Rows without one are
+	// then earlier too. Otherwise commit times bound nothing: all may be from the restore of a dump.
+	hasEarlierCommit bool
+
+	// xid is for table.Query.Since: all lower transactions had ended before the start.
+	// It is the xmin of the closest checkpoint's snapshot, or 0.
 	xid uint64
 	// checkpoint is that checkpoint, if it is close enough to bound the range.
 	checkpoint *checkpoint.Checkpoint
 	// noCheckpoints is true if the deployment has none at all, as with polling.
 	noCheckpoints bool
-	// commitTimes is true if track_commit_timestamp is on.
-	commitTimes bool
-	// timed is true if a row has an earlier commit time, so that rows without one are earlier too. Otherwise commit times bound nothing:
-	// they may all be those of the restore of a dump.
-	timed bool
+
+	// time is what the age of a row is compared with. It is zero for an LSN that no checkpoint precedes.
+	time time.Time
 }
 
 // startOfRows finds out what can bound the start of the request.
 func (r *run) startOfRows(ctx context.Context, snapshot *table.Snapshot, queries []table.Query) (start rowStart, err error) {
-	q := r.Request
-	if !q.hasStart() {
-		return start, nil
+	request := r.Request
+	if !request.hasStart() {
+		return rowStart{}, nil
 	}
-	if q.FromLSN > snapshot.LSN {
-		return start, hint.Errorf("`walferry checkpoint list` shows past LSNs", "LSN %s is after the end of this server's WAL, %s", q.FromLSN, snapshot.LSN)
+	if request.FromLSN > snapshot.LSN {
+		return rowStart{}, hint.Errorf("`walferry checkpoint list` shows past LSNs",
+			"LSN %s is after the end of this server's WAL, %s", request.FromLSN, snapshot.LSN)
 	}
-	start = rowStart{time: q.FromTime, commitTimes: snapshot.CommitTimes}
-	byTime := !q.FromTime.IsZero()
-	if byTime && snapshot.CommitTimes {
-		if start.timed, err = anyCommittedBefore(ctx, snapshot, queries, q.FromTime); start.timed || err != nil {
+	start = rowStart{time: request.FromTime, commitTimes: snapshot.CommitTimes}
+	byTime := !request.FromTime.IsZero()
+	byCommitTime := byTime && snapshot.CommitTimes
+	if byCommitTime {
+		start.hasEarlierCommit, err = anyCommittedBefore(ctx, snapshot, queries, request.FromTime)
+		if start.hasEarlierCommit || err != nil {
 			return start, err
 		}
 	}
+
 	err = r.findCheckpoint(ctx, snapshot, &start)
-	_, start.noCheckpoints = errors.AsType[*database.NoCheckpointError](err)
-	if byTime && (start.noCheckpoints || snapshot.CommitTimes) { // with commit times, a replay works even if the checkpoints cannot be read
+	start.noCheckpoints = match.Of[*database.NoCheckpointError](err)
+	byAgeAlone := byTime && start.noCheckpoints
+	if byCommitTime || byAgeAlone { // neither needs a checkpoint that can be read
 		return start, nil
 	}
 	return start, err
@@ -59,9 +70,11 @@ func (r *run) startOfRows(ctx context.Context, snapshot *table.Snapshot, queries
 
 // anyCommittedBefore reports whether a row of the tables has a commit time before since.
 func anyCommittedBefore(ctx context.Context, snapshot *table.Snapshot, queries []table.Query, since time.Time) (bool, error) {
+	isEarlier := commitTimeSQL(snapshot) + " < " + timeSQL(since)
 	for _, q := range queries {
-		earlier := table.Query{Table: q.Table, Match: q.Match, SkipsUnfit: q.SkipsUnfit, Where: commitTimeSQL(snapshot) + " < " + timeSQL(since)}
-		if n, err := snapshot.CountUpTo(ctx, earlier, 1); n > 0 || err != nil {
+		earlier := table.Query{Table: q.Table, Match: q.Match, SkipsUnfit: q.SkipsUnfit, Where: isEarlier}
+		n, err := snapshot.CountUpTo(ctx, earlier, 1)
+		if n > 0 || err != nil {
 			return n > 0, err
 		}
 	}
@@ -73,98 +86,129 @@ func (r *run) findCheckpoint(ctx context.Context, snapshot *table.Snapshot, star
 	if r.DB.Store == nil {
 		return r.DB.NoCheckpoint()
 	}
-	p, err := read(ctx, r.DB)
+	stored, err := read(ctx, r.DB)
 	if err != nil {
 		return err
 	}
-	q := r.Request
-	before := func(c *checkpoint.Checkpoint) bool { return c.Pos <= q.FromLSN }
-	switch {
-	case q.FromName != "":
-		saved, err := commands.SavedCheckpoint(p.values, r.DB.CheckpointKey(), q.FromName)
-		if err != nil {
+	var saved *checkpoint.Checkpoint
+	if name := r.Request.FromName; name != "" {
+		if saved, err = commands.SavedCheckpoint(stored.values, r.DB.CheckpointKey(), name); err != nil {
 			return err
 		}
 		start.time = timeOf(saved)
-		before = func(c *checkpoint.Checkpoint) bool { return c.Pos <= saved.Pos && !c.Time.After(saved.Time) }
-	case !q.FromTime.IsZero():
-		before = func(c *checkpoint.Checkpoint) bool { return !c.Time.After(q.FromTime.Add(-skew)) }
 	}
-	c, err := r.closestOnServer(ctx, snapshot, p, before)
-	if c == nil {
+	server, err := serverOf(ctx, r.DB, snapshot)
+	if err != nil {
 		return err
 	}
+	_, nextXID, _ := table.SnapshotLimits(snapshot.XIDs)
+	c := closest(stored.checkpoints(), server, nextXID, isBeforeStart(r.Request, saved))
+	if c == nil {
+		return nil
+	}
+
 	start.xid, _, _ = table.SnapshotLimits(c.Snapshot)
 	if start.time.IsZero() {
 		start.time = timeOf(c)
 	}
 	// Before the index begins, the closest checkpoint is a saved one, which may be months too early.
-	beforeIndex := time.Since(q.FromTime) > checkpoint.IndexKept
-	distant := c.Time.Before(q.FromTime.Add(-ageMargin))
-	if !beforeIndex || !distant {
+	startsBeforeIndex := time.Since(r.Request.FromTime) > checkpoint.IndexKept
+	isDistant := c.Time.Before(r.Request.FromTime.Add(-ageMargin))
+	if !startsBeforeIndex || !isDistant {
 		start.checkpoint = c
 	}
 	return nil
 }
 
-// timeOf returns the time from which the events after a checkpoint have committed. It prefers the last commit, because the bridge may have been behind.
+// isBeforeStart returns the test for a checkpoint that is not later than the start of a request.
+// saved is the checkpoint that the request names, or nil.
+func isBeforeStart(request Request, saved *checkpoint.Checkpoint) func(*checkpoint.Checkpoint) bool {
+	return func(c *checkpoint.Checkpoint) bool {
+		switch {
+		case saved != nil:
+			return c.Pos <= saved.Pos && !c.Time.After(saved.Time)
+		case !request.FromTime.IsZero():
+			return !c.Time.After(request.FromTime.Add(-skew))
+		}
+		return c.Pos <= request.FromLSN
+	}
+}
+
+// timeOf returns the time from which the events after a checkpoint have committed.
+// It prefers the last commit, because the bridge may have been behind.
 func timeOf(c *checkpoint.Checkpoint) time.Time {
-	if c.Last.LSN != 0 && c.Last.Time.Unix() > 0 {
+	hasLastCommit := c.Last.LSN != 0 && c.Last.Time.Unix() > 0
+	if hasLastCommit {
 		return c.Last.Time
 	}
 	return c.Time
 }
 
-// closestOnServer is closest for the server of a snapshot.
-func (r *run) closestOnServer(ctx context.Context, snapshot *table.Snapshot, p *positions, before func(*checkpoint.Checkpoint) bool) (*checkpoint.Checkpoint, error) {
+// serverOf returns the history of the server that a snapshot has reached, up to that snapshot.
+func serverOf(ctx context.Context, db database.DB, snapshot *table.Snapshot) (checkpoint.ServerState, error) {
 	server, err := snapshot.Server(ctx)
 	if err != nil {
-		return nil, err
+		return checkpoint.ServerState{}, err
 	}
-	cfg, err := r.DB.PG.Target(ctx)
+	target, err := db.PG.Target(ctx)
 	if err != nil {
-		return nil, err
+		return checkpoint.ServerState{}, err
 	}
-	found := checkpoint.ServerState{SystemID: server.SystemID, WALEnd: snapshot.LSN}
-	if found.Timelines, err = replication.ReadTimelines(ctx, cfg, server); err != nil {
-		return nil, err
-	}
-	_, next, _ := table.SnapshotLimits(snapshot.XIDs)
-	return closest(p.checkpoints(), found, next, before), nil
+	timelines, err := replication.ReadTimelines(ctx, target, server)
+	return checkpoint.ServerState{SystemID: server.SystemID, Timelines: timelines, WALEnd: snapshot.LSN}, err
 }
 
-// closest returns the checkpoint with the highest xmin among those that are before the start. next is the server's next transaction ID. After a
-// promotion or a restore, transaction IDs are used again, so checkpoints in WAL that the server has lost do not count.
-func closest(known []checkpoint.Checkpoint, found checkpoint.ServerState, next uint64, before func(*checkpoint.Checkpoint) bool) (best *checkpoint.Checkpoint) {
-	slices.SortFunc(known, func(a, b checkpoint.Checkpoint) int { return b.Time.Compare(a.Time) })
-	end, highest := found.WALEnd, uint64(0)
-	for i := range known {
-		c := &known[i]
-		if !c.On(found.SystemID, found.Timelines) || c.Pos > end {
+// closest returns the checkpoint with the highest xmin among those that are before the start, or nil.
+//
+// After a promotion or a restore, transaction IDs are used again, so checkpoints in WAL that the
+// server has lost do not count. Such a checkpoint is on another timeline, or beyond a newer one.
+func closest(all []checkpoint.Checkpoint, server checkpoint.ServerState, nextXID uint64,
+	isBefore func(*checkpoint.Checkpoint) bool,
+) (best *checkpoint.Checkpoint) {
+	newestFirst := func(a, b checkpoint.Checkpoint) int { return b.Time.Compare(a.Time) }
+	slices.SortFunc(all, newestFirst)
+	end := server.WALEnd
+	var highestXmin uint64
+	for i := range all {
+		c := &all[i]
+		isInLostWAL := !c.On(server.SystemID, server.Timelines) || c.Pos > end
+		if isInLostWAL {
 			continue
 		}
 		end = c.Pos
-		if xmin, _, ok := table.SnapshotLimits(c.Snapshot); ok && highest < xmin && xmin <= next && before(c) {
-			best, highest = c, xmin
+		xmin, _, hasSnapshot := table.SnapshotLimits(c.Snapshot)
+		isUsable := hasSnapshot && xmin <= nextXID
+		if isUsable && xmin > highestXmin && isBefore(c) {
+			best = c
+			highestXmin = xmin
 		}
 	}
 	return best
 }
 
-// sharpen gives c the server's present snapshot, if no WAL was written since c. The bridge's snapshots are some seconds older than its checkpoints,
-// so a replay from tables would begin that much earlier. If Postgres does not answer, c stays as it is.
+// sharpen gives c the server's present snapshot, if no WAL was written since c. The bridge's
+// snapshots are some seconds older than its checkpoints, so a replay from tables would begin that
+// much earlier. If Postgres does not answer, c stays as it is.
 func sharpen(ctx context.Context, db database.DB, c *checkpoint.Checkpoint) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	_ = db.PG.With(ctx, func(conn *pgx.Conn) error {
 		server, err := replication.ReadServer(ctx, conn)
-		if err != nil || server.SystemID != c.SystemID || server.Timeline != c.Timeline {
+		if err != nil {
 			return err
 		}
+		isItsServer := server.SystemID == c.SystemID && server.Timeline == c.Timeline
+		if !isItsServer {
+			return nil
+		}
 		slot, err := replication.ReadSlot(ctx, conn, db.Database.Slot)
-		if err == nil && c.Pos <= slot.SnapshotLSN && replication.Reached(c.Pos, slot.SnapshotLSN) {
+		if err != nil {
+			return err
+		}
+		isAtEndOfWAL := c.Pos <= slot.SnapshotLSN && replication.Reached(c.Pos, slot.SnapshotLSN)
+		if isAtEndOfWAL {
 			c.Snapshot = slot.Snapshot
 		}
-		return err
+		return nil
 	})
 }
