@@ -28,7 +28,7 @@ func (d *Daemon) newPresence(m *member, entries wiring.Process, settings databas
 	passed := ""
 	return &instance.Presence{
 		DB:        entries.Open(settings),
-		Log:       d.o.Bridge.Log.With().Str("database", m.db.Name).Logger(),
+		Log:       d.logOf(m),
 		Databases: len(m.cfg.Databases), Process: d.process, Config: config.Fingerprint(m.cfg, m.db), Status: m.status,
 		Reloaded: func() instance.Reload {
 			d.mu.Lock()
