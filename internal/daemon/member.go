@@ -182,7 +182,7 @@ func (m *member) changes(cfg *config.Config, db config.Database) []string {
 	now.Databases = nil
 	usesKafka := before.Sink.IsKafka() || now.Sink.IsKafka()
 	for _, key := range config.Changed(before, now) {
-		// Other destinations have their limits under sink, and the configuration copies them to kafka.
+		// Without Kafka, a key of kafka can only have changed because sink has it too.
 		if name, isOfKafka := strings.CutPrefix(key, "kafka."); isOfKafka && !usesKafka {
 			key = "sink." + name
 		}

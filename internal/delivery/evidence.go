@@ -136,7 +136,7 @@ func (e *Evidence) inspect(ctx context.Context, conn *pgx.Conn) (err error) {
 	return e.loss.inspect(ctx, conn, e.streak)
 }
 
-// With returns a view of b in which the rows of l are left out. l must be complete.
+// With returns a view of e in which the rows of l are left out. l must be complete.
 func (e *Evidence) With(l *LeftOutRows) *Evidence {
 	view := *e
 	l.seal()
@@ -200,7 +200,7 @@ func (e *Evidence) HasRecordOf(table string) bool {
 	return e.doubts[table] != nil && len(e.streak.Tables[table].XIDs) > 0 && !e.loss.concerns(table)
 }
 
-// isLeftOut reports whether b.LeftOutRows lists a row.
+// isLeftOut reports whether e.LeftOutRows lists a row.
 func (e *Evidence) isLeftOut(row *table.Row) bool {
 	return e.LeftOutRows.has(headerOf(row), e.streak.SystemID)
 }
@@ -259,7 +259,7 @@ func (e *Evidence) Checkpoints() []checkpoint.Entry {
 // Whole reports whether every row of a table was, or will be, delivered or made a dead letter.
 func (e *Evidence) Whole(table string) bool { return e.unbroken(table) && !e.Excludable(table) }
 
-// HasInspected reports whether a relation was a part of a table when b read the catalog. Whole is only about such parts.
+// HasInspected reports whether a relation was a part of a table when e read the catalog. Whole is only about such parts.
 func (e *Evidence) HasInspected(table string, relation uint32) bool {
 	d := e.doubts[table]
 	if d == nil {

@@ -17,7 +17,7 @@ import (
 // letterValueBytes is the size of a value in Evidence.letters: a State, and a 32-bit transaction ID.
 const letterValueBytes = 1 + 4
 
-// indexLetter adds a dead letter to b.letters, under each key by which it can be looked up.
+// indexLetter adds a dead letter to e.letters, under each key by which it can be looked up.
 func (e *Evidence) indexLetter(opener *Opener, l *state.Letter) error {
 	id := cmp.Or(l.IDHash, state.Hash([]byte(l.ID)))
 	where := opener.Where(l)

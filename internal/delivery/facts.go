@@ -198,7 +198,7 @@ func (e *Evidence) sharesXminWithLeftOut(header RowHeader) bool {
 	return inEarlierEpoch(header.XID, listed)
 }
 
-// mayHideLeftOut reports whether a row may be a left-out row that b.LeftOutRows no longer recognizes. A list without
+// mayHideLeftOut reports whether a row may be a left-out row that e.LeftOutRows no longer recognizes. A list without
 // ids knows a row by its content or its xmin, which an UPDATE, a rewrite or a move to another cluster may change.
 func (e *Evidence) mayHideLeftOut(header RowHeader) bool {
 	if e.LeftOutRows.byID() {

@@ -56,7 +56,7 @@ func (e *Evidence) WasInterrupted() bool {
 	return false
 }
 
-// HowToSettle is the advice for the rows that b does not prove. A repair fails while it may not read their topic.
+// HowToSettle is the advice for the rows that e does not prove. A repair fails while it may not read their topic.
 func (e *Evidence) HowToSettle() string {
 	i := slices.IndexFunc(e.lost, func(t broker.Identity) bool { return t.Hidden })
 	if i < 0 {

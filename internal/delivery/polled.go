@@ -74,7 +74,7 @@ func (s *Streak) ByRows() bool { return s.classes != nil }
 // Class returns the value of table.Query.Class for schema.table, or "" unless it is polled.
 func (e *Evidence) Class(table string) string { return e.streak.classes[table] }
 
-// Classify makes the queries select what Row needs to know of a polled row. b may be nil.
+// Classify makes the queries select what Row needs to know of a polled row. e may be nil.
 func (e *Evidence) Classify(queries []table.Query) []table.Query {
 	if e == nil {
 		return queries
@@ -85,7 +85,7 @@ func (e *Evidence) Classify(queries []table.Query) []table.Query {
 	return queries
 }
 
-// ByClass returns the state that a polled row has unless it is a dead letter, or b.loss has it.
+// ByClass returns the state that a polled row has unless it is a dead letter, or e.loss has it.
 func (e *Evidence) ByClass(name string, class byte, xid uint64) State {
 	switch t := e.streak.Tables[name]; {
 	case class == table.ClassPending:

@@ -246,7 +246,7 @@ func DeletedTopics(ctx context.Context, db database.DB, values state.Values) ([]
 	return slices.DeleteFunc(lost, func(t broker.Identity) bool { return t.Hidden }), err
 }
 
-// HandOver passes on what b knows of topics to db, which continues with another checkpoint. s must owe each row that b
+// HandOver passes on what e knows of topics to db, which continues with another checkpoint. s must owe each row that e
 // does not prove. HandOver completes s, and returns the values to store for db.
 func (e *Evidence) HandOver(db database.DB, s *Settlement) state.Values {
 	s.Lost = slices.Concat(e.streak.Lost, e.lost)
