@@ -74,18 +74,3 @@ func (c *checker) created(at place, now time.Time) bool {
 	c.absent[at] = p
 	return now.Sub(p.first) > 15*time.Second
 }
-
-// backoff applies the client's kgo.RetryBackoffFn.
-func (c *Consumer) backoff(failures int) time.Duration {
-	backoff, _ := c.client.OptValue(kgo.RetryBackoffFn).(func(int) time.Duration) // the client has a default
-	return backoff(failures)
-}
-
-// beyond reports whether an offset that is out of range is too high. It compares with the oldest record, because the end may have passed it since.
-func (c *Consumer) beyond(ctx context.Context, at place) bool {
-	oldest, err := listOffsets(ctx, c.client, atOldest, at)
-	c.assigned.mu.Lock()
-	defer c.assigned.mu.Unlock()
-	p := c.assigned.all[at]
-	return err == nil && p != nil && max(p.cursor.Next, p.cursor.Found.Offset) > oldest[at].Offset
-}

@@ -12,13 +12,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Ready returns nil if the consumer is consuming, and else why not. It does no I/O, so a readiness probe can call it. The answer is up to
-// six seconds old.
-//
-// A consumer is ready if Kafka answers, its topics exist, it is a member of its group, and its handlers neither pause after
-// [subscribe.Unavailable] nor all hang. A member without partitions is ready. Single records that fail do not count: see [Consumer.Status].
-func (c *Consumer) Ready() error { return c.engine.Ready() }
-
 // health collects what the client and the watcher find out.
 type health struct {
 	end  func(error)   // ends Run with an error

@@ -21,9 +21,3 @@ type Hooks struct {
 	// Rebalance runs for each partition that the consumer gets or gives up.
 	Rebalance func(subscribe.Rebalance)
 }
-
-func (c *Consumer) announce(change subscribe.Change, all ...place) {
-	for _, at := range all {
-		c.engine.Announce(change, at.topic, at.partition)
-	}
-}

@@ -208,7 +208,7 @@ func (m *member) handle(ctx context.Context, records []*kgo.Record) error {
 	return nil
 }
 
-// assign and the methods after it do what run.go does.
+// assign and the methods after it do what a Consumer does.
 func (m *member) assign(at place) {
 	c := m.w.commits[at]
 	m.engine.assign(m.w.t.Context(), at, c)

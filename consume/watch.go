@@ -24,11 +24,6 @@ type watcher struct {
 	loggedSpare bool // since lastActive
 }
 
-func (c *Consumer) watch(ctx context.Context) {
-	w := watcher{Consumer: c, partitionCounts: map[string]int{}, lastActive: time.Now()}
-	c.engine.Watch(ctx, "Kafka", c.health.look, w.check)
-}
-
 // check returns why records cannot arrive, or nil.
 func (w *watcher) check(ctx context.Context) error {
 	topicProblem, err := w.checkTopics(ctx)

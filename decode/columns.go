@@ -172,18 +172,6 @@ func (l *Layout) Finish() (null int) {
 	return -1
 }
 
-// Value returns the value of the column with index i in Layout.Columns, as Postgres prints it, or nil for NULL.
-func (ev *Event) Value(i int) []byte {
-	if i < StandardRoles {
-		return *ev.field(i)
-	}
-	return *ev.Layout.fields[i]
-}
-
-func (ev *Event) field(role int) *[]byte {
-	return [StandardRoles]*[]byte{&ev.ID, &ev.AggregateType, &ev.AggregateID, &ev.Type, &ev.Payload}[role]
-}
-
 // Match reports whether name matches a pattern in which * stands for any text. No other character is special.
 func Match(pattern, name string) bool {
 	part, pattern, more := strings.Cut(pattern, "*")

@@ -2,6 +2,7 @@ package decode
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -271,29 +272,6 @@ func (d *Decoder) finishEvent(kind Kind, omitted []int) error {
 	return nil
 }
 
-// read parses the column values of an inserted row into rel.values. NULL becomes nil; an empty string becomes an empty, non-nil slice.
-func (rel *relation) read(r *reader) error {
-	if kind := r.uint8(); kind != 'N' {
-		return r.malformed(fmt.Sprintf("unexpected tuple kind %q", kind))
-	}
-	if n := int(r.uint16()); n != len(rel.columns) {
-		return r.malformed(fmt.Sprintf("%d columns where the relation has %d", n, len(rel.columns)))
-	}
-	for _, value := range rel.values {
-		switch kind := r.uint8(); kind {
-		case 't': // text
-			*value = r.next(int(int32(r.uint32())))
-		case 'n':
-			*value = nil
-		case 'u':
-			return r.malformed("an insert with an unchanged TOAST value")
-		default:
-			return r.malformed(fmt.Sprintf("unexpected value kind %q", kind))
-		}
-	}
-	return r.end()
-}
-
 // Transaction describes a Postgres transaction whose COMMIT has not been decoded yet.
 type Transaction struct {
 	Next      event.Position // the position that the transaction's next change will get
@@ -338,3 +316,29 @@ func (d *Decoder) Attributes(wal []byte) (names []string, types []Type) {
 }
 
 func pgTime(micros uint64) time.Time { return time.UnixMicro(int64(micros) + pgoutput.Epoch) }
+
+func (c *Config) find(oid uint32, schema, name string) (int, Table) {
+	i := slices.IndexFunc(c.Tables, func(t Table) bool { return t.Schema == schema && t.Name == name })
+	if i < 0 {
+		i = slices.Index(c.OIDs, oid)
+	}
+	if i >= 0 {
+		return i, c.Tables[i]
+	}
+	if i = slices.IndexFunc(c.Tables, func(t Table) bool { return t.Matches(schema, name) }); i < 0 {
+		return i, Table{}
+	}
+	return i, Table{schema, name, c.Tables[i].Columns}
+}
+
+// Value returns the value of the column with index i in Layout.Columns, as Postgres prints it, or nil for NULL.
+func (ev *Event) Value(i int) []byte {
+	if i < StandardRoles {
+		return *ev.field(i)
+	}
+	return *ev.Layout.fields[i]
+}
+
+func (ev *Event) field(role int) *[]byte {
+	return [StandardRoles]*[]byte{&ev.ID, &ev.AggregateType, &ev.AggregateID, &ev.Type, &ev.Payload}[role]
+}

@@ -1,6 +1,7 @@
 package decode
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/walferry/walferry/internal/event"
@@ -140,16 +141,25 @@ func (d *Decoder) source(r Relation) (int, Table) {
 	return i, t
 }
 
-func (c *Config) find(oid uint32, schema, name string) (int, Table) {
-	i := slices.IndexFunc(c.Tables, func(t Table) bool { return t.Schema == schema && t.Name == name })
-	if i < 0 {
-		i = slices.Index(c.OIDs, oid)
+// read parses the column values of an inserted row into rel.values. NULL becomes nil; an empty string becomes an empty, non-nil slice.
+func (rel *relation) read(r *reader) error {
+	if kind := r.uint8(); kind != 'N' {
+		return r.malformed(fmt.Sprintf("unexpected tuple kind %q", kind))
 	}
-	if i >= 0 {
-		return i, c.Tables[i]
+	if n := int(r.uint16()); n != len(rel.columns) {
+		return r.malformed(fmt.Sprintf("%d columns where the relation has %d", n, len(rel.columns)))
 	}
-	if i = slices.IndexFunc(c.Tables, func(t Table) bool { return t.Matches(schema, name) }); i < 0 {
-		return i, Table{}
+	for _, value := range rel.values {
+		switch kind := r.uint8(); kind {
+		case 't': // text
+			*value = r.next(int(int32(r.uint32())))
+		case 'n':
+			*value = nil
+		case 'u':
+			return r.malformed("an insert with an unchanged TOAST value")
+		default:
+			return r.malformed(fmt.Sprintf("unexpected value kind %q", kind))
+		}
 	}
-	return i, Table{schema, name, c.Tables[i].Columns}
+	return r.end()
 }

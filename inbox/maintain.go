@@ -2,47 +2,19 @@ package inbox
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Schema returns the statement that creates the table, for a migration. The service needs the rights SELECT, INSERT and DELETE.
-func (b Inbox) Schema() string {
-	return "CREATE TABLE IF NOT EXISTS " + b.name() + ` (
-  consumer text COLLATE "C" NOT NULL,
-  id text COLLATE "C" NOT NULL,
-  handled_at timestamptz NOT NULL DEFAULT now(),
-  PRIMARY KEY (consumer, id)
-)`
-}
-
 // Querier is a *pgxpool.Pool or a *pgx.Conn.
 type Querier interface {
 	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
-}
-
-// Maintain forgets the events that were handled longer ago than keep, and returns how many rows that were. Call it once a day, from any number of instances:
-// one does it, the others return at once. It deletes at most 14,000 events a second, so that [Inbox.Handle] hardly notices. If it
-// fails or is never called, events are still handled once, and the table grows. It needs Postgres 14 or later.
-//
-// With [Inbox.PartitionedSchema] it creates and drops partitions. Handlers may wait 100 ms for each, or a second if their ID is in the default
-// partition. What would take longer is left to the next call. An ID of a partition that is being dropped waits until that has been read.
-//
-// A duplicate of an event that is forgotten is handled again. So keep an ID while its event exists anywhere:
-//
-//   - Kafka deletes whole segments, so a record stays for retention.ms plus segment.ms, by default up to 14 days.
-//   - A repair, a replay or a backfill can publish any row of the outbox table. Rows stay for the table's option keep in
-//     walferry's configuration. Without that option they stay forever, so do not call Maintain.
-//   - A dead letter can be replayed until it is deleted.
-func (b Inbox) Maintain(ctx context.Context, db Querier, keep time.Duration) (removed int64, err error) {
-	m := maintenance{Inbox: b, keep: keep}
-	m.query = func(sql string, args ...any) row { return db.QueryRow(ctx, sql, args...) }
-	m.exec = func(sql string) error { _, err := db.Exec(ctx, sql); return err }
-	return m.run(ctx)
 }
 
 // maintenance is one call of Maintain, with either driver.
@@ -113,4 +85,94 @@ func (m *maintenance) deleteRows(ctx context.Context, name string) error {
 		}
 	}
 	return nil
+}
+
+const (
+	day       = 24 * time.Hour
+	daysAhead = 7
+	// shortWait limits the wait for a table lock. Handlers queue up while we wait.
+	shortWait = "SET LOCAL lock_timeout = '100ms'; "
+)
+
+// bound returns the text that sorts before all UUIDv7 of that time, and after all older ones (RFC 9562, 5.7).
+func bound(at time.Time) string {
+	ms := max(at.UnixMilli(), 0)
+	return fmt.Sprintf("%08x-%04x", ms>>16, ms&0xffff)
+}
+
+// partitions creates the partitions of the next days, drops expired ones, and deletes expired rows from the default partition.
+func (m *maintenance) partitions(ctx context.Context, now time.Time) error {
+	var list []byte
+	var uppers map[string]string // upper bounds by quoted name; "" for the default partition
+	// A cast to regclass would give a number for a partition that another instance has just dropped.
+	err := m.query(`SELECT coalesce(json_object_agg(format('%I.%I', s.nspname, c.relname), substring(pg_get_expr(c.relpartbound, 0), ' TO [(]''(.*)''[)]$')), '{}')::text
+		FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_namespace s ON s.oid = c.relnamespace
+		WHERE i.inhparent = $1::text::regclass`, m.name()).Scan(&list)
+	if err == nil {
+		err = json.Unmarshal(list, &uppers)
+	}
+	if err != nil {
+		return err
+	}
+	exists := map[string]bool{}
+	for name, upper := range uppers {
+		exists[upper] = true
+		switch {
+		case upper == "":
+			err = m.deleteRows(ctx, name)
+		case upper <= bound(now.Add(-m.keep)):
+			err = m.drop(name)
+		}
+		if err != nil && !canWait(err) {
+			return err
+		}
+	}
+	for from := now.UTC().Truncate(day); from.Before(now.Add(daysAhead * day)); from = from.Add(day) {
+		if exists[bound(from.Add(day))] {
+			continue
+		}
+		// CREATE TABLE … PARTITION OF would wait for all handlers. ATTACH locks only the default partition, while it reads all of it.
+		err := m.exec(shortWait + fmt.Sprintf(`SET LOCAL statement_timeout = '1s'; CREATE TABLE %s (LIKE %s INCLUDING ALL);
+			ALTER TABLE %[2]s ATTACH PARTITION %[1]s FOR VALUES FROM ('%[3]s') TO ('%[4]s')`,
+			m.nameWith(from.Format("_20060102")), m.name(), bound(from), bound(from.Add(day))))
+		if err != nil && !canWait(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// drop drops a partition, unless one of its events was handled recently. A consumer that lags handles events with old IDs.
+//
+// DROP TABLE blocks all handlers, so no rows are read under its lock. The partition is first checked and truncated, which locks only itself.
+func (m *maintenance) drop(name string) error {
+	expired := fmt.Sprintf("NOT EXISTS (SELECT FROM %s WHERE handled_at >= now() - make_interval(secs => %f))", name, m.keep.Seconds())
+	ifExpired := func(lock, command string) error {
+		return m.exec(shortWait + fmt.Sprintf("LOCK TABLE %s; DO $inbox$ BEGIN IF %s THEN %s %s; END IF; END $inbox$", lock, expired, command, name))
+	}
+	var rows int64
+	var due, empty bool
+	if err := m.query("SELECT count(*), "+expired+" FROM "+name).Scan(&rows, &due); err != nil || !due {
+		return err
+	}
+	// If TRUNCATE waited for its stronger lock, it could deadlock with a handler.
+	if err := ifExpired(name+" IN SHARE ROW EXCLUSIVE MODE", "LOCK TABLE "+name+" NOWAIT; TRUNCATE"); err != nil {
+		return err
+	}
+	if err := m.query("SELECT NOT EXISTS (SELECT FROM " + name + ")").Scan(&empty); err != nil || !empty {
+		return err
+	}
+	m.removed += rows
+	return ifExpired("ONLY "+m.name()+", "+name, "DROP TABLE")
+}
+
+// canWait reports whether a partition that could not be created or dropped can be left to a later Maintain.
+func canWait(err error) bool {
+	return slices.Contains([]string{
+		"55P03",                   // a transaction holds a lock
+		"57014",                   // the default partition is too large to be read in time
+		"23514",                   // the default partition has IDs of that day already, and takes the others too
+		"42P01",                   // another instance has dropped it
+		"42P07", "42710", "23505", // another instance has created it
+	}, sqlState(err))
 }

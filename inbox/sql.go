@@ -6,29 +6,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
-	"time"
 )
-
-// HandleSQL is [Inbox.Handle] for database/sql, with pgx's driver or lib/pq.
-func (b Inbox) HandleSQL(ctx context.Context, db *sql.DB, consumer, id string, fn func(tx *sql.Tx) error) (fresh bool, err error) {
-	return b.ForSQL(db, consumer)(ctx, id, fn)
-}
-
-// ForSQL is [Inbox.For] for database/sql. Limit the pool with SetMaxOpenConns: by default it has no limit.
-func (b Inbox) ForSQL(db *sql.DB, consumer string) func(ctx context.Context, id string, fn func(*sql.Tx) error) (fresh bool, err error) {
-	once := ForTx(b, consumer, func(ctx context.Context) (*sql.Tx, SQLTx, error) {
-		tx, err := db.BeginTx(ctx, nil)
-		return tx, tx, err
-	})
-	return func(ctx context.Context, id string, fn func(*sql.Tx) error) (bool, error) {
-		fresh, err := once(ctx, id, fn)
-		const unsupported = "0A000" // a standby's answer to the BEGIN READ WRITE of lib/pq
-		if state := sqlState(err); state == readOnly || state == unsupported {
-			closeNextConnection(ctx, db)
-		}
-		return fresh, err
-	}
-}
 
 // closeNextConnection closes the connection that the pool would use next, because a *sql.Tx does not reveal its own.
 // That is the one which was returned last. If another goroutine was faster, a later failure closes the right one.
@@ -70,12 +48,6 @@ func ForTx[Tx any](b Inbox, consumer string, begin func(context.Context) (Tx, SQ
 	}
 }
 
-// SeenSQL is [Inbox.Seen] for database/sql. The transactions of sqlx and bun have the *sql.Tx as field Tx.
-func (b Inbox) SeenSQL(ctx context.Context, tx *sql.Tx, consumer, id string) (bool, error) {
-	fresh, err := b.rememberOne(sqlSession(ctx, tx), consumer, id)
-	return !fresh && err == nil, err
-}
-
 func sqlSession(ctx context.Context, db statements) session {
 	return session{
 		exec: func(query string, args ...any) (int64, error) {
@@ -106,12 +78,4 @@ func (r firstRow) Scan(dest ...any) error {
 		return cmp.Or(r.rows.Err(), sql.ErrNoRows)
 	}
 	return cmp.Or(r.rows.Scan(dest...), r.rows.Close())
-}
-
-// MaintainSQL is [Inbox.Maintain] for database/sql.
-func (b Inbox) MaintainSQL(ctx context.Context, db *sql.DB, keep time.Duration) (removed int64, err error) {
-	m := maintenance{Inbox: b, keep: keep}
-	m.query = func(query string, args ...any) row { return db.QueryRowContext(ctx, query, args...) }
-	m.exec = func(query string) error { _, err := db.ExecContext(ctx, query); return err }
-	return m.run(ctx)
 }

@@ -2,11 +2,13 @@ package replication
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/event"
@@ -106,37 +108,41 @@ func (s *SlotCreator) Close(ctx context.Context) {
 // copyTimeout is how long copySlot waits for Postgres to drop an abandoned temporary slot of the same name.
 const copyTimeout = 10 * time.Second
 
-// copySlot makes a temporary copy of the configured slot, and switches the stream to that copy.
-func (s *Stream) copySlot(ctx context.Context) error {
-	slot, name := s.cfg.Slot, s.cfg.Copy
-	var results []*pgconn.Result
-	var err error
-	waiting, cancel := context.WithTimeout(ctx, copyTimeout)
-	defer cancel()
-	poll(waiting, func() bool { // retry while the name is taken: a killed process's temporary slot exists until the server notices
-		results, err = s.conn.Exec(ctx, fmt.Sprintf(copySQL, pg.QuoteLiteral(slot), pg.QuoteLiteral(name), true)).ReadAll()
-		return sqlState(err) != pgerrcode.DuplicateObject
-	})
-	switch {
-	case sqlState(err) == pgerrcode.DuplicateObject:
-		return hint.Errorf("end it, or wait until the server notices that it is gone, which takes wal_sender_timeout: SELECT pid FROM pg_catalog.pg_stat_replication",
-			"another process holds the copy %q of slot %q", name, slot)
-	case sqlState(err) == pgerrcode.ConfigurationLimitExceeded:
-		return hint.Errorf("raise max_replication_slots and restart Postgres, or drop a slot that nobody needs",
-			"there is no room for a copy of slot %q: all replication slots are in use", slot)
-	case err == nil:
-		s.Start, err = event.ParseLSN(string(results[0].Rows[0][0]))
-	}
-	if err != nil {
-		return fmt.Errorf("copy slot %q: %w", slot, err)
-	}
-	s.cfg.Slot = name
-	return nil
-}
-
 // OpenTransactionsError formats an error for a timeout while waiting for open transactions. Its hint explains how to find and end them.
 func OpenTransactionsError(format string, args ...any) error {
 	return hint.Errorf("end them, by pg_terminate_backend(pid) or, in its database, by ROLLBACK PREPARED 'gid': "+
 		"SELECT pid::text AS pid_or_gid, datname, xact_start FROM pg_catalog.pg_stat_activity WHERE backend_xid IS NOT NULL "+
 		"UNION ALL SELECT gid, database, prepared FROM pg_catalog.pg_prepared_xacts ORDER BY xact_start", format, args...)
+}
+
+// Failover says how a slot takes part in Postgres' own copying of slots to standbys. Before Postgres 17, only Temporary can be set.
+type Failover struct {
+	On        bool // standbys with sync_replication_slots copy the slot
+	Synced    bool // the slot is such a copy
+	Temporary bool // a promotion drops the slot
+}
+
+// ReadFailover reads the Failover of a slot. It fails with ErrNoSlot when there is none.
+func ReadFailover(ctx context.Context, conn *pgx.Conn, slot string) (f Failover, err error) {
+	err = conn.QueryRow(ctx, `/* walferry:failover */ select coalesce((to_jsonb(s)->>'failover')::bool, false), coalesce((to_jsonb(s)->>'synced')::bool, false),
+		temporary from pg_catalog.pg_replication_slots s where slot_name = $1`, slot).Scan(&f.On, &f.Synced, &f.Temporary)
+	if errors.Is(err, pgx.ErrNoRows) {
+		err = ErrNoSlot
+	}
+	if err != nil {
+		return f, fmt.Errorf("read slot %q: %w", slot, err)
+	}
+	return f, nil
+}
+
+// SetFailover turns failover of a slot on, or off if s.WithoutFailover is set. It waits until nobody reads the slot. Before Postgres 17 it
+// does nothing.
+func (s *SlotCreator) SetFailover(ctx context.Context, slot string) error {
+	if s.Server.Version < 170000 {
+		return nil
+	}
+	if _, err := s.conn.Exec(ctx, fmt.Sprintf("ALTER_REPLICATION_SLOT %s (FAILOVER %t)", pg.QuoteIdentifier(slot), !s.WithoutFailover)).ReadAll(); err != nil {
+		return fmt.Errorf("slot %q is there, but its failover cannot be set to %t: %w", slot, !s.WithoutFailover, err)
+	}
+	return nil
 }

@@ -135,3 +135,13 @@ func (r *barrierRow) fire(ctx context.Context, e *Engine, tx pgx.Tx, batch *pgx.
 	}
 	return e.barriers.get(r.saga+"."+r.step)(ctx, tx, batch, r)
 }
+
+// await keeps the data of a coordinator's command, so that Do can be called again without it.
+func (r *barrierRow) await(c command, after time.Duration) {
+	r.state = Pending
+	r.reason = ""
+	if r.started.Valid && !c.Started.IsZero() {
+		r.data = c.Data
+		r.dueIn = after
+	}
+}

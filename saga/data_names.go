@@ -1,13 +1,13 @@
 package saga
 
-// encoding/json ignores the case of a name when it fills a struct. If an object has both cents and Cents, a step in Go reads only one of
-// them. So a change that spells a name differently than the data would be stored, and yet have no effect.
-
 import (
 	"errors"
 	"reflect"
 	"strings"
 )
+
+// encoding/json ignores the case of a name when it fills a struct. If an object has both cents and Cents, a step in Go reads only one of
+// them. So a change that spells a name differently than the data would be stored, and yet have no effect.
 
 var errOtherCase = errors.New("a name in them differs only in case from another member: cancel or resolve this saga, " +
 	"and spell the name as the data does. If both are keys of a map, declare that map in the coordinator's type")
@@ -65,13 +65,3 @@ func spellingsOf(members object) map[string][]string {
 
 // foldCase also joins letters that have only their capital in common, such as s and ſ, as encoding/json does.
 func foldCase(name string) string { return strings.ToLower(strings.ToUpper(name)) }
-
-// tellsApart reports whether two spellings of a name cannot be confused: they are equal, keys of a map, or two fields of a struct.
-func (s *shape) tellsApart(name, other string) bool {
-	if name == other || s.kind() == reflect.Map {
-		return true
-	}
-	field, isField := s.member(name)
-	otherField, otherIsField := s.member(other)
-	return isField && otherIsField && field != otherField
-}

@@ -100,3 +100,13 @@ func (s *shape) isZero(value any) bool {
 	}
 	return decoded.Elem().IsZero()
 }
+
+// tellsApart reports whether two spellings of a name cannot be confused: they are equal, keys of a map, or two fields of a struct.
+func (s *shape) tellsApart(name, other string) bool {
+	if name == other || s.kind() == reflect.Map {
+		return true
+	}
+	field, isField := s.member(name)
+	otherField, otherIsField := s.member(other)
+	return isField && otherIsField && field != otherField
+}

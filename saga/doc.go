@@ -123,5 +123,5 @@
 //   - A saga that has not ended has a due time, or is stuck. Each update checks that.
 //   - A due time is a column of the row that it belongs to, and all times come from Postgres.
 //
-// progress.go, receive.go, address.go, timeout.go, failover.go and given_up.go have all decisions of the coordinator, and do no I/O.
+// progress.go, step.go and failover.go have all decisions of the coordinator, and do no I/O.
 package saga

@@ -12,32 +12,6 @@ import (
 
 const maxRequestBytes = 16 << 10
 
-// Handler lets people see and change sagas, with JSON. It has no login and shows the data of sagas, so mount it behind your own:
-//
-//	mux.Handle("/sagas/", requireAdmin(http.StripPrefix("/sagas", engine.Handler())))
-//
-// It refuses changes that a browser sends from another origin. The routes are:
-//
-//	GET  /?saga=&state=&older_than=&limit=&after=
-//	GET  /{saga}/{id}
-//	POST /{saga}/{id}/retry    {"note": "…"}
-//	POST /{saga}/{id}/cancel   {"note": "…"}
-//	POST /{saga}/{id}/resolve  {"note": "…", "outcome": "compensated"}
-//
-// They call [Engine.List], [Engine.Get], [Engine.Retry], [Engine.Cancel] and [Engine.Resolve], or with "skip_on_end": true
-// [Engine.ResolveWithoutOnEnd]. older_than is a duration, such as 1h. To get the next page of a list, pass its member next as the parameter after.
-//
-// The status is 400 for a wrong argument, 403 for a POST from another origin, 404 for an unknown saga, 409 if the state of the saga
-// does not allow the change, and 503 for [ErrTryAgain]. Other errors, such as one from OnEnd, have the status 500, and their cause is logged.
-func (e *Engine) Handler() http.Handler {
-	a := api{e}
-	mux := http.NewServeMux()
-	mux.Handle("GET /{$}", a.respond(a.list))
-	mux.Handle("GET /{saga}/{id}", a.respond(a.get))
-	mux.Handle("POST /{saga}/{id}/{change}", a.respond(a.change))
-	return http.NewCrossOriginProtection().Handler(mux)
-}
-
 type api struct{ engine *Engine }
 
 func (a api) list(r *http.Request) (any, error) {

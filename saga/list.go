@@ -1,8 +1,6 @@
 package saga
 
 import (
-	"cmp"
-	"context"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -45,40 +43,6 @@ func (f Filter) check() error {
 		return checkName("the saga", f.Saga)
 	}
 	return nil
-}
-
-// List returns sagas, the oldest first.
-func (e *Engine) List(ctx context.Context, f Filter) (page Page, err error) {
-	defer func() { err = explain("list", err) }()
-	after, err := parseCursor(f.After)
-	if err := errors.Join(err, f.check()); err != nil {
-		return Page{}, err
-	}
-	limit := cmp.Or(f.Limit, defaultPageSize)
-	states := []string{string(Running), string(Compensating), string(Stuck)}
-	if f.State != "" {
-		states = []string{string(f.State)}
-	}
-	err = e.transact(ctx, func(tx pgx.Tx) error {
-		// Each state is read by itself, in the order of the index.
-		rows, err := tx.Query(ctx, `SELECT s.*, NULL::json FROM unnest($1::text[]) wanted, LATERAL (
-				SELECT `+summaryColumns+` FROM `+e.tables.Instances+`
-				WHERE state = wanted AND $2 IN ('', saga) AND started_at BETWEEN $4 AND coalesce(now() - $3::interval, 'infinity')
-					AND (started_at, saga, id) > ($4, $5, $6)
-				ORDER BY started_at, saga, id LIMIT $7) s
-			ORDER BY started_at, saga, id LIMIT $7`, states, f.Saga, interval(f.OlderThan), after.Started, after.Saga, after.ID, limit+1)
-		if err != nil {
-			return err
-		}
-		page.Sagas, err = pgx.CollectRows(rows, scanSummary)
-		return err
-	})
-	if err != nil || len(page.Sagas) <= limit {
-		return page, err
-	}
-	last := page.Sagas[limit-1]
-	next, err := json.Marshal(cursor{last.Started, last.Saga, last.ID})
-	return Page{Sagas: page.Sagas[:limit], Next: base64.RawURLEncoding.EncodeToString(next)}, err
 }
 
 func scanSummary(row pgx.CollectableRow) (Instance[json.RawMessage], error) {

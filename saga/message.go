@@ -1,18 +1,14 @@
 package saga
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/consume/subscribe"
-	"github.com/walferry/walferry/outbox"
 )
 
 const messageVersion = 1
@@ -156,39 +152,5 @@ func readNotice(e event.Event) (n notice, err error) {
 	return n, subscribe.Permanent(err)
 }
 
-// route adds a handler to the engine's router. It skips replays: the coordinator repeats each command that it still needs, so a replayed
-// one could only take effect in a saga that a person has resolved.
-func (e *Engine) route(saga, eventType string, handle subscribe.EventHandler) {
-	e.cfg.Router.On(eventType, func(ctx context.Context, ev event.Event) error {
-		if subscribe.Replayed(ctx, ev) {
-			e.report(ctx, saga, time.Time{}, news{event: replaySkipped, detail: eventType})
-			return nil
-		}
-		return explain("handle "+eventType, handle(ctx, ev))
-	}, subscribe.AnyVersion)
-}
-
 // isDeadLetter reports whether a consumer gives up a message after this error, without another attempt.
 func isDeadLetter(err error) bool { return subscribe.IsPermanent(err) && !subscribe.IsUnavailable(err) }
-
-func (e *Engine) queueCommand(ctx context.Context, batch *pgx.Batch, c command) error {
-	return e.queueJSON(ctx, batch, outbox.Event{AggregateType: c.To, AggregateID: c.ID, Type: c.commandType()}, c)
-}
-
-// queueReply addresses a reply by the saga's name, so that a command that cannot be read can still be answered.
-func (e *Engine) queueReply(ctx context.Context, batch *pgx.Batch, r reply) error {
-	return e.queueJSON(ctx, batch, outbox.Event{AggregateType: r.Saga, AggregateID: r.ID, Type: replyType(r.Saga)}, r)
-}
-
-// queueNotice gives a notice the topic and the key of the replies, so that it does not overtake them.
-func (e *Engine) queueNotice(ctx context.Context, batch *pgx.Batch, n notice) error {
-	return e.queueJSON(ctx, batch, outbox.Event{AggregateType: n.Saga, AggregateID: n.ID, Type: noticeType(n.Saga)}, n)
-}
-
-func (e *Engine) queueJSON(ctx context.Context, batch *pgx.Batch, ev outbox.Event, payload any) (err error) {
-	ev.Payload, err = json.Marshal(payload)
-	if err != nil {
-		return err
-	}
-	return e.cfg.Outbox.Queue(ctx, batch, ev)
-}

@@ -38,18 +38,6 @@ type queue struct {
 	visitsFirst bool // on a new server, visitSagas runs before the due rows are fired
 }
 
-func (e *Engine) queues() []queue {
-	return []queue{
-		{engine: e, table: e.tables.Timers, columns: timerColumns, newRow: func() dueRow { return new(timerRow) }, size: fireBatch},
-		{engine: e, table: e.tables.Instances, columns: sagaColumns, newRow: func() dueRow { return new(sagaRow) }, size: fireBatch, visitsFirst: true},
-		{
-			engine: e, table: e.tables.Barriers, columns: barrierColumns, newRow: func() dueRow { return new(barrierRow) },
-			size:      1, // Release and Do lock rows of the service, and several in one transaction could deadlock with handlers
-			condition: "AND state IN ('held', 'pending') AND saga || '.' || step = ANY ($1)", names: e.barriers.names,
-		},
-	}
-}
-
 // work fires the due rows, even if the visit before that has failed.
 func (q queue) work(ctx context.Context) error {
 	err := q.drain(ctx)

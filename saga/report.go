@@ -1,10 +1,8 @@
 package saga
 
 import (
-	"context"
 	"log/slog"
 	"sync"
-	"time"
 )
 
 // Counts says what one engine has seen of the sagas of one name. The module saga/sagametrics shows it to Prometheus.
@@ -17,18 +15,6 @@ type Counts struct {
 
 	// These messages were skipped: commands whose deadline had passed, and whatever came from a replay.
 	PastDeadline, Replayed int
-}
-
-// Counts returns the counts since [NewEngine] for each saga that the engine defines, serves or has handled. Unlike [Engine.Stats], they
-// differ between instances.
-func (e *Engine) Counts() map[string]Counts {
-	e.counts.mu.Lock()
-	defer e.counts.mu.Unlock()
-	all := map[string]Counts{}
-	for saga, c := range e.counts.bySaga {
-		all[saga] = *c
-	}
-	return all
 }
 
 type counter struct {
@@ -99,22 +85,4 @@ func (e logEvent) level() slog.Level {
 		return slog.LevelError
 	}
 	return slog.LevelWarn
-}
-
-// report logs and counts. It names a saga by its start time, because its ID is the key of its messages.
-func (e *Engine) report(ctx context.Context, saga string, started time.Time, all ...news) {
-	e.counts.add(saga, all...)
-	for _, n := range all {
-		attributes := []slog.Attr{slog.String("saga", saga)}
-		if !started.IsZero() {
-			attributes = append(attributes, slog.Time("started", started))
-		}
-		if n.step != "" {
-			attributes = append(attributes, slog.String("step", n.step))
-		}
-		if n.detail != "" {
-			attributes = append(attributes, slog.String("detail", n.detail))
-		}
-		e.cfg.Log.LogAttrs(ctx, n.event.level(), string(n.event), attributes...)
-	}
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/walferry/walferry/inbox"
 	"github.com/walferry/walferry/outbox"
 )
 
@@ -66,20 +65,6 @@ var errUnreadable = errors.New("the saga cannot be read")
 
 func checkKey(name, id string) error { return errors.Join(checkName("the saga", name), checkID(id)) }
 
-// selectSaga returns the query for a saga's name and ID. locking is a clause of SELECT, or "".
-func (e *Engine) selectSaga(locking string) string {
-	return `SELECT ` + sagaColumns + ` FROM ` + e.tables.Instances + ` WHERE saga = $1 AND id = $2 ` + locking
-}
-
-// load reads a saga.
-func (e *Engine) load(ctx context.Context, db session, name, id, locking string) (*sagaRow, error) {
-	if err := checkKey(name, id); err != nil {
-		return nil, err
-	}
-	r := new(sagaRow)
-	return r, r.loaded(db.scan(ctx, r.fields(), e.selectSaga(locking), name, id))
-}
-
 // loaded completes a row after the scan of selectSaga has returned err.
 func (r *sagaRow) loaded(err error) error {
 	if errors.Is(err, pgx.ErrNoRows) {
@@ -92,19 +77,6 @@ func (r *sagaRow) loaded(err error) error {
 		return fmt.Errorf("%w: %w", errUnreadable, err)
 	}
 	return nil
-}
-
-// update locks a saga, changes it, and stores it with its next message.
-func (e *Engine) update(ctx context.Context, db session, name, id string, change func(*sagaRow) error) (*sagaRow, error) {
-	r, err := e.load(ctx, db, name, id, "FOR UPDATE")
-	if err != nil {
-		return nil, err
-	}
-	var batch pgx.Batch
-	if err := r.queueChange(ctx, e, db, &batch, change); err != nil {
-		return nil, err
-	}
-	return r, db.send(ctx, &batch)
 }
 
 // queueChange applies a change to a locked row, with the present definition and on the present server.
@@ -121,41 +93,6 @@ func (r *sagaRow) queueChange(ctx context.Context, e *Engine, db session, batch 
 	}
 	r.askAfterFailover()
 	return r.queueUpdate(ctx, e, batch)
-}
-
-// commit is update in a transaction of its own. If the change gives the saga a new outcome, it calls onEnd, or notes that there is none.
-func (e *Engine) commit(ctx context.Context, name, id string, onEnd endFunc, change func(*sagaRow) error) error {
-	if err := checkKey(name, id); err != nil {
-		return err
-	}
-	var r *sagaRow
-	lock := func(first *pgx.Batch) error {
-		r = new(sagaRow)
-		first.Queue(e.selectSaga("FOR UPDATE"), name, id).
-			QueryRow(func(row pgx.Row) error { return r.loaded(row.Scan(r.fields()...)) })
-		return nil
-	}
-	err := inbox.Pipeline(ctx, e.cfg.DB, lock, func(tx pgx.Tx, last *pgx.Batch) error {
-		var newOutcome bool
-		err := r.queueChange(ctx, e, pgxSession{tx}, last, func(r *sagaRow) error {
-			before := r.Phase
-			err := change(r)
-			newOutcome = r.ended() && r.Phase != before
-			if newOutcome && onEnd == nil {
-				r.record("", "OnEnd skipped", "")
-				r.announce(news{event: onEndSkipped})
-			}
-			return err
-		})
-		if err != nil || !newOutcome || onEnd == nil {
-			return err
-		}
-		return onEnd(outbox.WithHeaders(ctx, r.Headers), tx, last, r)
-	})
-	if err == nil {
-		r.report(ctx, e)
-	}
-	return err
 }
 
 func (r *sagaRow) report(ctx context.Context, e *Engine) { e.report(ctx, r.saga, r.started, r.news...) }

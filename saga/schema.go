@@ -12,9 +12,6 @@ import (
 	"github.com/walferry/walferry/saga/internal/tables"
 )
 
-// Schema is [Schema] for the engine's [Config.Schema].
-func (e *Engine) Schema() string { return Schema(e.cfg.Schema) }
-
 // Schema returns the statements that create the tables in a schema, for a migration. "" is public. The service needs the rights SELECT,
 // INSERT, UPDATE and DELETE.
 func Schema(schema string) string {
@@ -75,23 +72,6 @@ CREATE INDEX IF NOT EXISTS saga_timers_failing ON %[4]s (failures) WHERE failure
 func checkVersion(version int) error {
 	if version != 1 {
 		return fmt.Errorf("the row has version %d, and this program knows only 1: upgrade the module saga", version)
-	}
-	return nil
-}
-
-// Check returns why the tables cannot be relied on: one is missing, lacks a column, its key or rights, or forgets its rows in a crash. It
-// writes nothing. Call it when the service starts, as well as Check of the outbox.
-func (e *Engine) Check(ctx context.Context) error {
-	for _, table := range []struct{ name, key, others string }{
-		{e.tables.Instances, "saga, id", "version, state, data, progress, started_at, finished_at, due_at, failures"},
-		{e.tables.Barriers, "saga, id, step", "version, state, reason, data, headers, started_at, updated_at, due_at, failures"},
-		{e.tables.Horizons, "saga", "started_at"},
-		{e.tables.Timers, "name", "version, event, period, due_at, failures"},
-	} {
-		err := e.transact(ctx, func(tx pgx.Tx) error { return checkTable(ctx, tx, table.name, table.key, table.others) })
-		if err != nil {
-			return explain("check "+table.name, err)
-		}
 	}
 	return nil
 }

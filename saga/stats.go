@@ -1,7 +1,6 @@
 package saga
 
 import (
-	"context"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -23,27 +22,6 @@ type Stats struct {
 type Open struct {
 	Running, Compensating, Stuck int
 	Oldest                       time.Duration // since its start
-}
-
-// Stats reads the tables, so it is the same in all instances. Its cost grows only with the number of unfinished sagas and holds.
-func (e *Engine) Stats(ctx context.Context) (s Stats, err error) {
-	err = e.transact(ctx, func(tx pgx.Tx) error {
-		s = Stats{Sagas: map[string]Open{}}
-		for _, name := range e.sagas.names() {
-			s.Sagas[name] = Open{}
-		}
-		var batch pgx.Batch
-		batch.Queue(`SELECT saga, count(*) FILTER (WHERE state = 'running'), count(*) FILTER (WHERE state = 'compensating'),
-				count(*) FILTER (WHERE state = 'stuck'), clock_timestamp() - min(started_at)
-			FROM ` + e.tables.Instances + ` WHERE state IN ('running', 'compensating', 'stuck') GROUP BY saga`).Query(s.scanOpen)
-		for _, table := range e.tables.Timed() {
-			// Sagas and barriers are found by the index on due_at. Another one on failures would slow down each step.
-			failing := `SELECT count(*) FROM ` + table + ` WHERE due_at IS NOT NULL AND failures > 0`
-			batch.Queue(`SELECT now() - least(min(due_at), now()), (` + failing + `) FROM ` + table).QueryRow(s.scanDue)
-		}
-		return tx.SendBatch(ctx, &batch).Close()
-	})
-	return s, explain("read statistics", err)
 }
 
 func (s *Stats) scanOpen(rows pgx.Rows) error {

@@ -2,8 +2,8 @@
 //
 // Loop.Run in internal/wal/loop.go gets these events from the packages replication and decode. Its handler publishes them.
 //
-// The sinks for Kafka and for files are public, and are subpackages of this one. Those for JetStream, RabbitMQ, SQS, SNS and webhooks are in
-// internal/impl/broker, together with all else that commands need of a destination. Package sinktest has the tests that each sink must pass.
+// Each destination is a folder of this one, with all that commands need of it. window and sender are what several of them are built on.
+// Package sinktest has the tests that each sink must pass.
 package sink
 
 import (

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/commands/replay"
 	"github.com/walferry/walferry/internal/commands/setup"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
@@ -285,4 +286,101 @@ func (r *run) awaitConfirmed(ctx context.Context) error {
 		case <-poll.C:
 		}
 	}
+}
+
+const (
+	savedName    = "start"
+	replayPrefix = "replay."
+)
+
+// savePosition does what `walferry checkpoint save` does.
+func (r *run) savePosition(ctx context.Context, db database.DB) error {
+	saved, err := replay.Save(ctx, db, savedName, false)
+	if err == nil {
+		r.screen.say("bridge    saved position %s as %s", saved.Pos, savedName)
+	}
+	return err
+}
+
+// replay publishes the events again, and compares what arrives with what was committed. It reads the WAL from the saved position, or with
+// polling the table.
+func (r *run) replay(ctx context.Context, db database.DB) error {
+	topic := replayPrefix + r.topic()
+	if err := r.bindQueue(ctx, topic); err != nil {
+		return err
+	}
+	options := replay.Options{DB: db, Target: replay.Target{Prefix: replayPrefix}, Say: func(string) {}}
+	if r.polls() {
+		if _, err := replay.FromTable(ctx, options); err != nil {
+			return err
+		}
+		r.screen.say("replay    from the table to topic %s", topic)
+	} else {
+		options.Request.FromName = savedName
+		report, err := replay.Run(ctx, options)
+		if err != nil {
+			return err
+		}
+		r.screen.say("replay    from the saved position %s (%s) to topic %s", savedName, report.Range.From, topic)
+	}
+	consumer, err := r.consumer(ctx, topic)
+	if err != nil {
+		return err
+	}
+	defer consumer.Close()
+	ctx, cancel := context.WithTimeout(ctx, stallLimit)
+	defer cancel()
+	var again []demo.Event
+	if err := consumer.ReadToEnd(ctx, func(a demo.Arrival) { again = append(again, a.Event) }); err != nil {
+		return err
+	}
+	proof := r.ledger.Check(again)
+	r.screen.say("replay    %s", proof)
+	r.report(proof)
+	if !proof.Holds() {
+		return errNotProved
+	}
+	return nil
+}
+
+// report shows the first events of every kind that must not be.
+func (r *run) report(p demo.Proof) {
+	for _, kind := range []struct {
+		name   string
+		events []demo.Event
+	}{
+		{"lost", p.Lost},
+		{"duplicated", p.Duplicated},
+		{"out of order", p.OutOfOrder},
+		{"delivered, but never committed", p.Phantoms},
+	} {
+		for i, e := range kind.events {
+			if i == samples {
+				r.screen.say("... and %d more", len(kind.events)-i)
+				break
+			}
+			r.screen.say("%s: %s version %d, event %s", kind.name, e.Order, e.Version, e.ID)
+		}
+	}
+	if !p.Holds() && !r.keep {
+		r.screen.say("run it again with --keep to look at what it leaves behind")
+	}
+}
+
+// explain says after a failure what there is to look at.
+func (r *run) explain(ctx context.Context) {
+	if ctx.Err() != nil {
+		return // somebody stopped it
+	}
+	status := r.bridge.Status()
+	r.screen.say("look at   bridge: %s, %d events in flight, confirmed up to %s %s", status.State, status.Inflight, status.ConfirmedLSN, status.LastError)
+	if r.server == nil && r.polls() {
+		r.screen.say("look at   Postgres: its log, and table walferry_poll.pollers (run with --keep)")
+		return
+	}
+	if r.server == nil {
+		r.screen.say("look at   Postgres: its log, and slot %s in pg_replication_slots (run with --keep)", r.slot)
+		return
+	}
+	r.screen.say("look at   Postgres, whose log ends with:\n%s", r.server.Log())
 }

@@ -3,15 +3,21 @@ package rabbitmq
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/consume/internal/engine"
 	"github.com/walferry/walferry/consume/subscribe"
 )
@@ -40,67 +46,6 @@ type assignment struct {
 	stored state
 	wrote  bool // the state queue has had a state of this assignment
 	ended  bool
-}
-
-// consume connects, stands by, and handles records until ctx or the connection ends. Handlers get the context work.
-func (c *consumer) consume(ctx, work context.Context) error {
-	conn, err := c.cluster.dial(ctx)
-	if err != nil {
-		return err
-	}
-	var running sync.WaitGroup
-	defer running.Wait()
-	defer hangUp(conn)
-	interrupt := func() { hangUp(conn) } // the client's requests have no context
-	keep := context.AfterFunc(ctx, interrupt)
-	defer func() { keep() }()
-	if err := c.declare(conn); err != nil {
-		return err
-	}
-	if c.tracked, err = c.declareTopicQueues(ctx, conn); err != nil {
-		return err
-	}
-	// During an alarm a new topic cannot be recorded. The queue must be emptied all the same, and keepBound tries again.
-	unrecorded := c.bind(ctx, conn)
-	if unrecorded != nil && !mayBeAlarm(unrecorded) {
-		return unrecorded
-	}
-	a, err := c.subscribe(ctx, conn)
-	if err != nil {
-		return err
-	}
-	connected, disconnect := context.WithCancel(ctx)
-	defer disconnect()
-	// This follows the subscription, so that the queue is only handed to an instance that waits for it.
-	if err := c.offerTopics(connected, conn, &running); err != nil {
-		return err
-	}
-	running.Go(func() { c.keepBound(connected, conn, unrecorded) })
-	running.Go(func() { c.reclaim(connected, conn) })
-	for {
-		first, ok := <-a.deliveries
-		if !ok {
-			return a.interruption()
-		}
-		if err := readState(ctx, conn, c.cfg.Group, &a.found, a.found != state{}); err != nil || !keep() {
-			return err
-		}
-		if err := a.run(ctx, work, first); !errors.Is(err, errHandedOver) {
-			return err
-		}
-		keep = context.AfterFunc(ctx, interrupt)
-		if !a.finished.Load() { // the queue may come straight back
-			engine.Wait(ctx, reviewInterval)
-		}
-		if a, err = c.subscribe(ctx, conn); err != nil {
-			return err
-		}
-	}
-}
-
-func (c *consumer) subscribe(ctx context.Context, conn *amqp.Connection) (*assignment, error) {
-	a := &assignment{consumer: c, conn: conn, saved: make(chan struct{}, 1)}
-	return a, a.open(ctx)
 }
 
 func (a *assignment) open(ctx context.Context) (err error) {
@@ -321,3 +266,275 @@ func (a *assignment) status() subscribe.Status {
 	}
 	return status
 }
+
+// record never changes. Handlers get a copy of its message.
+type record struct {
+	message  event.Message
+	delivery amqp.Delivery
+	replays  int
+}
+
+func newRecord(d amqp.Delivery) *record {
+	delete(d.Headers, "x-delivery-count") // the queue has added these
+	delete(d.Headers, "x-acquired-count")
+	m := event.Message{Topic: d.RoutingKey, Time: d.Timestamp, Value: d.Body, Headers: event.Headers(d.Headers)}
+	if m.Value == nil { // only a header makes a tombstone
+		m.Value = []byte{}
+	}
+	replays := 0
+	if topic := m.Headers[subscribe.HeaderTopic]; topic != "" && d.Exchange == "" { // a replayed dead letter, or a leftover
+		m.Topic = topic
+		if m.Headers[subscribe.HeaderGroup] != "" {
+			earlier, _ := strconv.Atoi(m.Headers[engine.HeaderReplays])
+			replays = earlier + 1
+		}
+	}
+	if d.ContentType != "" && (m.Headers["cloudEvents_specversion"] != "" || !isDefaultType(d.ContentType)) {
+		m.Headers["content-type"] = d.ContentType
+	}
+	return &record{event.Normalize(m), d, replays}
+}
+
+// isDefaultType reports whether walferry gives this content type to events that have no such header with other brokers.
+func isDefaultType(contentType string) bool {
+	return contentType == "application/json" || contentType == "application/octet-stream" || contentType == "text/plain"
+}
+
+func (*assignment) Describe(r *record) ([]byte, int64, int) {
+	return r.message.Key, int64(r.delivery.DeliveryTag), len(r.delivery.Body)
+}
+
+// Name is a hash, because the delivery tag is another one in each assignment.
+func (*assignment) Name(r *record) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %s", r.delivery.MessageId, r.message.Topic, r.message.Key, r.delivery.Body))
+	return hex.EncodeToString(sum[:8])
+}
+
+func (*assignment) Clone(r *record) *record { return r }
+
+// Resume has nothing to do: each acknowledgement lets RabbitMQ deliver another message.
+func (*assignment) Resume() {}
+
+// Finish ignores an error, which also closes the connection and so ends the assignment.
+func (a *assignment) Finish(r *record) {
+	_ = a.channel.Ack(r.delivery.DeliveryTag, false)
+	a.unacked.Add(-1)
+	a.finished.Store(true)
+}
+
+func (*assignment) Origin(r *record) engine.Origin {
+	return engine.Origin{Topic: r.message.Topic, Offset: int64(r.delivery.DeliveryTag), Time: r.message.Time, Replays: r.replays, ID: r.delivery.MessageId}
+}
+
+func (a *assignment) Call(call *engine.Call[*record]) error {
+	return engine.CallWithMessages(&a.cfg, a.handlers, call, func(r *record) event.Message { return r.message })
+}
+
+// copyOf returns a message to publish. It leaves out what RabbitMQ would act on: an expiration, a user, and further routing keys.
+func copyOf(d *amqp.Delivery) amqp.Publishing {
+	message := amqp.Publishing{
+		Headers: amqp.Table{}, Body: d.Body, MessageId: d.MessageId, Type: d.Type, Timestamp: d.Timestamp, AppId: d.AppId,
+		ContentType: d.ContentType, ContentEncoding: d.ContentEncoding, CorrelationId: d.CorrelationId, ReplyTo: d.ReplyTo, Priority: d.Priority,
+	}
+	maps.Copy(message.Headers, d.Headers)
+	delete(message.Headers, "CC")
+	delete(message.Headers, "BCC")
+	return message
+}
+
+// Forward writes a dead letter.
+func (a *assignment) Forward(ctx context.Context, r *record, v *engine.Verdict) error {
+	letter, at := copyOf(&r.delivery), a.Origin(r)
+	maps.DeleteFunc(letter.Headers, func(name string, _ any) bool { return engine.IsOwnHeader(name) })
+	if at.Time.IsZero() {
+		at.Time = time.Now()
+	}
+	for _, h := range v.Headers(at) {
+		letter.Headers[h[0]] = h[1]
+	}
+	return a.publisher.publish(ctx, v.Topic, letter)
+}
+
+const (
+	// holdTime is how long a record waits for an instance that connects again, or for other records before a hand-over.
+	holdTime       = 10 * time.Second
+	reviewInterval = 100 * time.Millisecond
+	turnInterval   = 2 * time.Millisecond // between two looks at the records that delay a hand-over
+	// readsPerWrite limits the log of the list's queue, in which RabbitMQ keeps each read until the message is replaced.
+	readsPerWrite = 1000
+	// mostMisses limits the vain looks for the queue of a topic that the list lacks, as it does for one that was added during an alarm.
+	// Each costs three round trips, and a binding that was made by hand may bring any number of topics.
+	mostMisses = 100
+)
+
+// finding is the result of a review.
+type finding int
+
+const (
+	keepWaiting finding = iota
+	madeRoom
+	finishTurn // and then hand over
+	handOver
+)
+
+// watchGate reviews what the gate holds until stop is closed, or the queue must go to another instance.
+func (a *assignment) watchGate(ctx context.Context, stop <-chan struct{}) {
+	for {
+		select {
+		case <-stop:
+			return
+		case <-a.gate.holds:
+		}
+		wasCrowded := 2*a.gate.length() >= a.prefetch
+		found, err := a.review(ctx)
+		if found == handOver {
+			return
+		}
+		a.failure.Store(&err)
+		if err != nil && ctx.Err() == nil {
+			a.engine.Log.State(ctx, slog.LevelWarn, "consume: events of a topic that this instance lacks wait, and so do their keys", "error", err)
+		}
+		if err == nil && a.reviews.Add(1)%readsPerWrite == 0 {
+			a.compactTopics(ctx)
+		}
+		switch {
+		case found == finishTurn:
+			for range reviewInterval / turnInterval {
+				if a.partition.Status().Unfinished > 0 {
+					engine.Wait(ctx, turnInterval)
+				}
+			}
+		case found == keepWaiting || !wasCrowded:
+			engine.Wait(ctx, reviewInterval)
+		}
+	}
+}
+
+// blockage returns an error if the gate holds all that RabbitMQ delivers, and the last review has failed.
+func (a *assignment) blockage() error {
+	err := a.failure.Load()
+	if err == nil || *err == nil || a.gate.length() < a.prefetch {
+		return nil
+	}
+	return fmt.Errorf("the group waits behind events of a topic that this instance lacks: %w", *err)
+}
+
+// review decides about each topic that the gate holds.
+func (a *assignment) review(ctx context.Context) (finding, error) {
+	byHand, gone := map[route]bool{}, map[*record]bool{}
+	defer a.gate.release(byHand, gone)
+	// An instance declares or records a topic before it binds it. So what is read after a delivery explains that delivery.
+	strangers := a.gate.strangers()
+	if len(strangers) == 0 {
+		return keepWaiting, nil
+	}
+	listed, err := a.readTopics(ctx, a.conn, true)
+	untracked := isRefused(err)
+	if err != nil && !untracked {
+		return keepWaiting, err
+	}
+	found := keepWaiting
+	for topic, held := range strangers {
+		var d demand
+		if !untracked {
+			if d, err = a.demandFor(topic, listed); err != nil {
+				return keepWaiting, err
+			}
+		}
+		waited := time.Since(held[0].since)
+		switch {
+		case d.queue == "": // no instance has made the binding
+			for _, h := range held {
+				byHand[h.route()] = true
+			}
+		case d.running && a.turnIsOver(waited):
+			a.engine.Log.Event(ctx, slog.LevelInfo, "consume: the queue is handed over, because only another instance has a topic", "topic", topic)
+			return handOver, nil
+		case d.running:
+			found = finishTurn
+		case waited > holdTime || d.abandoned:
+			if err := a.setAside(ctx, held, d); err != nil {
+				return keepWaiting, err
+			}
+			for _, h := range held {
+				gone[h.record] = true
+			}
+		}
+	}
+	if len(byHand)+len(gone) > 0 {
+		return madeRoom, nil
+	}
+	return found, nil
+}
+
+// turnIsOver reports whether a record for another instance has waited long enough. Finishing its own records first makes each
+// turn count, if the other instance lacks a topic too. A hand-over forgets attempts, so each used one earns time for the next.
+func (a *assignment) turnIsOver(waited time.Duration) bool {
+	status := a.partition.Status()
+	if status.Blocking != nil {
+		a.attempts = max(a.attempts, min(status.Blocking.Failures, a.cfg.Attempts))
+	}
+	earned := time.Duration(a.attempts) * (a.cfg.MaxBackoff + max(a.cfg.Timeout, holdTime))
+	return status.Unfinished == 0 || waited > holdTime+earned
+}
+
+// demand says who in the group has asked for the topic of a message.
+type demand struct {
+	queue     string // for its leftovers: that of the same name, or else of the first wildcard that matches
+	running   bool   // an instance with a matching topic runs
+	abandoned bool   // the queue has leftovers, so the wait for such an instance is over
+}
+
+func (a *assignment) demandFor(topic string, listed []string) (d demand, _ error) {
+	isOther := func(binding string) bool { return binding == topic || !matches(binding, topic) }
+	bindings := slices.DeleteFunc(slices.Clone(listed), isOther)
+	if slices.Contains(listed, topic) || a.misses < mostMisses {
+		bindings = slices.Insert(bindings, 0, topic)
+	}
+	for _, binding := range bindings {
+		name := topicQueue(a.cfg.Group, binding)
+		queue, err := inspect(a.conn, name)
+		if isMissing(err) || isRefused(err) { // a person may have deleted it, so that the group forgets the topic
+			continue
+		}
+		if err != nil {
+			return d, fmt.Errorf("look for queue %s: %w", name, err)
+		}
+		if d.queue == "" {
+			d.queue = name
+			d.abandoned = queue.Messages > 0
+		}
+		d.running = d.running || queue.Consumers > 0
+	}
+	if d.queue == "" {
+		a.misses++
+	}
+	return d, nil
+}
+
+// setAside moves records to the queue of a topic. Each keeps its topic in the way of a replayed dead letter.
+func (a *assignment) setAside(ctx context.Context, records []heldRecord, d demand) error {
+	copies := make([]amqp.Publishing, len(records))
+	for i, r := range records {
+		copies[i] = copyOf(&r.delivery)
+		copies[i].Headers[subscribe.HeaderTopic] = r.message.Topic
+	}
+	log, topic := a.engine.Log, records[0].message.Topic
+	err := a.publisher.publish(ctx, d.queue, copies...)
+	switch _, full := errors.AsType[fullError](err); {
+	case full && d.abandoned: // a policy makes the queue refuse, instead of dropping its oldest
+		log.State(ctx, slog.LevelError, "consume: no instance has the topic of some events, and their queue is full, so they are dropped",
+			"topic", topic, "queue", d.queue)
+	case err != nil:
+		return fmt.Errorf("no running instance has the topic %s, and its events cannot move to queue %s: %w", topic, d.queue, err)
+	default:
+		log.State(ctx, slog.LevelWarn, "consume: no instance has the topic of some events, so up to 1 GiB of them are kept for 7 days; "+
+			"add it to Config.Topics to get them, or delete its binding if it was removed for good", "topic", topic, "queue", d.queue)
+	}
+	for _, r := range records {
+		a.Finish(r.record)
+	}
+	return nil
+}
+
+func (r *record) route() route { return route{r.delivery.Exchange, r.message.Topic} }

@@ -14,8 +14,6 @@ const mostRoutes = 10_000
 // route is the way by which a message has reached the queue.
 type route struct{ exchange, topic string }
 
-func (r *record) route() route { return route{r.delivery.Exchange, r.message.Topic} }
-
 // gate passes records to the engine. It holds those whose topic this instance lacks, and all later ones of their keys.
 // They stay unacknowledged until [assignment.review] has found out where they belong.
 type gate struct {

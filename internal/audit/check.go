@@ -1,6 +1,6 @@
 package audit
 
-import "slices"
+import "cmp"
 
 // periodCheck compares the rows of one period with its totals. It agrees if found equals counted plus the correction.
 type periodCheck struct {
@@ -23,9 +23,6 @@ type periodCheck struct {
 	// repeated is true if a second comparison has found the same difference, or a surplus again.
 	repeated bool
 }
-
-// periodChecks has the checks of one table, sorted by age. Their periods do not overlap.
-type periodChecks []periodCheck
 
 // newChecks compares what a scan of some ages has found with the totals from before and after the scan. The periods of
 // the result are wide enough that each period of any argument, including more, lies within one of them.
@@ -77,40 +74,6 @@ func (p *periodCheck) surplus() int64 {
 // questionable reports whether the period has a difference that new rows do not explain.
 func (p *periodCheck) questionable() bool { return !p.agrees() && (!p.busy || p.surplus() > 0) }
 
-// questionable returns a Span that contains the questionable periods.
-func (checks periodChecks) questionable() (ages Span) {
-	for i := range checks {
-		if checks[i].questionable() {
-			ages = ages.With(checks[i].Span)
-		}
-	}
-	return ages
-}
-
-// confirm notes the differences that a later comparison has found too.
-func (checks periodChecks) confirm(later periodChecks) {
-	for i := range checks {
-		p := &checks[i]
-		p.repeated = slices.ContainsFunc(later, func(o periodCheck) bool {
-			if o.Span != p.Span || !o.scanned {
-				return false
-			}
-			sameDifference := o.difference() == p.difference()
-			bothHaveSurplus := o.surplus() > 0 && p.surplus() > 0
-			return sameDifference || bothHaveSurplus
-		})
-	}
-}
-
-// flag sets a flag in the periods that overlap the ages.
-func (checks periodChecks) flag(f flags, ages Span) {
-	for i := range checks {
-		if checks[i].overlaps(ages) {
-			checks[i].flags |= f
-		}
-	}
-}
-
 // emptied reports whether the table certainly has no row of the period.
 func (p *periodCheck) emptied() bool { return p.scanned && p.found.rows == 0 && !p.waiting }
 
@@ -122,12 +85,158 @@ func (p *periodCheck) unsentGone() bool {
 	return hasAlarm && compared && noSurplus
 }
 
-// corrections returns what is to be stored of the periods.
-func (checks periodChecks) corrections() (ps periods) {
-	for _, p := range checks {
-		if p.period != (period{Span: p.Span}) {
-			ps = append(ps, p.period)
+// correct applies what a repair has seen and published of a period's rows.
+func (p *periodCheck) correct(seen period, published sum) {
+	sawAll := p.scanned && !p.busy && p.found == seen.sum
+	onlyUnsent := p.has(changed) && p.unsent > 0 && p.difference() == published
+	switch {
+	case seen.rows == 0: // the repair has learned nothing about the period
+	case seen.has(doubted): // a row is still owed, so the period is not accounted for
+		p.addToCorrection(published)
+		if p.has(altered) && p.suspected != 0 { // the alarm of another period holds its rows, and may end now
+			p.unsent = max(p.unsent, 1)
 		}
+	case sawAll && onlyUnsent: // consumers still have the former content of the changed rows
+		p.accountFor()
+		p.flags |= changed
+	case sawAll:
+		p.accountFor()
+	default: // rows have come or gone since the command's snapshot, or it has left some alone
+		p.addToCorrection(published)
+		if !p.scanned || !p.agrees() {
+			p.excuse()
+		}
+		p.endAlarm()
 	}
-	return ps
+	if p.unsentGone() {
+		p.endAlarm()
+	}
+}
+
+// excuse ends the alarm of a period whose rows are accounted for, but whose difference is not known exactly.
+func (p *periodCheck) excuse() {
+	p.endAlarm()
+	p.flags |= inexact
+}
+
+func (p *periodCheck) endAlarm() {
+	p.unsent = 0
+	p.suspected = 0
+}
+
+// judge decides what the difference of a scanned period means. The first case that applies decides. If none applies,
+// the difference stays until a later audit can confirm it.
+func (p *periodCheck) judge(o overview) {
+	confirmed := p.repeated && !p.busy
+	postponed := o.postpones(p)
+	switch {
+	case p.unsent > 0: // only a repair or settle ends an alarm
+		if p.repeated && !p.has(inexact|altered) {
+			p.unsent = max(p.unsent, p.surplus())
+		}
+	case p.found == p.counted && !postponed:
+		// The table has exactly the rows that were sent, so no earlier correction or doubt is needed any more.
+		p.accountFor()
+	case p.agrees():
+		p.endDoubts()
+	case p.idsAgree():
+		// The same rows have other content.
+		p.suspected = 0
+		if confirmed {
+			p.acceptChange()
+		}
+	case o.onlyMoved(p):
+		p.acceptUnknown()
+		if o.movedAndChanged {
+			p.flags |= changed
+		}
+	case p.surplus() > 0 && !o.expectsSurplus(p):
+		// Nothing explains these rows. The suspicion holds the period at once; the alarm needs a second comparison.
+		p.suspected = cmp.Or(p.suspected, o.now)
+		if p.repeated && !postponed {
+			p.unsent = p.surplus()
+		}
+	case p.surplus() == 0 && postponed:
+		// The missing rows may have moved. Their lack must stay visible, so that it can cancel a surplus elsewhere.
+		p.suspected = cmp.Or(p.suspected, o.now)
+	case confirmed:
+		// Rows are missing, or a surplus has an explanation. Either may hide an unsent row.
+		p.acceptUnknown()
+	}
+}
+
+// acceptUnknown adds the difference to the correction, although its rows are not accounted for. The period then proves
+// nothing, but agrees again, so that the next unsent row is noticed.
+func (p *periodCheck) acceptUnknown() {
+	d := p.difference()
+	p.addToCorrection(d)
+	p.gone = 0
+	if d.rows < 0 {
+		p.gone = uint32(-d.content)
+	}
+	p.flags |= unknown
+	p.flags &^= inexact | altered
+	p.endDoubts()
+}
+
+// acceptChange makes the other content of the same rows a part of the correction.
+func (p *periodCheck) acceptChange() {
+	p.addToCorrection(p.difference())
+	p.flags |= changed
+	p.endDoubts()
+}
+
+// accountFor makes the period agree, because each of its rows is accounted for.
+func (p *periodCheck) accountFor() {
+	p.sum = p.found.minus(p.counted)
+	p.gone = 0
+	p.unsent = 0
+	p.flags &^= unknown | changed
+	p.endDoubts()
+}
+
+// endDoubts removes the notes that do not hold for a period that agrees.
+func (p *periodCheck) endDoubts() {
+	p.suspected = 0
+	p.flags &^= retired
+	if p.found.rows == 0 {
+		p.flags &^= unknown | changed
+	}
+	if !p.waiting { // a row in flight may have been read before its column has changed
+		p.flags &^= inexact | altered
+	}
+}
+
+// newSearch returns nil unless the period has more rows than its totals, and each row among these is accounted for.
+// That is not so once a difference was accepted as unknown: the correction may have unsent rows. All releases keep that
+// flag until the period is empty, equals what the bridge has counted, or is repaired or settled as a whole.
+func (p *periodCheck) newSearch() *search {
+	hasMoreRows := p.state() == Surplus && p.difference().rows > 0
+	if !hasMoreRows || p.has(unknown|inexact|retired) {
+		return nil
+	}
+	s := &search{expected: p.expected(), difference: p.difference(), others: Verified}
+	if p.has(changed) {
+		s.others = Changed
+	}
+	return s
+}
+
+func (p *periodCheck) state() PeriodState {
+	isSuspected := p.suspected != 0
+	ownCountTells := p.scanned && !p.has(altered) // altered periods are counted together
+	mayHaveSurplus := isSuspected && (!ownCountTells || p.surplus() > 0)
+	matches := p.scanned && p.agrees()
+	canProve := !p.has(unknown) && p.From != undated
+	switch {
+	case p.unsentGone():
+		return FormerSurplus
+	case p.unsent > 0, mayHaveSurplus:
+		return Surplus
+	case !matches, !canProve:
+		return Unknown
+	case p.has(changed):
+		return Changed
+	}
+	return Verified
 }

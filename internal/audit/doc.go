@@ -27,9 +27,9 @@
 //     differences cancel out.
 //   - The WAL need not have an optional column that the table has. So only needed columns are hashed.
 //
-// Start with check.go, which has the numbers of one period. compare.go reads them, judge.go says what a difference
+// Start with check.go, which has the numbers of one period. audit.go reads them, judge.go says what a difference
 // means, and state.go what follows for the rows. For a repair, search.go finds the unsent rows, and findings.go ends
 // the alarm. Each source counts its rows in its totals.go, and package daemon schedules the audits in audits.go.
-// slice.go chooses what each of them compares, and pass.go remembers how far they have come. test/integration/resend/audit and
+// audit.go chooses what each of them compares, and pass.go remembers how far they have come. test/integration/resend/audit and
 // test/integration/scale/volume test them on real servers.
 package audit

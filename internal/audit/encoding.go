@@ -12,9 +12,6 @@ const version = 1
 
 var errMalformed = errors.New("the totals of the audit are malformed")
 
-// Bytes returns the stored form of the totals.
-func (s *Totals) Bytes() []byte { return s.appendTo([]byte{version}) }
-
 // ParseTotals is the inverse of Totals.Bytes.
 func ParseTotals(stored []byte) (*Totals, error) {
 	r := &reader{rest: stored}
@@ -28,11 +25,6 @@ func ParseTotals(stored []byte) (*Totals, error) {
 
 // RowBytes is the length of the stored form of a Row.
 const RowBytes = 16
-
-// AppendTo appends the stored form of the row.
-func (r Row) AppendTo(b []byte) []byte {
-	return binary.BigEndian.AppendUint64(appendHashes(b, uint32(r.Minute), r.ID), r.Content)
-}
 
 // ParseRows reads rows that Row.AppendTo has written.
 func ParseRows(stored []byte) (rows []Row, err error) {
@@ -63,23 +55,6 @@ func parseTables(stored []byte) (map[Key]*Totals, error) {
 		}
 	}
 	return tables, nil
-}
-
-func (s *Totals) appendTo(b []byte) []byte {
-	b = appendHashes(b, s.id, s.method, s.basis.identity, s.basis.content)
-	b = appendNumbers(b, int64(s.oid), int64(s.edition), int64(s.uncounted.From), int64(s.uncounted.To))
-	return s.periods.appendTo(b)
-}
-
-func (ps periods) appendTo(b []byte) []byte {
-	b = appendNumbers(b, int64(len(ps)))
-	end := undated
-	for _, p := range ps {
-		b = appendNumbers(b, int64(p.From-end), int64(p.To-p.From), p.rows, int64(p.flags), p.unsent, int64(p.suspected), int64(p.gone))
-		b = binary.BigEndian.AppendUint64(appendHashes(b, p.ids), p.content)
-		end = p.To
-	}
-	return b
 }
 
 func appendHashes(b []byte, hashes ...uint32) []byte {
@@ -154,6 +129,7 @@ func (r *reader) take(n int) (b []byte) {
 }
 
 func (r *reader) uint32() uint32 { return binary.BigEndian.Uint32(r.take(4)) }
+
 func (r *reader) uint64() uint64 { return binary.BigEndian.Uint64(r.take(8)) }
 
 func (r *reader) number() int64 {

@@ -111,17 +111,6 @@ func (a *Audit) advance(isSlice bool) {
 	}
 }
 
-// judgedUpTo returns the end of the scanned ages. But if the bridge has meanwhile merged one of their periods with one
-// outside, that period was not judged, and its beginning is returned.
-func (r *Result) judgedUpTo() Minute {
-	for _, p := range r.checks {
-		if !p.scanned && p.overlaps(r.scanned) {
-			return p.From
-		}
-	}
-	return r.scanned.To
-}
-
 // noteCompared records the periods that agree now, and forgets the totals that no longer exist.
 func (a *Audit) noteCompared() {
 	recent := a.now

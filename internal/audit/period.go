@@ -1,13 +1,12 @@
 package audit
 
 import (
+	"encoding/binary"
 	"math"
 	"math/bits"
 	"slices"
 	"sort"
 	"time"
-
-	"github.com/walferry/walferry/decode"
 )
 
 // Minute is the age of a row, in minutes since 1970 (UTC). Earlier times count as minute 0, and those from the year
@@ -37,12 +36,10 @@ func Since(t time.Time) Span { return Span{From: MinuteOf(t), To: lastMinute + 1
 // Until returns the Span of the rows up to the end of the minute of t.
 func Until(t time.Time) Span { return Span{From: 0, To: MinuteOf(t) + 1} }
 
-// Around returns the Span of the minute of a row of t.
-func (t *Table) Around(ev *decode.Event) Span { return t.minute(ev).span() }
-
 func (at Minute) span() Span { return Span{From: at, To: at + 1} }
 
 func (s Span) overlaps(o Span) bool { return s.From < o.To && o.From < s.To }
+
 func (s Span) contains(o Span) bool { return s.From <= o.From && o.To <= s.To }
 
 // With returns the shortest Span that contains s and o.
@@ -228,4 +225,19 @@ const (
 // periodsEach returns how many periods each of that many tables may have.
 func periodsEach(tables int) int {
 	return min(max(MaxTables*minPeriods/max(tables, 1), minPeriods), maxPeriods)
+}
+
+func (ps periods) appendTo(b []byte) []byte {
+	b = appendNumbers(b, int64(len(ps)))
+	end := undated
+	for _, p := range ps {
+		b = appendNumbers(b, int64(p.From-end), int64(p.To-p.From), p.rows, int64(p.flags), p.unsent, int64(p.suspected), int64(p.gone))
+		b = binary.BigEndian.AppendUint64(appendHashes(b, p.ids), p.content)
+		end = p.To
+	}
+	return b
+}
+
+func (p period) listed(t *Result, rows int64) Rows {
+	return Rows{Table: t.String(), From: p.From.Time(), To: p.To.Time(), Count: rows}
 }

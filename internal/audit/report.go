@@ -75,10 +75,6 @@ func (a *Audit) Report() *Report {
 	return r
 }
 
-func (p period) listed(t *Result, rows int64) Rows {
-	return Rows{Table: t.String(), From: p.From.Time(), To: p.To.Time(), Count: rows}
-}
-
 func (r *Report) addUnsent(t *Result) {
 	for _, p := range t.checks {
 		if !p.state().Holds() {

@@ -3,7 +3,6 @@ package audit
 import (
 	"context"
 	"fmt"
-	"slices"
 )
 
 // If synchronous_standby_names names walferry, the bridge counts the rows of a commit that still waits, and that no query
@@ -25,18 +24,4 @@ func (a *Audit) writers(ctx context.Context) (all []writer, err error) {
 		return nil, fmt.Errorf("look for commits that wait for a standby: %w", err)
 	}
 	return all, nil
-}
-
-// noteWriters makes the periods that differ busy, if a writer of the table is in both lists.
-func (c *comparison) noteWriters(before, after []writer) {
-	lasts := func(w writer) bool {
-		return slices.ContainsFunc(c.catalog.Parts, func(p part) bool { return p.OID == w.Relation }) && slices.Contains(after, w)
-	}
-	if !slices.ContainsFunc(before, lasts) {
-		return
-	}
-	for i := range c.latest {
-		p := &c.latest[i]
-		p.busy = p.busy || !p.agrees()
-	}
 }

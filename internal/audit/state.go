@@ -29,25 +29,6 @@ const (
 // Holds reports whether no row of the period may be deleted.
 func (s PeriodState) Holds() bool { return s == Surplus || s == FormerSurplus }
 
-func (p *periodCheck) state() PeriodState {
-	isSuspected := p.suspected != 0
-	ownCountTells := p.scanned && !p.has(altered) // altered periods are counted together
-	mayHaveSurplus := isSuspected && (!ownCountTells || p.surplus() > 0)
-	matches := p.scanned && p.agrees()
-	canProve := !p.has(unknown) && p.From != undated
-	switch {
-	case p.unsentGone():
-		return FormerSurplus
-	case p.unsent > 0, mayHaveSurplus:
-		return Surplus
-	case !matches, !canProve:
-		return Unknown
-	case p.has(changed):
-		return Changed
-	}
-	return Verified
-}
-
 // periodResult is what commands need of a periodCheck. The zero value stands for a period of which nothing is known.
 type periodResult struct {
 	Span
@@ -58,35 +39,6 @@ type periodResult struct {
 	unsent int64
 	// search is nil unless the totals may identify the unsent rows.
 	search *search
-}
-
-func (checks periodChecks) states() []periodResult {
-	all := make([]periodResult, len(checks))
-	for i := range checks {
-		p := &checks[i]
-		all[i] = periodResult{
-			Span:    p.Span,
-			state:   p.state(),
-			changed: p.has(changed),
-			unsent:  p.unsent,
-			search:  p.newSearch(),
-		}
-		if p.scanned {
-			all[i].unsent = min(p.unsent, p.surplus())
-		}
-	}
-	return all
-}
-
-// states returns the result of each period of the table. r may be nil.
-func (r *Result) states() []periodResult {
-	switch {
-	case r == nil:
-		return nil
-	case r.alarmsOfOtherColumn(): // any period may have the unsent rows
-		return []periodResult{{Span: Always(), state: Surplus}}
-	}
-	return r.checks.states()
 }
 
 // PeriodStates has the states of the periods of all outbox tables. It needs no lock. With a nil *PeriodStates, each
@@ -162,4 +114,27 @@ func (states *PeriodStates) period(row *table.Row) periodResult {
 		return periodResult{}
 	}
 	return periods[i]
+}
+
+// CanSearch reports whether the totals may identify the unsent rows of a period. To try that, call Offer once for each
+// row of a snapshot.
+func (states *PeriodStates) CanSearch() bool {
+	return slices.ContainsFunc(states.all(), func(p periodResult) bool { return p.search != nil })
+}
+
+// Offer adds a row to the search of its period. doubted says that the streak does not prove its delivery.
+func (states *PeriodStates) Offer(row *table.Row, doubted bool) {
+	if s := states.period(row).search; s != nil && Compared(row) {
+		s.offer(states.tables[row.Event.Source].Row(&row.Event), doubted)
+	}
+}
+
+// OfRow returns Unknown unless the search has identified the unsent rows of a row's period. Then it returns Surplus for
+// these, and for the others the state that the period would have without them. The arguments must be those of Offer.
+func (states *PeriodStates) OfRow(row *table.Row, doubted bool) PeriodState {
+	s := states.period(row).search
+	if s == nil || !Compared(row) {
+		return Unknown
+	}
+	return s.state(states.tables[row.Event.Source].Row(&row.Event), doubted)
 }

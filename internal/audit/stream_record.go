@@ -2,8 +2,6 @@ package audit
 
 import (
 	"encoding/json"
-	"fmt"
-	"maps"
 	"strconv"
 	"strings"
 
@@ -104,46 +102,4 @@ func StoredCounts(values state.Values, key string) (Counts, error) {
 		return Counts{}, err
 	}
 	return Counts{Totals: r.tables}, nil
-}
-
-// Beside returns a checkpoint.Keeper.Beside that adds the totals to the values of another one.
-func (s *Stream) Beside(other func(*checkpoint.Checkpoint) state.Values) func(*checkpoint.Checkpoint) state.Values {
-	if s == nil {
-		return other
-	}
-	return func(c *checkpoint.Checkpoint) state.Values {
-		values := state.Values{}
-		maps.Copy(values, other(c))
-		s.Acknowledge(c.Progress())
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if s.counted || s.needsFullWrite {
-			s.encodeChanges()
-		}
-		c.Totals = fmt.Sprintf("%s/%d", s.ID, s.Serial)
-		maps.Copy(values, s.values)
-		return values
-	}
-}
-
-// encodeChanges brings s.values up to date. It encodes only the recent rows, until these have cost as many bytes as the
-// complete value.
-func (s *Stream) encodeChanges() {
-	s.Serial++
-	if !s.needsFullWrite && s.recentBytes < len(state.TotalsKey.In(s.values, s.key)) {
-		value := s.encode(s.recent)
-		s.values[state.RecentTotalsKey.Of(s.key)] = value
-		s.recentBytes += len(value)
-		s.counted = false
-		return
-	}
-	s.add(s.recent)
-	clear(s.recent)
-	shrinkAll(s.tables)
-	s.Extends = 0
-	s.values = state.Values{state.TotalsKey.Of(s.key): s.encode(s.tables)}
-	s.Extends = s.Serial
-	s.recentBytes = 0
-	s.counted = false
-	s.needsFullWrite = false
 }

@@ -111,3 +111,18 @@ type Counts struct {
 	// for delivered.
 	Delivered map[Key]string
 }
+
+// Bytes returns the stored form of the totals.
+func (s *Totals) Bytes() []byte { return s.appendTo([]byte{version}) }
+
+func (s *Totals) appendTo(b []byte) []byte {
+	b = appendHashes(b, s.id, s.method, s.basis.identity, s.basis.content)
+	b = appendNumbers(b, int64(s.oid), int64(s.edition), int64(s.uncounted.From), int64(s.uncounted.To))
+	return s.periods.appendTo(b)
+}
+
+// BeganNew reports whether a table has the totals of Stream.BeginNew.
+func (c Counts) BeganNew(oid uint32, name string) bool {
+	isNew := func(t *Totals) bool { return t != nil && t.oid == oid && t.basis == basisOfNewTable() }
+	return isNew(c.Totals[keyOfOID(oid)]) || isNew(c.Totals[KeyOf(name)])
+}

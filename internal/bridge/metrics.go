@@ -215,3 +215,14 @@ func oneIf(b bool) float64 {
 	}
 	return 0
 }
+
+// Remove deletes all series of a database whose bridge has ended.
+func (m *Metrics) Remove(database string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.bridges, database)
+	m.topics.remove(database)
+	for _, vector := range m.vectors {
+		vector.DeletePartialMatch(prometheus.Labels{"database": database})
+	}
+}

@@ -1,4 +1,4 @@
-// Package broker says what walferry needs of a destination of events. The destinations are in internal/impl/broker,
+// Package broker says what walferry needs of a destination of events. The destinations are in the folders of sink,
 // and the package wiring chooses among them.
 //
 // Every broker can publish. What only some can do is an interface of its own, which the caller asks for with a type assertion.

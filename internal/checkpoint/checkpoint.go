@@ -3,6 +3,7 @@ package checkpoint
 import (
 	"encoding/json"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/walferry/walferry/internal/event"
@@ -258,3 +259,22 @@ func Merge(r, p replication.Progress) replication.Progress {
 	}
 	return p
 }
+
+// On reports whether c lies on the given server's timeline history. It is false if c is from another cluster, or points into WAL that a promotion has
+// discarded.
+func (c *Checkpoint) On(systemID string, t replication.Timelines) bool {
+	_, end, ok := t.Bounds(c.Timeline)
+	return ok && c.SystemID == systemID && c.Pos <= end
+}
+
+// Entry returns c reduced to the fields that the time-to-LSN index stores.
+func (c *Checkpoint) Entry() Entry {
+	e := Entry{Pos: c.Pos, Time: c.Time, Timeline: c.Timeline, SystemID: c.SystemID}
+	if parts := strings.SplitAfterN(c.Snapshot, ":", 3); len(parts) == 3 {
+		e.Snapshot = parts[0] + parts[1]
+	}
+	return e
+}
+
+// GapName returns the name under which SaveGap saves c.
+func (c *Checkpoint) GapName() string { return GapPrefix + c.Time.UTC().Format("20060102-150405") }

@@ -8,7 +8,7 @@
 //   - While a session skips published events, its own progress is before the checkpoint, and a crash would repeat all in between. See Merge.
 //   - With synchronous_commit = off, a transaction is visible before its commit record is written, and recover would miss its rows. So a snapshot is
 //     stored only once the position has passed the WAL insert LSN that was read after it: see Keeper.Observe.
-//   - With state in Postgres, each checkpoint makes WAL, which calls for the next. So progress without events is written rarely: see idle.go. Call
+//   - With state in Postgres, each checkpoint makes WAL, which calls for the next. So progress without events is written rarely: see Keeper.postpones. Call
 //     state.Hurry before you wait for it.
 //   - A select may choose a tick although its context is done, and a stop would lose its last checkpoint. So Keeper.Run checks the context again.
 package checkpoint

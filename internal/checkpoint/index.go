@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/walferry/walferry/replication"
 )
 
 // Entry records which LSN was reached at a given time. A slot's entries form its time-to-LSN index, stored alongside the checkpoint. `walferry
@@ -41,47 +39,6 @@ func Index(values map[string][]byte, key string) (entries []Entry) {
 // minute formats t as the last part of an index entry's key.
 func minute(t time.Time) string { return t.UTC().Format(indexFormat) }
 
-// On reports whether c lies on the given server's timeline history. It is false if c is from another cluster, or points into WAL that a promotion has
-// discarded.
-func (c *Checkpoint) On(systemID string, t replication.Timelines) bool {
-	_, end, ok := t.Bounds(c.Timeline)
-	return ok && c.SystemID == systemID && c.Pos <= end
-}
-
-// Entry returns c reduced to the fields that the time-to-LSN index stores.
-func (c *Checkpoint) Entry() Entry {
-	e := Entry{Pos: c.Pos, Time: c.Time, Timeline: c.Timeline, SystemID: c.SystemID}
-	if parts := strings.SplitAfterN(c.Snapshot, ":", 3); len(parts) == 3 {
-		e.Snapshot = parts[0] + parts[1]
-	}
-	return e
-}
-
-// index adds c's entry in the time-to-LSN index to values, along with tombstones for expired entries.
-func (k *Keeper) index(values map[string][]byte, c *Checkpoint) {
-	prefix, stored := k.Key+indexKey, k.Store.Values()
-	value, _ := json.Marshal(c.Entry()) // every Entry can be encoded
-	values[prefix+minute(c.Time)] = value
-	var last time.Time // start of the last ten-minute period for which an entry was kept
-	for _, key := range slices.Sorted(maps.Keys(stored)) {
-		text, ok := strings.CutPrefix(key, prefix)
-		if !ok {
-			continue
-		}
-		at, err := time.Parse(indexFormat, text)
-		age, coarse := c.Time.Sub(at), at.Truncate(indexCoarse)
-		switch {
-		case err != nil: // what cannot be read is never deleted
-		case age > max(IndexKept, k.Kept), age > indexFine && coarse.Equal(last):
-			if len(Index(map[string][]byte{key: stored[key]}, k.Key)) > 0 {
-				values[key] = nil
-			}
-		case age > indexFine:
-			last = coarse
-		}
-	}
-}
-
 // savedKey is part of the key of a named copy of a checkpoint: checkpoint key + savedKey + name.
 const savedKey = "/saved/"
 
@@ -100,9 +57,6 @@ func SavedNames(values map[string][]byte, key string) (names []string) {
 
 // GapPrefix begins the names of the checkpoints that SaveGap saves.
 const GapPrefix = "gap-"
-
-// GapName returns the name under which SaveGap saves c.
-func (c *Checkpoint) GapName() string { return GapPrefix + c.Time.UTC().Format("20060102-150405") }
 
 // SaveGap saves a copy of the current checkpoint, named after its timestamp, when the operator accepts that events may be missing. The next
 // checkpoint overwrites the original, and `walferry recover --from` needs it to find the events that were never published.

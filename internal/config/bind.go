@@ -370,3 +370,22 @@ func positionOf(t *token.Token) node {
 	}
 	return node{line: t.Position.Line, column: t.Position.Column}
 }
+
+// secrets is texts for a mapping of secrets.
+func (d binder) secrets(n ast.Node, path string, into **Secrets) {
+	if mapping, ok := n.(*ast.MappingNode); ok {
+		whole := *mapping
+		whole.Values = d.withoutSecretRests(mapping.Values, path, func(string) bool { return true })
+		n = &whole
+	}
+	var texts map[string]string
+	d.texts(n, path, &texts)
+	if len(texts) == 0 {
+		return
+	}
+	all := Secrets{}
+	for name, text := range texts {
+		all[name] = Secret(text)
+	}
+	*into = &all
+}

@@ -10,9 +10,6 @@ type CatchUp struct {
 	After Size `yaml:"catch_up_after" default:"128MiB"`
 }
 
-// CatchesUp reports whether a backlog may be read by copies of the slot.
-func (db *Database) CatchesUp() bool { return db.CatchUp.Mode == "auto" }
-
 const (
 	maxReaders                 = 8
 	leastAfter, mostAfter Size = 256 << 10, 16 << 30

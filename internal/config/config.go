@@ -6,8 +6,23 @@
 package config
 
 import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"reflect"
 	"slices"
+	"strings"
 	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/internal/config/awsiam"
+	"github.com/walferry/walferry/internal/config/input"
 )
 
 // Config is the complete configuration of a process. [Load] and [Parse] have filled in the defaults and checked all rules. The tags below
@@ -245,4 +260,212 @@ type Log struct {
 	Level string `yaml:"level" default:"info" enum:"debug|info|warn|error"`
 	// Format is json, pretty, or auto: pretty on a terminal, json elsewhere. Default auto.
 	Format string `yaml:"format" default:"auto" enum:"auto|json|pretty"`
+}
+
+// MSKIAM is the value of [SASL.Mechanism] that logs in to Amazon MSK with AWS credentials.
+const MSKIAM = "AWS_MSK_IAM"
+
+// RDSLogin says whether a role logs in to Amazon RDS or Aurora with AWS credentials, instead of a password.
+type RDSLogin struct {
+	AWSIAM bool `yaml:"aws_iam"`
+	// AWSRegion is the region of the server. Default "": that in its host name, or else that of AWS's configuration.
+	AWSRegion string `yaml:"aws_region"`
+}
+
+const awsRegion = "be an AWS region such as eu-west-1"
+
+// logInByIAM makes each connection of config sign a token of its own, if aws_iam is set. A token lasts 15 minutes, and a command may keep
+// config for longer. The token is written into the settings of the connection, so goroutines must connect with copies of config.
+func (db *Database) logInByIAM(config *pgx.ConnConfig) error {
+	switch {
+	case db.AWSRegion != "" && !db.AWSIAM:
+		return &keyError{"aws_region", errors.New("needs aws_iam: true")}
+	case db.AWSRegion != "" && !awsiam.IsRegion(db.AWSRegion):
+		return &keyError{"aws_region", errors.New("must " + awsRegion)}
+	case !db.AWSIAM:
+		return nil
+	case db.Password != "" || db.PasswordFile != "":
+		return &keyError{"aws_iam", errors.New("must not be set together with password or password_file")}
+	case len(hosts(config)) > 1:
+		return &keyError{"aws_iam", errors.New("needs a DSN with one host, because a token is for one: name the endpoint of the cluster or instance")}
+	case plaintextPossible(config):
+		return &keyError{"aws_iam", errors.New("needs TLS, because the token travels as a password in clear text: add sslmode=verify-full to the DSN")}
+	}
+	login := &awsiam.Login{Region: db.AWSRegion}
+	config.Password = ""
+	config.AfterNetConnect = func(ctx context.Context, c *pgconn.Config, conn net.Conn) (_ net.Conn, err error) {
+		if c.Password, err = login.RDS(ctx, c.Host, c.Port, c.User); err != nil {
+			return conn, &SecretsError{err} // pgconn closes conn
+		}
+		return conn, nil
+	}
+	return nil
+}
+
+func (d kafkaRules) mskIAM(k *Kafka, loopback bool) {
+	s := &k.SASL
+	if s.Mechanism != MSKIAM {
+		if s.AWSRegion != "" {
+			d.errorf("kafka.sasl.aws_region", "needs the mechanism "+MSKIAM)
+		}
+		return
+	}
+	if !reflect.DeepEqual(*s, SASL{Mechanism: MSKIAM, AWSRegion: s.AWSRegion}) {
+		d.errorf("kafka.sasl.mechanism", "is "+MSKIAM+", which takes AWS's credentials: leave out username, password and oauth")
+	}
+	d.must(s.AWSRegion == "" || awsiam.IsRegion(s.AWSRegion), "kafka.sasl.aws_region", awsRegion)
+	if !k.TLS.Enabled && !loopback {
+		d.errorf("kafka.tls.enabled", "must be true with "+MSKIAM+": MSK takes such logins only over TLS")
+	}
+}
+
+// connectTimeout is the per-host timeout for a DSN with several hosts and no connect_timeout. Without it, a host that hangs would use up the overall
+// deadline, and the next host would never be tried.
+const connectTimeout = 3 * time.Second
+
+// ConnConfig returns new pgx connection settings, which the caller may modify. It reads dsn_file and password_file on every call, so call it for
+// every connection. Errors name the database and the configuration key to fix, but never show its value.
+func (db *Database) ConnConfig() (*pgx.ConnConfig, error) {
+	config, _, err := db.connConfig()
+	if err != nil {
+		return nil, fmt.Errorf("database %q: %w", db.Name, err)
+	}
+	return config, nil
+}
+
+// connConfig returns the pgx connection settings of db, and a warning for each ignored DSN parameter. Its errors are of type *keyError.
+func (db *Database) connConfig() (config *pgx.ConnConfig, ignored []string, err error) {
+	key, dsn, err := db.readDSN()
+	if err != nil {
+		return nil, nil, err
+	}
+	if config, ignored, err = parseDSN(dsn); err != nil {
+		return nil, nil, &keyError{key, err}
+	}
+	if len(hosts(config)) > 1 {
+		config.ConnectTimeout = cmp.Or(config.ConnectTimeout, connectTimeout)
+		if config.ValidateConnect == nil { // by default pgx would use the first reachable host, even if it is a standby
+			config.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsPrimary
+		}
+	}
+	config.Password = cmp.Or(input.Line(db.Password.Reveal()), config.Password)
+	if err := db.logInByIAM(config); err != nil {
+		return nil, nil, err
+	}
+	if db.PasswordFile != "" {
+		if config.Password, err = readSecret("password_file", db.PasswordFile); err != nil {
+			return nil, nil, err
+		}
+	}
+	return config, ignored, nil
+}
+
+// checkedConnConfig is connConfig with all warnings about the DSN.
+func (db *Database) checkedConnConfig() (config *pgx.ConnConfig, warnings []string, err error) {
+	config, warnings, err = db.connConfig()
+	if err == nil && plaintextPossible(config) {
+		warnings = append(warnings, "may connect to another host without TLS: sslmode is disable, allow or prefer, which is the default; "+
+			"use verify-full, or at least require")
+	}
+	return config, warnings, err
+}
+
+// ParseAdminDSN returns the settings for a DSN, or for the file that has it. It makes the checks of a DSN in the
+// configuration. Each warning continues a sentence whose subject is the DSN.
+func ParseAdminDSN(dsn Secret, file string) (config *pgx.ConnConfig, warnings []string, err error) {
+	return (&Database{DSN: dsn, DSNFile: file}).checkedConnConfig()
+}
+
+// readDSN returns the connection string, and the key that it is from.
+func (db *Database) readDSN() (key, dsn string, err error) {
+	if db.DSNFile == "" {
+		return "dsn", db.DSN.Reveal(), nil
+	}
+	dsn, err = readSecret("dsn_file", db.DSNFile)
+	return "dsn_file", strings.TrimSpace(dsn), err
+}
+
+// explain replaces pgconn's error for an invalid connection string with one that is safe to print. pgconn redacts the passwords it recognises, but
+// guarantees nothing for a malformed string, so its message is discarded.
+func explain(err error) error {
+	if file, ok := errors.AsType[*os.PathError](err); ok {
+		return fmt.Errorf("needs a file that cannot be read (sslrootcert, sslcert, sslkey or servicefile): %w", file.Err)
+	}
+	return errors.New("must be postgres://user@host:port/database?sslmode=verify-full or key=value pairs: " +
+		"percent-encode : / ? # % @ and spaces in a URL's password, or use password_file; check the PG* variables too")
+}
+
+// ways returns the connection attempts that pgx makes for config, in order. A host may appear twice: with TLS and without.
+func ways(config *pgx.ConnConfig) []*pgconn.FallbackConfig {
+	first := &pgconn.FallbackConfig{Host: config.Host, Port: config.Port, TLSConfig: config.TLSConfig}
+	return append([]*pgconn.FallbackConfig{first}, config.Fallbacks...)
+}
+
+// hosts returns one entry for each host and port in config, dropping fallbacks that differ only in their TLS settings.
+func hosts(config *pgx.ConnConfig) []*pgconn.FallbackConfig {
+	return slices.CompactFunc(ways(config), func(a, b *pgconn.FallbackConfig) bool { return a.Host == b.Host && a.Port == b.Port })
+}
+
+// plaintextPossible reports whether config allows a connection to a remote host without TLS.
+func plaintextPossible(config *pgx.ConnConfig) bool {
+	return slices.ContainsFunc(ways(config), func(way *pgconn.FallbackConfig) bool {
+		network, _ := pgconn.NetworkAddress(way.Host, way.Port)
+		return way.TLSConfig == nil && network != "unix" && !isLoopback(way.Host)
+	})
+}
+
+// RetainLimits returns the limits of the retention slot. Without retain, they are those that `walferry config new` writes,
+// and apply to a slot that an earlier or a newer configuration has created.
+func (db *Database) RetainLimits() Retain {
+	return cmp.Or(db.Retain, Retain{MaxBytes: 1 << 30, MaxAge: 24 * time.Hour})
+}
+
+// MayHaveRetention reports whether Postgres can have a slot named RetentionName. It would cut a longer name to that of another slot.
+func (db *Database) MayHaveRetention() bool { return len(db.RetentionName()) <= maxIdentifier }
+
+// MainSlot is the inverse of Database.RetentionName. It returns other names as they are.
+func MainSlot(name string) string { return strings.TrimSuffix(name, retentionSuffix) }
+
+// RetainSlack returns after how many bytes of new WAL MaxBytes advances the retention slot again.
+func RetainSlack(r Retain) int64 { return int64(r.MaxBytes) / 8 }
+
+// RetainCost says how much WAL the retention slot keeps at most, if r has MaxBytes. A running bridge looks at the end of WAL every 5 seconds, and
+// a slot keeps WAL from a restart point on, which Postgres writes every 15 seconds.
+func RetainCost(r Retain) string {
+	return "up to " + humanize.IBytes(uint64(int64(r.MaxBytes)+RetainSlack(r))) + " of disk plus the WAL of about 20 seconds"
+}
+
+// CatchesUp reports whether a backlog may be read by copies of the slot.
+func (db *Database) CatchesUp() bool { return db.CatchUp.Mode == "auto" }
+
+// Sources returns the routing of all outbox tables, patterns and message prefixes, indexed by decode.Event.Source.
+func (db *Database) Sources() (all []*Routing) {
+	for i := range db.Outbox {
+		all = append(all, &db.Outbox[i].Routing)
+	}
+	for i := range db.Patterns {
+		all = append(all, &db.Patterns[i].Routing)
+	}
+	for i := range db.Messages {
+		all = append(all, &db.Messages[i].Routing)
+	}
+	return all
+}
+
+// ParksKeys reports whether any source has park_keys.
+func (db *Database) ParksKeys() bool {
+	return slices.ContainsFunc(db.Sources(), func(r *Routing) bool { return r.ParkKeys })
+}
+
+// Polls reports whether events are found by queries, instead of in the WAL.
+func (db *Database) Polls() bool { return db.Source == SourcePoll }
+
+// StateName returns the name that the database's dead letters and decisions are stored under, after Name. It is that of the slot. With polling
+// it is a valid name for a slot too, so a later slot of that name finds all that was stored.
+func (db *Database) StateName() string {
+	if !db.Polls() {
+		return db.Slot
+	}
+	name := "walferry_" + strings.ReplaceAll(db.Name, "-", "_")
+	return name[:min(len(name), maxIdentifier-len(retentionSuffix))]
 }

@@ -147,3 +147,13 @@ func (d routingRules) schema(path string, c *Config, r *Routing) {
 		d.errorf(path+".columns.type", "is required for {type} in schema")
 	}
 }
+
+// headers returns Headers, and what HeaderFiles hold now.
+func (r *SchemaRegistry) headers() (http.Header, error) {
+	return readHeaders(registryPath, r.Headers, r.HeaderFiles, func(name string) string {
+		if name == "Authorization" && r.Username+r.TokenFile != "" {
+			return "must not be set together with username or token_file"
+		}
+		return ""
+	})
+}

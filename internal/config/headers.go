@@ -8,8 +8,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-
-	"github.com/goccy/go-yaml/ast"
 )
 
 // Secrets is a mapping whose values are never shown. Sections have a pointer to it, so that they stay comparable.
@@ -20,35 +18,6 @@ func (s *Secrets) all() Secrets {
 		return nil
 	}
 	return *s
-}
-
-// secrets is texts for a mapping of secrets.
-func (d binder) secrets(n ast.Node, path string, into **Secrets) {
-	if mapping, ok := n.(*ast.MappingNode); ok {
-		whole := *mapping
-		whole.Values = d.withoutSecretRests(mapping.Values, path, func(string) bool { return true })
-		n = &whole
-	}
-	var texts map[string]string
-	d.texts(n, path, &texts)
-	if len(texts) == 0 {
-		return
-	}
-	all := Secrets{}
-	for name, text := range texts {
-		all[name] = Secret(text)
-	}
-	*into = &all
-}
-
-// headers returns Headers, and what HeaderFiles hold now.
-func (r *SchemaRegistry) headers() (http.Header, error) {
-	return readHeaders(registryPath, r.Headers, r.HeaderFiles, func(name string) string {
-		if name == "Authorization" && r.Username+r.TokenFile != "" {
-			return "must not be set together with username or token_file"
-		}
-		return ""
-	})
 }
 
 // readHeaders reads the keys headers and header_files of the section at path. refuse says why a canonical name is not allowed there, or "".

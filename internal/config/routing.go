@@ -85,25 +85,6 @@ func (r *Routing) MakesDeadLetters() bool {
 	return r.ParkKeys || slices.ContainsFunc(route.Kinds, func(kind route.Kind) bool { return r.Policy(kind) == DeadLetter })
 }
 
-// Sources returns the routing of all outbox tables, patterns and message prefixes, indexed by decode.Event.Source.
-func (db *Database) Sources() (all []*Routing) {
-	for i := range db.Outbox {
-		all = append(all, &db.Outbox[i].Routing)
-	}
-	for i := range db.Patterns {
-		all = append(all, &db.Patterns[i].Routing)
-	}
-	for i := range db.Messages {
-		all = append(all, &db.Messages[i].Routing)
-	}
-	return all
-}
-
-// ParksKeys reports whether any source has park_keys.
-func (db *Database) ParksKeys() bool {
-	return slices.ContainsFunc(db.Sources(), func(r *Routing) bool { return r.ParkKeys })
-}
-
 // routingRules checks the sources of events of a database, and how their events become messages.
 type routingRules struct{ *document }
 

@@ -3,8 +3,6 @@ package config
 import (
 	"fmt"
 	"slices"
-
-	"github.com/walferry/walferry/decode"
 )
 
 // sharedEvents warns of two entries that publish the same events to the same topics of one destination.
@@ -83,13 +81,4 @@ func commonSource(a, b *Database) string {
 		}
 	}
 	return ""
-}
-
-func (n TopicNaming) patterns() []string {
-	source, _ := n.Source(new(decode.DefaultColumns())) // routingRules.topic reports the error
-	return source.Patterns()
-}
-
-func (n TopicNaming) publishes(db *Database, topic string) bool {
-	return matchesAny(n.patterns(), topic) && !Ignores(db.Ignore.Topics, n.Allowed, topic)
 }

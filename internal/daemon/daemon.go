@@ -1,32 +1,48 @@
 // Package daemon is the process of `walferry run`: a bridge for each database, and the admin server.
-// It reloads the configuration (reload.go), decides when a standby is ready (ready.go), and schedules audits and the option keep (upkeep.go).
+// It reloads the configuration, decides when a standby is ready (ready.go), and schedules audits and the option keep (upkeep.go).
 // It also notices a failover that leaves the old primary running (hosts.go).
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
 
 	"github.com/walferry/walferry/internal/admin"
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/commands/recovery"
+	"github.com/walferry/walferry/internal/commands/repair"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/health/tracing"
 	"github.com/walferry/walferry/internal/instance"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -176,4 +192,601 @@ func (d *Daemon) serveAdmin(ctx context.Context, addr, version string, statuses 
 		cancel()
 		_ = server.Close() // no graceful shutdown is needed, because admin requests are read-only
 	}, nil
+}
+
+const (
+	checkTimeout = 20 * time.Second // for one database
+	checksAtOnce = 8
+)
+
+// checkAll checks each new or changed database, while the old bridges still run.
+func (d *Daemon) checkAll(ctx context.Context, cfg *config.Config, steps []step) error {
+	var wg sync.WaitGroup
+	errs, room := make([]error, len(steps)), make(chan struct{}, checksAtOnce)
+	for i, s := range steps {
+		if s.old != nil && s.changes == nil {
+			continue
+		}
+		room <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-room }()
+			o := d.o.Entries.Open(d.shareOf(cfg, s.db, d.o.Bridge.Log))
+			err := d.checkPause(ctx, o, s, steps)
+			if err == nil {
+				err = checkEdit(ctx, o)
+			}
+			if err == nil {
+				err = broker.Reach(ctx, o.Broker)
+			}
+			if err == nil {
+				err = check(ctx, o)
+			}
+			errs[i] = bridge.Explain(s.db.Name, err)
+			if e, ok := errors.AsType[*bridge.Error](errs[i]); ok && d.o.Recover && (e.Class == bridge.Lost || e.Class == bridge.Gap) {
+				errs[i] = nil // the bridge recovers
+			}
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// checkPause fails if the step takes the place of a paused bridge, also under another name, and would not find a pause with db.
+func (d *Daemon) checkPause(ctx context.Context, db database.DB, s step, steps []step) error {
+	for _, m := range d.members {
+		renamed := s.old == nil && m.db.Slot == s.db.Slot && !slices.ContainsFunc(steps, func(s step) bool { return s.old == m })
+		if m != s.old && !renamed || m.bridge.Status().Pause == nil {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+		p, err := db.ReadPause(ctx)
+		cancel()
+		if err != nil || p != nil {
+			return err
+		}
+		return hint.Errorf("run `walferry resume --config FORMER_FILE`, and reload again",
+			"database %s is paused, and the new configuration would end that, because it looks for the pause in another place", m.db.Name)
+	}
+	return nil
+}
+
+// checkEdit fails if the configuration of db is refused. Its bridge logs the other differences.
+func checkEdit(ctx context.Context, db database.DB) error {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	differences, err := database.Compare(ctx, db)
+	return cmp.Or(err, differences.Err(false))
+}
+
+// check fails if a bridge could not start with db, as far as that shows without taking the place of the one that runs.
+func check(ctx context.Context, db database.DB) error {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	if b := db.Broker; !b.Traits().OneWriter {
+		out, err := b.Open(ctx, db.Publishing())
+		if err != nil {
+			return err
+		}
+		out.Close()
+	}
+	return db.PG.With(ctx, func(conn *pgx.Conn) error {
+		resolved, err := db.Resolve(ctx, conn)
+		if err != nil {
+			return err
+		}
+		if err := resolved.CheckFit(ctx, conn); err != nil {
+			return err
+		}
+		if _, _, err := db.Source().Verify(ctx, conn); !errors.Is(err, state.ErrNone) {
+			return err
+		}
+		return nil
+	})
+}
+
+// request is a `walferry reload` that the store of a database has.
+type request struct{ database, id string }
+
+func (d *Daemon) newPresence(m *member, entries wiring.Process, settings database.Settings) *instance.Presence {
+	settings.Use = pg.Loop
+	settings.Log = zerolog.Nop() // the bridge logs the errors of the servers
+	passed := ""
+	return &instance.Presence{
+		DB:        entries.Open(settings),
+		Log:       d.logOf(m),
+		Databases: len(m.cfg.Databases), Process: d.process, Config: config.Fingerprint(m.cfg, m.db), Status: m.status,
+		Reloaded: func() instance.Reload {
+			d.mu.Lock()
+			defer d.mu.Unlock()
+			r := d.reloaded
+			r.Restarted = slices.Contains(d.restarted, m.db.Name)
+			return r
+		},
+		Asked: func(id string) {
+			if id == passed {
+				return
+			}
+			select {
+			case d.asked <- request{m.db.Name, id}:
+				passed = id
+			default: // a reload is in progress
+			}
+		},
+	}
+}
+
+// Roster returns the instances of a database, as this one sees them.
+func (d *Daemon) Roster(name string) instance.Roster {
+	for _, m := range d.currentMembers() {
+		if m.db.Name == name {
+			return m.presence.Roster()
+		}
+	}
+	return instance.Roster{}
+}
+
+// announce keeps the member's record in the store, also after its bridge has failed. A run with an end is no instance of the deployment.
+func (d *Daemon) announce(ctx context.Context, m *member) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var running sync.WaitGroup
+	if d.o.Bridge.Until == 0 {
+		running.Go(func() { m.presence.Run(ctx) })
+	}
+	m.withdraw = func(cause error) {
+		cancel(cause)
+		running.Wait()
+	}
+}
+
+// withdrawAllBut ends the presence of each member that is not among next.
+func (d *Daemon) withdrawAllBut(next []*member) {
+	var all sync.WaitGroup
+	for _, m := range d.members {
+		switch {
+		case slices.Contains(next, m):
+		case slices.ContainsFunc(next, m.sharesRecord):
+			all.Go(func() { m.withdraw(instance.ErrSucceeded) })
+		default:
+			all.Go(func() { m.withdraw(nil) })
+		}
+	}
+	all.Wait()
+}
+
+// obey reloads once for a request, although the store of each database may have it.
+func (d *Daemon) obey(ctx context.Context, r request) {
+	known := slices.Contains(slices.Collect(maps.Values(d.obeyed)), r.id)
+	d.obeyed[r.database] = r.id
+	if !known {
+		d.reload(ctx)
+		d.unanswered = r.id
+	}
+}
+
+// answer adds the last request to the result of its reload, unless a bridge may still go back to its earlier configuration.
+// In that case it returns when to try again.
+func (d *Daemon) answer(ctx context.Context) (again <-chan time.Time) {
+	undecided := func(m *member) bool {
+		now := m.bridge.Status().State
+		return m.onTrial() && (now == monitor.Starting || now.Halted())
+	}
+	switch {
+	case d.unanswered == "" || ctx.Err() != nil:
+		return nil
+	case slices.ContainsFunc(d.members, undecided):
+		return time.After(100 * time.Millisecond)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.reloaded.Request, d.unanswered = d.unanswered, ""
+	return nil
+}
+
+// noteReload puts the result of a reload into the records and the metrics.
+func (d *Daemon) noteReload(err error, restarted ...string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.reloaded = instance.Reload{Time: time.Now().UTC(), Request: d.reloaded.Request, Impossible: errors.Is(err, ErrNoReload)}
+	d.restarted = restarted
+	if err == nil {
+		d.reloads.lastOK.Set(1)
+		d.reloads.applied.Inc()
+		return
+	}
+	d.reloaded.Error = finding.Line(err)
+	if !d.reloaded.Impossible {
+		d.reloads.lastOK.Set(0)
+		d.reloads.failed.Inc()
+	}
+}
+
+// recoveryGauges are the metrics of --recover.
+type recoveryGauges struct{ enabled, succeeded *prometheus.GaugeVec }
+
+func newRecoveryGauges(registry prometheus.Registerer) recoveryGauges {
+	gauge := func(name, help string) *prometheus.GaugeVec {
+		return promauto.With(registry).NewGaugeVec(prometheus.GaugeOpts{Namespace: "walferry", Name: name, Help: help}, []string{"database"})
+	}
+	return recoveryGauges{
+		enabled:   gauge("recovery_enabled", "1 if the instance recovers by itself from a lost slot, or a poller from a failover. 0 without --recover, and after it has given up."),
+		succeeded: gauge("recovery_timestamp_seconds", "When the instance last recovered a lost slot or a gap, Unix time."),
+	}
+}
+
+func (g recoveryGauges) remove(database string) {
+	g.enabled.DeleteLabelValues(database)
+	g.succeeded.DeleteLabelValues(database)
+}
+
+// runAndRecover runs the member's bridge, and recovers its slot if Options.Recover is set.
+func (d *Daemon) runAndRecover(ctx context.Context, m *member) error {
+	enabled := d.recoveries.enabled.WithLabelValues(m.db.Name)
+	if !d.o.Recover {
+		return m.bridge.Run(ctx)
+	}
+	o := recovery.Options{DB: d.open(m), Instance: d.process.ID}
+	o.Recovered = func() { d.recoveries.succeeded.WithLabelValues(m.db.Name).SetToCurrentTime() }
+	o.Say = func(line string) {
+		if strings.HasPrefix(line, "warning: ") {
+			o.DB.Log.Warn().Msg(line)
+		} else {
+			o.DB.Log.Info().Msg(line)
+		}
+	}
+	progress := rate.Sometimes{Interval: 30 * time.Second}
+	o.Progress = func(stage string, done, total int64) {
+		progress.Do(func() { o.DB.Log.Info().Int64("done", done).Int64("total", total).Msg("recovering: " + stage) })
+	}
+	defer wait.Background(ctx, func(error) {}, func(ctx context.Context) error {
+		warnIfUnreadable(ctx, m, o.DB)
+		return nil
+	})()
+	enabled.Set(1)
+	m.recovers.Store(true)
+	defer m.recovers.Store(false)
+	err := repair.RunBridge(ctx, m.bridge, o)
+	if err != nil {
+		enabled.Set(0)
+	}
+	return err
+}
+
+// warnIfUnreadable warns if a recovery could not read the topics of events.
+// It asks once the bridge streams, so that it neither delays a start nor adds to the connections of a standby.
+func warnIfUnreadable(ctx context.Context, m *member, db database.DB) {
+	b, canTell := db.Broker.(broker.ReadAuthorizing)
+	if !canTell || db.Database.Polls() {
+		return
+	}
+	for m.bridge.Status().State != monitor.Streaming {
+		wait.For(ctx, time.Second)
+		if ctx.Err() != nil {
+			return
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	topics, _ := b.Unreadable(ctx, db.UsedTopics()) // the bridge reports a broker that does not answer
+	if len(topics) > 0 {
+		db.Log.Warn().Str("topics", finding.Some(topics)).
+			Str("hint", "grant the client READ on them; `walferry doctor` lists all that is missing").
+			Msg("--recover cannot recover a lost slot, because it may not read the topics of events")
+	}
+}
+
+// adviseWaiting replaces the advice to repair in the status of an instance that does so itself.
+func adviseWaiting(s *monitor.Status) {
+	if lost := s.State == monitor.SlotLost || s.State == monitor.InGap; !lost || s.Local.Halt == nil {
+		return
+	}
+	s.Local.Halt = &guard.Halt{
+		Reason:      s.Local.Halt.Reason,
+		Hint:        "wait, and delete no rows: this instance has --recover, and its log shows each attempt",
+		OtherLeader: s.Local.Halt.OtherLeader,
+	}
+	s.Hint = guard.JudgeHalt(s.Local.Deployment, s.Local.Halt).Cure
+}
+
+// ErrNoReload is for Options.Load to wrap if the process can never reload. That is logged, and does not count as a failed reload.
+var ErrNoReload = errors.New("the configuration cannot be reloaded")
+
+// reloadMetrics say how reloads have ended.
+type reloadMetrics struct {
+	applied, failed prometheus.Counter
+	lastOK          prometheus.Gauge
+}
+
+func newReloadMetrics(reg prometheus.Registerer) reloadMetrics {
+	total := promauto.With(reg).NewCounterVec(prometheus.CounterOpts{
+		Name: "walferry_config_reloads_total", Help: "Reloads of the configuration, by result: applied or failed.",
+	}, []string{"result"})
+	lastOK := promauto.With(reg).NewGauge(prometheus.GaugeOpts{
+		Name: "walferry_config_last_reload_successful", Help: "0 if the last reload failed, so that the old configuration is still used.",
+	})
+	lastOK.Set(1)
+	return reloadMetrics{total.WithLabelValues("applied"), total.WithLabelValues("failed"), lastOK}
+}
+
+// step is what a reload does for one database of the new configuration.
+type step struct {
+	db      config.Database
+	old     *member  // nil if the database is new
+	changes []string // keys
+	restart string   // why the bridge starts again although nothing has changed for it
+}
+
+func (s step) keeps() bool { return s.old != nil && s.changes == nil && s.restart == "" }
+
+// reload reads the configuration again, and applies it if every new or changed database passes its check.
+func (d *Daemon) reload(ctx context.Context) {
+	log := d.o.Bridge.Log
+	cfg, err := d.o.Load()
+	if errors.Is(err, ErrNoReload) {
+		log.Warn().Msg(err.Error())
+		d.noteReload(err)
+		return
+	}
+	var steps []step
+	if err == nil {
+		steps = plan(d.members, cfg)
+		err = d.checkAll(ctx, cfg, steps)
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	if err != nil {
+		log.Error().Err(err).Msg("the configuration is not reloaded, and nothing has changed")
+		d.noteReload(err)
+		return
+	}
+	for _, w := range cfg.Warnings() {
+		log.Warn().Msg(w)
+	}
+	process := func(c *config.Config) config.Config { return config.Config{Admin: c.Admin, Log: c.Log} }
+	if keys := config.Changed(process(d.first), process(cfg)); keys != nil {
+		log.Warn().Strs("keys", keys).Msg("these keys cannot be reloaded: they keep their values until walferry is restarted")
+	}
+	d.stopAllBut(steps)
+	if ctx.Err() != nil {
+		return
+	}
+	started := d.apply(ctx, cfg, steps)
+	log.Info().Int("databases", len(steps)).Int("started", len(started)).Msg("the configuration is reloaded")
+	d.noteReload(nil, started...)
+}
+
+// maxShares is how many times the limits of the process its bridges may have together. A bridge that keeps its session also keeps the
+// share that it got when there were fewer databases.
+const maxShares = 2
+
+// plan returns a step for each database of cfg.
+func plan(members []*member, cfg *config.Config) []step {
+	steps := make([]step, len(cfg.Databases))
+	for i, db := range cfg.Databases {
+		s := &steps[i]
+		s.db = db
+		if at := slices.IndexFunc(members, func(m *member) bool { return m.db.Name == db.Name }); at >= 0 {
+			s.old, s.changes = members[at], members[at].changes(cfg, db)
+			if !s.old.running() {
+				s.restart = "it had ended"
+			}
+		}
+	}
+	share := func(s step) float64 {
+		if s.keeps() {
+			return 1 / float64(len(s.old.cfg.Databases))
+		}
+		return 1 / float64(len(steps))
+	}
+	for {
+		total, largest := 0.0, 0
+		for i, s := range steps {
+			total += share(s)
+			if share(s) > share(steps[largest]) {
+				largest = i
+			}
+		}
+		if total <= maxShares {
+			return steps
+		}
+		steps[largest].restart = "its share of the memory is needed for other databases"
+	}
+}
+
+// stopAllBut stops, in order, each bridge that no step keeps. All must have ended before any starts: a new one may need the file or the slot of another.
+func (d *Daemon) stopAllBut(steps []step) {
+	leaving := slices.DeleteFunc(slices.Clone(d.members), func(m *member) bool {
+		return slices.ContainsFunc(steps, func(s step) bool { return s.old == m && s.keeps() })
+	})
+	for _, m := range leaving {
+		m.stop()
+	}
+	for _, m := range leaving {
+		<-m.ended
+	}
+}
+
+// apply replaces the members, and returns the databases whose bridges it has started.
+func (d *Daemon) apply(ctx context.Context, cfg *config.Config, steps []step) (started []string) {
+	log := d.o.Bridge.Log
+	for _, m := range d.members {
+		if !slices.ContainsFunc(steps, func(s step) bool { return s.old == m }) {
+			d.o.Bridge.Metrics.Remove(m.db.Name)
+			d.recoveries.remove(m.db.Name)
+			log.Warn().Str("database", m.db.Name).Msg("the database has left the configuration: if it has a slot, Postgres keeps WAL for it until it is dropped")
+		}
+	}
+	next := make([]*member, len(steps))
+	for i, s := range steps {
+		next[i] = s.old
+		if s.keeps() {
+			continue
+		}
+		m, line := d.newMember(cfg, s.db, false), log.Info().Str("database", s.db.Name)
+		switch {
+		case s.old == nil:
+			line.Msg("the database is new")
+		case s.changes == nil:
+			line.Msg("the bridge starts again: " + s.restart)
+		default:
+			line.Strs("keys", s.changes).Msg("the bridge starts again with the new configuration")
+			m.fallback = s.old
+			if s.old.onTrial() {
+				m.fallback = s.old.fallback
+			}
+		}
+		checked := s.old == nil || s.changes != nil
+		m.ready.proven.Store(checked || s.old.ready.proven.Load())
+		if s.old != nil {
+			m.bridge.Succeed(s.old.bridge)
+			s.old.fallback = nil
+		}
+		d.start(ctx, m)
+		next[i] = m
+		started = append(started, s.db.Name)
+	}
+	d.setMembers(ctx, next)
+	return started
+}
+
+// fallBack starts each bridge that a reload has kept from starting with its earlier configuration. It reports whether there was one.
+func (d *Daemon) fallBack(ctx context.Context) (started bool) {
+	next := slices.Clone(d.members)
+	for i, m := range next {
+		if ctx.Err() != nil || m.running() || m.err == nil || !m.onTrial() {
+			continue
+		}
+		d.o.Bridge.Log.Error().Str("database", m.db.Name).Err(m.err).Msg("the bridge cannot start with the new configuration, and goes back to the earlier one")
+		m.stop() // its guard
+		next[i] = d.newMember(m.fallback.cfg, m.fallback.db, false)
+		next[i].bridge.Succeed(m.bridge)
+		d.start(ctx, next[i])
+		d.noteReload(m.err)
+		started = true
+	}
+	d.setMembers(ctx, next)
+	return started
+}
+
+// result returns the errors of the members, which must have ended.
+func (d *Daemon) result() error {
+	var errs []error
+	for _, m := range d.members {
+		errs = append(errs, m.err)
+	}
+	return errors.Join(errs...)
+}
+
+// newMember creates a member, and does not start it. isFirst is false after a reload.
+func (d *Daemon) newMember(cfg *config.Config, db config.Database, isFirst bool) *member {
+	m := &member{cfg: cfg, db: db, stop: func() {}, ended: make(chan struct{})}
+	entries := d.o.Entries.WithWatch() // the bridge and the presence share it
+	settings := d.shareOf(cfg, db, d.o.Bridge.Log)
+
+	options := d.o.Bridge
+	options.Settings = settings
+	options.CountDeadLetters = options.Until == 0
+	options.Compares = true
+	options.Recovers = d.o.Recover
+	options.OtherLeader = m.otherLeader
+	if isFirst { // the command line allows these only once
+		options.AcceptGap = d.o.Bridge.AcceptGap
+		options.AdoptSlot = d.o.Bridge.AdoptSlot
+	}
+
+	m.bridge = bridge.New(entries, options)
+	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.entries, d.gauges)
+	m.presence = d.newPresence(m, entries, settings)
+	return m
+}
+
+// logOf returns the log for the work beside a member's bridge.
+func (d *Daemon) logOf(m *member) zerolog.Logger {
+	return d.o.Bridge.Log.With().Str("database", m.db.Name).Logger()
+}
+
+// entries returns the databases that the process has now. A member that a reload has left alone has an older list.
+func (d *Daemon) entries() (all []config.Database) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, m := range d.members {
+		all = append(all, m.db)
+	}
+	return all
+}
+
+// open returns the member's database for the work of a command.
+func (d *Daemon) open(m *member) database.DB {
+	return d.o.Entries.Open(d.shareOf(m.cfg, m.db, d.logOf(m)))
+}
+
+// shareOf returns the settings of db, with its share of the memory of the process.
+func (d *Daemon) shareOf(cfg *config.Config, db config.Database, log zerolog.Logger) database.Settings {
+	settings := database.SettingsOf(cfg, db, log)
+	settings.Use = pg.Task // a lasting process uses no connection again
+	settings.Tracer = d.o.Tracer
+	settings.Databases = len(cfg.Databases)
+	return settings
+}
+
+// start runs the member's bridge until ctx ends, or the member is stopped.
+func (d *Daemon) start(ctx context.Context, m *member) {
+	ctx, m.stop = context.WithCancel(ctx)
+	m.began = time.Now()
+	m.earlierSessions = m.bridge.Status().Sessions
+	d.running.Go(func() { d.runMember(ctx, m) })
+}
+
+// runMember runs the bridge, and reports its end. After a failure it keeps guarding the slot,
+// whose WAL grows while the other databases continue.
+func (d *Daemon) runMember(ctx context.Context, m *member) {
+	defer m.stop()
+	m.err = d.runBridge(ctx, m)
+	m.noteStop(ctx)
+	isRefused := errors.Is(m.err, edit.ErrRefused) // the slots of such a file may be another deployment's
+	needsGuard := m.err != nil && !isRefused
+
+	close(m.ended)
+	select {
+	case d.ended <- struct{}{}:
+	default: // the daemon has yet to read an earlier signal
+	}
+	if needsGuard {
+		_ = m.bridge.Guard(ctx) // it never fails
+	}
+}
+
+// runBridge runs the bridge. Unless it ends at an LSN, the upkeep and the proof of readiness run beside it.
+func (d *Daemon) runBridge(ctx context.Context, m *member) error {
+	if endsAtLSN := d.o.Bridge.Until != 0; endsAtLSN {
+		return d.runAndRecover(ctx, m)
+	}
+	ignoreError := func(error) {}
+	proveReady := func(ctx context.Context) error {
+		m.ready.prove(ctx, m.presence.DB, d.readyChecks, m.bridge.Status, d.logOf(m))
+		return nil
+	}
+	stopUpkeep := wait.Background(ctx, ignoreError, m.upkeep.run)
+	defer stopUpkeep()
+	stopProof := wait.Background(ctx, ignoreError, proveReady)
+	defer stopProof()
+	return d.runAndRecover(ctx, m)
+}
+
+// ShowLoss waits until each Prometheus has seen a lost slot or a gap, if there is one, or until ctx ends.
+func (d *Daemon) ShowLoss(ctx context.Context) {
+	s, since := &d.scrapes, time.Now()
+	lost := slices.ContainsFunc(d.Statuses(), func(s monitor.Status) bool { return s.State == monitor.SlotLost || s.State == monitor.InGap })
+	if !lost || !s.expected(since) || ctx.Err() != nil {
+		return
+	}
+	d.o.Bridge.Log.Info().Msg("walferry ends after the next scrape of its metrics, so that an alert can tell why")
+	for waiting := true; waiting; {
+		waiting = s.expected(since) // one more tick lets the answer leave
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(250 * time.Millisecond):
+		}
+	}
 }

@@ -7,15 +7,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/instance"
-	"github.com/walferry/walferry/internal/lib/pg"
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/source/edit"
 )
 
@@ -48,102 +47,6 @@ type member struct {
 
 // trial is how long after a reload a bridge that cannot start goes back to its earlier configuration.
 const trial = time.Minute
-
-// newMember creates a member, and does not start it. isFirst is false after a reload.
-func (d *Daemon) newMember(cfg *config.Config, db config.Database, isFirst bool) *member {
-	m := &member{cfg: cfg, db: db, stop: func() {}, ended: make(chan struct{})}
-	entries := d.o.Entries.WithWatch() // the bridge and the presence share it
-	settings := d.shareOf(cfg, db, d.o.Bridge.Log)
-
-	options := d.o.Bridge
-	options.Settings = settings
-	options.CountDeadLetters = options.Until == 0
-	options.Compares = true
-	options.Recovers = d.o.Recover
-	options.OtherLeader = m.otherLeader
-	if isFirst { // the command line allows these only once
-		options.AcceptGap = d.o.Bridge.AcceptGap
-		options.AdoptSlot = d.o.Bridge.AdoptSlot
-	}
-
-	m.bridge = bridge.New(entries, options)
-	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.entries, d.gauges)
-	m.presence = d.newPresence(m, entries, settings)
-	return m
-}
-
-// logOf returns the log for the work beside a member's bridge.
-func (d *Daemon) logOf(m *member) zerolog.Logger {
-	return d.o.Bridge.Log.With().Str("database", m.db.Name).Logger()
-}
-
-// entries returns the databases that the process has now. A member that a reload has left alone has an older list.
-func (d *Daemon) entries() (all []config.Database) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, m := range d.members {
-		all = append(all, m.db)
-	}
-	return all
-}
-
-// open returns the member's database for the work of a command.
-func (d *Daemon) open(m *member) database.DB {
-	return d.o.Entries.Open(d.shareOf(m.cfg, m.db, d.logOf(m)))
-}
-
-// shareOf returns the settings of db, with its share of the memory of the process.
-func (d *Daemon) shareOf(cfg *config.Config, db config.Database, log zerolog.Logger) database.Settings {
-	settings := database.SettingsOf(cfg, db, log)
-	settings.Use = pg.Task // a lasting process uses no connection again
-	settings.Tracer = d.o.Tracer
-	settings.Databases = len(cfg.Databases)
-	return settings
-}
-
-// start runs the member's bridge until ctx ends, or the member is stopped.
-func (d *Daemon) start(ctx context.Context, m *member) {
-	ctx, m.stop = context.WithCancel(ctx)
-	m.began = time.Now()
-	m.earlierSessions = m.bridge.Status().Sessions
-	d.running.Go(func() { d.runMember(ctx, m) })
-}
-
-// runMember runs the bridge, and reports its end. After a failure it keeps guarding the slot,
-// whose WAL grows while the other databases continue.
-func (d *Daemon) runMember(ctx context.Context, m *member) {
-	defer m.stop()
-	m.err = d.runBridge(ctx, m)
-	m.noteStop(ctx)
-	isRefused := errors.Is(m.err, edit.ErrRefused) // the slots of such a file may be another deployment's
-	needsGuard := m.err != nil && !isRefused
-
-	close(m.ended)
-	select {
-	case d.ended <- struct{}{}:
-	default: // the daemon has yet to read an earlier signal
-	}
-	if needsGuard {
-		_ = m.bridge.Guard(ctx) // it never fails
-	}
-}
-
-// runBridge runs the bridge. Unless it ends at an LSN, the upkeep and the proof of readiness run beside it.
-func (d *Daemon) runBridge(ctx context.Context, m *member) error {
-	if endsAtLSN := d.o.Bridge.Until != 0; endsAtLSN {
-		return d.runAndRecover(ctx, m)
-	}
-	ignoreError := func(error) {}
-	proveReady := func(ctx context.Context) error {
-		m.ready.prove(ctx, m.presence.DB, d.readyChecks, m.bridge.Status, d.logOf(m))
-		return nil
-	}
-	stopUpkeep := wait.Background(ctx, ignoreError, m.upkeep.run)
-	defer stopUpkeep()
-	stopProof := wait.Background(ctx, ignoreError, proveReady)
-	defer stopProof()
-	return d.runAndRecover(ctx, m)
-}
 
 // status is that of the bridge, with what the work beside it knows.
 func (m *member) status() monitor.Status {
@@ -189,4 +92,63 @@ func (m *member) changes(cfg *config.Config, db config.Database) []string {
 		keys = append(keys, key)
 	}
 	return keys
+}
+
+const (
+	// noteTimeout limits all of noteStop, which delays the exit.
+	noteTimeout = 10 * time.Second
+	// releaseTimeout is how long Postgres may take to notice that a session has ended.
+	releaseTimeout = 2 * time.Second
+)
+
+// noteStop stores why the member's bridge has ended, for `walferry status`. It stores only what that command cannot find out itself,
+// because a check notices when the cause is gone, and a note does not.
+func (m *member) noteStop(ctx context.Context) {
+	db := m.presence.DB
+	ended, failed := errors.AsType[*bridge.Error](m.err)
+	if !failed || db.Store == nil || ctx.Err() != nil {
+		return
+	}
+	if errors.Is(ended, edit.ErrRefused) { // the store may be that of another deployment
+		return
+	}
+	local := m.bridge.Status().Local
+	if local.Halt != nil && local.Halt.Event != nil { // the event has its own note
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
+	defer cancel()
+	// If the checks of a start pass, the stored values are also known to be those of this database.
+	if damage, err := database.Inspect(ctx, db); damage != nil || err != nil {
+		return
+	}
+	if !hasNoOtherHolder(ctx, db, local.Turn) {
+		return
+	}
+	stop := halt.Stop{Time: time.Now().UTC(), Reason: finding.Line(ended.Err), Hint: ended.Hint, Config: m.presence.Config}
+	if err := halt.WriteStop(ctx, db, stop); err != nil {
+		m.presence.Log.Debug().Err(err).Msg("the reason for the stop cannot be stored")
+	}
+}
+
+// hasNoOtherHolder reports whether the source is known to be free, or still held by the session that has had this turn.
+func hasNoOtherHolder(ctx context.Context, db database.DB, turn string) bool {
+	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
+	defer cancel()
+	own := instance.Instance{Record: instance.Record{Turn: turn}}
+	for ; ctx.Err() == nil; wait.For(ctx, releaseTimeout/10) {
+		if hold := db.PeekHold(ctx); hold != nil && (hold.Holder == "" || own.Holds(*hold)) {
+			return true
+		}
+	}
+	return false
+}
+
+func (m *member) otherLeader(ctx context.Context) string {
+	return instance.OtherLeader(ctx, m.presence.DB, m.presence.Process.ID)
+}
+
+func (m *member) sharesRecord(other *member) bool {
+	a, b := m.presence.DB, other.presence.DB
+	return a.Store != nil && b.Store != nil && a.Store.Place() == b.Store.Place() && a.CheckpointKey() == b.CheckpointKey()
 }

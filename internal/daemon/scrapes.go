@@ -1,15 +1,12 @@
 package daemon
 
 import (
-	"context"
 	"maps"
 	"net"
 	"net/http"
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/walferry/walferry/internal/health/monitor"
 )
 
 // scrapeGap is the longest time between two scrapes that the process waits for: Prometheus' default interval, and some slack.
@@ -45,22 +42,4 @@ func (s *scrapes) expected(since time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.ContainsFunc(slices.Collect(maps.Values(s.last)), func(at time.Time) bool { return at.Before(since) && time.Since(at) < scrapeGap })
-}
-
-// ShowLoss waits until each Prometheus has seen a lost slot or a gap, if there is one, or until ctx ends.
-func (d *Daemon) ShowLoss(ctx context.Context) {
-	s, since := &d.scrapes, time.Now()
-	lost := slices.ContainsFunc(d.Statuses(), func(s monitor.Status) bool { return s.State == monitor.SlotLost || s.State == monitor.InGap })
-	if !lost || !s.expected(since) || ctx.Err() != nil {
-		return
-	}
-	d.o.Bridge.Log.Info().Msg("walferry ends after the next scrape of its metrics, so that an alert can tell why")
-	for waiting := true; waiting; {
-		waiting = s.expected(since) // one more tick lets the answer leave
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(250 * time.Millisecond):
-		}
-	}
 }

@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"context"
 	"net"
 	"sync/atomic"
 	"time"
@@ -20,15 +19,6 @@ type limitedConn struct {
 	log      zerolog.Logger
 	suspect  func() bool
 	answered atomic.Bool
-}
-
-func (u *upkeep) dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	sessions := u.status().Sessions
-	conn, err := (&net.Dialer{Timeout: shortSilence}).DialContext(ctx, network, addr)
-	if err != nil {
-		return nil, err
-	}
-	return &limitedConn{Conn: conn, log: u.db.Log, suspect: func() bool { return u.status().Sessions != sessions }}, nil
 }
 
 // Read has a timer of its own, because pgx uses the deadlines of the connection.

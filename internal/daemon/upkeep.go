@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"errors"
+	"net"
 	"sync/atomic"
 	"time"
 
@@ -243,4 +244,13 @@ func withHint(line *zerolog.Event, err error) *zerolog.Event {
 		line = line.Str("hint", explained.Hint)
 	}
 	return line.Err(err)
+}
+
+func (u *upkeep) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	sessions := u.status().Sessions
+	conn, err := (&net.Dialer{Timeout: shortSilence}).DialContext(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	return &limitedConn{Conn: conn, log: u.db.Log, suspect: func() bool { return u.status().Sessions != sessions }}, nil
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
@@ -16,41 +15,12 @@ import (
 // historyTimeout limits the read of the checkpoint for the choice of a server.
 const historyTimeout = 5 * time.Second
 
-// CheckpointDecides reports whether the checkpoint can tell servers apart. In the database of the events, each server has its own.
-func (db DB) CheckpointDecides() bool {
-	isInside := db.State.Store == config.StorePostgres && !db.State.Elsewhere()
-	return db.Store != nil && !isInside
-}
-
 // History is what the stored values say of the server that walferry has read last. The zero value says nothing.
 type History struct {
 	Timeline pg.Timeline
 	Values   state.Values
 
 	source source.Source
-}
-
-// HistoryIn returns the History that values have.
-func (db DB) HistoryIn(values state.Values) History {
-	if !db.CheckpointDecides() {
-		return History{}
-	}
-	src := db.Source()
-	return History{Timeline: src.Timeline(values), Values: values, source: src}
-}
-
-// History reads the History. It fences nobody.
-func (db DB) History(ctx context.Context) (History, error) {
-	if !db.CheckpointDecides() {
-		return History{}, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
-	defer cancel()
-	values, err := db.Store.Read(ctx)
-	if err != nil {
-		return History{}, err
-	}
-	return db.HistoryIn(values), nil
 }
 
 // Check fails with a gap if the server that cfg leads to is an old primary.

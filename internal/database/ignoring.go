@@ -24,24 +24,6 @@ type Ignoring struct {
 // maxDecided limits the remembered names of a source, and the length of each.
 const maxDecided = 1000
 
-// Ignoring returns nil if ignore.topics is empty.
-func (o Settings) Ignoring() *Ignoring {
-	if len(o.Database.Ignore.Topics) == 0 {
-		return nil
-	}
-	i := &Ignoring{db: &o.Database, sources: o.Routes(), tables: slices.Concat(o.Database.Outbox, o.Database.Patterns)}
-	for range i.sources {
-		i.decided = append(i.decided, map[string]bool{})
-	}
-	return i
-}
-
-// TopicNamings returns those of the configuration, without the tables that Resolve has added.
-func (o Settings) TopicNamings() []config.TopicNaming {
-	o.Database.Outbox = o.ConfiguredOutbox()
-	return config.TopicNamings(&o.Database)
-}
-
 // Event reports whether ev is ignored. broken is nil, or the error with which it was read.
 func (i *Ignoring) Event(ev *decode.Event, broken error) bool {
 	return i != nil && hasValues(ev, broken) && i.ignores(ev.Source, ev)

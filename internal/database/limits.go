@@ -3,8 +3,6 @@ package database
 import (
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/replication"
-	"github.com/walferry/walferry/sink/kafka"
 )
 
 // Limits are the memory limits for one database. Each database in a process gets an equal, fixed share, so no lock is needed and none can starve
@@ -44,20 +42,6 @@ const (
 	leastChunks  = 4 << 10
 	leastBatch   = 1000
 )
-
-// Limits returns the limits of the database.
-func (o Settings) Limits() Limits {
-	n := max(1, o.Databases)
-	moreRecords := max(int(o.Kafka.MaxBuffered)-defaultBuffered, 0) / recordBytes
-	records := processRecords + moreRecords - (n-1)*recordsPerDatabase
-	return Limits{
-		Read:     max(replication.ReadBuffer/n, leastRead),
-		Buffered: max(int(o.Kafka.MaxBuffered)/n, int(o.Kafka.MaxRecord)+kafka.BatchOverhead), // the largest allowed record must fit
-		Records:  max(records/n, leastRecords),
-		Chunks:   max(processChunks/n, leastChunks) + moreRecords/n,
-		Batch:    max(processBatch/n, leastBatch),
-	}
-}
 
 // MaxLetter returns the size of the largest event that becomes a dead letter without a person's decision. It is not divided among the databases,
 // because adding a database must not change what on_poison does.

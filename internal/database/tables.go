@@ -8,7 +8,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/table"
@@ -17,66 +16,6 @@ import (
 // Resolved has the outbox tables of an entry as the catalog has them: with the matches of its patterns, and with the order of their rows.
 // Only it has the queries for all rows, so no command can read rows and overlook a table. Resolve and OpenTables return it.
 type Resolved struct{ settings Settings }
-
-// OpenTables takes a snapshot of the database, and then calls Resolve in it, so that db has every table that the snapshot sees.
-func (db *DB) OpenTables(ctx context.Context) (_ *table.Snapshot, tables *Resolved, _ error) {
-	cfg, err := db.PG.Target(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	open := table.Open
-	if db.Pooled {
-		open = table.OpenPooled
-	}
-	snapshot, err := open(ctx, cfg, "")
-	if err != nil {
-		return nil, nil, err
-	}
-	err = snapshot.With(func(conn *pgx.Conn) (err error) {
-		tables, err = db.Resolve(ctx, conn)
-		return err
-	})
-	if err != nil {
-		snapshot.Close(ctx)
-		return nil, nil, err
-	}
-	return snapshot, tables, nil
-}
-
-// Resolve adds the tables that match Database.Patterns now to Database.Outbox. Like the bridge, it ignores a table that is
-// neither published nor written to. It also finds the Order of each table.
-func (o *Settings) Resolve(ctx context.Context, conn *pgx.Conn) (*Resolved, error) {
-	return o.resolve(ctx, conn, false)
-}
-
-// ResolveAll is like Resolve, but ignores no table.
-func (o *Settings) ResolveAll(ctx context.Context, conn *pgx.Conn) (*Resolved, error) {
-	return o.resolve(ctx, conn, true)
-}
-
-func (o *Settings) resolve(ctx context.Context, conn *pgx.Conn, all bool) (*Resolved, error) {
-	if err := o.resolvePatterns(ctx, conn, all); err != nil {
-		return nil, err
-	}
-	if err := o.resolveOrder(ctx, conn); err != nil {
-		return nil, err
-	}
-	return &Resolved{*o}, nil
-}
-
-// ConfiguredOutbox returns Database.Outbox without the entries that Resolve has added.
-func (o Settings) ConfiguredOutbox() []config.Outbox {
-	return o.Database.Outbox[:len(o.Database.Outbox)-o.matched]
-}
-
-// Query returns the query for the rows of one table, by its index in Database.Outbox.
-func (o Settings) Query(i int) table.Query {
-	t := o.Database.Outbox[i]
-	order := o.OrderOf(t)
-	return table.Query{
-		Table: o.Table(t), Source: i, OrderColumn: order.Column, Inferred: order.Inferred, Large: LargeRows(o), Match: o.Matches[t.Table],
-	}
-}
 
 // Queries returns a query for all rows of each outbox table.
 func (r *Resolved) Queries() (queries []table.Query) {

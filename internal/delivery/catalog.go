@@ -3,7 +3,6 @@ package delivery
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -120,35 +119,6 @@ func partsSQL() string {
 	order by depth`
 }
 
-// Look compares the parts of the followed tables with the catalog, and notes the differences for the next checkpoint.
-// It returns the names of the parts that may have got rows which the slot did not send. The sooner it sees a change,
-// the fewer rows are in doubt. It changes settings of conn.
-func (s *Streak) Look(ctx context.Context, conn *pgx.Conn) (added []string, err error) {
-	_, added, err = s.look(ctx, conn)
-	return added, err
-}
-
-// look is Look, and also returns what the catalog shows.
-func (s *Streak) look(ctx context.Context, conn *pgx.Conn) (now []catalogRow, added []string, err error) {
-	s.looking.Lock() // otherwise an older result could replace a newer one
-	defer s.looking.Unlock()
-	s.mu.Lock()
-	tables := slices.Sorted(maps.Keys(s.Tables))
-	known := s.parts
-	s.mu.Unlock()
-	if len(tables) == 0 {
-		return nil, nil, nil
-	}
-	if now, err = readParts(ctx, conn, tables, s.publication); err != nil {
-		return nil, nil, fmt.Errorf("look up changes of the outbox tables: %w", err)
-	}
-	changed := compareParts(known, now)
-	if err := omitEmptyParts(ctx, conn, changed); err != nil {
-		return nil, nil, fmt.Errorf("look up changes of the outbox tables: %w", err)
-	}
-	return now, s.replaceParts(now, changed), nil
-}
-
 // readParts returns the result of partsSQL. It changes settings of conn.
 func readParts(ctx context.Context, conn *pgx.Conn, tables []string, publication string) ([]catalogRow, error) {
 	if err := database.SetForCatalog(ctx, conn); err != nil {
@@ -158,33 +128,8 @@ func readParts(ctx context.Context, conn *pgx.Conn, tables []string, publication
 	return pgx.CollectRows(rows, pgx.RowToStructByName[catalogRow])
 }
 
-// replaceParts replaces s.parts by the parts that the catalog shows now. It returns the names of the parts that have
-// new rows in doubt.
-func (s *Streak) replaceParts(now []catalogRow, changed map[uint32]differences) (added []string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	parts := make(map[uint32]part, len(now))
-	for i := range now {
-		row := &now[i]
-		before := s.parts[row.OID]
-		after := s.updatedPart(before, row, changed[row.OID])
-		parts[row.OID] = after
-
-		followed := s.Tables[row.Table]
-		mayHaveGotRows := after.Added != before.Added
-		if followed != nil && mayHaveGotRows && after.Added.unchecked(followed) {
-			added = append(added, row.Name)
-		}
-	}
-	if !maps.Equal(parts, s.parts) {
-		s.parts = parts
-		s.encoded = nil
-	}
-	return added
-}
-
 // omitEmptyParts removes the empty parts from changed, because no row of theirs can be unsent. If a part is locked, it removes nothing.
-// On Postgres 14, it keeps a part that ever had a row: see skipped.go.
+// On Postgres 14, it keeps a part that ever had a row: see Streak.StaleUntil.
 func omitEmptyParts(ctx context.Context, conn *pgx.Conn, changed map[uint32]differences) error {
 	if len(changed) == 0 {
 		return nil

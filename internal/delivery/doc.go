@@ -22,7 +22,7 @@
 //
 //	rule.go, state.go       the rule, and the states of an event
 //	facts.go, evidence*.go  from a row to its Facts
-//	streak.go, follow.go    the Streak, and how the bridge extends it
+//	streak.go               the Streak, and how the bridge extends it
 //	polled.go               what replaces the Streak with polling
 //	doubts.go, parts.go     DDL and updates that put the Streak in doubt
 //	topics.go, loss*.go     deleted topics, and the rows that went there

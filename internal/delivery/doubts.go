@@ -1,13 +1,6 @@
 package delivery
 
-import (
-	"context"
-	"slices"
-
-	"github.com/jackc/pgx/v5"
-
-	"github.com/walferry/walferry/replication"
-)
+import "slices"
 
 // doubts has what the catalog says against the streak of one outbox table: the reasons why a row may never have been
 // sent although its xmin is in a range.
@@ -22,38 +15,6 @@ type doubts struct {
 	created uint32
 	// excludable is part.Excludable of the outbox table.
 	excludable uint64
-}
-
-// inspect compares the streak with the server as it is now, and returns the value of Evidence.doubts. A table for which the
-// streak does not hold gets no entry.
-func (s *Streak) inspect(ctx context.Context, conn *pgx.Conn) (map[string]*doubts, error) {
-	server, err := replication.ReadServer(ctx, conn)
-	if err != nil || !s.isOn(server.SystemID, server.Timeline) {
-		return nil, err
-	}
-	now, _, err := s.look(ctx, conn)
-	if len(now) > 0 {
-		s.forgetIfRestored(now[0].Next)
-	}
-	all := map[string]*doubts{}
-	for i := range now {
-		row := &now[i]
-		t := s.Tables[row.Table]
-		p := s.parts[row.OID]
-		if t.OID != row.Root { // another table has taken the name
-			continue
-		}
-		if row.Parent == 0 {
-			all[row.Table] = &doubts{parts: map[uint32]part{}, created: row.Created, excludable: p.Excludable}
-		}
-		d := all[row.Table]
-		d.parts[row.OID] = p
-		d.rewriters = slices.Compact(append(d.rewriters, row.Rewriters...))
-		if p.Added.unchecked(t) {
-			d.added = append(d.added, row.Name)
-		}
-	}
-	return all, err
 }
 
 // mayBeUnsent reports whether the slot may never have sent a row, although the ranges of t contain its xmin.

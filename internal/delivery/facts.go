@@ -172,12 +172,6 @@ func (e *Evidence) mayHaveLost(name string, xid uint64) bool {
 	return inherited || t.owes() || t.OwesLost
 }
 
-// owes reports whether a command has looked at the rows, and has left some unaccounted for.
-func (t *tableStreak) owes() bool {
-	allChecked := t.XIDs.has(0) && t.XIDs.upTo(t.Checked-1) == 1
-	return t.Checked > 0 && !allChecked
-}
-
 // attached returns Facts.Attached. It is true for a table or partition of which nothing is known.
 func (e *Evidence) attached(header RowHeader) bool {
 	t := e.streak.Tables[header.Table]

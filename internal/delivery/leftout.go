@@ -2,7 +2,6 @@ package delivery
 
 import (
 	"bytes"
-	"context"
 	"encoding/binary"
 	"encoding/json"
 	"slices"
@@ -142,19 +141,6 @@ func (l *LeftOutRows) Values(db database.DB) state.Values {
 	return state.Values{state.LeftOutKey.Of(db.CheckpointKey()): value}
 }
 
-// LeftOutRows returns what a backfill has left out, or nil.
-func (s *Streak) LeftOutRows() (*LeftOutRows, error) {
-	if s.leftOutRows == nil {
-		return nil, nil
-	}
-	l := &LeftOutRows{}
-	if json.Unmarshal(s.leftOutRows, l) != nil || l.Version != version || slices.Contains(l.Tables, nil) {
-		return nil, hint.Errorf("find out who wrote it. If the rows are deleted, delete the value too",
-			"the stored value %s cannot be read, so it is not known which rows `walferry init` has left out", state.LeftOutKey.Of(s.key))
-	}
-	return l, nil
-}
-
 // has reports whether a row of the cluster with that system identifier is left out.
 func (l *LeftOutRows) has(row RowHeader, systemID string) bool {
 	if l == nil {
@@ -221,14 +207,3 @@ func (l *LeftOutRows) CheckSettled() error {
 const HowToRelease = "if consumers may lack them, `walferry replay --from-table --in-place` publishes them. " + thenSettle
 
 const thenSettle = "Once consumers have them, or if they do not need them: `walferry settle --assume-delivered`"
-
-// SettleLeftOutRows records a person's word that the rows that a backfill has left out may be deleted.
-func (s *Streak) SettleLeftOutRows(ctx context.Context, db database.DB) error {
-	l, err := s.LeftOutRows()
-	if l == nil || l.Settled {
-		return err
-	}
-	l.Settled = true
-	key := state.LeftOutKey.Of(db.CheckpointKey())
-	return state.Put(ctx, db.Store, key, l.Values(db)[key])
-}

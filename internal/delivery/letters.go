@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
@@ -216,4 +217,29 @@ func StateOf(l *state.Letter) State {
 		return Parked
 	}
 	return DeadLetter
+}
+
+// rowNames returns digests of the Key of a row, and of the row itself. They leave out the payload, whose text a
+// migration may change.
+func (o *Opener) rowNames(table string, ev *decode.Event) (key, name Digest) {
+	k := KeyOf(o.router, ev)
+	key = DigestOf(k.aggregate[:], binary.BigEndian.AppendUint64(nil, k.topic))
+	return key, DigestOf(key[:], []byte(table), ev.ID)
+}
+
+// Stub returns what is kept of the event of a closed letter: see state.Letter.Stub. Its summary tells the letter's row
+// from a later one with the same id. It has the shape and the digest of the standard columns, whose order does not
+// depend on the configuration. It is stored, so it must not change.
+func (o *Opener) Stub(l *state.Letter) []byte {
+	if l.IsPurged() { // a store may ask again if another purge has just moved the stub
+		return slices.Clone(l.WAL)
+	}
+	for ev := range o.Events(l) { //nolint:errcheck // an event that is broken counts too
+		if ev != nil && ev.Layout.Table != "" {
+			shape := shapeOf(ev)[:decode.StandardRoles]
+			content := contentOf(shape, ev)
+			return l.Stub(slices.Concat(shape, content[:]))
+		}
+	}
+	return l.Stub(nil)
 }

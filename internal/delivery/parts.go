@@ -1,12 +1,6 @@
 package delivery
 
-import (
-	"encoding/json"
-	"maps"
-	"time"
-
-	"github.com/walferry/walferry/internal/table"
-)
+import "encoding/json"
 
 // The xmin of a row proves that the slot has sent it only if the row was inserted into the outbox table, and has kept
 // that xmin. The catalog keeps no history that would tell. So the Streak stores what each part of a table looked like,
@@ -69,23 +63,6 @@ func (c change) unchecked(t *tableStreak) bool {
 	return c.By >= t.Checked
 }
 
-// noteAddedChecked ends the doubt about the rows that transactions below seen have added to parts, after a recovery has
-// accounted for all rows of a snapshot with that xmin.
-//
-// tableStreak.Checked cannot say so if an older row still waits in the slot, because that row would then count as
-// delivered. So the change is dated back to before checked. Its doubt returns if Checked is lowered. The caller holds s.mu.
-func (s *Streak) noteAddedChecked(checked, seen uint64) {
-	s.parts = maps.Clone(s.parts)
-	for oid, p := range s.parts {
-		wasSeen := p.Added.By < seen && p.Added.Until != forever
-		if wasSeen && p.Added.By >= checked {
-			p.Added.By = checked - 1
-			s.parts[oid] = p
-			s.encoded = nil
-		}
-	}
-}
-
 // mayBeUnsent reports whether the slot may never have sent a row of the part, although the ranges of t contain its
 // xmin. Either the row was written where the slot did not see it, or it is an older unsent row with a new xmin.
 func (p *part) mayBeUnsent(t *tableStreak, xid uint64) bool {
@@ -145,64 +122,6 @@ func mayBeRewritten(known map[uint32]part, row *catalogRow) bool {
 	return !row.Original || (tableIsKnown && row.Moved)
 }
 
-// updatedPart returns p with the present values of the catalog, and with the doubts that its differences raise. The
-// caller holds s.mu.
-func (s *Streak) updatedPart(p part, row *catalogRow, d differences) part {
-	p.Excludable = min(p.Excludable, row.Next) // the doubt about earlier rows outlasts the publication
-	if row.Excludable && row.Parent == 0 {
-		p.Excludable = forever
-	}
-	if d.rewritten != 0 {
-		p.Rewritten = s.extendChange(p.Rewritten, d.rewritten, row.Next)
-		if !row.Listed || row.Parent != 0 { // the rewrite may have been SET LOGGED
-			p.Added = s.extendChange(p.Added, d.rewritten, row.Next)
-		}
-	}
-	if d.statsReset {
-		until := row.Next
-		if p.Counting == 0 { // the part is seen for the first time, so the reset may be long ago
-			until = min(until, s.xidAfter(time.UnixMicro(row.Counting)))
-		}
-		p.Rewritten = change{By: max(p.Rewritten.By, until-1), Until: max(p.Rewritten.Until, until)}
-	}
-	if d.attached != 0 {
-		p.Added = s.extendChange(p.Added, d.attached, row.Next)
-		// A walsender of Postgres 14 that has skipped a row of a table goes on skipping it when it becomes a partition
-		// (rel_sync_cache_relation_cb).
-		if row.Version < 150000 && !row.Listed {
-			p.Added.Until = forever
-		}
-	}
-	p.File = row.File
-	p.Link = row.Link
-	p.Updated = p.Updated || row.Updated
-	p.Counting = row.Counting
-	return p
-}
-
-// extendChange returns c, extended by a change that transaction by has made.
-//
-// The affected rows are below next, the server's next transaction ID. A checkpoint from after the end of by gives a
-// lower limit, and so leaves fewer rows in doubt. The ID by itself is no limit, because a savepoint has a higher ID.
-func (s *Streak) extendChange(c change, by, next uint64) change {
-	for _, e := range s.index {
-		if xmin, xmax, ok := table.SnapshotLimits(e.Snapshot); ok && by < xmin && s.isOn(e.SystemID, e.Timeline) {
-			next = min(next, xmax)
-		}
-	}
-	return change{By: max(c.By, by), Until: max(c.Until, next)}
-}
-
-// xidAfter returns an ID above those of all transactions that had ended at a time, or forever if no checkpoint tells.
-func (s *Streak) xidAfter(at time.Time) uint64 {
-	for _, e := range s.index {
-		if _, xmax, ok := table.SnapshotLimits(e.Snapshot); ok && e.Time.After(at) && s.isOn(e.SystemID, e.Timeline) {
-			return xmax
-		}
-	}
-	return forever
-}
-
 // loadParts returns the stored parts of a cluster. Without them, each part is judged by what the catalog still shows.
 func loadParts(value []byte, systemID string) map[uint32]part {
 	var stored storedParts
@@ -211,3 +130,5 @@ func loadParts(value []byte, systemID string) map[uint32]part {
 	}
 	return stored.Parts
 }
+
+func (p part) mayBeSkipped() bool { return p.Added.Until == forever }

@@ -68,9 +68,6 @@ func owesAny(stored []byte) bool {
 	return json.Unmarshal(stored, &s) == nil && !s.Complete()
 }
 
-// ByRows reports whether each row shows if it is delivered, so that no ranges of transactions are stored.
-func (s *Streak) ByRows() bool { return s.classes != nil }
-
 // Class returns the value of table.Query.Class for schema.table, or "" unless it is polled.
 func (e *Evidence) Class(table string) string { return e.streak.classes[table] }
 

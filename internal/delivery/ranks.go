@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/spill"
@@ -140,12 +139,4 @@ func (r *Ranks) identify(l *state.Letter) (key, name Digest, ok bool) {
 		}
 	}
 	return key, name, false
-}
-
-// rowNames returns digests of the Key of a row, and of the row itself. They leave out the payload, whose text a
-// migration may change.
-func (o *Opener) rowNames(table string, ev *decode.Event) (key, name Digest) {
-	k := KeyOf(o.router, ev)
-	key = DigestOf(k.aggregate[:], binary.BigEndian.AppendUint64(nil, k.topic))
-	return key, DigestOf(key[:], []byte(table), ev.ID)
 }

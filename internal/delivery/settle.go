@@ -134,18 +134,6 @@ func (s *Settlement) CheckCounts(now *Streak) error {
 	return nil
 }
 
-// applyStoredSettlement applies a stored Settlement, and returns it. It does nothing and returns nil if the value is
-// missing, is unreadable, or belongs to another streak. adapt first fits it to the tables that have its names now.
-func (r *streakRecord) applyStoredSettlement(value []byte, adapt func(*Settlement, map[string]*tableStreak)) *Settlement {
-	var s Settlement
-	if json.Unmarshal(value, &s) != nil || s.Version != version || s.Streak != r.ID {
-		return nil
-	}
-	adapt(&s, r.Tables)
-	r.applySettlement(&s)
-	return &s
-}
-
 // leaveOutReplaced removes each name that has passed to another table, whose rows the command has not seen.
 func (s *Settlement) leaveOutReplaced(tables map[string]*tableStreak) {
 	for name, t := range tables {
@@ -185,32 +173,6 @@ func (s *Settlement) owesOthers(tables map[string]*tableStreak) bool {
 		}
 	}
 	return false
-}
-
-// Settle applies a Settlement directly. It is for a command that writes the checkpoint, and so stores the Streak
-// itself.
-func (s *Streak) Settle(by *Settlement) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.applySettlement(by)
-	s.encoded = nil
-	s.changed = true
-}
-
-// applySettlement adds all transactions below s.Checked to the ranges, and then takes the owed transactions out. So it
-// can also withdraw a proof.
-func (r *streakRecord) applySettlement(s *Settlement) {
-	r.Expired = s.Expired
-	r.Lost = s.Lost
-	r.Assumed = max(r.Assumed, s.Assumed)
-	for name, owed := range s.Owed {
-		if t := r.Tables[name]; t != nil {
-			t.XIDs.set(0, s.Checked, true)
-			t.XIDs.setAll(owed, false)
-			t.Checked = s.Checked
-			t.OwesLost = len(owed) > 0 && len(s.Lost) > 0
-		}
-	}
 }
 
 // HowToSettle says what a person can do about rows that are not known to be delivered. It works with every broker.

@@ -7,23 +7,6 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// Stub returns what is kept of the event of a closed letter: see state.Letter.Stub. Its summary tells the letter's row
-// from a later one with the same id. It has the shape and the digest of the standard columns, whose order does not
-// depend on the configuration. It is stored, so it must not change.
-func (o *Opener) Stub(l *state.Letter) []byte {
-	if l.IsPurged() { // a store may ask again if another purge has just moved the stub
-		return slices.Clone(l.WAL)
-	}
-	for ev := range o.Events(l) { //nolint:errcheck // an event that is broken counts too
-		if ev != nil && ev.Layout.Table != "" {
-			shape := shapeOf(ev)[:decode.StandardRoles]
-			content := contentOf(shape, ev)
-			return l.Stub(slices.Concat(shape, content[:]))
-		}
-	}
-	return l.Stub(nil)
-}
-
 // summaryOf returns what Opener.Stub has kept of a row. For any other letter, it returns the shape and the content of
 // no columns.
 func summaryOf(l *state.Letter) (shape []byte, content Digest) {

@@ -23,17 +23,6 @@ func inAnyEpoch(xid uint64, doubted func(uint64) bool) bool {
 	return doubted(xid) || inEarlierEpoch(xid, doubted)
 }
 
-// mayHaveWrapped is inEarlierEpoch, unless a command has looked at the row under its present ID.
-func (t *tableStreak) mayHaveWrapped(xid uint64, doubted func(uint64) bool) bool {
-	return xid >= t.Checked && inEarlierEpoch(xid, doubted)
-}
-
-// lacks reports whether the ranges lack the ID of a row, or one that it may have had.
-func (t *tableStreak) lacks(xid uint64) bool {
-	outside := func(xid uint64) bool { return !t.XIDs.has(xid) }
-	return outside(xid) || t.mayHaveWrapped(xid, outside)
-}
-
 // WhyWrapped explains a table for which Evidence.DoubtsNewRows is true.
 const WhyWrapped = "Until then its new rows stay too, because after a wraparound of transaction IDs they cannot be told from older ones. " +
 	"With `audit: true`, the rows of future tables are released without repeats"

@@ -65,3 +65,6 @@ func ParsePosition(text string) (Position, error) {
 // InWAL reports whether p is a place in the WAL. A row that was read from its table has no position. If it becomes a dead letter, it gets one
 // with the commit LSN 0/0, which only names that dead letter.
 func (p Position) InWAL() bool { return p.CommitLSN != 0 }
+
+// IsRowName reports whether p is a result of RowName.
+func (p Position) IsRowName() bool { return p.Index != 0 && p == Position{Index: p.Index} }

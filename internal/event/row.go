@@ -6,6 +6,3 @@ const rowPrefix = "row/"
 
 // RowName returns the name of a polled event, from a hash of its row.
 func RowName(hash uint64) Position { return Position{Index: hash>>2 | 1} }
-
-// IsRowName reports whether p is a result of RowName.
-func (p Position) IsRowName() bool { return p.Index != 0 && p == Position{Index: p.Index} }

@@ -159,3 +159,52 @@ func (r *Record) advance(now time.Time) {
 		p.Reason = fmt.Sprintf("nothing has moved for %s: %s", time.Duration(p.Seconds)*time.Second, p.Cause)
 	}
 }
+
+// replaces reports whether i has taken the address or the source of another instance, which has given no sign of life since.
+func (i Instance) replaces(old Instance, now time.Time) bool {
+	hasSource := i.Leads() && old.Leads() && i.Status.Since.After(old.Seen) && now.Sub(i.Status.Since) > handOver
+	return !i.Is(old) && (i.tookAddressOf(old) || hasSource)
+}
+
+func (i Instance) tookAddressOf(old Instance) bool {
+	sameAddress := old.Admin != "" && i.Admin == old.Admin && i.Host == old.Host
+	return sameAddress && !i.Is(old) && i.Started.After(old.Seen)
+}
+
+// rank is higher the more an instance knows, and 0 if its record says nothing about the present.
+func (i Instance) rank(hold *source.Hold) int {
+	p, held := i.Status.Progress, hold != nil && hold.Holder != ""
+	outdated := !i.Self && hold != nil && (i.Leads() || held && i.Status.State.Halted())
+	switch {
+	case i.Self && i.Leads():
+		return 7
+	case held && i.Holds(*hold), hold == nil && i.Leads():
+		return 6
+	case outdated:
+		return 0
+	case i.Status.State.Halted():
+		return 5
+	case p.Is(guard.Stalled) && p.Side != guard.Other && p.Side != guard.Bridge:
+		return 4
+	case p.Alarming() && p.Side == guard.Bridge && !held && (hold != nil || i.Self):
+		return 3
+	case p.Is(guard.Stalled) && (held || i.Self):
+		return 2
+	case i.Self:
+		return 1
+	}
+	return 0
+}
+
+// gist changes when others must learn of it at once.
+func (r Record) gist() string {
+	s, p := r.Status, cmp.Or(r.Status.Progress, &guard.Judgement{})
+	return fmt.Sprintln(s.State, s.Ready, s.Hint, s.Lost, s.Behind >= lasting, p.Verdict, p.Side, r.Turn, r.Reload)
+}
+
+// figures changes when the bridge works. It has nothing that time changes, or the WAL of a record.
+func (r Record) figures() string {
+	s, p := r.Status, cmp.Or(r.Status.Progress, &guard.Judgement{})
+	return fmt.Sprintln(s.Events, s.IgnoredEvents, s.DeadLetters, s.Inflight, r.Rate, p.Cause, s.Ignored.All(), s.Pruned.Failed(), s.Pruned.Remaining(),
+		s.Synchronous, s.CatchUp.String(), cmp.Or(s.Retention, &monitor.RetentionStatus{}).Problem)
+}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
@@ -85,17 +84,6 @@ func parse(values state.Values, base string, beats heartbeats, now time.Time) (l
 // handOver is how long a live instance may take to record that it no longer leads.
 const handOver = 2 * time.Second
 
-// replaces reports whether i has taken the address or the source of another instance, which has given no sign of life since.
-func (i Instance) replaces(old Instance, now time.Time) bool {
-	hasSource := i.Leads() && old.Leads() && i.Status.Since.After(old.Seen) && now.Sub(i.Status.Since) > handOver
-	return !i.Is(old) && (i.tookAddressOf(old) || hasSource)
-}
-
-func (i Instance) tookAddressOf(old Instance) bool {
-	sameAddress := old.Admin != "" && i.Admin == old.Admin && i.Host == old.Host
-	return sameAddress && !i.Is(old) && i.Started.After(old.Seen)
-}
-
 // restarted reports whether l has a later process with the address and the pid of old, as after the restart of a container.
 // People could not tell the two apart.
 func (l List) restarted(old Instance) bool {
@@ -137,31 +125,6 @@ func (l List) Speaker(hold *source.Hold) (best *Instance) {
 		}
 	}
 	return best
-}
-
-// rank is higher the more an instance knows, and 0 if its record says nothing about the present.
-func (i Instance) rank(hold *source.Hold) int {
-	p, held := i.Status.Progress, hold != nil && hold.Holder != ""
-	outdated := !i.Self && hold != nil && (i.Leads() || held && i.Status.State.Halted())
-	switch {
-	case i.Self && i.Leads():
-		return 7
-	case held && i.Holds(*hold), hold == nil && i.Leads():
-		return 6
-	case outdated:
-		return 0
-	case i.Status.State.Halted():
-		return 5
-	case p.Is(guard.Stalled) && p.Side != guard.Other && p.Side != guard.Bridge:
-		return 4
-	case p.Alarming() && p.Side == guard.Bridge && !held && (hold != nil || i.Self):
-		return 3
-	case p.Is(guard.Stalled) && (held || i.Self):
-		return 2
-	case i.Self:
-		return 1
-	}
-	return 0
 }
 
 // differing describes the values that the live instances have for something, or returns "" if they have the same.

@@ -15,7 +15,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/wait"
@@ -200,19 +199,6 @@ func (p *Presence) count(r *Record) {
 	p.counted = *r
 	p.beatAt = time.Now()
 	p.update(func() { p.rate = r.Rate })
-}
-
-// gist changes when others must learn of it at once.
-func (r Record) gist() string {
-	s, p := r.Status, cmp.Or(r.Status.Progress, &guard.Judgement{})
-	return fmt.Sprintln(s.State, s.Ready, s.Hint, s.Lost, s.Behind >= lasting, p.Verdict, p.Side, r.Turn, r.Reload)
-}
-
-// figures changes when the bridge works. It has nothing that time changes, or the WAL of a record.
-func (r Record) figures() string {
-	s, p := r.Status, cmp.Or(r.Status.Progress, &guard.Judgement{})
-	return fmt.Sprintln(s.Events, s.IgnoredEvents, s.DeadLetters, s.Inflight, r.Rate, p.Cause, s.Ignored.All(), s.Pruned.Failed(), s.Pruned.Remaining(),
-		s.Synchronous, s.CatchUp.String(), cmp.Or(s.Retention, &monitor.RetentionStatus{}).Problem)
 }
 
 // store gives a sign of life, and looks after the records of the others.

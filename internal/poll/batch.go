@@ -2,6 +2,7 @@ package poll
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"hash/crc32"
 	"strconv"
@@ -147,4 +148,23 @@ func (v *values) load(row int, l *decode.Layout) {
 		l.Set(v.columns[i], v.data[start:end:end])
 		start = end
 	}
+}
+
+// advance returns the progress by snapshot after the passed rows of b.
+func (b *batch) advance(p Place) Place {
+	w := b.window
+	switch {
+	case b.passed == len(b.rows) && b.closes:
+		w.closeWindow()
+	case b.passed > 0:
+		w.After = b.rows[b.passed-1].place
+	default:
+		return p
+	}
+	p.Done, p.Next, p.After, p.Parts, p.NextParts, p.Detached = w.Done, w.Next, w.After, w.Parts, w.NextParts, w.Detached
+	if b.passed > 0 {
+		last := b.rows[b.passed-1].place
+		p.High = max(cmp.Or(p.High, last), last) // 0 may mean that no row is delivered
+	}
+	return p
 }

@@ -110,3 +110,8 @@ func (e Entry) explain(conn *pgx.Conn, err error) error {
 	}
 	return err
 }
+
+// askedSQL returns an SQL condition: TakeOver has asked for the lease. Each write of the keeper evaluates it.
+func (e Entry) askedSQL() string {
+	return fmt.Sprintf("exists (select from walferry_poll.pollers where name = %s and strpos(holder, %s) > 0)", literal(e.Name), literal(asked))
+}

@@ -14,7 +14,6 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery/deletion"
-	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
@@ -114,70 +113,6 @@ func (m marker) markSQL(conn *pgx.Conn, rows []rowID, then string) string {
 var markSettings = also("select "+toLocalZone, setLocal("lock_timeout", "500ms"), setLocal("work_mem", "16MB"),
 	setLocal("enable_seqscan", "off"), setLocal("enable_hashjoin", "off"), setLocal("enable_mergejoin", "off"))
 
-// mark marks or deletes the acknowledged rows of a table. Those that it cannot mark stay in the queue, so the reader leaves them out.
-func (k *keeper) mark(ctx context.Context, table int, now bool) error {
-	t, rows := &k.db.Tables[table], k.queue.toMark(table)
-	if len(rows) == 0 || !now && time.Now().Before(k.markAt[table]) {
-		return nil
-	}
-	if err := k.lease.noteFirstMark(ctx, k.conn, t); err != nil {
-		return err
-	}
-	k.expectMarks(t, len(rows))
-	counter := k.queue.counters[table]
-	result, err := k.writeMark(ctx, counter, marker{t}.markSQL(k.conn, rows, counter.unmarkedSQL(k.db.Entry)))
-	if err != nil {
-		return k.markFailed(ctx, table, err)
-	}
-	m, err := parseMarked(result)
-	if err != nil {
-		return fmt.Errorf("read the result of a mark in table %s: %w", t.SQLName(), err)
-	}
-	var left []rowID
-	for _, i := range m.Locked {
-		left = append(left, rows[i])
-	}
-	k.queue.marked(table, left)
-	counter.marked(m)
-	if len(left) < len(rows) {
-		delete(k.Failures, t.Name())
-	}
-	if len(left) == 0 || left[0] != rows[0] {
-		k.unmarkable[table].end()
-	}
-	if len(left) > 0 {
-		k.unmarkable[table].begin("delivered rows of table " + t.SQLName() + " cannot be marked: another transaction has locked them")
-	}
-	k.watches[table].marked(m.IDs)
-	k.notice(table, &changedRows, m.Changed)
-	return nil
-}
-
-// markFailed returns nil if the mark is to be tried again in this session. An SQLSTATE does not tell whether the lease has ended, because a trigger
-// may raise any. So a write without a mark decides that.
-func (k *keeper) markFailed(ctx context.Context, table int, cause error) error {
-	t := &k.db.Tables[table]
-	if k.conn.IsClosed() {
-		k.Failures[t.Name()]++
-		if k.Failures[t.Name()] >= markAttempts {
-			return k.giveUp(ctx, t, cause)
-		}
-		return fmt.Errorf("mark the delivered rows of table %s: %w", t.SQLName(), cause)
-	}
-	if _, err := k.write(ctx, ""); err != nil {
-		return t.explain(k.conn, err)
-	}
-	if e, ok := errors.AsType[*pgconn.PgError](cause); !ok || !passes(e) || isRaised(e) {
-		k.Failures[t.Name()]++
-		if k.Failures[t.Name()] >= markAttempts {
-			return k.giveUp(ctx, t, cause)
-		}
-	}
-	k.markAt[table] = time.Now().Add(markAgain << k.Failures[t.Name()])
-	k.unmarkable[table].begin(marker{t}.describeFailure(cause))
-	return nil
-}
-
 // isRaised reports whether PL/pgSQL code has chosen the SQLSTATE and the message.
 func isRaised(e *pgconn.PgError) bool { return e.Routine == "exec_stmt_raise" }
 
@@ -207,31 +142,6 @@ func (m marker) describeFailure(cause error) string {
 		return fmt.Sprintf("%s cannot be marked (SQLSTATE %s): %s", text, e.Code, e.Message)
 	}
 	return fmt.Sprintf("%s cannot be marked (SQLSTATE %s): the server's log says why", text, e.Code)
-}
-
-// giveUp returns the error that stops walferry. It uses a new connection, because the mark may have ended the keeper's.
-func (k *keeper) giveUp(ctx context.Context, t *Table, cause error) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finishTimeout)
-	defer cancel()
-	reason, refusal := marker{t}.describeFailure(cause), deletion.Refusal(cause)
-	if conn, err := k.db.Connect(ctx); err == nil {
-		defer pg.Disconnect(ctx, conn)
-		present := *t
-		if unfit, ok := errors.AsType[*hint.Error](present.Inspect(ctx, conn)); ok { // such as a missing right, for which it has a better hint
-			return unfit
-		}
-		if names := (marker{t}).reactions(ctx, conn); names != "" && refusal == nil {
-			reason += "; a mark runs " + names
-		}
-	}
-	cure := "correct outbox.progress, or the table's constraint, trigger or rule"
-	switch {
-	case refusal != nil:
-		cure = refusal.Hint
-	case match.NameMissingInFunction(cause):
-		cure = hint.SetSearchPath
-	}
-	return hint.Errorf(cure+": until then each start publishes these rows again", "%s", reason)
 }
 
 // reactions names the triggers and rules that a mark runs. It returns "" if there are none, or if they cannot be read.

@@ -1,13 +1,6 @@
 package poll
 
-import (
-	"fmt"
-	"time"
-
-	"github.com/dustin/go-humanize"
-
-	"github.com/walferry/walferry/internal/lib/finding"
-)
+import "time"
 
 const (
 	noticeFor = time.Hour // how long a Notice is shown after its last row
@@ -70,46 +63,3 @@ var (
 		of:    func(p *Place) *Notice { return &p.Truncated },
 	}
 )
-
-// Notices returns warnings about what the last poller has noticed in the table.
-func (r Rows) Notices() (found finding.List) {
-	t, p := r.table, r.place
-	for _, kind := range []*noticeKind{&ignoredRows, &changedRows, &deletedRows, &detachedParts, &truncations} {
-		if n := kind.of(&p); n.Rows > 0 && time.Since(n.Last) < noticeFor {
-			text := fmt.Sprintf(kind.found, humanize.Comma(n.Rows), t.SQLName()) + ", the last at " + n.Last.Format(time.RFC3339)
-			found.Add(finding.Warning, kind.name, text, kind.why, kind.cure)
-		}
-	}
-	return found
-}
-
-// notice counts and logs rows of a table. The next write stores them.
-func (k *keeper) notice(table int, kind *noticeKind, rows int64) {
-	if rows == 0 {
-		return
-	}
-	t := &k.db.Tables[table]
-	p := k.lease.Places[t.Name()]
-	n := kind.of(&p)
-	if time.Since(n.Last) >= noticeFor {
-		n.Rows = 0
-	}
-	n.Rows, n.Last = n.Rows+rows, time.Now().UTC()
-	k.lease.Places[t.Name()], k.noticed = p, true
-	if kind.counter != nil {
-		kind.counter(k.Poller).Add(float64(rows))
-	}
-	if k.mayLog(t.Name(), kind.found) {
-		k.Log.Warn().Str("table", t.Name()).Str("hint", kind.cure).Msg(fmt.Sprintf(kind.found, humanize.Comma(n.Rows), t.SQLName()) + ": " + kind.why)
-	}
-}
-
-// mayLog limits each warning about a table to one in logEvery.
-func (p *Poller) mayLog(table, warning string) bool {
-	key := [2]string{table, warning}
-	if time.Since(p.logged[key]) < logEvery {
-		return false
-	}
-	p.logged[key] = time.Now()
-	return true
-}

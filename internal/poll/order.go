@@ -1,18 +1,9 @@
 package poll
 
 import (
-	"context"
-	"fmt"
 	"regexp"
 	"slices"
 	"strings"
-
-	"github.com/jackc/pgx/v5"
-
-	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/lib/hint"
 )
 
 // IDs is what is known of the ids of a table.
@@ -57,48 +48,4 @@ func (ids IDs) Random() bool {
 		return randomDefault.MatchString(ids.Default)
 	}
 	return ids.haveVersion("4") && !ids.TimeOrdered()
-}
-
-// sortsByOwnOrder reports whether config.OwnOrder takes the place of the id. It does only if the table has an index of its pending rows on
-// that column, as `walferry init` creates it. Otherwise each poll would sort all rows that wait.
-func (t *Table) sortsByOwnOrder() bool {
-	own := t.Columns[config.OwnOrder]
-	allRowsWait := t.Progress.Column == ""
-	isIndexed := own.Partial || own.Indexed && allRowsWait
-	return t.Query.OrderColumn == "" && isIndexed && !t.countedID()
-}
-
-// SortingID returns the name of the id if that decides the order of the events of a key, and otherwise "". Call Describe first.
-func (t *Table) SortingID() string {
-	hasKey := t.Query.Table.Columns[decode.RoleAggregateID].Name != ""
-	if !hasKey || t.Query.OrderColumn != "" || t.sortsByOwnOrder() {
-		return ""
-	}
-	return t.id()
-}
-
-// CheckOrder returns an error if random ids may shuffle the events of a key. isSure is false for time-ordered ids.
-// Call Describe first. If conn may not read the rows, the catalog decides alone.
-func (t *Table) CheckOrder(ctx context.Context, conn *pgx.Conn) (_ *hint.Error, isSure bool) {
-	if t.SortingID() == "" || t.countedID() {
-		return nil, false
-	}
-	ids := IDs{Default: t.Columns[t.id()].Default}
-	rows, _ := t.query(ctx, conn, "set local statement_timeout = '3s';", fmt.Sprintf("select %s::text from %s limit 1000", column(t.id()), t.from()))
-	for _, row := range rows {
-		ids.Sample = append(ids.Sample, string(row[0]))
-	}
-	if !ids.mayShuffle() {
-		return nil, false
-	}
-	cure := "set outbox.order_column: " + config.OwnOrder
-	if _, has := t.Columns[config.OwnOrder]; !has {
-		cure = fmt.Sprintf("%s then %s. Or name a column whose values rise with each event of a key",
-			database.AddOrderSQL(database.Published(t.Query.Table)), cure)
-	}
-	what := "random ids and no order_column, so polling shuffles"
-	if !ids.Random() {
-		what = "no order_column, and its ids are partly random, so polling may shuffle"
-	}
-	return &hint.Error{Reason: "table " + t.SQLName() + " has " + what + " the events of a key", Hint: cure}, ids.Random()
 }

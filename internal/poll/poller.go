@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/rs/zerolog"
+	"golang.org/x/time/rate"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/audit"
@@ -268,3 +269,212 @@ func (p *Poller) AwaitChange(ctx context.Context, name event.Position) bool {
 }
 
 var errGone = errors.New("the row has changed")
+
+// The pause after LISTEN has failed doubles from the first to the second.
+const listenSoon, listenLatest = time.Second, 30 * time.Second
+
+// listen wakes the reader after each notification, until ctx ends. If that fails, rows only wait for the next poll.
+func (p *Poller) listen(ctx context.Context) {
+	var pause time.Duration
+	for said := false; p.db.Notify != "" && ctx.Err() == nil; _ = sleep(ctx, pause, nil) {
+		conn, err := p.db.Listen(ctx)
+		pause = min(max(2*pause, listenSoon), listenLatest)
+		if err == nil {
+			pause = listenSoon
+			if said {
+				p.Log.Info().Msg("poll.notify works again")
+			}
+			said = false
+		}
+		for err == nil {
+			wait.Wake(p.notified) // at first, for the rows from before LISTEN
+			if _, err = conn.WaitForNotification(ctx); err != nil {
+				pg.Disconnect(ctx, conn)
+			}
+		}
+		if !said && ctx.Err() == nil {
+			said = true
+			p.Log.Warn().Err(err).Msg("poll.notify has no effect for now: events wait for poll.interval")
+		}
+	}
+}
+
+// Notifications cause notifyBurst polls at once, and then one in each notifyEvery.
+const (
+	notifyEvery = 25 * time.Millisecond
+	notifyBurst = 4
+)
+
+// notifyPace limits the rate of the polls that notifications cause.
+type notifyPace struct {
+	limiter *rate.Limiter
+	planned time.Time // of the last such poll
+}
+
+func newNotifyPace() *notifyPace {
+	return &notifyPace{limiter: rate.NewLimiter(rate.Every(notifyEvery), notifyBurst)}
+}
+
+// next returns when to poll for a notification. Those that arrive until then share that poll.
+func (p *notifyPace) next(now time.Time) time.Time {
+	if now.After(p.planned) {
+		p.planned = now.Add(p.limiter.ReserveN(now, 1).DelayFrom(now))
+	}
+	return p.planned
+}
+
+// saveCopy copies the number of writes to the Store, until ctx ends, and then once more. An error only makes the progress copy older.
+func (p *Poller) saveCopy(ctx, finishing context.Context) {
+	if p.db.Store == nil {
+		return
+	}
+	notes, err := state.SharedNotes(p.db.Store)
+	if err != nil {
+		p.Log.Warn().Err(err).Msg(copyFailed)
+		return
+	}
+	defer notes.Close()
+	const warnAt = 2 // the first failure may only have found that an idle connection was closed
+	for told, failures := p.copiedWrites, 0; ; {
+		last := sleep(ctx, p.SaveEvery, nil) != nil
+		// Nothing fences these writes, so a poller on an old primary may replace the copy of its successor.
+		stored := p.db.progressCopy(p.Followed()).timeline()
+		wasReplaced := stored.Before(p.db.timeline)
+		isSuperseded := p.db.timeline.Before(stored)
+		if writes := p.writes.Load(); (writes != told || wasReplaced) && !isSuperseded {
+			err := p.db.saveCopy(finishing, notes, p.lease.ID, writes)
+			failures++
+			repeated := failures == warnAt
+			endsUnreported := last && failures < warnAt
+			if err == nil {
+				told = writes
+				failures = 0
+			} else if repeated || endsUnreported {
+				p.Log.Warn().Err(err).Msg(copyFailed)
+			}
+		}
+		if last {
+			return
+		}
+	}
+}
+
+// mayLog limits each warning about a table to one in logEvery.
+func (p *Poller) mayLog(table, warning string) bool {
+	key := [2]string{table, warning}
+	if time.Since(p.logged[key]) < logEvery {
+		return false
+	}
+	p.logged[key] = time.Now()
+	return true
+}
+
+// spare returns empty values, with the memory of earlier ones if there are any.
+func (p *Poller) spare() *values {
+	select {
+	case v := <-p.used:
+		return &values{data: v.data[:0], ends: v.ends[:0]}
+	default:
+		return &values{data: []byte{}} // so that no empty value is nil
+	}
+}
+
+func (p *Poller) recycle(b *batch) {
+	if cap(b.values.data) <= 4*batchBytes {
+		select {
+		case p.used <- b.values:
+		default:
+		}
+	}
+	b.values = nil
+}
+
+// ExtendBacklog makes Status.CaughtUp wait for all rows that are committed by now. It may be called at any time.
+func (p *Poller) ExtendBacklog() { p.backlog.Add(1) }
+
+// Status may be called at any time.
+func (p *Poller) Status() Status {
+	s := Status{Unacknowledged: p.unacknowledged.Load(), Oldest: p.queue.oldest(), CaughtUp: p.caughtUp.Load() > p.backlog.Load()}
+	waits := []*timedWait{&p.saving, &p.querying}
+	for i := range p.locked {
+		waits = append(waits, &p.locked[i], &p.unmarkable[i])
+	}
+	for _, w := range waits {
+		if reason := w.overdue(); reason != "" {
+			s.Waits = reason
+		}
+	}
+	return s
+}
+
+// everyTableWorks reports whether the poller has got on in each table that Postgres does not hold up.
+// Progress in one table says nothing about an error in another.
+func (p *Poller) everyTableWorks() bool {
+	for i := range p.locked {
+		isHeldUp := p.locked[i].overdue() != "" || p.unmarkable[i].overdue() != ""
+		if !p.queue.hasWorked(i) && !isHeldUp {
+			return false
+		}
+	}
+	return true
+}
+
+// Count makes the Poller keep totals. tables has an entry for each of its tables, or is nil if the audit is off.
+func (p *Poller) Count(ctx context.Context, conn *pgx.Conn, tables []*audit.Table) {
+	p.queue.counters = map[int]*counter{}
+	for i, audited := range tables {
+		if audited.Obstacle != "" {
+			continue
+		}
+		t := &p.db.Tables[i]
+		rows := t.At(p.lease.Places[t.Name()])
+		totals := rows.place.parse()
+		if !totals.Fit(audited) {
+			totals = audit.NewTotals(audited, rows.basis(ctx, conn, audited))
+		}
+		p.queue.counters[i] = &counter{table: audited, totals: totals, limit: min(periodsOfTable, periodsOfAll/len(tables))}
+	}
+	p.lease.Places.forgetTotals() // each write adds those of the counters
+}
+
+// Sending notes that the present row goes to the sink, as ev or as its dead letter. Only Output.Row may call it.
+func (p *Poller) Sending(ev *decode.Event) {
+	if c := p.queue.counters[ev.Source]; c != nil {
+		*p.sending = c.table.Row(ev)
+	}
+}
+
+// WithdrawTotals makes the next write forget all that was counted.
+func (p *Poller) WithdrawTotals() {
+	for _, c := range p.queue.counters {
+		c.withdrawn.Store(true)
+	}
+}
+
+// Watch notes which rows the tables have, so that Run can tell new ones. Call it before Run, with the same connection.
+func (p *Poller) Watch(ctx context.Context, conn *pgx.Conn) {
+	for i := range p.db.Tables {
+		p.look(ctx, conn, i)
+	}
+}
+
+// look returns the result of watch.look, or 0 after an error: events are published all the same.
+func (p *Poller) look(ctx context.Context, conn *pgx.Conn, table int) int64 {
+	t, w := &p.db.Tables[table], &p.watches[table]
+	nothingCommitted := p.commits.current() && w.quiet.lasts(&p.commits)
+	nothingMarked := len(w.ours) == 0
+	if nothingCommitted && nothingMarked {
+		w.due = time.Now().Add(watchEvery)
+		return 0
+	}
+	before := quiet{changes: p.commits.changes.Load(), at: time.Now()}
+	ignored, err := w.look(ctx, conn, t)
+	if err == nil && len(w.suspects) == 0 {
+		w.quiet = before
+	}
+	failed := err != nil && ctx.Err() == nil && !isLocked(err)
+	if failed && p.mayLog(t.Name(), "unwatched") {
+		p.Log.Warn().Err(err).Str("table", t.Name()).Msg("the newest rows cannot be read: rows that polling ignores may go unnoticed")
+	}
+	return ignored
+}

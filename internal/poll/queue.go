@@ -1,7 +1,6 @@
 package poll
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -111,25 +110,6 @@ func (q *queue) take(tables []Table, places Places) (rows int, final *batch) {
 		q.batches[0], q.batches = nil, q.batches[1:]
 	}
 	return rows, final
-}
-
-// advance returns the progress by snapshot after the passed rows of b.
-func (b *batch) advance(p Place) Place {
-	w := b.window
-	switch {
-	case b.passed == len(b.rows) && b.closes:
-		w.closeWindow()
-	case b.passed > 0:
-		w.After = b.rows[b.passed-1].place
-	default:
-		return p
-	}
-	p.Done, p.Next, p.After, p.Parts, p.NextParts, p.Detached = w.Done, w.Next, w.After, w.Parts, w.NextParts, w.Detached
-	if b.passed > 0 {
-		last := b.rows[b.passed-1].place
-		p.High = max(cmp.Or(p.High, last), last) // 0 may mean that no row is delivered
-	}
-	return p
 }
 
 // toMark returns the acknowledged rows of a table that are not marked. Only the keeper changes them.

@@ -6,7 +6,9 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/hint"
 )
 
@@ -94,5 +96,126 @@ func (r *Record) Ended() error {
 	return &hint.Error{
 		Err: ErrSwitched, Reason: ErrSwitched.Error(),
 		Hint: "use the configuration with slot and publication. If `walferry switch-to-wal` has not finished, run it again",
+	}
+}
+
+// Progress by snapshot assumes that a row enters the table in the transaction that its xid names. That is not so in two cases, and Place.Parts
+// records what is needed to notice them:
+//   - ATTACH PARTITION brings rows with old IDs. A snapshot therefore counts only for the partitions that were read with it.
+//   - While the trigger of StampSQL is off, an INSERT can give any ID. It is not known which rows those are, so the Record gets a Doubt.
+
+// Parts has the OIDs of a table and of its partitions. The value is the xmin of the part's trigger in pg_trigger, which changes whenever that is
+// disabled, enabled or created again. It is 0 if the trigger is missing or disabled. Places share a Parts, so it must not be changed.
+type Parts map[uint32]uint32
+
+// partsSQL returns an SQL expression for the Parts of the relations in an array, as JSON.
+func partsSQL(oids string) string {
+	return `(select pg_catalog.json_object_agg(part.oid, coalesce((select g.xmin::text::bigint from pg_catalog.pg_trigger g
+		where tgrelid = part.oid and tgname = '` + stampTrigger + `' and tgenabled in ('O', 'A')), 0)) from pg_catalog.unnest(` + oids + `) part(oid))`
+}
+
+func parseParts(text []byte) (p Parts, err error) {
+	err = json.Unmarshal(text, &p)
+	return p, err
+}
+
+func (p Parts) has(oid uint32) bool {
+	_, ok := p[oid]
+	return ok
+}
+
+// stamped reports whether each part has an enabled trigger.
+func (p Parts) stamped() bool { return !slices.Contains(slices.Collect(maps.Values(p)), 0) }
+
+// array returns the OIDs as an SQL literal.
+func (p Parts) array() string {
+	oids := strings.Trim(fmt.Sprint(slices.Sorted(maps.Keys(p))), "[]")
+	return "'{" + strings.ReplaceAll(oids, " ", ",") + "}'::oid[]"
+}
+
+// within returns those parts of p that other has too.
+func (p Parts) within(other Parts) Parts {
+	both := maps.Clone(p)
+	maps.DeleteFunc(both, func(oid, _ uint32) bool { return !other.has(oid) })
+	return both
+}
+
+// covers reports whether Done and Next count for all these parts, so that a query need not tell them apart.
+func (p *Place) covers(parts Parts) bool {
+	for oid := range parts {
+		_, detached := p.Detached[oid]
+		if detached || p.Parts != nil && !p.Parts.has(oid) || p.NextParts != nil && !p.NextParts.has(oid) {
+			return false
+		}
+	}
+	return true
+}
+
+// simplified returns a Place whose conditions can use an index. It is the same as p for these parts.
+func (p *Place) simplified(parts Parts) Place {
+	simple := *p
+	if p.covers(parts) {
+		simple.Parts, simple.NextParts, simple.Detached = nil, nil, nil
+	}
+	return simple
+}
+
+// closeWindow notes that all rows of the open window are delivered.
+func (p *Place) closeWindow() {
+	parts, detached := maps.Clone(p.NextParts), map[uint32]string{}
+	for oid, trigger := range p.Parts {
+		if !p.NextParts.has(oid) {
+			detached[oid] = p.Done
+			if earlier, ok := p.Detached[oid]; ok {
+				detached[oid] = earlier
+			}
+		}
+		parts[oid] = trigger
+	}
+	p.Done, p.Parts, p.Detached = p.Next, parts, detached
+	p.Next, p.NextParts, p.After = "", nil, 0
+}
+
+// triggerChanged reports whether the trigger of a known part was off since p has noted it. Detaching a partition drops its trigger.
+func (p *Place) triggerChanged(now Parts) bool {
+	for oid, trigger := range now {
+		if known, ok := p.Parts[oid]; ok && known != trigger {
+			return true
+		}
+	}
+	return false
+}
+
+// claimParts notes the present triggers. Progress without Parts counts for the partitions that the table has now.
+func (p *Place) claimParts(now Parts) {
+	if p.Parts == nil {
+		p.Parts = now
+	}
+	if p.Next != "" && p.NextParts == nil {
+		p.NextParts = now
+	}
+	p.Parts = maps.Clone(p.Parts)
+	maps.Copy(p.Parts, now.within(p.Parts))
+}
+
+// bySnapshot reports whether the table was last polled with progress by snapshot.
+func (p *Place) bySnapshot() bool {
+	return p.SystemID != "" && (p.Way == nil || p.Way.By == config.BySnapshot)
+}
+
+// usedLetters returns the place of the dead letters, or "" if there can be
+// none.
+func (r *Record) usedLetters() string {
+	if r.Writes == 0 {
+		return ""
+	}
+	return r.Letters
+}
+
+// forgetTotals removes the totals of all tables.
+func (places Places) forgetTotals() {
+	for name, p := range places {
+		p.Counted = Counted{}
+		places[name] = p
 	}
 }

@@ -15,10 +15,12 @@ import (
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/sink"
 )
 
 // Runner polls the tables of a database, in one session after another. It implements downstream.Runner.
@@ -166,4 +168,61 @@ func CheckHandedOver(ctx context.Context, conn *pgx.Conn, name string) error {
 		return source.ErrStillPolled
 	}
 	return err
+}
+
+func oldPrimaryGap(stored, server pg.Timeline) *GapError {
+	return &GapError{
+		Reason: fmt.Sprintf("the progress was stored on timeline %d, the server is on timeline %d and has never been on that", stored.ID, server.ID),
+		Hint:   hint.LeaveOldPrimary + afterRepair,
+
+		restored:   true,
+		oldPrimary: true,
+	}
+}
+
+// IsOldPrimary reports whether err says that the server is on an earlier timeline than the progress copy.
+func IsOldPrimary(err error) bool {
+	return match.When(func(e *GapError) bool { return e.oldPrimary })(err)
+}
+
+// WasSetBackByPromotion reports whether err says only that the progress is older than its copy, on a later timeline.
+func WasSetBackByPromotion(err error) bool {
+	return match.When(func(e *GapError) bool { return e.promoted })(err)
+}
+
+// connect returns a connection to a server that may be polled.
+func (r *Runner) connect(ctx context.Context, db *Database) (*pgx.Conn, error) {
+	conn, err := db.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.admit(ctx, conn); err != nil {
+		pg.Disconnect(ctx, conn)
+		return nil, err
+	}
+	return conn, nil
+}
+
+func (r *Runner) admit(ctx context.Context, conn *pgx.Conn) error {
+	server, err := ReadServer(ctx, conn)
+	if err != nil {
+		return err
+	}
+	id, err := pg.ReadTimelineID(ctx, conn.PgConn())
+	if err != nil {
+		return err
+	}
+	return r.Admit(ctx, conn, pg.Timeline{SystemID: server.SystemID, ID: id})
+}
+
+// otherLeaderError says that an instance still leads on an earlier timeline.
+type otherLeaderError struct{ instance string }
+
+func (e *otherLeaderError) Error() string {
+	return "the server is on a later timeline than the one that " + e.instance + " polls"
+}
+
+// Class implements source.Classified.
+func (e *otherLeaderError) Class() (sink.Class, string) {
+	return sink.Retry, "after a failover, wait until that instance has noticed it. " + guard.IfCopy(e.instance)
 }

@@ -15,36 +15,6 @@ type Status struct {
 	CaughtUp       bool      // the delivery of all rows that waited at the start, or at the last ExtendBacklog, is stored
 }
 
-// ExtendBacklog makes Status.CaughtUp wait for all rows that are committed by now. It may be called at any time.
-func (p *Poller) ExtendBacklog() { p.backlog.Add(1) }
-
-// Status may be called at any time.
-func (p *Poller) Status() Status {
-	s := Status{Unacknowledged: p.unacknowledged.Load(), Oldest: p.queue.oldest(), CaughtUp: p.caughtUp.Load() > p.backlog.Load()}
-	waits := []*timedWait{&p.saving, &p.querying}
-	for i := range p.locked {
-		waits = append(waits, &p.locked[i], &p.unmarkable[i])
-	}
-	for _, w := range waits {
-		if reason := w.overdue(); reason != "" {
-			s.Waits = reason
-		}
-	}
-	return s
-}
-
-// everyTableWorks reports whether the poller has got on in each table that Postgres does not hold up.
-// Progress in one table says nothing about an error in another.
-func (p *Poller) everyTableWorks() bool {
-	for i := range p.locked {
-		isHeldUp := p.locked[i].overdue() != "" || p.unmarkable[i].overdue() != ""
-		if !p.queue.hasWorked(i) && !isHeldUp {
-			return false
-		}
-	}
-	return true
-}
-
 // patience is how long Postgres may hold the poller up before the status says so. It leaves time for the next look, within five seconds.
 const patience = 5*time.Second - wait.IdlePeriod
 

@@ -1,13 +1,9 @@
 package poll
 
 import (
-	"context"
 	"time"
 
-	"github.com/jackc/pgerrcode"
-
 	"github.com/walferry/walferry/internal/delivery/readers"
-	"github.com/walferry/walferry/internal/lib/match"
 )
 
 // A row that is deleted before a poll reads it leaves no trace, except in Postgres' count of deleted rows. walferry announces its own deletions before
@@ -65,39 +61,4 @@ func (now *Removals) advance(was *Removals) (vanished readers.Removed) {
 	partitions := was.Expected.Partitions + max(now.Announced.Partitions-was.Announced.Partitions, 0)
 	now.Expected = readers.Removed{Rows: max(rows-left.Rows, 0), Partitions: max(partitions-left.Partitions, 0)}
 	return readers.Removed{Rows: max(left.Rows-rows, 0), Partitions: max(left.Partitions-partitions, 0)}
-}
-
-// watchRemovals notices rows that have left a table. After an error, the next look covers the same time.
-func (k *keeper) watchRemovals(ctx context.Context, i int) {
-	t := &k.db.Tables[i]
-	p := k.lease.Places[t.Name()]
-	was := p.Removals
-	now, err := t.readRemovals(ctx, k.conn, k.db.Entry.Name, was != nil)
-	if err != nil && !match.SQLState(pgerrcode.UndefinedTable, pgerrcode.InvalidSchemaName)(err) { // without the table of readers, nobody is registered
-		return
-	}
-	p.Removals = now
-	k.lease.Places[t.Name()] = p
-	k.noticed = k.noticed || (was == nil) != (now == nil)
-	if now == nil {
-		return
-	}
-	vanished := now.advance(was)
-	k.notice(i, &deletedRows, vanished.Rows)
-	k.notice(i, &detachedParts, vanished.Partitions)
-	if now.truncatedSince(was) {
-		k.notice(i, &truncations, 1)
-	}
-}
-
-// expectMarks adds to what Postgres is expected to count as deleted. Call it before a mark, because Postgres counts one that fails too.
-func (k *keeper) expectMarks(t *Table, rows int) {
-	p := k.lease.Places[t.Name()]
-	if p.Removals == nil || !p.Removals.MarksDelete {
-		return
-	}
-	r := *p.Removals // copies of the Place share it
-	r.Expected.Rows += int64(rows)
-	p.Removals = &r
-	k.lease.Places[t.Name()] = p
 }

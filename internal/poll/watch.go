@@ -84,31 +84,3 @@ func (w *watch) look(ctx context.Context, conn *pgx.Conn, t *Table) (ignored int
 	}
 	return ignored, nil
 }
-
-// Watch notes which rows the tables have, so that Run can tell new ones. Call it before Run, with the same connection.
-func (p *Poller) Watch(ctx context.Context, conn *pgx.Conn) {
-	for i := range p.db.Tables {
-		p.look(ctx, conn, i)
-	}
-}
-
-// look returns the result of watch.look, or 0 after an error: events are published all the same.
-func (p *Poller) look(ctx context.Context, conn *pgx.Conn, table int) int64 {
-	t, w := &p.db.Tables[table], &p.watches[table]
-	nothingCommitted := p.commits.current() && w.quiet.lasts(&p.commits)
-	nothingMarked := len(w.ours) == 0
-	if nothingCommitted && nothingMarked {
-		w.due = time.Now().Add(watchEvery)
-		return 0
-	}
-	before := quiet{changes: p.commits.changes.Load(), at: time.Now()}
-	ignored, err := w.look(ctx, conn, t)
-	if err == nil && len(w.suspects) == 0 {
-		w.quiet = before
-	}
-	failed := err != nil && ctx.Err() == nil && !isLocked(err)
-	if failed && p.mayLog(t.Name(), "unwatched") {
-		p.Log.Warn().Err(err).Str("table", t.Name()).Msg("the newest rows cannot be read: rows that polling ignores may go unnoticed")
-	}
-	return ignored
-}

@@ -20,7 +20,6 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
-	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
@@ -238,22 +237,4 @@ func (c *Command) Close() {
 	if c.out.letters != nil {
 		c.out.letters.Close()
 	}
-}
-
-// Lines tells a person what has become of the events that were not sent.
-func (c *Counts) Lines() (lines []string) {
-	say := func(n int64, text string) {
-		if n > 0 {
-			lines = append(lines, plural.Sprintf("%d event{|s} "+text, n))
-		}
-	}
-	say(c[delivery.DeadLetter], "{is a dead letter|are dead letters}: `walferry dlq list` says why, and `walferry dlq retry` publishes {it|them}")
-	say(c[delivery.Parked], "wait{s|} for a dead letter with {its|their} key")
-	say(c[delivery.Waiting], "{is|are} left to the bridge, which halts before an earlier event of {its|their} key")
-	say(c[delivery.HeldBack], "{is|are} left to polling, which publishes {it when it meets|them when they meet} progress.where")
-	say(c[delivery.Ignored], "{is|are} ignored, because {its topic matches|their topics match} ignore.topics")
-	say(c[delivery.Discarded], "{is|are} left out, because {its dead letter was|their dead letters were} discarded")
-	say(c[delivery.Superseded], "{is|are} left out as superseded: {its|their} topic is compacted, and a later event of {its|their} key was delivered")
-	say(c[delivery.Unknown], "{is|are} left out, because {its|their} topic is compacted, and may have had a later event of {its|their} key")
-	return lines
 }

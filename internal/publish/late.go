@@ -13,39 +13,6 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// AllowLateLetters lets s make dead letters of events in flight, if it is a broker.Refuser. stored is called serially for each, before its
-// event is done.
-func (p *Publisher) AllowLateLetters(s sink.Sink, stored func(*state.Letter)) {
-	refuser, ok := s.(broker.Refuser)
-	if !ok || p.LeftOut != nil || p.db.Letters == nil {
-		return
-	}
-	writer := p.db.Letters.Writer()
-	storer, ok := writer.(state.LetterStorer)
-	if !ok {
-		writer.Close()
-		return
-	}
-	_, parker := s.(broker.Parker)
-	_, command := p.out.(*direct) // its rows may move the place from which a key is parked
-	p.parker = parker && !command
-	refuser.UseFallbacks(&lateLetters{p: p, writer: storer, stored: stored, room: delivery.MaxParked - len(p.Parked)})
-}
-
-// sendParked has a broker.Parker store the letter of a parked event. If that is not possible, it returns the cause for an ordinary dead letter.
-func (p *Publisher) sendParked(ctx context.Context, it *Item) error {
-	if p.parker {
-		p.parking = true
-		err := p.out.Send(ctx, it.Event, it.At)
-		p.parking = false
-		eventIsRejected := err != nil && p.out.Failed() == nil && KindOf(p.db, err) != ""
-		if !eventIsRejected {
-			return err
-		}
-	}
-	return &route.PoisonError{EventRef: route.Ref(it.Event, ""), Kind: state.KindParked, Reason: whyParked}
-}
-
 // lateLetters implements broker.Fallbacks.
 //
 // The keys that it parks are not those of Publisher.Parked. Their later events still go to the sink, and become dead letters when it is their

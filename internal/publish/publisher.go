@@ -7,14 +7,18 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/compaction"
 	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/health/tracing"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/sink"
 )
 
 // Output sends what a Publisher has decided on.
@@ -293,4 +297,97 @@ func (p *Publisher) park(ctx context.Context, l *state.Letter, ev *decode.Event)
 func tooManyParked(l *state.Letter) error {
 	return hint.Errorf("correct what makes the dead letters, run `walferry dlq retry`, and start walferry while that waits; or turn park_keys off",
 		"event %s would park more than %d keys", l.Position, delivery.MaxParked)
+}
+
+// AllowLateLetters lets s make dead letters of events in flight, if it is a broker.Refuser. stored is called serially for each, before its
+// event is done.
+func (p *Publisher) AllowLateLetters(s sink.Sink, stored func(*state.Letter)) {
+	refuser, ok := s.(broker.Refuser)
+	if !ok || p.LeftOut != nil || p.db.Letters == nil {
+		return
+	}
+	writer := p.db.Letters.Writer()
+	storer, ok := writer.(state.LetterStorer)
+	if !ok {
+		writer.Close()
+		return
+	}
+	_, parker := s.(broker.Parker)
+	_, command := p.out.(*direct) // its rows may move the place from which a key is parked
+	p.parker = parker && !command
+	refuser.UseFallbacks(&lateLetters{p: p, writer: storer, stored: stored, room: delivery.MaxParked - len(p.Parked)})
+}
+
+// sendParked has a broker.Parker store the letter of a parked event. If that is not possible, it returns the cause for an ordinary dead letter.
+func (p *Publisher) sendParked(ctx context.Context, it *Item) error {
+	if p.parker {
+		p.parking = true
+		err := p.out.Send(ctx, it.Event, it.At)
+		p.parking = false
+		eventIsRejected := err != nil && p.out.Failed() == nil && KindOf(p.db, err) != ""
+		if !eventIsRejected {
+			return err
+		}
+	}
+	return &route.PoisonError{EventRef: route.Ref(it.Event, ""), Kind: state.KindParked, Reason: whyParked}
+}
+
+// trace starts the spans of an event, and reports whether it has any.
+func (p *Publisher) trace(ctx context.Context, it *Item) bool {
+	if !p.begun {
+		if p.db.Tracer != nil && !p.Spans.None {
+			p.tracer = newTracer(*p.db)
+		}
+		p.begun = true
+	}
+	t := p.tracer
+	ev := it.Event
+	if t == nil || it.Broken != nil || !t.maySample(ev) {
+		return false
+	}
+	t.message.Headers = t.message.Headers[:0]
+	t.bare = *ev
+	t.bare.Payload = nil
+	t.bare.Omitted = 0
+	t.bare.PayloadOmitted = 0
+	_ = t.headers.Fill(ctx, &t.message, &t.bare) // the sink will report the error, and the headers up to it count
+	e := tracing.Event{System: t.system, Database: t.db.Database.Name, ID: ev.ID, Position: ev.Position}
+	if topic, err := p.router.Topic(ev); err == nil {
+		e.Topic = p.Spans.TopicPrefix + topic
+	}
+	if ev.Layout.Table != "" {
+		e.Source = ev.Layout.Schema + "." + ev.Layout.Table
+	}
+	if !p.Spans.Copies {
+		e.Committed = ev.Committed
+	}
+	t.span = t.spans.Begin(t.header("traceparent"), t.header("tracestate"), e)
+	return t.span != nil
+}
+
+// Traced returns the sink to which an Output gives the current event. That is s, unless the event is sampled.
+func (p *Publisher) Traced(s sink.Sink) sink.Sink {
+	if p.tracer == nil || p.tracer.span == nil {
+		return s
+	}
+	p.tracer.Sink = s
+	return p.tracer
+}
+
+// Lines tells a person what has become of the events that were not sent.
+func (c *Counts) Lines() (lines []string) {
+	say := func(n int64, text string) {
+		if n > 0 {
+			lines = append(lines, plural.Sprintf("%d event{|s} "+text, n))
+		}
+	}
+	say(c[delivery.DeadLetter], "{is a dead letter|are dead letters}: `walferry dlq list` says why, and `walferry dlq retry` publishes {it|them}")
+	say(c[delivery.Parked], "wait{s|} for a dead letter with {its|their} key")
+	say(c[delivery.Waiting], "{is|are} left to the bridge, which halts before an earlier event of {its|their} key")
+	say(c[delivery.HeldBack], "{is|are} left to polling, which publishes {it when it meets|them when they meet} progress.where")
+	say(c[delivery.Ignored], "{is|are} ignored, because {its topic matches|their topics match} ignore.topics")
+	say(c[delivery.Discarded], "{is|are} left out, because {its dead letter was|their dead letters were} discarded")
+	say(c[delivery.Superseded], "{is|are} left out as superseded: {its|their} topic is compacted, and a later event of {its|their} key was delivered")
+	say(c[delivery.Unknown], "{is|are} left out, because {its|their} topic is compacted, and may have had a later event of {its|their} key")
+	return lines
 }

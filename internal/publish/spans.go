@@ -50,39 +50,6 @@ func newTracer(db database.DB) *tracer {
 	return &tracer{spans: db.Tracer, system: config.SinkKey(db.Sink), db: &db, headers: route.New(cfg)}
 }
 
-// trace starts the spans of an event, and reports whether it has any.
-func (p *Publisher) trace(ctx context.Context, it *Item) bool {
-	if !p.begun {
-		if p.db.Tracer != nil && !p.Spans.None {
-			p.tracer = newTracer(*p.db)
-		}
-		p.begun = true
-	}
-	t := p.tracer
-	ev := it.Event
-	if t == nil || it.Broken != nil || !t.maySample(ev) {
-		return false
-	}
-	t.message.Headers = t.message.Headers[:0]
-	t.bare = *ev
-	t.bare.Payload = nil
-	t.bare.Omitted = 0
-	t.bare.PayloadOmitted = 0
-	_ = t.headers.Fill(ctx, &t.message, &t.bare) // the sink will report the error, and the headers up to it count
-	e := tracing.Event{System: t.system, Database: t.db.Database.Name, ID: ev.ID, Position: ev.Position}
-	if topic, err := p.router.Topic(ev); err == nil {
-		e.Topic = p.Spans.TopicPrefix + topic
-	}
-	if ev.Layout.Table != "" {
-		e.Source = ev.Layout.Schema + "." + ev.Layout.Table
-	}
-	if !p.Spans.Copies {
-		e.Committed = ev.Committed
-	}
-	t.span = t.spans.Begin(t.header("traceparent"), t.header("tracestate"), e)
-	return t.span != nil
-}
-
 // maySample looks at every value that could become a header.
 func (t *tracer) maySample(ev *decode.Event) bool {
 	for i := decode.StandardRoles; i < len(ev.Layout.Columns); i++ {
@@ -101,15 +68,6 @@ func (t *tracer) header(name string) []byte {
 		}
 	}
 	return nil
-}
-
-// Traced returns the sink to which an Output gives the current event. That is s, unless the event is sampled.
-func (p *Publisher) Traced(s sink.Sink) sink.Sink {
-	if p.tracer == nil || p.tracer.span == nil {
-		return s
-	}
-	p.tracer.Sink = s
-	return p.tracer
 }
 
 // Publish implements sink.Sink. The span ends when the event is acknowledged, or has failed.

@@ -95,10 +95,3 @@ func (e *PoisonError) Error() string {
 // withoutKafka rewords the reasons of poison. They cannot change for everyone: a stored decision covers later events by the text of its reason.
 var withoutKafka = strings.NewReplacer("kafka.max_record", "sink.max_record", "Kafka allows", "the limit is", "Kafka's own", "reserved",
 	", checkpoint.topic or kafka.dead_letter_topic", "")
-
-func (rt *Router) word(reason string) string {
-	if rt.cfg.OtherBroker {
-		return withoutKafka.Replace(reason)
-	}
-	return reason
-}

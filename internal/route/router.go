@@ -3,10 +3,13 @@ package route
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/walferry/walferry/decode"
@@ -238,4 +241,100 @@ func move(b []byte, value *[]byte) []byte {
 	b = append(b, *value...)
 	*value = b[start:len(b):len(b)]
 	return b
+}
+
+func (rt *Router) word(reason string) string {
+	if rt.cfg.OtherBroker {
+		return withoutKafka.Replace(reason)
+	}
+	return reason
+}
+
+// claimCheck is like draft, but the value is a reference to the event's row.
+func (rt *Router) claimCheck(ctx context.Context, m *Message, ev decode.Event) (size int, err error) {
+	if rt.cfg.Gone != nil {
+		if gone, err := rt.cfg.Gone(ctx, &ev); gone || err != nil {
+			return 0, cmp.Or(err, Reject(TooLarge, "the record is larger than kafka.max_record, and a claim check would refer to a row that is deleted"))
+		}
+	}
+	ev.Payload, ev.Omitted = nil, ev.Omitted-ev.PayloadOmitted
+	reference, _ := json.Marshal(event.ClaimCheck{Schema: ev.Layout.Schema, Table: ev.Layout.Table, ID: string(ev.ID)}) // strings have no error
+	return rt.draft(ctx, m, &ev, reference)
+}
+
+// Topic returns the topic for ev. It returns a *PoisonError if the name is reserved, not allowed, or illegal for the broker. The check is needed because
+// any writer to the outbox can choose the values of the placeholders.
+func (rt *Router) Topic(ev *decode.Event) (string, error) {
+	source, cache := &rt.cfg.Sources[ev.Source], rt.topics[ev.Source]
+	b, err := source.Topic.Append(rt.name[:0], ev)
+	if err != nil {
+		return "", err
+	}
+	rt.name = b
+	if name, ok := cache[string(b)]; ok {
+		return name, nil
+	}
+	name, reason := rt.check(source, string(b))
+	if reason != "" {
+		return "", &PoisonError{Ref(ev, ""), Unroutable, rt.word(reason), rt.faultyColumns(source, ev)}
+	}
+	if len(cache) < maxCached && len(b) < maxCached {
+		cache[string(b)] = name
+	}
+	return name, nil
+}
+
+// check returns the topic for the name that a template has given, or why there is none. The name is user data, so the reason shows at most
+// one character of it.
+func (rt *Router) check(source *Source, name string) (topic, reason string) {
+	if source.Rename != nil {
+		name = source.Rename(name)
+	}
+	topic = rt.cfg.TopicPrefix + name
+	switch illegal := rt.illegal(topic); {
+	case illegal != "":
+		return "", "its values do not make a legal topic name: " + illegal
+	case rt.isReserved(topic):
+		return "", "its topic is for walferry alone, checkpoint.topic or kafka.dead_letter_topic"
+	case !Allows(source.Allowed, name):
+		return "", "its topic is not among allowed_topics"
+	}
+	return topic, ""
+}
+
+func (rt *Router) illegal(topic string) string {
+	if rt.cfg.IllegalTopic != nil {
+		return rt.cfg.IllegalTopic(topic)
+	}
+	return IllegalTopic(topic)
+}
+
+func (rt *Router) isReserved(topic string) bool {
+	return slices.ContainsFunc(rt.cfg.Reserved, func(own string) bool { return topic == own || rt.cfg.IllegalTopic == nil && Collides(topic, own) })
+}
+
+// faultyColumns names the first column of the topic whose value is illegal in any name, or else all of its columns.
+func (rt *Router) faultyColumns(source *Source, ev *decode.Event) string {
+	var all []string
+	for _, p := range source.Topic {
+		if p.column < 0 {
+			continue
+		}
+		if source.Rename == nil && rt.illegal("x"+string(ev.Value(p.column))) != "" {
+			return columnOf(ev, p)
+		}
+		all = append(all, columnOf(ev, p))
+	}
+	return strings.Join(all, ", ")
+}
+
+// Patterns returns patterns for decode.Match. Every topic of the source matches one of them.
+func (s Source) Patterns() []string {
+	switch pattern := s.Topic.Pattern(); {
+	case s.Rename == nil && (len(s.Allowed) == 0 || !strings.Contains(pattern, "*")):
+		return []string{pattern}
+	case len(s.Allowed) > 0:
+		return s.Allowed
+	}
+	return []string{"*"}
 }

@@ -1,16 +1,13 @@
 package route
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/jsondepth"
 	"github.com/walferry/walferry/internal/lib/jsonscan"
 )
@@ -121,16 +118,4 @@ func NoTombstone(_ context.Context, m *Message, _ *decode.Event) error {
 		m.Value = []byte{}
 	}
 	return nil
-}
-
-// claimCheck is like draft, but the value is a reference to the event's row.
-func (rt *Router) claimCheck(ctx context.Context, m *Message, ev decode.Event) (size int, err error) {
-	if rt.cfg.Gone != nil {
-		if gone, err := rt.cfg.Gone(ctx, &ev); gone || err != nil {
-			return 0, cmp.Or(err, Reject(TooLarge, "the record is larger than kafka.max_record, and a claim check would refer to a row that is deleted"))
-		}
-	}
-	ev.Payload, ev.Omitted = nil, ev.Omitted-ev.PayloadOmitted
-	reference, _ := json.Marshal(event.ClaimCheck{Schema: ev.Layout.Schema, Table: ev.Layout.Table, ID: string(ev.ID)}) // strings have no error
-	return rt.draft(ctx, m, &ev, reference)
 }

@@ -97,17 +97,6 @@ func (t Template) Append(b []byte, ev *decode.Event) ([]byte, error) {
 	return b, nil
 }
 
-// Patterns returns patterns for decode.Match. Every topic of the source matches one of them.
-func (s Source) Patterns() []string {
-	switch pattern := s.Topic.Pattern(); {
-	case s.Rename == nil && (len(s.Allowed) == 0 || !strings.Contains(pattern, "*")):
-		return []string{pattern}
-	case len(s.Allowed) > 0:
-		return s.Allowed
-	}
-	return []string{"*"}
-}
-
 // Allows reports whether a topic matches one of the patterns, or there are none.
 func Allows(patterns []string, topic string) bool {
 	return len(patterns) == 0 || slices.ContainsFunc(patterns, func(pattern string) bool { return decode.Match(pattern, topic) })
@@ -115,72 +104,6 @@ func Allows(patterns []string, topic string) bool {
 
 // maxCached limits the cached topics of a source, and the length of each entry. With Source.Rename, any number of values may give one topic.
 const maxCached = 1000
-
-// Topic returns the topic for ev. It returns a *PoisonError if the name is reserved, not allowed, or illegal for the broker. The check is needed because
-// any writer to the outbox can choose the values of the placeholders.
-func (rt *Router) Topic(ev *decode.Event) (string, error) {
-	source, cache := &rt.cfg.Sources[ev.Source], rt.topics[ev.Source]
-	b, err := source.Topic.Append(rt.name[:0], ev)
-	if err != nil {
-		return "", err
-	}
-	rt.name = b
-	if name, ok := cache[string(b)]; ok {
-		return name, nil
-	}
-	name, reason := rt.check(source, string(b))
-	if reason != "" {
-		return "", &PoisonError{Ref(ev, ""), Unroutable, rt.word(reason), rt.faultyColumns(source, ev)}
-	}
-	if len(cache) < maxCached && len(b) < maxCached {
-		cache[string(b)] = name
-	}
-	return name, nil
-}
-
-// check returns the topic for the name that a template has given, or why there is none. The name is user data, so the reason shows at most
-// one character of it.
-func (rt *Router) check(source *Source, name string) (topic, reason string) {
-	if source.Rename != nil {
-		name = source.Rename(name)
-	}
-	topic = rt.cfg.TopicPrefix + name
-	switch illegal := rt.illegal(topic); {
-	case illegal != "":
-		return "", "its values do not make a legal topic name: " + illegal
-	case rt.isReserved(topic):
-		return "", "its topic is for walferry alone, checkpoint.topic or kafka.dead_letter_topic"
-	case !Allows(source.Allowed, name):
-		return "", "its topic is not among allowed_topics"
-	}
-	return topic, ""
-}
-
-func (rt *Router) illegal(topic string) string {
-	if rt.cfg.IllegalTopic != nil {
-		return rt.cfg.IllegalTopic(topic)
-	}
-	return IllegalTopic(topic)
-}
-
-func (rt *Router) isReserved(topic string) bool {
-	return slices.ContainsFunc(rt.cfg.Reserved, func(own string) bool { return topic == own || rt.cfg.IllegalTopic == nil && Collides(topic, own) })
-}
-
-// faultyColumns names the first column of the topic whose value is illegal in any name, or else all of its columns.
-func (rt *Router) faultyColumns(source *Source, ev *decode.Event) string {
-	var all []string
-	for _, p := range source.Topic {
-		if p.column < 0 {
-			continue
-		}
-		if source.Rename == nil && rt.illegal("x"+string(ev.Value(p.column))) != "" {
-			return columnOf(ev, p)
-		}
-		all = append(all, columnOf(ev, p))
-	}
-	return strings.Join(all, ", ")
-}
 
 // columnOf returns the name of a placeholder's column. The placeholder itself may name a role.
 func columnOf(ev *decode.Event, p part) string {

@@ -1,5 +1,5 @@
 // Package source says what commands may ask of the place that a bridge gets its events from, and has the classes
-// of its errors. The sources are in internal/impl/source, and the package wiring chooses among them.
+// of its errors. The sources are internal/wal and internal/poll, and the package wiring chooses among them.
 package source
 
 import (

@@ -1,5 +1,5 @@
 // Package state says what walferry stores for one database: its checkpoint, the values beside it, and its dead letters. keys.go has
-// the keys of all stored values. The stores are in internal/impl/state, and the package wiring chooses among them.
+// the keys of all stored values. The stores are pgstate, kafkastate and natsstate, and the package wiring chooses among them.
 package state
 
 import (

@@ -10,7 +10,6 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/lib/pg"
 )
 
@@ -155,25 +154,4 @@ func CutOf(row [][]byte, columns int) ([][]byte, *Cut) {
 		c = nil
 	}
 	return row[:columns], c
-}
-
-// noteOmitted tells a row how many bytes each of its configured columns has lost. They count towards the size of its
-// record as in package decode.
-func (r *Row) noteOmitted(omitted []int) {
-	r.Abridged = true
-	ev := &r.Event
-	columns := ev.Layout.Columns
-	for i, c := range columns {
-		n := omitted[i]
-		if i == decode.RolePayload {
-			if ev.PayloadHex {
-				n /= 2
-			}
-			ev.PayloadOmitted = n
-		}
-		onlyRoutes := (i == decode.RoleAggregateType || i == decode.RoleType) && c.Header == ""
-		if !onlyRoutes {
-			ev.Omitted += n
-		}
-	}
 }

@@ -15,12 +15,6 @@ import (
 // enclosed returns a condition as one SQL expression. The line break ends a comment.
 func enclosed(condition string) string { return "(" + condition + "\n)" }
 
-// Others returns the query for the rows that q.Where leaves out, including those for which it is NULL.
-func (q Query) Others() Query {
-	q.Where = enclosed(q.Where) + " is not true"
-	return q
-}
-
 // CheckWhere fails unless q.Where is one condition on the rows of its table. Postgres parses it with and without
 // parentheses, as a single statement: so it cannot end the statements that it becomes a part of.
 func (s *Snapshot) CheckWhere(ctx context.Context, q Query) error {

@@ -40,12 +40,3 @@ func (s *Snapshot) CountBy(ctx context.Context, q Query, properties []Property, 
 	}
 	return nil
 }
-
-// And returns the query for those rows of q that also meet a condition.
-func (q Query) And(condition string) Query {
-	if q.Where != "" {
-		condition = enclosed(q.Where) + " and " + enclosed(condition)
-	}
-	q.Where = condition
-	return q
-}

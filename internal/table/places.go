@@ -54,12 +54,6 @@ func (p *Places) Narrow(queries []Query) []Query {
 	return []Query{q.within(p.ranges)}
 }
 
-// within returns the query for those rows of q that are in the ranges.
-func (q Query) within(ranges []tupleRange) Query {
-	q.ranges = rangesSQL(coarsened(ranges))
-	return q
-}
-
 // coarsened returns at most maxRanges sorted ranges that do not overlap, and that contain the given ones.
 func coarsened(ranges []tupleRange) []tupleRange {
 	ranges = slices.SortedFunc(slices.Values(ranges), func(a, b tupleRange) int { return cmp.Compare(a.first, b.first) })
@@ -97,24 +91,4 @@ const inRange = "t.ctid between r.first_ctid and r.last_ctid"
 // withRangeScans surrounds a statement that uses inRange with settings, so that no table is scanned once for each range.
 func withRangeScans(statement string) string {
 	return "set local enable_tidscan = on; set local enable_seqscan = off; " + statement + "; set local enable_seqscan to default"
-}
-
-// rowsInRanges returns a FROM list in which t has the rows of q.ranges that meet q.Where. t has only the columns that
-// q reads, and the value of q.Class as walferry_class.
-func (q *Query) rowsInRanges(only bool) string {
-	columns := []string{"t.xmin", "t.cmin", "t.tableoid", "t.ctid", cmp.Or(q.Class, "null::text") + " as walferry_class"}
-	add := func(name string) {
-		if name != "" && !slices.Contains(columns, column(name)) {
-			columns = append(columns, column(name))
-		}
-	}
-	add(q.OrderColumn)
-	for i, c := range q.Table.Columns {
-		if q.selects(i) {
-			add(c.Name)
-		}
-	}
-	// CASE keeps the planner from searching an index for each range, and OFFSET keeps it from making a join.
-	return fmt.Sprintf("%s, lateral (select %s from %s where %s and case when %s then true end offset 0) as t",
-		q.ranges, strings.Join(columns, ", "), q.relation(only), inRange, enclosed(cmp.Or(q.Where, "true")))
 }

@@ -1,9 +1,11 @@
 package table
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -233,3 +235,77 @@ func (s *Snapshot) failed(ctx context.Context, q Query, err error) error {
 }
 
 func (s *Snapshot) role() string { return s.conn.Config().User }
+
+// Others returns the query for the rows that q.Where leaves out, including those for which it is NULL.
+func (q Query) Others() Query {
+	q.Where = enclosed(q.Where) + " is not true"
+	return q
+}
+
+// And returns the query for those rows of q that also meet a condition.
+func (q Query) And(condition string) Query {
+	if q.Where != "" {
+		condition = enclosed(q.Where) + " and " + enclosed(condition)
+	}
+	q.Where = condition
+	return q
+}
+
+// within returns the query for those rows of q that are in the ranges.
+func (q Query) within(ranges []tupleRange) Query {
+	q.ranges = rangesSQL(coarsened(ranges))
+	return q
+}
+
+// rowsInRanges returns a FROM list in which t has the rows of q.ranges that meet q.Where. t has only the columns that
+// q reads, and the value of q.Class as walferry_class.
+func (q *Query) rowsInRanges(only bool) string {
+	columns := []string{"t.xmin", "t.cmin", "t.tableoid", "t.ctid", cmp.Or(q.Class, "null::text") + " as walferry_class"}
+	add := func(name string) {
+		if name != "" && !slices.Contains(columns, column(name)) {
+			columns = append(columns, column(name))
+		}
+	}
+	add(q.OrderColumn)
+	for i, c := range q.Table.Columns {
+		if q.selects(i) {
+			add(c.Name)
+		}
+	}
+	// CASE keeps the planner from searching an index for each range, and OFFSET keeps it from making a join.
+	return fmt.Sprintf("%s, lateral (select %s from %s where %s and case when %s then true end offset 0) as t",
+		q.ranges, strings.Join(columns, ", "), q.relation(only), inRange, enclosed(cmp.Or(q.Where, "true")))
+}
+
+// selects reports whether to read the column with index i in q.Table.Columns. An optional column is read if the table
+// has it.
+func (q *Query) selects(i int) bool {
+	return q.Table.Columns.Needed(i) || slices.Contains(q.columns, q.Table.Columns[i].Name)
+}
+
+// nulls says where the NULLs of the order column sort.
+func (q *Query) nulls() string {
+	if q.Inferred {
+		return " nulls first"
+	}
+	return ""
+}
+
+// relation returns q's table for a FROM list, with the alias t.
+func (q *Query) relation(only bool) string {
+	if only {
+		return "only " + tableName(q.Table) + " as t"
+	}
+	return tableName(q.Table) + " as t"
+}
+
+// bytesSQL returns an SQL expression for the size of the values that q reads of a row.
+func (q *Query) bytesSQL() string {
+	sum := "0::bigint"
+	for i, c := range q.Table.Columns {
+		if q.selects(i) {
+			sum += " + coalesce(octet_length(" + column(c.Name) + "::text), 0)"
+		}
+	}
+	return sum
+}

@@ -115,3 +115,24 @@ func (r *Row) Done(fail func(error)) func(error) {
 		}
 	}
 }
+
+// noteOmitted tells a row how many bytes each of its configured columns has lost. They count towards the size of its
+// record as in package decode.
+func (r *Row) noteOmitted(omitted []int) {
+	r.Abridged = true
+	ev := &r.Event
+	columns := ev.Layout.Columns
+	for i, c := range columns {
+		n := omitted[i]
+		if i == decode.RolePayload {
+			if ev.PayloadHex {
+				n /= 2
+			}
+			ev.PayloadOmitted = n
+		}
+		onlyRoutes := (i == decode.RoleAggregateType || i == decode.RoleType) && c.Header == ""
+		if !onlyRoutes {
+			ev.Omitted += n
+		}
+	}
+}

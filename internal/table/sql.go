@@ -3,7 +3,6 @@ package table
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -115,12 +114,6 @@ func (s *Snapshot) selected(q Query, values bool) []string {
 	return columns
 }
 
-// selects reports whether to read the column with index i in q.Table.Columns. An optional column is read if the table
-// has it.
-func (q *Query) selects(i int) bool {
-	return q.Table.Columns.Needed(i) || slices.Contains(q.columns, q.Table.Columns[i].Name)
-}
-
 const (
 	commitTime   = "pg_xact_commit_timestamp(t.xmin)"
 	commitMicros = "(extract(epoch from " + commitTime + ") * 1000000::numeric)::bigint"
@@ -140,14 +133,6 @@ func (s *Snapshot) orderBy(q Query) string {
 		order = append([]string{column(q.OrderColumn) + q.nulls()}, order...)
 	}
 	return " order by " + strings.Join(order, ", ")
-}
-
-// nulls says where the NULLs of the order column sort.
-func (q *Query) nulls() string {
-	if q.Inferred {
-		return " nulls first"
-	}
-	return ""
 }
 
 func (s *Snapshot) countSQL(q Query, only bool) string { return "select count(*)" + s.from(q, only) }
@@ -176,25 +161,6 @@ func (s *Snapshot) from(q Query, only bool) string {
 		where = append(where, fmt.Sprintf("t.tableoid = %d::oid and t.ctid = '%s'", q.at.tableOID, q.at.ctid))
 	}
 	return " from " + rows + " where " + strings.Join(where, " and ")
-}
-
-// relation returns q's table for a FROM list, with the alias t.
-func (q *Query) relation(only bool) string {
-	if only {
-		return "only " + tableName(q.Table) + " as t"
-	}
-	return tableName(q.Table) + " as t"
-}
-
-// bytesSQL returns an SQL expression for the size of the values that q reads of a row.
-func (q *Query) bytesSQL() string {
-	sum := "0::bigint"
-	for i, c := range q.Table.Columns {
-		if q.selects(i) {
-			sum += " + coalesce(octet_length(" + column(c.Name) + "::text), 0)"
-		}
-	}
-	return sum
 }
 
 // column returns the SQL reference to the named column of the table alias t, or NULL if name is empty.

@@ -19,32 +19,6 @@ type hurry struct {
 	taken  int // messages of the open transaction that were supplied, and that the stream will repeat
 }
 
-// CatchUp is Start, but readers decode the WAL up to an LSN, if that is far enough. If they cannot, say gets the reason.
-func (c *Copy) CatchUp(ctx context.Context, cfg catchup.Config, to event.LSN, say func(why error), fail func(error),
-	beside ...func(context.Context) error,
-) (end func(), err error) {
-	from := c.Inflight.Flushed()
-	if to < from+event.LSN(cfg.After) {
-		return c.Start(ctx, fail, beside...)
-	}
-	source := catchup.Source{Stream: c.Stream, Slot: c.slot.Config.Copy, From: from, To: to, Abridge: c.Decoder.Abridge}
-	h := &hurry{copy: c, leg: cfg.Begin(ctx, source), say: say}
-	ends := []func(){h.leg.Close, c.watch(ctx, fail, beside...)}
-	h.stream = func(from event.LSN) error {
-		end, err := c.startAt(ctx, from, fail)
-		if err == nil {
-			ends = append(ends, end)
-		}
-		return err
-	}
-	c.Receive = h.receive
-	return func() {
-		for _, end := range ends {
-			end()
-		}
-	}, nil
-}
-
 func (h *hurry) receive(ctx context.Context) (*replication.Message, error) {
 	if h.leg != nil {
 		if !h.copy.Inflight.InTransaction() {

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/wal/catchup"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -19,20 +20,6 @@ type Copy struct {
 	Loop
 	slot Slot
 	conn *pgx.Conn
-}
-
-// Copy makes a copy of the slot with that name. Call Seek, Start and Run next. From Start on, conn belongs to the Copy.
-func (s Slot) Copy(ctx context.Context, conn *pgx.Conn, name string, cfg decode.Config) (_ *Copy, err error) {
-	s.Config.Copy = name
-	if s.Config.Conn, err = s.db.PG.Target(ctx); err != nil {
-		return nil, err
-	}
-	stream, err := replication.Open(ctx, s.Config, conn)
-	if err != nil {
-		return nil, err
-	}
-	receive := func(context.Context) (*replication.Message, error) { return stream.Receive() }
-	return &Copy{Loop{Stream: stream, Decoder: NewDecoder(stream, cfg), Receive: receive}, s, conn}, nil
 }
 
 // windowChunks limits how many events may await their acknowledgement. The unit is a chunk of up to 512 events.
@@ -117,4 +104,30 @@ func (c *Copy) connect(ctx context.Context) (*pgx.Conn, error) {
 		return nil, err
 	}
 	return cfg.Connect(ctx, pg.Session)
+}
+
+// CatchUp is Start, but readers decode the WAL up to an LSN, if that is far enough. If they cannot, say gets the reason.
+func (c *Copy) CatchUp(ctx context.Context, cfg catchup.Config, to event.LSN, say func(why error), fail func(error),
+	beside ...func(context.Context) error,
+) (end func(), err error) {
+	from := c.Inflight.Flushed()
+	if to < from+event.LSN(cfg.After) {
+		return c.Start(ctx, fail, beside...)
+	}
+	source := catchup.Source{Stream: c.Stream, Slot: c.slot.Config.Copy, From: from, To: to, Abridge: c.Decoder.Abridge}
+	h := &hurry{copy: c, leg: cfg.Begin(ctx, source), say: say}
+	ends := []func(){h.leg.Close, c.watch(ctx, fail, beside...)}
+	h.stream = func(from event.LSN) error {
+		end, err := c.startAt(ctx, from, fail)
+		if err == nil {
+			ends = append(ends, end)
+		}
+		return err
+	}
+	c.Receive = h.receive
+	return func() {
+		for _, end := range ends {
+			end()
+		}
+	}, nil
 }

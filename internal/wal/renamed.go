@@ -39,15 +39,6 @@ type schemaWatch struct {
 	until event.LSN
 }
 
-// watchSchemas returns the guard for the session's decoder. A named table needs no watch, because its OID finds it.
-func (c *coverage) watchSchemas(server *replication.Server, guard decode.Guard) decode.Guard {
-	if server.Version >= describesRenamedSchemas || len(c.DB.Database.Patterns) == 0 {
-		return guard
-	}
-	c.schemas = &schemaWatch{Guard: guard, coverage: c, described: map[uint32][]replication.Table{}}
-	return c.schemas
-}
-
 // Watches implements decode.Guard. It runs before the table's next row, so no checkpoint proves that row.
 func (w *schemaWatch) Watches(r decode.Relation, isSource bool) bool {
 	watches := w.Guard.Watches(r, isSource)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -12,10 +13,11 @@ import (
 
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/wal/catchup"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -56,66 +58,6 @@ func (s retention) run(ctx context.Context) error {
 		s.reportRetention(status)
 	}
 	return nil
-}
-
-// awaitAdvance waits until the retention slot is due again: after Options.RetainEvery, or as soon as the WAL has left a step. It returns the
-// step for the next call. So sizeLimit is applied whenever it moves, and its steps need no further disk space.
-func (r *Runner) awaitAdvance(ctx context.Context, step event.LSN) event.LSN {
-	ctx, cancel := context.WithTimeout(ctx, r.outlet.RetainEvery)
-	defer cancel()
-	for ctx.Err() == nil && r.watchedStep() <= step {
-		wait.Tick(ctx, time.Second)
-	}
-	return r.watchedStep()
-}
-
-// watchedStep returns the step of the end of WAL that the Watcher has seen last.
-func (r *Runner) watchedStep() event.LSN {
-	end := cmp.Or(r.outlet.Monitor.Watcher.Report(), &guard.Report{}).ServerLSN
-	return stepOf(r.outlet.DB.Database.RetainLimits(), end)
-}
-
-// Maintain implements downstream.Runner. It applies retain.max_bytes while no session streams, until ctx ends. Otherwise a pause,
-// a halt or an outage would add its backlog to the WAL that is kept for replays.
-//
-// It leaves a lost slot to the next session, because no instance leads now. The slot of the events stands still, so its copy begins no later then.
-// It also leaves an orphan alone: that adds a fixed amount to the backlog, and the next leader may have larger limits.
-func (r *Runner) Maintain(ctx context.Context) error {
-	if r.outlet.DB.Database.RetentionSlot() == "" || r.outlet.DB.Database.Retain.MaxBytes == 0 {
-		return nil
-	}
-	for step := r.awaitAdvance(ctx, r.watchedStep()); ctx.Err() == nil; step = r.awaitAdvance(ctx, step) {
-		if state := r.outlet.Monitor.Record().State; state == monitor.Streaming || state == monitor.Draining || state == monitor.OnStandby {
-			continue
-		}
-		limited, cancel := context.WithTimeout(ctx, advanceTimeout)
-		if err := r.outlet.DB.PG.With(limited, func(conn *pgx.Conn) error { return r.advanceToSize(limited, conn) }); err != nil {
-			r.outlet.DB.Log.Debug().Err(err).Msg("the retention slot could not be advanced")
-		}
-		cancel()
-	}
-	return nil
-}
-
-// advanceToSize advances the retention slot as far as retain.max_bytes requires, but not past the slot of the events.
-func (r *Runner) advanceToSize(ctx context.Context, conn *pgx.Conn) error {
-	events, err := replication.ReadSlot(ctx, conn, r.outlet.DB.Database.Slot)
-	if err != nil {
-		return err
-	}
-	server, err := replication.ReadServer(ctx, conn)
-	if err != nil {
-		return err
-	}
-	slot, err := replication.ReadSlot(ctx, conn, r.outlet.DB.Database.RetentionSlot())
-	if err != nil {
-		return err
-	}
-	to := min(sizeLimit(r.outlet.DB.Database.Retain, slot.ServerLSN), events.ConfirmedFlush)
-	if err := cmp.Or(events.Check(server.Database), slot.Check(server.Database)); err != nil || !freesWAL(slot, events, to) {
-		return err
-	}
-	return FreeBefore(ctx, conn, &server, slot, r.outlet.DB.Database.Publication, to)
 }
 
 // reportRetention stores the retention slot's status, and logs its problem unless that is unchanged.
@@ -231,5 +173,133 @@ func RetentionRisk(slot *replication.Slot, limits config.Retain, every time.Dura
 	case slot.IdleLimit > 0 && slot.IdleLimit < 3*every:
 		return fmt.Errorf("idle_replication_slot_timeout is %s: slot %q may be lost, because walferry uses it only every %s; set the timeout to %s or more", slot.IdleLimit, slot.Name, every, 3*every)
 	}
+	return nil
+}
+
+// An orphan is a retention slot beside a configuration without retain. Either the key was removed, or it is in a newer
+// file than this process has. So the slot is never dropped or replaced, but only kept within config.Database.RetainLimits.
+
+// ReadOrphan returns the retention slot of a database without retain. It returns replication.ErrNoSlot if there is none
+// that keeps WAL, or if a slot of that name has another owner, who would lose events by an advance.
+func ReadOrphan(ctx context.Context, db database.Settings, conn *pgx.Conn, server *replication.Server) (*replication.Slot, error) {
+	slot, err := readIdleOrphan(ctx, &db.Database, conn, server)
+	if err != nil {
+		return nil, err
+	}
+	isConfigured := slices.ContainsFunc(db.Entries, func(e config.Database) bool { return e.Slot == slot.Name })
+	isRecorded, err := readers.IsRecorded(ctx, conn, &db.Database, slot.Name)
+	switch {
+	case err != nil:
+		return nil, err
+	case isConfigured, isRecorded:
+		return nil, replication.ErrNoSlot
+	case !catchup.AdvancesSafely(server): // FreeBefore reads the slot itself on such a server
+		return slot, nil
+	}
+	wasRead, err := slot.WasRead(ctx, conn)
+	switch {
+	case err != nil:
+		return nil, err
+	case !wasRead:
+		return slot, nil
+	case slot.RestartLag() <= int64(db.Database.RetainLimits().MaxBytes):
+		return nil, replication.ErrNoSlot
+	}
+	return nil, fmt.Errorf("slot %q keeps %s of WAL, and walferry does not advance it, because another program may have read it. "+
+		"If nothing needs it: SELECT pg_catalog.pg_drop_replication_slot('%[1]s')", slot.Name, humanize.IBytes(uint64(slot.RestartLag())))
+}
+
+// readIdleOrphan is the part of ReadOrphan that needs only one statement.
+func readIdleOrphan(ctx context.Context, db *config.Database, conn *pgx.Conn, server *replication.Server) (*replication.Slot, error) {
+	if !db.MayHaveRetention() {
+		return nil, replication.ErrNoSlot
+	}
+	slot, err := replication.ReadSlot(ctx, conn, db.RetentionName())
+	if err != nil {
+		return nil, err
+	}
+	if slot.Active || slot.Check(server.Database) != nil {
+		return nil, replication.ErrNoSlot
+	}
+	return slot, nil
+}
+
+// orphanWatch returns a function for replication.Watch.Polled, which ends awaitOrphan. It uses the connection of the
+// Watch, so that a database without a retention slot needs no other.
+func (s retention) orphanWatch() func(context.Context, *pgx.Conn) {
+	if s.outlet.DB.Database.RetentionSlot() != "" {
+		return nil
+	}
+	s.of.orphanSeen = make(chan struct{}, 1)
+	var checked time.Time
+	return func(ctx context.Context, conn *pgx.Conn) {
+		if time.Since(checked) < s.outlet.RetainEvery {
+			return
+		}
+		checked = time.Now()
+		ctx, cancel := context.WithTimeout(ctx, WatchInterval)
+		defer cancel()
+		if _, err := readIdleOrphan(ctx, &s.outlet.DB.Database, conn, &s.of.stream.Server); err == nil {
+			select {
+			case s.of.orphanSeen <- struct{}{}:
+			default:
+			}
+		}
+	}
+}
+
+// awaitOrphan waits until there is an orphan to look after. It returns false if ctx ends first.
+func (s retention) awaitOrphan(ctx context.Context) bool {
+	if s.outlet.Monitor.Record().Retention != nil {
+		return true
+	}
+	select {
+	case <-s.of.orphanSeen:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// advanceOrphan keeps an orphan within its limits. It returns replication.ErrNoSlot if there is none.
+func (s retention) advanceOrphan(ctx context.Context, conn *pgx.Conn, status *monitor.RetentionStatus) error {
+	slot, err := ReadOrphan(ctx, s.outlet.DB.Settings, conn, &s.of.stream.Server)
+	if err != nil {
+		return err
+	}
+	if err = s.advance(ctx, conn, slot, status); IsLost(err) {
+		return fmt.Errorf("slot %q cannot be advanced, because its oldest WAL is removed, and it keeps all later WAL: "+
+			"SELECT pg_catalog.pg_drop_replication_slot('%[1]s')", slot.Name)
+	}
+	return err
+}
+
+// needsNewSlot reports whether the leader creates the retention slot after this error. It creates a missing one only after a promotion, which
+// drops a pending copy, or after its own drop. At other times a person has dropped it, as pg_upgrade requires.
+func (s retention) needsNewSlot(err error) bool {
+	explained := s.promoted.Load() || s.replacing.Load()
+	return IsLost(err) || (explained && errors.Is(err, replication.ErrNoSlot))
+}
+
+// replace creates the retention slot, which is lost or missing as cause says, and logs where replays now begin.
+func (s retention) replace(ctx context.Context, conn *pgx.Conn, cause error) error {
+	db := s.outlet.DB
+	dropped, err := createRetention(ctx, db, conn, s.of.stream.Server, IsLost(cause))
+	if dropped {
+		s.replacing.Store(true)
+	}
+	if err != nil {
+		return fmt.Errorf("%w, and a new one could not be created yet: %w", cause, err)
+	}
+	slot, err := replication.ReadSlot(ctx, conn, db.Database.RetentionSlot())
+	if err != nil {
+		return err
+	}
+	did := "created the retention slot, which the new primary did not have"
+	if s.replacing.Load() {
+		did = "replaced the retention slot, which was lost"
+	}
+	db.Log.Warn().Str("retention_slot", slot.Name).AnErr("reason", cause).Stringer("replays_from", slot.ConfirmedFlush).
+		Msg(did + "; earlier events can be replayed only from the table")
 	return nil
 }

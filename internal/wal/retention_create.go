@@ -70,36 +70,6 @@ func createRetention(ctx context.Context, db database.DB, conn *pgx.Conn, server
 	return lost, err
 }
 
-// needsNewSlot reports whether the leader creates the retention slot after this error. It creates a missing one only after a promotion, which
-// drops a pending copy, or after its own drop. At other times a person has dropped it, as pg_upgrade requires.
-func (s retention) needsNewSlot(err error) bool {
-	explained := s.promoted.Load() || s.replacing.Load()
-	return IsLost(err) || (explained && errors.Is(err, replication.ErrNoSlot))
-}
-
-// replace creates the retention slot, which is lost or missing as cause says, and logs where replays now begin.
-func (s retention) replace(ctx context.Context, conn *pgx.Conn, cause error) error {
-	db := s.outlet.DB
-	dropped, err := createRetention(ctx, db, conn, s.of.stream.Server, IsLost(cause))
-	if dropped {
-		s.replacing.Store(true)
-	}
-	if err != nil {
-		return fmt.Errorf("%w, and a new one could not be created yet: %w", cause, err)
-	}
-	slot, err := replication.ReadSlot(ctx, conn, db.Database.RetentionSlot())
-	if err != nil {
-		return err
-	}
-	did := "created the retention slot, which the new primary did not have"
-	if s.replacing.Load() {
-		did = "replaced the retention slot, which was lost"
-	}
-	db.Log.Warn().Str("retention_slot", slot.Name).AnErr("reason", cause).Stringer("replays_from", slot.ConfirmedFlush).
-		Msg(did + "; earlier events can be replayed only from the table")
-	return nil
-}
-
 // replacements has the times at which a session has last replaced a lost retention slot.
 type replacements struct{ previous, last time.Time }
 

@@ -2,16 +2,26 @@ package wal
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
 	"sync/atomic"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -111,4 +121,136 @@ func (c *coverage) doubtSince(ctx context.Context, lsn event.LSN) error {
 	values, _ := c.DB.Store.Read(ctx) // without the index, all proof is withdrawn
 	streak.Forget(delivery.EndedBefore(checkpoint.Index(values, c.DB.CheckpointKey()), lsn))
 	return c.followTables(ctx, false)
+}
+
+var errNotResumed = errors.New("the tables that match the patterns of outbox have changed, and the checkpoint is not read yet")
+
+// replaced implements replication.Watch.Replaced. Its error also postpones matched, which needs the stored state too.
+func (c *coverage) replaced(ctx context.Context, was replication.Membership, now *replication.Publication) error {
+	if !c.resumed.Load() {
+		return errNotResumed
+	}
+	return c.DB.AcceptReplaced(ctx, was, now, c.totals.Load().BeganNew)
+}
+
+// matched takes note of tables that have begun or ceased to match a pattern. The decoder needs no notice: it matches names itself.
+//
+// A checkpoint may be written between any two steps. A table that the memory has is no longer new, so its totals must begin first.
+func (c *coverage) matched(ctx context.Context, before, now *replication.Publication) error {
+	if err := c.warnOfAdded(ctx, before.Membership, now); err != nil {
+		return err
+	}
+	c.countNewTables(now)
+	c.DB.Memory().See(now)
+	c.publication.Store(now)
+	if c.schemas != nil {
+		c.schemas.catalogChanged(before, now)
+	}
+	c.DB.Log.Info().Int("tables", len(now.Matches)).Msg("the tables that match the patterns of outbox have changed")
+	return c.followTables(ctx, false)
+}
+
+// countNewTables begins totals that show the rows which a new table had before it was published.
+func (c *coverage) countNewTables(p *replication.Publication) {
+	for oid, name := range c.DB.Memory().NewTables(p) {
+		c.totals.Load().BeginNew(oid, name)
+	}
+}
+
+// warnOfAdded warns about outbox tables that were added since the last checkpoint and already have rows. These rows may never be streamed: Postgres
+// omits rows written before their table joined the publication, even if they commit later.
+func (c *coverage) warnOfAdded(ctx context.Context, known replication.Membership, now *replication.Publication) error {
+	_, tables := c.DB.Tables()
+	for _, m := range now.Matches {
+		tables = append(tables, replication.Table{Schema: m.Schema, Name: m.Name})
+	}
+	renamed := map[string]bool{}
+	for name, published := range known {
+		renamed[published] = now.Membership[name] != published
+	}
+	added := slices.DeleteFunc(tables, func(t replication.Table) bool {
+		name := t.Schema + "." + t.Name
+		return now.Membership[name] == known[name] || now.Membership[name] == "" || renamed[now.Membership[name]]
+	})
+	if len(added) == 0 {
+		return nil
+	}
+	return c.DB.PG.With(ctx, func(conn *pgx.Conn) error {
+		var next uint64
+		err := database.SetForCatalog(ctx, conn)
+		if err == nil {
+			err = conn.QueryRow(ctx, `/* walferry:next */ select `+table.SnapshotXmax).Scan(&next)
+		}
+		if err != nil {
+			return fmt.Errorf("read the next transaction ID: %w", err)
+		}
+		for _, t := range added {
+			written, err := wasWritten(ctx, conn, t)
+			if err != nil {
+				return err
+			}
+			if !written {
+				continue
+			}
+			if c.skipsAdded {
+				c.staleUntil.Store(next)
+			}
+			if c.sendsAllRows(ctx, conn, t) {
+				continue
+			}
+			c.DB.Log.Warn().Stringer("table", t).Msg("the table is new to this slot, and rows that were written to it before may not be published: " +
+				"`walferry repair` publishes them as soon as the transactions that are open now have ended")
+		}
+		return nil
+	})
+}
+
+// sendsAllRows reports whether an added table needs no warning. If an edit has added it, an earlier session may have skipped its rows.
+func (c *coverage) sendsAllRows(ctx context.Context, conn *pgx.Conn, t replication.Table) bool {
+	if !c.DB.Memory().Expects(t.Schema + "." + t.Name) {
+		return false
+	}
+	followed, _ := table.FollowedPublication(ctx, conn, c.DB.Database.Publication, t) // in doubt, warn
+	return followed
+}
+
+// wasWritten reports whether a table was ever written to. It needs no privilege on the table or its schema. The size shows rows of open transactions, the
+// statistics show rows that were deleted.
+func wasWritten(ctx context.Context, conn *pgx.Conn, t replication.Table) (written bool, err error) {
+	err = conn.QueryRow(ctx, `/* walferry:written */ with recursive tree(relid) as (select c.oid from pg_catalog.pg_class c where `+table.Named("$1", "$2")+`
+			union select i.inhrelid from pg_catalog.pg_inherits i join tree on i.inhparent = tree.relid)
+		select sum(pg_relation_size(relid) + pg_stat_get_tuples_inserted(relid)) > 0 is true from tree`, t.Schema, t.Name).Scan(&written)
+	if match.SQLState(pgerrcode.LockNotAvailable)(err) {
+		return true, nil // another transaction has locked the table, so assume that it was written to
+	}
+	if err != nil {
+		return false, fmt.Errorf("check whether table %s was written to: %w", t, err)
+	}
+	return written, nil
+}
+
+// errStaleWalsender forces a reconnect, because the walsender may be ignoring a newly added table. See replication.Server.SkipsAddedTables.
+var errStaleWalsender = source.Restart(errors.New("this minor version of Postgres may have left out every row of the table that was added or attached, up to now: " +
+	"`walferry repair` publishes them; a new session gets the later ones"))
+
+// replaceStaleWalsender ends the session if its walsender may be ignoring a table that was added to the publication. It does so only once a written
+// checkpoint covers every transaction that was open when the table was added.
+func (c *coverage) replaceStaleWalsender(written *checkpoint.Checkpoint) {
+	until := c.staleUntil.Load()
+	if until == 0 {
+		return
+	}
+	xmin, _, _ := strings.Cut(written.Snapshot, ":")
+	if oldest, err := strconv.ParseUint(xmin, 10, 64); err == nil && oldest >= until {
+		c.fail(errStaleWalsender)
+	}
+}
+
+// watchSchemas returns the guard for the session's decoder. A named table needs no watch, because its OID finds it.
+func (c *coverage) watchSchemas(server *replication.Server, guard decode.Guard) decode.Guard {
+	if server.Version >= describesRenamedSchemas || len(c.DB.Database.Patterns) == 0 {
+		return guard
+	}
+	c.schemas = &schemaWatch{Guard: guard, coverage: c, described: map[uint32][]replication.Table{}}
+	return c.schemas
 }

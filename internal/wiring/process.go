@@ -97,13 +97,6 @@ func (p Process) Open(s database.Settings) database.DB {
 	return db
 }
 
-// opening is what the broker and the store of an entry are made of.
-type opening struct {
-	settings database.Settings
-	server   pg.Server
-	process  Process
-}
-
 // OpenForBridge is Open for a bridge. Its Kafka clients share one logger and one dialer, which remembers the reachable broker
 // addresses, and its sinks note in topics what the brokers have acknowledged. For whyUnacknowledged, see kafkabroker.Clients.
 func (p Process) OpenForBridge(s database.Settings, topics *kafka.Topics) (_ database.DB, whyUnacknowledged func(stalled bool) string) {

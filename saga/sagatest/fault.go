@@ -81,3 +81,12 @@ func (tx crashingTx) commit(ctx context.Context) error {
 	}
 	return tx.Tx.Commit(ctx)
 }
+
+func (p Plan) mayLeaveStuck() bool {
+	for _, fault := range p {
+		if fault == Outage || fault == LoseCommits || fault == LateAnswer {
+			return true
+		}
+	}
+	return false
+}

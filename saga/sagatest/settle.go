@@ -15,52 +15,6 @@ const (
 	maxTurns       = 100_000 // more mean that handlers answer each other without an end
 )
 
-// Settle delivers messages until each saga has ended or stays stuck. Whenever none is left, it moves the clock to the next time limit.
-// It returns a line for each turn. The plan may be nil.
-func (n *Network) Settle(plan Plan) (turns []string) {
-	n.t.Helper()
-	return n.settle(plan, nil)
-}
-
-func (n *Network) settle(plan Plan, answer func() error) (turns []string) {
-	n.t.Helper()
-	defer func() { n.standby = nil }()
-	r := run{Network: n, plan: plan, answer: answer}
-	for len(r.turns) < maxTurns {
-		if n.standby != nil && n.standby.takeOver {
-			n.failOver()
-		}
-		r.queue = append(r.queue, n.Take()...)
-		if len(r.queue) == 0 {
-			r.resumeSteps()
-		}
-		if len(r.queue) > 0 {
-			r.deliverNext()
-			continue
-		}
-		limits, allStuck := n.waiting()
-		switch {
-		case len(r.backlog) > 0 && (r.outageLeft == 0 || len(limits) == 0):
-			r.endOutage()
-		case !allStuck:
-			r.wait(slices.Min(limits))
-		case len(limits) > 0 && (r.inVain < stuckTimeouts || len(r.backlog) > 0):
-			r.inVain++
-			r.wait(slices.Min(limits))
-		case r.answerLate:
-			r.answerLate = false
-			r.inVain = 0
-		case len(r.swapped)+len(r.delayed) > 0:
-			r.queue = slices.Concat(r.swapped, r.delayed)
-			r.swapped, r.delayed = nil, nil
-		default:
-			return r.turns
-		}
-	}
-	n.t.Fatalf("the services still send messages after %d turns", maxTurns)
-	return nil
-}
-
 // run is one call of Settle.
 type run struct {
 	*Network

@@ -55,30 +55,6 @@ func (a attribute) size() int { return len(a.name) + len(attributeType) + len(a.
 // commonHeaders are attributes for tools that do not know walferry.
 var commonHeaders = []string{"traceparent", "tracestate", event.HeaderID}
 
-// layOut returns the envelope of m. plain is a result of config.AttributeHeaders.
-//
-// The services differ in which attributes give way at a limit. SQS keeps those of its first release, so that each event still fits that
-// fitted then. SNS keeps those that a subscription may filter by.
-func (s *service) layOut(m *route.Message, plain []string) envelope {
-	e := envelope{attributes: make([]attribute, 0, 7)}
-	bodySize := e.chooseBody(m.Value)
-	e.size += bodySize
-	e.describe(m)
-	id := url.PathEscape(string(m.ID()))
-	if s.hasFilters {
-		e.add(attributeID, id)
-		e.copyHeaders(m, plain, forFilters)
-		e.required = len(e.attributes)
-		e.copyHeaders(m, commonHeaders, forFilters)
-		return e
-	}
-	e.copyHeaders(m, commonHeaders, ifText)
-	e.required = len(e.attributes)
-	e.add(attributeID, id)
-	e.copyHeaders(m, plain, ifText)
-	return e
-}
-
 // shrinkTo leaves out the attributes for which that size has no room, unless they are required.
 func (e *envelope) shrinkTo(size int) {
 	optional := slices.Clone(e.attributes[e.required:])

@@ -59,22 +59,3 @@ func (k *Sink) watchOldest(ctx context.Context) {
 		}
 	}
 }
-
-// oldest returns the record with the lowest number. Any goroutine may call it: a record gets its number when it is complete, and loses it under p.mu.
-func (p *pool) oldest() pending {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	var first *record
-	for _, b := range p.blocks {
-		for i := range b {
-			n := b[i].number.Load()
-			if n != 0 && (first == nil || n < first.number.Load()) {
-				first = &b[i]
-			}
-		}
-	}
-	if first == nil {
-		return pending{}
-	}
-	return pending{number: first.number.Load(), ref: first.ref(), committed: first.committed, isLetter: first.isLetter}
-}

@@ -126,3 +126,34 @@ func (r *record) large() int64 {
 	}
 	return 0
 }
+
+// oldest returns the record with the lowest number. Any goroutine may call it: a record gets its number when it is complete, and loses it under p.mu.
+func (p *pool) oldest() pending {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var first *record
+	for _, b := range p.blocks {
+		for i := range b {
+			n := b[i].number.Load()
+			if n != 0 && (first == nil || n < first.number.Load()) {
+				first = &b[i]
+			}
+		}
+	}
+	if first == nil {
+		return pending{}
+	}
+	return pending{number: first.number.Load(), ref: first.ref(), committed: first.committed, isLetter: first.isLetter}
+}
+
+// leaveWindow frees the room of r. If r has failed, the sink must know that already.
+func (r *record) leaveWindow() {
+	if r.window == nil {
+		return
+	}
+	r.window.used.Add(-int64(batchSize(&r.Record)))
+	select {
+	case r.window.freed <- struct{}{}:
+	default:
+	}
+}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
@@ -95,21 +94,4 @@ func (k *Sink) screen(ctx context.Context, ev *decode.Event, r *record) error {
 		}
 	}
 	return &route.PoisonError{EventRef: route.Ref(ev, r.Topic), Kind: route.Refused, Reason: reason}
-}
-
-func (t *Topics) suspect(at event.Position) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.suspects == nil {
-		t.suspects = map[event.Position]bool{}
-	}
-	t.suspects[at] = true
-}
-
-// TakeSuspects returns and forgets the events that have failed because the brokers rejected a batch, although Config.Screen is set.
-func (t *Topics) TakeSuspects() (suspects map[event.Position]bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	suspects, t.suspects = t.suspects, nil
-	return suspects
 }

@@ -91,15 +91,3 @@ func (k *Sink) enterWindow(ctx context.Context, r *record) error {
 	}
 	return nil
 }
-
-// leaveWindow frees the room of r. If r has failed, the sink must know that already.
-func (r *record) leaveWindow() {
-	if r.window == nil {
-		return
-	}
-	r.window.used.Add(-int64(batchSize(&r.Record)))
-	select {
-	case r.window.freed <- struct{}{}:
-	default:
-	}
-}

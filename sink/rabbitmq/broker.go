@@ -23,14 +23,20 @@ package rabbitmq
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"strconv"
 	"strings"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/route/amqpfields"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/window"
@@ -121,4 +127,125 @@ func (b Broker) targets(topics []string) (all []target) {
 		all[index[exchange]].topics = append(all[index[exchange]].topics, topic)
 	}
 	return all
+}
+
+// Check implements broker.Checked.
+func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) finding.Broker {
+	k := check{Broker: finding.Broker{Name: "RabbitMQ"}, maxRecord: cfg.Kafka.MaxRecord}
+	var err error
+	if k.connection, err = connect(ctx, b.Config); err != nil {
+		k.Fail("connection", "walferry publishes the events there", err, "start RabbitMQ, or correct sink.rabbitmq.url")
+		return k.Broker
+	}
+	defer k.close()
+	k.Answered = true
+	k.OK("connection", "RabbitMQ %v at %s, virtual host %s", k.Properties["version"], k.login.Addr, k.login.VHost)
+	k.otherNodes(ctx, b.Config)
+	k.queues(b.Config, topics)
+	for _, t := range b.targets(topics) {
+		if k.exchange(ctx, t) && !k.publishing(ctx, t) {
+			break
+		}
+	}
+	return k.Broker
+}
+
+// LetterPlace implements broker.Consumed.
+func (Broker) LetterPlace() string { return "queue" }
+
+// ListLetters implements broker.Consumed. A queue does not say what it has deleted.
+func (b Broker) ListLetters(ctx context.Context, queue string, visit func(broker.Letter) error) (deleted int64, err error) {
+	q, err := b.openLetters(ctx, queue)
+	if err != nil {
+		return 0, err
+	}
+	var all []broker.Letter // visit may block or end the process, so it runs when the queue has its messages again
+	err = q.each(ctx, func(d *amqp.Delivery) (bool, error) {
+		if group := headerOf(d, broker.LetterGroup); group != "" {
+			millis, _ := strconv.ParseInt(headerOf(d, broker.LetterTimestamp), 10, 64)
+			all = append(all, broker.Letter{
+				Time: time.UnixMilli(millis).UTC(), By: group, Origin: headerOf(d, broker.LetterTopic),
+				ID: headerOf(d, event.HeaderID), Reason: headerOf(d, broker.LetterError),
+			})
+		}
+		return false, nil
+	})
+	q.close()
+	for _, l := range all {
+		if err := visit(l); err != nil {
+			return 0, err
+		}
+	}
+	return 0, err
+}
+
+// ReplayLetters implements broker.Consumed. It moves the letters to the queue of the group, which has the group's name.
+func (b Broker) ReplayLetters(ctx context.Context, queue, group string, _ func(origin string)) (broker.Replayed, error) {
+	result := broker.Replayed{Topic: group}
+	q, err := b.openLetters(ctx, queue)
+	if err != nil {
+		return result, err
+	}
+	defer q.close()
+	if _, err := q.inspect(ctx, group); code(err) == amqp.NotFound || len(group) > config.MaxShortString {
+		return result, hint.Errorf("check --group, and start the consumer, which creates the queue", "consumer group %q has no queue", group)
+	}
+	err = q.each(ctx, func(d *amqp.Delivery) (bool, error) {
+		if headerOf(d, broker.LetterGroup) != group {
+			return false, nil
+		}
+		if err := q.copy(ctx, d, group); err != nil {
+			return false, err
+		}
+		result.Sent++
+		return true, nil
+	})
+	return result, err
+}
+
+func (b Broker) openLetters(ctx context.Context, queue string) (*letters, error) {
+	if queue == "" || !isShort(queue) {
+		return nil, hint.Errorf(broker.NameThePlace, "%q is not the name of a queue", queue)
+	}
+	c, err := connect(ctx, b.Config)
+	if err != nil {
+		return nil, err
+	}
+	q := &letters{connection: c, name: queue}
+	if err := q.open(ctx); err != nil {
+		c.close()
+		return nil, err
+	}
+	return q, nil
+}
+
+// MayPublish implements broker.Authorizing.
+func (b Broker) MayPublish(ctx context.Context, prefix string, topics []string) (unchecked string, err error) {
+	unchecked = "RabbitMQ's topic permissions"
+	for i, t := range b.targets(topics) {
+		switch {
+		case t.open():
+			return "the permission to publish to the exchanges that the rows name", nil
+		case i == maxProbes:
+			return fmt.Sprintf("%s, and the exchanges after the first %d", unchecked, maxProbes), nil
+		case t.exchange != "" && !strings.Contains(b.Config.Exchange, "{topic}"):
+			t.exchange = prefix + t.exchange
+		}
+		c, err := connect(ctx, b.Config)
+		if err != nil {
+			return "", err
+		}
+		alarm, err := c.probe(ctx, address{t.exchange, t.topics[0]}, 0)
+		switch {
+		case alarm != "":
+			return "", errors.New(alarm)
+		case code(err) == amqp.NotFound && createsForReplay(prefix, b.Config.Exchange):
+			unchecked += ", and the permission to create exchange " + t.exchange
+		case code(err) == amqp.NotFound, code(err) == amqp.AccessRefused:
+			return "", c.blame(t.exchange, err)
+		case err != nil:
+			return fmt.Sprintf("the permission to publish to RabbitMQ: %v", reason(err)), nil
+		}
+	}
+	return unchecked, nil
 }

@@ -22,27 +22,6 @@ type check struct {
 	maxRecord config.Size
 }
 
-// Check implements broker.Checked.
-func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) finding.Broker {
-	k := check{Broker: finding.Broker{Name: "RabbitMQ"}, maxRecord: cfg.Kafka.MaxRecord}
-	var err error
-	if k.connection, err = connect(ctx, b.Config); err != nil {
-		k.Fail("connection", "walferry publishes the events there", err, "start RabbitMQ, or correct sink.rabbitmq.url")
-		return k.Broker
-	}
-	defer k.close()
-	k.Answered = true
-	k.OK("connection", "RabbitMQ %v at %s, virtual host %s", k.Properties["version"], k.login.Addr, k.login.VHost)
-	k.otherNodes(ctx, b.Config)
-	k.queues(b.Config, topics)
-	for _, t := range b.targets(topics) {
-		if k.exchange(ctx, t) && !k.publishing(ctx, t) {
-			break
-		}
-	}
-	return k.Broker
-}
-
 // otherNodes logs in to the other hosts of the URL.
 func (k *check) otherNodes(ctx context.Context, cfg config.RabbitMQ) {
 	login, err := cfg.Load()

@@ -181,3 +181,104 @@ func (c *connection) close() {
 	_ = c.Close()
 	_ = c.socket.Close()
 }
+
+// createsForReplay reports whether a replay with a prefix creates its exchange, given the option exchange.
+func createsForReplay(prefix, live string) bool {
+	return prefix != "" && live != "" && !strings.Contains(live, "{") && len(prefix+live) <= config.MaxShortString
+}
+
+// prepareReplay creates the exchange of a replay with a prefix, if its name is known and it is missing.
+func (c *connection) prepareReplay(ctx context.Context, live string, cfg broker.Config) error {
+	exchange := cfg.Route.TopicPrefix + live
+	if !createsForReplay(cfg.Route.TopicPrefix, live) {
+		return nil
+	}
+	// A policy may give all exchanges an alternate exchange, whose queues would get the replay. An argument takes precedence over it.
+	created, err := c.create(ctx, exchange, amqp.Table{"alternate-exchange": exchange})
+	switch {
+	case code(err) == amqp.AccessRefused:
+		return broker.NewError(
+			sink.Fatal, "a replay has an exchange of its own: give the user the permissions configure, write and read on it, or let an administrator create it",
+			fmt.Errorf("create exchange %q: %w", exchange, reason(err)),
+		)
+	case err != nil:
+		return c.explain(err)
+	case created && cfg.Created != nil:
+		cfg.Created("exchange " + exchange + "; the replay waits until a queue is bound to it")
+	}
+	return nil
+}
+
+// maxProbes limits the exchanges of a dry run that are checked, because each needs a connection.
+const maxProbes = 20
+
+// probeExpiration is no number. RabbitMQ refuses it after it has checked size, permission and exchange, and before it routes the message.
+const probeExpiration = "probe of walferry"
+
+// probe sends a message that RabbitMQ must refuse, so that no exchange gets it. It returns any other refusal, or the alarm that keeps the server
+// from reading. It closes c, because the client ends a connection on which a closed channel still gets an answer.
+func (c *connection) probe(ctx context.Context, to address, size int) (alarm string, err error) {
+	defer c.close()
+	blocked, alarms := c.NotifyBlocked(make(chan amqp.Blocking, 8)), make(chan string, 1)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		for b := range blocked {
+			if b.Active && len(alarms) == 0 {
+				alarms <- alarmed(b.Reason)
+				cancel()
+			}
+		}
+	}()
+	err = c.ask(ctx, func(channel *amqp.Channel) error {
+		if err := channel.Tx(); err != nil { // for other servers that speak AMQP
+			return err
+		}
+		probe := amqp.Publishing{Expiration: probeExpiration, Body: make([]byte, size)}
+		if err := channel.PublishWithContext(ctx, to.exchange, to.key, false, false, probe); err != nil {
+			return err
+		}
+		return channel.TxRollback()
+	})
+	switch {
+	case len(alarms) > 0:
+		return <-alarms, nil
+	case err != nil && !strings.Contains(err.Error(), probeExpiration):
+		return "", err
+	}
+	return "", nil
+}
+
+// explain returns the failure for an error of an open connection. Whatever was not confirmed may be stored or not.
+func (c *connection) explain(err error) error {
+	if _, ok := errors.AsType[*amqp.Error](err); !ok {
+		return fmt.Errorf("RabbitMQ at %s: %w", c.login.Addr, err)
+	}
+	if code(err) == amqp.AccessRefused {
+		return broker.NewError(
+			sink.Fatal, "the user needs the permission write on the exchange, and any topic permission must allow the routing key; an internal exchange takes no events",
+			fmt.Errorf("%w: %w", ErrForbidden, reason(err)),
+		)
+	}
+	return broker.NewError(sink.Retry, "", fmt.Errorf("the connection to RabbitMQ at %s has ended: %w", c.login.Addr, broker.Disconnected(reason(err))))
+}
+
+// blame returns the failure of a message that was alone on a channel when the server closed it, or nil if the message is not the cause.
+func (c *connection) blame(exchange string, err error) error {
+	switch code(err) {
+	case amqp.AccessRefused:
+		return c.explain(err)
+	case amqp.NotFound:
+		return broker.NewError(
+			sink.Fatal, "`walferry init` creates the exchanges whose names it knows; create any other yourself, as a durable exchange",
+			fmt.Errorf("exchange %q does not exist in virtual host %q", exchange, c.login.VHost),
+		)
+	case amqp.PreconditionFailed, amqp.ContentTooLarge:
+		if text := reason(err); strings.Contains(text.Error(), "message size") {
+			return broker.NewRefusal("raise max_message_size in rabbitmq.conf, or lower sink.max_record to it", text)
+		}
+		// Other reasons may quote a header.
+		return broker.NewRefusal("RabbitMQ's log says why", errors.New("it violates a precondition of RabbitMQ"))
+	}
+	return nil
+}

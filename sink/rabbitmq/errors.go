@@ -6,14 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/sink"
 )
 
 var (
@@ -42,40 +39,6 @@ func reason(err error) error {
 		return errors.New(e.Reason)
 	}
 	return err
-}
-
-// explain returns the failure for an error of an open connection. Whatever was not confirmed may be stored or not.
-func (c *connection) explain(err error) error {
-	if _, ok := errors.AsType[*amqp.Error](err); !ok {
-		return fmt.Errorf("RabbitMQ at %s: %w", c.login.Addr, err)
-	}
-	if code(err) == amqp.AccessRefused {
-		return broker.NewError(
-			sink.Fatal, "the user needs the permission write on the exchange, and any topic permission must allow the routing key; an internal exchange takes no events",
-			fmt.Errorf("%w: %w", ErrForbidden, reason(err)),
-		)
-	}
-	return broker.NewError(sink.Retry, "", fmt.Errorf("the connection to RabbitMQ at %s has ended: %w", c.login.Addr, broker.Disconnected(reason(err))))
-}
-
-// blame returns the failure of a message that was alone on a channel when the server closed it, or nil if the message is not the cause.
-func (c *connection) blame(exchange string, err error) error {
-	switch code(err) {
-	case amqp.AccessRefused:
-		return c.explain(err)
-	case amqp.NotFound:
-		return broker.NewError(
-			sink.Fatal, "`walferry init` creates the exchanges whose names it knows; create any other yourself, as a durable exchange",
-			fmt.Errorf("exchange %q does not exist in virtual host %q", exchange, c.login.VHost),
-		)
-	case amqp.PreconditionFailed, amqp.ContentTooLarge:
-		if text := reason(err); strings.Contains(text.Error(), "message size") {
-			return broker.NewRefusal("raise max_message_size in rabbitmq.conf, or lower sink.max_record to it", text)
-		}
-		// Other reasons may quote a header.
-		return broker.NewRefusal("RabbitMQ's log says why", errors.New("it violates a precondition of RabbitMQ"))
-	}
-	return nil
 }
 
 // unbound says why a message was returned.

@@ -14,8 +14,6 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/hint"
 )
 
@@ -29,59 +27,6 @@ const (
 // maxHeld is the highest prefetch count. A quorum queue keeps the order of messages that come back only if one consumer had all of them.
 // So basic.get and a lower prefetch count will not do.
 const maxHeld = math.MaxUint16
-
-// LetterPlace implements broker.Consumed.
-func (Broker) LetterPlace() string { return "queue" }
-
-// ListLetters implements broker.Consumed. A queue does not say what it has deleted.
-func (b Broker) ListLetters(ctx context.Context, queue string, visit func(broker.Letter) error) (deleted int64, err error) {
-	q, err := b.openLetters(ctx, queue)
-	if err != nil {
-		return 0, err
-	}
-	var all []broker.Letter // visit may block or end the process, so it runs when the queue has its messages again
-	err = q.each(ctx, func(d *amqp.Delivery) (bool, error) {
-		if group := headerOf(d, broker.LetterGroup); group != "" {
-			millis, _ := strconv.ParseInt(headerOf(d, broker.LetterTimestamp), 10, 64)
-			all = append(all, broker.Letter{
-				Time: time.UnixMilli(millis).UTC(), By: group, Origin: headerOf(d, broker.LetterTopic),
-				ID: headerOf(d, event.HeaderID), Reason: headerOf(d, broker.LetterError),
-			})
-		}
-		return false, nil
-	})
-	q.close()
-	for _, l := range all {
-		if err := visit(l); err != nil {
-			return 0, err
-		}
-	}
-	return 0, err
-}
-
-// ReplayLetters implements broker.Consumed. It moves the letters to the queue of the group, which has the group's name.
-func (b Broker) ReplayLetters(ctx context.Context, queue, group string, _ func(origin string)) (broker.Replayed, error) {
-	result := broker.Replayed{Topic: group}
-	q, err := b.openLetters(ctx, queue)
-	if err != nil {
-		return result, err
-	}
-	defer q.close()
-	if _, err := q.inspect(ctx, group); code(err) == amqp.NotFound || len(group) > config.MaxShortString {
-		return result, hint.Errorf("check --group, and start the consumer, which creates the queue", "consumer group %q has no queue", group)
-	}
-	err = q.each(ctx, func(d *amqp.Delivery) (bool, error) {
-		if headerOf(d, broker.LetterGroup) != group {
-			return false, nil
-		}
-		if err := q.copy(ctx, d, group); err != nil {
-			return false, err
-		}
-		result.Sent++
-		return true, nil
-	})
-	return result, err
-}
 
 func headerOf(d *amqp.Delivery, name string) string {
 	if raw, ok := d.Headers[name].([]byte); ok {
@@ -99,22 +44,6 @@ type letters struct {
 	channel  *amqp.Channel
 	returned chan amqp.Return
 	closed   chan *amqp.Error
-}
-
-func (b Broker) openLetters(ctx context.Context, queue string) (*letters, error) {
-	if queue == "" || !isShort(queue) {
-		return nil, hint.Errorf(broker.NameThePlace, "%q is not the name of a queue", queue)
-	}
-	c, err := connect(ctx, b.Config)
-	if err != nil {
-		return nil, err
-	}
-	q := &letters{connection: c, name: queue}
-	if err := q.open(ctx); err != nil {
-		c.close()
-		return nil, err
-	}
-	return q, nil
 }
 
 func (q *letters) open(ctx context.Context) error {

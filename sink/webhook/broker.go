@@ -16,9 +16,15 @@ package webhook
 
 import (
 	"context"
+	"slices"
+	"sync"
+	"time"
 
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/sender"
 )
@@ -84,4 +90,70 @@ func (Broker) Classify(err error) (class sink.Class, hint string, ok bool) {
 // Traits implements broker.Broker.
 func (Broker) Traits() broker.Traits {
 	return broker.Traits{Name: "sink.webhook", SeparatesPrefixes: true}
+}
+
+const (
+	whyEndpoint  = "its events wait in Postgres, and soon those of the other endpoints too"
+	checkTimeout = 10 * time.Second
+)
+
+// Check implements broker.Checked. It sends no request, because a simple receiver would take any for an event.
+func (b Broker) Check(ctx context.Context, _ *config.Config, topics []string) finding.Broker {
+	k := finding.Broker{Name: "webhooks", List: b.each(ctx, (*client).check)}
+	k.Answered = !slices.ContainsFunc(k.List, func(f finding.Finding) bool { return f.Status == finding.Failure })
+	b.destination().CheckTopics(&k, topics)
+	return k
+}
+
+// each checks all endpoints at the same time.
+func (b Broker) each(ctx context.Context, check func(*client, context.Context, *finding.List)) finding.List {
+	found := make([]finding.List, len(b.Endpoints))
+	var checks sync.WaitGroup
+	for i, w := range b.Endpoints {
+		checks.Go(func() {
+			c, err := newClient(w)
+			if err != nil {
+				found[i].Fail("login", whyEndpoint, err)
+				return
+			}
+			defer c.close()
+			check(c, ctx, &found[i])
+		})
+	}
+	checks.Wait()
+	return slices.Concat(found...)
+}
+
+// Probe implements broker.Probed. Each endpoint gets one event for each form that its real events may have.
+func (b Broker) Probe(ctx context.Context, events []broker.TestEvent) finding.List {
+	return b.each(ctx, func(c *client, ctx context.Context, found *finding.List) {
+		own := slices.DeleteFunc(slices.Clone(events), func(e broker.TestEvent) bool { return !mayTake(c.Topics, e.Topics) })
+		if len(own) == 0 { // it is an endpoint for replays
+			own = events
+		}
+		sent := map[form]bool{}
+		for _, e := range own {
+			if f := formOf(e); !sent[f] {
+				sent[f] = true
+				c.probe(ctx, e, found)
+			}
+		}
+	})
+}
+
+// form is what decides on the layout of a request.
+type form struct {
+	format, contentType string
+	payloadType         uint32
+}
+
+func formOf(e broker.TestEvent) form {
+	return form{e.Routing.Format, e.Routing.ContentType, e.Event.Layout.Types[decode.RolePayload].OID}
+}
+
+// mayTake reports whether an endpoint with the patterns wanted may get events whose topics match the patterns offered.
+func mayTake(wanted, offered []string) bool {
+	takesOffered := func(pattern string) bool { return route.Allows(wanted, pattern) }
+	isOffered := func(pattern string) bool { return route.Allows(offered, pattern) }
+	return slices.ContainsFunc(offered, takesOffered) || slices.ContainsFunc(wanted, isOffered)
 }

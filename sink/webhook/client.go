@@ -2,6 +2,7 @@ package webhook
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -17,8 +18,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/oauth"
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/retryafter"
 	"github.com/walferry/walferry/sink/sender"
@@ -176,3 +179,51 @@ func (c *client) exchange(ctx context.Context, transport *http.Transport, r requ
 
 // close must not run beside a request.
 func (c *client) close() { c.transport.CloseIdleConnections() }
+
+func (c *client) check(ctx context.Context, found *finding.List) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	if _, err := c.token(ctx); err != nil {
+		found.Add(finding.Failure, "login", err.Error(), whyEndpoint, "correct "+c.Key()+".oauth")
+	}
+	if c.proxy() != nil {
+		found.Add(finding.Note, "connection", "unknown: "+c.name+" is behind a proxy", "only `walferry doctor --send-test-event` can check it")
+		return
+	}
+	dial, port := (&net.Dialer{}).DialContext, "80"
+	if c.url.Scheme == "https" {
+		dial, port = (&tls.Dialer{Config: c.login.TLS}).DialContext, "443"
+	}
+	conn, err := dial(ctx, "tcp", net.JoinHostPort(c.url.Hostname(), cmp.Or(c.url.Port(), port)))
+	if err != nil {
+		a := noAnswer(err, false, nil)
+		found.Add(finding.Failure, "connection", c.name+" "+a.What, whyEndpoint, cmp.Or(a.Cure, "start the receiver, or "+checkURL))
+		return
+	}
+	_ = conn.Close() // nothing was sent
+	found.OK("connection", "%s takes connections; only --send-test-event checks its path and secret", c.name)
+}
+
+func (c *client) probe(ctx context.Context, e broker.TestEvent, found *finding.List) {
+	m := &message{Message: e.Message}
+	l := newLayout("", broker.Config{Sources: []*config.Routing{e.Routing}})
+	if _, err := l.prepare(m, e.Event); err != nil {
+		found.Fail("test event", "it is not sent", err)
+		return
+	}
+	m.Data.Own.id = string(e.Event.ID)
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	r := l.request([]*message{m}, c.Batch > 1)
+	o := c.post(ctx, r)
+	what := c.name + " " + o.What
+	switch o.Meaning {
+	case sender.Accepted:
+		found.OK("test event", "%s", what)
+	case sender.Refused:
+		found.Add(finding.Warning, "test event", what, "an event with this answer halts its database, or becomes a dead letter",
+			"let the receiver take "+r.header.Get(headerType)+", answer 2xx to the type "+m.Topic+", and 401 to a wrong signature")
+	default:
+		found.Add(finding.Failure, "test event", what, whyEndpoint, cmp.Or(o.Cure, "see the log of the receiver"))
+	}
+}

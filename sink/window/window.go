@@ -8,10 +8,12 @@
 package window
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -335,4 +337,516 @@ func (s *Sink[T]) Close() {
 			s.fallbacks.Close()
 		}
 	})
+}
+
+// maxKept is the size of the largest buffer that is reused. Otherwise each message could come to hold a buffer of the largest size.
+const maxKept = 2 << 10
+
+// A message may be sent quietTries times without a reason. Then the Sink gives one itself, and pauses for at least leastPause.
+const (
+	quietTries = 8
+	leastPause = 100 * time.Millisecond
+)
+
+// Ack reports that the broker has stored m, at an offset or at -1.
+func (s *Sink[T]) Ack(m *Message[T], offset int64) {
+	s.calls.Lock()
+	defer s.calls.Unlock()
+	s.mu.Lock()
+	if m.index < 0 {
+		s.mu.Unlock()
+		return
+	}
+	s.pass(m)
+	s.mu.Unlock()
+
+	s.reportPassed(m)
+	s.lastAck.Store(int64(time.Since(s.began)))
+	if s.cfg.Observe != nil {
+		s.cfg.Observe(m.Topic, m.size, s.LastAck().Sub(m.at))
+	}
+	if s.cfg.Acked != nil {
+		s.cfg.Acked(broker.Receipt{ID: m.Ref.ID, Topic: m.Topic, Partition: -1, Offset: offset})
+	}
+	m.done(nil)
+	s.tell()
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.open, s.bytes, m.next, m.done = s.open-1, s.bytes-m.size, nil, nil
+	if cap(m.Buffer) <= maxKept {
+		s.free = append(s.free, m)
+	}
+	wait.Wake(s.progress)
+}
+
+// BetweenCallbacks implements broker.Serializer.
+func (s *Sink[T]) BetweenCallbacks(do func()) {
+	s.calls.Lock()
+	defer s.calls.Unlock()
+	do()
+}
+
+// Again has m sent once more after a pause. Later messages of its key wait. why, if not empty, says what must change for the broker to take it.
+// It is also the reason of the dead letter, if a person gives m up.
+func (s *Sink[T]) Again(m *Message[T], pause time.Duration, why string) {
+	if why == "" && m.Tries > quietTries {
+		s.mu.Lock()
+		why = cmp.Or(m.refused, "an event for topic "+m.Topic+" is sent again and again, and not acknowledged: see the broker's log")
+		s.mu.Unlock()
+		pause = max(pause, leastPause)
+	}
+	s.AgainBecause(m, pause, why, why)
+}
+
+// AgainBecause is Again with another reason for the dead letter. If that is empty, m is not reported to broker.Config.Failing.
+func (s *Sink[T]) AgainBecause(m *Message[T], pause time.Duration, why, reason string) {
+	s.calls.Lock()
+	defer s.calls.Unlock()
+	s.mu.Lock()
+	failed := s.failed
+	if m.index >= 0 {
+		s.answered(m)
+		s.waits.refuse(&m.refused, why)
+	}
+	s.mu.Unlock()
+	if failed != nil {
+		s.fail(failed, false)
+		return
+	}
+	s.tell()
+	s.reportFailing(m, reason)
+	if m.GivenUp() {
+		pause = 0
+	}
+	m.pause = time.AfterFunc(pause, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.failed == nil {
+			s.release(m)
+		}
+	})
+}
+
+// Fail reports that the broker refuses m. The Sink fails with a *sink.PublishError, or with err if that is a sink.EventError. It sends nothing
+// more, and still waits for the answers to what it has sent.
+func (s *Sink[T]) Fail(m *Message[T], err error) {
+	s.calls.Lock()
+	defer s.calls.Unlock()
+	if _, ok := err.(sink.EventError); !ok { //nolint:errorlint // only the outermost error names the event
+		err = &sink.PublishError{EventRef: m.Ref, Err: err}
+	}
+	s.mu.Lock()
+	s.failed = cmp.Or(s.failed, err) // before the sender can use the place of m
+	s.answered(m)
+	s.mu.Unlock()
+	s.fail(err, false)
+}
+
+// Drop ends m alone with err, and lets the next message of its key follow. It is for a caller of Publish that waits for m, and then puts a
+// dead letter in its place.
+func (s *Sink[T]) Drop(m *Message[T], err error) {
+	s.calls.Lock()
+	defer s.calls.Unlock()
+	s.mu.Lock()
+	if m.index < 0 {
+		s.mu.Unlock()
+		return
+	}
+	s.pass(m)
+	s.open, s.bytes = s.open-1, s.bytes-m.size
+	s.mu.Unlock()
+	s.reportPassed(m)
+	m.done(err)
+	s.tell()
+	wait.Wake(s.progress)
+}
+
+// pass removes m, and releases the next message of its key. The caller holds s.mu.
+func (s *Sink[T]) pass(m *Message[T]) {
+	s.remove(m)
+	s.kept -= m.kept
+	m.kept = 0
+	m.fallback = nil
+	if m.next != nil && m.next.sent.IsZero() { // otherwise it is in the same batch
+		s.release(m.next)
+	} else if s.last[m.key] == m {
+		delete(s.last, m.key)
+	}
+}
+
+// Abort fails all messages, because no more answers will come. Those that come all the same are ignored.
+func (s *Sink[T]) Abort(err error) {
+	s.calls.Lock()
+	defer s.calls.Unlock()
+	s.fail(err, true)
+}
+
+// fail ends the messages that wait for no answer, or all. The caller holds s.calls.
+func (s *Sink[T]) fail(err error, all bool) {
+	s.mu.Lock()
+	if s.failed == nil {
+		s.failed = err
+	}
+	err, s.ready = s.failed, nil
+	ended := slices.DeleteFunc(slices.Clone(s.pending), func(m *Message[T]) bool { return !all && !m.sent.IsZero() })
+	for _, m := range ended {
+		s.remove(m)
+	}
+	s.waits.blocked = ""
+	s.mu.Unlock()
+	for _, m := range ended {
+		m.done(err)
+	}
+	s.tell()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.open -= len(ended)
+	wait.Wake(s.progress)
+}
+
+// answered notes that m no longer waits for an answer. The caller holds s.mu.
+func (s *Sink[T]) answered(m *Message[T]) {
+	if m.sent.IsZero() {
+		return
+	}
+	if s.sent == s.limits.Sent {
+		wait.Wake(s.work)
+	}
+	m.sent, s.sent = time.Time{}, s.sent-1
+}
+
+// remove takes m out of the pending messages. The caller holds s.mu.
+func (s *Sink[T]) remove(m *Message[T]) {
+	s.answered(m)
+	s.waits.refuse(&m.refused, "")
+	if s.oldest == m {
+		s.oldest = nil
+	}
+	n := len(s.pending) - 1
+	moved := s.pending[n]
+	s.pending[m.index], moved.index = moved, m.index
+	s.pending[n], s.pending, m.index = nil, s.pending[:n], -1
+}
+
+// Batcher is a Link whose broker can store several messages in their order, and never one without those before it. A key then has one
+// unanswered batch at a time, instead of one message.
+type Batcher[T any] interface {
+	// Joins reports whether m may be added to a batch, which may be empty. It runs in the goroutine of Send, and must neither block nor call the Sink.
+	Joins(batch []*Message[T], m *Message[T]) bool
+	// SendBatch is like Send. The Link answers with Ack for each message in order, or with Split.
+	SendBatch(batch []*Message[T]) error
+}
+
+// A batch may cost the broker a sync, and many keys keep a near broker busy without batches. So a key gets them only if it has 1/busyShare of the
+// pending messages, or if its round trips would add up to busyWait.
+const (
+	busyShare = 16
+	busyWait  = 100 * time.Millisecond
+)
+
+const maxBatchBytes = 4 << 20
+
+// queued returns how many pending messages the key of m has from m on. The caller holds s.mu.
+func (s *Sink[T]) queued(m *Message[T]) int {
+	if m.next == nil {
+		return 1
+	}
+	return s.last[m.key].place - m.place + 1
+}
+
+// gather returns the batch that begins with first, or nil if that goes alone. A message that was sent before always does. The caller holds s.mu.
+func (s *Sink[T]) gather(first *Message[T]) (batch []*Message[T]) {
+	least, n := max(s.limits.MinBatch, 2), s.queued(first)
+	if s.batcher == nil || n < least || n*busyShare < len(s.pending) && time.Duration(n)*s.limits.RoundTrip < busyWait {
+		return nil
+	}
+	size := 0
+	for m := first; m != nil && m.Tries == 0 && s.sent+len(batch) < s.limits.Sent; m = m.next {
+		size += m.size
+		if size > maxBatchBytes || !s.batcher.Joins(batch, m) {
+			break
+		}
+		batch = append(batch, m)
+	}
+	if len(batch) < least {
+		return nil
+	}
+	return batch
+}
+
+// Split has the messages of a batch sent one at a time, because the broker has refused it or has not answered.
+func (s *Sink[T]) Split(batch []*Message[T]) {
+	s.mu.Lock()
+	for _, m := range batch[1:] {
+		s.answered(m)
+	}
+	s.mu.Unlock()
+	s.Again(batch[0], 0, "")
+}
+
+const (
+	busyEvery = time.Second     // how often the Sink looks for a key that limits it
+	busyLeast = 32              // messages that such a key has at least
+	busyIdle  = 5 * time.Second // without an acknowledgement for so long, the broker is the limit
+)
+
+// watchKeys tells broker.Config.Busy of a key that has most of the pending messages at two looks in a row.
+func (s *Sink[T]) watchKeys() {
+	defer s.cfg.Busy(nil)
+	var before uint64
+	for {
+		select {
+		case <-wait.Next(busyEvery):
+		case <-s.closing:
+			return
+		}
+		key, busy := s.busiest()
+		if key != before {
+			busy = nil
+		}
+		before = key
+		s.cfg.Busy(busy)
+	}
+}
+
+// busiest returns the key that has more than half of the pending messages, if there is one and the broker takes messages.
+func (s *Sink[T]) busiest() (key uint64, busy *broker.BusyKey) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.failed != nil || s.waits.told != "" || s.lastAck.Load() == 0 || time.Since(s.LastAck()) > busyIdle {
+		return 0, nil
+	}
+	var first *Message[T]
+	most := max(busyLeast-1, len(s.pending)/2)
+	for _, m := range s.pending {
+		if n := s.queued(m); n > most {
+			first, most = m, n
+		}
+	}
+	if first == nil {
+		return 0, nil
+	}
+	return first.key, &broker.BusyKey{Topic: first.Topic, EventID: first.Ref.ID, Events: most}
+}
+
+// Recaller is a Link that lets a person give up a message while the Sink goes on. Its Send passes a message that is GivenUp to Divert at once.
+type Recaller[T any] interface {
+	// Recall takes m back from Send, and reports whether it could. That fails if m is on its way to the broker, or the Link does not have it.
+	// It must neither block nor call the Sink.
+	Recall(m *Message[T]) bool
+}
+
+// GivenUp reports whether a person wants a dead letter in the place of m.
+func (m *Message[T]) GivenUp() bool { return m.givenUp.Load() != nil }
+
+// reportFailing tells broker.Config.Failing of m, if no older message is pending. The caller holds s.calls.
+func (s *Sink[T]) reportFailing(m *Message[T], reason string) {
+	if s.cfg.Failing == nil || reason == "" || !s.isOldest(m) {
+		return
+	}
+	s.failing = m
+	failure := &broker.Failure{EventRef: m.Ref, Reason: reason, Committed: m.committed}
+	if link, ok := s.link.(Recaller[T]); ok && m.kept > 0 {
+		failure.GiveUp = func() { s.giveUp(link, failure) }
+	}
+	s.cfg.Failing(failure)
+}
+
+// giveUp implements broker.Failure.GiveUp. It marks the message, and ends its wait. The Link then diverts it like any other.
+func (s *Sink[T]) giveUp(link Recaller[T], failure *broker.Failure) {
+	s.calls.Lock()
+	defer s.calls.Unlock()
+	m := s.failing
+	if m == nil || m.Ref.Position != failure.Position {
+		return
+	}
+	m.givenUp.Store(&failure.Reason)
+	wasWaiting := m.pause.Stop() || link.Recall(m)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if wasWaiting && s.failed == nil {
+		s.answered(m)
+		s.release(m)
+	}
+}
+
+// reportPassed withdraws the report about m, if there is one. The caller holds s.calls.
+func (s *Sink[T]) reportPassed(m *Message[T]) {
+	if s.failing == m {
+		s.failing = nil
+		s.cfg.Failing(nil)
+	}
+}
+
+func (s *Sink[T]) isOldest(m *Message[T]) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.oldest == nil && len(s.pending) > 0 {
+		s.oldest = slices.MinFunc(s.pending, func(a, b *Message[T]) int { return cmp.Compare(a.number, b.number) })
+	}
+	return s.oldest == m
+}
+
+// Refuser is a Sink whose Link sets Message.Refusable, and calls Divert. It implements broker.Refuser.
+type Refuser[T any] struct{ *Sink[T] }
+
+// UseFallbacks implements broker.Refuser.
+func (r Refuser[T]) UseFallbacks(f broker.Fallbacks) { r.fallbacks = f }
+
+// MakesLetters reports whether a message that is Refusable can become a dead letter.
+func (s *Sink[T]) MakesLetters() bool { return s.fallbacks != nil }
+
+// HasFallback reports whether m carries the dead letter that it may become.
+func (m *Message[T]) HasFallback() bool { return m.fallback != nil }
+
+// DivertsByRule reports whether Divert would make a dead letter of m although no person has decided so.
+func (m *Message[T]) DivertsByRule(cause sink.EventError) bool {
+	return m.fallback != nil && m.fallback.ByRule(cause)
+}
+
+// Divert ends m with its dead letter, if it may become one for that cause. Without a cause it does so if m is given up or its key is parked,
+// so a Link calls it before it sends m. If no letter is stored, the Link still has to answer m.
+func (s *Sink[T]) Divert(ctx context.Context, m *Message[T], cause sink.EventError) (stored bool, err error) {
+	switch {
+	case m.fallback == nil:
+	case m.GivenUp():
+		stored, err = m.fallback.GiveUp(ctx, *m.givenUp.Load())
+	case cause == nil:
+		stored, err = m.fallback.Park(ctx)
+	default:
+		stored, err = m.fallback.Refuse(ctx, cause)
+	}
+	if stored {
+		s.replace(m)
+	}
+	return stored, err
+}
+
+// replace ends m as done. Unlike Ack, it does not count m as published.
+func (s *Sink[T]) replace(m *Message[T]) {
+	s.mu.Lock()
+	s.open++ // nobody waits for m, so Flush must wait for its callback
+	s.mu.Unlock()
+	s.lastAck.Store(int64(time.Since(s.began)))
+	s.Drop(m, nil)
+	s.mu.Lock()
+	s.open--
+	s.mu.Unlock()
+	wait.Wake(s.progress)
+}
+
+// try sends a message that is a Trial, and returns its result.
+func (s *Sink[T]) try(ctx context.Context, m *Message[T]) error {
+	done := m.done
+	result := make(chan error, 1)
+	m.done = func(err error) {
+		if err == nil {
+			done(nil)
+		}
+		result <- err
+	}
+	if err := s.enter(ctx, m); err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { s.Abort(context.Cause(ctx)) })()
+	return <-result
+}
+
+// waits are the reasons why the broker does not take messages.
+type waits struct {
+	blocked   string         // for all messages
+	unblocked time.Time      // when that ended
+	refused   map[string]int // how many messages have each reason
+	told      string         // the last argument of broker.Config.Waiting
+}
+
+// refuse replaces the reason of a message.
+func (w *waits) refuse(reason *string, why string) {
+	if *reason == why {
+		return
+	}
+	if w.refused == nil {
+		w.refused = map[string]int{}
+	}
+	if w.refused[*reason]--; w.refused[*reason] <= 0 {
+		delete(w.refused, *reason)
+	}
+	*reason = why
+	if why != "" {
+		w.refused[why]++
+	}
+}
+
+// reason returns one of the reasons, and the same one while it holds.
+func (w *waits) reason() string {
+	switch {
+	case w.blocked != "" || len(w.refused) == 0:
+		return w.blocked
+	case w.refused[w.told] > 0:
+		return w.told
+	}
+	for why := range w.refused { // not the first in any order: thousands of topics may lose their reasons in that order, and each would be logged
+		return why
+	}
+	return ""
+}
+
+// Block reports why the broker takes no message for now, or with "" that it does again. Meanwhile no answer is overdue.
+func (s *Sink[T]) Block(why string) {
+	s.calls.Lock()
+	defer s.calls.Unlock()
+	s.mu.Lock()
+	if s.failed == nil {
+		s.waits.blocked, s.waits.unblocked = why, time.Now()
+	}
+	s.mu.Unlock()
+	s.tell()
+}
+
+// tell reports a change of the reason. The caller holds s.calls, without which s.waits does not change.
+func (s *Sink[T]) tell() {
+	why := s.waits.reason()
+	if why == s.waits.told {
+		return
+	}
+	s.mu.Lock()
+	s.waits.told = why
+	s.mu.Unlock()
+	if s.cfg.Waiting != nil {
+		s.cfg.Waiting(why)
+	}
+}
+
+// interrupted returns the error of a wait that ctx has ended.
+func (s *Sink[T]) interrupted(ctx context.Context) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.waits.told == "" {
+		return context.Cause(ctx)
+	}
+	return fmt.Errorf("%w: %s", context.Cause(ctx), s.waits.told)
+}
+
+// watch fails the Sink when an answer is overdue.
+func (s *Sink[T]) watch() {
+	ticker := time.NewTicker(s.limits.Answer / 4)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+		case <-s.closing:
+			return
+		}
+		if s.overdue(time.Now().Add(-s.limits.Answer)) {
+			s.Abort(fmt.Errorf("%w for %v", ErrUnanswered, s.limits.Answer))
+		}
+	}
+}
+
+func (s *Sink[T]) overdue(before time.Time) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.waits.blocked == "" && s.waits.unblocked.Before(before) &&
+		slices.ContainsFunc(s.pending, func(m *Message[T]) bool { return !m.sent.IsZero() && m.sent.Before(before) })
 }

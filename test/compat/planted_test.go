@@ -21,7 +21,7 @@ var planted = newVersion("planted", func() (string, error) {
 		{"saga/*.go", "inbox.Beginner", "inbox.Starter"},
 		{"saga/sagatest/*.go", "Beginner", "Starter"},
 		{"saga/timer.go", "Every", "Period"},
-		{"saga/progress.go", `json:"timeout_ns"`, `json:"timeout"`},
+		{"saga/step.go", `json:"timeout_ns"`, `json:"timeout"`},
 		{"consume/subscribe/subscribe.go", `"consume-omitted"`, `"consume-left-out"`},
 		{"consume/subscribe/*.go", "WithInbox", "UsingInbox"},
 		{"consume/*.go", "subscribe.WithInbox", "subscribe.UsingInbox"},

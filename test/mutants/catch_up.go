@@ -12,7 +12,7 @@ var ofCatchUp = []mutant{
 	{
 		name:    "boundary-as-position",
 		repeats: "the boundary of a range is confirmed, which may lie inside of a commit record: ours",
-		edits:   []edit{{"internal/wal/catchup/reader.go", "r.end = at.confirmed", "r.end = min(at.confirmed, to)"}},
+		edits:   []edit{{"internal/wal/catchup/leg.go", "r.end = at.confirmed", "r.end = min(at.confirmed, to)"}},
 		checker: checker{"./test/sim", "TestSimulation"},
 		says:    "where no record begins or ends",
 	},

@@ -42,14 +42,14 @@ var ofLoss = []mutant{
 	{
 		name:    "loss-updated",
 		repeats: "a row is judged by a column that was updated",
-		edits:   []edit{{"internal/delivery/loss_catalog.go", "row.Updated || ", ""}},
+		edits:   []edit{{"internal/delivery/loss.go", "row.Updated || ", ""}},
 		checker: lossChecker,
 		says:    "updated:",
 	},
 	{
 		name:    "loss-forgotten-update",
 		repeats: "an update is overlooked after a reset of the statistics",
-		edits:   []edit{{"internal/delivery/loss_catalog.go", " && row.Counting == l.routing.Counting", ""}},
+		edits:   []edit{{"internal/delivery/loss.go", " && row.Counting == l.routing.Counting", ""}},
 		checker: lossChecker,
 		says:    "statistics were reset",
 	},

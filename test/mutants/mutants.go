@@ -19,7 +19,7 @@ var mutants = []mutant{
 		repeats: "the LSN of a change is confirmed or resumed from: debezium/debezium#7531, debezium/debezium#4152, airbytehq/airbyte#35963",
 		edits: []edit{
 			{
-				"replication/message.go",
+				"replication/stream.go",
 				"Message{Data: b[xLogData:], At: s.frames.last}",
 				"Message{Data: b[xLogData:], At: s.frames.last, WALEnd: event.LSN(binary.BigEndian.Uint64(b[1:]))}",
 			},
@@ -356,7 +356,7 @@ var mutants = []mutant{
 		repeats: "a Postgres that accepts connections and says nothing holds a session up for ever",
 		edits: []edit{{
 			"internal/wal/runner.go",
-			"context.WithTimeout(stop, outlet.OpenTimeout)",
+			"context.WithTimeout(stop, downstream.OpenTimeout)",
 			"context.WithCancel(stop)",
 		}},
 		checker: checker{"./internal/bridge", "TestASilentPostgresDoesNotHoldUpASessionForEver"},
@@ -421,7 +421,7 @@ var mutants = []mutant{
 		name:    "standing-by-forgives-a-leader",
 		repeats: "two instances that fail in turn go on for ever",
 		edits: []edit{{
-			"internal/bridge/lasting.go",
+			"internal/bridge/bridge.go",
 			"case standsBy && progressed &&",
 			"case standsBy &&",
 		}},
@@ -432,7 +432,7 @@ var mutants = []mutant{
 		name:    "errors-of-a-standby-add-up",
 		repeats: "a standby ends at its third error, although weeks lie between them",
 		edits: []edit{{
-			"internal/bridge/lasting.go",
+			"internal/bridge/bridge.go",
 			"if sawLeader && !hasLed {",
 			"if sawLeader && false {",
 		}},

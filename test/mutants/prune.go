@@ -36,7 +36,7 @@ var ofPrune = []mutant{
 	{
 		name:    "prune-drops-unread",
 		repeats: "a partition is dropped without a look at its rows, although one is an open dead letter",
-		edits:   []edit{{prune + "judge.go", "noneWithheld := p.judge.Open == 0 && ", "noneWithheld := "}},
+		edits:   []edit{{prune + "prune.go", "noneWithheld := p.judge.Open == 0 && ", "noneWithheld := "}},
 		checker: bySlotsModel,
 		says:    "is deleted, and",
 	},
@@ -92,7 +92,7 @@ var ofPrune = []mutant{
 	{
 		name:    "proof-settles-what-is-owed",
 		repeats: "a settlement covers the rows that it lists as not accounted for",
-		edits:   []edit{{delivery + "settle.go", "t.XIDs.setAll(owed, false)", "t.XIDs.setAll(owed, true)"}},
+		edits:   []edit{{delivery + "streak.go", "t.XIDs.setAll(owed, false)", "t.XIDs.setAll(owed, true)"}},
 		checker: checker{"./internal/delivery", "TestASettlementNeverCoversWhatItOwes"},
 		says:    "is owed: true",
 	},

@@ -19,7 +19,7 @@ var ofReader = []mutant{
 		repeats: "a new leader takes what it has read as a standby, without reading through its own record",
 		edits: []edit{
 			{followerFile, "for f.next < end {", "for f.next < end && !f.caughtUp {"},
-			{"sink/kafka/checkpointtopic/read.go", "\tif err == nil {\n\t\tview, err = cfg.readWhile(", "\tif err == nil {\n\t\treturn cfg.values(view), nil\n\t\tview, err = cfg.readWhile("},
+			{"sink/kafka/checkpointtopic/store.go", "\tif err == nil {\n\t\tview, err = cfg.readWhile(", "\tif err == nil {\n\t\treturn cfg.values(view), nil\n\t\tview, err = cfg.readWhile("},
 		},
 		checker: checker{"./test/sim", "TestZombies"},
 		says:    "checkpoint",
@@ -48,7 +48,7 @@ var ofReader = []mutant{
 	{
 		name:    "reader-before-the-marker",
 		repeats: "a commit that was answered has no marker yet, and its slot seems to be ahead of the checkpoint",
-		edits:   []edit{{"sink/kafka/checkpointtopic/read.go", "expected := true", "expected := false"}},
+		edits:   []edit{{"sink/kafka/checkpointtopic/store.go", "expected := true", "expected := false"}},
 		checker: checker{"./sink/kafka/checkpointtopic", "TestReadWaitsOnlyForTheMarkerOfACommit"},
 		says:    `got the checkpoint "1"`,
 	},

@@ -26,7 +26,7 @@ var ofWindow = []mutant{
 	{
 		name:    "window-abort-as-ack",
 		repeats: "messages without an answer count as delivered when the connection breaks",
-		edits:   []edit{{"sink/window/answers.go", "\t\tm.done(err)\n\t}\n", "\t\tm.done(map[bool]error{false: err}[all])\n\t}\n"}},
+		edits:   []edit{{"sink/window/window.go", "\t\tm.done(err)\n\t}\n", "\t\tm.done(map[bool]error{false: err}[all])\n\t}\n"}},
 		checker: checker{"./test/sim", "TestWindow"},
 		says:    "not in Kafka",
 	},
@@ -34,7 +34,7 @@ var ofWindow = []mutant{
 		name:    "window-refusal-frees-key",
 		repeats: "the next message of a key is sent while a refused one waits for its next attempt",
 		edits: []edit{{
-			"sink/window/answers.go", "\t\ts.waits.refuse(&m.refused, why)\n",
+			"sink/window/window.go", "\t\ts.waits.refuse(&m.refused, why)\n",
 			"\t\ts.waits.refuse(&m.refused, why)\n\t\tif m.next != nil {\n\t\t\ts.release(m.next)\n\t\t\tm.next = nil\n\t\t}\n",
 		}},
 		checker: checker{"./test/sim", "TestWindow"},
@@ -43,7 +43,7 @@ var ofWindow = []mutant{
 	{
 		name:    "window-split-frees-batch",
 		repeats: "the messages of a refused batch are sent side by side",
-		edits:   []edit{{"sink/window/batches.go", "\t\ts.answered(m)\n", "\t\ts.answered(m)\n\t\ts.release(m)\n"}},
+		edits:   []edit{{"sink/window/window.go", "batch[1:] {\n\t\ts.answered(m)\n", "batch[1:] {\n\t\ts.answered(m)\n\t\ts.release(m)\n"}},
 		checker: checker{"./sink/window", "TestRefusedBatchGoesOneAtATime"},
 		says:    "are unanswered",
 	},
@@ -51,7 +51,7 @@ var ofWindow = []mutant{
 		name:    "window-split-as-ack",
 		repeats: "a batch that the broker has refused counts as delivered",
 		edits: []edit{{
-			"sink/window/batches.go", "Split(batch []*Message[T]) {\n",
+			"sink/window/window.go", "Split(batch []*Message[T]) {\n",
 			"Split(batch []*Message[T]) {\n\tfor _, m := range batch {\n\t\ts.Ack(m, -1)\n\t}\n\tif batch != nil {\n\t\treturn\n\t}\n",
 		}},
 		checker: checker{"./sink/window", "TestRefusedBatchGoesOneAtATime"},
@@ -68,8 +68,8 @@ var ofWindow = []mutant{
 		name:    "window-failure-not-kept",
 		repeats: "later events of a key are sent after the broker has refused an earlier one",
 		edits: []edit{
-			{"sink/window/answers.go", "s.failed = cmp.Or(s.failed, err)", "s.pass(m)\n\ts.open--"},
-			{"sink/window/answers.go", "\ts.fail(err, false)\n", "\tm.done(err)\n"},
+			{"sink/window/window.go", "s.failed = cmp.Or(s.failed, err)", "s.pass(m)\n\ts.open--"},
+			{"sink/window/window.go", "\ts.fail(err, false)\n", "\tm.done(err)\n"},
 		},
 		checker: checker{"./sink/window", "TestEachEventEndsOnceAndSucceedsOnlyByItsAcknowledgement"},
 		says:    "is sent after a failure",

@@ -191,11 +191,3 @@ func (e *Engine[R]) notify(ctx context.Context, v *Verdict) error {
 func About(at Origin, attempts int, err error) []any {
 	return append(at.attributes(), "attempts", attempts, "error", err)
 }
-
-func (at Origin) attributes() []any {
-	all := []any{"topic", at.Topic, "partition", at.Partition, "offset", at.Offset}
-	if at.ID != "" {
-		all = append(all, "id", at.ID)
-	}
-	return all
-}

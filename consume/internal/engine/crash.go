@@ -86,16 +86,6 @@ func (r *recovery) begin() bool {
 	return true
 }
 
-// Note returns what the broker must keep until the assignment ends in order: letters, digits and commas.
-func (p *Partition[R]) Note() string {
-	p.engine.mu.Lock()
-	defer p.engine.mu.Unlock()
-	if r := &p.recovery; !r.pending() && r.running == 0 {
-		r.note = note{}
-	}
-	return p.recovery.note.String()
-}
-
 // CommitInterval returns the time until the next commit. It is short for a moment after a crash, in which the work of one interval repeats.
 func (e *Engine[R]) CommitInterval() time.Duration {
 	e.mu.Lock()

@@ -212,3 +212,11 @@ func await[R any](partitions []*Partition[R], deadline <-chan struct{}) {
 		}
 	}
 }
+
+func (at Origin) attributes() []any {
+	all := []any{"topic", at.Topic, "partition", at.Partition, "offset", at.Offset}
+	if at.ID != "" {
+		all = append(all, "id", at.ID)
+	}
+	return all
+}

@@ -38,14 +38,6 @@ func (e *Engine[R]) presentSlice() *timeSlice {
 	return e.slice
 }
 
-// charge adds a turn that ends to the time that its partition has used.
-// The caller holds the engine's lock.
-func (w *worker[R]) charge() {
-	if w.slice.over.Load() {
-		w.partition.used += min(time.Since(w.slice.began), maxCharge)
-	}
-}
-
 // choose returns the partition of a worker's next turn, or nil if none is ready.
 // last is the partition of the turn that the worker has just ended, or nil.
 // The caller holds e.mu.
@@ -65,14 +57,6 @@ func (e *Engine[R]) choose(w *worker[R], last *Partition[R]) *Partition[R] {
 	}
 	e.usedByChosen = max(e.usedByChosen, best.used)
 	return best
-}
-
-// isBehind reports whether p has a better claim to a worker than another partition.
-func (p *Partition[R]) isBehind(other *Partition[R]) bool {
-	if p.running != other.running {
-		return p.running < other.running
-	}
-	return p.used < other.used
 }
 
 // list lets workers find the ready lanes of a partition. The caller holds e.mu.

@@ -215,3 +215,11 @@ func Signal(to chan<- struct{}) {
 	default:
 	}
 }
+
+// charge adds a turn that ends to the time that its partition has used.
+// The caller holds the engine's lock.
+func (w *worker[R]) charge() {
+	if w.slice.over.Load() {
+		w.partition.used += min(time.Since(w.slice.began), maxCharge)
+	}
+}

@@ -5,13 +5,17 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/commands/resend"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/source"
 )
 
@@ -100,4 +104,34 @@ func failures(a *audit.Audit) (err error) {
 		err = errors.Join(err, r.Failure())
 	}
 	return err
+}
+
+// repair publishes the unsent rows, or their whole periods if the totals do not tell which rows those are.
+func (o *Options) repair(ctx context.Context) (*audit.Report, error) {
+	s, err := resend.Open(ctx, resend.Options{DB: o.DB, Command: "audit", Timeout: o.Timeout, Say: o.Say, Progress: o.Progress})
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close(ctx)
+	plan, err := s.Plan(ctx, resend.InAlarm)
+	if err != nil {
+		return nil, err
+	}
+	for _, rows := range plan.Gone {
+		o.Say(rows.Alarm())
+	}
+	o.Say(fmt.Sprintf("this may repeat events: it publishes the rows that may be missing from the periods with an alarm (%d), and %s", plan.Rows, publish.Late))
+	if plan.MayRepeat() {
+		o.Say(resend.PresentContent)
+	}
+	counts, err := s.Send(ctx, resend.InAlarm, plan)
+	if err != nil {
+		return nil, err
+	}
+	o.Say(fmt.Sprintf("rows published: %d", counts[delivery.Delivered]))
+	for _, line := range counts.Lines() {
+		o.Say(line)
+	}
+	report, err := s.Record(ctx)
+	return report, cmp.Or(err, s.Skipped())
 }

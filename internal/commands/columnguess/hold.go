@@ -1,6 +1,6 @@
 package columnguess
 
-import "slices"
+import "github.com/walferry/walferry/internal/config"
 
 // An outbox table may come from a relay that does not send every row at once.
 // Such a relay reads a column like available_at or attempts, and holds some
@@ -46,33 +46,6 @@ type Hold struct {
 	Reason Reason
 	// Sure is true if the column's name can hardly mean anything else.
 	Sure bool
-}
-
-// Holds returns the columns by which a relay may hold rows back, the most
-// certain ones first. A column that fits several guesses gets the first.
-func (cs Columns) Holds() []Hold {
-	guesses := []struct {
-		columns Columns
-		reason  Reason
-		sure    bool
-	}{
-		{columns: cs.Named(dueNames).Where(isDateOrNumber), reason: NotDue, sure: true},
-		{columns: cs.Named(timeNames(givenUpWords)).Where(isFlag), reason: GivenUp, sure: true},
-		{columns: cs.Named(timeNames(failedWords)).Where(isFlag), reason: GivenUp},
-		{columns: cs.Named(expiryNames).Where(isDate), reason: Expired},
-		{columns: cs.Named(attemptNames).Where(Column.IsInteger), reason: Retried},
-		{columns: cs.Where(isUnexplainedDate), reason: NotDue},
-	}
-	var holds []Hold
-	for _, guess := range guesses {
-		for _, column := range guess.columns {
-			isListed := slices.ContainsFunc(holds, func(h Hold) bool { return h.Column == column })
-			if !isListed {
-				holds = append(holds, Hold{Column: column, Reason: guess.reason, Sure: guess.sure})
-			}
-		}
-	}
-	return holds
 }
 
 // isFlag reports whether a column can say yes or no: it is a boolean, or a time
@@ -150,4 +123,23 @@ func (h Hold) Extent(rows string) string {
 		value = "in the past"
 	}
 	return "it is " + value + " in " + rows
+}
+
+// advice says what walferry does with the rows of a hold, and how to change that.
+func (h Hold) advice(p config.ProgressOptions) (why, cure string) {
+	condition := h.Condition()
+	if condition == "" {
+		condition = "the relay's condition on " + h.SQL
+	}
+	switch {
+	case p.Marks():
+		return "walferry publishes such rows at once", "to hold them back, add to outbox.progress.where: " + condition
+	case p.By == config.BySnapshot:
+		return "progress by snapshot publishes every row at once", "to hold rows back, use progress by marks, with outbox.progress.where: " + condition
+	case h.Reason == NotDue:
+		return "with the WAL there is no delayed delivery: walferry publishes every row at once",
+			"insert a row when it is due, or use source: poll with outbox.progress.where: " + condition
+	}
+	return "with the WAL, walferry publishes every INSERT, and a backfill publishes older rows",
+		"to leave them out of `walferry init --backfill`, add to --where: " + condition
 }

@@ -2,7 +2,6 @@ package columnguess
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"regexp"
 	"slices"
@@ -38,47 +37,6 @@ func isWord(words, value string) bool {
 	return slices.Contains(strings.Fields(words), strings.ToLower(value))
 }
 
-// isLabel reports whether the column's type is one that a status may have.
-func (c Column) isLabel() bool {
-	return c.IsInteger() || slices.Contains([]string{"text", "varchar", "bpchar", "char", "name", "enum", "citext", "numeric"}, c.Kind)
-}
-
-// MarkLike returns the columns whose names say that a relay notes in them what it has sent, the most likely first.
-func (cs Columns) MarkLike() Columns {
-	flags := combined(sentWords, "")
-	return slices.Concat(
-		cs.Named(statusNames+" "+stateNames).Where(Column.isLabel),
-		cs.Named(flags).Where(Column.IsInteger),
-		cs.Named(flags+" status").Where(Column.IsBool),
-		cs.Named(timeNames("completion "+sentWords)).Where(func(c Column) bool { return c.IsTime() && c.Nullable }),
-		cs.Named(flags).Where(func(c Column) bool { return c.isLabel() && !c.IsInteger() }),
-	)
-}
-
-// Marks is MarkLike without the columns in which a new row would look sent.
-func (cs Columns) Marks() Columns {
-	return cs.MarkLike().Where(func(c Column) bool { return !c.StartsSent() })
-}
-
-// StartsSent reports whether the column's default is a value that a relay would give to a row that it has sent.
-func (c Column) StartsSent() bool {
-	switch initial := ConstantOf(c.Default); {
-	case c.IsTime(), c.Kind == "date":
-		return c.Default != ""
-	case c.IsBool():
-		return initial == "true"
-	case c.IsInteger():
-		return initial == "1" && c.isNumericFlag()
-	default:
-		return isWord(sentWords, initial)
-	}
-}
-
-// isNumericFlag reports whether the column is a number with a name such as published, in which 1 stands for true.
-func (c Column) isNumericFlag() bool {
-	return c.IsInteger() && len(Columns{c}.Named(combined(sentWords, ""))) > 0
-}
-
 // constant matches a constant as pg_get_expr prints it. Other defaults are not evaluated, because that would run the table's code as an administrator.
 var (
 	constant = regexp.MustCompile(`^\(*(?:'((?:[^']|'')*)'|(-?\d+|true|false))\)*(?:::[\w ."]+\)*)*$`)
@@ -106,28 +64,6 @@ const valuesSQL = `/* walferry:values */ select array(select enumlabel::text fro
 			where conrelid = attrelid and conkey = array[attnum] or contypid = atttypid), '')
 	from pg_catalog.pg_attribute join pg_catalog.pg_type t on t.oid = atttypid where attrelid = $1 and attname = $2`
 
-// Values reads the values of a status.
-func (t *Table) Values(ctx context.Context, c Column) (v Values, err error) {
-	var checks string
-	if err := t.conn.QueryRow(ctx, valuesSQL, t.oid, c.Name).Scan(&v.Known, &checks); err != nil {
-		return v, fmt.Errorf("read the values of column %s of table %s: %w", c.Name, t.Name, err)
-	}
-	v.Default, v.Rows = ConstantOf(c.Default), t.Tally(ctx, c, "")
-	for _, text := range quoted.FindAllString(checks, -1) {
-		if value := ConstantOf(text); value != "" {
-			v.Known = append(v.Known, value)
-		}
-	}
-	for _, row := range v.Rows.values {
-		if row.value != nil {
-			v.Known = append(v.Known, *row.value)
-		}
-	}
-	slices.Sort(v.Known)
-	v.Known = slices.Compact(v.Known)
-	return v, nil
-}
-
 // Pending returns the value of rows that are not sent yet: the default, or else the only known value with such a name. It may be "".
 func (v Values) Pending() string { return cmp.Or(v.Default, v.only(pendingWords)) }
 
@@ -150,9 +86,12 @@ func List(values []string) string {
 	return strings.Trim(fmt.Sprintf("%.40q", values[:min(len(values), listed)]), "[]")
 }
 
-// StatusColumn returns the column in which a polling relay seems to note what it has sent, or one without a name. Unlike a mark of walferry, it
-// may have a time as a number or a date.
-func (cs Columns) StatusColumn() Column {
-	otherTimes := cs.Named(timeNames(sentWords)).Where(func(c Column) bool { return !c.StartsSent() && (c.isLabel() || c.Kind == "date" && c.Nullable) })
-	return slices.Concat(cs.Marks(), otherTimes).First()
+// allUnsentExcept reports whether each other value is known to mean that a row is still to be sent.
+func (v Values) allUnsentExcept(sent string) bool {
+	hasUnclearValue := slices.ContainsFunc(v.Known, func(value string) bool {
+		return value != sent && value != v.Default && !isWord(pendingWords+" "+attemptedWords, Simplified(value))
+	})
+	hasNull := slices.ContainsFunc(v.Rows.values, func(row tallied) bool { return row.value == nil })
+	hasUnclearNull := hasNull && v.Pending() != "" // such rows may be older than the column
+	return !hasUnclearValue && !hasUnclearNull && !v.Rows.partial
 }

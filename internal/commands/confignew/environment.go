@@ -55,17 +55,6 @@ func FromEnvironment(env func(string) (string, bool)) (*config.Config, error) {
 	return config.Parse("the environment", []byte(f.YAML()), env)
 }
 
-// Succeed gives f the slot of the configuration in the environment, if there is one for the same database. A new slot would miss the events that
-// wait in that one, which would keep WAL for ever. Call NameAfter first.
-func (f *File) Succeed(env func(string) (string, bool)) {
-	if ref(env, DSNVariable) == "" {
-		return
-	}
-	if cfg, err := FromEnvironment(env); err == nil && cfg.Databases[0].Name == f.Name {
-		f.slot = environmentSlot
-	}
-}
-
 // ref returns a reference to a variable, or "" if that is empty.
 func ref(env func(string) (string, bool), name string) string {
 	if value, _ := env(name); value != "" {

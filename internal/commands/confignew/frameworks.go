@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/internal/commands/columnguess"
-	"github.com/walferry/walferry/internal/lib/hint"
 )
 
 // framework is what the names of columns alone do not say about the table of a library. docs/reference/tables.md names
@@ -69,17 +68,4 @@ func frameworkOf(columns columnguess.Columns) framework {
 		}
 	}
 	return framework{}
-}
-
-// reviewFramework says what to expect of a framework's table. It refuses to poll a work queue.
-func (f *fitting) reviewFramework() error {
-	switch known := f.framework; {
-	case known.workQueue && f.Polls:
-		return hint.Errorf(known.advice, "polling table %s would make unfinished work count as done: %s", f.table.Name, known.note)
-	case known.workQueue:
-		f.say("warning", "%s. Pruning it would delete unfinished work (hint: %s)", known.note, known.advice)
-	case known.note != "":
-		f.say("note", "%s (hint: %s)", known.note, known.advice)
-	}
-	return nil
 }

@@ -14,12 +14,17 @@ import (
 
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/commands"
 	"github.com/walferry/walferry/internal/commands/status"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/diagnosis"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -252,4 +257,78 @@ func steps(lines []string) (s []Step) {
 		s = append(s, Step{place, line})
 	}
 	return s
+}
+
+// findGates asks each server that several of the entries use for its room.
+func (o *Options) findGates(ctx context.Context) (all gates) {
+	checked := config.Names(o.Databases)
+	for _, c := range o.clients {
+		name := c.entry.Database.Name
+		i := slices.IndexFunc(all, func(g *gate) bool { return sameServer(g.server.login, c.login) })
+		switch {
+		case !slices.Contains(checked, name):
+		case i < 0:
+			all = append(all, &gate{server: c, entries: []string{name}})
+		case !slices.Contains(all[i].entries, name):
+			all[i].entries = append(all[i].entries, name)
+		}
+	}
+	all = slices.DeleteFunc(all, func(g *gate) bool { return len(g.entries) == 1 })
+
+	ctx, cancel := context.WithTimeout(ctx, roomTimeout)
+	defer cancel()
+	for i, width := range wait.Each(all, func(g *gate) int { return o.widthOf(ctx, g) }) {
+		all[i].places = make(chan struct{}, width)
+	}
+	return all
+}
+
+// widthOf returns how many entries may pass a gate at a time.
+func (o *Options) widthOf(ctx context.Context, g *gate) int {
+	// The check of a catch-up reports the free slots and connections, so it would count those of other checks.
+	catchesUp := func(db config.Database) bool { return db.CatchesUp() && slices.Contains(g.entries, db.Name) }
+	if slices.ContainsFunc(o.Databases, catchesUp) {
+		return 1
+	}
+	r, err := readRoom(ctx, g.server)
+	if err != nil { // the checks report that
+		return 1
+	}
+	return min(r.width(o.clients, g.server.login), maxWidth)
+}
+
+// checkDatabase returns all findings about one database. b is what the broker has found out about itself.
+func (o *Options) checkDatabase(ctx context.Context, db config.Database, b finding.Broker, local status.Local) []Check {
+	ctx, cancel := o.withTimeout(ctx)
+	defer cancel()
+	o.Entries.CloseIdle() // so that they do not add up with those of the checks
+	opened := o.Entries.OpenToCheck(o.Config, db)
+	defer opened.PG.CloseIdle()
+	view := status.LookAfter(ctx, o.Config, opened, local, &b)
+	if b.Failed() && view.LacksBroker() { // the checks that need the store would use up the time of the others
+		opened = view.DB
+		b.Answered = false
+	}
+	p := &postgres{clients: o.clients, Database: diagnosis.Database{
+		DB: opened, Broker: b, TransactionAge: o.TransactionAge,
+		InspectTables: commands.InspectTables,
+		Running:       func() *monitor.Status { return view.Running }, Assess: view.Assess,
+	}}
+	unchecked := *p
+	for attempt := 1; ; attempt++ {
+		p.checkSource(ctx, max(diagnosis.Timeout, o.Timeout/2)) // the later checks need time too
+		if attempt == maxAttempts || !p.mayHaveFailedByDrop(ctx) {
+			break
+		}
+		*p = unchecked
+	}
+	p.checkSchemas(ctx)
+	p.checkPause(ctx)
+	p.checkMessages()
+	p.checkInstances(view, o.Version)
+	for _, lost := range view.LostWAL() {
+		p.Add(Note, "promotion", lost.String(), "publishing continues", state.LostWALHint)
+	}
+	p.checkHosts(ctx) // last, because a silent host may use up the time
+	return withSubjects(report("database "+db.Name, p.List), p.DB.Database)
 }

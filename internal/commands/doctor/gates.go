@@ -8,9 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/pg"
-	"github.com/walferry/walferry/internal/lib/wait"
 )
 
 // Several entries are checked at once, but only as many as their servers have room for.
@@ -33,44 +31,6 @@ type gate struct {
 }
 
 type gates []*gate
-
-// findGates asks each server that several of the entries use for its room.
-func (o *Options) findGates(ctx context.Context) (all gates) {
-	checked := config.Names(o.Databases)
-	for _, c := range o.clients {
-		name := c.entry.Database.Name
-		i := slices.IndexFunc(all, func(g *gate) bool { return sameServer(g.server.login, c.login) })
-		switch {
-		case !slices.Contains(checked, name):
-		case i < 0:
-			all = append(all, &gate{server: c, entries: []string{name}})
-		case !slices.Contains(all[i].entries, name):
-			all[i].entries = append(all[i].entries, name)
-		}
-	}
-	all = slices.DeleteFunc(all, func(g *gate) bool { return len(g.entries) == 1 })
-
-	ctx, cancel := context.WithTimeout(ctx, roomTimeout)
-	defer cancel()
-	for i, width := range wait.Each(all, func(g *gate) int { return o.widthOf(ctx, g) }) {
-		all[i].places = make(chan struct{}, width)
-	}
-	return all
-}
-
-// widthOf returns how many entries may pass a gate at a time.
-func (o *Options) widthOf(ctx context.Context, g *gate) int {
-	// The check of a catch-up reports the free slots and connections, so it would count those of other checks.
-	catchesUp := func(db config.Database) bool { return db.CatchesUp() && slices.Contains(g.entries, db.Name) }
-	if slices.ContainsFunc(o.Databases, catchesUp) {
-		return 1
-	}
-	r, err := readRoom(ctx, g.server)
-	if err != nil { // the checks report that
-		return 1
-	}
-	return min(r.width(o.clients, g.server.login), maxWidth)
-}
 
 // enter waits until each server of an entry has room. All entries pass the gates in one order, so they cannot deadlock.
 func (all gates) enter(entry string) (leave func()) {

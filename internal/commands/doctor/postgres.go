@@ -14,16 +14,20 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/bridge"
-	"github.com/walferry/walferry/internal/commands"
 	"github.com/walferry/walferry/internal/commands/status"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/diagnosis"
-	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/instance"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -33,42 +37,6 @@ import (
 type postgres struct {
 	diagnosis.Database
 	clients []client
-}
-
-// checkDatabase returns all findings about one database. b is what the broker has found out about itself.
-func (o *Options) checkDatabase(ctx context.Context, db config.Database, b finding.Broker, local status.Local) []Check {
-	ctx, cancel := o.withTimeout(ctx)
-	defer cancel()
-	o.Entries.CloseIdle() // so that they do not add up with those of the checks
-	opened := o.Entries.OpenToCheck(o.Config, db)
-	defer opened.PG.CloseIdle()
-	view := status.LookAfter(ctx, o.Config, opened, local, &b)
-	if b.Failed() && view.LacksBroker() { // the checks that need the store would use up the time of the others
-		opened = view.DB
-		b.Answered = false
-	}
-	p := &postgres{clients: o.clients, Database: diagnosis.Database{
-		DB: opened, Broker: b, TransactionAge: o.TransactionAge,
-		InspectTables: commands.InspectTables,
-		Running:       func() *monitor.Status { return view.Running }, Assess: view.Assess,
-	}}
-	unchecked := *p
-	for attempt := 1; ; attempt++ {
-		p.checkSource(ctx, max(diagnosis.Timeout, o.Timeout/2)) // the later checks need time too
-		if attempt == maxAttempts || !p.mayHaveFailedByDrop(ctx) {
-			break
-		}
-		*p = unchecked
-	}
-	p.checkSchemas(ctx)
-	p.checkPause(ctx)
-	p.checkMessages()
-	p.checkInstances(view, o.Version)
-	for _, lost := range view.LostWAL() {
-		p.Add(Note, "promotion", lost.String(), "publishing continues", state.LostWALHint)
-	}
-	p.checkHosts(ctx) // last, because a silent host may use up the time
-	return withSubjects(report("database "+db.Name, p.List), p.DB.Database)
 }
 
 // maxAttempts is how often a source is checked while tables of its patterns are being dropped.
@@ -248,4 +216,243 @@ func missingHBA(err error, cfg *pgx.ConnConfig) string {
 		length = 128
 	}
 	return fmt.Sprintf("host %q %q %s/%d scram-sha-256", cfg.Database, cfg.User, host[1], length)
+}
+
+// compareTimeout leaves time for the other checks if the store does not answer.
+const compareTimeout = 10 * time.Second
+
+// checkEdit reports how the file differs from the deployment. It returns false if the file may be that of another deployment. The checks of the
+// source would then advise commands that are refused.
+func (p *postgres) checkEdit(ctx context.Context) (own bool) {
+	const name = "edit"
+	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
+	defer cancel()
+	differences, err := database.CompareOn(ctx, p.DB, p.Conn)
+	if err != nil {
+		p.Add(Note, name, "unknown: "+finding.Line(err), "a difference between this file and the deployment would not be noticed here")
+		return true
+	}
+	for _, d := range differences {
+		check := name
+		if d.OfTables {
+			check = "sources"
+		}
+		switch {
+		case d.Effect == edit.Harmless:
+			p.OK(check, "%s", d.Reason)
+		case d.Effect == edit.Refused:
+			p.Add(Failure, check, d.Reason, "walferry does not start with this file", d.Next)
+		case d.Warns && d.OfTables: // a new address must not fail a check before each rollout
+			p.Add(Warning, check, d.Reason, "events may stop", d.Next)
+		default:
+			p.Add(Note, check, d.Reason, d.Next)
+		}
+	}
+	return differences.Foreign() == nil
+}
+
+// checkInstances lists the instances, and reports what differs between them. version is that of the command.
+func (p *postgres) checkInstances(view *status.View, version string) {
+	for _, i := range view.Instances {
+		switch {
+		case i.Silent:
+			p.Add(Note, instance.Check, i.String(), "it was killed, hangs, or does not reach the store")
+		case !i.Status.Ready:
+			p.Add(Note, instance.Check, i.String(), "it is not ready")
+		default:
+			p.OK(instance.Check, "%s", i)
+		}
+	}
+	if view.Unlisted != "" {
+		p.Add(Note, instance.Check, view.Unlisted, "only an instance at admin.listen is seen")
+	}
+	p.Take(view.Findings(version))
+}
+
+// checkMessages warns of logical messages that look like events, and that the running bridge has ignored. Only their reader can know of them.
+func (p *postgres) checkMessages() {
+	running := p.Running()
+	if running == nil {
+		return
+	}
+	for _, ignored := range running.Ignored.All() {
+		p.Add(Warning, "ignored messages", ignored.String(), "if they are events, consumers do not have them", ignored.Hint)
+	}
+}
+
+// checkPause warns of a pause. Other checks report a store that cannot be read.
+func (p *postgres) checkPause(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	if pause, _ := p.DB.ReadPause(ctx); pause != nil {
+		p.Add(Warning, "bridge", pause.String(), "no event is published, and all wait in Postgres",
+			quote.Command("walferry resume --database %s", p.DB.Database.Name))
+	}
+}
+
+// adviseOnPrimaries reports a verdict that doubts the server. It comes first, because the other findings may be about the wrong one.
+// Its advice replaces that for a gap.
+func (p *postgres) adviseOnPrimaries(verdict *guard.Judgement) {
+	cure := diagnosis.CureOf(verdict)
+	others := slices.DeleteFunc(p.List, func(f finding.Finding) bool { return f.Found == verdict.Sentence() })
+	for i := range others {
+		f := &others[i]
+		explained, failed := errors.AsType[*bridge.Error](bridge.Explain("", f.Err))
+		isGap := failed && explained.Class == bridge.Gap
+		if isGap {
+			f.Found = finding.Line(f.Err)
+			f.Err = nil
+		}
+		if isGap || f.Missing {
+			f.Cure = cure
+		}
+	}
+	p.List = nil
+	p.Add(finding.Failure, "primary", verdict.Sentence(), "events may wait on a server that walferry does not read", cure...)
+	p.List = append(p.List, others...)
+}
+
+// checkLeftovers reports the slots that the configuration has left behind, and returns them.
+func (p *postgres) checkLeftovers(ctx context.Context) []readers.Leftover {
+	db := &p.DB.Database
+	leftovers, err := readers.Leftovers(ctx, p.Conn, db, p.DB.Entries)
+	if err != nil {
+		p.Add(finding.Note, "leftover slot", "unknown: "+finding.Line(err), "a slot that nobody reads fills the disk")
+	}
+	for _, l := range leftovers {
+		p.List = append(p.List, l.Finding())
+	}
+	return leftovers
+}
+
+// checkReaders reports leftover slots, the other deployments that read the outbox tables, and those that are not registered.
+func (p *postgres) checkReaders(ctx context.Context) {
+	const name = "readers"
+	leftovers := p.checkLeftovers(ctx)
+	if len(p.DB.Database.Outbox) == 0 {
+		return
+	}
+	list, err := readers.Read(ctx, p.Conn, &p.DB.Database)
+	var unlisted, others []string
+	if err == nil {
+		unlisted, err = list.Unlisted(ctx, p.Conn)
+	}
+	if err != nil {
+		p.Add(finding.Note, name, "unknown: "+finding.Line(err), "another walferry may read the same tables")
+		return
+	}
+	for _, t := range p.DB.Database.Outbox {
+		for _, e := range list.Others(t.Table, "") {
+			others = append(others, e.Reader)
+		}
+	}
+	slices.Sort(others)
+	others = slices.Compact(others)
+	if len(others) > 0 {
+		p.OK(name, "rows are deleted only after these other readers have passed them: %s", finding.Some(others))
+		if slices.ContainsFunc(leftovers, func(l readers.Leftover) bool { return slices.ContainsFunc(others, l.IsReader) }) {
+			p.Regrade(finding.Note)
+		}
+	}
+	if len(unlisted) > 0 {
+		p.Add(finding.Warning, name, "these other readers of the outbox tables are not registered: "+finding.Some(unlisted),
+			"`keep` and `walferry prune` cannot tell which rows they have sent, and so either delete rows too early or keep them all",
+			"upgrade them, and for each run `walferry init --admin-dsn ADMIN_DSN --config ITS_FILE`")
+	}
+	if list.Has(readers.NameOf(&p.DB.Database)) {
+		return
+	}
+	status := finding.Note
+	if len(others)+len(unlisted) > 0 {
+		status = finding.Warning
+	}
+	why := ""
+	if p.DB.ReadsTables {
+		why = "polling does not report rows that vanish either"
+	}
+	if !list.Exists && status == finding.Note {
+		publications, _ := database.ForeignPublications(ctx, p.DB.Settings, p.Conn, readers.Schema) // after an error, `walferry init` says the same
+		if len(publications) > 0 {
+			p.Add(status, name, readers.WhyOmitted(publications), why)
+			return
+		}
+	}
+	p.Add(status, name, readers.WhyRegister, why, readers.HowToRegister)
+}
+
+// checkSchemas checks the schema registry for each source that uses it.
+func (p *postgres) checkSchemas(ctx context.Context) {
+	const name = "schemas"
+	type use struct {
+		schema config.Schema
+		topic  string
+	}
+	routes, checked := p.DB.RouteConfig().Sources, map[use]bool{}
+	for i, r := range p.DB.Database.Sources() {
+		for _, topic := range routes[i].Patterns() {
+			if r.Schema.Type == "" || config.IgnoresTopic(&p.DB.Database, topic) || checked[use{r.Schema, topic}] {
+				continue
+			}
+			checked[use{r.Schema, topic}] = true
+			if subjects, err := p.DB.Schema(r.Schema).Check(ctx, topic); err != nil {
+				p.Fail(name, "walferry stops at the first event for topic "+topic, err, "start the registry, or correct schema_registry.url")
+			} else {
+				p.OK(name, "subjects in the registry for topic %s: %d", topic, len(subjects))
+			}
+		}
+	}
+}
+
+// checkConnections compares the limits that apply to dsn with what the configuration needs. It sets p.Connections and p.Slots.
+func (p *postgres) checkConnections(ctx context.Context) {
+	d := demandOn(p.clients, p.Config.ConnConfig)
+	p.Connections = d.role.Limit()
+	p.Slots = d.slots
+	limits, err := readLimits(ctx, p.Conn, d)
+	p.reportLimits(limits, err)
+}
+
+// checkStateConnections does the same for state.dsn. The check of the store reports a login that fails.
+func (p *postgres) checkStateConnections(ctx context.Context) {
+	if !p.DB.State.Elsewhere() || !p.Readable {
+		return
+	}
+	limits, err := p.readStateLimits(ctx)
+	for i := range limits {
+		limits[i].of += " of state.dsn"
+		limits[i].cure = "on the server of state.dsn: " + limits[i].cure
+	}
+	p.reportLimits(limits, err)
+}
+
+func (p *postgres) readStateLimits(ctx context.Context) ([]limit, error) {
+	login, err := p.DB.State.ConnConfig()
+	if err != nil {
+		return nil, err
+	}
+	conn, err := p.DB.PG.ConnectAs(ctx, login)
+	if err != nil {
+		return nil, err
+	}
+	defer pg.Disconnect(ctx, conn)
+	return readLimits(ctx, conn, demandOn(p.clients, login))
+}
+
+func (p *postgres) reportLimits(limits []limit, err error) {
+	if err != nil {
+		p.Fail(connectionLimit, "it cannot be checked", err)
+		p.Regrade(finding.Warning)
+	}
+	for _, l := range limits {
+		found := fmt.Sprintf("%s may have %d connections, and walferry needs up to %d", l.of, l.allowed, l.needed.Limit())
+		switch {
+		case l.allowed < 0:
+		case l.allowed < l.needed.Limit():
+			why := fmt.Sprintf("a leader holds %d, and up to %d while its tasks run. The rest is for a standby and a command. With fewer, any of them may be refused",
+				l.needed.Rest, l.needed.Peak)
+			p.Add(l.severity(), connectionLimit, found, why, l.cure)
+		case !l.usual:
+			p.OK(connectionLimit, "%s", found)
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package find
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/table"
@@ -366,4 +368,78 @@ func (s *search) keep(k *broker.Stored) {
 		}
 	}
 	e.Records = append(e.Records, record)
+}
+
+// keyBudget is how many of the newest records are read for a key, unless Since or All ask for more.
+const keyBudget = 100_000
+
+func (s *search) scanKey(ctx context.Context) (err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if s.reader, err = s.DB.NewReader(ctx, broker.Patience{Timeout: s.Timeout, Samples: !s.All}); err != nil {
+		return err
+	}
+	defer s.reader.Close()
+	partitions, others, err := s.partitions(ctx)
+	if s.All {
+		partitions = append(partitions, others...)
+	}
+	s.visit = func(k *broker.Stored) {
+		if k.Key != nil && bytes.Equal(k.Key, s.Key) && s.namer.Ours(&k.Message) {
+			s.assign(ctx, k)
+		}
+	}
+	for i := 0; i < len(partitions) && err == nil; i++ {
+		p, from := partitions[i], int64(0)
+		if !s.All && s.Since.IsZero() {
+			from = s.ends[p] - int64(max(leastWindow, keyBudget/len(partitions)))
+		}
+		if from > s.starts[p] {
+			s.note("only the latest records were read", errors.New("--since or --all finds older events whose rows are deleted"))
+		}
+		_, err = s.read(ctx, p, s.Since, from, math.MaxInt)
+	}
+	return err
+}
+
+// assign adds a record to the event that it is of, or to a new one.
+func (s *search) assign(ctx context.Context, k *broker.Stored) {
+	of := *s
+	for _, of.event = range s.report.Events {
+		s.ID = of.event.ID
+		if (of.event.Topic == k.Topic || of.event.Topic == "" && !of.event.state.Withheld()) && of.matches(k) {
+			of.keep(k)
+			return
+		}
+	}
+	of.event = &Event{ID: strings.Trim(string(k.ID()), `"`)}
+	if !of.isForeign(ctx, k) {
+		of.keep(k)
+		s.add(of.event)
+	}
+}
+
+// isForeign reports whether a record with the id is that of a row in another database. Databases may share a topic, and only a claim check
+// names its own. If nothing tells whose the record is, the event's Reason says so.
+func (s *search) isForeign(ctx context.Context, k *broker.Stored) bool {
+	if _, named := k.Header(event.HeaderDatabase); named || s.event.Table != "" || s.event.Letter != nil {
+		return false
+	}
+	var sharers []string
+	for _, o := range s.Databases {
+		name := o.Database.Name
+		if name == s.DB.Database.Name || !slices.ContainsFunc(o.RouteConfig().Sources, func(from route.Source) bool { return route.Allows(from.Patterns(), k.Topic) }) {
+			continue
+		}
+		other := s.neighbour(ctx, o)
+		if slices.ContainsFunc(other.report.Events, func(e *Event) bool { return e.row != nil && newSearch(other, e).matches(k) }) {
+			s.foreign = name
+			return true
+		}
+		sharers = append(sharers, name)
+	}
+	if sharers != nil {
+		s.event.Reason = "the record may also be from database " + strings.Join(sharers, " or ") + ": the topic is shared, and no row tells whose it is"
+	}
+	return false
 }

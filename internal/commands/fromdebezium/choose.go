@@ -69,10 +69,3 @@ func chooseWorker(found []definition) (settings, error) {
 	}
 	return all[0].settings, nil
 }
-
-// forRecords returns the settings of a worker that may decide where records go, and what they look like.
-func (s settings) forRecords() settings {
-	s = maps.Clone(s)
-	maps.DeleteFunc(s, func(key string, _ setting) bool { return !workerKey.MatchString(key) })
-	return s
-}

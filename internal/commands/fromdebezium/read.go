@@ -101,17 +101,6 @@ func (im *importer) addServer(server settings) {
 	}
 }
 
-// below returns the settings that have a prefix, by the rest of their keys.
-func (s settings) below(prefix string) settings {
-	inner := settings{}
-	for key, one := range s {
-		if rest, ok := strings.CutPrefix(key, prefix); ok {
-			inner[rest] = one
-		}
-	}
-	return inner
-}
-
 // add adds settings that are still to be translated, with a prefix before their keys.
 func (im *importer) add(prefix string, more settings) {
 	for key, s := range more {

@@ -2,6 +2,7 @@ package fromdebezium
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -187,4 +188,89 @@ func texts(tree any) (map[string]string, error) {
 		values[key] = text(object[key])
 	}
 	return values, nil
+}
+
+// strimzi returns the connector or the worker that Strimzi makes of the spec of a KafkaConnector or a KafkaConnect.
+func strimzi(kind, name string, spec any) (definition, error) {
+	d := definition{settings: settings{}, name: name, worker: kind == "KafkaConnect"}
+	if d.worker {
+		d.fromKafkaConnect(spec)
+	}
+	values, err := texts(at(spec, "config"))
+	for key, value := range values {
+		d.settings[key] = setting{strings.TrimSpace(value), key}
+	}
+	if class := text(spec, "class"); class != "" {
+		d.settings[connectorClass] = setting{class, "spec.class"}
+	} else if !d.worker && err == nil {
+		err = errors.New("a KafkaConnector has no spec.class")
+	}
+	return d, err
+}
+
+func (s settings) fromKafkaConnect(spec any) {
+	set := func(key, value, name string, present bool) {
+		if present {
+			s[key] = setting{value, name}
+		}
+	}
+	for _, key := range []string{"key.converter", "value.converter"} {
+		set(key, jsonConverter, key, true)
+	}
+	set("bootstrap.servers", text(spec, "bootstrapServers"), "spec.bootstrapServers", true)
+	set("config.storage.topic", "set", "spec.configStorageTopic", true)
+	login, protocol := text(spec, "authentication", "type"), "PLAINTEXT"
+	if at(spec, "tls") != nil {
+		protocol = "SSL"
+	}
+	if login != "" && login != "tls" {
+		protocol = "SASL_" + protocol
+		set("producer.sasl.mechanism", strings.ToUpper(login), "spec.authentication.type", true)
+		set("producer.sasl.jaas.config", `username="`+text(spec, "authentication", "username")+`"`, "spec.authentication", true)
+	}
+	set("producer.security.protocol", protocol, "spec.tls", true)
+	set("producer.ssl.truststore.location", "set", "spec.tls.trustedCertificates", at(spec, "tls", "trustedCertificates") != nil)
+	set("producer.ssl.keystore.location", "set", "spec.authentication", login == "tls")
+	set("producer.interceptor.classes", "set", "spec.tracing", at(spec, "tracing") != nil) // it adds headers
+}
+
+// forRecords returns the settings of a worker that may decide where records go, and what they look like.
+func (s settings) forRecords() settings {
+	s = maps.Clone(s)
+	maps.DeleteFunc(s, func(key string, _ setting) bool { return !workerKey.MatchString(key) })
+	return s
+}
+
+// below returns the settings that have a prefix, by the rest of their keys.
+func (s settings) below(prefix string) settings {
+	inner := settings{}
+	for key, one := range s {
+		if rest, ok := strings.CutPrefix(key, prefix); ok {
+			inner[rest] = one
+		}
+	}
+	return inner
+}
+
+// fromDebeziumImage applies what the start script of Debezium's image for Kafka Connect does. It has variables without CONNECT_, and these
+// replace the ones with it even if they are not set.
+func (s settings) fromDebeziumImage(variables map[string]string) {
+	if variables["BOOTSTRAP_SERVERS"]+variables["CONFIG_STORAGE_TOPIC"]+variables["KEY_CONVERTER"]+variables["VALUE_CONVERTER"] == "" {
+		return
+	}
+	for _, name := range []string{"BOOTSTRAP_SERVERS", "CONFIG_STORAGE_TOPIC"} {
+		if variables[name] != "" {
+			s[dotted(name)] = setting{variables[name], name}
+		}
+	}
+	for _, name := range []string{"KEY_CONVERTER", "VALUE_CONVERTER"} {
+		key, class := dotted(name), cmp.Or(variables[name], jsonConverter)
+		if variables["APICURIO_REGISTRY"] != "" {
+			class = "io.apicurio.registry.utils.converter.AvroConverter"
+		}
+		if other := s[key]; other.value != "" && other.value != class {
+			s[key+overridden] = other
+		}
+		s[key] = setting{class, name}
+	}
 }

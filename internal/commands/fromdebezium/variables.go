@@ -1,7 +1,6 @@
 package fromdebezium
 
 import (
-	"cmp"
 	"fmt"
 	"regexp"
 	"strings"
@@ -56,26 +55,3 @@ func dotted(variable string) string { return strings.ToLower(strings.ReplaceAll(
 
 // overridden ends the key of a converter's class that Debezium's image ignores.
 const overridden = ".overridden"
-
-// fromDebeziumImage applies what the start script of Debezium's image for Kafka Connect does. It has variables without CONNECT_, and these
-// replace the ones with it even if they are not set.
-func (s settings) fromDebeziumImage(variables map[string]string) {
-	if variables["BOOTSTRAP_SERVERS"]+variables["CONFIG_STORAGE_TOPIC"]+variables["KEY_CONVERTER"]+variables["VALUE_CONVERTER"] == "" {
-		return
-	}
-	for _, name := range []string{"BOOTSTRAP_SERVERS", "CONFIG_STORAGE_TOPIC"} {
-		if variables[name] != "" {
-			s[dotted(name)] = setting{variables[name], name}
-		}
-	}
-	for _, name := range []string{"KEY_CONVERTER", "VALUE_CONVERTER"} {
-		key, class := dotted(name), cmp.Or(variables[name], jsonConverter)
-		if variables["APICURIO_REGISTRY"] != "" {
-			class = "io.apicurio.registry.utils.converter.AvroConverter"
-		}
-		if other := s[key]; other.value != "" && other.value != class {
-			s[key+overridden] = other
-		}
-		s[key] = setting{class, name}
-	}
-}

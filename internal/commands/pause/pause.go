@@ -1,4 +1,4 @@
-// Package pause begins and ends the pause of a database: `walferry pause` and `walferry resume`. internal/bridge/pause.go says why a source that
+// Package pause begins and ends the pause of a database: `walferry pause` and `walferry resume`. The package bridge says why a source that
 // nobody holds proves that a stored pause has taken effect.
 package pause
 

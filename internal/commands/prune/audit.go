@@ -2,12 +2,9 @@ package prune
 
 import (
 	"context"
-	"fmt"
-	"slices"
 	"time"
 
 	"github.com/walferry/walferry/internal/audit"
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/source"
 )
@@ -17,40 +14,6 @@ const saveTimeout = 10 * time.Second
 
 func (o Options) wait(command string) source.Wait {
 	return source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say, Comparing: o.Progress}
-}
-
-// withTables compares the rows of some ages with their totals, and calls use. tables is the result of newPruners.
-// Afterwards it stores the totals without the rows that use has removed.
-func (p *pass) withTables(ctx context.Context, tables []*pruner, ages func(*pruner) audit.Span, use func(context.Context, []*pruner) error) error {
-	if !p.audited || len(tables) == 0 {
-		return use(ctx, tables)
-	}
-	options := database.AuditOptions(p.DB, p.own, p.wait("prune"))
-	options.Conn = p.conn
-	options.Background = p.Background
-	options.Rests = p.Rests
-	return audit.With(ctx, options, func(ctx context.Context, a *audit.Audit) error {
-		agesOf := func(r *audit.Result) audit.Span { return ages(tables[slices.Index(a.Results(), r)]) }
-		if err := a.CompareEach(ctx, agesOf); err != nil {
-			return err
-		}
-		for i, result := range a.Results() {
-			tables[i].audit = result
-			if result.Obstacle != nil && p.DB.Database.Audit && result.Match.Incomplete == nil {
-				p.Say(result.Obstacle.String())
-			}
-		}
-		err := use(ctx, tables)
-		if p.DryRun {
-			return err
-		}
-		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
-		defer cancel()
-		if err := a.Save(saving); err != nil {
-			p.Say(fmt.Sprintf("the periods of the deleted rows become unknown to the audit: %v", err))
-		}
-		return err
-	})
 }
 
 // passed returns an SQL condition for the rows of a leaf that the bridge has passed. If the table was compared with its

@@ -202,14 +202,6 @@ func (t *pruner) allStreamed() bool {
 	return t.judge.Whole(t.outbox.Table) && !t.audit.Holds() && t.judge.Former == nil
 }
 
-// allDelivered reports whether this database needs none of the rows that the bridge has passed, so that none has to be
-// read. It asks about all tables, because an unsent row of one may hold the rows of its key in another.
-func (p *pass) allDelivered(tables []*pruner) bool {
-	allStreamed := !slices.ContainsFunc(tables, func(t *pruner) bool { return !t.allStreamed() })
-	noneWithheld := p.judge.Open == 0 && !p.judge.LeftOutRows.Holds()
-	return allStreamed && noneWithheld
-}
-
 // anyCompacted reports whether events may go to a topic that is compacted, or whose policy cannot be read.
 func anyCompacted(ctx context.Context, db database.DB) (bool, error) {
 	reader, err := db.NewReader(ctx, broker.Patience{Timeout: time.Minute})

@@ -2,6 +2,7 @@ package prune
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/delivery/deletion"
@@ -94,4 +95,15 @@ func (t *pruner) sortsByAge() string {
 // mayDropSQL returns the condition that the role may drop a partition of a table.
 func mayDropSQL(parent string) string {
 	return "pg_has_role(c.relowner, 'USAGE') and has_table_privilege(" + parent + ", 'UPDATE, DELETE, TRUNCATE')"
+}
+
+func (l leaf) from(condition string) string {
+	return "from only " + l.Name + " as t where " + condition
+}
+
+// fromStep returns the step that begins at a page.
+func (l leaf) fromStep(page int64) string { return l.fromPages(page, stepPages) }
+
+func (l leaf) fromPages(first, pages int64) string {
+	return l.from(fmt.Sprintf("ctid >= '(%d,0)' and ctid < '(%d,0)'", first, first+pages))
 }

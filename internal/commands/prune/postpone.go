@@ -9,23 +9,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/audit"
-	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // longestWait limits partitionWait.
 const longestWait = 24 * time.Hour
-
-// partitionWait returns how long old rows wait for their partition to expire, and then for a run that can lock it.
-//
-// A command does not wait. Nor does a table that polling marks: its UPDATE locks all partitions, so the drop of a full
-// one would usually have to give way.
-func (p *pass) partitionWait(outbox config.Outbox) time.Duration {
-	if !p.Background || outbox.Progress.Marks() {
-		return 0
-	}
-	return min(p.Keep, longestWait)
-}
 
 // postpone leaves the old rows of a partition alone if it can be dropped soon, which costs Postgres much less than to
 // delete them. It moves the table's cutoff back to the newest row before that partition. So the rows count as young:

@@ -18,6 +18,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -25,8 +27,10 @@ import (
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/commands/resend"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/deletion"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
@@ -241,4 +245,139 @@ func (p *pass) remove(ctx context.Context, tables []*pruner) (err error) {
 		}
 	}
 	return err
+}
+
+// withTables compares the rows of some ages with their totals, and calls use. tables is the result of newPruners.
+// Afterwards it stores the totals without the rows that use has removed.
+func (p *pass) withTables(ctx context.Context, tables []*pruner, ages func(*pruner) audit.Span, use func(context.Context, []*pruner) error) error {
+	if !p.audited || len(tables) == 0 {
+		return use(ctx, tables)
+	}
+	options := database.AuditOptions(p.DB, p.own, p.wait("prune"))
+	options.Conn = p.conn
+	options.Background = p.Background
+	options.Rests = p.Rests
+	return audit.With(ctx, options, func(ctx context.Context, a *audit.Audit) error {
+		agesOf := func(r *audit.Result) audit.Span { return ages(tables[slices.Index(a.Results(), r)]) }
+		if err := a.CompareEach(ctx, agesOf); err != nil {
+			return err
+		}
+		for i, result := range a.Results() {
+			tables[i].audit = result
+			if result.Obstacle != nil && p.DB.Database.Audit && result.Match.Incomplete == nil {
+				p.Say(result.Obstacle.String())
+			}
+		}
+		err := use(ctx, tables)
+		if p.DryRun {
+			return err
+		}
+		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
+		defer cancel()
+		if err := a.Save(saving); err != nil {
+			p.Say(fmt.Sprintf("the periods of the deleted rows become unknown to the audit: %v", err))
+		}
+		return err
+	})
+}
+
+// allDelivered reports whether this database needs none of the rows that the bridge has passed, so that none has to be
+// read. It asks about all tables, because an unsent row of one may hold the rows of its key in another.
+func (p *pass) allDelivered(tables []*pruner) bool {
+	allStreamed := !slices.ContainsFunc(tables, func(t *pruner) bool { return !t.allStreamed() })
+	noneWithheld := p.judge.Open == 0 && !p.judge.LeftOutRows.Holds()
+	return allStreamed && noneWithheld
+}
+
+// partitionWait returns how long old rows wait for their partition to expire, and then for a run that can lock it.
+//
+// A command does not wait. Nor does a table that polling marks: its UPDATE locks all partitions, so the drop of a full
+// one would usually have to give way.
+func (p *pass) partitionWait(outbox config.Outbox) time.Duration {
+	if !p.Background || outbox.Progress.Marks() {
+		return 0
+	}
+	return min(p.Keep, longestWait)
+}
+
+// release tells the other readers which rows this database still needs. parts has the OIDs of each shared table and its
+// partitions.
+func (p *pass) release(ctx context.Context, tables []*pruner, list *readers.List, parts map[string][]uint32) (err error) {
+	if err := p.judge.holdKeys(ctx, p.DB, tables); err != nil {
+		return err
+	}
+	needsNoRow := !p.audited && p.allDelivered(tables)
+	for _, t := range tables {
+		oids, shared := parts[t.outbox.Table]
+		if !shared || t.skipped(ctx) {
+			continue
+		}
+		r := readers.Release{SystemID: p.systemID, Parts: oids, Passed: p.horizon}
+		failed := t.match.Incomplete
+		if !needsNoRow {
+			failed = t.findNeeded(ctx, &r)
+		}
+		// A slot can publish a table that its role may not read. The rows are then released only if none can be needed.
+		allDelivered := t.allStreamed() && t.judge.Open == 0
+		releasesUnread := readers.LacksRight(failed) && allDelivered
+		if failed == nil || releasesUnread {
+			failed = list.Report(ctx, p.own, t.outbox.Table, r)
+		}
+		err = errors.Join(err, t.explain(ctx, failed))
+	}
+	return err
+}
+
+// newPruners returns a pruner for each outbox table. If list is nil, they disregard other readers, and must remove
+// nothing.
+func (p *pass) newPruners(list *readers.List) (tables []*pruner) {
+	guard := deletion.NewGuard(p.DB.Settings)
+	for _, outbox := range p.DB.Database.Outbox {
+		tables = append(tables, p.newPruner(outbox, guard, list))
+	}
+	return tables
+}
+
+func (p *pass) newPruner(outbox config.Outbox, guard deletion.Guard, list *readers.List) *pruner {
+	t := &pruner{
+		conn:         p.conn,
+		connect:      p.DB.PG.Connect,
+		judge:        p.judge,
+		guard:        guard,
+		outbox:       outbox,
+		match:        p.DB.Matches[outbox.Table],
+		dryRun:       p.DryRun,
+		background:   p.Background,
+		rests:        p.Rests,
+		checked:      p.countChecked,
+		name:         pgx.Identifier(strings.SplitN(outbox.Table, ".", 2)).Sanitize(),
+		present:      database.AgeOf(outbox, p.cutoff.Add(p.Keep)).Limit,
+		belowHorizon: belowSQL(p.horizon),
+		patience:     patienceOfWriters(p.serverVersion),
+	}
+	p.setCutoffs(t)
+	if list != nil {
+		t.others = newSharing(list, p.own, outbox.Table, p.systemID)
+	}
+	return t
+}
+
+// findOld decides which rows of a table are old enough to be removed.
+func (p *pass) findOld(ctx context.Context, t *pruner) error {
+	if column := t.outbox.TimeColumn; column != "" {
+		const sql = `/* walferry:agetype */ select coalesce((select ` + database.AgeTypeSQL + `
+			from pg_catalog.pg_attribute join pg_catalog.pg_type t on t.oid = atttypid where attrelid = to_regclass($1) and attname = $2::text), '')`
+		if err := t.conn.QueryRow(ctx, sql, t.name, column).Scan(&t.ageType); err != nil {
+			return fmt.Errorf("look up the type of column %q: %w", column, err)
+		}
+		p.setCutoffs(t)
+	}
+	return t.postpone(ctx, p.cutoff, p.partitionWait(t.outbox))
+}
+
+// setCutoffs gives a table the cutoff of the pass, as the type of its age requires.
+func (p *pass) setCutoffs(t *pruner) {
+	t.expired = t.expiredAt(p.cutoff)
+	t.overdue = t.expiredAt(p.cutoff.Add(-p.partitionWait(t.outbox)))
+	t.setCutoff(t.ageType.LowestAge(p.cutoff))
 }

@@ -114,34 +114,6 @@ func (o Options) releasePassed(ctx context.Context, own *pgx.Conn, list *readers
 	return err
 }
 
-// release tells the other readers which rows this database still needs. parts has the OIDs of each shared table and its
-// partitions.
-func (p *pass) release(ctx context.Context, tables []*pruner, list *readers.List, parts map[string][]uint32) (err error) {
-	if err := p.judge.holdKeys(ctx, p.DB, tables); err != nil {
-		return err
-	}
-	needsNoRow := !p.audited && p.allDelivered(tables)
-	for _, t := range tables {
-		oids, shared := parts[t.outbox.Table]
-		if !shared || t.skipped(ctx) {
-			continue
-		}
-		r := readers.Release{SystemID: p.systemID, Parts: oids, Passed: p.horizon}
-		failed := t.match.Incomplete
-		if !needsNoRow {
-			failed = t.findNeeded(ctx, &r)
-		}
-		// A slot can publish a table that its role may not read. The rows are then released only if none can be needed.
-		allDelivered := t.allStreamed() && t.judge.Open == 0
-		releasesUnread := readers.LacksRight(failed) && allDelivered
-		if failed == nil || releasesUnread {
-			failed = list.Report(ctx, p.own, t.outbox.Table, r)
-		}
-		err = errors.Join(err, t.explain(ctx, failed))
-	}
-	return err
-}
-
 // findNeeded adds the transactions of the rows that this database would not delete to r.
 func (t *pruner) findNeeded(ctx context.Context, r *readers.Release) error {
 	if err := cmp.Or(t.match.Incomplete, t.audit.Failure()); err != nil {

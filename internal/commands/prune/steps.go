@@ -23,17 +23,6 @@ const (
 	probeRows = 1000
 )
 
-func (l leaf) from(condition string) string {
-	return "from only " + l.Name + " as t where " + condition
-}
-
-// fromStep returns the step that begins at a page.
-func (l leaf) fromStep(page int64) string { return l.fromPages(page, stepPages) }
-
-func (l leaf) fromPages(first, pages int64) string {
-	return l.from(fmt.Sprintf("ctid >= '(%d,0)' and ctid < '(%d,0)'", first, first+pages))
-}
-
 // asFilter returns a condition for which Postgres uses no index. With outdated statistics, it might otherwise read all
 // old rows for each step.
 func asFilter(condition string) string { return "(" + condition + ") is true" }

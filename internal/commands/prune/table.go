@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -97,60 +96,6 @@ type pruner struct {
 
 	// blockers are the other readers that have not released an old row.
 	blockers []readers.Entry
-}
-
-// newPruners returns a pruner for each outbox table. If list is nil, they disregard other readers, and must remove
-// nothing.
-func (p *pass) newPruners(list *readers.List) (tables []*pruner) {
-	guard := deletion.NewGuard(p.DB.Settings)
-	for _, outbox := range p.DB.Database.Outbox {
-		tables = append(tables, p.newPruner(outbox, guard, list))
-	}
-	return tables
-}
-
-func (p *pass) newPruner(outbox config.Outbox, guard deletion.Guard, list *readers.List) *pruner {
-	t := &pruner{
-		conn:         p.conn,
-		connect:      p.DB.PG.Connect,
-		judge:        p.judge,
-		guard:        guard,
-		outbox:       outbox,
-		match:        p.DB.Matches[outbox.Table],
-		dryRun:       p.DryRun,
-		background:   p.Background,
-		rests:        p.Rests,
-		checked:      p.countChecked,
-		name:         pgx.Identifier(strings.SplitN(outbox.Table, ".", 2)).Sanitize(),
-		present:      database.AgeOf(outbox, p.cutoff.Add(p.Keep)).Limit,
-		belowHorizon: belowSQL(p.horizon),
-		patience:     patienceOfWriters(p.serverVersion),
-	}
-	p.setCutoffs(t)
-	if list != nil {
-		t.others = newSharing(list, p.own, outbox.Table, p.systemID)
-	}
-	return t
-}
-
-// findOld decides which rows of a table are old enough to be removed.
-func (p *pass) findOld(ctx context.Context, t *pruner) error {
-	if column := t.outbox.TimeColumn; column != "" {
-		const sql = `/* walferry:agetype */ select coalesce((select ` + database.AgeTypeSQL + `
-			from pg_catalog.pg_attribute join pg_catalog.pg_type t on t.oid = atttypid where attrelid = to_regclass($1) and attname = $2::text), '')`
-		if err := t.conn.QueryRow(ctx, sql, t.name, column).Scan(&t.ageType); err != nil {
-			return fmt.Errorf("look up the type of column %q: %w", column, err)
-		}
-		p.setCutoffs(t)
-	}
-	return t.postpone(ctx, p.cutoff, p.partitionWait(t.outbox))
-}
-
-// setCutoffs gives a table the cutoff of the pass, as the type of its age requires.
-func (p *pass) setCutoffs(t *pruner) {
-	t.expired = t.expiredAt(p.cutoff)
-	t.overdue = t.expiredAt(p.cutoff.Add(-p.partitionWait(t.outbox)))
-	t.setCutoff(t.ageType.LowestAge(p.cutoff))
 }
 
 // expiredAt returns the database.Age.Expired for the rows that were written before a time.

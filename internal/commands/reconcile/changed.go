@@ -56,32 +56,3 @@ func updateExplains(r *row, k *record) bool {
 	onlyColumns := differing&(1<<valuePart|1<<otherHeadersPart) == 0
 	return otherPayload || onlyColumns
 }
-
-// mayBeOriginal reports whether a record that differs from its row may have been sent before an update. The bridge
-// sends a row with only one content, but a command may have sent it again between two updates.
-func (e *group) mayBeOriginal(k *record) bool {
-	if len(e.rows) != 1 || len(e.originals) == maxGroup || !updateExplains(&e.rows[0].row, k) {
-		return false
-	}
-	return len(e.originals) == 0 || k.byCommand() || k.content == e.originals[0].content
-}
-
-// reportOriginals reports the records that mayBeOriginal has accepted, once all records of the event are known.
-func (e *group) reportOriginals() error {
-	for i := range e.originals {
-		k := &e.originals[i]
-		kind := Duplicated
-		switch {
-		case e.unchanged: // the bridge has sent the present content, so no update explains this record
-			kind = Different
-		case i == 0:
-			kind = Updated
-		case k.replayed:
-			continue
-		}
-		if err := e.report(kind, &e.rows[0], k); err != nil {
-			return err
-		}
-	}
-	return nil
-}

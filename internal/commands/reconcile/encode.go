@@ -1,6 +1,8 @@
 package reconcile
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/binary"
 	"hash/maphash"
 
@@ -283,4 +285,20 @@ func hash(seed maphash.Seed, parts ...[]byte) uint64 {
 		_, _ = h.Write(part) // it never fails
 	}
 	return h.Sum64()
+}
+
+// precedes reports whether the ranks prove that r is before other. Without slack, ties are broken as table.Rank says.
+func (r *row) precedes(other *row, slack uint64) bool {
+	if r.rank != other.rank || slack > 0 {
+		return r.rank < other.rank && other.rank-r.rank > slack
+	}
+	return cmp.Or(
+		bytes.Compare(r.tiebreak[:], other.tiebreak[:]),
+		cmp.Compare(r.relation, other.relation),
+		cmp.Compare(r.tuple, other.tuple),
+	) < 0
+}
+
+func (p *position) compare(q *position) int {
+	return cmp.Or(cmp.Compare(p.timeline, q.timeline), cmp.Compare(p.commit, q.commit), cmp.Compare(p.index, q.index))
 }

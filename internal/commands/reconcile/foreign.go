@@ -2,7 +2,6 @@ package reconcile
 
 import (
 	"context"
-	"slices"
 
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/database"
@@ -37,30 +36,6 @@ func (w *run) ownershipOf(t *table.Row, f delivery.Facts) ownership {
 	}
 	return ownsIfUpdated
 }
-
-// ownsAmbiguous reports whether an ambiguous record counts as that of t, which has no other record. A repair then does
-// not publish the update.
-func (e *group) ownsAmbiguous(t *groupRow) bool {
-	needsRecord := !t.state.Withheld() && !t.settled
-	mayBeUpdated := t.owns == ownsAsChanged || t.owns == ownsIfUpdated && e.sources[t.source].updated
-	return len(e.ambiguous) > 0 && needsRecord && mayBeUpdated
-}
-
-// reportAmbiguous gives one of the ambiguous records to t. It prefers a record that an update explains.
-func (e *group) reportAmbiguous(t *groupRow) error {
-	kind := Updated
-	i := slices.IndexFunc(e.ambiguous, func(k record) bool { return updateExplains(&t.row, &k) })
-	if i < 0 {
-		kind = Different
-		i = 0
-	}
-	own := e.ambiguous[i]
-	e.ambiguous = slices.Delete(e.ambiguous, i, i+1)
-	return e.report(kind, t, &own)
-}
-
-// missesRowWithForeign reports whether a row may count as missing because a record with its id counts as foreign.
-func (c *comparison) missesRowWithForeign() bool { return c.withForeign > 0 && c.total().Missing > 0 }
 
 // confirmNoUpdates returns errUpdated if a record may have counted as foreign only because Postgres' statistics lag.
 func (w *run) confirmNoUpdates(ctx context.Context) error {

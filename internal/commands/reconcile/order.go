@@ -1,10 +1,5 @@
 package reconcile
 
-import (
-	"bytes"
-	"cmp"
-)
-
 // keyOrder checks that the events with one key appear in the right order in a partition. Only each event's first record
 // counts, because a bridge may redeliver part of the stream.
 //
@@ -61,22 +56,6 @@ func (l *keyOrder) check(s *suspect, slack uint64) (before int64, known bool) {
 		l.rankOffset = s.offset
 	}
 	return before, s.positioned || hasRank
-}
-
-// precedes reports whether the ranks prove that r is before other. Without slack, ties are broken as table.Rank says.
-func (r *row) precedes(other *row, slack uint64) bool {
-	if r.rank != other.rank || slack > 0 {
-		return r.rank < other.rank && other.rank-r.rank > slack
-	}
-	return cmp.Or(
-		bytes.Compare(r.tiebreak[:], other.tiebreak[:]),
-		cmp.Compare(r.relation, other.relation),
-		cmp.Compare(r.tuple, other.tuple),
-	) < 0
-}
-
-func (p *position) compare(q *position) int {
-	return cmp.Or(cmp.Compare(p.timeline, q.timeline), cmp.Compare(p.commit, q.commit), cmp.Compare(p.index, q.index))
 }
 
 // orders checks two orders of each key.

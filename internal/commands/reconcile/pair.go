@@ -1,30 +1,6 @@
 package reconcile
 
-// pair groups the outbox rows and records by topic and event id, and compares them within each group.
-func (c *comparison) pair(step func() error) error {
-	e := &group{comparison: c}
-	err := each(c.entries, step, func(b []byte) error {
-		id := identity(b[:len(identity{})])
-		if id != e.id {
-			if err := e.end(); err != nil {
-				return err
-			}
-			*e = group{comparison: c, id: id, rows: e.rows[:0]}
-		}
-		if b[len(id)] == recordSide {
-			k := record{parts: parts(b[entryWidth:])}
-			unpack(b, k.fields())
-			return e.record(&k)
-		}
-		r := row{parts: parts(b[entryWidth:])}
-		unpack(b, r.fields())
-		return e.row(r)
-	})
-	if err != nil {
-		return err
-	}
-	return e.end()
-}
+import "slices"
 
 // group collects the outbox rows and records that share a topic and event id. It gets all rows first, and then the
 // records by partition and offset.
@@ -275,4 +251,54 @@ func (e *group) end() error {
 		}
 	}
 	return nil
+}
+
+// mayBeOriginal reports whether a record that differs from its row may have been sent before an update. The bridge
+// sends a row with only one content, but a command may have sent it again between two updates.
+func (e *group) mayBeOriginal(k *record) bool {
+	if len(e.rows) != 1 || len(e.originals) == maxGroup || !updateExplains(&e.rows[0].row, k) {
+		return false
+	}
+	return len(e.originals) == 0 || k.byCommand() || k.content == e.originals[0].content
+}
+
+// reportOriginals reports the records that mayBeOriginal has accepted, once all records of the event are known.
+func (e *group) reportOriginals() error {
+	for i := range e.originals {
+		k := &e.originals[i]
+		kind := Duplicated
+		switch {
+		case e.unchanged: // the bridge has sent the present content, so no update explains this record
+			kind = Different
+		case i == 0:
+			kind = Updated
+		case k.replayed:
+			continue
+		}
+		if err := e.report(kind, &e.rows[0], k); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ownsAmbiguous reports whether an ambiguous record counts as that of t, which has no other record. A repair then does
+// not publish the update.
+func (e *group) ownsAmbiguous(t *groupRow) bool {
+	needsRecord := !t.state.Withheld() && !t.settled
+	mayBeUpdated := t.owns == ownsAsChanged || t.owns == ownsIfUpdated && e.sources[t.source].updated
+	return len(e.ambiguous) > 0 && needsRecord && mayBeUpdated
+}
+
+// reportAmbiguous gives one of the ambiguous records to t. It prefers a record that an update explains.
+func (e *group) reportAmbiguous(t *groupRow) error {
+	kind := Updated
+	i := slices.IndexFunc(e.ambiguous, func(k record) bool { return updateExplains(&t.row, &k) })
+	if i < 0 {
+		kind = Different
+		i = 0
+	}
+	own := e.ambiguous[i]
+	e.ambiguous = slices.Delete(e.ambiguous, i, i+1)
+	return e.report(kind, t, &own)
 }

@@ -5,21 +5,11 @@ import (
 
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/commands/resend"
-	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/table"
 )
 
 // noDoubt takes the place of the age of a row whose lack of a record does not concern the audit.
 const noDoubt audit.Minute = -2
-
-// doubtUnless tells the audit that a row has no record, unless the state of the row explains why. A recorded delivery
-// is no explanation, because the audit exists to check such records of delivery.
-func (c *comparison) doubtUnless(s delivery.State, source int, minute audit.Minute) {
-	unexplained := !s.Withheld() || s == delivery.LeftOut
-	if unexplained && minute != noDoubt {
-		c.findings.Doubt(source, minute)
-	}
-}
 
 // compareTotals returns what the audit says about the periods, for a repair. The stored alarms count if the bridge has
 // not passed the snapshot. For `walferry reconcile --repair`, they also count if the comparison fails.

@@ -1,8 +1,10 @@
 package recovery
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/lib/tally"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/table"
@@ -295,4 +298,211 @@ func (s *search) writeOf(k *broker.Stored) (side byte, write string) {
 		return replayed, ""
 	}
 	return original, fmt.Sprint(k.Partition, k.Offset)
+}
+
+// coveredRow is the newest outbox row that, according to the checkpoint, has already been published.
+type coveredRow struct {
+	// xid is the ID of the transaction that wrote the row. It is 0 if no row was found.
+	xid uint64
+
+	// table and id name the row for the user.
+	table, id string
+
+	topic string
+
+	// digest identifies the record of the row. It is delivery.Named if anyValue is true, and otherwise Namer.Identity.
+	digest   delivery.Digest
+	anyValue bool
+
+	// recorded says that the row is recorded as delivered.
+	recorded bool
+
+	// found says that its record was seen.
+	found bool
+}
+
+// see notes whether a record is that of the row. id is the Namer.Identity of the record.
+func (c *coveredRow) see(id delivery.Digest, k *broker.Stored) {
+	if c.anyValue {
+		id = delivery.Named(&k.Message)
+	}
+	if id != c.digest {
+		return
+	}
+	if replay, _ := k.Header(event.HeaderReplay); !bytes.HasSuffix(replay, []byte(commands.Selective)) {
+		c.found = true
+	}
+}
+
+// errFound is returned by a callback to stop reading a topic or table at the first match.
+var errFound = errors.New("found")
+
+// checkCovered warns if the newest row that the checkpoint claims is published is missing from its topic. The
+// checkpoint may then come from a clone of this server, or predate a restore from backup. In both cases this server has
+// reused transaction IDs, so recovery skips rows that were never published. Without a slot, nothing else reveals this.
+//
+// refuted is true if that row is also recorded as delivered, and its topic is not known to be compacted.
+func (s *search) checkCovered(ctx context.Context, covered *coveredRow) (refuted bool, _ error) {
+	if covered.xid == 0 || covered.found {
+		return false, nil
+	}
+	t, err := s.topic(ctx, covered.topic)
+	if err != nil {
+		return false, err
+	}
+	from := s.byCommit(earliestRecord(covered.xid, s.rows.plan.history))
+	err = s.readTopics(ctx, []string{t.name}, from, func(id delivery.Digest, k *broker.Stored) error {
+		covered.see(id, k)
+		if covered.found {
+			return errFound
+		}
+		return nil
+	})
+	if errors.Is(err, errFound) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	s.notef("warning: the checkpoint says that row %.100q of %s was published, but topic %s does not have it. If it has not expired there, older rows may be missing too: "+
+		"a copy of this server wrote the checkpoint, or this server was restored from a backup. `walferry repair` publishes such rows",
+		covered.id, covered.table, covered.topic)
+	knownCompacted := t.Compacted && !t.Assumed
+	return covered.recorded && !knownCompacted, nil
+}
+
+// newestCovered finds the newest outbox row that the checkpoint claims is published. It ignores dead-lettered rows.
+func (s *search) newestCovered(ctx context.Context) (covered coveredRow, err error) {
+	// With skip_replicated, rows that have a replication origin are never published.
+	if s.rows.plan.bound.selectsAll() || s.reader == nil || s.DB.Database.SkipReplicated {
+		return covered, nil
+	}
+	var (
+		newest uint64
+		query  table.Query // selects the rows of transaction newest
+	)
+	for _, t := range s.rows.tables {
+		if t.NewestOlderXID > newest {
+			newest = t.NewestOlderXID
+			query = t.NewestOlder
+		}
+	}
+	if newest == 0 {
+		return covered, nil
+	}
+	visit := func(row *table.Row, m *route.Message, _ *table.RowError) error {
+		facts, err := s.rows.evidence.Facts(row, delivery.Findings{})
+		if err != nil || m == nil || facts.State.Withheld() {
+			return err
+		}
+		covered = coveredRow{
+			xid:      newest,
+			table:    row.Table(),
+			id:       string(row.Event.ID),
+			topic:    m.Topic,
+			digest:   s.namer.Identity(m),
+			anyValue: facts.Settled || s.ownsOtherValue(row),
+			recorded: facts.State == delivery.Delivered,
+		}
+		if covered.anyValue { // an earlier configuration may have had another format
+			covered.digest = delivery.Named(m)
+		}
+		return errFound
+	}
+	// Any row of the transaction will do, and it may have written the whole table.
+	err = commands.ReadMessages(ctx, s.rows.snapshot, s.router, s.DB.Ignoring(), table.Unsorted([]table.Query{query}), visit)
+	if errors.Is(err, errFound) {
+		err = nil
+	}
+	return covered, err
+}
+
+// readTimeout is how long a read may wait for data from the brokers while it has not reached the end of a partition.
+const readTimeout = time.Minute
+
+// topic is what is known of a topic that rows go to.
+type topic struct {
+	broker.Topic
+
+	// name is the name of the topic, or the name of its group if there are too many topics to remember.
+	name string
+
+	// complete says that the topic has every record that it was given. A row without a record is then missing, even if
+	// it is recorded as delivered.
+	complete bool
+}
+
+// topic describes a topic, and remembers it in s.topics. It returns the zero topic if the broker cannot be read back.
+func (s *search) topic(ctx context.Context, name string) (*topic, error) {
+	if known := s.topics[name]; known != nil {
+		return known, nil
+	}
+	if s.reader == nil {
+		return &topic{}, nil
+	}
+	described, err := s.reader.Describe(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if described.Group != "" && len(s.topics) >= tally.MaxTopics {
+		name = described.Group
+		if known := s.topics[name]; known != nil {
+			return known, nil
+		}
+	}
+	t := &topic{Topic: described, name: name, complete: !described.Compacted}
+	if t.Partitions > 0 {
+		starts, err := s.reader.Starts(ctx, []string{name})
+		if err != nil {
+			return nil, err
+		}
+		for _, start := range starts {
+			t.complete = t.complete && start == 0
+		}
+	}
+	s.topics[name] = t
+	return t, nil
+}
+
+// mayReadTopic reports whether a topic is in s.topics, or may belong to a group that is.
+func (s *search) mayReadTopic(name string) bool {
+	mayHaveGroups := len(s.topics) > tally.MaxTopics
+	return s.topics[name] != nil || mayHaveGroups
+}
+
+// readTopics visits the events in those of the topics that exist, starting at time from (zero: the beginning).
+func (s *search) readTopics(ctx context.Context, names []string, from time.Time, visit func(delivery.Digest, *broker.Stored) error) error {
+	if s.reader == nil {
+		return nil
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return s.topics[name].Partitions == 0 })
+	if err := s.noteHolders(ctx, names); err != nil {
+		return err
+	}
+	what := broker.Range{
+		Topics:   names,
+		Since:    from,
+		Progress: func(done, total int64) { s.progress(stageTopics, done, total) },
+	}
+	return s.reader.Read(ctx, what, func(k *broker.Stored) error {
+		if k.ID() == nil {
+			s.result.recordsWithoutID++
+		}
+		if !s.namer.Ours(&k.Message) {
+			return nil
+		}
+		return visit(s.namer.Identity(&k.Message), k)
+	})
+}
+
+// noteHolders notes topics before their records are accepted in place of rows.
+func (s *search) noteHolders(ctx context.Context, names []string) error {
+	if s.DryRun {
+		return nil
+	}
+	holders, err := delivery.FindHolders(ctx, s.DB, s.reader, names)
+	if err != nil {
+		return err
+	}
+	return holders.Note(ctx, s.DB)
 }

@@ -16,10 +16,14 @@ package recovery
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/checkpoint"
@@ -31,6 +35,7 @@ import (
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wal"
+	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -294,4 +299,109 @@ func (r *recovery) openSnapshot(ctx context.Context, creator *replication.SlotCr
 func (r *recovery) checkWrites(ctx context.Context, pg *primary, writes commands.Writes) error {
 	writes.SystemID = pg.server.SystemID
 	return writes.Check(ctx, r.DB, r.note)
+}
+
+// errDrainFirst ends a recovery before it has published anything. Rows are missing, and the slot may have older events
+// of their keys, which the recovery cannot publish before them.
+var errDrainFirst = errors.New("the slot must be drained first")
+
+// backlogError is errDrainFirst, with what drainSlot needs to know after the first attempt has released its lock.
+type backlogError struct {
+	// until is the end of the WAL when the slot was inspected.
+	until event.LSN
+
+	// stored and gap come from the plan of the first attempt.
+	stored []byte
+	gap    bool
+}
+
+func (*backlogError) Error() string { return errDrainFirst.Error() }
+
+// drainSlot lets a bridge publish what the slot has, and then recovers the gap that this bridge has accepted. In the
+// other order, the slot's events would pass as the newest of their keys.
+func (r *recovery) drainSlot(ctx context.Context, backlog *backlogError) (*Report, error) {
+	current, err := checkpoint.Parse(backlog.stored)
+	if err != nil {
+		return nil, err
+	}
+	o := r.Options
+	o.From = cmp.Or(o.From, current.GapName())
+	r.tell("the events that the slot still has may be older, so they are published first. If this command does not finish, "+
+		"continue with `walferry recover --from %s`", o.From)
+	if ended := drain(ctx, o, backlog.until, false); ended != nil {
+		return nil, ended.Err
+	}
+	err = o.DB.PG.With(ctx, func(conn *pgx.Conn) error {
+		waiting, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		replication.AwaitFree(waiting, conn, o.DB.Database.Slot)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	report, err := newRecovery(&request{Options: o, drained: true}).run(ctx)
+	if err == nil && backlog.gap {
+		err = ForgetGap(ctx, o, current.GapName())
+	}
+	return report, err
+}
+
+// drain runs a bridge that accepts a gap, and publishes what the slot has up to an LSN. It returns why the bridge has
+// ended early, or nil.
+func drain(ctx context.Context, o Options, until event.LSN, adopt bool) *bridge.Error {
+	o.DB.IgnoresPause = true
+	draining := bridge.Options{Settings: o.DB.Settings, Until: until}
+	draining.AcceptGap = true
+	draining.AdoptSlot = adopt
+	ended, _ := errors.AsType[*bridge.Error](bridge.New(wiring.ProcessOf(o.DB), draining).Run(ctx))
+	return ended
+}
+
+// Skip implements `walferry dlq skip`: it makes the bridge skip the rest of a transaction, starting at a change that
+// Postgres cannot send. First it publishes the transaction's rows that are still in the outbox tables but missing from
+// their topics. If it is killed, run it again. Its errors are *bridge.Error.
+func Skip(ctx context.Context, o Options, at event.Position) (*Report, error) {
+	r := newRecovery(&request{Options: o})
+	var (
+		report Report
+		pg     *primary // its lock must last until SkipTransaction has written the checkpoint
+	)
+	defer func() {
+		if pg != nil {
+			pg.close(ctx)
+		}
+	}()
+	rescue := func(ctx context.Context, t decode.Transaction) (err error) {
+		if pg, err = r.inspector.connect(ctx); err != nil {
+			return err
+		}
+		report, err = r.publishTransaction(ctx, pg, t)
+		return err
+	}
+	err := bridge.SkipTransaction(ctx, wiring.ProcessOf(o.DB), o.DB.Settings, at, rescue)
+	return &report, bridge.Explain(o.DB.Database.Name, err)
+}
+
+// publishTransaction publishes the outbox rows of Postgres transaction t that are missing from their topics.
+func (r *recovery) publishTransaction(ctx context.Context, pg *primary, t decode.Transaction) (Report, error) {
+	snapshot, err := table.Open(ctx, pg.config, "")
+	if err != nil {
+		return Report{}, err
+	}
+	defer snapshot.Close(ctx)
+	p := plan{
+		transaction: &table.Transaction{XID: t.XID, Committed: t.Committed},
+		bound:       bound{from: r.byCommit(t.Committed.Add(-commands.ClockSkew))},
+	}
+	r.tell("transaction %d, committed %s, is skipped from event %s on", t.XID, t.Committed.UTC().Format(time.RFC3339), t.Next)
+	out, err := r.sender.publishMissing(ctx, pg, p, snapshot)
+	if err != nil {
+		return out.report, err
+	}
+	r.note("lost: logical messages that it wrote after that, and rows that were deleted since")
+	if !snapshot.CommitTimes {
+		r.note("without track_commit_timestamp, rows that it wrote after a SAVEPOINT cannot be found. Once walferry has caught up, `walferry repair` publishes them")
+	}
+	return out.report, nil
 }

@@ -430,3 +430,21 @@ func (c *candidates) countPublished(row *table.Row) error {
 	}
 	return err
 }
+
+// missingOrInSlot returns queries that select at least the candidates that are missing, or that the slot has. If every
+// row is a candidate, it looks for them first, so that Postgres need not sort the whole table.
+func (c *candidates) missingOrInSlot(ctx context.Context, found searchResult, slot *pending) ([]table.Query, error) {
+	if !c.plan.bound.selectsAll() || len(c.queries) > 1 {
+		return c.queries, nil
+	}
+	var places table.Places
+	err := c.snapshot.ReadAll(ctx, table.Unsorted(c.queries), func(row *table.Row, _ *table.RowError) error {
+		missing, findErr := found.places.First(placeOf(row))
+		_, inSlot, slotErr := slot.has(row)
+		if missing != nil || inSlot {
+			places.Add(row.TableOID, row.Tuple)
+		}
+		return cmp.Or(findErr, slotErr)
+	})
+	return places.Narrow(c.queries), err
+}

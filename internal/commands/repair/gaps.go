@@ -9,7 +9,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/commands"
 	"github.com/walferry/walferry/internal/commands/recovery"
@@ -83,21 +82,6 @@ func skippedTables(read map[string]bool, checkpoints ...*checkpoint.Checkpoint) 
 		}
 	}
 	return slices.Sorted(maps.Keys(skipped))
-}
-
-// closeGaps closes the gaps whose rows are all accounted for. Call it after the result of the repair is recorded.
-func (r *repair) closeGaps(ctx context.Context, gaps []acceptedGap) error {
-	if r.DryRun {
-		return nil
-	}
-	for _, gap := range gaps {
-		if why := gap.obstacle(r.result.Remaining > 0); why != nil {
-			r.Say(why.Reason + ": " + why.Hint)
-		} else if err := gap.close(ctx, r.Options.Options); err != nil {
-			return bridge.Explain(r.DB.Database.Name, err)
-		}
-	}
-	return nil
 }
 
 // obstacle returns why the gap must stay open, or nil.

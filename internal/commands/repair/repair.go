@@ -254,3 +254,18 @@ func (r *repair) sendDoubted(ctx context.Context) error {
 	_, err = s.Record(ctx)
 	return err
 }
+
+// closeGaps closes the gaps whose rows are all accounted for. Call it after the result of the repair is recorded.
+func (r *repair) closeGaps(ctx context.Context, gaps []acceptedGap) error {
+	if r.DryRun {
+		return nil
+	}
+	for _, gap := range gaps {
+		if why := gap.obstacle(r.result.Remaining > 0); why != nil {
+			r.Say(why.Reason + ": " + why.Hint)
+		} else if err := gap.close(ctx, r.Options.Options); err != nil {
+			return bridge.Explain(r.DB.Database.Name, err)
+		}
+	}
+	return nil
+}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -12,13 +14,18 @@ import (
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/commands/recovery"
+	"github.com/walferry/walferry/internal/commands/resend"
 	"github.com/walferry/walferry/internal/commands/setup"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/poll"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wal"
 )
 
@@ -274,4 +281,244 @@ func countIfAny(format string, n int64) string {
 		return ""
 	}
 	return plural.Sprintf(format, n)
+}
+
+// ask says what will be published, and gets the choice, if one is needed, and the agreement. It precedes all changes,
+// so that a refusal leaves the same damage.
+func (r *restorer) ask(ctx context.Context, f forecast) (Choice, error) {
+	choice, err := r.choose(ctx, f)
+	if err != nil {
+		return choice, err
+	}
+	unpublished := r.damage.Unpublished
+	if len(unpublished) > 0 {
+		r.Say("the slot does not send the present rows of " + finding.Some(unpublished) + ": a second repair publishes those that are missing, once walferry runs")
+	}
+	switch {
+	case f.amount == "" && len(unpublished) > 0:
+	case f.amount == "":
+		r.Say("no row will be published")
+	case choice == NoBackfill && f.byBridge:
+		r.Say("of " + f.amount + " to publish, --no-backfill leaves out those of the tables that have neither marks nor progress")
+	case choice == NoBackfill:
+		r.Say("--no-backfill gives up " + f.amount + " that may be missing: no row will be published")
+	case f.byBridge:
+		r.Say(f.amount + " will be published by `walferry run` afterwards")
+		r.Say(resend.PresentContent)
+	case f.exact && f.twice == 0:
+		r.Say(f.amount + " will be published")
+		r.Say(recovery.RareDuplicates)
+	default:
+		r.Say(f.amount + " will be published")
+		if f.twice > 0 {
+			r.Say(plural.Sprintf("the slot also sends the events that it still has, so up to %d of these rows may arrive twice", f.twice))
+		}
+		r.Say(recovery.Duplicates)
+		r.Say(resend.PresentContent)
+	}
+	if r.DryRun {
+		return choice, nil
+	}
+	return choice, r.Agree()
+}
+
+// choose asks only if a table without a record has rows, and some would be published. A choice that was given in
+// advance also counts for tables with a record.
+func (r *restorer) choose(ctx context.Context, f forecast) (Choice, error) {
+	if !f.unbounded {
+		return Undecided, nil
+	}
+	unrecorded, err := setup.WithRows(ctx, r.DB, f.unrecorded)
+	mayLackRows := f.amount != "" && !f.byBridge // polling needs no repair for a table that has a record
+	hasNothingToChoose := f.amount == "" && !r.Unattended
+	switch {
+	case err != nil:
+		return Undecided, r.explain(err)
+	case len(unrecorded) == 0 && !mayLackRows:
+		return Undecided, nil
+	case r.Choice != Undecided:
+		return r.Choice, nil
+	case hasNothingToChoose:
+		return Undecided, nil
+	case len(unrecorded) > 0:
+		return r.Choose(strings.Join(unrecorded, "; ") + ", and walferry has no record of which of them were delivered: " +
+			cmp.Or(f.amount, "no row") + " would be published")
+	case r.Unattended:
+		return Undecided, errNeedsPerson
+	}
+	return Undecided, nil
+}
+
+// errNeedsPerson ends an unattended restoration that would publish rows.
+var errNeedsPerson = errors.New("a person must agree to the repair")
+
+const countedAgain = "an outbox table was changed during the question, so the rows were counted again"
+
+// errExceeds ends a repair whose second count is higher than the one that a person has agreed to.
+var errExceeds = hint.Errorf("run `walferry repair` again", "nothing was published, because the repair would now do more than you have agreed to")
+
+func exceeds(plan, agreed resend.Plan) bool {
+	return plan.Rows > agreed.Rows || plan.Repeats > agreed.Repeats || len(plan.Gone) > len(agreed.Gone)
+}
+
+// filesTimeout limits the wait for a locked table in files.
+const filesTimeout = 10 * time.Second
+
+// files returns table.Files of the outbox tables. It returns "" if nobody is asked, or if they cannot be read yet.
+func (r *restorer) files(ctx context.Context) (files string) {
+	if !r.Asks || r.DryRun {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, filesTimeout)
+	defer cancel()
+	db := r.DB
+	_ = db.PG.With(ctx, func(conn *pgx.Conn) error { // the count reports the cause
+		resolved, err := db.ResolveAll(ctx, conn)
+		if err == nil {
+			files, err = table.Files(ctx, conn, resolved.Queries())
+		}
+		return err
+	})
+	return files
+}
+
+// countAgain fails if more rows would be published than agreed. A rewrite makes all rows of a table look new.
+func (r *restorer) countAgain(ctx context.Context, agreed forecast) error {
+	f, err := r.countForSlot(ctx)
+	if err != nil {
+		return err
+	}
+	r.Say(countedAgain + ": " + cmp.Or(f.amount, "no row"))
+	if f.rows > agreed.rows {
+		return r.explain(errExceeds)
+	}
+	return nil
+}
+
+// countsLater is said before a step that must precede the count.
+const countsLater = "this step publishes no row: the repair counts the rows afterwards"
+
+// forecast is what a restoration knows before it changes anything.
+type forecast struct {
+	// rows is how many rows the command itself publishes, at most. It is 0 if byBridge is true, or if the rows cannot
+	// be counted.
+	rows int64
+
+	// twice is how many of these rows the slot also sends, at most.
+	twice int64
+
+	// exact is recovery.Forecast.Exact.
+	exact bool
+
+	// amount describes the rows that the command or the bridge publishes, such as "3 rows". It is "" if there are none.
+	amount string
+
+	// byBridge says that the command publishes nothing. The bridge finds the pending rows by itself afterwards.
+	byBridge bool
+
+	// unbounded says that every row is a candidate. The count may find that out even if source.Damage does not say so.
+	unbounded bool
+
+	// unrecorded are the tables of whose deliveries there is no record. It is set only if unbounded is true.
+	unrecorded []config.Outbox
+
+	// losses is about the events that no row stands for.
+	losses recovery.Losses
+}
+
+// countForSlot counts the rows that the recovery would publish.
+func (r *restorer) countForSlot(ctx context.Context) (f forecast, _ error) {
+	d := r.damage
+	if d.Continues && !d.Gap {
+		return f, nil
+	}
+	found, err := recovery.Preview(ctx, r.Options, d)
+	mustRestoreFirst := d.Unbounded || wal.IsMissing(d.Cause)
+	failsDryRun := r.DryRun && !mustRestoreFirst
+	switch {
+	case err == nil:
+		f = forecast{rows: found.Rows, twice: found.Twice, exact: found.Exact, amount: countIfAny("%d row{|s}", found.Rows)}
+	case ctx.Err() != nil, failsDryRun, errors.Is(err, table.ErrGaveWay), errors.Is(err, hint.ErrTooFewSlots):
+		return f, r.explain(err)
+	default: // the restoration may remove the cause, such as a missing right. If not, the recovery fails with it
+		if f, err = r.countAll(ctx, err); err != nil {
+			return f, err
+		}
+		if d.HasSlot {
+			f.twice = f.rows
+		}
+	}
+	f.losses = found.Losses
+	f.unbounded = d.Unbounded || found.Unbounded
+	if f.unbounded {
+		f.unrecorded = r.withoutStreak(ctx)
+	}
+	return f, nil
+}
+
+// withoutStreak returns the tables for which the streak proves nothing. It returns all tables if the streak cannot be
+// read.
+func (r *restorer) withoutStreak(ctx context.Context) []config.Outbox {
+	db := r.DB
+	all := slices.Concat(db.Database.Outbox, db.Database.Patterns)
+	if !r.damage.Continues {
+		return all
+	}
+	resolve := func(conn *pgx.Conn) error {
+		_, err := db.ResolveAll(ctx, conn)
+		return err
+	}
+	if err := db.PG.With(ctx, resolve); err != nil {
+		return all
+	}
+	evidence, err := delivery.Open(ctx, db, nil)
+	if err != nil {
+		return all
+	}
+	defer evidence.Close()
+	return slices.DeleteFunc(slices.Clone(db.Database.Outbox), func(t config.Outbox) bool { return evidence.HasRecordOf(t.Table) })
+}
+
+// countForPolling counts the rows that the bridge publishes afterwards.
+func (r *restorer) countForPolling(ctx context.Context) (forecast, error) {
+	var (
+		pending  source.RowCount
+		recorded []string
+	)
+	err := r.DB.PG.With(ctx, func(conn *pgx.Conn) (err error) {
+		pending, recorded, err = poll.New(r.DB).Preview(ctx, conn)
+		return err
+	})
+	f := forecast{byBridge: true, unbounded: r.damage.Unbounded}
+	switch {
+	case err != nil:
+		all, err := r.countAll(ctx, err)
+		if err != nil {
+			return f, err
+		}
+		f.amount = all.amount
+	case pending > 0:
+		f.amount = plural.Sprintf("%s row{|s}", pending)
+	}
+	if f.unbounded {
+		hasRecord := func(t config.Outbox) bool { return t.Progress.Marks() || slices.Contains(recorded, t.Table) }
+		f.unrecorded = slices.DeleteFunc(slices.Clone(r.DB.Database.Outbox), hasRecord)
+	}
+	return f, nil
+}
+
+// countAll returns an upper limit. cause is why the rows cannot be counted exactly.
+func (r *restorer) countAll(ctx context.Context, cause error) (forecast, error) {
+	rows, err := setup.CountRows(ctx, r.DB)
+	if errors.Is(err, table.ErrGaveWay) {
+		return forecast{}, r.explain(err)
+	}
+	if err != nil {
+		r.Say("the rows cannot be counted yet: " + err.Error())
+		return forecast{amount: "an unknown number of rows"}, nil
+	}
+	if rows > 0 {
+		r.Say("the rows cannot be counted exactly yet: " + cause.Error())
+	}
+	return forecast{rows: rows, amount: countIfAny("at most %d row{|s}", rows)}, nil
 }

@@ -35,17 +35,6 @@ func (r *run) warnIfBehindAtStart(commit event.LSN, committed time.Time) {
 	}
 }
 
-// historyFrom returns the last checkpoint up to a time, and all later ones.
-func (w *Window) historyFrom(at time.Time, current *checkpoint.Checkpoint) (history []checkpoint.Entry) {
-	for _, e := range append(w.entries, *current) {
-		if !e.Time.After(at) {
-			history = history[:0]
-		}
-		history = append(history, e)
-	}
-	return history
-}
-
 // publishedLate reports whether history, which is from historyFrom, suggests that a transaction from before start was published after it.
 // The index has one checkpoint for each period with progress, so a short delay may leave no trace, and an idle server may look like a stopped bridge.
 func publishedLate(history []checkpoint.Entry, commit event.LSN, committed, start, now time.Time) bool {

@@ -25,14 +25,6 @@ func outsideWindow(w *Window, advice, format string, args ...any) error {
 	return hint.Errorf(advice, "%s is outside of what can be replayed: %s", fmt.Sprintf(format, args...), w)
 }
 
-// endsBefore reports whether q asks only for WAL that is older than w.
-func (q *Request) endsBefore(w *Window) bool {
-	if q.ToTime.IsZero() {
-		return q.ToLSN != 0 && q.ToLSN <= w.From
-	}
-	return len(w.entries) > 0 && q.ToTime.Before(w.entries[0].Time.Add(-skew))
-}
-
 // nearest returns the advice for a request on this server's timeline that does not fit into w.
 func (o *Options) nearest(w *Window, startsEarly bool) string {
 	q := &o.Request

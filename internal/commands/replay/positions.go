@@ -10,7 +10,6 @@ import (
 	"github.com/walferry/walferry/internal/commands"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/state"
 )
 
 // Positions lists the current, past and named checkpoints of a database, each with the time it was written.
@@ -74,9 +73,4 @@ func Forget(ctx context.Context, db database.DB, name string) error {
 		err = p.put(ctx, name, nil)
 	}
 	return bridge.Explain(db.Database.Name, err)
-}
-
-// put writes a named checkpoint to the checkpoint topic. A nil value deletes that checkpoint.
-func (p *positions) put(ctx context.Context, name string, value []byte) error {
-	return state.Put(ctx, p.store, checkpoint.SavedKey(p.key, name), value)
 }

@@ -116,16 +116,6 @@ func (r *run) warnIfSetBack() {
 		"(hint: choose a start before that copy was made, or %s)", name, saved.Pos, lsn, fromTable))
 }
 
-// entryAt returns the newest past checkpoint in w that was written at or before the given time, or nil if there is none.
-func (w *Window) entryAt(at time.Time) (last *checkpoint.Entry) {
-	for i := range w.entries {
-		if !w.entries[i].Time.After(at) {
-			last = &w.entries[i]
-		}
-	}
-	return last
-}
-
 // checkPositions refuses the position of an event that this server never had, because its LSN means other transactions here.
 func (q Request) checkPositions(ctx context.Context, db database.DB) error {
 	if q.Positions[0].SystemID == "" && q.Positions[1].SystemID == "" {
@@ -148,4 +138,12 @@ func (q Request) checkPositions(ctx context.Context, db database.DB) error {
 		}
 		return nil
 	})
+}
+
+// endsBefore reports whether q asks only for WAL that is older than w.
+func (q *Request) endsBefore(w *Window) bool {
+	if q.ToTime.IsZero() {
+		return q.ToLSN != 0 && q.ToLSN <= w.From
+	}
+	return len(w.entries) > 0 && q.ToTime.Before(w.entries[0].Time.Add(-skew))
 }

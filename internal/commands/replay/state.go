@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -46,19 +45,6 @@ func stateKey(id string) state.Key {
 	return state.Replays.Key(id)
 }
 
-// state returns the state of an interrupted replay.
-func (p *positions) state(id string) (*State, error) {
-	value := p.values[stateKey(id).Of(p.key)]
-	if value == nil {
-		return nil, hint.Errorf("`walferry replay window` lists the replays that can be resumed", "there is no interrupted replay %q: it is complete, or never started", id)
-	}
-	var s State
-	if err := json.Unmarshal(value, &s); err != nil || s.ID != id || strings.HasSuffix(id, commands.Selective) != (s.Selection != nil) {
-		return nil, &checkpoint.CorruptError{Reason: fmt.Sprintf("the state of replay %q cannot be read", id)}
-	}
-	return &s, nil
-}
-
 // checkResumable returns an error if the replay's WAL is not in this server's timeline history, or if the part still to replay is no longer retained.
 func (s *State) checkResumable(w *Window, found checkpoint.ServerState) error {
 	_, left, shared := found.Timelines.Bounds(s.Timeline)
@@ -69,19 +55,6 @@ func (s *State) checkResumable(w *Window, found checkpoint.ServerState) error {
 		return outsideWindow(w, chooseAnother+". "+keepMore, "replay %s, which has reached %s,", s.ID, s.Reached)
 	}
 	return nil
-}
-
-// states returns all interrupted replays, the oldest first.
-func (p *positions) states() (states []*State) {
-	for _, family := range []state.Family{state.Replays, state.SelectiveReplays} {
-		for id := range family.In(p.values, p.key) {
-			if s, err := p.state(id); err == nil {
-				states = append(states, s)
-			}
-		}
-	}
-	slices.SortFunc(states, func(a, b *State) int { return strings.Compare(a.ID, b.ID) })
-	return states
 }
 
 // resumable returns the ID of the replay, or "" if it cannot be resumed.

@@ -53,13 +53,3 @@ func (p Plan) Lines() (lines []string) {
 	}
 	return lines
 }
-
-// Gone returns the value of Plan.Gone.
-func (t Totals) Gone() (gone []audit.Rows) {
-	for _, rows := range t.Alarms {
-		if rows.Gone {
-			gone = append(gone, rows)
-		}
-	}
-	return gone
-}

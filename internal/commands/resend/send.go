@@ -3,7 +3,10 @@ package resend
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
@@ -11,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/compaction"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -78,4 +82,32 @@ func (s Sender) Send(ctx context.Context, read func(context.Context, *publish.Co
 		return Sent{}, cmp.Or(context.Cause(ctx), err)
 	}
 	return Sent{Counts: out.Counts, Unordered: out.Unordered}, nil
+}
+
+// noteRepair stores a state.Repaired. It precedes the first row, because the command may be killed. Only a warning
+// depends on the value, so the rows are published even if it cannot be stored.
+func (s Sender) noteRepair(ctx context.Context) {
+	if s.DB.Store == nil || s.DB.ReadsTables { // a slot that replaces polling begins after these rows
+		return
+	}
+	if err := s.storeRepaired(ctx); err != nil && ctx.Err() == nil {
+		s.DB.Log.Warn().Err(err).Msg("the LSN of this repair was not stored, so a replay from the WAL will not warn that it may lack these rows")
+	}
+}
+
+func (s Sender) storeRepaired(ctx context.Context) error {
+	repaired := state.Repaired{SystemID: s.Server.SystemID, Timeline: s.Server.Timeline, LSN: s.SlotStart}
+	if repaired.LSN == 0 {
+		err := s.DB.PG.With(ctx, func(conn *pgx.Conn) error {
+			return conn.QueryRow(ctx, `/* walferry:repaired */ select pg_current_wal_insert_lsn()`).Scan(&repaired.LSN)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	value, err := json.Marshal(repaired)
+	if err != nil {
+		return err
+	}
+	return state.Put(ctx, s.DB.Store, state.RepairedKey.Of(s.DB.CheckpointKey()), value)
 }

@@ -72,3 +72,13 @@ func Stored(db database.DB, values state.Values) Totals {
 		Alarms:       audit.StoredReport(values, key).Unsent,
 	}
 }
+
+// Gone returns the value of Plan.Gone.
+func (t Totals) Gone() (gone []audit.Rows) {
+	for _, rows := range t.Alarms {
+		if rows.Gone {
+			gone = append(gone, rows)
+		}
+	}
+	return gone
+}

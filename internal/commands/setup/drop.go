@@ -12,6 +12,7 @@ import (
 
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/commands"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -261,4 +262,78 @@ func (d *dropping) findStateTables(ctx context.Context) error {
 
 func (d *dropping) add(what, lost string, do func(context.Context) error) {
 	d.removals = append(d.removals, source.Removal{What: what, Lost: lost, Do: do})
+}
+
+// Register lists a database that is set up as a reader of its tables, so that no other walferry deletes rows before it has passed them.
+// Events flow without that, so a failure is only a warning. Only `walferry run` releases rows, so Run does not call it.
+// It creates a list that somebody else's publication would contain only if subscribersReady is true, and there is another reader.
+func Register(ctx context.Context, db database.DB, subscribersReady bool, did func(string)) {
+	if !hasTables(db.Database) {
+		return
+	}
+	s := &target{DB: db, did: did}
+	defer s.close(ctx)
+	switch err := s.register(ctx, subscribersReady); {
+	case match.SQLState(pgerrcode.InsufficientPrivilege)(err):
+		did(fmt.Sprintf("note: %s: role %s may not write to schema walferry_readers (hint: %s)", readers.WhyRegister, s.ownerRole(), readers.HowToRegister))
+	case err != nil:
+		did(fmt.Sprintf("warning: %s: %v (hint: %s)", readers.WhyRegister, err, readers.HowToRegister))
+	default:
+		s.releaseOwner()
+	}
+}
+
+func hasTables(db config.Database) bool { return len(db.Outbox)+len(db.Patterns) > 0 }
+
+// findReader schedules the database's entries among the readers for removal.
+func (d *dropping) findReader(ctx context.Context) error {
+	list, err := readers.Read(ctx, d.owner, &d.DB.Database)
+	name := readers.NameOf(&d.DB.Database)
+	if err != nil || !list.Has(name) {
+		return err
+	}
+	may, err := d.ask(ctx, "the permissions on schema walferry_readers", "/* walferry:role */ select has_table_privilege('walferry_readers.tables', 'DELETE')")
+	switch {
+	case err != nil:
+	case may:
+		remove := func(ctx context.Context) error { return readers.Remove(ctx, d.owner, &d.DB.Database) }
+		d.add("its entry in schema walferry_readers", "another walferry may delete rows that this one has not sent", remove)
+	default:
+		d.did("its entry in schema walferry_readers stays, and keeps another walferry from deleting rows: run this again with --admin-dsn")
+	}
+	return err
+}
+
+// noteOthers names the slots and the readers that stay although the configuration does not have them. After an uninstall, nothing else would.
+func (d *dropping) noteOthers(ctx context.Context) error {
+	leftovers, err := readers.Leftovers(ctx, d.owner, &d.DB.Database, d.DB.Entries)
+	if err != nil {
+		return err
+	}
+	list, err := readers.Read(ctx, d.owner, &d.DB.Database)
+	if err != nil {
+		return err
+	}
+	others := list.Except(d.DB.Neighbours())
+	for _, l := range leftovers {
+		others = slices.DeleteFunc(others, l.IsReader)
+		d.did("warning: " + l.String())
+	}
+	for _, reader := range others {
+		d.did(reader + " stays: it is a reader of this database that the configuration does not have")
+	}
+	return nil
+}
+
+// findCutover schedules what is left of polling for removal, with the slot that has taken its place.
+func (d *dropping) findCutover(ctx context.Context) error {
+	if d.DB.Database.Slot != d.switchedSlot() {
+		return nil
+	}
+	r, err := d.readPolling(ctx)
+	if err == nil && r != nil && r.Switched != "" {
+		remove := func(ctx context.Context) error { return (poll.Entry{Name: d.DB.Database.Name}).Remove(ctx, d.owner) }
+		d.add("the end of polling in schema walferry_poll", "polling can begin again, with all rows that are not marked", remove)
+	}
+	return err
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/searchpath"
-	"github.com/walferry/walferry/internal/poll"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
@@ -56,35 +55,6 @@ func Access(ctx context.Context, db database.DB, did func(string)) error {
 	if db.Database.Polls() {
 		return s.grantPolling(ctx)
 	}
-	return nil
-}
-
-func (s *target) grantPolling(ctx context.Context) error {
-	role := s.conn.Config().User
-	hasSchema, err := s.ask(ctx, "schema walferry_poll", "/* walferry:exists */ select to_regnamespace('walferry_poll') is not null")
-	if err != nil {
-		return err
-	}
-	var grants []string
-	if hasSchema {
-		grants = append(grants, poll.GrantSQL(role))
-	}
-	tables := poll.New(s.DB).Tables
-	for i := range tables {
-		exists, err := tables[i].Describe(ctx, s.owner)
-		if err != nil {
-			return err
-		}
-		if exists {
-			grants = append(grants, tables[i].DDL().GrantSQL(role))
-		}
-	}
-	for _, sql := range grants {
-		if err := searchpath.Exec(ctx, s.owner, sql); err != nil {
-			return s.explain(fmt.Errorf("let role %s poll: %w", s.role, err), "as the owner: "+sql)
-		}
-	}
-	s.did("role " + s.role + " has the rights that polling needs")
 	return nil
 }
 
@@ -157,9 +127,4 @@ func CheckTablesExist(ctx context.Context, db database.DB) error {
 		}
 		return nil
 	})
-}
-
-func (s *target) hasTable(ctx context.Context, t replication.Table) (bool, error) {
-	return s.ask(ctx, "table "+t.String(), `/* walferry:exists */ select exists(select from pg_catalog.pg_class
-		where relname = $2 and relnamespace = (select oid from pg_catalog.pg_namespace where nspname = $1))`, t.Schema, t.Name)
 }

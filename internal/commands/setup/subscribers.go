@@ -152,20 +152,6 @@ func (c *subscriberCheck) checkList(ctx context.Context) error {
 	return c.check(ctx, c.owner, listTables)
 }
 
-// sharesTable reports whether there is a sign of another reader of an outbox table.
-func (s *target) sharesTable(ctx context.Context) (bool, error) {
-	o := s.DB
-	if _, err := o.ResolveAll(ctx, s.owner); err != nil {
-		return false, err
-	}
-	list, err := readers.ReadWithSigns(ctx, s.owner, o.Settings)
-	if err != nil {
-		return false, err
-	}
-	list.Expect(o.Neighbours())
-	return slices.ContainsFunc(slices.Concat(o.Database.Outbox, o.Database.Patterns), func(t config.Outbox) bool { return list.Shared(t.Table) }), nil
-}
-
 // oneLine joins the lines of SQL, except for those that are comments, so that it can be pasted from a transcript or a log.
 func oneLine(sql string) string {
 	var parts []string

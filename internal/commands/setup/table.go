@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -66,16 +65,4 @@ func withColumn(columns []string, name, kind string) []string {
 		return columns
 	}
 	return append(columns, name+kind)
-}
-
-// warnOfTables reports what is wrong with the outbox tables. It fails only if new rows would never be published.
-func (s *target) warnOfTables(ctx context.Context) error {
-	found, err := commands.InspectTables(ctx, s.DB, s.owner)
-	for _, f := range found {
-		if f.Err != nil {
-			return f.Err
-		}
-		s.did(f.Label() + ": " + f.Sentence())
-	}
-	return err
 }

@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/bridge"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/event"
@@ -165,4 +167,69 @@ func (r *run) enough() error {
 		return wal.ErrEnd
 	}
 	return nil
+}
+
+func (r *run) compare(ctx context.Context) error {
+	c := &comparison{byID: map[digest][]*pair{}, spans: map[broker.Partition]offsets{}}
+	err := r.each(ctx, "", func(k *broker.Stored) {
+		if run, _ := k.Header(event.HeaderReplay); string(run) == r.id {
+			id, _ := identity(strings.TrimPrefix(k.Topic, r.Prefix), k)
+			p := &pair{ours: summarize(k)}
+			c.pairs, c.byID[id] = append(c.pairs, p), append(c.byID[id], p)
+		}
+	})
+	if published := int(r.out.Counts[delivery.Delivered]); err == nil && len(c.pairs) < published {
+		err = hint.Errorf("turn off compaction for the topics "+r.Prefix+"*, and raise their retention",
+			"only %d of %d published records are still there", len(c.pairs), published)
+	}
+	for end, pause := time.Now().Add(r.Wait), time.Second; err == nil; pause *= 2 { // each turn reads the topics again
+		last := !time.Now().Before(end)
+		err = r.each(ctx, r.Prefix, c.match)
+		if last || !slices.ContainsFunc(c.pairs, func(p *pair) bool { return p.theirs == nil }) {
+			break
+		}
+		select {
+		case <-time.After(min(pause, time.Until(end))):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	for _, p := range c.pairs {
+		r.report.count(p)
+	}
+	return r.each(ctx, r.Prefix, func(k *broker.Stored) {
+		if span := c.spans[k.Place()]; span.From < k.Offset && k.Offset < span.To {
+			if id, ok := identity(k.Topic, k); ok && c.byID[id] == nil {
+				r.report.add("only Debezium's topic has the event", placeOf(k))
+			}
+		}
+	})
+}
+
+// each visits the recent records of the topics that walferry has published to, with a prefix removed from their names.
+func (r *run) each(ctx context.Context, remove string, visit func(*broker.Stored)) error {
+	reader, err := r.DB.NewReader(ctx, broker.Patience{Timeout: kafkaTimeout})
+	if err != nil {
+		return err
+	}
+	defer reader.Close()
+	var topics []string
+	for _, topic := range slices.Sorted(maps.Keys(r.topics)) {
+		topic = strings.TrimPrefix(topic, remove)
+		if t, err := reader.Describe(ctx, topic); err != nil {
+			return err
+		} else if t.Partitions > 0 {
+			topics = append(topics, topic)
+		}
+	}
+	if len(topics) == 0 {
+		return nil
+	}
+	return reader.Read(ctx, broker.Range{Topics: topics, Since: time.UnixMilli(max(0, r.oldest.Add(-clockSkew).UnixMilli()))}, func(k *broker.Stored) error {
+		visit(k)
+		return nil
+	})
 }

@@ -2,7 +2,6 @@
 package status
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -10,8 +9,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/walferry/walferry/internal/admin"
 	"github.com/walferry/walferry/internal/audit"
+	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
@@ -91,39 +93,6 @@ func Collect(ctx context.Context, entries wiring.Process, cfg *config.Config, da
 	return reports
 }
 
-func (v *View) report(ctx context.Context, local Local, version string) Report {
-	name := v.DB.Database.Name
-	r := Report{
-		Database: name, Bridge: Of(local.statuses, name), Pause: v.Pause, Instances: v.Instances, Unlisted: v.Unlisted, Running: v.Running, Speaker: v.Speaker,
-	}
-	for _, f := range v.Findings(version) {
-		r.Warnings = append(r.Warnings, instance.Sentence(f))
-	}
-	if gaps := source.OpenGaps(v.values, v.DB.CheckpointKey()); len(gaps) > 0 {
-		r.Warnings = append(r.Warnings, fmt.Sprintf("%s (hint: %s)", source.GapAccepted, source.HowToCloseGaps(gaps)))
-	}
-	r.LostWAL = v.LostWAL()
-	for _, lost := range r.LostWAL {
-		r.Warnings = append(r.Warnings, fmt.Sprintf("%s (hint: %s)", lost, state.LostWALHint))
-	}
-	r.omitSettledLoss(ctx, v)
-	r.judge(ctx, v)
-	r.findLeftovers(ctx, v)
-	r.compareFile(ctx, v)
-	r.IgnoredTopics = v.DB.Database.Ignore.Topics
-	r.FormerlyIgnored = ignored.FormerIn(v.DB, v.values).Report(ctx)
-	if v.DB.Database.Audit && v.storeErr == nil {
-		r.Audit = audit.StoredReport(v.values, v.DB.CheckpointKey())
-	}
-	if r.Audit == nil && r.Bridge != nil {
-		r.Audit = r.Bridge.Audit
-	}
-	if local.err != nil && len(v.Instances.Live()) == 0 {
-		r.Errors = append(r.Errors, "no running walferry answers: "+local.err.Error())
-	}
-	return r
-}
-
 // omitSettledLoss removes the report of a loss that needs no repair any more. An instance finds that out later.
 func (r *Report) omitSettledLoss(ctx context.Context, v *View) {
 	reporting := slices.DeleteFunc([]*monitor.Status{r.Running, r.Bridge}, func(s *monitor.Status) bool { return s == nil || s.Lost == "" })
@@ -188,16 +157,6 @@ func (r *Report) addFailedContacts(v *View, errs ...error) {
 	}
 }
 
-// countLetters counts the dead letters. If that takes too long, it returns the last count of a running bridge, or nil.
-func (v *View) countLetters(ctx context.Context) *monitor.Undelivered {
-	if v.storeErr == nil {
-		if c, err := delivery.Count(ctx, v.DB, nil); err == nil {
-			return &monitor.Undelivered{DeadLetters: c.Open, ParkedKeys: len(c.Keys)}
-		}
-	}
-	return cmp.Or(v.Running, &monitor.Status{}).Undelivered
-}
-
 // Running asks the walferry that answers at listen for the status of its bridges.
 func Running(listen string) (statuses []monitor.Status, err error) {
 	err = ask(listen, "/status", &statuses)
@@ -222,4 +181,21 @@ func Of(running []monitor.Status, database string) *monitor.Status {
 		return &running[i]
 	}
 	return nil
+}
+
+// findLeftovers adds the slots that the configuration has left behind. It also looks if the entry's own slot is missing, as after a change of its name.
+func (r *Report) findLeftovers(ctx context.Context, v *View) {
+	if postgresIsDown := v.classOf(v.inquire(ctx).err) == bridge.Retry; postgresIsDown {
+		return
+	}
+	db := v.DB
+	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
+	defer cancel()
+	err := db.PG.With(ctx, func(conn *pgx.Conn) (err error) {
+		r.Leftovers, err = readers.Leftovers(ctx, conn, &db.Database, db.Entries)
+		return err
+	})
+	if err != nil && !r.SlotUnusable() { // otherwise the report has the cause already
+		r.Errors = append(r.Errors, err.Error())
+	}
 }

@@ -7,16 +7,20 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/wal"
 )
 
 // Options say what to follow.
@@ -202,4 +206,39 @@ func text(b []byte) (*string, []byte) {
 		return nil, b
 	}
 	return new(string(b)), nil
+}
+
+// followSource shows the events that are committed from now on, from a temporary copy of the slot.
+func (r *run) followSource(ctx context.Context) error {
+	o := r.Options.DB
+	unreadable := o.Broker.Traits().Name + " cannot be read back"
+	if o.ReadsTables {
+		return hint.Errorf("query the outbox table, or ask for one event with `walferry find`", "there is nothing to follow: %s, and source: poll has no stream", unreadable)
+	}
+	if !r.Since.IsZero() {
+		return hint.Errorf("`walferry replay --to stdout` prints past events", "--since is not possible: %s", unreadable)
+	}
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	opening, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	conn, err := o.PG.Connect(opening)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close(ctx) }() // it only read
+	slot, err := wal.New(o, o.Database.Slot).Copy(opening, conn, "walferry_tail_"+strings.ToLower(rand.Text()), o.Decoding(false))
+	if err != nil {
+		return err
+	}
+	defer slot.Stream.Close(ctx)
+	slot.Seek(max(slot.Stream.Start, slot.Stream.WALEnd), fail)
+	end, err := slot.Start(ctx, fail)
+	if err != nil {
+		return err
+	}
+	defer end()
+	r.Say("following the commits of database " + o.Database.Name + ", because " + unreadable + ": an event that is shown may not be delivered yet")
+	err = slot.Run(ctx, context.WithoutCancel(ctx), &commits{run: r, router: route.New(o.RouteConfig()), ignoring: o.Ignoring(), fail: fail})
+	return cmp.Or(context.Cause(ctx), err)
 }

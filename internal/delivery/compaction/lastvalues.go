@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/walferry/walferry/decode"
@@ -345,4 +347,168 @@ func first[T any](t *spill.Table, key delivery.Digest) (*T, error) {
 	value := new(T)
 	_, err = binary.Decode(b, binary.BigEndian, value)
 	return value, err
+}
+
+// restoreID is the value of event.HeaderReplay in the records that Restore
+// repeats.
+const restoreID = "restored"
+
+// Restore repairs a race with the running bridge. The bridge may have published
+// a newer value of a key after the topic was read, and before the command's own
+// event arrived. Restore finds such records, and appends them once more. Call
+// it when the command's events are acknowledged.
+func (v *LastValues) Restore(ctx context.Context) error {
+	for name, t := range v.topics {
+		if t.records == nil {
+			continue
+		}
+		if err := v.restoreTopic(ctx, name); err != nil {
+			return fmt.Errorf("check that the keys of topic %q have their newest values: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// restoreTopic repeats the overwritten records of a topic until there are none.
+// One round is not enough, because a repeated record may overwrite an even
+// newer value.
+func (v *LastValues) restoreTopic(ctx context.Context, name string) error {
+	for {
+		unread := broker.Range{Topics: []string{name}, From: maps.Clone(v.ends)}
+		overwritten, err := v.overwritten(ctx, unread)
+		if err != nil || len(overwritten) == 0 {
+			return err
+		}
+		err = v.reader.Read(ctx, unread, func(s *broker.Stored) error {
+			if !overwritten[recordPlace{partition: s.Partition, offset: s.Offset}] {
+				return nil
+			}
+			s.Add(event.HeaderReplay, []byte(restoreID))
+			return v.reader.Repeat(ctx, s)
+		})
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// recordPlace identifies a record in its topic.
+type recordPlace struct {
+	partition int32
+	offset    int64
+}
+
+// overwritten returns partition and offset of each key's last streamed record
+// in a range, if a command's record follows it.
+func (v *LastValues) overwritten(ctx context.Context, r broker.Range) (map[recordPlace]bool, error) {
+	var entry struct {
+		Key       delivery.Digest
+		Partition int32
+		NotOffset uint64
+		Streamed  bool
+	}
+	records := spill.New("", binary.Size(entry), 2<<20)
+	defer func() { _ = records.Close() }() // it holds only temporary data
+	err := v.reader.Read(ctx, r, func(s *broker.Stored) error {
+		v.ends[s.Place()] = s.Offset + 1
+		entry.Key = keyOf(&s.Message)
+		entry.Partition = s.Partition
+		entry.NotOffset = ^uint64(s.Offset)
+		entry.Streamed = isStreamed(s)
+		b, _ := binary.Append(nil, binary.BigEndian, &entry) // the type has a fixed size
+		return records.Add(b)
+	})
+	if err != nil {
+		return nil, err
+	}
+	// The records of each key come newest first. If the newest is from a
+	// command, the next streamed one is wanted.
+	overwritten := map[recordPlace]bool{}
+	searching := false
+	entry.Key = delivery.Digest{}
+	for b, err := range records.Sorted() {
+		if err != nil {
+			return nil, err
+		}
+		later := entry
+		_, _ = binary.Decode(b, binary.BigEndian, &entry) // b has its size
+		if entry.Key != later.Key || entry.Partition != later.Partition {
+			searching = !entry.Streamed
+		} else if searching && entry.Streamed {
+			overwritten[recordPlace{partition: entry.Partition, offset: int64(^entry.NotOffset)}] = true
+			searching = false
+		}
+	}
+	return overwritten, nil
+}
+
+// readRows indexes the rows that go to compacted topics. If a table cannot be
+// read, it returns the index so far together with the error.
+func (v *LastValues) readRows(ctx context.Context) (_ *rowIndex, err error) {
+	db := v.DB
+	evidence := v.Evidence
+	if evidence == nil {
+		if evidence, err = delivery.Open(ctx, db, nil); err != nil {
+			return nil, err
+		}
+		defer evidence.Close()
+	}
+	rows := &rowIndex{Table: newTable[rankedRow](), ownTimes: db.OwnTimes(), updated: map[string]string{}}
+	rows.index = evidence.Checkpoints()
+	snapshot, resolved, err := db.OpenTables(ctx)
+	if err != nil {
+		return rows, err
+	}
+	defer snapshot.Close(ctx)
+	queries := evidence.Classify(resolved.Queries())
+	router := route.New(db.RouteConfig())
+	m := &route.Message{}
+	rank := uint64(0)
+	proven := withProvenOrder(db, queries)
+	rows.byXID = slices.ContainsFunc(proven, func(q table.Query) bool { return snapshot.Order(q) == table.ByXID })
+	updated, err := whyUpdated(ctx, snapshot, proven)
+	if err != nil {
+		return rows, err
+	}
+	err = snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
+		rank++
+		if broken != nil || evidence.Ignores(row) {
+			return nil
+		}
+		if compacted, err := v.message(ctx, router, m, &row.Event); !compacted {
+			return err
+		}
+		rows.updated[m.Topic] = cmp.Or(rows.updated[m.Topic], updated[row.Table()])
+		s, err := evidence.Row(row)
+		if err != nil {
+			return err
+		}
+		rewritten := snapshot.Order(proven[row.Event.Source]) != table.ByColumn && evidence.Rewritten(row)
+		return rows.add(keyOf(m), v.digestsOf(m), s, rankedRow{
+			Sort:      ^rank,
+			Rank:      rank,
+			XID:       row.XID,
+			Tombstone: m.Value == nil,
+			Rewritten: rewritten,
+		})
+	})
+	return rows, err
+}
+
+// message fills m if ev goes to a compacted topic. A row that is poison today
+// may have been delivered, so it gets its plain key and id.
+func (v *LastValues) message(ctx context.Context, router *route.Router, m *route.Message, ev *decode.Event) (compacted bool, _ error) {
+	name, _ := router.Topic(ev)
+	if name == "" {
+		return false, nil
+	}
+	if t, err := v.topic(ctx, name); err != nil || !t.Compacted {
+		return false, err
+	}
+	err := router.Fill(ctx, m, ev)
+	if _, poison := errors.AsType[*route.PoisonError](err); poison {
+		*m = route.Message{Topic: name, Value: ev.Payload, Headers: []route.Header{{Key: event.HeaderID, Value: ev.ID}}}
+		m.Key, err = router.Key(ev)
+	}
+	return err == nil, err
 }

@@ -3,17 +3,13 @@ package compaction
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/spill"
-	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/table"
 )
 
@@ -60,59 +56,6 @@ func newestDeliveredOf(key delivery.Digest) delivery.Digest { return delivery.Di
 // rewritten row of a key.
 func oldestRewrittenOf(key delivery.Digest) delivery.Digest { return delivery.DigestOf(key[:], nil) }
 
-// readRows indexes the rows that go to compacted topics. If a table cannot be
-// read, it returns the index so far together with the error.
-func (v *LastValues) readRows(ctx context.Context) (_ *rowIndex, err error) {
-	db := v.DB
-	evidence := v.Evidence
-	if evidence == nil {
-		if evidence, err = delivery.Open(ctx, db, nil); err != nil {
-			return nil, err
-		}
-		defer evidence.Close()
-	}
-	rows := &rowIndex{Table: newTable[rankedRow](), ownTimes: db.OwnTimes(), updated: map[string]string{}}
-	rows.index = evidence.Checkpoints()
-	snapshot, resolved, err := db.OpenTables(ctx)
-	if err != nil {
-		return rows, err
-	}
-	defer snapshot.Close(ctx)
-	queries := evidence.Classify(resolved.Queries())
-	router := route.New(db.RouteConfig())
-	m := &route.Message{}
-	rank := uint64(0)
-	proven := withProvenOrder(db, queries)
-	rows.byXID = slices.ContainsFunc(proven, func(q table.Query) bool { return snapshot.Order(q) == table.ByXID })
-	updated, err := whyUpdated(ctx, snapshot, proven)
-	if err != nil {
-		return rows, err
-	}
-	err = snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
-		rank++
-		if broken != nil || evidence.Ignores(row) {
-			return nil
-		}
-		if compacted, err := v.message(ctx, router, m, &row.Event); !compacted {
-			return err
-		}
-		rows.updated[m.Topic] = cmp.Or(rows.updated[m.Topic], updated[row.Table()])
-		s, err := evidence.Row(row)
-		if err != nil {
-			return err
-		}
-		rewritten := snapshot.Order(proven[row.Event.Source]) != table.ByColumn && evidence.Rewritten(row)
-		return rows.add(keyOf(m), v.digestsOf(m), s, rankedRow{
-			Sort:      ^rank,
-			Rank:      rank,
-			XID:       row.XID,
-			Tombstone: m.Value == nil,
-			Rewritten: rewritten,
-		})
-	})
-	return rows, err
-}
-
 // withProvenOrder returns the queries without their inferred sequences, which do
 // not prove that a value is the newest: ALTER TABLE numbers the rows of a new
 // serial column by their places.
@@ -145,24 +88,6 @@ func whyUpdated(ctx context.Context, snapshot *table.Snapshot, queries []table.Q
 		}
 	}
 	return why, nil
-}
-
-// message fills m if ev goes to a compacted topic. A row that is poison today
-// may have been delivered, so it gets its plain key and id.
-func (v *LastValues) message(ctx context.Context, router *route.Router, m *route.Message, ev *decode.Event) (compacted bool, _ error) {
-	name, _ := router.Topic(ev)
-	if name == "" {
-		return false, nil
-	}
-	if t, err := v.topic(ctx, name); err != nil || !t.Compacted {
-		return false, err
-	}
-	err := router.Fill(ctx, m, ev)
-	if _, poison := errors.AsType[*route.PoisonError](err); poison {
-		*m = route.Message{Topic: name, Value: ev.Payload, Headers: []route.Header{{Key: event.HeaderID, Value: ev.ID}}}
-		m.Key, err = router.Key(ev)
-	}
-	return err == nil, err
 }
 
 // add stores a row with the state s under each digest by which look may ask for

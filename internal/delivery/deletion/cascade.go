@@ -2,7 +2,6 @@ package deletion
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"strings"
 
@@ -10,9 +9,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/finding"
-	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/table"
@@ -60,38 +57,6 @@ var intoOutboxesSQL = `, origins(start, relation, fk) as (
 		select distinct start::regclass::text as "from", coalesce(pg_partition_root(relation), relation)::regclass::text as reached,
 			quote_ident(conname) as key, conrelid::regclass::text as owner
 		from origins join pg_constraint on oid = fk and conparentid = 0) found`
-
-// cascades returns the cascades from the tables that a condition on pg_class selects, also the indirect ones.
-func (g Guard) cascades(ctx context.Context, conn *pgx.Conn, tables string) (found []cascade, err error) {
-	defer func() {
-		if err != nil {
-			err = fmt.Errorf("read the foreign keys that refer to outbox tables: %w", err)
-		}
-	}()
-	reached := "/* walferry:cascades */ " + reachedSQL(tables)
-	row, err := queryRow(ctx, conn, reached+" select exists (select from reached where fk <> 0), "+readers.ReadableSQL)
-	if err != nil || !isTrue(row[0]) {
-		return nil, err
-	}
-	outboxes := "select " + g.configuredSQL() + ";"
-	if isTrue(row[1]) {
-		outboxes += "select " + addListedSQL + ";"
-	}
-	if row, err = queryRow(ctx, conn, outboxes+reached+intoOutboxesSQL); err != nil {
-		return nil, err
-	}
-	err = json.Unmarshal(row[0], &found)
-	return found, err
-}
-
-// CheckCascades fails with a *hint.Error if a DELETE from a table or partition would reach an outbox table.
-func (g Guard) CheckCascades(ctx context.Context, conn *pgx.Conn, relation uint32) error {
-	found, err := g.cascades(ctx, conn, fmt.Sprintf("c.oid = %d::oid", relation))
-	if err != nil || len(found) == 0 {
-		return err
-	}
-	return hint.Errorf("remove that foreign key: `"+found[0].dropSQL()+"`", "%s", found[0])
-}
 
 // maxReported is how many cascades Review reports. A pattern may match thousands of tables.
 const maxReported = 10

@@ -1,18 +1,14 @@
 package deletion
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"strings"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
-	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/table"
 )
 
@@ -116,22 +112,6 @@ const causesSQL = `select string_agg(cause, ', ' order by cause) from (
 		union select format('event trigger %I', evtname) from pg_event_trigger
 		where '$statement' = 'DROP' and evtenabled in ('O', 'A')) found`
 
-// AfterSQL returns the statements that follow the removal and its deferred triggers.
-// They fail with a Refusal if other outbox rows have gone too.
-// ownRows is an SQL expression for the number of rows that a DELETE has deleted itself.
-func (g Guard) AfterSQL(r Removal, ownRows string) string {
-	block := strings.NewReplacer(
-		"$statement", string(r.Statement),
-		"$state", refusedState,
-		"$oid", fmt.Sprintf("%d::oid", r.OID),
-		"$name", "current_setting('walferry.table')",
-	).Replace(checkBlock)
-	values := fmt.Sprintf("select set_config('walferry.own_rows', (%s)::text, true), set_config('walferry.table', %s, true), %s;",
-		ownRows, pg.QuoteLiteral(r.Name), g.configuredSQL())
-	// Postgres would parse the whole block even if its first statement returned.
-	return values + do("begin if current_setting('walferry.before') <> '' then execute "+pg.QuoteLiteral(do(block))+"; end if; end")
-}
-
 func do(block string) string { return "do " + pg.QuoteLiteral(block) + ";" }
 
 // Refusal returns the error of AfterSQL with its advice, or nil if err is another one.
@@ -141,28 +121,4 @@ func Refusal(err error) *hint.Error {
 		return nil
 	}
 	return &hint.Error{Reason: refused.Message, Hint: refused.Hint}
-}
-
-// Run calls remove between BeforeSQL and AfterSQL, in the open transaction of conn. Roll that back after an error.
-// A DELETE must also pass CheckCascades. remove returns the number of rows that a DELETE has deleted itself.
-func (g Guard) Run(ctx context.Context, conn *pgx.Conn, r Removal, remove func() (ownRows int64, _ error)) error {
-	row, err := queryRow(ctx, conn, r.BeforeSQL())
-	if err != nil {
-		return err
-	}
-	mayRunCode := isTrue(row[0])
-	if mayRunCode && r.Statement == Delete {
-		if err := g.CheckCascades(ctx, conn, r.OID); err != nil {
-			return err
-		}
-	}
-	ownRows, err := remove()
-	if err != nil || !mayRunCode {
-		return err
-	}
-	_, err = conn.Exec(ctx, searchpath.WithRole(conn, "set constraints all immediate")+g.AfterSQL(r, fmt.Sprint(ownRows)))
-	if refusal := Refusal(err); refusal != nil {
-		return refusal
-	}
-	return err
 }

@@ -12,6 +12,8 @@ package deletion
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -19,6 +21,7 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 )
@@ -76,3 +79,75 @@ func queryRow(ctx context.Context, conn *pgx.Conn, sql string) ([][]byte, error)
 }
 
 func isTrue(value []byte) bool { return string(value) == "t" }
+
+// cascades returns the cascades from the tables that a condition on pg_class selects, also the indirect ones.
+func (g Guard) cascades(ctx context.Context, conn *pgx.Conn, tables string) (found []cascade, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("read the foreign keys that refer to outbox tables: %w", err)
+		}
+	}()
+	reached := "/* walferry:cascades */ " + reachedSQL(tables)
+	row, err := queryRow(ctx, conn, reached+" select exists (select from reached where fk <> 0), "+readers.ReadableSQL)
+	if err != nil || !isTrue(row[0]) {
+		return nil, err
+	}
+	outboxes := "select " + g.configuredSQL() + ";"
+	if isTrue(row[1]) {
+		outboxes += "select " + addListedSQL + ";"
+	}
+	if row, err = queryRow(ctx, conn, outboxes+reached+intoOutboxesSQL); err != nil {
+		return nil, err
+	}
+	err = json.Unmarshal(row[0], &found)
+	return found, err
+}
+
+// CheckCascades fails with a *hint.Error if a DELETE from a table or partition would reach an outbox table.
+func (g Guard) CheckCascades(ctx context.Context, conn *pgx.Conn, relation uint32) error {
+	found, err := g.cascades(ctx, conn, fmt.Sprintf("c.oid = %d::oid", relation))
+	if err != nil || len(found) == 0 {
+		return err
+	}
+	return hint.Errorf("remove that foreign key: `"+found[0].dropSQL()+"`", "%s", found[0])
+}
+
+// AfterSQL returns the statements that follow the removal and its deferred triggers.
+// They fail with a Refusal if other outbox rows have gone too.
+// ownRows is an SQL expression for the number of rows that a DELETE has deleted itself.
+func (g Guard) AfterSQL(r Removal, ownRows string) string {
+	block := strings.NewReplacer(
+		"$statement", string(r.Statement),
+		"$state", refusedState,
+		"$oid", fmt.Sprintf("%d::oid", r.OID),
+		"$name", "current_setting('walferry.table')",
+	).Replace(checkBlock)
+	values := fmt.Sprintf("select set_config('walferry.own_rows', (%s)::text, true), set_config('walferry.table', %s, true), %s;",
+		ownRows, pg.QuoteLiteral(r.Name), g.configuredSQL())
+	// Postgres would parse the whole block even if its first statement returned.
+	return values + do("begin if current_setting('walferry.before') <> '' then execute "+pg.QuoteLiteral(do(block))+"; end if; end")
+}
+
+// Run calls remove between BeforeSQL and AfterSQL, in the open transaction of conn. Roll that back after an error.
+// A DELETE must also pass CheckCascades. remove returns the number of rows that a DELETE has deleted itself.
+func (g Guard) Run(ctx context.Context, conn *pgx.Conn, r Removal, remove func() (ownRows int64, _ error)) error {
+	row, err := queryRow(ctx, conn, r.BeforeSQL())
+	if err != nil {
+		return err
+	}
+	mayRunCode := isTrue(row[0])
+	if mayRunCode && r.Statement == Delete {
+		if err := g.CheckCascades(ctx, conn, r.OID); err != nil {
+			return err
+		}
+	}
+	ownRows, err := remove()
+	if err != nil || !mayRunCode {
+		return err
+	}
+	_, err = conn.Exec(ctx, searchpath.WithRole(conn, "set constraints all immediate")+g.AfterSQL(r, fmt.Sprint(ownRows)))
+	if refusal := Refusal(err); refusal != nil {
+		return refusal
+	}
+	return err
+}

@@ -1,17 +1,22 @@
 package ignored
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/pg"
+	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/replication"
 )
 
 // FormerTable applies a Former to the rows of one table. A nil *FormerTable has
@@ -30,38 +35,6 @@ type formerSource struct {
 	route.Source
 	rule    int
 	unknown bool // the topic was made of a column that is no longer configured
-}
-
-// Table returns the FormerTable of schema.table.
-func (f *Former) Table(name string) *FormerTable {
-	if f == nil {
-		return nil
-	}
-	if f.tables[name] == nil {
-		f.tables[name] = f.newTable(name)
-	}
-	return f.tables[name]
-}
-
-func (f *Former) newTable(name string) *FormerTable {
-	tables := slices.Concat(f.db.Database.Outbox, f.db.Database.Patterns)
-	i := slices.IndexFunc(tables, func(t config.Outbox) bool { return decode.Match(t.Table, name) })
-	if i < 0 {
-		return nil
-	}
-	t := &FormerTable{of: f, outbox: tables[i]}
-	t.outbox.Table = name
-	t.ev.Layout = decode.NewLayout(f.db.Table(t.outbox), &t.ev)
-	naming := config.TopicNamings(&f.db.Database)[i]
-	naming.Name = name
-	t.present, _ = t.use(naming) // the layout has its columns
-	for n, rule := range f.rules {
-		for _, former := range rule.SourcesOf(naming, f.db.TopicNamings()) {
-			source, ok := t.use(former)
-			t.former = append(t.former, formerSource{Source: source, rule: n, unknown: !ok})
-		}
-	}
-	return t
 }
 
 // use notes the columns that a topic is made of. ok is false if one of them is
@@ -153,4 +126,23 @@ func (t *FormerTable) Has(values [][]byte, older []bool) (topic string, has bool
 	}
 	topic, pattern := t.match(&t.ev, func(rule int) bool { return older[rule] })
 	return topic, pattern != ""
+}
+
+func (t *FormerTable) count(ctx context.Context, conn *pgx.Conn, name replication.Table, found *Events) error {
+	if err := searchpath.Exec(ctx, conn, table.Lock(name)); err != nil {
+		return err
+	}
+	var (
+		values [][]byte
+		older  []bool
+		n      int64
+	)
+	sql := "/* walferry:formerly */ select " + t.SQL() + ", count(*) from " + name.String() + " group by 1, 2"
+	_, err := searchpath.ForEachRow(ctx, conn, sql, nil, []any{&values, &older, &n}, func() error {
+		if topic, has := t.Has(values, older); has {
+			t.of.Add(found, topic, n)
+		}
+		return nil
+	})
+	return err
 }

@@ -143,3 +143,14 @@ func forget(samples []Sample) []Sample {
 	}
 	return kept
 }
+
+// delivered grows when the broker has acknowledged more.
+func (s *Sample) delivered() uint64 { return max(s.place(), uint64(s.Own.Delivered)) }
+
+func (s *Sample) undelivered() bool {
+	if s.Rows != nil {
+		return s.Rows.Wait
+	}
+	at, end := event.LSN(s.delivered()), s.Slot.ServerLSN
+	return !replication.Reached(at, end) && (end%walPage != 0 || end-at >= walPage)
+}

@@ -1,5 +1,7 @@
 package guard
 
+import "strings"
+
 // Verdict says whether events move.
 type Verdict string
 
@@ -88,4 +90,56 @@ func (p *Judgement) Sentence() string {
 		text += ": " + p.Reason
 	}
 	return text
+}
+
+// The causes of verdicts that doubt the server.
+const (
+	isOldPrimary    = "the server is an old primary"
+	hasTwoPrimaries = "the DSN reaches two primaries"
+)
+
+// IsAboutPrimaries reports whether p says that walferry may have reached the wrong server.
+func (p *Judgement) IsAboutPrimaries() bool {
+	return p.Cause == isOldPrimary || p.Cause == hasTwoPrimaries
+}
+
+// atOldPrimary returns the verdict on a server that was never on the timeline of the checkpoint.
+func atOldPrimary(r *Refusal) *Judgement {
+	j := stalled(Postgres, isOldPrimary+": "+oneLine(r.Reason), action(r.Hint))
+	j.Cause = isOldPrimary
+	return j
+}
+
+// betweenPrimaries replaces p, which is about one of two primaries.
+// Events may flow from that one while the services write to the other.
+func (p *Judgement) betweenPrimaries(r *Refusal) *Judgement {
+	j := &Judgement{Verdict: Unknown, Side: Postgres, Cause: hasTwoPrimaries, Reason: r.Reason}
+	if p.Is(Stalled) {
+		j.Verdict = Stalled
+	}
+	return j.advising(action(r.Hint)).since(p)
+}
+
+// unlessCopy puts IfCopy before the advice of p, unless leader is "". The step stays, because it refuses on a copy.
+func (p *Judgement) unlessCopy(leader string) *Judgement {
+	if leader == "" || p.Next == nil || strings.Contains(p.Cure, RenameCopy) {
+		return p
+	}
+	return p.advising(advice{*p.Next, IfCopy(leader) + ". Otherwise: " + p.Cure})
+}
+
+// since gives a new verdict the time of waiting of an earlier one, which may be nil.
+func (p *Judgement) since(earlier *Judgement) *Judgement {
+	if earlier != nil {
+		p.Seconds = earlier.Seconds
+	}
+	return p
+}
+
+// advising returns a copy of p with another next step.
+func (p *Judgement) advising(next advice) *Judgement {
+	advised := *p
+	advised.Cure = next.text
+	advised.Next = &next.Step
+	return &advised
 }

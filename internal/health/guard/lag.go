@@ -1,11 +1,6 @@
 package guard
 
-import (
-	"time"
-
-	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/replication"
-)
+import "time"
 
 // Lag says since when events may have waited, if two samples in a row have shown no delivery. Otherwise it is zero.
 type Lag struct {
@@ -36,16 +31,5 @@ func (m *lagMeter) add(s *Sample) Lag {
 	return Lag{}
 }
 
-// delivered grows when the broker has acknowledged more.
-func (s *Sample) delivered() uint64 { return max(s.place(), uint64(s.Own.Delivered)) }
-
 // walPage is the size of a page of WAL. Flushed WAL that ends with a page may end inside of a record, which cannot be sent yet.
 const walPage = 8192
-
-func (s *Sample) undelivered() bool {
-	if s.Rows != nil {
-		return s.Rows.Wait
-	}
-	at, end := event.LSN(s.delivered()), s.Slot.ServerLSN
-	return !replication.Reached(at, end) && (end%walPage != 0 || end-at >= walPage)
-}

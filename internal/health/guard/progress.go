@@ -1,9 +1,7 @@
 package guard
 
 import (
-	"fmt"
 	"slices"
-	"time"
 
 	"github.com/dustin/go-humanize"
 
@@ -59,48 +57,6 @@ func unstoredSince(samples []Sample) int {
 		}
 	}
 	return i
-}
-
-// bySamples judges a watch that has a sample at least.
-func (f *Facts) bySamples(w *Watch) *Judgement {
-	samples := w.Samples
-	last := &samples[len(samples)-1]
-	first := stillSince(samples)
-	waited := last.At.Sub(samples[first].At)
-	patient := waited < w.Patience
-	switch {
-	case last.Own.Idle && last.invalidated():
-		return f.lost(true)
-	case last.rests(), last.Own.Paused && patient:
-		return f.paused()
-	case !last.waits():
-		return flowing()
-	case f.NoStore && last.mayBeHeldElsewhere():
-		return unknown("with * in synchronous_standby_names and no checkpoint, only the slot's holder knows how far it has come")
-	case patient:
-		j := withinPatience(samples, first)
-		j.Seconds = waited.Seconds()
-		return j
-	}
-	var j *Judgement
-	var what string
-	if last.Rows != nil {
-		j = blameRows(last)
-		what = "rows wait, and none was delivered"
-	} else {
-		recent := samples[slices.IndexFunc(samples, func(s Sample) bool { return last.At.Sub(s.At) < w.Patience }):]
-		j = blame(recent)
-		large := waited.Seconds() < float64(samples[first].Slot.RestartLag())/slowestDecoding
-		if large && mayDecode(j.Side, recent) {
-			j = &Judgement{Verdict: Decoding, Reason: fmt.Sprintf("the walsender, pid %s, seems to work on a large transaction", last.Slot.ActivePID)}
-			j = j.advising(action("wait. If it stops working, that is reported as a stall"))
-		}
-		what = size(last.Slot.ConfirmedLag()) + " of WAL wait, and nothing was confirmed"
-	}
-	j.Seconds = waited.Seconds()
-	j.Cause = j.Reason
-	j.Reason = fmt.Sprintf("%s for %s: %s", what, waited.Round(time.Second), j.Cause)
-	return j
 }
 
 // withinPatience judges a wait that is too short for a stall. It has begun with the sample at the index first.

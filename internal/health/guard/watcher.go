@@ -8,26 +8,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/rs/zerolog"
 
-	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
 )
-
-// Target is the slot that is watched.
-type Target struct {
-	Deployment
-	Slot string
-	// Retention is the slot that keeps WAL for replays, or "". Publication is needed only to keep the slots from idling out.
-	Retention, Publication string
-	Connect                func(context.Context) (*pgx.Conn, error)
-	// Checkpoint reads the slot's checkpoint. It returns nil if there is none.
-	Checkpoint func(context.Context) (*checkpoint.Checkpoint, error)
-	// Rows, if not nil, looks at the polled tables. There is no slot then.
-	Rows     func(context.Context, *pgx.Conn) (*Rows, error)
-	Patience time.Duration
-}
 
 // Watcher samples a slot and keeps it from idling out, whatever its bridge does.
 // It has a connection only while no session offers what it needs.
@@ -214,27 +202,6 @@ func (w *Watcher) retained(ctx context.Context, s *Sample) int64 {
 	return slot.RestartLag()
 }
 
-// checkpoint returns the checkpoint, or nil if there is none to be had.
-func (t Target) checkpoint(ctx context.Context) *checkpoint.Checkpoint {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-	defer cancel()
-	c, err := t.Checkpoint(ctx)
-	if err != nil {
-		return nil
-	}
-	return c
-}
-
-// AcceptCheckpoint lets the checkpoint stand in for a confirmation that an open transaction may delay.
-func (t Target) AcceptCheckpoint(ctx context.Context, slot *replication.Slot) {
-	if slot.Standbys != replication.Wildcard {
-		return
-	}
-	if c := t.checkpoint(ctx); c != nil {
-		slot.Accept(c.Pos)
-	}
-}
-
 // works reports whether a busy walsender decodes. Without an answer, it may.
 func (w *Watcher) works(ctx context.Context, pid string) (yes bool) {
 	err := w.query(ctx, func(ctx context.Context) (err error) {
@@ -320,4 +287,59 @@ func (w *Watcher) disconnect(ctx context.Context) {
 	defer cancel()
 	_ = w.conn.Close(ctx) // it has no open transaction
 	w.conn = nil
+}
+
+// Postgres 18 invalidates a slot that nobody has used for idle_replication_slot_timeout. A bridge has no session during a pause or a halt, and
+// after an error. So its Watcher uses the slots, by a peek that ends after one record of WAL. A peek confirms nothing.
+
+// keepAliveSQL peeks into a slot that has been idle for a quarter of the timeout. That holds the slot for a moment, so it is not done more often.
+const keepAliveSQL = `/* walferry:alive */ select count(*) from pg_catalog.pg_replication_slots s,
+	lateral pg_catalog.pg_logical_slot_peek_binary_changes(s.slot_name, s.restart_lsn, 1, 'proto_version', '1', 'publication_names', $2)
+	where slot_name = $1 and database = current_database() and plugin = 'pgoutput' and not active and invalidation_reason is null
+		and inactive_since < clock_timestamp() - current_setting('idle_replication_slot_timeout')::interval / 4`
+
+// keepAlive keeps the slots from idling out. It returns nil unless Postgres refuses that for the slot of the events, which nobody reads.
+func (w *Watcher) keepAlive(ctx context.Context, s *Sample) *Expiry {
+	slot := &s.Slot
+	due := w.refused || time.Since(w.keptAlive) >= slot.IdleLimit/8
+	if slot.IdleLimit == 0 || s.invalidated() || !due {
+		return nil
+	}
+	w.keptAlive = time.Now()
+	w.refused = false
+	if w.target.Retention != "" {
+		_ = w.peek(ctx, w.target.Retention) // the next session reports it if that slot is lost
+	}
+	if slot.Active {
+		return nil
+	}
+	e, ok := errors.AsType[*pgconn.PgError](w.peek(ctx, w.target.Slot))
+	if !ok || e.Code == pgerrcode.ObjectInUse {
+		return nil
+	}
+	w.refused = true
+	return &Expiry{When: w.deadline(ctx, slot), Refusal: e.Message}
+}
+
+func (w *Watcher) peek(ctx context.Context, slot string) error {
+	err := w.query(ctx, func(ctx context.Context) error {
+		_, err := w.conn.Exec(ctx, keepAliveSQL, slot, pg.QuoteIdentifier(w.target.Publication))
+		return err
+	})
+	if err != nil {
+		w.journal.log.Debug().Err(err).Str("idle_slot", slot).Msg("the slot could not be kept in use")
+	}
+	return err
+}
+
+// deadline says when the slot's idle timeout ends.
+func (w *Watcher) deadline(ctx context.Context, slot *replication.Slot) string {
+	var since time.Time
+	err := w.query(ctx, func(ctx context.Context) error {
+		return w.conn.QueryRow(ctx, `/* walferry:idle */ select inactive_since from pg_catalog.pg_replication_slots where slot_name = $1`, slot.Name).Scan(&since)
+	})
+	if err != nil {
+		return slot.IdleLimit.String() + " after its last use"
+	}
+	return "after " + since.Add(slot.IdleLimit).UTC().Format(time.RFC3339)
 }

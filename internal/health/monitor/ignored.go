@@ -3,7 +3,6 @@ package monitor
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -65,25 +64,3 @@ func (m *IgnoredMessages) recent() *IgnoredMessages {
 
 // IgnoreCause is why a message is ignored, and what to do about it.
 type IgnoreCause struct{ Reason, Hint string }
-
-// Ignored counts a message in the metric and in the status, and logs the first of each entry.
-func (m *Monitor) Ignored(prefix string, cause IgnoreCause) {
-	m.IgnoredMessages.Inc()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	entries := m.status.Ignored.recent().All()
-	prefix = prefix[:min(len(prefix), ignoredPrefixBytes)]
-	same := func(p IgnoredPrefix) bool { return p.Prefix == prefix && p.Reason == cause.Reason }
-	if len(entries) >= ignoredEntries && !slices.ContainsFunc(entries, same) {
-		prefix = ""
-	}
-	i := slices.IndexFunc(entries, same)
-	if i < 0 {
-		i, entries = len(entries), append(entries, IgnoredPrefix{Prefix: strings.Clone(prefix), Reason: cause.Reason, Hint: cause.Hint})
-		m.Log.Warn().Str("prefix", prefix).Str("hint", cause.Hint).
-			Msg("ignored a logical message, because " + cause.Reason + ". Further ones are only counted, in walferry_messages_ignored_total")
-	}
-	entries[i].Messages++
-	entries[i].Last = time.Now()
-	m.status.Ignored = &IgnoredMessages{entries}
-}

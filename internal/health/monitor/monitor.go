@@ -2,6 +2,8 @@
 package monitor
 
 import (
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/replication"
 )
@@ -126,4 +129,193 @@ func Count(c prometheus.Counter) int64 {
 	var m dto.Metric
 	_ = c.Write(&m) // a counter's Write never fails
 	return int64(m.GetCounter().GetValue())
+}
+
+// InFlight updates the status with the events in flight, and returns its state.
+func (m *Monitor) InFlight(inflight, oldest int64) State {
+	acknowledged, now := m.Acknowledged.Load()+m.LetterParts.Load(), time.Now()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if acknowledged != m.lastAcknowledged {
+		m.status.LastEvent = now
+	}
+	if inflight == 0 || acknowledged != m.lastAcknowledged {
+		m.status.LastProgress, m.lastAcknowledged = now, acknowledged
+	}
+	m.status.Inflight, m.status.Oldest = inflight, oldest
+	if oldest != 0 {
+		m.backlog = backlog{time.UnixMicro(oldest), now}
+	}
+	m.explainStall(inflight > 0 && time.Since(m.status.LastProgress) > stallExplainedAfter)
+	return m.status.State
+}
+
+// stallExplainedAfter is how long Kafka may acknowledge nothing before we look for the reason.
+const stallExplainedAfter = 5 * time.Second
+
+// explainStall logs why Kafka is not acknowledging events, and adds the reason to the status. The reason may change during a stall, because brokers
+// report a timeout first. The caller must hold m.mu.
+func (m *Monitor) explainStall(stalled bool) {
+	why := m.WhyUnacknowledged(stalled)
+	if why != "" && why != m.status.Unanswered && !slices.Contains(m.loggedReasons, why) {
+		m.Log.Warn().Str("reason", why).Time("since", m.status.LastProgress).Msg(m.Broker + " does not acknowledge")
+		m.loggedReasons = append(m.loggedReasons, why)
+	}
+	if why == "" {
+		m.loggedReasons = nil
+	}
+	m.status.Unanswered = why
+}
+
+// blockage is what must change for the broker to take an event.
+type blockage struct {
+	why   string
+	since time.Time
+}
+
+// SetBlocked notes why the broker does not take an event. why is "" once it does.
+func (m *Monitor) SetBlocked(why string) {
+	now := &blockage{why, time.Now()}
+	if before := m.blocked.Load(); before != nil && before.why != "" {
+		now.since = before.since
+	}
+	m.blocked.Store(now)
+}
+
+// IsBlocked reports whether the broker keeps refusing an event.
+func (m *Monitor) IsBlocked() bool {
+	now := m.blocked.Load()
+	return now != nil && now.why != ""
+}
+
+// keptHalt is a halt that outlasts the sessions which try to get past it.
+type keptHalt struct {
+	at     event.Position
+	record Record
+}
+
+// KeepHalt makes Status report the present halt until EndHalt, whatever sessions enter meanwhile.
+// If a halt is kept already, it keeps the time at which that began.
+func (m *Monitor) KeepHalt(at event.Position) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	kept := &keptHalt{at: at, record: m.status}
+	if m.kept != nil {
+		kept.record.Since = m.kept.record.Since
+	}
+	m.kept = kept
+}
+
+// KeptHalt returns the position of the halt that is kept, if there is one.
+func (m *Monitor) KeptHalt() (at event.Position, ok bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.kept == nil {
+		return event.Position{}, false
+	}
+	return m.kept.at, true
+}
+
+// EndHalt makes Status report what the sessions have entered.
+func (m *Monitor) EndHalt() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.kept = nil
+}
+
+// shown returns the record as Status reports it. The caller holds the lock.
+func (m *Monitor) shown() Record {
+	r := m.status
+	if m.kept == nil {
+		return r
+	}
+	halt := &m.kept.record
+	r.Enter(halt.State)
+	r.Since = halt.Since
+	r.Hint = halt.Hint
+	r.LastError = halt.LastError
+	r.Oldest = halt.Oldest
+	r.Holder = halt.Holder
+	r.Local.Halt = halt.Local.Halt
+	return r
+}
+
+// Ignored counts a message in the metric and in the status, and logs the first of each entry.
+func (m *Monitor) Ignored(prefix string, cause IgnoreCause) {
+	m.IgnoredMessages.Inc()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	entries := m.status.Ignored.recent().All()
+	prefix = prefix[:min(len(prefix), ignoredPrefixBytes)]
+	same := func(p IgnoredPrefix) bool { return p.Prefix == prefix && p.Reason == cause.Reason }
+	if len(entries) >= ignoredEntries && !slices.ContainsFunc(entries, same) {
+		prefix = ""
+	}
+	i := slices.IndexFunc(entries, same)
+	if i < 0 {
+		i, entries = len(entries), append(entries, IgnoredPrefix{Prefix: strings.Clone(prefix), Reason: cause.Reason, Hint: cause.Hint})
+		m.Log.Warn().Str("prefix", prefix).Str("hint", cause.Hint).
+			Msg("ignored a logical message, because " + cause.Reason + ". Further ones are only counted, in walferry_messages_ignored_total")
+	}
+	entries[i].Messages++
+	entries[i].Last = time.Now()
+	m.status.Ignored = &IgnoredMessages{entries}
+}
+
+// Status returns the current status. catchUp supplies the source's part of it.
+func (m *Monitor) Status(catchUp func(leads bool) *CatchUp) Status {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	shown := m.shown()
+	s := shown.Status
+	if lsn := event.LSN(m.Confirmed.Load()); lsn != 0 {
+		s.ConfirmedLSN = lsn.String()
+	}
+	s.Events, s.DeadLetters = int64(m.Acknowledged.Load()), Count(m.DeadLetters)
+	s.IgnoredEvents = Count(m.IgnoredEvents)
+	if shown.Oldest != 0 {
+		s.Behind = max(0, time.Since(time.UnixMicro(shown.Oldest)).Seconds()) // clock skew against Postgres could make this negative
+	}
+	switch s.State {
+	case OnStandby:
+		s.Role, s.Ready = "standby", true
+	case Paused: // ready, or else a rollout would wait for the end of the pause
+		s.Role, s.Ready, s.Reason = "none", true, string(Paused)
+		if s.Pause != nil {
+			s.Reason = s.Pause.String()
+		}
+	case Streaming, Draining:
+		s.Role, s.Ready = "leader", true
+		idle := time.Since(s.LastProgress)
+		stalled := s.Inflight > 0 && idle > stalledAfter
+		switch blocked := m.blocked.Load(); {
+		case blocked != nil && blocked.why != "":
+			why, since := blocked.why, blocked.since
+			s.State, s.Since, s.Unanswered = Blocked, since, why
+			s.Ready, s.Reason = time.Since(since) <= stalledAfter, m.Broker+" does not take an event: "+why
+		case stalled || s.Unanswered != "":
+			s.Ready, s.Reason = !stalled, m.Broker+" does not acknowledge"
+			if stalled {
+				s.Reason += ", " + idle.Round(time.Second).String() + " so far"
+			}
+			if s.Unanswered != "" {
+				s.Reason += ": " + s.Unanswered
+			}
+		case s.WaitsFor != "":
+			s.Ready, s.Reason = false, shown.Waits
+		}
+	default:
+		s.Role, s.Reason = "none", string(s.State)
+		if s.LastError != "" {
+			s.Reason += ": " + s.LastError
+		}
+	}
+	s.BusyKey = m.BusyKey.Load()
+	s.Concurrency = m.Concurrency.Load()
+	s.Ignored = s.Ignored.recent().inUTC()
+	s.CatchUp = catchUp(s.Role == "leader")
+	report := m.Watcher.Report()
+	s.addGuard(report)
+	s.addLag(report, m.backlog)
+	return s
 }

@@ -2,11 +2,11 @@ package monitor
 
 import (
 	"cmp"
+	"strings"
 	"time"
 
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/state"
 )
@@ -112,64 +112,6 @@ const SynchronousStandby = "synchronous_standby_names takes walferry for a stand
 // SynchronousHarm describes the consequences when Postgres treats walferry as a synchronous standby.
 const SynchronousHarm = "a COMMIT in any database may wait for Kafka, or return before a real standby has it"
 
-// Status returns the current status. catchUp supplies the source's part of it.
-func (m *Monitor) Status(catchUp func(leads bool) *CatchUp) Status {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	shown := m.shown()
-	s := shown.Status
-	if lsn := event.LSN(m.Confirmed.Load()); lsn != 0 {
-		s.ConfirmedLSN = lsn.String()
-	}
-	s.Events, s.DeadLetters = int64(m.Acknowledged.Load()), Count(m.DeadLetters)
-	s.IgnoredEvents = Count(m.IgnoredEvents)
-	if shown.Oldest != 0 {
-		s.Behind = max(0, time.Since(time.UnixMicro(shown.Oldest)).Seconds()) // clock skew against Postgres could make this negative
-	}
-	switch s.State {
-	case OnStandby:
-		s.Role, s.Ready = "standby", true
-	case Paused: // ready, or else a rollout would wait for the end of the pause
-		s.Role, s.Ready, s.Reason = "none", true, string(Paused)
-		if s.Pause != nil {
-			s.Reason = s.Pause.String()
-		}
-	case Streaming, Draining:
-		s.Role, s.Ready = "leader", true
-		idle := time.Since(s.LastProgress)
-		stalled := s.Inflight > 0 && idle > stalledAfter
-		switch blocked := m.blocked.Load(); {
-		case blocked != nil && blocked.why != "":
-			why, since := blocked.why, blocked.since
-			s.State, s.Since, s.Unanswered = Blocked, since, why
-			s.Ready, s.Reason = time.Since(since) <= stalledAfter, m.Broker+" does not take an event: "+why
-		case stalled || s.Unanswered != "":
-			s.Ready, s.Reason = !stalled, m.Broker+" does not acknowledge"
-			if stalled {
-				s.Reason += ", " + idle.Round(time.Second).String() + " so far"
-			}
-			if s.Unanswered != "" {
-				s.Reason += ": " + s.Unanswered
-			}
-		case s.WaitsFor != "":
-			s.Ready, s.Reason = false, shown.Waits
-		}
-	default:
-		s.Role, s.Reason = "none", string(s.State)
-		if s.LastError != "" {
-			s.Reason += ": " + s.LastError
-		}
-	}
-	s.BusyKey = m.BusyKey.Load()
-	s.Concurrency = m.Concurrency.Load()
-	s.Ignored = s.Ignored.recent().inUTC()
-	s.CatchUp = catchUp(s.Role == "leader")
-	report := m.Watcher.Report()
-	s.addGuard(report)
-	s.addLag(report, m.backlog)
-	return s
-}
-
 // addGuard adds the guard's report, which may be nil, to a status that is complete otherwise.
 func (s *Status) addGuard(r *guard.Report) {
 	if r == nil {
@@ -207,4 +149,97 @@ type RetentionStatus struct {
 	WAL        int64     `json:"wal_bytes"`            // bytes of WAL that the server retains for the slot
 	CatalogAge int64     `json:"catalog_transactions"` // age, in transactions, of the slot's catalog_xmin, which holds back VACUUM
 	Problem    string    `json:"problem,omitempty"`
+}
+
+// Name returns the name of a state in text for people.
+func Name(s State) string {
+	if s.Halted() {
+		return guard.Halted
+	}
+	return string(s)
+}
+
+// Verdict returns whether events move, according to a status that was just taken. It may be nil.
+//
+// s.Progress is patient, because alerts and probes follow it. A person who asks also gets what the session knows already.
+func Verdict(s *Status) *guard.Judgement {
+	f := s.facts()
+	f.Instance.Session = s.session()
+	return guard.Judge(f)
+}
+
+// facts returns what s says about whether events move, apart from its session.
+func (s *Status) facts() guard.Facts {
+	i := &guard.Instance{Leads: s.Role == "leader", Paused: s.State == Paused, EventFails: s.Failing != "", Refusal: s.Local.Refusal}
+	alreadyJudged := s.Progress != nil && s.Progress.Halted
+	switch {
+	case !s.State.Halted(), alreadyJudged:
+	case s.Local.Halt != nil:
+		i.Halt = s.Local.Halt
+	default: // it is the status of another process
+		i.Halt = &guard.Halt{Reason: cmp.Or(s.LastError, s.Reason), Hint: s.Hint}
+	}
+	deployment := cmp.Or(s.Local.Deployment, guard.Deployment{Database: s.Database})
+	return guard.Facts{Deployment: deployment, Told: s.Progress, Instance: i}
+}
+
+func (s *Status) session() *guard.Session {
+	session := &guard.Session{PauseStored: s.Pause != nil, Why: s.Reason, FailingStore: s.Local.FailingStore}
+	switch {
+	case s.State == Blocked:
+		session.Blocked = s.Reason
+	case s.State == Waiting:
+		session.Failure = s.LastError
+		session.FailureHint = s.Hint
+	case s.Role != "leader":
+	case s.WaitsFor == "standby":
+		session.WaitsFor = guard.Standby
+	case s.WaitsFor == string(guard.Postgres):
+		session.WaitsFor = guard.Postgres
+	case s.Inflight > 0 && time.Since(s.LastProgress) > stallExplainedAfter:
+		session.WaitsFor = guard.Broker
+	}
+	return session
+}
+
+// HintBeside returns the Hint of s if that says more than the next step of a verdict, which may be nil. Otherwise it returns "".
+func HintBeside(s *Status, verdict *guard.Judgement) string {
+	if verdict == nil || verdict.Cure == "" {
+		return s.Hint
+	}
+	hasOwnHint := s.State == Waiting || s.State == Paused || s.State.Halted() // in other states, it is the step of the patient verdict
+	isFromBeforeALoss := s.State == Failed && verdict.Lost()                  // it may offer to give up an event that the repair publishes
+	if !hasOwnHint || isFromBeforeALoss || strings.Contains(verdict.Cure, s.Hint) {
+		return ""
+	}
+	return s.Hint
+}
+
+// backlog is the commit time of the last event that a session has worked on, and when it did.
+type backlog struct{ commit, seen time.Time }
+
+// backlogLasts is how much later than that a wait may begin, and still be that of the same backlog. It covers one sample of the guard.
+const backlogLasts = 7 * time.Second
+
+// addLag raises Behind to the time for which the guard has seen events wait. r may be nil.
+func (s *Status) addLag(r *guard.Report, last backlog) {
+	if r == nil {
+		return
+	}
+	since := r.Lag.Since
+	switch {
+	case since.IsZero(), s.LastEvent.After(r.Lag.Seen):
+		return
+	case s.Inflight > 0 && !s.Polls: // the session knows the oldest commit
+		return
+	case s.State == OnStandby && !r.Progress.Is(guard.Stalled): // the leader may have delivered what it has not confirmed
+		return
+	}
+	if since.Before(last.seen.Add(backlogLasts)) && last.commit.Before(since) {
+		since = last.commit
+	}
+	if stored := s.Local.Stored; r.Lag.Longer && stored != nil && !stored.Moved.IsZero() && stored.Moved.Before(since) {
+		since = stored.Moved
+	}
+	s.Behind = max(s.Behind, time.Since(since).Seconds())
 }

@@ -32,37 +32,6 @@ type exporter struct {
 	reason error // why the collector last took no spans
 }
 
-// export sends batches until the Tracer is closed and its queue is empty, or until ctx ends.
-func (t *Tracer) export(ctx context.Context) {
-	transport := &http.Transport{
-		Proxy:           http.ProxyFromEnvironment,
-		TLSClientConfig: t.settings.tls,
-		IdleConnTimeout: time.Minute,
-	}
-	defer transport.CloseIdleConnections()
-	e := exporter{Tracer: t, client: &http.Client{
-		Transport: retryafter.Transport{Next: transport}, Timeout: t.settings.timeout,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // the headers are for this server only
-	}}
-	tick := time.NewTicker(t.settings.delay)
-	defer tick.Stop()
-	for last := false; !last; {
-		select {
-		case <-t.full:
-		case <-tick.C:
-		case <-t.closing:
-			last = true
-		}
-		for len(t.queue) > 0 {
-			e.deliver(ctx)
-			if !last && len(t.queue) < t.settings.batch {
-				break // the rest waits for a full batch or the next tick
-			}
-		}
-		e.report(last)
-	}
-}
-
 // deliver takes a batch from the queue, and sends it until the collector has taken or refused it.
 func (e *exporter) deliver(ctx context.Context) {
 	batch := make([]*Span, min(len(e.queue), e.settings.batch))

@@ -79,17 +79,3 @@ func (s *sampler) takes(text []byte) bool {
 	}
 	return string(text[traceAt+16:spanAt-1]) < s.below
 }
-
-// MaySample reports whether a traceparent that is sampled may be anywhere in text. It spares the events that are not
-// sampled the parsing of JSON.
-func (t *Tracer) MaySample(text []byte) bool {
-	if len(text) == parentSize && text[spanAt-1] == '-' { // the usual case needs no search
-		return t.settings.sampler.takes(text)
-	}
-	for found, rest := nextParent(text); found != nil; found, rest = nextParent(rest) {
-		if t.settings.sampler.takes(found) {
-			return true
-		}
-	}
-	return false
-}

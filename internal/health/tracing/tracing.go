@@ -17,6 +17,7 @@ package tracing
 import (
 	"context"
 	"math/rand/v2"
+	"net/http"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -24,6 +25,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/lib/retryafter"
 )
 
 // Tracer samples events, and exports their spans in the background. It is safe for concurrent use.
@@ -142,4 +144,49 @@ func (s *Span) count() int64 {
 		return 1
 	}
 	return 2
+}
+
+// export sends batches until the Tracer is closed and its queue is empty, or until ctx ends.
+func (t *Tracer) export(ctx context.Context) {
+	transport := &http.Transport{
+		Proxy:           http.ProxyFromEnvironment,
+		TLSClientConfig: t.settings.tls,
+		IdleConnTimeout: time.Minute,
+	}
+	defer transport.CloseIdleConnections()
+	e := exporter{Tracer: t, client: &http.Client{
+		Transport: retryafter.Transport{Next: transport}, Timeout: t.settings.timeout,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // the headers are for this server only
+	}}
+	tick := time.NewTicker(t.settings.delay)
+	defer tick.Stop()
+	for last := false; !last; {
+		select {
+		case <-t.full:
+		case <-tick.C:
+		case <-t.closing:
+			last = true
+		}
+		for len(t.queue) > 0 {
+			e.deliver(ctx)
+			if !last && len(t.queue) < t.settings.batch {
+				break // the rest waits for a full batch or the next tick
+			}
+		}
+		e.report(last)
+	}
+}
+
+// MaySample reports whether a traceparent that is sampled may be anywhere in text. It spares the events that are not
+// sampled the parsing of JSON.
+func (t *Tracer) MaySample(text []byte) bool {
+	if len(text) == parentSize && text[spanAt-1] == '-' { // the usual case needs no search
+		return t.settings.sampler.takes(text)
+	}
+	for found, rest := nextParent(text); found != nil; found, rest = nextParent(rest) {
+		if t.settings.sampler.takes(found) {
+			return true
+		}
+	}
+	return false
 }

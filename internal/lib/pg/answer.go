@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgerrcode"
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/lib/match"
@@ -84,33 +83,6 @@ func (a Answer) Name() string {
 
 // askTimeout limits a connection of a DSN without connect_timeout, and the queries on it.
 const askTimeout = 5 * time.Second
-
-// ask connects to the only host of cfg, and identifies its server.
-func (c Client) ask(ctx context.Context, cfg *pgx.ConnConfig) Answer {
-	ctx, cancel := context.WithTimeout(ctx, cfg.ConnectTimeout+askTimeout)
-	defer cancel()
-	a := Answer{Host: hosts(cfg)[0]}
-	validate := cfg.ValidateConnect
-	cfg = cfg.Copy()
-	cfg.ValidateConnect = nil // pgx would try a rejected server again without TLS
-	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], "walferry")
-	conn, err := makingRoom(ctx, c, cfg, func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(ctx, &cfg.Config) })
-	if err != nil {
-		a.Err = err
-		return a
-	}
-	defer func() { _ = conn.Close(ctx) }() // it has only read
-	if validate != nil {
-		err = validate(ctx, conn)
-	}
-	if err == nil {
-		err = a.identify(ctx, conn)
-	}
-	if isRejected := match.Is(pgconn.ErrStandbyConnection, pgconn.ErrReadOnlyConnection)(err); !isRejected {
-		a.Err = err
-	}
-	return a
-}
 
 func (a *Answer) identify(ctx context.Context, conn *pgconn.PgConn) error {
 	row, err := readRow(ctx, conn, `/* walferry:identity */

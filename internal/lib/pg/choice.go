@@ -1,7 +1,6 @@
 package pg
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -58,18 +57,6 @@ type Decider func(ctx context.Context, last Answer) (Answer, error)
 
 // choiceKey identifies a Choice in its process.
 type choiceKey struct{ entry, dsn string }
-
-// choiceOf returns the Choice of the entry with that name and those hosts.
-// If cfg is from a file, the hosts may change while the entry runs, so the path counts in their place.
-func (p *Process) choiceOf(entry, dsnFile string, cfg *pgx.ConnConfig) *Choice {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	key := choiceKey{entry, cmp.Or(dsnFile, listKey(cfg))}
-	if p.choices[key] == nil {
-		p.choices[key] = &Choice{open: map[*pgconn.PgConn]net.Conn{}}
-	}
-	return p.choices[key]
-}
 
 // Config returns cfg with only the chosen host. If cfg has several, the first call waits for decide, and so does the first after Doubt.
 func (c *Choice) Config(ctx context.Context, cfg *pgx.ConnConfig, decide Decider) (*pgx.ConnConfig, error) {
@@ -298,4 +285,20 @@ func (c *Choice) track(conn *pgconn.PgConn) {
 		}
 	}
 	c.open[conn] = socket
+}
+
+// Ask begins to ask all hosts. The answers are in the order of the DSN, except that the host first leads, if the DSN has it.
+// They have passed Recall.
+func (c *Choice) Ask(ctx context.Context, t Target, first string) *Inquiry {
+	all := hosts(withFirst(t.ConnConfig, first))
+	q := &Inquiry{answers: make(Answers, len(all))}
+	for i, host := range all {
+		arrived := make(chan struct{})
+		q.arrived = append(q.arrived, arrived)
+		go func() {
+			defer close(arrived)
+			q.answers[i] = c.recall(t.client.ask(ctx, only(t.ConnConfig, host)))
+		}()
+	}
+	return q
 }

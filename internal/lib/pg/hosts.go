@@ -35,35 +35,6 @@ type preference struct {
 	until time.Time
 }
 
-// dial is pgx.ConnectConfig.
-func (c Client) dial(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	return makingRoom(ctx, c, cfg, func() (*pgx.Conn, error) { return c.Process.dialOnce(ctx, cfg) })
-}
-
-func (p *Process) dialOnce(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	if !HasSeveral(cfg) || cfg.ConnectTimeout == 0 {
-		return pgx.ConnectConfig(ctx, cfg)
-	}
-	ordered := p.ordered(cfg)
-	began := time.Now()
-	attempt, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	go func() {
-		if host := laterHost(attempt, ordered); host != "" {
-			p.prefer(ordered, host)
-			cancel(errLaterHost)
-		}
-	}()
-	conn, err := pgx.ConnectConfig(attempt, ordered)
-	if err != nil && errors.Is(context.Cause(attempt), errLaterHost) {
-		return pgx.ConnectConfig(ctx, p.ordered(cfg))
-	}
-	if err == nil && time.Since(began) >= cfg.ConnectTimeout {
-		p.prefer(cfg, HostOf(conn.PgConn()))
-	}
-	return conn, err
-}
-
 // laterHost returns the first host after the second that accepts a connection, once the second has failed and the first has had its time.
 // It returns "" if there is none, or if ctx ends. pgx reaches the second host as soon by itself.
 func laterHost(ctx context.Context, cfg *pgx.ConnConfig) string {
@@ -92,22 +63,6 @@ func probe(ctx context.Context, cfg *pgx.ConnConfig, host string) bool {
 		_ = conn.Close(ctx)
 	}
 	return err == nil
-}
-
-func (p *Process) prefer(cfg *pgx.ConnConfig, host string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.preferred[listKey(cfg)] = preference{host, time.Now().Add(preferFor)}
-}
-
-// ordered returns a copy of cfg that begins with the preferred host, if there is one.
-func (p *Process) ordered(cfg *pgx.ConnConfig) *pgx.ConnConfig {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if first := p.preferred[listKey(cfg)]; time.Now().Before(first.until) {
-		return withFirst(cfg, first.host)
-	}
-	return cfg.Copy()
 }
 
 func withFirst(cfg *pgx.ConnConfig, host string) *pgx.ConnConfig {

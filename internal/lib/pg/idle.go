@@ -47,24 +47,6 @@ type origin struct {
 
 const originKey = "walferry/reuse"
 
-// Reuse is Connect. For a Command or a Check, it returns the connection that was released after the same purpose, if that is still idle.
-// The caller passes it to Release, or closes it.
-func (t Target) Reuse(ctx context.Context, way Way, purpose string) (*pgx.Conn, error) {
-	if t.client.Use != Command && t.client.Use != Check {
-		return t.Connect(ctx, way)
-	}
-	set := &t.client.Process.idle
-	kind := idleKind{owner: t.client.idleOwner(), purpose: purpose, way: way, host: t.Host, port: t.Port, database: t.Database, role: t.User}
-	if conn := set.take(kind, nil); conn != nil {
-		return conn, nil
-	}
-	conn, err := t.Connect(ctx, way)
-	if err == nil {
-		conn.PgConn().CustomData()[originKey] = origin{set, kind}
-	}
-	return conn, err
-}
-
 // ForbidReuse makes Release close conn.
 func ForbidReuse(conn *pgx.Conn) { delete(conn.PgConn().CustomData(), originKey) }
 

@@ -31,30 +31,6 @@ type room struct {
 	waiting  int // necessary connections that were refused, and are being tried again
 }
 
-// Optional calls use, which opens and closes a connection that the process can do without. The context of use
-// ends if the hosts of t refuse another connection at a limit. The connections of that context displace no other.
-func (t Target) Optional(ctx context.Context, use func(context.Context) error) error {
-	r := t.client.Process.roomOf(t.ConnConfig, true)
-	ctx, cancel := context.WithCancel(context.WithValue(ctx, optionalKey{}, true))
-	defer cancel()
-	if !r.enter(ctx, cancel) {
-		return errNoRoom
-	}
-	defer r.leave(ctx)
-	return use(ctx)
-}
-
-// roomOf returns the room of the hosts of cfg. Unless create is true, that is nil if they never had an optional connection.
-func (p *Process) roomOf(cfg *pgx.ConnConfig, create bool) *room {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	key := listKey(cfg)
-	if create && p.rooms[key] == nil {
-		p.rooms[key] = &room{optional: map[context.Context]context.CancelFunc{}}
-	}
-	return p.rooms[key]
-}
-
 // makingRoom calls connect. If Postgres has too many connections, it ends the optional and the idle ones, and calls connect again.
 func makingRoom[C any](ctx context.Context, c Client, cfg *pgx.ConnConfig, connect func() (C, error)) (C, error) {
 	tooMany := match.SQLState(pgerrcode.TooManyConnections)

@@ -4,11 +4,18 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
 
+	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/keepalive"
+	"github.com/walferry/walferry/internal/lib/wait"
 )
 
 // Target is the hosts of a DSN with a login, and the Client that connects to them.
@@ -182,4 +189,189 @@ func (t Target) remember(ctx context.Context, conn *pgx.Conn, path string, isFix
 	conn.PgConn().CustomData()[pathKey] = pathState{rolePath: &rolePath, isFixed: isFixed}
 	conn.PgConn().CustomData()[clientKey] = t.client
 	return conn, nil
+}
+
+// openPooled opens a connection that may pass a pooler in transaction mode. It changes nothing in a session that others may get.
+func (t Target) openPooled(ctx context.Context) (*pgx.Conn, error) {
+	cfg := t.forSQL()
+	tracked := map[string]string{"client_encoding": "UTF8", "standard_conforming_strings": "on"} // poolers keep these for each client
+	maps.Copy(cfg.RuntimeParams, tracked)
+	conn, err := t.client.dial(ctx, cfg)
+	if err != nil {
+		return nil, fmt.Errorf("connect to Postgres: %w", onOneLine(err))
+	}
+	for name, want := range tracked {
+		if got := conn.PgConn().ParameterStatus(name); got != want {
+			Close(ctx, conn.PgConn())
+			return nil, hint.Errorf(fmt.Sprintf("ALTER ROLE %s SET %s = '%s'", QuoteIdentifier(cfg.User), name, want), "a proxy has dropped the setting %s", name)
+		}
+	}
+	if _, err := conn.Exec(ctx, untimeSQL, conn.PgConn().PID()); err != nil {
+		Close(ctx, conn.PgConn())
+		return nil, fmt.Errorf("turn the session's timeouts off: %w", err)
+	}
+	return conn, nil
+}
+
+// untimeSQL turns off the timeouts that LocalSettings does not cover, if the session has the process ID $1. A pooler that shares sessions
+// makes up the ID that it tells a client.
+const untimeSQL = `/* walferry:untime */ select pg_catalog.set_config(name, '0', false)
+	from (values ('idle_session_timeout'), ('transaction_timeout')) as timeouts(name)
+	where pg_catalog.pg_backend_pid() operator(pg_catalog.=) $1::bigint and pg_catalog.current_setting(name, true) operator(pg_catalog.<>) '0'`
+
+// LocalSettings returns one statement, with its semicolon. Until the end of its transaction, values are printed as in the replication stream, the
+// timeouts of the role are off, and the given settings apply. It takes the transaction's snapshot.
+func LocalSettings(settings map[string]string) string {
+	all := map[string]string{"statement_timeout": "0", "lock_timeout": "0", "idle_in_transaction_session_timeout": "0"}
+	maps.Copy(all, withTextFormat(settings))
+	var calls []string
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		calls = append(calls, fmt.Sprintf("pg_catalog.set_config(%s, %s, true)", Literal(name), Literal(all[name])))
+	}
+	return "select " + strings.Join(calls, ", ") + ";"
+}
+
+// openSession opens an SQL connection with a session of its own. The other arguments and the rows are those of Apply.
+//
+// That takes three round trips after the login. The first changes nothing, and shows that no pooler shares the session.
+// The second sends the settings, and the third reads them back.
+func (t Target) openSession(ctx context.Context, settings map[string]string, also ...string) (*pgx.Conn, []Rows, error) {
+	cfg := t.forSQL()
+	conn, err := t.client.dial(ctx, cfg)
+	if err != nil {
+		return nil, nil, fmt.Errorf("connect to Postgres: %w", onOneLine(err))
+	}
+	all := map[string]string{}
+	maps.Copy(all, settings)
+	// pgx's simple protocol requires both.
+	all["client_encoding"] = "UTF8"
+	all["standard_conforming_strings"] = "on"
+
+	var results []Rows
+	err = refusePooler(ctx, conn.PgConn(), &t.client.Process.ordered(cfg).Config)
+	if err == nil {
+		results, err = Apply(ctx, conn.PgConn(), all, also...)
+	}
+	if err != nil {
+		Close(ctx, conn.PgConn())
+		return nil, nil, fmt.Errorf("connect to Postgres: %w", err)
+	}
+	return conn, results, nil
+}
+
+// Close closes a connection, and waits at most a second for the server.
+func Close(ctx context.Context, conn *pgconn.PgConn) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_ = conn.Close(ctx) // a close error cannot lose any data
+}
+
+// Disconnect closes a connection, also after ctx has ended. Postgres rolls back what is not committed.
+func Disconnect(ctx context.Context, conn *pgx.Conn) {
+	Close(context.WithoutCancel(ctx), conn.PgConn())
+}
+
+// cachedStatements limits the two caches that pgx allocates for each connection. The simple protocol does not use them.
+const cachedStatements = 32
+
+// forSQL returns the configuration for an SQL connection.
+func (t Target) forSQL() *pgx.ConnConfig {
+	cfg := t.ConnConfig.Copy()
+	if t.client.Use != Loop {
+		keepalive.Configure(&cfg.Config)
+	}
+	cfg.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
+	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], "walferry")
+	cfg.StatementCacheCapacity = min(cfg.StatementCacheCapacity, cachedStatements)
+	cfg.DescriptionCacheCapacity = min(cfg.DescriptionCacheCapacity, cachedStatements)
+	staysOpen := cfg.OnPgError
+	cfg.OnPgError = func(conn *pgconn.PgConn, err *pgconn.PgError) bool {
+		if err.Code == pgerrcode.AdminShutdown {
+			conn.CustomData()[terminatedKey] = true
+		}
+		return staysOpen == nil || staysOpen(conn, err)
+	}
+	return cfg
+}
+
+const terminatedKey = "walferry/terminated"
+
+// WasTerminated reports whether Postgres has ended an SQL connection for a shutdown, or for
+// pg_terminate_backend. It does not matter which statement has got that error.
+func WasTerminated(conn *pgx.Conn) bool { return conn.PgConn().CustomData()[terminatedKey] != nil }
+
+// onOneLine returns the error of a failed connection in a shorter form.
+func onOneLine(err error) error { return &connectError{err} }
+
+// connectError formats pgx's failed connection attempts on one line, latest first. It omits "server refused TLS connection", which is normal with
+// sslmode=prefer, unless there is no other error.
+type connectError struct{ err error }
+
+func (e *connectError) Error() string {
+	lines := strings.Split(e.err.Error(), "\n\t")
+	attempts := slices.DeleteFunc(slices.Clone(lines[1:]), func(attempt string) bool { return strings.Contains(attempt, "server refused TLS connection") })
+	if len(attempts) == 0 {
+		attempts = lines[1:]
+	}
+	slices.Reverse(attempts)
+	return strings.TrimSpace(lines[0] + " " + strings.Join(slices.Compact(attempts), "; ")) // attempts with and without TLS often fail identically
+}
+
+func (e *connectError) Unwrap() error { return e.err }
+
+// Reuse is Connect. For a Command or a Check, it returns the connection that was released after the same purpose, if that is still idle.
+// The caller passes it to Release, or closes it.
+func (t Target) Reuse(ctx context.Context, way Way, purpose string) (*pgx.Conn, error) {
+	if t.client.Use != Command && t.client.Use != Check {
+		return t.Connect(ctx, way)
+	}
+	set := &t.client.Process.idle
+	kind := idleKind{owner: t.client.idleOwner(), purpose: purpose, way: way, host: t.Host, port: t.Port, database: t.Database, role: t.User}
+	if conn := set.take(kind, nil); conn != nil {
+		return conn, nil
+	}
+	conn, err := t.Connect(ctx, way)
+	if err == nil {
+		conn.PgConn().CustomData()[originKey] = origin{set, kind}
+	}
+	return conn, err
+}
+
+// Look asks each address of each host on a new connection, which gives way to necessary ones.
+func (t Target) Look(ctx context.Context) Answers {
+	return slices.Concat(wait.Each(hosts(t.ConnConfig), func(host string) Answers { return t.Only(host).lookAtOne(ctx) })...)
+}
+
+// lookAtOne is Look for a DSN with one host.
+func (t Target) lookAtOne(ctx context.Context) Answers {
+	cfg := t.ConnConfig
+	return wait.Each(addresses(ctx, cfg), func(ip string) Answer {
+		one := cfg.Copy()
+		if ip != "" {
+			one.LookupFunc = func(context.Context, string) ([]string, error) { return []string{ip}, nil }
+		}
+		a := Answer{Host: hosts(cfg)[0]}
+		a.Err = t.Optional(ctx, func(using context.Context) error {
+			a = t.client.ask(using, one)
+			if gaveWay := using.Err() != nil && ctx.Err() == nil; a.Err != nil && gaveWay {
+				return errNoRoom
+			}
+			return a.Err
+		})
+		a.ip = ip
+		return a
+	})
+}
+
+// Optional calls use, which opens and closes a connection that the process can do without. The context of use
+// ends if the hosts of t refuse another connection at a limit. The connections of that context displace no other.
+func (t Target) Optional(ctx context.Context, use func(context.Context) error) error {
+	r := t.client.Process.roomOf(t.ConnConfig, true)
+	ctx, cancel := context.WithCancel(context.WithValue(ctx, optionalKey{}, true))
+	defer cancel()
+	if !r.enter(ctx, cancel) {
+		return errNoRoom
+	}
+	defer r.leave(ctx)
+	return use(ctx)
 }

@@ -4,14 +4,12 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
-	"errors"
 	"math"
 
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/table"
 )
 
 // The transaction ID of a row that was found late may be that of an UPDATE or a rewrite. So the order column
@@ -42,33 +40,6 @@ const sortKeyBytes = 8 + 8
 type places struct {
 	keys  *spill.Table // by letterName
 	moved bool         // the order differs from that of byTransaction
-}
-
-// findPlaces reads the outbox tables if there are letters of late rows. The caller must close the result, even after an
-// error.
-func (r *retry) findPlaces(ctx context.Context, queue state.Letters) (*places, error) {
-	p := &places{keys: spill.NewTable(len(letterName{})+sortKeyBytes, len(letterName{}))}
-	ranks := delivery.NewRanks(r.db, r.opener)
-	defer ranks.Close()
-	err := queue.Scan(ctx, func(l *state.Letter) error {
-		if _, late := publish.FoundLate(l.Position); late && l.Outcome == state.Open {
-			return ranks.Want(l)
-		}
-		return nil
-	})
-	if err != nil {
-		return p, err
-	}
-	found, err := ranks.Read(ctx)
-	onlyInferredFails := err != nil && ctx.Err() == nil && !ranks.Promised()
-	if errors.Is(err, table.ErrForbidden) || onlyInferredFails {
-		r.db.Log.Warn().Err(err).Msg("rows that were found late are retried by transaction ID, because the order column cannot be read")
-		return p, nil
-	}
-	if !found {
-		return p, err
-	}
-	return p, p.fill(ctx, queue, ranks)
 }
 
 func (p *places) fill(ctx context.Context, queue state.Letters, ranks *delivery.Ranks) error {

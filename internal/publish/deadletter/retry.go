@@ -19,9 +19,11 @@ import (
 	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -381,4 +383,57 @@ func (r *retry) commit(ctx context.Context) error {
 	r.closing = Result{}
 	r.due = time.Time{}
 	return nil
+}
+
+// omitted is how many bytes of a large row were not read, as in decode.Event.
+type omitted struct{ all, payload int }
+
+// withRow returns a copy of a dead letter that does not hold its event, with the values that its row has now. reason
+// says why that is not possible.
+func (r *retry) withRow(ctx context.Context, l *state.Letter) (_ *state.Letter, cut omitted, reason string, _ error) {
+	whole := *l
+	whole.Columns = nil
+	whole.Types = nil
+	kept, err := delivery.OpenKeptRow(ctx, r.db, r.opener.Where(l), l.ID)
+	if err == nil {
+		defer kept.Close(ctx)
+		err = kept.Read(ctx, func(row *table.Row) {
+			publish.SaveRow(&whole, row)
+			cut = omitted{all: row.Event.Omitted, payload: row.Event.PayloadOmitted}
+		})
+	}
+	if e, ok := errors.AsType[*delivery.NoRowError](err); ok {
+		if l.Oversized {
+			return nil, cut, "the dead letter is not read unless sink.max_buffered is raised to its size, and " + e.Reason, nil
+		}
+		return nil, cut, "the dead letter has no payload, and " + e.Reason, nil
+	}
+	return &whole, cut, "", err
+}
+
+// findPlaces reads the outbox tables if there are letters of late rows. The caller must close the result, even after an
+// error.
+func (r *retry) findPlaces(ctx context.Context, queue state.Letters) (*places, error) {
+	p := &places{keys: spill.NewTable(len(letterName{})+sortKeyBytes, len(letterName{}))}
+	ranks := delivery.NewRanks(r.db, r.opener)
+	defer ranks.Close()
+	err := queue.Scan(ctx, func(l *state.Letter) error {
+		if _, late := publish.FoundLate(l.Position); late && l.Outcome == state.Open {
+			return ranks.Want(l)
+		}
+		return nil
+	})
+	if err != nil {
+		return p, err
+	}
+	found, err := ranks.Read(ctx)
+	onlyInferredFails := err != nil && ctx.Err() == nil && !ranks.Promised()
+	if errors.Is(err, table.ErrForbidden) || onlyInferredFails {
+		r.db.Log.Warn().Err(err).Msg("rows that were found late are retried by transaction ID, because the order column cannot be read")
+		return p, nil
+	}
+	if !found {
+		return p, err
+	}
+	return p, p.fill(ctx, queue, ranks)
 }

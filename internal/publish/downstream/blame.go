@@ -58,19 +58,6 @@ type attempt struct {
 	control *control         // nil unless the suspect is held back
 }
 
-// Blames reports whether the event at a position was shown to end the connection. This bridge does not send it again.
-func (o *Outlet) Blames(at event.Position) bool {
-	return o.search.suspects(at) && o.search.step == len(experiment)
-}
-
-// Experimenting reports whether the last session has brought an experiment on a working broker forward, so that the next should follow quickly.
-// It reports that once.
-func (o *Outlet) Experimenting() bool {
-	advanced := o.search.advanced
-	o.search.advanced = false
-	return advanced
-}
-
 func (s *search) suspects(at event.Position) bool {
 	return s.suspect != nil && s.suspect.Position == at
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/route"
@@ -152,11 +151,6 @@ func (s *Session) deleteFailure(ctx context.Context, f *broker.Failure) error {
 
 func isNoteOf(n *halt.PoisonNote, f *broker.Failure) bool {
 	return n != nil && n.Unproven && halt.CauseOf(n).At == f.Position
-}
-
-// showFailing puts the position of the event with such a note into the status, or "". Any goroutine may call it.
-func (o *Outlet) showFailing(position string) {
-	o.Monitor.Update(func(r *monitor.Record) { r.Failing = position })
 }
 
 func refusal(ref route.EventRef, reason string) error {

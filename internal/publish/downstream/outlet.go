@@ -6,11 +6,15 @@ package downstream
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/dustin/go-humanize"
+	"github.com/jackc/pgx/v5"
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/internal/broker"
@@ -19,8 +23,13 @@ import (
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/publish/halt"
+	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/source/edit"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/kafka"
@@ -200,4 +209,137 @@ func (o *Outlet) AwaitNotes(ctx context.Context, done func(values map[string][]b
 		o.DB.Log.Debug().Err(err).Msg("decisions cannot be read")
 	}
 	return false
+}
+
+// Admit fails if a session must not use the server of conn, which is on the given timeline.
+// Call it before taking the source, so that an old primary fences nobody.
+func (o *Outlet) Admit(ctx context.Context, conn *pgx.Conn, server pg.Timeline) error {
+	if err := o.DB.PG.Adopt(ctx, conn, server); err != nil {
+		return err
+	}
+	if o.AcceptsGap {
+		return nil
+	}
+	latest := o.DB.PG.Choice().Latest()
+	hasWorked := o.Streamed || o.Monitor.Record().Holder != ""
+	if hasWorked && !o.DB.CheckpointDecides() && server.Before(latest) {
+		return &database.WentBackError{Latest: latest, Server: server}
+	}
+	return o.History(ctx).Check(ctx, pg.TargetOf(conn), server)
+}
+
+// History returns what the store says of the server that was read last.
+// It says nothing if the store cannot be read, because a session reports that better, and compares again.
+func (o *Outlet) History(ctx context.Context) database.History {
+	if followed := o.Followed(); followed != nil {
+		return o.DB.HistoryIn(followed)
+	}
+	history, _ := o.DB.History(ctx)
+	return history
+}
+
+// Followed returns the values that Follow has seen last, or nil. Any goroutine may call it, and none may change them.
+func (o *Outlet) Followed() state.Values {
+	if values := o.followed.Load(); values != nil {
+		return *values
+	}
+	return nil
+}
+
+// Blames reports whether the event at a position was shown to end the connection. This bridge does not send it again.
+func (o *Outlet) Blames(at event.Position) bool {
+	return o.search.suspects(at) && o.search.step == len(experiment)
+}
+
+// Experimenting reports whether the last session has brought an experiment on a working broker forward, so that the next should follow quickly.
+// It reports that once.
+func (o *Outlet) Experimenting() bool {
+	advanced := o.search.advanced
+	o.search.advanced = false
+	return advanced
+}
+
+// File returns the configuration's side of edit.Compare. --adopt-slot holds only until a session has recorded its destination, so that two
+// instances cannot take a position from each other again and again.
+func (o *Outlet) File() edit.File {
+	f := database.FileOf(o.DB)
+	f.AdoptSlot = f.AdoptSlot && !o.recorded
+	return f
+}
+
+// showFailing puts the position of the event with such a note into the status, or "". Any goroutine may call it.
+func (o *Outlet) showFailing(position string) {
+	o.Monitor.Update(func(r *monitor.Record) { r.Failing = position })
+}
+
+// stuck reports whether err is about a single event and retrying cannot help. Either the event itself is unpublishable, or its topic is missing or
+// not writable.
+func (o *Outlet) stuck(err error) bool {
+	if err == nil {
+		return false
+	}
+	_, ofEvent := errors.AsType[sink.EventError](err)
+	class := o.Classify(err)
+	return class == sink.Poison || (ofEvent && class == sink.Fatal)
+}
+
+// NoteOf returns the note about the unpublishable event that caused err, or nil if err has another cause.
+func (o *Outlet) NoteOf(err error) *halt.PoisonNote {
+	if !o.stuck(err) {
+		return nil
+	}
+	n := halt.NoteOf(&o.DB, o.where, err)
+	n.NotDiverted = o.whyNotDiverted(n, err)
+	n.Waiting = o.waiting
+	return n
+}
+
+// whyNotDiverted says why the event of n cannot become a dead letter, or has not in spite of its policy, or returns "".
+func (o *Outlet) whyNotDiverted(n *halt.PoisonNote, err error) string {
+	unsaved, _ := errors.AsType[*publish.UnsavedError](err)
+	switch cause := halt.CauseOf(n); {
+	case unsaved != nil && unsaved.Store != nil:
+		return "its dead letter cannot be stored (" + unsaved.Store.Error() + ")"
+	case unsaved != nil:
+		return fmt.Sprintf("it is larger than sink.max_buffered (%s), which limits dead letters", humanize.IBytes(uint64(database.MaxLetter(o.DB.Settings))))
+	case o.letterFailed(err), n.XID != 0:
+	case cause.Kind == "" && o.sources[cause.Source].OnPoison == config.DeadLetter:
+		return "on_poison does not apply, because the cause may be in the configuration, the table or the broker, and then affects other events too"
+	}
+	return ""
+}
+
+// letterFailed reports whether err is about the place of dead letters, and not about an event.
+func (o *Outlet) letterFailed(err error) bool {
+	e, ok := errors.AsType[sink.EventError](err)
+	return ok && e.Event().Topic == o.DB.Kafka.DeadLetterTopic && !match.Of[*route.PoisonError](err)
+}
+
+// Decided reports whether values have a new decision or request of the operator, or say that the source has passed the event of n.
+func (o *Outlet) Decided(values state.Values, n *halt.PoisonNote) bool {
+	news, readable := halt.News(o.DB, values, o.decisions, n)
+	return readable && (news || o.retryRequested(values))
+}
+
+// retryRequested reports whether values, the contents of the checkpoint topic, have a request that this bridge has not seen yet.
+func (o *Outlet) retryRequested(values map[string][]byte) bool {
+	return !readRetryNote(state.RetryKey.In(values, o.DB.CheckpointKey())).Requested.Equal(o.requested)
+}
+
+// Begin returns a session that has opened nothing yet.
+func (o *Outlet) Begin(feed Feed, fail context.CancelCauseFunc, renew context.CancelFunc) *Session {
+	o.Monitor.BeginSession()
+	if o.search.suspect == nil {
+		o.showFailing("")
+	}
+	o.failing = &failing{told: make(chan struct{}, 1)}
+	o.draining = new(atomic.Bool)
+	return &Session{
+		Outlet:   o,
+		Fail:     fail,
+		Renew:    renew,
+		feed:     feed,
+		draining: o.draining,
+		attempt:  attempt{firsts: make([]event.Position, len(o.sources))},
+	}
 }

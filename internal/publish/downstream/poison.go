@@ -7,16 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dustin/go-humanize"
-
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/publish/halt"
-	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -51,55 +47,6 @@ func (s *Session) LoadPoison(ctx context.Context, systemID string, resumed repli
 		return nil
 	}
 	return s.Store.Write(ctx, passed)
-}
-
-// stuck reports whether err is about a single event and retrying cannot help. Either the event itself is unpublishable, or its topic is missing or
-// not writable.
-func (o *Outlet) stuck(err error) bool {
-	if err == nil {
-		return false
-	}
-	_, ofEvent := errors.AsType[sink.EventError](err)
-	class := o.Classify(err)
-	return class == sink.Poison || (ofEvent && class == sink.Fatal)
-}
-
-// NoteOf returns the note about the unpublishable event that caused err, or nil if err has another cause.
-func (o *Outlet) NoteOf(err error) *halt.PoisonNote {
-	if !o.stuck(err) {
-		return nil
-	}
-	n := halt.NoteOf(&o.DB, o.where, err)
-	n.NotDiverted = o.whyNotDiverted(n, err)
-	n.Waiting = o.waiting
-	return n
-}
-
-// whyNotDiverted says why the event of n cannot become a dead letter, or has not in spite of its policy, or returns "".
-func (o *Outlet) whyNotDiverted(n *halt.PoisonNote, err error) string {
-	unsaved, _ := errors.AsType[*publish.UnsavedError](err)
-	switch cause := halt.CauseOf(n); {
-	case unsaved != nil && unsaved.Store != nil:
-		return "its dead letter cannot be stored (" + unsaved.Store.Error() + ")"
-	case unsaved != nil:
-		return fmt.Sprintf("it is larger than sink.max_buffered (%s), which limits dead letters", humanize.IBytes(uint64(database.MaxLetter(o.DB.Settings))))
-	case o.letterFailed(err), n.XID != 0:
-	case cause.Kind == "" && o.sources[cause.Source].OnPoison == config.DeadLetter:
-		return "on_poison does not apply, because the cause may be in the configuration, the table or the broker, and then affects other events too"
-	}
-	return ""
-}
-
-// letterFailed reports whether err is about the place of dead letters, and not about an event.
-func (o *Outlet) letterFailed(err error) bool {
-	e, ok := errors.AsType[sink.EventError](err)
-	return ok && e.Event().Topic == o.DB.Kafka.DeadLetterTopic && !match.Of[*route.PoisonError](err)
-}
-
-// Decided reports whether values have a new decision or request of the operator, or say that the source has passed the event of n.
-func (o *Outlet) Decided(values state.Values, n *halt.PoisonNote) bool {
-	news, readable := halt.News(o.DB, values, o.decisions, n)
-	return readable && (news || o.retryRequested(values))
 }
 
 // MakesLetters reports whether an event of the session may become a dead letter. Call it when the sink is open.

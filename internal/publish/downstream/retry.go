@@ -86,11 +86,6 @@ func readRetryNote(value []byte) (n retryNote) {
 	return n
 }
 
-// retryRequested reports whether values, the contents of the checkpoint topic, have a request that this bridge has not seen yet.
-func (o *Outlet) retryRequested(values map[string][]byte) bool {
-	return !readRetryNote(state.RetryKey.In(values, o.DB.CheckpointKey())).Requested.Equal(o.requested)
-}
-
 // answerRetry retries the dead letters if a person has asked for it. If that fails, the person gets the error, and the session goes on.
 func (s *Session) answerRetry(ctx context.Context) (err error) {
 	key := s.DB.CheckpointKey()

@@ -81,24 +81,6 @@ type Session struct {
 	failedLetter atomic.Pointer[letterFailure]
 }
 
-// Begin returns a session that has opened nothing yet.
-func (o *Outlet) Begin(feed Feed, fail context.CancelCauseFunc, renew context.CancelFunc) *Session {
-	o.Monitor.BeginSession()
-	if o.search.suspect == nil {
-		o.showFailing("")
-	}
-	o.failing = &failing{told: make(chan struct{}, 1)}
-	o.draining = new(atomic.Bool)
-	return &Session{
-		Outlet:   o,
-		Fail:     fail,
-		Renew:    renew,
-		feed:     feed,
-		draining: o.draining,
-		attempt:  attempt{firsts: make([]event.Position, len(o.sources))},
-	}
-}
-
 // Prepare makes the Publisher, and the writer of dead letters. Call LoadPoison first. The source sets Save, Oversized and Decided in rules. If Save
 // returns false, it must still have set Where, and a WAL that begins like the whole one.
 func (s *Session) Prepare(rules publish.Rules) {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/walferry/walferry/internal/checkpoint"
@@ -166,4 +167,12 @@ func readNote(value []byte, name string) (n *PoisonNote, moved bool) {
 func Write(ctx context.Context, db database.DB, key state.Key, n any) error {
 	value, _ := json.Marshal(n) // marshaling strings and a time cannot fail
 	return state.Put(ctx, db.Store, key.Of(db.CheckpointKey()), value)
+}
+
+// isAboutMessage reports whether the event of n is a logical message. See decode.Config.Where.
+func (n *PoisonNote) isAboutMessage() bool { return strings.HasPrefix(n.Where, "logical message ") }
+
+// hasReasonOf reports whether two notes are about events of one source that fail for the same kind of reason.
+func (n *PoisonNote) hasReasonOf(other *PoisonNote) bool {
+	return n.Where == other.Where && WithoutDetails(n.Reason) == WithoutDetails(other.Reason)
 }

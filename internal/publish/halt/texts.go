@@ -33,14 +33,6 @@ func IsInternal(n *PoisonNote) bool { return n.XID != 0 && internalError.MatchSt
 
 var internalError = regexp.MustCompile(`\(SQLSTATE XX\w{3}\)$`)
 
-// isAboutMessage reports whether the event of n is a logical message. See decode.Config.Where.
-func (n *PoisonNote) isAboutMessage() bool { return strings.HasPrefix(n.Where, "logical message ") }
-
-// hasReasonOf reports whether two notes are about events of one source that fail for the same kind of reason.
-func (n *PoisonNote) hasReasonOf(other *PoisonNote) bool {
-	return n.Where == other.Where && WithoutDetails(n.Reason) == WithoutDetails(other.Reason)
-}
-
 // WithoutDetails strips numbers and quoted characters from a failure reason, so that the reasons of different events can be compared.
 func WithoutDetails(reason string) string {
 	return details.ReplaceAllString(synonyms.Replace(reason), "")

@@ -50,54 +50,6 @@ func reprintFloat4(printed string) (string, bool) { return javaFloat(printed, 32
 
 func reprintFloat8(printed string) (string, bool) { return javaFloat(printed, 64) }
 
-// column returns the conversion for c, with its default in the schema.
-func (o *Options) column(c Column) *column {
-	col := o.element(c)
-	if c.Array {
-		col = arrayOf(col)
-	} else {
-		col.addDefault(c)
-	}
-	col.required = c.NotNull
-	return col
-}
-
-// element returns the conversion for the type of c. A type that it does not know is text.
-func (o *Options) element(c Column) *column {
-	if isEnum := len(c.Labels) > 0; isEnum {
-		allowed := `,"parameters":{"allowed":` + quoted(strings.Join(c.Labels, ",")) + "}"
-		return scalar(text, logical("data.Enum")+allowed, "", verbatim)
-	}
-	switch c.Type {
-	case "bool":
-		return scalar(boolean, "", "f", reprintBool)
-	case "int2":
-		return scalar(short, "", "0", reprintInteger)
-	case "int4":
-		return scalar(integer, "", "0", reprintInteger)
-	case "int8", "oid":
-		return scalar(long, "", "0", reprintInteger)
-	case "float4":
-		return scalar(float, "", "0", reprintFloat4)
-	case "float8":
-		return scalar(double, "", "0", reprintFloat8)
-	case "numeric":
-		return numeric(o.decimals, c.Modifier)
-	case "bytea":
-		return bytea(o.binaries)
-	case "json", "jsonb":
-		return scalar(text, logical("data.Json"), "{}", verbatim)
-	case "xml":
-		return scalar(text, logical("data.Xml"), "", verbatim)
-	case "uuid":
-		return scalar(text, logical("data.Uuid"), "00000000-0000-0000-0000-000000000000", verbatim)
-	}
-	if col := temporal(c); col != nil {
-		return col
-	}
-	return scalar(text, "", "", verbatim)
-}
-
 // bytea returns the conversion for a value of binary.handling.mode.
 func bytea(mode string) *column {
 	k := text

@@ -8,10 +8,13 @@ package debezium
 import (
 	"cmp"
 	"maps"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // The presets of converters.
@@ -197,4 +200,127 @@ func (o *Options) need(columns *decode.Columns) {
 	if o.version != "" && len(o.envelope) > 0 {
 		columns.Need(o.version)
 	}
+}
+
+// HasGroup reports whether a value of route.topic.regex has a group with that name. An empty regex stands for the default.
+func HasGroup(regex, name string) bool {
+	return strings.Contains(cmp.Or(regex, anyValue), "(?<"+name+">")
+}
+
+// route sets o.Topic and o.Rename. If the regex matches the whole value, its first match is replaced. Otherwise the value is the topic.
+func (o *Options) route(regex, replacement string, fail func(key, problem string)) {
+	o.Topic = "{aggregatetype}"
+	re, err := regexp.Compile(regex)
+	whole, wholeErr := regexp.Compile("^(?:" + regex + ")$")
+	if err != nil || wholeErr != nil {
+		fail(TopicRegex, "must be a regular expression without lookaround, backreferences and possessive quantifiers")
+		return
+	}
+	template, ok := translate(re, replacement)
+	if !ok {
+		fail(TopicReplacement, "must consist of a-z A-Z 0-9 . _ - and groups of "+TopicRegex+", as $1 or ${name}")
+		return
+	}
+	rename := func(value string) string {
+		if !whole.MatchString(value) {
+			return value
+		}
+		match := re.FindStringSubmatchIndex(value)
+		return string(re.ExpandString(nil, template, value, match)) + value[match[1]:]
+	}
+	if regex == anyValue { // a template also tells commands such as `walferry doctor` which topics there can be
+		o.Topic = rename(o.Topic)
+	} else {
+		o.Rename = rename
+	}
+}
+
+// replacementPart matches a named group, a numbered group, or literal text at the start of a replacement in Java's syntax.
+var replacementPart = regexp.MustCompile(`^(?:\$\{(\w+)\}|\$(\d{1,9})|\\?([\w.-]+))`)
+
+// translate converts a replacement from Java's syntax to that of regexp.Regexp.Expand.
+func translate(re *regexp.Regexp, java string) (template string, ok bool) {
+	for java != "" {
+		part := replacementPart.FindStringSubmatch(java)
+		if part == nil {
+			return "", false
+		}
+		java = java[len(part[0]):]
+		group, text := re.SubexpIndex(part[1]), part[3]
+		for n := range len(part[2]) { // Java takes as many digits as still give the number of a group
+			if number, _ := strconv.Atoi(part[2][:n+1]); number <= re.NumSubexp() {
+				group, text = number, part[2][n+1:]
+			}
+		}
+		if group >= 0 {
+			text = "${" + strconv.Itoa(group) + "}" + text
+		} else if text == "" {
+			return "", false
+		}
+		template += text
+	}
+	return template, true
+}
+
+// column returns the conversion for c, with its default in the schema.
+func (o *Options) column(c Column) *column {
+	col := o.element(c)
+	if c.Array {
+		col = arrayOf(col)
+	} else {
+		col.addDefault(c)
+	}
+	col.required = c.NotNull
+	return col
+}
+
+// element returns the conversion for the type of c. A type that it does not know is text.
+func (o *Options) element(c Column) *column {
+	if isEnum := len(c.Labels) > 0; isEnum {
+		allowed := `,"parameters":{"allowed":` + quoted(strings.Join(c.Labels, ",")) + "}"
+		return scalar(text, logical("data.Enum")+allowed, "", verbatim)
+	}
+	switch c.Type {
+	case "bool":
+		return scalar(boolean, "", "f", reprintBool)
+	case "int2":
+		return scalar(short, "", "0", reprintInteger)
+	case "int4":
+		return scalar(integer, "", "0", reprintInteger)
+	case "int8", "oid":
+		return scalar(long, "", "0", reprintInteger)
+	case "float4":
+		return scalar(float, "", "0", reprintFloat4)
+	case "float8":
+		return scalar(double, "", "0", reprintFloat8)
+	case "numeric":
+		return numeric(o.decimals, c.Modifier)
+	case "bytea":
+		return bytea(o.binaries)
+	case "json", "jsonb":
+		return scalar(text, logical("data.Json"), "{}", verbatim)
+	case "xml":
+		return scalar(text, logical("data.Xml"), "", verbatim)
+	case "uuid":
+		return scalar(text, logical("data.Uuid"), "00000000-0000-0000-0000-000000000000", verbatim)
+	}
+	if col := temporal(c); col != nil {
+		return col
+	}
+	return scalar(text, "", "", verbatim)
+}
+
+// Step returns the step that writes Debezium's key, value and headers, and adds the columns that it reads to columns. It must be the first
+// step, and maxRecord must be that of the router. It asks the catalog at most once for each Layout, and only if the records depend on it.
+func (o *Options) Step(columns *decode.Columns, catalog Catalog, maxRecord int) route.Step {
+	o.need(columns)
+	s := &step{Options: o, catalog: catalog, tables: map[[2]string]table{}, w: writer{[]byte{}, maxRecord}}
+	if o.contextHeaders {
+		w := writer{limit: 1 << 20}
+		for _, h := range [][2]string{{"connectorLogicalName", o.prefix}, {"taskId", "0"}, {"connectorName", "postgresql"}, {"runId", newRunID()}} {
+			b := w.convert(o.header, &schema{kind: text, required: true}, &value{kind: text, text: h[1]}, "")
+			s.context = append(s.context, route.Header{Key: contextHeader + h[0], Value: b})
+		}
+	}
+	return s.apply
 }

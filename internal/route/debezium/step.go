@@ -48,21 +48,6 @@ type step struct {
 	err     error
 }
 
-// Step returns the step that writes Debezium's key, value and headers, and adds the columns that it reads to columns. It must be the first
-// step, and maxRecord must be that of the router. It asks the catalog at most once for each Layout, and only if the records depend on it.
-func (o *Options) Step(columns *decode.Columns, catalog Catalog, maxRecord int) route.Step {
-	o.need(columns)
-	s := &step{Options: o, catalog: catalog, tables: map[[2]string]table{}, w: writer{[]byte{}, maxRecord}}
-	if o.contextHeaders {
-		w := writer{limit: 1 << 20}
-		for _, h := range [][2]string{{"connectorLogicalName", o.prefix}, {"taskId", "0"}, {"connectorName", "postgresql"}, {"runId", newRunID()}} {
-			b := w.convert(o.header, &schema{kind: text, required: true}, &value{kind: text, text: h[1]}, "")
-			s.context = append(s.context, route.Header{Key: contextHeader + h[0], Value: b})
-		}
-	}
-	return s.apply
-}
-
 // newRunID returns a UUIDv7.
 func newRunID() string {
 	var b [10]byte

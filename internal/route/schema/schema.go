@@ -191,3 +191,58 @@ func FrameLength(value []byte, protobuf bool) int {
 	}
 	return len(value) - len(rest)
 }
+
+// lookUp asks the registry for the frame of an event. With Config.Framed it only checks q.frame, and returns nil.
+func (c Config) lookUp(ctx context.Context, q query) ([]byte, error) {
+	if c.Connect == nil {
+		if c.Protobuf {
+			return wire.AppendEncode(nil, 0, []int{0})
+		}
+		return wire.AppendEncode(nil, 0, nil)
+	}
+	client, err := c.Connect()
+	if err != nil {
+		return nil, err
+	}
+	l := lookup{Config: c, query: q, client: client, shown: strings.ReplaceAll(c.Subject, topicPlaceholder, q.topic)}
+	l.subject = strings.ReplaceAll(l.shown, typePlaceholder, string(q.eventType))
+	s, err := l.schema(sr.WithParams(ctx, sr.ShowDeleted)) // an event may be older than the soft deletion of its version
+	if err != nil || c.Framed {
+		return nil, err
+	}
+	var index []int
+	if c.Protobuf {
+		if index, err = l.index(s); err != nil {
+			return nil, err
+		}
+	}
+	return wire.AppendEncode(nil, s.ID, index)
+}
+
+// Check tests the configuration without an event, and returns the subjects that the topics may use. topic is a pattern for decode.Match.
+// Type, version and message are tested only if that gives one definite subject: others may belong to other producers.
+func (c Config) Check(ctx context.Context, topic string) ([]string, error) {
+	client, err := c.Connect()
+	if err != nil {
+		return nil, err
+	}
+	subject := strings.ReplaceAll(c.Subject, topicPlaceholder, topic)
+	subjects, err := matching(ctx, client, subject)
+	if err != nil || subjects[0] != subject {
+		return subjects, err
+	}
+	l := lookup{Config: c, query: query{version: c.Version}, client: client, subject: subject, shown: subject}
+	l.Framed = false
+	if l.version == 0 {
+		latest, err := client.SchemaByVersion(ctx, subject, -1)
+		if err != nil {
+			return nil, explain(ctx, err)
+		}
+		l.version = latest.Version
+	}
+	s, err := l.schema(sr.WithParams(ctx, sr.ShowDeleted))
+	if err == nil && c.Protobuf && !c.Framed && !c.UsesType() {
+		_, err = l.index(s)
+	}
+	return subjects, err
+}

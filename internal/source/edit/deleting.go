@@ -3,8 +3,6 @@ package edit
 import (
 	"fmt"
 	"slices"
-
-	"github.com/walferry/walferry/decode"
 )
 
 // compareDeleting finds a slot and a poller with progress.by: delete that share a table. The slot still sends the deleted rows, but cannot repair
@@ -40,18 +38,4 @@ func deletedUnderSlot(table, poller, slot string, isNew bool) Difference {
 			poller, table, slot),
 		Next: "give the poller another progress.by, and let `keep` delete the rows. To replace one reader by the other, see docs/guides/polling.md",
 	}
-}
-
-// own returns the reader with the file's slot, or the poller with its name.
-func (d Deployment) own(f File) (_ Reader, exists bool) {
-	for _, r := range d.Readers {
-		if r.Slot == f.Slot && (!f.Polls || r.Names[0] == f.Name) {
-			return r, true
-		}
-	}
-	return Reader{}, false
-}
-
-func (r Reader) reads(table string) bool {
-	return slices.ContainsFunc(r.Tables, func(pattern string) bool { return decode.Match(pattern, table) })
 }

@@ -1,6 +1,9 @@
 package edit
 
 import (
+	"slices"
+
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/history"
 )
@@ -109,4 +112,18 @@ type PolledTable struct {
 
 	Rival     string // the name of a poller that would take rows from this one, or the reverse
 	RivalDoes string // what it does with the rows, such as "marked"
+}
+
+// own returns the reader with the file's slot, or the poller with its name.
+func (d Deployment) own(f File) (_ Reader, exists bool) {
+	for _, r := range d.Readers {
+		if r.Slot == f.Slot && (!f.Polls || r.Names[0] == f.Name) {
+			return r, true
+		}
+	}
+	return Reader{}, false
+}
+
+func (r Reader) reads(table string) bool {
+	return slices.ContainsFunc(r.Tables, func(pattern string) bool { return decode.Match(pattern, table) })
 }

@@ -82,18 +82,6 @@ func routingAdvice(key, kind string) string {
 		"That also releases the rows that init has left out, and those of formerly ignored topics"
 }
 
-// hashes returns one text for each key that is set.
-func (r Record) hashes(withDetails bool) map[string]string {
-	all := map[string]string{}
-	maps.Copy(all, r.Keys)
-	if withDetails {
-		for key, hash := range r.Details {
-			all[key] += hash
-		}
-	}
-	return all
-}
-
 func (r *Row) outcome(wasSet, isSet bool) (_ Outcome, verb string) {
 	switch {
 	case !wasSet:

@@ -82,3 +82,24 @@ func (r Record) String() string {
 	}
 	return r.Kind + " (" + r.Hosts + ")"
 }
+
+// hashes returns one text for each key that is set.
+func (r Record) hashes(withDetails bool) map[string]string {
+	all := map[string]string{}
+	maps.Copy(all, r.Keys)
+	if withDetails {
+		for key, hash := range r.Details {
+			all[key] += hash
+		}
+	}
+	return all
+}
+
+// mayHaveSeveralEndpoints relies on the rule that no two endpoints have the same topics.
+func (r Record) mayHaveSeveralEndpoints() bool {
+	topics := "sink." + r.Kind + ".topics"
+	if r.Details == nil {
+		return r.Keys[topics] != ""
+	}
+	return r.Details[topics] != ""
+}

@@ -29,15 +29,6 @@ func changedLists(was, now Record) (changed []list) {
 	return changed
 }
 
-// mayHaveSeveralEndpoints relies on the rule that no two endpoints have the same topics.
-func (r Record) mayHaveSeveralEndpoints() bool {
-	topics := "sink." + r.Kind + ".topics"
-	if r.Details == nil {
-		return r.Keys[topics] != ""
-	}
-	return r.Details[topics] != ""
-}
-
 // listUncompared says what Compare could not compare. That needs a step only if it is known that the file was edited. Otherwise it would be a
 // warning at each start with an unchanged file.
 func listUncompared(f File, d Deployment) (all Differences) {

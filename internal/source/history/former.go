@@ -3,7 +3,6 @@ package history
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/event"
@@ -133,19 +132,6 @@ func (g *FormerSources) Message(prefix []byte, at event.Position) error {
 	return g.refuse(0, fmt.Sprintf("prefix %.100q", prefix), ignored, hint.Errorf(
 		"to publish it, add its prefix to messages. To give up such messages, add it to ignore.prefixes. Nothing is lost until then (docs/guides/migrations.md)",
 		"the logical message at %s has the prefix %.100q, which an earlier configuration published. messages has only %q", at, prefix, g.cfg.Prefixes))
-}
-
-// listed names the first entries of outbox.
-func (c *Config) listed() string {
-	const shown = 5
-	var names []string
-	for _, e := range c.Tables[:min(shown, len(c.Tables))] {
-		names = append(names, e.Table)
-	}
-	if more := len(c.Tables) - shown; more > 0 {
-		names = append(names, fmt.Sprint(more, " more"))
-	}
-	return "[" + strings.Join(names, ", ") + "]"
 }
 
 func twinError(table, entry string) error {

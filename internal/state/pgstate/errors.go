@@ -28,6 +28,7 @@ type storeError struct {
 }
 
 func (e *storeError) Error() string { return e.store.Place() + ": " + e.err.Error() }
+
 func (e *storeError) Unwrap() error { return e.err }
 
 // AdminHint implements hint.NeedsAdmin, for tables that are missing.
@@ -38,13 +39,6 @@ func (e *storeError) AdminHint(command string) (string, bool) {
 		applies = !e.store.Elsewhere && !errors.Is(e.err, errForeign)
 	}
 	return "let an administrator create them: " + command + ", or the SQL of `walferry init --print`", applies
-}
-
-func (l *link) explain(err error) error {
-	if err == nil {
-		return nil
-	}
-	return &storeError{l.store, l.role, err}
 }
 
 // Classify returns the class of an error of the store, and a hint for the operator. ok is false for other errors, and for those that any

@@ -2,7 +2,6 @@ package pgstate
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"sync"
@@ -31,12 +30,6 @@ type details struct {
 	KeyHash   string        `json:"key_sha256,omitempty"`
 	Columns   []string      `json:"columns"`
 	Types     []decode.Type `json:"types"`
-}
-
-// nameOf says which event l is. The position alone is not enough: a restored server uses positions again.
-func (s Store) nameOf(l *state.Letter) []byte {
-	sum := sha256.Sum256([]byte(s.Key + "\x00" + l.Position.String() + "\x00" + l.Where + "\x00" + l.ID))
-	return sum[:]
 }
 
 // Place implements state.Letters.
@@ -153,4 +146,81 @@ func (q Letters) page(ctx context.Context, from *link, at *int64, last int64, wi
 		page = append(page, &l)
 	})
 	return page, err
+}
+
+// A person may delete dead letters with SQL, and their outbox rows would then look delivered. So the store counts the letters that were ever added.
+// The count is the epoch of a row in the table writers, which earlier versions ignore, and which Drop deletes together with the letters.
+const countJob = "'letters/1'"
+
+// countSQL is a WITH query that counts a letter of owner $1 if the query added has a row.
+const countSQL = `counted as (insert into walferry_state.writers as w select $1, ` + countJob + `, 1 from added
+	on conflict (owner, job) do update set epoch = w.epoch + 1)`
+
+// Expired implements state.Expiring.
+func (q Letters) Expired(ctx context.Context) (deleted int64, err error) {
+	l := q.Store.link()
+	defer l.Close()
+	err = l.query(ctx, `select greatest(0, epoch - (select count(*) from walferry_state.dead_letters where owner = $1))
+		from walferry_state.writers where owner = $1 and job = `+countJob, []any{q.Store.Key}, []any{&deleted}, nil)
+	return deleted, unlessMissing(err)
+}
+
+// MayPurge implements state.PurgeChecker.
+func (q Letters) MayPurge(ctx context.Context) (may bool, err error) {
+	link := q.Store.link()
+	defer link.Close()
+	err = link.query(ctx, `select has_column_privilege('walferry_state.dead_letters', 'wal', 'UPDATE')`, nil, []any{&may}, nil)
+	return may, err
+}
+
+// Purge implements state.Letters.
+func (q Letters) Purge(ctx context.Context, stub func(*state.Letter) []byte) (n state.Purged, err error) {
+	const batch = 500
+	link := q.Store.link()
+	defer link.Close()
+	var names, stubs [][]byte
+	flush := func() error {
+		if len(names) == 0 {
+			return nil
+		}
+		err := link.query(ctx, `with purged as (update walferry_state.dead_letters l set wal = t.stub
+			from unnest($1::bytea[], $2::bytea[]) as t(name, stub) where l.name = t.name and outcome <> '') select `+durably, []any{names, stubs}, []any{nil}, nil)
+		if err == nil {
+			n.Letters += len(names)
+			names, stubs = nil, nil
+		}
+		return err
+	}
+	err = q.Scan(ctx, func(l *state.Letter) error {
+		if !l.NeedsPurge() {
+			return nil
+		}
+		wal := stub(l)
+		if wal == nil {
+			return nil
+		}
+		names, stubs = append(names, q.Store.nameOf(l)), append(stubs, wal)
+		if len(names) < batch {
+			return nil
+		}
+		return flush()
+	})
+	if err == nil {
+		err = flush()
+	}
+	return n, err
+}
+
+// Retry implements state.Letters. After a crash between an event and the closing of its letter, the next retry sends the event again.
+func (q Letters) Retry(ctx context.Context, systemID string, cfg broker.Config) (state.Retry, error) {
+	out, err := q.Broker.Open(ctx, cfg) // first, so that a retry that finds the broker busy fences nobody
+	if err != nil {
+		return nil, err
+	}
+	r := &retry{fence: fence{link: q.Store.link(), job: "retry " + systemID}, sink: out}
+	if err := r.fence.claim(ctx); err != nil {
+		r.Close(ctx)
+		return nil, err
+	}
+	return r, nil
 }

@@ -1,10 +1,16 @@
 package pgstate
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgerrcode"
@@ -15,6 +21,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -56,10 +63,6 @@ func learnedOn(conn *pgx.Conn) *learned {
 		data[key] = &learned{described: map[string]*pgconn.StatementDescription{}}
 	}
 	return data[key].(*learned)
-}
-
-func (s Store) link() *link {
-	return &link{store: s, closed: make(chan struct{}), turn: make(chan struct{}, 1)}
 }
 
 // query runs one statement on the tables, as a transaction of its own: a process that freezes thus holds no lock. It scans each row into
@@ -220,11 +223,233 @@ func (l *link) Close() {
 	}
 }
 
-// target returns where walferry's own role connects.
-func (s Store) target(ctx context.Context) (pg.Target, error) {
-	if !s.Elsewhere {
-		return s.Server.Target(ctx)
+// Most values rarely change, and some are large. So each read gets the hashes of all present values, but only the contents that the
+// previous read did not have. The hashes cover keys and contents, so the result is also right after a restore.
+
+// group is values that have one hash: the index entries of a day, or any other value alone.
+type group struct {
+	keys     []string
+	contents [][]byte
+}
+
+// groups are the result of a read, by hash. They are never changed.
+type groups map[string]group
+
+// groupsSQL selects the groups of owner $1, without the keys and contents of those whose hashes are in $2. The keys of the index begin
+// with $3, and are included if $4 is true.
+const groupsSQL = `select hash, case when known is null then keys end, case when known is null then contents end from (
+	select array_agg(key order by key) as keys, array_agg(value order by key) as contents,
+		left(encode(sha256(string_agg(sha256(textsend(key)) || sha256(value), '' order by key)), 'base64'), 22) as hash
+	from walferry_state.checkpoints where owner = $1 and ($4 or not starts_with(key, $3))
+	group by case when starts_with(key, $3) then left(key, length($3 || 'YYYY-MM-DD')) else key end
+) g left join unnest($2::text[]) as known on known = hash`
+
+// read returns all values.
+func (l *link) read(ctx context.Context) (state.Values, error) {
+	return l.readBy(ctx, l.query, &l.store.Watch.lastRead, true)
+}
+
+// readBy reads the values with query or peek. It takes the unchanged ones from last, and then replaces last.
+func (l *link) readBy(ctx context.Context, run func(context.Context, string, []any, []any, func()) error,
+	last *atomic.Pointer[groups], withIndex bool,
+) (state.Values, error) {
+	var known groups
+	if before := last.Load(); before != nil {
+		known = *before
 	}
-	cfg, err := s.Config()
-	return s.Server.To(cfg), err
+	var hash string
+	var row group
+	found := groups{}
+	values := state.Values{}
+	args := []any{l.store.Key, slices.Collect(maps.Keys(known)), state.Index.Key("").Of(l.store.Key), withIndex}
+	err := run(ctx, groupsSQL, args, []any{&hash, &row.keys, &row.contents}, func() {
+		g, unchanged := known[hash]
+		if !unchanged {
+			g = row
+		}
+		found[hash] = g
+		for i, key := range g.keys {
+			values[key] = bytes.Clone(g.contents[i])
+		}
+	})
+	if err == nil {
+		last.Store(&found)
+	}
+	return values, unlessMissing(err)
+}
+
+// transactionModes apply to each transaction of the store, also to one that only reads.
+//
+// Providers turn default_transaction_read_only on when the disk is nearly full. The slot's WAL may be the cause, and only a checkpoint frees it.
+const transactionModes = "isolation level read committed, read write"
+
+// onPrimary begins each statement. Pgpool-II would send a SELECT to a standby even in a transaction that is READ WRITE, and an outdated
+// standby may lack a dead letter.
+const onPrimary = "/*NO LOAD BALANCE*/ "
+
+// transact runs one statement in a transaction. BEGIN, the statement and COMMIT are sent together, so Postgres never waits for the client
+// while it holds a lock. The caller has its turn.
+func (l *link) transact(ctx context.Context, sql string, args, targets []any, each func()) error {
+	sql = onPrimary + sql
+	statement, params, err := l.bind(ctx, sql, args)
+	if err != nil {
+		return err
+	}
+	opening := []string{"begin " + transactionModes}
+	if setPath := searchpath.FixedIfNeeded(l.conn); setPath != "" {
+		opening = append(opening, setPath)
+	}
+	var batch pgconn.Batch
+	for _, text := range opening {
+		batch.ExecParams(text, nil, nil, nil, nil)
+	}
+	batch.ExecParams(sql, params.ParamValues, statement.ParamOIDs, params.ParamFormats, params.ResultFormats)
+	batch.ExecParams("commit", nil, nil, nil, nil)
+
+	conn := l.conn.PgConn()
+	results := conn.ExecBatch(ctx, &batch)
+	scanErr := l.scan(results, len(opening), targets, each)
+	err = cmp.Or(results.Close(), scanErr)
+	if conn.IsClosed() || conn.TxStatus() == idle {
+		return err
+	}
+	if conn.Exec(ctx, "rollback").Close() != nil { // after an error, Postgres has skipped the COMMIT
+		_ = conn.Close(ctx) // the next statement connects again
+	}
+	return err
+}
+
+// execute is transact without BEGIN and COMMIT.
+func (l *link) execute(ctx context.Context, sql string, args, targets []any, each func()) error {
+	sql = onPrimary + sql
+	statement, params, err := l.bind(ctx, sql, args)
+	if err != nil {
+		return err
+	}
+	result := l.conn.PgConn().ExecParams(ctx, sql, params.ParamValues, statement.ParamOIDs, params.ParamFormats, params.ResultFormats)
+	return l.scanRows(result, targets, each)
+}
+
+// bind encodes the arguments of a statement.
+func (l *link) bind(ctx context.Context, sql string, args []any) (*pgconn.StatementDescription, *pgx.ExtendedQueryBuilder, error) {
+	if len(args) == 0 { // this saves a round trip. The results are then text
+		return &pgconn.StatementDescription{}, &pgx.ExtendedQueryBuilder{}, nil
+	}
+	statement, err := l.describe(ctx, sql)
+	if err != nil {
+		return nil, nil, err
+	}
+	params := &pgx.ExtendedQueryBuilder{}
+	return statement, params, params.Build(l.conn.TypeMap(), statement, args)
+}
+
+// idle is the status of a connection outside of a transaction.
+const idle = 'I'
+
+// describe returns the types of a statement's parameters and columns. It leaves no prepared statement in the session, which a pooler may share.
+func (l *link) describe(ctx context.Context, sql string) (*pgconn.StatementDescription, error) {
+	if statement, ok := l.described[sql]; ok {
+		return statement, nil
+	}
+	statement, err := l.conn.PgConn().Prepare(ctx, "", sql, nil)
+	if err == nil {
+		l.described[sql] = statement
+	}
+	return statement, err
+}
+
+// scan reads the rows of the statement that follows skip others. If there is no such result, results.Close returns the error.
+func (l *link) scan(results *pgconn.MultiResultReader, skip int, targets []any, each func()) error {
+	if !results.NextResult() {
+		return nil
+	}
+	for range skip {
+		if _, err := results.ResultReader().Close(); err != nil || !results.NextResult() {
+			return err
+		}
+	}
+	return l.scanRows(results.ResultReader(), targets, each)
+}
+
+func (l *link) scanRows(result *pgconn.ResultReader, targets []any, each func()) error {
+	rows := pgx.RowsFromResultReader(l.conn.TypeMap(), result)
+	_, err := pgx.ForEachRow(rows, targets, func() error {
+		if each != nil {
+			each()
+		}
+		return nil
+	})
+	return err
+}
+
+// countEarlier includes the letters that an earlier version has added without counting them.
+func (l *link) countEarlier(ctx context.Context) error {
+	return l.query(ctx, `with counted as (insert into walferry_state.writers as w
+			select owner, `+countJob+`, count(*) from walferry_state.dead_letters where owner = $1 group by owner
+			on conflict (owner, job) do update set epoch = excluded.epoch where w.epoch < excluded.epoch)
+		select `+durably, []any{l.store.Key}, []any{nil}, nil)
+}
+
+func (l *link) explain(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &storeError{l.store, l.role, err}
+}
+
+// create creates the tables if they are missing. check, if not nil, may refuse that.
+func (l *link) create(ctx context.Context, check func(context.Context) error, did func(string)) error {
+	if err := l.findTables(ctx); !errors.Is(err, errNoTables) {
+		return err
+	}
+	if check != nil {
+		if err := l.use(ctx, check); err != nil {
+			return err
+		}
+	}
+	err := l.script(ctx, tablesSQL)
+	if sqlState(err) == pgerrcode.InsufficientPrivilege {
+		return l.explain(fmt.Errorf("%w, and cannot be created: %w", errNoTables, errors.Unwrap(err)))
+	}
+	if err == nil {
+		did("created the tables of " + l.store.Place())
+	}
+	return err
+}
+
+// refusePublished fails if the tables would stop somebody's subscribers. Only Prepare creates them then, because its callers ask a person.
+func (l *link) refusePublished(ctx context.Context) error {
+	publications, err := l.store.ForeignPublications(ctx, l.conn, "walferry_state")
+	if len(publications) > 0 {
+		return fmt.Errorf("%w, and %w: %s", errNoTables, errForeign, strings.Join(publications, ", "))
+	}
+	return err
+}
+
+// checkRights fails unless walferry's own role may write to the tables.
+func (l *link) checkRights(ctx context.Context) error {
+	var may bool
+	err := l.query(ctx, `select has_schema_privilege($1::name, 'walferry_state', 'USAGE')
+			and has_table_privilege($1::name, 'walferry_state.version', 'SELECT') and bool_and(has_table_privilege($1::name, 'walferry_state.' || t, p))
+		from unnest('{writers,checkpoints,dead_letters}'::text[]) t, unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) p`, []any{l.role}, []any{&may}, nil)
+	if err == nil && !may {
+		return l.explain(errRights)
+	}
+	return err
+}
+
+// look gives the Watch a signature of the transactions that wrote the values. It reports whether a command waits for a checkpoint.
+func (l *link) look(ctx context.Context) (hurried bool, err error) {
+	var signature string
+	var standby bool
+	err = l.peek(ctx, `select concat(count(*), ' ', sum(hashtextextended(xmin::text, 0))), not pg_try_advisory_xact_lock(`+hurryLock+`), pg_is_in_recovery()
+		from walferry_state.checkpoints where owner = $1`, []any{l.store.Key}, []any{&signature, &hurried, &standby}, nil)
+	switch {
+	case err != nil:
+		return false, err
+	case standby: // a pooler has led the session there
+		return false, l.explain(replication.ErrInRecovery)
+	}
+	l.store.Watch.note(signature)
+	return hurried, nil
 }

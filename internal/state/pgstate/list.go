@@ -11,17 +11,6 @@ import (
 
 const listSQL = "select key, value from walferry_state.checkpoints where key in (owner, owner || '" + string(state.DestinationKey) + "')"
 
-// List implements state.Shared.
-func (s Store) List(ctx context.Context) (state.Values, error) {
-	l := s.link()
-	defer l.Close()
-	var key string
-	var value []byte
-	values := state.Values{}
-	err := l.query(ctx, listSQL, nil, []any{&key, &value}, func() { values[key] = value })
-	return values, unlessMissing(err)
-}
-
 // ListOn returns the checkpoints and the recorded destinations in the database of conn, for a caller whose own store may be elsewhere.
 // It finds none if the role may not read them.
 func ListOn(ctx context.Context, conn *pgx.Conn) (state.Values, error) {

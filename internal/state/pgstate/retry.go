@@ -3,24 +3,9 @@ package pgstate
 import (
 	"context"
 
-	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/sink"
 )
-
-// Retry implements state.Letters. After a crash between an event and the closing of its letter, the next retry sends the event again.
-func (q Letters) Retry(ctx context.Context, systemID string, cfg broker.Config) (state.Retry, error) {
-	out, err := q.Broker.Open(ctx, cfg) // first, so that a retry that finds the broker busy fences nobody
-	if err != nil {
-		return nil, err
-	}
-	r := &retry{fence: fence{link: q.Store.link(), job: "retry " + systemID}, sink: out}
-	if err := r.fence.claim(ctx); err != nil {
-		r.Close(ctx)
-		return nil, err
-	}
-	return r, nil
-}
 
 type retry struct {
 	fence    fence

@@ -1,13 +1,9 @@
 package pgstate
 
 import (
-	"context"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/replication"
 )
 
 // awaitEvery is how often Await looks for changes. It is longer than the default of checkpoint.interval, so that the looks of an idle
@@ -78,54 +74,4 @@ func (w *Watch) latest() (signature string, changed <-chan struct{}, due time.Ti
 		w.changed = make(chan struct{})
 	}
 	return w.signature, w.changed, w.looked.Add(awaitEvery)
-}
-
-// look gives the Watch a signature of the transactions that wrote the values. It reports whether a command waits for a checkpoint.
-func (l *link) look(ctx context.Context) (hurried bool, err error) {
-	var signature string
-	var standby bool
-	err = l.peek(ctx, `select concat(count(*), ' ', sum(hashtextextended(xmin::text, 0))), not pg_try_advisory_xact_lock(`+hurryLock+`), pg_is_in_recovery()
-		from walferry_state.checkpoints where owner = $1`, []any{l.store.Key}, []any{&signature, &hurried, &standby}, nil)
-	switch {
-	case err != nil:
-		return false, err
-	case standby: // a pooler has led the session there
-		return false, l.explain(replication.ErrInRecovery)
-	}
-	l.store.Watch.note(signature)
-	return hurried, nil
-}
-
-// ReadAgain implements state.Followed.
-func (s Store) ReadAgain(ctx context.Context) (state.Values, error) {
-	l, leave := s.Watch.join(s)
-	defer leave()
-	return l.read(ctx)
-}
-
-// Await implements state.Store. It fetches the values only if their signature has changed, and leaves out the index.
-func (s Store) Await(ctx context.Context, done func(state.Values) bool) error {
-	l, leave := s.Watch.join(s)
-	defer leave()
-	values, known := state.Values{}, ""
-	for first := true; ; first = false {
-		var err error
-		if first || s.Watch.claim() {
-			_, err = l.look(ctx)
-		}
-		now, changed, due := s.Watch.latest()
-		if err == nil && now != known {
-			known = now
-			values, err = l.readBy(ctx, l.peek, &s.Watch.lastAwaited, false) // the look has found the primary
-		}
-		if err = unlessMissing(err); err != nil || done(values) {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-changed:
-		case <-time.After(time.Until(due)):
-		}
-	}
 }

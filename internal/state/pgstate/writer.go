@@ -36,23 +36,6 @@ func (f *fence) write(ctx context.Context, sql string, a, b any) error {
 	return err
 }
 
-// Acquire implements state.Store. The bridges of two Postgres clusters never fence each other.
-func (s Store) Acquire(ctx context.Context, systemID string) (checkpoint.Store, error) {
-	w := &writer{fence: fence{link: s.link(), job: "checkpoint " + systemID}}
-	err := w.claim(ctx)
-	if err == nil {
-		err = w.countEarlier(ctx)
-	}
-	if err == nil {
-		w.values, err = w.read(ctx)
-	}
-	if err != nil {
-		w.Close()
-		return nil, err
-	}
-	return w, nil
-}
-
 // writer implements checkpoint.Store.
 type writer struct {
 	fence

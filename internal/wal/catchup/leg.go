@@ -1,12 +1,19 @@
 package catchup
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/dustin/go-humanize"
+	"github.com/jackc/pgerrcode"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/internal/event"
@@ -171,3 +178,204 @@ func (l *Leg) Refusal() error {
 	}
 	return l.Why
 }
+
+// maxMessage is the size of the largest message that a reader takes. Only the stream can shorten one as it arrives.
+const maxMessage = 2 << 20
+
+// batch is a run of messages of one range.
+type batch struct {
+	data []byte
+	ends []int     // of each message in data
+	at   time.Time // when the last was received
+}
+
+// result is what a reader makes of its range. end and err are set when batches is closed.
+type result struct {
+	pid     atomic.Uint32 // of the reader
+	batches chan *batch
+	end     event.LSN // of the last WAL record that was decoded
+	err     error
+}
+
+// errSlow ends a reader that waits for the publisher after rangeTime.
+var errSlow = fmt.Errorf("a range of WAL was not published within %s", rangeTime)
+
+// start has a reader decode up to an LSN, and adds its result to the leg. It calls done when the reader is gone.
+func (l *Leg) start(ctx context.Context, reader *conn, to event.LSN, done func()) error {
+	r := &result{batches: make(chan *batch, 2)}
+	r.pid.Store(reader.pid)
+	l.running.Go(func() {
+		defer done()
+		ctx, cancel := context.WithTimeoutCause(ctx, rangeTime, reader.late(rangeTime))
+		defer cancel()
+		defer reader.close(ctx)
+		defer close(r.batches)
+		if err := l.read(ctx, reader, to, r); err != nil {
+			if !errors.Is(err, errSlow) {
+				err = cmp.Or(context.Cause(ctx), explain(err, reader))
+			}
+			r.err = &rangeError{to, err}
+		}
+	})
+	select {
+	case l.results <- r:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// read sends the messages of a range to r.
+func (l *Leg) read(ctx context.Context, reader *conn, to event.LSN, r *result) error {
+	reader.PgConn().Frontend().SetMaxBodyLen(maxMessage)
+	rows := reader.changes(ctx, to, l.Stream.PluginOptions())
+	b := l.emptyBatch()
+	var unsent error
+	for rows.NextRow() && reader.warning == nil {
+		b.data = append(b.data, rows.Values()[0]...)
+		b.ends = append(b.ends, len(b.data))
+		if len(b.data) < l.ReadBuffer/2 {
+			continue
+		}
+		if unsent = r.send(ctx, b); unsent != nil {
+			break // Close ends the connection
+		}
+		b = l.emptyBatch()
+	}
+	if _, err := rows.Close(); err != nil || reader.warning != nil || ctx.Err() != nil {
+		return cmp.Or(unsent, err, reader.warning, ctx.Err())
+	}
+	at, spilled, err := reader.look(ctx)
+	if err != nil {
+		return err
+	}
+	l.spilled.Add(spilled)
+	r.end = at.confirmed
+	if err := r.send(ctx, b); err != nil || spilled <= reader.temp {
+		return err
+	}
+	return fmt.Errorf("a reader has spilled %s of open transactions to disk, more than its temp_file_limit", humanize.IBytes(uint64(spilled)))
+}
+
+func (r *result) send(ctx context.Context, b *batch) error {
+	b.at = time.Now()
+	select {
+	case r.batches <- b:
+		return nil
+	case <-ctx.Done():
+		if errors.Is(context.Cause(ctx), errLate) {
+			return errSlow
+		}
+		return ctx.Err()
+	}
+}
+
+func (l *Leg) emptyBatch() *batch {
+	select {
+	case b := <-l.spare:
+		b.data, b.ends = b.data[:0], b.ends[:0]
+		return b
+	default:
+		return &batch{data: make([]byte, 0, l.ReadBuffer/2+4<<10)}
+	}
+}
+
+// explain puts the error of a reader in words that quote no data.
+func explain(err error, reader *conn) error {
+	if _, ok := errors.AsType[*pgproto3.ExceededMaxBodyLenErr](err); ok {
+		return fmt.Errorf("a row or message is larger than %s", humanize.IBytes(maxMessage))
+	}
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	switch {
+	case !ok:
+		return err
+	case e.Code == pgerrcode.ConfigurationLimitExceeded:
+		return fmt.Errorf("the events of a range of WAL need more than temp_file_limit, which is %s", humanize.IBytes(uint64(reader.temp)))
+	}
+	return replication.Redact(e)
+}
+
+// plan returns when the leg has all of its ranges.
+func (l *Leg) plan(ctx context.Context) (err error) {
+	began, p := time.Now(), &planner{Leg: l}
+	if p.scout, err = open(ctx, l.ConnConfig, &l.Stream.Server); err != nil {
+		return err
+	}
+	defer p.scout.close(ctx)
+	l.planning.Store(p.scout.pid)
+	room, err := p.scout.readers(ctx, false)
+	if err != nil {
+		return err
+	}
+	p.most, p.busy, p.copies = p.scout.temp/2, make(chan struct{}, min(room, l.Readers)), make(chan struct{}, min(room, l.Readers+1))
+	l.readers.Store(int64(cap(p.busy)))
+	if err := p.seek(ctx); err != nil {
+		return err
+	}
+	for {
+		switch more, err := p.next(ctx); {
+		case !more || err != nil:
+			return err
+		case l.To != 0:
+		case distance(l.From, p.at.confirmed) >= legBytes*l.After:
+			return nil
+		case time.Since(began) >= legTime:
+			return errLegTime
+		}
+	}
+}
+
+// Check says what a catch-up could use if no other ran. If it cannot run, the error says why, and is a *hint.Error if a person can change that.
+func (c Config) Check(ctx context.Context, server *replication.Server) (string, error) {
+	scout, err := open(ctx, c.ConnConfig, server)
+	if err != nil {
+		return "", err
+	}
+	defer scout.close(ctx)
+	if err := scout.checkHooks(ctx); err != nil {
+		return "", err
+	}
+	readers, err := scout.readers(ctx, true)
+	if err != nil {
+		return "", err
+	}
+	if err := scout.checkLimit(ctx); err != nil {
+		return "", err
+	}
+	when := "from " + humanize.IBytes(uint64(c.After)) + " of backlog on"
+	return fmt.Sprintf("%s: at most %s of temporary files for each of its readers (%d)", when, humanize.IBytes(uint64(scout.temp)), min(readers, c.Readers)), nil
+}
+
+// FreeWAL moves the restart_lsn of a slot that nobody reads after its confirmed_flush_lsn. That is ten times as fast as the next walsender,
+// which does the same if FreeWAL fails. ended is the pid of a walsender that is about to leave the slot, or "".
+//
+// confirmable, if not 0, is confirmed first. Unlike a status update, that releases no COMMIT.
+func (c Config) FreeWAL(ctx context.Context, conn *pgx.Conn, name, ended string, confirmable event.LSN) {
+	slot, err := replication.ReadSlot(ctx, conn, name)
+	for began := time.Now(); err == nil && slot.Active && slot.ActivePID == ended && time.Since(began) < time.Second; {
+		<-time.After(5 * time.Millisecond)
+		slot, err = replication.ReadSlot(ctx, conn, name)
+	}
+	if err != nil || slot.Active {
+		return
+	}
+	to := max(slot.ConfirmedFlush, confirmable)
+	if distance(slot.RestartLSN, to) < c.leastRange()/4 {
+		return
+	}
+	server, err := replication.ReadServer(ctx, conn)
+	if err != nil || !AdvancesSafely(&server) || slot.Check(server.Database) != nil {
+		return
+	}
+	_, err = conn.Exec(ctx, fmt.Sprintf(`/* walferry:free */ set local statement_timeout = %d; select pg_replication_slot_advance($1, $2::pg_lsn)`,
+		freeTimeout.Milliseconds()), name, to.String())
+	if err != nil {
+		c.Log.Debug().Err(err).Msg("the walsender will free the confirmed WAL")
+	}
+}
+
+// Connections returns how many must be free for all readers to work.
+func (c Config) Connections() int { return scouts + c.Readers + spareConnections }
+
+// leastRange returns the size of a range if little has to be read again.
+func (c Config) leastRange() int64 { return max(c.After/2, page) }

@@ -30,17 +30,6 @@ type MessageSource struct {
 	TakingOver func()
 }
 
-// Messages returns the MessageSource of a session, which must close it. Between transactions, stop interrupts Receive.
-func (t *Tracker) Messages(ctx, stop context.Context, s Source, inflight *replication.Inflight) *MessageSource {
-	messages := &MessageSource{tracker: t, source: s, inflight: inflight, ctx: ctx, stop: stop}
-	if t.cut != nil && t.server.Same(&s.Stream.Server) {
-		acknowledged := t.cut.Progress()
-		messages.Published = replication.Progress{Commit: acknowledged.Commit, Index: acknowledged.Index}
-	}
-	t.start(s.Stream)
-	return messages
-}
-
 // Receive is Stream.Receive.
 func (s *MessageSource) Receive() (*replication.Message, error) {
 	if s.leg == nil && !s.begin() {

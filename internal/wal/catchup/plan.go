@@ -32,10 +32,8 @@ type rangeError struct {
 }
 
 func (e *rangeError) Error() string { return e.err.Error() }
-func (e *rangeError) Unwrap() error { return e.err }
 
-// leastRange returns the size of a range if little has to be read again.
-func (c Config) leastRange() int64 { return max(c.After/2, page) }
+func (e *rangeError) Unwrap() error { return e.err }
 
 // planner cuts the WAL of a leg into ranges, and starts a reader for each.
 type planner struct {
@@ -46,36 +44,6 @@ type planner struct {
 	busy  chan struct{} // has a value for each reader that has started
 	// copies has one for each reader that exists. If a slot is free for it, the next one exists already, so that its boundary is known in time.
 	copies chan struct{}
-}
-
-// plan returns when the leg has all of its ranges.
-func (l *Leg) plan(ctx context.Context) (err error) {
-	began, p := time.Now(), &planner{Leg: l}
-	if p.scout, err = open(ctx, l.ConnConfig, &l.Stream.Server); err != nil {
-		return err
-	}
-	defer p.scout.close(ctx)
-	l.planning.Store(p.scout.pid)
-	room, err := p.scout.readers(ctx, false)
-	if err != nil {
-		return err
-	}
-	p.most, p.busy, p.copies = p.scout.temp/2, make(chan struct{}, min(room, l.Readers)), make(chan struct{}, min(room, l.Readers+1))
-	l.readers.Store(int64(cap(p.busy)))
-	if err := p.seek(ctx); err != nil {
-		return err
-	}
-	for {
-		switch more, err := p.next(ctx); {
-		case !more || err != nil:
-			return err
-		case l.To != 0:
-		case distance(l.From, p.at.confirmed) >= legBytes*l.After:
-			return nil
-		case time.Since(began) >= legTime:
-			return errLegTime
-		}
-	}
 }
 
 // seek brings the scout to the start of the leg.

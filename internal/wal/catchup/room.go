@@ -3,7 +3,6 @@ package catchup
 import (
 	"context"
 	"encoding/binary"
-	"fmt"
 	"time"
 
 	"github.com/walferry/walferry/internal/event"
@@ -13,19 +12,6 @@ import (
 
 var errLimit = hint.Errorf("remove the limit if the disk has room for any backlog. Otherwise keep it, and set `catch_up: off`",
 	"max_slot_wal_keep_size limits the slot, and only the stream frees WAL continuously")
-
-// checkLimit fails with errLimit if slots have a limit. A leg frees no WAL, so a burst of writes could invalidate a slot that the stream would
-// have saved. No margin is safe, because nothing bounds a burst.
-func (c *conn) checkLimit(ctx context.Context) error {
-	var limited bool
-	if err := c.ask(ctx, `/* walferry:limit */ select current_setting('max_slot_wal_keep_size') <> '-1'`).Scan(&limited); err != nil {
-		return fmt.Errorf("read max_slot_wal_keep_size: %w", err)
-	}
-	if limited {
-		return errLimit
-	}
-	return nil
-}
 
 // follow lets the walsender free WAL during a leg. As long as wanted returns true, it discards the messages of the stream up to the LSN
 // that published returns. A new limit ends a leg anyway, but not while it waits for the broker. After end, the stream is of no use.

@@ -13,8 +13,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/sink/kafka/compacted"
 	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
@@ -290,4 +293,287 @@ func (cfg Config) ours(key string) bool {
 		return compacted.IsCheckpoint(key)
 	}
 	return key == cfg.Key || strings.HasPrefix(key, cfg.Key+"/") && key != cfg.Key+sessionKey
+}
+
+const (
+	// awaitInterval is how often Await looks for new records.
+	awaitInterval = 2 * time.Second
+	// usualMarkerDelay is how long Read waits for a marker before it asks the brokers whether the transaction was committed.
+	usualMarkerDelay = 200 * time.Millisecond
+	// longMarkerDelay is how long it waits if they do not say.
+	longMarkerDelay = 2 * time.Second
+)
+
+// Read returns the slot's committed values from the checkpoint topic. Unlike Open, it does not fence the writer. A missing topic counts as empty.
+// With an empty Config.Key, it returns the current checkpoint of each slot.
+//
+// Kafka answers a commit before it writes the marker, and the writer then confirms its LSN. So Read waits for such a marker of its slot.
+// Otherwise a slot that was read earlier could seem to be ahead of its checkpoint.
+func Read(ctx context.Context, cfg Config) (values map[string][]byte, err error) {
+	reader, release := cfg.Sharing.Reader(ctx, cfg.Topic)
+	defer release()
+	view, err := cfg.read(ctx, reader)
+	if err == nil && cfg.Key != "" {
+		view, err = cfg.awaitCommits(ctx, reader, view)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return cfg.values(view), nil
+}
+
+// Await follows the checkpoint topic until done returns true for the slot's committed values. It looks for new records every two seconds.
+// It fails if ctx ends or the topic cannot be read.
+func Await(ctx context.Context, cfg Config, done func(values map[string][]byte) bool) error {
+	reader, release := cfg.Sharing.Reader(ctx, cfg.Topic)
+	defer release()
+	var seen *compacted.Position // nil until the topic was read
+	for {
+		view, err := cfg.read(ctx, reader)
+		switch {
+		case err == nil:
+			changed := seen == nil || *seen != view.Position
+			if changed && done(cfg.values(view)) {
+				return nil
+			}
+			seen = new(view.Position)
+		case seen == nil, ctx.Err() != nil, compacted.IsRefusal(err):
+			return err
+		} // any other error is an outage, which a follower outlasts
+		wait.Tick(ctx, awaitInterval) // all databases wake together, so they share their requests
+	}
+}
+
+// read returns the slot's records at the present end of the topic.
+func (cfg Config) read(ctx context.Context, reader *compacted.Reader) (compacted.View, error) {
+	view, err := reader.Read(ctx, compacted.Query{Client: cfg.Client, Key: cfg.Key, Names: cfg.Sharing.Names})
+	if err != nil {
+		return view, fmt.Errorf("read checkpoints of topic %q: %w", cfg.Topic, err)
+	}
+	return view, nil
+}
+
+// readWhile replaces view with later ones as long as it lacks a marker, for at most openTimeout.
+func (cfg Config) readWhile(ctx context.Context, reader *compacted.Reader, view compacted.View, lacksMarker func(compacted.View) bool) (_ compacted.View, err error) {
+	ctx, cancel := context.WithTimeout(ctx, openTimeout)
+	defer cancel()
+	for pause := 2 * time.Millisecond; lacksMarker(view); pause = min(2*pause, usualMarkerDelay) {
+		wait.For(ctx, pause)
+		if view, err = cfg.read(ctx, reader); err != nil {
+			return view, fmt.Errorf("wait for the marker of a commit: %w", err)
+		}
+	}
+	return view, nil
+}
+
+// awaitCommits returns a view with each transaction that is open in first, and that the brokers may have reported as committed.
+func (cfg Config) awaitCommits(ctx context.Context, reader *compacted.Reader, first compacted.View) (compacted.View, error) {
+	// A marker may be written between a view and the brokers' answer, so one more view follows that answer.
+	expected := true
+	return cfg.readWhile(ctx, reader, first, func(view compacted.View) bool {
+		open := slices.DeleteFunc(slices.Clone(view.Open), func(r compacted.Uncommitted) bool { return r.Offset >= first.End })
+		if len(open) == 0 || !expected {
+			return false
+		}
+		transactions := slices.CompactFunc(open, func(a, b compacted.Uncommitted) bool { return a.Producer == b.Producer })
+		expected = slices.ContainsFunc(transactions, func(r compacted.Uncommitted) bool { return cfg.expectsMarker(ctx, r) })
+		return true
+	})
+}
+
+// expectsMarker reports whether to wait for the marker of r. The transaction of a writer that has crashed stays open for a minute.
+func (cfg Config) expectsMarker(ctx context.Context, r compacted.Uncommitted) bool {
+	if time.Since(r.Seen) < usualMarkerDelay {
+		return true
+	}
+	if state := cfg.transactionState(ctx, r.Producer); state != "" {
+		return state == "PrepareCommit"
+	}
+	return time.Since(r.Seen) < longMarkerDelay
+}
+
+// transactionState returns the state of a producer's transaction, or "" if no broker tells it, as before Kafka 3.0.
+func (cfg Config) transactionState(ctx context.Context, producer int64) (state string) {
+	ctx, cancel := context.WithTimeout(ctx, longMarkerDelay)
+	defer cancel()
+	_ = cfg.with(ctx, func(ctx context.Context, client *kgo.Client) error { // only the coordinator has to answer
+		listed, err := kadm.NewClient(client).ListTransactions(ctx, []int64{producer}, nil)
+		for _, t := range listed {
+			if t.ProducerID == producer {
+				state = t.State
+			}
+		}
+		return err
+	})
+	return state
+}
+
+// readThrough reads through the commit marker of own, the record with which a Store has opened, and returns the slot's values.
+func (cfg Config) readThrough(ctx context.Context, own compacted.Record) (map[string][]byte, error) {
+	reader, release := cfg.Sharing.Reader(ctx, cfg.Topic)
+	defer release()
+	isOwn := func(r compacted.Record) bool { return r.Offset == own.Offset && r.Producer == own.Producer }
+	isLater := func(r compacted.Record) bool { return r.Key == own.Key && r.Offset > own.Offset }
+
+	view, err := cfg.read(ctx, reader)
+	if err == nil {
+		view, err = cfg.readWhile(ctx, reader, view, func(view compacted.View) bool {
+			open := slices.ContainsFunc(view.Open, func(r compacted.Uncommitted) bool { return isOwn(r.Record) })
+			return open || view.End <= own.Offset
+		})
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case slices.ContainsFunc(view.Committed, isLater): // its checkpoint would not fit what the caller knows of the slot
+		return nil, fmt.Errorf("read checkpoints of topic %q: %w", cfg.Topic, checkpoint.ErrFenced)
+	case !slices.ContainsFunc(view.Committed, isOwn):
+		return nil, fmt.Errorf("read checkpoints of topic %q: the record at offset %d is not there, or was aborted", cfg.Topic, own.Offset)
+	}
+	return cfg.values(view), nil
+}
+
+// values returns the slot's committed values by key.
+func (cfg Config) values(view compacted.View) map[string][]byte {
+	values := make(map[string][]byte, len(view.Committed))
+	session := cfg.Key + sessionKey
+	for _, r := range view.Committed {
+		if r.Key != session {
+			values[r.Key] = r.Value
+		}
+	}
+	return values
+}
+
+// NewTopic returns the settings for creating the checkpoint topic. It asks for small segments, because Kafka compacts only closed ones and every
+// process reads the whole topic once. It includes fallbacks: managed clusters often reject segments under 50 MiB, and some reject any size setting.
+//
+// It leaves delete.retention.ms alone: a replica that is away for longer can miss an abort marker, and then has that checkpoint as committed.
+func NewTopic(name string) kafkaclient.NewTopic {
+	const compact, day = kafkaclient.Compacted, "segment.ms=86400000"
+	return kafkaclient.NewTopic{Name: name, Partitions: 1, Configs: []kafkaclient.TopicConfig{
+		{compact, day, "segment.bytes=16777216"}, {compact, day, "segment.bytes=52428800"}, {compact, day}, {compact},
+	}}
+}
+
+// Prepare makes sure that checkpoints can be written, and creates the topic if it does not exist. It does not fence the current writer.
+func Prepare(ctx context.Context, cfg Config) error { return cfg.with(ctx, cfg.prepare) }
+
+const (
+	// SafeTransactionVersion is the lowest level of the broker feature transaction.version that guarantees exactly-once (KIP-890).
+	SafeTransactionVersion = 2
+	// UnsafeTransactions is the warning for brokers whose transaction.version is below SafeTransactionVersion.
+	UnsafeTransactions = "late requests of one transaction can become part of the next, so exactly-once is not sure; Kafka 4.0 with transaction.version=2 is (KIP-890)"
+)
+
+// CheckTransactions checks that the cluster has a transaction coordinator, and lets the client use it. If no client has asked for one before,
+// this makes the brokers create __transaction_state.
+func CheckTransactions(ctx context.Context, cfg Config) error {
+	return cfg.with(ctx, func(ctx context.Context, client *kgo.Client) error {
+		if err := cfg.awaitCoordinator(ctx, client); err != nil {
+			return err
+		}
+		return cfg.tryProducer(ctx, client)
+	})
+}
+
+// prepare makes sure that the topic exists and keeps the last value of every key, and that transactions have a coordinator.
+func (cfg Config) prepare(ctx context.Context, client *kgo.Client) error {
+	if _, err := kafkaclient.EnsureTopic(ctx, client, NewTopic(cfg.Topic), cfg.Create); err != nil {
+		return err
+	}
+	var configs map[string]string
+	err := kafkaclient.Retry(ctx, func() (err error) { // a newly created topic may not be known to all brokers yet
+		configs, err = kafkaclient.TopicConfigs(ctx, client, cfg.Topic)
+		return err
+	})
+	switch policy := configs["cleanup.policy"]; {
+	case err != nil:
+		return fmt.Errorf("look up cleanup.policy of topic %q: %w", cfg.Topic, err)
+	case policy != "compact":
+		return hint.Errorf("kafka-configs.sh --bootstrap-server <broker> --alter --entity-type topics --entity-name "+cfg.Topic+" --add-config cleanup.policy=compact",
+			"topic %q cannot keep checkpoints: its cleanup.policy is %q, want \"compact\"; if the cluster has no compaction, set state.store to postgres", cfg.Topic, policy)
+	}
+	return cfg.awaitCoordinator(ctx, client)
+}
+
+const (
+	// transactionTopic is where the brokers keep the state of transactions. They create it when the first client asks for a coordinator.
+	transactionTopic = "__transaction_state"
+	// coordinatorTimeout is how long to wait for the brokers to create __transaction_state and provide a transaction coordinator.
+	coordinatorTimeout = 5 * time.Second
+)
+
+// awaitCoordinator waits until the transactional ID has a coordinator, and fails if the cluster cannot have one. Without this check, kgo would retry
+// for half a minute and not say why. Temporary errors are left to the first write.
+func (cfg Config) awaitCoordinator(ctx context.Context, client *kgo.Client) error {
+	if err := offersTransactions(ctx, client); err != nil {
+		return err
+	}
+	request := kmsg.NewPtrFindCoordinatorRequest()
+	request.CoordinatorType, request.CoordinatorKey = 1, cfg.TransactionalID
+	waiting, cancel := context.WithTimeout(ctx, coordinatorTimeout)
+	defer cancel()
+	err := kafkaclient.Retry(waiting, func() error {
+		response, err := request.RequestWith(ctx, client)
+		if err != nil {
+			return fmt.Errorf("look for the coordinator of transactions: %w", err)
+		}
+		return kerr.ErrorForCode(response.ErrorCode)
+	})
+	if errors.Is(err, kerr.CoordinatorNotAvailable) {
+		return missingCoordinator(ctx, client)
+	}
+	switch answer, answered := errors.AsType[*kerr.Error](err); {
+	case !answered:
+		return err
+	case answer.Retriable:
+		return nil
+	}
+	return cfg.unsupported(fmt.Errorf("checkpoints in topic %q need transactional ID %q: %w", cfg.Topic, cfg.TransactionalID, err))
+}
+
+// missingCoordinator returns an error that explains why there is no transaction coordinator, or nil if the brokers only need more time.
+func missingCoordinator(ctx context.Context, client *kgo.Client) error {
+	_, brokers, err := kafkaclient.FindTopic(ctx, client, transactionTopic)
+	if !errors.Is(err, kerr.UnknownTopicOrPartition) {
+		return nil
+	}
+	return fmt.Errorf("the cluster has not created topic %s, which transactions need, within %s. If the brokers are only slow, try again. "+
+		"Otherwise they cannot create it with %d brokers: start the other brokers, "+
+		"or set transaction.state.log.replication.factor, which is 3 by default, to %[3]d on each of them (%w)",
+		transactionTopic, coordinatorTimeout, brokers, kerr.CoordinatorNotAvailable)
+}
+
+// unsupported gives err the way out if it is how brokers without transactions answer one. Other errors stay as they are.
+func (cfg Config) unsupported(err error) error {
+	// A producer of events compresses its records, and that is refused with the same code.
+	if errors.Is(err, kerr.InvalidRequest) || errors.Is(err, kerr.UnsupportedVersion) || cfg.Producer == nil && errors.Is(err, kerr.UnsupportedForMessageFormat) {
+		return &hint.Error{Reason: "the brokers refuse transactions: " + err.Error(), Hint: kafkaclient.StateElsewhere, Err: err}
+	}
+	return err
+}
+
+// offersTransactions fails if the brokers do not list the requests of transactions.
+func offersTransactions(ctx context.Context, client *kgo.Client) error {
+	features, err := kafkaclient.ReadFeatures(ctx, client)
+	if err == nil && !features.Transactions {
+		return hint.Errorf(kafkaclient.StateElsewhere, "the brokers have no transactions, in which checkpoints are written")
+	}
+	return err
+}
+
+// tryProducer finds out whether the brokers refuse transactional producers as such. Kafka stores nothing, because the timeout is invalid. Other
+// brokers may accept it, so the ID is not that of the bridge, which would be fenced.
+func (cfg Config) tryProducer(ctx context.Context, client *kgo.Client) error {
+	request := kmsg.NewPtrInitProducerIDRequest()
+	request.TransactionalID, request.TransactionTimeoutMillis = new(cfg.TransactionalID+"/doctor"), 0
+	response, err := request.RequestWith(ctx, client)
+	if err == nil {
+		err = kerr.ErrorForCode(response.ErrorCode)
+	}
+	if refused, ok := errors.AsType[*hint.Error](cfg.unsupported(err)); ok {
+		return refused
+	}
+	return nil
 }

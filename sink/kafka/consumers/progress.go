@@ -47,26 +47,6 @@ type progress struct {
 	copied map[string]bool // later letters that the replay topic has, by nameOf
 }
 
-// readProgress reads the offsets, the marks and the copies.
-func (c Cluster) readProgress(ctx context.Context, client *kgo.Client, topic, group, replayer string) (*progress, error) {
-	p := &progress{topic: topic, group: group, replayer: replayer, marked: positions{}, done: positions{}, copied: map[string]bool{}}
-	if err := p.readOffsets(ctx, client); err != nil {
-		return nil, err
-	}
-	if _, err := c.read(ctx, topic, nil, p.noteMark); err != nil {
-		return nil, err
-	}
-	for partition, before := range p.marked {
-		p.done[partition] = max(p.done[partition], before)
-	}
-	_, err := c.read(ctx, replayer, nil, p.noteCopy)
-	// Without the copies, only an interrupted replay is repeated.
-	if errors.Is(err, ErrNoTopic) || errors.Is(err, kerr.TopicAuthorizationFailed) {
-		return p, nil
-	}
-	return p, err
-}
-
 func (p *progress) readOffsets(ctx context.Context, client *kgo.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -2,10 +2,7 @@ package kafkabroker
 
 import (
 	"context"
-	"crypto/sha256"
-	"fmt"
 	"net"
-	"slices"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -90,53 +87,6 @@ type ClientOptions = []kgo.Opt
 
 // defaultBatch is kgo's limit for a batch. kgo refuses it if requests must be smaller.
 const defaultBatch = 1_000_012
-
-// Client returns the options for connecting to the brokers. Secrets are reread for each connection, because they may be rotated.
-func (b Broker) Client() (ClientOptions, error) {
-	c := b.Clients
-	if c == nil {
-		c = newCommandClients(b.Options)
-	}
-	opts := []kgo.Opt{kgo.ClientID(b.Kafka.ClientID), kgo.WithLogger(c.log), kgo.WithHooks(c.log)}
-	if c.command {
-		opts = append(opts, kgo.AlwaysRetryEOF(), kgo.RetryTimeoutFn(commandRetryTimeout))
-	}
-	if limit := int32(b.Kafka.MaxRequest); limit > 0 {
-		opts = append(opts, kgo.BrokerMaxWriteBytes(limit), kgo.ProducerBatchMaxBytes(min(limit, defaultBatch)))
-	}
-	if b.Kafka.RequestTimeout > 0 {
-		opts = append(opts, kgo.ProduceRequestTimeout(b.Kafka.RequestTimeout))
-	}
-	if _, err := b.Kafka.TLS.Load(); err != nil {
-		return nil, &config.SecretsError{Err: err}
-	}
-	if _, _, _, err := b.Kafka.SASL.Load(); err != nil {
-		return nil, &config.SecretsError{Err: err}
-	}
-	dial := c.dialer.dialer(b.Kafka.TLS.Load)
-	if b.contact != nil && !b.contact.Made() {
-		dial = b.contact.Watch(dial)
-		opts = append(opts, kgo.WithHooks(b.contact))
-		if c.command {
-			opts = append(opts, kgo.WithLogger(afterContact{c.log, b.contact}))
-		}
-	}
-	seedOpts, dial := seeds.Options(b.Kafka.Brokers, dial, b.Shared.probes)
-	if c.sasl != nil {
-		dial = c.throttle.pace(dial) // around the seeds' dialer, which would take the pause for the silence of the broker
-	}
-	opts = append(opts, seedOpts...)
-	return append(opts, kgo.Dialer(dial), kgo.SASL(c.sasl...)), nil
-}
-
-// Sharing lets all who have the same brokers and the same login share a reader of the checkpoint topic. names are the databases of the process.
-func (b Broker) Sharing(names []string) compacted.Sharing {
-	k := b.Kafka
-	brokers := slices.Sorted(slices.Values(k.Brokers))
-	secrets := []string{k.SASL.Password.Reveal(), k.SASL.OAuth.ClientSecret.Reveal()}
-	access := sha256.Sum256(fmt.Appendf(nil, "%q %#v %#v %q", brokers, k.TLS, k.SASL, secrets))
-	return compacted.Sharing{Readers: b.Shared.readers, Access: string(access[:]), Names: names}
-}
 
 func compression(name string) kgo.Opt {
 	if name == "lz4" {

@@ -3,7 +3,6 @@ package kafkabroker
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -98,22 +97,4 @@ func (d *brokerDialer) note(ctx context.Context, addr string, err error) error {
 		d.unreachable(err)
 	}
 	return err
-}
-
-// FailFast calls do for a command that a person waits for. If the brokers advertise an unreachable address, it fails with an *AdvertisedError.
-// Without this, the Kafka client would retry for half a minute. A Broker with Clients belongs to a bridge, which does retry.
-// The error has passed Explain.
-func (b Broker) FailFast(ctx context.Context, do func(context.Context, Broker) error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	if b.Clients == nil {
-		b.Clients = newCommandClients(b.Options)
-		b.Clients.dialer.unreachable = cancel
-	}
-	b = b.Watched()
-	err := do(ctx, b)
-	if e, ok := errors.AsType[*AdvertisedError](context.Cause(ctx)); ok && err != nil {
-		err = e
-	}
-	return b.Explain(err)
 }

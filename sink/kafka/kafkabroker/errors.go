@@ -10,18 +10,9 @@ import (
 	"github.com/walferry/walferry/internal/config/oauth"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/sink"
-	"github.com/walferry/walferry/sink/kafka"
 	"github.com/walferry/walferry/sink/kafka/kafkachecks"
 	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
-
-// Classify implements broker.Broker.
-func (Broker) Classify(err error) (class sink.Class, hint string, ok bool) {
-	if class, hint, ok = kafka.Classify(err); !ok && errors.Is(err, kerr.TopicAuthorizationFailed) {
-		return ClassifyClient(err)
-	}
-	return class, hint, ok
-}
 
 // ClassifyClient returns the class of an answer that any Kafka client may get, and a hint for the operator. ok is false for other errors.
 func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {

@@ -2,9 +2,7 @@ package kafkabroker
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -22,43 +20,6 @@ import (
 type reader struct {
 	*kafkaclient.Reader
 	partitioner kgo.TopicPartitioner // it has no state for records with keys
-}
-
-// NewReader implements broker.Readable.
-func (b Broker) NewReader(ctx context.Context, p broker.Patience) (broker.Reader, error) {
-	opts, err := b.ContactedClient(ctx)
-	if err != nil {
-		return nil, err
-	}
-	o := kafkaclient.ReaderOptions{Timeout: p.Timeout, Samples: p.Samples}
-	if p.Say != nil {
-		o.Waits = func(topic string, partition int32, offset int64) {
-			p.Say(fmt.Sprintf("waiting for an open transaction in partition %d of topic %s, from offset %d on. "+
-				"If it does not end: kafka-transactions.sh --bootstrap-server <broker> find-hanging --topic %[2]s", partition, topic, offset))
-		}
-	}
-	partitioner := kafkaclient.Partitioner(b.Kafka.Partitioner)
-	opts = append(opts, kgo.RecordPartitioner(partitioner), kgo.ProducerBatchMaxBytes(int32(b.Kafka.MaxRecord)+kafka.BatchOverhead)) // for Repeat
-	r, err := kafkaclient.NewReader(ctx, opts, o)
-	if err != nil {
-		return nil, err
-	}
-	return &reader{r, partitioner.ForTopic("")}, nil
-}
-
-// Acknowledged implements broker.Readable.
-func (Broker) Acknowledged(name string, end []byte) (topics []broker.Identity) {
-	var saved kafkaclient.SavedEnds
-	if json.Unmarshal(end, &saved) != nil {
-		return nil
-	}
-	for _, id := range saved.Former {
-		topics = append(topics, broker.Identity{Name: name, ID: id})
-	}
-	if saved.HasEvents() && saved.ID != "" {
-		topics = append(topics, broker.Identity{Name: name, ID: saved.ID})
-	}
-	return topics
 }
 
 func (r *reader) IDs(ctx context.Context, names []string) (map[string]string, error) {

@@ -2,7 +2,6 @@ package kafkachecks
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -11,7 +10,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/lib/finding"
 )
 
 // SeeACLs names the one list of the ACLs that walferry needs.
@@ -37,39 +35,6 @@ func (o operations) lackedOn(topic kmsg.MetadataResponseTopic) operations {
 	}
 	isAllowed := func(operation kmsg.ACLOperation) bool { return allowed&(1<<operation) != 0 }
 	return slices.DeleteFunc(slices.Clone(o), isAllowed)
-}
-
-// reportLacking reports the rights that `walferry run` needs on a topic, and
-// does not have.
-func (b *brokers) reportLacking(u use, lacking operations) {
-	if len(lacking) > 0 {
-		b.reportRights(u, lacking, fmt.Sprintf("grant the client %s on %s", lacking, u.topic.Name))
-	}
-}
-
-// reportHidden reports a topic that the client may not even describe. It may
-// also be missing.
-func (b *brokers) reportHidden(u use) {
-	all := slices.Concat(u.rights, u.wanted)
-	b.reportRights(u, u.rights, fmt.Sprintf("grant the client %s on %s, and CREATE unless that topic exists", all, u.topic.Name))
-}
-
-func (b *brokers) reportRights(u use, lacking operations, cure string) {
-	b.Sealed = b.Sealed || u.topic.Name == b.Config.Checkpoint.Topic
-	found := fmt.Sprintf("the client has no right to %s on %s", lacking, u.topic.Name)
-	b.Add(u.missing, u.name, found, u.why, cure+" ("+SeeACLs+")")
-}
-
-// checkReadBack notes the event topics that a repair could not read. That is no
-// warning, because events flow without that right.
-func (b *brokers) checkReadBack(ctx context.Context) error {
-	unreadable, err := Unreadable(ctx, b.client, b.Topics)
-	if len(unreadable) > 0 {
-		b.Add(finding.Note, "repair", "the client has no right to READ on "+finding.Some(unreadable),
-			"`walferry repair` and `walferry run --recover` fail without it, for example after a lost slot",
-			"grant the client READ on the topics of events ("+SeeACLs+")")
-	}
-	return err
 }
 
 // Unreadable returns the topics of events that the client may describe, but not

@@ -65,14 +65,3 @@ func TopicIDs(ctx context.Context, client *kgo.Client, names []string) (map[stri
 	}
 	return ids, nil
 }
-
-// TopicIDs is the function TopicIDs with the Reader's client.
-func (r *Reader) TopicIDs(ctx context.Context, names []string) (ids map[string]string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
-	defer cancel()
-	err = Retry(ctx, func() (err error) {
-		ids, err = TopicIDs(ctx, r.client, names)
-		return err
-	})
-	return ids, err
-}

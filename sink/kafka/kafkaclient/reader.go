@@ -377,3 +377,14 @@ func (w *reading) silent(ctx context.Context, silence time.Duration) error {
 
 // maxSilence returns how long fetches may return no records before the Reader rechecks the partitions' offsets.
 func (r *Reader) maxSilence() time.Duration { return min(tail, r.Timeout) }
+
+// TopicIDs is the function TopicIDs with the Reader's client.
+func (r *Reader) TopicIDs(ctx context.Context, names []string) (ids map[string]string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
+	defer cancel()
+	err = Retry(ctx, func() (err error) {
+		ids, err = TopicIDs(ctx, r.client, names)
+		return err
+	})
+	return ids, err
+}

@@ -53,50 +53,6 @@ const (
 // would exceed the size limit of the topic.
 const maxID = 1 << 10
 
-// record returns the record that stores l. It shares the bytes of l.WAL.
-func (q Letters) record(l *state.Letter) *kgo.Record {
-	r := q.identity(l)
-	r.Value = l.WAL
-	addHeader(r, headerKind, string(l.Kind))
-	addHeader(r, headerReason, l.Reason)
-	addHeader(r, headerCommitted, l.Committed.UTC().Format(time.RFC3339Nano))
-	addHeader(r, headerXID, strconv.FormatUint(uint64(l.XID), 10))
-	addHeader(r, headerKeyHash, l.KeyHash)
-	if l.Columns != nil {
-		// Marshaling strings and numbers cannot fail.
-		columns, _ := json.Marshal(l.Columns)
-		types, _ := json.Marshal(l.Types)
-		addHeader(r, headerColumns, string(columns))
-		addHeader(r, headerTypes, string(types))
-	}
-	return r
-}
-
-// tombstone returns the record that closes l.
-func (q Letters) tombstone(l *state.Letter, how state.Outcome) *kgo.Record {
-	r := q.identity(l)
-	addHeader(r, headerClosed, string(how))
-	return r
-}
-
-// identity returns a record that says only which event l is.
-func (q Letters) identity(l *state.Letter) *kgo.Record {
-	id := l.ID
-	idHash := l.IDHash
-	if len(id) > maxID {
-		idHash = state.Hash([]byte(id))
-		id = id[:maxID]
-	}
-	r := &kgo.Record{Topic: q.Topic, Key: l.Position.AppendText(nil)}
-	addHeader(r, headerPosition, string(r.Key))
-	addHeader(r, headerDatabase, q.Database)
-	addHeader(r, headerSlot, q.Slot)
-	addHeader(r, headerWhere, l.Where)
-	addHeader(r, headerIDHash, idHash)
-	addHeader(r, headerID, id)
-	return r
-}
-
 // parseLetter returns the dead letter that r belongs to, without its WAL.
 //
 // It never fails, so that one damaged record cannot hide the other letters. A

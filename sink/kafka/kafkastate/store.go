@@ -7,6 +7,7 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/sink/kafka"
@@ -127,4 +128,18 @@ func (s Store) Await(ctx context.Context, done func(state.Values) bool) error {
 func (s Store) Notes() (state.Notes, error) {
 	cfg, err := s.Config("")
 	return &checkpointtopic.Notes{Config: cfg}, err
+}
+
+// Check implements state.Store. The broker has checked the topics; what remains is whether transactions work.
+func (s Store) Check(ctx context.Context, systemID string, brokers finding.Broker) (found finding.Store) {
+	if !brokers.Answered || brokers.Sealed {
+		found.Unreadable = brokers.Name
+	}
+	if !brokers.Answered {
+		return found
+	}
+	if err := s.failFast(ctx, systemID, checkpointtopic.CheckTransactions); err != nil {
+		found.Fail("Kafka transactions", "walferry writes its checkpoints in transactions", err, "change the brokers' settings, and restart them")
+	}
+	return found
 }

@@ -1,7 +1,6 @@
 package natsbroker
 
 import (
-	"context"
 	"fmt"
 	"math"
 	"strconv"
@@ -38,27 +37,6 @@ type account struct {
 	jetstream.Tier
 	// copies is how often the size of a stream counts: once in an account with tiers, else once for each replica.
 	copies int64
-}
-
-func (c *Conn) accountInfo(ctx context.Context) (*jetstream.AccountInfo, error) {
-	info := new(jetstream.AccountInfo)
-	if err := c.call(ctx, "INFO", nil, info); err != nil {
-		return nil, fmt.Errorf("look up the account: %w", err)
-	}
-	return info, nil
-}
-
-// newReplicas returns the number of replicas for a new stream. The servers of another domain do not say whether they are a cluster, until they
-// refuse a stream.
-func (c *Conn) newReplicas(info *jetstream.AccountInfo) int {
-	_, hasTier := info.Tiers["R3"]
-	switch {
-	case c.replicas > 0:
-		return c.replicas
-	case len(info.Tiers) > 0 && !hasTier, c.nc.ConnectedClusterName() == "" && info.Domain == c.nc.ConnectedDomain():
-		return 1
-	}
-	return 3
 }
 
 // accountFor returns the limits for streams with so many replicas.

@@ -19,15 +19,6 @@ type directory struct {
 	listed   map[string]time.Time // when all streams of a pattern's filter were read
 }
 
-// directory returns a directory for the database's topics with a prefix.
-func (b Broker) directory(c *Conn, prefix string) *directory {
-	d := &directory{conn: c, subjects: map[string][]string{}, listed: map[string]time.Time{}}
-	for _, pattern := range b.Topics {
-		d.patterns = append(d.patterns, prefix+pattern)
-	}
-	return d
-}
-
 // find returns the name of the stream that takes a subject, or "".
 func (d *directory) find(ctx context.Context, subject string) (string, error) {
 	name := d.match(subject)

@@ -20,11 +20,6 @@ func Fatalf(hint, format string, args ...any) error {
 	return broker.NewError(sink.Fatal, hint, fmt.Errorf(format, args...))
 }
 
-// Classify implements broker.Broker.
-func (Broker) Classify(err error) (class sink.Class, hint string, ok bool) {
-	return broker.Classify(err)
-}
-
 // IsBadLogin reports whether a server has rejected a login.
 func IsBadLogin(err error) bool {
 	return errors.Is(err, nats.ErrAuthorization) || errors.Is(err, nats.ErrAuthExpired) || errors.Is(err, nats.ErrAuthRevoked) ||

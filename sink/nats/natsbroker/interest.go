@@ -1,14 +1,45 @@
 package natsbroker
 
 import (
-	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"sync"
 
 	"github.com/nats-io/nats.go/jetstream"
 )
+
+// target is a stream as it was when the sink last looked. It does not change.
+type target struct {
+	*jetstream.StreamInfo
+	wanted []string // with interest retention, the filters of its consumers
+	end    *end
+	*experience
+}
+
+func (t *target) name() string {
+	if t == nil {
+		return ""
+	}
+	return t.Config.Name
+}
+
+func (t *target) takes(subject string) bool { return anyCovers(t.Config.Subjects, subject) }
+
+func (t *target) tooSmallFor(size int) bool {
+	return t != nil && t.Config.MaxMsgSize > 0 && size > int(t.Config.MaxMsgSize)
+}
+
+// refuses returns why a message must not be sent to a subject yet, or "".
+func (t *target) refuses(subject string) string {
+	switch {
+	case t == nil: // the account may map it to the subject of a stream
+	case t.Config.NoAck:
+		return fmt.Sprintf("stream %s acknowledges nothing: turn no_ack off", t.Config.Name)
+	case t.Config.Retention == jetstream.InterestPolicy && !t.keeps(subject):
+		return fmt.Sprintf("stream %s has interest retention and no consumer for subject %s, so it would drop the event: create a consumer", t.Config.Name, subject)
+	}
+	return ""
+}
 
 // anySubject stands for a subject that a mapping has changed.
 const anySubject = ">"
@@ -65,27 +96,4 @@ func unwanted(before, now *target) (subjects []string) {
 		}
 	}
 	return subjects
-}
-
-// wanted returns the filters of a stream's consumers.
-func (c *Conn) wanted(ctx context.Context, stream string) (filters []string, err error) {
-	for offset := 0; ; {
-		var page struct {
-			Total     int
-			Consumers []jetstream.ConsumerInfo
-		}
-		if err := c.call(ctx, "CONSUMER.LIST."+stream, map[string]int{"offset": offset}, &page); err != nil {
-			return nil, fmt.Errorf("list the consumers of stream %s: %w", stream, err)
-		}
-		for _, consumer := range page.Consumers {
-			if cfg := &consumer.Config; len(cfg.FilterSubjects) > 0 {
-				filters = append(filters, cfg.FilterSubjects...)
-			} else {
-				filters = append(filters, cmp.Or(cfg.FilterSubject, ">"))
-			}
-		}
-		if offset += len(page.Consumers); offset >= page.Total || len(page.Consumers) == 0 {
-			return filters, nil
-		}
-	}
 }

@@ -1,12 +1,10 @@
 package natsbroker
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,89 +13,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/route"
 )
-
-// LetterPlace implements broker.Consumed.
-func (Broker) LetterPlace() string { return "subject" }
-
-// ListLetters implements broker.Consumed.
-func (b Broker) ListLetters(ctx context.Context, subject string, visit func(broker.Letter) error) (deleted int64, err error) {
-	l, err := b.openLetters(ctx, subject)
-	if err != nil {
-		return 0, err
-	}
-	defer l.Close()
-	var decoded route.Message
-	return l.deletedAfter(replayMark{}), l.each(ctx, func(m *Message) error {
-		decodeMessage(&decoded, m, false)
-		id, _ := decoded.Header(event.HeaderID)
-		return visit(broker.Letter{
-			Time: m.Time.UTC(), By: m.Header.Get(broker.LetterGroup), Origin: originOf(m), ID: string(id), Reason: m.Header.Get(broker.LetterError),
-		})
-	})
-}
-
-// ReplayLetters implements broker.Consumed. It copies the letters to a stream of the group, and then adds a replayMark to that stream.
-func (b Broker) ReplayLetters(ctx context.Context, subject, group string, expired func(origin string)) (broker.Replayed, error) {
-	name := escapeGroup(group)
-	prefix := "__walferry.groups." + name
-	result, marks := broker.Replayed{Topic: prefix + ".replay"}, prefix+".replayed."+subject
-	l, err := b.openLetters(ctx, subject)
-	if err != nil {
-		return result, err
-	}
-	defer l.Close()
-	target, err := l.streamOf(ctx, result.Topic)
-	if err != nil {
-		return result, err
-	}
-	done, err := l.lastMark(ctx, target, marks)
-	if err != nil {
-		return result, err
-	}
-	result.Deleted = l.deletedAfter(done)
-	type entry struct{ replays, sequence uint64 }
-	var open []entry
-	var last replayMark
-	err = l.each(ctx, func(m *Message) error {
-		switch {
-		case m.Header.Get(broker.LetterGroup) != group:
-		case m.Sequence <= done.Sequence && !m.Time.After(done.Time):
-			result.Earlier++
-		default:
-			replays, _ := strconv.ParseUint(m.Header.Get(broker.LetterReplays), 10, 64)
-			open, last = append(open, entry{replays, m.Sequence}), replayMark{m.Sequence, m.Time}
-		}
-		return nil
-	})
-	if err == nil && len(open)+result.Earlier == 0 {
-		err = broker.NoLetters(b.LetterPlace(), subject, group)
-	}
-	if err == nil && len(open) > 0 && target == nil {
-		_, err = l.Create(ctx, jetstream.StreamConfig{
-			Name: "walferry_group_" + name, Description: "Dead letters that walferry has replayed to a group", Subjects: []string{prefix + ".>"},
-			MaxAge: l.stream.Config.MaxAge, MaxBytes: l.stream.Config.MaxBytes,
-		})
-	}
-	if err != nil || len(open) == 0 {
-		return result, err
-	}
-	// The original sequences do not give the order, because they begin again in a new stream.
-	slices.SortStableFunc(open, func(a, b entry) int { return cmp.Compare(b.replays, a.replays) })
-	for _, e := range open {
-		if err := l.send(ctx, e.sequence, &result, expired); err != nil {
-			return result, err
-		}
-	}
-	mark, _ := json.Marshal(last) // cannot fail
-	if _, err := l.Put(ctx, marks, nil, mark); err != nil {
-		return result, fmt.Errorf("all dead letters are sent, but the next replay will repeat them: %w", err)
-	}
-	return result, nil
-}
 
 // replayMark names the last dead letter that a replay has sent. The time tells it from the messages of a stream that was created again.
 type replayMark struct {
@@ -128,25 +45,6 @@ type letters struct {
 	*Conn
 	subject string
 	stream  *jetstream.StreamInfo
-}
-
-func (b Broker) openLetters(ctx context.Context, subject string) (*letters, error) {
-	if subject == "" || !isSubject(subject) || strings.ContainsAny(subject, "*> \t\r\n") {
-		return nil, hint.Errorf(broker.NameThePlace, "%q is not a subject without wildcards", subject)
-	}
-	c, err := b.Connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	l := &letters{Conn: c, subject: subject}
-	if l.stream, err = l.streamOf(ctx, subject); err == nil && l.stream == nil {
-		err = hint.Errorf(broker.NameThePlace, "no stream takes subject %q", subject)
-	}
-	if err != nil {
-		c.Close()
-		return nil, err
-	}
-	return l, nil
 }
 
 // streamOf returns nil if no stream takes the subject.

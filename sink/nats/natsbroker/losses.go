@@ -19,16 +19,6 @@ import (
 // endPrefix begins the name of a stream's end. No topic, and so no end of another broker, has a colon.
 const endPrefix = "stream:"
 
-// savedEnd is the stored form of an end.
-type savedEnd struct {
-	Version int         `json:"version"`
-	Created time.Time   `json:"created"`
-	Last    uint64      `json:"last"`
-	ID      string      `json:"message_id"`
-	Checked receipt     `json:"checked,omitzero"`
-	Earlier []time.Time `json:"earlier,omitempty"`
-}
-
 // end says how far a stream has acknowledged events.
 type end struct {
 	stream  string
@@ -78,40 +68,6 @@ func parseEnd(key string, value []byte) (stream string, saved savedEnd, ok bool)
 
 func identity(stream string, created time.Time) broker.Identity {
 	return broker.Identity{Name: endPrefix + stream, ID: created.UTC().Format(time.RFC3339Nano)}
-}
-
-// Acknowledged implements broker.Readable.
-func (Broker) Acknowledged(name string, end []byte) []broker.Identity {
-	if stream, saved, ok := parseEnd(name, end); ok {
-		return []broker.Identity{identity(stream, saved.Created)}
-	}
-	return nil
-}
-
-// IDs implements broker.Reader. A subject or a group has the ID of the stream that Ends has last found it in.
-func (r *reader) IDs(ctx context.Context, names []string) (map[string]string, error) {
-	ids, byStream := map[string]string{}, map[string]string{}
-	for _, name := range names {
-		stream, ok := strings.CutPrefix(name, endPrefix)
-		if !ok {
-			stream = r.ended[name]
-		}
-		if stream == "" {
-			continue
-		}
-		if byStream[stream] == "" {
-			info, err := r.Info(ctx, stream)
-			if err != nil {
-				return nil, err
-			}
-			byStream[stream] = broker.Deleted
-			if info != nil {
-				byStream[stream] = identity(stream, info.Created).ID
-			}
-		}
-		ids[name] = byStream[stream]
-	}
-	return ids, nil
 }
 
 // Ends implements broker.LossWatcher.

@@ -6,11 +6,13 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/route"
 )
 
@@ -30,19 +32,6 @@ type reader struct {
 type knownStart struct {
 	sequence uint64
 	at       time.Time
-}
-
-// NewReader implements broker.Readable.
-func (b Broker) NewReader(ctx context.Context, _ broker.Patience) (broker.Reader, error) {
-	c, err := b.Connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	r := &reader{
-		Conn: c, cloudEvents: b.CloudEvents, directory: b.directory(c, ""), grouped: b.Topics, ended: map[string]string{}, starts: map[string]knownStart{},
-	}
-	r.mappings = mappings{broker: b, directory: r.directory, traced: map[string]bool{}, streams: map[string]string{}}
-	return r, nil
 }
 
 // streamOf returns the name of the stream of a subject or a group, or "".
@@ -193,3 +182,103 @@ func (*reader) Partition([]byte, int) int32 { return 0 }
 
 // Repeat fails, because only compacted topics need it.
 func (*reader) Repeat(context.Context, *broker.Stored) error { return errors.ErrUnsupported }
+
+// groupPrefix and the name of a stream make the name of a group: the subjects in that stream that match the patterns of the last Ends.
+const groupPrefix = "* in stream "
+
+// withoutStream is the group of the subjects that no stream takes.
+const withoutStream = "* in no stream"
+
+// Ends returns the next sequence of its stream for each subject. If a pattern has a *, it returns one group for each stream instead, because
+// a stream may have millions of subjects.
+func (r *reader) Ends(ctx context.Context, patterns []string) (broker.Offsets, error) {
+	ends := broker.Offsets{}
+	grouped := slices.ContainsFunc(patterns, func(pattern string) bool { return strings.Contains(pattern, "*") })
+	r.grouped = patterns
+	for _, pattern := range patterns {
+		filter := filterOf(pattern)
+		if !isSubject(filter) || strings.ContainsAny(pattern, " \t\r\n>") {
+			continue
+		}
+		streams, err := r.streamsOf(ctx, filter)
+		if err != nil {
+			return nil, err
+		}
+		for _, info := range streams {
+			topic := pattern
+			if grouped {
+				topic = groupPrefix + info.Config.Name
+			}
+			ends[broker.Partition{Topic: topic}], r.ended[topic] = int64(info.State.LastSeq)+1, info.Config.Name
+		}
+	}
+	return ends, nil
+}
+
+// streamsOf returns the streams that get the subjects of a filter.
+func (r *reader) streamsOf(ctx context.Context, filter string) ([]*jetstream.StreamInfo, error) {
+	mapped, err := r.mappings.streamOf(ctx, filter)
+	if err != nil {
+		return nil, err
+	}
+	if mapped == "" {
+		return r.eventStreams(ctx, filter)
+	}
+	info, err := r.existing(ctx, mapped)
+	return []*jetstream.StreamInfo{info}, err
+}
+
+func (r *reader) inGroup(subject string) bool {
+	return route.Allows(r.grouped, subject) && config.IllegalSubject(subject) == ""
+}
+
+// filterFor returns a filter that matches at least the subjects of some topics or groups.
+func (r *reader) filterFor(topics []string) string {
+	if len(topics) == 1 && strings.HasPrefix(topics[0], groupPrefix) {
+		topics = r.grouped
+	}
+	if len(topics) == 1 {
+		return filterOf(topics[0])
+	}
+	return ">"
+}
+
+// Recognize implements broker.Recognizer.
+func (r *reader) Recognize(ctx context.Context, t broker.Identity, end []byte) (bool, error) {
+	stream, saved, ok := parseEnd(t.Name, end)
+	if !ok || !slices.ContainsFunc(append(saved.Earlier, saved.Created), func(created time.Time) bool { return identity(stream, created) == t }) {
+		return false, nil
+	}
+	info, err := r.Info(ctx, stream)
+	if err != nil {
+		return false, err
+	}
+	result, err := saved.compare(ctx, r.Conn, info)
+	return result == same, err
+}
+
+// IDs implements broker.Reader. A subject or a group has the ID of the stream that Ends has last found it in.
+func (r *reader) IDs(ctx context.Context, names []string) (map[string]string, error) {
+	ids, byStream := map[string]string{}, map[string]string{}
+	for _, name := range names {
+		stream, ok := strings.CutPrefix(name, endPrefix)
+		if !ok {
+			stream = r.ended[name]
+		}
+		if stream == "" {
+			continue
+		}
+		if byStream[stream] == "" {
+			info, err := r.Info(ctx, stream)
+			if err != nil {
+				return nil, err
+			}
+			byStream[stream] = broker.Deleted
+			if info != nil {
+				byStream[stream] = identity(stream, info.Created).ID
+			}
+		}
+		ids[name] = byStream[stream]
+	}
+	return ids, nil
+}

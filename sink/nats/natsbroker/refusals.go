@@ -1,7 +1,6 @@
 package natsbroker
 
 import (
-	"context"
 	"sync"
 	"time"
 )
@@ -46,15 +45,4 @@ func (r *Refusals) streamOf(topic string) string {
 		return last.stream
 	}
 	return ""
-}
-
-// limiting returns the stream whose max_msg_size applies to a message, or nil. t takes its subject, or is nil.
-func (l *link) limiting(ctx context.Context, t *target, topic string, size int) (*target, error) {
-	if mapped := l.refusals.streamOf(topic); mapped != "" {
-		return l.targets.named(ctx, mapped)
-	}
-	if t.tooSmallFor(size) {
-		return l.targets.findAnew(ctx, topic)
-	}
-	return t, nil
 }

@@ -25,30 +25,6 @@ type Span struct {
 	Since    time.Time // if not zero, messages that were stored earlier are left out
 }
 
-// Scan visits messages in their order. visit may take long.
-//
-// A consumer is fast, but it may expire, or read a replica that lags. So wherever it stops, the leader says what comes next. A stream that deletes
-// what was consumed gets no consumer.
-func (c *Conn) Scan(ctx context.Context, stream *jetstream.StreamInfo, span Span, visit func(*Message) error) error {
-	s := &scan{Conn: c, Span: span, stream: stream.Config.Name, visit: visit}
-	s.From = max(s.From, 1)
-	for n := 0; !s.done(); n++ {
-		if stream.Config.Retention == jetstream.LimitsPolicy && n%fewMessages == fewMessages-1 {
-			if err := s.consume(ctx); err != nil || s.done() {
-				return err
-			}
-		}
-		m, err := c.get(ctx, s.stream, query{Sequence: s.From, Next: s.Filter})
-		if err != nil || m == nil {
-			return err
-		}
-		if err := s.take(m); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 type scan struct {
 	*Conn
 	Span   // what is left

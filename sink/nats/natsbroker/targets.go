@@ -2,7 +2,6 @@ package natsbroker
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -17,44 +16,11 @@ import (
 // reviewEvery is how often a sink looks at its streams.
 const reviewEvery = 2 * time.Second
 
-// target is a stream as it was when the sink last looked. It does not change.
-type target struct {
-	*jetstream.StreamInfo
-	wanted []string // with interest retention, the filters of its consumers
-	end    *end
-	*experience
-}
-
 // experience is what a sink keeps from one look at a stream to the next.
 type experience struct {
 	noted    atomic.Bool // see link.note
 	batching batching
 	used     usage
-}
-
-func (t *target) name() string {
-	if t == nil {
-		return ""
-	}
-	return t.Config.Name
-}
-
-func (t *target) takes(subject string) bool { return anyCovers(t.Config.Subjects, subject) }
-
-func (t *target) tooSmallFor(size int) bool {
-	return t != nil && t.Config.MaxMsgSize > 0 && size > int(t.Config.MaxMsgSize)
-}
-
-// refuses returns why a message must not be sent to a subject yet, or "".
-func (t *target) refuses(subject string) string {
-	switch {
-	case t == nil: // the account may map it to the subject of a stream
-	case t.Config.NoAck:
-		return fmt.Sprintf("stream %s acknowledges nothing: turn no_ack off", t.Config.Name)
-	case t.Config.Retention == jetstream.InterestPolicy && !t.keeps(subject):
-		return fmt.Sprintf("stream %s has interest retention and no consumer for subject %s, so it would drop the event: create a consumer", t.Config.Name, subject)
-	}
-	return ""
 }
 
 // known is the streams that a sink has looked at. It does not change.
@@ -229,21 +195,6 @@ func (s *targets) warn(info *jetstream.StreamInfo) {
 	for _, f := range found {
 		if f.Status == finding.Warning {
 			s.log.Warn().Str("hint", f.Cure[0]).Msg(f.Name + " " + f.Found + ": " + f.Why)
-		}
-	}
-}
-
-// watch reviews the streams until the connection ends.
-func (l *link) watch() {
-	for {
-		select {
-		case <-l.alive.Done():
-			return
-		case <-time.After(reviewEvery):
-		}
-		l.readMaxPayload()
-		if err := l.targets.review(l.alive, nil); err != nil {
-			l.end(err)
 		}
 	}
 }

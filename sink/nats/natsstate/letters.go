@@ -1,17 +1,26 @@
 package natsstate
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"fmt"
+	"iter"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/nats/natsbroker"
@@ -247,4 +256,248 @@ func (r *retry) Commit(ctx context.Context) error {
 func (r *retry) Close(context.Context) {
 	r.sink.Close()
 	r.fence.Close()
+}
+
+// headerAdded is the header of a purged letter. It has the time of the original.
+const headerAdded = "walferry-added"
+
+// headerAddition tells one addition to the number of purged messages from another.
+const headerAddition = "walferry-addition"
+
+// purgedSubject is that of the number of messages that Purge has deleted, for all databases. Expired does not count those.
+func (q Letters) purgedSubject() string { return q.root() + "v1.purged" }
+
+// MayPurge implements state.PurgeChecker.
+func (q Letters) MayPurge(ctx context.Context) (may bool, err error) {
+	err = q.Store.with(ctx, func(c *natsbroker.Conn) error {
+		info, err := c.Info(ctx, q.stream())
+		may = info != nil && !info.Config.DenyDelete
+		return err
+	})
+	if err != nil || !may {
+		return false, err
+	}
+	return q.Store.Broker.MayCall(ctx, "STREAM.MSG.DELETE."+q.stream())
+}
+
+// Purge implements state.Letters. It stores the stub of a letter, deletes the original, and then counts the deletion. If it is killed before that,
+// the deletion looks like an expiry, which only causes doubt.
+func (q Letters) Purge(ctx context.Context, stub func(*state.Letter) []byte) (n state.Purged, err error) {
+	err = q.Store.with(ctx, func(c *natsbroker.Conn) error {
+		return q.scan(ctx, c, func(m *natsbroker.Message, l *state.Letter) error {
+			if !l.NeedsPurge() {
+				return nil
+			}
+			if l.WAL = stub(l); l.WAL == nil {
+				return nil
+			}
+			data, err := encodeLetter(l)
+			if err != nil {
+				return err
+			}
+			header := nats.Header{jetstream.ExpectedLastSubjSeqHeader: {strconv.FormatUint(m.Sequence, 10)}, headerAdded: {l.Time.Format(time.RFC3339Nano)}}
+			if _, err := c.Put(ctx, m.Subject, header, data); unlessThere(err) != nil {
+				return err
+			}
+			finishing := context.WithoutCancel(ctx) // each request has a limit of its own
+			deleted, err := q.deleteLetter(finishing, c, m)
+			if err == nil {
+				n.Letters++
+			}
+			return cmp.Or(err, q.countPurged(finishing, c, deleted))
+		})
+	})
+	return n, err
+}
+
+// deleteLetter deletes the parts of a letter, and then the message that names them. It returns the number of deleted messages.
+func (q Letters) deleteLetter(ctx context.Context, c *natsbroker.Conn, m *natsbroker.Message) (n int64, err error) {
+	var sequences []uint64
+	for subject := range q.partSubjects(m) {
+		part, err := c.Last(ctx, q.stream(), subject)
+		if err != nil {
+			return 0, err
+		}
+		if part != nil {
+			sequences = append(sequences, part.Sequence)
+		}
+	}
+	for _, sequence := range append(sequences, m.Sequence) {
+		deleted, err := c.Delete(ctx, q.stream(), sequence)
+		if err != nil {
+			return n, err
+		}
+		if deleted {
+			n++
+		}
+	}
+	return n, nil
+}
+
+// countPurged adds to the number of purged messages. The purges of other databases may do so at the same moment.
+func (q Letters) countPurged(ctx context.Context, c *natsbroker.Conn, more int64) error {
+	if more == 0 {
+		return nil
+	}
+	addition := rand.Text()
+	for {
+		n, last, err := q.purged(ctx, c)
+		if err != nil || last.Header.Get(headerAddition) == addition { // only the acknowledgement was lost
+			return err
+		}
+		header := nats.Header{jetstream.ExpectedLastSubjSeqHeader: {strconv.FormatUint(last.Sequence, 10)}, headerAddition: {addition}}
+		_, err = c.Put(ctx, q.purgedSubject(), header, strconv.AppendInt(nil, n+more, 10))
+		if natsbroker.Code(err) != jetstream.JSErrCodeStreamWrongLastSequence {
+			return err
+		}
+	}
+}
+
+// purged returns the number of purged messages, and the message that says so. That is empty before the first purge.
+func (q Letters) purged(ctx context.Context, c *natsbroker.Conn) (n int64, _ natsbroker.Message, _ error) {
+	last, err := c.Last(ctx, q.stream(), q.purgedSubject())
+	if last == nil {
+		return 0, natsbroker.Message{}, err
+	}
+	n, _ = strconv.ParseInt(string(last.Data), 10, 64) // a number that cannot be read explains no deletion
+	return n, *last, nil
+}
+
+// nameLength is that of the name of a letter.
+const nameLength = 32
+
+// nameOf says which event l is. The position alone is not enough: a restored server uses positions again.
+func nameOf(l *state.Letter) string {
+	return state.Hash([]byte(l.Position.String() + "\x00" + l.Where + "\x00" + l.ID))[:nameLength]
+}
+
+// details are the fields of a letter besides its WAL. Those that may have any bytes are in base64.
+type details struct {
+	Position  string        `json:"position"`
+	XID       uint32        `json:"xid"`
+	Committed time.Time     `json:"committed"`
+	Kind      route.Kind    `json:"kind"`
+	Where     []byte        `json:"source"`
+	ID        []byte        `json:"id"`
+	Reason    []byte        `json:"reason"`
+	IDHash    string        `json:"id_sha256,omitempty"`
+	KeyHash   string        `json:"key_sha256,omitempty"`
+	Columns   []string      `json:"columns"`
+	Types     []decode.Type `json:"types"`
+}
+
+// encodeLetter returns a line of JSON with the details of l, followed by its WAL.
+func encodeLetter(l *state.Letter) ([]byte, error) {
+	line, err := json.Marshal(details{
+		l.Position.String(), l.XID, l.Committed.UTC(), l.Kind, []byte(l.Where), []byte(l.ID), []byte(l.Reason), l.IDHash, l.KeyHash, l.Columns, l.Types,
+	})
+	return slices.Concat(line, []byte("\n"), l.WAL), err
+}
+
+// decodeLetter leaves empty what cannot be read. A retry then says why the letter stays open.
+func decodeLetter(data []byte) *state.Letter {
+	var d details
+	line, wal, _ := bytes.Cut(data, []byte("\n"))
+	_ = json.Unmarshal(line, &d)
+	at, _ := event.ParsePosition(d.Position)
+	return &state.Letter{
+		Position: at, XID: d.XID, Committed: d.Committed, Kind: d.Kind, Where: string(d.Where), ID: string(d.ID), Reason: string(d.Reason),
+		IDHash: d.IDHash, KeyHash: d.KeyHash, Columns: d.Columns, Types: d.Types, WAL: wal,
+	}
+}
+
+// Scan implements state.Letters.
+func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) error {
+	return q.Store.with(ctx, func(c *natsbroker.Conn) error {
+		return q.scan(ctx, c, func(_ *natsbroker.Message, l *state.Letter) error { return visit(l) })
+	})
+}
+
+// scan is Scan, and passes the first message of each letter too.
+func (q Letters) scan(ctx context.Context, c *natsbroker.Conn, visit func(*natsbroker.Message, *state.Letter) error) error {
+	info, err := c.Info(ctx, q.stream())
+	if err != nil || info == nil || info.State.Msgs == 0 {
+		return err
+	}
+	closed := spill.NewTable(nameLength+1, nameLength)
+	defer closed.Close()
+	if err := q.readClosed(ctx, c, info, closed); err != nil {
+		return err
+	}
+	return c.Scan(ctx, info, natsbroker.Span{Filter: q.subject("log.letter.*"), To: info.State.LastSeq}, func(m *natsbroker.Message) error {
+		l, err := q.complete(ctx, c, m)
+		if err != nil {
+			return err
+		}
+		l.Database, l.Time = q.Database, m.Time.UTC()
+		if added, err := time.Parse(time.RFC3339Nano, m.Header.Get(headerAdded)); err == nil {
+			l.Time = added
+		}
+		how, err := closed.First([]byte(nameOf(l)))
+		if err != nil {
+			return err
+		}
+		if how != nil {
+			l.Outcome = outcomes()[how[0]]
+		}
+		return visit(m, l)
+	})
+}
+
+func outcomes() []state.Outcome {
+	return []state.Outcome{state.Published, state.Superseded, state.Discarded}
+}
+
+// readClosed adds the name of each closed letter to a table, with its index in outcomes.
+func (q Letters) readClosed(ctx context.Context, c *natsbroker.Conn, stream *jetstream.StreamInfo, closed *spill.Table) error {
+	return c.Scan(ctx, stream, natsbroker.Span{Filter: q.subject("log.closed"), To: stream.State.LastSeq}, func(m *natsbroker.Message) error {
+		for line := range strings.Lines(string(m.Data)) {
+			name, how, _ := strings.Cut(strings.TrimSpace(line), " ")
+			if i := slices.Index(outcomes(), state.Outcome(how)); i >= 0 && len(name) == nameLength {
+				if err := closed.Add([]byte(name), []byte{byte(i)}); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// complete returns a letter with all its parts, unless these exceed the limit. If one was deleted, the letter has no WAL.
+func (q Letters) complete(ctx context.Context, c *natsbroker.Conn, m *natsbroker.Message) (*state.Letter, error) {
+	data := m.Data
+	subjects := slices.Collect(q.partSubjects(m))
+	leastSize := len(subjects) * len(m.Data) // only the last part is shorter than the first
+	for _, subject := range subjects {
+		details := bytes.IndexByte(data, '\n') + 1
+		hasHead := details > 0 && len(data) >= details+state.HeadBytes
+		if hasHead && q.Limit.Exceeded(leastSize-details) {
+			l := decodeLetter(data)
+			l.SkipEvent()
+			return l, nil
+		}
+		part, err := c.Last(ctx, q.stream(), subject)
+		if err != nil {
+			return nil, fmt.Errorf("read a dead letter: %w", err)
+		}
+		if part == nil {
+			line, _, _ := bytes.Cut(data, []byte("\n"))
+			return decodeLetter(line), nil
+		}
+		data = append(data, part.Data...)
+	}
+	return decodeLetter(data), nil
+}
+
+// partSubjects yields the subjects of the further parts of a letter.
+func (q Letters) partSubjects(m *natsbroker.Message) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		run, count, _ := strings.Cut(m.Header.Get(headerParts), " ")
+		n, _ := strconv.Atoi(count) // 0 without parts
+		for i := range n {
+			if !yield(q.subject("part." + token(run) + "." + strconv.Itoa(i))) {
+				return
+			}
+		}
+	}
 }

@@ -17,6 +17,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/sink/nats/natsbroker"
@@ -261,4 +263,91 @@ func headerFor(bucket *jetstream.StreamInfo, value []byte) nats.Header {
 		h.Set(jetstream.MsgTTLHeader, markerLife)
 	}
 	return h
+}
+
+// Check implements state.Store.
+func (s Store) Check(ctx context.Context, _ string, broker finding.Broker) (found finding.Store) {
+	const why = "walferry cannot move on until it has stored its progress and its dead letters"
+	if !broker.Answered {
+		found.Unreadable = broker.Name
+		return found
+	}
+	letters := Letters{Store: s}
+	err := s.with(ctx, func(c *natsbroker.Conn) error {
+		if err := checkServers(ctx, c); err != nil {
+			return err
+		}
+		for _, kept := range []struct{ place, stream, subjects string }{
+			{s.Place(), s.bucket(), "$KV." + s.Broker.CheckpointBucket + ".>"},
+			{letters.Place(), letters.stream(), letters.root() + ">"},
+		} {
+			info, err := c.Info(ctx, kept.stream)
+			if err != nil {
+				return err
+			}
+			if info == nil {
+				found.Add(finding.Note, kept.place, "does not exist yet", why, "walferry init")
+			} else if err := checkKeeps(kept.place, &info.Config, kept.subjects); err != nil {
+				found.Fail(kept.place, why, err)
+			} else {
+				found.OK(kept.place, "is on disk, and deletes nothing by itself")
+				natsbroker.CheckRoom(&found.List, kept.place, info, "raise max_bytes or max_msgs with `nats stream edit "+kept.stream+"`")
+				if kept.stream == s.bucket() && !markersExpire(info) {
+					found.Add(finding.Note, kept.place, "keeps a message for each deleted key", "with a slot, it grows by one a minute, and each start reads them all",
+						"set allow_msg_ttl to true and max_msgs_per_subject to 1 with `nats stream edit "+kept.stream+"`")
+				}
+				if info.Config.Replicas < 3 && natsbroker.InCluster(info) {
+					c.CheckCopies(&found.List, kept.place, info)
+				}
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		found.Fail("state", why, err)
+		found.Unreadable = s.Place()
+	}
+	return found
+}
+
+// List implements state.Shared.
+func (s Store) List(ctx context.Context) (state.Values, error) {
+	values := state.Values{}
+	err := s.with(ctx, func(c *natsbroker.Conn) error {
+		bucket, err := c.Info(ctx, s.bucket())
+		if err != nil || bucket == nil {
+			return err
+		}
+		ofAllDatabases := natsbroker.Span{Filter: "$KV." + s.Broker.CheckpointBucket + ".v1.*.values.>"}
+		return c.Scan(ctx, bucket, ofAllDatabases, func(m *natsbroker.Message) error {
+			switch key := lastToken(m.Subject); {
+			case m.Header.Get(operation) != "":
+				delete(values, key)
+			case state.IsCheckpoint(key):
+				values[key] = append([]byte{}, m.Data...)
+			}
+			return nil
+		})
+	})
+	return values, err
+}
+
+// Acquire implements state.Store. The bridges of two Postgres clusters never fence each other.
+func (s Store) Acquire(ctx context.Context, systemID string) (checkpoint.Store, error) {
+	c, err := s.Broker.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	w := &writer{store: s, fence: fence{Conn: c, subject: s.subject("writer", token(systemID))}}
+	if w.bucket, err = s.ensure(ctx, c, s.logCreated); err == nil {
+		err = w.claim(ctx)
+	}
+	if err == nil {
+		err = w.update(ctx, s, c, w.bucket)
+	}
+	if err != nil {
+		c.Close()
+		return nil, fmt.Errorf("open the checkpoint in %s: %w", s.Place(), err)
+	}
+	return w, nil
 }

@@ -41,26 +41,6 @@ func (f *fence) put(ctx context.Context, subject string, header nats.Header, dat
 	return err
 }
 
-// Acquire implements state.Store. The bridges of two Postgres clusters never fence each other.
-func (s Store) Acquire(ctx context.Context, systemID string) (checkpoint.Store, error) {
-	c, err := s.Broker.Connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	w := &writer{store: s, fence: fence{Conn: c, subject: s.subject("writer", token(systemID))}}
-	if w.bucket, err = s.ensure(ctx, c, s.logCreated); err == nil {
-		err = w.claim(ctx)
-	}
-	if err == nil {
-		err = w.update(ctx, s, c, w.bucket)
-	}
-	if err != nil {
-		c.Close()
-		return nil, fmt.Errorf("open the checkpoint in %s: %w", s.Place(), err)
-	}
-	return w, nil
-}
-
 // writer implements checkpoint.Store.
 type writer struct {
 	fence

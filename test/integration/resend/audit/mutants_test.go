@@ -21,8 +21,8 @@ var edits = []struct{ file, old, new string }{
 	{"internal/delivery/evidence.go", "t.mayHaveWrapped(xid, wasUnknown) {\n\t\treturn Unknown", "t.mayHaveWrapped(xid, wasUnknown) || true {\n\t\treturn Delivered"},
 	{"internal/delivery/polled.go", "case t == nil, e.lossDetected, t.lacks(xid):", "case t == nil:"},
 	{"internal/delivery/updates.go", "\twait.For(ctx, reportDelay)\n", ""},
-	{"internal/poll/poll.go", "return reading + settings + table.Lock(", "return reading + settings\n\treturn table.Lock("},
-	{"internal/poll/fetch.go", "case guard != nil && !isTrue(guard[guardIntact]):", "case false:"},
+	{"internal/poll/table.go", "return reading + settings + table.Lock(", "return reading + settings\n\treturn table.Lock("},
+	{"internal/poll/reader.go", "case guard != nil && !isTrue(guard[guardIntact]):", "case false:"},
 	{"internal/poll/rows.go", "if p.Parts == nil || !t.partitioned() {", "if true {"},
 
 	{"internal/wal/loop.go", "\tc, err := l.Decoder.Decode(m.Data)", "if m.Data[0] == 'I' && event.Drops(`before decoding`) {\nreturn nil\n}\nc, err := l.Decoder.Decode(m.Data)"},
