@@ -180,7 +180,7 @@ func TestImportsPointOneWay(t *testing.T) {
 		}
 		checked++
 		if to > from {
-			t.Errorf("%s imports %s, which is below it in the file map", e.file, e.imported)
+			t.Errorf("%s imports %s, which is below it in the map", e.file, e.imported)
 		}
 	}
 	if checked < 100 {

@@ -1,5 +1,5 @@
 // Package layout checks the imports of all packages, the headers of their if statements, the folders
-// of internal against the file map in DESIGN.md, and those of test against its index.
+// of internal against the map in DESIGN.md, and those of test against its index.
 package layout
 
 import (
@@ -12,7 +12,7 @@ import (
 
 const root = "../../"
 
-// mappedFolders returns the folders of internal in the order of the file map.
+// mappedFolders returns the folders of internal in the order of the map.
 func mappedFolders(t *testing.T) (folders []string) {
 	t.Helper()
 	design, err := os.ReadFile(root + "DESIGN.md")

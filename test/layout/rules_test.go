@@ -1,7 +1,7 @@
 package layout
 
 // rules say which packages may import which. The type rule explains the fields.
-// The order of the folders in internal is the file map in DESIGN.md.
+// The order of the folders in internal is that of the map in DESIGN.md.
 var rules = []rule{
 	// The modules for services. What they import ends up in each service.
 	{
@@ -65,7 +65,7 @@ var rules = []rule{
 	// The path of an event.
 	{
 		in:  "./internal/event/...",
-		why: "consumers may import what identifies an event, so it has no dependencies",
+		why: "everything uses what identifies an event, so it has no dependencies",
 	},
 	{
 		in:   "./decode/...",
@@ -80,7 +80,7 @@ var rules = []rule{
 		why: "it knows LSNs, and nothing of outbox rows and brokers",
 	},
 	{
-		in:   "./internal/route/...",
+		in:   "./internal/route ./internal/route/debezium ./internal/route/amqpfields",
 		only: "./decode ./internal/event ./internal/lib/jsondepth ./internal/lib/jsonscan",
 		why:  "it turns events into messages, and knows no broker",
 	},
@@ -101,14 +101,14 @@ var rules = []rule{
 		why:       "it tests any sink, so it knows none",
 	},
 	{
-		in: "./sink/kafka/...",
+		in: "./sink/kafka",
 		only: `github.com/pierrec/lz4/v4 github.com/twmb/franz-go/...
 			./decode ./internal/event ./internal/route ./sink ./internal/broker ./sink/kafka/kafkaclient`,
 		why: "it knows messages and Kafka, and nothing of Postgres",
 	},
 	{
 		in:   "./sink/file/...",
-		only: "./decode ./internal/route ./sink ./internal/lib/hint ./internal/lib/quote",
+		only: "./decode ./internal/broker ./internal/route ./sink ./internal/lib/hint ./internal/lib/quote",
 		why:  "it knows messages and files, and nothing of Postgres and brokers",
 	},
 	{
@@ -118,8 +118,20 @@ var rules = []rule{
 	},
 	{
 		in:   "./sink/kafka/checkpointtopic/...",
-		only: "github.com/twmb/franz-go/... ./internal/checkpoint ./internal/lib/hint ./sink/kafka/kafkaclient/... ./internal/lib/wait",
+		only: "github.com/twmb/franz-go/... ./internal/checkpoint ./internal/lib/hint ./sink/kafka/kafkaclient ./sink/kafka/compacted ./internal/lib/wait",
 		why:  "it knows Kafka and the keys of checkpoints, and nothing of what a checkpoint says",
+	},
+	{
+		in:   "./sink/kafka/kafkaclient ./sink/kafka/compacted ./sink/kafka/seeds",
+		only: "github.com/twmb/franz-go/... ./internal/lib/hint ./internal/lib/quote ./internal/lib/wait",
+		why:  "it knows topics, and nothing of rows and events",
+	},
+	{
+		in:    "./sink/...",
+		never: "./internal/...",
+		but: `./internal/broker ./internal/checkpoint ./internal/config/... ./internal/event ./internal/lib/...
+			./internal/route/... ./internal/state`,
+		why: "a destination knows the contracts that it implements, and nothing of what uses it",
 	},
 
 	// Single packages in internal.
@@ -141,58 +153,60 @@ var rules = []rule{
 		why:  "it knows bytes and files",
 	},
 	{
-		in:   "./sink/kafka/kafkaclient/...",
-		only: "github.com/twmb/franz-go/... ./internal/lib/hint ./internal/lib/quote ./internal/lib/wait",
-		why:  "it knows topics, and nothing of rows and events",
-	},
-	{
 		in: "./internal/config",
 		only: `github.com/dustin/go-humanize github.com/goccy/go-yaml/... github.com/jackc/pgx/v5/... github.com/nats-io/nkeys
-			./decode ./internal/route/... ./internal/config/awsiam ./internal/config/input
-			./internal/route/format ./internal/route/amqpfields ./internal/lib/retryafter`,
+			./decode ./internal/route ./internal/route/amqpfields ./internal/route/debezium ./internal/route/format
+			./internal/config/awsiam ./internal/config/input ./internal/lib/retryafter`,
 		why: "it knows the options and their limits, and opens nothing",
 	},
 
 	// The layers of the binary.
 	{
+		in: `./internal/lib/... ./internal/config/... ./internal/broker ./internal/state/... ./internal/table ./internal/audit
+			./internal/health/... ./internal/source/... ./internal/database ./internal/delivery/... ./internal/publish/... ./internal/diagnosis`,
+		never: "./sink/... ./internal/state/pgstate",
+		but:   "./sink ./sink/kafka",
+		why:   "these know the contracts of destinations and stores, and not their implementations",
+	},
+	{
 		in:    "./internal/bridge/...",
-		never: "./internal/commands/... ./internal/poll/...",
-		why:   "the running bridge knows no command, and runs a source through outlet.Runner",
+		never: "./internal/commands/... ./internal/daemon/... ./internal/poll/...",
+		why:   "the running bridge knows no command, and runs a source through downstream.Runner",
 	},
 	{
 		in:     "./...",
-		except: "./internal/bridge/... ./cmd/... ./internal/commands/... ./internal/testkit/world",
+		except: "./internal/bridge/... ./cmd/... ./internal/commands/... ./internal/daemon ./internal/testkit/world",
 		never:  "./internal/bridge/...",
 		why:    "only commands know the bridge",
 	},
 	{
 		in:     "./internal/...",
-		except: "./internal/commands/... ./internal/testkit/...",
+		except: "./internal/bridge ./internal/commands/... ./internal/daemon ./internal/testkit/...",
 		never:  "./internal/wiring",
 		why:    "only wiring chooses brokers, stores and sources, and what lies below it gets a database.DB",
 	},
 	{
-		in: `./internal/audit/... ./internal/database/... ./internal/delivery/... ./internal/health/monitor/...
+		in: `./internal/audit/... ./internal/database/... ./internal/delivery/... ./internal/diagnosis ./internal/health/monitor/... ./internal/publish/...
 			./internal/commands/doctor/... ./internal/commands/find/... ./internal/commands/pause/... ./internal/commands/prune/...
 			./internal/commands/reconcile/... ./internal/commands/status/...`,
 		never: "./internal/poll/... ./internal/wal/...",
 		why:   "these packages serve every source, so they ask the source.Source",
 	},
 	{
-		in:     "./internal/bridge/... ./cmd/walferry/... ./internal/...",
-		except: "./sink/kafka/kafkabroker/... ./sink/kafka/kafkastate/... ./sink/kafka/kafkaclient/... ./internal/testkit/...",
-		never:  "github.com/twmb/franz-go/... ./sink/kafka/kafkaclient/...",
+		in:     "./cmd/walferry/... ./internal/... ./sink/...",
+		except: "./sink/kafka/... ./internal/testkit/...",
+		never:  "github.com/twmb/franz-go/... ./sink/kafka/kafkaclient ./sink/kafka/compacted ./sink/kafka/seeds",
 		but:    "github.com/twmb/franz-go/pkg/sr", // the schema registry
 		why:    "only Kafka's own packages know its client, and the others ask wiring for a broker or a store",
 	},
 	{
-		in:     "./internal/bridge/... ./cmd/walferry/... ./internal/...",
-		except: "./sink/nats/natsbroker/... ./sink/nats/natsstate/... ./internal/testkit/...",
+		in:     "./cmd/walferry/... ./internal/... ./sink/...",
+		except: "./sink/nats/... ./internal/testkit/...",
 		never:  "github.com/nats-io/nats.go/...",
 		why:    "only the packages for NATS know its client, and the others ask wiring for a broker or a store",
 	},
 	{
-		in:     "./internal/bridge/... ./internal/checkpoint/... ./cmd/walferry/... ./decode/... ./internal/... ./replication/... ./internal/route/... ./sink/...",
+		in:     "./cmd/walferry/... ./decode/... ./internal/... ./replication/... ./sink/...",
 		except: "./internal/testkit/...",
 		never: `github.com/fergusstrange/embedded-postgres/... github.com/twmb/franz-go/pkg/kfake
 			./internal/testkit/... ./sink/sinktest`,

@@ -60,7 +60,9 @@
   about: The unit tests of the concurrent packages, under the race detector (needs a C compiler)
   flags: -parallel 4
   runs:
-    - in: bridge internal/impl/... internal/delivery/... sink/kafka/kafkaclient/... internal/daemon cmd/walferry replication internal/checkpoint/... sink/... consume/...
+    - in: >-
+        internal/bridge internal/wal/... internal/poll internal/wiring/... internal/delivery/... internal/publish/...
+        internal/diagnosis internal/daemon cmd/walferry replication internal/checkpoint sink/... consume/...
       race: true
       skip: >-
         ^TestEachCommandInAMessageExists$ ^TestIndexIsFineFirstAndCoarseLater$ ^TestNoAdviceAcceptsAGapBeforeRecover$
